@@ -11,7 +11,8 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// routeOps runs at least one pending operation of b, and none from index last on.
+// routeOps runs at least one pending operation of b, and none from index last on. It calls the local
+// coordinator directly if that can run them all. It uses a fanout otherwise, and for rerouted operations.
 func (r *Router) routeOps(top *topology.View, b *unkai.Batch, last int) {
 	if r.isSingleNode(top) {
 		r.cfg.Local.Do(b)
@@ -75,7 +76,8 @@ func (r *Router) isAllLocal(top *topology.View, ops []unkai.Op, readOnly, direct
 		if i > 0 && top.Locate(&ops[i]).IsEventual != eventual {
 			return false
 		}
-		if (eventual || !direct) && r.pickNode(top, &ops[i], nil, readOnly, r.classify) != r.cfg.Self {
+		needsCoordinator := eventual || !direct
+		if needsCoordinator && r.pickNode(top, &ops[i], nil, readOnly, r.classify) != r.cfg.Self {
 			return false
 		}
 	}

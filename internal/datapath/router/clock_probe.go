@@ -17,6 +17,7 @@ import (
 // missing nevertheless, the write waits for a probe instead of sending its value twice.
 
 const (
+	// refreshInterval is how often Run works. The gate expects one tick per second.
 	refreshInterval = time.Second
 	// clockRefreshAge is the age at which Run renews an estimate. It exceeds the time after which a
 	// large cluster closes an idle connection, so probes do not keep connections open.
@@ -42,7 +43,8 @@ func (r *Router) Run(ctx context.Context) {
 		var probes sync.WaitGroup
 		started := 0
 		for _, n := range top.Nodes {
-			if _, connected := r.cfg.Network.Silence(n.ID); connected && started < maxConcurrentProbes && !r.knowsClock(n.ID, clockRefreshAge) {
+			_, connected := r.cfg.Network.Silence(n.ID)
+			if connected && started < maxConcurrentProbes && !r.knowsClock(n.ID, clockRefreshAge) {
 				started++
 				probes.Go(func() { r.probeClock(ctx, n.ID) })
 			}
@@ -54,11 +56,13 @@ func (r *Router) Run(ctx context.Context) {
 // probeClock renews the estimate of a node's clock. After a failure, Run tries again.
 func (r *Router) probeClock(ctx context.Context, id unkai.NodeID) {
 	sentAt := time.Now()
-	if reply, err := peer.CallSyncWithTimeout(ctx, r.cfg.Timeout, r.cfg.Network, id, peer.MsgOperations, appendClockProbe(nil)); err == nil {
+	reply, err := peer.CallSyncWithTimeout(ctx, r.cfg.Timeout, r.cfg.Network, id, peer.MsgOperations, appendClockProbe(nil))
+	if err == nil {
 		r.readClockProbe(id, reply, sentAt)
 	}
 }
 
+// appendClockProbe appends a read with the timestamp 0, which has always expired.
 func appendClockProbe(dst []byte) []byte {
 	return appendOp(append(dst, wireVersion), &unkai.Op{Key: []byte("clock"), NoValue: true, NoBump: true}, true, 0)
 }

@@ -37,11 +37,12 @@ type timestamp uint64
 const (
 	bootIDBits = 24
 	timeBits   = 64 - bootIDBits
+	timeMask   = 1<<timeBits - 1
 )
 
 // localClock generates this process's timestamps.
 type localClock struct {
-	bootID timestamp
+	bootID timestamp     // Only the high bits are set
 	start  time.Duration // In coordinator.Uptime
 	slack  time.Duration // Extra time for a large request
 }
@@ -51,16 +52,17 @@ func newLocalClock() localClock {
 }
 
 func (c localClock) now() timestamp {
-	return c.bootID | timestamp((coordinator.Uptime()-c.start).Milliseconds())&(1<<timeBits-1)
+	elapsed := coordinator.Uptime() - c.start
+	return c.bootID | timestamp(elapsed.Milliseconds())&timeMask
 }
 
 // startDeadline converts a request's timestamp to an unkai.Op.Until.
 func (c localClock) startDeadline(ts timestamp) int64 {
-	if ts>>timeBits<<timeBits != c.bootID {
+	if ts&^timeMask != c.bootID {
 		return math.MinInt64 // From another process, so already expired
 	}
-	at := c.start + time.Duration(ts&(1<<timeBits-1))*time.Millisecond + startWindow + c.slack
-	return int64(cmp.Or(at, 1))
+	at := c.start + time.Duration(ts&timeMask)*time.Millisecond + startWindow + c.slack
+	return int64(cmp.Or(at, 1)) // 0 would mean no deadline
 }
 
 // remoteClock estimates another node's clock. It is safe for concurrent use.
@@ -83,10 +85,15 @@ func (r *Router) remoteClockFor(id unkai.NodeID) *remoteClock {
 // recordTimestamp updates the estimate of a node's clock from the response to a request that was sent
 // at the given time.
 func (r *Router) recordTimestamp(id unkai.NodeID, ts timestamp, sent time.Time) {
-	c, bootID, now := r.remoteClockFor(id), r.cfg.Network.BootID(id), time.Now()
+	c := r.remoteClockFor(id)
+	bootID := r.cfg.Network.BootID(id)
+	now := time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.last, c.bootID, c.received, c.latency = ts, bootID, now, now.Sub(sent)
+	c.last = ts
+	c.bootID = bootID
+	c.received = now
+	c.latency = now.Sub(sent)
 }
 
 // knowsClock reports whether the node's current process has sent a timestamp within maxAge.
@@ -122,7 +129,8 @@ func (gr *group) requestDeadline(place topology.Place) (timestamp, time.Time) {
 func (c *remoteClock) requestDeadline(now time.Time, forDistance time.Duration) (timestamp, time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	elapsed, extension := max(now.Sub(c.received), 0), max(min(c.latency, maxExtension), forDistance)
+	elapsed := max(now.Sub(c.received), 0)
+	extension := max(min(c.latency, maxExtension), forDistance)
 	ts := c.last + timestamp((elapsed - elapsed/driftDivisor + extension).Milliseconds())
 	return ts, laterOf(now, c.received).Add(startWindow + extension)
 }
@@ -134,6 +142,7 @@ func laterOf(a, b time.Time) time.Time {
 	return a
 }
 
+// hasExpiredOp reports whether it is too late to start some operation of a forwarded batch.
 func hasExpiredOp(b *unkai.Batch) bool {
 	now := int64(coordinator.Uptime())
 	for i := range b.Ops {

@@ -23,7 +23,8 @@ type Dispatcher struct {
 
 	// StoredSize returns the size of a key's local record, or 0.
 	StoredSize func(key []byte) int
-	Latencies  interface {
+	// Latencies measures how long the batches of clients take.
+	Latencies interface {
 		Start(mayWrite bool) latency.BatchTimer
 		End(latency.BatchTimer) time.Duration
 	}
@@ -40,7 +41,8 @@ const (
 	// modeChangeTimeout is how long a write waits for its namespace's mode change to finish. A change
 	// is quick if there are few keys, and other nodes learn of it shortly afterwards.
 	modeChangeTimeout = time.Second
-	modePollInterval  = 5 * time.Millisecond
+	// modePollInterval is how often such a write checks for a new topology.
+	modePollInterval = 5 * time.Millisecond
 )
 
 // Do implements Coordinator. It dispatches a batch, and records its latency if a client sent it.
@@ -54,6 +56,7 @@ func (d *Dispatcher) Do(b *unkai.Batch) {
 	}
 }
 
+// doAndRecord dispatches a client's batch, and reports it to the metrics and the slow log.
 func (d *Dispatcher) doAndRecord(b *unkai.Batch) {
 	first := len(b.Results)
 	mayWrite := false
@@ -66,7 +69,8 @@ func (d *Dispatcher) doAndRecord(b *unkai.Batch) {
 	if mayWrite && d.Reclaim != nil {
 		d.retryAfterReclaim(b, first)
 	}
-	if took := d.Latencies.End(timer); took >= d.SlowLog.Threshold() && !activity.AnyLogged(b.Results[first:]) {
+	took := d.Latencies.End(timer)
+	if took >= d.SlowLog.Threshold() && !activity.AnyLogged(b.Results[first:]) {
 		// The coordinator misses a slow batch if its timer fires late, as on an overloaded machine.
 		timings := activity.Timings{LastNode: b.Last}
 		if timings.LastNode != 0 {
@@ -89,11 +93,12 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		start := len(b.Results)
 		ns := top.Locate(&b.Ops[start]).Namespace
-		if ns != nil && ns.Change != nil && !command.IsReadOnly(&b.Ops[start]) {
+		if isChangingMode(ns) && !command.IsReadOnly(&b.Ops[start]) {
 			if deadline.IsZero() {
 				deadline = time.Now().Add(modeChangeTimeout)
 			}
-			if top = d.waitForNewTopology(top, deadline); top == nil {
+			top = d.waitForNewTopology(top, deadline)
+			if top == nil {
 				top = d.Topology()
 				b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: replica.ErrModeChanging})
 			}
@@ -105,7 +110,8 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 			continue
 		}
 		for end < len(b.Ops) && (mode == topology.Strong || b.Ops[end].Kind != command.Run) {
-			if ns := top.Locate(&b.Ops[end]).Namespace; top.Mode(ns) != mode || ns != nil && ns.Change != nil {
+			next := top.Locate(&b.Ops[end]).Namespace
+			if top.Mode(next) != mode || isChangingMode(next) {
 				break
 			}
 			end++
@@ -122,6 +128,8 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 		}
 	}
 }
+
+func isChangingMode(ns *topology.Namespace) bool { return ns != nil && ns.Change != nil }
 
 // waitForNewTopology returns the topology that replaces top, or nil if none arrives by the deadline.
 func (d *Dispatcher) waitForNewTopology(top *topology.View, deadline time.Time) *topology.View {

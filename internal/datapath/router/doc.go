@@ -9,9 +9,18 @@
 //  1. Wait for admission (package admission), which may shorten or reject the batch.
 //  2. Run it on the local coordinator if every operation belongs there.
 //  3. Otherwise group the operations by node, and send the groups concurrently.
-//  4. Repeat step 3 for the operations that must be rerouted, up to maxRounds or the timeout.
+//  4. Repeat step 3 for the operations that must be rerouted, up to maxPasses or the timeout.
 //  5. Hold the results behind an operation whose value exceeded its quota. Reserve its size, and
 //     repeat it (read_quota.go).
+//
+// # Terms
+//
+//   - An operation is pending while it has no result in unkai.Batch.Results.
+//   - A fanout is the state of steps 3 and 4. A pass is one run of step 3, and a group is its request to one node.
+//   - An operation is deferred if its value exceeds its quota, which is its share of the batch's memory.
+//   - A hedge repeats a read at another replica while the first request is still in flight.
+//   - A fallback node is not a replica of an always-writable key, and stores its writes as hints.
+//   - A program is a sequence of Redis commands on one key that runs as one operation.
 //
 // # Invariants
 //

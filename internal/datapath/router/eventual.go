@@ -10,6 +10,8 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the rules of a fanout that apply only to always-writable keys.
+
 // isFullEverywhere reports whether a full replica rejected operation i and next is not a replica.
 // Fallback nodes accept writes only while no replica is reachable.
 func (f *fanout) isFullEverywhere(top *topology.View, i int, next unkai.NodeID) bool {
@@ -23,17 +25,20 @@ func (f *fanout) isFullEverywhere(top *topology.View, i int, next unkai.NodeID) 
 // has operations on always-writable keys. Detecting the failure may have used up the timeout.
 func (f *fanout) extendForFailover(gr *group) {
 	top := f.router.cfg.Topology()
-	if !f.extended && slices.ContainsFunc(gr.ops, func(i int) bool { return top.Locate(&f.batch.Ops[i]).IsEventual }) {
-		f.deadline, f.extended = f.deadline.Add(f.router.cfg.Timeout/2), true
+	isEventual := func(i int) bool { return top.Locate(&f.batch.Ops[i]).IsEventual }
+	if !f.extended && slices.ContainsFunc(gr.ops, isEventual) {
+		f.deadline = f.deadline.Add(f.router.cfg.Timeout / 2)
+		f.extended = true
 	}
 }
 
-// attemptID returns the unkai.Op.Attempt for the next attempt at operation i.
+// attemptID returns the unkai.Op.Attempt for the next attempt at operation i, or 0 if it needs none. All
+// attempts at a set share a write ID, so that a retry can cancel the earlier ones (causal.Attempt).
 func (f *fanout) attemptID(top *topology.View, i int) uint64 {
 	if op := &f.batch.Ops[i]; op.Kind != unkai.Set || !needsDeadline(top, op) || !top.SupportsVersionStamps() {
 		return 0
 	}
-	if f.firstWrite == 0 {
+	if f.firstWrite == 0 { // Reserve one write ID for each operation of the batch
 		n := uint64(len(f.batch.Ops))
 		f.firstWrite = f.router.lastWriteID.Add(n) - n
 	}
@@ -45,5 +50,5 @@ func (f *fanout) countRetry(i int) {
 	if f.retries == nil {
 		f.retries = map[int]uint8{}
 	}
-	f.retries[i]++ // at most maxRounds
+	f.retries[i]++ // At most maxPasses, so it fits
 }

@@ -19,9 +19,9 @@ const (
 	minFailedSlots = 3
 )
 
-// failureHistory records when operations have failed.
+// failureHistory records in which recent time slots operations have failed. It is safe for concurrent use.
 type failureHistory struct {
-	slots [failureSlots]atomic.Int64 // The number of the last slot with a failure
+	slots [failureSlots]atomic.Int64 // A ring of slot numbers, indexed by the number modulo failureSlots
 }
 
 func currentFailureSlot() int64 { return time.Now().UnixNano() / int64(failureSlot) }

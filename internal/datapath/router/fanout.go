@@ -20,13 +20,16 @@ import (
 
 // fanout sends the operations of one batch to their coordinators and collects the results.
 // Operations are identified by their index in the batch. Fanouts are pooled.
+//
+// It works in passes. A pass groups the pending operations by node, sends the groups and waits for all of
+// them. The next pass sends the operations that may be retried to other nodes.
 type fanout struct {
 	router        *Router
 	batch         *unkai.Batch
-	groups        []*group
-	freeGroups    []*group // Reusable groups from earlier batches
-	completed     chan *group
-	lastCompleted *group
+	groups        []*group    // Of the current pass
+	freeGroups    []*group    // Reusable groups from earlier batches
+	completed     chan *group // Receives each group whose call has ended; never full
+	lastCompleted *group      // For the slow log
 	start         time.Time
 	deadline      time.Time
 	backoff       time.Duration          // Last wait for a newer topology
@@ -34,9 +37,9 @@ type fanout struct {
 	direct        bool                   // Reads of strong keys go to the local coordinator first
 	tried         map[int][]unkai.NodeID // Per operation: nodes that could not run it
 	inDoubt       map[int]unkai.Result   // Per operation: the first in-doubt result
-	liveness      []nodeLiveness
-	known         []knownValue
-	notBefore     time.Time // Retries wait until an unresponsive node can no longer start its writes
+	liveness      []nodeLiveness         // Of the current pass
+	known         []knownValue           // See known_value.go
+	notBefore     time.Time              // Retries wait until an unresponsive node can no longer start its writes
 
 	extended   bool          // See extendForFailover
 	firstWrite uint64        // Write ID of the batch's first operation; 0 until assigned
@@ -47,21 +50,21 @@ type fanout struct {
 	hasAbandonedCalls bool // A call may still be in flight, so the fanout must not be reused
 }
 
-// nodeLiveness caches a node's liveness for one round, so that all operations on a key go to the
+// nodeLiveness caches a node's liveness for one pass, so that all operations on a key go to the
 // same node.
 type nodeLiveness struct {
 	id    unkai.NodeID
 	state nodeState
 }
 
-// group holds the operations of one round that go to the same node.
+// group holds the operations of one pass that go to the same node.
 type group struct {
 	peer.Call
 	fanout    *fanout
 	to        unkai.NodeID
-	ops       []int // Indexes into the batch
-	firstOp   int   // For the slow log
-	local     unkai.Batch
+	ops       []int       // Indexes into the batch
+	firstOp   int         // For the slow log
+	local     unkai.Batch // Used only during runLocally
 	sentAt    time.Time
 	expiresAt time.Time // When the node can no longer start the writes that have a deadline
 	isProbe   bool      // The call is a clock probe, and the operations follow its response
@@ -71,12 +74,15 @@ type group struct {
 	abandoned    bool          // A hedge has answered the operations
 }
 
+// CallDone passes the group to the goroutine that runs its fanout.
 func (gr *group) CallDone(*peer.Call) { gr.fanout.completed <- gr }
 
 // shouldReroute reports whether a result indicates that another node should run the operation.
 func shouldReroute(r unkai.Result) bool {
-	return r.Err != nil && r.Status == unkai.Failed &&
-		(errors.Is(r.Err, coordinator.ErrNotReplica) || errors.Is(r.Err, coordinator.ErrNeedsCoordinator) || lacksQuorum(r))
+	if r.Err == nil || r.Status != unkai.Failed {
+		return false
+	}
+	return errors.Is(r.Err, coordinator.ErrNotReplica) || errors.Is(r.Err, coordinator.ErrNeedsCoordinator) || lacksQuorum(r)
 }
 
 // lacksQuorum reports whether the coordinator reached too few replicas. Such an operation is
@@ -90,8 +96,11 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	for i := first; i < last; i++ {
 		valueBytes += len(b.Ops[i].Value)
 	}
+	f.router = router
+	f.batch = b
+	f.readOnly = readOnly
+	f.start = start
 	// Allow twice the coordinator's extra time, because the values must reach it first.
-	f.router, f.batch, f.readOnly, f.start = router, b, readOnly, start
 	extra := replica.ExtraTimeout(valueBytes) + coordinator.LongBatchTimeout(last-first)
 	f.deadline = f.start.Add(router.cfg.Timeout + 2*extra + router.distanceAllowance(&b.Ops[first]))
 	if cap(f.completed) < last-first {
@@ -106,8 +115,8 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 			pendingOps = append(pendingOps, i)
 		}
 	}
-	for round := 0; len(pendingOps) > 0; round++ {
-		pendingOps = f.runRound(pendingOps, round)
+	for pass := 0; len(pendingOps) > 0; pass++ {
+		pendingOps = f.runPass(pendingOps, pass)
 	}
 	if elapsed := time.Since(f.start); elapsed >= router.cfg.SlowLog.Threshold() && !f.isHedge {
 		f.logSlowBatch(first, last, elapsed)
@@ -133,7 +142,9 @@ const maxPooledBuffers = 2 << 20
 // reset clears the fanout for reuse. All calls have completed, so the groups are reusable too.
 func (f *fanout) reset() {
 	for _, gr := range f.groups {
-		gr.ops, gr.Err, gr.isProbe = gr.ops[:0], nil, false
+		gr.ops = gr.ops[:0]
+		gr.Err = nil
+		gr.isProbe = false
 		f.freeGroups = append(f.freeGroups, gr)
 	}
 	clear(f.groups)
@@ -145,7 +156,14 @@ func (f *fanout) reset() {
 		f.freeGroups = nil
 	}
 	clear(f.known)
-	*f = fanout{known: f.known[:0], groups: f.groups[:0], freeGroups: f.freeGroups, completed: f.completed, liveness: f.liveness[:0], hedgeTimer: f.hedgeTimer}
+	*f = fanout{
+		groups:     f.groups[:0],
+		freeGroups: f.freeGroups,
+		completed:  f.completed,
+		liveness:   f.liveness[:0],
+		known:      f.known[:0],
+		hedgeTimer: f.hedgeTimer,
+	}
 }
 
 func (f *fanout) newGroup(to unkai.NodeID) *group {
@@ -154,11 +172,12 @@ func (f *fanout) newGroup(to unkai.NodeID) *group {
 		return &group{fanout: f, to: to}
 	}
 	gr := f.freeGroups[last]
-	f.freeGroups, gr.to = slices.Delete(f.freeGroups, last, last+1), to
+	f.freeGroups = slices.Delete(f.freeGroups, last, last+1)
+	gr.to = to
 	return gr
 }
 
-// classifyNode returns a node's state. The result is stable within a round.
+// classifyNode returns a node's state. The result is stable within a pass.
 func (f *fanout) classifyNode(id unkai.NodeID) nodeState {
 	for _, j := range f.liveness {
 		if j.id == id {
@@ -170,6 +189,7 @@ func (f *fanout) classifyNode(id unkai.NodeID) nodeState {
 	return j.state
 }
 
+// markTried records that a node could not run operation i, so that the next pass picks another.
 func (f *fanout) markTried(i int, node unkai.NodeID) {
 	if f.tried == nil {
 		f.tried = map[int][]unkai.NodeID{}
@@ -181,7 +201,8 @@ func (f *fanout) markTried(i int, node unkai.NodeID) {
 }
 
 const (
-	maxRounds = 32
+	// maxPasses limits the retries of a batch that has time left.
+	maxPasses = 32
 	// These bound the exponential backoff while waiting for a newer topology.
 	minTopologyBackoff = time.Millisecond
 	maxTopologyBackoff = 64 * time.Millisecond
@@ -190,8 +211,12 @@ const (
 // shouldAwaitTopology reports whether to retry operation i after every candidate node has
 // redirected it. In that case this node or the others have an outdated topology, or the coordinator is
 // connected but does not serve yet.
-func (f *fanout) shouldAwaitTopology(i, round int) bool {
-	return !f.isHedge && len(f.tried[i]) > 0 && shouldReroute(f.batch.Results[i]) && !lacksQuorum(f.batch.Results[i]) && round < maxRounds && time.Now().Before(f.deadline)
+func (f *fanout) shouldAwaitTopology(i, pass int) bool {
+	if f.isHedge || len(f.tried[i]) == 0 {
+		return false
+	}
+	wasRedirected := shouldReroute(f.batch.Results[i]) && !lacksQuorum(f.batch.Results[i])
+	return wasRedirected && pass < maxPasses && time.Now().Before(f.deadline)
 }
 
 // isOvertaken reports whether a later write of the same key may have been applied. Retrying
@@ -200,8 +225,10 @@ func (f *fanout) isOvertaken(i int) bool {
 	op := &f.batch.Ops[i]
 	for j := i + 1; j < len(f.batch.Results); j++ {
 		later := &f.batch.Ops[j]
-		if bytes.Equal(op.Key, later.Key) && !command.IsReadOnly(later) && f.batch.Results[j].Status != unkai.Unanswered &&
-			f.batch.Results[j].Status != unkai.Failed {
+		if !bytes.Equal(op.Key, later.Key) || command.IsReadOnly(later) {
+			continue
+		}
+		if status := f.batch.Results[j].Status; status != unkai.Unanswered && status != unkai.Failed {
 			return true
 		}
 	}
@@ -232,7 +259,7 @@ func (f *fanout) repeatReads(gr *group, i int, pendingOps []int) {
 	}
 }
 
-// isInGroup reports whether the current round already sends operation i.
+// isInGroup reports whether the current pass already sends operation i.
 func (f *fanout) isInGroup(i int) bool {
 	return slices.ContainsFunc(f.groups, func(gr *group) bool { return slices.Contains(gr.ops, i) })
 }
@@ -261,39 +288,51 @@ func (f *fanout) pickNode(top *topology.View, i int) unkai.NodeID {
 	}
 }
 
-// runRound sends each operation to one node, waits for the results, and returns the operations that
-// must be sent again.
-func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
-	router := f.router
-	top := router.cfg.Topology()
+// shouldGiveUp reports whether operation i has no usable node, pass or time left. node is the next node to
+// try, or 0.
+func (f *fanout) shouldGiveUp(i int, node unkai.NodeID, pass int) bool {
+	if node == 0 {
+		return true
+	}
+	res := &f.batch.Results[i]
+	needsLiveNode := lacksQuorum(*res) || res.Status == unkai.InDoubt
+	if needsLiveNode && f.classifyNode(node) == nodeDown {
+		return true
+	}
+	if pass > maxPasses {
+		return true
+	}
+	return pass > 0 && laterOf(time.Now(), f.notBefore).After(f.deadline)
+}
+
+// groupOps starts a pass, and fills f.groups. An operation that joins no group keeps its last result.
+// groupOps returns the operations that wait for a newer topology.
+func (f *fanout) groupOps(top *topology.View, pendingOps []int, pass int) (postponed []int) {
 	clear(f.groups)
-	f.groups, f.liveness = f.groups[:0], f.liveness[:0]
-	var localGroup *group
-	// Group the operations by node. An operation that joins no group keeps its last result.
+	f.groups = f.groups[:0]
+	f.liveness = f.liveness[:0]
 	for _, i := range pendingOps {
-		inDoubt := f.batch.Results[i].Status == unkai.InDoubt
-		isRetry := round > 0 || f.batch.Results[i].Status != unkai.Unanswered
+		res := &f.batch.Results[i]
+		isRetry := pass > 0 || res.Status != unkai.Unanswered
 		if isRetry && !f.readOnly && f.isOvertaken(i) {
-			if f.batch.Results[i].Status == unkai.Unanswered { // It missed its deadline; see handleResult
-				f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrRequestExpired}
+			if res.Status == unkai.Unanswered { // It missed its deadline; see handleResult
+				*res = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrRequestExpired}
 			}
 			continue
 		}
 		node := f.pickNode(top, i)
-		if node == 0 && f.shouldAwaitTopology(i, round) {
+		if node == 0 && f.shouldAwaitTopology(i, pass) {
 			delete(f.tried, i)
 			f.batch.Ops[i].NoRedirect = f.backoff > 0 || !f.readOnly // A handover may explain the first pass
-			remaining = append(remaining, i)
+			postponed = append(postponed, i)
 			continue
 		}
 		if f.isFullEverywhere(top, i, node) {
 			continue
 		}
-		noQuorum := lacksQuorum(f.batch.Results[i])
-		// Give up if no usable node, round or time is left.
-		if node == 0 || (noQuorum || inDoubt) && f.classifyNode(node) == nodeDown || round > maxRounds || round > 0 && laterOf(time.Now(), f.notBefore).After(f.deadline) {
-			if !noQuorum && (f.batch.Results[i].Status == unkai.Unanswered || shouldReroute(f.batch.Results[i])) {
-				f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: errNoReplica}
+		if f.shouldGiveUp(i, node, pass) {
+			if !lacksQuorum(*res) && (res.Status == unkai.Unanswered || shouldReroute(*res)) {
+				*res = unkai.Result{Status: unkai.Failed, Err: errNoReplica}
 			}
 			continue
 		}
@@ -307,11 +346,21 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 			f.repeatReads(f.groups[k], i, pendingOps)
 		}
 	}
+	return postponed
+}
+
+// runPass sends each operation to one node, waits for the results, and returns the operations that
+// must be sent again.
+func (f *fanout) runPass(pendingOps []int, pass int) (remaining []int) {
+	router := f.router
+	top := router.cfg.Topology()
+	remaining = f.groupOps(top, pendingOps, pass)
+	awaitTopology := len(remaining) > 0
 	if !f.notBefore.IsZero() && len(f.groups) > 0 {
 		time.Sleep(time.Until(f.notBefore))
 	}
 	// Send the remote groups first, so that they run concurrently with the local one.
-	awaitTopology := len(remaining) > 0
+	var localGroup *group
 	waiting := 0
 	for _, gr := range f.groups {
 		gr.sortOps(top)
@@ -331,7 +380,8 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 	}
 	for waiting > 0 {
 		gr, answered := f.awaitGroup()
-		if waiting -= answered; gr == nil {
+		waiting -= answered
+		if gr == nil {
 			continue
 		}
 		f.lastCompleted = gr
@@ -353,7 +403,8 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 // runLocally runs the group's operations on this node's coordinator, and returns those that must be
 // sent again.
 func (gr *group) runLocally() (remaining []int) {
-	f, b, top := gr.fanout, &gr.local, gr.fanout.router.cfg.Topology()
+	f, b := gr.fanout, &gr.local
+	top := f.router.cfg.Topology()
 	for _, i := range gr.ops {
 		op := b.Add()
 		*op = f.batch.Ops[i]
@@ -371,9 +422,13 @@ func (gr *group) runLocally() (remaining []int) {
 	return remaining
 }
 
+// sendRequest starts the group's call. If a write needs a deadline and the node's clock is unknown, it sends
+// a clock probe instead, and the caller sends the group again after the response.
 func (gr *group) sendRequest() {
-	gr.Kind, gr.Done = peer.MsgOperations, gr
-	gr.Body, gr.sentAt = append(gr.Body[:0], wireVersion), time.Now()
+	gr.Kind = peer.MsgOperations
+	gr.Done = gr
+	gr.Body = append(gr.Body[:0], wireVersion)
+	gr.sentAt = time.Now()
 	gr.Timeout = max(gr.fanout.deadline.Sub(gr.sentAt), time.Millisecond)
 	top := gr.fanout.router.cfg.Topology()
 	var deadline timestamp
@@ -385,7 +440,8 @@ func (gr *group) sendRequest() {
 		op := &gr.fanout.batch.Ops[i]
 		if len(op.Beside) > 0 && !top.Locate(op).IsEventual { // A strong key has no siblings
 			single := *op
-			single.Beside, op = nil, &single
+			single.Beside = nil
+			op = &single
 		}
 		if version := gr.fanout.readKnownValue(top, i); !version.IsZero() {
 			known := *op
@@ -398,7 +454,8 @@ func (gr *group) sendRequest() {
 		}
 		if gr.expiresAt.IsZero() {
 			if !wasProbe && !gr.fanout.router.knowsClock(gr.to, maxClockAge) {
-				gr.Body, gr.isProbe = appendClockProbe(gr.Body[:0]), true
+				gr.Body = appendClockProbe(gr.Body[:0])
+				gr.isProbe = true
 				break
 			}
 			deadline, gr.expiresAt = gr.requestDeadline(top.Locate(op))
@@ -411,7 +468,7 @@ func (gr *group) sendRequest() {
 }
 
 // readResponse processes the node's response. more reports that the response was partial, so the
-// group must be sent again. retry lists the operations for the next round.
+// group must be sent again. retry lists the operations for the next pass.
 func (gr *group) readResponse() (more bool, retry []int) {
 	f := gr.fanout
 	if gr.Err != nil {
@@ -470,7 +527,8 @@ func (gr *group) readResponse() (more bool, retry []int) {
 // that certainly had no effect or are safe to repeat. An earlier result from a coordinator takes
 // precedence over the network error.
 func (f *fanout) handleCallFailure(gr *group) (retry []int) {
-	mayHaveExecuted, err := !gr.isProbe && peer.MayHaveExecuted(gr.Err), fmt.Errorf("node %v: %w", gr.to, gr.Err)
+	mayHaveExecuted := !gr.isProbe && peer.MayHaveExecuted(gr.Err)
+	err := fmt.Errorf("node %v: %w", gr.to, gr.Err)
 	if mayHaveExecuted && !gr.expiresAt.IsZero() {
 		f.notBefore = laterOf(f.notBefore, gr.expiresAt.Add(replica.ExtraTimeout(len(gr.Body))))
 	}

@@ -85,7 +85,8 @@ func (f *fanout) awaitGroup() (gr *group, answered int) {
 		if hedgeDue != nil {
 			f.hedgeTimer.Stop()
 		}
-		if gr.cancelHedges(); !gr.abandoned {
+		gr.cancelHedges()
+		if !gr.abandoned {
 			return gr, 0
 		}
 	}
@@ -148,9 +149,13 @@ func (f *fanout) hedgeDueGroups() (answered int) {
 	for k, gr := range due {
 		results := reads.Results[:len(gr.ops)]
 		reads.Results = reads.Results[len(gr.ops):]
-		d, connected := f.router.cfg.Network.Silence(gr.to)
+		silence, connected := f.router.cfg.Network.Silence(gr.to)
 		failed := slices.ContainsFunc(results, func(res unkai.Result) bool { return res.Err != nil && !isDeferred(res) })
-		if failed || delays[k] > 0 && connected && d < max(delays[k], time.Since(start)) {
+		if failed {
+			continue
+		}
+		mustBeSilent := delays[k] > 0 && connected
+		if mustBeSilent && silence < max(delays[k], time.Since(start)) {
 			continue
 		}
 		for j, i := range gr.ops {
@@ -161,7 +166,8 @@ func (f *fanout) hedgeDueGroups() (answered int) {
 		}
 		f.lastCompleted = gr // The slow log names the node that caused the wait
 		gr.cancelHedges()
-		gr.abandoned, f.hasAbandonedCalls = true, true
+		gr.abandoned = true
+		f.hasAbandonedCalls = true
 		answered++
 	}
 	return answered

@@ -23,7 +23,7 @@ type ValueSource interface {
 
 // knownValue is a raw value from the local replica. It aliases the batch's buffer.
 type knownValue struct {
-	op      int
+	op      int // Index in the batch
 	version replica.Version
 	raw     []byte
 }
@@ -38,7 +38,8 @@ func (f *fanout) findKnownValue(i int) *knownValue {
 // readKnownValue returns the version to send with operation i, or the zero Version. It reads the local
 // replica at most once for each operation.
 func (f *fanout) readKnownValue(top *topology.View, i int) replica.Version {
-	b, op, cfg := f.batch, &f.batch.Ops[i], &f.router.cfg
+	b, cfg := f.batch, &f.router.cfg
+	op := &b.Ops[i]
 	if cfg.Replica == nil || !returnsValue(op) || command.IsReadOnly(op) {
 		return replica.Version{}
 	}

@@ -30,9 +30,10 @@ func (r *Router) classifyNode(id unkai.NodeID) nodeState {
 // slow one. Without a live replica, a strong key goes to one that appears down, and an always-writable
 // key to a fallback node.
 func (r *Router) pickNode(top *topology.View, op *unkai.Op, tried []unkai.NodeID, readOnly bool, classify func(unkai.NodeID) nodeState) unkai.NodeID {
-	place, worst := top.Locate(op), nodeHealthy
+	place, worst := top.Locate(op), nodeHealthy // usable accepts states up to worst
 	usable := func(id unkai.NodeID) bool { return !slices.Contains(tried, id) && classify(id) <= worst }
-	if readOnly && !place.IsEventual && len(tried) == 0 && slices.Contains(place.Route.CurrentReplicas(), r.cfg.Self) {
+	isFirstStrongRead := readOnly && !place.IsEventual && len(tried) == 0
+	if isFirstStrongRead && slices.Contains(place.Route.CurrentReplicas(), r.cfg.Self) {
 		return r.cfg.Self
 	}
 	for ; worst < nodeDown; worst++ {

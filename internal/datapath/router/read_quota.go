@@ -60,16 +60,18 @@ func (r *Router) assignQuotas(top *topology.View, c *admission.Client, b *unkai.
 		if maxValue := r.cfg.Gate.MaxValue(); isAlone && allowance >= maxValue && c.TryReserve(maxValue) {
 			return 1
 		}
-		if allowance = min(max(allowance, admission.FreeBytes), cmp.Or(b.Room, window)); !c.TryReserve(allowance) {
+		allowance = min(max(allowance, admission.FreeBytes), cmp.Or(b.Room, window))
+		if !c.TryReserve(allowance) {
 			allowance = admission.FreeBytes
 		}
 		share = max(allowance/reads, 1)
 	}
+	// Below feature level 8, only a plain read that no write of its key follows can be deferred.
 	defersAll := top.SupportsDeferredWrites() || r.isSingleNode(top)
 	for i := range ops {
 		switch op := &ops[i]; {
 		case !loadsValue(op):
-		case defersAll || top.SupportsReadQuotas() && command.IsReadOnly(op) && !command.WritesKey(ops[i+1:], op.Key):
+		case defersAll, top.SupportsReadQuotas() && command.IsReadOnly(op) && !command.WritesKey(ops[i+1:], op.Key):
 			op.Quota = cmp.Or(op.Quota, share)
 		case returnsValue(op) && !c.TryReserve(r.cfg.Gate.MaxValue()): // An older node returns any value
 			return i
@@ -128,6 +130,7 @@ func releaseResults(b *unkai.Batch, isNew func(i int) bool) {
 	b.Held = slices.Delete(b.Held, 0, done)
 }
 
+// copyValues replaces each value of res by the result of copyValue.
 func copyValues(res *unkai.Result, copyValue func([]byte) []byte) {
 	res.Item.Value = copyValue(res.Item.Value)
 	for i := range res.Siblings {
@@ -141,7 +144,7 @@ func keepKeyOrder(ops []unkai.Op, results []unkai.Result) {
 	if !slices.ContainsFunc(results, func(res unkai.Result) bool { return res.Status != unkai.Failed }) {
 		return
 	}
-	repeated := map[string][]int{}
+	repeated := map[string][]int{} // Per key: the operations so far that must be repeated
 	for i := range results {
 		switch earlier := repeated[string(ops[i].Key)]; {
 		case mustRepeat(results[i]):

@@ -9,6 +9,9 @@ import (
 	"unkai/internal/store"
 )
 
+// A full store may hold expired records that the sweeper has not removed yet. The dispatcher has them
+// removed when the store rejects a write, and retries the write before the client sees the error.
+
 // quotaError is an error that matches store.ErrFull although the store may have space.
 type quotaError interface {
 	error
@@ -57,10 +60,13 @@ func appendRetryable(indexes []int, b *unkai.Batch, first int) []int {
 	if first == len(b.Results) {
 		return indexes
 	}
-	firstAllowed, followsRead := map[string]int{}, map[string]bool{} // Per key
+	firstAllowed := map[string]int{} // Per key: the lowest index that may be retried
+	followsRead := map[string]bool{} // Per key: its previous operation is a read
 	for i := first; i < len(b.Results); i++ {
 		key, isRead := string(b.Ops[i].Key), command.IsReadOnly(&b.Ops[i])
-		if isRead && followsRead[key] || !isRead && !isRejectedAsFull(&b.Results[i]) {
+		isSecondRead := isRead && followsRead[key]
+		isOvertakingWrite := !isRead && !isRejectedAsFull(&b.Results[i])
+		if isSecondRead || isOvertakingWrite {
 			firstAllowed[key] = i + 1
 		}
 		followsRead[key] = isRead
@@ -68,7 +74,8 @@ func appendRetryable(indexes []int, b *unkai.Batch, first int) []int {
 	retried := map[string]bool{}
 	indexes = slices.Grow(indexes, len(b.Results)-first)
 	for i := first; i < len(b.Results); i++ {
-		if key := string(b.Ops[i].Key); i >= firstAllowed[key] && (retried[key] || isRejectedAsFull(&b.Results[i])) {
+		key := string(b.Ops[i].Key)
+		if i >= firstAllowed[key] && (retried[key] || isRejectedAsFull(&b.Results[i])) {
 			retried[key] = true
 			indexes = append(indexes, i)
 		}

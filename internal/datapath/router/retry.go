@@ -25,7 +25,8 @@ func isRetryable(top *topology.View, op *unkai.Op) bool {
 // can be retried once the first node can no longer start it. The client is still waiting, so the
 // retry may be ordered after other clients' writes.
 func needsDeadline(top *topology.View, op *unkai.Op) bool {
-	return (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate && top.Locate(op).IsEventual
+	isPlainWrite := (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate
+	return isPlainWrite && top.Locate(op).IsEventual
 }
 
 // isAtMostOnce reports whether op takes effect at most once, however often it is sent. That holds
@@ -33,7 +34,8 @@ func needsDeadline(top *topology.View, op *unkai.Op) bool {
 func isAtMostOnce(top *topology.View, op *unkai.Op) bool {
 	switch op.Kind {
 	case unkai.Set, unkai.Append, unkai.Prepend, unkai.Increment, unkai.Decrement, unkai.Delete:
-		return op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate && coordinator.IsGeneratedCAS(top, op.CAS)
+		isPlainSwap := op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate
+		return isPlainSwap && coordinator.IsGeneratedCAS(top, op.CAS)
 	}
 	return false
 }

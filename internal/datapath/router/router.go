@@ -26,10 +26,10 @@ type Coordinator interface{ Do(*unkai.Batch) }
 // shared.
 type Router struct {
 	cfg         Config
-	classify    func(unkai.NodeID) nodeState
+	classify    func(unkai.NodeID) nodeState // classifyNode, bound once
 	failures    failureHistory
-	forwarded   atomic.Int64
-	retried     atomic.Int64
+	forwarded   atomic.Int64 // See Stats
+	retried     atomic.Int64 // See Stats
 	stopped     atomic.Bool
 	fanouts     sync.Pool              // *fanout
 	clients     sync.Pool              // *admission.Client, for batches without a sender
@@ -130,10 +130,12 @@ const maxRequeues = 2
 
 // admitBatch runs slices of b as the gate admits them, until the first pending operation has a result.
 func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
-	gate, first, values := r.cfg.Gate, len(b.Results), b.Values
+	gate := r.cfg.Gate
+	first, values := len(b.Results), b.Values
 	for requeues := 0; len(b.Results) == first; {
-		if len(b.Held) > 0 && !isDeferred(b.Held[0]) {
-			if requeues++; requeues > maxRequeues {
+		if len(b.Held) > 0 && !isDeferred(b.Held[0]) { // Its coordinator was overloaded
+			requeues++
+			if requeues > maxRequeues {
 				b.Reject(b.Held[0].Err)
 				return
 			}
@@ -146,7 +148,8 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
 		var repeated []int
 		gate.Clients.Run(c, b, 0, func(b *unkai.Batch) {
 			resetOps(b)
-			if top := r.cfg.Topology(); n > 0 {
+			top := r.cfg.Topology()
+			if n > 0 {
 				repeated = r.repeatOps(top, c, b, min(n, len(b.Ops)-first), bytes)
 			} else {
 				r.runWithinQuotas(top, c, b)
@@ -189,7 +192,11 @@ func (r *Router) Distance(key []byte) time.Duration {
 // many such keys.
 func (r *Router) IsDistant(key []byte) bool {
 	top := r.cfg.Topology()
-	return r.cfg.Network != nil && top.SupportsReadQuotas() && !distance.IsSimilar(0, r.farthestReplica(top.LocateKey(key, new(unkai.Placement))))
+	if r.cfg.Network == nil || !top.SupportsReadQuotas() {
+		return false
+	}
+	roundTrip := r.farthestReplica(top.LocateKey(key, new(unkai.Placement)))
+	return !distance.IsSimilar(0, roundTrip)
 }
 
 // farthestReplica returns the round trip to the farthest replica of a key.

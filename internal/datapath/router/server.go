@@ -21,20 +21,21 @@ type Server struct {
 	local      Coordinator
 	storedSize func(key []byte) int
 	clock      localClock
-	queue      chan *peer.Request
+	queue      chan *peer.Request // Unbuffered, so only an idle worker takes a request
 	workers    atomic.Int64
-	stop       chan struct{}
+	stop       chan struct{} // Closed when draining is set
 	running    sync.WaitGroup
 
-	mu       sync.Mutex // Guards the fields below, and running.Go
-	draining bool       // No new worker starts
-	closed   bool       // New requests are rejected
-	held     []*peer.Request
+	mu       sync.Mutex      // Guards the fields below, and running.Go
+	draining bool            // No new worker starts
+	closed   bool            // New requests are rejected
+	held     []*peer.Request // Arrived after Drain and before Close
 }
 
 const (
 	// maxWorkers limits the forwarded batches that run concurrently.
-	maxWorkers        = 4096
+	maxWorkers = 4096
+	// workerIdleTimeout is how long a worker waits for another request before it exits.
 	workerIdleTimeout = 10 * time.Second
 	// maxIdleBuffer limits the bytes that an idle worker retains.
 	maxIdleBuffer = 32 << 10
@@ -113,6 +114,7 @@ func (s *Server) Close() {
 	s.Drain(context.Background())
 }
 
+// runWorker handles req, and then requests from s.queue until it is idle or the server drains.
 func (s *Server) runWorker(req *peer.Request) {
 	defer s.workers.Add(-1)
 	var b unkai.Batch
@@ -123,8 +125,9 @@ func (s *Server) runWorker(req *peer.Request) {
 	for {
 		hasLargeValue := len(req.Body) > maxIdleBuffer // The operations refer to it
 		reply = s.handleRequest(c, req, &b, reply[:0])
-		c.Reset()                                                            // The peer's queue now counts the reply
-		if max(cap(reply), cap(b.Values)) > maxIdleBuffer || hasLargeValue { // A reply omits deferred values
+		c.Reset() // The peer's queue now counts the reply
+		// A reply omits deferred values, so b.Values can be larger.
+		if max(cap(reply), cap(b.Values)) > maxIdleBuffer || hasLargeValue {
 			reply, b = nil, unkai.Batch{}
 		}
 		idle.Reset(workerIdleTimeout)
@@ -180,19 +183,23 @@ func (s *Server) runSlices(c *admission.Client, req *peer.Request, b *unkai.Batc
 // would otherwise pile up in its queue.
 func (s *Server) awaitMemory(c *admission.Client, req *peer.Request, ops []unkai.Op, deadline time.Duration) (n int, ok bool) {
 	for {
+		// Look up the real sizes only if the account cannot spare the largest possible ones.
 		n, bytes := measureValues(ops, func([]byte) int { return s.gate.MaxValue() })
 		if n < len(ops) || !c.TryReserve(bytes) {
-			if n, bytes = measureValues(ops, s.storedSize); !s.gate.Reserve(c, bytes, deadline-coordinator.Uptime()) {
+			n, bytes = measureValues(ops, s.storedSize)
+			if !s.gate.Reserve(c, bytes, deadline-coordinator.Uptime()) {
 				return 0, false
 			}
 		}
 		if !req.IsCongested() {
 			return n, true
 		}
-		for c.HoldValues(0); req.IsCongested(); time.Sleep(congestionPollInterval) {
+		c.HoldValues(0) // Release the reservation during the wait
+		for req.IsCongested() {
 			if coordinator.Uptime() > deadline {
 				return 0, false
 			}
+			time.Sleep(congestionPollInterval)
 		}
 	}
 }
@@ -231,6 +238,7 @@ func (s *sender) Host() string {
 func (*sender) ExpectsReplies() bool { return true }
 func (*sender) HasClosed() bool      { return false }
 
+// appendResults appends the response to b. The result of an operation with a deadline has a timestamp.
 func (s *Server) appendResults(reply []byte, b *unkai.Batch) []byte {
 	reply = append(reply, wireVersion)
 	for i := range b.Results {

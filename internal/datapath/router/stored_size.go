@@ -19,11 +19,12 @@ func (d *Dispatcher) findOversized(ops []unkai.Op) (sizes map[int]int) {
 		return nil
 	}
 	top := d.Topology()
+	// A slot stands for all keys with the same low byte of the hash.
 	slotOf := func(op *unkai.Op) uint8 {
 		top.Locate(op)
 		return uint8(op.Placement.Hash)
 	}
-	var writesEnd [256]uint16 // By slot; a collision costs only a lookup
+	var writesEnd [256]uint16 // Per slot: 1 + the index of its last write. A collision costs only a lookup.
 	hasWrites := false
 	for i := range ops {
 		if !command.IsReadOnly(&ops[i]) {
@@ -35,20 +36,25 @@ func (d *Dispatcher) findOversized(ops []unkai.Op) (sizes map[int]int) {
 	if !hasWrites && !isTight && !top.HasEventualKeys() {
 		return nil
 	}
-	var keys map[string]bool
-	var written [256]int32 // The largest value so far by slot, which a later operation may read
+	var keys map[string]bool // Of the operations in sizes
+	var written [256]int32   // The largest value so far by slot, which a later operation may read
 	for i := range ops {
-		op, slot, size := &ops[i], slotOf(&ops[i]), 0
-		follows := keys[string(op.Key)]
-		mustComplete := op.Quota > 0 && (follows || i < int(writesEnd[slot]) || top.Locate(op).IsEventual)
-		if mustComplete || isTight && op.Quota > 0 {
+		op := &ops[i]
+		slot := slotOf(op)
+		followsOversized := keys[string(op.Key)]
+		writesOrPrecedesWrite := i < int(writesEnd[slot])
+		// mustComplete means that the coordinator cannot defer the operation once it has started.
+		mustComplete := op.Quota > 0 && (followsOversized || writesOrPrecedesWrite || top.Locate(op).IsEventual)
+		size := 0
+		if mustComplete || (isTight && op.Quota > 0) {
 			size = max(d.StoredSize(op.Key), int(written[slot]))
 		}
 		if op.Kind != command.Run {
 			written[slot] = max(written[slot], int32(len(op.Value)))
 		}
-		if !follows && size <= budget {
-			if budget -= size; mustComplete {
+		if !followsOversized && size <= budget {
+			budget -= size
+			if mustComplete {
 				op.Quota = 0
 			}
 			continue

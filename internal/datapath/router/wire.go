@@ -14,10 +14,14 @@ import (
 	"unkai/internal/store"
 )
 
+// This file encodes the requests that a router forwards to a coordinator (peer.MsgOperations), and their
+// responses. Nodes of different releases exchange them, so the order of fields and flags is fixed.
+
 // wireVersion is the first byte of a message, followed by operations or results. Most numbers are
 // varints, so an unset field costs one byte.
 const wireVersion = 1
 
+// The flags of an operation. Most stand for the field of unkai.Op with the same name.
 const (
 	flagCompare = 1 << iota
 	flagVivify
@@ -28,11 +32,11 @@ const (
 	flagMeta
 	flagNoValue
 	flagNoBump
-	flagSiblings // The first release ignores it and has no siblings
+	flagSiblings // Release 0.1.0 ignores it and has no siblings
 	flagDeadline // This flag and the next are for always-writable keys only
 	flagBeside
-	flagKept    // Releases without explicit terms ignore it; no value has such terms until Topology.SupportsExplicitTerms
-	flagAttempt // This flag and the next require feature level 4
+	flagRawValue // Op.Kept. Releases without explicit terms ignore it; no value has such terms until Topology.SupportsExplicitTerms
+	flagAttempt  // This flag and the next require feature level 4
 	flagQuota
 	flagEvict // This flag and the next require feature level 4
 	flagBackground
@@ -55,14 +59,32 @@ func flagIf(on bool, bit uint64) uint64 {
 	return 0
 }
 
+// opFlags returns the flags that each depend on one field of op.
+func opFlags(op *unkai.Op) uint64 {
+	return flagIf(op.Compare, flagCompare) |
+		flagIf(op.Vivify, flagVivify) |
+		flagIf(op.Retouch, flagRetouch) |
+		flagIf(op.RecacheLast, flagRecacheLast) |
+		flagIf(op.Invalidate, flagInvalidate) |
+		flagIf(op.DropValue, flagDropValue) |
+		flagIf(op.Meta, flagMeta) |
+		flagIf(op.NoValue, flagNoValue) |
+		flagIf(op.NoBump, flagNoBump) |
+		flagIf(op.Siblings, flagSiblings) |
+		flagIf(len(op.Beside) > 0, flagBeside) |
+		flagIf(op.Kept, flagRawValue) |
+		flagIf(op.Attempt != 0, flagAttempt) |
+		flagIf(op.Quota > 0, flagQuota) |
+		flagIf(op.Evict, flagEvict) |
+		flagIf(op.Background, flagBackground) |
+		flagIf(op.NoSize, flagNoSize) |
+		flagIf(op.NoRedirect, flagNoRedirect) |
+		flagIf(op.UnlessDeleted, flagUnlessDeleted)
+}
+
 // appendOp appends op. If hasDeadline is set, the receiver must start it within startWindow of ts.
 func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
-	flags := flagIf(op.Compare, flagCompare) | flagIf(op.Vivify, flagVivify) | flagIf(op.Retouch, flagRetouch) |
-		flagIf(op.RecacheLast, flagRecacheLast) | flagIf(op.Invalidate, flagInvalidate) | flagIf(op.DropValue, flagDropValue) |
-		flagIf(op.Meta, flagMeta) | flagIf(op.NoValue, flagNoValue) | flagIf(op.NoBump, flagNoBump) | flagIf(op.Siblings, flagSiblings) | flagIf(hasDeadline, flagDeadline) |
-		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Evict, flagEvict) | flagIf(op.Quota > 0, flagQuota) |
-		flagIf(op.Background, flagBackground) | flagIf(op.NoSize, flagNoSize) | flagIf(op.NoRedirect, flagNoRedirect)
-	flags |= flagIf(op.UnlessDeleted, flagUnlessDeleted)
+	flags := opFlags(op) | flagIf(hasDeadline, flagDeadline)
 	secondExpiry := op.VivifyExpiry
 	if op.DetectTouch || op.CompareExpiry {
 		flags |= flagIf(op.DetectTouch, flagDetectTouch) | flagIf(op.CompareExpiry, flagCompareExpiry)
@@ -102,15 +124,22 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.Kind = unkai.Kind(r.U8())
 	flags := r.Uvarint()
-	op.Key, op.Value = r.Bytes(), r.Bytes()
-	op.Flags, op.CAS, op.NewCAS = uint32(r.Uvarint()), r.Uvarint(), r.Uvarint()
-	op.Delta, op.Initial = r.Uvarint(), r.Uvarint()
+	op.Key = r.Bytes()
+	op.Value = r.Bytes()
+	op.Flags = uint32(r.Uvarint())
+	op.CAS = r.Uvarint()
+	op.NewCAS = r.Uvarint()
+	op.Delta = r.Uvarint()
+	op.Initial = r.Uvarint()
 	if flags&flagKnownVersion != 0 && op.Kind == unkai.Get && op.Delta != 0 {
 		op.KnownBallot, op.KnownEpoch = unkai.Ballot(op.Delta), unkai.Epoch(op.Initial)
 		op.Delta, op.Initial = 0, 0
 	}
-	op.Expiry, op.VivifyExpiry, op.Recache = r.Varint(), r.Varint(), r.Varint()
-	op.DetectTouch, op.CompareExpiry = flags&flagDetectTouch != 0, flags&flagCompareExpiry != 0
+	op.Expiry = r.Varint()
+	op.VivifyExpiry = r.Varint()
+	op.Recache = r.Varint()
+	op.DetectTouch = flags&flagDetectTouch != 0
+	op.CompareExpiry = flags&flagCompareExpiry != 0
 	if op.DetectTouch || op.CompareExpiry {
 		op.ReadExpiry, op.VivifyExpiry = op.VivifyExpiry, 0
 	}
@@ -126,22 +155,43 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	if flags&flagQuota != 0 {
 		op.Quota = int(min(r.Uvarint(), maxQuota))
 	}
-	op.Compare, op.Vivify, op.Retouch = flags&flagCompare != 0, flags&flagVivify != 0, flags&flagRetouch != 0
-	op.RecacheLast, op.Invalidate, op.DropValue = flags&flagRecacheLast != 0, flags&flagInvalidate != 0, flags&flagDropValue != 0
-	op.Meta, op.NoValue, op.NoBump = flags&flagMeta != 0, flags&flagNoValue != 0, flags&flagNoBump != 0
-	op.Siblings, op.Kept, op.Evict = flags&flagSiblings != 0, flags&flagKept != 0, flags&flagEvict != 0
+	op.Compare = flags&flagCompare != 0
+	op.Vivify = flags&flagVivify != 0
+	op.Retouch = flags&flagRetouch != 0
+	op.RecacheLast = flags&flagRecacheLast != 0
+	op.Invalidate = flags&flagInvalidate != 0
+	op.DropValue = flags&flagDropValue != 0
+	op.Meta = flags&flagMeta != 0
+	op.NoValue = flags&flagNoValue != 0
+	op.NoBump = flags&flagNoBump != 0
+	op.Siblings = flags&flagSiblings != 0
+	op.Kept = flags&flagRawValue != 0
+	op.Evict = flags&flagEvict != 0
 	op.UnlessDeleted = flags&flagUnlessDeleted != 0
 	op.NoSize = flags&flagNoSize != 0
 	op.NoRedirect = flags&flagNoRedirect != 0
 	op.Background = flags&flagBackground != 0
-	if op.Kind > command.Run || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside ||
-		op.Quota > 0 && !command.IsReadOnly(op) && !loadsValue(op) {
+	if !isWellFormed(op) {
 		r.Fail()
 	}
 }
 
+// isWellFormed reports whether a router can have sent op.
+func isWellFormed(op *unkai.Op) bool {
+	if op.Kind > command.Run || len(op.Key) == 0 {
+		return false
+	}
+	if len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside {
+		return false
+	}
+	hasQuota := op.Quota > 0
+	return !hasQuota || command.IsReadOnly(op) || loadsValue(op)
+}
+
+// maxOps limits the operations in one request, and so the memory that its decoding takes.
 const maxOps = 1024
 
+// readOps appends the operations of a request to b.
 func readOps(msg []byte, b *unkai.Batch, c localClock) error {
 	r := wire.NewReader(msg)
 	if r.U8() != wireVersion {
@@ -160,6 +210,7 @@ func readOps(msg []byte, b *unkai.Batch, c localClock) error {
 	return nil
 }
 
+// The flags of a result.
 const (
 	flagStale = 1 << iota
 	flagWonItem
@@ -201,9 +252,17 @@ const maxErrorText = 200
 
 // appendResult appends res, and ts unless it is 0.
 func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
-	flags := flagIf(res.Item.Stale, flagStale) | flagIf(res.Item.Won, flagWonItem) | flagIf(res.Created, flagCreated) |
-		flagIf(res.Won, flagWon) | flagIf(res.WonBefore, flagWonBefore) | flagIf(res.Fetched, flagFetched) | flagIf(res.Err != nil, flagError) |
-		flagIf(res.Flushed, flagFlushed) | flagIf(len(res.Siblings) > 0, flagHasSiblings) | flagIf(ts != 0, flagTimestamp) | flagIf(res.Noted, flagSlowLogged) |
+	flags := flagIf(res.Item.Stale, flagStale) |
+		flagIf(res.Item.Won, flagWonItem) |
+		flagIf(res.Created, flagCreated) |
+		flagIf(res.Won, flagWon) |
+		flagIf(res.WonBefore, flagWonBefore) |
+		flagIf(res.Fetched, flagFetched) |
+		flagIf(res.Err != nil, flagError) |
+		flagIf(res.Flushed, flagFlushed) |
+		flagIf(len(res.Siblings) > 0, flagHasSiblings) |
+		flagIf(ts != 0, flagTimestamp) |
+		flagIf(res.Noted, flagSlowLogged) |
 		flagIf(res.HasKnownValue, flagKnownValue)
 	if res.Err != nil {
 		for _, e := range errorFlags {
@@ -235,7 +294,8 @@ func appendSiblings(dst []byte, siblings []unkai.Item) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(siblings)))
 	for i := range siblings {
 		it := &siblings[i]
-		dst = binary.AppendUvarint(wire.AppendBytes(dst, it.Value), uint64(it.Flags))
+		dst = wire.AppendBytes(dst, it.Value)
+		dst = binary.AppendUvarint(dst, uint64(it.Flags))
 		dst = binary.AppendVarint(dst, it.Expiry)
 	}
 	return dst
@@ -243,7 +303,7 @@ func appendSiblings(dst []byte, siblings []unkai.Item) []byte {
 
 // readSiblings decodes a list of siblings, which all get the given CAS unique.
 func readSiblings(r *wire.Reader, cas uint64) []unkai.Item {
-	const minSiblingBytes = 3
+	const minSiblingBytes = 3 // One for each varint
 	n := r.Uvarint()
 	if n == 0 || n > uint64(r.Len()/minSiblingBytes) {
 		r.Fail()
@@ -264,20 +324,28 @@ func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 		res.Err = decodeError(string(r.Bytes()), flags)
 	}
 	res.Item.Value = r.Bytes()
-	res.Item.CAS, res.Item.Flags, res.Size = r.Uvarint(), uint32(r.Uvarint()), int(r.Uvarint())
-	res.Number, res.Accessed = r.Uvarint(), uint32(r.Uvarint())
-	res.Item.Expiry, res.ExpiryBefore = r.Varint(), r.Varint()
+	res.Item.CAS = r.Uvarint()
+	res.Item.Flags = uint32(r.Uvarint())
+	res.Size = int(r.Uvarint())
+	res.Number = r.Uvarint()
+	res.Accessed = uint32(r.Uvarint())
+	res.Item.Expiry = r.Varint()
+	res.ExpiryBefore = r.Varint()
 	if flags&flagHasSiblings != 0 {
 		res.Siblings = readSiblings(r, res.Item.CAS)
 	}
 	if flags&flagTimestamp != 0 {
 		ts = timestamp(r.Uvarint())
 	}
-	res.Item.Stale, res.Item.Won = flags&flagStale != 0, flags&flagWonItem != 0
-	res.Created, res.Won = flags&flagCreated != 0, flags&flagWon != 0
+	res.Item.Stale = flags&flagStale != 0
+	res.Item.Won = flags&flagWonItem != 0
+	res.Created = flags&flagCreated != 0
+	res.Won = flags&flagWon != 0
 	res.Noted = flags&flagSlowLogged != 0
 	res.HasKnownValue = flags&flagKnownValue != 0
-	res.WonBefore, res.Fetched, res.Flushed = flags&flagWonBefore != 0, flags&flagFetched != 0, flags&flagFlushed != 0
+	res.WonBefore = flags&flagWonBefore != 0
+	res.Fetched = flags&flagFetched != 0
+	res.Flushed = flags&flagFlushed != 0
 	failed := res.Status == unkai.Failed || res.Status == unkai.InDoubt
 	if res.Status == unkai.Unanswered || res.Status > unkai.InDoubt || failed != (res.Err != nil) {
 		r.Fail()
@@ -285,6 +353,7 @@ func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 	return ts
 }
 
+// decodeError returns an error with the given text that matches the errors in flags.
 func decodeError(text string, flags uint64) error {
 	err := errcode.New(errcode.InferFromPeer(text), text)
 	if flags&flagFull != 0 {

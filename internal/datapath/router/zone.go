@@ -26,7 +26,8 @@ func (r *Router) pickNearbyReplica(top *topology.View, route *topology.Route, us
 		}
 	}
 	nearest := distance.Nearest(route.Members, candidates, r.cfg.Network.RoundTrip)
-	return top.CoordinatorInZone("", route, func(id unkai.NodeID) bool { return nearest.Has(slices.Index(route.Members, id)) })
+	isNearest := func(id unkai.NodeID) bool { return nearest.Has(slices.Index(route.Members, id)) }
+	return top.CoordinatorInZone("", route, isNearest)
 }
 
 // ownZone returns the zone of this node. For a gateway it returns the nearest zone.
@@ -55,7 +56,8 @@ func (r *Router) updateNearestZone(top *topology.View) string {
 		if shortest == 0 || roundTrip < shortest {
 			zone, shortest = n.Zone, roundTrip
 		}
-		if previous != nil && n.Zone == *previous && (toPrevious == 0 || roundTrip < toPrevious) {
+		isInPrevious := previous != nil && n.Zone == *previous
+		if isInPrevious && (toPrevious == 0 || roundTrip < toPrevious) {
 			toPrevious = roundTrip
 		}
 	}
