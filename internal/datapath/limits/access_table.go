@@ -15,7 +15,8 @@ type access struct {
 const (
 	// tick is the resolution of access times. They wrap after 198 days, which only makes an unused
 	// key look young again.
-	tick     = 4 * time.Millisecond
+	tick = 4 * time.Millisecond
+	// maxReads is the largest count that fits into the 4 bits of an accessEntry.
 	maxReads = 15
 )
 
@@ -27,6 +28,7 @@ func (a access) merge(o access) access {
 	return access{idle: min(a.idle, o.idle), reads: min(a.reads+min(o.reads, maxReads), maxReads)}
 }
 
+// age returns the idle time in ticks. It is at least 1, so that a discount always has an effect.
 func (a access) age() float64 { return float64(a.idle) + 1 }
 
 // discountedAge makes a key age more slowly the more often it has been read.
@@ -38,6 +40,7 @@ type accessEntry uint64
 
 const tagBits = 28
 
+// tagOf returns the tag of a key, which stands for the key in the table and in AccessMethod.
 func tagOf(hash uint64) uint32 { return uint32(hash) & (1<<tagBits - 1) }
 
 func newAccessEntry(tag, now uint32, reads uint8) accessEntry {
@@ -46,6 +49,7 @@ func newAccessEntry(tag, now uint32, reads uint8) accessEntry {
 
 func (e accessEntry) tag() uint32 { return tagOf(uint64(e)) }
 
+// accessAt decodes e. now is the current time in ticks.
 func (e accessEntry) accessAt(now uint32) access {
 	if e == 0 {
 		return unknownAccess
@@ -94,8 +98,8 @@ func (s *accessSet) findColdest(now uint32) (slot *atomic.Uint64) {
 // accessTable records the accesses to cache keys on this replica. It is a set-associative table that
 // drops its coldest entries when it is full. It takes no lock, so concurrent updates may be lost.
 type accessTable struct {
-	sets      atomic.Pointer[[]accessSet]
-	displaced atomic.Int64 // Entries dropped since the table last grew
+	sets      atomic.Pointer[[]accessSet] // The length is a power of two
+	displaced atomic.Int64                // Entries dropped since the table last grew
 	started   time.Time
 }
 
@@ -105,6 +109,7 @@ func newAccessTable() *accessTable {
 	return t
 }
 
+// now returns the time in ticks. It starts at 1, so that no new entry is zero.
 func (t *accessTable) now() uint32 { return 1 + uint32(time.Since(t.started)/tick) }
 
 func (t *accessTable) setFor(tag uint32) *accessSet {
@@ -117,11 +122,13 @@ func (t *accessTable) recordAccess(tag uint32, reads uint8) {
 	set, now := t.setFor(tag), t.now()
 	slot, old := set.findEntry(tag)
 	if slot == nil {
-		if slot = set.findColdest(now); slot.Load() != 0 {
+		slot = set.findColdest(now)
+		if slot.Load() != 0 {
 			t.displaced.Add(1)
 		}
 	}
-	if next := newAccessEntry(tag, now, old.accessAt(now).reads+reads); next != old { // A hot key rarely dirties its cache line.
+	next := newAccessEntry(tag, now, old.accessAt(now).reads+reads)
+	if next != old { // A hot key rarely dirties its cache line.
 		slot.Store(uint64(next))
 	}
 }
@@ -142,14 +149,16 @@ func (t *accessTable) lookUp(tag, now uint32) access {
 func (t *accessTable) growIfCrowded(items int64) {
 	old := *t.sets.Load()
 	entries := int64(len(old) * setEntries)
-	if t.displaced.Load() < entries/128 || len(old) == maxSets || entries >= 2*items {
+	isCrowded := t.displaced.Load() >= entries/128
+	if !isCrowded || len(old) == maxSets || entries >= 2*items {
 		return
 	}
 	sets, now := make([]accessSet, 2*len(old)), t.now()
 	for i := range old {
 		for j := range old[i] {
 			if e := accessEntry(old[i][j].Load()); e != 0 {
-				sets[int(e.tag())&(len(sets)-1)].findColdest(now).Store(uint64(e))
+				set := &sets[int(e.tag())&(len(sets)-1)]
+				set.findColdest(now).Store(uint64(e))
 			}
 		}
 	}

@@ -11,10 +11,14 @@ import (
 
 // AccessMethod returns what a replica has recorded about some cache keys. The request has the 4-byte
 // tag of each key. The response has 4 bytes of idle time and 1 byte of reads for each. Integers are
-// little-endian. Earlier releases reject the request.
+// little-endian. Releases up to 0.3.0 reject the request.
 const AccessMethod rpc.Method[[]byte, []byte] = "cache_accesses"
 
-const tagSize, accessSize = 4, 5
+// The bytes per key in a request and in a response of AccessMethod.
+const (
+	tagSize    = 4
+	accessSize = 5
+)
 
 // OnRead implements replica.Observer.
 func (l *Limiter) OnRead(hash uint64, key []byte) {
@@ -47,10 +51,12 @@ func (l *Limiter) OnWrite(b unkai.Bucket, hash uint64, key []byte, rec store.Rec
 
 // ReportAccesses serves AccessMethod.
 func (l *Limiter) ReportAccesses(tags []byte) []byte {
-	out, now := make([]byte, 0, len(tags)/tagSize*accessSize), l.accesses.now()
+	out := make([]byte, 0, len(tags)/tagSize*accessSize)
+	now := l.accesses.now()
 	for ; len(tags) >= tagSize; tags = tags[tagSize:] {
 		a := l.accesses.lookUp(binary.LittleEndian.Uint32(tags), now)
-		out = append(binary.LittleEndian.AppendUint32(out, a.idle), a.reads)
+		out = binary.LittleEndian.AppendUint32(out, a.idle)
+		out = append(out, a.reads)
 	}
 	return out
 }

@@ -24,7 +24,8 @@ type backpressure struct {
 // updateRate sets the rate from a sample of the store. A full store rejects writes without a delay.
 func (b *backpressure) updateRate(s *store.Stats) {
 	var rate int64
-	if s.LimitBytes > 0 && !s.ReusesSpace && !s.Full && s.UsedBytes > fraction(s.LimitBytes, storeLow) {
+	isLimitedDisk := s.LimitBytes > 0 && !s.ReusesSpace
+	if isLimitedDisk && !s.Full && s.UsedBytes > fraction(s.LimitBytes, storeLow) {
 		rate = max(1, (s.LimitBytes-s.UsedBytes)/headroomSeconds)
 	}
 	b.rate.Store(rate)

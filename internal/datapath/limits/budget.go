@@ -19,9 +19,15 @@ const (
 	// The budget grows only if the store has not been above storeTight for stableTime. It is discarded
 	// once the store has been below storeLow for resetTime. Compactions cause brief peaks, and a budget
 	// that forgot them sooner would let the disk fill at each one.
-	stableTime, resetTime = time.Minute, 10 * time.Minute
+	stableTime = time.Minute
+	resetTime  = 10 * time.Minute
 	// evictionStep is the least that is evicted at a time, as a fraction of the capacity.
 	evictionStep = 0.01
+	// After each settleTime, the budget shrinks by a tenth if a disk is still full. It grows by a hundredth
+	// if the store is stable and at most growthMargin above storeHigh.
+	shrinkFactor = 0.9
+	growthFactor = 1.01
+	growthMargin = 0.02
 )
 
 // storeBudget decides how many bytes the caches may keep in a nearly full store.
@@ -38,9 +44,9 @@ type storeBudget struct {
 	hasRecovered bool
 	// floor is the least that the caches keep while a disk is continuously full, or 0.
 	floor      int64
-	evicting   bool // The caches have exceeded their budget and not yet returned to it
-	hasEvicted bool // Since adjustedAt
-	adjustedAt time.Time
+	evicting   bool      // The caches have exceeded their budget and not yet returned to it
+	hasEvicted bool      // Since adjustedAt
+	adjustedAt time.Time // When the budget was created or last corrected
 	// When the store was last above storeLow and storeTight.
 	aboveLowAt, tightAt time.Time
 	rejected, bytes     int64 // The previous values in store.Stats
@@ -52,7 +58,8 @@ type storeBudget struct {
 // computeExcess takes a sample of the store, and returns how many bytes must be evicted.
 func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes int64) int64 {
 	used, limit := float64(s.UsedBytes), float64(s.LimitBytes)
-	hasRejected, hasGrown := s.Rejected > b.rejected, s.Bytes > b.bytes
+	hasRejected := s.Rejected > b.rejected
+	hasGrown := s.Bytes > b.bytes
 	b.rejected, b.bytes = s.Rejected, s.Bytes
 	if s.Full || used >= storeLow*limit {
 		b.aboveLowAt = now
@@ -60,35 +67,17 @@ func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes in
 	if s.Full || used >= storeTight*limit {
 		b.tightAt = now
 	}
-	hasSpace := limit == 0 || used < limit/2 || now.Sub(b.aboveLowAt) >= resetTime || b.peakUsed == 0 && used < storeHigh*limit
-	if hasSpace && !s.Full || used == 0 {
+	if !b.isNeeded(now, s) {
 		*b = storeBudget{rejected: s.Rejected, bytes: s.Bytes}
 		return 0
 	}
 	if b.peakUsed == 0 {
 		b.adjustedAt = now
 	}
-	switch {
-	case used < storeHigh*limit:
-		b.hasRecovered = true
-	case b.hasRecovered && used >= storeTight*limit && !s.ReusesSpace:
-		// The disk is filling up again although the caches keep to their budget. The data needs more
-		// space than at the last peak, for example because newer values compress less.
-		b.peakUsed, b.peakData, b.hasRecovered = used, min(float64(s.Bytes), b.peakData*used/b.peakUsed), false
-	}
-	// Deletes can take new pages of memory too. That is no reason to evict until the data grows.
-	if used > b.peakUsed && (!s.ReusesSpace || hasGrown || b.peakUsed == 0) {
-		b.peakUsed, b.peakData = used, max(b.peakData, float64(s.Bytes))
-	}
+	b.recordPeak(s, hasGrown)
 	diskFull := s.Full && !s.ReusesSpace
 	if now.Sub(b.adjustedAt) >= settleTime {
-		switch {
-		case diskFull && cacheBytes > b.floor && b.floor > 0:
-			b.peakData *= 0.9
-		case b.hasEvicted && now.Sub(b.tightAt) >= stableTime && used < (storeHigh+0.02)*limit: // The estimate may include garbage.
-			b.peakData *= 1.01
-		}
-		b.adjustedAt, b.hasEvicted = now, false
+		b.correctEstimate(now, s, cacheBytes, diskFull)
 	}
 	capacity := limit * b.peakData / b.peakUsed
 	step := int64(evictionStep * capacity)
@@ -96,13 +85,64 @@ func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes in
 
 	// Free memory can be in slots of the wrong size. Only further eviction frees whole pages.
 	if s.ReusesSpace && hasRejected && !b.relieving {
-		b.relief, b.relieving = max(0, cacheBytes-max(step, 1)), true
+		b.relief = max(0, cacheBytes-max(step, 1))
+		b.relieving = true
 	}
-	if b.relieving = b.relieving && cacheBytes > b.relief; b.relieving {
+	b.relieving = b.relieving && cacheBytes > b.relief
+	if b.relieving {
 		excess = max(excess, cacheBytes-b.relief)
 	}
 	b.hasEvicted = b.hasEvicted || excess > 0
 	return excess
+}
+
+// isNeeded reports whether the store is full enough to create or keep a budget.
+func (b *storeBudget) isNeeded(now time.Time, s *store.Stats) bool {
+	used, limit := float64(s.UsedBytes), float64(s.LimitBytes)
+	switch {
+	case used == 0:
+		return false
+	case s.Full:
+		return true
+	case limit == 0, used < limit/2, now.Sub(b.aboveLowAt) >= resetTime:
+		return false
+	}
+	hasBudget := b.peakUsed != 0
+	return hasBudget || used >= storeHigh*limit
+}
+
+// recordPeak updates the ratio of the data to the space in use, if that space has reached a new peak.
+func (b *storeBudget) recordPeak(s *store.Stats, hasGrown bool) {
+	used, limit := float64(s.UsedBytes), float64(s.LimitBytes)
+	switch {
+	case used < storeHigh*limit:
+		b.hasRecovered = true
+	case b.hasRecovered && used >= storeTight*limit && !s.ReusesSpace:
+		// The disk is filling up again although the caches keep to their budget. The data needs more
+		// space than at the last peak, for example because newer values compress less.
+		b.peakData = min(float64(s.Bytes), b.peakData*used/b.peakUsed)
+		b.peakUsed = used
+		b.hasRecovered = false
+	}
+	// Deletes can take new pages of memory too. That is no reason to evict until the data grows.
+	if used > b.peakUsed && (!s.ReusesSpace || hasGrown || b.peakUsed == 0) {
+		b.peakUsed = used
+		b.peakData = max(b.peakData, float64(s.Bytes))
+	}
+}
+
+// correctEstimate shrinks the budget if a disk stays full, and lets it grow if the store has space to spare.
+func (b *storeBudget) correctEstimate(now time.Time, s *store.Stats, cacheBytes int64, diskFull bool) {
+	used, limit := float64(s.UsedBytes), float64(s.LimitBytes)
+	isStable := now.Sub(b.tightAt) >= stableTime && used < (storeHigh+growthMargin)*limit
+	switch {
+	case diskFull && cacheBytes > b.floor && b.floor > 0:
+		b.peakData *= shrinkFactor
+	case b.hasEvicted && isStable: // The estimate may include garbage.
+		b.peakData *= growthFactor
+	}
+	b.adjustedAt = now
+	b.hasEvicted = false
 }
 
 // computeOverBudget returns by how much the caches exceed the capacity that other data leaves.
@@ -122,8 +162,10 @@ func (b *storeBudget) computeOverBudget(capacity, others float64, cacheBytes int
 		}
 		allowed = max(allowed, b.floor)
 	}
+	// Eviction starts a margin above the allowed size, and continues down to that size.
 	margin := min(int64(evictionStep*capacity), allowed/4)
-	if b.evicting = cacheBytes > allowed && (b.evicting || cacheBytes > allowed+margin); !b.evicting {
+	b.evicting = cacheBytes > allowed && (b.evicting || cacheBytes > allowed+margin)
+	if !b.evicting {
 		return 0
 	}
 	return cacheBytes - allowed

@@ -1,9 +1,18 @@
 // Package limits enforces the limits of namespaces on one node, and evicts the keys of cache
-// namespaces. See docs/decisions/namespace-limits.md and docs/decisions/namespace-limits.md#choosing-the-keys-to-evict.
+// namespaces. See docs/decisions/namespace-limits.md.
 //
 // Limiter.Wrap attaches the limits to the operations that this node coordinates, and core/command
 // applies them. Limiter.Run deletes keys through the router, so an eviction is an ordinary
 // replicated delete on whichever node coordinates the key.
+//
+// # Terms
+//
+//   - A cache is a namespace whose keys may be evicted.
+//   - A node's share of a namespace is the part of its MaxBytes that corresponds to the node's buckets.
+//   - A target is something that can lack space: a namespace with MaxBytes, or the whole store.
+//   - A pass is one iteration of Limiter.Run. It removes at most one batch of keys from each target.
+//   - A victim is a key that a pass has chosen to remove (sampler.go).
+//   - The allowance is the number of bytes that clients may write before they wait for the next pass.
 //
 // # Invariants
 //

@@ -21,6 +21,7 @@ const (
 	pollInterval     = 100 * time.Millisecond
 	idlePollInterval = 5 * time.Second
 
+	// maxDeletesPerPass limits the victims of one target in one pass.
 	maxDeletesPerPass = 512
 	// tombstoneDelay is how long a pass waits for tombstones that a quorum has stored without this
 	// replica.
@@ -46,8 +47,8 @@ type target struct {
 	// Only Run uses these fields, except for sampler.known.
 	sampler           sampler
 	expiredPicker     expiredPicker
-	draining          bool // The namespace has exceeded namespaceHigh and not yet reached namespaceLow
-	failures, empties wait.Backoff
+	draining          bool         // The namespace has exceeded namespaceHigh and not yet reached namespaceLow
+	failures, empties wait.Backoff // After deletes that all failed, and after searches that found no key
 }
 
 func (t *target) isBackingOff() bool {
@@ -71,7 +72,8 @@ func (l *Limiter) Run(ctx context.Context) {
 		if busy {
 			continue
 		}
-		if timer.Reset(pollInterval); len(p.sized)+len(p.caches) == 0 {
+		timer.Reset(pollInterval)
+		if len(p.sized)+len(p.caches) == 0 {
 			timer.Reset(idlePollInterval)
 		}
 		l.wake.Wait(ctx.Done(), timer.C)
@@ -131,7 +133,7 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 	requested := t.requested.Swap(0)
 	if len(p.caches) == 0 {
 		l.budget = storeBudget{}
-		l.storeTight.Store(false)
+		l.isStoreTight.Store(false)
 		l.backpressure.rate.Store(0)
 		l.allowance.Store(unlimited)
 		return false
@@ -145,7 +147,8 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 	switch {
 	case busy:
 		var mayHaveMore bool
-		if freed, mayHaveMore = l.removeExpired(p, excess); !mayHaveMore {
+		freed, mayHaveMore = l.removeExpired(p, excess)
+		if !mayHaveMore {
 			freed += l.freeSpace(p, t, excess, search{matches: p.top.IsEvictable, hasWaitingWrites: requested > 0, now: l.cfg.Earliest()})
 		}
 	case requested > 0 && !t.isBackingOff():
@@ -154,13 +157,14 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 	if excess == 0 {
 		l.expiredBy = 0
 	}
-	tight := stats.Full || stats.LimitBytes > 0 && stats.UsedBytes > fraction(stats.LimitBytes, storeTight)
-	l.storeTight.Store(tight)
+	isAlmostFull := stats.LimitBytes > 0 && stats.UsedBytes > fraction(stats.LimitBytes, storeTight)
+	tight := stats.Full || isAlmostFull
+	l.isStoreTight.Store(tight)
 	switch {
 	case stats.LimitBytes == 0, tight && freed == 0:
 		l.allowance.Store(unlimited) // Waiting would not help.
 	case tight && freed < excess:
-		l.allowance.Store(freed / 2)
+		l.allowance.Store(freed / 2) // Eviction is behind, and must outpace the writers.
 	default:
 		l.allowance.Store(max(stats.LimitBytes-stats.UsedBytes, fraction(stats.LimitBytes, 1-storeTight)) / 4)
 	}
@@ -175,12 +179,13 @@ func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore
 		return 0, false
 	}
 	if l.expiredBy == 0 {
-		l.expiredBy, t.expiredPicker = l.cfg.Earliest(), expiredPicker{}
+		l.expiredBy = l.cfg.Earliest()
+		t.expiredPicker = expiredPicker{}
 	}
 	prevRetryAt := t.retryAt.Load()
 	freed = l.freeSpace(p, t, wanted, search{expiredOnly: true, now: l.expiredBy, matches: func([]byte) bool { return true }})
-	l.budget.relief += freed // This space counts toward the relief after a rejected write.
-	if t.retryAt.Load() == prevRetryAt {
+	l.budget.relief += freed             // This space counts toward the relief after a rejected write.
+	if t.retryAt.Load() == prevRetryAt { // freeSpace did not back off
 		return freed, true
 	}
 	l.expiredBy = 0 // The search has ended or failed.
@@ -200,7 +205,9 @@ func (l *Limiter) cacheBytes(p *plan) (total int64) {
 
 // completeSearch sets the fields that are the same for all targets.
 func (l *Limiter) completeSearch(p *plan, s *search) {
-	s.engine, s.top, s.buckets = l.cfg.Engine, p.top, p.buckets
+	s.engine = l.cfg.Engine
+	s.top = p.top
+	s.buckets = p.buckets
 	s.fetchAccesses = l.fetchAccesses
 	s.maxKnownBytes = maxKeySetBytes / (len(p.caches) + 1)
 }
@@ -212,7 +219,8 @@ func (l *Limiter) logSearchFailure(err error) {
 // freeSpace removes one batch of keys, of about wanted bytes at most, and returns their size. It
 // makes the target back off if another call would not help.
 func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed int64) {
-	t.failures.Min, t.failures.Max, t.empties.Min, t.empties.Max = minFailureBackoff, maxFailureBackoff, minEmptyBackoff, maxEmptyBackoff
+	t.failures.Min, t.failures.Max = minFailureBackoff, maxFailureBackoff
+	t.empties.Min, t.empties.Max = minEmptyBackoff, maxEmptyBackoff
 	l.completeSearch(p, &s)
 	pickVictims := t.sampler.pickVictims
 	if s.expiredOnly {

@@ -22,14 +22,15 @@ type keySet struct {
 
 	mu        sync.Mutex
 	keys      map[uint64]keyVersion // By hash
-	freeBytes int
+	freeBytes int                   // The memory that keys may still take
 }
 
 // activate starts an empty set.
 func (k *keySet) activate(maxBytes int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.keys, k.freeBytes = map[uint64]keyVersion{}, maxBytes
+	k.keys = map[uint64]keyVersion{}
+	k.freeBytes = maxBytes
 	k.isActive.Store(true)
 }
 

@@ -40,22 +40,22 @@ type Config struct {
 // Limiter enforces the namespace limits. It is safe for concurrent use.
 type Limiter struct {
 	cfg      Config
-	wake     wait.Signal
+	wake     wait.Signal // Starts a pass at once
 	accesses *accessTable
 
 	planMu sync.Mutex // Serializes updates of plan
 	plan   atomic.Pointer[plan]
 
-	store  target // Frees space in the store
-	budget storeBudget
+	store  target      // Frees space in the store
+	budget storeBudget // Only Run uses it
 	// expired removes the keys of all namespaces that expired by expiredBy, before the store evicts
 	// live keys. expiredBy is 0 while no such search is running.
 	expired   target
 	expiredBy int64
 	// allowance is how many bytes clients may write before they wait for the next pass.
 	allowance atomic.Int64
-	// storeTight means that the store may reject the next write.
-	storeTight   atomic.Bool
+	// isStoreTight means that the store may reject the next write.
+	isStoreTight atomic.Bool
 	backpressure backpressure
 
 	// nextPass is closed at the end of the next pass that starts.
@@ -63,12 +63,12 @@ type Limiter struct {
 	evictions atomic.Int64
 }
 
-// plan is what the limiter derives from one topology.
+// plan is what the limiter derives from one topology. It does not change once it is published.
 type plan struct {
 	top       *topology.View
-	hasLimits bool
-	limits    []namespaceLimits // One for each of top.Namespaces
-	caches    []*topology.Namespace
+	hasLimits bool                  // Some namespace has a limit
+	limits    []namespaceLimits     // One for each of top.Namespaces
+	caches    []*topology.Namespace // Namespaces with Evict
 	sized     []*topology.Namespace // Namespaces with MaxBytes
 	targets   map[string]*target    // One for each of sized, by prefix
 	buckets   []unkai.Bucket        // Buckets of which this node is a current replica
@@ -82,6 +82,7 @@ func New(cfg Config) *Limiter {
 	return l
 }
 
+// unlimited is a size that is never reached. Sizes can be added to it without an overflow.
 const unlimited = math.MaxInt64 / 2
 
 // Evictions returns the number of keys that this node has evicted.
@@ -116,7 +117,8 @@ func (l *namespaceLimits) AdmitGrowth(key []byte, bytes int) error {
 	if ns == nil || ns.MaxBytes == 0 {
 		return nil
 	}
-	if used, share := l.measure(l.top, ns); used+int64(bytes) > share {
+	used, share := l.measure(l.top, ns)
+	if used+int64(bytes) > share {
 		return namespaceFullError{ns: ns, growth: int64(bytes), awaitsEviction: ns.Evict && int64(bytes) <= share}
 	}
 	return nil
@@ -139,7 +141,7 @@ func (l *Limiter) measure(top *topology.View, ns *topology.Namespace) (used, sha
 type namespaceFullError struct {
 	ns             *topology.Namespace
 	growth         int64 // Of the rejected write
-	awaitsEviction bool
+	awaitsEviction bool  // The write will fit once the cache has evicted keys
 }
 
 // Error starts with "namespace" only if a retry cannot help. That is part of the protocol.

@@ -22,19 +22,19 @@ import (
 type sampler struct {
 	known keySet // The only field that other goroutines use
 
-	knownSince  time.Time // When known was last activated
-	scope       samplerScope
-	bucketsLeft int // Until the scan has completed a cycle
+	knownSince  time.Time    // When known was last activated
+	scope       samplerScope // At that time
+	bucketsLeft int          // Until the scan has completed a cycle
 
-	nextBucket int // Index in search.buckets
-	nextHash   uint64
+	nextBucket int         // Index in search.buckets
+	nextHash   uint64      // Where the scan continues in that bucket
 	scanned    []candidate // Found since the last sample
 	scanCost   int         // Of those keys, in records
 	hasFound   bool        // The current cycle has found a key
 
 	victims      []candidate // The rest of the last sample's victims, least useful first
-	rankedAt     time.Time
-	hadOtherKeys bool // See spareCollections
+	rankedAt     time.Time   // When victims were chosen
+	hadOtherKeys bool        // See spareCollections
 }
 
 // samplerScope changes when a target has probably gained or lost keys without a write.
@@ -48,6 +48,7 @@ func scopeOf(s *search) samplerScope {
 }
 
 const (
+	// A sample has between minSample and maxSample keys, unless a cycle ends first.
 	minSample, maxSample = 64, 4096
 	// One of samplesPerVictim keys of a sample is evicted. If the scan has read over sparseCost
 	// records per key, it is one of sparseSamplesPerVictim.
@@ -71,10 +72,11 @@ func (p *sampler) pickVictims(s *search, wanted int64) (victims []candidate, exh
 	for len(p.victims) > 0 && wanted > 0 && len(victims) < maxDeletesPerPass {
 		c := p.victims[0]
 		p.victims = p.victims[1:]
-		switch ranked := c.ballot; {
+		ranked := c.ballot // reload replaces it with the current one
+		switch {
 		case !s.matches(c.key) || !s.reload(&c):
 			p.known.removeKey(c.hash, ranked)
-		case c.ballot != ranked:
+		case c.ballot != ranked: // Written since the ranking
 			p.known.putKey(c.hash, c.keyVersion)
 		default:
 			victims = append(victims, c)
@@ -89,14 +91,15 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	if len(s.buckets) == 0 {
 		return true, nil
 	}
-	if p.scope != scopeOf(s) || !p.known.isActive.Load() && time.Since(p.knownSince) > knownRetryInterval {
+	shouldRetryKnown := !p.known.isActive.Load() && time.Since(p.knownSince) > knownRetryInterval
+	if p.scope != scopeOf(s) || shouldRetryKnown {
 		p.restart(s)
 	}
 	if p.bucketsLeft <= 0 {
 		if sample := p.known.sampleKeys(maxSample); len(sample) > 0 {
 			p.chooseVictims(s, sample, samplesPerVictim)
 			err = p.scanKeys(s, len(p.victims))
-			p.scanned, p.scanCost = nil, 0
+			p.discardScanned()
 			return false, err
 		}
 		p.startCycle(s)
@@ -106,7 +109,8 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	}
 	// A complete key set is the better sample. An incomplete one overrepresents new keys, but
 	// evicting those is better than rejecting writes.
-	if p.known.isActive.Load() && (p.bucketsLeft == 0 || s.hasWaitingWrites && len(p.scanned) < maxSample) {
+	cannotWaitForScan := s.hasWaitingWrites && len(p.scanned) < maxSample
+	if p.known.isActive.Load() && (p.bucketsLeft == 0 || cannotWaitForScan) {
 		p.scanned = p.known.sampleKeys(maxSample)
 	}
 	if len(p.scanned) < minSample && p.bucketsLeft > 0 {
@@ -118,7 +122,7 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	}
 	exhausted = !p.hasFound && len(p.scanned) == 0
 	p.chooseVictims(s, p.scanned, perVictim)
-	p.scanned, p.scanCost = nil, 0
+	p.discardScanned()
 	return exhausted, nil
 }
 
@@ -131,13 +135,15 @@ func (p *sampler) loadKeys(s *search) error {
 		return nil
 	}
 	err := p.scanKeys(s, maxStepRecords)
-	p.scanned, p.scanCost = nil, 0
+	p.discardScanned()
 	return err
 }
 
+// restart empties p.known, and starts a cycle that fills it.
 func (p *sampler) restart(s *search) {
 	p.known.activate(s.maxKnownBytes)
-	p.scope, p.knownSince = scopeOf(s), time.Now()
+	p.scope = scopeOf(s)
+	p.knownSince = time.Now()
 	p.startCycle(s)
 }
 
@@ -145,7 +151,12 @@ func (p *sampler) startCycle(s *search) {
 	p.bucketsLeft = len(s.buckets)
 	p.nextHash = 0
 	p.hasFound = false
-	p.scanned, p.scanCost = nil, 0
+	p.discardScanned()
+}
+
+func (p *sampler) discardScanned() {
+	p.scanned = nil
+	p.scanCost = 0
 }
 
 // scanKeys continues the scan for about budget records, or until it has a full sample or completes
@@ -158,13 +169,16 @@ func (p *sampler) scanKeys(s *search, budget int) error {
 		}
 		p.nextBucket++
 		p.nextHash = 0
-		if p.bucketsLeft--; p.bucketsLeft == 0 {
+		p.bucketsLeft--
+		if p.bucketsLeft == 0 {
 			break
 		}
 	}
 	return nil
 }
 
+// scanBucket continues the scan of the current bucket. It stops only between two hashes, so that nextHash
+// is enough to resume.
 func (p *sampler) scanBucket(s *search, costLimit int) (isComplete bool, err error) {
 	b := s.buckets[p.nextBucket%len(s.buckets)]
 	p.scanCost += seekCost

@@ -12,16 +12,16 @@ import (
 // maxStepRecords limits the records or index entries that one pass reads for a target.
 const maxStepRecords = 1 << 14
 
-// search describes the keys that may be removed.
+// search describes the keys that one pass may remove from a target, and where to look for them.
 type search struct {
-	matches          func(key []byte) bool
-	expiredOnly      bool
-	hasWaitingWrites bool
+	matches          func(key []byte) bool // Whether the key belongs to the target
+	expiredOnly      bool                  // No live key may be removed
+	hasWaitingWrites bool                  // Rejected writes wait for this pass
 
 	engine  store.Engine
 	top     *topology.View
 	buckets []unkai.Bucket
-	now     int64 // Unix milliseconds
+	now     int64 // A lower bound of the time, in Unix milliseconds
 	// fetchAccesses sets the access field of candidates.
 	fetchAccesses func([]candidate)
 	// maxKnownBytes limits the memory of a keySet.
@@ -68,7 +68,7 @@ func (s *search) reload(c *candidate) bool {
 	}
 	c.keyVersion = newKeyVersion(c.bucket, c.key, rec)
 	c.cas, c.size = rec.Item.CAS, int64(len(c.key)+found.ValueLen)
-	if found.CausalMetaLen == 0 {
+	if found.CausalMetaLen == 0 { // A strong key
 		c.cas = s.top.VisibleCAS(rec.Epoch, c.cas)
 	}
 	return true
@@ -80,12 +80,17 @@ func (s *search) isStored(c candidate) bool {
 	return s.reload(&c) && c.expiry == expiry
 }
 
+// isVisible reports whether rec may hold an item that clients can read, apart from its expiration.
 func (s *search) isVisible(key []byte, rec *store.Record) bool {
 	if rec.Ballot == 0 || rec.Tombstone {
 		return false
 	}
-	// The header does not show whether a write is late, and a late write must remain evictable.
-	return !s.top.IsFlushed(key, rec.Epoch) || !s.top.FlushOf(key).Late.IsZero() && s.top.IsEventual(key)
+	if !s.top.IsFlushed(key, rec.Epoch) {
+		return true
+	}
+	// A late write comes from a node that missed the flush, and survives it. The header does not show whether
+	// a write is late, and a late write must remain evictable.
+	return !s.top.FlushOf(key).Late.IsZero() && s.top.IsEventual(key)
 }
 
 // expiredPicker finds expired keys in the due index, one bucket after another.
@@ -115,12 +120,14 @@ func (p *expiredPicker) pickVictims(s *search, wanted int64) (victims []candidat
 			c.key = bytes.Clone(e.Key)
 			victims = append(victims, c)
 			p.emptyBuckets = 0
-			if wanted -= c.size; wanted <= 0 || len(victims) == maxDeletesPerPass {
+			wanted -= c.size
+			if wanted <= 0 || len(victims) == maxDeletesPerPass {
 				return victims, false, nil
 			}
 		}
 	}
-	if exhausted = p.emptyBuckets >= len(s.buckets); exhausted {
+	exhausted = p.emptyBuckets >= len(s.buckets)
+	if exhausted {
 		p.emptyBuckets = 0
 	}
 	return victims, exhausted, nil

@@ -21,12 +21,13 @@ const maxWait = 250 * time.Millisecond
 // Wrap returns a coordinator that runs operations on next and enforces the limits.
 func (l *Limiter) Wrap(next Coordinator) Coordinator { return &limitedCoordinator{l, next} }
 
+// limitedCoordinator is the part of the limiter that runs in the goroutines of writers.
 type limitedCoordinator struct {
 	*Limiter
 	next Coordinator
 }
 
-// Do implements Coordinator.
+// Do implements Coordinator. If space is short, it shortens the batch, delays it, and retries the rejected writes.
 func (c *limitedCoordinator) Do(b *unkai.Batch) {
 	p := c.currentPlan()
 	if !p.hasLimits {
@@ -84,7 +85,8 @@ func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth, cacheGrowth int
 			l.wake.Notify()
 		}
 	}
-	return growth, cacheGrowth, tight || growth > 0 && l.storeTight.Load()
+	mayFillStore := growth > 0 && l.isStoreTight.Load()
+	return growth, cacheGrowth, tight || mayFillStore
 }
 
 // concurrentGrowthDivisor gives the part of a node's share that one batch may always write at once. A
@@ -109,7 +111,8 @@ func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
 		if ns != measured {
 			used, share := l.measure(p.top, ns)
 			replicas, _, _ := p.top.Quorum()
-			measured, allowed = ns, max((share-used)/int64(replicas), share/concurrentGrowthDivisor)
+			measured = ns
+			allowed = max((share-used)/int64(replicas), share/concurrentGrowthDivisor)
 		}
 		isFirst := growth == 0
 		growth += maxGrowth(op)
@@ -125,7 +128,7 @@ func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
 
 // maxGrowth returns the most that op can add to the size of its namespace.
 func maxGrowth(op *unkai.Op) int64 {
-	const maxDigits = 20
+	const maxDigits = 20 // Of a uint64
 	switch op.Kind {
 	case unkai.Touch, unkai.Delete:
 		return 0
@@ -166,7 +169,11 @@ func countUntilKeyRepeats(ops []unkai.Op) int {
 
 // waitForAllowance slows writers down to the pace of eviction when the store is nearly full.
 func (l *Limiter) waitForAllowance(growth int64, deadline *time.Time) {
-	for l.allowance.Add(-growth)+growth <= 0 && l.waitForPass(deadline) {
+	for {
+		available := l.allowance.Add(-growth) + growth // Before this charge
+		if available > 0 || !l.waitForPass(deadline) {
+			return
+		}
 	}
 }
 
@@ -188,7 +195,8 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 	for len(rejected) > 0 {
 		var retry []int
 		for _, r := range rejected {
-			if res := &b.Results[r.index]; r.isLast && res.Status == unkai.Failed && c.requestSpace(p, &b.Ops[r.index], res.Err) {
+			res := &b.Results[r.index]
+			if r.isLast && res.Status == unkai.Failed && c.requestSpace(p, &b.Ops[r.index], res.Err) {
 				retry = append(retry, r.index)
 			}
 		}
@@ -221,6 +229,7 @@ type rejection struct {
 	isOverwritten bool // A later set of the key has succeeded
 }
 
+// findRejections returns the rejections from index first on, last one first.
 func findRejections(b *unkai.Batch, first int) (out []rejection) {
 	isRejected := func(i int) bool { return b.Results[i].Err != nil && errors.Is(b.Results[i].Err, store.ErrFull) }
 	for first < len(b.Results) && !isRejected(first) {
@@ -236,7 +245,8 @@ func findRejections(b *unkai.Batch, first int) (out []rejection) {
 		if isRejected(i) {
 			out = append(out, rejection{i, !isRepeated, isOverwritten})
 		}
-		overwritten[string(op.Key)] = isOverwritten || op.Kind == unkai.Set && b.Results[i].Status == unkai.OK
+		isSuccessfulSet := op.Kind == unkai.Set && b.Results[i].Status == unkai.OK
+		overwritten[string(op.Key)] = isOverwritten || isSuccessfulSet
 	}
 	return out
 }
