@@ -49,11 +49,12 @@ func (p *Participant) handleCancel(_ unkai.NodeID, req *disaster.Request) (bool,
 	return p.dropRequest(req, func(s *state) bool { return s.Inventory == nil })
 }
 
-// dropRequest cancels req and restarts the node, if req is pending and isSafe holds.
+// dropRequest cancels req and restarts the node, if req is pending and isSafe holds. Otherwise the journal
+// discards the changes to its state.
 func (p *Participant) dropRequest(req *disaster.Request, isSafe func(*state) bool) (dropped bool, err error) {
 	err = p.cfg.Journal.update(func(s *state) bool {
 		dropped = s.Request != nil && s.Request.ID == req.ID && isSafe(s)
-		s.Request, s.Inventory = nil, nil
+		s.setRequest(nil)
 		s.Cancelled = req
 		if len(s.Corrupt) > 0 { // The store no longer shows which records it has lost.
 			s.Condition = max(s.Condition, disaster.Damaged)

@@ -20,6 +20,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+// After a loss, an operator can merge a backup into the cluster. For each key of the backup, this file
+// decides whether the cluster's value is current, outdated, different, missing or deleted. The merge must
+// not undo a write or delete that followed the loss (see topology.DataLoss).
+
+// maxConcurrentComparisons limits the keys of one request that are read from the replicas at once.
 const maxConcurrentComparisons = 16
 
 // KeyReader reads strong keys with Read, and always-writable keys with Fetch.
@@ -41,8 +46,10 @@ func (o *Operator) CompareKeys(ctx context.Context, req api.CompareRequest) (api
 	group.SetLimit(maxConcurrentComparisons)
 	for i, key := range req.Keys {
 		group.Go(func() (err error) {
-			for err = ctx.Err(); ctx.Err() == nil; { // Buckets migrate after a recovery.
-				if out.Results[i], err = o.compareKey(key); err == nil {
+			err = ctx.Err()
+			for ctx.Err() == nil { // Buckets migrate after a recovery, so a read may need a retry.
+				out.Results[i], err = o.compareKey(key)
+				if err == nil {
 					break
 				}
 				_ = wait.Sleep(ctx, pollInterval)
@@ -98,10 +105,12 @@ func (o *Operator) readRecords(top *topology.View, key []byte) (records []*store
 		if reader == nil {
 			continue
 		}
-		done, read := make(callDone), reader.Read
+		done := make(callDone)
+		read := reader.Read
 		call := replica.Call{Epoch: route.Epoch, Bucket: b, Hash: hash, Key: key, Done: done}
 		if top.IsEventual(key) {
-			read, call.Causal = reader.Fetch, new(replica.CausalArgs)
+			read = reader.Fetch
+			call.Causal = new(replica.CausalArgs)
 		}
 		if !read(&call) {
 			<-done
@@ -161,9 +170,15 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS)}
 	isRecovered := hasReplacedUniques(top)
 	canOrder := coordinator.IsGeneratedCAS(top, key.CAS) && coordinator.IsGeneratedCAS(top, uint64(stored))
+	var isWrittenSince bool // Since the loss
+	if isRecovered {
+		isWrittenSince = !top.Recovery.IsReplacement(out.CAS)
+	} else {
+		isWrittenSince = isInLostBucket(top, key.Key) // The bucket restarted empty.
+	}
 	switch {
-	case !isRecovered && isInLostBucket(top, key.Key) || isRecovered && !top.Recovery.IsReplacement(out.CAS): // Written since the loss
-	case canOrder && (saved == stored || saved.Counter() < stored.Counter()):
+	case isWrittenSince:
+	case canOrder && (saved == stored || saved.Counter() < stored.Counter()): // The backup is not newer.
 	case canOrder && isRecovered && saved.Counter() > stored.Counter():
 		out.State = api.KeyOutdated
 	case api.DigestItems(r.Item) != key.Digest:
@@ -177,11 +192,14 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
 	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it unkai.Item) bool { return hasExpired(it, now) })
 	lastWrite := r.LastWriteEpoch()
-	isWrittenSince := followsLoss(top, key.Key, lastWrite) || hasReplacedUniques(top) && lastWrite >= top.Recovery.CASEpoch
-	switch {
-	case len(items) == 0:
+	if len(items) == 0 {
 		return compareAbsent(top, key.Key, lastWrite)
-	case isWrittenSince, !hasReplacedUniques(top) && isInLostBucket(top, key.Key), key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS)), api.DigestItems(items...) == key.Digest:
+	}
+	isRecovered := hasReplacedUniques(top)
+	isWrittenSince := followsLoss(top, key.Key, lastWrite) || (isRecovered && lastWrite >= top.Recovery.CASEpoch)
+	restartedEmpty := !isRecovered && isInLostBucket(top, key.Key)
+	hasSeenBackup := key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS))
+	if isWrittenSince || restartedEmpty || hasSeenBackup || api.DigestItems(items...) == key.Digest {
 		return api.KeyComparison{State: api.KeyCurrent}
 	}
 	return api.KeyComparison{State: api.KeyDifferent, CAS: r.CAS()}

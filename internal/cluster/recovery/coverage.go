@@ -19,22 +19,25 @@ import (
 )
 
 const (
+	// maxConcurrentVerifications limits the buckets that other nodes read for this one at once.
 	maxConcurrentVerifications = 8
 	// reverifyDelay keeps a waiting node from reading another node's corrupt bucket continuously.
 	reverifyDelay = 10 * time.Second
 )
 
-// Coverage decides whether a node may give up its damaged store without an operator. Set the
+// Coverage decides whether a node may give up its damaged store without an operator. A bucket is covered
+// if N-W+1 other replicas serve and have verified their copy, that is, read it without an error. Set the
 // exported fields. It is not safe for concurrent use.
 type Coverage struct {
 	Participant *Participant
 	Remotes     *replica.Remotes
+	// ServingFunc returns a function that reports whether a member of the topology is serving.
 	ServingFunc func(*topology.Topology) func(unkai.NodeID) bool
 	// CanVerify reports whether a node's release can be asked to read a bucket.
 	CanVerify func(unkai.NodeID) bool
 
-	verified map[bucketCopy]bool
-	failedAt map[bucketCopy]time.Time
+	verified map[bucketCopy]bool      // Whether the last verification succeeded
+	failedAt map[bucketCopy]time.Time // When a verification last failed
 }
 
 // bucketCopy identifies a replica within one process of its node.
@@ -48,7 +51,8 @@ type bucketCopy struct {
 // replicas read their copies first, because they may not know of their own corruption.
 func (c *Coverage) Check(ctx context.Context, top *topology.Topology) error {
 	if c.verified == nil {
-		c.verified, c.failedAt = map[bucketCopy]bool{}, map[bucketCopy]time.Time{}
+		c.verified = map[bucketCopy]bool{}
+		c.failedAt = map[bucketCopy]time.Time{}
 	}
 	cfg, isServing := &c.Participant.cfg, c.ServingFunc(top)
 	for start := time.Now(); ctx.Err() == nil; {
@@ -84,7 +88,8 @@ func (c *Coverage) verifyCopies(ctx context.Context, copies []bucketCopy) {
 			errs[i] = c.Participant.Records.verifyBucket(ctx, batch[i].node, batch[i].bucket)
 		})
 		for i, key := range batch {
-			if c.verified[key] = errs[i] == nil; errs[i] != nil {
+			c.verified[key] = errs[i] == nil
+			if errs[i] != nil {
 				c.failedAt[key] = time.Now()
 			}
 		}
@@ -137,6 +142,7 @@ func (c *Coverage) sendRecord(top *topology.Topology, e *store.Entry) error {
 	return errors.Join(errs...)
 }
 
+// callDone is closed when an asynchronous replica call ends.
 type callDone chan struct{}
 
 func (d callDone) OnCallDone(*replica.Call) { close(d) }

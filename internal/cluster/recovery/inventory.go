@@ -18,8 +18,8 @@ import (
 // storeScan is the result of reading a whole store.
 type storeScan struct {
 	buckets map[unkai.Bucket]disaster.Summary
-	corrupt []unkai.Bucket
-	counter uint64 // The highest ballot counter
+	corrupt []unkai.Bucket // These have no entry in buckets
+	counter uint64         // The highest ballot counter
 }
 
 // takeInventory reads the store and persists its inventory. It removes unreadable records, which
@@ -38,7 +38,7 @@ func (p *Participant) takeInventory(ctx context.Context, st Store, engine store.
 	}
 	inv.Buckets = scan.buckets
 	inv.Counter = max(inv.Counter, scan.counter)
-	return engine, p.cfg.Journal.advance(p.frozenFor, func(s *state) { s.Inventory = &inv })
+	return engine, p.cfg.Journal.advance(p.pending, func(s *state) { s.Inventory = &inv })
 }
 
 // removeCorruption replaces corrupt records with empty ones. It rebuilds the store if even some keys
@@ -78,8 +78,10 @@ func hasUnreadableBlock(ctx context.Context, engine store.Engine, buckets []unka
 	return false
 }
 
+// clearAndRescan replaces the corrupt records of buckets, and reads the whole store again. It first
+// persists the list of buckets, because the store does not show the loss afterwards.
 func (p *Participant) clearAndRescan(ctx context.Context, engine store.Engine, buckets []unkai.Bucket) (storeScan, error) {
-	err := p.cfg.Journal.advance(p.frozenFor, func(s *state) {
+	err := p.cfg.Journal.advance(p.pending, func(s *state) {
 		s.Corrupt = topology.NewBucketSet(slices.Concat(s.Corrupt.Buckets(), buckets))
 	})
 	for i := 0; i < len(buckets) && err == nil; i++ {
@@ -95,6 +97,7 @@ func (p *Participant) clearAndRescan(ctx context.Context, engine store.Engine, b
 	return p.scanStore(ctx, engine)
 }
 
+// clearCorruptRecords replaces each corrupt record of b whose key is readable with an empty record.
 func clearCorruptRecords(engine store.Engine, b unkai.Bucket) error {
 	w := newWriter(engine)
 	for e, err := range engine.Scan(b) {
@@ -111,8 +114,8 @@ func clearCorruptRecords(engine store.Engine, b unkai.Bucket) error {
 func (p *Participant) scanStore(ctx context.Context, engine store.Engine) (storeScan, error) {
 	scan := storeScan{buckets: map[unkai.Bucket]disaster.Summary{}}
 	start := time.Now()
-	for b := range p.frozenFor.Buckets {
-		p.cfg.OnPhase(formatProgress("reading the store", b, p.frozenFor.Buckets, start))
+	for b := range p.pending.Buckets {
+		p.cfg.OnPhase(formatProgress("reading the store", b, p.pending.Buckets, start))
 		if err := scan.addBucket(ctx, engine, unkai.Bucket(b)); err != nil {
 			return scan, err
 		}

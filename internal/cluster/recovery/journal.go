@@ -17,7 +17,7 @@ type Journal struct {
 	file datadir.File
 
 	mu    sync.Mutex
-	state state
+	state state // Equals the file's content; guarded by mu
 }
 
 // state is the content of the journal. The values that it points to are immutable.
@@ -30,8 +30,9 @@ type state struct {
 	Inventory *disaster.Inventory `json:"inventory,omitempty"` // Taken for Request
 	// Outcome is set once this node has merged its buckets. It may belong to an earlier request,
 	// which another survivor may have committed.
-	Outcome   *outcome `json:"outcome,omitempty"`
-	Committed bool     `json:"committed,omitempty"`
+	Outcome *outcome `json:"outcome,omitempty"`
+	// Committed means that all survivors have merged. The next start installs Outcome.
+	Committed bool `json:"committed,omitempty"`
 
 	// Cancelled is the last request that an operator has cancelled.
 	Cancelled *disaster.Request `json:"cancelled,omitempty"`
@@ -48,12 +49,19 @@ type state struct {
 // outcome is what a survivor installs.
 type outcome struct {
 	Request  *disaster.Request `json:"request"`
-	Topology []byte            `json:"topology"`
-	Counter  uint64            `json:"counter"`
+	Topology []byte            `json:"topology"` // disaster.Plan.Next, encoded
+	Counter  uint64            `json:"counter"`  // disaster.Plan.Counter
 }
 
+// hasMerged reports whether this node has merged its buckets for the current request.
 func (s state) hasMerged() bool {
 	return s.Outcome != nil && s.Request != nil && s.Outcome.Request.ID == s.Request.ID
+}
+
+// setRequest replaces the request, and discards the inventory that was taken for the old one.
+func (s *state) setRequest(req *disaster.Request) {
+	s.Request = req
+	s.Inventory = nil
 }
 
 // OpenJournal loads the journal of a data directory. If it holds a committed recovery, OpenJournal

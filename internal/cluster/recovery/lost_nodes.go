@@ -20,8 +20,8 @@ func (s *survey) checkNotRunning(id unkai.NodeID, newIdentity bool) (unchecked [
 		result, isDialed := s.dialed[addr] // The addresses of survivors are not dialed.
 		rejection, isRejected := errors.AsType[*peer.HandshakeError](result.err)
 		switch {
-		case !isDialed || result.id != 0:
-		case mayBeCopy && (newIdentity || errors.Is(result.err, peer.ErrOtherCluster)):
+		case !isDialed || result.id != 0: // Another node of this cluster has the address.
+		case mayBeCopy && (newIdentity || errors.Is(result.err, peer.ErrOtherCluster)): // The original may have it.
 		case !isRejected:
 			unchecked = append(unchecked, addr)
 		case rejection.Node == 0 || rejection.Node == id:

@@ -21,9 +21,11 @@ import (
 	"unkai/internal/store"
 )
 
+// maxConcurrentMerges limits the buckets that a node merges at once. Each holds one page per copy in memory.
 const maxConcurrentMerges = 8
 
-// merger makes the surviving replicas of buckets identical.
+// merger makes the surviving replicas of buckets identical. It reads a page of records from every copy of
+// a bucket, lets package disaster choose each key's version, and writes that to the replicas that lack it.
 type merger struct {
 	records    *RecordServer
 	requestID  uint64
@@ -70,7 +72,8 @@ func (m *merger) mergeBucket(ctx context.Context, b unkai.Bucket) error {
 		if err != nil {
 			return err
 		}
-		from, more = last+1, last != math.MaxUint64
+		from = last + 1
+		more = last != math.MaxUint64
 	}
 	// The bounds rise last: they claim that a replica has seen every delete below them.
 	req := message{action: actionWrite, requestID: m.requestID, bucket: b}
@@ -92,7 +95,7 @@ func (m *merger) mergePage(ctx context.Context, b unkai.Bucket, from uint64) (la
 	if err != nil {
 		return 0, err
 	}
-	writes := make([][]byte, len(pages))
+	writes := make([][]byte, len(pages)) // The unsent entries for each copy
 	for {
 		e, records := takeNextKey(pages, last)
 		if records == nil {
@@ -100,11 +103,14 @@ func (m *merger) mergePage(ctx context.Context, b unkai.Bucket, from uint64) (la
 		}
 		if m.plan.Base.IsEventual(e.Key) {
 			e.Record, err = resolveEventual(bucket, records)
-		} else if e.Record = resolveStrong(bucket, records); e.Record.Ballot == 0 {
-			continue
-		}
-		if err != nil {
-			return 0, fmt.Errorf("key %q: %w", e.Key, err)
+			if err != nil {
+				return 0, fmt.Errorf("key %q: %w", e.Key, err)
+			}
+		} else {
+			e.Record = resolveStrong(bucket, records)
+			if e.Record.Ballot == 0 {
+				continue
+			}
 		}
 		for i, c := range bucket.Copies {
 			if c.IsReplica && replica.RecordVersion(&records[i]) != replica.RecordVersion(&e.Record) {
@@ -129,7 +135,8 @@ func (m *merger) readPages(ctx context.Context, b unkai.Bucket, from uint64) (pa
 		if err != nil {
 			return nil, 0, err
 		}
-		pages, last = append(pages, entries), min(last, page.hash)
+		pages = append(pages, entries)
+		last = min(last, page.hash)
 	}
 	return pages, last, nil
 }
@@ -163,7 +170,8 @@ func takeNextKey(pages [][]store.Entry, last uint64) (store.Entry, []store.Recor
 	records := make([]store.Record, len(pages))
 	for i, page := range pages {
 		if len(page) > 0 && compareEntries(&page[0], next) == 0 {
-			records[i], pages[i] = page[0].Record, page[1:]
+			records[i] = page[0].Record
+			pages[i] = page[1:]
 		}
 	}
 	return *next, records

@@ -31,7 +31,7 @@ func (p *Participant) AwaitSpace(ctx context.Context) error {
 // PauseForSpace reports that the node needs an amount of free space, and sleeps for delay.
 func (p *Participant) PauseForSpace(ctx context.Context, amount string, delay time.Duration) error {
 	step := &api.NextStep{Text: fmt.Sprintf("node %v needs %s free disk space; the recovery continues when you free it", p.cfg.Self, amount)}
-	if p.frozenFor.Cancellable && !p.cfg.Journal.HasInventory() {
+	if p.pending.Cancellable && !p.cfg.Journal.HasInventory() {
 		step.Text += "; if you cannot, cancel the recovery"
 		step.Command = "unkai recover --cancel"
 	} else {
@@ -56,7 +56,7 @@ func (p *Participant) AwaitNewRequest(ctx context.Context) error {
 
 func (p *Participant) listLostNodes() []unkai.NodeID {
 	if top := p.cfg.Members.KnownTopology(); top != nil {
-		return slices.DeleteFunc(top.NodeIDs(), p.frozenFor.Includes)
+		return slices.DeleteFunc(top.NodeIDs(), p.pending.Includes)
 	}
 	return nil
 }
@@ -71,11 +71,11 @@ const restartGrace = 10 * time.Second
 
 // NextStep returns the operator's next step during a recovery or a restore, and otherwise nil.
 func (p *Participant) NextStep() *api.NextStep {
-	if p.frozenFor == nil && !p.isRestoring {
+	if p.pending == nil && !p.isRestoring {
 		return nil
 	}
-	if p.frozenFor != nil && time.Since(*p.connectedAt.Load()) > restartGrace {
-		if down := slices.DeleteFunc(p.frozenFor.SurvivorIDs(), p.IsConnected); len(down) > 0 {
+	if p.pending != nil && time.Since(*p.connectedAt.Load()) > restartGrace {
+		if down := slices.DeleteFunc(p.pending.SurvivorIDs(), p.IsConnected); len(down) > 0 {
 			return api.NewRecoverStep(api.FormatNodeIDs(down), api.FormatNodeIDs(p.listLostNodes()))
 		}
 	}

@@ -13,7 +13,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Operator implements api.Recoverer. Set all fields.
+// Operator implements api.Recoverer: it runs the commands of 'unkai recover' on the node that receives
+// them. Set all fields.
 type Operator struct {
 	Participant *Participant
 	// Replica returns a node's replica, or nil if it is unreachable.
@@ -86,13 +87,15 @@ func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (
 	}
 	req.NewIdentity = in.NewIdentity
 	canResume := s.find(func(r *report) bool { return r.NeedsNewRequest }) == 0
-	if old := s.latestRequest(); old != nil && canResume && !old.AwaitOthers && old.NewIdentity == req.NewIdentity && slices.Equal(old.SurvivorIDs(), req.SurvivorIDs()) {
-		req, out.Resumes = old, true
+	if old := s.latestRequest(); old != nil && canResume && hasSameEffect(old, req) {
+		req = old
+		out.Resumes = true
 	} else if err := s.checkSpace(); err != nil {
 		return out, nil, fmt.Errorf("%w: %w", api.ErrConflict, err)
 	}
 	after := s.top
-	if out.Needed = in.NewIdentity || s.needsRecovery(); out.Needed {
+	out.Needed = in.NewIdentity || s.needsRecovery()
+	if out.Needed {
 		plan, err := disaster.NewPlan(req, s.listPreviews())
 		if err != nil {
 			return out, nil, err
@@ -113,6 +116,11 @@ func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (
 		out.Nodes = append(out.Nodes, n)
 	}
 	return out, req, nil
+}
+
+// hasSameEffect reports whether the unfinished request old does what an operator's request req would do.
+func hasSameEffect(old, req *disaster.Request) bool {
+	return !old.AwaitOthers && old.NewIdentity == req.NewIdentity && slices.Equal(old.SurvivorIDs(), req.SurvivorIDs())
 }
 
 // checkLostNodes returns an error unless the lost nodes are exactly the members that no survivor
@@ -139,6 +147,7 @@ func (s *survey) checkLostNodes(lost []unkai.NodeID) error {
 	return nil
 }
 
+// needsRecovery reports whether a member or a quorum is lost, or a survivor cannot serve with its store.
 func (s *survey) needsRecovery() bool {
 	return len(s.reports) < len(s.top.Nodes) || s.top.CountLost() > 0 || s.find(func(r *report) bool {
 		return r.Request != nil || r.Restoring || r.Reason != "" || r.Preview.Condition != disaster.Intact
@@ -162,4 +171,6 @@ func (s *survey) describeNode(id unkai.NodeID, req *disaster.Request) api.Recove
 	return n
 }
 
+// changeTimeout limits a topology change or a comparison of keys, so that the operator gets an error while
+// a quorum is missing.
 const changeTimeout = 10 * time.Second

@@ -40,9 +40,9 @@ type Config struct {
 	StoreStatus func() StoreStatus
 	// Interrupt stops the node. After an error that wraps ErrRestart, it must start again.
 	Interrupt func(error)
-	OnPhase   func(string)
-	NewID     func() (uint64, error)
-	Now       func() int64 // Unix milliseconds
+	OnPhase   func(string)           // Receives a description of the current step, for the node's status
+	NewID     func() (uint64, error) // Returns a random number
+	Now       func() int64           // Unix milliseconds
 	Log       *slog.Logger
 }
 
@@ -82,10 +82,11 @@ type Participant struct {
 	cfg Config
 	// Records serves this node's store to other nodes.
 	Records *RecordServer
-	// frozenFor is the request with which the node has started, or nil. A new request needs a restart.
-	frozenFor   *disaster.Request
-	isRestoring bool
+	// pending is the request with which the node has started, or nil. A new request needs a restart.
+	pending     *disaster.Request
+	isRestoring bool // See IsRestoring; immutable
 	contacts    contacts
+	// bookAtStart is the address book before any other node has passed on entries to this process.
 	bookAtStart map[unkai.NodeID]datadir.Address
 	// connectedAt is when a recovery last reached all survivors, or else when the node started.
 	connectedAt atomic.Pointer[time.Time]
@@ -97,11 +98,11 @@ type Participant struct {
 
 // New registers the RPC handlers. Call it before the network starts.
 func New(cfg Config) *Participant {
-	p := &Participant{cfg: cfg, frozenFor: cfg.Journal.Request(), Records: newRecordServer(cfg.Self, cfg.Network)}
+	p := &Participant{cfg: cfg, pending: cfg.Journal.Request(), Records: newRecordServer(cfg.Self, cfg.Network)}
 	p.bookAtStart = cfg.Members.Addresses()
 	p.connectedAt.Store(new(time.Now()))
-	if p.frozenFor != nil {
-		p.isRestoring = p.frozenFor.Restored
+	if p.pending != nil {
+		p.isRestoring = p.pending.Restored
 	} else if top := cfg.Members.KnownTopology(); top != nil {
 		p.isRestoring = cfg.Restored && (len(top.Nodes)+len(cfg.Join) > 1 || !cfg.StoreStatus().IsMemory)
 	}
@@ -113,7 +114,7 @@ func New(cfg Config) *Participant {
 }
 
 // Pending returns the request that the node must Run instead of entering its cluster, or nil.
-func (p *Participant) Pending() *disaster.Request { return p.frozenFor }
+func (p *Participant) Pending() *disaster.Request { return p.pending }
 
 // IsRestoring reports whether the node connects only to nodes that run on snapshots.
 func (p *Participant) IsRestoring() bool { return p.isRestoring }
@@ -150,8 +151,8 @@ func (p *Participant) OnMismatch(m peer.Mismatch) {
 	isCopy := p.isRestoring && p.cfg.Members.Addresses()[p.cfg.Self].Peer != p.cfg.Address()
 	switch {
 	case top == nil || p.isInterrupted.Load():
-	case s.Request != nil && !s.Request.Includes(m.Node):
-	case s.Outcome != nil && m.Cluster == s.Outcome.Request.ID:
+	case s.Request != nil && !s.Request.Includes(m.Node): // During a recovery, only survivors matter.
+	case s.Outcome != nil && m.Cluster == s.Outcome.Request.ID: // Another survivor has committed.
 		p.interruptAfter(p.commitOutcome(s.Outcome), ErrRestart)
 	case !m.IsMember || isCopy:
 	case p.isRestoring && s.Request == nil && m.Cluster == top.HandshakeID():
@@ -159,13 +160,14 @@ func (p *Participant) OnMismatch(m peer.Mismatch) {
 			"hint", "remove the setting; to restore the whole cluster, stop all of its nodes first")
 		p.interruptAfter(nil, ErrRestart)
 	case !m.Fences(top.HandshakeID()):
-	case m.Alias != 0 && s.Request == nil:
+	case m.Alias != 0 && s.Request == nil: // The restored cluster awaits this node's snapshot.
 		p.interruptAfter(nil, ErrRestartRestored)
 	default:
-		p.interruptAfter(p.cfg.Journal.update(func(s *state) bool {
+		err := p.cfg.Journal.update(func(s *state) bool {
 			*s = state{Condition: s.Condition, Corrupt: s.Corrupt, Fenced: true}
 			return true
-		}), ErrFenced)
+		})
+		p.interruptAfter(err, ErrFenced)
 	}
 }
 
@@ -181,6 +183,7 @@ func (p *Participant) interruptAfter(err, cause error) {
 	p.cfg.Interrupt(err)
 }
 
+// commitOutcome persists that o is committed, unless the journal has another outcome by now.
 func (p *Participant) commitOutcome(o *outcome) error {
 	return p.cfg.Journal.update(func(s *state) bool {
 		s.Committed = true
@@ -190,13 +193,16 @@ func (p *Participant) commitOutcome(o *outcome) error {
 
 // acceptRequest persists req and restarts the node, unless it knows req or a later request.
 func (p *Participant) acceptRequest(req *disaster.Request) error {
-	if top := p.cfg.Members.KnownTopology(); !req.Includes(p.cfg.Self) || top != nil && top.Recovery.Number >= req.Number {
+	top := p.cfg.Members.KnownTopology()
+	isFinished := top != nil && top.Recovery.Number >= req.Number
+	if isFinished || !req.Includes(p.cfg.Self) {
 		return nil
 	}
-	status, accepted := p.cfg.StoreStatus(), false
+	status := p.cfg.StoreStatus()
+	accepted := false
 	err := p.cfg.Journal.update(func(s *state) bool {
 		accepted = req.IsLaterThan(s.Request) && req.IsLaterThan(s.Cancelled) && !s.Committed
-		s.Request, s.Inventory = req, nil
+		s.setRequest(req)
 		s.Fenced = false
 		if status.Condition == disaster.Outdated { // Opening the store reveals the other conditions.
 			s.Condition = max(s.Condition, disaster.Outdated)

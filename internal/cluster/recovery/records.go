@@ -18,7 +18,8 @@ const (
 	// fits into a message.
 	pageBytes = 512 << 10
 	// verifyBytes is how much one request reads if it returns no records.
-	verifyBytes   = 16 << 20
+	verifyBytes = 16 << 20
+	// recordTimeout limits one request, which reads up to verifyBytes or waits for the fsync of a page.
 	recordTimeout = 20 * time.Second
 )
 
@@ -27,9 +28,10 @@ type RecordServer struct {
 	self    unkai.NodeID
 	network peer.Network
 	handler *peer.LimitedHandler
-	store   atomic.Pointer[servedStore]
+	store   atomic.Pointer[servedStore] // Nil until Serve
 }
 
+// servedStore holds the arguments of Serve.
 type servedStore struct {
 	store.Engine
 	buckets   int
@@ -83,7 +85,7 @@ func (s *RecordServer) handle(_ unkai.NodeID, body []byte) ([]byte, error) {
 	var resp message
 	switch st := s.store.Load(); {
 	case err != nil:
-	case st == nil || st.requestID != req.requestID || st.requestID == 0 && req.action != actionVerify:
+	case st == nil || !st.allows(&req):
 		err = errors.New("its store is not open for this request")
 	case int(req.bucket) >= st.buckets:
 		err = fmt.Errorf("invalid bucket %d", req.bucket)
@@ -97,6 +99,15 @@ func (s *RecordServer) handle(_ unkai.NodeID, body []byte) ([]byte, error) {
 	return resp.encode(), err
 }
 
+// allows reports whether req belongs to the recovery for which the store is open. Outside a recovery,
+// other nodes can only verify the store.
+func (s *servedStore) allows(req *message) bool {
+	if s.requestID != req.requestID {
+		return false
+	}
+	return s.requestID != 0 || req.action == actionVerify
+}
+
 // readPage reads the accepted records from req.hash on. A page never ends between equal hashes.
 func (s *servedStore) readPage(req *message) (page message, err error) {
 	remaining := verifyBytes
@@ -104,8 +115,11 @@ func (s *servedStore) readPage(req *message) (page message, err error) {
 		remaining = pageBytes
 	}
 	for e, err := range s.ScanRanges(req.bucket, []store.HashRange{{First: req.hash, Last: math.MaxUint64}}) {
-		if err != nil || remaining <= 0 && e.Hash != page.hash {
+		if err != nil {
 			return page, err
+		}
+		if remaining <= 0 && e.Hash != page.hash {
+			return page, nil
 		}
 		page.hash = e.Hash
 		remaining -= len(e.Key) + e.Record.Len() + store.MaxRecordOverhead
@@ -124,7 +138,8 @@ func (s *servedStore) writePage(req *message) error {
 	for i := 0; i < len(entries) && err == nil; i++ {
 		err = s.replaceRecord(w, b, &entries[i])
 	}
-	if err = errors.Join(err, w.finish()); err == nil && req.minBallot > s.MinBallot(b) {
+	err = errors.Join(err, w.finish())
+	if err == nil && req.minBallot > s.MinBallot(b) {
 		err = s.RaiseMinBallot(b, req.minBallot)
 	}
 	if err == nil && req.watermark.Max(s.Watermark(b)) != s.Watermark(b) {
@@ -133,6 +148,8 @@ func (s *servedStore) writePage(req *message) error {
 	return err
 }
 
+// replaceRecord starts writing e over the stored record. An entry without a ballot removes an
+// always-writable record instead.
 func (s *servedStore) replaceRecord(w *writer, b unkai.Bucket, e *store.Entry) error {
 	old, err := s.Head(b, e.Hash, e.Key)
 	switch {

@@ -4,7 +4,7 @@ import "unkai/internal/store/datadir"
 
 // restoredRun identifies the files and the address with which a node has served.
 type restoredRun struct {
-	Stamp   string `json:"stamp"`
+	Stamp   string `json:"stamp"` // See datadir.Directory.Stamp; copying the files changes it
 	Address string `json:"address"`
 	Stopped bool   `json:"stopped,omitempty"` // The run ended with a graceful shutdown
 }

@@ -20,6 +20,7 @@ import (
 
 const pollMethod rpc.Method[poll, *progress] = "recovery_poll"
 
+// pollInterval is the pause before a survivor asks the others for their progress again.
 const pollInterval = 200 * time.Millisecond
 
 // poll passes a request to another survivor and asks for its progress.
@@ -29,13 +30,14 @@ type poll struct {
 	WantInventory bool              `json:"want_inventory,omitempty"`
 }
 
+// progress is the response to a poll. It refers to the poll's request.
 type progress struct {
 	// Later is a request that replaces the one in the poll. Finished means that the node has
 	// finished such a request.
 	Later     *disaster.Request   `json:"later,omitempty"`
 	Finished  bool                `json:"finished,omitempty"`
-	Inventory *disaster.Inventory `json:"inventory,omitempty"`
-	Merged    bool                `json:"merged,omitempty"`
+	Inventory *disaster.Inventory `json:"inventory,omitempty"` // If the poll wants it and the node has taken it
+	Merged    bool                `json:"merged,omitempty"`    // The node has merged its share, or installed the outcome
 	Cancelled bool                `json:"cancelled,omitempty"`
 	Obstacle  *api.NextStep       `json:"obstacle,omitempty"`
 }
@@ -49,7 +51,9 @@ func (p *Participant) handlePoll(from unkai.NodeID, in poll) (*progress, error) 
 		return nil, err
 	}
 	out := &progress{Obstacle: p.ownObstacle.Load()}
-	switch s, top := p.cfg.Journal.load(), p.cfg.Members.KnownTopology(); {
+	s := p.cfg.Journal.load()
+	top := p.cfg.Members.KnownTopology()
+	switch {
 	case top != nil && top.Recovery.ID == in.Request.ID:
 		out.Merged = true
 	case s.Cancelled != nil && s.Cancelled.ID == in.Request.ID:
@@ -85,7 +89,8 @@ func (p *Participant) Run(ctx context.Context, st Store) error {
 	merged := &survivorWait{isDone: func(r *progress) bool { return r.Merged }}
 	wg.Go(func() {
 		if p.pollSurvivors(ctx, merged) == nil {
-			p.interruptAfter(p.cfg.Journal.advance(p.frozenFor, func(s *state) { s.Committed = true }), ErrRestart)
+			err := p.cfg.Journal.advance(p.pending, func(s *state) { s.Committed = true })
+			p.interruptAfter(err, ErrRestart)
 		}
 	})
 	if err := p.mergeOwnShare(ctx, st); err != nil && !errors.Is(err, errReplaced) {
@@ -99,7 +104,7 @@ func (p *Participant) Run(ctx context.Context, st Store) error {
 
 // mergeOwnShare runs the steps from the inventory to the merge that the journal lacks.
 func (p *Participant) mergeOwnShare(ctx context.Context, st Store) error {
-	req := p.frozenFor
+	req := p.pending
 	p.cfg.OnPhase("recovering: opening the store")
 	engine, err := st.Open(ctx)
 	if err == nil && !p.cfg.Journal.HasInventory() {
@@ -140,9 +145,9 @@ type survivorWait struct {
 	wantInventory bool
 	isDone        func(*progress) bool
 
-	mu      sync.Mutex
+	mu      sync.Mutex   // Guards the fields below
 	blocker unkai.NodeID // A survivor that has not reached it; an unreachable one if there is any
-	isDown  bool
+	isDown  bool         // blocker is unreachable
 }
 
 func (w *survivorWait) describe(work string) string {
@@ -156,26 +161,29 @@ func (w *survivorWait) describe(work string) string {
 
 // pollSurvivors returns nil once every survivor has met w.
 func (p *Participant) pollSurvivors(ctx context.Context, w *survivorWait) error {
-	for pending := p.frozenFor.SurvivorIDs(); ; {
+	remaining := p.pending.SurvivorIDs()
+	for {
 		p.connectSurvivors(ctx)
-		in := poll{Request: p.frozenFor, Address: p.cfg.Address(), WantInventory: w.wantInventory}
+		in := poll{Request: p.pending, Address: p.cfg.Address(), WantInventory: w.wantInventory}
 		var down, busy []unkai.NodeID
 		var obstacle *api.NextStep
-		for i, r := range pollMethod.CallAll(ctx, p.cfg.RPC, pending, nil, peer.DefaultCallTimeout, in) {
+		for i, r := range pollMethod.CallAll(ctx, p.cfg.RPC, remaining, nil, peer.DefaultCallTimeout, in) {
 			if r == nil {
-				down = append(down, pending[i])
+				down = append(down, remaining[i])
 			} else if !w.isDone(r) {
-				busy = append(busy, pending[i])
+				busy = append(busy, remaining[i])
 				obstacle = cmp.Or(obstacle, r.Obstacle)
 				p.followLaterRequest(r)
 			}
 		}
 		p.anyObstacle.Store(obstacle)
-		if pending = slices.Concat(down, busy); len(pending) == 0 {
+		remaining = slices.Concat(down, busy)
+		if len(remaining) == 0 {
 			return nil
 		}
 		w.mu.Lock()
-		w.blocker, w.isDown = pending[0], len(down) > 0
+		w.blocker = remaining[0]
+		w.isDown = len(down) > 0
 		w.mu.Unlock()
 		if w.wantInventory {
 			p.cfg.OnPhase(w.describe("read its store"))
@@ -191,12 +199,13 @@ func (p *Participant) pollSurvivors(ctx context.Context, w *survivorWait) error 
 func (p *Participant) connectSurvivors(ctx context.Context) {
 	var names []string
 	book := p.cfg.Members.Addresses()
-	for _, id := range p.frozenFor.SurvivorIDs() {
+	for _, id := range p.pending.SurvivorIDs() {
 		if id == p.cfg.Self || p.cfg.Network.IsAlive(id) {
 			continue
 		}
-		p.cfg.Network.SetAddr(id, cmp.Or(p.contacts.get(id), p.frozenFor.Survivors[id]))
-		names = append(append(names, p.cfg.Join...), book[id].HostPort)
+		p.cfg.Network.SetAddr(id, cmp.Or(p.contacts.get(id), p.pending.Survivors[id]))
+		names = append(names, p.cfg.Join...)
+		names = append(names, book[id].HostPort)
 	}
 	if len(names) == 0 {
 		p.connectedAt.Store(new(time.Now()))
@@ -217,27 +226,36 @@ func (p *Participant) connectSurvivors(ctx context.Context) {
 func (p *Participant) followLaterRequest(r *progress) {
 	switch {
 	case r.Cancelled:
-		if _, err := p.dropRequest(p.frozenFor, func(s *state) bool { return !s.hasMerged() }); err != nil {
+		if _, err := p.dropRequest(p.pending, func(s *state) bool { return !s.hasMerged() }); err != nil {
 			p.cfg.Interrupt(err)
 		}
 	case r.Later != nil && r.Later.Includes(p.cfg.Self):
 		if err := p.acceptRequest(r.Later); err != nil {
 			p.cfg.Interrupt(err)
 		}
-	case r.Finished && p.frozenFor.AwaitOthers:
-		p.interruptAfter(p.cfg.Journal.advance(p.frozenFor, func(s *state) { s.Request, s.Inventory = nil, nil }), ErrRestartRestored)
+	case r.Finished && p.pending.AwaitOthers:
+		err := p.cfg.Journal.advance(p.pending, func(s *state) { s.setRequest(nil) })
+		p.interruptAfter(err, ErrRestartRestored)
 	}
 }
 
 // RenewRequest replaces the pending request with an equal one, so that all survivors take new
 // inventories. It is for a memory store that has lost its records in a restart.
 func (p *Participant) RenewRequest() error {
-	id, err := p.cfg.NewID()
+	id, err := p.newRequestID()
 	if err != nil {
 		return err
 	}
-	req := *p.frozenFor
+	req := *p.pending
 	req.Number++
-	req.ID, req.Replaces = id|1, []uint64{req.ID}
+	req.ID = id
+	req.Replaces = []uint64{p.pending.ID}
 	return p.acceptRequest(&req)
+}
+
+// newRequestID returns a random ID. It sets the lowest bit so that the ID is never 0, which means
+// "no recovery" in the topology and in RecordServer.Serve.
+func (p *Participant) newRequestID() (uint64, error) {
+	id, err := p.cfg.NewID()
+	return id | 1, err
 }

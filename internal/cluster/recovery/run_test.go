@@ -14,7 +14,7 @@ func TestOvertakenStepDoesNotStopNode(t *testing.T) {
 		"replaced":  {Request: new(disaster.Request)},
 		"cancelled": {Cancelled: req},
 	} {
-		p := &Participant{frozenFor: req}
+		p := &Participant{pending: req}
 		p.cfg.Journal = &Journal{state: s}
 		p.cfg.Interrupt = func(err error) { t.Errorf("%s: the step stopped the node: %v", name, err) }
 		p.followLaterRequest(&progress{Finished: true})

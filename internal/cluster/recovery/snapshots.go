@@ -16,6 +16,7 @@ import (
 )
 
 const (
+	// gatherInterval is the pause between two surveys of the restored nodes.
 	gatherInterval = 500 * time.Millisecond
 	// gatherDelay is how long restored nodes wait for another one before they continue without it.
 	gatherDelay = 10 * time.Second
@@ -32,7 +33,8 @@ func (p *Participant) GatherSnapshots(ctx context.Context) error {
 		s, err := p.runSurvey(ctx)
 		if err == nil {
 			if len(s.reports) != present {
-				present, changedAt = len(s.reports), time.Now()
+				present = len(s.reports)
+				changedAt = time.Now()
 			}
 			err = p.tryRestore(s, time.Since(changedAt))
 		}
@@ -60,8 +62,8 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	switch {
 	case s.latestRequest() != nil:
 		return errors.New("waiting for a running recovery")
-	case len(s.reports) == len(s.top.Nodes):
-	case managers >= paxos.Majority(len(s.top.Managers)) && waited >= gatherDelay:
+	case len(s.reports) == len(s.top.Nodes): // All members are present.
+	case managers >= paxos.Majority(len(s.top.Managers)) && waited >= gatherDelay: // Continue without the others.
 	default:
 		return blockedError{fmt.Errorf("%d of %d nodes have started with --restored", len(s.reports), len(s.top.Nodes)), api.NewRecoverStep(absent, nil)}
 	}

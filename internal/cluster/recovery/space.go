@@ -12,7 +12,7 @@ import (
 
 // Space describes a node's disk, in bytes.
 type Space struct {
-	Data int64 `json:"data"`
+	Data int64 `json:"data"` // Used by the store
 	Free int64 `json:"free"`
 	// CopyShortfall is how much more must be free to copy the store.
 	CopyShortfall int64 `json:"copy_shortfall,omitempty"`
@@ -24,7 +24,7 @@ func (p *Participant) measureSpace(status StoreStatus) *Space {
 	if space == nil || space.CopyShortfall == 0 || status.NeedsCopy {
 		return space
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout/3)
+	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout/3) // The report must arrive within surveyTimeout.
 	defer cancel()
 	if served == nil || !hasUnreadableBlock(ctx, served.Engine, status.Corrupt.Buckets()) {
 		space.CopyShortfall = 0

@@ -26,13 +26,17 @@ const (
 )
 
 const (
+	// surveyTimeout limits how long a survey tries to get a report from one address.
 	surveyTimeout = 3 * time.Second
 	// startTimeout limits how long a plan waits for the nodes that are starting.
-	startTimeout    = 8 * time.Second
+	startTimeout = 8 * time.Second
+	// connectInterval is the pause before a survey calls a discovered node again, which it may not be
+	// connected to yet.
 	connectInterval = 20 * time.Millisecond
 	// maxSurveyRounds limits how often a survey follows addresses that the responses have revealed.
 	maxSurveyRounds = 3
-	maxContacts     = 4096
+	// maxContacts bounds the memory of contacts, which forgets all addresses when it is full.
+	maxContacts = 4096
 )
 
 // report is a node's response to a survey.
@@ -56,9 +60,9 @@ type report struct {
 	// HeardAt replaces the times in Book that other nodes have only passed on.
 	HeardAt map[unkai.NodeID]int64 `json:"heard_at,omitempty"`
 
-	Reachable []unkai.NodeID                   `json:"reachable,omitempty"`
-	Book      map[unkai.NodeID]datadir.Address `json:"book"`
-	Contacts  []string                         `json:"contacts,omitempty"`
+	Reachable []unkai.NodeID                   `json:"reachable,omitempty"` // From this node
+	Book      map[unkai.NodeID]datadir.Address `json:"book"`                // The node's address book
+	Contacts  []string                         `json:"contacts,omitempty"`  // See contacts
 }
 
 // contacts holds the addresses of nodes that cannot announce them in heartbeats, because their
@@ -120,7 +124,7 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 		Contacts:    p.contacts.list(),
 
 		CanCancel:       !status.IsMemory && !p.isRestoring,
-		Unchanged:       p.isRestoring && p.cfg.Unchanged || !p.isRestoring && p.cfg.Journal.load().WasUnchanged,
+		Unchanged:       p.isUnchanged(),
 		NeedsNewRequest: status.Reason != "" && p.cfg.Journal.HasInventory(),
 		Space:           p.measureSpace(status),
 	}
@@ -140,6 +144,15 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 		}
 	}
 	return r, nil
+}
+
+// isUnchanged returns this node's vote on disaster.Request.Unchanged. A node that is not restoring
+// repeats the result of its last recovery.
+func (p *Participant) isUnchanged() bool {
+	if p.isRestoring {
+		return p.cfg.Unchanged
+	}
+	return p.cfg.Journal.load().WasUnchanged
 }
 
 // survey holds the reports of the members that have responded.
@@ -212,7 +225,8 @@ type fetchedReport struct {
 }
 
 func (p *Participant) fetchReport(ctx context.Context, addr string) (r fetchedReport) {
-	if r.id, r.err = p.cfg.Network.Discover(ctx, addr); r.err != nil {
+	r.id, r.err = p.cfg.Network.Discover(ctx, addr)
+	if r.err != nil {
 		return r
 	}
 	for {
@@ -282,8 +296,8 @@ func (s *survey) latestRequest() (latest *disaster.Request) {
 
 // newRequest returns a request in which all responding members take part.
 func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
-	id, err := p.cfg.NewID()
-	req := &disaster.Request{ID: id | 1, Survivors: map[unkai.NodeID]string{}, Buckets: s.top.Buckets, StartedAt: p.cfg.Now()}
+	id, err := p.newRequestID()
+	req := &disaster.Request{ID: id, Survivors: map[unkai.NodeID]string{}, Buckets: s.top.Buckets, StartedAt: p.cfg.Now()}
 	req.Unchanged = true
 	req.Cancellable = s.latestRequest() == nil // An earlier request may have merged records.
 	for id, r := range s.reports {

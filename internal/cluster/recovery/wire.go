@@ -18,10 +18,11 @@ const (
 // message is a request or response of peer.MsgRecovery. The fields are encoded in this order.
 type message struct {
 	action    action
-	requestID uint64
+	requestID uint64 // disaster.Request.ID, or 0 for a verification outside a recovery
 	bucket    unkai.Bucket
 	// hash is the first hash of a page in a request, and the last that it covers in a response.
-	hash      uint64
+	hash uint64
+	// minBallot and watermark are the bounds that actionWrite raises.
 	minBallot unkai.Ballot
 	watermark unkai.Watermark
 	entries   []byte // See appendEntry

@@ -12,7 +12,7 @@ const maxWrites = 1024
 // writer lets many writes share an fsync, and keeps the first error.
 type writer struct {
 	engine   store.Engine
-	results  chan error
+	results  chan error // Has room for every write in flight, so WriteDone never blocks
 	inFlight int
 	err      error
 }
