@@ -2,6 +2,10 @@
 // which buckets are exact, suspect or lost, and which version of each key wins. Every survivor
 // computes the same Plan from the same inventories, so a recovery needs no leader. See
 // docs/decisions/recovery.md.
+//
+// A survivor is a member that takes part in the recovery, and an inventory summarizes its store. A bucket
+// is exact if its surviving copies hold every acknowledged write, lost if no copy has survived, and
+// otherwise suspect. A snapshot is a data directory that was copied at an earlier time.
 package disaster
 
 import (
@@ -16,6 +20,8 @@ import (
 
 // Request starts a recovery. A node follows the latest request that it has received.
 type Request struct {
+	// Number orders the requests of a cluster. ID is random and never 0. It breaks ties, and becomes the
+	// handshake ID of the recovered cluster.
 	Number int    `json:"number"`
 	ID     uint64 `json:"id"`
 	// Survivors maps the nodes that take part to their peer addresses.
@@ -55,7 +61,7 @@ func (r *Request) Includes(id unkai.NodeID) bool {
 
 // IsOutdated reports whether the directory of node id is a copy from an earlier time.
 func (r *Request) IsOutdated(id unkai.NodeID) bool {
-	return r.Restored && !r.Unchanged || slices.Contains(r.Outdated, id)
+	return (r.Restored && !r.Unchanged) || slices.Contains(r.Outdated, id)
 }
 
 // Condition is the state of a copy of the data. A higher value is worse.

@@ -16,7 +16,7 @@ import (
 type Plan struct {
 	// Base is the survivors' newest topology, and Next the one in which they continue.
 	Base, Next    *topology.Topology
-	Buckets       []Bucket
+	Buckets       []Bucket       // Indexed by bucket
 	Suspect, Lost []unkai.Bucket // All other buckets are exact
 	// Counter is the ballot counter above which all survivors continue.
 	Counter uint64
@@ -55,9 +55,10 @@ const (
 type survivor struct {
 	Inventory
 	top         *topology.Topology
-	seenLaterBy []unkai.NodeID
+	seenLaterBy []unkai.NodeID // See Copy.SeenLaterBy
 }
 
+// planner holds the inputs of NewPlan.
 type planner struct {
 	req       *Request
 	base      *topology.Topology
@@ -79,14 +80,16 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 	for _, n := range p.survivors {
 		s.Survivors = append(s.Survivors, n.Node)
 		// The random part separates two restores of the same snapshots.
-		s.Counter = max(s.Counter, n.Counter+counterGap+req.ID%counterGap/unkai.Stride*unkai.Stride)
+		randomGap := req.ID % counterGap / unkai.Stride * unkai.Stride
+		s.Counter = max(s.Counter, n.Counter+counterGap+randomGap)
 	}
 	for i := range p.base.Buckets {
 		b := unkai.Bucket(i)
 		bucket := p.listCopies(b)
 		replicas := p.chooseReplicas(b, &bucket)
 		isCovered := sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition == Intact }) >= p.base.CoveringReplicas(b)
-		switch awaited := len(replicas) - sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.IsReplica }); {
+		awaited := len(replicas) - sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.IsReplica })
+		switch {
 		case isCovered || awaited == len(replicas) || p.isExactSnapshot(b, &bucket, awaited):
 		case awaited == 0 && sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition != Empty }) == 0:
 			s.Lost = append(s.Lost, b)
@@ -143,6 +146,8 @@ func decodeInventories(inventories []Inventory) (*topology.Topology, []survivor,
 	return newest.top, all, nil
 }
 
+// hasNewerTopology compares the epochs. Within an epoch, a decided topology wins over an accepted one,
+// and a higher ballot over a lower one.
 func (s *survivor) hasNewerTopology(other *survivor) bool {
 	if s.top.Epoch != other.top.Epoch {
 		return s.top.Epoch > other.top.Epoch
@@ -183,6 +188,7 @@ func (p *planner) compareSnapshots() error {
 	return nil
 }
 
+// describeRecovery returns the Recovery of the next topology.
 func (p *planner) describeRecovery() topology.Recovery {
 	r := p.base.Recovery
 	r.ID, r.Number = p.req.ID, p.req.Number
@@ -200,7 +206,8 @@ func (p *planner) describeRecovery() topology.Recovery {
 	}
 	for _, s := range p.survivors {
 		at, epoch := s.snapshot()
-		r.SnapshotAt, r.SnapshotEpoch = max(r.SnapshotAt, at), max(r.SnapshotEpoch, epoch)
+		r.SnapshotAt = max(r.SnapshotAt, at)
+		r.SnapshotEpoch = max(r.SnapshotEpoch, epoch)
 	}
 	return r
 }
@@ -220,7 +227,9 @@ func (p *planner) listCopies(b unkai.Bucket) (out Bucket) {
 			c.Condition = max(c.Condition, Outdated)
 		}
 		// An empty store has records if an unfinished recovery has written them.
-		if c.Condition == Empty && c.Digest != 0 || c.Condition != Empty && (!c.IsReplica || s.Corrupt.Has(b)) {
+		isPartlyRefilled := c.Condition == Empty && c.Digest != 0
+		mayLackRecords := c.Condition != Empty && (!c.IsReplica || s.Corrupt.Has(b))
+		if isPartlyRefilled || mayLackRecords {
 			c.Condition = Damaged
 		}
 		if c.Condition <= Outdated && s.top != nil {
@@ -283,7 +292,8 @@ func (b *Bucket) Differs() bool {
 // Bounds returns the highest minimum ballot and watermark of the copies.
 func (b *Bucket) Bounds() (minBallot unkai.Ballot, watermark unkai.Watermark) {
 	for _, c := range b.Copies {
-		minBallot, watermark = max(minBallot, c.MinBallot), watermark.Max(c.Watermark)
+		minBallot = max(minBallot, c.MinBallot)
+		watermark = watermark.Max(c.Watermark)
 	}
 	return minBallot, watermark
 }

@@ -14,10 +14,10 @@ type Verdict uint8
 
 // The verdicts, in the order of the evidence for a delete.
 const (
-	Kept            Verdict = iota
-	MaybeDeleted            // A complete copy has either missed the version or purged it
-	ProbablyDeleted         // A later copy has seen purges that the snapshots with the key have not
-	Deleted                 // The version was deleted or never acknowledged
+	Kept            Verdict = iota // No copy suggests a delete
+	MaybeDeleted                   // A complete copy has either missed the version or purged it
+	ProbablyDeleted                // A later copy has seen purges that the snapshots with the key have not
+	Deleted                        // The version was deleted or never acknowledged
 )
 
 // Survives reports whether the newest version is the key's value.
