@@ -11,7 +11,8 @@ func (g *Gossip) Step(now int64) []Message {
 	if g.nextStepAt > 0 && now-g.nextStepAt > maxStepDelay { // this process stalled, so the silence of others proves nothing
 		g.timeoutFactor = maxTimeoutFactor
 		for _, m := range g.members {
-			m.lastSeenAt, m.disconnectedAt, m.suspectedAt = now, 0, now
+			m.resetTimeouts(now)
+			m.suspectedAt = now
 		}
 	}
 	if g.targetsStale {
@@ -71,7 +72,8 @@ func (g *Gossip) chooseNeighbours(now int64) {
 			living++
 		}
 		if !slices.Contains(prev, m) {
-			m.lastSeenAt, m.disconnectedAt, m.divergedAt = now, 0, 0
+			m.resetTimeouts(now)
+			m.divergedAt = 0
 		}
 		g.monitored = append(g.monitored, m)
 	}
@@ -101,8 +103,9 @@ func (g *Gossip) chooseTargets() {
 func (g *Gossip) buildPing(m *member, now int64) Message {
 	m.lastPingAt = now
 	req := message{epoch: g.epoch, digest: g.digest, entries: []Entry{g.self.Entry}}
-	if m.disconnectedAt == 0 && m.divergedAt > 0 && (g.fullSyncs < eagerFullSyncs || len(g.updates) == 0 && now-m.divergedAt >= fullSyncDelay) {
-		req.fullSync, m.divergedAt = true, 0
+	if g.needsFullSync(m, now) {
+		req.fullSync = true
+		m.divergedAt = 0
 		g.fullSyncs++
 		for _, o := range g.ring {
 			if o.Version > 0 && len(req.entries) < maxEntries {
@@ -113,6 +116,18 @@ func (g *Gossip) buildPing(m *member, now int64) Message {
 		req.entries = append(req.entries, m.Entry)
 	}
 	return Message{m.ID, req.encode()}
+}
+
+// needsFullSync reports whether m is connected and its table differs from the local one in a way that
+// pending updates will not correct.
+func (g *Gossip) needsFullSync(m *member, now int64) bool {
+	if m.disconnectedAt != 0 || m.divergedAt <= 0 {
+		return false
+	}
+	if g.fullSyncs < eagerFullSyncs {
+		return true
+	}
+	return len(g.updates) == 0 && now-m.divergedAt >= fullSyncDelay
 }
 
 // detectFailures accuses missing neighbours and declares suspects dead if they have not refuted in
@@ -136,7 +151,8 @@ func (g *Gossip) detectFailures(now int64, out []Message) []Message {
 		if !m.hadContact {
 			factor = maxTimeoutFactor
 		}
-		if m.Version == 0 || m.State >= Suspect || m.State == Accused && m.Accuser == g.cfg.Self || !m.isMissing(now, factor) {
+		isReported := m.State >= Suspect || (m.State == Accused && m.Accuser == g.cfg.Self)
+		if m.Version == 0 || isReported || !m.isMissing(now, factor) {
 			continue
 		}
 		e := m.Entry
@@ -155,7 +171,9 @@ func (g *Gossip) detectFailures(now int64, out []Message) []Message {
 }
 
 func (m *member) isMissing(now, timeoutFactor int64) bool {
-	return now-m.lastSeenAt >= silenceTimeout*timeoutFactor || m.disconnectedAt > 0 && now-m.disconnectedAt >= disconnectTimeout*timeoutFactor
+	isSilent := now-m.lastSeenAt >= silenceTimeout*timeoutFactor
+	isDisconnected := m.disconnectedAt > 0 && now-m.disconnectedAt >= disconnectTimeout*timeoutFactor
+	return isSilent || isDisconnected
 }
 
 // broadcastUpdates appends a message with the pending updates for each target, if a broadcast is
@@ -164,18 +182,21 @@ func (g *Gossip) broadcastUpdates(now int64, out []Message) []Message {
 	if len(g.updates) == 0 || now < g.nextBroadcastAt {
 		return out
 	}
-	g.nextBroadcastAt, g.lastBroadcastAt = now+broadcastInterval, now
+	g.nextBroadcastAt = now + broadcastInterval
+	g.lastBroadcastAt = now
 	slices.SortStableFunc(g.updates, func(a, b *member) int { return b.sendsLeft - a.sendsLeft }) // least sent first
 	req := message{epoch: g.epoch, digest: g.digest, entries: []Entry{g.self.Entry}}
 	size := headerSize + g.self.maxEncodedSize()
 	for _, m := range g.updates {
-		if size += m.maxEncodedSize(); size > maxBroadcastSize {
+		size += m.maxEncodedSize()
+		if size > maxBroadcastSize {
 			break
 		}
 		if m != g.self {
 			req.entries = append(req.entries, m.Entry)
 		}
-		if m.sendsLeft--; m.sendsLeft > 0 && m.State != Alive {
+		m.sendsLeft--
+		if m.sendsLeft > 0 && m.State != Alive {
 			g.nextBroadcastAt = now + urgentInterval
 		}
 	}

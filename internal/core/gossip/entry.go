@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"encoding/binary"
+	"math"
 
 	"unkai"
 	"unkai/internal/core/wire"
@@ -57,6 +58,13 @@ type Entry struct {
 // maxVersion is the highest accepted version. It leaves room for increments.
 const maxVersion = 1 << 62
 
+// isValid reports whether a member could have sent e.
+func (e *Entry) isValid() bool {
+	hasValidVersion := e.Version > 0 && e.Version <= maxVersion
+	lacksAccuser := e.State == Accused && e.Accuser == 0
+	return e.ID != 0 && hasValidVersion && !lacksAccuser && e.Status.Addr.hasValidLength()
+}
+
 // mergedWith combines two entries for the same member. It is commutative, associative and
 // idempotent, so entries may arrive in any order and more than once.
 func (e Entry) mergedWith(o Entry) Entry {
@@ -93,7 +101,7 @@ type message struct {
 }
 
 const (
-	headerSize = 1 + 4 + 8
+	headerSize = 1 + 4 + 8 // flags, epoch and digest
 	// maxAddrLen limits Address.Peer and Address.Name. The other sizes are those of encoded
 	// entries.
 	maxAddrLen   = 300
@@ -101,10 +109,11 @@ const (
 	minEntrySize = 8 + 8 + 1 + 1 + 1 + 1 + 1 + 1 + 1 + 1
 	// baseEntrySize is the maximum size of an entry without its address strings.
 	baseEntrySize = 8 + 8 + 10 + 1 + 5 + 10 + 2 + 2*10 + 8
-	maxEntries    = 1 << 14
+	// maxEntries limits the entries of a full sync, and with them the size of a valid message.
+	maxEntries = 1 << 14
 )
 
-// These flags share a byte with the entry's state.
+// These flags share a byte with the entry's state, which has the two lowest bits.
 const (
 	flagServing = 4 << iota
 	flagFull
@@ -144,21 +153,24 @@ func decodeMessage(from unkai.NodeID, b []byte) (m message, err error) {
 	r := wire.NewReader(b)
 	flags := r.U8()
 	m.fullSync = flags == 1
-	m.epoch, m.digest = unkai.Epoch(r.U32()), r.U64()
+	m.epoch = unkai.Epoch(r.U32())
+	m.digest = r.U64()
 	if flags > 1 || r.Len() > maxEntries*maxEntrySize {
 		r.Fail()
 	}
 	m.entries = make([]Entry, 0, r.Len()/minEntrySize)
 	for r.Len() > 0 {
 		e := Entry{ID: unkai.NodeID(r.U64()), BootID: r.U64(), Version: r.Uvarint()}
-		bits, epoch := r.U8(), r.Uvarint()
+		bits := r.U8()
+		epoch := r.Uvarint()
 		e.State = State(bits & 3)
 		e.Status = Status{Epoch: unkai.Epoch(epoch), Serving: bits&flagServing != 0, Full: bits&flagFull != 0, Clients: r.Uvarint()}
 		e.Status.Addr = Address{Peer: string(r.Bytes()), Name: string(r.Bytes()), AnnouncedAt: r.Uvarint(), PrevAnnouncedAt: r.Uvarint()}
 		if e.State == Accused {
 			e.Accuser = unkai.NodeID(r.U64())
 		}
-		if e.ID == 0 || e.Version == 0 || e.Version > maxVersion || bits >= 2*flagFull || epoch > 1<<32-1 || e.State == Accused && e.Accuser == 0 || !e.Status.Addr.hasValidLength() {
+		hasUnknownFlag := bits >= 2*flagFull
+		if hasUnknownFlag || epoch > math.MaxUint32 || !e.isValid() {
 			r.Fail()
 		}
 		m.entries = append(m.entries, e)

@@ -2,6 +2,11 @@
 // that does not grow with the cluster. Each member pings a few ring neighbours and gossips only
 // changes. The package is a pure state machine: the caller supplies the time, in milliseconds, and
 // randomness. See docs/decisions/failure-detection.md.
+//
+// Each member holds a table with one Entry per member. An update is a changed entry, which the member
+// broadcasts to its targets. A member monitors its successors on the Ring, which are its neighbours. It
+// accuses a neighbour that is missing. A member refutes an accusation by publishing its entry with a
+// higher version. In a full sync, two members exchange their whole tables.
 package gossip
 
 import (
@@ -47,7 +52,8 @@ const (
 	fullSyncDelay = 5000
 	// eagerFullSyncs is the number of initial full syncs that skip the delay. One is not enough,
 	// because the first peer may also have just started.
-	eagerFullSyncs  = 3
+	eagerFullSyncs = 3
+	// maxEarlyEntries bounds the memory of Gossip.early.
 	maxEarlyEntries = 256
 	// deadProbeInterval is the time between pings to a random dead member. After a network
 	// partition, each side considers the other dead.
@@ -74,15 +80,15 @@ type Config struct {
 // Gossip is one member's protocol state. It is not safe for concurrent use.
 type Gossip struct {
 	cfg       Config
-	epoch     unkai.Epoch
+	epoch     unkai.Epoch // of the topology that lists the members
 	self      *member
-	ring      []*member // the other members, starting with this one's successor
-	members   map[unkai.NodeID]*member
-	digest    uint64 // XOR of the digests of all entries
-	updates   []*member
-	early     map[unkai.NodeID]Entry // entries of nodes that may be members in a newer topology
-	changed   []*member              // since the last DrainChanges
-	newerPeer unkai.NodeID
+	ring      []*member                // the other members, starting with this one's successor
+	members   map[unkai.NodeID]*member // includes self
+	digest    uint64                   // XOR of the digests of all entries
+	updates   []*member                // those with broadcasts left, and the suspects
+	early     map[unkai.NodeID]Entry   // entries of nodes that may be members in a newer topology
+	changed   []*member                // since the last DrainChanges
+	newerPeer unkai.NodeID             // see PopNewerPeer
 
 	fullSyncs int // number of full syncs that this member has started
 
@@ -94,23 +100,30 @@ type Gossip struct {
 	nextBroadcastAt int64
 	lastBroadcastAt int64
 	nextDeadProbeAt int64
-	timeoutFactor   int64
+	timeoutFactor   int64 // from 1 to maxTimeoutFactor; halves with each timely round of pings
 }
 
-// member is a row of the member table: the gossiped entry plus local bookkeeping.
+// member is a row of the member table: the gossiped entry plus local bookkeeping. Its Version is 0 until
+// an entry has arrived.
 type member struct {
 	Entry
 	hash        uint64 // of its ID
 	queued      bool   // it is in Gossip.updates
 	changed     bool   // it is in Gossip.changed
 	sendsLeft   int    // remaining broadcasts of its entry
-	suspectedAt int64
+	suspectedAt int64  // when refuteTimeout started; valid in state Suspect
 
 	lastSeenAt     int64 // last sign of life, or the start of monitoring
 	disconnectedAt int64 // 0 while connected
 	lastPingAt     int64
 	hadContact     bool  // its current process has sent a message directly to this member
 	divergedAt     int64 // when its table began to differ from the local one; 0 if they match
+}
+
+// resetTimeouts restarts the timeouts after which m counts as missing.
+func (m *member) resetTimeouts(now int64) {
+	m.lastSeenAt = now
+	m.disconnectedAt = 0
 }
 
 // New returns a Gossip that knows no other members.
@@ -140,7 +153,8 @@ func (g *Gossip) SetMembers(now int64, ring Ring, epoch unkai.Epoch) {
 		}
 		all = append(all, m)
 	}
-	g.ring, g.members = append(slices.Clone(all[at:]), all[:at]...), members
+	g.ring = append(slices.Clone(all[at:]), all[:at]...)
+	g.members = members
 	g.updates = slices.DeleteFunc(g.updates, func(m *member) bool { return members[m.ID] != m })
 	g.changed = slices.DeleteFunc(g.changed, func(m *member) bool { return members[m.ID] != m })
 	g.digest = 0
@@ -170,20 +184,22 @@ func (g *Gossip) setEntry(m *member, e Entry, now int64) {
 	g.digest ^= m.digest() ^ e.digest()
 	m.Entry = e
 	if m != g.self && !m.changed {
-		m.changed, g.changed = true, append(g.changed, m)
+		m.changed = true
+		g.changed = append(g.changed, m)
 	}
 	g.targetsStale = g.targetsStale || prev.Version == 0 || (prev.State == Dead) != (e.State == Dead)
 	if e.State == Suspect {
 		m.suspectedAt = now
 	}
 	if e.Version != prev.Version { // only a live member increments its version
-		m.lastSeenAt, m.disconnectedAt = now, 0
+		m.resetTimeouts(now)
 		// A member that refuted an accusation may be unreachable only from here, so give it the
 		// longer timeout until it makes direct contact.
 		m.hadContact = m.hadContact && e.BootID == prev.BootID && prev.State == Alive
 	}
 	if !m.queued {
-		m.queued, g.updates = true, append(g.updates, m)
+		m.queued = true
+		g.updates = append(g.updates, m)
 	}
 	m.sendsLeft = broadcastRepeats
 	if e.State != Alive || prev.State != Alive {
@@ -205,7 +221,9 @@ func (g *Gossip) mergeEntry(e Entry, now int64) {
 		return
 	}
 	if m == g.self {
-		if e.Version < maxVersion && (e.Version > m.Version || e.Version == m.Version && (e.BootID != m.BootID || e.State != Alive)) {
+		contradicts := e.BootID != m.BootID || e.State != Alive
+		needsRefutation := e.Version > m.Version || (e.Version == m.Version && contradicts)
+		if needsRefutation && e.Version < maxVersion {
 			g.publishStatus(m.Status, e.Version+1) // refute the entry with a higher version
 			g.expediteBroadcast()
 		}
@@ -295,7 +313,7 @@ func (g *Gossip) HandleFailure(now int64, to unkai.NodeID, lost bool) {
 // rejection is a sign of life.
 func (g *Gossip) HandleRejection(now int64, from unkai.NodeID) {
 	if m := g.members[from]; m != nil {
-		m.lastSeenAt, m.disconnectedAt = now, 0
+		m.resetTimeouts(now)
 	}
 }
 
@@ -309,7 +327,8 @@ func (g *Gossip) mergeMessage(now int64, from unkai.NodeID, msg *message) *membe
 	for _, e := range msg.entries {
 		g.mergeEntry(e, now)
 	}
-	m.lastSeenAt, m.disconnectedAt, m.hadContact = now, 0, m.BootID == msg.entries[0].BootID
+	m.resetTimeouts(now)
+	m.hadContact = m.BootID == msg.entries[0].BootID
 	if msg.epoch > g.epoch {
 		g.newerPeer = from
 	}

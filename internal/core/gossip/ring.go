@@ -21,6 +21,8 @@ type Member struct {
 // neighbours.
 type Ring []Member
 
+// minArcSize is the lowest average number of members in an arc. The number of arcs is a power of two, and
+// the upper bits of a member's hash select its arc.
 const minArcSize = 64
 
 // NewRing sorts members into monitoring order.
@@ -34,7 +36,8 @@ func NewRing(members []Member) Ring {
 		arc  uint64
 		zone string
 	}
-	zones, arcBits := map[arcZone][]slot{}, max(0, bits.Len(uint(len(members)/minArcSize))-1)
+	zones := map[arcZone][]slot{}
+	arcBits := max(0, bits.Len(uint(len(members)/minArcSize))-1)
 	for _, m := range members {
 		p := slot{Member: m, hash: wire.Mix64(uint64(m.ID))}
 		key := arcZone{p.hash >> (64 - arcBits), m.Zone}
