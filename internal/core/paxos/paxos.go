@@ -18,7 +18,7 @@ type Ballot struct {
 
 // Less reports whether b comes before c.
 func (b Ballot) Less(c Ballot) bool {
-	return b.Counter < c.Counter || b.Counter == c.Counter && b.Node < c.Node
+	return b.Counter < c.Counter || (b.Counter == c.Counter && b.Node < c.Node)
 }
 
 // NextBallot returns a ballot for node that is higher than b.
@@ -35,7 +35,10 @@ type State struct {
 
 // Precedes reports whether an acceptor had state s before it had state next.
 func (s State) Precedes(next State) bool {
-	return s.Epoch < next.Epoch || s.Epoch == next.Epoch && (s.Promised.Less(next.Promised) || s.Accepted.Less(next.Accepted))
+	if s.Epoch != next.Epoch {
+		return s.Epoch < next.Epoch
+	}
+	return s.Promised.Less(next.Promised) || s.Accepted.Less(next.Accepted)
 }
 
 // ForEpoch returns s if it belongs to epoch e, or else an empty state for e.
@@ -59,10 +62,13 @@ func (s State) Prepare(b Ballot) (State, bool) {
 // Accept returns the state after accepting value at ballot b, and whether it is accepted (phase 2).
 // It rejects a different value for an already accepted ballot.
 func (s State) Accept(b Ballot, value []byte) (State, bool) {
-	if b.Less(s.Promised) || b == (Ballot{}) || b == s.Accepted && !bytes.Equal(value, s.Value) {
+	changesValue := b == s.Accepted && !bytes.Equal(value, s.Value)
+	if b.Less(s.Promised) || b == (Ballot{}) || changesValue {
 		return s, false
 	}
-	s.Promised, s.Accepted, s.Value = b, b, value
+	s.Promised = b
+	s.Accepted = b
+	s.Value = value
 	return s, true
 }
 
@@ -72,11 +78,11 @@ func Majority(n int) int { return n/2 + 1 }
 // Proposer is one attempt to decide a value. It counts promises first, then accepts.
 type Proposer struct {
 	Ballot      Ballot
-	managers    int
-	value       []byte
-	maxAccepted Ballot
-	yes, no     int
-	maxPromised Ballot
+	managers    int    // The number of acceptors
+	value       []byte // See Value
+	maxAccepted Ballot // The highest accepted ballot in a promise
+	yes, no     int    // The votes in the current phase
+	maxPromised Ballot // The highest promise in a rejection
 }
 
 // NewProposer starts an attempt among the given number of managers, with a ballot above seen.
