@@ -96,8 +96,8 @@ type Sample struct {
 // State is the cluster time of one process. The zero value knows nothing.
 type State struct {
 	Estimate
-	disputed   bool // the samples contradict the verified time
-	disputedAt int64
+	disputed   bool  // the samples contradict the verified time
+	disputedAt int64 // monotonic time at which the dispute began
 }
 
 // Vote returns the next state of a node. own is its system clock, members is the number of nodes
@@ -116,7 +116,8 @@ func (s State) Vote(now, own int64, members int, samples []Sample) State {
 	// Only clocks that were measured during the dispute may step the time. Otherwise two clocks
 	// that were wrong at different times would look like a majority.
 	recent := slices.DeleteFunc(slices.Clone(samples), func(x Sample) bool { return x.MeasuredAt <= s.disputedAt })
-	if next = estimateTime(s.Estimate, own, members, recent); s.Differs(next) {
+	next = estimateTime(s.Estimate, own, members, recent)
+	if s.Differs(next) {
 		return State{Estimate: next}
 	}
 	return s
@@ -128,12 +129,14 @@ func (s State) Follow(own int64, node Sample) State {
 		own = s.midpoint() // Otherwise each slow reply would move the time toward a wrong system clock
 	}
 	next := adoptEstimate(own, node)
-	if s.Confidence == Verified && (next.Confidence == Unknown || next.Confidence == Bounded && s.Agrees(next.Interval)) {
+	addsNothing := next.Confidence == Unknown || (next.Confidence == Bounded && s.Agrees(next.Interval))
+	if s.Confidence == Verified && addsNothing {
 		return s
 	}
 	return s.moveTo(next)
 }
 
+// moveTo returns the undisputed state with the estimate next. It ignores jitter in a verified time.
 func (s State) moveTo(next Estimate) State {
 	if s.Confidence == Verified && next.Confidence == Verified && abs(s.Lo-next.Lo) <= jitter && abs(s.Hi-next.Hi) <= jitter {
 		next = s.Estimate
@@ -150,8 +153,9 @@ func estimateTime(current Estimate, own int64, members int, samples []Sample) Es
 	}
 	majority := members/2 + 1
 	if members == 0 || len(clocks) < majority {
-		if current = holdOver(current, own, samples); current.Confidence != Unknown {
-			return current
+		earlier := holdOver(current, own, samples)
+		if earlier.Confidence != Unknown {
+			return earlier
 		}
 		return Estimate{Interval: Point(slices.MaxFunc(clocks, compareLo).Lo)}
 	}
@@ -163,8 +167,9 @@ func estimateTime(current Estimate, own int64, members int, samples []Sample) Es
 		}
 		return Estimate{findBounds(clocks, majority), Verified}
 	}
-	if current = holdOver(current, own, samples); current.Confidence != Unknown && current.Agrees(bounds) {
-		return current
+	earlier := holdOver(current, own, samples)
+	if earlier.Confidence != Unknown && earlier.Agrees(bounds) {
+		return earlier
 	}
 	return Estimate{bounds, Bounded}
 }
