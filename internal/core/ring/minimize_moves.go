@@ -37,7 +37,9 @@ func (p *placer) cancelNegativeCycle() bool {
 		for u := range n {
 			for v := range n {
 				if w := edges[u*n+v].cost; w != infiniteCost && dist[u]+w < dist[v] {
-					dist[v], from[v], changed = dist[u]+w, u, true
+					dist[v] = dist[u] + w
+					from[v] = u
+					changed = true
 				}
 			}
 		}
@@ -51,24 +53,26 @@ func (p *placer) cancelNegativeCycle() bool {
 	return false
 }
 
+// cheapestEdges returns the edge from node u to node v at index u*len(p.nodes)+v. Taking a bucket from a
+// node that had it in the old placement adds a move, and returning it to such a node saves one.
 func (p *placer) cheapestEdges() []edge {
 	n := len(p.nodes)
 	edges := make([]edge, n*n)
 	for i := range edges {
 		edges[i].cost = infiniteCost
 	}
-	kept := make([]bool, n)
+	isRetained := make([]bool, n)
 	for b, set := range p.sets {
-		for _, i := range p.kept[b] {
-			kept[i] = true
+		for _, i := range p.retained[b] {
+			isRetained[i] = true
 		}
 		for _, u := range set {
 			for v := range n {
 				cost := 0
-				if kept[u] {
+				if isRetained[u] {
 					cost++
 				}
-				if kept[v] {
+				if isRetained[v] {
 					cost--
 				}
 				if e := &edges[u*n+v]; cost < e.cost && p.canPlace(b, v, u) {
@@ -76,8 +80,8 @@ func (p *placer) cheapestEdges() []edge {
 				}
 			}
 		}
-		for _, i := range p.kept[b] {
-			kept[i] = false
+		for _, i := range p.retained[b] {
+			isRetained[i] = false
 		}
 	}
 	return edges
@@ -118,7 +122,8 @@ func (p *placer) applyCycle(edges []edge, from []int, start int) bool {
 		}
 		done = append(done, step{b, k, u})
 		p.sets[b][k] = v
-		if v = u; v == start {
+		v = u
+		if v == start {
 			return true
 		}
 	}

@@ -73,18 +73,18 @@ func PlaceBuckets(buckets, n int, nodes []Node, old Placement) Placement {
 // placer holds the working state of PlaceBuckets. It identifies nodes by their index in nodes.
 type placer struct {
 	nodes       []Node
-	n           int
+	n           int // Replicas per bucket
 	index       map[unkai.NodeID]int
 	zone        []int // Zone index by node
 	zoneCount   int
-	maxPerZone  int // Maximum replicas of one bucket in one zone
-	sets        [][]int
-	kept        [][]int // By bucket: the replicas retained from the old placement
-	fullHolders [][]int // By bucket: the full nodes that already hold it
-	count       []int   // Number of replicas by node
-	quota       []int
-	ring        []virtualNode
-	primaryOf   [][]int // By node: the sorted buckets for which it is the primary
+	maxPerZone  int           // Maximum replicas of one bucket in one zone
+	sets        [][]int       // By bucket: the replicas placed so far
+	retained    [][]int       // By bucket: the replicas retained from the old placement
+	fullHolders [][]int       // By bucket: the full nodes that already hold it
+	count       []int         // Number of replicas by node
+	quota       []int         // Number of replicas that each node should hold
+	ring        []virtualNode // Sorted by hash; built on first use
+	primaryOf   [][]int       // By node: the sorted buckets for which it is the primary
 }
 
 func (p *placer) indexZones() {
@@ -105,7 +105,9 @@ func (p *placer) indexZones() {
 
 // keepOldReplicas initializes the sets with the replicas of old that still satisfy the rules.
 func (p *placer) keepOldReplicas(buckets int, old Placement) {
-	p.sets, p.kept, p.fullHolders = make([][]int, buckets), make([][]int, buckets), make([][]int, buckets)
+	p.sets = make([][]int, buckets)
+	p.retained = make([][]int, buckets)
+	p.fullHolders = make([][]int, buckets)
 	for b := range p.sets {
 		p.sets[b] = make([]int, 0, p.n)
 		if old == nil {
@@ -121,7 +123,7 @@ func (p *placer) keepOldReplicas(buckets int, old Placement) {
 				p.sets[b] = append(p.sets[b], i)
 			}
 		}
-		p.kept[b] = slices.Clone(p.sets[b])
+		p.retained[b] = slices.Clone(p.sets[b])
 	}
 }
 
@@ -223,7 +225,7 @@ func (p *placer) fillSets() {
 		if len(p.sets[b]) == p.n {
 			continue
 		}
-		for _, i := range slices.Concat(p.kept[b], p.walkRing(b)) { // Prefer nodes that already have the data.
+		for _, i := range slices.Concat(p.retained[b], p.walkRing(b)) { // Prefer nodes that already have the data.
 			if len(p.sets[b]) < p.n && !slices.Contains(p.sets[b], i) {
 				p.sets[b] = append(p.sets[b], i)
 				p.count[i]++
@@ -295,7 +297,9 @@ func (p *placer) fillByAugmenting(b int) bool {
 			return
 		}
 		cost[v], reached[v] = c, h
-		if len(near) > 0 && cost[near[0]] == c || len(near) == 0 && len(far) == 0 {
+		hasCurrentCost := len(near) > 0 && cost[near[0]] == c
+		isFirst := len(near) == 0 && len(far) == 0
+		if hasCurrentCost || isFirst {
 			near = append(near, v)
 		} else {
 			far = append(far, v)
@@ -309,7 +313,8 @@ func (p *placer) fillByAugmenting(b int) bool {
 	}
 	for currentCost := 1; len(near) > 0 || len(far) > 0; {
 		if len(near) == 0 {
-			near, far, currentCost = far, nil, currentCost+1
+			near, far = far, nil
+			currentCost++
 		}
 		i := near[0]
 		if done[i] || cost[i] != currentCost {
@@ -327,7 +332,7 @@ func (p *placer) fillByAugmenting(b int) bool {
 				continue
 			}
 			c := currentCost
-			if slices.Contains(p.kept[other], i) {
+			if slices.Contains(p.retained[other], i) {
 				c++
 			}
 			for v := range p.nodes {

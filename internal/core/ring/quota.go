@@ -27,7 +27,9 @@ func apportion(total int, claims []claim) []int {
 		again := false
 		for i, p := range claims {
 			if !fixed[i] && remaining*p.weight < p.minShare*weight {
-				out[i], fixed[i], again = p.minShare, true, true
+				out[i] = p.minShare
+				fixed[i] = true
+				again = true
 			}
 		}
 		if again {
@@ -35,7 +37,9 @@ func apportion(total int, claims []claim) []int {
 		}
 		for i, p := range claims {
 			if !fixed[i] && remaining*p.weight > p.maxShare*weight {
-				out[i], fixed[i], again = p.maxShare, true, true
+				out[i] = p.maxShare
+				fixed[i] = true
+				again = true
 			}
 		}
 		if again {
