@@ -17,7 +17,7 @@ import (
 
 func newGatewayCommand(app *app) *cobra.Command {
 	cfg := gateway.DefaultConfig()
-	shared := newServerFlags(&cfg.ClientLimits)
+	shared := newServerFlags(&cfg.Shared)
 	cmd := &cobra.Command{
 		Use:   "gateway",
 		Short: "Run a local proxy that routes clients to the cluster",
@@ -41,22 +41,18 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
-	f.SortFlags = false
-	f.String(configFlag, "", "TOML configuration file")
-	shared.check.addFlags(f)
+	shared.addConfigFlags(f)
 	f.StringSliceVar(&cfg.Join, "join", nil, "--peer addresses of cluster nodes; one reachable node is enough")
 	f.StringVar(&cfg.KeyFile, "key", "", "file with the gateway key; see 'unkai gateway key'")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix socket")
 	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as 0660; by default the umask decides")
 	addRedisFlags(f, &cfg.Redis)
-	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
-	f.StringVar(&cfg.Metrics, "metrics", "", metricsHelp)
-	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
+	shared.addHTTPFlags(f, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
 	shared.addLimitFlags(f, "maximum value size; the nodes have their own limit")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal, else JSON")
-	load := func() error { return shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen) }
+	load := func() error { return shared.load(app, f, cfg.Validate) }
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if shared.check.enabled {
 			return runCheck(app, shared, load, func(log, memoryLog *slog.Logger) (*certs.Status, error) {

@@ -31,7 +31,7 @@ func TestServeFitsCgroupLimit(t *testing.T) {
 			s.useServer(p, func() { s.signals <- syscall.SIGTERM })
 			_, log := s.mustRun(t, exitOK, append([]string{"serve"}, test.args...)...)
 			if p.cfg.CacheBytes != test.cache<<20 || p.cfg.MemoryBytes != test.data<<20 || p.cfg.BufferBytes < 2*int64(p.cfg.MaxValue) {
-				t.Errorf("got %+v and %+v", p.cfg.Storage, p.cfg.Limits)
+				t.Errorf("got %+v and %+v", p.cfg.Storage, p.cfg.ClientLimits)
 			}
 			if strings.Contains(log, "need more memory") != test.warns {
 				t.Errorf("want a warning: %t\n%s", test.warns, log)

@@ -25,7 +25,7 @@ const off = "off"
 
 func newServeCommand(app *app) *cobra.Command {
 	cfg := node.DefaultConfig()
-	shared := newServerFlags(&cfg.ClientLimits)
+	shared := newServerFlags(&cfg.Shared)
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a storage node",
@@ -54,18 +54,14 @@ func newServeCommand(app *app) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
-	f.SortFlags = false
-	f.String(configFlag, "", "TOML configuration file")
-	shared.check.addFlags(f)
+	shared.addConfigFlags(f)
 	f.StringVar(&cfg.DataDir, "data", cfg.DataDir, "data directory")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
 	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
 	f.StringVar(&cfg.AdvertisePeer, "advertise-peer", "", "HOST:PORT at which other nodes and gateways reach this node, if it differs from --peer")
 	addRedisFlags(f, &cfg.Redis)
 	addSentinelFlags(f, &cfg.Sentinel)
-	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
-	f.StringVar(&cfg.Metrics, "metrics", "", metricsHelp)
-	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
+	shared.addHTTPFlags(f, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
 	f.StringSliceVar(&cfg.Join, "join", nil, "peer addresses of nodes in the cluster to join; without this, a new node creates a cluster")
 	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
 	f.StringVar(&cfg.PeerKeyFile, "peer-key", "", "file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
@@ -92,7 +88,7 @@ func newServeCommand(app *app) *cobra.Command {
 		return errors.Join(err, cfg.Validate())
 	}
 	load := func() error {
-		return shared.load(app, f, validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen, &cfg.Sentinel.Listen)
+		return shared.load(app, f, validate, &cfg.Sentinel.Listen)
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if shared.check.enabled {

@@ -14,7 +14,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"
-	"unkai/internal/process/lifecycle"
+	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/redis"
@@ -35,24 +35,39 @@ type server interface {
 	Stop(context.Context) error
 }
 
-const metricsHelp = "listen address that serves only metrics and health checks, without authentication, such as :11090"
-
-const httpHostsHelp = "additional host names to accept in HTTP requests, such as a proxy's upstream; if set, other names are rejected on all addresses, not only on loopback"
-
+// serverFlags declares the flags that 'unkai serve' and 'unkai gateway' share. The help lists flags in
+// the order of their declaration, so each command adds these groups between its own flags.
 type serverFlags struct {
-	limits   *lifecycle.ClientLimits
-	maxValue byteSize // load copies it to limits
+	cfg      *serverconfig.Shared
+	maxValue byteSize // load copies it to cfg
 	logs     logOptions
 	check    checkFlags
 	sources  settingSources // load sets it
 }
 
-func newServerFlags(limits *lifecycle.ClientLimits) *serverFlags {
-	return &serverFlags{limits: limits, maxValue: byteSize(limits.MaxValue), logs: logOptions{level: "info", format: "auto"}}
+func newServerFlags(cfg *serverconfig.Shared) *serverFlags {
+	return &serverFlags{
+		cfg:      cfg,
+		maxValue: byteSize(cfg.MaxValue),
+		logs:     logOptions{level: "info", format: "auto"},
+	}
+}
+
+// addConfigFlags adds the first flags of the help: --config and those of a check.
+func (s *serverFlags) addConfigFlags(f *pflag.FlagSet) {
+	f.SortFlags = false
+	f.String(configFlag, "", "TOML configuration file")
+	s.check.addFlags(f)
+}
+
+func (s *serverFlags) addHTTPFlags(f *pflag.FlagSet, httpHelp string) {
+	f.StringVar(&s.cfg.HTTP, "http", s.cfg.HTTP, httpHelp)
+	f.StringVar(&s.cfg.Metrics, "metrics", "", "listen address that serves only metrics and health checks, without authentication, such as :11090")
+	f.StringSliceVar(&s.cfg.HTTPHosts, "http-hosts", nil, "additional host names to accept in HTTP requests, such as a proxy's upstream; if set, other names are rejected on all addresses, not only on loopback")
 }
 
 func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp string) {
-	l := s.limits
+	l := &s.cfg.ClientLimits
 	f.Var(&s.maxValue, "max-value", maxValueHelp)
 	f.IntVar(&l.MaxConns, "max-connections", l.MaxConns, "maximum number of client connections")
 	f.DurationVar(&l.IdleTimeout, "idle-timeout", l.IdleTimeout, "close client connections that are idle for this long; 0 disables")
@@ -82,8 +97,8 @@ func (s *serverFlags) addLogFlags(cmd *cobra.Command, formatHelp string) {
 }
 
 // load applies the environment and the configuration file to f, clears the addresses that are "off",
-// and validates the settings.
-func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, optionalAddrs ...*string) error {
+// and validates the settings. ownOptionalAddrs are the addresses that only this command can turn off.
+func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, ownOptionalAddrs ...*string) error {
 	if s.check.json && !s.check.enabled {
 		return usageError{errors.New("json: requires --check; for a log in JSON, use --log-format json")}
 	}
@@ -91,7 +106,9 @@ func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, op
 	if err != nil {
 		return usageError{err}
 	}
-	s.limits.MaxValue, s.sources = int(s.maxValue), sources
+	s.cfg.MaxValue = int(s.maxValue)
+	s.sources = sources
+	optionalAddrs := append([]*string{&s.cfg.HTTP, &s.cfg.Metrics, &s.cfg.Redis.Listen}, ownOptionalAddrs...)
 	for _, addr := range optionalAddrs {
 		if *addr == off {
 			*addr = ""

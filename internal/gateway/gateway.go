@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -28,6 +27,7 @@ import (
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
 	"unkai/internal/process/lifecycle"
+	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/audit"
@@ -37,38 +37,17 @@ import (
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
 	"unkai/internal/server/memcache"
-	"unkai/internal/server/redis"
 )
 
 // Config configures a gateway.
 type Config struct {
-	// Join lists peer addresses of nodes. One reachable node is enough.
-	Join []string
+	serverconfig.Shared
 	// KeyFile is the path of the gateway key, or "" for none.
 	KeyFile string
-	// Listen is the address or Unix socket path for memcached clients. HTTP is the admin address,
-	// or "" to disable HTTP.
-	Listen, HTTP string
-	// Redis configures the Redis port.
-	Redis redis.Settings
-	// Metrics is the address that serves only metrics and health checks, or "" for none.
-	Metrics string
 	// SocketMode is the octal file mode of the Unix socket. If it is empty, the umask decides.
 	SocketMode string
-	// HTTPHosts are further host names that HTTP requests may use. See admin.Config.Hosts.
-	HTTPHosts []string
-	// TLS configures certificates for both ports and for the connections to nodes.
-	TLS certs.Settings
 	// Prefix is prepended to every key. Clients do not see it.
 	Prefix string
-	lifecycle.ClientLimits
-	Version string
-	Launch  stats.Launch
-	Log     *slog.Logger
-	// Bind and Dial, if not nil, replace TCP for all ports and for connections to nodes. Tests use
-	// them to run gateways on an in-memory network.
-	Bind func(address string) (listen.PausableListener, error)
-	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Network, if not nil, replaces the peer transport. The simulator uses it.
 	Network func(self unkai.NodeID) Network
 }
@@ -82,12 +61,9 @@ type Network interface {
 
 // DefaultConfig returns the default settings. The caller must set Join.
 func DefaultConfig() Config {
-	return Config{
-		Listen:       "127.0.0.1:11211",
-		HTTP:         "127.0.0.1:11080",
-		TLS:          certs.Settings{PlaintextPorts: []string{certs.PortClients, certs.PortHTTP}},
-		ClientLimits: lifecycle.DefaultClientLimits(),
-	}
+	shared := serverconfig.Default()
+	shared.TLS.PlaintextPorts = []string{certs.PortClients, certs.PortHTTP}
+	return Config{Shared: shared}
 }
 
 // Validate returns a setting.Error for each invalid setting.
@@ -102,14 +78,15 @@ func (c *Config) Validate() error {
 	errs.AddIf(!isHostPort(c.HTTP) && c.HTTP != "", "http", "%q is not HOST:PORT, as in %s", c.HTTP, DefaultConfig().HTTP)
 	errs.AddIf(c.SocketMode != "" && !isSocketPath(c.Listen), "socket-mode", "requires the path of a Unix socket as --listen")
 	_, modeErr := parseSocketMode(c.SocketMode)
-	errs = append(errs, modeErr, admin.ValidateMetricsAddress(c.Metrics), admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP))
+	errs = append(errs, modeErr, c.ValidatePortSettings(certs.PortClients, certs.PortHTTP))
 	errs.AddIf(len(c.Prefix) >= unkai.MaxKeyLen, "prefix",
 		"%d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
 	errs.AddIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix",
 		"%q must not contain spaces or control characters", c.Prefix)
 	errs.AddIf(c.Prefix != "" && c.FlushPrefix != "" && len(c.Prefix)+len(c.ClientFlushPrefix(c.Prefix)) > unkai.MaxKeyLen, "flush-prefix",
 		"must fit in %d bytes together with --prefix", unkai.MaxKeyLen)
-	return errors.Join(append(errs, c.ClientLimits.Validate(), c.Redis.Validate())...)
+	errs = append(errs, c.ValidateClientSettings())
+	return errors.Join(errs...)
 }
 
 func isHostPort(addr string) bool {
@@ -185,14 +162,14 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		return err
 	}
 	if gw.cfg.HTTP != "" {
-		l, err := gw.bindAddress(gw.cfg.HTTP)
+		l, err := gw.cfg.OpenListener(gw.cfg.HTTP)
 		if err != nil {
 			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or --http off", err)
 		}
 		gw.httpListener = l
 	}
 	if gw.cfg.Metrics != "" {
-		l, err := gw.bindAddress(gw.cfg.Metrics)
+		l, err := gw.cfg.OpenListener(gw.cfg.Metrics)
 		if err != nil {
 			return fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
 		}
@@ -203,7 +180,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	}
 	resumeListener := func() error { return nil }
 	if !isSocketPath(gw.cfg.Listen) { // Reserve the address, but refuse connections until the cluster is found.
-		l, err := gw.bindAddress(gw.cfg.Listen)
+		l, err := gw.cfg.OpenListener(gw.cfg.Listen)
 		if err != nil {
 			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
 		}
@@ -349,13 +326,6 @@ func (n watchNetwork) IsAlive(id unkai.NodeID) bool {
 	return n.Network.IsAlive(id) && !n.health.CanSkip(id)
 }
 
-func (gw *Gateway) bindAddress(address string) (listen.PausableListener, error) {
-	if gw.cfg.Bind != nil {
-		return gw.cfg.Bind(address)
-	}
-	return listen.Open(address)
-}
-
 // configurePeerTLS sets up TLS to the nodes, using the gateway key if there is one and otherwise
 // the certificates.
 func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
@@ -380,30 +350,22 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 }
 
 func (gw *Gateway) openFrontend() {
-	gw.clients = frontend.New(frontend.Config{
-		Handler:         gw,
-		FlushAll:        gw.flushAll,
-		DisableFlushAll: gw.cfg.RejectsFlushAll(),
-		Audit:           gw.recordAudit,
-		OnFailure:       gw.recordFailure,
-		OnDelay:         gw.recordDelay,
-		Stats:           gw.statsSection,
-		Now:             gw.clock.Now,
-		Log:             gw.cfg.Log,
-		Version:         gw.cfg.Version,
-		MaxConns:        gw.cfg.MaxConns,
-		MaxValueLen:     gw.cfg.MaxValue,
-		IdleTimeout:     gw.cfg.IdleTimeout,
-		MaxKeyLen:       unkai.MaxKeyLen - len(gw.cfg.Prefix),
-		Memory:          gw.memory,
-		MaxBufferWait:   admission.MaxWait(gw.cfg.RequestTimeout),
-		NodeAddress:     func(id unkai.NodeID) string { return gw.watcher.PeerAddr(id) },
-		Guard:           gw.authenticator,
-		Lister:          (*prefixLister)(gw),
-		FlushPrefix:     gw.cfg.ClientFlushPrefix(gw.cfg.Prefix),
-		IsDistant:       func(key []byte) bool { return gw.router.Load().IsDistant(key) },
-		SupportsTerms:   func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
-	})
+	gw.clients = frontend.New(gw.cfg.ConfigureFrontend(gw.cfg.Prefix, frontend.Config{
+		Handler:       gw,
+		FlushAll:      gw.flushAll,
+		Audit:         gw.recordAudit,
+		OnFailure:     gw.recordFailure,
+		OnDelay:       gw.recordDelay,
+		Stats:         gw.statsSection,
+		Now:           gw.clock.Now,
+		MaxKeyLen:     unkai.MaxKeyLen - len(gw.cfg.Prefix),
+		Memory:        gw.memory,
+		NodeAddress:   func(id unkai.NodeID) string { return gw.watcher.PeerAddr(id) },
+		Guard:         gw.authenticator,
+		Lister:        (*prefixLister)(gw),
+		IsDistant:     func(key []byte) bool { return gw.router.Load().IsDistant(key) },
+		SupportsTerms: func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
+	}))
 }
 
 func systemTime() int64 { return time.Now().UnixMilli() }

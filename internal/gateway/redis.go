@@ -14,7 +14,7 @@ func (gw *Gateway) bindRedis() error {
 	if gw.cfg.Redis.Listen == "" {
 		return nil
 	}
-	l, err := gw.bindAddress(gw.cfg.Redis.Listen)
+	l, err := gw.cfg.OpenListener(gw.cfg.Redis.Listen)
 	if err != nil {
 		return fmt.Errorf("listen for Redis clients: %w; choose another address with --redis", err)
 	}

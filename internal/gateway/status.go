@@ -14,23 +14,24 @@ import (
 	"unkai/internal/server/listen"
 )
 
+// openAdmin starts the HTTP servers that are enabled.
 func (gw *Gateway) openAdmin() {
-	addrs := []string{gw.cfg.HTTP, gw.cfg.Metrics, gw.cfg.Listen}
 	if gw.metricsListener != nil {
-		gw.metricsServer = admin.StartMetrics(gw.certs.WrapMetricsListener(gw.metricsListener, admin.MaxMetricsConns), admin.Config{Status: gw.status, Hosts: gw.cfg.HTTPHosts, ListenAddrs: addrs, Log: gw.cfg.Log}, gw.process.Fail)
+		cfg := gw.cfg.ConfigureAdmin(admin.Config{Status: gw.status})
+		l := gw.certs.WrapMetricsListener(gw.metricsListener, admin.MaxMetricsConns)
+		gw.metricsServer = admin.StartMetrics(l, cfg, gw.process.Fail)
 	}
 	if gw.httpListener != nil {
-		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{
+		cfg := gw.cfg.ConfigureAdmin(admin.Config{
 			Status:        gw.status,
 			Clients:       gw.clientServer,
 			Deleter:       gw.servingDeleter,
 			Authenticator: gw.authenticator,
 			Audit:         gw.recordAudit,
 			Events:        gw.listEvents,
-			Hosts:         gw.cfg.HTTPHosts,
-			ListenAddrs:   addrs,
-			Log:           gw.cfg.Log,
-		}, gw.process.Fail)
+		})
+		l := gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns)
+		gw.admin = admin.Start(l, cfg, gw.process.Fail)
 	}
 }
 

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"net"
@@ -14,18 +13,19 @@ import (
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
-	"unkai/internal/process/lifecycle"
+	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
-	"unkai/internal/server/admin"
-	"unkai/internal/server/listen"
-	"unkai/internal/server/redis"
 	"unkai/internal/server/sentinel"
 	"unkai/internal/store"
 )
 
 // Config configures a node. DefaultConfig returns the defaults.
+//
+// Listen may be empty only if Network or OnStop is set. Clients then call Node.Do. The Redis port
+// requires Listen. A new node with an empty Join bootstraps its own cluster.
 type Config struct {
+	serverconfig.Shared
 	Identity
 	Addresses
 	ClusterConfig
@@ -48,39 +48,22 @@ type Identity struct {
 	// Restored declares the data directory to be a snapshot, which the node merges with those of the
 	// other nodes that start with this setting.
 	Restored bool
-	// Version is the release that the node reports.
-	Version string
-	// Launch is reported as it is.
-	Launch stats.Launch
 }
 
-// Addresses holds the addresses that a node listens on and joins through.
+// Addresses holds the ports that only a node has, and the settings with which it joins.
 type Addresses struct {
-	// Listen is the address for memcached clients, Peer for other nodes, and HTTP for the admin
-	// API. An empty HTTP disables that port. Listen may be empty only if Network or OnStop is set;
-	// clients then call Node.Do. Peer may be empty only if Network is set.
-	Listen, Peer, HTTP string
+	// Peer is the address for other nodes and gateways. It may be empty only if Network is set.
+	Peer string
 	// AdvertisePeer is the address at which other nodes and gateways reach Peer, or "" to derive it.
 	AdvertisePeer string
-	// Redis configures the Redis port, which requires Listen.
-	Redis redis.Settings
 	// Sentinel configures the Sentinel port, which requires Redis.
 	Sentinel sentinel.Settings
-	// Metrics is the address that serves only metrics and health checks, or "" for none.
-	Metrics string
-	// HTTPHosts are further host names that HTTP requests may use. See admin.Config.Hosts.
-	HTTPHosts []string
-	// Join lists the peer addresses of nodes in the cluster to join. A new node with an empty list
-	// bootstraps its own cluster.
-	Join []string
 	// Expect is how many of the Join nodes, including this one, bootstrap a cluster together if
 	// none exists. If it is 0, the node only joins.
 	Expect int
 	// PeerKeyFile is the path of a secret that all nodes share. If it is set, nodes use TLS and
 	// reject peers without the secret.
 	PeerKeyFile string
-	// TLS configures the certificates for these ports.
-	TLS certs.Settings
 }
 
 // ClusterConfig holds the settings of a cluster that this node bootstraps, and the cluster
@@ -119,26 +102,20 @@ type Storage struct {
 	OpenHints func() (store.Engine, error)
 }
 
-// Limits bounds the resources that clients may use.
+// Limits holds the limits that only a node has.
 type Limits struct {
-	lifecycle.ClientLimits
 	// MaxGateways limits gateway connections. Each gateway uses one or two.
 	MaxGateways int
 }
 
 // Environment holds the node's external dependencies.
 type Environment struct {
-	Log *slog.Logger
 	// Now returns the system time in Unix milliseconds. The simulation skews it.
 	Now func() int64
 	// Network, if not nil, creates a replacement for the peer port. Rand, if not nil, replaces the
 	// random source for IDs and jitter.
 	Network func(self unkai.NodeID) peer.Network
 	Rand    func() uint64
-	// Bind and Dial, if not nil, replace TCP for all ports and for connections to other nodes.
-	// Tests use them to run nodes on an in-memory network.
-	Bind func(address string) (listen.PausableListener, error)
-	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// OnStop, if not nil, runs once before the node stops for any reason. It must wait for the
 	// in-process calls of Do and ListPage, and prevent new ones.
 	OnStop func()
@@ -166,9 +143,12 @@ const defaultMinAutoReplace = 30 * time.Second
 
 // DefaultConfig returns the default configuration.
 func DefaultConfig() Config {
+	shared := serverconfig.Default()
+	shared.Log = slog.Default()
 	return Config{
+		Shared:    shared,
 		Identity:  Identity{DataDir: "unkai-data", Weight: 1, Attach: AttachAuto},
-		Addresses: Addresses{Listen: "127.0.0.1:11211", Peer: "127.0.0.1:11011", HTTP: "127.0.0.1:11080"},
+		Addresses: Addresses{Peer: "127.0.0.1:11011"},
 		ClusterConfig: ClusterConfig{
 			N:              3,
 			R:              2,
@@ -179,9 +159,8 @@ func DefaultConfig() Config {
 			DrainTimeout:   defaultDrainTimeout,
 		},
 		Storage: Storage{Store: StoreDisk, Sync: "always", CacheBytes: 256 << 20, MemoryBytes: 1 << 30},
-		Limits:  Limits{ClientLimits: lifecycle.DefaultClientLimits(), MaxGateways: 4096},
+		Limits:  Limits{MaxGateways: 4096},
 		Environment: Environment{
-			Log: slog.Default(),
 			Now: func() int64 { return time.Now().UnixMilli() },
 		},
 	}
@@ -228,7 +207,7 @@ func (c *Config) Validate() error {
 		"%d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
 	errs.AddIf(c.CacheBytes < minCache, "cache", "%d bytes is below the minimum of %d", c.CacheBytes, minCache)
 	errs.AddIf(c.MemoryBytes < minMemory, "memory", "%d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
-	errs = append(errs, c.ClientLimits.Validate(), c.Redis.Validate(), c.Sentinel.Validate(c.Redis.Listen))
+	errs = append(errs, c.ValidateClientSettings(), c.Sentinel.Validate(c.Redis.Listen))
 	defaults := DefaultConfig()
 	for _, a := range []struct{ name, addr, example string }{{"listen", c.Listen, defaults.Listen}, {"peer", c.Peer, defaults.Peer}, {"http", c.HTTP, defaults.HTTP}} {
 		if a.addr == "" && (a.name == "http" || c.Network != nil || a.name == "listen" && c.OnStop != nil) {
@@ -239,7 +218,7 @@ func (c *Config) Validate() error {
 	}
 	errs.AddIf(len(c.TLS.PlaintextPorts) > 0 && c.TLS.Cert == "" && c.PeerKeyFile == "", "tls-optional",
 		"requires --tls-cert or --peer-key")
-	errs = append(errs, admin.ValidateMetricsAddress(c.Metrics), admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP, certs.PortPeers))
+	errs = append(errs, c.ValidatePortSettings(certs.PortClients, certs.PortHTTP, certs.PortPeers))
 	if err := topology.CheckQuorum(c.N, c.R, c.W); err != nil {
 		errs = append(errs, &setting.Error{Names: []string{"n", "r", "w"}, Err: err})
 	}

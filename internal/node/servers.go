@@ -12,7 +12,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup/source"
 	"unkai/internal/core/command"
-	"unkai/internal/datapath/admission"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/node/status"
 	"unkai/internal/security/auth"
@@ -53,50 +52,39 @@ type servers struct {
 // data directory is touched, and readiness probes work while the store opens.
 func (s *servers) bindListeners() (err error) {
 	if s.cfg.Listen != "" {
-		if s.listen, err = s.bindAddress(s.cfg.Listen); err != nil {
+		if s.listen, err = s.cfg.OpenListener(s.cfg.Listen); err != nil {
 			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
 		}
 		s.listen.Pause()
 	}
 	if s.cfg.Redis.Listen != "" {
-		if s.redis, err = s.bindAddress(s.cfg.Redis.Listen); err != nil {
+		if s.redis, err = s.cfg.OpenListener(s.cfg.Redis.Listen); err != nil {
 			return fmt.Errorf("listen for Redis clients: %w; choose another address with --redis", err)
 		}
 		s.redis.Pause()
 	}
 	if s.cfg.Sentinel.Listen != "" {
-		if s.sentinel, err = s.bindAddress(s.cfg.Sentinel.Listen); err != nil {
+		if s.sentinel, err = s.cfg.OpenListener(s.cfg.Sentinel.Listen); err != nil {
 			return fmt.Errorf("listen for Sentinel clients: %w; choose another address with --sentinel", err)
 		}
 		s.sentinel.Pause()
 	}
 	if s.cfg.HTTP != "" {
-		if s.http, err = s.bindAddress(s.cfg.HTTP); err != nil {
+		if s.http, err = s.cfg.OpenListener(s.cfg.HTTP); err != nil {
 			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or use --http off", err)
 		}
 	}
 	if s.cfg.Metrics != "" {
-		if s.metrics, err = s.bindAddress(s.cfg.Metrics); err != nil {
+		if s.metrics, err = s.cfg.OpenListener(s.cfg.Metrics); err != nil {
 			return fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
 		}
 	}
 	if s.cfg.Network == nil {
-		if s.peer, err = s.bindAddress(s.cfg.Peer); err != nil {
+		if s.peer, err = s.cfg.OpenListener(s.cfg.Peer); err != nil {
 			return fmt.Errorf("listen for other nodes: %w; choose another address with --peer", err)
 		}
 	}
 	return nil
-}
-
-func (s *servers) bindAddress(address string) (listen.PausableListener, error) {
-	if s.cfg.Bind != nil {
-		return s.cfg.Bind(address)
-	}
-	l, err := listen.Open(address)
-	if err != nil {
-		return nil, err // Avoid a non-nil interface that holds a nil pointer
-	}
-	return l, nil
 }
 
 // newFrontend creates the server for clients. It also runs the key operations of the HTTP API, so it
@@ -105,31 +93,23 @@ func (n *instance) newFrontend() *frontend.Server {
 	if n.servers.listen == nil && n.servers.http == nil {
 		return nil
 	}
-	n.servers.frontend = frontend.New(frontend.Config{
-		Handler:         &n.keys,
-		FlushAll:        n.keys.flushForClient,
-		FlushPrefix:     n.cfg.ClientFlushPrefix(""),
-		DisableFlushAll: n.cfg.RejectsFlushAll(),
-		Audit:           n.process.events.Record,
-		Stats:           n.status.Stats,
-		Now:             n.cfg.Now,
-		Log:             n.cfg.Log,
-		Version:         n.cfg.Version,
-		MaxConns:        n.cfg.MaxConns,
-		MaxValueLen:     n.cfg.MaxValue,
-		IdleTimeout:     n.cfg.IdleTimeout,
-		Guard:           n.servers.authenticator,
-		OnFailure:       n.keys.recordFailure,
-		OnDelay:         n.keys.recordDelay,
-		NodeAddress:     n.servers.eventReporter.NodeAddress,
-		Memory:          n.memory,
-		Lister:          &n.keys,
-		IsDistant:       func(key []byte) bool { return n.keys.components.Load().Router.IsDistant(key) },
-		MaxBufferWait:   admission.MaxWait(n.cfg.RequestTimeout),
-		Routes:          n.status.Routes,
-		ClusterID:       func() uint64 { return n.members.Topology().PublicID() },
-		SupportsTerms:   func() bool { return n.members.Topology().SupportsExplicitTerms() },
-	})
+	n.servers.frontend = frontend.New(n.cfg.ConfigureFrontend("", frontend.Config{
+		Handler:       &n.keys,
+		FlushAll:      n.keys.flushForClient,
+		Audit:         n.process.events.Record,
+		Stats:         n.status.Stats,
+		Now:           n.cfg.Now,
+		Guard:         n.servers.authenticator,
+		OnFailure:     n.keys.recordFailure,
+		OnDelay:       n.keys.recordDelay,
+		NodeAddress:   n.servers.eventReporter.NodeAddress,
+		Memory:        n.memory,
+		Lister:        &n.keys,
+		IsDistant:     func(key []byte) bool { return n.keys.components.Load().Router.IsDistant(key) },
+		Routes:        n.status.Routes,
+		ClusterID:     func() uint64 { return n.members.Topology().PublicID() },
+		SupportsTerms: func() bool { return n.members.Topology().SupportsExplicitTerms() },
+	}))
 	return n.servers.frontend
 }
 
@@ -247,36 +227,37 @@ func (s *servers) isPeerPortUnprotected() bool {
 
 // openAdmin starts the HTTP servers that are enabled.
 func (n *instance) openAdmin() {
-	addrs := []string{n.cfg.HTTP, n.cfg.Metrics, n.cfg.Listen, n.cfg.Peer}
-	if l := n.servers.metrics; l != nil {
-		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{
+	s := &n.servers
+	nodeAddrs := []string{n.cfg.Peer}
+	if s.metrics != nil {
+		cfg := n.cfg.ConfigureAdmin(admin.Config{
 			Status:      n.status.Status,
 			Processes:   n.status,
-			Hosts:       n.cfg.HTTPHosts,
-			ListenAddrs: addrs,
-			Log:         n.cfg.Log,
-		}, n.process.Fail)
+			ListenAddrs: nodeAddrs,
+		})
+		l := s.certs.WrapMetricsListener(s.metrics, admin.MaxMetricsConns)
+		s.metricsServer = admin.StartMetrics(l, cfg, n.process.Fail)
 	}
-	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{
+	if s.http != nil {
+		cfg := n.cfg.ConfigureAdmin(admin.Config{
 			Status:        n.status.Status,
 			Cluster:       n.status,
 			Processes:     n.status,
 			Operator:      n.jobs,
 			Recoverer:     n.keys.recoveryOperator(),
 			Audit:         n.process.events.Record,
-			FormatNode:    n.servers.eventReporter.FormatNode,
-			Events:        n.servers.eventReporter.Events,
+			FormatNode:    s.eventReporter.FormatNode,
+			Events:        s.eventReporter.Events,
 			Clients:       n.keys.clientServer,
 			Deleter:       n.keys.servingDeleter,
 			Backup:        n.keys.backupSource,
-			Authenticator: n.servers.authenticator,
-			OpenPeerPort:  n.servers.isPeerPortUnprotected(),
+			Authenticator: s.authenticator,
+			OpenPeerPort:  s.isPeerPortUnprotected(),
 			RecordBackup:  n.status.RecordBackup,
-			Hosts:         n.cfg.HTTPHosts,
-			ListenAddrs:   addrs,
-			Log:           n.cfg.Log,
-		}, n.process.Fail)
+			ListenAddrs:   nodeAddrs,
+		})
+		l := s.certs.WrapListener(s.http, certs.PortHTTP, admin.MaxConns)
+		s.admin = admin.Start(l, cfg, n.process.Fail)
 	}
 }
 

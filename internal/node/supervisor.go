@@ -91,7 +91,7 @@ func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarte
 		}
 		carried.hasRestarted = true
 		cfg.Restored = errors.Is(s.err, recovery.ErrRestartRestored)
-		n.servers.pinPorts(&cfg.Addresses)
+		n.servers.pinPorts(&cfg)
 	}
 }
 
@@ -169,8 +169,9 @@ func (s *supervisor) Err() error {
 	}
 }
 
-// pinPorts replaces each port 0 in a with the port that the listener was given.
-func (s *servers) pinPorts(a *Addresses) {
+// pinPorts replaces each port 0 in cfg with the port that the listener was given, so that the next
+// instance has the same addresses.
+func (s *servers) pinPorts(cfg *Config) {
 	pin := func(address *string, l net.Listener) {
 		host, port, err := net.SplitHostPort(*address)
 		if l == nil || err != nil || port != "0" {
@@ -180,10 +181,10 @@ func (s *servers) pinPorts(a *Addresses) {
 			*address = net.JoinHostPort(host, port)
 		}
 	}
-	pin(&a.Listen, s.listen)
-	pin(&a.Redis.Listen, s.redis)
-	pin(&a.Sentinel.Listen, s.sentinel)
-	pin(&a.HTTP, s.http)
-	pin(&a.Metrics, s.metrics)
-	pin(&a.Peer, s.peer)
+	pin(&cfg.Listen, s.listen)
+	pin(&cfg.Redis.Listen, s.redis)
+	pin(&cfg.Sentinel.Listen, s.sentinel)
+	pin(&cfg.HTTP, s.http)
+	pin(&cfg.Metrics, s.metrics)
+	pin(&cfg.Peer, s.peer)
 }

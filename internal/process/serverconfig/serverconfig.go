@@ -1,0 +1,113 @@
+// Package serverconfig declares the settings that a node and a gateway both have. node.Config and
+// gateway.Config embed them.
+//
+// This package holds a shared setting's field, its default, its validation and its copy into the
+// configuration of the client or HTTP server. A new setting therefore needs only a flag in
+// internal/cli/server.go besides.
+package serverconfig
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+
+	"unkai/internal/datapath/admission"
+	"unkai/internal/process/lifecycle"
+	"unkai/internal/process/stats"
+	"unkai/internal/security/certs"
+	"unkai/internal/server/admin"
+	"unkai/internal/server/frontend"
+	"unkai/internal/server/listen"
+	"unkai/internal/server/redis"
+)
+
+// Shared holds the settings of both a node and a gateway.
+type Shared struct {
+	// Listen is the address for memcached clients. A gateway also accepts the path of a Unix socket.
+	Listen string
+	// Redis configures the Redis port.
+	Redis redis.Settings
+	// HTTP is the address of the HTTP API, or "" for none.
+	HTTP string
+	// Metrics is the address that serves only metrics and health checks, or "" for none.
+	Metrics string
+	// HTTPHosts are further host names that HTTP requests may use. See admin.Config.Hosts.
+	HTTPHosts []string
+	// Join lists the peer addresses of nodes in the cluster. One reachable node is enough.
+	Join []string
+	// TLS configures the certificates for all ports and for the connections to nodes.
+	TLS certs.Settings
+
+	lifecycle.ClientLimits
+
+	// Version is the release that the process reports.
+	Version string
+	// Launch describes how the process was started. It only appears in reports.
+	Launch stats.Launch
+	Log    *slog.Logger
+	// Bind and Dial, if not nil, replace TCP for all ports and for the connections to nodes. Tests
+	// use them to run on an in-memory network.
+	Bind func(address string) (listen.PausableListener, error)
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+}
+
+// Default returns the default settings. Log is nil.
+func Default() Shared {
+	return Shared{
+		Listen:       "127.0.0.1:11211",
+		HTTP:         "127.0.0.1:11080",
+		ClientLimits: lifecycle.DefaultClientLimits(),
+	}
+}
+
+// ValidateClientSettings returns a setting.Error for each invalid client limit or Redis setting.
+func (s *Shared) ValidateClientSettings() error {
+	return errors.Join(s.ClientLimits.Validate(), s.Redis.Validate())
+}
+
+// ValidatePortSettings returns a setting.Error for each invalid metrics, HTTP host or TLS setting.
+// tlsPorts are the ports that --tls-optional may name. The caller checks Listen, HTTP and Join, whose
+// rules differ between a node and a gateway.
+func (s *Shared) ValidatePortSettings(tlsPorts ...string) error {
+	return errors.Join(
+		admin.ValidateMetricsAddress(s.Metrics),
+		admin.ValidateHosts(s.HTTPHosts),
+		s.TLS.Validate(tlsPorts...),
+	)
+}
+
+// ConfigureFrontend returns cfg with the fields that come from the settings. keyPrefix is a gateway's
+// --prefix, or "".
+func (s *Shared) ConfigureFrontend(keyPrefix string, cfg frontend.Config) frontend.Config {
+	cfg.MaxConns = s.MaxConns
+	cfg.MaxValueLen = s.MaxValue
+	cfg.IdleTimeout = s.IdleTimeout
+	cfg.MaxBufferWait = admission.MaxWait(s.RequestTimeout)
+	cfg.DisableFlushAll = s.RejectsFlushAll()
+	cfg.FlushPrefix = s.ClientFlushPrefix(keyPrefix)
+	cfg.Version = s.Version
+	cfg.Log = s.Log
+	return cfg
+}
+
+// ConfigureAdmin returns cfg with the fields that come from the settings. The shared listen addresses
+// precede those that cfg already has.
+func (s *Shared) ConfigureAdmin(cfg admin.Config) admin.Config {
+	cfg.Hosts = s.HTTPHosts
+	cfg.ListenAddrs = append([]string{s.HTTP, s.Metrics, s.Listen}, cfg.ListenAddrs...)
+	cfg.Log = s.Log
+	return cfg
+}
+
+// OpenListener binds an address, with Bind if that is set.
+func (s *Shared) OpenListener(address string) (listen.PausableListener, error) {
+	if s.Bind != nil {
+		return s.Bind(address)
+	}
+	l, err := listen.Open(address)
+	if err != nil {
+		return nil, err // Avoid a non-nil interface that holds a nil pointer
+	}
+	return l, nil
+}
