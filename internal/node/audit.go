@@ -17,7 +17,7 @@ func (s *clusterServices) flushForGateway(at int64) error {
 	return s.members.Flusher.Flush(at)
 }
 
-// auditGatewayFlush logs a flush_all from a gateway of an earlier release. Such a gateway has no
+// auditGatewayFlush logs a flush_all from a gateway of release 0.2.0 or earlier. Such a gateway has no
 // audit log, and does not identify its client.
 func (e *env) auditGatewayFlush(gateway unkai.NodeID, at int64, err error, inDoubt bool) {
 	event := api.Event{

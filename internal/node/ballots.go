@@ -15,6 +15,9 @@ import (
 	"unkai/internal/store/datadir"
 )
 
+// A node must never use a ballot twice, even across restarts. It therefore writes an upper bound for its
+// ballot counters to the data directory before it uses them. That bound is the ballot reservation.
+
 // lostBallotsGap covers the ballots that this node may have sent to other replicas without storing
 // them: 64 reservations of release 0.4.0.
 const lostBallotsGap = 1 << 36
@@ -32,8 +35,11 @@ func (d *localData) loadBallots(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("rebuild the ballot reservation: %w", err)
 	}
+	// A single node with a memory store keeps its proposer ID (seat) over a restart. Its empty store then
+	// does not show that it has used no ballot.
 	keepsSeatWithoutData := d.cfg.Store == StoreMemory && len(top.Nodes) == 1 && !d.dir.IsNew()
-	if counter = max(counter, stored); counter == 0 && !keepsSeatWithoutData {
+	counter = max(counter, stored)
+	if counter == 0 && !keepsSeatWithoutData {
 		return 0, file.Reserve(1) // A new node. The next start needs no scan.
 	}
 	d.cfg.Log.Warn("rebuilt the ballot reservation, which was missing or outdated", "data", d.cfg.DataDir,

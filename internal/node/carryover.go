@@ -12,17 +12,21 @@ import (
 )
 
 // carryover holds what a node keeps from one instance to the next.
+// The supervisor owns it, and only one instance uses it at a time.
 type carryover struct {
-	loginKey string
-	events   *audit.Log
-	// hasRestoredFlag is Config.Restored of the first instance, and hasRestarted is true for later ones.
-	hasRestoredFlag, hasRestarted bool
-	// store and hints are set only if they are in memory.
+	loginKey string     // The password in the data directory's login file
+	events   *audit.Log // Nil until the first instance creates it
+
+	hasRestoredFlag bool // Config.Restored of the first instance
+	hasRestarted    bool // The current instance is not the first
+
+	// store and hints are set only if they are in memory, where closing them would lose their records.
 	store, hints store.Engine
-	hasStore     atomic.Bool
-	// See watchHints.
+	hasStore     atomic.Bool // store is open
+
+	// mustRebuildHints tells the next instance that the hint store on disk has corrupt records.
 	mustRebuildHints bool
-	hintRestartAt    time.Time
+	hintRestartAt    time.Time // The last restart for that reason
 }
 
 func newCarryover() *carryover { return &carryover{loginKey: rand.Text()} }
@@ -38,6 +42,7 @@ func (c *carryover) openHints(cfg memory.Config) (store.Engine, error) {
 	return borrowedEngine{c.hints}, err
 }
 
+// openOnce opens a memory store into *engine, unless an earlier instance has done so.
 func openOnce(engine *store.Engine, cfg memory.Config) error {
 	if *engine != nil {
 		return nil

@@ -55,6 +55,7 @@ func (d *localData) restoreTrees(p *components) {
 			d.logUnusableCheckpoint(err)
 		}
 	case d.cfg.Store == StoreDisk && (d.dir.IsNew() || d.store.discarded):
+		// A new or replaced store has no checkpoint, but it has no records to scan either.
 		p.Replica.Trees.InitTreesIfEmpty()
 	}
 }

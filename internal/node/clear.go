@@ -16,6 +16,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// This file connects the removal of many keys to the cluster: flush_all, the flush of a prefix, and the
+// delete of a prefix. Package bulkdelete has the logic.
+
 func (k *keyService) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
 		Cluster:  k,
@@ -25,6 +28,8 @@ func (k *keyService) newDeleter() *bulkdelete.Deleter {
 }
 
 // SurveyNodes implements bulkdelete.Replicas.
+// It asks every member whether it may hold writes that the replicas lack, and whether it knows the
+// latest flush of a prefix.
 func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
 	top := k.cluster.members.Topology()
 	s := bulkdelete.Survey{Nodes: len(top.Nodes)}
@@ -44,7 +49,8 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 		}
 		// A node with another placement may consider itself a replica of other buckets.
 		epoch := unkai.Epoch(r.Epoch)
-		if r.HandoffPending || r.HintStoreClosed || epoch < s.PlacementEpoch || epoch > top.Epoch {
+		mayHaveOtherPlacement := epoch < s.PlacementEpoch || epoch > top.Epoch
+		if r.HandoffPending || r.HintStoreClosed || mayHaveOtherPlacement {
 			s.HandoffPending = append(s.HandoffPending, ids[i])
 		}
 		s.IsOutdated = s.IsOutdated || epoch > top.Epoch
@@ -61,12 +67,14 @@ func (k *keyService) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64
 }
 
 // deleteThroughReplica passes each key to this node if it is a replica, and otherwise to the replica
-// at a position. After a rejection it tries the next position, because a node may run an earlier release.
+// at a position in the key's replica list. After a rejection it tries the next position, because nodes
+// of release 0.3.0 and earlier reject the request.
 func (k *keyService) deleteThroughReplica(ctx context.Context, top *topology.Topology, keys [][]byte, position int) (deleted int64, err error) {
 	byNode := map[unkai.NodeID][][]byte{}
 	for _, key := range keys {
 		id := k.id
-		if replicas := top.Locate(&unkai.Op{Key: key}).Route.CurrentReplicas(); !slices.Contains(replicas, id) {
+		replicas := top.Locate(&unkai.Op{Key: key}).Route.CurrentReplicas()
+		if !slices.Contains(replicas, id) {
 			id = replicas[position%len(replicas)]
 		}
 		byNode[id] = append(byNode[id], key)
@@ -132,6 +140,7 @@ func (k *keyService) ClearPrefix(ctx context.Context, prefix, except []byte) err
 	return markNotApplied(k.components.Load().Deleter.Clear(ctx, prefix, except))
 }
 
+// markNotApplied lets the client know that a removal which never started has had no effect.
 func markNotApplied(err error) error {
 	if errors.Is(err, bulkdelete.ErrNotStarted) {
 		return frontend.NotAppliedError{Err: err}

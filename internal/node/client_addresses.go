@@ -7,6 +7,8 @@ import (
 	"unkai/internal/api"
 )
 
+// clientAddresses returns the addresses that this node reports for its client ports. That of a disabled
+// port is "".
 func (s *servers) clientAddresses() api.ClientAddresses {
 	return api.ClientAddresses{
 		Memcached: s.advertiseAddress(s.cfg.Listen, s.listen),

@@ -32,24 +32,25 @@ import (
 )
 
 // components are the parts of a node that need an open store. openComponents creates them.
+// The fields do not change after it has published them in keyService.components.
 type components struct {
 	Engine      store.Engine
 	Replica     *replica.Local
-	Turns       *handover.Table
-	Coordinator *coordinator.Coordinator
-	Eventual    *eventual.Coordinator // For always-writable keys
-	KeyCounter  *nsstats.Counter
-	Limiter     *limits.Limiter
+	Turns       *handover.Table          // Which node may run the rounds of each bucket
+	Coordinator *coordinator.Coordinator // For strong keys
+	Eventual    *eventual.Coordinator    // For always-writable keys
+	KeyCounter  *nsstats.Counter         // Statistics of each namespace
+	Limiter     *limits.Limiter          // Limits and eviction of namespaces
 	Repairer    *repair.Repairer
 	Migrator    *transfer.Migrator
 	Lister      *listing.Lister
 	Deleter     *bulkdelete.Deleter
 	Indexes     *indexes.Maintainer
-	Sweeper     *sweep.Sweeper
+	Sweeper     *sweep.Sweeper // Expires items and purges tombstones
 	Scrubber    *scrub.Scrubber
-	Throttle    *throttle.Pacer
-	Controller  *controller.Controller
-	Gate        *admission.Gate
+	Throttle    *throttle.Pacer        // Paces background copies
+	Controller  *controller.Controller // Advances jobs while this node is the leader
+	Gate        *admission.Gate        // Admits client requests
 	Router      *router.Router
 	Frontend    *frontend.Server // Nil if the node has no client or HTTP listener
 	HotKeys     activity.KeyTracker
@@ -96,21 +97,23 @@ func (n *instance) storeFaults() api.StoreFaults {
 
 // fillStatus copies the counters of the components into a status.
 func (k *keyService) fillStatus(out *api.Status) {
-	p, m := k.components.Load(), k.cluster.members.ManagerStats()
+	p := k.components.Load()
+	manager := k.cluster.members.ManagerStats()
 	leaderSince := p.Controller.LeaderSince()
-	c, ev := p.Coordinator.Stats(), p.Eventual.Stats()
+	strong := p.Coordinator.Stats()
+	alwaysWritable := p.Eventual.Stats()
 	throttleState := p.Throttle.State()
 	reads, writes := p.Latencies.Recent()
 	out.Store = k.storeCounters(p)
 	out.Clients = stats.Clients(p.Frontend, k.cfg.MaxConns)
 	out.Warnings = p.Frontend.ListWarnings()
-	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
+	out.Rounds = &api.RoundsStatus{Shared: strong.Shared, Expired: strong.Expired, Retried: strong.Retried, Timeouts: strong.Timeouts}
 	out.Rounds.BallotsUsed = p.Coordinator.BallotsUsed()
 	out.Operations = stats.Operations(p.Router)
 	out.Overload = p.describeOverload()
-	out.Operations.Prepared = c.Prepared
-	out.Operations.Hedged = c.Hedged
-	out.Operations.SiblingReads = ev.SiblingReads
+	out.Operations.Prepared = strong.Prepared
+	out.Operations.Hedged = strong.Hedged
+	out.Operations.SiblingReads = alwaysWritable.SiblingReads
 	out.Operations.KeysTransferred = p.Migrator.TransferredRecords()
 	out.Operations.BytesTransferred = p.Migrator.TransferredBytes()
 	out.ClientLatencies = stats.ClientLatencies(p.Frontend)
@@ -119,18 +122,18 @@ func (k *keyService) fillStatus(out *api.Status) {
 		Writes: api.NewLatency(writes.Batches, writes.P99),
 	}
 	out.Eventual = &api.EventualStats{
-		UnderReplicated: ev.UnderReplicated,
-		Hinted:          ev.Hinted,
-		HandedOff:       ev.HandedOff,
-		PeerReads:       ev.PeerReads,
+		UnderReplicated: alwaysWritable.UnderReplicated,
+		Hinted:          alwaysWritable.Hinted,
+		HandedOff:       alwaysWritable.HandedOff,
+		PeerReads:       alwaysWritable.PeerReads,
 	}
 	out.Manager = &api.ManagerStatus{
 		IsManager:         slices.Contains(k.cluster.members.Topology().Managers, k.id),
 		IsLeader:          leaderSince != 0,
 		LeaderSince:       leaderSince,
-		Rounds:            m.Rounds,
-		TopologyChanges:   m.TopologyChanges,
-		TopologyChangedAt: m.ChangedAt,
+		Rounds:            manager.Rounds,
+		TopologyChanges:   manager.TopologyChanges,
+		TopologyChangedAt: manager.ChangedAt,
 	}
 	out.Repair = p.repairStatus(k.cfg.Now())
 	out.Throttle = api.ThrottleStatus{
@@ -214,7 +217,8 @@ func (p *components) repairStatus(now int64) *api.RepairStatus {
 		RebuildBacklog:   p.Repairer.RebuildBacklog(),
 	}
 	if r.OldestVerifiedAt != 0 {
-		out.OldestBucket, out.OldestSeconds = new(int(r.OldestBucket)), float64(max(0, now-r.OldestVerifiedAt))/1000
+		out.OldestBucket = new(int(r.OldestBucket))
+		out.OldestSeconds = float64(max(0, now-r.OldestVerifiedAt)) / 1000
 	}
 	for _, b := range p.Sweeper.BlockedTombstones() {
 		backlog := api.PurgeBacklog{Reason: blockReasons[b.Reason], Items: b.Items, Bytes: b.Bytes}

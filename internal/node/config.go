@@ -78,7 +78,7 @@ type ClusterConfig struct {
 	// MinAutoReplace is the lower bound on a nonzero AutoReplace, however it is set.
 	MinAutoReplace time.Duration
 	// FeatureLevel selects the formats that a new cluster may use. Tests lower it to bootstrap a
-	// cluster as an earlier release does.
+	// cluster with the formats of a lower level.
 	FeatureLevel int
 	// InitialUsers are the users of a new cluster. If there are any, it requires authentication.
 	InitialUsers []topology.User
@@ -208,14 +208,7 @@ func (c *Config) Validate() error {
 	errs.AddIf(c.CacheBytes < minCache, "cache", "%d bytes is below the minimum of %d", c.CacheBytes, minCache)
 	errs.AddIf(c.MemoryBytes < minMemory, "memory", "%d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
 	errs = append(errs, c.ValidateClientSettings(), c.Sentinel.Validate(c.Redis.Listen))
-	defaults := DefaultConfig()
-	for _, a := range []struct{ name, addr, example string }{{"listen", c.Listen, defaults.Listen}, {"peer", c.Peer, defaults.Peer}, {"http", c.HTTP, defaults.HTTP}} {
-		if a.addr == "" && (a.name == "http" || c.Network != nil || a.name == "listen" && c.OnStop != nil) {
-			continue
-		}
-		_, _, err := net.SplitHostPort(a.addr)
-		errs.AddIf(err != nil, a.name, "%q is not HOST:PORT, as in %s", a.addr, a.example)
-	}
+	errs = append(errs, c.validateListenAddresses()...)
 	errs.AddIf(len(c.TLS.PlaintextPorts) > 0 && c.TLS.Cert == "" && c.PeerKeyFile == "", "tls-optional",
 		"requires --tls-cert or --peer-key")
 	errs = append(errs, c.ValidatePortSettings(certs.PortClients, certs.PortHTTP, certs.PortPeers))
@@ -225,6 +218,28 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
+// validateListenAddresses checks the addresses of the memcached, peer and HTTP ports.
+func (c *Config) validateListenAddresses() (errs setting.Errors) {
+	defaults := DefaultConfig()
+	hasInjectedNetwork := c.Network != nil
+	for _, port := range []struct {
+		name, address, example string
+		mayBeEmpty             bool
+	}{
+		{"listen", c.Listen, defaults.Listen, hasInjectedNetwork || c.OnStop != nil},
+		{"peer", c.Peer, defaults.Peer, hasInjectedNetwork},
+		{"http", c.HTTP, defaults.HTTP, true},
+	} {
+		if port.address == "" && port.mayBeEmpty {
+			continue
+		}
+		_, _, err := net.SplitHostPort(port.address)
+		errs.AddIf(err != nil, port.name, "%q is not HOST:PORT, as in %s", port.address, port.example)
+	}
+	return errs
+}
+
+// isDialable reports whether address names one host and one port.
 func isDialable(address string) bool {
 	host, portText, err := net.SplitHostPort(address)
 	if err != nil || host == "" || net.ParseIP(host).IsUnspecified() {
@@ -242,6 +257,7 @@ func (c *Config) syncPolicy() string {
 	return ""
 }
 
+// settingsLines returns the node's lines of the memcached command "stats settings".
 func (c *Config) settingsLines() (out stats.Lines) {
 	out.AddLimits(&c.ClientLimits, c.Listen)
 	out.Add("data", c.DataDir)

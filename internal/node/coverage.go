@@ -14,20 +14,26 @@ import (
 	"unkai/internal/store/disk"
 )
 
+// A node must not discard a damaged store or a former bucket that may be the last copy of a key. Other
+// replicas cover such data if they hold every acknowledged write that it has.
+
 // storeDamage describes a store that the node must not serve.
 type storeDamage struct {
 	condition disaster.Condition
 	reason    string
-	needsCopy bool // See disk.DamageError
+	needsCopy bool // A salvage must copy the records, which needs free space
 	isForeign bool // The store belongs to another cluster
 }
 
+// coverageInterval is the time between two checks of the other replicas.
 const coverageInterval = 500 * time.Millisecond
 
 // awaitCoverage waits until intact replicas hold every acknowledged write of the damaged store. An
 // operator's recovery ends the wait through ctx.
 func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) error {
 	isAlone := len(d.cluster.members.KnownTopology().Nodes) == 1 && !d.cluster.members.Starter.IsStale()
+	// No replica can cover a single node. It waits only if there is data to recover, and an HTTP port on
+	// which the operator can start the recovery.
 	if isAlone && damage.condition != disaster.Empty && d.cfg.HTTP == "" {
 		return fmt.Errorf("%s: %s: mount or restore the right store, or accept what is left with 'unkai serve --restored'; see docs/RECOVERY.md", d.dir.StorePath(), damage.reason)
 	}
@@ -68,7 +74,8 @@ func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) erro
 	}
 }
 
-// checkCoverage returns why the damaged store is still needed, or nil.
+// checkCoverage returns why the damaged store is still needed, or nil. A write of an always-writable key
+// may be on this node alone, so it first hands off the readable records and then checks again.
 func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Coverage, damage *storeDamage) error {
 	top := d.cluster.members.KnownTopology()
 	needsHandoff := damage.condition != disaster.Empty && top.HasEventualKeys() && d.cfg.Engine == nil
@@ -86,7 +93,11 @@ func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Covera
 	defer reader.Close()
 	err = coverage.HandOff(ctx, top, func(yield func(store.Entry) bool) {
 		for {
-			if r, ok := reader.Next(); !ok || !r.IsUnreadable && !yield(r.Entry) {
+			r, ok := reader.Next()
+			if !ok {
+				return
+			}
+			if !r.IsUnreadable && !yield(r.Entry) {
 				return
 			}
 		}

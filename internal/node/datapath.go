@@ -13,6 +13,9 @@ import (
 	"unkai/internal/query/nsstats"
 )
 
+// This file creates the data path from the bottom up: the replica, the coordinators and the router.
+
+// openReplica creates the local replica and the gate that admits client requests.
 func (n *instance) openReplica(p *components) {
 	p.Replica = replica.New(p.Engine, n.id, n.members.View)
 	// A memory store scans quickly, and would notice the cache misses.
@@ -43,7 +46,8 @@ func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
 }
 
 // openCoordinators creates the coordinators of both consistency modes, and the counters and limits
-// of namespaces. It needs the replica.
+// of namespaces. It needs the replica. The node has used no ballot counter above minCounter, and reserve
+// persists a higher bound.
 func (n *instance) openCoordinators(p *components, minCounter uint64, reserve func(uint64) error) {
 	network := n.members.Network()
 	p.Turns = handover.New(handover.Config{

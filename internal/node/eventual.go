@@ -8,6 +8,8 @@ import (
 	"unkai/internal/query/indexes"
 )
 
+// newEventual creates the coordinator of always-writable (eventually consistent) keys. The node has used
+// no ballot counter above minCounter.
 func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coordinator {
 	return eventual.New(eventual.Config{
 		Self:            n.id,
@@ -25,7 +27,7 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 		Now:             n.process.clock.Earliest,
 		WriteTime:       n.process.clock.Now,
 		MaxValue:        n.cfg.MaxValue,
-		Timeout:         n.cfg.RequestTimeout * 3 / 4,
+		Timeout:         n.cfg.RequestTimeout * 3 / 4, // Shorter than the calling router's timeout
 		MinCounter:      minCounter,
 		ReserveBallot:   p.Coordinator.ReserveBallot,
 		IsStarting:      n.members.HasJustStarted,

@@ -7,6 +7,9 @@ import (
 	"unkai/internal/datapath/coordinator"
 )
 
+// The sweeper finds expired items in the local store. One replica of each bucket expires them, by
+// running a read that replaces the item with a tombstone on all replicas.
+
 // isCoordinator reports whether this node is the first reachable replica of a bucket.
 func (s *clusterServices) isCoordinator(b unkai.Bucket) bool {
 	for _, id := range s.members.Topology().Route(b).Members {

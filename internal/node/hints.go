@@ -19,6 +19,9 @@ const (
 	hintMemoryDivisor = 8
 )
 
+// A hint is a record of an always-writable key that this node stores for an unreachable replica. The
+// node delivers it when that replica returns (hinted handoff). Hints have a store of their own.
+
 // hintLimit returns the maximum size in bytes of the hints that this node stores.
 func (d *localData) hintLimit() int64 {
 	if d.cfg.Store == StoreMemory && d.cfg.MemoryBytes > 0 {
@@ -64,11 +67,11 @@ func (d *localData) openHints() (store.Engine, error) {
 }
 
 func (d *localData) hasHintsOnDisk() bool {
-	return d.cfg.Store != StoreMemory && d.cfg.Engine == nil && d.cfg.OpenHints == nil
+	return d.hasStoreOnDisk() && d.cfg.OpenHints == nil
 }
 
 const (
-	hintCacheBytes = 1 << 20
+	hintCacheBytes = 1 << 20 // The read cache of the hint store
 	// hintRebuildInterval keeps a failing disk from restarting the node continuously.
 	hintRebuildInterval = 10 * time.Minute
 	corruptHintsReason  = "the hint store has corrupt records"
@@ -78,8 +81,11 @@ const (
 // those are safe to deliver.
 func (d *localData) salvageHints(cfg disk.Config) error {
 	reason, err := disk.FindDamage(cfg)
-	if err != nil || reason == "" && !d.carried.mustRebuildHints {
+	if err != nil {
 		return err
+	}
+	if reason == "" && !d.carried.mustRebuildHints {
+		return nil
 	}
 	if reason != "" {
 		if err := d.hintLoss.Record(reason); err != nil { // The salvage removes the evidence
@@ -88,13 +94,14 @@ func (d *localData) salvageHints(cfg disk.Config) error {
 	}
 	report, err := disk.Salvage(cfg)
 	if err == nil && !report.Rebuilt { // It has not read the SSTables
-		if reason, err = disk.FindDamage(cfg); reason != "" || d.carried.mustRebuildHints {
+		reason, err = disk.FindDamage(cfg)
+		if reason != "" || d.carried.mustRebuildHints {
 			report, err = disk.Rebuild(cfg)
 		}
 	}
 	if err == nil {
 		d.carried.mustRebuildHints = false
-		d.logSalvage(cfg.Dir, report)
+		logSalvage(d.cfg.Log, cfg.Dir, report)
 	}
 	return err
 }
@@ -102,7 +109,7 @@ func (d *localData) salvageHints(cfg disk.Config) error {
 // watchHints reports and removes the corruption that any read finds in the open hint store. A corrupt
 // block also hides the hints after it. Only a closed store can be rebuilt, so the node restarts.
 func (n *instance) watchHints(ctx context.Context, p *components) {
-	var reported int64
+	var reported int64 // The hint store's count of corrupt records when the loss was last recorded
 	for range wait.Ticks(ctx.Done(), time.Second) {
 		hints := p.Eventual.Hints()
 		if hints == nil {
@@ -121,7 +128,8 @@ func (n *instance) watchHints(ctx context.Context, p *components) {
 			}
 			reported = found
 		}
-		if reported > 0 && n.data.hasHintsOnDisk() && time.Since(n.data.carried.hintRestartAt) > hintRebuildInterval && n.canRestart() {
+		needsRebuild := reported > 0 && n.data.hasHintsOnDisk()
+		if needsRebuild && time.Since(n.data.carried.hintRestartAt) > hintRebuildInterval && n.canRestart() {
 			n.cfg.Log.Info("restarting to rebuild the hint store")
 			n.data.carried.mustRebuildHints = true
 			n.data.carried.hintRestartAt = time.Now()

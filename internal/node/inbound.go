@@ -14,17 +14,19 @@ import (
 )
 
 // inbound holds the handlers for requests from other nodes and gateways.
+// The handlers are registered before the store is open, and reject requests until admitPeers opens them.
 type inbound struct {
-	replicas        gatedHandler
-	reads           gatedHandler // Reads that gateways send directly to this replica
-	operations      gatedHandler
-	bucketRPCs      gatedHandler
-	handovers       gatedHandler
+	replicas   gatedHandler
+	reads      gatedHandler // Reads that gateways send directly to this replica
+	operations gatedHandler
+	bucketRPCs gatedHandler
+	handovers  gatedHandler
+
 	local           *router.Dispatcher   // This node's coordinators, shared by all routers
 	operationServer *router.Server       // Serves operations
 	bucketServer    *peer.LimitedHandler // Serves bucketRPCs
 	watchServer     *watch.Server
-	isOpen          atomic.Bool
+	isOpen          atomic.Bool // True from admitPeers until drainPeers announces the shutdown
 }
 
 // gatedHandler is a peer.Handler that rejects requests unless it has a target to forward them to.
@@ -78,12 +80,16 @@ func (n *instance) admitPeers(p *components) {
 
 // drainPeers moves peer traffic away from this node during a graceful shutdown:
 //
-//  1. Finish the operations that it coordinates. New ones wait briefly, because an earlier release would
-//     run them without a handover. They are then rejected, and peers retry them on the next replica.
+//  1. Finish the operations that it coordinates. New ones wait briefly, because a node of release 0.5.0
+//     or earlier would run them without a handover. They are then rejected, and peers retry them on the
+//     next replica.
 //  2. Finish the rounds that other nodes have requested for repair.
 //  3. Announce the shutdown, after which peers treat this node as down.
-//  4. Wait briefly for peers to close their connections. Earlier releases do not know the transport's
-//     final frame, so they would treat a request that crosses the close as lost.
+//  4. Wait briefly for peers to close their connections. Release 0.5.0 and earlier do not know the
+//     transport's final frame, so they would treat a request that crosses the close as lost.
+//
+// Each wait is a fraction of the request timeout, so that the requests that are held meanwhile still get
+// their responses in time.
 func (n *instance) drainPeers(ctx context.Context) {
 	in := &n.inbound
 	if !in.isOpen.Load() {

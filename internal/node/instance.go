@@ -39,12 +39,12 @@ type instance struct {
 
 // env is what all parts of an instance share.
 type env struct {
-	cfg      Config // cfg.Now returns the cluster time, not the system time
-	id       unkai.NodeID
+	cfg      Config       // cfg.Now returns the cluster time, not the system time
+	id       unkai.NodeID // 0 until the data directory is open
 	process  processState
-	memory   *account.Account
-	hintLoss *recovery.HintLoss
-	retries  retries.Tracker
+	memory   *account.Account   // Limits the buffers for large requests and replies
+	hintLoss *recovery.HintLoss // Records that hints were lost, until an operator accepts that
+	retries  retries.Tracker    // Background work that keeps failing
 }
 
 // localData opens, checks and replaces the stores of the data directory.
@@ -53,10 +53,10 @@ type localData struct {
 	cluster *clusterServices
 
 	dir          *datadir.Directory
-	journal      *recovery.Journal
-	restoredFlag recovery.RestoredFlag
+	journal      *recovery.Journal     // The persistent state of a recovery
+	restoredFlag recovery.RestoredFlag // Detects a --restored that is left over from an earlier start
 	store        nodeStore
-	kept         keptStores
+	replaced     replacedStores
 	carried      *carryover
 }
 
@@ -145,15 +145,32 @@ func (n *instance) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	n.logServing(start)
+	n.members.WarnAddressReused()
+	return nil
+}
+
+// logServing logs the end of the startup. The node began to open its store at start.
+func (n *instance) logServing(start time.Time) {
 	s := n.keys.components.Load().Engine.Stats()
 	top := n.members.Topology()
 	n.cfg.Log.Info("serving",
-		"listen", listen.FormatAddr(n.servers.listen), "peer", n.servers.peerAddress(), "http", listen.FormatAddr(n.servers.http), "metrics", listen.FormatAddr(n.servers.metrics), "redis", listen.FormatAddr(n.servers.redis),
-		"sentinel", listen.FormatAddr(n.servers.sentinel), "data", n.cfg.DataDir,
-		"store", n.cfg.Store, "sync", n.cfg.Sync, "node", n.id.String(), "epoch", top.Epoch, "buckets", top.Buckets,
-		"items", s.Items, "tombstones", s.Tombstones, "bytes", s.Bytes, "recovered_in", time.Since(start).Round(time.Millisecond))
-	n.members.WarnAddressReused()
-	return nil
+		"listen", listen.FormatAddr(n.servers.listen),
+		"peer", n.servers.peerAddress(),
+		"http", listen.FormatAddr(n.servers.http),
+		"metrics", listen.FormatAddr(n.servers.metrics),
+		"redis", listen.FormatAddr(n.servers.redis),
+		"sentinel", listen.FormatAddr(n.servers.sentinel),
+		"data", n.cfg.DataDir,
+		"store", n.cfg.Store,
+		"sync", n.cfg.Sync,
+		"node", n.id.String(),
+		"epoch", top.Epoch,
+		"buckets", top.Buckets,
+		"items", s.Items,
+		"tombstones", s.Tombstones,
+		"bytes", s.Bytes,
+		"recovered_in", time.Since(start).Round(time.Millisecond))
 }
 
 func (e *env) randomID() (uint64, error) {

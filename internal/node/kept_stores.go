@@ -13,57 +13,61 @@ import (
 	"unkai/internal/store/disk"
 )
 
-// keptStores tracks the files of replaced stores, which only an operator deletes. The zero value is empty.
-type keptStores struct {
-	paths      atomic.Pointer[[]string]
-	isChecking atomic.Bool
+// replacedStores tracks the files of replaced stores, which only an operator deletes. The zero value is empty.
+// The status lists them as "kept stores".
+type replacedStores struct {
+	paths      atomic.Pointer[[]string] // Absolute paths of their directories
+	isChecking atomic.Bool              // A goroutine is checking which of them still exist
 }
 
-// keptCheckTimeout limits how long a status request waits for the disk.
-const keptCheckTimeout = 200 * time.Millisecond
+// replacedCheckTimeout limits how long a status request waits for the disk.
+const replacedCheckTimeout = 200 * time.Millisecond
 
-func (k *keptStores) load(storeDir string) error {
+// load finds the replaced stores in the store's directory.
+func (r *replacedStores) load(storeDir string) error {
 	storeDir, err := filepath.Abs(storeDir)
 	if err != nil {
 		return err
 	}
 	paths, err := disk.ListKept(disk.Config{Dir: storeDir})
-	k.paths.Store(&paths)
+	r.paths.Store(&paths)
 	return err
 }
 
 // add moves the files of a closed store out of the way of a new one.
-func (k *keptStores) add(cfg disk.Config) error {
+func (r *replacedStores) add(cfg disk.Config) error {
 	path, err := disk.SetAside(cfg)
 	if err != nil || path == "" {
 		return err
 	}
 	cfg.Log.Warn("kept the files of a replaced store, because they may hold keys that the cluster lacks", "kept", path,
 		"hint", "read them with 'unkai export --data DIR', and delete them when you no longer need them")
-	return k.load(cfg.Dir)
+	return r.load(cfg.Dir)
 }
 
 // list omits the stores that the operator has deleted, unless the disk hangs.
-func (k *keptStores) list() []string { return k.listExisting(os.Stat) }
+func (r *replacedStores) list() []string { return r.listExisting(os.Stat) }
 
-func (k *keptStores) listExisting(stat func(string) (fs.FileInfo, error)) []string {
-	paths := k.paths.Load()
+// listExisting calls stat in the background, so that a hanging disk blocks at most one goroutine. It
+// returns the previous list if the result is late.
+func (r *replacedStores) listExisting(stat func(string) (fs.FileInfo, error)) []string {
+	paths := r.paths.Load()
 	if paths == nil || len(*paths) == 0 {
 		return nil
 	}
-	if k.isChecking.Swap(true) {
+	if r.isChecking.Swap(true) {
 		return *paths
 	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		defer k.isChecking.Store(false)
+		defer r.isChecking.Store(false)
 		existing := slices.DeleteFunc(slices.Clone(*paths), func(path string) bool {
 			_, err := stat(path)
 			return errors.Is(err, fs.ErrNotExist)
 		})
-		k.paths.CompareAndSwap(paths, &existing)
+		r.paths.CompareAndSwap(paths, &existing)
 	}()
-	wait.Receive(done, keptCheckTimeout)
-	return *k.paths.Load()
+	wait.Receive(done, replacedCheckTimeout)
+	return *r.paths.Load()
 }

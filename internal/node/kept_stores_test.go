@@ -8,21 +8,21 @@ import (
 
 func TestKeptStoresAreListedWhileDiskHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var kept keptStores
-		kept.paths.Store(&[]string{"damaged-1"})
+		var replaced replacedStores
+		replaced.paths.Store(&[]string{"damaged-1"})
 		resume := make(chan struct{})
 		stat := func(string) (fs.FileInfo, error) {
 			<-resume
 			return nil, fs.ErrNotExist
 		}
 		for range 2 {
-			if got := kept.listExisting(stat); len(got) != 1 {
+			if got := replaced.listExisting(stat); len(got) != 1 {
 				t.Errorf("got %q while the disk hangs", got)
 			}
 		}
 		close(resume)
 		synctest.Wait()
-		if got := kept.listExisting(stat); len(got) != 0 {
+		if got := replaced.listExisting(stat); len(got) != 0 {
 			t.Errorf("got %q after the operator deleted it", got)
 		}
 	})

@@ -10,6 +10,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// newLimiter creates the component that enforces the limits of namespaces, and evicts keys from those
+// that are caches.
 func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 	return limits.New(limits.Config{
 		Self:           s.id,
@@ -29,6 +31,7 @@ func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 // accessTimeout is short, because writers may be waiting for the eviction.
 const accessTimeout = 200 * time.Millisecond
 
+// fetchAccesses asks another node how recently it has read the candidates for an eviction.
 func (s *clusterServices) fetchAccesses(id unkai.NodeID, request []byte) ([]byte, error) {
 	if !s.members.IsReachable(id) {
 		return nil, errors.New("the node is unreachable")
@@ -40,6 +43,7 @@ func (s *clusterServices) fetchAccesses(id unkai.NodeID, request []byte) ([]byte
 
 var _ frontend.CacheChecker = (*keyService)(nil)
 
+// IsEvictable implements frontend.CacheChecker.
 func (k *keyService) IsEvictable(key []byte) bool {
 	return k.cluster.members.Topology().IsEvictable(key)
 }

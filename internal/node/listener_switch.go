@@ -13,20 +13,20 @@ import (
 )
 
 const (
-	// The availability check runs every admitMaxInterval while all buckets are readable, and more
+	// The availability check runs every maxCheckInterval while all buckets are readable, and more
 	// often otherwise. A check costs more in a large cluster, so the interval grows by
-	// admitMinInterval for every admitNodesPerStep live nodes.
-	admitMinInterval  = 50 * time.Millisecond
-	admitMaxInterval  = 10 * admitMinInterval
-	admitNodesPerStep = 16
-	// While all buckets are readable, a large cluster waits admitIdleFactor times as long.
-	admitIdleFactor = 3
-	// admitDebounce is how long partial or no availability must last before the node acts on it,
+	// minCheckInterval for every nodesPerCheckStep live nodes.
+	minCheckInterval  = 50 * time.Millisecond
+	maxCheckInterval  = 10 * minCheckInterval
+	nodesPerCheckStep = 16
+	// While all buckets are readable, a large cluster waits idleCheckFactor times as long.
+	idleCheckFactor = 3
+	// availabilityDebounce is how long partial or no availability must last before the node acts on it,
 	// because peer connections can flap.
-	admitDebounce = time.Second
-	// admitStartupGrace replaces admitDebounce for the warning of a node that has not accepted
-	// clients yet. Distant peers need a few heartbeats to report that they serve.
-	admitStartupGrace = 5 * time.Second
+	availabilityDebounce = time.Second
+	// availabilityStartupGrace replaces availabilityDebounce for the warning of a node that has not
+	// accepted clients yet. Distant peers need a few heartbeats to report that they serve.
+	availabilityStartupGrace = 5 * time.Second
 )
 
 // isolatedReason is why a running cluster member refuses clients.
@@ -44,7 +44,7 @@ const (
 // reach is what a node can serve through its reachable peers.
 type reach struct {
 	availability
-	hasStrongKeys bool
+	hasStrongKeys bool // Enough buckets have a quorum for clients of strong keys to use this node
 }
 
 // listenerSwitch pauses the client listeners and closes their connections while the node cannot serve
@@ -53,11 +53,11 @@ type reach struct {
 type listenerSwitch struct {
 	n *instance
 
-	mu      sync.Mutex
-	current availability
-	since   time.Time
-	warned  bool // The node has logged that it refuses clients
-	resumed bool // The node has accepted clients before
+	mu      sync.Mutex   // Guards the following fields
+	current availability // The result of the last check
+	since   time.Time    // When current last changed; the start of the debounce
+	warned  bool         // The node refuses clients, and has logged that
+	resumed bool         // The node has accepted clients before
 	// The latest result of computeReach, and its inputs.
 	reach reach
 	epoch unkai.Epoch
@@ -65,106 +65,110 @@ type listenerSwitch struct {
 }
 
 // run updates the listener periodically until ctx ends.
-func (a *listenerSwitch) run(ctx context.Context) {
-	if a.n.servers.listen == nil {
+func (s *listenerSwitch) run(ctx context.Context) {
+	if s.n.servers.listen == nil {
 		return
 	}
-	for delay := admitMinInterval; wait.Sleep(ctx, delay) == nil; delay = a.checkInterval() {
-		if err := a.updateListener(); err != nil {
-			a.n.process.Fail(err)
+	for delay := minCheckInterval; wait.Sleep(ctx, delay) == nil; delay = s.checkInterval() {
+		if err := s.updateListener(); err != nil {
+			s.n.process.Fail(err)
 			return
 		}
 	}
 }
 
-func (a *listenerSwitch) checkInterval() time.Duration {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	interval := admitMinInterval * time.Duration(1+len(a.alive)/admitNodesPerStep)
-	if a.current == availableAll {
-		return max(admitIdleFactor*interval, admitMaxInterval)
+func (s *listenerSwitch) checkInterval() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	interval := minCheckInterval * time.Duration(1+len(s.alive)/nodesPerCheckStep)
+	if s.current == availableAll {
+		return max(idleCheckFactor*interval, maxCheckInterval)
 	}
-	return min(interval, admitMaxInterval)
+	return min(interval, maxCheckInterval)
 }
 
 // updateListener resumes or pauses the client listeners according to the availability.
-func (a *listenerSwitch) updateListener() error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (s *listenerSwitch) updateListener() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	// The debounce starts when the node is ready. Time spent joining the cluster does not count.
-	isBehind := a.n.members.IsBehind()
-	hasStarted := a.n.keys.isReady() || (isBehind && a.n.process.Phase() == "")
-	if latest := a.computeReach().availability; latest != a.current || a.since.IsZero() || !hasStarted {
-		a.current, a.since = latest, time.Now()
+	isBehind := s.n.members.IsBehind()
+	hasStarted := s.n.keys.isReady() || (isBehind && s.n.process.Phase() == "")
+	latest := s.computeReach().availability
+	if latest != s.current || s.since.IsZero() || !hasStarted {
+		s.current = latest
+		s.since = time.Now()
 	}
-	l, stable := a.n.servers.listen, time.Since(a.since) >= admitDebounce
+	l := s.n.servers.listen
+	stable := time.Since(s.since) >= availabilityDebounce
 	switch {
-	case a.current == availableAll, a.current == availableSome && stable:
-		for _, l := range a.n.servers.clientListeners() {
+	case s.current == availableAll, s.current == availableSome && stable:
+		for _, l := range s.n.servers.clientListeners() {
 			if err := l.Resume(); err != nil {
 				return fmt.Errorf("listen for clients: %w", err)
 			}
 		}
-		a.resumed = true
-		if a.warned {
-			a.warned = false
-			a.n.cfg.Log.Info("accepting clients again", "listen", listen.FormatAddr(l))
+		s.resumed = true
+		if s.warned {
+			s.warned = false
+			s.n.cfg.Log.Info("accepting clients again", "listen", listen.FormatAddr(l))
 		}
-	case !a.resumed && l.IsPaused() && time.Since(a.since) < admitStartupGrace:
-	case a.current == availableNone && stable && !a.warned && hasStarted:
-		for _, l := range a.n.servers.clientListeners() {
+	case !s.resumed && l.IsPaused() && time.Since(s.since) < availabilityStartupGrace:
+		// The listeners are still paused from the startup, and it is too early to warn.
+	case s.current == availableNone && stable && !s.warned && hasStarted:
+		for _, l := range s.n.servers.clientListeners() {
 			l.Pause()
 		}
-		a.warned = true
+		s.warned = true
 		if !isBehind { // The self-check logs that cause
-			a.n.cfg.Log.Warn(isolatedReason, "listen", listen.FormatAddr(l),
+			s.n.cfg.Log.Warn(isolatedReason, "listen", listen.FormatAddr(l),
 				"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
 		}
 	}
-	if a.warned { // Each check repeats this, because a connection can be admitted just after the pause
-		for _, l := range a.n.servers.clientListeners() {
-			a.n.servers.frontend.DrainClients(l)
+	if s.warned { // Each check repeats this, because a connection can be admitted just after the pause
+		for _, l := range s.n.servers.clientListeners() {
+			s.n.servers.frontend.DrainClients(l)
 		}
 	}
 	return nil
 }
 
 // servesStrongKeys reports whether clients of strong keys should use this node. It has no debounce.
-func (a *listenerSwitch) servesStrongKeys() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.computeReach().hasStrongKeys
+func (s *listenerSwitch) servesStrongKeys() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.computeReach().hasStrongKeys
 }
 
 // computeReach reuses the last result if the epoch and the live nodes are unchanged. The
-// caller holds a.mu.
-func (a *listenerSwitch) computeReach() reach {
-	if !a.n.keys.isReady() {
-		a.epoch = 0
+// caller holds s.mu.
+func (s *listenerSwitch) computeReach() reach {
+	if !s.n.keys.isReady() {
+		s.epoch = 0
 		return reach{}
 	}
-	top := a.n.members.Topology()
-	serves := a.n.members.ServingFunc(top)
+	top := s.n.members.Topology()
+	serves := s.n.members.ServingFunc(top)
 	alive := make([]unkai.NodeID, 0, len(top.Nodes))
 	for _, m := range top.Nodes {
 		if serves(m.ID) {
 			alive = append(alive, m.ID)
 		}
 	}
-	if top.Epoch == a.epoch && slices.Equal(alive, a.alive) {
-		return a.reach
+	if top.Epoch == s.epoch && slices.Equal(alive, s.alive) {
+		return s.reach
 	}
-	a.epoch, a.alive = top.Epoch, alive
+	s.epoch, s.alive = top.Epoch, alive
 	health := top.Health(serves)
 	unreadable := len(health.Reads.WithoutQuorum)
-	a.reach = reach{availability: availableSome, hasStrongKeys: !top.LacksMostQuorums(&health)}
+	s.reach = reach{availability: availableSome, hasStrongKeys: !top.LacksMostQuorums(&health)}
 	switch {
 	case unreadable == 0:
-		a.reach.availability = availableAll
+		s.reach.availability = availableAll
 	case unreadable == top.Buckets && !top.HasEventualKeys(): // One node can serve always-writable keys
-		a.reach.availability = availableNone
+		s.reach.availability = availableNone
 	}
-	return a.reach
+	return s.reach
 }
 
 // rejectReason returns why this cluster member refuses new clients, or "" if it accepts them.

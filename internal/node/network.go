@@ -25,7 +25,7 @@ import (
 // membership, the job operator, the status reporter and the watch server. Requests that need the
 // store are rejected until it is open.
 func (n *instance) openNetwork() error {
-	var isWired atomic.Bool
+	var isWired atomic.Bool // Set once the components that the port's callbacks use exist
 	var network peer.Network
 	if n.cfg.Network != nil {
 		network = n.cfg.Network(n.id)
@@ -146,7 +146,7 @@ func (n *instance) openStatus() {
 		Members:          n.members,
 		RPC:              n.rpc,
 		Jobs:             n.jobs,
-		Advisor:          &status.Advisor{Members: n.members, Recovery: n.recovery, KeptStores: n.data.kept.list},
+		Advisor:          &status.Advisor{Members: n.members, Recovery: n.recovery, ReplacedStores: n.data.replaced.list},
 		SelfCheck:        n.selfCheck,
 		Port:             n.port,
 		Remotes:          n.remotes,
@@ -198,6 +198,7 @@ func (e *env) topologyNode() topology.Node {
 	return topology.Node{ID: e.id, Weight: e.cfg.Weight, Zone: e.cfg.Zone, ManualAttach: e.cfg.Attach == AttachManual}
 }
 
+// membershipReport returns the node's part of a heartbeat. The components must be open.
 func (k *keyService) membershipReport() membership.Report {
 	r := membership.Report{StoreFull: k.components.Load().Engine.Stats().Full}
 	if k.cluster.port != nil {

@@ -38,16 +38,18 @@ func (n *Node) Do(b *unkai.Batch) {
 
 // ListPage lists keys as listing.Lister does.
 func (n *Node) ListPage(ctx context.Context, q *unkai.List) (page unkai.Page, err error) {
-	if err := n.withOpenInstance(func(in *instance) { page, err = in.keys.ListPage(ctx, q) }); err != nil {
-		return page, err
+	notOpenErr := n.withOpenInstance(func(in *instance) { page, err = in.keys.ListPage(ctx, q) })
+	if notOpenErr != nil {
+		return page, notOpenErr
 	}
 	return page, err
 }
 
 // Flush implements flush_all at a time in Unix milliseconds, or immediately if at is 0.
 func (n *Node) Flush(at int64) (err error) {
-	if err := n.withOpenInstance(func(in *instance) { err = in.keys.Flush(at) }); err != nil {
-		return frontend.NotAppliedError{Err: err}
+	notOpenErr := n.withOpenInstance(func(in *instance) { err = in.keys.Flush(at) })
+	if notOpenErr != nil {
+		return frontend.NotAppliedError{Err: notOpenErr}
 	}
 	return err
 }

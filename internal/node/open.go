@@ -84,6 +84,7 @@ func (n *instance) openQuery(p *components, client *bucketrpc.Client) {
 // seekCost is the number of bytes that each store can scan in the time of one point lookup.
 var seekCost = map[string]int{StoreDisk: 2 << 10, StoreMemory: 64}
 
+// startTasks starts the client servers and the background loops. They run until the instance closes.
 func (n *instance) startTasks(p *components) {
 	n.serveClients()
 	if n.servers.http != nil || n.servers.metrics != nil { // Only those ports report the result

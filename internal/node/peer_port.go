@@ -112,7 +112,12 @@ func (s *servers) checkPeerKey() error {
 // It returns "" unless --advertise-peer or --peer has a DNS name.
 func (s *servers) peerHostname() string {
 	host, _, err := net.SplitHostPort(cmp.Or(s.cfg.AdvertisePeer, s.cfg.Peer))
-	if _, parseErr := netip.ParseAddr(host); s.peer == nil || err != nil || parseErr == nil || host == "" || host == "localhost" {
+	if s.peer == nil || err != nil {
+		return ""
+	}
+	_, parseErr := netip.ParseAddr(host)
+	isIP := parseErr == nil
+	if isIP || host == "" || host == "localhost" {
 		return ""
 	}
 	_, port, err := net.SplitHostPort(s.peerAddress())
@@ -122,6 +127,7 @@ func (s *servers) peerHostname() string {
 	return net.JoinHostPort(host, port)
 }
 
+// peerAddress returns the HOST:PORT at which other nodes and gateways reach this node.
 func (s *servers) peerAddress() string {
 	if s.cfg.AdvertisePeer != "" {
 		return s.cfg.AdvertisePeer

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"unkai"
 	"unkai/internal/cluster/recovery"
@@ -13,6 +14,10 @@ import (
 	"unkai/internal/peer"
 	"unkai/internal/store/disk"
 )
+
+// This file connects the node to package recovery. In a recovery, the surviving nodes merge their
+// records after a disaster, and fence the lost nodes so that those cannot return. The operator starts it
+// with 'unkai recover', or by starting nodes on snapshots with --restored.
 
 // openJournal finishes a committed recovery, and rejects a node that a recovery has fenced.
 func (n *instance) openJournal() error {
@@ -39,7 +44,7 @@ func (n *instance) openJournal() error {
 	if journal.IsFenced() && !n.cfg.Restored {
 		return fmt.Errorf("%s: %w", n.cfg.DataDir, recovery.ErrFenced)
 	}
-	return n.data.kept.load(n.data.dir.StorePath())
+	return n.data.replaced.load(n.data.dir.StorePath())
 }
 
 func (n *instance) newParticipant(network peer.Network) *recovery.Participant {
@@ -64,6 +69,7 @@ func (n *instance) newParticipant(network peer.Network) *recovery.Participant {
 	})
 }
 
+// recoveryOperator returns the interface through which an operator starts and follows a recovery.
 func (k *keyService) recoveryOperator() *recovery.Operator {
 	replicaOf := func(id unkai.NodeID) recovery.KeyReader {
 		switch p := k.servingComponents(); {
@@ -74,17 +80,26 @@ func (k *keyService) recoveryOperator() *recovery.Operator {
 		}
 		return k.cluster.remotes.Get(id)
 	}
-	return &recovery.Operator{Participant: k.cluster.recovery, Replica: replicaOf, ResolveNode: k.cluster.jobs.ResolveNode, ChangeTopology: k.cluster.members.ChangeTopology}
+	return &recovery.Operator{
+		Participant:    k.cluster.recovery,
+		Replica:        replicaOf,
+		ResolveNode:    k.cluster.jobs.ResolveNode,
+		ChangeTopology: k.cluster.members.ChangeTopology,
+	}
 }
 
+// storeStatus returns what the node knows about the condition of its store. It does not read the store.
 func (n *instance) storeStatus() recovery.StoreStatus {
 	s := recovery.StoreStatus{IsMemory: n.cfg.Store == StoreMemory}
-	switch damage, p := n.process.damage.Load(), n.keys.components.Load(); {
+	damage := n.process.damage.Load()
+	p := n.keys.components.Load()
+	switch {
 	case damage != nil:
 		s.Condition, s.Reason = damage.condition, damage.reason
 		s.NeedsCopy = damage.needsCopy
 	case p != nil:
-		if s.Corrupt = topology.NewBucketSet(p.Replica.CorruptBuckets()); s.Corrupt != nil {
+		s.Corrupt = topology.NewBucketSet(p.Replica.CorruptBuckets())
+		if s.Corrupt != nil {
 			s.Reason = "the store has corrupt records"
 		}
 	case n.data.hasLostMemory() || n.members.KnownTopology() == nil:
@@ -126,10 +141,10 @@ func (n *instance) runRecovery(ctx context.Context) error {
 	case n.data.hasLostMemory() && n.data.journal.HasInventory():
 		return errors.Join(n.recovery.RenewRequest(), ErrRestart)
 	}
-	return n.recovery.Run(ctx, recoveringStore{&n.data, n.recovery.Pending().Buckets})
+	return n.recovery.Run(ctx, n.data.newRecoveringStore(n.recovery.Pending().Buckets))
 }
 
-func (d *localData) logSalvage(dir string, report disk.SalvageReport) {
-	d.cfg.Log.Warn("salvaged the readable records of a damaged store", "store", dir, "reason", report.Reason, "records", report.Records, "kept", report.KeptIn,
+func logSalvage(log *slog.Logger, dir string, report disk.SalvageReport) {
+	log.Warn("salvaged the readable records of a damaged store", "store", dir, "reason", report.Reason, "records", report.Records, "kept", report.KeptIn,
 		"hint", "check the disk; delete the kept files when you no longer need them")
 }

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/replication/throttle"
 )
 
+// newPacer creates the throttle that slows background copies while they delay clients.
 func (s *clusterServices) newPacer(p *components) *throttle.Pacer {
 	return &throttle.Pacer{
 		Gate:           p.Gate,
@@ -32,6 +33,8 @@ func (s *clusterServices) newPacer(p *components) *throttle.Pacer {
 	}
 }
 
+// newBucketClient creates the client through which migration, repair and listings reach the replicas of
+// a bucket.
 func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 	network := s.members.Network()
 	return &bucketrpc.Client{

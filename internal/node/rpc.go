@@ -57,6 +57,8 @@ func (n *instance) registerHandlers() {
 	})
 }
 
+// handleReport describes this node to another one, which uses the report to list nodes, plan jobs and
+// check for writes that await their handoff. A node that does not serve omits the store's figures.
 func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
 	r := &controller.NodeReport{State: n.process.Phase(), Listen: listen.FormatAddr(n.servers.listen), HTTP: listen.FormatAddr(n.servers.http)}
 	r.ClientAddresses = n.servers.clientAddresses()
@@ -79,10 +81,15 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 	if self, ok := top.Node(n.id); ok && top.MayHaveEventualRecords() {
 		r.HintStoreClosed = p.Eventual.Hints() == nil
 		// Dropping a bucket creates hints, so check the hints last.
-		r.HandoffPending = len(p.Migrator.DroppedBuckets()) < len(top.PendingDeletes(self.Seat)) || p.Eventual.HasHints()
+		hasUndroppedBuckets := len(p.Migrator.DroppedBuckets()) < len(top.PendingDeletes(self.Seat))
+		r.HandoffPending = hasUndroppedBuckets || p.Eventual.HasHints()
 	}
 	s := p.Engine.Stats()
-	r.Items, r.Bytes, r.Used, r.Limit, r.Full = s.Items, s.Bytes, s.UsedBytes, s.LimitBytes, s.Full
+	r.Items = s.Items
+	r.Bytes = s.Bytes
+	r.Used = s.UsedBytes
+	r.Limit = s.LimitBytes
+	r.Full = s.Full
 	if p.Frontend != nil {
 		r.Clients = p.Frontend.OpenConnections()
 		r.RedisProblems = p.Frontend.ListRedisProblems()
@@ -101,6 +108,7 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 	return r, nil
 }
 
+// handleProgress tells the leader which buckets this node has copied and dropped for the running job.
 func (k *keyService) handleProgress(_ unkai.NodeID, req controller.TransferProgress) (*controller.TransferProgress, error) {
 	top, p := k.cluster.members.Topology(), k.components.Load()
 	if top == nil || p == nil || top.Epoch < req.Epoch {

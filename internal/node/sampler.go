@@ -13,19 +13,21 @@ import (
 // runSampler periodically adds the clients' operations and latencies to the history, until ctx ends.
 // It passes the end of each sample to onSample.
 func (p *components) runSampler(ctx context.Context, now func() int64, onSample func(endedAt int64)) {
-	var before activity.Sample
+	var before activity.Sample // The totals at the end of the previous sample
 	var cursor, clientCursor latency.Cursor
 	for range wait.Ticks(ctx.Done(), activity.SampleSeconds*time.Second) {
-		totals, s := p.clientTotals(), activity.Sample{}
+		totals := p.clientTotals()
+		var s activity.Sample
 		for i := range totals {
 			s[i] = totals[i] - before[i]
 		}
 		reads, writes := p.Latencies.Since(&cursor)
-		s[3], s[4] = reads.P99.Microseconds(), writes.P99.Microseconds()
+		s[activity.SampleReadP99] = reads.P99.Microseconds()
+		s[activity.SampleWriteP99] = writes.P99.Microseconds()
 		if p.Frontend != nil {
 			reads, writes = p.Frontend.Latencies.Since(&clientCursor)
-			s[3] = max(s[3], reads.P99.Microseconds())
-			s[4] = max(s[4], writes.P99.Microseconds())
+			s[activity.SampleReadP99] = max(s[activity.SampleReadP99], reads.P99.Microseconds())
+			s[activity.SampleWriteP99] = max(s[activity.SampleWriteP99], writes.P99.Microseconds())
 		}
 		endedAt := now()
 		p.History.Add(s, endedAt)
@@ -37,7 +39,7 @@ func (p *components) runSampler(ctx context.Context, now func() int64, onSample 
 // clientTotals returns the reads, writes and failures of clients since the process started.
 func (p *components) clientTotals() (s activity.Sample) {
 	if p.Frontend != nil {
-		s[0], s[1], s[2] = stats.CountOperations(p.Frontend)
+		s[activity.SampleReads], s[activity.SampleWrites], s[activity.SampleFailures] = stats.CountOperations(p.Frontend)
 	}
 	return s
 }

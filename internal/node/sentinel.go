@@ -10,7 +10,11 @@ import (
 	"unkai/internal/server/sentinel"
 )
 
-// openSentinel creates the directory of a node that has a Sentinel port.
+// Redis Sentinel clients ask a sentinel for the address of the master, and send all commands there. Any
+// node can serve them, so the nodes with a Sentinel port agree on one of them as the master.
+
+// openSentinel creates the directory, which tracks the master, if the node has a Sentinel port. A node
+// without one only responds to the requests of those that have one.
 func (n *instance) openSentinel() {
 	s := &n.servers
 	cluster := sentinel.Cluster{
@@ -29,7 +33,7 @@ func (n *instance) openSentinel() {
 		return
 	}
 	addresses := s.clientAddresses()
-	s.directory = sentinel.NewDirectory(sentinel.Config{
+	s.sentinelDirectory = sentinel.NewDirectory(sentinel.Config{
 		Cluster:      cluster,
 		Name:         n.cfg.Sentinel.Name,
 		Redis:        addresses.Redis,
@@ -40,7 +44,7 @@ func (n *instance) openSentinel() {
 		Now:          n.cfg.Now,
 		Log:          n.cfg.Log,
 	})
-	n.selfCheck.CheckRedisAddress = s.directory.AddressError
+	n.selfCheck.CheckRedisAddress = s.sentinelDirectory.AddressError
 }
 
 // listMembers accepts a nil topology, because peers can send requests before this node has loaded its own.
@@ -53,12 +57,13 @@ func listMembers(top *topology.Topology) []unkai.NodeID {
 
 // redisRoles returns nil for a node without a Sentinel port.
 func (s *servers) redisRoles() redis.Roles {
-	if s.directory == nil {
+	if s.sentinelDirectory == nil {
 		return nil
 	}
-	return s.directory
+	return s.sentinelDirectory
 }
 
+// assessFitness reports how well this node could serve as the master.
 func (n *instance) assessFitness() sentinel.Fitness {
 	if !n.listeners.servesStrongKeys() || n.servers.redis.IsPaused() || n.members.SplitDetector.IsOutnumbered() {
 		return sentinel.Unfit
@@ -72,7 +77,7 @@ func (n *instance) assessFitness() sentinel.Fitness {
 // switchSentinelPort keeps the Sentinel port open only while it can name a master. Every client library
 // tries its next sentinel after a closed connection, but not after an error reply.
 func (s *servers) switchSentinelPort(ctx context.Context) {
-	for hasMaster := range s.directory.WatchAvailability(ctx) {
+	for hasMaster := range s.sentinelDirectory.WatchAvailability(ctx) {
 		if !hasMaster {
 			s.sentinel.Pause()
 			s.frontend.DrainClients(s.sentinel)

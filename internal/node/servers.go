@@ -26,7 +26,7 @@ import (
 
 // ports holds the node's listeners. That of a disabled port is nil.
 type ports struct {
-	listen   listen.PausableListener
+	listen   listen.PausableListener // For memcached clients; named after --listen
 	redis    listen.PausableListener
 	sentinel listen.PausableListener
 	http     listen.PausableListener
@@ -38,14 +38,14 @@ type ports struct {
 type servers struct {
 	*env
 	ports
-	directory     *sentinel.Directory // Nil without a Sentinel port
-	authenticator *auth.Authenticator
-	certs         *certs.Store // Nil if no certificates are configured
-	peerKey       []byte       // The content of the peer key file at startup
-	frontend      *frontend.Server
-	admin         *admin.RunningServer
-	metricsServer *admin.RunningServer
-	eventReporter *status.EventReporter // Serves /v1/events
+	sentinelDirectory *sentinel.Directory // Tracks the Sentinel master; nil without a Sentinel port
+	authenticator     *auth.Authenticator
+	certs             *certs.Store         // Nil if no certificates are configured
+	peerKey           []byte               // The content of the peer key file at startup
+	frontend          *frontend.Server     // Serves all client ports; nil until the store is open
+	admin             *admin.RunningServer // Serves the HTTP port
+	metricsServer     *admin.RunningServer
+	eventReporter     *status.EventReporter // Serves /v1/events
 }
 
 // bindListeners binds all ports. It runs early, so that an address in use is reported before the
@@ -162,12 +162,13 @@ func (n *instance) serveClients() {
 		serve("Redis", s.redis, server.NewConn)
 	}
 	if s.sentinel != nil {
-		serve("Sentinel", s.sentinel, sentinel.New(s.frontend, s.directory))
-		n.process.Go(s.directory.Run)
+		serve("Sentinel", s.sentinel, sentinel.New(s.frontend, s.sentinelDirectory))
+		n.process.Go(s.sentinelDirectory.Run)
 		n.process.Go(s.switchSentinelPort)
 	}
 }
 
+// acceptsPrograms reports whether a node can run Redis commands and scripts as one operation.
 func (s *clusterServices) acceptsPrograms(id unkai.NodeID) bool {
 	return id == s.id || s.port == nil || s.port.SupportsPrograms(id)
 }
@@ -193,8 +194,8 @@ func (s *servers) clientListeners() []listen.PausableListener {
 // closeClients finishes the client requests in flight and closes the connections.
 func (s *servers) closeClients(ctx context.Context) (err error) {
 	if s.frontend != nil {
-		if s.directory != nil {
-			s.directory.Announce(ctx) // The clients must find another master when they reconnect
+		if s.sentinelDirectory != nil {
+			s.sentinelDirectory.Announce(ctx) // The clients must find another master when they reconnect
 		}
 		return s.frontend.Shutdown(ctx)
 	}
@@ -222,7 +223,8 @@ func (n *instance) openAuthenticator() {
 // isPeerPortUnprotected reports whether any process that reaches the peer port can join as a node
 // or gateway.
 func (s *servers) isPeerPortUnprotected() bool {
-	return s.peer != nil && (s.cfg.PeerKeyFile == "" && s.cfg.TLS.CA == "" || s.cfg.TLS.AllowsPlaintext(certs.PortPeers))
+	hasNoCredentials := s.cfg.PeerKeyFile == "" && s.cfg.TLS.CA == ""
+	return s.peer != nil && (hasNoCredentials || s.cfg.TLS.AllowsPlaintext(certs.PortPeers))
 }
 
 // openAdmin starts the HTTP servers that are enabled.

@@ -47,8 +47,9 @@ func hasRemoteHostName(address string) bool {
 		return false
 	}
 	_, err = netip.ParseAddr(host)
+	isName := err != nil
 	host = strings.ToLower(host)
-	return err != nil && !strings.Contains(host, "localhost") && !strings.HasSuffix(host, "-loopback")
+	return isName && !strings.Contains(host, "localhost") && !strings.HasSuffix(host, "-loopback")
 }
 
 func (s *servers) warnLoopbackNames() {

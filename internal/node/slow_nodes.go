@@ -25,7 +25,8 @@ func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
 	n.health.Run(ctx, src)
 }
 
-// clientNetwork returns the network for the requests of clients.
+// clientNetwork returns the network for the requests of clients. The health monitor samples their
+// response times.
 func (s *clusterServices) clientNetwork() peer.Network { return s.health.Sample(s.members.Network()) }
 
 // flusher commits flushes.

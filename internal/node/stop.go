@@ -12,6 +12,9 @@ import (
 var ErrDrained = membership.ErrDrained
 
 // close releases everything that open acquired. It also handles a partly opened node.
+//
+// The order matters. The node finishes its own clients' requests while it still serves its peers. It
+// closes the store only after all users of the store have stopped, and the HTTP server last.
 func (n *instance) close(ctx context.Context) error {
 	n.process.setPhase("stopping")
 	if n.process.Err() != nil {
@@ -55,7 +58,7 @@ func (n *instance) close(ctx context.Context) error {
 		}
 		errs = append(errs, err)
 	}
-	errs = append(errs, n.data.closeEngine())
+	errs = append(errs, n.data.closeEngine()) // The store can be open without the components
 	if n.data.dir != nil {
 		errs = append(errs, n.data.dir.Close())
 	}

@@ -62,11 +62,14 @@ func (d *localData) hasLostMemory() bool {
 	return d.cfg.Store == StoreMemory && !d.dir.IsNew() && !d.carried.hasStore.Load()
 }
 
+// hasStoreOnDisk reports whether the store's files are in the data directory.
+func (d *localData) hasStoreOnDisk() bool { return d.cfg.Store != StoreMemory && d.cfg.Engine == nil }
+
 // openDiskStore opens an intact store. It replaces any other store with an empty one, but only
 // after other replicas are known to cover it.
 func (d *localData) openDiskStore(ctx context.Context) error {
-	var covered *storeDamage
-	hasRejoined := false
+	var covered *storeDamage // The damage for which the other replicas were last found to hold all writes
+	hasRejoined := false     // The managers have started a new incarnation of this node
 	for {
 		// The operator may put files back during a wait, so the store is inspected after each step.
 		damage, err := d.openIfIntact()
@@ -77,12 +80,14 @@ func (d *localData) openDiskStore(ctx context.Context) error {
 		case damage == nil: // It belongs to the old incarnation, but may have writes to hand off
 			err = errors.Join(d.journal.SetCondition(disaster.Outdated), d.closeEngine())
 		case covered == nil || *damage != *covered:
-			covered, err = damage, d.awaitCoverage(ctx, damage)
+			covered = damage
+			err = d.awaitCoverage(ctx, damage)
 		case hasRejoined:
 			return d.replaceStore()
 		default:
-			if hasRejoined, err = d.tryRejoin(ctx); !hasRejoined {
-				covered = nil
+			hasRejoined, err = d.tryRejoin(ctx)
+			if !hasRejoined {
+				covered = nil // The check has expired
 			}
 		}
 		if err != nil {
@@ -106,6 +111,7 @@ func (d *localData) tryRejoin(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
+// openIfIntact opens the store, or returns why this incarnation must not use it.
 func (d *localData) openIfIntact() (*storeDamage, error) {
 	if d.cluster.members.Starter.IsStale() {
 		return &storeDamage{condition: disaster.Outdated, reason: "the data directory is an older copy"}, nil
@@ -153,6 +159,7 @@ func (d *localData) replaceStore() error {
 	return errors.Join(d.advanceGeneration(), d.journal.SetCondition(disaster.Intact))
 }
 
+// openEmptyEngine removes the records of the closed store, and opens it.
 func (d *localData) openEmptyEngine(buckets int) error {
 	if d.cfg.Engine != nil {
 		for b := range buckets {
@@ -168,7 +175,7 @@ func (d *localData) openEmptyEngine(buckets int) error {
 	}
 	// The other replicas cover only the store that this node used last. Any other may hold keys that
 	// a recovery gave up, or that the operator wants back.
-	remove := d.kept.add
+	remove := d.replaced.add
 	if !d.cluster.members.Starter.IsStale() && d.journal.Condition() == disaster.Intact {
 		if isLastUsed, err := disk.IsLastUsed(cfg); err == nil && isLastUsed {
 			remove = disk.Discard
@@ -195,6 +202,7 @@ func (d *localData) openEngine(buckets int) error {
 	return d.useEngine(disk.Open(cfg))
 }
 
+// useEngine takes the results of opening an engine. Unless that failed, the engine becomes the store.
 func (d *localData) useEngine(engine store.Engine, err error) error {
 	if err == nil {
 		d.store = nodeStore{engine: engine, checkpoint: d.takeCheckpoint(engine)}
@@ -202,10 +210,14 @@ func (d *localData) useEngine(engine store.Engine, err error) error {
 	return err
 }
 
+// currentEngine returns nil unless the store is open.
+func (d *localData) currentEngine() store.Engine { return d.store.engine }
+
 // closeEngine closes the store, unless it is in memory and so must outlive the instance.
 func (d *localData) closeEngine() error {
 	engine := d.store.engine
-	if d.store.engine = nil; engine == nil || d.carried.hasStore.Load() {
+	d.store.engine = nil
+	if engine == nil || d.carried.hasStore.Load() {
 		return nil
 	}
 	return engine.Close()
@@ -236,7 +248,9 @@ func (d *localData) diskConfig(buckets int) (disk.Config, error) {
 	}, err
 }
 
-// epochShift places the topology's epoch in the upper half of a generation number.
+// A generation number is stored both in the store and in a file of the data directory. It only grows, so
+// a store with a lower number than the file is an older copy. epochShift places the topology's epoch in
+// the upper half of the number, which reveals an older copy of the topology.
 const epochShift = 32
 
 // checkGeneration rejects a topology that is older than the store, under which the node would drop
@@ -270,5 +284,7 @@ func (d *localData) advanceGeneration() error {
 	if err != nil {
 		return err
 	}
-	return d.dir.GenerationFile().Set(engine, max(engine.Generation(), last, uint64(d.cluster.members.Topology().Epoch)<<epochShift)+1)
+	firstOfEpoch := uint64(d.cluster.members.Topology().Epoch) << epochShift
+	next := max(engine.Generation(), last, firstOfEpoch) + 1
+	return d.dir.GenerationFile().Set(engine, next)
 }

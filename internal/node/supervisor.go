@@ -18,17 +18,18 @@ var ErrRestart = recovery.ErrRestart
 // interruptTimeout limits how long an interrupted instance waits for its clients.
 const interruptTimeout = 5 * time.Second
 
-// supervisor runs the instances of a node, one at a time. Only a recovery of data needs more than one.
+// supervisor runs the instances of a node, one at a time. A node restarts in this way to recover
+// its data or to rebuild its hint store.
 type supervisor struct {
-	current atomic.Pointer[instance] // The last instance that has served or waited
-	cancel  context.CancelFunc
+	current atomic.Pointer[instance]        // The last instance that has served or waited
+	cancel  context.CancelFunc              // Stops the current instance and prevents another
 	stopCtx atomic.Pointer[context.Context] // Of the first call of Stop
-	done    chan struct{}
-	err     error // Why the last instance ended; valid after done
-	stopErr error // The result of closing it; valid after done
+	done    chan struct{}                   // Closed when the last instance has ended
+	err     error                           // Why the last instance ended; valid after done
+	stopErr error                           // The result of closing it; valid after done
 
-	calls sync.RWMutex // In-process calls hold it, so that a restart can wait for them
-	open  atomic.Pointer[instance]
+	calls sync.RWMutex             // In-process calls hold it, so that a restart can wait for them
+	open  atomic.Pointer[instance] // The instance that takes those calls; nil before it serves and during a restart
 }
 
 // start runs instances in the background, and returns when one of them serves or waits.
@@ -55,6 +56,8 @@ func (s *supervisor) start(ctx context.Context, cfg Config) error {
 	return errors.Join(ctx.Err(), s.err)
 }
 
+// runInstances starts a new instance whenever one is interrupted with ErrRestart. It calls onStarted each
+// time an instance serves or waits.
 func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarted func()) {
 	defer close(s.done)
 	defer s.cancel()

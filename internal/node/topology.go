@@ -25,7 +25,8 @@ func (e *env) initialTopology() (topology.Topology, error) {
 		return topology.Topology{}, fmt.Errorf("generate a cluster ID: %w", err)
 	}
 	c := e.cfg
-	top := topology.New(seed|1, c.Buckets, c.N, c.R, c.W, e.topologyNode())
+	clusterID := seed | 1 // In the peer handshake, 0 means that a node has no cluster yet
+	top := topology.New(clusterID, c.Buckets, c.N, c.R, c.W, e.topologyNode())
 	if top.DefaultNamespace() != nil {
 		c.Log.Info("keys are always writable (eventually consistent) because R+W <= N or W <= N/2", "n", c.N, "r", c.R, "w", c.W,
 			"hint", "conflicting writes are kept as siblings; 'unkai namespace set' can make a key prefix strong")
@@ -83,6 +84,7 @@ func (s *clusterServices) applyConfiguredQuorum(ctx context.Context) error {
 	return err
 }
 
+// onTopologyChange wakes the loops that follow the topology.
 func (n *instance) onTopologyChange(*topology.Topology) {
 	if p := n.keys.components.Load(); p != nil { // A scheduled flush can change the topology before they are open
 		p.Migrator.NotifyChange()

@@ -15,24 +15,26 @@ const connectSeconds = 2
 
 // Advisor chooses the operator's next step after a failure. Set all fields.
 type Advisor struct {
-	Members    *membership.Membership
-	Recovery   *recovery.Participant
-	KeptStores func() []string
+	Members  *membership.Membership
+	Recovery *recovery.Participant
+	// ReplacedStores returns the directories of replaced stores, which the operator has not deleted yet.
+	ReplacedStores func() []string
 }
 
 func (a *Advisor) advise(s *api.Status) api.RecoveryAdvice {
-	kept := a.KeptStores()
+	replacedStores := a.ReplacedStores()
 	step := a.Recovery.NextStep()
 	if step == nil {
-		step = a.chooseNextStep(s, kept)
+		step = a.chooseNextStep(s, replacedStores)
 	}
 	if step != nil {
 		step.GivesUp = a.addAddresses(step.GivesUp)
 	}
-	return api.RecoveryAdvice{NextStep: step, KeptStores: kept, CancelledRecovery: a.Recovery.LastCancelled()}
+	return api.RecoveryAdvice{NextStep: step, KeptStores: replacedStores, CancelledRecovery: a.Recovery.LastCancelled()}
 }
 
-func (a *Advisor) chooseNextStep(s *api.Status, kept []string) *api.NextStep {
+// chooseNextStep returns the most urgent step while no recovery runs, or nil if none is needed.
+func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.NextStep {
 	top := a.Members.KnownTopology()
 	if top == nil {
 		return &api.NextStep{Text: "wait for this node to join; if it does not, run 'unkai status' at a node that has data"}
@@ -50,7 +52,7 @@ func (a *Advisor) chooseNextStep(s *api.Status, kept []string) *api.NextStep {
 		HasJob:         top.Job != nil,
 		Forecasts:      s.Forecasts,
 		Self:           s.Node,
-		KeptStores:     kept,
+		KeptStores:     replacedStores,
 	}
 	if !s.Ready || len(s.FaultTolerance.Unreachable) > 0 { // A node that is starting needs no operator.
 		faults := a.Members.StoreFaults()
@@ -66,6 +68,7 @@ func (a *Advisor) chooseNextStep(s *api.Status, kept []string) *api.NextStep {
 		case n.State == topology.Attached && isRunning(n.ID):
 			attached++
 		case n.State != topology.Recognised:
+			// Only a member that has no data and waits to be attached can be a spare.
 		case isRunning(n.ID):
 			situation.Spare = append(situation.Spare, n.ID.String())
 		default:
@@ -74,25 +77,26 @@ func (a *Advisor) chooseNextStep(s *api.Status, kept []string) *api.NextStep {
 	}
 	situation.LacksNodes = attached < top.N
 	situation.HasShrunk = s.Ready && top.Recovery.Number > 0 && len(top.Removed) > 0
-	step := situation.ChooseNextStep()
-	if step == nil && len(s.HintLoss) > 0 {
+	if step := situation.ChooseNextStep(); step != nil {
+		return step
+	}
+	switch {
+	case len(s.HintLoss) > 0:
 		return &api.NextStep{Text: "check the disk of each node that has lost hints, and then accept the loss", Command: api.AcknowledgeCommand}
-	}
-	if step == nil && len(s.NodeHealth.Impaired) > 0 {
+	case len(s.NodeHealth.Impaired) > 0:
 		return &api.NextStep{Text: "fix the cause on each impaired node; see docs/TROUBLESHOOTING.md#a-node-is-impaired"}
-	}
-	if step == nil && len(s.NodeHealth.Slow) > 0 {
+	case len(s.NodeHealth.Slow) > 0:
 		return &api.NextStep{Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it"}
-	}
-	if step == nil && s.FaultTolerance != nil && len(s.FaultTolerance.Unreachable) > 0 {
+	case s.FaultTolerance != nil && len(s.FaultTolerance.Unreachable) > 0:
 		return &api.NextStep{Text: "wait for the nodes that are starting or stopping"}
 	}
-	return step
+	return nil
 }
 
 // addAddresses returns a copy of nodes with the addresses at which they may still be running.
 func (a *Advisor) addAddresses(nodes []api.RecoveryNode) []api.RecoveryNode {
-	addresses, isReused := map[string]string{}, map[string]bool{}
+	addresses := map[string]string{}
+	isReused := map[string]bool{} // By address: a connected node has it now
 	for id, address := range a.Members.Addresses() {
 		addresses[id.String()] = address.Peer
 		isReused[address.Peer] = isReused[address.Peer] || a.Recovery.IsConnected(id)
@@ -100,7 +104,8 @@ func (a *Advisor) addAddresses(nodes []api.RecoveryNode) []api.RecoveryNode {
 	nodes = slices.Clone(nodes)
 	for i := range nodes {
 		n := &nodes[i]
-		if n.Peer = addresses[n.Node]; n.Peer != "" && !isReused[n.Peer] && !a.Recovery.IsRestoring() {
+		n.Peer = addresses[n.Node]
+		if n.Peer != "" && !isReused[n.Peer] && !a.Recovery.IsRestoring() {
 			n.Unchecked = []string{n.Peer}
 		}
 	}

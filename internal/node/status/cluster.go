@@ -17,7 +17,8 @@ import (
 )
 
 // Nodes implements api.ClusterInspector. It queries all members concurrently, and lists retired
-// nodes separately. It fails only if this node has no topology yet.
+// nodes separately. Such a node was replaced, but may still have writes to hand off. Nodes fails only if
+// this node has no topology yet.
 func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	m := s.Members
 	top := m.Topology()
@@ -51,14 +52,25 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	for b := range top.Buckets {
 		coordinated[top.Route(unkai.Bucket(b)).Members[0]]++
 	}
-	bucketCounts, forecasts, links := top.BucketCounts(), m.Heartbeater.Forecasts(), s.peerLinks(&top.View)
+	bucketCounts := top.BucketCounts()
+	forecasts := m.Heartbeater.Forecasts()
+	links := s.peerLinks(&top.View)
 	for i, member := range top.Nodes {
 		n := &out.Nodes[i]
-		n.Zone, n.Weight, n.State, n.Manual = member.Zone, member.Weight, member.State.String(), member.ManualAttach
-		n.Incarnation, n.Manager, n.CoordinatedBuckets = uint32(member.Incarnation), slices.Contains(top.Managers, member.ID), coordinated[member.ID]
+		n.Zone = member.Zone
+		n.Weight = member.Weight
+		n.State = member.State.String()
+		n.Manual = member.ManualAttach
+		n.Incarnation = uint32(member.Incarnation)
+		n.Manager = slices.Contains(top.Managers, member.ID)
+		n.CoordinatedBuckets = coordinated[member.ID]
 		n.Problem = describeProblem(n, out.FaultTolerance)
 		counts := bucketCounts[i]
-		n.Replicas, n.Present, n.Joining, n.Leaving, n.IdealReplicas = counts.Current+counts.Joining+counts.Leaving, counts.Current, counts.Joining, counts.Leaving, counts.Ideal
+		n.Replicas = counts.Current + counts.Joining + counts.Leaving
+		n.Present = counts.Current
+		n.Joining = counts.Joining
+		n.Leaving = counts.Leaving
+		n.IdealReplicas = counts.Ideal
 		if at := slices.IndexFunc(forecasts, func(p api.Forecast) bool { return p.Node == n.ID }); at >= 0 {
 			n.Forecast = &forecasts[at]
 		}
@@ -98,6 +110,7 @@ func describeProblem(n *api.Node, ft *api.FaultTolerance) string {
 	return n.Problem
 }
 
+// countLiveReplicas groups the buckets by how many of their replicas serve.
 func countLiveReplicas(top *topology.View, isServing func(unkai.NodeID) bool) (out []api.LiveReplicaCount) {
 	buckets := make([]int, len(top.Nodes)+1) // Indexed by the number of live replicas
 	for b := range top.Buckets {
@@ -120,8 +133,18 @@ func (s *Reporter) fetchNode(ctx context.Context, id unkai.NodeID) api.Node {
 		n.Problem = strings.TrimPrefix(err.Error(), fmt.Sprintf("node %v: ", id)) // The caller shows the ID already.
 		return n
 	}
-	n.Alive, n.Listen, n.HTTP, n.Epoch, n.Problem = true, r.Listen, r.HTTP, r.Epoch, r.State
-	n.Store, n.Sync, n.Items, n.Bytes, n.Used, n.Limit, n.Connections = r.Store, r.Sync, r.Items, r.Bytes, r.Used, r.Limit, r.Clients
+	n.Alive = true
+	n.Listen = r.Listen
+	n.HTTP = r.HTTP
+	n.Epoch = r.Epoch
+	n.Problem = r.State
+	n.Store = r.Store
+	n.Sync = r.Sync
+	n.Items = r.Items
+	n.Bytes = r.Bytes
+	n.Used = r.Used
+	n.Limit = r.Limit
+	n.Connections = r.Clients
 	n.ClientAddresses = r.ClientAddresses
 	n.RedisProblems = r.RedisProblems
 	return n

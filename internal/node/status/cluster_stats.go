@@ -12,6 +12,7 @@ import (
 	"unkai/internal/process/stats"
 )
 
+// storeStats extracts the figures that the memcached command "stats" reports about a store.
 func storeStats(s *api.Status) stats.Store {
 	out := stats.Store{
 		Items:                s.Store.Items,
@@ -49,6 +50,7 @@ func (s *Reporter) handleStats(unkai.NodeID, rpc.Empty) (*stats.Store, error) {
 }
 
 // ClusterStats collects the statistics of all reachable nodes and returns a stats.Cluster as JSON.
+// A gateway requests them for its own "stats".
 func (s *Reporter) ClusterStats(ctx context.Context) ([]byte, error) {
 	m := s.Members
 	sources, top := s.servingSources(), m.Topology()

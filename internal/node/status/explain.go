@@ -17,6 +17,7 @@ import (
 )
 
 // Locate implements api.ClusterInspector.
+// It returns a key's bucket, replicas and coordinator from the topology alone.
 func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	top := s.Members.Topology()
 	if top == nil {
@@ -48,6 +49,7 @@ func (s *Reporter) Locate(key []byte) (api.Location, error) {
 }
 
 // Explain implements api.ClusterInspector.
+// It reads the key's record from each replica, without a quorum or a repair.
 func (s *Reporter) Explain(ctx context.Context, key []byte) (api.Explanation, error) {
 	location, err := s.Locate(key)
 	if err != nil {
@@ -93,7 +95,7 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.View, id 
 	if top.IsEventual(key) {
 		read, c.Causal = reader.Fetch, new(replica.CausalArgs)
 	}
-	if !read(c) {
+	if isDone := read(c); !isDone {
 		select {
 		case <-done:
 		case <-ctx.Done():
@@ -110,10 +112,16 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.View, id 
 		return out
 	}
 	rec := &c.Found.Record
-	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && sweep.IsFlushed(top, key, rec)
-	out.Exists = rec.Ballot != 0 && !rec.Tombstone && !out.Flushed
-	out.Ballot, out.Promise, out.Epoch = rec.Ballot.String(), rec.Promise.String(), uint32(rec.Epoch)
-	out.CAS, out.Flags, out.Expiry = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry
+	hasRecord := rec.Ballot != 0
+	out.Tombstone = rec.Tombstone
+	out.Flushed = hasRecord && sweep.IsFlushed(top, key, rec)
+	out.Exists = hasRecord && !rec.Tombstone && !out.Flushed
+	out.Ballot = rec.Ballot.String()
+	out.Promise = rec.Promise.String()
+	out.Epoch = uint32(rec.Epoch)
+	out.CAS = rec.Item.CAS
+	out.Flags = rec.Item.Flags
+	out.Expiry = rec.Item.Expiry
 	out.Size, out.Checksum = describeValue(rec.Item.Value)
 	causalState, err := store.DecodeCausal(rec)
 	if err != nil {
@@ -140,6 +148,7 @@ func describeValue(stored []byte) (size int, checksum string) {
 	return len(value), fmt.Sprintf("%08x", crc32.Checksum(value, crc32cTable))
 }
 
+// callDone is closed when a replica call has completed.
 type callDone chan struct{}
 
 func (done callDone) OnCallDone(*replica.Call) { close(done) }

@@ -22,7 +22,7 @@ type gatewayRequests struct {
 }
 
 type gatewayRequest struct {
-	isSent bool
+	isSent bool                  // A reply has carried the request to the gateway
 	result chan *api.Diagnostics // Has space for one
 }
 

@@ -32,7 +32,7 @@ type gatewayTable struct {
 	unreported activity.History // Its first column counts the gateways without a report
 	slowLog    activity.SlowLog
 
-	mu      sync.Mutex
+	mu      sync.Mutex // Guards the following fields
 	reports map[unkai.NodeID]receivedReport
 	pending activity.Sample // Operations reported since the last sample
 }
@@ -47,19 +47,21 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	previous, isKnown := t.reports[id]
-	if isKnown && r.Uptime <= previous.Uptime || !isKnown && len(t.reports) >= maxGateways {
+	isOutdated := isKnown && r.Uptime <= previous.Uptime
+	exceedsLimit := !isKnown && len(t.reports) >= maxGateways
+	if isOutdated || exceedsLimit {
 		return
 	}
 	// The first report of a gateway that has run for long is only a baseline, because its
 	// operations belong to earlier samples.
 	if isKnown || r.Uptime < reportTTL.Seconds() {
-		t.pending[0] += max(0, r.Reads-previous.Reads)
-		t.pending[1] += max(0, r.Writes-previous.Writes)
-		t.pending[2] += max(0, r.Failures-previous.Failures)
+		t.pending[activity.SampleReads] += max(0, r.Reads-previous.Reads)
+		t.pending[activity.SampleWrites] += max(0, r.Writes-previous.Writes)
+		t.pending[activity.SampleFailures] += max(0, r.Failures-previous.Failures)
 	}
 	read, write := r.Latencies.P99()
-	t.pending[3] = max(t.pending[3], int64(read*1e6))
-	t.pending[4] = max(t.pending[4], int64(write*1e6))
+	t.pending[activity.SampleReadP99] = max(t.pending[activity.SampleReadP99], int64(read*1e6)) // Seconds to microseconds
+	t.pending[activity.SampleWriteP99] = max(t.pending[activity.SampleWriteP99], int64(write*1e6))
 	texts := []*string{&r.Host, &r.Listen, &r.Version, &r.Problem}
 	if p := r.Process; p != nil {
 		texts = append(texts, &p.Version, &p.CertificateExpires, &p.Metrics)
@@ -139,8 +141,12 @@ func (t *gatewayTable) totals() *api.OperationHistory {
 	all, unreported := t.history.All(), t.unreported.All()
 	out := api.NewOperationHistory(all.EndedAt, len(all.Samples))
 	for i, s := range all.Samples {
-		out.Reads[i], out.Writes[i], out.Failures[i], out.Partial[i] = s[0], s[1], s[2], unreported.Samples[i][0] > 0
-		out.ReadP99[i], out.WriteP99[i] = s[3], s[4]
+		out.Reads[i] = s[activity.SampleReads]
+		out.Writes[i] = s[activity.SampleWrites]
+		out.Failures[i] = s[activity.SampleFailures]
+		out.ReadP99[i] = s[activity.SampleReadP99]
+		out.WriteP99[i] = s[activity.SampleWriteP99]
+		out.Partial[i] = unreported.Samples[i][0] > 0
 	}
 	return out
 }

@@ -27,6 +27,7 @@ type historyCache struct {
 }
 
 // History implements api.ClusterInspector.
+// It collects the last hour's operations and latencies from all nodes.
 func (s *Reporter) History(ctx context.Context) (api.History, error) {
 	top := s.Members.Topology()
 	if top == nil {
@@ -44,7 +45,14 @@ func (s *Reporter) History(ctx context.Context) (api.History, error) {
 			continue
 		}
 		n := api.NodeHistory{Node: ids[i].String(), EndedAt: resp.EndedAt}
-		for column, series := range [...]*[]int64{&n.Reads, &n.Writes, &n.Failures, &n.ReadP99, &n.WriteP99} {
+		columns := [...]*[]int64{
+			activity.SampleReads:    &n.Reads,
+			activity.SampleWrites:   &n.Writes,
+			activity.SampleFailures: &n.Failures,
+			activity.SampleReadP99:  &n.ReadP99,
+			activity.SampleWriteP99: &n.WriteP99,
+		}
+		for column, series := range columns {
 			*series = make([]int64, len(resp.Samples))
 			for j := range resp.Samples {
 				(*series)[j] = resp.Samples[j][column]

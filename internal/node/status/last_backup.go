@@ -30,12 +30,14 @@ func (s *Reporter) RecordBackup(ctx context.Context) error {
 // SyncLastBackup catches up on backups that completed while this node was down or unreachable. It
 // runs until ctx ends.
 func (s *Reporter) SyncLastBackup(ctx context.Context) {
-	for backoff := (wait.Backoff{Min: time.Second, Max: lastBackupSyncInterval}); ctx.Err() == nil; _ = wait.Sleep(ctx, backoff.Next()) {
+	backoff := wait.Backoff{Min: time.Second, Max: lastBackupSyncInterval}
+	for ctx.Err() == nil {
 		s.exchangeLastBackup(ctx, s.Members.Topology().Managers)
+		_ = wait.Sleep(ctx, backoff.Next()) // It fails only when ctx ends
 	}
 }
 
-// exchangeLastBackup ignores nodes that are down or run an earlier release.
+// exchangeLastBackup ignores nodes that are down or run release 0.2.0 or earlier.
 func (s *Reporter) exchangeLastBackup(ctx context.Context, nodes []unkai.NodeID) {
 	for _, at := range lastBackupMethod.CallAll(ctx, s.RPC, nodes, s.Members.IsReachable, callTimeout, s.lastBackupAt.Load()) {
 		atomicutil.StoreMax(&s.lastBackupAt, at)

@@ -34,12 +34,13 @@ func (r *probeResults) list() []api.Impairment {
 // does not grow with the cluster. It stays with a peer until a probe succeeds or the peer is down.
 type prober struct {
 	*SelfCheck
-	turn     int // Selects the next peer
-	dueAt    time.Time
+	cursor   int          // Selects the next peer
+	dueAt    time.Time    // The time of the next probe
 	suspect  unkai.NodeID // The peer whose last probe has failed, or 0
-	failures int
+	failures int          // Consecutive failed probes of suspect
 }
 
+// step checks the peer key and probes one peer, if that is due. It publishes the impairments that it finds.
 func (p *prober) step(ctx context.Context) {
 	if p.Port == nil || time.Now().Before(p.dueAt) {
 		return
@@ -83,6 +84,7 @@ func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, rea
 	if p.failures < minFailedProbes {
 		return 0, ""
 	}
+	// A successful probe of another peer shows that the fault is the target's.
 	others := slices.DeleteFunc(peers, func(id unkai.NodeID) bool { return id == target })
 	if len(others) > 0 && p.Port.ProbeHandshake(ctx, p.nextPeer(others)) == nil {
 		return target, fmt.Sprintf("it accepts no new connection from node %v: %v", p.Self, err)
@@ -92,9 +94,9 @@ func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, rea
 
 // nextPeer returns the peers in turn. Each node starts at another one.
 func (p *prober) nextPeer(peers []unkai.NodeID) unkai.NodeID {
-	p.turn++
+	p.cursor++
 	after, _ := slices.BinarySearch(peers, p.Self)
-	return peers[(after+p.turn-1)%len(peers)]
+	return peers[(after+p.cursor-1)%len(peers)]
 }
 
 // listServingPeers returns the peers that count as up, sorted by ID.

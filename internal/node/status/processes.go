@@ -23,6 +23,7 @@ const (
 // maxDiagnostics limits the concurrent calls of diagnosticsMethod.
 const maxDiagnostics = 2
 
+// processReport describes a node's process: its version, resource usage and view of outages.
 type processReport struct {
 	Process api.Process `json:"process"`
 	// ServedRate is api.Node.ServedRate.

@@ -32,12 +32,12 @@ const (
 type routesCache struct {
 	table atomic.Pointer[routes.Table]
 
-	mu      sync.Mutex
+	mu      sync.Mutex // Guards the following fields, and is held while a table is built
 	builtAt time.Time
 	listens map[unkai.NodeID]listenAddress
 }
 
-// listenAddress is the memcached address of one process. It cannot change while the process runs.
+// listenAddress is the address of one port of one process. It cannot change while the process runs.
 type listenAddress struct {
 	addr   string
 	bootID uint64
@@ -46,6 +46,7 @@ type listenAddress struct {
 // Routes returns the routing table for clients. The caller must not modify it.
 func (s *Reporter) Routes() *routes.Table {
 	cache := &s.routes
+	// While another caller builds a table, the previous one is good enough.
 	if !cache.mu.TryLock() {
 		if table := cache.table.Load(); table != nil {
 			return table
@@ -80,6 +81,7 @@ func (s *Reporter) Routes() *routes.Table {
 	return table
 }
 
+// listReplicas returns the replicas of each bucket, as indexes into the sorted node IDs.
 func listReplicas(top *topology.View) [][]int {
 	ids, buckets := top.NodeIDs(), make([][]int, top.Buckets)
 	for b := range buckets {
@@ -120,14 +122,15 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 			unknown = append(unknown, id)
 		}
 	}
-	for i, fetched := range peer.FanOut(context.Background(), unknown, listenTimeout, func(ctx context.Context, id unkai.NodeID) listenAddress {
+	fetchListenAddress := func(ctx context.Context, id unkai.NodeID) listenAddress {
 		process := bootID(id)
 		r, err := controller.ReportMethod.Call(ctx, s.RPC, id, controller.NodeReport{})
 		if err != nil {
 			return listenAddress{} // The next table tries again
 		}
 		return listenAddress{r.Listen, process}
-	}) {
+	}
+	for i, fetched := range peer.FanOut(context.Background(), unknown, listenTimeout, fetchListenAddress) {
 		listens[unknown[i]] = fetched
 	}
 	s.routes.listens = listens
@@ -137,7 +140,8 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 			peerAddr = s.Address()
 		}
 		n := resolveClientAddress(listens[id].addr, peerAddr, s.Members.HostName(id))
-		n.Live, n.Zone = n.Port != 0 && isServing(id) && !s.Health.CanSkip(id), top.ZoneOf(id)
+		n.Live = n.Port != 0 && isServing(id) && !s.Health.CanSkip(id)
+		n.Zone = top.ZoneOf(id)
 		nodes = append(nodes, n)
 	}
 	return nodes
@@ -154,17 +158,20 @@ func resolveClientAddress(listen, peerAddr, name string) routes.Node {
 	ip := at.Addr().Unmap()
 	peerHost, _, _ := net.SplitHostPort(peerAddr) // Empty if unknown
 	peerIP, err := netip.ParseAddr(peerHost)
-	if n.Host, _, _ = net.SplitHostPort(name); n.Host == "" && err != nil {
+	hasPeerIP := err == nil
+	n.Host, _, _ = net.SplitHostPort(name)
+	if n.Host == "" && !hasPeerIP {
 		n.Host = peerHost
 	}
 	switch {
 	case !ip.IsUnspecified():
-		if n.IP = ip.String(); ip != peerIP { // The name belongs to another interface
+		n.IP = ip.String()
+		if ip != peerIP { // The name belongs to another interface
 			n.Host = ""
 		}
 	case peerIP.IsLoopback(), peerIP.IsUnspecified(): // The whole cluster runs on this machine
 		n.Host = ""
-	case err == nil:
+	case hasPeerIP:
 		n.IP = peerIP.String()
 	case n.Host == "":
 		return routes.Node{}

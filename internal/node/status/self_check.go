@@ -29,7 +29,8 @@ const (
 	taskRedisAddress = "redis_address"
 )
 
-// SelfCheck finds the impairments that the membership does not see itself. Heartbeats carry them to the
+// SelfCheck finds the impairments that the membership does not see itself. An impairment is something
+// that a running node cannot do, such as reconnecting to its peers. Heartbeats carry impairments to the
 // other nodes. Set the exported fields before the network starts.
 type SelfCheck struct {
 	Self    unkai.NodeID
@@ -46,7 +47,7 @@ type SelfCheck struct {
 	Log           *slog.Logger
 
 	probes  probeResults
-	crowded atomic.Pointer[replica.CrowdedKey] // The largest, or nil
+	crowded atomic.Pointer[replica.CrowdedKey] // The key with the most siblings, or nil if none has many
 }
 
 // ListImpairments returns what this node cannot do, and what it has found that a peer cannot do.

@@ -19,6 +19,7 @@ type slowLogMessage struct {
 	Operations []activity.SlowOp `json:"operations,omitempty"`
 }
 
+// maxSlowOperations is the maximum number of slow operations reported for the cluster.
 const maxSlowOperations = 64
 
 func (s *Reporter) handleSlowLog(_ unkai.NodeID, req slowLogMessage) (*slowLogMessage, error) {
@@ -33,6 +34,8 @@ func (s *Reporter) handleSlowLog(_ unkai.NodeID, req slowLogMessage) (*slowLogMe
 }
 
 // SlowOperations implements api.ClusterInspector.
+// It returns the latest slow operations of all nodes and gateways. A threshold other than 0 also sets the
+// duration from which the nodes log an operation.
 func (s *Reporter) SlowOperations(ctx context.Context, threshold time.Duration) (api.SlowLog, error) {
 	top := s.Members.Topology()
 	if top == nil {

@@ -130,27 +130,43 @@ func (s *Reporter) notReadyReason() string {
 
 // Status returns the node's status for /v1/status and the metrics.
 func (s *Reporter) Status() api.Status {
-	m := s.Members
-	out := stats.NewStatus(s.Version, time.Duration(s.Clock.Monotonic())*time.Millisecond, s.notReadyReason(), s.Certs.Status())
-	out.Node, out.StoreKind, out.Sync = s.Self.String(), s.Store, s.Sync
+	out := stats.NewStatus(s.Version, s.uptime(), s.notReadyReason(), s.Certs.Status())
+	out.Node = s.Self.String()
+	out.StoreKind = s.Store
+	out.Sync = s.Sync
 	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP, Redis: s.Redis, Sentinel: s.Sentinel}
-	if !out.Ready {
-		own := m.StoreFaults()[s.Self]
-		out.Damage, out.NodeHealth.Impaired = own.Damage, api.ClusterFaults{s.Self: own}.ListImpairments()
-		if top := m.Topology(); top != nil && !own.CanServe() {
-			out.FaultTolerance = s.faultTolerance(top)
-		}
-		if out.TLS != nil {
-			out.Problem = out.TLS.Problem
-		}
-		if text := s.SelfCheck.LoopbackNames; text != "" {
-			out.Warnings = []string{text}
-		}
-		out.RecoveryAdvice = s.Advisor.advise(&out)
-		return out
+	if out.Ready {
+		s.fillReadyStatus(&out)
+	} else {
+		s.fillNotReadyStatus(&out)
 	}
+	return out
+}
+
+// fillNotReadyStatus adds what may explain why the node does not serve. The store may be closed, and
+// the topology unknown.
+func (s *Reporter) fillNotReadyStatus(out *api.Status) {
+	own := s.Members.StoreFaults()[s.Self]
+	out.Damage = own.Damage
+	out.NodeHealth.Impaired = api.ClusterFaults{s.Self: own}.ListImpairments()
+	if top := s.Members.Topology(); top != nil && !own.CanServe() {
+		out.FaultTolerance = s.faultTolerance(top)
+	}
+	if out.TLS != nil {
+		out.Problem = out.TLS.Problem
+	}
+	if text := s.SelfCheck.LoopbackNames; text != "" {
+		out.Warnings = []string{text}
+	}
+	out.RecoveryAdvice = s.Advisor.advise(out)
+}
+
+// fillReadyStatus adds the counters and the view of the cluster. Later steps read what earlier ones
+// have set.
+func (s *Reporter) fillReadyStatus(out *api.Status) {
+	m := s.Members
 	top, sources := m.Topology(), s.Sources()
-	sources.FillStatus(&out)
+	sources.FillStatus(out)
 	out.AwaitingReplicas = top.IsAwaitingReplicas(s.Self)
 	out.LacksQuorum = !s.ServesStrongKeys()
 	out.Recoveries = top.Recovery.Number
@@ -159,30 +175,38 @@ func (s *Reporter) Status() api.Status {
 	}
 	out.HintLoss = m.StoreFaults().ListHintLosses()
 	out.LastBackupAt = s.lastBackupAt.Load()
+
 	node, _ := top.Node(s.Self)
-	out.Zone, out.Incarnation, out.Epoch, out.Buckets = node.Zone, uint32(node.Incarnation), uint32(top.Epoch), top.Buckets
+	out.Zone = node.Zone
+	out.Incarnation = uint32(node.Incarnation)
+	out.Epoch = uint32(top.Epoch)
+	out.Buckets = top.Buckets
 	n, r, w := top.Quorum()
-	out.Quorum, out.ConfiguredN = &api.Quorum{N: n, R: r, W: w}, top.N
-	out.Clock, out.ForeignAddresses = new(s.Clock.Status()), m.SplitDetector.ForeignAddresses()
-	problem := m.SplitDetector.Problem()
-	if out.RejectReason = s.RejectReason(); out.RejectReason == "" && m.SplitDetector.IsOutnumbered() {
-		out.RejectReason = problem
-	}
-	out.NodeHealth = stats.NodeHealth(s.Health.Findings())
-	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) {
-		out.RejectReason = "this node is slow: " + out.NodeHealth.Slow[0].Describe() // Its own entry is first
-	}
-	out.Problem = stats.JoinProblems(problem, &out)
+	out.Quorum = &api.Quorum{N: n, R: r, W: w}
+	out.ConfiguredN = top.N
+	out.Clock = new(s.Clock.Status())
+	s.fillProblems(out)
+
 	jobList := s.Jobs.DescribeJobs(top)
-	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Heartbeater.Forecasts()
-	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(&top.View)
+	out.Job = jobList.Running
+	out.AutoReplaceSeconds = &jobList.AutoReplaceSeconds
+	out.Forecasts = m.Heartbeater.Forecasts()
+	out.FaultTolerance = s.faultTolerance(top)
+	out.Links = s.peerLinks(&top.View)
 	out.NodeHealth.Impaired = out.FaultTolerance.Impaired
-	out.Warnings = slices.Concat(api.FindWarnings(&top.View, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self), out.Warnings)
-	out.Warnings = slices.Concat(out.Warnings, s.SettingWarnings(), s.SelfCheck.listAddressWarnings())
+
+	out.Warnings = slices.Concat(
+		api.FindWarnings(&top.View, out.FaultTolerance),
+		m.StoreFaults().ListBallotWarnings(s.Self),
+		out.Warnings,
+		s.SettingWarnings(),
+		s.SelfCheck.listAddressWarnings(),
+	)
 	if top.FeatureLevel() < topology.MaxFeatureLevel {
 		out.Warnings = append(out.Warnings, "the upgrade is not finished, so some features and fixes are off; run 'unkai upgrade' for the next step")
 	}
-	out.RecoveryAdvice = s.Advisor.advise(&out)
+	out.RecoveryAdvice = s.Advisor.advise(out)
+
 	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))
 	if top.HasNamespaces() {
@@ -191,11 +215,34 @@ func (s *Reporter) Status() api.Status {
 		out.Eventual = nil
 	}
 	if t := &out.Throttle; out.Job != nil && t.Limit > 0 {
-		out.Job.Throttled = []api.ThrottledNode{{Node: out.Node, Rate: t.Limit, LatencyRatio: t.LatencyRatio, Rebuilding: t.Rebuilding, SlowDisk: t.SlowReceiver && len(jobs.FullReceivers(&top.Placement, m.IsFull)) == 0}}
+		out.Job.Throttled = []api.ThrottledNode{{
+			Node:         out.Node,
+			Rate:         t.Limit,
+			LatencyRatio: t.LatencyRatio,
+			Rebuilding:   t.Rebuilding,
+			SlowDisk:     t.SlowReceiver && len(jobs.FullReceivers(&top.Placement, m.IsFull)) == 0,
+		}}
 	}
-	return out
 }
 
+// fillProblems adds the node's problems, and the first reason for which clients should use another node.
+func (s *Reporter) fillProblems(out *api.Status) {
+	splits := s.Members.SplitDetector
+	out.ForeignAddresses = splits.ForeignAddresses()
+	problem := splits.Problem()
+	out.RejectReason = s.RejectReason()
+	if out.RejectReason == "" && splits.IsOutnumbered() {
+		out.RejectReason = problem
+	}
+	out.NodeHealth = stats.NodeHealth(s.Health.Findings())
+	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) {
+		out.RejectReason = "this node is slow: " + out.NodeHealth.Slow[0].Describe() // Its own entry is first
+	}
+	out.Problem = stats.JoinProblems(problem, out)
+}
+
+// faultTolerance computes how many more failures the cluster tolerates. A node that is too slow to
+// acknowledge writes counts as down.
 func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 	faults := s.Members.StoreFaults()
 	nodes, isServing := stats.NodeHealth(s.Health.Findings()), s.servingFunc(top, faults)

@@ -16,6 +16,9 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
+// A target is the address of a metrics port that Prometheus scrapes. This file lists the targets of nodes
+// and gateways for Prometheus's HTTP service discovery.
+
 // lostGatewayTTL is how long a gateway stays a target after it disappears without a graceful shutdown,
 // so that Prometheus can alert on it.
 const lostGatewayTTL = time.Hour
