@@ -20,7 +20,8 @@ func (gw *Gateway) recordAudit(e api.Event) {
 	if !gw.events.RecordIfNew(e) {
 		return
 	}
-	if (e.IsBulkRead() || !audit.MayHaveTakenEffect(&e)) && len(gw.unreported) >= maxUnreportedEvents/2 {
+	changedNothing := e.IsBulkRead() || !audit.MayHaveTakenEffect(&e)
+	if changedNothing && len(gw.unreported) >= maxUnreportedEvents/2 {
 		return // Reads and rejected requests must leave space for changes.
 	}
 	select {

@@ -10,7 +10,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// unprefixed accesses the cluster without adding the gateway's --prefix.
+// unprefixed accesses the cluster without adding the gateway's --prefix. The deleter uses it, because it
+// adds the prefix itself.
 type unprefixed Gateway
 
 func (u *unprefixed) Do(b *unkai.Batch) { u.router.Load().Do(b) }
@@ -40,6 +41,7 @@ func (gw *Gateway) servingDeleter() *bulkdelete.Deleter { return gw.deleter }
 
 var errFlushWithPrefix = errors.New("flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster; set --flush-prefix")
 
+// flushAll runs a client's flush_all at a time in Unix milliseconds, or immediately if at is 0.
 func (gw *Gateway) flushAll(at int64) error {
 	switch {
 	case gw.cfg.FlushPrefix != "":
@@ -61,6 +63,8 @@ func (gw *Gateway) ClearPrefix(ctx context.Context, prefix, except []byte) error
 	return translateFlushError(gw.deleter.Clear(ctx, prefix, except))
 }
 
+// translateFlushError converts the errors of a removal that had no effect to those that the client
+// servers recognize.
 func translateFlushError(err error) error {
 	switch {
 	case errors.Is(err, watch.ErrFlushDisabled):

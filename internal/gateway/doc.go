@@ -14,12 +14,14 @@
 // # Key prefix
 //
 // With Config.Prefix, the gateway prepends the prefix to every key and strips it from listings.
-// It rejects flush_all, which would also delete the keys outside the prefix.
+// It rejects flush_all, which would also delete the keys outside the prefix, unless FlushPrefix
+// restricts it.
 //
 // # Concurrency
 //
-// A lifecycle.Process runs three goroutines: the topology watcher, the fetch loop of statsCache,
-// and the memcached accept loop. Shutdown drains the memcached clients, stops these goroutines,
-// and closes the transport and then the admin server. The only lock is statsCache.mu, which is
-// not held during a fetch.
+// A lifecycle.Process runs the goroutines: the topology watcher, the accept loops, the router, the
+// health monitor, the fetch loop of statsCache, and the senders of reports, audit events and
+// diagnostics. Shutdown drains the clients, stops these goroutines, sends a last report, and closes
+// the transport and then the admin server. The only lock is statsCache.mu, which is not held during a
+// fetch.
 package gateway

@@ -98,28 +98,35 @@ func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
 
 // Gateway is a running gateway.
 type Gateway struct {
-	retries         retries.Tracker
-	cfg             Config
-	id              unkai.NodeID
-	startedAt       time.Time
-	clock           *clock.Clock
-	network         Network
-	transport       *peer.Transport // nil if Config.Network is set
-	memory          *account.Account
-	gate            *admission.Gate
-	health          *health.Monitor
-	watcher         *watch.Watcher
-	router          atomic.Pointer[router.Router] // nil until the cluster is found
-	deleter         *bulkdelete.Deleter
-	authenticator   *auth.Authenticator
-	clients         *frontend.Server
-	admin           *admin.RunningServer
-	clientListener  net.Listener
+	cfg       Config
+	id        unkai.NodeID // Random; each process has a new one
+	startedAt time.Time
+	clock     *clock.Clock // Follows the cluster time
+	process   *lifecycle.Process
+	retries   retries.Tracker  // Background work that keeps failing
+	memory    *account.Account // Limits the buffers for large requests and replies
+	certs     *certs.Store     // nil without certificates
+
+	network   Network
+	transport *peer.Transport // nil if Config.Network is set
+	health    *health.Monitor
+	watcher   *watch.Watcher // Follows the topology, and sends requests other than key operations
+
+	// router is nil until the cluster is found. gate and clientListener are set before it, so a goroutine
+	// that has loaded a router may use them.
+	router  atomic.Pointer[router.Router]
+	gate    *admission.Gate
+	deleter *bulkdelete.Deleter
+
+	// The listener and the server of a disabled port are nil.
+	clientListener  net.Listener // For memcached clients
 	redisListener   listen.PausableListener
 	httpListener    net.Listener
 	metricsListener net.Listener
+	authenticator   *auth.Authenticator
+	clients         *frontend.Server // Serves memcached and Redis clients, and the keys of the HTTP API
+	admin           *admin.RunningServer
 	metricsServer   *admin.RunningServer
-	certs           *certs.Store // nil without certificates
 
 	events     *audit.Log
 	unreported chan api.Event // Audit events to send to a node
@@ -128,9 +135,7 @@ type Gateway struct {
 	slowLogReported     int // The position in slowLog of the last report
 	usage               stats.UsageMeter
 	diagnosticsRequests chan unkai.NodeID // The nodes that wait for diagnostics
-
-	clusterStats *statsCache
-	process      *lifecycle.Process
+	clusterStats        *statsCache
 }
 
 // Start starts a gateway and returns once it has found the cluster, or with an error if ctx ends
@@ -150,7 +155,8 @@ func newGateway(cfg Config) *Gateway {
 	gw := &Gateway{cfg: cfg, startedAt: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache()}
 	gw.diagnosticsRequests = make(chan unkai.NodeID, maxDiagnosticsRequests)
 	gw.memory = account.New(cfg.BufferBytes)
-	gw.events, gw.unreported = audit.New(cfg.Log, gw.clock.Now), make(chan api.Event, maxUnreportedEvents)
+	gw.events = audit.New(cfg.Log, gw.clock.Now)
+	gw.unreported = make(chan api.Event, maxUnreportedEvents)
 	gw.process = lifecycle.New(lifecycle.Config{Close: gw.close, OnFailure: gw.logFailure, Log: cfg.Log})
 	return gw
 }
@@ -161,41 +167,14 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	if gw.certs, err = certs.Open(gw.cfg.TLS, gw.cfg.Log); err != nil {
 		return err
 	}
-	if gw.cfg.HTTP != "" {
-		l, err := gw.cfg.OpenListener(gw.cfg.HTTP)
-		if err != nil {
-			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or --http off", err)
-		}
-		gw.httpListener = l
-	}
-	if gw.cfg.Metrics != "" {
-		l, err := gw.cfg.OpenListener(gw.cfg.Metrics)
-		if err != nil {
-			return fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
-		}
-		gw.metricsListener = l
-	}
-	if err := gw.bindRedis(); err != nil {
+	pausedListener, err := gw.bindListeners()
+	if err != nil {
 		return err
 	}
-	resumeListener := func() error { return nil }
-	if !isSocketPath(gw.cfg.Listen) { // Reserve the address, but refuse connections until the cluster is found.
-		l, err := gw.cfg.OpenListener(gw.cfg.Listen)
-		if err != nil {
-			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
-		}
-		l.Pause()
-		gw.clientListener, resumeListener = l, l.Resume
-	}
-	self := unkai.NodeID(rand.Uint64() | 1)
-	gw.id = self
-	var watcher atomic.Pointer[watch.Watcher]
-	if err := gw.openNetwork(&watcher); err != nil {
+	gw.id = unkai.NodeID(rand.Uint64() | 1) // 0 is not a valid ID
+	if err := gw.openWatcher(); err != nil {
 		return err
 	}
-	gw.health = health.New(self, gw.network, gw.cfg.Log)
-	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: watchNetwork{gw.network, gw.health}, Clock: gw.clock, Retries: &gw.retries, Log: gw.cfg.Log})
-	watcher.Store(gw.watcher)
 	gw.deleter = gw.newDeleter()
 	gw.authenticator = auth.New(auth.Config{Topology: gw.watcher.Topology, Prefix: gw.cfg.Prefix})
 	gw.openFrontend()
@@ -203,7 +182,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.process.Go(gw.watcher.Run)
 	gw.process.Go(gw.reportEvents)
 	gw.process.Go(func(ctx context.Context) { gw.clusterStats.run(ctx, gw.fetchStats) })
-	// Wait for the first topology, then start serving clients.
+
 	select {
 	case <-gw.watcher.Ready():
 	case <-ctx.Done():
@@ -211,56 +190,12 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	case err := <-gw.process.Failed():
 		return err
 	}
-	if err := resumeListener(); err != nil {
-		return fmt.Errorf("listen for memcached clients: %w", err)
+
+	clientListener, err := gw.openClientPort(pausedListener)
+	if err != nil {
+		return err
 	}
-	if isSocketPath(gw.cfg.Listen) {
-		mode, _ := parseSocketMode(gw.cfg.SocketMode) // Validate has checked it
-		l, err := listenUnix(gw.cfg.Listen, mode)
-		if err != nil {
-			return fmt.Errorf("listen for memcached clients: %w; choose another path with --listen", err)
-		}
-		gw.clientListener = l
-	}
-	// A local coordinator reads directly from the replicas, which saves a hop.
-	replicas := &replica.Remotes{Network: gw.health.Sample(gw.network), Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
-	reader := coordinator.New(coordinator.Config{
-		Self:      self,
-		Topology:  gw.watcher.View,
-		Alive:     gw.network.SupportsReads,
-		Slow:      gw.health.IsSlow,
-		RoundTrip: gw.network.RoundTrip,
-		Now:       gw.clock.Now,
-		MaxValue:  gw.cfg.MaxValue,
-		Timeout:   gw.cfg.RequestTimeout,
-		SlowLog:   &gw.slowLog,
-		Remote:    func(id unkai.NodeID) coordinator.Replica { return replicas.Get(id) },
-	})
-	clientListener := gw.clientListener
-	if !isSocketPath(gw.cfg.Listen) {
-		clientListener = gw.certs.WrapListener(clientListener, certs.PortClients, gw.cfg.MaxConns)
-	}
-	gw.gate = admission.New(admission.Config{
-		IsGateway:   true,
-		Timeout:     gw.cfg.RequestTimeout,
-		Memory:      gw.memory,
-		MaxValue:    gw.cfg.MaxValue,
-		Distance:    func(key []byte) time.Duration { return gw.router.Load().Distance(key) },
-		DiskLatency: gw.health.DiskLatency,
-		LacksCPU:    gw.health.LacksCPU,
-	})
-	listen.SetPacer(gw.clientListener, gw.gate)
-	listen.SetPacer(gw.redisListener, gw.gate)
-	gw.router.Store(router.New(router.Config{
-		Local:    reader,
-		Self:     self,
-		Topology: gw.watcher.View,
-		Network:  gw.health.Sample(gw.network),
-		Slow:     gw.health.IsSlow,
-		Timeout:  gw.cfg.RequestTimeout,
-		Gate:     gw.gate,
-		SlowLog:  &gw.slowLog,
-	}))
+	gw.openRouter()
 	gw.process.Go(func(context.Context) {
 		if err := gw.clients.Serve(clientListener, memcache.New(gw.clients)); err != nil {
 			gw.process.Fail(fmt.Errorf("serve memcached clients: %w", err))
@@ -276,8 +211,122 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	})
 	gw.process.Go(gw.router.Load().Run)
 	top := gw.watcher.Topology()
-	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", listen.FormatAddr(gw.httpListener), "metrics", listen.FormatAddr(gw.metricsListener), "redis", listen.FormatAddr(gw.redisListener), "cluster", fmt.Sprintf("%016x", top.PublicID()), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
+	gw.cfg.Log.Info("serving",
+		"listen", gw.clientListener.Addr().String(),
+		"http", listen.FormatAddr(gw.httpListener),
+		"metrics", listen.FormatAddr(gw.metricsListener),
+		"redis", listen.FormatAddr(gw.redisListener),
+		"cluster", fmt.Sprintf("%016x", top.PublicID()),
+		"nodes", len(top.Nodes),
+		"prefix", gw.cfg.Prefix)
 	return nil
+}
+
+// bindListeners binds the TCP ports. The client ports are paused: their addresses are reserved, but they
+// refuse connections. It returns the memcached listener, or nil if that is a Unix socket.
+func (gw *Gateway) bindListeners() (listen.PausableListener, error) {
+	if gw.cfg.HTTP != "" {
+		l, err := gw.cfg.OpenListener(gw.cfg.HTTP)
+		if err != nil {
+			return nil, fmt.Errorf("listen for HTTP: %w; choose another address with --http, or --http off", err)
+		}
+		gw.httpListener = l
+	}
+	if gw.cfg.Metrics != "" {
+		l, err := gw.cfg.OpenListener(gw.cfg.Metrics)
+		if err != nil {
+			return nil, fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
+		}
+		gw.metricsListener = l
+	}
+	if err := gw.bindRedis(); err != nil {
+		return nil, err
+	}
+	if isSocketPath(gw.cfg.Listen) {
+		return nil, nil
+	}
+	l, err := gw.cfg.OpenListener(gw.cfg.Listen)
+	if err != nil {
+		return nil, fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
+	}
+	l.Pause()
+	gw.clientListener = l
+	return l, nil
+}
+
+// openClientPort lets memcached clients connect, and returns the listener to serve. It creates the Unix
+// socket, or resumes the listener that bindListeners has returned. Only a TCP port uses TLS.
+func (gw *Gateway) openClientPort(paused listen.PausableListener) (net.Listener, error) {
+	if isSocketPath(gw.cfg.Listen) {
+		mode, _ := parseSocketMode(gw.cfg.SocketMode) // Validate has checked it
+		l, err := listenUnix(gw.cfg.Listen, mode)
+		if err != nil {
+			return nil, fmt.Errorf("listen for memcached clients: %w; choose another path with --listen", err)
+		}
+		gw.clientListener = l
+		return l, nil
+	}
+	if err := paused.Resume(); err != nil {
+		return nil, fmt.Errorf("listen for memcached clients: %w", err)
+	}
+	return gw.certs.WrapListener(gw.clientListener, certs.PortClients, gw.cfg.MaxConns), nil
+}
+
+// openWatcher creates the network, the health monitor and the watcher.
+func (gw *Gateway) openWatcher() error {
+	var watcher atomic.Pointer[watch.Watcher] // The network and the watcher need each other
+	if err := gw.openNetwork(&watcher); err != nil {
+		return err
+	}
+	gw.health = health.New(gw.id, gw.network, gw.cfg.Log)
+	gw.watcher = watch.NewWatcher(watch.WatcherConfig{
+		Join:    gw.cfg.Join,
+		Network: watchNetwork{gw.network, gw.health},
+		Clock:   gw.clock,
+		Retries: &gw.retries,
+		Log:     gw.cfg.Log,
+	})
+	watcher.Store(gw.watcher)
+	return nil
+}
+
+// openRouter creates the gate that admits client requests, and the router that sends them to the nodes.
+func (gw *Gateway) openRouter() {
+	// A local coordinator reads directly from the replicas, which saves a hop.
+	replicas := &replica.Remotes{Network: gw.health.Sample(gw.network), Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
+	reader := coordinator.New(coordinator.Config{
+		Self:      gw.id,
+		Topology:  gw.watcher.View,
+		Alive:     gw.network.SupportsReads,
+		Slow:      gw.health.IsSlow,
+		RoundTrip: gw.network.RoundTrip,
+		Now:       gw.clock.Now,
+		MaxValue:  gw.cfg.MaxValue,
+		Timeout:   gw.cfg.RequestTimeout,
+		SlowLog:   &gw.slowLog,
+		Remote:    func(id unkai.NodeID) coordinator.Replica { return replicas.Get(id) },
+	})
+	gw.gate = admission.New(admission.Config{
+		IsGateway:   true,
+		Timeout:     gw.cfg.RequestTimeout,
+		Memory:      gw.memory,
+		MaxValue:    gw.cfg.MaxValue,
+		Distance:    func(key []byte) time.Duration { return gw.router.Load().Distance(key) },
+		DiskLatency: gw.health.DiskLatency,
+		LacksCPU:    gw.health.LacksCPU,
+	})
+	listen.SetPacer(gw.clientListener, gw.gate)
+	listen.SetPacer(gw.redisListener, gw.gate)
+	gw.router.Store(router.New(router.Config{
+		Local:    reader,
+		Self:     gw.id,
+		Topology: gw.watcher.View,
+		Network:  gw.health.Sample(gw.network),
+		Slow:     gw.health.IsSlow,
+		Timeout:  gw.cfg.RequestTimeout,
+		Gate:     gw.gate,
+		SlowLog:  &gw.slowLog,
+	}))
 }
 
 // openNetwork opens the connections to the nodes. The caller sets watcher before the first dial.
@@ -370,7 +419,8 @@ func (gw *Gateway) openFrontend() {
 
 func systemTime() int64 { return time.Now().UnixMilli() }
 
-// Do implements frontend.Handler.
+// Do implements frontend.Handler. It adds the prefix to the keys of the operations that have no result
+// yet, and restores the client's keys before it returns.
 func (gw *Gateway) Do(b *unkai.Batch) {
 	r := gw.router.Load() // Non-nil, because it is set before clients are served.
 	if gw.cfg.Prefix == "" {
@@ -379,12 +429,14 @@ func (gw *Gateway) Do(b *unkai.Batch) {
 	}
 	first := len(b.Results)
 	originalKeys := make([][]byte, len(b.Ops)-first)
-	keys := make([]byte, 0, len(originalKeys)*(len(gw.cfg.Prefix)+32))
+	const estimatedKeyLen = 32 // Only sizes the buffer
+	keys := make([]byte, 0, len(originalKeys)*(len(gw.cfg.Prefix)+estimatedKeyLen))
 	for i := range originalKeys {
 		op := &b.Ops[first+i]
 		originalKeys[i] = op.Key
 		start := len(keys)
-		keys = append(append(keys, gw.cfg.Prefix...), op.Key...)
+		keys = append(keys, gw.cfg.Prefix...)
+		keys = append(keys, op.Key...)
 		op.Key = keys[start:len(keys):len(keys)]
 	}
 	r.Do(b)
@@ -418,6 +470,7 @@ func (gw *Gateway) Err() error { return gw.process.Err() }
 // until ctx ends, and then closes them.
 func (gw *Gateway) Stop(ctx context.Context) error { return gw.process.Stop(ctx) }
 
+// close releases everything that open acquired. It also handles a partly opened gateway.
 func (gw *Gateway) close(ctx context.Context) error {
 	var errs []error
 	if gw.clients != nil {

@@ -33,8 +33,8 @@ func (l *prefixLister) addPrefix(prefixes [][]byte) [][]byte {
 		return [][]byte{[]byte(l.cfg.Prefix)}
 	}
 	out := make([][]byte, len(prefixes))
-	for i, page := range prefixes {
-		out[i] = slices.Concat([]byte(l.cfg.Prefix), page)
+	for i, prefix := range prefixes {
+		out[i] = slices.Concat([]byte(l.cfg.Prefix), prefix)
 	}
 	return out
 }

@@ -74,7 +74,7 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 // its threshold when it restarts, so the lowest one that any node has applies.
 func (gw *Gateway) sendReport(ctx context.Context, r *api.GatewayReport) {
 	message := &api.GatewayMessage{GatewayReport: *r, SlowOperations: gw.slowLog.Since(&gw.slowLogReported)}
-	var threshold time.Duration
+	var threshold time.Duration // For the slow log; 0 selects the default
 	hasReply := false
 	for _, result := range gw.watcher.SendReport(ctx, message) {
 		if result.Err != nil {
@@ -119,6 +119,7 @@ func (gw *Gateway) recordFailure(op *unkai.Op, res *unkai.Result) {
 	}
 }
 
+// recordDelay logs a slow operation whose time went to neither the router nor a coordinator.
 func (gw *Gateway) recordDelay(op *unkai.Op, res *unkai.Result, took time.Duration) {
 	if took >= gw.slowLog.Threshold() {
 		gw.logOperation(op, res, took)
@@ -131,6 +132,7 @@ func (gw *Gateway) logOperation(op *unkai.Op, res *unkai.Result, took time.Durat
 	gw.slowLog.Record(&whole, res, took, activity.Timings{})
 }
 
+// describeProblem returns the problem that the gateway reports to the nodes, or "".
 func (gw *Gateway) describeProblem() string {
 	if o := gw.describeOverload(); o != nil {
 		return "overloaded: " + o.Describe()

@@ -69,9 +69,11 @@ func (gw *Gateway) countReachableNodes() int {
 	return sliceutil.Count(gw.watcher.Topology().NodeIDs(), gw.network.IsAlive)
 }
 
+// status returns the gateway's status for /v1/status and the metrics.
 func (gw *Gateway) status() api.Status {
 	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certs.Status())
-	s.Gateway, s.Addresses = true, api.Addresses{Listen: gw.cfg.Listen, HTTP: listen.FormatAddr(gw.httpListener), Redis: listen.FormatAddr(gw.redisListener)}
+	s.Gateway = true
+	s.Addresses = api.Addresses{Listen: gw.cfg.Listen, HTTP: listen.FormatAddr(gw.httpListener), Redis: listen.FormatAddr(gw.redisListener)}
 	if !s.Ready {
 		if s.TLS != nil {
 			s.Problem = s.TLS.Problem
@@ -81,10 +83,15 @@ func (gw *Gateway) status() api.Status {
 	s.Addresses.Listen = gw.ClientAddr().String() // The configured port may be 0
 	top := gw.watcher.Topology()
 	n, r, w := top.Quorum()
-	s.Epoch, s.Buckets, s.Quorum, s.ConfiguredN = uint32(top.Epoch), top.Buckets, &api.Quorum{N: n, R: r, W: w}, top.N
-	s.Clock, s.ForeignAddresses = new(gw.clock.Status()), gw.watcher.ForeignAddresses()
+	s.Epoch = uint32(top.Epoch)
+	s.Buckets = top.Buckets
+	s.Quorum = &api.Quorum{N: n, R: r, W: w}
+	s.ConfiguredN = top.N
+	s.Clock = new(gw.clock.Status())
+	s.ForeignAddresses = gw.watcher.ForeignAddresses()
 	s.Problem = stats.JoinProblems(gw.watcher.Problem(), &s)
-	s.Clients, s.Operations = stats.Clients(gw.clients, gw.cfg.MaxConns), stats.Operations(gw.router.Load())
+	s.Clients = stats.Clients(gw.clients, gw.cfg.MaxConns)
+	s.Operations = stats.Operations(gw.router.Load())
 	s.Links = stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport)
 	s.NodeHealth = stats.NodeHealth(gw.health.Findings())
 	for _, f := range gw.retries.ListPersistent() {
