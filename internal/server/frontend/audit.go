@@ -24,7 +24,8 @@ func (c *Conn) Audit(e api.Event, outcome string) {
 // AuthorizeListing returns the prefixes under prefix that the client may read, and audits the decision.
 func (c *Conn) AuthorizeListing(prefix []byte, withValues bool) (prefixes [][]byte, ok bool) {
 	outcome := api.OutcomeOK
-	if prefixes, ok = c.Grant.ReadablePrefixes(prefix); !ok {
+	prefixes, ok = c.Grant.ReadablePrefixes(prefix)
+	if !ok {
 		outcome = api.OutcomeDenied
 	}
 	c.Audit(api.NewListEvent(prefix, withValues), outcome)

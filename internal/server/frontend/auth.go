@@ -21,7 +21,10 @@ type identity struct {
 // UpdateGrant loads the client's permissions before a batch, and reports whether they may have
 // changed. On a new connection it first identifies the client by its address and TLS certificate.
 func (c *Conn) UpdateGrant() bool {
-	if c.s.cfg.Guard == nil || c.identified && !c.Client.GrantChanged() {
+	if c.s.cfg.Guard == nil {
+		return false
+	}
+	if c.identified && !c.Client.GrantChanged() {
 		return false
 	}
 	if !c.identified {

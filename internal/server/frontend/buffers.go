@@ -178,7 +178,7 @@ func (c *Conn) releaseBuffers() {
 	// A mostly unused buffer is dropped, or occasional large values would leave one in every workspace.
 	limit := min(max(4*ws.peakValues, flushThreshold), maxPooledValues)
 	ws.peakValues = 0
-	if size := cap(ws.Batch.Values); size > limit || size > SmallBuffer && c.s.cfg.Memory.IsScarce() {
+	if size := cap(ws.Batch.Values); size > limit || (size > SmallBuffer && c.s.cfg.Memory.IsScarce()) {
 		ws.Batch.Values, large = nil, true
 	}
 	if large { // The pooled workspace must not keep the large buffer reachable

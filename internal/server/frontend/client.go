@@ -25,7 +25,7 @@ func (c *Conn) HasClosed() bool {
 
 func (c *Conn) hasPeerClosed(includesHalfClosed bool) bool {
 	state := socket.CheckPeer(c.plainConn())
-	return state == socket.Closed || state == socket.HalfClosed && includesHalfClosed
+	return state == socket.Closed || (state == socket.HalfClosed && includesHalfClosed)
 }
 
 // plainConn returns the connection below TLS.

@@ -191,7 +191,8 @@ func (c *Conn) processInput(n int, err error) bool {
 	}
 	c.endInputWait(c.s)
 	c.gatherInput()
-	c.client.IsStreaming = c.w >= SmallBuffer || c.partial && c.client.IsStreaming
+	continuesStream := c.partial && c.client.IsStreaming
+	c.client.IsStreaming = c.w >= SmallBuffer || continuesStream
 	c.Workspace = c.protocol.AcquireWorkspace()
 	isLast := c.runInput()
 	for !isLast && !c.Quit && len(c.ahead.backlog) > 0 {
@@ -243,7 +244,8 @@ func (c *Conn) maybeYield() {
 	if c.last.Requests > 1 || c.s.open.Load() < 2 {
 		return
 	}
-	if c.yieldCount++; c.yieldCount%3 != 0 {
+	c.yieldCount++
+	if c.yieldCount%3 != 0 {
 		runtime.Gosched()
 	}
 }
@@ -365,7 +367,8 @@ func (c *Conn) processBatch() bool {
 	c.Need, c.handlerTime = 0, 0
 	parsedFrom := c.r
 	c.last = c.protocol.ProcessBatch()
-	if c.Quit = c.Quit || c.HasEnded() || c.ahead.rejecter != nil; c.Quit {
+	if c.Quit || c.HasEnded() || c.ahead.rejecter != nil {
+		c.Quit = true
 		return false
 	}
 	if c.last.Finished { // Each request gets its own read deadline

@@ -16,7 +16,8 @@ func (c *Conn) Execute(reply func(i int)) bool {
 	c.Batch.Sender = c
 	// The handler may complete only some operations per call, to bound the memory for values.
 	for first := len(c.Batch.Results); first < len(c.Batch.Ops); {
-		if c.freeReplyBuffers(); c.HasEnded() {
+		c.freeReplyBuffers() // HasEnded reports a failed write
+		if c.HasEnded() {
 			return false
 		}
 		start := c.s.Uptime()
@@ -36,7 +37,8 @@ func (c *Conn) Execute(reply func(i int)) bool {
 			if c.s.Detail.Enabled.Load() {
 				c.s.Detail.record(&c.Batch.Ops[first], &c.Batch.Results[first])
 			}
-			if reply(first); c.failed || !c.FlushIfFull() {
+			reply(first)
+			if c.failed || !c.FlushIfFull() {
 				return false
 			}
 			res := &c.Batch.Results[first] // It must not keep a buffer that is no longer charged
@@ -45,7 +47,10 @@ func (c *Conn) Execute(reply func(i int)) bool {
 		}
 		// Timely replies keep a client from giving up, and reveal whether it has.
 		isDelayed := c.handlerTime >= MaxReplyDelay && (first < len(c.Batch.Ops) || c.r < c.w)
-		if !c.FlushValues() || isDelayed && !c.Flush() {
+		if !c.FlushValues() {
+			return false
+		}
+		if isDelayed && !c.Flush() {
 			return false
 		}
 		c.Batch.Values = c.Batch.Values[:0]
@@ -71,7 +76,13 @@ func (c *Conn) RunCommand(command func()) {
 // FlushIfFull calls Flush if the pending replies have reached flushThreshold, or if they exceed a
 // small buffer and memory is scarce.
 func (c *Conn) FlushIfFull() bool {
-	return len(c.Out) < SmallBuffer || len(c.Out) < flushThreshold && !c.s.cfg.Memory.IsScarce() || c.Flush()
+	if len(c.Out) < SmallBuffer {
+		return true
+	}
+	if len(c.Out) < flushThreshold && !c.s.cfg.Memory.IsScarce() {
+		return true
+	}
+	return c.Flush()
 }
 
 // FlushValues calls Flush if the pending replies reference a value, so that its memory can be reused.
@@ -138,7 +149,8 @@ func (c *Conn) writeReplies() (int64, error) {
 	}
 	from := 0
 	if len(c.largeValues) == 0 {
-		if from = c.sender.TrySend(c.Out); from == len(c.Out) {
+		from = c.sender.TrySend(c.Out)
+		if from == len(c.Out) {
 			return int64(from), nil
 		}
 	}

@@ -65,7 +65,8 @@ func (c *Conn) fillBacklog() {
 		}
 		if !c.extendBacklog() {
 			c.stall.start(now) // The client gets an error instead of an eviction
-			if c.s.reclaimMemory(); now-fullSince >= 2*stallTime {
+			c.s.reclaimMemory()
+			if now-fullSince >= 2*stallTime {
 				c.dropBacklog()
 			}
 			continue
@@ -106,7 +107,8 @@ func (c *Conn) takeBacklog(dst []byte) (n int) {
 	for a := &c.ahead; len(a.backlog) > 0 && n < len(dst); {
 		copied := copy(dst[n:], a.backlog[0])
 		n += copied
-		if a.backlog[0] = a.backlog[0][copied:]; len(a.backlog[0]) == 0 {
+		a.backlog[0] = a.backlog[0][copied:]
+		if len(a.backlog[0]) == 0 {
 			a.backlog[0] = nil
 			a.backlog = a.backlog[1:]
 			c.client.Memory.Add(-SmallBuffer)

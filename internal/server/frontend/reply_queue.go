@@ -65,8 +65,7 @@ func (q *replyQueue) sendQueued() {
 // tryQueueReply queues the reply to a single, unpipelined request, to be sent with the replies of
 // other connections. It returns false if the caller must flush the reply itself.
 func (c *Conn) tryQueueReply() bool {
-	if c.last.Requests != 1 || len(c.Out) == 0 || len(c.Out) > maxQueuedReplyLen || len(c.largeValues) > 0 ||
-		c.receiver == nil || c.sender == nil || c.writeFailed || c.Quit || c.failed || c.IsDraining() || c.s.open.Load() < 2 || !c.writeMu.TryLock() {
+	if !c.mayQueueReply() || !c.writeMu.TryLock() {
 		return false
 	}
 	c.queuedReply = append(c.queuedReply[:0], c.Out...)
@@ -80,6 +79,16 @@ func (c *Conn) tryQueueReply() bool {
 		c.replyQueue.sendQueued()
 	}
 	return true
+}
+
+func (c *Conn) mayQueueReply() bool {
+	if c.last.Requests != 1 {
+		return false
+	}
+	isSmall := len(c.Out) > 0 && len(c.Out) <= maxQueuedReplyLen && len(c.largeValues) == 0
+	hasDirectIO := c.receiver != nil && c.sender != nil
+	isClosing := c.writeFailed || c.Quit || c.failed || c.IsDraining()
+	return isSmall && hasDirectIO && !isClosing && c.s.open.Load() >= 2
 }
 
 // Push sends a message that is not a reply, from any goroutine. A failure closes the connection.
