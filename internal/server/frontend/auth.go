@@ -1,8 +1,8 @@
 package frontend
 
 import (
-	"container/list"
 	"crypto/tls"
+	"net"
 	"strings"
 
 	"unkai"
@@ -15,7 +15,17 @@ type identity struct {
 	Client        auth.Client
 	Grant         *access.Grant // Permissions for the current batch; nil allows everything
 	identified    bool          // Client is initialized
-	awaitingLogin bool          // The connection is in Server.unauthenticated
+	awaitingLogin bool          // The connection was added to Server.unauthenticated and has not logged in since
+}
+
+// identify initializes id.Client from a connection's address and TLS certificate.
+func (id *identity) identify(guard *auth.Authenticator, nc net.Conn) {
+	var tlsState *tls.ConnectionState
+	if t, ok := nc.(interface{ ConnectionState() tls.ConnectionState }); ok {
+		tlsState = new(t.ConnectionState())
+	}
+	id.Client = guard.NewClient(nc.RemoteAddr().String(), tlsState)
+	id.identified = true
 }
 
 // UpdateGrant loads the client's permissions before a batch, and reports whether they may have
@@ -28,11 +38,7 @@ func (c *Conn) UpdateGrant() bool {
 		return false
 	}
 	if !c.identified {
-		var tlsState *tls.ConnectionState
-		if t, ok := c.nc.(interface{ ConnectionState() tls.ConnectionState }); ok {
-			tlsState = new(t.ConnectionState())
-		}
-		c.Client, c.identified = c.s.cfg.Guard.NewClient(c.nc.RemoteAddr().String(), tlsState), true
+		c.identify(c.s.cfg.Guard, c.nc)
 	}
 	c.refreshGrant()
 	return true
@@ -58,7 +64,9 @@ func (c *Conn) Login(user, password string) error {
 		return nil
 	}
 	c.Counts[AuthErrors]++
-	c.Quit = c.Quit || previousUser != "" // A failed login must not keep the previous identity
+	if previousUser != "" { // A failed login must not keep the previous identity
+		c.Quit = true
+	}
 	if !c.s.cfg.Guard.IsUser(user) {
 		user = "unknown" // Do not log it: it may be the start of a value, or a password
 	}
@@ -67,29 +75,34 @@ func (c *Conn) Login(user, password string) error {
 	return err
 }
 
+// Logout gives the client the permissions of a new connection.
+func (c *Conn) Logout() {
+	c.identified = false
+	c.UpdateGrant()
+}
+
 // executePermitted runs the pending operations up to the first one that the client may not perform.
 // If that is the next one, it fails that operation instead.
-func (c *Conn) executePermitted() {
-	b := &c.Batch
+func (id *identity) executePermitted(handler Handler, b *unkai.Batch) {
 	all, first := b.Ops, len(b.Results)
 	last := first
-	for last < len(all) && c.Grant.AllowsOp(&all[last]) {
+	for last < len(all) && id.Grant.AllowsOp(&all[last]) {
 		last++
 	}
 	if last == first {
 		required := strings.Join(access.RequiredPermissions(&all[first]).Names(), " and ")
-		b.Results = append(b.Results, *c.DeniedResult(required + " this key"))
+		b.Results = append(b.Results, *id.DeniedResult(required + " this key"))
 		return
 	}
 	b.Ops = all[:last]
-	c.s.cfg.Handler.Do(b)
+	handler.Do(b)
 	b.Ops = all
 }
 
 // DeniedResult returns the result for an action that the client has no permission for.
-func (c *Conn) DeniedResult(action string) *unkai.Result {
+func (id *identity) DeniedResult(action string) *unkai.Result {
 	subject := "an unauthenticated client"
-	if name := c.Client.Username(); name != "" {
+	if name := id.Client.Username(); name != "" {
 		subject = "user " + name
 	}
 	return &unkai.Result{Status: unkai.Failed, Err: PermissionError(subject + " may not " + action)}
@@ -99,44 +112,3 @@ func (c *Conn) DeniedResult(action string) *unkai.Result {
 type PermissionError string
 
 func (d PermissionError) Error() string { return string(d) }
-
-// loginQueue holds the connections that have not logged in yet, oldest first.
-type loginQueue struct {
-	order    list.List
-	elements map[*Conn]*list.Element
-}
-
-func (q *loginQueue) remove(c *Conn) {
-	if e := q.elements[c]; e != nil {
-		q.order.Remove(e)
-		delete(q.elements, c)
-	}
-}
-
-// trackUnauthenticated adds a new connection to s.unauthenticated if authentication is required.
-// s.mu must be held.
-func (s *Server) trackUnauthenticated(c *Conn) {
-	if s.cfg.Guard == nil || !s.cfg.Guard.AuthRequired() {
-		return
-	}
-	c.awaitingLogin = true
-	if s.unauthenticated.elements == nil {
-		s.unauthenticated.elements = map[*Conn]*list.Element{}
-	}
-	s.unauthenticated.elements[c] = s.unauthenticated.order.PushBack(c)
-}
-
-// evictUnauthenticated frees a connection slot by closing the oldest connection that has not logged
-// in. It returns false if there is none. s.mu must be held.
-func (s *Server) evictUnauthenticated() bool {
-	first := s.unauthenticated.order.Front()
-	if first == nil {
-		return false
-	}
-	c := first.Value.(*Conn)
-	s.unauthenticated.remove(c)
-	delete(s.conns, c)
-	s.total.rejected.Add(1)
-	c.forceClose() // The connection's goroutine notices when its read fails
-	return true
-}

@@ -6,8 +6,6 @@ import (
 	"os"
 	"strings"
 	"time"
-
-	"unkai/internal/base/socket"
 )
 
 const (
@@ -17,16 +15,55 @@ const (
 	closeStepTimeout = time.Second
 )
 
+// closeState records that a connection must close, and why. No flag is ever cleared, and each of the
+// unexported ones implies Quit.
+type closeState struct {
+	Quit        bool          // Close after the current batch
+	isAborted   bool          // An operation has failed; later requests get no reply
+	lostFraming bool          // The start of the next request is unknown
+	CloseDelay  time.Duration // How long to wait before closing after a failure
+}
+
+// CloseAfterBatch closes the connection once the requests parsed so far have their replies.
+func (s *closeState) CloseAfterBatch() {
+	s.lostFraming = true
+	s.Quit = true
+}
+
+// Abort closes the connection after the replies appended so far. Later requests get no reply.
+func (s *closeState) Abort() {
+	s.isAborted = true
+	s.Quit = true
+}
+
+// IsAborted reports whether Abort was called.
+func (s *closeState) IsAborted() bool { return s.isAborted }
+
+// CloseOnFailure closes the connection to signal a failed operation.
+func (c *Conn) CloseOnFailure(err error) {
+	c.Abort()
+	c.s.total.failureCloses.Add(1)
+	c.s.LogWarning(c.nc, "closed a connection to signal a failed operation", "err", err,
+		"hint", "if this repeats, run 'unkai status' and 'unkai slow' to find the cause")
+}
+
 // sendFinalReplies ends the output of a connection that runs no more requests.
 func (c *Conn) sendFinalReplies() {
 	switch {
-	case c.writeFailed:
-	case c.failed, c.lostFraming:
+	case c.writer.hasFailed: // Nothing more can be sent
+	case c.isAborted, c.lostFraming:
 		c.halfClose()
-	case c.ahead.rejecter != nil:
+	case c.ahead.isRejecting(): // The pipeline was too long; see read_ahead.go
 		c.dropPipeline(writeTimeout)
 		c.closeWithMessage(c.ahead.rejecter, writeTimeout)
-	case !c.IsDraining():
+	case c.IsDraining():
+		c.finishDrain()
+	}
+}
+
+// finishDrain ends the output of a connection that the server closes on purpose; see drain.go.
+func (c *Conn) finishDrain() {
+	switch {
 	case c.DrainNotice != "":
 		c.closeWithMessage(strings.NewReader(c.DrainNotice), closeStepTimeout)
 	case c.cutsPipeline():
@@ -42,12 +79,12 @@ func (c *Conn) sendFinalReplies() {
 	}
 }
 
-// forceClose closes the connection without blocking, from any goroutine. It bypasses TLS, whose
-// Close would send an alert and block on a client that does not read.
-func (c *Conn) forceClose() {
-	c.cancel()
-	nc := c.plainConn()
-	go func() { _ = nc.Close() }() // Close waits for the reader, which may be executing a request
+// closeWithMessage tells a client that the requests without a reply will never run, so that it can
+// send them again. It must follow all replies.
+func (c *Conn) closeWithMessage(message io.Reader, timeout time.Duration) {
+	if err := c.writer.writeLastMessage(message, timeout); err == nil {
+		c.halfClose()
+	}
 }
 
 // halfClose shuts down the write side and gives the client time to read the replies in flight.
@@ -57,10 +94,7 @@ func (c *Conn) halfClose() {
 	if c.CloseDelay > 0 {
 		c.discardInput(c.CloseDelay)
 	}
-	c.writeMu.Lock() // The previous reply may still be queued
-	ok := c.closeWrite()
-	c.writeMu.Unlock()
-	if !ok {
+	if !c.writer.closeWrite() {
 		return
 	}
 	c.stall.start(c.s.Uptime())
@@ -74,54 +108,12 @@ func (c *Conn) halfClose() {
 	c.discardInput(lingerTime)
 }
 
-func (c *Conn) hasUnsentReplies() bool {
-	n, err := socket.CountUnsent(c.plainConn())
-	return err == nil && n > 1 // The FIN counts as a byte
-}
-
-// closeWrite shuts down the write side and reports whether it succeeded.
-func (c *Conn) closeWrite() bool {
-	closer, ok := c.nc.(interface{ CloseWrite() error })
-	return ok && closer.CloseWrite() == nil
-}
-
 // discardInput reads and drops input for a duration. It returns false as soon as the client disconnects.
 func (c *Conn) discardInput(d time.Duration) (isOpen bool) {
-	c.r, c.w = 0, 0
+	c.in.rewind()
 	err := c.nc.SetReadDeadline(time.Now().Add(d))
 	for err == nil {
-		_, err = c.nc.Read(c.readSpace())
+		_, err = c.nc.Read(c.in.space())
 	}
 	return errors.Is(err, os.ErrDeadlineExceeded)
 }
-
-// closeWithMessage tells a client that the requests without a reply will never run, so that it can
-// send them again. It must follow all replies.
-func (c *Conn) closeWithMessage(message io.Reader, timeout time.Duration) {
-	c.writeMu.Lock() // The previous reply may still be queued
-	err := c.nc.SetWriteDeadline(time.Now().Add(timeout))
-	if err == nil {
-		_, err = io.Copy(c.nc, message)
-	}
-	c.writeMu.Unlock()
-	if err == nil {
-		c.halfClose()
-	}
-}
-
-// CloseAfterBatch closes the connection once the requests parsed so far have their replies.
-func (c *Conn) CloseAfterBatch() { c.lostFraming, c.Quit = true, true }
-
-// Abort closes the connection after the replies appended so far. Later requests get no reply.
-func (c *Conn) Abort() { c.failed, c.Quit = true, true }
-
-// CloseOnFailure closes the connection to signal a failed operation.
-func (c *Conn) CloseOnFailure(err error) {
-	c.Abort()
-	c.s.total.failureCloses.Add(1)
-	c.s.LogWarning(c.nc, "closed a connection to signal a failed operation", "err", err,
-		"hint", "if this repeats, run 'unkai status' and 'unkai slow' to find the cause")
-}
-
-// IsAborted reports whether Abort was called.
-func (c *Conn) IsAborted() bool { return c.failed }

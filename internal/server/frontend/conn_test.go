@@ -175,9 +175,9 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		for slow = range s.conns {
 		}
 		s.mu.Unlock()
-		slow.writeMu.Lock() // A client that is still receiving a reply is not idle
+		slow.writer.mu.Lock() // A client that is still receiving a reply is not idle
 		time.Sleep(3 * idle)
-		slow.writeMu.Unlock()
+		slow.writer.mu.Unlock()
 		roundTrip()
 		start := time.Now()
 		if got, err := io.ReadAll(nc); err != nil || len(got) > 0 {
@@ -226,7 +226,7 @@ func TestOnlyTrickleOfInputIsStalled(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTestServer()
 			c := newConn(s, &fakeConn{})
-			c.client.Memory.Add(1)
+			c.admission.Memory.Add(1)
 			wasStalled := false
 			for tenths := range int64(50) {
 				c.beginInputWait(s, bytesPerSecond*tenths/10)

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 
 	"unkai"
@@ -147,12 +148,34 @@ func (t *CommandCounts) add(o *CommandCounts) {
 	}
 }
 
+// connCounts holds the counters of one connection. The connection increments Counts without a lock, and
+// publishes a copy each time it has processed its input.
+type connCounts struct {
+	Counts CommandCounts
+
+	publishMu sync.Mutex
+	published CommandCounts // For other goroutines; guarded by publishMu
+}
+
+// PublishCounts makes the connection's counters visible to Stats.
+func (c *connCounts) PublishCounts() {
+	c.publishMu.Lock()
+	c.published = c.Counts
+	c.publishMu.Unlock()
+}
+
+func (c *connCounts) addPublishedTo(sum *CommandCounts) {
+	c.publishMu.Lock()
+	sum.add(&c.published)
+	c.publishMu.Unlock()
+}
+
 type serverCounters struct {
 	commands                                                                        CommandCounts // Of sessions and closed connections; guarded by Server.mu
 	opened, rejected, idleKicks, panics, noMemory, failures, failureCloses, inDoubt atomic.Int64
 
-	evictions [len(evictionCauses)]atomic.Int64
-	refusedAt atomic.Int64 // Server.Uptime plus 1, when a connection last exceeded the limit
+	evictions  [len(evictionCauses)]atomic.Int64
+	rejectedAt atomic.Int64 // Server.Uptime plus 1, when a connection last exceeded the limit
 }
 
 // Stats is a snapshot of a Server's counters.
@@ -177,9 +200,7 @@ func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	sum := s.total.commands
 	for c := range s.conns {
-		c.mu.Lock()
-		sum.add(&c.published)
-		c.mu.Unlock()
+		c.addPublishedTo(&sum)
 	}
 	conns := int64(len(s.conns) - s.evicted)
 	for i := range sum {
@@ -210,17 +231,8 @@ func (s *Server) ResetStats() {
 	defer s.mu.Unlock()
 	s.countsAtReset = s.total.commands
 	for c := range s.conns {
-		c.mu.Lock()
-		s.countsAtReset.add(&c.published)
-		c.mu.Unlock()
+		c.addPublishedTo(&s.countsAtReset)
 	}
-}
-
-// PublishCounts makes the connection's counters visible to Stats.
-func (c *Conn) PublishCounts() {
-	c.mu.Lock()
-	c.published = c.Counts
-	c.mu.Unlock()
 }
 
 // ConnStats lists the open connections, numbered in the order in which they were accepted.
@@ -239,6 +251,9 @@ func (s *Server) ConnStats() (out []Stat) {
 
 // OpenConnections returns the number of open client connections.
 func (s *Server) OpenConnections() int64 { return s.open.Load() }
+
+// hasSeveralConns reports whether yielding could let another connection run.
+func (s *Server) hasSeveralConns() bool { return s.open.Load() >= 2 }
 
 // StoreFullError is the error of a full store. It supplies memcached's wording.
 type StoreFullError interface{ MemcacheText() string }

@@ -23,7 +23,7 @@
 // enforces Config.IdleTimeout. Short-lived goroutines finish partial writes of queued replies, close
 // sockets, read ahead while a write is blocked, and run the operation of a Session.
 //
-// Server.mu is acquired before Conn.mu, and Conn.writeMu before replyQueue.mu. A holder of Server.mu
-// only tries writeMu and never waits for it. writeMu stays locked while a reply is queued, and the
+// Server.mu is acquired before connCounts.publishMu, and writer.mu before replyQueue.mu. A holder of Server.mu
+// only tries writer.mu and never waits for it. writer.mu stays locked while a reply is queued, and the
 // goroutine that writes the reply unlocks it. This keeps a connection's replies in order.
 package frontend

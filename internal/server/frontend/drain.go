@@ -3,6 +3,7 @@ package frontend
 import (
 	"errors"
 	"net"
+	"sync/atomic"
 	"time"
 )
 
@@ -46,43 +47,96 @@ func (s *Server) DrainClients(ln net.Listener) {
 	}
 }
 
-// StartDrain tells the connection to close soon, so that its client moves to another server.
+// drainState is what a connection knows about its drain, and about how its client would react to a close.
+type drainState struct {
+	// The protocol sets these fields.
+	DrainNotice       string // Sent before the connection closes in a drain
+	InTransaction     bool   // The next requests depend on state that a new connection would lack
+	ResendsUnanswered bool   // The library repeats no request that has had its reply
+
+	hasPipelined bool // The client has ever sent a request before it had the previous reply
+	hasInputLeft bool // The drain became overdue while requests were waiting
+	isFinalRead  bool // The current read is the last check for input; see Conn.read
+
+	// drainStart is 0 until the drain starts, and is then Server.Uptime plus 1. Any goroutine may set it, once.
+	drainStart atomic.Int64
+}
+
+// IsDraining reports whether the connection is about to close.
+func (d *drainState) IsDraining() bool { return d.drainStart.Load() != 0 }
+
+// drainAge requires that the drain has started. now is Server.Uptime.
+func (d *drainState) drainAge(now time.Duration) time.Duration {
+	return now - time.Duration(d.drainStart.Load()-1)
+}
+
+// timeUntilOverdue requires that the drain has started. now is Server.Uptime.
+func (d *drainState) timeUntilOverdue(now time.Duration) time.Duration {
+	if d.InTransaction {
+		return transactionTimeout - d.drainAge(now)
+	}
+	return drainTimeout - d.drainAge(now)
+}
+
+// pauseCheck is what a connection knew before it ran its buffered requests.
+type pauseCheck struct {
+	hadPipelined bool
+	wasDraining  bool
+	hasPaused    bool // awaitPause found a pause; implies wasDraining
+}
+
+// confirmPause reports whether the connection drains and its client is waiting for replies. It is called
+// after the buffered requests have run, because only then is it known whether they were a pipeline.
+func (d *drainState) confirmPause(before pauseCheck, hasReplies bool) bool {
+	switch {
+	case !d.IsDraining():
+		return false
+	case !d.hasPipelined: // Until the client has its reply, it sends no other request
+		mayStartPipeline := !before.wasDraining && !d.ResendsUnanswered // Nothing has looked for further requests
+		return before.hasPaused || (hasReplies && !mayStartPipeline)
+	case !before.hadPipelined && !d.ResendsUnanswered: // awaitPause was too brief for a pipeline
+		return false
+	}
+	return before.hasPaused
+}
+
+// StartDrain tells the connection to close soon, so that its client moves to another server. Any goroutine
+// may call it.
 func (c *Conn) StartDrain() {
 	if c.drainStart.CompareAndSwap(0, int64(c.s.Uptime())+1) {
 		_ = c.nc.SetReadDeadline(time.Now().Add(drainIdleTime)) // Fails only if the connection is already closed
 	}
 }
 
-// IsDraining reports whether the connection is about to close.
-func (c *Conn) IsDraining() bool { return c.drainStart.Load() != 0 }
-
 // IsOverdue reports whether a drain forbids the next request. A protocol that runs several requests one
 // at a time must check it between them.
-func (c *Conn) IsOverdue() bool { return c.IsDraining() && c.timeUntilOverdue() <= 0 }
+func (c *Conn) IsOverdue() bool { return c.IsDraining() && c.timeUntilOverdue(c.s.Uptime()) <= 0 }
 
 // MustInterrupt reports whether a drain has no time left for the remaining steps of a request.
-func (c *Conn) MustInterrupt() bool { return c.IsDraining() && c.drainAge() >= transactionTimeout }
-
-func (c *Conn) drainAge() time.Duration { return c.s.Uptime() - time.Duration(c.drainStart.Load()-1) }
-
-func (c *Conn) timeUntilOverdue() time.Duration {
-	if c.InTransaction {
-		return transactionTimeout - c.drainAge()
-	}
-	return drainTimeout - c.drainAge()
+func (c *Conn) MustInterrupt() bool {
+	return c.IsDraining() && c.drainAge(c.s.Uptime()) >= transactionTimeout
 }
 
 // setDrainDeadline sets the read deadline of a draining connection. It returns false if the connection
 // must close.
 func (c *Conn) setDrainDeadline(idleTime time.Duration) bool {
-	timeout := c.timeUntilOverdue()
+	timeout := c.timeUntilOverdue(c.s.Uptime())
 	if timeout <= 0 {
 		return false
 	}
-	if !c.partial && !c.InTransaction {
+	if !c.reader.isMidRequest && !c.InTransaction {
 		timeout = idleTime
 	}
 	return c.nc.SetReadDeadline(time.Now().Add(timeout)) == nil
+}
+
+// checkForPause is called before the buffered requests run. It waits only on a draining connection.
+func (c *Conn) checkForPause() pauseCheck {
+	check := pauseCheck{hadPipelined: c.hasPipelined, wasDraining: c.IsDraining()}
+	if check.wasDraining {
+		check.hasPaused = c.awaitPause()
+	}
+	return check
 }
 
 // awaitPause collects input without running it. It reports whether the client then waits for its replies.
@@ -97,10 +151,10 @@ func (c *Conn) awaitPause() bool {
 	}
 	deadline := time.Now().Add(pauseTimeout)
 	for c.collectInput(maxGatherBytes) && !c.IsOverdue() {
-		before := c.w
+		before := c.in.unparsedLen()
 		time.Sleep(gap)
 		isExhausted := c.collectInput(maxGatherBytes)
-		received := c.w - before
+		received := c.in.unparsedLen() - before
 		if isExhausted && received == 0 {
 			return true
 		}
@@ -114,7 +168,8 @@ func (c *Conn) awaitPause() bool {
 
 // isClientDone reports whether the client has the replies to everything that it has begun to send.
 func (c *Conn) isClientDone() bool {
-	return !c.last.Quiet && c.r == c.w && c.Skip == 0 && !c.InTransaction
+	hasPartialRequest := !c.in.isEmpty() || c.Skip != 0
+	return !c.exec.last.Quiet && !hasPartialRequest && !c.InTransaction
 }
 
 // cutsPipeline reports whether a drain ends amid a pipeline that the library might repeat as a whole.

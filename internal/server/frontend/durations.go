@@ -44,7 +44,7 @@ func (s *Server) observe(stripe uint32, kind unkai.Kind, d time.Duration, n int)
 // ObserveLatency records an operation of the current batch that did not run through Execute.
 func (c *Conn) ObserveLatency(kind unkai.Kind, d time.Duration) {
 	c.s.observe(c.stripe, kind, d, 1)
-	c.handlerTime = max(c.handlerTime, d)
+	c.exec.handlerTime = max(c.exec.handlerTime, d)
 }
 
 // Uptime returns the age of the server. It is cheaper than time.Now.

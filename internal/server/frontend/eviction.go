@@ -25,10 +25,10 @@ const (
 
 // occupant is the part of a connection or session that eviction needs.
 type occupant struct {
-	client    admission.Client
+	admission admission.Client
 	stall     stallClock
 	address   func() string
-	abort     func() // Ends its I/O without blocking
+	onEvict   func() // Ends its I/O without blocking
 	isEvicted bool   // Guarded by Server.mu
 }
 
@@ -68,7 +68,7 @@ func (k *stallClock) read(now time.Duration) time.Duration {
 
 // beginInputWait starts the clock if the connection holds memory. A trickle of input does not reset it.
 func (o *occupant) beginInputWait(s *Server, bytesRead int64) {
-	k, holdsMemory := &o.stall, o.client.Memory.Held() > 0
+	k, holdsMemory := &o.stall, o.admission.Memory.Held() > 0
 	if !holdsMemory || bytesRead-k.mark >= minProgress {
 		k.waited = 0
 		k.mark = bytesRead
@@ -76,7 +76,7 @@ func (o *occupant) beginInputWait(s *Server, bytesRead int64) {
 	if holdsMemory {
 		k.resume(s.Uptime(), k.waited)
 	} else {
-		o.client.Memory.Rest()
+		o.admission.Memory.Rest()
 	}
 }
 
@@ -99,7 +99,7 @@ func (s *Server) reclaimMemory() {
 	var stalled []holding
 	now, excess := s.Uptime(), -s.cfg.Memory.Size()/4
 	check := func(o *occupant) {
-		if bytes := o.client.Memory.Held(); bytes > 0 && o.isStalled(now) {
+		if bytes := o.admission.Memory.Held(); bytes > 0 && o.isStalled(now) {
 			stalled = append(stalled, holding{o, bytes})
 			excess += bytes
 		}
@@ -112,7 +112,7 @@ func (s *Server) reclaimMemory() {
 	}
 	slices.SortFunc(stalled, func(a, b holding) int { return cmp.Compare(b.bytes, a.bytes) })
 	for _, h := range stalled {
-		if excess > 0 || h.client.Memory.IsDebtor() {
+		if excess > 0 || h.admission.Memory.IsDebtor() {
 			excess -= h.bytes
 			s.evict(h.occupant, evictedStalled)
 		}
@@ -129,7 +129,7 @@ func (s *Server) reclaimSlot() bool {
 		case c.isSilent(s.Uptime()):
 			s.evict(&c.occupant, evictedStalled)
 			return true
-		case !c.isEvicted && c.hasPeerClosed(c.client.IsQueued.Load()):
+		case !c.isEvicted && c.hasPeerClosed(c.admission.IsQueued.Load()):
 			s.evict(&c.occupant, evictedClosed)
 			return true
 		}
@@ -152,7 +152,7 @@ var evictionCauses = [...]string{"stalled", "closed", "pipeline"}
 func (s *Server) evict(o *occupant, cause evictionCause) {
 	s.recordEviction(o, cause)
 	o.isEvicted = true
-	o.abort()
+	o.onEvict()
 }
 
 // giveUpSlot closes an evicted connection and frees its slot at once. s.mu must be held.
@@ -169,7 +169,7 @@ func (s *Server) recordEviction(o *occupant, cause evictionCause) {
 	s.total.evictions[cause].Add(1)
 	if suppressed, ok := s.warnings.Allow(evictionCauses[cause], time.Minute); ok {
 		s.cfg.Log.Warn("evicted a client connection", "client", o.address(), "cause", evictionCauses[cause],
-			"bytes", o.client.Memory.Held(), "times", suppressed+1,
+			"bytes", o.admission.Memory.Held(), "times", suppressed+1,
 			"hint", "check that client: it stopped reading or sending (stalled), gave up early (closed), or sent too much without reading (pipeline)")
 	}
 }

@@ -18,20 +18,25 @@ const (
 
 var errNewGoroutine = errors.New("the connection continues on a new goroutine")
 
-// activity counts the recent reads of a connection.
-type activity struct {
-	since time.Duration // On the scale of Server.Uptime
+// readCount counts the reads of a connection in the current rareInterval.
+type readCount struct {
+	since time.Duration // The start of that interval, on the scale of Server.Uptime
 	reads int
+}
+
+// record counts a read, and reports whether the connection is still rarely used.
+func (r *readCount) record(now time.Duration) (isRare bool) {
+	if now-r.since > rareInterval {
+		*r = readCount{since: now}
+	}
+	r.reads++
+	return r.reads <= rareReads
 }
 
 // shouldFreeStack is called after each read has been processed.
 func (c *Conn) shouldFreeStack() bool {
-	if c.s.open.Load() <= manyConns || c.partial || c.IsDraining() {
+	if c.s.open.Load() <= manyConns || c.reader.isMidRequest || c.IsDraining() {
 		return false
 	}
-	if now := c.s.Uptime(); now-c.activity.since > rareInterval {
-		c.activity = activity{since: now}
-	}
-	c.activity.reads++
-	return c.activity.reads <= rareReads
+	return c.recentReads.record(c.s.Uptime())
 }

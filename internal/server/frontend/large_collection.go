@@ -43,7 +43,7 @@ func (s *Server) RecordCollectionSize(key []byte, oldSize, size, limit int) {
 
 // ListWarnings describes the risks to this server's clients. It omits keys, which need the read permission.
 func (s *Server) ListWarnings() (warnings []string) {
-	if at := s.total.refusedAt.Load(); at != 0 && s.Uptime()-time.Duration(at) < problemTTL {
+	if at := s.total.rejectedAt.Load(); at != 0 && s.Uptime()-time.Duration(at) < problemTTL {
 		warnings = append(warnings, fmt.Sprintf("clients were rejected at the limit of %d connections in the last hour; raise --max-connections", s.cfg.MaxConns))
 	}
 	l := &s.largeCollection

@@ -7,44 +7,43 @@ import "time"
 // next one, even if that needs a larger buffer.
 
 const (
-	// slowBatch is the duration from which a batch is worth filling.
+	// slowBatch is the duration from which a batch is worth filling. Faster batches keep the small buffer,
+	// which stays in the CPU cache.
 	slowBatch = 2 * time.Millisecond
 	// maxGatherBytes limits the input that a connection collects for one batch.
 	maxGatherBytes = 1 << 20
-	// A connection without a socket.Receiver cannot poll for input. If a read returns within
-	// immediateRead, the client is pipelining, and the connection waits gatherWait for more.
-	immediateRead = 50 * time.Microsecond
-	gatherWait    = time.Millisecond
 )
 
 // updateGatherLimit sets how much input to collect after a batch that parsed the given number of
 // bytes. The limit fits a full batch of requests of the same size.
-func (c *Conn) updateGatherLimit(parsed int) {
-	if c.last.Ops == 0 {
+func (e *execState) updateGatherLimit(parsed int) {
+	if e.last.Ops == 0 {
 		return
 	}
-	requestSize := parsed / c.last.Ops
-	c.gatherLimit = 0
-	if c.handlerTime >= slowBatch {
-		c.gatherLimit = min(requestSize*c.last.Limit, maxGatherBytes)
+	requestSize := parsed / e.last.Ops
+	e.gatherLimit = 0
+	if e.handlerTime >= slowBatch {
+		e.gatherLimit = min(requestSize*e.last.Limit, maxGatherBytes)
 	}
 }
 
-// gatherInput appends waiting input to the read buffer, up to c.gatherLimit.
-func (c *Conn) gatherInput() { c.collectInput(c.gatherLimit) }
+// gatherInput appends waiting input to the read buffer, up to the gather limit.
+func (c *Conn) gatherInput() { c.collectInput(c.exec.gatherLimit) }
 
 // collectInput reads until the buffer holds limit bytes. It returns true if no more input is waiting.
+// The backlog (see read_ahead.go) precedes the input in the socket.
 func (c *Conn) collectInput(limit int) (isExhausted bool) {
-	for c.w-c.r < limit {
-		if c.w == len(c.buf) {
-			if !c.client.Memory.TakeSpare(2 * len(c.buf)) {
+	for c.in.unparsedLen() < limit {
+		if c.in.isFull() {
+			size := 2 * c.in.size()
+			if !c.admission.Memory.TakeSpare(size) {
 				return false
 			}
-			c.growBuffer(2 * len(c.buf))
+			c.growBuffer(size)
 		}
-		n := c.takeBacklog(c.readSpace())
-		if n == 0 && (c.receiver != nil || c.inputWasWaiting || c.IsDraining()) {
-			n = c.pollInput(c.readSpace())
+		n := c.ahead.backlog.take(c.in.space())
+		if n == 0 && (c.reader.isWorthPolling() || c.IsDraining()) {
+			n = c.reader.poll(c.in.space())
 		}
 		if n == 0 {
 			return true
@@ -54,38 +53,13 @@ func (c *Conn) collectInput(limit int) (isExhausted bool) {
 	return false
 }
 
-// pollInput returns 0 if no input is waiting. It ignores errors, because the next regular
-// read fails too.
-func (c *Conn) pollInput(dst []byte) int {
-	if c.receiver != nil {
-		return c.receiver.TryRead(dst)
-	}
-	c.readDeadline = time.Now().Add(gatherWait) // prepareRead replaces it
-	if c.nc.SetReadDeadline(c.readDeadline) != nil {
-		return 0
-	}
-	n, _ := c.nc.Read(dst)
-	return n
-}
-
-// readBlocking reads from a connection that has no socket.Receiver.
-func (c *Conn) readBlocking() (int, error) {
-	if c.gatherLimit == 0 {
-		return c.nc.Read(c.readSpace())
-	}
-	start := time.Now()
-	n, err := c.nc.Read(c.readSpace())
-	c.inputWasWaiting = time.Since(start) < immediateRead
-	return n, err
-}
-
 // AwaitInput extends Input during a batch, without moving it. It returns false if nothing arrives before the
 // deadline, or if the buffer is full.
 func (c *Conn) AwaitInput(deadline time.Time) bool {
-	for c.w < len(c.buf) && time.Now().Before(deadline) {
-		n := c.takeBacklog(c.readSpace())
+	for !c.in.isFull() && time.Now().Before(deadline) {
+		n := c.ahead.backlog.take(c.in.space())
 		if n == 0 {
-			n = c.pollInput(c.readSpace())
+			n = c.reader.poll(c.in.space())
 		}
 		if n > 0 {
 			c.addInput(n)

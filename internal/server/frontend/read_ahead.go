@@ -5,33 +5,43 @@ import (
 	"io"
 	"time"
 
-	"unkai/internal/base/socket"
 	"unkai/internal/base/wait"
 )
 
 // Many libraries send a whole pipeline before they read a reply. Both sides would block once the replies
 // fill the sockets. While a write is blocked, another goroutine therefore reads the client's input into a
 // backlog. Requests are usually much smaller than their replies, and the replies need not be produced yet.
+//
+// If the backlog overflows, no further request runs. All input then goes to the protocol's rejecter, which
+// produces the error replies, and the connection closes.
 
-// readAheadDelay is how long a write must block. A client that reads quickly gets no backlog.
-const readAheadDelay = 100 * time.Millisecond
+const (
+	// readAheadDelay is how long a write must block. A client that reads quickly gets no backlog.
+	readAheadDelay = 100 * time.Millisecond
+	// overflowTime is how long a backlog must be unable to grow, while the client reads nothing, before it
+	// overflows. It exceeds stallTime, after which the server can take memory from other stalled clients.
+	overflowTime = 2 * stallTime
+)
 
 // ErrPipelineTooLong is the error of the requests that do not fit into the backlog.
 var ErrPipelineTooLong = errors.New("the pipeline exceeds the server's buffer memory; split it, or read replies while sending")
 
-// readAhead holds a connection's backlog. The timer's goroutine owns it and the connection's input until
-// endWrite returns.
+// readAhead runs the goroutine that fills a connection's backlog. From Conn.beginWrite until Conn.endWrite
+// returns, that goroutine owns backlog, rejecter, and the connection's reader and input buffer.
 type readAhead struct {
-	timer    *time.Timer
-	stop     chan struct{}
-	backlog  [][]byte      // Each chunk is charged SmallBuffer bytes
-	rejecter io.ReadWriter // Set once the backlog has overflowed; see Protocol.NewRejecter
+	timer    *time.Timer   // Starts Conn.fillBacklog; nil until a write may block
+	stop     chan struct{} // Unbuffered, so a send waits until fillBacklog has stopped working
+	backlog  backlog
+	rejecter io.ReadWriter // Set once the rest of the input must not run; see Protocol.NewRejecter
 }
+
+func (a *readAhead) isRejecting() bool { return a.rejecter != nil }
 
 // beginWrite precedes a step that can block until the client reads.
 func (c *Conn) beginWrite() {
 	c.stall.start(c.s.Uptime())
-	if a := &c.ahead; a.timer == nil {
+	a := &c.ahead
+	if a.timer == nil {
 		a.stop = make(chan struct{})
 		a.timer = time.AfterFunc(readAheadDelay, c.fillBacklog)
 	} else {
@@ -40,41 +50,44 @@ func (c *Conn) beginWrite() {
 }
 
 func (c *Conn) endWrite() {
-	if !c.ahead.timer.Stop() {
+	hasStarted := !c.ahead.timer.Stop()
+	if hasStarted {
 		c.ahead.stop <- struct{}{}
 	}
 	c.stall.stop()
 }
 
-// fillBacklog polls for input, because the connection's goroutine holds the socket's read lock.
+// fillBacklog polls for input, because the connection's goroutine holds the socket's read lock. It also
+// restarts the stall clock (see eviction.go) whenever the client makes progress.
 func (c *Conn) fillBacklog() {
 	a := &c.ahead
 	backoff := wait.Backoff{Min: time.Millisecond, Max: readAheadDelay}
-	unsent, _ := socket.CountUnsent(c.plainConn()) // The loop handles an error
+	lastUnsent, _ := c.countUnsent() // The loop handles an error
 	fullSince := c.s.Uptime()
 	for delay := time.Duration(0); !wait.Receive(a.stop, delay); {
 		delay = backoff.Next()
 		now := c.s.Uptime()
-		switch n, err := socket.CountUnsent(c.plainConn()); {
+		unsent, err := c.countUnsent()
+		switch {
 		case err != nil: // The client may be reading, so only the write timeout applies
 			c.stall.start(now)
-		case n != unsent: // The kernel wakes the writer much later
-			unsent = n
+		case unsent != lastUnsent: // The client is reading, but the kernel wakes the writer much later
+			lastUnsent = unsent
 			fullSince = now
 			c.stall.start(now)
 		}
-		if !c.extendBacklog() {
+		if !c.ensureBacklogSpace() {
 			c.stall.start(now) // The client gets an error instead of an eviction
 			c.s.reclaimMemory()
-			if now-fullSince >= 2*stallTime {
+			if now-fullSince >= overflowTime {
 				c.dropBacklog()
 			}
 			continue
 		}
 		fullSince = now
-		chunk := &a.backlog[len(a.backlog)-1]
-		if n := c.pollInput((*chunk)[len(*chunk):cap(*chunk)]); n > 0 {
-			*chunk = (*chunk)[:len(*chunk)+n]
+		n := c.reader.poll(a.backlog.space())
+		if n > 0 {
+			a.backlog.extend(n)
 			c.stall.lastTransfer.Store(int64(now))
 			backoff.Reset()
 			delay = 0
@@ -82,60 +95,44 @@ func (c *Conn) fillBacklog() {
 	}
 }
 
-// extendBacklog makes space in the last chunk. One backlog may fill half of the account.
-func (c *Conn) extendBacklog() bool {
-	a := &c.ahead
-	switch n := len(a.backlog); {
-	case n == 0:
-		c.client.Memory.Add(SmallBuffer)
-	case len(a.backlog[n-1]) < cap(a.backlog[n-1]):
+// ensureBacklogSpace returns false if the backlog is full and cannot grow. One backlog may fill half of the
+// memory account.
+func (c *Conn) ensureBacklogSpace() bool {
+	b := &c.ahead.backlog
+	switch {
+	case b.isEmpty():
+		b.memory.Add(SmallBuffer)
+	case len(b.space()) > 0:
 		return true
-	case a.rejecter != nil:
+	case c.ahead.isRejecting():
 		c.dropBacklog()
-		return c.extendBacklog()
-	case int64(n)*SmallBuffer >= c.s.cfg.Memory.Size()/2, !c.client.Memory.TryAcquire(SmallBuffer):
+		return c.ensureBacklogSpace()
+	case int64(b.chargedBytes()) >= c.s.cfg.Memory.Size()/2:
 		return false
 	default:
+		if !b.memory.TryAcquire(SmallBuffer) {
+			return false
+		}
 		c.stall.start(c.s.Uptime()) // The client is still sending
 	}
-	a.backlog = append(a.backlog, make([]byte, 0, SmallBuffer))
+	b.addChunk()
 	return true
-}
-
-// takeBacklog moves the start of the backlog to dst.
-func (c *Conn) takeBacklog(dst []byte) (n int) {
-	for a := &c.ahead; len(a.backlog) > 0 && n < len(dst); {
-		copied := copy(dst[n:], a.backlog[0])
-		n += copied
-		a.backlog[0] = a.backlog[0][copied:]
-		if len(a.backlog[0]) == 0 {
-			a.backlog[0] = nil
-			a.backlog = a.backlog[1:]
-			c.client.Memory.Add(-SmallBuffer)
-		}
-	}
-	return n
 }
 
 // startRejecting passes the buffered requests to a new rejecter, whose writes cannot fail.
 func (c *Conn) startRejecting(cause error) {
 	c.ahead.rejecter = c.protocol.NewRejecter(cause)
-	_, _ = c.ahead.rejecter.Write(c.Input())
-	c.w = c.r
+	_, _ = c.ahead.rejecter.Write(c.in.unparsed())
+	c.in.dropUnparsed()
 }
 
 // dropBacklog passes the requests that have not been parsed to the rejecter.
 func (c *Conn) dropBacklog() {
-	a := &c.ahead
-	if a.rejecter == nil {
+	if !c.ahead.isRejecting() {
 		c.s.recordEviction(&c.occupant, evictedPipeline)
 		c.startRejecting(ErrPipelineTooLong)
 	}
-	for _, chunk := range a.backlog {
-		_, _ = a.rejecter.Write(chunk)
-	}
-	c.client.Memory.Add(-len(a.backlog) * SmallBuffer)
-	a.backlog = nil
+	c.ahead.backlog.moveTo(c.ahead.rejecter)
 	c.stall.start(c.s.Uptime())
 }
 

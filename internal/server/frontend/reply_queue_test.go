@@ -30,9 +30,9 @@ func newQueueingConn(t *testing.T, s *Server) (*Conn, net.Conn) {
 	}
 	c := newConn(s, nc)
 	t.Cleanup(c.close)
-	c.receiver, c.sender = socket.NewReceiver(nc), socket.NewSender(nc)
-	c.buf, c.Workspace, c.last.Requests = make([]byte, 1), new(Workspace), 1
-	if c.receiver == nil || c.sender == nil {
+	c.reader.receiver, c.writer.sender = socket.NewReceiver(nc), socket.NewSender(nc)
+	c.in.buf, c.Workspace, c.exec.last.Requests = make([]byte, 1), new(Workspace), 1
+	if c.reader.receiver == nil || c.writer.sender == nil {
 		testenv.SkipOrFailInCI(t, "this platform does not support TCP_INQ")
 	}
 	return c, client
@@ -49,8 +49,8 @@ func TestQueuedRepliesKeepTheirOrder(t *testing.T) {
 	} {
 		first, _ := newQueueingConn(t, s)
 		c, client := newQueueingConn(t, s)
-		first.writeMu.Lock()
-		first.replyQueue.enqueue(first) // Later replies now wait for this caller to send
+		first.writer.mu.Lock()
+		first.writer.queue.enqueue(&first.writer) // Later replies now wait for this caller to send
 		c.Out = append(c.Out, "1"...)
 		if !c.tryQueueReply() {
 			t.Fatal("the reply was not queued")
@@ -60,7 +60,7 @@ func TestQueuedRepliesKeepTheirOrder(t *testing.T) {
 		for range 1000 {
 			runtime.Gosched() // Give the goroutine a chance to write too early
 		}
-		first.replyQueue.sendQueued()
+		first.writer.queue.sendQueued()
 		if got, err := io.ReadAll(client); err != nil || string(got) != "1"+suffix {
 			t.Errorf("%q, %v, want 1%s", got, err, suffix)
 		}
@@ -73,16 +73,16 @@ func TestStalledSenderDoesNotBlockQueue(t *testing.T) {
 	s := newTestServer()
 	stuck, _ := newQueueingConn(t, s)
 	second, client := newQueueingConn(t, s)
-	queue := stuck.replyQueue
+	queue := stuck.writer.queue
 	for _, c := range []*Conn{stuck, second} {
-		c.writeMu.Lock()
-		c.queuedReply = []byte("1")
-		queue.enqueue(c)
+		c.writer.mu.Lock()
+		c.writer.queuedReply = []byte("1")
+		queue.enqueue(&c.writer)
 	}
 	started := func() bool {
 		queue.mu.Lock()
 		defer queue.mu.Unlock()
-		return queue.head != stuck
+		return queue.head != &stuck.writer
 	}
 	raw, err := stuck.nc.(*net.TCPConn).SyscallConn()
 	if err != nil {
@@ -94,11 +94,11 @@ func TestStalledSenderDoesNotBlockQueue(t *testing.T) {
 			runtime.Gosched()
 		}
 		queue.sendQueued()
-		if !second.writeMu.TryLock() {
+		if !second.writer.mu.TryLock() {
 			t.Error("the reply is blocked by the reply to another client")
 			return true
 		}
-		second.writeMu.Unlock()
+		second.writer.mu.Unlock()
 		return true
 	})
 	if _, readErr := client.Read(make([]byte, 1)); err != nil || readErr != nil {
@@ -129,8 +129,8 @@ func TestNoReplyFollowsPartialWrite(t *testing.T) {
 	c, client := newQueueingConn(t, newTestServer())
 	nc := c.nc.(*net.TCPConn)
 	c.nc = timeoutConn{nc}
-	c.writeMu.Lock()
-	c.writeRemainder([]byte("1"))
+	c.writer.mu.Lock()
+	c.writer.writeAndUnlock([]byte("1"))
 	c.Out = append(c.Out, "2"...)
 	c.Flush()
 	_ = nc.Close()
@@ -144,18 +144,18 @@ type panicConn struct{ net.Conn }
 
 func (panicConn) Write([]byte) (int, error) { panic("no") }
 
-// Closing the connection needs writeMu.
+// Closing the connection needs the write lock.
 func TestPanicInWriteReleasesLock(t *testing.T) {
 	s := newTestServer()
 	c, _ := newQueueingConn(t, s)
 	nc := c.nc
-	c.nc, c.sender, c.Out = panicConn{nc}, nil, append(c.Out, "1"...)
+	c.nc, c.writer.sender, c.Out = panicConn{nc}, nil, append(c.Out, "1"...)
 	func() {
 		defer c.recoverPanic()
 		c.Flush()
 	}()
-	if !c.writeMu.TryLock() {
-		t.Error("writeMu is still locked")
+	if !c.writer.mu.TryLock() {
+		t.Error("the write lock is still locked")
 	}
-	c.writeMu.Unlock()
+	c.writer.mu.Unlock()
 }

@@ -97,7 +97,7 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 			if protocol := newProtocol(c); isAdmitted {
 				go c.Serve(protocol)
 			} else {
-				c.refuse()
+				c.rejectAtLimit()
 			}
 			continue
 		}
@@ -122,17 +122,17 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 func (s *Server) Admit(nc net.Conn) *Conn {
 	c, isAdmitted := s.admitAt("", nc)
 	if !isAdmitted {
-		c.refuse()
+		c.rejectAtLimit()
 		return nil
 	}
 	return c
 }
 
-// refuse closes a connection beyond the limit. A memcached client gets no error line, which libmemcached
+// rejectAtLimit closes a connection beyond the limit. A memcached client gets no error line, which libmemcached
 // would treat as a miss.
-func (c *Conn) refuse() {
+func (c *Conn) rejectAtLimit() {
 	c.s.total.rejected.Add(1)
-	c.s.total.refusedAt.Store(int64(c.s.Uptime()) + 1)
+	c.s.total.rejectedAt.Store(int64(c.s.Uptime()) + 1)
 	if c.LimitNotice != "" && c.nc.SetWriteDeadline(time.Now().Add(drainIdleTime)) == nil {
 		_, _ = io.WriteString(c.nc, c.LimitNotice) // The client notices the close in any case
 	}
@@ -170,29 +170,6 @@ func (s *Server) removeConn(c *Conn) {
 	s.mu.Unlock()
 	s.open.Add(-1)
 	s.active.Done()
-}
-
-func (s *Server) closeIdleConns(stop chan struct{}) {
-	interval := min(max(s.cfg.IdleTimeout/4, 10*time.Millisecond), 10*time.Second)
-	for range wait.Ticks(stop, interval) {
-		oldest := time.Now().Add(-s.cfg.IdleTimeout).UnixNano()
-		s.mu.Lock()
-		for c := range s.conns {
-			idleSince := c.idleSince.Load()
-			switch {
-			case idleSince == 0 || idleSince >= oldest:
-			case !c.writeMu.TryLock(): // The client is still receiving its last reply
-				c.idleSince.CompareAndSwap(idleSince, time.Now().UnixNano())
-			default:
-				if c.idleSince.CompareAndSwap(idleSince, closedForIdle) {
-					s.total.idleKicks.Add(1)
-					c.forceClose() // The connection's goroutine notices when its read fails
-				}
-				c.writeMu.Unlock()
-			}
-		}
-		s.mu.Unlock()
-	}
 }
 
 // Shutdown stops accepting connections and drains the open ones. When ctx ends, it closes the remaining

@@ -31,14 +31,14 @@ const maxInitialAlloc = 1 << 20
 // NewSession starts a session. The caller must close it.
 func (s *Server) NewSession() *Session {
 	sess := &Session{s: s}
-	sess.client.Memory = s.cfg.Memory.NewHolder(account.Client, s.ctx.Done())
+	sess.admission.Memory = s.cfg.Memory.NewHolder(account.Client, s.ctx.Done())
 	return sess
 }
 
 // AllowEviction lets the server call abort until Close, if the client stalls while others wait for memory.
 func (sess *Session) AllowEviction(address string, abort func()) {
 	sess.address = func() string { return address }
-	sess.abort = abort
+	sess.onEvict = abort
 	sess.s.mu.Lock()
 	defer sess.s.mu.Unlock()
 	sess.s.sessions[sess] = struct{}{}
@@ -47,14 +47,14 @@ func (sess *Session) AllowEviction(address string, abort func()) {
 // sessionSender is the admission.Sender of a session's batch.
 type sessionSender Session
 
-func (s *sessionSender) Admission() *admission.Client { return &s.client }
+func (s *sessionSender) Admission() *admission.Client { return &s.admission }
 func (*sessionSender) Host() string                   { return "HTTP" }
 func (*sessionSender) ExpectsReplies() bool           { return true }
 func (*sessionSender) HasClosed() bool                { return false }
 
 // Close releases the session's memory, including the value of its result.
 func (sess *Session) Close() {
-	sess.client.Memory.Add(-int(sess.client.Memory.Held()))
+	sess.admission.Memory.Add(-int(sess.admission.Memory.Held()))
 	sess.s.mu.Lock()
 	defer sess.s.mu.Unlock()
 	delete(sess.s.sessions, sess)
@@ -78,13 +78,13 @@ func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
 		if len(value) == cap(value) {
 			size := min(next, maxLen+1) // The extra byte lets the next read detect EOF or an oversized value
 			next *= 2
-			if !sess.client.Memory.Acquire(ChargedBytes(size), sess.s.cfg.MaxBufferWait) {
+			if !sess.admission.Memory.Acquire(ChargedBytes(size), sess.s.cfg.MaxBufferWait) {
 				sess.s.total.noMemory.Add(1)
 				return nil, sess.countRejection(StoreNoMemory, ErrNoBufferMemory)
 			}
 			larger := make([]byte, len(value), size)
 			copy(larger, value)
-			sess.client.Memory.Add(-ChargedBytes(cap(value)))
+			sess.admission.Memory.Add(-ChargedBytes(cap(value)))
 			value = larger
 		}
 		sess.beginInputWait(sess.s, int64(len(value)))

@@ -1,17 +1,17 @@
 package frontend
 
 import (
-	"crypto/tls"
 	"net"
 
-	"unkai/internal/base/socket"
 	"unkai/internal/datapath/admission"
 )
 
+// A Conn is the sender of its batches (unkai.Batch.Sender). The data path uses the sender to charge its memory,
+// to queue it fairly, and to skip the requests of a client that has left.
 var _ admission.Sender = (*Conn)(nil)
 
 // Admission implements admission.Sender.
-func (c *Conn) Admission() *admission.Client { return &c.client }
+func (c *Conn) Admission() *admission.Client { return &c.admission }
 
 // ExpectsReplies implements unkai.BatchSender.
 func (c *Conn) ExpectsReplies() bool { return !c.HasQuietWrites }
@@ -19,21 +19,8 @@ func (c *Conn) ExpectsReplies() bool { return !c.HasQuietWrites }
 // HasClosed implements unkai.BatchSender. A bulk loader may close its sending side long before its last
 // replies. If it has gone, the next reply reveals that.
 func (c *Conn) HasClosed() bool {
-	hasMoreInput := c.r < c.w || c.w == len(c.buf) || len(c.ahead.backlog) > 0
+	hasMoreInput := !c.in.isEmpty() || c.in.isFull() || !c.ahead.backlog.isEmpty()
 	return c.hasPeerClosed(!hasMoreInput)
-}
-
-func (c *Conn) hasPeerClosed(includesHalfClosed bool) bool {
-	state := socket.CheckPeer(c.plainConn())
-	return state == socket.Closed || (state == socket.HalfClosed && includesHalfClosed)
-}
-
-// plainConn returns the connection below TLS.
-func (c *Conn) plainConn() net.Conn {
-	if t, ok := c.nc.(*tls.Conn); ok {
-		return t.NetConn()
-	}
-	return c.nc
 }
 
 // Host implements unkai.BatchSender.

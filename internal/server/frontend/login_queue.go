@@ -1,0 +1,50 @@
+package frontend
+
+import "container/list"
+
+// loginQueue holds the connections that have not logged in yet, oldest first. At the connection limit, a new
+// client takes the slot of the oldest one. Clients without credentials therefore cannot occupy all slots.
+type loginQueue struct {
+	order    list.List               // Of *Conn
+	elements map[*Conn]*list.Element // The same connections
+}
+
+func (q *loginQueue) add(c *Conn) {
+	if q.elements == nil {
+		q.elements = map[*Conn]*list.Element{}
+	}
+	q.elements[c] = q.order.PushBack(c)
+}
+
+// remove does nothing if c is not in the queue.
+func (q *loginQueue) remove(c *Conn) {
+	if e := q.elements[c]; e != nil {
+		q.order.Remove(e)
+		delete(q.elements, c)
+	}
+}
+
+// trackUnauthenticated adds a new connection to s.unauthenticated if authentication is required.
+// s.mu must be held.
+func (s *Server) trackUnauthenticated(c *Conn) {
+	if s.cfg.Guard == nil || !s.cfg.Guard.AuthRequired() {
+		return
+	}
+	c.awaitingLogin = true
+	s.unauthenticated.add(c)
+}
+
+// evictUnauthenticated frees a connection slot by closing the oldest connection that has not logged
+// in. It returns false if there is none. s.mu must be held.
+func (s *Server) evictUnauthenticated() bool {
+	first := s.unauthenticated.order.Front()
+	if first == nil {
+		return false
+	}
+	c := first.Value.(*Conn)
+	s.unauthenticated.remove(c)
+	delete(s.conns, c)
+	s.total.rejected.Add(1)
+	c.forceClose()
+	return true
+}
