@@ -22,6 +22,7 @@ func (c *Conn) Audit(e api.Event, outcome string) {
 }
 
 // AuthorizeListing returns the prefixes under prefix that the client may read, and audits the decision.
+// ok is false if the client may read none.
 func (c *Conn) AuthorizeListing(prefix []byte, withValues bool) (prefixes [][]byte, ok bool) {
 	outcome := api.OutcomeOK
 	prefixes, ok = c.Grant.ReadablePrefixes(prefix)

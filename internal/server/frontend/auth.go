@@ -10,7 +10,8 @@ import (
 	"unkai/internal/security/auth"
 )
 
-// identity is a client's user and permissions. It is unused if Config.Guard is nil.
+// identity is the part of a Conn that holds its client's user and permissions. It is unused if Config.Guard
+// is nil.
 type identity struct {
 	Client        auth.Client
 	Grant         *access.Grant // Permissions for the current batch; nil allows everything
@@ -44,6 +45,7 @@ func (c *Conn) UpdateGrant() bool {
 	return true
 }
 
+// refreshGrant loads the permissions. A client that has logged in can no longer lose its slot; see loginQueue.
 func (c *Conn) refreshGrant() {
 	c.Grant = c.Client.Grant()
 	if c.awaitingLogin && !c.Client.NeedsLogin() {

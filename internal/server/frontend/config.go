@@ -41,7 +41,7 @@ type Config struct {
 	// FlushAll invalidates all items at the given time in Unix milliseconds; a past time means now.
 	// It returns when the flush is done or durably scheduled. After any error other than
 	// NotAppliedError, the outcome is in doubt.
-	FlushAll func(idleSince int64) error
+	FlushAll func(at int64) error
 	// FlushPrefix, if not nil, is the prefix to which FlushAll is restricted, as clients see it.
 	FlushPrefix []byte
 	// DisableFlushAll rejects flush_all, as memcached -F does.
@@ -51,8 +51,9 @@ type Config struct {
 	// Stats returns the node's lines for a section of the stats command, or false if the section
 	// does not exist.
 	Stats func(section string) ([]Stat, bool)
-	Now   func() int64
-	Log   *slog.Logger
+	// Now returns the time that expiration is checked against, in Unix milliseconds.
+	Now func() int64
+	Log *slog.Logger
 	// Guard authenticates clients. If it is nil, every client may do everything.
 	Guard *auth.Authenticator
 	// OnFailure, if set, is called for each failed operation.

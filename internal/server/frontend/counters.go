@@ -113,7 +113,7 @@ func (t *CommandCounts) RecordResult(op *unkai.Op, res *unkai.Result) {
 // gets and touches count, including those that create a new item in its place.
 func (t *CommandCounts) recordExpiredOrFlushed(res *unkai.Result) {
 	switch {
-	case res.Status != unkai.Miss && !res.Created:
+	case res.Status != unkai.Miss && !res.Created: // The item was live, or the operation failed
 	case res.Flushed:
 		t[GetFlushed]++
 	case res.ExpiryBefore != 0:
@@ -121,9 +121,8 @@ func (t *CommandCounts) recordExpiredOrFlushed(res *unkai.Result) {
 	}
 }
 
-// RecordFailure counts a failed operation. If a full store was the cause, it returns that error. op
-// is nil for flush_all.
-// It also applies NameNodes to res.Err.
+// RecordFailure counts a failed operation, and applies NameNodes to res.Err. If a full store was the
+// cause, it returns that error. op is nil for flush_all.
 func (s *Server) RecordFailure(t *CommandCounts, op *unkai.Op, res *unkai.Result) (full StoreFullError) {
 	if s.cfg.OnFailure != nil && op != nil {
 		s.cfg.OnFailure(op, res)
@@ -170,9 +169,18 @@ func (c *connCounts) addPublishedTo(sum *CommandCounts) {
 	c.publishMu.Unlock()
 }
 
+// serverCounters holds the totals since the server started. Stats describes them.
 type serverCounters struct {
-	commands                                                                        CommandCounts // Of sessions and closed connections; guarded by Server.mu
-	opened, rejected, idleKicks, panics, noMemory, failures, failureCloses, inDoubt atomic.Int64
+	commands CommandCounts // Of sessions and closed connections; guarded by Server.mu
+
+	opened        atomic.Int64
+	rejected      atomic.Int64
+	idleKicks     atomic.Int64
+	panics        atomic.Int64
+	noMemory      atomic.Int64
+	failures      atomic.Int64
+	failureCloses atomic.Int64
+	inDoubt       atomic.Int64
 
 	evictions  [len(evictionCauses)]atomic.Int64
 	rejectedAt atomic.Int64 // Server.Uptime plus 1, when a connection last exceeded the limit
@@ -182,9 +190,9 @@ type serverCounters struct {
 type Stats struct {
 	Commands            map[string]int64 // Keyed by memcached's stat names
 	OpenConnections     int64
-	TotalConnections    int64
-	RejectedConnections int64
-	IdleKicks           int64
+	TotalConnections    int64 // Admitted since the server started
+	RejectedConnections int64 // Rejected at the limit, or closed there because they had not logged in
+	IdleKicks           int64 // Connections closed by Config.IdleTimeout
 	Panics              int64
 	NoMemory            int64 // Requests rejected because the account was exhausted
 	Failures            int64 // Failed operations
@@ -209,11 +217,18 @@ func (s *Server) Stats() Stats {
 	s.mu.Unlock()
 	t := &s.total
 	out := Stats{
-		Commands: make(map[string]int64, numCounts), OpenConnections: conns,
-		TotalConnections: t.opened.Load(), RejectedConnections: t.rejected.Load(), IdleKicks: t.idleKicks.Load(),
-		Panics: t.panics.Load(), NoMemory: t.noMemory.Load(), Failures: t.failures.Load(), FailureCloses: t.failureCloses.Load(), InDoubt: t.inDoubt.Load(),
-		BufferBytes: s.cfg.Memory.Used(),
-		Evictions:   map[string]int64{},
+		Commands:            make(map[string]int64, numCounts),
+		OpenConnections:     conns,
+		TotalConnections:    t.opened.Load(),
+		RejectedConnections: t.rejected.Load(),
+		IdleKicks:           t.idleKicks.Load(),
+		Panics:              t.panics.Load(),
+		NoMemory:            t.noMemory.Load(),
+		Failures:            t.failures.Load(),
+		FailureCloses:       t.failureCloses.Load(),
+		InDoubt:             t.inDoubt.Load(),
+		BufferBytes:         s.cfg.Memory.Used(),
+		Evictions:           map[string]int64{},
 	}
 	for i, cause := range evictionCauses {
 		out.Evictions[cause] = t.evictions[i].Load()

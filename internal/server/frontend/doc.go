@@ -1,6 +1,19 @@
 // Package frontend is the part of the client ports that does not depend on their protocol:
 // connections, limits, buffers, permissions, counters and shutdown.
 //
+// # Terms
+//
+//   - A request is one command of a client. It has any number of operations (unkai.Op), each on one key.
+//   - A batch is the operations of the requests that a connection runs together.
+//   - A client pipelines if it sends a request before it has the previous reply.
+//   - The account (Config.Memory) limits the memory that all clients of the process hold.
+//   - A slot is one of the Config.MaxConns places for a connection.
+//   - To evict a connection is to close it because other clients need its memory or its slot.
+//   - To drain a connection is to close it so that every request that took effect gets its reply.
+//   - A session is the counterpart of a connection for one HTTP request.
+//   - Times that need no wall clock are values of Server.Uptime. Where 0 must mean "unset", they are
+//     stored plus 1.
+//
 // # Request processing
 //
 // Each connection has one goroutine, which repeats these steps:

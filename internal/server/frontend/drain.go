@@ -17,7 +17,7 @@ import (
 //  2. drainTimeout has passed, and the client is not in a transaction.
 //  3. transactionTimeout has passed.
 //
-// In the last two cases, the rest of the pipeline gets errors.
+// In the last two cases the drain is overdue, and the rest of the pipeline gets errors.
 const (
 	// drainIdleTime is how long a client must be idle before its connection closes. It exceeds a round trip,
 	// even between sites.
@@ -25,7 +25,9 @@ const (
 	// finalReadTimeout limits the last check for input before a draining connection closes.
 	finalReadTimeout = 10 * time.Millisecond
 	// pauseTimeout is how long a trickle of input can be one pipeline. redis-rb writes each request separately.
-	pauseTimeout       = 500 * time.Millisecond
+	pauseTimeout = 500 * time.Millisecond
+	// These two leave time for one request of the default timeout within a graceful shutdown.
+	// See docs/decisions/draining.md.
 	drainTimeout       = 2 * time.Second
 	transactionTimeout = 4 * time.Second
 	// deliveryTimeout is how long a shutdown waits for clients that do not read their replies.

@@ -15,7 +15,8 @@ const durationStripes = 32
 // durations holds one histogram for each kind of operation.
 type durations [unkai.Kinds]latency.Histogram
 
-// observeBatch records that each of ops took d. It reports a slow batch unless a lower layer has logged it.
+// observeBatch records that each of ops took d. It passes a slow batch to the slow log (Config.OnDelay),
+// unless a lower layer has logged it.
 func (s *Server) observeBatch(stripe uint32, ops []unkai.Op, results []unkai.Result, d time.Duration) {
 	var counts [unkai.Kinds]int
 	for i := range ops {
@@ -32,6 +33,7 @@ func (s *Server) observeBatch(stripe uint32, ops []unkai.Op, results []unkai.Res
 	}
 }
 
+// observe records n operations that each took d.
 func (s *Server) observe(stripe uint32, kind unkai.Kind, d time.Duration, n int) {
 	s.durations[stripe][kind].Observe(d, n)
 	if kind == unkai.Get {

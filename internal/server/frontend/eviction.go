@@ -10,7 +10,9 @@ import (
 	"unkai/internal/datapath/admission"
 )
 
-// A connection whose client has stalled or left loses its memory and its slot when other clients need them.
+// The server evicts (closes) a connection whose client has stalled or left, when other clients need its memory
+// or its slot. A slot is one of the Config.MaxConns places for a connection. Each "now" in this file is a value
+// of Server.Uptime. See docs/decisions/admission.md.
 
 const (
 	// A client that holds memory is stalled if it sends less than minProgress bytes in stallTime.
@@ -19,37 +21,41 @@ const (
 	// silenceTime is how long a stalled client must transfer nothing before it loses its slot. A slow client
 	// occupies no more of a slot than an idle one.
 	silenceTime = 2 * time.Second
-	// slotSamples is how many connections the server examines before it rejects a new one.
+	// slotSamples is how many connections the server examines before it rejects a new one. Each check is a
+	// system call under Server.mu.
 	slotSamples = 64
 )
 
 // occupant is the part of a connection or session that eviction needs.
 type occupant struct {
-	admission admission.Client
+	admission admission.Client // Holds its memory
 	stall     stallClock
-	address   func() string
-	onEvict   func() // Ends its I/O without blocking
-	isEvicted bool   // Guarded by Server.mu
+	address   func() string // Of its client, for the log
+	onEvict   func()        // Ends its I/O without blocking; called under Server.mu
+	isEvicted bool          // Guarded by Server.mu
 }
 
 func (o *occupant) isStalled(now time.Duration) bool {
-	return !o.isEvicted && o.stall.read(now) >= stallTime
+	return !o.isEvicted && o.stall.elapsed(now) >= stallTime
 }
 
+// isSilent reports whether a stalled client has not even sent or read a trickle.
 func (o *occupant) isSilent(now time.Duration) bool {
 	return o.isStalled(now) && now-time.Duration(o.stall.lastTransfer.Load()) >= silenceTime
 }
 
-// stallClock measures how long a connection has waited for its client.
+// stallClock measures how long a connection has waited for its client. Any goroutine may read the atomic
+// fields. Only the connection uses the others.
 type stallClock struct {
 	since        atomic.Int64  // On the scale of Server.Uptime, plus 1; 0 unless the connection waits
 	lastTransfer atomic.Int64  // On the scale of Server.Uptime; valid while the connection waits
 	waited       time.Duration // For input, since the client last made progress
-	mark         int64         // The bytes read at that time
+	bytesAtReset int64         // The bytes read at that time
 }
 
 func (k *stallClock) start(now time.Duration) { k.resume(now, 0) }
 
+// resume starts the clock at a reading of waited.
 func (k *stallClock) resume(now, waited time.Duration) {
 	k.lastTransfer.Store(int64(now))
 	k.since.Store(int64(now-waited) + 1)
@@ -59,7 +65,8 @@ func (k *stallClock) stop() { k.since.Store(0) }
 
 func (k *stallClock) isRunning() bool { return k.since.Load() != 0 }
 
-func (k *stallClock) read(now time.Duration) time.Duration {
+// elapsed returns 0 if the clock is stopped.
+func (k *stallClock) elapsed(now time.Duration) time.Duration {
 	if since := k.since.Load(); since != 0 {
 		return now - time.Duration(since-1)
 	}
@@ -68,10 +75,11 @@ func (k *stallClock) read(now time.Duration) time.Duration {
 
 // beginInputWait starts the clock if the connection holds memory. A trickle of input does not reset it.
 func (o *occupant) beginInputWait(s *Server, bytesRead int64) {
-	k, holdsMemory := &o.stall, o.admission.Memory.Held() > 0
-	if !holdsMemory || bytesRead-k.mark >= minProgress {
+	k := &o.stall
+	holdsMemory := o.admission.Memory.Held() > 0
+	if !holdsMemory || bytesRead-k.bytesAtReset >= minProgress {
 		k.waited = 0
-		k.mark = bytesRead
+		k.bytesAtReset = bytesRead
 	}
 	if holdsMemory {
 		k.resume(s.Uptime(), k.waited)
@@ -80,9 +88,10 @@ func (o *occupant) beginInputWait(s *Server, bytesRead int64) {
 	}
 }
 
+// endInputWait stops the clock, and keeps its reading for the next wait.
 func (o *occupant) endInputWait(s *Server) {
 	if k := &o.stall; k.isRunning() {
-		k.waited = k.read(s.Uptime())
+		k.waited = k.elapsed(s.Uptime())
 		k.stop()
 	}
 }
@@ -97,7 +106,8 @@ func (s *Server) reclaimMemory() {
 		bytes int64
 	}
 	var stalled []holding
-	now, excess := s.Uptime(), -s.cfg.Memory.Size()/4
+	now := s.Uptime()
+	excess := -s.cfg.Memory.Size() / 4 // What the stalled connections hold beyond a quarter of the account
 	check := func(o *occupant) {
 		if bytes := o.admission.Memory.Held(); bytes > 0 && o.isStalled(now) {
 			stalled = append(stalled, holding{o, bytes})
@@ -123,13 +133,14 @@ func (s *Server) reclaimMemory() {
 func (s *Server) reclaimSlot() bool {
 	samples := 0
 	for c := range s.conns { // From a random start
-		switch samples++; {
+		samples++
+		switch {
 		case samples > slotSamples:
 			return false
 		case c.isSilent(s.Uptime()):
 			s.evict(&c.occupant, evictedStalled)
 			return true
-		case !c.isEvicted && c.hasPeerClosed(c.admission.IsQueued.Load()):
+		case !c.isEvicted && c.hasPeerClosed(c.admission.IsQueued.Load()): // A half-closed client may still read
 			s.evict(&c.occupant, evictedClosed)
 			return true
 		}
@@ -141,9 +152,9 @@ func (s *Server) reclaimSlot() bool {
 type evictionCause int
 
 const (
-	evictedStalled evictionCause = iota
-	evictedClosed
-	evictedPipeline
+	evictedStalled  evictionCause = iota // The client stopped reading or sending
+	evictedClosed                        // The client left before its reply
+	evictedPipeline                      // The client sent too much without reading; see read_ahead.go
 )
 
 var evictionCauses = [...]string{"stalled", "closed", "pipeline"}
@@ -167,7 +178,7 @@ func (c *Conn) giveUpSlot() {
 
 func (s *Server) recordEviction(o *occupant, cause evictionCause) {
 	s.total.evictions[cause].Add(1)
-	if suppressed, ok := s.warnings.Allow(evictionCauses[cause], time.Minute); ok {
+	if suppressed, ok := s.logLimiter.Allow(evictionCauses[cause], time.Minute); ok {
 		s.cfg.Log.Warn("evicted a client connection", "client", o.address(), "cause", evictionCauses[cause],
 			"bytes", o.admission.Memory.Held(), "times", suppressed+1,
 			"hint", "check that client: it stopped reading or sending (stalled), gave up early (closed), or sent too much without reading (pipeline)")

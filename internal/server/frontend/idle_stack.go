@@ -10,12 +10,15 @@ import (
 // its next request on a new goroutine.
 
 const (
+	// manyConns is the number of connections above which stacks are freed. It equals the default of
+	// --max-connections.
 	manyConns = 1024
 	// A connection is rarely used during the first rareReads reads of each rareInterval.
 	rareReads    = 4
 	rareInterval = 10 * time.Second
 )
 
+// errNewGoroutine ends the read loop, so that Conn.run can start it again.
 var errNewGoroutine = errors.New("the connection continues on a new goroutine")
 
 // readCount counts the reads of a connection in the current rareInterval.

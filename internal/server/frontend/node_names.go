@@ -33,7 +33,8 @@ func (s *Server) NameNodes(err error) error {
 // ReplaceNodeIDs formats each ID that follows the word "node" and has no address after it. It works on
 // text, because errors cross the network as text.
 func ReplaceNodeIDs(text string, format func(unkai.NodeID) string) string {
-	const word, idLen = "node ", 16
+	const word = "node "
+	const idLen = 16 // Hexadecimal digits
 	parts := strings.Split(text, word)
 	for i, part := range parts {
 		if i == 0 || len(part) < idLen || strings.HasPrefix(part[idLen:], " (") {

@@ -5,8 +5,10 @@ import (
 	"slices"
 )
 
-// RecentLocks holds the hashes of the last keys that a connection tried to create with add or SET NX.
-// Without them, the release of a lock would look like the end of a run of deletes.
+// RecentLocks holds the hashes of the last keys that a connection tried to create with add or SET NX, newest
+// first. Clients use such keys as locks. Consecutive deletes of a pipeline run concurrently, but the delete
+// that releases a lock must wait for the earlier ones, so a protocol must recognize it. A hash collision only
+// causes a needless wait. docs/CONSISTENCY.md states the rule, and the number of keys.
 type RecentLocks [4]uint32
 
 var lockSeed = maphash.MakeSeed()

@@ -9,9 +9,13 @@ import (
 	"unkai/internal/api"
 )
 
+// A refusal is the error reply to a request that Redis would serve but Unkai does not. Many libraries hide
+// that error, so the server counts and logs refusals, each with a remedy for the operator.
+
 const (
 	// maxRefusals limits the metric labels and log lines, because clients choose the names of commands.
-	maxRefusals        = 100
+	maxRefusals = 100
+	// refusalLogInterval is the minimum time between two log entries for one command and reason.
 	refusalLogInterval = 10 * time.Minute
 	// OtherCommand replaces the name of a refused command that is not recorded.
 	OtherCommand = "other"
@@ -20,13 +24,13 @@ const (
 // refusalCounts counts refused requests. The zero value is empty.
 type refusalCounts struct {
 	mu      sync.Mutex
-	entries []refusalEntry
+	entries []refusalEntry // One for each command and reason; guarded by mu
 }
 
 type refusalEntry struct {
 	api.Refusal
-	latest time.Time
-	logged time.Time
+	latest time.Time // Of the latest refusal
+	logged time.Time // Of the latest log entry
 }
 
 // findEntry creates the entry if needed. The caller must hold r.mu.
@@ -42,7 +46,7 @@ func (r *refusalCounts) findEntry(command, reason string) *refusalEntry {
 	return &r.entries[len(r.entries)-1]
 }
 
-// RecordRefusal reports a refused request to the operator, because many libraries hide the error.
+// RecordRefusal reports a refused request to the operator.
 func (c *Conn) RecordRefusal(command, reason, remedy string) {
 	r := &c.s.refusals
 	r.mu.Lock()

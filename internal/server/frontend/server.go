@@ -21,15 +21,15 @@ import (
 // Server holds the state that all client ports of a process share. Use New.
 type Server struct {
 	cfg           Config
-	ctx           context.Context
+	ctx           context.Context // Ends when the shutdown starts
 	cancel        context.CancelFunc
 	started       time.Time
-	buffers       sync.Pool     // Of *[]byte
+	buffers       sync.Pool     // Of *[]byte, each with SmallBuffer bytes
 	workspaces    atomic.Uint32 // The number created so far
 	replyQueues   []replyQueue
-	open          atomic.Int64
+	open          atomic.Int64 // Admitted connections whose goroutines have not ended
 	total         serverCounters
-	countsAtReset CommandCounts // Guarded by mu
+	countsAtReset CommandCounts // What Stats subtracts since ResetStats; guarded by mu
 
 	Detail    DetailStats
 	durations [durationStripes]durations
@@ -39,15 +39,15 @@ type Server struct {
 
 	largeCollection largeCollection
 
-	warnings loglimit.Limiter
+	logLimiter loglimit.Limiter // For warnings that many clients can cause at once
 
-	mu              sync.Mutex
+	mu              sync.Mutex // Guards the fields below
 	conns           map[*Conn]struct{}
 	sessions        map[*Session]struct{} // Those that can be evicted
 	unauthenticated loginQueue            // Subset of conns, if authentication is required
 	evicted         int                   // Members of conns that have lost their slots
-	closing         bool
-	active          sync.WaitGroup
+	closing         bool                  // Shutdown has started
+	active          sync.WaitGroup        // Counts calls of Serve, connections, and the running operations of sessions
 	listeners       []net.Listener
 }
 
@@ -94,7 +94,8 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 		if err == nil {
 			backoff.Reset()
 			c, isAdmitted := s.admitAt(port, nc)
-			if protocol := newProtocol(c); isAdmitted {
+			protocol := newProtocol(c) // It sets the LimitNotice that a rejected client gets
+			if isAdmitted {
 				go c.Serve(protocol)
 			} else {
 				c.rejectAtLimit()
@@ -140,11 +141,12 @@ func (c *Conn) rejectAtLimit() {
 	c.s.LogWarning(c.nc, "rejected a connection at the connection limit", "open", c.s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
 }
 
+// admitAt registers a connection of the listener with the given address, if it finds a slot.
 func (s *Server) admitAt(port string, nc net.Conn) (c *Conn, isAdmitted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c = newConn(s, nc)
-	if len(s.conns)-s.evicted >= s.cfg.MaxConns && !s.reclaimSlot() && !s.evictUnauthenticated() {
+	if !s.findSlot() {
 		return c, false
 	}
 	c.port = port
@@ -157,6 +159,14 @@ func (s *Server) admitAt(port string, nc net.Conn) (c *Conn, isAdmitted bool) {
 		c.StartDrain()
 	}
 	return c, true
+}
+
+// findSlot reports whether a new connection fits. At the limit, it tries to evict another one. s.mu must be held.
+func (s *Server) findSlot() bool {
+	if len(s.conns)-s.evicted < s.cfg.MaxConns {
+		return true
+	}
+	return s.reclaimSlot() || s.evictUnauthenticated()
 }
 
 func (s *Server) removeConn(c *Conn) {
@@ -192,7 +202,10 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 	done := make(chan struct{})
-	go func() { s.active.Wait(); close(done) }()
+	go func() {
+		s.active.Wait()
+		close(done)
+	}()
 	if s.awaitDrains(ctx, done) {
 		return err
 	}
@@ -216,7 +229,8 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return errors.Join(err, fmt.Errorf("%d connections did not close because their operations hang", n))
 }
 
-// awaitDrains reports whether done is closed before ctx ends.
+// awaitDrains reports whether done is closed before ctx ends. After deliveryTimeout, it no longer waits for
+// clients that do not read.
 func (s *Server) awaitDrains(ctx context.Context, done <-chan struct{}) bool {
 	for delay := deliveryTimeout; ; delay = drainIdleTime {
 		select {
@@ -258,7 +272,7 @@ func (s *Server) beginRequest() bool {
 
 // LogWarning logs a message at most once per minute, for events that many clients can cause at once.
 func (s *Server) LogWarning(client net.Conn, msg string, args ...any) {
-	if suppressed, ok := s.warnings.Allow(msg, time.Minute); ok {
+	if suppressed, ok := s.logLimiter.Allow(msg, time.Minute); ok {
 		s.cfg.Log.Warn(msg, append(args, "client", client.RemoteAddr(), "times", suppressed+1)...)
 	}
 }

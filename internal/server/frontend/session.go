@@ -13,9 +13,9 @@ import (
 // Session runs one operation for a client without a Conn, as in HTTP. It shares the server's
 // limits and counters, and Shutdown waits for it. It is not safe for concurrent use.
 type Session struct {
-	s     *Server
-	batch unkai.Batch
-	occupant
+	s        *Server
+	batch    unkai.Batch
+	occupant // Holds its memory, and lets the server close it if its client stalls
 }
 
 // Errors with which a session rejects a request.
@@ -69,15 +69,15 @@ func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
 	if length > int64(limit) {
 		return nil, sess.countRejection(StoreTooLarge, ErrTooLarge)
 	}
-	maxLen, next := int(length), maxInitialAlloc
+	maxLen, nextSize := int(length), maxInitialAlloc
 	if length < 0 {
-		maxLen, next = limit, SmallBuffer
+		maxLen, nextSize = limit, SmallBuffer
 	}
 	var value []byte
 	for {
 		if len(value) == cap(value) {
-			size := min(next, maxLen+1) // The extra byte lets the next read detect EOF or an oversized value
-			next *= 2
+			size := min(nextSize, maxLen+1) // The extra byte lets the next read detect EOF or an oversized value
+			nextSize *= 2
 			if !sess.admission.Memory.Acquire(ChargedBytes(size), sess.s.cfg.MaxBufferWait) {
 				sess.s.total.noMemory.Add(1)
 				return nil, sess.countRejection(StoreNoMemory, ErrNoBufferMemory)
@@ -122,8 +122,9 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 	defer s.active.Done()
 	*sess.batch.Add() = *op
 	sess.batch.Sender = (*sessionSender)(sess)
-	done, start := make(chan struct{}), s.Uptime()
-	go func() { // A handler panic must end the process even if the caller recovers; see recoverPanic
+	done := make(chan struct{})
+	start := s.Uptime()
+	go func() { // A handler panic must end the process even if the caller recovers; see Conn.recoverPanic
 		s.cfg.Handler.Do(&sess.batch)
 		close(done)
 	}()

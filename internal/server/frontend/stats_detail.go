@@ -26,7 +26,7 @@ type DetailStats struct {
 	Enabled atomic.Bool
 
 	mu       sync.Mutex
-	prefixes map[string]*prefixCounts
+	prefixes map[string]*prefixCounts // Keyed by the prefix without its delimiter; guarded by mu
 }
 
 // record counts one operation. The caller checks Enabled first.

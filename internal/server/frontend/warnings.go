@@ -8,6 +8,9 @@ import (
 	"unkai/internal/api"
 )
 
+// This file reports problems of client applications to the operator: connections that were rejected at the
+// limit, Redis collections near the size limit, and refused Redis commands (see refusals.go).
+
 const (
 	// nearLimitPercent is the share of the maximum value size from which a collection causes a warning.
 	nearLimitPercent = 75
@@ -17,9 +20,9 @@ const (
 
 // largeCollection is the last collection that a command has left near the size limit.
 type largeCollection struct {
-	mu        sync.Mutex
-	key       string // Empty if there is none
-	percent   int
+	mu        sync.Mutex // Guards the fields below
+	key       string     // Empty if there is none
+	percent   int        // Its size, relative to the limit
 	changedAt time.Time
 }
 
@@ -31,12 +34,13 @@ func (s *Server) RecordCollectionSize(key []byte, oldSize, size, limit int) {
 	l := &s.largeCollection
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch percent := 100 * size / limit; {
+	percent := 100 * size / limit
+	switch {
 	case percent >= nearLimitPercent:
 		l.key = string(key)
 		l.percent = percent
 		l.changedAt = time.Now()
-	case l.key == string(key):
+	case l.key == string(key): // The collection has shrunk
 		l.key = ""
 	}
 }
