@@ -16,12 +16,12 @@ import (
 
 // Listener accepts connections on every local address of a host name.
 type Listener struct {
-	sockets     []*net.TCPListener
-	conns       chan acceptResult
+	sockets     []*net.TCPListener // One for each address; never empty
+	conns       chan acceptResult  // From the accept loops to Accept
 	acceptLoops sync.WaitGroup
-	pacer       atomic.Pointer[Pacer]
+	pacer       atomic.Pointer[Pacer] // nil until SetPacer
 
-	mu      sync.Mutex
+	mu      sync.Mutex // Guards paused and changed, and the closing of closed
 	paused  bool
 	changed chan struct{} // Closed and replaced when paused changes
 	closed  chan struct{}
@@ -99,6 +99,8 @@ func Lookup(ctx context.Context, address string) (addrs []string) {
 	return addrs
 }
 
+// maxBindAttempts limits the search for a port, which another process can take between its release and the
+// second bind, or can hold on another of the hosts.
 const maxBindAttempts = 100
 
 // bindSamePort listens on the same port on all local hosts. Port 0 picks one that is free on all.
@@ -149,7 +151,8 @@ func bindEachHost(hosts []string, port int) ([]*net.TCPListener, error) {
 		if firstErr == nil {
 			firstErr = err
 		}
-		if !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.EAFNOSUPPORT) {
+		isUnusableHere := errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EAFNOSUPPORT)
+		if !isUnusableHere {
 			for _, l := range sockets {
 				_ = l.Close()
 			}

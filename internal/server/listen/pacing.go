@@ -36,15 +36,15 @@ func SetPacer(l net.Listener, p Pacer) {
 	}
 }
 
-// acceptQueue sets the length of one socket's accept queue.
+// acceptQueue sets the length (the backlog) of one socket's accept queue. Only the socket's accept loop uses it.
 type acceptQueue struct {
 	listener   *Listener
 	socket     *net.TCPListener
 	queueTime  func(*net.TCPConn) time.Duration // See readQueueTime
-	isShort    bool
-	lateChecks int
-	checkedAt  time.Time
-	accepted   int // Since checkedAt
+	isShort    bool                             // The backlog is reduced, until the socket's deadline passes
+	lateChecks int                              // Consecutive checks whose connection had waited for maxAcceptWait
+	checkedAt  time.Time                        // Of the latest check
+	accepted   int                              // Since checkedAt
 }
 
 // accept returns the next connection, and the time to wait before another.
@@ -83,7 +83,9 @@ func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
 	q.checkedAt = time.Now()
 	q.accepted = 0
 	waited := q.queueTime(conn)
-	if q.lateChecks++; waited < maxAcceptWait {
+	if waited >= maxAcceptWait {
+		q.lateChecks++
+	} else {
 		q.lateChecks = 0
 	}
 	isStillFull := q.isShort && waited >= waitCheckInterval
@@ -93,12 +95,17 @@ func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
 	return q.setBacklog(backlog, q.checkedAt.Add(shortBacklogTime))
 }
 
+// setBacklog sets the length of the queue until a time, which is zero for the normal length. The socket's
+// deadline serves as the timer: accept restores the normal length when it passes.
 func (q *acceptQueue) setBacklog(n int, until time.Time) error {
 	q.listener.mu.Lock()
 	defer q.listener.mu.Unlock()
 	q.isShort = !until.IsZero()
-	if err := q.socket.SetDeadline(until); err != nil || q.listener.paused { // Listen would resume it
+	if err := q.socket.SetDeadline(until); err != nil {
 		return err
+	}
+	if q.listener.paused { // Listen would resume it
+		return nil
 	}
 	return controlSocket(q.socket, func(fd int) error { return unix.Listen(fd, n) })
 }
