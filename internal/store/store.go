@@ -372,6 +372,14 @@ type Stats struct {
 	IsDiskBound    bool          // Whether operations mostly wait for the disk
 }
 
+// SetCounts sets Items, Tombstones, Promises and Bytes.
+func (s *Stats) SetCounts(c Counts) {
+	s.Items = c.Items
+	s.Tombstones = c.Tombstones
+	s.Promises = c.Promises
+	s.Bytes = c.Bytes
+}
+
 // AccessTimeOf returns the last access time that op sets on its key, or NoAccess.
 func AccessTimeOf(op *unkai.Op, now int64) AccessTime {
 	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch && op.Kind != command.Run {

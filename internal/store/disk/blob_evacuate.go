@@ -86,7 +86,9 @@ func (r *reclaimer) evacuateBlobFile(id uint64, replaceCorrupt bool) (remains bo
 		}
 		return r.commits.runExclusive(func() error {
 			skipped, err := r.copyRecords(keys, id, replaceCorrupt)
-			remains, keys, size = remains || skipped, keys[:0], 0
+			remains = remains || skipped
+			keys = keys[:0]
+			size = 0
 			return err
 		})
 	}
@@ -99,12 +101,15 @@ func (r *reclaimer) evacuateBlobFile(id uint64, replaceCorrupt bool) (remains bo
 			continue
 		}
 		// This read also loads the block, so that copyRecords blocks the writers only briefly.
-		if _, _, err := value.Value(nil); err != nil && (!replaceCorrupt || !errors.Is(err, pebblefs.ErrBlobCorrupt)) {
+		_, _, err := value.Value(nil)
+		getsPlaceholder := replaceCorrupt && errors.Is(err, pebblefs.ErrBlobCorrupt)
+		if err != nil && !getsPlaceholder {
 			remains = true
 			continue
 		}
 		keys = append(keys, bytes.Clone(it.Key()))
-		if size += value.Len(); size >= evacuateBatchBytes {
+		size += value.Len()
+		if size >= evacuateBatchBytes {
 			if err := copyBatch(); err != nil {
 				return true, err
 			}
@@ -158,7 +163,8 @@ func (r *reclaimer) copyRecords(keys [][]byte, id uint64, replaceCorrupt bool) (
 func encodePlaceholder(pebbleKey []byte, encodedLen int) []byte {
 	_, key, _ := splitRecordKey(pebbleKey)
 	r := store.Record{Ballot: 1, Promise: 1}
-	r.Item.CAS, r.Item.Value = 1, make([]byte, guessPayloadLen(encodedLen))
+	r.Item.CAS = 1
+	r.Item.Value = make([]byte, guessPayloadLen(encodedLen))
 	raw := store.AppendRecord(nil, key, &r)
 	raw[len(raw)-1] ^= 0xff // The checksum is the last field
 	return raw

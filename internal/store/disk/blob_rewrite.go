@@ -61,13 +61,17 @@ func (r *blobRewriter) limitPause(d time.Duration) {
 	}
 }
 
-func (r *blobRewriter) onBegin(info pebble.BlobFileRewriteInfo) { r.input, r.output = info.Input, nil }
+func (r *blobRewriter) onBegin(info pebble.BlobFileRewriteInfo) {
+	r.input = info.Input
+	r.output = nil
+}
 
 // createOutput is the first step of a rewrite, and the last at which it can fail safely with an
 // unreadable input. Pebble holds no lock here.
 func (r *blobRewriter) createOutput(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	fs := r.db.guard
-	if err := pebblefs.VerifyBlobFile(fs, fs.PathJoin(fs.Dir, pebblefmt.BlobName(uint64(r.input.DiskFileNum)))); err != nil {
+	inputPath := fs.PathJoin(fs.Dir, pebblefmt.BlobName(uint64(r.input.DiskFileNum)))
+	if err := pebblefs.VerifyBlobFile(fs, inputPath); err != nil {
 		return nil, err
 	}
 	f, err := fs.Create(name, c)
@@ -103,7 +107,8 @@ func (r *blobRewriter) onEnd(info pebble.BlobFileRewriteInfo) {
 		_ = r.output.Close()
 		_ = d.guard.Remove(r.output.name) // Otherwise Pebble removes it at the next Open
 	}
-	if r.pause = min(max(2*r.pause, minRewritePause), maxRewritePause); pebblefs.IsDiskFull(err) {
+	r.pause = min(max(2*r.pause, minRewritePause), maxRewritePause)
+	if pebblefs.IsDiskFull(err) {
 		r.pause = minRewritePause
 	}
 	r.pausedUntil.Store(new(time.Now().Add(r.pause)))

@@ -26,6 +26,11 @@ func newBucketTable(n int) *bucketTable {
 	}
 }
 
+// hasMetadata reports whether a bucket has a minimum ballot or a watermark.
+func (t *bucketTable) hasMetadata(b unkai.Bucket) bool {
+	return t.minBallots[b].Load() != 0 || t.watermarks[b].Load() != nil
+}
+
 // A stored watermark is an 8-byte counter and a 2-byte seat, followed by a checksum. A store
 // without always-writable keys has none.
 const watermarkSize = 8 + 2
@@ -80,7 +85,8 @@ func (t *bucketTable) publishMinBallot(b unkai.Bucket, at unkai.Ballot) {
 func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
 	err := e.commits.runExclusive(func() error {
 		key := minBallotKey(b)
-		if err := e.commits.commitKey(key, encodeNumbers(nil, key, max(e.buckets.minBallots[b].Load(), uint64(at)))); err != nil {
+		raised := max(e.buckets.minBallots[b].Load(), uint64(at))
+		if err := e.commits.commitKey(key, encodeNumbers(nil, key, raised)); err != nil {
 			return err
 		}
 		if err := e.commits.forceSync(); err != nil {

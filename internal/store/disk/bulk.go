@@ -40,7 +40,10 @@ func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, 
 }
 
 func isOrdered(a, b *store.Entry) bool {
-	return a.Hash < b.Hash || a.Hash == b.Hash && bytes.Compare(a.Key, b.Key) < 0
+	if a.Hash != b.Hash {
+		return a.Hash < b.Hash
+	}
+	return bytes.Compare(a.Key, b.Key) < 0
 }
 
 // keyProbe is what a runBuilder last observed of a key. It may be stale once the shard is unlocked.
@@ -146,7 +149,8 @@ func (rb *runBuilder) probeMemory() {
 				continue
 			}
 			probe.version = s.versions[versionSlot(probe.mixed)]
-			if _, p := s.findPending(keyID{probe.mixed, gen, rb.bucket}, entry.Key); p != nil || rb.e.mem.runs.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
+			_, pending := s.findPending(keyID{probe.mixed, gen, rb.bucket}, entry.Key)
+			if pending != nil || rb.e.mem.runs.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
 				probe.outcome = outcomeSkipped
 			}
 		}
@@ -223,14 +227,20 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 }
 
 func (rb *runBuilder) encodeRun() *sortedRun {
-	size, n, maySplit := 0, 0, rb.e.mayExtendRecords()
+	maySplit := rb.e.mayExtendRecords()
+	size, n := 0, 0
 	for i := range rb.entries {
 		if entry := &rb.entries[i]; rb.probes[i].outcome == outcomeAbsent {
 			size += len(entry.Key) + store.MaxHeaderLen + entry.Record.Len()
 			n++
 		}
 	}
-	r := &sortedRun{bucket: rb.bucket, entries: make([]runEntry, 0, n), data: make([]byte, 0, size), found: termSet{indexer: rb.e.indexer.Load()}}
+	r := &sortedRun{
+		bucket:  rb.bucket,
+		entries: make([]runEntry, 0, n),
+		data:    make([]byte, 0, size),
+		terms:   termSet{indexer: rb.e.indexer.Load()},
+	}
 	for i := range rb.entries {
 		entry := &rb.entries[i]
 		if rb.probes[i].outcome != outcomeAbsent {
@@ -241,7 +251,7 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 		x.record = uint32(len(r.data))
 		r.data = appendStored(r.data, entry.Key, &entry.Record, store.Extension{}, maySplit)
 		x.end = uint32(len(r.data))
-		r.found.addRecord(entry.Hash, entry.Key, &entry.Record, true)
+		r.terms.addRecord(entry.Hash, entry.Key, &entry.Record, true)
 		r.grows = r.grows || entry.Record.Kind() != store.KindTombstone
 		r.entries = append(r.entries, x)
 	}
@@ -250,8 +260,19 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 
 // canApplyRun reports whether the engine accepts r now. The caller holds the locks of r's shards.
 func (e *Engine) canApplyRun(r *sortedRun) bool {
-	return e.health.checkOpen() == nil && r.found.indexer == e.indexer.Load() && e.buckets.dropGates[r.bucket].Load() == nil && e.mem.pendingBytes.Load() < e.space.pendingLimit() &&
-		e.space.admitAny() == nil && (!r.grows || e.space.admitValue(true) == nil)
+	if e.health.checkOpen() != nil {
+		return false
+	}
+	hasCurrentTerms := r.terms.indexer == e.indexer.Load()
+	isDropping := e.buckets.dropGates[r.bucket].Load() != nil
+	isBusy := e.mem.pendingBytes.Load() >= e.space.pendingLimit()
+	if !hasCurrentTerms || isDropping || isBusy {
+		return false
+	}
+	if e.space.admitAny() != nil {
+		return false
+	}
+	return !r.grows || e.space.admitValue(true) == nil
 }
 
 // removeChanged removes from r the keys that may have been written since they were probed, and
@@ -284,7 +305,7 @@ func (rb *runBuilder) markApplied(r *sortedRun) {
 		s.takenCounts.Add(c) // The run carries these counts into its commit group
 		r.counts.Add(c)
 	}
-	rb.e.bumpTermVersions(r.found.entries)
-	r.weight = int64(len(r.data) + len(r.entries)*runEntrySize + len(r.found.entries)*termKeySize)
+	rb.e.bumpTermVersions(r.terms.entries)
+	r.weight = int64(len(r.data) + len(r.entries)*runEntrySize + len(r.terms.entries)*termKeySize)
 	rb.e.mem.pendingBytes.Add(r.weight)
 }

@@ -237,7 +237,8 @@ func (ent cacheEntry) writeRecord(id keyID, key, record []byte, meta entryMeta, 
 	binary.LittleEndian.PutUint32(ent[28:], meta.lastAccess)
 	binary.LittleEndian.PutUint32(ent[32:], uint32(meta.payloadLen))
 	binary.LittleEndian.PutUint16(ent[36:], uint16(id.bucket))
-	ent[38], ent[39] = byte(len(key)), byte(meta.kind)<<6
+	ent[38] = byte(len(key))
+	ent[39] = byte(meta.kind) << 6
 	ent.setFlag(flagFetched, meta.fetched)
 	copy(ent[entryHeaderSize:], key)
 	copy(ent[entryHeaderSize+len(key):], record)
@@ -281,7 +282,8 @@ func (c *cache) allocEntry(size int) int {
 func (c *cache) advanceTail(size int) int {
 	off := c.tail
 	c.used += size
-	if c.tail += size; c.tail == len(c.ring) {
+	c.tail += size
+	if c.tail == len(c.ring) {
 		c.tail = 0
 	}
 	return off
@@ -295,7 +297,8 @@ func (c *cache) evictHead(secondChance bool) bool {
 	size := ent.size()
 	isPadding := binary.LittleEndian.Uint32(ent)&entryPaddingBit != 0
 	c.used -= size
-	if c.head += size; c.head == len(c.ring) {
+	c.head += size
+	if c.head == len(c.ring) {
 		c.head = 0
 	}
 	if isPadding || ent.hasFlag(flagDead) {

@@ -79,7 +79,8 @@ type exclusiveOp struct {
 type writeList struct{ first, last *store.Write }
 
 func (l *writeList) pushWrite(w *store.Write) {
-	if w.Next = nil; l.last == nil {
+	w.Next = nil
+	if l.last == nil {
 		l.first = w
 	} else {
 		l.last.Next = w
@@ -140,8 +141,10 @@ func (c *committer) commitPending() bool {
 	// Take the barriers and ops before the writes, so that the groups include every write that
 	// precedes them.
 	c.mu.Lock()
-	barriers, ops := c.barriers.first, c.exclusiveOps
-	c.barriers, c.exclusiveOps, c.inFlightBarriers = writeList{}, nil, barriers
+	barriers := c.barriers.takeWrites()
+	c.inFlightBarriers = barriers
+	ops := c.exclusiveOps
+	c.exclusiveOps = nil
 	mustForceSync := c.mustForceSync
 	c.mustForceSync = false
 	c.mu.Unlock()
@@ -151,7 +154,7 @@ func (c *committer) commitPending() bool {
 	if dirtyShards == 0 && !hasRuns && barriers == nil && len(ops) == 0 {
 		return false
 	}
-	for ; dirtyShards != 0 || hasRuns; hasRuns = false {
+	for dirtyShards != 0 || hasRuns {
 		c.space.throttleCommit(c.health.failedCh)
 		taken, eagerWrites := c.takeShards(dirtyShards)
 		if err := c.writeGroup(taken, eagerWrites); err != nil {
@@ -159,6 +162,7 @@ func (c *committer) commitPending() bool {
 			return false
 		}
 		dirtyShards &^= taken
+		hasRuns = false // The first group has taken them
 	}
 	if mustForceSync && c.forceSync() != nil {
 		return false
@@ -291,7 +295,8 @@ func (c *committer) finishShards(mask uint64) {
 		s.mu.Lock()
 		w, weight := s.finishCommit(c.buckets.gens)
 		s.mu.Unlock()
-		if left := c.mem.pendingBytes.Add(-weight); invariants.Enabled && left < 0 {
+		left := c.mem.pendingBytes.Add(-weight)
+		if invariants.Enabled && left < 0 {
 			invariants.Fail("the pending writes weigh %d bytes", left)
 		}
 		completeWrites(w, nil)
@@ -317,12 +322,14 @@ func (c *committer) sortGroup(mask uint64) []sortedEntry {
 		entries := c.mem.shards[s].inFlightBuffer().entries
 		for i := range entries {
 			if entry := &entries[i]; !entry.dead { // Do not copy the entry: Get updates its access fields concurrently
-				all = append(all, sortedEntry{uint64(entry.bucket)<<48 | entry.hash>>16, uint32(s), uint32(i)})
+				sortKey := uint64(entry.bucket)<<48 | entry.hash>>16
+				all = append(all, sortedEntry{sortKey: sortKey, shard: uint32(s), entry: uint32(i)})
 			}
 		}
 	}
 	slices.SortFunc(all, func(a, b sortedEntry) int { return cmp.Compare(a.sortKey, b.sortKey) })
-	if c.sortBuf = nil; cap(all) <= maxRetainedSortEntries {
+	c.sortBuf = nil
+	if cap(all) <= maxRetainedSortEntries {
 		c.sortBuf = all
 	}
 	return all
@@ -498,7 +505,8 @@ func (c *committer) abortWrites(cause error) {
 		s := &c.mem.shards[i]
 		s.mu.Lock()
 		// Each list is taken only once, here or by the committer.
-		inFlight, queued := s.inFlightBuffer().takeWrites(), s.activeBuffer().takeWrites()
+		inFlight := s.inFlightBuffer().takeWrites()
+		queued := s.activeBuffer().takeWrites()
 		s.mu.Unlock()
 		completeWrites(inFlight, cause)
 		completeWrites(queued, cause)
@@ -507,8 +515,9 @@ func (c *committer) abortWrites(cause error) {
 		r.completion.finishRun(cause)
 	}
 	c.mu.Lock()
-	queuedBarriers, inFlightBarriers := c.barriers.first, c.inFlightBarriers
-	c.barriers, c.inFlightBarriers = writeList{}, nil
+	queuedBarriers := c.barriers.takeWrites()
+	inFlightBarriers := c.inFlightBarriers
+	c.inFlightBarriers = nil
 	c.mu.Unlock()
 	completeWrites(queuedBarriers, cause)
 	completeWrites(inFlightBarriers, cause)

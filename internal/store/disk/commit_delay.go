@@ -93,9 +93,13 @@ func (c *commitDelay) awaitWriters() {
 	c.awaitPending(last.queued+expected, limit)
 	// Independent writes arrive as fast during the delay as during the commit.
 	arrived := c.pending.Load() - last.queued
-	if arrived >= expected || arrived > max(2*last.queued, expected/2) {
+	writersReturned := arrived >= expected || arrived > max(2*last.queued, expected/2)
+	if writersReturned {
 		c.failures = max(c.failures-1, 0)
-	} else if c.failures++; c.failures >= maxFailures {
+		return
+	}
+	c.failures++
+	if c.failures >= maxFailures {
 		c.failures = maxFailures
 		c.shortGroups = backoffGroups
 	}

@@ -52,7 +52,8 @@ func (c *converter) convertBucket(ctx context.Context, b unkai.Bucket) error {
 		if err := c.rewriteItems(batch); err != nil {
 			return err
 		}
-		if err := wait.Sleep(ctx, pace.Pacer{}.PauseAfter(time.Since(start))); err != nil || isLast {
+		pause := pace.Pacer{}.PauseAfter(time.Since(start))
+		if err := wait.Sleep(ctx, pause); err != nil || isLast {
 			return err
 		}
 		from = batch[len(batch)-1].Hash
@@ -70,7 +71,8 @@ func (c *converter) collectBatch(ctx context.Context, b unkai.Bucket, from uint6
 		}
 		if err == nil && shouldSplit(entry.Key, &entry.Record) {
 			batch = append(batch, store.Write{Bucket: b, Hash: entry.Hash, Key: slices.Clone(entry.Key)})
-			if size += int64(entry.Record.Len()); size >= min(convertBatchBytes, c.space.pendingLimit()/8) {
+			size += int64(entry.Record.Len())
+			if size >= min(convertBatchBytes, c.space.pendingLimit()/8) {
 				return batch, false
 			}
 		}

@@ -58,9 +58,11 @@ func decodePlainCounts(v []byte, c *store.Counts) {
 func (c *committer) readCounts() error {
 	stored, _, readErr := readKey(c.db, bytes.Clone(countsKey), 0)
 	delta, key, err := decodeCounts(stored, &c.total)
-	if c.countsProvisional = key != nil; c.countsProvisional {
+	c.countsProvisional = key != nil
+	if c.countsProvisional {
 		var ingested bool
-		if ingested, err = c.db.wasIngested(key); ingested {
+		ingested, err = c.db.wasIngested(key)
+		if ingested {
 			c.total.Add(delta)
 		}
 	}

@@ -186,7 +186,8 @@ func newEngine(cfg Config) *Engine {
 		done:          make(chan struct{}),
 		committerDone: make(chan struct{}),
 		onFailure: func(cause error) {
-			if e.commits.abortWrites(cause); cfg.OnFailure != nil {
+			e.commits.abortWrites(cause)
+			if cfg.OnFailure != nil {
 				cfg.OnFailure(cause) // May call Close
 			}
 		},
@@ -237,8 +238,11 @@ func (e *Engine) SyncDurations() (s latency.Snapshot) {
 // Stats implements store.Engine.
 func (e *Engine) Stats() store.Stats {
 	st := store.Stats{
-		UsedBytes: e.space.usage.Load(), LimitBytes: e.space.limit.Load(), Full: e.space.full.Load(),
-		Corrupt: e.health.corruptRecords.Load(), Syncs: e.db.guard.Syncs.Load(),
+		UsedBytes:    e.space.usage.Load(),
+		LimitBytes:   e.space.limit.Load(),
+		Full:         e.space.full.Load(),
+		Corrupt:      e.health.corruptRecords.Load(),
+		Syncs:        e.db.guard.Syncs.Load(),
 		MissingFiles: int64(e.db.blobFiles.CountLostFiles()),
 	}
 	st.CompactionDebt = e.db.backlog.debt.Load()
@@ -257,7 +261,7 @@ func (e *Engine) Stats() store.Stats {
 		st.CacheBytes += int64(s.cache.used)
 		s.mu.Unlock()
 	}
-	st.Items, st.Tombstones, st.Promises, st.Bytes = c.Items, c.Tombstones, c.Promises, c.Bytes
+	st.SetCounts(c)
 	return st
 }
 

@@ -37,7 +37,9 @@ func (t *commitTimer) finish() {
 	t.finishedAt = time.Now()
 	t.latency = max(t.finishedAt.Sub(t.dueAt), 0)
 	t.dueAt = time.Time{}
-	if t.slowCommits++; t.latency < slowCommit {
+	if t.latency >= slowCommit {
+		t.slowCommits++
+	} else {
 		t.slowCommits = 0
 	}
 }
@@ -67,7 +69,11 @@ func (e *Engine) DiskLatency() time.Duration {
 // ProbeDisk implements store.DiskMeter. It stores the record counts again.
 func (e *Engine) ProbeDisk() {
 	c := e.commits
-	if latency, isRecent := c.timer.read(); isRecent || e.space.full.Load() && latency < minProbeGap/2 {
+	latency, isRecent := c.timer.read()
+	if isRecent {
+		return
+	}
+	if e.space.full.Load() && latency < minProbeGap/2 { // A probe uses space, so a full disk gets one only if it was slow
 		return
 	}
 	// A failed write stops the store, which reports the error.

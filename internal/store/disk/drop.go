@@ -77,7 +77,7 @@ func (e *Engine) countAndDeleteBucket(b unkai.Bucket) error {
 	switch {
 	case err != nil && !corrupt:
 		return err
-	case !corrupt && bucketCounts == store.Counts{} && e.MinBallot(b) == 0 && e.buckets.watermarks[b].Load() == nil:
+	case !corrupt && bucketCounts == store.Counts{} && !e.buckets.hasMetadata(b):
 		return nil
 	}
 	return e.commits.runExclusive(func() error { return e.deleteBucket(b, bucketCounts, corrupt) })

@@ -41,7 +41,9 @@ func splitDueKey(p []byte) (store.DueEntry, bool) {
 // dueRange returns the half-open key range of a bucket's entries with due times from from to to.
 func dueRange(b unkai.Bucket, from, to int64) (lower, upper []byte) {
 	const timePrefixLen = dueKeyPrefixLen - 8
-	return appendDueKey(nil, b, from, 0, nil)[:timePrefixLen], prefixEnd(appendDueKey(nil, b, to, 0, nil)[:timePrefixLen])
+	lower = appendDueKey(nil, b, from, 0, nil)[:timePrefixLen]
+	upper = prefixEnd(appendDueKey(nil, b, to, 0, nil)[:timePrefixLen])
+	return lower, upper
 }
 
 // dueIndex scans and rebuilds the due index.
@@ -165,7 +167,8 @@ func (x *dueWriter) publishAdded() {
 	for _, a := range x.added {
 		x.heads[a.bucket].lowerBound(a.due)
 	}
-	if x.added = x.added[:0]; cap(x.added) > maxRetainedSortEntries {
+	x.added = x.added[:0]
+	if cap(x.added) > maxRetainedSortEntries {
 		x.added = nil
 	}
 }
@@ -197,7 +200,8 @@ func (x *dueIndex) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEn
 			return
 		}
 		for entry, err := range store.SortByDue(plainEntries(x.scanStored(b, allHashes, false)), last.Due, to) {
-			if (err != nil || entry.Due > last.Due || entry.Hash >= last.Hash) && !yield(entry, err) {
+			wasVisited := err == nil && entry.Due <= last.Due && entry.Hash < last.Hash
+			if !wasVisited && !yield(entry, err) {
 				return
 			}
 		}
@@ -215,8 +219,12 @@ func (x *dueIndex) mergeEntries(b unkai.Bucket, from, to int64, visit func(store
 		return more
 	}
 	visitStored := func(entry store.DueEntry) bool {
+		if !visitRecentBefore(entry) {
+			return false
+		}
 		// A backfill also stores the entries that are in memory.
-		if visitRecentBefore(entry) && (len(recent) == 0 || compareDue(recent[0].DueEntry, entry) != 0) {
+		isAlsoRecent := len(recent) > 0 && compareDue(recent[0].DueEntry, entry) == 0
+		if !isAlsoRecent {
 			more = visit(entry)
 		}
 		return more

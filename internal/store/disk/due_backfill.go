@@ -109,7 +109,8 @@ func (x *dueIndex) resetCorruptDueIndex(cause error) error {
 		if x.resets > 0 && now-x.lastReset < minDueResetInterval.Milliseconds() {
 			return nil
 		}
-		x.resets, x.lastReset = x.resets+1, now
+		x.resets++
+		x.lastReset = now
 		return x.deleteCorruptDueIndex(cause)
 	})
 	if err != nil {
@@ -165,7 +166,11 @@ func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
 		})
 	}
 	backfill := func() error {
-		if err := x.commits.runExclusive(func() error { resets = x.resets; return nil }); err != nil {
+		err := x.commits.runExclusive(func() error {
+			resets = x.resets
+			return nil
+		})
+		if err != nil {
 			return err
 		}
 		for entry, err := range x.scanStored(b, allHashes, false) {

@@ -39,7 +39,8 @@ func (d *database) exciseRange(from, to []byte) error {
 
 // checkNeighbors verifies that an SSTable's keys on both sides of a range are readable.
 func (d *database) checkNeighbors(t *pebble.SSTableInfo, from, to []byte) (err error) {
-	left, right := bytes.Compare(t.Smallest.UserKey, from) < 0, bytes.Compare(t.Largest.UserKey, to) >= 0
+	left := bytes.Compare(t.Smallest.UserKey, from) < 0
+	right := bytes.Compare(t.Largest.UserKey, to) >= 0
 	if !left && !right {
 		return nil
 	}

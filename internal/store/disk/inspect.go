@@ -176,7 +176,8 @@ func (in *inspection) checkManifest() error {
 		return classifyFileError(name, err)
 	}
 	end := pebblefmt.Log{Data: data}.FindEnd()
-	if in.manifest, err = pebblefmt.ParseManifest(data[:end.Intact]); err != nil || end.Continued {
+	in.manifest, err = pebblefmt.ParseManifest(data[:end.Intact])
+	if err != nil || end.Continued {
 		return corruptLogError(name, end)
 	}
 	if end.Dropped > 0 {
@@ -271,7 +272,11 @@ func (in *inspection) checkWALs(raw rawMetadata) error {
 			if !ok || err != nil {
 				return &DamageError{Reason: name + " contains an invalid batch", cause: err}
 			}
-			if commit != 0 && commit != lastCommit+1 || commit == 0 && uint64(header.SeqNum) > nextSeqNum {
+			followsGap := commit != lastCommit+1
+			if commit == 0 { // Releases up to 0.3.0 write no commit number
+				followsGap = uint64(header.SeqNum) > nextSeqNum
+			}
+			if followsGap {
 				return damaged("the writes before " + name + " are missing")
 			}
 			in.hasBatches = true
@@ -293,10 +298,12 @@ func (in *inspection) readWAL(number uint64, isNewest bool) (pebblefmt.Log, erro
 	}
 	end := wal.FindEnd()
 	isCutShort := !isNewest && !end.Closed
-	if isCutShort && end.Intact+end.Dropped > 0 || end.Continued && !in.lostPower {
+	hasRecords := end.Intact+end.Dropped > 0
+	hasUnexplainedHole := end.Continued && !in.lostPower
+	if (isCutShort && hasRecords) || hasUnexplainedHole {
 		return wal, corruptLogError(name, end)
 	}
-	if end.Dropped > 0 || isCutShort && len(data) > 0 {
+	if end.Dropped > 0 || (isCutShort && len(data) > 0) {
 		in.tails = append(in.tails, tornTail{name, end})
 	}
 	wal.Data = data[:end.Intact]
@@ -309,10 +316,14 @@ func (in *inspection) checkPosition(minGeneration uint64) error {
 	// After a rollback, an earlier release may have replaced the store without updating the file.
 	isOutdated := in.synced.acked.generation < minGeneration
 	isRecreated := in.meta.storeID == 0 && in.hasBatches && have.generation == in.synced.acked.generation
-	isBehind := have.isBefore(want) && !isRecreated || have.generation < minGeneration && !in.lostPower
-	isForeign := in.synced.storeID != 0 && in.synced.storeID != in.meta.storeID
+	lacksCommits := have.isBefore(want) && !isRecreated
+	lacksGeneration := have.generation < minGeneration && !in.lostPower
+	isBehind := lacksCommits || lacksGeneration
+	hasOtherID := in.synced.storeID != 0 && in.synced.storeID != in.meta.storeID
+	// A store without an ID is foreign only if nothing else explains the difference.
+	isMissingIDExplained := in.meta.storeID == 0 && (isBehind || isOutdated || isRecreated)
 	switch {
-	case isForeign && (in.meta.storeID != 0 || !isBehind && !isOutdated && !isRecreated):
+	case hasOtherID && !isMissingIDExplained:
 		return damaged("the store belongs to another node or an earlier incarnation")
 	case isBehind:
 		return damaged("the store is an older copy or has lost the end of its WAL")

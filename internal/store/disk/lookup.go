@@ -54,7 +54,10 @@ func (d *database) trySeekWhole(l lookup, dst []byte) (_ []byte, ok bool) {
 		defer d.bodies.release(d.bodies.reserve(l.Key, dst[start:]))
 		dst, _ = seekKey(it.Iterator, appendBodyKey(dst, l.Location), len(dst))
 	}
-	return dst, d.iterators.release(it) == nil && found == (len(dst) > start)
+	if d.iterators.release(it) != nil {
+		return dst, false
+	}
+	return dst, found == (len(dst) > start) // An empty record is corrupt; appendHeader reports it
 }
 
 // seekKey is like readKey for an iterator, which keeps any error.

@@ -44,10 +44,14 @@ func (f *memTableFilter) slotOf(hash uint64) uint32 {
 
 // stageBatch collects the records of a batch before it is applied. Pebble may take its contents.
 func (f *memTableFilter) stageBatch(b *pebble.Batch) {
-	f.staged, f.stagedWide = f.staged[:0], f.lastWide.Load() == 0
+	f.staged = f.staged[:0]
+	f.stagedWide = f.lastWide.Load() == 0
 	for r := b.Reader(); ; {
 		kind, key, _, ok, err := r.Next()
-		f.stagedWide = f.stagedWide || err != nil || ok && kind == pebble.InternalKeyKindRangeDelete
+		isRangeDelete := ok && kind == pebble.InternalKeyKindRangeDelete
+		if err != nil || isRangeDelete {
+			f.stagedWide = true
+		}
 		if !ok {
 			return
 		}

@@ -33,7 +33,8 @@ func openEngine(cfg Config, acceptLoss bool) (*Engine, error) {
 		base = pebblefs.OverlapFS{FS: pebblefs.PrivateFS{FS: vfs.Default}, DeviceReads: &e.db.device.count}
 	}
 	watched, closer := vfs.WithDiskHealthChecks(base, pebblefs.SlowDiskThreshold, nil, e.health.onSlowDisk)
-	e.db.fs, e.db.stopHealthChecks = watched, func() { _ = closer.Close() }
+	e.db.fs = watched
+	e.db.stopHealthChecks = func() { _ = closer.Close() }
 	e.dir = directory{e.db.fs, cfg.Dir}
 	if err := e.openStore(acceptLoss); err != nil {
 		if e.health.hasFailed.Load() {
@@ -79,7 +80,9 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	if err != nil {
 		return err
 	}
-	e.space.fs, e.space.reserve, e.space.ballast = e.db.fs, reserve, ballast
+	e.space.fs = e.db.fs
+	e.space.reserve = reserve
+	e.space.ballast = ballast
 
 	e.db.guard = &pebblefs.Guard{
 		FS:           e.db.fs,

@@ -83,7 +83,8 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, next *replacement, old 
 	p.data = append(p.data, w.Key...)
 	entry.record = uint32(len(p.data))
 	if !entry.isPurge() {
-		p.data = append(appendStored(p.data, w.Key, &next.record, next.extension, next.mayExtend), next.keptBody...)
+		p.data = appendStored(p.data, w.Key, &next.record, next.extension, next.mayExtend)
+		p.data = append(p.data, next.keptBody...)
 	}
 	entry.end = uint32(len(p.data))
 	switch {
@@ -143,7 +144,8 @@ const (
 // reset empties p and returns the writes to complete, and their weight. It divides the limits on
 // retained memory by 2^retainShift.
 func (p *writeBuffer) reset(retainShift uint8) (*store.Write, int64) {
-	first, weight := p.takeWrites(), p.weight
+	first := p.takeWrites()
+	weight := p.weight
 	p.weight = 0
 	if cap(p.data) > maxRetainedBytes>>retainShift || max(cap(p.entries), cap(p.terms)) > maxRetainedEntries>>retainShift {
 		*p = writeBuffer{}
@@ -154,7 +156,9 @@ func (p *writeBuffer) reset(retainShift uint8) (*store.Write, int64) {
 			p.index[entry.slot] = 0
 		}
 	}
-	p.data, p.entries, p.terms = p.data[:0], p.entries[:0], p.terms[:0]
+	p.data = p.data[:0]
+	p.entries = p.entries[:0]
+	p.terms = p.terms[:0]
 	return first, weight
 }
 
@@ -164,7 +168,10 @@ func (p *writeBuffer) checkEntry(entry *pendingEntry) {
 	if due := store.PeekDueTime(key, raw); due != entry.due {
 		invariants.Fail("key %q is indexed at %d, but its record says %d", key, entry.due, due)
 	}
-	if _, body := store.CutHeader(raw); entry.body == bodyWritten && len(body) == 0 || entry.body == bodyDeleted && store.IsSplit(raw) {
+	_, body := store.CutHeader(raw)
+	writesEmptyBody := entry.body == bodyWritten && len(body) == 0
+	deletesNeededBody := entry.body == bodyDeleted && store.IsSplit(raw)
+	if writesEmptyBody || deletesNeededBody {
 		invariants.Fail("key %q would lose its body", key)
 	}
 }

@@ -19,7 +19,8 @@ func (e *Engine) Prefetch(keys []store.Location) {
 		mixed := mixHash(k.Bucket, k.Hash)
 		s := &e.mem.shards[shardOf(mixed)]
 		store.PrefetchLines(unsafe.Pointer(s), int(unsafe.Offsetof(s.buffers)/store.CacheLineSize)+1)
-		store.PrefetchLine(unsafe.Pointer(&e.mem.cacheIndexes[shardOf(mixed)][uint32(mixed)&uint32(len(e.mem.cacheIndexes[0])-1)]))
+		homeSlot := uint32(mixed) & uint32(len(e.mem.cacheIndexes[0])-1)
+		store.PrefetchLine(unsafe.Pointer(&e.mem.cacheIndexes[shardOf(mixed)][homeSlot]))
 	}
 	for _, k := range keys {
 		mixed := mixHash(k.Bucket, k.Hash)

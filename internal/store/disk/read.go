@@ -42,6 +42,13 @@ type recordRead struct {
 	extension store.Extension
 }
 
+// resetResult discards the outcome of an attempt.
+func (r *recordRead) resetResult() {
+	r.buf = r.buf[:r.start]
+	r.result = store.ReadResult{}
+	r.extension = store.Extension{}
+}
+
 func (r *recordRead) decodeResult(raw []byte) (err error) {
 	rec := &r.result.Record
 	r.extension, err = decodeStored(rec, r.at.Key, raw, !r.at.HeadOnly)
@@ -71,7 +78,7 @@ func (r *recordRead) compactPayload() {
 func (e *Engine) readRecord(r *recordRead) error {
 	mixed := mixHash(r.at.Bucket, r.at.Hash)
 	s := &e.mem.shards[shardOf(mixed)]
-	for ; ; r.buf, r.result, r.extension = r.buf[:r.start], (store.ReadResult{}), (store.Extension{}) {
+	for ; ; r.resetResult() {
 		s.mu.Lock()
 		if err := e.health.checkOpen(); err != nil {
 			s.mu.Unlock()
@@ -82,14 +89,18 @@ func (e *Engine) readRecord(r *recordRead) error {
 		raw, isKnown := e.mem.findRecord(s, id, r)
 		usesCache := !r.result.Unsynced
 		if !r.at.HeadOnly {
-			if r.buf = append(r.buf, raw...); lacksBody(raw) {
+			r.buf = append(r.buf, raw...)
+			if lacksBody(raw) {
 				body := s.cache.findBody(id, r.at.Key)
-				r.buf, isKnown, usesCache = append(r.buf, body...), len(body) > 0, true
+				r.buf = append(r.buf, body...)
+				isKnown = len(body) > 0
+				usesCache = true
 			}
 		}
 		if !isKnown {
 			isValid, err := e.loadIntoCache(s, id, r)
-			if s.mu.Unlock(); !isValid {
+			s.mu.Unlock()
+			if !isValid {
 				continue
 			}
 			if err != nil {
@@ -102,13 +113,15 @@ func (e *Engine) readRecord(r *recordRead) error {
 		if r.at.HeadOnly && len(raw) > 0 {
 			err = r.decodeResult(raw)
 		}
-		if s.mu.Unlock(); len(r.buf) > r.start {
+		s.mu.Unlock()
+		if len(r.buf) > r.start {
 			err = r.decodeResult(r.buf[r.start:])
 		}
 		if err == nil {
 			return nil
 		}
-		if err = e.health.reportCorrupt(r.at.Key, err); !usesCache {
+		err = e.health.reportCorrupt(r.at.Key, err)
+		if !usesCache {
 			return err
 		}
 		s.mu.Lock()
@@ -120,16 +133,19 @@ func (e *Engine) readRecord(r *recordRead) error {
 // loadIntoCache completes a read from Pebble and reports whether its outcome is valid. The caller
 // holds s.mu, which loadIntoCache releases while it reads.
 func (e *Engine) loadIntoCache(s *shard, id keyID, r *recordRead) (isValid bool, err error) {
-	buf, hadHeader := r.buf, len(r.buf) > r.start
+	buf := r.buf
+	hadHeader := len(r.buf) > r.start
 	if r.at.HeadOnly {
 		scratch := e.scratch.Get().(*[]byte)
 		defer func() { e.releaseScratch(scratch, buf) }()
 		buf = *scratch
 	}
 	s.misses++
-	version, expectMiss := s.versions[versionSlot(id.mixed)], s.lastLookupMissed
+	version := s.versions[versionSlot(id.mixed)]
+	expectMiss := s.lastLookupMissed
 	s.mu.Unlock()
-	if buf, err = e.db.loadStored(lookup{r.at, expectMiss}, buf, r.start); !r.at.HeadOnly {
+	buf, err = e.db.loadStored(lookup{r.at, expectMiss}, buf, r.start)
+	if !r.at.HeadOnly {
 		r.buf = buf
 	}
 	raw := buf[r.start:]
@@ -145,7 +161,8 @@ func (e *Engine) loadIntoCache(s *shard, id keyID, r *recordRead) (isValid bool,
 	if version != s.versions[versionSlot(id.mixed)] || id.gen != e.buckets.gens[id.bucket].Load() {
 		return hadHeader && err == nil, nil
 	}
-	if s.lastLookupMissed = err == nil && len(raw) == 0; s.lastLookupMissed {
+	s.lastLookupMissed = err == nil && len(raw) == 0
+	if s.lastLookupMissed {
 		s.absent.addKey(id, r.at.Key)
 	} else if f := &r.result; err == nil && e.health.checkOpen() == nil {
 		s.cache.putRecord(id, r.at.Key, raw, entryMeta{

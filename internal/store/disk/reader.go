@@ -145,7 +145,8 @@ func (r *Reader) Watermark(b unkai.Bucket) unkai.Watermark { return r.meta.water
 
 // Next returns the next record, or false at the end.
 func (r *Reader) Next() (rec StoredRecord, ok bool) {
-	if r.fillGroup(); len(r.group) == 0 {
+	r.fillGroup()
+	if len(r.group) == 0 {
 		return rec, false
 	}
 	key := ownerKey(r.group[0])
@@ -198,16 +199,23 @@ func (r *Reader) readHeader(rec *StoredRecord, versions []pebblefmt.Version) (ex
 	keepNewer := func(value []byte) bool {
 		var found store.Record
 		x, err := found.DecodeExtended(rec.Key, value)
-		if err == nil && (rec.IsUnreadable || found.Ballot > rec.Record.Ballot && found.Epoch >= rec.Record.Epoch) {
-			rec.Record, rec.encoded, rec.IsUnreadable = found, value, false
+		if err != nil {
+			return false
+		}
+		isNewer := found.Ballot > rec.Record.Ballot && found.Epoch >= rec.Record.Epoch
+		if rec.IsUnreadable || isNewer {
+			rec.Record = found
+			rec.encoded = value
+			rec.IsUnreadable = false
 			extension = x
 		}
-		return err == nil
+		return true
 	}
 	for i := range versions {
-		// If obsolete files are read too, a version whose sequence number was reset may be the newest.
 		v := &versions[i]
-		if v.SeqNum == versions[0].SeqNum || v.SeqNum == 0 && r.damage != nil && rec.Record.Ballot != 0 {
+		// If obsolete files are read too, a version whose sequence number was reset may be the newest.
+		mayBeNewest := v.SeqNum == 0 && r.damage != nil && rec.Record.Ballot != 0
+		if v.SeqNum == versions[0].SeqNum || mayBeNewest {
 			r.scanner.ReadValue(v, keepNewer)
 		}
 	}

@@ -34,7 +34,8 @@ func (r *reclaimer) flushDeletes() {
 		return
 	}
 	var err error
-	if r.reclaimFlush, err = r.db.AsyncFlush(); err != nil && !r.health.hasFailed.Load() {
+	r.reclaimFlush, err = r.db.AsyncFlush()
+	if err != nil && !r.health.hasFailed.Load() {
 		r.health.log.Warn("failed to flush deletes to free space; retrying", "err", err)
 		r.space.hasDeletes.Store(true)
 	}
@@ -94,22 +95,31 @@ func (r *reclaimer) reclaimSpace() {
 		return
 	}
 	// An evacuation scans all keys. It alternates with passes, so that neither starves the other.
-	if r.didEvacuate = !r.didEvacuate && !r.inPass && r.db.rewrites.corruptFile.Load() != 0; r.didEvacuate {
+	mayEvacuate := !r.didEvacuate && !r.inPass
+	r.didEvacuate = mayEvacuate && r.db.rewrites.corruptFile.Load() != 0
+	if r.didEvacuate {
 		id := r.db.rewrites.corruptFile.Swap(0)
 		r.startReclaimJob(func() error { return r.runEvacuation(id) })
 		return
 	}
 	if !r.inPass {
-		r.space.backlog.Add(-r.passBacklog)
-		r.passBacklog = 0
-	}
-	if !r.inPass && (r.passWanted.Swap(false) || r.space.awaitsRewrite() || r.needsRewritePass()) {
-		r.space.garbage.Store(0)
-		r.passBacklog = r.space.backlog.Load()
-		r.inPass = true
+		r.beginPassIfNeeded()
 	}
 	if r.inPass {
 		r.rewriteNextRange()
+	}
+}
+
+// beginPassIfNeeded accounts for the previous pass, which has ended, and begins another if there is a
+// reason for one.
+func (r *reclaimer) beginPassIfNeeded() {
+	r.space.backlog.Add(-r.passBacklog)
+	r.passBacklog = 0
+	wasRequested := r.passWanted.Swap(false)
+	if wasRequested || r.space.awaitsRewrite() || r.needsRewritePass() {
+		r.space.garbage.Store(0)
+		r.passBacklog = r.space.backlog.Load()
+		r.inPass = true
 	}
 }
 
@@ -119,7 +129,7 @@ func (r *reclaimer) limitBlobGarbage() {
 	space := r.space
 	total, garbage := space.blobBytes.Load(), space.blobGarbage.Load()
 	limit := r.garbageLimit(total)
-	if space.full.Load() && (garbage >= space.shortfall() || space.pressure.Load() > 0) {
+	if space.needsToReclaim(garbage) {
 		limit = 0
 	}
 	if space.full.Load() {
@@ -137,10 +147,14 @@ func (r *reclaimer) limitBlobGarbage() {
 func (r *reclaimer) needsRewritePass() bool {
 	space := r.space
 	replaced := space.garbage.Load()
-	if space.full.Load() && replaced > 0 && (replaced+space.blobGarbage.Load() >= space.shortfall() || space.pressure.Load() > 0) {
+	if replaced > 0 && space.needsToReclaim(replaced+space.blobGarbage.Load()) {
 		return true
 	}
-	if r.samples++; r.samples%summarySamples != 0 || !r.db.statsLoaded.Load() || r.hasGuessed && replaced < r.garbageLimit(0) {
+	r.samples++
+	if r.samples%summarySamples != 0 || !r.db.statsLoaded.Load() {
+		return false
+	}
+	if r.hasGuessed && replaced < r.garbageLimit(0) { // Too little for a store of any size
 		return false
 	}
 	levels, err := r.db.SSTables()
@@ -150,7 +164,8 @@ func (r *reclaimer) needsRewritePass() bool {
 	}
 	tables, live := summarizeTables(levels), r.readStats()
 	if !r.hasGuessed {
-		replaced, r.hasGuessed = space.garbage.Add(tables.guessShadowed(&live)), true
+		replaced = space.garbage.Add(tables.guessShadowed(&live))
+		r.hasGuessed = true
 	}
 	// Pebble's own compactions free some of the replaced data. A pass cannot free shadowed data that
 	// a snapshot needs, and must not repeat until that snapshot closes.
@@ -185,8 +200,10 @@ func (r *reclaimer) rewriteNextRange() {
 	tableBytes, valueBytes := rewriteStepLimits(r.db.sizes.baseLevel, free, r.activity.isIdle, space.full.Load())
 	from := r.cursor
 	to, err := r.endOfRange(from, tableBytes, valueBytes)
-	if r.cursor = to; to == nil {
-		to, r.inPass = []byte{0xff}, false
+	r.cursor = to
+	if to == nil {
+		to = []byte{0xff} // Above all keys
+		r.inPass = false
 	}
 	isLast := !r.inPass
 	r.startReclaimJob(func() error {

@@ -53,7 +53,9 @@ type tornTail struct {
 // dropTail truncates a file to its intact part. It logs the loss and keeps the original file.
 func dropTail(g *pebblefs.Guard, t tornTail, log *slog.Logger) error {
 	dir, guarded := directory{g.FS, g.Dir}, directory{g, g.Dir}
-	path, keptPath, temp := dir.join(t.name), dir.join(t.name+cutSuffix), t.name+".dbtmp"
+	path := dir.join(t.name)
+	keptPath := dir.join(t.name + cutSuffix)
+	temp := t.name + ".dbtmp"
 	data, err := dir.readFile(t.name)
 	if err := errors.Join(err, dir.remove(checkpointFile), pruneCutFiles(dir, keptPath)); err != nil {
 		return err

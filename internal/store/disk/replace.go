@@ -34,7 +34,8 @@ func decodeState(key, raw []byte, withBody bool) (recordState, error) {
 		return recordState{kind: kind, payloadLen: n, mayHaveBody: true}, err
 	}
 	state := recordState{kind: r.Kind(), payloadLen: r.Len() + int(x.ValueLen), due: cmp.Or(x.IndexedDue, store.DueTime(&r))}
-	if state.mayHaveBody = x.ValueLen > 0; state.mayHaveBody && withBody {
+	state.mayHaveBody = x.ValueLen > 0
+	if state.mayHaveBody && withBody {
 		if err := attachBody(&r, x, body); err != nil {
 			return state, err
 		}
@@ -83,7 +84,8 @@ func (e *Engine) readState(s *shard, w *store.Write, op writeOp, mixed uint64, s
 			break
 		}
 		s.misses++
-		version, header := s.versions[versionSlot(mixed)], bytes.Clone(state.raw)
+		version := s.versions[versionSlot(mixed)]
+		header := bytes.Clone(state.raw)
 		s.mu.Unlock()
 		*state, err = e.loadState(w, op, header)
 		s.mu.Lock()
@@ -112,7 +114,8 @@ func (e *Engine) loadState(w *store.Write, op writeOp, header []byte) (recordSta
 			state.kind, state.payloadLen = store.KindItem, guessPayloadLen(n)
 		}
 	}
-	if state.raw = nil; op.keepsValue(w) {
+	state.raw = nil // It aliases the scratch buffer
+	if op.keepsValue(w) {
 		state.raw = bytes.Clone(raw)
 	}
 	return state, cmp.Or(readErr, err)
@@ -145,7 +148,8 @@ func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error 
 	if err != nil {
 		return err
 	}
-	if n.record.Item.Value = r.Item.Value; op == opRewrite {
+	n.record.Item.Value = r.Item.Value
+	if op == opRewrite {
 		n.record = r
 	}
 	n.extension = store.Extension{ValueLen: x.ValueLen, BodyChecksum: x.BodyChecksum}
@@ -159,8 +163,11 @@ func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error 
 // TTL leaves the entry in place, and notes its time in the record.
 func (n *replacement) placeDueEntry(w *store.Write, op writeOp, old *recordState) {
 	n.due = store.DueTime(&n.record)
-	if n.mayExtend && op == opReplace && !w.ReplaceCorrupt && old.due >= store.MinExpiry && n.due > old.due {
-		n.due, n.extension.IndexedDue = old.due, old.due
+	mayLeaveEntry := n.mayExtend && op == opReplace && !w.ReplaceCorrupt
+	extendsTTL := old.due >= store.MinExpiry && n.due > old.due
+	if mayLeaveEntry && extendsTTL {
+		n.due = old.due
+		n.extension.IndexedDue = old.due
 	}
 }
 

@@ -110,7 +110,8 @@ func (s *salvager) run() error {
 func (s *salvager) makeConsistent() error {
 	in, err := inspectStore(&s.cfg)
 	if err == nil && s.mustRebuild {
-		err, in.isConsistent = damaged("the store has unreadable blocks"), false
+		err = damaged("the store has unreadable blocks")
+		in.isConsistent = false
 	}
 	damage, ok := errors.AsType[*DamageError](err)
 	if !ok {
@@ -163,8 +164,10 @@ func (s *salvager) buildStore() error {
 	}
 	defer from.Close()
 	cfg := s.cfg
-	cfg.Dir, cfg.Sync = s.dir.join(salvageTemp), SyncOff
-	cfg.MinGeneration, cfg.SyncedFile = 0, ""
+	cfg.Dir = s.dir.join(salvageTemp)
+	cfg.Sync = SyncOff
+	cfg.MinGeneration = 0
+	cfg.SyncedFile = ""
 	to, err := Open(cfg)
 	if err != nil {
 		return err

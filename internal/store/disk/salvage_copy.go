@@ -35,7 +35,8 @@ func (c *storeCopier) copyStore() error {
 		count := countOfEntry(&rec.Entry)
 		if rec.IsUnreadable {
 			size := max(rec.encodedLen, store.MaxRecordOverhead)
-			rec.encoded, count = encodePlaceholder(rec.pebbleKey, size), store.CountRecord(store.KindItem, len(rec.Key)+guessPayloadLen(size))
+			rec.encoded = encodePlaceholder(rec.pebbleKey, size)
+			count = store.CountRecord(store.KindItem, len(rec.Key)+guessPayloadLen(size))
 			c.unreadable++
 		}
 		c.bucket = rec.Bucket

@@ -44,7 +44,8 @@ func (e *Engine) headEntries(b unkai.Bucket, entries storedScan) iter.Seq2[store
 				e.convert.requestBucket(b)
 			}
 			head := entry.Head()
-			if head.ValueLen += int(entry.extension.ValueLen); !yield(head, err) {
+			head.ValueLen += int(entry.extension.ValueLen)
+			if !yield(head, err) {
 				return
 			}
 		}
@@ -135,9 +136,11 @@ func (d *database) iterateRecords(view pebble.Reader, b unkai.Bucket, ranges []s
 					yield(new(storedEntry), store.ErrFailed)
 					return
 				}
-				if hash, key, _ := splitRecordKey(it.Key()); hash > r.Last {
+				hash, key, _ := splitRecordKey(it.Key())
+				if hash > r.Last {
 					break
-				} else if isBodyKey(hash, key) {
+				}
+				if isBodyKey(hash, key) {
 					continue
 				}
 				if err = c.decodeEntry(); err != nil {
@@ -176,7 +179,8 @@ func (c *recordCursor) advance() {
 func (c *recordCursor) decodeEntry() error {
 	e := &c.entry
 	var ok bool
-	if e.Hash, e.Key, ok = splitRecordKey(c.it.Key()); !ok {
+	e.Hash, e.Key, ok = splitRecordKey(c.it.Key())
+	if !ok {
 		return fmt.Errorf("invalid key length %d", len(c.it.Key()))
 	}
 	raw, err := c.readValue()
@@ -188,14 +192,18 @@ func (c *recordCursor) decodeEntry() error {
 		return err
 	}
 	// Copy the header and the key before the iterator moves.
-	c.buf = binary.BigEndian.AppendUint64(append(append(c.buf[:0], raw...), c.it.Key()...), e.Hash)
+	c.buf = append(c.buf[:0], raw...)
+	c.buf = append(c.buf, c.it.Key()...)
+	c.buf = binary.BigEndian.AppendUint64(c.buf, e.Hash)
 	header, bodyKey := c.buf[:len(raw)], c.buf[len(raw):]
 	e.Key = slices.Clip(bodyKey[recordKeyPrefixLen : len(bodyKey)-bodySuffixLen])
 	if e.extension, err = e.Record.DecodeExtended(e.Key, header); err != nil {
 		return err
 	}
 	var body []byte
-	if c.isAhead = !c.it.Next() || !bytes.Equal(c.it.Key(), bodyKey); c.isAhead {
+	isAtBody := c.it.Next() && bytes.Equal(c.it.Key(), bodyKey)
+	c.isAhead = !isAtBody
+	if c.isAhead {
 		body, _, err = readKey(c.view, bytes.Clone(bodyKey), 0) // A key with the same hash may lie between
 	} else {
 		body, err = c.readValue()

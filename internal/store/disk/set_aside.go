@@ -35,8 +35,11 @@ func moveFilesAside(dir directory) (keptIn string, err error) {
 	}
 	names, err := dir.list()
 	names = slices.DeleteFunc(names, outlivesStore)
-	if err != nil || len(names) == 0 && !dir.contains(keptTemp) {
+	if err != nil {
 		return "", err
+	}
+	if len(names) == 0 && !dir.contains(keptTemp) {
+		return "", nil
 	}
 	kept := dir.child(keptTemp)
 	if slices.ContainsFunc(names, kept.contains) { // Another store has arrived since a crash
@@ -107,7 +110,10 @@ func IsLastUsed(cfg Config) (bool, error) {
 		return false, err
 	}
 	hasNestedStore := slices.ContainsFunc(names, func(name string) bool {
-		return name == keptTemp || !outlivesStore(name) && HasDataFiles(Config{FS: cfg.FS, Dir: dir.join(name)})
+		if name == keptTemp {
+			return true
+		}
+		return !outlivesStore(name) && HasDataFiles(Config{FS: cfg.FS, Dir: dir.join(name)})
 	})
 	synced, err := cfg.syncedFile().load()
 	isSameStore := synced.storeID != 0 && r.meta.storeID == synced.storeID

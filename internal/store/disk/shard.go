@@ -85,7 +85,8 @@ func (s *shard) findPending(id keyID, key []byte) (*writeBuffer, *pendingEntry) 
 func (m *memoryTier) findRecord(s *shard, id keyID, r *recordRead) (raw []byte, isKnown bool) {
 	f := &r.result
 	if p, entry := s.findPending(id, r.at.Key); entry != nil {
-		if f.Unsynced = true; !entry.isPurge() {
+		f.Unsynced = true
+		if !entry.isPurge() {
 			f.Fetched, f.LastAccess = entry.fetched, entry.lastAccess
 		}
 		if r.access != store.NoAccess {

@@ -28,11 +28,15 @@ const minDiskForDefaults = 4 << 30
 func sizesForCapacity(capacity uint64) sizes {
 	s := defaultSizes
 	reserve := max(int64(capacity/100), minReserve)
-	s.maxTable, s.baseLevel = min(s.maxTable, reserve/16), min(s.baseLevel, reserve/4)
+	s.maxTable = min(s.maxTable, reserve/16)
+	s.baseLevel = min(s.baseLevel, reserve/4)
 	if capacity < minDiskForDefaults {
-		s.flushedTable, s.baseTable, s.maxTable = 4<<20, 4<<20, 8<<20
+		s.flushedTable = 4 << 20
+		s.baseTable = 4 << 20
+		s.maxTable = 8 << 20
 	}
-	for minMemTable := s.memTable >> 7; capacity < minDiskForDefaults && s.memTable > minMemTable; capacity *= 2 {
+	minMemTable := s.memTable >> 7
+	for ; capacity < minDiskForDefaults && s.memTable > minMemTable; capacity *= 2 {
 		s.memTable /= 2
 		s.flushedTable /= 2
 		s.baseTable /= 2

@@ -23,7 +23,7 @@ type sortedRun struct {
 	bucket     unkai.Bucket
 	entries    []runEntry
 	data       []byte // Key and stored record of each entry
-	found      termSet
+	terms      termSet
 	counts     store.Counts
 	weight     int64 // Contribution to memoryTier.pendingBytes
 	grows      bool  // Contains records other than tombstones
@@ -174,5 +174,5 @@ func (r *sortedRun) appendTo(b *pebble.Batch, due *dueWriter) error {
 			return err
 		}
 	}
-	return appendTerms(b, r.found.entries)
+	return appendTerms(b, r.terms.entries)
 }

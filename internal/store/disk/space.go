@@ -80,11 +80,21 @@ func (m *spaceMonitor) admitReserved(growth int64) error {
 // store. On a small disk, one compaction can cover most of the values.
 func (m *spaceMonitor) lacksSpaceToCopyValues() bool {
 	free, reserve := m.free.Load(), int64(m.reserve)
-	return m.full.Load() || free > 0 && free-reserve < min(m.blobBytes.Load(), 2*reserve)
+	if m.full.Load() {
+		return true
+	}
+	isFreeKnown := free > 0
+	return isFreeKnown && free-reserve < min(m.blobBytes.Load(), 2*reserve)
 }
 
 // shortfall returns how many more bytes must be free before all writes resume.
 func (m *spaceMonitor) shortfall() int64 { return int64(m.reserve+m.reserve/4) - m.free.Load() }
+
+// needsToReclaim reports whether a full store must reclaim the given bytes of garbage. That is so if
+// they would let all writes resume, or if the ballast is running out.
+func (m *spaceMonitor) needsToReclaim(garbage int64) bool {
+	return m.full.Load() && (garbage >= m.shortfall() || m.pressure.Load() > 0)
+}
 
 // throttleCommit delays a commit group when space is low, so that compactions keep up with deletes.
 func (m *spaceMonitor) throttleCommit(done <-chan struct{}) {
@@ -138,7 +148,8 @@ func (m *spaceMonitor) recordWritten(n int64) {
 	if m.pressure.Load() > 0 {
 		m.backlog.Add(n)
 	}
-	if m.written.Add(n) > min(spaceSampleBytes, max(1<<20, int64(m.reserve/16))) {
+	bytesPerSample := min(spaceSampleBytes, max(1<<20, int64(m.reserve/16)))
+	if m.written.Add(n) > bytesPerSample {
 		m.written.Store(0)
 		m.requestSample()
 	}

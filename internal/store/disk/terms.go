@@ -43,7 +43,11 @@ func (ts *termSet) addRecord(hash uint64, key []byte, r *store.Record, isNew boo
 // removeUnchanged drops the entries that the replaced record already has, and calls OnOutdated if
 // old entries may become stale. The caller holds the shard's lock.
 func (ts *termSet) removeUnchanged(w *store.Write, old *recordState) {
-	if ts.indexer == nil || old.kind != store.KindItem && !old.hasCausalMeta && !w.ReplaceCorrupt {
+	if ts.indexer == nil {
+		return
+	}
+	mayHaveTerms := old.kind == store.KindItem || old.hasCausalMeta || w.ReplaceCorrupt
+	if !mayHaveTerms {
 		return
 	}
 	outdated := true
@@ -65,8 +69,9 @@ func (x *termIndex) bumpTermVersions(entries []store.TermEntry) {
 	if len(entries) == 0 {
 		return
 	}
-	for i, v := 0, x.termVersions.Load(); i < len(entries); i++ {
-		v.Increment(&entries[i])
+	versions := x.termVersions.Load()
+	for i := range entries {
+		versions.Increment(&entries[i])
 	}
 }
 
@@ -118,7 +123,8 @@ func (x *termIndex) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 			scanErr = entryErr
 			continue
 		}
-		if ts.addRecord(t.Hash, t.Key, &t.Record, true); len(ts.entries) >= termBatchSize {
+		ts.addRecord(t.Hash, t.Key, &t.Record, true)
+		if len(ts.entries) >= termBatchSize {
 			if err = flush(); err != nil {
 				break
 			}

@@ -43,7 +43,8 @@ func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, prom
 func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 	writes, done := make([]store.Write, len(requests)), new(writeCounter)
 	for i := range requests {
-		r, w, op := &requests[i], &writes[i], opPurge
+		r, w := &requests[i], &writes[i]
+		op := opPurge
 		if r.Digest != 0 {
 			op = opPurgeEventual
 		}
@@ -53,7 +54,8 @@ func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 	e.commits.wakeCommitter()
 	done.Wait()
 	for i := range requests {
-		if requests[i].Err = nil; writes[i].Err != nil {
+		requests[i].Err = nil
+		if writes[i].Err != nil {
 			requests[i].Err = fmt.Errorf("purging a record: %w", writes[i].Err)
 		}
 	}
@@ -102,7 +104,7 @@ const (
 
 // removesCorrupt reports whether w may replace or purge a corrupt record.
 func (op writeOp) removesCorrupt(w *store.Write) bool {
-	return w.ReplaceCorrupt || op == opPurge && w.ExpectedBallot == 0
+	return w.ReplaceCorrupt || (op == opPurge && w.ExpectedBallot == 0)
 }
 
 func (op writeOp) keepsValue(w *store.Write) bool { return w.KeepValue || op == opRewrite }
@@ -135,7 +137,8 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	if next.lastAccess == 0 && op == opReplace {
 		next.lastAccess = uint32(e.cfg.Now() / 1000)
 	}
-	mixed, isLazy := mixHash(w.Bucket, w.Hash), w.LazySync
+	isLazy := w.LazySync // The callback may reuse w as soon as the shard is unlocked
+	mixed := mixHash(w.Bucket, w.Hash)
 	s := &e.mem.shards[shardOf(mixed)]
 	s.mu.Lock()
 	var old recordState
@@ -150,12 +153,14 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	mustRetry := err == nil && terms.indexer != e.indexer.Load()
 	if err == nil && op.keepsValue(w) {
 		if err = next.keepValue(w.Key, op, &old); err != nil {
-			err, mustRetry = e.health.reportCorrupt(w.Key, err), old.isCached
+			err = e.health.reportCorrupt(w.Key, err)
+			mustRetry = old.isCached // Pebble may have an intact copy
 			s.cache.removeRecord(id, w.Key)
 		}
 	}
 	if err != nil || mustRetry {
-		if s.mu.Unlock(); mustRetry {
+		s.mu.Unlock()
+		if mustRetry {
 			return e.applyWrite(w, op)
 		}
 		return err
