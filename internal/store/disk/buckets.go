@@ -13,7 +13,7 @@ import (
 type bucketTable struct {
 	minBallots []atomic.Uint64
 	watermarks []atomic.Pointer[unkai.Watermark]
-	gens       []atomic.Uint32 // Incremented by a drop, which invalidates cached records
+	dropCounts []atomic.Uint32 // Incremented by a drop, which invalidates cached records
 	dropGates  []atomic.Pointer[dropGate]
 }
 
@@ -21,7 +21,7 @@ func newBucketTable(n int) *bucketTable {
 	return &bucketTable{
 		minBallots: make([]atomic.Uint64, n),
 		watermarks: make([]atomic.Pointer[unkai.Watermark], n),
-		gens:       make([]atomic.Uint32, n),
+		dropCounts: make([]atomic.Uint32, n),
 		dropGates:  make([]atomic.Pointer[dropGate], n),
 	}
 }

@@ -139,7 +139,7 @@ func (rb *runBuilder) probeMemory() {
 		}
 		s := &rb.e.mem.shards[i]
 		s.mu.Lock()
-		gen := rb.e.buckets.gens[rb.bucket].Load()
+		dropCount := rb.e.buckets.dropCounts[rb.bucket].Load()
 		for _, at := range indexes {
 			probe, entry := &rb.probes[at], &rb.entries[at]
 			if probe.outcome == outcomeRetry {
@@ -149,7 +149,7 @@ func (rb *runBuilder) probeMemory() {
 				continue
 			}
 			probe.version = s.versions[versionSlot(probe.mixed)]
-			_, pending := s.findPending(keyID{probe.mixed, gen, rb.bucket}, entry.Key)
+			_, pending := s.findPending(keyID{probe.mixed, dropCount, rb.bucket}, entry.Key)
 			if pending != nil || rb.e.mem.runs.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
 				probe.outcome = outcomeSkipped
 			}

@@ -21,7 +21,7 @@ import (
 //	4  record length
 //	8  mixed hash
 //	8  ballot
-//	4  bucket generation
+//	4  drop count of the bucket; see bucketTable
 //	4  last-access time
 //	4  length of the value and causal metadata
 //	2  bucket
@@ -89,7 +89,7 @@ func (ent cacheEntry) ballot() unkai.Ballot {
 	return unkai.Ballot(binary.LittleEndian.Uint64(ent[16:]))
 }
 func (ent cacheEntry) promise() unkai.Ballot   { return store.PeekPromise(ent.record()) }
-func (ent cacheEntry) gen() uint32             { return binary.LittleEndian.Uint32(ent[24:]) }
+func (ent cacheEntry) dropCount() uint32       { return binary.LittleEndian.Uint32(ent[24:]) }
 func (ent cacheEntry) lastAccess() uint32      { return binary.LittleEndian.Uint32(ent[28:]) }
 func (ent cacheEntry) setLastAccess(at uint32) { binary.LittleEndian.PutUint32(ent[28:], at) }
 func (ent cacheEntry) payloadLen() int         { return int(binary.LittleEndian.Uint32(ent[32:])) }
@@ -115,9 +115,9 @@ func (ent cacheEntry) setFlag(flag byte, on bool) {
 
 // keyID identifies a key in a shard's hash tables, together with the key's bytes.
 type keyID struct {
-	mixed  uint64 // See mixHash
-	gen    uint32 // Generation of the bucket
-	bucket unkai.Bucket
+	mixed     uint64 // See mixHash
+	dropCount uint32 // Of the bucket; see bucketTable
+	bucket    unkai.Bucket
 }
 
 type entryMeta struct {
@@ -141,7 +141,7 @@ func (c *cache) findSlot(id keyID, key []byte) int {
 		}
 		ent := c.entryAt(int(i))
 		if ent.hash() == id.mixed && ent.bucket() == id.bucket && bytes.Equal(ent.key(), key) {
-			if ent.gen() != id.gen { // The bucket was dropped since
+			if ent.dropCount() != id.dropCount { // The bucket was dropped since
 				c.removeSlot(int(i))
 				return -1
 			}
@@ -233,7 +233,7 @@ func (ent cacheEntry) writeRecord(id keyID, key, record []byte, meta entryMeta, 
 	binary.LittleEndian.PutUint32(ent[4:], uint32(len(record)))
 	binary.LittleEndian.PutUint64(ent[8:], id.mixed)
 	binary.LittleEndian.PutUint64(ent[16:], uint64(meta.ballot))
-	binary.LittleEndian.PutUint32(ent[24:], id.gen)
+	binary.LittleEndian.PutUint32(ent[24:], id.dropCount)
 	binary.LittleEndian.PutUint32(ent[28:], meta.lastAccess)
 	binary.LittleEndian.PutUint32(ent[32:], uint32(meta.payloadLen))
 	binary.LittleEndian.PutUint16(ent[36:], uint16(id.bucket))

@@ -22,13 +22,13 @@ func TestCacheModel(t *testing.T) {
 			ballot unkai.Ballot
 		}
 		model := map[int]want{}
-		gen := uint32(1)
+		dropCount := uint32(1)
 		hits := 0
 		for step := range 40_000 {
 			i := rng.IntN(300)
 			key := fmt.Appendf(nil, "key-%d", i)
 			// Few hashes, so that they collide.
-			n := keyID{mixHash(0, uint64(i%97)), gen, 0}
+			n := keyID{mixHash(0, uint64(i%97)), dropCount, 0}
 			switch op := rng.IntN(20); {
 			case op < 8:
 				w := want{bytes.Repeat([]byte{1, byte(step)}, 150)[:rng.IntN(300)], unkai.Ballot(step)} // Version 1 is not split
@@ -40,7 +40,7 @@ func TestCacheModel(t *testing.T) {
 				}
 				delete(model, i)
 			case op < 10 && rng.IntN(200) == 0:
-				gen++ // the bucket is dropped
+				dropCount++ // the bucket is dropped
 				clear(model)
 			default:
 				slot := c.findSlot(n, key)

@@ -62,9 +62,9 @@ func newCommitter(s storage, mem *memoryTier, buckets *bucketTable) *committer {
 		wakeup:        wait.NewSignal(),
 		delay:         newCommitDelay(),
 		writesAborted: make(chan struct{}),
-		due:           dueWriter{heads: make([]dueHead, len(buckets.gens))},
+		due:           dueWriter{heads: make([]dueHead, len(buckets.dropCounts))},
 	}
-	c.due.recent.buckets = make([]recentBucket, len(buckets.gens))
+	c.due.recent.buckets = make([]recentBucket, len(buckets.dropCounts))
 	c.lazySync.initTimer(c.wakeCommitter)
 	return c
 }
@@ -293,7 +293,7 @@ func (c *committer) finishShards(mask uint64) {
 	for m := mask; m != 0; m &= m - 1 {
 		s := &c.mem.shards[bits.TrailingZeros64(m)]
 		s.mu.Lock()
-		w, weight := s.finishCommit(c.buckets.gens)
+		w, weight := s.finishCommit(c.buckets.dropCounts)
 		s.mu.Unlock()
 		left := c.mem.pendingBytes.Add(-weight)
 		if invariants.Enabled && left < 0 {

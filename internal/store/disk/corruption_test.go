@@ -305,7 +305,7 @@ func restoreOneRecord(t *testing.T, e *Engine, n int) {
 		}
 		s := &e.mem.shards[shardOf(mixHash(3, hash))]
 		s.mu.Lock()
-		s.cache.removeSlot(s.cache.findSlot(keyID{mixHash(3, hash), e.buckets.gens[3].Load(), 3}, key))
+		s.cache.removeSlot(s.cache.findSlot(keyID{mixHash(3, hash), e.buckets.dropCounts[3].Load(), 3}, key))
 		s.mu.Unlock()
 		e.Write(&store.Write{Bucket: 3, Hash: hash, Key: key, Record: benchRecord(3<<16, nil), Callback: d})
 		if err := d.wait(); !errors.Is(err, store.ErrConflict) {

@@ -53,7 +53,7 @@ func discardFiles(cfg *Config) (err error) {
 
 // outlivesStore reports whether a file stays in the directory when the store is replaced.
 func outlivesStore(name string) bool {
-	return name == lockFile || name == lostAndFound || strings.HasPrefix(name, keptPrefix)
+	return name == lockFile || name == lostAndFound || strings.HasPrefix(name, setAsidePrefix)
 }
 
 // removeMarkers removes the manifest markers, without which the other files are not a store.

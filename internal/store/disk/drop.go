@@ -30,7 +30,7 @@ func (e *Engine) blockBucket(b unkai.Bucket) (unblock func()) {
 }
 
 // awaitDrop waits until the bucket is not being dropped. The caller holds s.mu, which awaitDrop
-// releases while it waits. The bucket's generation then stays valid until the caller unlocks s.mu.
+// releases while it waits. The bucket's drop count then stays valid until the caller unlocks s.mu.
 func (t *bucketTable) awaitDrop(s *shard, b unkai.Bucket) {
 	for g := t.dropGates[b].Load(); g != nil; g = t.dropGates[b].Load() {
 		s.mu.Unlock()
@@ -119,7 +119,7 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool
 	e.mem.baseCounts.Store(&base)
 	e.buckets.minBallots[b].Store(0)
 	e.buckets.watermarks[b].Store(nil)
-	e.buckets.gens[b].Add(1)
+	e.buckets.dropCounts[b].Add(1)
 	if corrupt {
 		return e.db.exciseRange(from, to)
 	}

@@ -82,8 +82,8 @@ type dueHead struct {
 	added   int64 // The earliest time added since that scan began
 }
 
-// lowerBound must be called after an entry has become visible in Pebble.
-func (h *dueHead) lowerBound(due int64) {
+// lowerTo must be called after an entry has become visible in Pebble.
+func (h *dueHead) lowerTo(due int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.bound, h.added = min(h.bound, due), min(h.added, due)
@@ -165,7 +165,7 @@ func (x *dueWriter) moveEntry(batch *pebble.Batch, b unkai.Bucket, hash uint64, 
 // publishAdded makes the entries of the batch that was just committed visible to scans.
 func (x *dueWriter) publishAdded() {
 	for _, a := range x.added {
-		x.heads[a.bucket].lowerBound(a.due)
+		x.heads[a.bucket].lowerTo(a.due)
 	}
 	x.added = x.added[:0]
 	if cap(x.added) > maxRetainedSortEntries {

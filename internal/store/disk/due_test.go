@@ -239,7 +239,7 @@ func TestDuplicateDueEntriesLoseNothing(t *testing.T) {
 		case 3:
 			err = e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
 		case 4:
-			e.commits.due.heads[1].lowerBound(0) // As after a restart
+			e.commits.due.heads[1].lowerTo(0) // As after a restart
 			entries := listDue(t, e, 1)
 			stale += len(entries) - len(ballots)
 			err = e.RemoveStaleDue(1, entries)

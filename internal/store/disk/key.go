@@ -21,7 +21,7 @@ import (
 //	4 | 0, 8 B | page ID, 8 B               page of due index entries
 //
 // Integers in keys are big-endian, so byte order equals numeric order. The bound of an SSTable can
-// also be a marker; see markerPadding.
+// also be the key of a trigger; see pinned.go.
 const (
 	metaSpace   = 1
 	recordSpace = 2

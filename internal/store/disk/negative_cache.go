@@ -10,7 +10,7 @@ import "bytes"
 type negativeCache [32]negativeEntry
 
 type negativeEntry struct {
-	name  keyID
+	id    keyID
 	key   []byte
 	valid bool
 }
@@ -21,7 +21,7 @@ func (c *negativeCache) slotFor(mixed uint64) *negativeEntry {
 
 func (c *negativeCache) hasKey(id keyID, key []byte) bool {
 	entry := c.slotFor(id.mixed)
-	return entry.valid && entry.name == id && bytes.Equal(entry.key, key)
+	return entry.valid && entry.id == id && bytes.Equal(entry.key, key)
 }
 
 func (c *negativeCache) addKey(id keyID, key []byte) {
@@ -31,7 +31,7 @@ func (c *negativeCache) addKey(id keyID, key []byte) {
 }
 
 func (c *negativeCache) invalidateKey(mixed uint64) {
-	if entry := c.slotFor(mixed); entry.name.mixed == mixed {
+	if entry := c.slotFor(mixed); entry.id.mixed == mixed {
 		entry.valid = false
 	}
 }

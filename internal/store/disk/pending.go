@@ -84,7 +84,7 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, next *replacement, old 
 	entry.record = uint32(len(p.data))
 	if !entry.isPurge() {
 		p.data = appendStored(p.data, w.Key, &next.record, next.extension, next.mayExtend)
-		p.data = append(p.data, next.keptBody...)
+		p.data = append(p.data, next.pendingBody...)
 	}
 	entry.end = uint32(len(p.data))
 	switch {

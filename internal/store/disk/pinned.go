@@ -12,9 +12,9 @@ import (
 // Pebble rewrites an SSTable in the last level only when a newer key overlaps it, even in a manual
 // compaction. A store without writes would therefore keep its pinned values forever.
 
-// markerPadding is longer than any stored key. A marker is a tombstone for a key that ends with it,
-// so a marker deletes nothing.
-var markerPadding = make([]byte, 2*maxKeyLength)
+// A trigger is a Pebble tombstone whose only purpose is to overlap such an SSTable. Its key ends with
+// triggerPadding, which is longer than any stored key, so a trigger deletes nothing.
+var triggerPadding = make([]byte, 2*maxKeyLength)
 
 // pinnedCounter tracks when pinned values become garbage. Only the space monitor uses it.
 type pinnedCounter struct {
@@ -34,61 +34,61 @@ func (c *pinnedCounter) takeReleased(m *pebble.Metrics) int64 {
 	return int64(released)
 }
 
-// markPinnedTables makes the next compaction of a key range rewrite the SSTables that start in the
-// range and hold pinned values. It writes a marker after the first key of each. Markers are small,
+// writeTriggers makes the next compaction of a key range rewrite the SSTables that start in the
+// range and hold pinned values. It writes a trigger after the first key of each. Triggers are small,
 // and they let a compaction free space, so it writes them even if the store rejects all other writes.
-func (r *reclaimer) markPinnedTables(from, to []byte) error {
+func (r *reclaimer) writeTriggers(from, to []byte) error {
 	all, err := r.db.SSTables()
 	if err != nil {
 		return err
 	}
-	r.markers = r.markers.pruneMarkers(all)
+	r.triggers = r.triggers.pruneTriggers(all)
 	from = append([]byte{}, from...) // Pebble ignores a filter with a nil bound
 	inRange, err := r.db.SSTables(pebble.WithKeyRangeFilter(from, to), pebble.WithProperties())
 	if err != nil {
 		return err
 	}
-	missing := r.markers.findMissingMarkers(inRange, from)
+	missing := r.triggers.findMissingTriggers(inRange, from)
 	if len(missing) == 0 {
 		return nil
 	}
 	batch := r.db.NewBatch()
-	for _, marker := range missing {
-		if err := batch.Delete(marker, nil); err != nil {
+	for _, trigger := range missing {
+		if err := batch.Delete(trigger, nil); err != nil {
 			return err
 		}
 	}
 	if err := r.commits.runExclusive(func() error { return r.commits.commitBatch(batch) }); err != nil {
 		return err
 	}
-	maps.Copy(r.markers, missing)
+	maps.Copy(r.triggers, missing)
 	return nil
 }
 
-// markerSet holds the marker of each marked SSTable. A marker within an SSTable's bounds stays until
-// a compaction rewrites that SSTable. A retried compaction therefore needs no second marker.
-type markerSet map[pebble.TableNum][]byte
+// triggerSet holds the trigger of each SSTable that has one. A trigger within an SSTable's bounds stays until
+// a compaction rewrites that SSTable. A retried compaction therefore needs no second trigger.
+type triggerSet map[pebble.TableNum][]byte
 
-// pruneMarkers returns the markers of the SSTables in levels.
-func (s markerSet) pruneMarkers(levels [][]pebble.SSTableInfo) markerSet {
-	kept := markerSet{}
+// pruneTriggers returns the triggers of the SSTables in levels.
+func (s triggerSet) pruneTriggers(levels [][]pebble.SSTableInfo) triggerSet {
+	remaining := triggerSet{}
 	for _, tables := range levels {
 		for _, t := range tables {
-			if marker, ok := s[t.FileNum]; ok {
-				kept[t.FileNum] = marker
+			if trigger, ok := s[t.FileNum]; ok {
+				remaining[t.FileNum] = trigger
 			}
 		}
 	}
-	return kept
+	return remaining
 }
 
-// findMissingMarkers returns a marker for each unmarked SSTable that starts at or after from and
-// holds pinned values.
-func (s markerSet) findMissingMarkers(levels [][]pebble.SSTableInfo, from []byte) markerSet {
-	missing := markerSet{}
+// findMissingTriggers returns a trigger for each SSTable that starts at or after from, holds pinned
+// values and has no trigger yet.
+func (s triggerSet) findMissingTriggers(levels [][]pebble.SSTableInfo, from []byte) triggerSet {
+	missing := triggerSet{}
 	for _, t := range slices.Concat(levels...) {
 		if s[t.FileNum] == nil && t.Properties.SnapshotPinnedValueSize > 0 && bytes.Compare(t.Smallest.UserKey, from) >= 0 {
-			missing[t.FileNum] = slices.Concat(t.Smallest.UserKey, markerPadding)
+			missing[t.FileNum] = slices.Concat(t.Smallest.UserKey, triggerPadding)
 		}
 	}
 	return missing

@@ -51,18 +51,18 @@ func TestFullStoreReclaimsPinnedValues(t *testing.T) {
 	s.expectIntact()
 }
 
-// Each SSTable with pinned values gets exactly one marker. On an exhausted disk, a compaction can
+// Each SSTable with pinned values gets exactly one trigger. On an exhausted disk, a compaction can
 // fail forever, and its retries must not write more.
-func TestEachPinnedTableGetsOneMarker(t *testing.T) {
+func TestEachPinnedTableGetsOneTrigger(t *testing.T) {
 	newTable := func(num pebble.TableNum, smallest, largest string, pinnedBytes uint64) (table pebble.SSTableInfo) {
 		table.FileNum, table.Smallest.UserKey, table.Largest.UserKey = num, []byte(smallest), []byte(largest)
 		table.Properties = &sstable.Properties{SnapshotPinnedValueSize: pinnedBytes}
 		return table
 	}
-	expectTables := func(what string, got markerSet, want ...pebble.TableNum) {
+	expectTables := func(what string, got triggerSet, want ...pebble.TableNum) {
 		t.Helper()
 		if got := slices.Sorted(maps.Keys(got)); !slices.Equal(got, want) {
-			t.Errorf("%s: got markers for SSTables %v, want %v", what, got, want)
+			t.Errorf("%s: got triggers for SSTables %v, want %v", what, got, want)
 		}
 	}
 	levels := make([][]pebble.SSTableInfo, bottomLevel+1)
@@ -70,13 +70,13 @@ func TestEachPinnedTableGetsOneMarker(t *testing.T) {
 	levels[0] = []pebble.SSTableInfo{newTable(4, "0", "z", 0)}
 	levels[bottomLevel] = []pebble.SSTableInfo{newTable(1, "a", "b", 1000), newTable(2, "c", "d", 0), newTable(3, "e", "f", 1000)}
 
-	expectTables("later range", markerSet{}.findMissingMarkers(levels, []byte("b")), 3)
-	marked := markerSet{}.findMissingMarkers(levels, nil)
-	expectTables("first attempt", marked, 1, 3)
-	expectTables("retry", marked.pruneMarkers(levels).findMissingMarkers(levels, nil))
+	expectTables("later range", triggerSet{}.findMissingTriggers(levels, []byte("b")), 3)
+	triggers := triggerSet{}.findMissingTriggers(levels, nil)
+	expectTables("first attempt", triggers, 1, 3)
+	expectTables("retry", triggers.pruneTriggers(levels).findMissingTriggers(levels, nil))
 
 	levels[bottomLevel][0] = newTable(5, "a", "b", 1000) // A snapshot still pins the values
-	marked = marked.pruneMarkers(levels)
-	expectTables("kept after a compaction", marked, 3)
-	expectTables("missing after a compaction", marked.findMissingMarkers(levels, nil), 5)
+	triggers = triggers.pruneTriggers(levels)
+	expectTables("kept after a compaction", triggers, 3)
+	expectTables("missing after a compaction", triggers.findMissingTriggers(levels, nil), 5)
 }

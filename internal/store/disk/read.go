@@ -84,8 +84,8 @@ func (e *Engine) readRecord(r *recordRead) error {
 			s.mu.Unlock()
 			return fmt.Errorf("reading a record: %w", err)
 		}
-		// Read the generation under the lock, so that it reflects every completed drop.
-		id := keyID{mixed, e.buckets.gens[r.at.Bucket].Load(), r.at.Bucket}
+		// Read the drop count under the lock, so that it reflects every completed drop.
+		id := keyID{mixed, e.buckets.dropCounts[r.at.Bucket].Load(), r.at.Bucket}
 		raw, isKnown := e.mem.findRecord(s, id, r)
 		usesCache := !r.result.Unsynced
 		if !r.at.HeadOnly {
@@ -154,11 +154,11 @@ func (e *Engine) loadIntoCache(s *shard, id keyID, r *recordRead) (isValid bool,
 	}
 	s.mu.Lock()
 	if errors.Is(err, errBodyMissing) {
-		e.buckets.awaitDrop(s, id.bucket) // A drop deletes the body before it changes the generation
+		e.buckets.awaitDrop(s, id.bucket) // A drop deletes the body before it changes the drop count
 	}
 	// Pebble had every write that was applied before version was read. After a later write, its header
 	// may be stale or not durable. A body that matches the header from memory is still right.
-	if version != s.versions[versionSlot(id.mixed)] || id.gen != e.buckets.gens[id.bucket].Load() {
+	if version != s.versions[versionSlot(id.mixed)] || id.dropCount != e.buckets.dropCounts[id.bucket].Load() {
 		return hadHeader && err == nil, nil
 	}
 	s.lastLookupMissed = err == nil && len(raw) == 0

@@ -196,7 +196,7 @@ func ownerKey(versions []pebblefmt.Version) []byte {
 // readHeader reads the newest version of a whole record, or of a split record's header.
 func (r *Reader) readHeader(rec *StoredRecord, versions []pebblefmt.Version) (extension store.Extension) {
 	rec.encodedLen = versions[0].ValueLen()
-	keepNewer := func(value []byte) bool {
+	acceptNewer := func(value []byte) bool {
 		var found store.Record
 		x, err := found.DecodeExtended(rec.Key, value)
 		if err != nil {
@@ -216,7 +216,7 @@ func (r *Reader) readHeader(rec *StoredRecord, versions []pebblefmt.Version) (ex
 		// If obsolete files are read too, a version whose sequence number was reset may be the newest.
 		mayBeNewest := v.SeqNum == 0 && r.damage != nil && rec.Record.Ballot != 0
 		if v.SeqNum == versions[0].SeqNum || mayBeNewest {
-			r.scanner.ReadValue(v, keepNewer)
+			r.scanner.ReadValue(v, acceptNewer)
 		}
 	}
 	return extension

@@ -60,18 +60,18 @@ type reclaimer struct {
 	jobs       sync.WaitGroup
 	passWanted atomic.Bool // See requestRewritePass
 	evacuation evacuation
-	markers    markerSet // Only the running job uses it
+	triggers   triggerSet // Only the running job uses it
 
 	// Only the space monitor's goroutine uses these fields.
-	reclaimFlush <-chan struct{} // Closed when the last flushDeletes finishes; nil before the first
-	activity     writeActivity
-	pinned       pinnedCounter
-	samples      int
-	hasGuessed   bool   // spaceMonitor.garbage includes the garbage from before Open
-	didEvacuate  bool   // The previous job was an evacuation
-	inPass       bool   // A rewrite pass is in progress
-	cursor       []byte // Key that the pass has reached
-	passBacklog  int64  // The part of spaceMonitor.backlog that the pass covers
+	reclaimFlush      <-chan struct{} // Closed when the last flushDeletes finishes; nil before the first
+	activity          writeActivity
+	pinned            pinnedCounter
+	samples           int
+	hasGuessed        bool   // spaceMonitor.garbage includes the garbage from before Open
+	didEvacuate       bool   // The previous job was an evacuation
+	inPass            bool   // A rewrite pass is in progress
+	cursor            []byte // Key that the pass has reached
+	passPressureBytes int64  // The part of spaceMonitor.pressureBytes that the pass covers
 }
 
 // requestRewritePass schedules a compaction of the whole store. A pass in progress finishes first.
@@ -113,12 +113,12 @@ func (r *reclaimer) reclaimSpace() {
 // beginPassIfNeeded accounts for the previous pass, which has ended, and begins another if there is a
 // reason for one.
 func (r *reclaimer) beginPassIfNeeded() {
-	r.space.backlog.Add(-r.passBacklog)
-	r.passBacklog = 0
+	r.space.pressureBytes.Add(-r.passPressureBytes)
+	r.passPressureBytes = 0
 	wasRequested := r.passWanted.Swap(false)
 	if wasRequested || r.space.awaitsRewrite() || r.needsRewritePass() {
 		r.space.garbage.Store(0)
-		r.passBacklog = r.space.backlog.Load()
+		r.passPressureBytes = r.space.pressureBytes.Load()
 		r.inPass = true
 	}
 }
@@ -208,7 +208,7 @@ func (r *reclaimer) rewriteNextRange() {
 	isLast := !r.inPass
 	r.startReclaimJob(func() error {
 		if err == nil {
-			if err := r.markPinnedTables(from, to); err != nil && r.health.checkOpen() == nil {
+			if err := r.writeTriggers(from, to); err != nil && r.health.checkOpen() == nil {
 				r.health.logWarning("failed to free disk space", "err", err, "hint", diskHint)
 			}
 			err = r.db.Compact(r.ctx, from, to, false)

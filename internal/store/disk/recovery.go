@@ -54,17 +54,17 @@ type tornTail struct {
 func dropTail(g *pebblefs.Guard, t tornTail, log *slog.Logger) error {
 	dir, guarded := directory{g.FS, g.Dir}, directory{g, g.Dir}
 	path := dir.join(t.name)
-	keptPath := dir.join(t.name + cutSuffix)
+	cutPath := dir.join(t.name + cutSuffix)
 	temp := t.name + ".dbtmp"
 	data, err := dir.readFile(t.name)
-	if err := errors.Join(err, dir.remove(checkpointFile), pruneCutFiles(dir, keptPath)); err != nil {
+	if err := errors.Join(err, dir.remove(checkpointFile), pruneCutFiles(dir, cutPath)); err != nil {
 		return err
 	}
-	log.Warn("dropping the unreadable tail of a log file", "file", path, "offset", t.end.Intact, "dropped_bytes", t.end.Dropped, "kept", keptPath,
+	log.Warn("dropping the unreadable tail of a log file", "file", path, "offset", t.end.Intact, "dropped_bytes", t.end.Dropped, "kept", cutPath,
 		"hint", "this is expected after a crash or power failure; otherwise check the disk")
 	err = guarded.writeFile(temp, data[:t.end.Intact])
 	if err == nil {
-		err = g.RetryOnFullDisk(keptPath, func() error { return vfs.LinkOrCopy(dir.fs, path, keptPath) })
+		err = g.RetryOnFullDisk(cutPath, func() error { return vfs.LinkOrCopy(dir.fs, path, cutPath) })
 	}
 	if err == nil {
 		err = g.Rename(dir.join(temp), path)

@@ -74,7 +74,7 @@ func (s *shard) findState(id keyID, key []byte, state *recordState) bool {
 func (e *Engine) readState(s *shard, w *store.Write, op writeOp, mixed uint64, state *recordState) (id keyID, err error) {
 	for {
 		e.buckets.awaitDrop(s, w.Bucket)
-		id = keyID{mixed, e.buckets.gens[w.Bucket].Load(), w.Bucket}
+		id = keyID{mixed, e.buckets.dropCounts[w.Bucket].Load(), w.Bucket}
 		if s.findState(id, w.Key, state) {
 			if !op.removesCorrupt(w) || !lacksBody(state.raw) {
 				return id, nil
@@ -90,7 +90,7 @@ func (e *Engine) readState(s *shard, w *store.Write, op writeOp, mixed uint64, s
 		*state, err = e.loadState(w, op, header)
 		s.mu.Lock()
 		e.buckets.awaitDrop(s, w.Bucket)
-		if version == s.versions[versionSlot(mixed)] && id.gen == e.buckets.gens[w.Bucket].Load() {
+		if version == s.versions[versionSlot(mixed)] && id.dropCount == e.buckets.dropCounts[w.Bucket].Load() {
 			break
 		}
 	}
@@ -123,21 +123,21 @@ func (e *Engine) loadState(w *store.Write, op writeOp, header []byte) (recordSta
 
 // replacement is a record that is about to be applied, with the decisions on how to store it.
 type replacement struct {
-	record     store.Record    // Zero for a purge
-	extension  store.Extension // Has a ValueLen if the stored body is kept
-	keptBody   []byte          // That body, if Pebble may not have it yet
-	mayExtend  bool
-	due        int64 // Time of the entry in the due index
-	terms      []store.TermEntry
-	lastAccess uint32
-	skipsCache bool // No client has asked for the record
+	record      store.Record    // Zero for a purge
+	extension   store.Extension // Has a ValueLen if the stored body is kept
+	pendingBody []byte          // That body, if Pebble may not have it yet
+	mayExtend   bool
+	due         int64 // Time of the entry in the due index
+	terms       []store.TermEntry
+	lastAccess  uint32
+	skipsCache  bool // No client has asked for the record
 }
 
 func (n *replacement) payloadLen() int { return n.record.Len() + int(n.extension.ValueLen) }
 
 // pendingWeight returns the write's contribution to memoryTier.pendingBytes.
 func (n *replacement) pendingWeight(key []byte) int64 {
-	return int64(len(key) + n.record.Len() + len(n.keptBody) + len(n.terms)*termKeySize + writeOverhead)
+	return int64(len(key) + n.record.Len() + len(n.pendingBody) + len(n.terms)*termKeySize + writeOverhead)
 }
 
 // keepValue takes the value from old. For opRewrite, it takes the whole record.
@@ -154,7 +154,7 @@ func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error 
 	}
 	n.extension = store.Extension{ValueLen: x.ValueLen, BodyChecksum: x.BodyChecksum}
 	if !old.isCached {
-		n.keptBody = body
+		n.pendingBody = body
 	}
 	return nil
 }

@@ -20,8 +20,8 @@ const (
 	salvageBuilt      = "salvage.built"      // Complete; the damaged files are being moved away
 	salvageInstalling = "salvage.installing" // Its files are being linked into the store's directory
 
-	// keptPrefix starts the names of the subdirectories that hold the files of damaged stores.
-	keptPrefix = "damaged-"
+	// setAsidePrefix starts the names of the subdirectories that hold the files of damaged stores.
+	setAsidePrefix = "damaged-"
 )
 
 // SalvageReport describes the work of Salvage. It is zero for an intact store.
@@ -188,16 +188,16 @@ func (s *salvager) moveDamagedFiles() error {
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return name == salvageBuilt || name == salvageTemp || outlivesStore(name) })
 	if len(names) > 0 {
-		kept := s.dir.child(salvageBuilt).child(keptPrefix)
-		if err := kept.create(); err != nil {
+		target := s.dir.child(salvageBuilt).child(setAsidePrefix)
+		if err := target.create(); err != nil {
 			return err
 		}
 		for _, name := range names {
-			if err := s.dir.fs.Rename(s.dir.join(name), kept.join(name)); err != nil {
+			if err := s.dir.fs.Rename(s.dir.join(name), target.join(name)); err != nil {
 				return err
 			}
 		}
-		if err := errors.Join(kept.sync(), s.dir.sync()); err != nil {
+		if err := errors.Join(target.sync(), s.dir.sync()); err != nil {
 			return err
 		}
 	}
@@ -207,9 +207,9 @@ func (s *salvager) moveDamagedFiles() error {
 // installStore links the new files, so that the subdirectory stays complete until the last step.
 func (s *salvager) installStore() error {
 	built := s.dir.child(salvageInstalling)
-	if built.contains(keptPrefix) {
-		s.report.KeptIn = nextKeptPath(s.dir)
-		if err := s.dir.fs.Rename(built.join(keptPrefix), s.report.KeptIn); err != nil {
+	if built.contains(setAsidePrefix) {
+		s.report.KeptIn = nextSetAsidePath(s.dir)
+		if err := s.dir.fs.Rename(built.join(setAsidePrefix), s.report.KeptIn); err != nil {
 			return err
 		}
 	}

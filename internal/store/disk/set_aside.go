@@ -11,25 +11,25 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
-// keptTemp collects the files until SetAside has moved all of them.
-const keptTemp = keptPrefix + "new"
+// setAsideTemp collects the files until SetAside has moved all of them.
+const setAsideTemp = setAsidePrefix + "new"
 
 // SetAside is like Discard, but moves the files into a subdirectory that only an operator deletes. It
 // returns that directory, or "" if there were no files. It can be repeated after a crash.
-func SetAside(cfg Config) (keptIn string, err error) {
+func SetAside(cfg Config) (setAsideIn string, err error) {
 	dir := cfg.directory()
 	lock, err := dir.lock()
 	if err == nil {
-		keptIn, err = moveFilesAside(dir)
+		setAsideIn, err = moveFilesAside(dir)
 		err = errors.Join(err, lock.Close())
 	}
 	if err != nil {
 		return "", fmt.Errorf("setting aside the store in %s: %w", cfg.Dir, err)
 	}
-	return keptIn, cfg.syncedFile().remove()
+	return setAsideIn, cfg.syncedFile().remove()
 }
 
-func moveFilesAside(dir directory) (keptIn string, err error) {
+func moveFilesAside(dir directory) (setAsideIn string, err error) {
 	if err := dir.removeByPrefix(pebblefs.BallastPrefix); err != nil {
 		return "", err
 	}
@@ -38,16 +38,16 @@ func moveFilesAside(dir directory) (keptIn string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if len(names) == 0 && !dir.contains(keptTemp) {
+	if len(names) == 0 && !dir.contains(setAsideTemp) {
 		return "", nil
 	}
-	kept := dir.child(keptTemp)
-	if slices.ContainsFunc(names, kept.contains) { // Another store has arrived since a crash
-		if err := dir.fs.Rename(kept.path, nextKeptPath(dir)); err != nil {
+	target := dir.child(setAsideTemp)
+	if slices.ContainsFunc(names, target.contains) { // Another store has arrived since a crash
+		if err := dir.fs.Rename(target.path, nextSetAsidePath(dir)); err != nil {
 			return "", err
 		}
 	}
-	if err := kept.create(); err != nil {
+	if err := target.create(); err != nil {
 		return "", err
 	}
 	// The markers move first, so that a part of the files never opens as a store.
@@ -56,21 +56,21 @@ func moveFilesAside(dir directory) (keptIn string, err error) {
 			if strings.HasPrefix(name, pebblefmt.ManifestMarkerPrefix) != wantMarkers {
 				continue
 			}
-			if err := dir.fs.Rename(dir.join(name), kept.join(name)); err != nil {
+			if err := dir.fs.Rename(dir.join(name), target.join(name)); err != nil {
 				return "", err
 			}
 		}
-		if err := errors.Join(kept.sync(), dir.sync()); err != nil {
+		if err := errors.Join(target.sync(), dir.sync()); err != nil {
 			return "", err
 		}
 	}
-	keptIn = nextKeptPath(dir)
-	return keptIn, errors.Join(dir.fs.Rename(kept.path, keptIn), dir.sync())
+	setAsideIn = nextSetAsidePath(dir)
+	return setAsideIn, errors.Join(dir.fs.Rename(target.path, setAsideIn), dir.sync())
 }
 
-func nextKeptPath(dir directory) string {
+func nextSetAsidePath(dir directory) string {
 	for n := 1; ; n++ {
-		if name := keptPrefix + strconv.Itoa(n); !dir.contains(name) {
+		if name := setAsidePrefix + strconv.Itoa(n); !dir.contains(name) {
 			return dir.join(name)
 		}
 	}
@@ -81,7 +81,7 @@ func ListKept(cfg Config) (paths []string, err error) {
 	dir := cfg.directory()
 	names, err := dir.list()
 	for _, name := range names {
-		if strings.HasPrefix(name, keptPrefix) {
+		if strings.HasPrefix(name, setAsidePrefix) {
 			paths = append(paths, dir.join(name))
 		}
 	}
@@ -110,7 +110,7 @@ func IsLastUsed(cfg Config) (bool, error) {
 		return false, err
 	}
 	hasNestedStore := slices.ContainsFunc(names, func(name string) bool {
-		if name == keptTemp {
+		if name == setAsideTemp {
 			return true
 		}
 		return !outlivesStore(name) && HasDataFiles(Config{FS: cfg.FS, Dir: dir.join(name)})

@@ -141,14 +141,14 @@ func (s *shard) startCommit() store.Counts {
 
 // finishCommit moves the now durable records into the cache. It returns the writes to complete and
 // their weight.
-func (s *shard) finishCommit(bucketGens []atomic.Uint32) (*store.Write, int64) {
+func (s *shard) finishCommit(dropCounts []atomic.Uint32) (*store.Write, int64) {
 	p := s.inFlightBuffer()
 	for i := range p.entries {
 		entry := &p.entries[i]
 		if entry.dead {
 			continue
 		}
-		id, key := keyID{entry.mixed, bucketGens[entry.bucket].Load(), entry.bucket}, p.keyOf(entry)
+		id, key := keyID{entry.mixed, dropCounts[entry.bucket].Load(), entry.bucket}, p.keyOf(entry)
 		if s.activeBuffer().findEntry(id, key) != nil {
 			continue // A newer write is queued and will update the cache
 		}

@@ -24,23 +24,23 @@ type spaceMonitor struct {
 	ballast      *pebblefs.Ballast
 	maxPending   int64 // See Config.MaxPendingBytes
 
-	full         atomic.Bool  // Writes that need more space are rejected
-	rejectValues atomic.Bool  // All values are rejected, even those that do not grow
-	rejectAll    atomic.Bool  // All writes are rejected, including deletes
-	pressure     atomic.Int64 // Closeness to rejectAll, from 0 to 100
-	free         atomic.Int64 // Bytes, including the ballast
-	spare        atomic.Int64 // Bytes by which reserved writes may still grow the store
-	garbage      atomic.Int64 // Estimated bytes replaced or deleted since the last rewrite started
-	backlog      atomic.Int64 // Bytes written under pressure that no finished rewrite pass has covered
-	blobBytes    atomic.Int64 // Values in blob files, before compression
-	blobGarbage  atomic.Int64 // The part of blobBytes that no SSTable references
-	usage        atomic.Int64
-	limit        atomic.Int64
-	written      atomic.Int64 // Bytes since the last sample that recordWritten requested
-	totalWritten atomic.Int64
-	hasDeletes   atomic.Bool // Data was deleted since the last flushDeletes
-	wakeup       wait.Signal
-	lastAboveMin time.Time // When free space was last at least ballast.MinFree
+	full          atomic.Bool  // Writes that need more space are rejected
+	rejectValues  atomic.Bool  // All values are rejected, even those that do not grow
+	rejectAll     atomic.Bool  // All writes are rejected, including deletes
+	pressure      atomic.Int64 // Closeness to rejectAll, from 0 to 100
+	free          atomic.Int64 // Bytes, including the ballast
+	spare         atomic.Int64 // Bytes by which reserved writes may still grow the store
+	garbage       atomic.Int64 // Estimated bytes replaced or deleted since the last rewrite started
+	pressureBytes atomic.Int64 // Bytes written under pressure that no finished rewrite pass has covered
+	blobBytes     atomic.Int64 // Values in blob files, before compression
+	blobGarbage   atomic.Int64 // The part of blobBytes that no SSTable references
+	usage         atomic.Int64
+	limit         atomic.Int64
+	written       atomic.Int64 // Bytes since the last sample that recordWritten requested
+	totalWritten  atomic.Int64
+	hasDeletes    atomic.Bool // Data was deleted since the last flushDeletes
+	wakeup        wait.Signal
+	lastAboveMin  time.Time // When free space was last at least ballast.MinFree
 }
 
 const (
@@ -138,7 +138,7 @@ func (m *spaceMonitor) admitAny() error {
 // awaitsRewrite reports whether deletes have outrun the rewrite pass despite throttling. More of them
 // would take the space that the pass needs, and the store could then never free any.
 func (m *spaceMonitor) awaitsRewrite() bool {
-	return m.pressure.Load() >= rewritePressure && m.backlog.Load() > int64(m.ballast.MinFree()/2)
+	return m.pressure.Load() >= rewritePressure && m.pressureBytes.Load() > int64(m.ballast.MinFree()/2)
 }
 
 // recordWritten counts bytes that are about to be written, and requests a sample after enough of
@@ -146,7 +146,7 @@ func (m *spaceMonitor) awaitsRewrite() bool {
 func (m *spaceMonitor) recordWritten(n int64) {
 	m.totalWritten.Add(n)
 	if m.pressure.Load() > 0 {
-		m.backlog.Add(n)
+		m.pressureBytes.Add(n)
 	}
 	bytesPerSample := min(spaceSampleBytes, max(1<<20, int64(m.reserve/16)))
 	if m.written.Add(n) > bytesPerSample {

@@ -65,12 +65,12 @@ func (p *tableIterators) acquire(db *pebble.DB) (it tableIterator, err error) {
 func (p *tableIterators) release(it tableIterator) error {
 	err := it.Error()
 	p.mu.Lock()
-	isKept := err == nil && len(p.idle) < maxIdleIterators && it.view == p.view.Load()
-	if isKept {
+	isReusable := err == nil && len(p.idle) < maxIdleIterators && it.view == p.view.Load()
+	if isReusable {
 		p.idle = append(p.idle, it)
 	}
 	p.mu.Unlock()
-	if isKept {
+	if isReusable {
 		return nil
 	}
 	return errors.Join(err, it.Close())
