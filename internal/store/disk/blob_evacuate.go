@@ -11,6 +11,11 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
+// Pebble cannot rewrite a blob file that has a corrupt block, so the file's garbage would stay
+// forever. An evacuation writes the file's live values again as ordinary writes. A rewrite pass, which
+// compacts all keys, then drops the old references, and Pebble deletes the file. blobRewriter finds
+// such files and pauses Pebble's rewrites until then.
+
 const (
 	// evacuateBatchBytes limits the values that evacuateBlobFile writes in one batch.
 	evacuateBatchBytes = 1 << 20
@@ -24,7 +29,7 @@ const (
 // one at a time.
 type evacuation struct {
 	fileID   uint64
-	attempts int
+	attempts int // Evacuations of that file that have run to their end
 }
 
 // runEvacuation evacuates a blob file, and requests the pass that drops the old references.

@@ -7,12 +7,17 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
+// Pebble separates large values: it stores them in blob files, and the SSTables hold only references.
+// This file decides when Pebble separates, copies and rewrites them. See
+// docs/decisions/large-stores.md.
+
 const (
 	// minSeparatedBytes is the size from which a record is stored in a blob file. Compactions then
 	// copy only its key, but an uncached read needs a second block.
 	minSeparatedBytes = 512
 
-	// The range of blobDepthFor.
+	// The range of blobDepthFor. A low depth copies values more often, and wastes space because a blob
+	// file stays until every SSTable has copied its part. The maximum is about 60 GB of writes.
 	minBlobDepth = 64
 	maxBlobDepth = 2048
 	// memTableBytesPerReference limits the references of all SSTables. Each uses about 40 bytes of
@@ -23,7 +28,7 @@ const (
 	// to fit into the operating system's page cache.
 	minBlobsPerTableByte = 4
 
-	bottomLevel = 6
+	bottomLevel = 6 // Pebble has the levels 0 to 6
 )
 
 // blobDepthFor returns how many blob files an SSTable may reference before a compaction copies its
@@ -53,10 +58,10 @@ func (d *database) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 	case d.space.lacksSpaceToCopyValues(): // Copied values use space twice until their old files are rewritten
 		p.MaxBlobReferenceDepth = math.MaxInt32
 	case d.blobs.migrations.Load() > 0:
-		p.MaxBlobReferenceDepth = 0
+		p.MaxBlobReferenceDepth = 0 // The compaction writes all large values to a new blob file
 	}
 	if d.rewrites.isPaused() || d.health.hasFailed.Load() {
-		p.TargetGarbageRatio = 1
+		p.TargetGarbageRatio = 1 // Disables blob file rewrites
 	}
 	return p
 }
@@ -71,7 +76,7 @@ func (p *blobPolicy) trackCompaction(c *pebble.CompactionInfo, delta int32) {
 }
 
 // needsMigration reports whether a compaction merges separated values into a last-level SSTable of
-// records that references no blob file, such as one from an earlier release. By default, Pebble
+// records that references no blob file, such as one from 0.2.0 or earlier. By default, Pebble
 // would leave the large values in that SSTable and copy them in every later compaction.
 func needsMigration(c *pebble.CompactionInfo) bool {
 	var hasSeparated, hasInline bool

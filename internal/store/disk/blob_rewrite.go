@@ -31,13 +31,13 @@ const (
 //     closes. blobRewriter verifies the input first, and evacuates a corrupt file instead.
 type blobRewriter struct {
 	db          *database
-	pausedUntil atomic.Pointer[time.Time]
-	corruptFile atomic.Uint64 // ID of the blob file to evacuate, or 0
+	pausedUntil atomic.Pointer[time.Time] // No rewrite starts before this time; nil before the first pause
+	corruptFile atomic.Uint64             // ID of the blob file to evacuate, or 0
 
 	// The state of the current rewrite. Only its goroutine uses these fields.
 	input  pebble.BlobFileInfo
 	output *rewriteOutput // Nil until the input is verified
-	pause  time.Duration
+	pause  time.Duration  // Length of the last pause; 0 after a rewrite that freed space
 }
 
 // rewriteOutput is the file that a rewrite writes. It can be closed twice.

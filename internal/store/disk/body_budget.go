@@ -10,6 +10,7 @@ import (
 
 // bodyBudget limits the bytes of the large bodies that lookups load at a time. Pebble allocates a
 // body's block before it waits for the device, so a slow device would otherwise hold one per caller.
+// A body is the part of a split record that holds the value; see split.go.
 type bodyBudget struct {
 	limit int64
 	bytes *semaphore.Weighted
@@ -36,6 +37,7 @@ func (b bodyBudget) drain() {
 	b.bytes.Release(b.limit)
 }
 
+// release ends a reservation that reserve has made.
 func (b bodyBudget) release(size int64) {
 	if size > 0 {
 		b.bytes.Release(size)

@@ -9,12 +9,12 @@ import (
 	"unkai/internal/base/atomicutil"
 )
 
-// bucketTable holds the state of each bucket apart from its records.
+// bucketTable holds the state of each bucket apart from its records. Its slices are indexed by bucket.
 type bucketTable struct {
-	minBallots []atomic.Uint64
-	watermarks []atomic.Pointer[unkai.Watermark]
-	dropCounts []atomic.Uint32 // Incremented by a drop, which invalidates cached records
-	dropGates  []atomic.Pointer[dropGate]
+	minBallots []atomic.Uint64                   // See store.Engine.MinBallot; only a drop lowers one
+	watermarks []atomic.Pointer[unkai.Watermark] // Nil if the bucket has none
+	dropCounts []atomic.Uint32                   // Incremented by a drop, which invalidates cached records
+	dropGates  []atomic.Pointer[dropGate]        // Nil unless the bucket is being dropped
 }
 
 func newBucketTable(n int) *bucketTable {
@@ -77,6 +77,7 @@ func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot {
 	return unkai.Ballot(e.buckets.minBallots[b].Load())
 }
 
+// publishMinBallot raises the minimum ballot in memory. The caller must also store it.
 func (t *bucketTable) publishMinBallot(b unkai.Bucket, at unkai.Ballot) {
 	atomicutil.StoreMax(&t.minBallots[b], uint64(at))
 }

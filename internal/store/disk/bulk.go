@@ -12,6 +12,11 @@ import (
 	"unkai/internal/store"
 )
 
+// WriteNew stores the records of a bucket migration as runs: sorted batches of new keys that bypass
+// the shards' write buffers. A runBuilder creates a run in three steps. It notes each key's version
+// counter, looks the keys up in Pebble without a lock, and applies those whose counter is unchanged.
+// See sortedRun and shard.versions.
+
 const (
 	// maxRunEntries is the maximum number of records in a run. They share one Pebble iterator.
 	maxRunEntries = 256
@@ -25,7 +30,7 @@ const (
 // not evict records that clients read.
 func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	completion := &runCompletion{w: w}
-	completion.pending.Store(1)
+	completion.pending.Store(1) // Keeps w from completing until all runs are queued
 	for at := 0; at < len(entries); {
 		n := 1
 		for at+n < len(entries) && n < maxRunEntries && isOrdered(&entries[at+n-1], &entries[at+n]) {
@@ -39,6 +44,7 @@ func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, 
 	return skipped
 }
 
+// isOrdered reports whether a sorts strictly before b, by hash and then by key.
 func isOrdered(a, b *store.Entry) bool {
 	if a.Hash != b.Hash {
 		return a.Hash < b.Hash
@@ -48,8 +54,8 @@ func isOrdered(a, b *store.Entry) bool {
 
 // keyProbe is what a runBuilder last observed of a key. It may be stale once the shard is unlocked.
 type keyProbe struct {
-	mixed   uint64
-	version uint32
+	mixed   uint64 // See mixHash
+	version uint32 // The key's counter in shard.versions before the lookup
 	outcome probeOutcome
 }
 
@@ -62,17 +68,19 @@ const (
 	outcomeWritten                     // The entry is in a run
 )
 
+// runBuilder holds the state of one writeRun call.
 type runBuilder struct {
 	e       *Engine
 	bucket  unkai.Bucket
 	entries []store.Entry
-	probes  [maxRunEntries]keyProbe
-	order   [maxRunEntries]uint8 // Entry indexes, grouped by shard
-	ends    [shardCount]int      // End of each shard's section of order
+	probes  [maxRunEntries]keyProbe // Indexed like entries
+	order   [maxRunEntries]uint8    // Entry indexes, grouped by shard
+	ends    [shardCount]int         // End of each shard's section of order
 }
 
-// writeRun writes sorted, mostly new keys of one bucket. As in currentState, a lookup made without
+// writeRun writes sorted, mostly new keys of one bucket. As in readState, a lookup made without
 // the shard's lock is valid if the key's version counter has not changed.
+// It appends the entries that it did not write to skipped, as indexes counted from first.
 func (e *Engine) writeRun(b unkai.Bucket, entries []store.Entry, first int, skipped []int, completion *runCompletion) []int {
 	rb := runBuilderPool.Get().(*runBuilder)
 	*rb = runBuilder{e: e, bucket: b, entries: entries}
@@ -121,6 +129,7 @@ func (rb *runBuilder) groupByShard() {
 	}
 }
 
+// shardEntries returns the indexes of the entries that belong to a shard.
 func (rb *runBuilder) shardEntries(shard int) []uint8 {
 	from := 0
 	if shard > 0 {
@@ -226,6 +235,7 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 	return retry
 }
 
+// encodeRun returns a run of the entries whose keys were found absent. It needs no lock.
 func (rb *runBuilder) encodeRun() *sortedRun {
 	maySplit := rb.e.mayExtendRecords()
 	size, n := 0, 0

@@ -39,8 +39,8 @@ type cache struct {
 }
 
 const (
-	entryHeaderSize = 40
-	entryPaddingBit = 1 << 31
+	entryHeaderSize = 40      // The fields before the key
+	entryPaddingBit = 1 << 31 // In the entry size
 )
 
 const (
@@ -120,6 +120,8 @@ type keyID struct {
 	bucket    unkai.Bucket
 }
 
+// entryMeta holds the fields of a cache entry that let a write check a record without decoding it, and
+// the key's access metadata.
 type entryMeta struct {
 	ballot     unkai.Ballot
 	kind       store.Kind
@@ -151,6 +153,7 @@ func (c *cache) findSlot(id keyID, key []byte) int {
 	return -1
 }
 
+// entryAt returns the entry that an index slot refers to. The view extends to the end of the ring.
 func (c *cache) entryAt(slot int) cacheEntry {
 	return cacheEntry(c.ring[(c.index[slot]&(1<<32-1)-1)<<3:])
 }
@@ -171,10 +174,10 @@ func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
 		}
 		c.removeSlot(slot)
 	}
-	if size > len(c.ring)/4 {
+	if size > len(c.ring)/4 { // It would evict too many others
 		return
 	}
-	for c.live >= len(c.index)/8*7 {
+	for c.live >= len(c.index)/8*7 { // Linear probing needs free slots
 		c.evictHead(false)
 	}
 	off := c.allocEntry(size)
@@ -279,6 +282,7 @@ func (c *cache) allocEntry(size int) int {
 	}
 }
 
+// advanceTail claims size free bytes at the tail and returns their offset.
 func (c *cache) advanceTail(size int) int {
 	off := c.tail
 	c.used += size
@@ -329,6 +333,7 @@ func (c *cache) addToIndex(mixed uint64, off int) {
 	c.live++
 }
 
+// slotOf returns the index slot of the live entry at an offset.
 func (c *cache) slotOf(mixed uint64, off int) int {
 	want := uint64(uint32(mixed))<<32 | uint64(off>>3+1)
 	mask := uint32(len(c.index) - 1)

@@ -15,8 +15,8 @@ import (
 // holds the store's generation and the SHA-256 hash of the data, and is the last write before the
 // store is closed. The checkpoint is used only if both parts match:
 //
-//   - Every release advances the generation when it starts, which invalidates the seal. Earlier
-//     releases ignore both parts.
+//   - Every release advances the generation when it starts, which invalidates the seal. Releases up
+//     to 0.2.0 ignore both parts.
 //   - A torn or corrupt file, or one from another store or another shutdown, has another hash.
 //   - A log that has lost its last writes has lost the seal too. The manifest is not ordered with
 //     the seal, so dropTail removes the file.

@@ -24,34 +24,40 @@ import (
 const maxRetainedBatch = 16 << 20
 
 // committer writes all batches, one commit group at a time.
+//
+// A commit group is the set of writes that share one Pebble batch and one fsync. Writers add to their
+// shard's active buffer. The committer swaps the buffers, which puts the writes in flight, and
+// completes them once the batch is durable. A barrier is a store.Write without a record that only
+// waits for earlier writes. The package comment lists the four delays before a batch is written.
 type committer struct {
 	storage
 	mem     *memoryTier
 	buckets *bucketTable
 
-	mu               sync.Mutex // Guards barriers, mustForceSync, inFlightBarriers and exclusiveOps
-	barriers         writeList
+	mu               sync.Mutex   // Guards the fields in this block
+	barriers         writeList    // Barriers for all keys that wait for the next commitPending
 	mustForceSync    bool         // One of barriers has ForceSync set
 	inFlightBarriers *store.Write // Barriers that commitPending has taken
 	exclusiveOps     []exclusiveOp
-	wakeup           wait.Signal
-	lazySync         lazySyncTimer
-	delay            *commitDelay
-	timer            commitTimer
-	draining         atomic.Bool
-	writesAborted    chan struct{} // Closed when abortWrites has completed all pending writes
-	generation       atomic.Uint64
-	due              dueWriter
+
+	wakeup        wait.Signal
+	lazySync      lazySyncTimer
+	delay         *commitDelay
+	timer         commitTimer
+	draining      atomic.Bool   // Close has stopped all new work
+	writesAborted chan struct{} // Closed when abortWrites has completed all pending writes
+	generation    atomic.Uint64 // As stored; see Engine.Generation
+	due           dueWriter
 
 	// Only the committer's goroutine uses these fields.
 	helpers           sync.WaitGroup // See finishInParallel
-	batch             *pebble.Batch
-	sortBuf           []sortedEntry // Reused by sortGroup
+	batch             *pebble.Batch  // Reused for every group
+	sortBuf           []sortedEntry  // Reused by sortGroup
 	position          positionTracker
-	total             store.Counts
-	countsBuf         []byte
-	countsProvisional bool // The stored counts include a delta; see legacy_ingest.go
-	purgedBuckets     []unkai.Bucket
+	total             store.Counts   // Of the records in Pebble and in the batch being built
+	countsBuf         []byte         // Reused by putCounts
+	countsProvisional bool           // The stored counts include a delta; see legacy_ingest.go
+	purgedBuckets     []unkai.Bucket // Buckets whose minimum ballot the current group must store
 }
 
 func newCommitter(s storage, mem *memoryTier, buckets *bucketTable) *committer {
@@ -76,6 +82,7 @@ type exclusiveOp struct {
 	done chan error
 }
 
+// writeList is a queue of writes, linked through store.Write.Next.
 type writeList struct{ first, last *store.Write }
 
 func (l *writeList) pushWrite(w *store.Write) {
@@ -95,8 +102,8 @@ func (l *writeList) takeWrites() *store.Write {
 	return first
 }
 
-// completeWrites runs each write's callback. A callback may reuse
-// its Write, so Next is read before the call.
+// completeWrites runs each write's callback. A callback may reuse its Write, so Next is read before
+// the call.
 func completeWrites(w *store.Write, err error) {
 	for w != nil {
 		next := w.Next
@@ -115,9 +122,9 @@ func (c *committer) wakeCommitter() { c.wakeup.Notify() }
 func (c *committer) commitLoop() {
 	defer close(c.health.committerDone)
 	for {
-		<-c.wakeup                    // Every new piece of work is followed by a notification
-		draining := c.draining.Load() // If set, no more work arrives
-		for c.commitPending() && draining {
+		<-c.wakeup                          // Every new piece of work is followed by a notification
+		draining := c.draining.Load()       // If set, no more work arrives
+		for c.commitPending() && draining { // Commit once, or until no work is left
 		}
 		if c.health.hasFailed.Load() {
 			return
@@ -208,6 +215,7 @@ func (c *committer) takeInFlightBarriers() *store.Write {
 
 // takeShards puts the writes of shards in mask in flight, until they reach Config.MemTableBytes. Pebble
 // needs several times a batch's size in memory, so a backlog must not become one batch.
+// It returns the shards that it took, and the number of their writes without LazySync.
 func (c *committer) takeShards(mask uint64) (taken uint64, eagerWrites int64) {
 	remainingBytes := cmp.Or(c.db.cfg.MemTableBytes, math.MaxInt64)
 	for ; mask != 0 && remainingBytes > 0; mask &= mask - 1 {
@@ -270,7 +278,7 @@ func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
 const (
 	// minShardsToSplit corresponds to a group of about 45 writes.
 	minShardsToSplit = shardCount / 2
-	shardsPerHelper  = 16
+	shardsPerHelper  = 16 // The committer and three helpers share the 64 shards
 )
 
 // finishInParallel is finishShards. It divides a large group among several goroutines, because the
@@ -307,7 +315,7 @@ func (c *committer) finishShards(mask uint64) {
 type sortedEntry struct {
 	sortKey uint64
 	shard   uint32
-	entry   uint32
+	entry   uint32 // Index in the shard's in-flight buffer
 }
 
 // maxRetainedSortEntries limits the sort buffer that is kept between groups.
@@ -374,6 +382,7 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 	return c.due.recent.writePages(b)
 }
 
+// recordPurge notes that the current group purges a record of a bucket.
 func (c *committer) recordPurge(b unkai.Bucket) {
 	c.space.hasDeletes.Store(true)
 	if n := len(c.purgedBuckets); n == 0 || c.purgedBuckets[n-1] != b { // The group is sorted by bucket
@@ -381,6 +390,7 @@ func (c *committer) recordPurge(b unkai.Bucket) {
 	}
 }
 
+// putCounts adds c.total to a batch.
 func (c *committer) putCounts(b *pebble.Batch) error {
 	c.countsProvisional = false
 	c.countsBuf = appendCounts(c.countsBuf[:0], c.total)
@@ -473,6 +483,7 @@ func (c *committer) tryAddKeyBarrier(w *store.Write) bool {
 	return true
 }
 
+// addBarrier queues w until all writes that were applied before are durable.
 func (c *committer) addBarrier(w *store.Write) {
 	w.Next, w.Err = nil, nil
 	c.mu.Lock()

@@ -11,8 +11,10 @@ const (
 	// minWritesForDelay is the smallest number of writers for which a group is delayed. With fewer, a
 	// delay gains nothing.
 	minWritesForDelay = 4
-	maxShortDelay     = time.Millisecond
-	maxLongDelay      = 5 * time.Millisecond
+	// The limits of the two kinds of delay. See commitDelay.
+	maxShortDelay = time.Millisecond
+	maxLongDelay  = 5 * time.Millisecond
+	// A long delay fails if the acknowledged writers do not write again before it ends.
 	// After maxFailures, the next backoffGroups groups get a short delay. Each successful long delay
 	// cancels one failure.
 	maxFailures   = 2
@@ -33,14 +35,14 @@ type commitDelay struct {
 
 	// Only the committer uses these fields.
 	timer       *time.Timer
-	last        groupSummary
-	failures    int
-	shortGroups int // Groups until the next long delay
+	last        groupSummary // Of the previous group; awaitWriters uses it only once
+	failures    int          // Failed long delays, from 0 to maxFailures
+	shortGroups int          // Groups until the next long delay
 }
 
 // groupSummary describes a commit group at the time when it became durable.
 type groupSummary struct {
-	writes   int64
+	writes   int64 // Writes without LazySync in the group
 	queued   int64 // Writes that arrived during the commit
 	duration time.Duration
 	end      time.Time
@@ -78,7 +80,7 @@ func (c *commitDelay) onCommit(writes int64, start time.Time) {
 func (c *commitDelay) awaitWriters() {
 	last := c.last
 	c.last = groupSummary{}
-	expected := last.writes - last.writes/8
+	expected := last.writes - last.writes/8 // The delay does not wait for the last eighth
 	if c.shortGroups > 0 {
 		c.shortGroups--
 		if last.writes >= minWritesForDelay && time.Since(last.end) <= maxShortDelay {

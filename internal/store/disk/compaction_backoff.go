@@ -21,19 +21,23 @@ import (
 type compactionBackoff struct {
 	done <-chan struct{} // Closed to end all waits
 
-	mu           sync.Mutex
-	delay        time.Duration
+	mu           sync.Mutex          // Guards the fields below
+	delay        time.Duration       // Doubles after each failure
 	notBefore    time.Time           // Earliest time of the next retry
 	failedTables map[uint64]struct{} // Inputs of failed compactions
 	retryJobs    map[int]bool        // Running compactions of those inputs; true once delayed
 }
 
 const (
+	// maxCompactionBackoff is the longest wait before a retry.
 	maxCompactionBackoff = 5 * time.Second
-	backoffResetAfter    = time.Minute
-	maxFailedTables      = 8 << 10
+	// backoffResetAfter is the time without a retry after which the failures are discarded.
+	backoffResetAfter = time.Minute
+	// maxFailedTables limits the memory of failedTables, which is emptied beyond this size.
+	maxFailedTables = 8 << 10
 )
 
+// onCompactionBegin notes whether a compaction retries a failed one.
 func (b *compactionBackoff) onCompactionBegin(c *pebble.CompactionInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -88,6 +92,7 @@ func (b *compactionBackoff) unlockAndWait(id int, shouldWait bool) {
 	}
 }
 
+// onCompactionEnd lengthens the delay after a corrupt block, and resets it after a successful retry.
 func (b *compactionBackoff) onCompactionEnd(c *pebble.CompactionInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

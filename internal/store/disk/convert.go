@@ -13,16 +13,18 @@ import (
 	"unkai/internal/store"
 )
 
+// convertBatchBytes limits the values that the converter adds to the pending writes at a time.
 const convertBatchBytes = 1 << 20
 
-// converter splits the large records that were stored whole. Any write does that for its key. The
-// converter handles the buckets in which ScanHeads had to read such values, so a store that is never
-// listed is not rewritten. It keeps no state across restarts.
+// converter splits the large records that were stored whole, before feature level 6, into a header and
+// a body (see split.go). Any write does that for its key. The converter handles the buckets in which
+// ScanHeads had to read such values, so a store that is never listed is not rewritten. It keeps no
+// state across restarts.
 type converter struct {
 	storage
 	scanStored   func(b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan
 	rewriteItems func([]store.Write) error
-	wanted       []atomic.Bool // Indexed by bucket
+	wanted       []atomic.Bool // Whether a bucket awaits conversion; indexed by bucket
 	wakeup       wait.Signal
 }
 
@@ -45,6 +47,8 @@ func (c *converter) run(ctx context.Context) {
 	}
 }
 
+// convertBucket splits a bucket's large records in batches, with pauses. It stops with store.ErrFull
+// if the disk is short of space.
 func (c *converter) convertBucket(ctx context.Context, b unkai.Bucket) error {
 	for from := uint64(0); !c.space.lacksSpaceToCopyValues(); {
 		start := time.Now()

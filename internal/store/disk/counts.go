@@ -9,6 +9,9 @@ import (
 	"unkai/internal/store"
 )
 
+// The store keeps the totals of its records under countsKey, so that Open needs no scan. The counts
+// are provisional if they come with a delta that may or may not apply; see legacy_ingest.go.
+
 func countOfEntry(entry *store.Entry) store.Counts {
 	return store.CountRecord(entry.Record.Kind(), len(entry.Key)+entry.Record.Len())
 }
@@ -21,6 +24,7 @@ func appendCounts(dst []byte, c store.Counts) []byte {
 	return append(dst[:start], appendChecksum(countsKey, dst[start:])...)
 }
 
+// appendPlainCounts appends countsSize bytes, without a checksum.
 func appendPlainCounts(dst []byte, c store.Counts) []byte {
 	for _, n := range [...]int64{c.Items, c.Tombstones, c.Promises, c.Bytes} {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(n))
@@ -28,10 +32,10 @@ func appendPlainCounts(dst []byte, c store.Counts) []byte {
 	return dst
 }
 
-const countsSize = 32
+const countsSize = 32 // Four 8-byte numbers
 
-// decodeCounts decodes the output of appendCounts into c, or the provisional counts of an earlier
-// release: the counts, a delta and a key. key is nil if there is no delta.
+// decodeCounts decodes the output of appendCounts into c, or the provisional counts of 0.2.0 and
+// earlier: the counts, a delta and a key. key is nil if there is no delta.
 func decodeCounts(stored []byte, c *store.Counts) (delta store.Counts, key []byte, err error) {
 	v, err := stripChecksum(countsKey, stored)
 	if err != nil {

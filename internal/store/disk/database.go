@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	maxMemTables    = 4
-	blockSize       = 4 << 10 // Of SSTables and blob files
-	indexBlockSize  = 64 << 10
-	bloomBitsPerKey = 10
+	maxMemTables    = 4        // Pebble stops writes while this many await a flush
+	blockSize       = 4 << 10  // Of SSTables and blob files
+	indexBlockSize  = 64 << 10 // An SSTable with a larger index gets a two-level index
+	bloomBitsPerKey = 10       // About 1% false positives
 )
 
 // database is Pebble with its files, settings and event handlers. It reads committed records.
@@ -32,9 +32,9 @@ type database struct {
 	health *health
 	space  *spaceMonitor
 
-	fs               vfs.FS
-	guard            *pebblefs.Guard // Wraps fs for Pebble
-	blobFiles        *pebblefs.BlobFS
+	fs               vfs.FS           // The file system with disk health checks; it hides no errors
+	guard            *pebblefs.Guard  // Wraps fs for Pebble
+	blobFiles        *pebblefs.BlobFS // Wraps guard; Pebble calls this one
 	lock             *pebble.Lock
 	stopHealthChecks func()
 	readStalled      chan struct{} // Closed when a disk read has stalled
@@ -49,7 +49,7 @@ type database struct {
 	statsLoaded  atomic.Bool // Pebble has loaded the statistics of the SSTables
 	isReclaiming atomic.Bool // The reclaimer is running a compaction or an evacuation
 
-	readerOptions  sstable.ReaderOptions
+	readerOptions  sstable.ReaderOptions // For SSTables that checkNeighbors opens
 	memFilter      memTableFilter
 	iterators      tableIterators
 	filtersFit     atomic.Bool // See canCacheFilters
@@ -86,7 +86,7 @@ func (d *database) newPebbleOptions(fs *pebblefs.BlobFS, blockCache *pebble.Cach
 		FS:                          fs,
 		Lock:                        d.lock,
 		Cache:                       blockCache,
-		FormatMajorVersion:          pebble.FormatValueSeparation, // The first release can read this format
+		FormatMajorVersion:          pebble.FormatValueSeparation, // Release 0.1.0 can read this format
 		Logger:                      pebbleLogger{d.health},
 		EventListener:               d.newEventListener(),
 		MaxOpenFiles:                d.cfg.MaxOpenFiles,
@@ -96,7 +96,7 @@ func (d *database) newPebbleOptions(fs *pebblefs.BlobFS, blockCache *pebble.Cach
 		LBaseMaxBytes:               d.sizes.baseLevel,
 		MaxManifestFileSize:         d.sizes.manifest,
 		CompactionConcurrencyRange:  d.compactionConcurrency,
-		FlushDelayDeleteRange:       10 * time.Second,
+		FlushDelayDeleteRange:       10 * time.Second, // Frees a dropped bucket's space even if no more writes arrive
 	}
 	o.Experimental.ValueSeparationPolicy = d.valueSeparationPolicy
 	o.Experimental.ReadSamplingMultiplier = -1 // Keys are hashed, so no range is read more than another
@@ -121,6 +121,7 @@ func (d *database) compactionConcurrency() (lower, upper int) {
 	return 1, max(1, runtime.GOMAXPROCS(0)/2)
 }
 
+// openPebble opens or creates the Pebble database, which replays the WAL.
 func (d *database) openPebble() (*pebble.DB, error) {
 	isSmallDisk := d.chooseSizes()
 	d.guard.WALs.PreallocSize = int64(d.sizes.memTable / 8)

@@ -7,10 +7,15 @@ import (
 	"unkai/internal/store"
 )
 
+// A store is device-bound while many lookups miss the page cache and wait for the disk. Its lookups
+// then run concurrently, so that their waits overlap. See docs/decisions/large-stores.md.
+
 const (
 	// A lookup that waited for the device adds waitScore to deviceReads.score, and any other lookup
 	// subtracts one. The score therefore rises if more than one lookup in nine waits.
-	waitScore        = 8
+	waitScore = 8
+	// The store is device-bound from deviceBoundScore, which four waits in a row reach. The maximum
+	// limits how long it stays so after the waits have ended.
 	deviceBoundScore = 32
 	maxDeviceScore   = 2 * deviceBoundScore
 
@@ -21,8 +26,8 @@ const (
 // deviceReads tracks how often lookups in Pebble wait for the device.
 type deviceReads struct {
 	count   atomic.Int64 // Point reads that missed the page cache; see pebblefs.OverlapFS
-	score   atomic.Int32
-	loaders atomic.Int32
+	score   atomic.Int32 // From 0 to maxDeviceScore
+	loaders atomic.Int32 // Running goroutines of loadConcurrently
 }
 
 // startLookup returns the argument for finishLookup.
@@ -68,6 +73,7 @@ func (e *Engine) loadConcurrently(keys []store.Location) {
 	}
 }
 
+// seemsCached reports whether the record cache probably has a record. It compares only the hash.
 func (m *memoryTier) seemsCached(k store.Location) bool {
 	mixed := mixHash(k.Bucket, k.Hash)
 	s := &m.shards[shardOf(mixed)]

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	lockFile     = "LOCK"
+	lockFile     = "LOCK"       // Pebble's name for it
 	lostAndFound = "lost+found" // The directory may be a mount point
 )
 

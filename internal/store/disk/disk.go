@@ -94,13 +94,13 @@ type Config struct {
 	// MaxOpenFiles limits the files that the store keeps open. Reads are much slower if the store has
 	// more files. The default is a quarter of the process's limit, from MinOpenFiles to MaxOpenFiles.
 	MaxOpenFiles int
-	// SeparateValues reports whether large values may be written to blob files, which earlier
-	// releases cannot handle. It is called before each flush and compaction. The default is never.
+	// SeparateValues reports whether large values may be written to blob files, which 0.2.0 and
+	// earlier cannot handle. It is called before each flush and compaction. The default is never.
 	SeparateValues func() bool
-	// ExtendRecords reports whether records may have a store.Extension, which earlier releases cannot
+	// ExtendRecords reports whether records may have a store.Extension, which 0.3.0 and earlier cannot
 	// read. It is called before each write until it returns true. The default is never.
 	ExtendRecords func() bool
-	// WriteDuePages reports whether the due index may store entries in pages, which earlier releases would
+	// WriteDuePages reports whether the due index may store entries in pages, which 0.5.0 and earlier would
 	// ignore. It is called before each commit. The default is never.
 	WriteDuePages func() bool
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
@@ -161,10 +161,10 @@ type Engine struct {
 
 	cfg        Config
 	dir        directory
-	isNew      bool
-	extends    atomic.Bool // Config.ExtendRecords has returned true
-	scratch    sync.Pool   // *[]byte
-	background sync.WaitGroup
+	isNew      bool           // Open has created the store
+	extends    atomic.Bool    // Config.ExtendRecords has returned true
+	scratch    sync.Pool      // Of *[]byte, for records that are read but not returned
+	background sync.WaitGroup // The goroutines and drops that must end before Pebble closes
 }
 
 // storage holds the lowest parts of an engine, which the other parts share.
@@ -222,6 +222,7 @@ func newEngine(cfg Config) *Engine {
 
 var _ store.DiskEngine = (*Engine)(nil)
 
+// mayExtendRecords returns Config.ExtendRecords, and caches the result once it is true.
 func (e *Engine) mayExtendRecords() bool {
 	if !e.extends.Load() && e.cfg.ExtendRecords != nil && e.cfg.ExtendRecords() {
 		e.extends.Store(true)

@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// The node uses DiskLatency to detect that its disk is slow or hangs. See
+// docs/decisions/slow-nodes.md.
+
 const (
 	// minWriteRate is the rate in bytes per second that a healthy disk exceeds. The time that a large
 	// batch takes at this rate is not latency.
@@ -18,8 +21,10 @@ const (
 
 // commitTimer measures the committer's writes. Its lock is never held during I/O.
 type commitTimer struct {
-	mu          sync.Mutex
-	dueAt       time.Time // Of the running commit; zero if there is none
+	mu sync.Mutex
+	// dueAt is when the running commit would end at minWriteRate. Only the time after that is latency.
+	// It is zero if no commit runs.
+	dueAt       time.Time
 	finishedAt  time.Time
 	latency     time.Duration // Of the last commit
 	slowCommits int           // Consecutive commits of slowCommit or longer

@@ -1,8 +1,31 @@
 // Package disk is the durable storage engine. It keeps records in Pebble, an LSM tree, and adds
-// group commit and a record cache.
+// group commit and a record cache. docs/decisions/disk-engine.md gives the reasons for the design.
 //
 // An Engine consists of health, spaceMonitor, database, memoryTier, bucketTable, committer, dueIndex,
 // termIndex, reclaimer and converter. Each part refers only to the types before it.
+//
+// # Terms
+//
+// Package store defines records, the due index, terms and the minimum ballot.
+//
+//   - A write is applied once readers can see it. It is pending until it is durable: first queued,
+//     and then in flight while the committer writes it.
+//   - A commit group is the set of writes that share one Pebble batch and one fsync.
+//   - An eager write is one without store.Write.LazySync. A client waits for it.
+//   - A shard is one of 64 parts of the key space, with its own lock, write buffers and cache.
+//   - The memory tier is everything in front of Pebble: the shards and the runs.
+//   - A run is a sorted batch of new records from WriteNew, which bypasses the shards' buffers.
+//   - A stored record is the encoding that Pebble and the memory tier hold.
+//   - A split record is stored as a header and a body, which holds the value. See split.go.
+//   - A separated value is one that Pebble stores in a blob file, outside the SSTables.
+//   - The generation is a number that the node advances at each start. With the commit number it
+//     forms the store's position, which reveals an outdated store. See position.go.
+//   - The reserve is the free disk space below which the store is full. The ballast is a set of
+//     files that holds a part of the reserve. Pressure measures how little of it is left.
+//   - Garbage is the space of replaced and deleted values. A rewrite pass compacts all keys to free
+//     it, and a blob file rewrite drops the unreferenced values of one file. See garbage.go.
+//   - A record or block is corrupt if it cannot be read. A store is damaged if it may lack a synced
+//     write. See DamageError.
 //
 // # Writes and reads
 //
@@ -18,7 +41,22 @@
 //
 // Large records are stored in blob files once Config.SeparateValues allows it. See pebblefs.BlobFS and
 // blobRewriter for the errors that Pebble does not handle. Once Config.ExtendRecords allows it, they
-// are split into a header and a body. See split.go.
+// are split into a header and a body.
+//
+// # The four delays of a commit
+//
+// The committer delays a group on purpose in four places, in this order. The first two make groups
+// larger, and the last two let compactions keep up.
+//
+//  1. commitDelay.awaitWriters (commit_delay.go) waits for the writers that the previous group
+//     acknowledged, so that they share the next fsync. It waits for at most 5 ms.
+//  2. committer.yieldToWriters (commit.go) yields the CPU up to three times while the group grows.
+//  3. spaceMonitor.throttleCommit (space.go) sleeps while the ballast is running out. It sleeps for up
+//     to 50 ms, or up to a second at full pressure.
+//  4. compactionBacklog.paceCommit (write_pacing.go) sleeps while level 0 is deep, for at most 250 ms.
+//
+// The fourth also applies to the batches of runExclusive. In addition, a write with LazySync wakes the
+// committer only after 5 ms (lazy_sync.go). That does not delay any other write.
 //
 // # Invariants
 //
@@ -37,7 +75,7 @@
 //     to run between two commit groups. It starts and awaits helpers for step 3 of a large group.
 //   - spaceMonitor.run samples free space, and starts the flushes and compactions that free more.
 //     See reclaimSpace.
-//   - converter.run splits the large records of earlier releases.
+//   - converter.run splits the large records that were written below feature level 6.
 //   - watchReads stops the store if a disk read stalls.
 //   - pebblefs.WALSet.SyncLoop fsyncs the WAL under the SyncInterval policy.
 //   - fail starts a goroutine that completes the pending writes with store.ErrFailed.
@@ -45,7 +83,6 @@
 // # Lock order
 //
 // Shard locks are acquired in ascending order, and before runSet.mu. committer.mu is never held
-// together with those. The engine holds no lock while it runs a write's callback.
-// It holds the shard's lock while it calls
-// store.Indexer.OnOutdated or extracts the terms of a replaced record.
+// together with those. The engine holds no lock while it runs a write's callback. It holds the shard's
+// lock while it calls store.Indexer.OnOutdated or extracts the terms of a replaced record.
 package disk

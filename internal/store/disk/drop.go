@@ -146,6 +146,7 @@ func (d *database) countBucket(b unkai.Bucket) (store.Counts, error) {
 	return c, corruptErr
 }
 
+// countOtherBuckets counts the readable records of all buckets but one.
 func (d *database) countOtherBuckets(except unkai.Bucket) (store.Counts, error) {
 	var total store.Counts
 	for i := range d.cfg.Buckets {

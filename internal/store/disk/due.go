@@ -15,13 +15,14 @@ import (
 	"unkai/internal/store"
 )
 
-// The due index has one entry for each record whose store.DueTime is not NeverDue. The entry is
+// The due index lists each bucket's keys by the time at which the sweeper must next visit them.
+// It has one entry for each record whose store.DueTime is not NeverDue. The entry is
 // written in the record's batch. Its time is the record's store.Extension.IndexedDue if that is set,
 // and otherwise the due time. See docs/decisions/deletes-and-expiration.md.
 
 const (
-	dueKeyPrefixLen = 1 + 2 + 6 + 8
-	noDueEntry      = math.MaxInt64
+	dueKeyPrefixLen = 1 + 2 + 6 + 8 // Key space, bucket, due time and hash
+	noDueEntry      = math.MaxInt64 // Later than every due time
 )
 
 func appendDueKey(dst []byte, b unkai.Bucket, due int64, hash uint64, key []byte) []byte {
@@ -56,7 +57,7 @@ type dueIndex struct {
 	sweptEpoch atomic.Uint32 // See store.PersistentDueIndex
 
 	// Only the committer uses these fields.
-	resets    int
+	resets    int   // Times that a corrupt index was deleted since Open
 	lastReset int64 // Unix milliseconds
 }
 
@@ -67,6 +68,7 @@ type dueWriter struct {
 	recent recentDue
 }
 
+// dueAddition is an entry that must lower its bucket's dueHead once it is committed.
 type dueAddition struct {
 	bucket unkai.Bucket
 	due    int64
@@ -77,7 +79,7 @@ type dueAddition struct {
 // steps over each marker only once.
 type dueHead struct {
 	mu      sync.Mutex
-	bound   int64
+	bound   int64 // No entry in Pebble expires earlier
 	seeking bool  // A scan is looking for the first entry
 	added   int64 // The earliest time added since that scan began
 }

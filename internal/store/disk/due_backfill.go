@@ -14,15 +14,19 @@ import (
 	"unkai/internal/store"
 )
 
+// This file repairs the due index, which lists keys by expiration time (see due.go). A backfill reads
+// all records of a bucket and adds their entries. It is needed after release 0.2.0 or earlier has
+// opened the store, and after corruption. An orphan is an entry that does not match its record.
+
 // dueState is the stored state of the due index: an 8-byte generation, a 4-byte bucket count, a
 // 4-byte epoch and a checksum.
 //
 // Every release advances the store's generation when it starts, but only a release that maintains
 // the index copies the generation here. A difference shows that the index is out of date.
 type dueState struct {
-	generation uint64
-	backfilled int64
-	sweptEpoch unkai.Epoch
+	generation uint64      // Of the store; see Engine.Generation
+	backfilled int64       // The buckets below this one have all their entries
+	sweptEpoch unkai.Epoch // See store.PersistentDueIndex
 }
 
 var dueStateKey = metaKey("due")

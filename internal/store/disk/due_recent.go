@@ -27,18 +27,19 @@ const (
 	recentShare = 4
 )
 
-// recentDue keeps the index entries that are due soon in memory. In Pebble, they would take four of the
-// seven memtable inserts of a short-lived key. A commit group persists all its new entries in one page,
-// which only Open reads. The page is deleted after the last of its entries.
+// recentDue keeps those entries of the due index (see due.go) in memory that are due soon. In Pebble,
+// they would take four of the seven memtable inserts of a short-lived key. A commit group persists all
+// its new entries in one Pebble value, a page, which only Open reads. The page is deleted after the
+// last of its entries.
 type recentDue struct {
 	buckets []recentBucket
 
 	// Only the committer uses these fields.
-	freeBytes int
-	lastPage  uint64
+	freeBytes int      // Memory left for entries; it may be negative
+	lastPage  uint64   // The highest page ID so far
 	page      *duePage // The page of the batch being built, or nil
 	encoded   []byte   // Its value
-	deadPages []uint64
+	deadPages []uint64 // Pages without entries, which the next batch deletes
 }
 
 type recentBucket struct {
@@ -53,7 +54,7 @@ type recentEntry struct {
 
 type duePage struct {
 	id    uint64
-	live  int
+	live  int // Entries in memory, plus one while the page is being built or loaded
 	bytes int // Includes the removed entries, so that the limit also bounds the work of Open
 }
 
@@ -92,6 +93,7 @@ func (r *recentDue) tryAddEntry(b unkai.Bucket, entry store.DueEntry) bool {
 	return true
 }
 
+// chargeEntry counts an entry's memory against the limit until its page is released.
 func (r *recentDue) chargeEntry(page *duePage, entry store.DueEntry) {
 	size := recentEntryOverhead + len(entry.Key)
 	page.bytes += size
@@ -136,6 +138,7 @@ func (r *recentDue) clearBucket(b unkai.Bucket) {
 	bucket.entries = nil
 }
 
+// releasePage drops one reference to a page. The last one schedules the page's deletion.
 func (r *recentDue) releasePage(page *duePage) {
 	page.live--
 	if page.live == 0 {

@@ -53,7 +53,7 @@ func TestDuePagesAreBoundedAndRemoved(t *testing.T) {
 	}
 }
 
-// An earlier release would never sweep the keys in a page.
+// Releases up to 0.5.0 would never sweep the keys in a page.
 func TestNoDuePagesBeforeUpgrade(t *testing.T) {
 	e := mustOpen(t, withoutDuePages(testConfig(vfs.NewMem())))
 	defer mustClose(t, e)

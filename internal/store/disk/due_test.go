@@ -104,7 +104,7 @@ func TestDueIndexIsRebuiltAfterEarlierRelease(t *testing.T) {
 	if reopen(); !e.HasDueIndex(15) || e.SweptEpoch() != 5 {
 		t.Fatalf("a restart lost the index or the swept epoch %d", e.SweptEpoch())
 	}
-	// An earlier release advances the generation, and changes a record without its entry.
+	// Release 0.2.0 advances the generation, and changes a record without its entry.
 	key, r := []byte("key-0"), expiringRecord(7777)
 	for _, kv := range [][2][]byte{
 		{generationKey, encodeNumbers(nil, generationKey, 2)},

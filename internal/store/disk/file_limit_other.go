@@ -2,4 +2,5 @@
 
 package disk
 
+// readFileLimit returns 0, which means that the process's limit on open files is unknown.
 func readFileLimit() uint64 { return 0 }

@@ -26,12 +26,13 @@ const (
 )
 
 // writeActivity tracks how much a store writes.
+// It takes one sample per space sample.
 type writeActivity struct {
 	isIdle       bool
 	recentBytes  int64 // A moving sum over about idleSamples samples
-	samples      int
-	startWritten int64
-	lastWritten  int64
+	samples      int   // Samples in the current period, after which isIdle is decided
+	startWritten int64 // The total at the start of that period
+	lastWritten  int64 // The total at the last sample
 }
 
 // addSample takes the total number of bytes that the store has written.
@@ -75,8 +76,8 @@ type tableSummary struct {
 	valueBytes   int64
 	upperEntries int64 // Entries above the last level
 	bottomBytes  int64 // Keys and values in the last level
-	bottomCount  int64
-	rangeDeleted int64
+	bottomCount  int64 // Entries in the last level
+	rangeDeleted int64 // Pebble's estimate of the bytes under range deletions
 }
 
 func summarizeTables(levels [][]pebble.SSTableInfo) (s tableSummary) {

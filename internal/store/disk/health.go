@@ -18,15 +18,15 @@ import (
 // health tracks whether the store is open, closing or failed, and reports its faults.
 type health struct {
 	log            *slog.Logger
-	onFailure      func(cause error)
+	onFailure      func(cause error) // Runs once, on its own goroutine
 	warnings       loglimit.Limiter
-	corruptRecords atomic.Int64
+	corruptRecords atomic.Int64 // Failed reads since Open
 
-	hasFailed     atomic.Bool
+	hasFailed     atomic.Bool   // Never reset
 	failure       error         // Valid once failedCh is closed
 	failedCh      chan struct{} // Closed when the store fails
 	pebbleStuck   atomic.Bool   // Pebble cannot be closed; see Fatalf and watchReads
-	closing       atomic.Bool
+	closing       atomic.Bool   // Close has been called
 	committerDone chan struct{} // Closed when the committer exits
 	done          chan struct{} // Closed to stop the background goroutines
 }
@@ -81,6 +81,7 @@ func (l pebbleLogger) Fatalf(format string, args ...any) {
 
 const corruptBlockHint = "check the disk and run 'unkai repair'; if the block remains, run 'unkai replace OLD NEW'"
 
+// reportCorrupt counts and logs a corrupt record, and returns the error for the caller.
 func (h *health) reportCorrupt(key []byte, err error) error {
 	h.corruptRecords.Add(1)
 	h.logWarning("found a corrupt record", "key", string(key), "err", err,

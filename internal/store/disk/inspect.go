@@ -17,6 +17,11 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
+// Pebble takes most corruption of a log for its end, and deletes the files that its manifest does not
+// list. Open therefore inspects the files before Pebble can change them. It checks that they are
+// consistent with each other. It then compares the store's position with the evidence outside the
+// directory: Config.SyncedFile and Config.MinGeneration. See position.go.
+
 // DamageError means that a store may lack a synced write, or that its files cannot be opened. Open
 // has changed nothing, so it succeeds once the right files are back. Discard and Salvage accept the
 // loss instead.
@@ -60,11 +65,11 @@ func classifyFileError(name string, err error) error {
 // inspection is the result of checking a store without changing it.
 type inspection struct {
 	dir      directory
-	bootID   []byte
-	synced   syncedState
+	bootID   []byte      // Of the running operating system; nil if unknown
+	synced   syncedState // The content of Config.SyncedFile
 	files    pebblefmt.Files
 	manifest *pebblefmt.Manifest
-	meta     metadata
+	meta     metadata // As of the end of the WAL
 
 	isNew        bool       // There is no store yet
 	isConsistent bool       // The files are one state of a store, but maybe not the expected one
@@ -106,6 +111,8 @@ func inspectStore(cfg *Config) (in *inspection, err error) {
 	return in, in.checkPosition(cfg.MinGeneration)
 }
 
+// checkAbsentStore checks a directory without a manifest marker. It sets isNew if a store may be
+// created there.
 func (in *inspection) checkAbsentStore(names []string, isExpected bool) error {
 	hasData := len(in.files.Tables)+len(in.files.Blobs) > 0
 	for _, number := range in.files.WALs {
@@ -127,6 +134,8 @@ func (in *inspection) checkAbsentStore(names []string, isExpected bool) error {
 	return nil
 }
 
+// checkFiles checks that the manifest, the SSTables, the blob files and the WALs fit together. It sets
+// in.meta.
 func (in *inspection) checkFiles(buckets int) error {
 	for _, check := range []func() error{in.checkUnsyncedMarker, in.checkManifest, in.checkTables, in.checkBlobs} {
 		if err := check(); err != nil {
@@ -160,6 +169,7 @@ func (in *inspection) checkFiles(buckets int) error {
 	return nil
 }
 
+// checkUnsyncedMarker sets lostPower. See unsyncedFile.
 func (in *inspection) checkUnsyncedMarker() error {
 	boot, err := in.dir.readFile(unsyncedFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -313,7 +323,7 @@ func (in *inspection) readWAL(number uint64, isNewest bool) (pebblefmt.Log, erro
 // checkPosition compares the store with the evidence outside its directory.
 func (in *inspection) checkPosition(minGeneration uint64) error {
 	have, want := in.meta.position, in.synced.requiredPosition(in.bootID)
-	// After a rollback, an earlier release may have replaced the store without updating the file.
+	// After a rollback, release 0.3.0 or earlier may have replaced the store without updating the file.
 	isOutdated := in.synced.acked.generation < minGeneration
 	isRecreated := in.meta.storeID == 0 && in.hasBatches && have.generation == in.synced.acked.generation
 	lacksCommits := have.isBefore(want) && !isRecreated

@@ -28,11 +28,12 @@ const (
 	termSpace   = 3
 	dueSpace    = 4
 
-	recordKeyPrefixLen = 1 + 2 + 8
-	bodySuffixLen      = 8
+	recordKeyPrefixLen = 1 + 2 + 8 // Key space, bucket and hash
+	bodySuffixLen      = 8         // The hash again
 	termKeySize        = 1 + len(store.TermEntry{})
 )
 
+// The metadata keys. Their names are part of the format, so "mark" and "floor" cannot change.
 var (
 	formatKey     = metaKey("format")
 	countsKey     = metaKey("counts")
@@ -123,6 +124,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var errCorruptMeta = errors.New("checksum mismatch")
 
+// appendChecksum appends the CRC-32C of a metadata key and its value to the value.
 func appendChecksum(key, value []byte) []byte {
 	checksum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
 	return binary.LittleEndian.AppendUint32(value, checksum)

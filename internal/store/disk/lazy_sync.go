@@ -11,8 +11,8 @@ const lazySyncDelay = 5 * time.Millisecond
 
 // lazySyncTimer wakes the committer shortly after the first queued LazySync write.
 type lazySyncTimer struct {
-	delay time.Duration
-	armed atomic.Bool
+	delay time.Duration // lazySyncDelay, except in tests
+	armed atomic.Bool   // The timer is running
 	timer *time.Timer
 }
 
@@ -34,6 +34,7 @@ func (t *lazySyncTimer) disarmTimer() {
 	}
 }
 
+// armTimer is called after a LazySync write was queued. It does not postpone a running timer.
 func (t *lazySyncTimer) armTimer() {
 	if t.armed.CompareAndSwap(false, true) {
 		t.timer.Reset(t.delay)

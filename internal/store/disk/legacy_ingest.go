@@ -6,7 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Earlier releases ingested received buckets as SSTables. This file recovers a store that crashed
+// Releases up to 0.2.0 ingested received buckets as SSTables. This file recovers a store that crashed
 // during or after such an ingestion. The store may hold unused files and provisional counts: a
 // delta that applies only if a given key exists. See docs/decisions/disk-engine.md#group-commit.
 

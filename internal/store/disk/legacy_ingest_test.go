@@ -14,7 +14,7 @@ import (
 	"unkai/internal/store"
 )
 
-// appendProvisionalCounts encodes counts as earlier releases did before an ingestion.
+// appendProvisionalCounts encodes counts as releases up to 0.2.0 did before an ingestion.
 func appendProvisionalCounts(dst []byte, current, delta store.Counts, key []byte) []byte {
 	start := len(dst)
 	dst = append(appendPlainCounts(appendPlainCounts(dst, current), delta), key...)
@@ -36,7 +36,7 @@ func listStrayFiles(t *testing.T, fs vfs.FS) (out []string) {
 	return out
 }
 
-// crashAfterIngestion returns the files of a store that crashed while an earlier release ingested
+// crashAfterIngestion returns the files of a store that crashed while release 0.2.0 ingested
 // one record of bucket 3. If ingested is false, the crash came before Pebble accepted the SSTable.
 func crashAfterIngestion(t *testing.T, ingested bool) *vfs.MemFS {
 	t.Helper()

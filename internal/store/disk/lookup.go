@@ -8,6 +8,10 @@ import (
 	"unkai/internal/store"
 )
 
+// These functions read one record from Pebble, after the memory tier has missed. A large record is
+// split into a header and a body under two Pebble keys; see split.go. To avoid allocations, the
+// functions build the Pebble key in the result buffer and then overwrite it with the value.
+
 // lookup describes a read of one record from Pebble.
 type lookup struct {
 	store.Location
@@ -101,6 +105,8 @@ func readKey(r pebble.Reader, dst []byte, start int) (_ []byte, found bool, _ er
 	return dst, true, closer.Close() // Only Close reports an unreadable separated value
 }
 
+// Options for iterators. OnlyReadGuaranteedDurable skips the memtables; see memTableFilter.
+// UseL6Filters adds the Bloom filters of the last level, which Pebble normally skips.
 var (
 	tablesOnly       = pebble.IterOptions{OnlyReadGuaranteedDurable: true}
 	withFilters      = pebble.IterOptions{UseL6Filters: true}

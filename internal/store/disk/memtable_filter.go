@@ -21,8 +21,9 @@ type memTableFilter struct {
 	lastWide atomic.Uint64
 	flushed  atomic.Uint64 // All batches up to this sequence number are in SSTables
 
+	// Only the committer uses these fields.
 	staged     []uint32 // Slots of the batch being committed
-	stagedWide bool
+	stagedWide bool     // That batch may change any record
 }
 
 // memTableBytesPerSlot gives a memtable of the smallest records more slots than records.

@@ -17,11 +17,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
+// The metadata keys hold the store's format, position, record counts, minimum ballots and watermarks.
+// Open needs them before Pebble may replay the WAL. It therefore reads them from the SSTables with
+// readFlushedMetadata, and applies the WAL's batches itself.
+
 // rawMetadata holds the stored values of the metadata keys.
 type rawMetadata map[string][]byte
 
 // applyBatch applies the metadata operations of a WAL record. It returns the batch's commit number,
-// or 0 if an earlier release wrote it.
+// or 0 if release 0.3.0 or earlier wrote it.
 func (raw rawMetadata) applyBatch(batch []byte) (commit uint64, err error) {
 	for r := batchrepr.Read(batch); ; {
 		kind, key, value, ok, err := r.Next()
@@ -52,7 +56,7 @@ func (raw rawMetadata) lastCommit() (commit uint64) {
 type metadata struct {
 	version    int // 0 if the store is not initialized
 	buckets    int
-	storeID    uint64
+	storeID    uint64 // 0 if no batch has a commit number
 	position   position
 	hasCounts  bool
 	minBallots map[unkai.Bucket]unkai.Ballot
@@ -111,6 +115,7 @@ func (m *metadata) checkFormat(buckets int) error {
 	return nil
 }
 
+// cutBucket returns the bucket of a key that consists of prefix and a bucket number.
 func cutBucket(key, prefix []byte) (unkai.Bucket, bool) {
 	rest, ok := bytes.CutPrefix(key, prefix)
 	if !ok || len(rest) != 2 {
@@ -133,6 +138,7 @@ func encodeNumbers(buf, key []byte, numbers ...uint64) []byte {
 	return appendChecksum(key, buf)
 }
 
+// decodeNumbers is the inverse of encodeNumbers. After an error, the numbers are unchanged.
 func decodeNumbers(key, stored []byte, numbers ...*uint64) error {
 	v, err := stripChecksum(key, stored)
 	if err != nil || len(v) != 8*len(numbers) {

@@ -11,7 +11,7 @@ type negativeCache [32]negativeEntry
 
 type negativeEntry struct {
 	id    keyID
-	key   []byte
+	key   []byte // Its memory is reused for the next key
 	valid bool
 }
 

@@ -22,24 +22,26 @@ type writeBuffer struct {
 	weight int64 // Sum of pendingWeight over those writes
 }
 
+// pendingEntry describes one write in a writeBuffer. It is live until a later write to its key
+// replaces it.
 type pendingEntry struct {
-	mixed      uint64
+	mixed      uint64 // See mixHash
 	hash       uint64
 	ballot     unkai.Ballot
 	promise    unkai.Ballot
 	due        int64  // Time of the entry in the due index
 	oldDue     int64  // The same before this buffer's first write to the key
-	key        uint32 // offsets in data
+	key        uint32 // key, record and end are offsets in data
 	record     uint32
 	end        uint32
-	slot       uint32
+	slot       uint32 // Position in index
 	payloadLen uint32 // store.Record.Len
 	lastAccess uint32
 	bucket     unkai.Bucket
 	kind       store.Kind // KindNone for a purge
 	dead       bool       // Replaced by a later entry
 	fetched    bool
-	skipsCache bool
+	skipsCache bool       // The record does not enter the cache after its commit
 	body       bodyChange // Includes the changes of the entries that this one replaced
 }
 
@@ -88,7 +90,7 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, next *replacement, old 
 	}
 	entry.end = uint32(len(p.data))
 	switch {
-	case next.extension.ValueLen > 0:
+	case next.extension.ValueLen > 0: // The write keeps the stored body
 	case store.IsSplit(p.recordOf(&entry)):
 		entry.body = bodyWritten
 	case old.mayHaveBody:

@@ -14,11 +14,15 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
+// A store that has lost its last writes, or was restored from an old copy, looks intact. To detect
+// that, the store records its position in a file outside its directory, the synced file. Open compares
+// the two in inspection.checkPosition. See docs/decisions/recovery.md#detecting-lost-data.
+
 // position is a point in a store's history. Every batch stores the store's ID and its own commit
 // number under positionKey. Pebble's sequence numbers cannot serve, because its manifest also counts
 // the writes that are only in the WAL.
 //
-// Earlier releases do not count commits, but they advance the generation when they start. The
+// Releases up to 0.3.0 do not count commits, but they advance the generation when they start. The
 // generation therefore takes precedence.
 type position struct {
 	generation uint64
@@ -109,8 +113,8 @@ type positionTracker struct {
 	ballast  *pebblefs.Ballast
 
 	state     syncedState
-	isStarted bool
-	isFailing bool
+	isStarted bool     // syncState has run; until then, the file keeps the previous run's state
+	isFailing bool     // The last write failed and was logged
 	file      vfs.File // Nil until it could be opened
 	buf       []byte
 }
@@ -118,7 +122,7 @@ type positionTracker struct {
 // stampBatch adds the next commit number to a batch.
 func (t *positionTracker) stampBatch(b *pebble.Batch) error {
 	if t.state.storeID == 0 {
-		t.state.storeID = rand.Uint64() | 1
+		t.state.storeID = rand.Uint64() | 1 // Never 0
 	}
 	t.buf = encodeNumbers(t.buf, positionKey, t.state.storeID, t.state.acked.commit+1)
 	return b.Set(positionKey, t.buf, nil)

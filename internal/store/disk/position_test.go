@@ -65,7 +65,7 @@ func TestLossAfterShutdownIsDamageUnderWeakPolicy(t *testing.T) {
 	}
 }
 
-// An earlier release ignores the synced file, and may continue with an older or a new store.
+// Releases up to 0.3.0 ignore the synced file, and may continue with an older or a new store.
 func TestRollbackIsNotDamage(t *testing.T) {
 	h := newStoreHistory(t, false)
 	for _, files := range []fileSet{h.files, h.old, nil} {

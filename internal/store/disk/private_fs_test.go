@@ -43,7 +43,7 @@ func TestFilesArePrivate(t *testing.T) {
 	mustClose(t, e)
 	eachFile(t, cfg.Dir, checkPrivate)
 
-	// Earlier releases created everything world-readable.
+	// Releases up to 0.2.0 created everything world-readable.
 	eachFile(t, cfg.Dir, func(path string, mode fs.FileMode) {
 		if err := os.Chmod(path, mode|0o055); err != nil {
 			t.Fatal(err)

@@ -49,6 +49,7 @@ func (r *recordRead) resetResult() {
 	r.extension = store.Extension{}
 }
 
+// decodeResult decodes a stored record into r.result, which then aliases raw.
 func (r *recordRead) decodeResult(raw []byte) (err error) {
 	rec := &r.result.Record
 	r.extension, err = decodeStored(rec, r.at.Key, raw, !r.at.HeadOnly)
@@ -75,6 +76,9 @@ func (r *recordRead) compactPayload() {
 }
 
 // readRecord reads a record from the memory tier, and whatever that lacks from Pebble.
+// The memory tier holds the pending writes and the cache. For a split record, it may have only the
+// header. readRecord repeats the read if a write overtook the lookup, or if the cached copy was
+// corrupt.
 func (e *Engine) readRecord(r *recordRead) error {
 	mixed := mixHash(r.at.Bucket, r.at.Hash)
 	s := &e.mem.shards[shardOf(mixed)]

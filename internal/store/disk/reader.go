@@ -18,9 +18,11 @@ import (
 
 // Reader reads the records of a closed store once, in the order of bucket, hash and key. It changes
 // no file and takes no lock, and it reads whatever is left of a damaged store.
+// It does not open Pebble, but parses the files with pebblefmt. A Pebble key can have several versions
+// in different files. A split record has two keys, one for its header and one for its body.
 type Reader struct {
 	scanner *pebblefmt.Scanner
-	damage  *DamageError
+	damage  *DamageError // Nil if Open would accept the store
 	meta    metadata
 	next    []pebblefmt.Version   // Of the first key that is not in group
 	group   [][]pebblefmt.Version // Of the remaining keys with the current hash
@@ -35,8 +37,8 @@ type StoredRecord struct {
 
 	pebbleKey  []byte
 	encoded    []byte // The record, or the header of a split one
-	body       []byte
-	encodedLen int
+	body       []byte // Nil unless the record is split
+	encodedLen int    // Known even if the record is unreadable
 }
 
 // Loss describes an SSTable with unreadable parts. The buckets from First to Last may lack records,
@@ -127,6 +129,7 @@ func checkAccess(dir directory, names []string) error {
 	return nil
 }
 
+// isBefore reports whether there is a next key, and whether it sorts before a key space.
 func (r *Reader) isBefore(space byte) bool {
 	return len(r.next) > 0 && bytes.Compare(r.next[0].Key, []byte{space}) < 0
 }

@@ -14,6 +14,10 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
+// The reclaimer frees the space of replaced and deleted values. A rewrite pass compacts all keys, one
+// range per step. Each step runs as a job on its own goroutine, and only one job runs at a time.
+// garbage.go decides how much garbage a store tolerates. See docs/decisions/space-reclaim.md.
+
 // flushDeletes flushes the memtable, so that compactions can drop deleted data. A full store
 // rejects most writes, so the memtable would otherwise never fill and the disk would stay full.
 // Only one such flush runs at a time, because each creates a WAL file that uses space.
@@ -59,14 +63,14 @@ type reclaimer struct {
 	cancel     func()
 	jobs       sync.WaitGroup
 	passWanted atomic.Bool // See requestRewritePass
-	evacuation evacuation
-	triggers   triggerSet // Only the running job uses it
+	evacuation evacuation  // Only the running job uses it
+	triggers   triggerSet  // Only the running job uses it
 
 	// Only the space monitor's goroutine uses these fields.
 	reclaimFlush      <-chan struct{} // Closed when the last flushDeletes finishes; nil before the first
 	activity          writeActivity
 	pinned            pinnedCounter
-	samples           int
+	samples           int    // Counts up to the next summary; see summarySamples
 	hasGuessed        bool   // spaceMonitor.garbage includes the garbage from before Open
 	didEvacuate       bool   // The previous job was an evacuation
 	inPass            bool   // A rewrite pass is in progress

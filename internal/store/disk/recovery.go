@@ -14,13 +14,15 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
+// This file handles what a crash or power failure leaves in Pebble's logs, before Pebble replays them.
+
 const (
 	// unsyncedFile exists while the WAL is written without syncs. It holds the boot ID, which
-	// tells a killed process from a power failure. Earlier releases leave it empty.
+	// tells a killed process from a power failure. Releases up to 0.2.0 leave it empty.
 	unsyncedFile = "UNSYNCED"
 	// cutSuffix marks the original of a file whose unreadable tail was dropped.
 	cutSuffix   = ".cut"
-	maxCutFiles = 3
+	maxCutFiles = 3 // Limits their disk space; the oldest is removed first
 )
 
 // readBootID returns the ID of this boot of the operating system, or nil if it is unknown.
@@ -75,7 +77,7 @@ func dropTail(g *pebblefs.Guard, t tornTail, log *slog.Logger) error {
 	return dir.sync()
 }
 
-// pruneCutFiles makes room for one more kept file by removing the oldest.
+// pruneCutFiles removes the oldest files with cutSuffix, so that the file next fits within maxCutFiles.
 func pruneCutFiles(dir directory, next string) error {
 	names, err := dir.list()
 	if err != nil {

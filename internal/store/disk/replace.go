@@ -8,13 +8,17 @@ import (
 	"unkai/internal/store"
 )
 
+// A write is conditional, and must also update the counts and the indexes. It therefore reads the
+// state of the record that it replaces (recordState), and then decides how to store the new one
+// (replacement). Engine.applyWrite runs both steps under the shard's lock.
+
 // recordState is what a write needs to know about the record that it replaces.
 type recordState struct {
 	ballot, promise unkai.Ballot
 	kind            store.Kind
 	hasCausalMeta   bool
-	mayHaveBody     bool
-	isCached        bool
+	mayHaveBody     bool   // The record is split, or too corrupt to tell; see split.go
+	isCached        bool   // The state comes from the record cache
 	payloadLen      int    // store.Record.Len
 	due             int64  // Time of the entry in the due index
 	raw             []byte // The stored record if it is in memory; valid while the shard is locked
@@ -123,16 +127,17 @@ func (e *Engine) loadState(w *store.Write, op writeOp, header []byte) (recordSta
 
 // replacement is a record that is about to be applied, with the decisions on how to store it.
 type replacement struct {
-	record      store.Record    // Zero for a purge
-	extension   store.Extension // Has a ValueLen if the stored body is kept
-	pendingBody []byte          // That body, if Pebble may not have it yet
-	mayExtend   bool
-	due         int64 // Time of the entry in the due index
-	terms       []store.TermEntry
+	record      store.Record      // Zero for a purge
+	extension   store.Extension   // Has a ValueLen if the stored body is kept
+	pendingBody []byte            // That body, if Pebble may not have it yet
+	mayExtend   bool              // See Config.ExtendRecords
+	due         int64             // Time of the entry in the due index
+	terms       []store.TermEntry // The secondary index entries to add
 	lastAccess  uint32
 	skipsCache  bool // No client has asked for the record
 }
 
+// payloadLen returns store.Record.Len, including a value that stays in the stored body.
 func (n *replacement) payloadLen() int { return n.record.Len() + int(n.extension.ValueLen) }
 
 // pendingWeight returns the write's contribution to memoryTier.pendingBytes.

@@ -82,12 +82,13 @@ func runSalvager(cfg Config, mustRebuild bool) (SalvageReport, error) {
 	return s.report, nil
 }
 
+// salvager holds the state of one Salvage or Rebuild call.
 type salvager struct {
 	cfg    Config
 	dir    directory
 	report SalvageReport
 
-	mustRebuild bool
+	mustRebuild bool // Copy the records even if the store is not damaged
 }
 
 func (s *salvager) run() error {
@@ -107,6 +108,8 @@ func (s *salvager) run() error {
 	return e.Close()
 }
 
+// makeConsistent leaves files in the directory that form one state of a store. If that needs a copy,
+// it runs the steps that remain of buildStore, moveDamagedFiles and installStore.
 func (s *salvager) makeConsistent() error {
 	in, err := inspectStore(&s.cfg)
 	if err == nil && s.mustRebuild {
@@ -147,6 +150,7 @@ func findSalvagedStore(dir directory) string {
 
 func (s *salvager) removeTemp() error { return s.dir.removeByPrefix(salvageTemp) }
 
+// advanceStep durably renames the subdirectory, which records that a step is complete.
 func (s *salvager) advanceStep(from, to string) error {
 	if err := s.dir.fs.Rename(s.dir.join(from), s.dir.join(to)); err != nil {
 		return err
@@ -154,6 +158,7 @@ func (s *salvager) advanceStep(from, to string) error {
 	return s.dir.sync()
 }
 
+// buildStore copies the readable records into a new store in a subdirectory.
 func (s *salvager) buildStore() error {
 	if err := errors.Join(s.removeTemp(), s.dir.removeByPrefix(pebblefs.BallastPrefix)); err != nil {
 		return err

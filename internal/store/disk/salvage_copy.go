@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	copyBatchBytes  = 256 << 10
-	copyLogInterval = 5 * time.Second
+	copyBatchBytes  = 256 << 10       // The copier checks the free space after each batch of this size
+	copyLogInterval = 5 * time.Second // Between two progress messages
 )
 
 // storeCopier copies a Reader into a new store. It runs on that store's committer. It writes in key
@@ -22,11 +22,12 @@ type storeCopier struct {
 	from       *Reader
 	to         *Engine
 	batch      *pebble.Batch
-	bucket     unkai.Bucket
+	bucket     unkai.Bucket // Of the last record; it measures the progress
 	lastLog    time.Time
-	unreadable int64
+	unreadable int64 // Keys that got a placeholder; see encodePlaceholder
 }
 
+// copyStore copies the records, the secondary index entries and the metadata.
 func (c *storeCopier) copyStore() error {
 	for rec, ok := c.from.Next(); ok; rec, ok = c.from.Next() {
 		if rec.IsUnreadable && c.to.cfg.DropUnreadable {
@@ -57,6 +58,7 @@ func (c *storeCopier) copyStore() error {
 	return c.copyMetadata()
 }
 
+// setKey adds a key to the batch, and applies the batch once it is full.
 func (c *storeCopier) setKey(key, value []byte) error {
 	if err := c.batch.Set(key, value, nil); err != nil || c.batch.Len() < copyBatchBytes {
 		return err

@@ -15,6 +15,9 @@ import (
 	"unkai/internal/store"
 )
 
+// Scans read Pebble directly, and not the pending writes or the cache. A large record may be split
+// into a header and a body, which follows under the next Pebble key; see split.go.
+
 // Scan implements store.Engine. It yields the records that were durable when it started.
 func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return e.ScanRanges(b, allHashes)
@@ -37,6 +40,8 @@ func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[s
 	return e.headEntries(b, e.db.iterateRecords(e.db.DB, b, ranges, false))
 }
 
+// headEntries omits the values of a scan. If it had to read a large value, it requests that the
+// converter split the bucket's records.
 func (e *Engine) headEntries(b unkai.Bucket, entries storedScan) iter.Seq2[store.HeadEntry, error] {
 	return func(yield func(store.HeadEntry, error) bool) {
 		for entry, err := range entries {
@@ -163,7 +168,7 @@ func (d *database) iterateRecords(view pebble.Reader, b unkai.Bucket, ranges []s
 type recordCursor struct {
 	view       pebble.Reader
 	it         *pebble.Iterator
-	withBodies bool
+	withBodies bool // Whether to read the values of split records
 	entry      storedEntry
 	buf        []byte
 	isAhead    bool // The iterator has already left the entry

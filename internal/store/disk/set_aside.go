@@ -68,6 +68,7 @@ func moveFilesAside(dir directory) (setAsideIn string, err error) {
 	return setAsideIn, errors.Join(dir.fs.Rename(target.path, setAsideIn), dir.sync())
 }
 
+// nextSetAsidePath returns the first unused path of the form damaged-N.
 func nextSetAsidePath(dir directory) string {
 	for n := 1; ; n++ {
 		if name := setAsidePrefix + strconv.Itoa(n); !dir.contains(name) {

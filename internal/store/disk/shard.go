@@ -27,19 +27,19 @@ type memoryTier struct {
 // shard holds the pending writes and cached records for one part of the key space.
 type shard struct {
 	// The fields that every read uses come first, and are prefetched.
-	mu   sync.Mutex
-	hits int64
+	mu   sync.Mutex // Guards all fields
+	hits int64      // Reads that did not need Pebble
 	// filters has one bit per key in each buffer, chosen by hash. Most reads can skip the buffers.
 	filters [2]uint64
 	cache   cache
 
 	buffers     [2]writeBuffer
-	active      int // buffers[active] takes new writes; the other is in flight or empty
-	counts      store.Counts
+	active      int          // buffers[active] takes new writes; the other is in flight or empty
+	counts      store.Counts // The change that all writes since Open have made
 	takenCounts store.Counts // The part of counts that commit groups have already taken
-	writes      int64
-	eagerWrites int64 // Queued writes without LazySync
-	misses      int64
+	writes      int64        // Applied since Open
+	eagerWrites int64        // Queued writes without LazySync
+	misses      int64        // Lookups in Pebble
 	// versions counts applied writes, in slots chosen by hash. A goroutine that reads Pebble
 	// without the lock uses it to detect that the result is stale.
 	versions [256]uint32
@@ -48,7 +48,7 @@ type shard struct {
 	lastLookupMissed bool
 	retainShift      uint8 // See retainShiftFor
 
-	_ [64]byte
+	_ [64]byte // Prevents false sharing with the next shard
 }
 
 // mixHash spreads the hash and the bucket over all 64 bits, even if the caller's hash is weak.
@@ -58,6 +58,8 @@ func mixHash(b unkai.Bucket, hash uint64) uint64 {
 	return x * 0xd6e8feb86659fd93
 }
 
+// These functions use separate bits of a mixed hash: the top 6, the next 8 and the next 6. The hash
+// tables use the low 32.
 func shardOf(mixed uint64) int       { return int(mixed >> 58) }
 func versionSlot(mixed uint64) uint8 { return uint8(mixed >> 50) }
 func filterBit(mixed uint64) uint64  { return 1 << (mixed >> 44 % 64) }

@@ -7,9 +7,9 @@ type sizes struct {
 	memTable     uint64 // Also bounds a WAL file
 	flushedTable int64  // An SSTable in L0, including its blob file
 	baseTable    int64  // An SSTable in the first level below L0; see targetFileSize
-	maxTable     int64
-	baseLevel    int64 // The first level below L0
-	manifest     int64
+	maxTable     int64  // Any SSTable below L0
+	baseLevel    int64  // The first level below L0
+	manifest     int64  // Pebble starts a new manifest at this size
 }
 
 // defaultSizes lets a flush write one SSTable and one blob file. Larger stores have more levels and

@@ -22,8 +22,8 @@ import (
 type sortedRun struct {
 	bucket     unkai.Bucket
 	entries    []runEntry
-	data       []byte // Key and stored record of each entry
-	terms      termSet
+	data       []byte  // Key and stored record of each entry
+	terms      termSet // The records' secondary index entries
 	counts     store.Counts
 	weight     int64 // Contribution to memoryTier.pendingBytes
 	grows      bool  // Contains records other than tombstones
@@ -37,6 +37,7 @@ type runEntry struct {
 	index            uint8  // Position in runBuilder.entries
 }
 
+// runEntrySize is the memory of a runEntry, in bytes.
 const runEntrySize = 32
 
 func (r *sortedRun) keyOf(x *runEntry) []byte    { return r.data[x.key:x.record] }
@@ -55,11 +56,12 @@ func (r *sortedRun) findRecord(hash uint64, key []byte) []byte {
 
 // runCompletion completes a WriteNew call when all of its runs have completed.
 type runCompletion struct {
-	pending atomic.Int64
+	pending atomic.Int64 // Runs that are not complete, plus one until WriteNew returns
 	err     atomic.Pointer[error]
 	w       *store.Write
 }
 
+// finishRun counts one completed run. The last one runs the callback.
 func (d *runCompletion) finishRun(err error) {
 	if err != nil {
 		d.err.Store(&err)
@@ -157,6 +159,7 @@ func (r *runSet) takeAll() []*sortedRun {
 	return out
 }
 
+// appendTo adds the run's records, due index entries and secondary index entries to a batch.
 func (r *sortedRun) appendTo(b *pebble.Batch, due *dueWriter) error {
 	for i := range r.entries {
 		x := &r.entries[i]

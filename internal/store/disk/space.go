@@ -15,10 +15,18 @@ import (
 
 // spaceMonitor tracks free disk space and decides which writes to admit. It samples periodically
 // and after every few megabytes written, so a write never waits for a sample.
+//
+// Free space includes the ballast: files that the store can delete when it needs space. As free space
+// falls, the monitor restricts writes in these steps:
+//
+//  1. Below the reserve, the store is full. It rejects writes that need more space.
+//  2. At half of the reserve, it rejects all values. Deletes still work.
+//  3. Below three times Ballast.MinFree, pressure rises and throttleCommit slows the deletes.
+//  4. Below half of Ballast.MinFree, or after a second below all of it, it rejects all writes.
 type spaceMonitor struct {
 	fs           vfs.FS
 	dir          string
-	reserve      uint64
+	reserve      uint64 // See Config.ReserveBytes
 	samplePebble func() (total, transient int64)
 	warn         func(string, ...any)
 	ballast      *pebblefs.Ballast
@@ -34,19 +42,22 @@ type spaceMonitor struct {
 	pressureBytes atomic.Int64 // Bytes written under pressure that no finished rewrite pass has covered
 	blobBytes     atomic.Int64 // Values in blob files, before compression
 	blobGarbage   atomic.Int64 // The part of blobBytes that no SSTable references
-	usage         atomic.Int64
-	limit         atomic.Int64
+	usage         atomic.Int64 // Bytes of Pebble's files
+	limit         atomic.Int64 // The usage at which the store would be full
 	written       atomic.Int64 // Bytes since the last sample that recordWritten requested
-	totalWritten  atomic.Int64
-	hasDeletes    atomic.Bool // Data was deleted since the last flushDeletes
+	totalWritten  atomic.Int64 // Bytes since Open
+	hasDeletes    atomic.Bool  // Data was deleted since the last flushDeletes
 	wakeup        wait.Signal
-	lastAboveMin  time.Time // When free space was last at least ballast.MinFree
+	lastAboveMin  time.Time // When free space was last at least ballast.MinFree; only sampleDisk uses it
 }
 
 const (
+	// The monitor samples at this interval. It also samples after spaceSampleBytes, or less with a small
+	// reserve, so that fast writes cannot use up the reserve between two samples.
 	spaceSampleInterval = 250 * time.Millisecond
 	spaceSampleBytes    = 16 << 20
-	minReserve          = 256 << 20
+	// minReserve is the space that flushes and compactions need.
+	minReserve = 256 << 20
 
 	throttleStep     = 50 * time.Millisecond // Delay of a commit group at full pressure
 	maxThrottleSteps = 20                    // Limit on consecutive delays at full pressure

@@ -23,7 +23,7 @@ import (
 // In memory, the body follows the header. It may be omitted once Pebble has it.
 
 const (
-	minSplitBytes = minSeparatedBytes // Of the value
+	minSplitBytes = minSeparatedBytes // Of the value; every body then goes to a blob file
 	stampSize     = 8
 )
 

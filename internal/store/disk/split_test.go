@@ -345,7 +345,7 @@ func TestUserKeyCannotReachBody(t *testing.T) {
 	s.checkAll()
 }
 
-// Records keep the format of earlier releases until extensions are allowed. A scan of the heads then
+// Records keep the format of 0.3.0 until extensions are allowed. A scan of the heads then
 // converts them, and later scans read no value.
 func TestRecordsAreSplitOnceAllowed(t *testing.T) {
 	s := openSplitStore(t)

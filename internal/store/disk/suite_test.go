@@ -25,7 +25,7 @@ func testConfig(fs FS) Config {
 
 func always() bool { return true }
 
-// withInlineValues returns the configuration of a store that earlier releases can still open.
+// withInlineValues returns the configuration of a store that 0.2.0 can still open.
 func withInlineValues(cfg Config) Config {
 	cfg.SeparateValues, cfg.ExtendRecords = nil, nil
 	cfg.WriteDuePages = nil

@@ -18,14 +18,14 @@ const maxIdleIterators = 64
 type tableIterators struct {
 	view atomic.Uint64 // Incremented by invalidate
 
-	mu   sync.Mutex
+	mu   sync.Mutex // Guards idle
 	idle []tableIterator
 }
 
 type tableIterator struct {
 	*pebble.Iterator
-	buffers *block.BufferPool
-	view    uint64
+	buffers *block.BufferPool // See bypassBlockCache
+	view    uint64            // tableIterators.view before the iterator was created
 }
 
 // Close closes the iterator and frees its buffers.

@@ -14,7 +14,9 @@ import (
 	"unkai/internal/store"
 )
 
-// termIndex stores the entries of the secondary indexes.
+// termIndex stores the entries of the secondary indexes. An entry is a Pebble key without a value, which
+// consists of a store.Term and the hash of a record's key. Writes only add entries. RemoveTerms removes
+// the stale ones later, and uses termVersions to skip those that were written again.
 type termIndex struct {
 	storage
 	commits      *committer
@@ -30,6 +32,7 @@ type termSet struct {
 	entries []store.TermEntry
 }
 
+// addRecord adds a record's entries. For isNew, see store.Indexer.AppendTerms.
 func (ts *termSet) addRecord(hash uint64, key []byte, r *store.Record, isNew bool) {
 	if ts.indexer == nil {
 		return
@@ -95,6 +98,7 @@ func (x *termIndex) SetIndexer(f *store.Indexer) {
 	x.commits.fenceWriters()
 }
 
+// termBatchSize limits the entries in one batch, because all other writes wait for that batch.
 const termBatchSize = 4 << 10
 
 // BackfillTerms implements store.Engine.

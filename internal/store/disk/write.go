@@ -14,7 +14,7 @@ import (
 const (
 	maxPendingBytes = 64 << 20
 	writeOverhead   = 200 // Bytes charged per write in addition to its key and record
-	maxKeyLength    = 255
+	maxKeyLength    = 255 // The cache stores a key's length in one byte
 )
 
 // Write implements store.Engine.
@@ -93,13 +93,14 @@ type writeCounter struct{ sync.WaitGroup }
 
 func (c *writeCounter) WriteDone(*store.Write) { c.Done() }
 
+// writeOp is what applyWrite does with a key's record.
 type writeOp uint8
 
 const (
-	opReplace       writeOp = iota
-	opPurge                 // Removes a strong record and raises the minimum ballot to its promise
-	opPurgeEventual         // Removes a record that has causal metadata
-	opRewrite               // Stores an item again in the current format, and moves its due entry to its due time
+	opReplace       writeOp = iota // Stores Write.Record
+	opPurge                        // Removes a strong record and raises the minimum ballot to its promise
+	opPurgeEventual                // Removes a record that has causal metadata
+	opRewrite                      // Stores an item again in the current format, and moves its due entry to its due time
 )
 
 // removesCorrupt reports whether w may replace or purge a corrupt record.
@@ -107,6 +108,7 @@ func (op writeOp) removesCorrupt(w *store.Write) bool {
 	return w.ReplaceCorrupt || (op == opPurge && w.ExpectedBallot == 0)
 }
 
+// keepsValue reports whether the new record gets the value of the one that it replaces.
 func (op writeOp) keepsValue(w *store.Write) bool { return w.KeepValue || op == opRewrite }
 
 // purgeRecord removes a record and waits until the removal is durable.
@@ -193,6 +195,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 		e.mem.replacedBytes.Add(int64(len(w.Key) + old.payloadLen - int(next.extension.ValueLen) + store.MaxRecordOverhead))
 	}
 	s.mu.Unlock()
+	// Lazy writes must not wait while they approach the limit at which writes are rejected.
 	if isLazy && e.mem.pendingBytes.Load() < e.space.pendingLimit()/2 {
 		e.commits.lazySync.armTimer()
 	} else {

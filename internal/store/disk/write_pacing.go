@@ -8,19 +8,21 @@ import (
 const (
 	// From pacedSublevels on, commits slow down until compactions keep up. The rate starts at
 	// maxPacedRate bytes per second, and halves with every sublevelsPerHalving further sublevels.
+	// Without that, level 0 could reach the 1,000 sublevels at which Pebble stops all writes.
 	pacedSublevels      = 20
 	sublevelsPerHalving = 4
 	maxPacedRate        = 64 << 20
 	minPacedRate        = 1 << 20
-	maxPacingDelay      = 250 * time.Millisecond
+	maxPacingDelay      = 250 * time.Millisecond // Of one commit, whatever its size
 )
 
-// compactionBacklog describes how far compactions are behind.
+// compactionBacklog describes how far compactions are behind. Each space sample updates debt and
+// sublevels.
 type compactionBacklog struct {
-	debt      atomic.Int64
+	debt      atomic.Int64 // Bytes that compactions must rewrite to catch up
 	sublevels atomic.Int64 // Of level 0
-	stalls    atomic.Int64
-	delayed   atomic.Int64 // Nanoseconds
+	stalls    atomic.Int64 // Times that Pebble has stopped all writes
+	delayed   atomic.Int64 // Total sleep of paceCommit, in nanoseconds
 }
 
 // pacingDelay returns the pause before a commit of the given size.
