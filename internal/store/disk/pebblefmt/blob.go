@@ -44,15 +44,16 @@ func ParseBlobIndex(data []byte) BlobIndex {
 		}
 		return out
 	}
-	return BlobIndex{virtual: readColumn(0, int(binary.LittleEndian.Uint32(data))), Offsets: readColumn(1, d.Rows()+1)}
+	virtualBlocks := int(binary.LittleEndian.Uint32(data))
+	return BlobIndex{virtual: readColumn(0, virtualBlocks), Offsets: readColumn(1, d.Rows()+1)}
 }
 
 // blobHandle is what an SSTable stores in place of a separated value.
 type blobHandle struct {
 	reference uint64 // Index into Table.BlobIDs
-	length    uint64
-	block     uint64
-	value     uint64
+	length    uint64 // Of the value, in bytes
+	block     uint64 // Number of the block in the file
+	value     uint64 // Number of the value in the block
 }
 
 func decodeBlobHandle(stored []byte) blobHandle {
@@ -66,12 +67,14 @@ type blobFile struct {
 	files  *fileCache
 	name   string
 	index  BlobIndex
-	cached uint64
+	cached uint64 // Number of the block in values
 	values colblk.RawBytes
 }
 
+// maxCachedBlock limits the memory per blob file, because a Scanner keeps a blobFile for each.
 const maxCachedBlock = 64 << 10
 
+// openBlobFile reads a file's index. If that is unreadable, it searches for the blocks instead.
 func openBlobFile(files *fileCache, number uint64) *blobFile {
 	b := &blobFile{files: files, name: BlobName(number)}
 	if b.readIndex() != nil {
@@ -110,7 +113,9 @@ func (b *blobFile) readIndex() error {
 // readValue returns false if the file has no readable value that fits the handle.
 func (b *blobFile) readValue(h blobHandle) ([]byte, bool) {
 	if virtual := b.index.virtual; h.block < uint64(len(virtual)) {
-		h.block, h.value = virtual[h.block]&math.MaxUint32, h.value+virtual[h.block]>>32
+		mapping := virtual[h.block]
+		h.block = mapping & math.MaxUint32
+		h.value += mapping >> 32
 	}
 	if h.block >= uint64(len(b.index.Offsets)-1) {
 		return nil, false
@@ -123,7 +128,8 @@ func (b *blobFile) readValue(h blobHandle) ([]byte, bool) {
 		if err != nil || !ok {
 			return nil, false
 		}
-		if values = d.RawBytes(0); len(data) <= maxCachedBlock {
+		values = d.RawBytes(0)
+		if len(data) <= maxCachedBlock {
 			b.cached, b.values = h.block, values
 		}
 	}

@@ -50,6 +50,7 @@ func (c *fileCache) openFile(name string) (vfs.File, error) {
 	return f, err
 }
 
+// closeFiles closes arbitrary files until at most keep are open.
 func (c *fileCache) closeFiles(keep int) {
 	for name, f := range c.open {
 		if len(c.open) <= keep {
@@ -99,11 +100,15 @@ func (c *fileCache) findBlocks(name string) (blocks []block.Handle) {
 		if err != nil {
 			return blocks
 		}
+		// Extend the CRC by one byte. If the block ends here, that byte is its compression type.
 		sum = castagnoli[byte(sum)^trailer[0]] ^ sum>>8
 		step := 1
-		if trailer[0] <= byte(block.SnappyCompressionIndicator) && MaskChecksum(^sum) == binary.LittleEndian.Uint32(trailer[1:]) {
+		isCompressionType := trailer[0] <= byte(block.SnappyCompressionIndicator)
+		if isCompressionType && MaskChecksum(^sum) == binary.LittleEndian.Uint32(trailer[1:]) {
 			blocks = append(blocks, h)
-			h, sum, step = block.Handle{Offset: h.Offset + h.Length + block.TrailerLen}, ^uint32(0), block.TrailerLen
+			h = block.Handle{Offset: h.Offset + h.Length + block.TrailerLen}
+			sum = ^uint32(0)
+			step = block.TrailerLen
 		} else {
 			h.Length++
 		}
@@ -117,8 +122,11 @@ const columnHeaderSize = 7
 
 // decodeColumns prepares to read a columnar block. It returns false for a block of another kind.
 func decodeColumns(data []byte, customHeader int, types ...colblk.DataType) (d colblk.BlockDecoder, ok bool) {
-	const bytesPerColumn = 5
-	if len(data) < customHeader+columnHeaderSize+bytesPerColumn*len(types) || int(binary.LittleEndian.Uint16(data[customHeader+1:])) != len(types) {
+	const bytesPerColumn = 5 // A type and an offset
+	if len(data) < customHeader+columnHeaderSize+bytesPerColumn*len(types) {
+		return d, false
+	}
+	if columns := int(binary.LittleEndian.Uint16(data[customHeader+1:])); columns != len(types) {
 		return d, false
 	}
 	d.Init(data, uint32(customHeader))

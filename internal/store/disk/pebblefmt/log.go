@@ -29,6 +29,7 @@ const (
 	sectorSize = 512
 )
 
+// chunkHeaderSizes holds the header size for each group of four types.
 var chunkHeaderSizes = [...]int{7, 11, 19}
 
 // Log is the content of a WAL or a manifest.
@@ -37,9 +38,11 @@ type Log struct {
 	Number uint32 // of a WAL; 0 for the manifest
 }
 
+// chunk is a parsed chunk header.
 type chunk struct {
-	header, end int // the size of its header, and the offset after it
-	first, last bool
+	header      int  // size of the header
+	end         int  // offset after the payload
+	first, last bool // whether the chunk starts and ends a record
 }
 
 // headerAt parses a chunk header without verifying it.
@@ -48,7 +51,9 @@ func (f Log) headerAt(at int) (c chunk, ok bool) {
 		return c, false
 	}
 	kind := int(f.Data[at+typeOffset]) - 1
-	if kind < 0 || kind >= 4*len(chunkHeaderSizes) || (kind < 4) != (f.Number == 0) {
+	isKnown := kind >= 0 && kind < 4*len(chunkHeaderSizes)
+	isManifestChunk := kind < 4
+	if !isKnown || isManifestChunk != (f.Number == 0) {
 		return c, false
 	}
 	c = chunk{header: chunkHeaderSizes[kind/4], first: kind%4 < 2, last: kind%4 == 0 || kind%4 == 3}
@@ -59,7 +64,10 @@ func (f Log) headerAt(at int) (c chunk, ok bool) {
 // hasOwnNumber reports whether the header at an offset has this file's log number. A recycled WAL
 // also contains chunks with older numbers.
 func (f Log) hasOwnNumber(at int) bool {
-	return f.Number == 0 || at+trailerSize <= len(f.Data) && binary.LittleEndian.Uint32(f.Data[at+7:]) == f.Number
+	if f.Number == 0 { // The manifest's chunks have no number
+		return true
+	}
+	return at+trailerSize <= len(f.Data) && binary.LittleEndian.Uint32(f.Data[at+7:]) == f.Number
 }
 
 // checksumMatches verifies a chunk as if it had this file's log number.
@@ -72,6 +80,7 @@ func (f Log) checksumMatches(at int, c chunk) bool {
 	return MaskChecksum(sum) == binary.LittleEndian.Uint32(f.Data[at:])
 }
 
+// chunkAt returns the chunk at an offset, if it is intact and belongs to this file.
 func (f Log) chunkAt(at int) (chunk, bool) {
 	c, ok := f.headerAt(at)
 	return c, ok && f.hasOwnNumber(at) && f.checksumMatches(at, c)
@@ -115,26 +124,30 @@ type LogEnd struct {
 func (f Log) FindEnd() (end LogEnd) {
 	at := 0
 	for c, ok := f.chunkAt(at); ok; c, ok = f.chunkAt(at) {
-		if at = min(c.nextOffset(), len(f.Data)); c.last {
+		at = min(c.nextOffset(), len(f.Data))
+		if c.last {
 			end.Intact = at
 		}
 	}
-	if end.Closed = at == end.Intact && f.hasOwnTrailerAt(at); end.Closed {
+	end.Closed = at == end.Intact && f.hasOwnTrailerAt(at)
+	if end.Closed {
 		return end
 	}
 	used := len(bytes.TrimRight(f.Data, "\x00"))
 	ownEnd := at // the end of what this file's writer is known to have written
 	sectorEnd := (at/sectorSize + 1) * sectorSize
-	_, recycled := f.trailerAt(at)
+	_, recycled := f.trailerAt(at) // the file has content from its previous use
 	if c, ok := f.headerAt(at); ok && !recycled && (f.hasOwnNumber(at) || f.checksumMatches(at, c)) {
 		ownEnd = c.end
 		end.Continued = c.nextOffset() < sectorEnd && f.hasOwnTrailerAt(c.nextOffset())
 	} else if !recycled && f.hasOwnNumber(at) {
 		ownEnd = max(at, used)
 	}
+	// Search the rest of the file for chunks and trailers.
 	for at++; at < used; at++ {
 		if c, ok := f.chunkAt(at); ok {
-			ownEnd, end.Continued = max(ownEnd, c.end), end.Continued || c.first
+			ownEnd = max(ownEnd, c.end)
+			end.Continued = end.Continued || c.first
 			at = c.end - 1
 		} else if number, ok := f.trailerAt(at); ok {
 			recycled = recycled || number < f.Number

@@ -101,10 +101,13 @@ func (m *Manifest) applyEdit(edit []byte) error {
 		if !ok {
 			return fmt.Errorf("unknown tag %d", tag)
 		}
+		// The fields by position. A new table has: level, number, size, smallest and largest key, and
+		// lowest and highest sequence number. A new blob file starts with: ID, file number and size.
 		var n [8]uint64
 		var s [8][]byte
 		for i, field := range fields {
-			if n[i] = d.readVarint(); field == 's' {
+			n[i] = d.readVarint()
+			if field == 's' {
 				s[i] = d.readBytes(n[i])
 			}
 		}
@@ -147,6 +150,7 @@ func decodeKey(b []byte) pebble.InternalKey {
 	return pebble.InternalKey{UserKey: bytes.Clone(b[:n]), Trailer: pebble.InternalKeyTrailer(binary.LittleEndian.Uint64(b[n:]))}
 }
 
+// decoder reads varints and byte strings. After it has run out of input, it returns zero values.
 type decoder struct {
 	rest      []byte
 	truncated bool
@@ -172,13 +176,15 @@ func (d *decoder) readBytes(n uint64) []byte {
 	return b
 }
 
+// readAttributes reads the optional fields of a new table.
 func (d *decoder) readAttributes(t *Table) {
 	for !d.truncated {
 		switch d.readVarint() {
 		case attributeEnd:
 			return
 		case attributeVirtual:
-			t.File, t.IsVirtual = d.readVarint(), true
+			t.File = d.readVarint()
+			t.IsVirtual = true
 		case attributeBlobReferences:
 			d.readVarint() // Depth
 			for n := d.readVarint(); n > 0 && !d.truncated; n-- {

@@ -31,6 +31,7 @@ func (v *Version) ValueLen() int {
 	return len(v.value)
 }
 
+// compareVersions orders by key, and the versions of a key from newest to oldest.
 func compareVersions(a, b *Version) int {
 	return cmp.Or(bytes.Compare(a.Key, b.Key), cmp.Compare(b.SeqNum, a.SeqNum))
 }
@@ -43,6 +44,7 @@ type Loss struct {
 	First, Last []byte
 }
 
+// rangeDeletion hides the older versions of the keys from start to just before end.
 type rangeDeletion struct {
 	start, end []byte
 	seqNum     uint64
@@ -66,10 +68,10 @@ type Scanner struct {
 	cfg       ScanConfig
 	files     fileCache
 	losses    map[*tableReader]*Loss
-	blobs     map[uint64]*blobFile
+	blobs     map[uint64]*blobFile // By file number
 	runs      runHeap
 	deletions []rangeDeletion // Sorted by start; not reached yet
-	active    []rangeDeletion
+	active    []rangeDeletion // Those that cover the current key
 	versions  []Version
 }
 
@@ -154,7 +156,8 @@ func (s *Scanner) Next() []Version {
 // 0. The keys must ascend.
 func (s *Scanner) findRangeDeletion(key []byte) (seqNum uint64) {
 	for len(s.deletions) > 0 && bytes.Compare(s.deletions[0].start, key) <= 0 {
-		s.active, s.deletions = append(s.active, s.deletions[0]), s.deletions[1:]
+		s.active = append(s.active, s.deletions[0])
+		s.deletions = s.deletions[1:]
 	}
 	s.active = slices.DeleteFunc(s.active, func(d rangeDeletion) bool { return bytes.Compare(d.end, key) <= 0 })
 	for _, d := range s.active {
@@ -168,7 +171,7 @@ func (s *Scanner) findRangeDeletion(key []byte) (seqNum uint64) {
 // blobGuess holds the blob files that have matched one reference of an SSTable.
 type blobGuess struct {
 	files    []uint64
-	failures int
+	failures int // Values that none of files had
 }
 
 // searchInterval thins out the searches for a reference that has failed this often.
@@ -191,7 +194,13 @@ func (s *Scanner) ReadValue(v *Version, accept func(value []byte) bool) {
 		return ok && accept(value)
 	}
 	isListed := h.reference < uint64(len(v.table.BlobIDs))
-	if isListed && offer(s.cfg.Manifest.Blobs[v.table.BlobIDs[h.reference]].File) || !s.cfg.ReadUnlisted {
+	if isListed {
+		id := v.table.BlobIDs[h.reference]
+		if offer(s.cfg.Manifest.Blobs[id].File) {
+			return
+		}
+	}
+	if !s.cfg.ReadUnlisted {
 		return
 	}
 	if v.table.guesses[h.reference] == nil {
@@ -204,7 +213,8 @@ func (s *Scanner) ReadValue(v *Version, accept func(value []byte) bool) {
 	if found {
 		return
 	}
-	if guess.failures++; guess.failures > searchInterval && guess.failures%searchInterval != 0 {
+	guess.failures++
+	if guess.failures > searchInterval && guess.failures%searchInterval != 0 {
 		return
 	}
 	for _, number := range s.cfg.Files.Blobs {
@@ -237,11 +247,13 @@ func compareRuns(a, b *run) int { return compareVersions(&a.versions[0], &b.vers
 // runHeap is a min-heap of runs.
 type runHeap []*run
 
+// popVersion removes the lowest version of all runs, and restores the heap order.
 func (h *runHeap) popVersion() Version {
 	runs := *h
 	first := runs[0]
 	v := first.versions[0]
-	if first.versions = first.versions[1:]; len(first.versions) == 0 && first.table != nil {
+	first.versions = first.versions[1:]
+	if len(first.versions) == 0 && first.table != nil {
 		first.versions = first.table.readVersions()
 	}
 	if len(first.versions) == 0 {

@@ -19,9 +19,10 @@ const (
 	valueColumn      = 4
 	isExternalColumn = 5
 
-	dataHeaderSize = 4
+	dataHeaderSize = 4 // The custom header before the columns
 )
 
+// dataColumns lists the types of all columns, which distinguish a data block from other blocks.
 var dataColumns = []colblk.DataType{
 	colblk.DataTypePrefixBytes, colblk.DataTypeBytes, colblk.DataTypeUint, colblk.DataTypeBool,
 	colblk.DataTypeBytes, colblk.DataTypeBool, colblk.DataTypeBool,
@@ -33,11 +34,11 @@ type tableReader struct {
 	files  *fileCache
 	losses map[*tableReader]*Loss // Shared by all tables
 
-	blocks  []block.Handle // Not read yet
-	lastKey []byte
-	loss    *Loss
-	isInGap bool // The end of the loss is not known yet
-	guesses map[uint64]*blobGuess
+	blocks  []block.Handle        // Not read yet
+	lastKey []byte                // The last key of the blocks that were read
+	loss    *Loss                 // Covers all unreadable blocks so far; nil if there were none
+	isInGap bool                  // The end of the loss is not known yet
+	guesses map[uint64]*blobGuess // By blob reference; see Scanner.ReadValue
 }
 
 // open reads the index, and returns the table's range deletions.
@@ -94,8 +95,14 @@ func (t *Table) containsKey(key []byte) bool {
 	if !t.IsVirtual {
 		return true
 	}
+	if bytes.Compare(key, t.Smallest.UserKey) < 0 {
+		return false
+	}
 	order := bytes.Compare(key, t.Largest.UserKey)
-	return bytes.Compare(key, t.Smallest.UserKey) >= 0 && (order < 0 || order == 0 && !t.Largest.IsExclusiveSentinel())
+	if t.Largest.IsExclusiveSentinel() {
+		return order < 0
+	}
+	return order <= 0
 }
 
 // readVersions returns the next keys, each in its newest version. It returns none at the end.
@@ -119,9 +126,11 @@ func (t *tableReader) startGap(err error) {
 		t.loss = &Loss{File: TableName(t.File), Err: err, First: t.lastKey}
 		t.losses[t] = t.loss
 	}
-	t.loss.Last, t.isInGap = t.Largest.UserKey, true
+	t.loss.Last = t.Largest.UserKey
+	t.isInGap = true
 }
 
+// decodeVersions returns the newest version of each key in a data block.
 func (t *tableReader) decodeVersions(d *colblk.BlockDecoder) []Version {
 	keys, trailers := d.PrefixBytes(keyColumn), d.Uints(trailerColumn)
 	values, isExternal := d.RawBytes(valueColumn), d.Bitmap(isExternalColumn)
@@ -129,9 +138,11 @@ func (t *tableReader) decodeVersions(d *colblk.BlockDecoder) []Version {
 	for row := range d.Rows() {
 		key, trailer := keys.At(row), pebble.InternalKeyTrailer(trailers.At(row))
 		if t.isInGap {
-			t.loss.Last, t.isInGap = key, false
+			t.loss.Last = key
+			t.isInGap = false
 		}
-		if t.IsVirtual && bytes.Compare(key, t.Smallest.UserKey) <= 0 && t.loss != nil && bytes.Equal(t.loss.Last, key) {
+		endsGap := t.loss != nil && bytes.Equal(t.loss.Last, key)
+		if endsGap && t.IsVirtual && bytes.Compare(key, t.Smallest.UserKey) <= 0 {
 			t.loss = nil // The gap is in a part of the file that was cut off
 			delete(t.losses, t)
 		}
