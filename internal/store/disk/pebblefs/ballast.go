@@ -19,7 +19,7 @@ type Ballast struct {
 	dir              string
 	fileSize, target int64 // Size of a new file and desired total size, in bytes
 
-	mu    sync.Mutex
+	mu    sync.Mutex   // Guards files and changes of total
 	files []int64      // Allocated bytes per file; files are numbered from 0
 	total atomic.Int64 // Sum of files
 }
@@ -28,7 +28,7 @@ type Ballast struct {
 const BallastPrefix = "ballast-"
 
 const (
-	ballastFiles       = 32
+	ballastFiles       = 32 // The ballast shrinks in steps of this fraction
 	maxBallastSize     = 128 << 20
 	minBallastFileSize = 16 << 10 // Bounds the number of files
 )
@@ -102,7 +102,13 @@ func (b *Ballast) ReleaseFile(keepDivisor int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := len(b.files) - 1
-	if n < 0 || keepDivisor > 0 && b.total.Load() <= b.target/keepDivisor || b.fs.Remove(b.filePath(n)) != nil {
+	if n < 0 {
+		return false
+	}
+	if keepDivisor > 0 && b.total.Load() <= b.target/keepDivisor {
+		return false
+	}
+	if b.fs.Remove(b.filePath(n)) != nil {
 		return false
 	}
 	b.total.Add(-b.files[n])
@@ -124,7 +130,10 @@ func (b *Ballast) adoptFile(path string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n, _ := b.statFile(path)
-	if n < minBallastFileSize || b.total.Load()+n > b.target+b.fileSize || b.fs.Rename(path, b.filePath(len(b.files))) != nil {
+	if n < minBallastFileSize || b.total.Load()+n > b.target+b.fileSize {
+		return false
+	}
+	if b.fs.Rename(path, b.filePath(len(b.files))) != nil {
 		return false
 	}
 	b.addFile(n)
@@ -157,14 +166,21 @@ func (b *Ballast) reclaimRemainder() {
 func (b *Ballast) Refill(free uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for preallocated := b.fileSize > 0; preallocated && b.total.Load()+b.fileSize <= b.target && free >= 2*uint64(b.fileSize); free -= uint64(b.fileSize) {
+	if b.fileSize <= 0 {
+		return nil
+	}
+	for b.total.Load()+b.fileSize <= b.target && free >= 2*uint64(b.fileSize) {
 		path := b.filePath(len(b.files))
-		var err error
-		if preallocated, err = b.createFile(path, b.fileSize); err != nil {
+		preallocated, err := b.createFile(path, b.fileSize)
+		if err != nil {
 			_ = b.fs.Remove(path)
 			return fmt.Errorf("creating a ballast file: %w", err)
 		}
 		b.addFile(b.fileSize)
+		if !preallocated {
+			break
+		}
+		free -= uint64(b.fileSize)
 	}
 	return nil
 }

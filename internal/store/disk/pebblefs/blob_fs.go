@@ -133,9 +133,9 @@ type blobReader struct {
 	vfs.File
 	name         string
 	footerOffset int64
-	index        block.Handle
+	index        block.Handle // Location of the file's index block
 
-	readEnd, prefetchEnd atomic.Int64
+	readEnd, prefetchEnd atomic.Int64 // Offsets after the last read and the last prefetch
 }
 
 func openBlobFile(fs vfs.FS, name string, opts ...vfs.OpenOption) (*blobReader, error) {
@@ -155,7 +155,8 @@ func (r *blobReader) readFooter() error {
 	if err != nil {
 		return newBlobError(r.name, err)
 	}
-	if r.footerOffset = info.Size() - pebblefmt.BlobFooterSize; r.footerOffset < 0 {
+	r.footerOffset = info.Size() - pebblefmt.BlobFooterSize
+	if r.footerOffset < 0 {
 		return fmt.Errorf("%w %s: the file is truncated", ErrBlobUnreadable, r.name)
 	}
 	footer := make([]byte, pebblefmt.BlobFooterSize)
@@ -169,7 +170,10 @@ func (r *blobReader) readFooter() error {
 // ReadAt implements io.ReaderAt.
 func (r *blobReader) ReadAt(p []byte, off int64) (int, error) {
 	end := off + int64(len(p))
-	if prefetched := r.prefetchEnd.Load(); r.readEnd.Swap(end) == off && (end > prefetched || off < prefetched-blobReadahead) {
+	prefetched := r.prefetchEnd.Load()
+	previousEnd := r.readEnd.Swap(end)
+	isPrefetched := off >= prefetched-blobReadahead && end <= prefetched
+	if previousEnd == off && !isPrefetched {
 		r.prefetchEnd.Store(off + blobReadahead)
 		_ = r.Prefetch(off, blobReadahead) // Only a hint
 	}

@@ -29,7 +29,8 @@ type blobWriter struct {
 
 func (w *blobWriter) Write(p []byte) (int, error) {
 	w.finishing = len(p) < pebbleWriteSize || bytes.HasSuffix(p, []byte(blobMagic))
-	if w.buf = append(w.buf, p...); len(w.buf) < blobWriteSize {
+	w.buf = append(w.buf, p...)
+	if len(w.buf) < blobWriteSize {
 		return len(p), nil
 	}
 	buffered := len(w.buf)
@@ -42,19 +43,25 @@ func (w *blobWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// flushBuffer writes the buffer. At the end of the file, it waits for space as a critical file does.
 func (w *blobWriter) flushBuffer() error {
 	rest := w.buf
 	w.buf = w.buf[:0]
 	for len(rest) > 0 {
 		n, err := w.File.Write(rest)
-		if err != nil && (!w.finishing || !w.g.freeSpaceForRetry(w.g.Dir, 0, err)) {
-			return err
+		if err != nil {
+			mayRetry := w.finishing && w.g.freeSpaceForRetry(w.g.Dir, 0, err)
+			if !mayRetry {
+				return err
+			}
 		}
 		rest = rest[n:]
 	}
 	return nil
 }
 
+// filterError returns the error that Pebble should see. At the end of the file, it fails the store
+// instead.
 func (w *blobWriter) filterError(err error) error {
 	if err == nil || !w.finishing {
 		return err

@@ -33,8 +33,8 @@ const (
 
 // dutyCycle makes a goroutine sleep as long as it works.
 type dutyCycle struct {
-	workStart time.Time
-	sleepDebt time.Duration
+	workStart time.Time     // End of the previous step; zero before the first
+	sleepDebt time.Duration // Work since the last sleep
 }
 
 // pauseAfterWork must be called after each step of the work. The first call starts the clock.
@@ -55,7 +55,7 @@ func (d *dutyCycle) pauseAfterWork() {
 type flushPacer struct {
 	g        *Guard
 	walStart int64 // WALSet.written when the flush began
-	flushed  int64
+	flushed  int64 // Bytes written to the blob file
 }
 
 // maxFlushPauses limits the pauses after one write, so that a flush also ends in an idle store.

@@ -88,7 +88,8 @@ func (g *Guard) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 		return &guardFile{g: g, name: name}, nil
 	}
 	f, err := g.FS.Create(name, c)
-	for keepDivisor := g.ballastKeepDivisor(name, c); g.freeSpaceForRetry(name, keepDivisor, err); {
+	keepDivisor := g.ballastKeepDivisor(name, c)
+	for g.freeSpaceForRetry(name, keepDivisor, err) {
 		f, err = g.FS.Create(name, c)
 	}
 	return g.wrapFile("creating", "", name, c, f, err)
@@ -119,7 +120,8 @@ func (g *Guard) Link(oldname, newname string) error {
 	if g.HasFailed.Load() {
 		return nil
 	}
-	return g.filterError("linking", newname, g.RetryOnFullDisk(newname, func() error { return g.FS.Link(oldname, newname) }))
+	err := g.RetryOnFullDisk(newname, func() error { return g.FS.Link(oldname, newname) })
+	return g.filterError("linking", newname, err)
 }
 
 // Rename implements vfs.FS.
@@ -127,7 +129,8 @@ func (g *Guard) Rename(oldname, newname string) error {
 	if g.HasFailed.Load() {
 		return nil
 	}
-	return g.filterError("renaming", newname, g.RetryOnFullDisk(newname, func() error { return g.FS.Rename(oldname, newname) }))
+	err := g.RetryOnFullDisk(newname, func() error { return g.FS.Rename(oldname, newname) })
+	return g.filterError("renaming", newname, err)
 }
 
 // Remove implements vfs.FS. It may keep the file as ballast. A failed removal does not stop the
@@ -173,7 +176,8 @@ func (g *Guard) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f v
 	}
 	file := guardFile{File: f, g: g, name: name, keepDivisor: g.ballastKeepDivisor(name, c)}
 	// Throttling an SSTable also slows the blob file that is written with it.
-	if strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.Dir || c == blobRewriteCategory {
+	isTable := strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.Dir
+	if isTable || c == blobRewriteCategory {
 		return &throttledFile{guardFile: file}, nil
 	}
 	if !strings.HasSuffix(name, ".log") || !g.isCritical(name) {

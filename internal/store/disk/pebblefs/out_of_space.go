@@ -8,12 +8,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Divisors for ballast.ReleaseFile. A compaction must leave part of the ballast, because it can be
+// A write that finds the disk full deletes files of the Ballast, which only occupy space, and tries
+// again. The WAL, the manifest and flushes may use all of the ballast. Compactions must leave a part.
+
+// Divisors for Ballast.ReleaseFile. A compaction must leave part of the ballast, because it can be
 // retried and flushes must be able to run first.
 const (
 	keepForCompaction = 16 // Keep 1/16 of the target
-	keepAll           = 1
+	keepAll           = 1  // For files outside the store's directory
 
+	// spaceRetryInterval is the pause between the attempts of a write that waits for space.
 	spaceRetryInterval = 20 * time.Millisecond
 
 	// outOfSpacePrealloc is the extra space that a critical file claims after a write ran out of
@@ -25,10 +29,12 @@ const (
 // returns 0 if they may use all of it.
 func (g *Guard) ballastKeepDivisor(name string, c vfs.DiskWriteCategory) int64 {
 	switch {
-	case g.isCritical(name) || c == flushCategory && g.PathDir(name) == g.Dir:
+	case g.isCritical(name):
 		return 0
 	case g.PathDir(name) != g.Dir:
 		return keepAll
+	case c == flushCategory:
+		return 0
 	default:
 		return keepForCompaction
 	}

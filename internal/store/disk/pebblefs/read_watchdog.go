@@ -15,7 +15,8 @@ const (
 	SlowDiskThreshold = 5 * time.Second
 	// ReadStallTimeout is twice the threshold for a slow write, so that a disk that is merely
 	// overloaded does not stop the store.
-	ReadStallTimeout   = 2 * SlowDiskThreshold
+	ReadStallTimeout = 2 * SlowDiskThreshold
+	// StallCheckInterval is the time between two calls of CheckStalledReads.
 	StallCheckInterval = time.Second
 )
 
@@ -66,7 +67,8 @@ func (detector *stallDetector) checkStalled(r *readTracker) bool {
 		case n == 0 || n != seen.readID:
 			seen.readID, seen.checks = n, 0
 		default:
-			if seen.checks++; seen.checks >= int(ReadStallTimeout/StallCheckInterval) {
+			seen.checks++
+			if seen.checks >= int(ReadStallTimeout/StallCheckInterval) {
 				return true
 			}
 		}
@@ -106,6 +108,7 @@ func (g *Guard) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	return &trackedFile{f, &g.reads}, nil
 }
 
+// trackedFile is a file whose reads are registered with a readTracker.
 type trackedFile struct {
 	vfs.File
 	reads *readTracker

@@ -3,8 +3,8 @@ package pebblefs
 import "sync/atomic"
 
 const (
-	warmupChunkSize = 128 << 10
-	maxWarmupChunks = 512
+	warmupChunkSize = 128 << 10 // One prefetch loads 32 blocks
+	maxWarmupChunks = 512       // Covers the first 64 MiB of an SSTable
 )
 
 // tableWarmup makes the first read in each chunk of an SSTable prefetch the whole chunk. If the
@@ -22,5 +22,10 @@ func (w *tableWarmup) claimChunk(off int64) (start int64, ok bool) {
 		return 0, false
 	}
 	word, bit := &w.chunks[chunk/64], uint64(1)<<(chunk%64)
-	return chunk * warmupChunkSize, word.Load()&bit == 0 && word.Or(bit)&bit == 0
+	start = chunk * warmupChunkSize
+	if word.Load()&bit != 0 { // Avoids an atomic write for most reads
+		return start, false
+	}
+	previous := word.Or(bit)
+	return start, previous&bit == 0
 }

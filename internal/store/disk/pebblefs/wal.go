@@ -21,7 +21,7 @@ type WALSet struct {
 	written atomic.Int64  // Bytes written to all WALs
 	spareMu sync.Mutex    // Held while an obsolete WAL is reused, removed or emptied; acquired before mu
 
-	mu        sync.Mutex
+	mu        sync.Mutex // Guards the fields below
 	open      map[*walFile]struct{}
 	allocated map[string]int64 // Disk space by file name
 }
@@ -107,7 +107,7 @@ type walFile struct {
 	// mu keeps the periodic sync apart from Pebble's own calls. The health-checking file system
 	// panics when two operations on one file overlap.
 	mu     sync.Mutex
-	dirty  bool
+	dirty  bool // Written since the last syncIfDirty
 	closed bool
 }
 
@@ -177,7 +177,8 @@ func (l *walFile) padWithZeros() error {
 		return nil
 	}
 	const piece = int64(len(zeros))
-	end := min((l.written+min(l.written, maxPadding))/piece*piece+piece, l.allocated)
+	padding := min(l.written, maxPadding) // A short WAL gets little
+	end := min((l.written+padding)/piece*piece+piece, l.allocated)
 	for l.length = l.written; l.length < end; {
 		n, err := l.File.WriteAt(zeros[:min(piece-l.length%piece, end-l.length)], l.length)
 		if IsDiskFull(err) {
