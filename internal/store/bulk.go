@@ -10,7 +10,7 @@ import (
 // WriteEach implements Engine.WriteNew with single writes.
 func WriteEach(e Engine, b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int {
 	group := &writeGroup{w: w}
-	group.pending.Store(1)
+	group.pending.Store(1) // Keeps w from completing until all writes have started
 	for i := range entries {
 		entry := &entries[i]
 		member := &groupMember{group: group}
@@ -28,10 +28,11 @@ func WriteEach(e Engine, b unkai.Bucket, entries []Entry, skipped []int, w *Writ
 // writeGroup completes w when all of its members have completed.
 type writeGroup struct {
 	w       *Write
-	pending atomic.Int64
-	failure atomic.Pointer[error]
+	pending atomic.Int64          // Members that have not completed, plus one until WriteEach returns
+	failure atomic.Pointer[error] // Only ErrFailed; WriteEach reports other errors as skipped entries
 }
 
+// release counts one completion. The last one runs the callback.
 func (g *writeGroup) release() {
 	if g.pending.Add(-1) > 0 {
 		return
@@ -43,6 +44,7 @@ func (g *writeGroup) release() {
 	g.w.Callback.WriteDone(g.w)
 }
 
+// groupMember is the write of one entry.
 type groupMember struct {
 	Write
 	group     *writeGroup

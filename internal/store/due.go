@@ -15,9 +15,9 @@ import (
 // expiration time in Unix milliseconds from MinExpiry to MaxDue.
 const (
 	NeverDue  int64 = 0
-	DueNow    int64 = 1 // A tombstone, a bare promise, or a causal record with obsolete parts
-	MinExpiry int64 = 2
-	MaxDue    int64 = 1<<48 - 1
+	DueNow    int64 = 1         // A tombstone, a bare promise, or a causal record with obsolete parts
+	MinExpiry int64 = 2         // An earlier expiration time is raised to this one
+	MaxDue    int64 = 1<<48 - 1 // The disk engine stores a due time in 6 bytes
 )
 
 // DueEntry is an entry of a bucket's due index.
@@ -62,7 +62,11 @@ func siblingsDueTime(r *Record) int64 {
 		if v.Tombstone || v.Epoch != r.Epoch {
 			return DueNow
 		}
-		if at := ExpiryDueTime(v.Item.Expiry); due == NeverDue || at != NeverDue && at < due {
+		at := ExpiryDueTime(v.Item.Expiry)
+		if at == NeverDue {
+			continue
+		}
+		if due == NeverDue || at < due {
 			due = at
 		}
 	}
@@ -82,9 +86,11 @@ func PeekDueTime(key, b []byte) int64 {
 		r, _ := DecodeRecord(key, b) // An error yields the zero Record
 		return DueTime(&r)
 	}
-	fields, end := b[1], recordHeaderSize+optionalLen(versionPlain, b[1])
+	fields := b[1]
+	ballot := binary.LittleEndian.Uint64(b[6:])
+	end := recordHeaderSize + optionalLen(versionPlain, fields) // The expiration time is the last of these fields
 	switch {
-	case fields&fieldTombstone != 0 || binary.LittleEndian.Uint64(b[6:]) == 0:
+	case fields&fieldTombstone != 0 || ballot == 0:
 		return DueNow
 	case fields&fieldExpiry == 0 || len(b) < end:
 		return NeverDue
@@ -118,7 +124,7 @@ func SortByDue(records iter.Seq2[Entry, error], from, to int64) iter.Seq2[DueEnt
 	}
 }
 
-// PersistentDueIndex is an Engine whose due index outlives the process. An earlier release does not
+// PersistentDueIndex is an Engine whose due index outlives the process. Releases up to 0.2.0 do not
 // maintain the index, so it may need a backfill and may have stale entries.
 type PersistentDueIndex interface {
 	// HasDueIndex reports whether every due record of a bucket has its entry.
@@ -129,8 +135,8 @@ type PersistentDueIndex interface {
 	// RemoveStaleDue removes those entries whose due time differs from their record's. If an
 	// entry was left in place when the TTL was extended, it moves to the record's due time.
 	RemoveStaleDue(b unkai.Bucket, entries []DueEntry) error
-	// SweptEpoch returns the last value of SetSweptEpoch, or 0 if an earlier release has opened the
-	// store since.
+	// SweptEpoch returns the last value of SetSweptEpoch, or 0 if release 0.2.0 or earlier has opened
+	// the store since.
 	SweptEpoch() unkai.Epoch
 	// SetSweptEpoch durably records that the store has no records left that a flush or a mode
 	// change up to this epoch has hidden. The due index does not cover those.

@@ -26,6 +26,7 @@ const (
 	MaxHeaderLen = MaxRecordOverhead + indexedDueSize + bodyRefSize
 )
 
+// extensionLen returns the size of the fields that a version byte announces.
 func extensionLen(version byte) (n int) {
 	if version&extendedDue != 0 {
 		n += indexedDueSize
@@ -66,9 +67,10 @@ func decodeExtension(version byte, b []byte) (x Extension) {
 
 // isValidFor reports whether the decoded fields agree with the version byte and the record.
 func (x Extension) isValidFor(version byte, r *Record) bool {
-	return r.Kind() == KindItem &&
-		(version&extendedDue == 0 || x.IndexedDue >= MinExpiry) &&
-		(version&extendedSplit == 0 || x.ValueLen > 0 && len(r.Item.Value) == 0)
+	hasValidDue := version&extendedDue == 0 || x.IndexedDue >= MinExpiry
+	omitsValue := x.ValueLen > 0 && len(r.Item.Value) == 0
+	hasValidSplit := version&extendedSplit == 0 || omitsValue
+	return r.Kind() == KindItem && hasValidDue && hasValidSplit
 }
 
 // peekExtension returns the extension of an encoded record. It does not verify the record.

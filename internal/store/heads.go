@@ -7,6 +7,9 @@ import (
 	"unkai/internal/core/causal"
 )
 
+// Some operations do not need a key's value. They read only the record's head, and write with
+// Write.KeepValue, which leaves the stored value in place. A touch is an example.
+
 // HeadEntry is a key with its record as Engine.Head returns it: without the value and the causal
 // metadata.
 type HeadEntry struct {
@@ -39,10 +42,16 @@ var ErrNoValueToKeep = fmt.Errorf("%w: the record has no value to keep", ErrConf
 
 // Validate checks that the write is consistent. Its errors wrap ErrInvalidRecord.
 func (w *Write) Validate() error {
-	if w.KeepValue && (w.Record.Kind() != KindItem || len(w.Record.Item.Value) > 0 || causal.NeedsSweep(w.Record.CausalMeta) || w.ReplaceCorrupt) {
+	if w.KeepValue && !w.mayKeepValue() {
 		return fmt.Errorf("%w: only an item without a value and siblings can keep the stored value", ErrInvalidRecord)
 	}
 	return w.Record.Validate()
+}
+
+// mayKeepValue reports whether the rest of the write allows KeepValue.
+func (w *Write) mayKeepValue() bool {
+	isItemWithoutValue := w.Record.Kind() == KindItem && len(w.Record.Item.Value) == 0
+	return isItemWithoutValue && !causal.NeedsSweep(w.Record.CausalMeta) && !w.ReplaceCorrupt
 }
 
 // CanKeepValueOf reports whether a write with KeepValue may replace a record.

@@ -52,12 +52,17 @@ func (r *Record) Validate() error {
 	case r.Tombstone && r.Ballot == 0:
 		return fmt.Errorf("%w: tombstone without an accepted ballot", ErrInvalidRecord)
 	case r.Tombstone || r.Ballot == 0:
-		it := &r.Item
-		if len(it.Value) > 0 || it.Flags != 0 || it.Expiry != 0 || it.CAS != 0 || it.Stale || it.Won {
+		if !isEmptyItem(&r.Item) {
 			return fmt.Errorf("%w: a tombstone or promise contains an item", ErrInvalidRecord)
 		}
 	}
 	return nil
+}
+
+// isEmptyItem reports whether an item has neither a value nor any attribute.
+func isEmptyItem(it *unkai.Item) bool {
+	hasNumbers := it.Flags != 0 || it.Expiry != 0 || it.CAS != 0
+	return len(it.Value) == 0 && !hasNumbers && !it.Stale && !it.Won
 }
 
 // Counts holds record totals by kind.

@@ -29,9 +29,9 @@ import (
 // The decoder rejects unknown versions and contradictory fields. Such a record is corrupt, never
 // absent.
 const (
-	versionPlain     = 1 // The only version that the first release can read
+	versionPlain     = 1 // The only version that release 0.1.0 can read
 	versionCausal    = 2
-	recordHeaderSize = 14
+	recordHeaderSize = 14 // Version, field bits, epoch and ballot
 	causalLenSize    = 4
 	checksumSize     = 4
 
@@ -39,6 +39,7 @@ const (
 	MaxRecordOverhead = recordHeaderSize + 8 + 8 + 4 + 8 + causalLenSize + checksumSize
 )
 
+// The field bits.
 const (
 	fieldTombstone = 1 << iota
 	fieldStale
@@ -49,7 +50,7 @@ const (
 	fieldExpiry
 	fieldNextBallot // the promise is the next ballot of the same seat
 
-	itemFields = fieldStale | fieldWon | fieldCAS | fieldFlags | fieldExpiry
+	itemFields = fieldStale | fieldWon | fieldCAS | fieldFlags | fieldExpiry // Invalid for a tombstone or a promise
 )
 
 // promiseField returns the field bit that encodes the promise, or 0 if it equals the ballot.
@@ -195,31 +196,15 @@ func (r *Record) DecodeExtended(key, b []byte) (x Extension, _ error) {
 	if len(rest) < optionalLen(version, fields) {
 		return x, fmt.Errorf("%w: too short (%d bytes) for fields %#x", ErrCorrupt, len(b), fields)
 	}
-	if fields&fieldPromise != 0 && fields&fieldNextBallot != 0 || fields&itemFields != 0 && (r.Tombstone || r.Ballot == 0) {
+	hasTwoPromises := fields&fieldPromise != 0 && fields&fieldNextBallot != 0
+	hasItem := !r.Tombstone && r.Ballot != 0
+	if hasTwoPromises || (fields&itemFields != 0 && !hasItem) {
 		return x, fmt.Errorf("%w: fields %#x contradict each other", ErrCorrupt, fields)
 	}
-	r.Promise = r.Ballot
-	if fields&fieldNextBallot != 0 {
-		r.Promise = r.Ballot.Heir()
-	}
-	if !r.Tombstone {
-		r.Item.CAS = uint64(r.Ballot)
-	}
-	r.Item.Stale, r.Item.Won = fields&fieldStale != 0, fields&fieldWon != 0
-	if fields&fieldPromise != 0 {
-		r.Promise, rest = unkai.Ballot(binary.LittleEndian.Uint64(rest)), rest[8:]
-	}
-	if fields&fieldCAS != 0 {
-		r.Item.CAS, rest = binary.LittleEndian.Uint64(rest), rest[8:]
-	}
-	if fields&fieldFlags != 0 {
-		r.Item.Flags, rest = binary.LittleEndian.Uint32(rest), rest[4:]
-	}
-	if fields&fieldExpiry != 0 {
-		r.Item.Expiry, rest = int64(binary.LittleEndian.Uint64(rest)), rest[8:]
-	}
+	rest = r.decodeFields(fields, rest)
 	if version&extendedBits != 0 {
-		x, rest = decodeExtension(version, rest), rest[extensionLen(version):]
+		x = decodeExtension(version, rest)
+		rest = rest[extensionLen(version):]
 	}
 	if version&^extendedBits == versionCausal {
 		n := int(binary.LittleEndian.Uint32(rest))
@@ -228,7 +213,8 @@ func (r *Record) DecodeExtended(key, b []byte) (x Extension, _ error) {
 			return x, fmt.Errorf("%w: invalid causal metadata length %d in a record of %d bytes", ErrCorrupt, n, len(b))
 		}
 		rest = rest[causalLenSize:]
-		r.CausalMeta, rest = rest[valueLen:], rest[:valueLen:valueLen]
+		r.CausalMeta = rest[valueLen:]
+		rest = rest[:valueLen:valueLen]
 	}
 	if len(rest) > 0 || r.Kind() == KindItem {
 		r.Item.Value = rest
@@ -249,6 +235,37 @@ func (r *Record) decodeHeader(body []byte) []byte {
 	r.Ballot = unkai.Ballot(binary.LittleEndian.Uint64(body[6:]))
 	r.Tombstone = body[1]&fieldTombstone != 0
 	return body[recordHeaderSize:]
+}
+
+// decodeFields decodes the optional fields up to the expiration time, and returns the remaining bytes.
+// The caller has decoded the header and checked the length of b.
+func (r *Record) decodeFields(fields byte, b []byte) []byte {
+	r.Promise = r.Ballot
+	if fields&fieldNextBallot != 0 {
+		r.Promise = r.Ballot.Heir()
+	}
+	if !r.Tombstone {
+		r.Item.CAS = uint64(r.Ballot)
+	}
+	r.Item.Stale = fields&fieldStale != 0
+	r.Item.Won = fields&fieldWon != 0
+	if fields&fieldPromise != 0 {
+		r.Promise = unkai.Ballot(binary.LittleEndian.Uint64(b))
+		b = b[8:]
+	}
+	if fields&fieldCAS != 0 {
+		r.Item.CAS = binary.LittleEndian.Uint64(b)
+		b = b[8:]
+	}
+	if fields&fieldFlags != 0 {
+		r.Item.Flags = binary.LittleEndian.Uint32(b)
+		b = b[4:]
+	}
+	if fields&fieldExpiry != 0 {
+		r.Item.Expiry = int64(binary.LittleEndian.Uint64(b))
+		b = b[8:]
+	}
+	return b
 }
 
 // HasCausalMeta reports whether an encoded record has causal metadata. It does not verify the

@@ -95,7 +95,7 @@ func TestRecordRoundTrip(t *testing.T) {
 }
 
 // goldens are encoded records. They must never change: existing data uses this format, and the
-// first release reads version 1.
+// first release, 0.1.0, reads version 1.
 var goldens = []struct {
 	name   string
 	key    string

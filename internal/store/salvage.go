@@ -20,6 +20,8 @@ func GuessCorruptRecord(key, b []byte) (k Kind, length int) {
 		return KindItem, 0
 	}
 	rest := r.decodeHeader(b[:len(b)-checksumSize])
-	r.Promise = max(r.Ballot, 1)
-	return r.Kind(), max(0, len(rest)-optionalLen(b[0], b[1])) + int(min(peekExtension(b).ValueLen, unkai.MaxValueLen))
+	r.Promise = max(r.Ballot, 1) // The record exists, so its kind is not KindNone
+	inlineLen := max(0, len(rest)-optionalLen(b[0], b[1]))
+	bodyLen := int(min(peekExtension(b).ValueLen, unkai.MaxValueLen))
+	return r.Kind(), inlineLen + bodyLen
 }

@@ -1,5 +1,19 @@
 // Package store defines the interface between a replica and its storage engine, and the record
 // format. Every engine passes the conformance suite in storetest.
+//
+// # Terms
+//
+//   - A record is a replica's state for one key. It holds an item, a tombstone or only a promise.
+//   - A promise is the lowest Paxos ballot that the replica may still accept for a key.
+//   - Causal metadata is the part of an always-writable key's record that orders its versions.
+//   - A write is applied once reads see it, and durable once it survives a crash under the sync policy.
+//   - A head is a record without its value and causal metadata.
+//   - A purge removes a record, whereas a delete writes a tombstone.
+//   - A bucket's minimum ballot stands in for the promises of its purged records.
+//   - A bucket's watermark tells which always-writable tombstones may be purged; see unkai.Watermark.
+//   - A record's due time is when the sweeper must next visit it. The due index lists keys by that time.
+//   - A term is a key of a secondary index. A candidate is a key's hash that is listed under a term.
+//   - A corrupt record is one that cannot be read. It is unknown, and never counts as absent.
 package store
 
 import (
@@ -76,7 +90,7 @@ type Record struct {
 	// changes, so Promise can have any value. A write that is conditional on both therefore
 	// replaces exactly the state that the writer read.
 	//
-	// The first release cannot read such a record, so none is written below feature level 2. See
+	// Release 0.1.0 cannot read such a record, so none is written below feature level 2. See
 	// docs/reference/FORMATS.md.
 	CausalMeta []byte
 }
@@ -317,8 +331,9 @@ type HashRange struct{ First, Last uint64 }
 // ClipRanges returns the parts of ranges that lie between first and last.
 func ClipRanges(ranges []HashRange, first, last uint64) (out []HashRange) {
 	for _, r := range ranges {
-		if r = (HashRange{First: max(r.First, first), Last: min(r.Last, last)}); r.First <= r.Last {
-			out = append(out, r)
+		clipped := HashRange{First: max(r.First, first), Last: min(r.Last, last)}
+		if clipped.First <= clipped.Last {
+			out = append(out, clipped)
 		}
 	}
 	return out
@@ -333,7 +348,9 @@ type Entry struct {
 
 // Clone returns a copy that shares no memory with e.
 func (e Entry) Clone() Entry {
-	e.Key, e.Record.CausalMeta, e.Record.Item.Value = bytes.Clone(e.Key), bytes.Clone(e.Record.CausalMeta), bytes.Clone(e.Record.Item.Value)
+	e.Key = bytes.Clone(e.Key)
+	e.Record.CausalMeta = bytes.Clone(e.Record.CausalMeta)
+	e.Record.Item.Value = bytes.Clone(e.Record.Item.Value)
 	return e
 }
 
@@ -365,8 +382,8 @@ type Stats struct {
 	CacheMisses  int64
 	CacheBytes   int64
 
-	CompactionDebt int64 // Bytes that compactions must rewrite to catch up
-	Level0Depth    int64
+	CompactionDebt int64         // Bytes that compactions must rewrite to catch up
+	Level0Depth    int64         // Sublevels in level 0 of the LSM tree
 	WriteStalls    int64         // Times that all writes stopped for a flush or a compaction
 	WriteDelay     time.Duration // Total delay of commits for the sake of compactions
 	IsDiskBound    bool          // Whether operations mostly wait for the disk
@@ -382,7 +399,8 @@ func (s *Stats) SetCounts(c Counts) {
 
 // AccessTimeOf returns the last access time that op sets on its key, or NoAccess.
 func AccessTimeOf(op *unkai.Op, now int64) AccessTime {
-	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch && op.Kind != command.Run {
+	isAccess := op.Kind == unkai.Get || op.Kind == unkai.Touch || op.Kind == command.Run
+	if op.NoBump || !isAccess {
 		return NoAccess
 	}
 	return AccessTime(now / 1000)

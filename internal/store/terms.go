@@ -36,7 +36,7 @@ type Indexer struct {
 	// replaced by one with other terms, or is purged, or was rejected after its terms were written.
 	// It runs under a lock, so it must be fast.
 	OnOutdated func(hash uint64, key []byte)
-	// MayBeUnindexed reports whether an earlier release may have stored r without the terms that
+	// MayBeUnindexed reports whether release 0.2.0 may have stored r without the terms that
 	// Extract returns. If it is nil, all records are indexed.
 	MayBeUnindexed func(r Record) bool
 }
@@ -87,11 +87,14 @@ type Candidate struct {
 // Next returns the lowest candidate after c, at which Engine.ScanCandidates can resume.
 func (c Candidate) Next() Candidate {
 	c.Version = 0
-	if c.Hash++; c.Hash != 0 {
+	// Increment the hash, and carry an overflow into the term.
+	c.Hash++
+	if c.Hash != 0 {
 		return c
 	}
 	for i := len(c.Term.Value) - 1; i >= 0; i-- {
-		if c.Term.Value[i]++; c.Term.Value[i] != 0 {
+		c.Term.Value[i]++
+		if c.Term.Value[i] != 0 {
 			return c
 		}
 	}
