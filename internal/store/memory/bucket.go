@@ -21,7 +21,8 @@ func (e *Engine) DropBucket(b unkai.Bucket) error {
 		p, s := &parts[i], e.shardOf(first+i)
 		dropped[i] = index{slices.Clone(p.dir), p.depth}
 		s.counts.Sub(p.counts)
-		p.dir, p.depth, p.counts, p.due = nil, 0, store.Counts{}, nil
+		p.counts = store.Counts{}
+		p.detachTables()
 	}
 	e.minBallots[b].Store(0)
 	e.watermarks[b].Store(nil)

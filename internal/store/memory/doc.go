@@ -9,6 +9,15 @@
 // tables (hash_table.go) or a leaf of secondary index entries (terms.go). Each partition also keeps
 // lower bounds on the due times of its records (due.go).
 //
+// # Terms
+//
+//   - A loc is the 32-bit address of a slot within its shard (slab.go).
+//   - A tag is the 31 bits of a key's hash that follow the bits of its bucket and partition.
+//   - A payload is a record's value followed by its causal metadata.
+//   - A header is a record's own slot. It includes the payload, unless that is fragmented.
+//   - A pin keeps a partition's slots unchanged for a reader without the lock. To release a slot is to
+//     free it once no pin protects it.
+//
 // # Invariants
 //
 //   - Records have checksums, and hash table entries have a parity bit. A lookup that is affected

@@ -12,6 +12,9 @@ import (
 	"unkai/internal/store"
 )
 
+// A record's due time is when the sweeper must next visit it; see store.DueTime. A tag is the part of
+// a key's hash that orders a partition's hash tables.
+
 // dueSummary is a partition's due index. It divides the tags into a power of two of equal ranges
 // with about recordsPerCell records each, and has one cell per range. It is nil until the partition
 // gets a record that is due.
@@ -23,12 +26,12 @@ type dueSummary []dueCell
 
 type dueCell struct {
 	expiry    int64 // No record expires earlier; noExpiry if none expires
-	hasDueNow bool
+	hasDueNow bool  // A record may have the due time store.DueNow
 }
 
 const (
-	recordsPerCell = 32
-	noExpiry       = math.MaxInt64
+	recordsPerCell = 32            // A cell has 16 bytes, so this keeps the index under a byte per record
+	noExpiry       = math.MaxInt64 // Later than every due time
 )
 
 func (c *dueCell) addRecord(due int64) {
@@ -100,6 +103,14 @@ type dueItem struct {
 	isCell bool
 }
 
+// reset prepares a scan of the due times from from to to. It keeps the buffers.
+func (d *dueScan) reset(from, to int64) {
+	d.from = max(from, store.DueNow)
+	d.to = min(to, store.MaxDue)
+	d.queue = d.queue[:0]
+	d.keys = d.keys[:0]
+}
+
 // Len implements heap.Interface.
 func (d *dueScan) Len() int { return len(d.queue) }
 
@@ -109,7 +120,10 @@ func (d *dueScan) Swap(i, j int) { d.queue[i], d.queue[j] = d.queue[j], d.queue[
 // Less implements heap.Interface. Records go first, so that a scan that ends early reads few cells.
 func (d *dueScan) Less(i, j int) bool {
 	a, b := &d.queue[i], &d.queue[j]
-	return a.due < b.due || a.due == b.due && !a.isCell && b.isCell
+	if a.due != b.due {
+		return a.due < b.due
+	}
+	return !a.isCell && b.isCell
 }
 
 // Push implements heap.Interface. It does nothing: the caller appends the item, which avoids an
@@ -129,7 +143,7 @@ func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntr
 	return func(yield func(store.DueEntry, error) bool) {
 		d := dueScanPool.Get().(*dueScan)
 		defer dueScanPool.Put(d)
-		d.from, d.to, d.queue, d.keys = max(from, store.DueNow), min(to, store.MaxDue), d.queue[:0], d.keys[:0]
+		d.reset(from, to)
 		parts, first := e.bucketPartitions(b)
 		for i := range parts {
 			d.queueCells(e.shardOf(first+i), &parts[i], i)
@@ -150,6 +164,7 @@ func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntr
 	}
 }
 
+// queueCells queues the cells of a partition that may have matching records.
 func (d *dueScan) queueCells(s *shard, p *partition, part int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -171,7 +186,8 @@ func (d *dueScan) readCell(s *shard, p *partition, b unkai.Bucket, cell dueItem)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	exact := dueCell{expiry: noExpiry}
-	for tag, last := cell.ref, cell.ref+1<<cell.shift-1; tag <= last && p.dir != nil; {
+	last := cell.ref + (1 << cell.shift) - 1
+	for tag := cell.ref; tag <= last && p.dir != nil; {
 		t := p.tableFor(uint32(tag))
 		tag = d.tables.collectEntries(s.tableEntries(t), t, tag, last)
 		for _, en := range d.tables.entries {

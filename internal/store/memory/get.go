@@ -27,7 +27,8 @@ func (h *header) fillResult(f *store.ReadResult) {
 	h.decodeRecord(&f.Record)
 	f.CausalMetaLen = h.causalMetaLen()
 	f.ValueLen = h.payloadLen - f.CausalMetaLen
-	f.Fetched, f.LastAccess = h.slot[offFetched] != 0, binary.LittleEndian.Uint32(h.slot[offAccessed:])
+	f.Fetched = h.slot[offFetched] != 0
+	f.LastAccess = binary.LittleEndian.Uint32(h.slot[offAccessed:])
 }
 
 func corruptLookupError(key []byte) error {
@@ -60,7 +61,8 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, access store.
 		return found, dst, nil
 	}
 	// Pin the partition and copy a fragmented value without holding the lock.
-	pin, v, headerCopy := p.addPin(), s.memoryView, *h
+	pin := p.addPin()
+	v, headerCopy := s.memoryView, *h
 	s.mu.Unlock()
 	dst, ok := v.appendPayload(dst, &headerCopy)
 	s.mu.Lock()

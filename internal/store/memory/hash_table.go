@@ -12,17 +12,17 @@ import (
 // with one prefix. A table occupies one slot and uses open addressing with linear probing. The home
 // index increases with the tag, so a scan by tag range is unaffected when a table grows or splits.
 //
-// An entry holds a tag (31 bits of the hash), a parity bit and a loc. Zero means empty. The parity
-// bit exposes any single flipped bit to a probe, so a record with a corrupt entry is not mistaken
-// for an absent one.
+// An entry holds a tag (31 bits of the hash), a parity bit and a loc (the address of the record's
+// slot). Zero means empty. The parity bit exposes any single flipped bit to a probe, so a record with a
+// corrupt entry is not mistaken for an absent one.
 const (
 	tagBits   = 31
 	tagMask   = 1<<tagBits - 1
 	tagShift  = 64 - tagBits
 	parityBit = 1 << 32
 
-	minTable = 64 / 8
-	maxTable = maxSlot / 8
+	minTable = 64 / 8      // In entries; one cache line
+	maxTable = maxSlot / 8 // In entries; the largest slot
 	// A partition has at most 1<<maxDepth tables. Needing more implies hash collisions that are not
 	// random.
 	maxDepth = 16
@@ -61,7 +61,7 @@ type partition struct {
 	dir    []table  // indexed by the upper bits of the tag
 	depth  uint8    // log2(len(dir))
 	first  [1]table // backs dir until the first split, which saves a cache miss
-	pins   *pinSet
+	pins   *pinSet  // nil until the first pin
 	counts store.Counts
 	due    dueSummary
 }
@@ -72,7 +72,8 @@ func (p *partition) tableFor(tag uint32) *table {
 		return nil
 	}
 	i := tag >> (tagBits - p.depth)
-	return &p.dir[i&^(1<<(p.depth-p.dir[i].depth)-1)]
+	span := uint32(1) << (p.depth - p.dir[i].depth) // directory elements that share the table
+	return &p.dir[i&^(span-1)]
 }
 
 // homeIndex returns the index at which probing for a tag starts.
@@ -84,6 +85,7 @@ func (v *memoryView) tableEntries(t *table) []entry {
 	return unsafe.Slice((*entry)(unsafe.Pointer(&v.memoryAt(t.loc)[0])), int(t.size))
 }
 
+// recordRef locates a record and its entry. It is valid while the shard stays locked.
 type recordRef struct {
 	t      *table
 	index  int // of the entry in t
@@ -122,11 +124,14 @@ func (s *shard) findRecord(p *partition, tag uint32, b unkai.Bucket, key []byte)
 			if h := &ref.header; !h.parseFrom(s.memoryAt(e.loc())) || !h.isIntact(b) {
 				status = keyUnknown
 			} else if string(h.key()) == string(key) {
-				ref.t, ref.index, ref.loc = t, i, e.loc()
+				ref.t = t
+				ref.index = i
+				ref.loc = e.loc()
 				return ref, keyPresent
 			}
 		}
-		if i++; i == len(es) {
+		i++
+		if i == len(es) {
 			i = 0
 		}
 	}
@@ -149,7 +154,7 @@ func (s *shard) insertEntry(p *partition, tag, loc uint32, prio allocPriority) b
 	}
 	for {
 		t := p.tableFor(tag)
-		if int(t.used+1)*16 <= int(t.size)*13 {
+		if int(t.used+1)*16 <= int(t.size)*13 { // the maximum load factor is 13/16
 			break
 		}
 		if !s.growTable(p, t, tag, prio) {
@@ -171,7 +176,8 @@ func (s *shard) insertEntry(p *partition, tag, loc uint32, prio allocPriority) b
 func putEntry(es []entry, t *table, e entry) {
 	i := t.homeIndex(e.tag())
 	for es[i] != 0 {
-		if i++; i == len(es) {
+		i++
+		if i == len(es) {
 			i = 0
 		}
 	}
@@ -179,6 +185,7 @@ func putEntry(es []entry, t *table, e entry) {
 	t.used++
 }
 
+// replaceEntry points a record's entry to a new slot. It returns false if there is no memory.
 func (s *shard) replaceEntry(p *partition, ref recordRef, tag, loc uint32, prio allocPriority) bool {
 	if !s.unshareTable(p, ref.t, prio) {
 		return false
@@ -210,7 +217,8 @@ func (s *shard) removeEntry(p *partition, ref recordRef) {
 	n := len(es)
 	hole := ref.index
 	for i := hole; ; {
-		if i++; i == n {
+		i++
+		if i == n {
 			i = 0
 		}
 		e := es[i]
@@ -331,6 +339,7 @@ func (s *shard) splitTable(p *partition, t *table, tag uint32, prio allocPriorit
 	return true
 }
 
+// forEachTable calls f once for each table of a directory, with the table's first tag.
 func forEachTable(dir []table, depth uint8, f func(t *table, first uint32)) {
 	for i := 0; i < len(dir); {
 		t := &dir[i]
@@ -339,7 +348,15 @@ func forEachTable(dir []table, depth uint8, f func(t *table, first uint32)) {
 	}
 }
 
+// clearTables releases the tables of a partition that has no records.
 func (s *shard) clearTables(p *partition) {
 	forEachTable(p.dir, p.depth, func(t *table, _ uint32) { s.releaseSlot(p, t.loc) })
-	p.dir, p.depth, p.due = nil, 0, nil
+	p.detachTables()
+}
+
+// detachTables makes the partition empty. The caller must release the tables.
+func (p *partition) detachTables() {
+	p.dir = nil
+	p.depth = 0
+	p.due = nil
 }

@@ -15,8 +15,8 @@ import (
 const MinLimit = 4 << 20
 
 const (
-	maxBuckets = 1 << 16
-	maxShards  = 256
+	maxBuckets = 1 << 16 // the range of unkai.Bucket
+	maxShards  = 256     // each has one lock
 	// A shard needs pages for many size classes, so a lower limit per shard reduces the shard
 	// count.
 	limitPerShard = 16 << 20
@@ -53,14 +53,14 @@ type Engine struct {
 	now        func() int64
 	pool       *pagePool
 	shards     []shard
-	partitions []partition
+	partitions []partition // bucket by bucket; partition i belongs to shard i modulo len(shards)
 	// partitionsPerBucket is a power of two.
 	partitionsPerBucket int
-	minBallots          []atomic.Uint64
+	minBallots          []atomic.Uint64                   // indexed by bucket, so its length is the bucket count
 	watermarks          []atomic.Pointer[unkai.Watermark] // nil if unset
 	indexer             atomic.Pointer[store.Indexer]     // nil if there are no secondary indexes
 
-	rejected atomic.Int64
+	rejected atomic.Int64 // writes that failed with errFull
 	closed   atomic.Bool
 }
 
@@ -104,12 +104,14 @@ func (e *Engine) splitHash(hash uint64) (part int, tag uint32) {
 	return int(m >> (64 - partitionBits)), uint32(m << partitionBits >> (64 - tagBits))
 }
 
+// locateKey returns a key's partition, shard and tag.
 func (e *Engine) locateKey(b unkai.Bucket, hash uint64) (*partition, *shard, uint32) {
 	n, tag := e.splitHash(hash)
 	i := int(b)*e.partitionsPerBucket + n
 	return &e.partitions[i], &e.shards[i&(len(e.shards)-1)], tag
 }
 
+// bucketPartitions returns a bucket's partitions and the index of the first.
 func (e *Engine) bucketPartitions(b unkai.Bucket) ([]partition, int) {
 	first := int(b) * e.partitionsPerBucket
 	return e.partitions[first : first+e.partitionsPerBucket], first
@@ -168,9 +170,11 @@ func (e *Engine) Stats() store.Stats {
 		st.Corrupt += s.corruptions
 		s.mu.Unlock()
 	}
-	st.Items, st.Tombstones, st.Promises, st.Bytes = c.Items, c.Tombstones, c.Promises, c.Bytes
+	st.SetCounts(c)
 	st.UsedBytes, st.Full = e.pool.usage()
-	st.LimitBytes, st.ReusesSpace, st.Rejected = e.pool.limit, true, e.rejected.Load()
+	st.LimitBytes = e.pool.limit
+	st.ReusesSpace = true
+	st.Rejected = e.rejected.Load()
 	return st
 }
 

@@ -10,13 +10,14 @@ import (
 // predate its release are gone.
 type pinSet struct {
 	nextID   uint64
-	active   []uint64
+	active   []uint64       // IDs of the current pins
 	deferred []deferredFree // ordered by nextPinID
 }
 
+// deferredFree is a released slot that a pin still protects.
 type deferredFree struct {
 	loc       uint32
-	nextPinID uint64
+	nextPinID uint64 // the pins below this ID may read the slot
 }
 
 func (p *partition) isPinned() bool { return p.pins != nil && len(p.pins.active) > 0 }

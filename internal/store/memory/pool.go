@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	pageSize     = 64 << 10
-	segmentPages = 1024 // pages per mmap call; untouched pages use no physical memory
+	pageSize     = 64 << 10 // the unit in which memory moves between shards and size classes
+	segmentPages = 1024     // pages per mmap call; untouched pages use no physical memory
 	// maxResidentFree is the number of free pages that stay resident. Further ones are released to
 	// the OS.
 	maxResidentFree = 1024
@@ -24,30 +24,33 @@ const (
 	priorityUnlimited                      // may exceed the limit, for deletes that must not fail
 )
 
+// pagePool maps memory in segments, hands it to the shards in pages, and enforces the memory limit.
 type pagePool struct {
 	limit int64 // in bytes; 0 means unlimited
 
-	mu       sync.Mutex
-	segments [][]byte // append-only, so copies of the slice remain valid
-	nextPage uint32   // the first page that was never allocated
-	resident []uint32 // free pages
-	released []uint32 // free pages that were released to the OS
-	used     int64    // allocated pages
+	mu       sync.Mutex // guards the fields below
+	segments [][]byte   // append-only, so copies of the slice remain valid
+	nextPage uint32     // the first page that was never allocated
+	resident []uint32   // free pages
+	released []uint32   // free pages that were released to the OS
+	used     int64      // allocated pages
 }
 
 func newPool(limit int64) *pagePool { return &pagePool{limit: limit} }
 
+// pageLimit returns how many pages may be in use after an allocation.
 func (p *pagePool) pageLimit(prio allocPriority) int64 {
 	pages := p.limit / pageSize
+	reserve := max(4, pages/128)
 	switch {
 	case p.limit == 0 || prio == priorityUnlimited:
 		return 1 << 40
 	case prio == priorityDelete:
 		return pages
 	case prio == priorityRepair:
-		return pages - max(4, pages/128)/2
+		return pages - reserve/2
 	}
-	return pages - max(4, pages/128)
+	return pages - reserve
 }
 
 // allocPage returns a page, which is not zeroed, and the current list of segments.

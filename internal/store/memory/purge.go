@@ -20,16 +20,30 @@ func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, prom
 	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at, promise: promised, eventual: true})
 }
 
+// purgeTarget describes the record that a purge may remove.
 type purgeTarget struct {
 	ballot   unkai.Ballot
 	promise  unkai.Ballot // compared only if eventual is set
 	eventual bool
 }
 
+// allowsCorrupt reports whether the purge may remove a corrupt record; see store.Engine.Purge.
 func (target purgeTarget) allowsCorrupt() bool { return target.ballot == 0 && !target.eventual }
 
 func (target purgeTarget) matchesHeader(h *header) bool {
-	return h.ballot() == target.ballot && h.causalMetaLen() > 0 == target.eventual && (!target.eventual || h.promise() == target.promise)
+	isEventual := h.causalMetaLen() > 0
+	if h.ballot() != target.ballot || isEventual != target.eventual {
+		return false
+	}
+	return !target.eventual || h.promise() == target.promise
+}
+
+// mayPurge reports whether a purge may remove the record with an intact header.
+func (s *shard) mayPurge(target purgeTarget, h *header) bool {
+	if target.matchesHeader(h) {
+		return true
+	}
+	return target.allowsCorrupt() && !s.isPayloadIntact(h)
 }
 
 func (e *Engine) purgeRecord(b unkai.Bucket, hash uint64, key []byte, target purgeTarget) error {
@@ -43,7 +57,7 @@ func (e *Engine) purgeRecord(b unkai.Bucket, hash uint64, key []byte, target pur
 	case status == keyUnknown:
 		e.notifyOutdated(hash, key)
 		return s.purgeCorrupt(p, tag, b, hash, key)
-	case status == keyAbsent || !target.matchesHeader(&ref.header) && (!target.allowsCorrupt() || s.isPayloadIntact(&ref.header)):
+	case status == keyAbsent || !s.mayPurge(target, &ref.header):
 		return fmt.Errorf("memory: purge of %q: %w", key, store.ErrConflict)
 	}
 	if !s.unshareTable(p, ref.t, priorityUnlimited) {
@@ -106,22 +120,31 @@ func (s *shard) findCorruptEntry(p *partition, tag uint32, b unkai.Bucket, hash 
 	es := s.tableEntries(t)
 	for i, n := t.homeIndex(tag), 0; n < len(es) && es[i] != 0; n++ {
 		if e := es[i]; e.isIntact() && e.tag() == tag && e.loc() != keepLoc {
-			mem := s.memoryAt(e.loc())
-			h, ok := parseHeader(mem)
-			if ok && h.isIntact(b) {
-				// This is another key, or only the value is corrupt. The normal write path replaces
-				// the latter.
-			} else if ok && string(h.key()) == string(key) || len(mem) >= fixedLen && binary.LittleEndian.Uint64(mem[offHash:]) == hash {
+			if isCorruptRecordOf(s.memoryAt(e.loc()), b, hash, key) {
 				return recordRef{t: t, index: i, loc: e.loc()}, true
 			}
 		}
-		if i++; i == len(es) {
+		i++
+		if i == len(es) {
 			i = 0
 		}
 	}
 	return recordRef{}, false
 }
 
+// isCorruptRecordOf reports whether a slot has a corrupt header that still shows the key or its hash.
+func isCorruptRecordOf(mem []byte, b unkai.Bucket, hash uint64, key []byte) bool {
+	h, ok := parseHeader(mem)
+	if ok && h.isIntact(b) {
+		// This is another key, or only the value is corrupt. The normal write path replaces the latter.
+		return false
+	}
+	hasKey := ok && string(h.key()) == string(key)
+	hasHash := len(mem) >= fixedLen && binary.LittleEndian.Uint64(mem[offHash:]) == hash
+	return hasKey || hasHash
+}
+
+// recountPartition sets a partition's counts from its intact records.
 func (s *shard) recountPartition(p *partition, b unkai.Bucket) {
 	var c store.Counts
 	forEachTable(p.dir, p.depth, func(t *table, _ uint32) {

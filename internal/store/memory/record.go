@@ -89,10 +89,11 @@ func fragmentLen(n int) int {
 	return min(n, maxSlot)
 }
 
+// layout describes how a record will be encoded.
 type layout struct {
 	fields uint16
-	size   int // of the slot
-	due    int64
+	size   int   // of the slot
+	due    int64 // store.DueTime
 }
 
 func layoutOf(key []byte, r *store.Record) layout {
@@ -143,7 +144,7 @@ func headerChecksum(b unkai.Bucket, slot []byte, n int) uint32 {
 
 // encodeHeader writes a record's slot. Any fragments must already be written.
 func encodeHeader(slot []byte, l layout, w *store.Write, accessed uint32) {
-	b, hash, key, r := w.Bucket, w.Hash, w.Key, &w.Record
+	key, r := w.Key, &w.Record
 	le := binary.LittleEndian
 	slot = slot[:l.size]
 	le.PutUint32(slot[offAccessed:], accessed)
@@ -154,7 +155,7 @@ func encodeHeader(slot []byte, l layout, w *store.Write, accessed uint32) {
 	slot[offKeyLen] = byte(len(key))
 	le.PutUint16(slot[offFields:], l.fields)
 	le.PutUint32(slot[offPayloadLen:], uint32(r.Len()))
-	le.PutUint64(slot[offHash:], hash)
+	le.PutUint64(slot[offHash:], w.Hash)
 	le.PutUint64(slot[offBallot:], uint64(r.Ballot))
 	le.PutUint32(slot[offEpoch:], uint32(r.Epoch))
 	off := fixedLen
@@ -189,7 +190,7 @@ func encodeHeader(slot []byte, l layout, w *store.Write, accessed uint32) {
 		off += copy(slot[off:], r.Item.Value)
 		copy(slot[off:], r.CausalMeta)
 	}
-	le.PutUint32(slot[offChecksum:], headerChecksum(b, slot, l.size))
+	le.PutUint32(slot[offChecksum:], headerChecksum(w.Bucket, slot, l.size))
 }
 
 // header is a parsed but unverified record slot. It includes the key and any inline payload.
@@ -296,12 +297,15 @@ func (h *header) fragmentLocs() (locs []byte, checksum uint32) {
 // decodeRecord fills in everything but the payload. r must be zero.
 func (h *header) decodeRecord(r *store.Record) {
 	le := binary.LittleEndian
-	r.Ballot, r.Epoch, r.Tombstone = h.ballot(), unkai.Epoch(le.Uint32(h.slot[offEpoch:])), h.isTombstone()
+	r.Ballot = h.ballot()
+	r.Epoch = unkai.Epoch(le.Uint32(h.slot[offEpoch:]))
+	r.Tombstone = h.isTombstone()
 	r.Promise = h.promise()
 	if !r.Tombstone {
 		r.Item.CAS = uint64(r.Ballot)
 	}
-	r.Item.Stale, r.Item.Won = h.fields&fieldStale != 0, h.fields&fieldWon != 0
+	r.Item.Stale = h.fields&fieldStale != 0
+	r.Item.Won = h.fields&fieldWon != 0
 	rest := h.slot[fixedLen:]
 	if h.fields&fieldPromise != 0 {
 		rest = rest[8:]

@@ -18,6 +18,7 @@ const (
 	scanBytes = 256 << 10
 )
 
+// scannedRecord is a record that was copied out of its slot, or the error for a corrupt one.
 type scannedRecord struct {
 	entry        store.Entry
 	key, payload [2]int // offsets in scanner.buf
@@ -25,11 +26,12 @@ type scannedRecord struct {
 	err          error
 }
 
+// scanner copies records in batches, so that no lock is held while the caller uses them.
 type scanner struct {
-	started bool // an earlier batch has reported the current table's corruption, if any
-	entries []entry
+	started bool    // an earlier batch has reported the current table's corruption, if any
+	entries []entry // hash table entries of the current batch, in tag order
 	records []scannedRecord
-	buf     []byte
+	buf     []byte // keys and payloads of records
 }
 
 // Scan implements store.Engine. It visits each partition in tag order. A key's tag never changes,
@@ -41,6 +43,7 @@ func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
+// position is a place in a bucket's hash order: a partition and a tag within it.
 type position struct {
 	part int
 	tag  uint32
@@ -115,14 +118,17 @@ func (sc *scanner) copyBatch(s *shard, p *partition, b unkai.Bucket, first, last
 	}
 	// Report known table corruption at the start of the table or of the scan. Report new corruption
 	// in the batch that finds it.
-	reportCorruption := t.corrupt && (!sc.started || first&(1<<(tagBits-t.depth)-1) == 0)
+	isTableStart := first&(1<<(tagBits-t.depth)-1) == 0
+	reportCorruption := t.corrupt && (!sc.started || isTableStart)
 	sc.started = true
 	wasCorrupt := t.corrupt
 	next = sc.collectEntries(s.tableEntries(t), t, first, last)
-	if reportCorruption || t.corrupt && !wasCorrupt {
+	foundCorruption := t.corrupt && !wasCorrupt
+	if reportCorruption || foundCorruption {
 		sc.records = append(sc.records, scannedRecord{err: corruptError(nil, "a hash table entry was corrupt")})
 	}
-	pin, v := p.addPin(), s.memoryView
+	pin := p.addPin()
+	v := s.memoryView
 	s.mu.Unlock()
 	corrupt := int64(0)
 	for i, en := range sc.entries {
@@ -201,7 +207,8 @@ func (sc *scanner) copyRecord(v *memoryView, b unkai.Bucket, en entry) {
 		h.decodeRecord(&c.entry.Record)
 		c.metaLen = h.causalMetaLen()
 		c.payload[0] = len(sc.buf)
-		if sc.buf, ok = v.appendPayload(sc.buf, &h); !ok {
+		sc.buf, ok = v.appendPayload(sc.buf, &h)
+		if !ok {
 			c.err = corruptError(h.key(), "checksum mismatch in the value")
 			c.entry.Record = store.Record{}
 		}

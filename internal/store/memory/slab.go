@@ -13,9 +13,9 @@ const (
 	slotAlign  = 8
 	offsetBits = 13 // log2(pageSize/slotAlign)
 
-	minSlot     = 48
-	maxSlot     = pageSize / 4
-	bitmapWords = (pageSize/minSlot + 63) / 64
+	minSlot     = 48                           // the smallest size class
+	maxSlot     = pageSize / 4                 // a longer record is fragmented
+	bitmapWords = (pageSize/minSlot + 63) / 64 // enough for a page of the smallest slots
 )
 
 // classSizes lists the slot sizes. Up to 4 KiB they grow by at most a sixth. Larger ones divide a
@@ -30,6 +30,7 @@ var classSizes = func() (s []uint32) {
 	return append(s, pageSize)
 }()
 
+// numClasses is the length of classSizes.
 const numClasses = 64
 
 // classBySize maps a length in units of slotAlign, up to maxSlot, to its size class.
@@ -72,7 +73,7 @@ type shard struct {
 	termVersion  uint32     // incremented for each term entry written
 	termsCorrupt bool       // a leaf failed its checksum
 
-	counts              store.Counts
+	counts              store.Counts // the sum over the shard's partitions
 	writes, corruptions int64
 
 	_ [64]byte // prevents false sharing
@@ -124,6 +125,8 @@ func (s *shard) allocSlot(size int, prio allocPriority, allowLarger bool) (loc u
 	return 0, false
 }
 
+// addSlab takes a page from the pool for a size class. It returns false if memory or locs have run
+// out.
 func (s *shard) addSlab(class uint8, prio allocPriority) bool {
 	if len(s.freePageIDs) == 0 && len(s.pages) == 1<<(32-offsetBits) {
 		return false
@@ -151,6 +154,7 @@ func (s *shard) addSlab(class uint8, prio allocPriority) bool {
 	return true
 }
 
+// takeSlot allocates a slot in a class that has an open slab.
 func (s *shard) takeSlot(class uint8) uint32 {
 	i := s.openSlabs[class]
 	c := &s.slabs[i]

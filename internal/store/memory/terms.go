@@ -22,7 +22,7 @@ import (
 // in it.
 
 const (
-	leafSlot    = 8 << 10
+	leafSlot    = 8 << 10 // bytes per leaf
 	leafEntries = leafSlot / int(unsafe.Sizeof(versionedTerm{}))
 )
 
@@ -40,6 +40,7 @@ func (x *versionedTerm) checksum() uint64 {
 		le.Uint64(b[24:])*0xd6e8feb86659fd93 + (uint64(le.Uint32(b[32:]))<<32|uint64(x.version))*0xff51afd7ed558ccd
 }
 
+// termLeaf describes a slot that holds up to leafEntries index entries.
 type termLeaf struct {
 	first    store.TermEntry // lower bound of the entries
 	used     uint16
@@ -75,7 +76,8 @@ type termUpdate struct {
 // extractTerms fills update with a record's terms, reusing its buffers.
 func (e *Engine) extractTerms(update *termUpdate, hash uint64, key []byte, r *store.Record, isNew bool) {
 	update.terms = update.terms[:0]
-	if update.indexer = e.indexer.Load(); update.indexer != nil {
+	update.indexer = e.indexer.Load()
+	if update.indexer != nil {
 		update.terms = update.indexer.AppendTerms(update.terms, store.Entry{Hash: hash, Key: key, Record: *r}, isNew)
 	}
 }
@@ -84,10 +86,16 @@ func (e *Engine) extractTerms(update *termUpdate, hash uint64, key []byte, r *st
 // indexer if old entries may be outdated. old is zero if that record is corrupt. The shard's lock
 // must be held.
 func (update *termUpdate) diffAgainst(w *store.Write, old *header) {
-	switch {
-	case update.indexer == nil || old.slot != nil && old.kind() != store.KindItem && old.causalMetaLen() == 0:
+	if update.indexer == nil {
 		return
-	case old.slot == nil || len(update.terms) == 0 || old.isFragmented() || old.payloadLen > store.MaxTermDiffLen:
+	}
+	isCorrupt := old.slot == nil
+	mayHaveTerms := isCorrupt || old.kind() == store.KindItem || old.causalMetaLen() != 0
+	if !mayHaveTerms {
+		return
+	}
+	isLong := old.isFragmented() || old.payloadLen > store.MaxTermDiffLen
+	if isCorrupt || isLong || len(update.terms) == 0 {
 		update.indexer.OnOutdated(w.Hash, w.Key)
 		return
 	}
@@ -95,8 +103,9 @@ func (update *termUpdate) diffAgainst(w *store.Write, old *header) {
 	old.decodeRecord(&r)
 	setPayload(&r, old.inlinePayload(), old.causalMetaLen())
 	update.oldTerms = update.indexer.Extract(update.oldTerms[:0], store.Entry{Hash: w.Hash, Key: w.Key, Record: r})
-	outdated := false
-	if update.terms, outdated = store.DiffTerms(update.terms, update.oldTerms, update.indexer.IsIndexed(&r)); outdated {
+	added, outdated := store.DiffTerms(update.terms, update.oldTerms, update.indexer.IsIndexed(&r))
+	update.terms = added
+	if outdated {
 		update.indexer.OnOutdated(w.Hash, w.Key)
 	}
 }
@@ -253,7 +262,9 @@ func (s *shard) splitLeaf(leafIndex int, x *store.TermEntry, prio allocPriority)
 	next := termLeaf{first: es[cut].TermEntry, loc: loc, used: uint16(leafEntries - cut), checksum: checksumOf(es[cut:])}
 	next.sorted = next.used
 	copy(s.leafArray(&next)[:], es[cut:])
-	l.used, l.sorted, l.checksum = uint16(cut), uint16(cut), l.checksum-next.checksum
+	l.used = uint16(cut)
+	l.sorted = l.used
+	l.checksum -= next.checksum
 	s.leaves = slices.Insert(s.leaves, leafIndex+1, next)
 	return true
 }
@@ -286,7 +297,8 @@ func (s *shard) removeTerm(x *store.TermEntry, version uint32) bool {
 		prev := &s.leaves[leafIndex-1]
 		s.sortLeaf(prev)
 		copy(s.leafArray(prev)[prev.used:], es[:l.used])
-		prev.used, prev.checksum = prev.used+l.used, prev.checksum+l.checksum
+		prev.used += l.used
+		prev.checksum += l.checksum
 		prev.sorted = prev.used
 		s.dropLeaf(leafIndex)
 	}
@@ -429,6 +441,7 @@ func (e *Engine) DropIndex(index uint32) error {
 	return nil
 }
 
+// dropTerms removes all entries of an index.
 func (s *shard) dropTerms(index uint32) {
 	if len(s.leaves) == 0 {
 		return
@@ -446,7 +459,9 @@ func (s *shard) dropTerms(index uint32) {
 			s.freeSlot(l.loc)
 			continue
 		}
-		l.used, l.sorted, l.checksum = uint16(len(remaining)), uint16(len(remaining)), checksumOf(remaining)
+		l.used = uint16(len(remaining))
+		l.sorted = l.used
+		l.checksum = checksumOf(remaining)
 		leaves = append(leaves, l)
 	}
 	s.leaves = append(leaves, s.leaves[end:]...)

@@ -12,14 +12,18 @@ import (
 
 // Write implements store.Engine. It runs the callback before it returns.
 func (e *Engine) Write(w *store.Write) {
-	if w.Err = e.applyWrite(w); w.Err == errFull { //nolint:errorlint // an unwrapped sentinel
+	w.Err = e.applyWrite(w)
+	if w.Err == errFull { //nolint:errorlint // an unwrapped sentinel
 		e.rejected.Add(1)
 	}
 	w.Callback.WriteDone(w)
 }
 
+// keptValuePool holds the buffers into which a write with KeepValue reads the stored value.
 var keptValuePool = sync.Pool{New: func() any { return new([]byte) }}
 
+// applyWrite extracts a record's index terms and writes both. It starts again if SetIndexer ran in
+// between.
 func (e *Engine) applyWrite(w *store.Write) error {
 	if err := w.Validate(); err != nil {
 		return fmt.Errorf("memory: write of %q: %w", w.Key, err)
@@ -69,13 +73,7 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 	if err := s.checkPrecondition(w, &ref, status); err != nil {
 		return err
 	}
-	prio := priorityGrow
-	switch {
-	case w.Record.Tombstone || w.UseReserve && w.Record.Ballot == w.ExpectedBallot: // a delete, or its promise
-		prio = priorityDelete
-	case w.UseReserve:
-		prio = priorityRepair
-	}
+	prio := priorityOf(w)
 	if l.fields&fieldFragments != 0 {
 		return e.writeFragmented(p, s, tag, l, w, terms, accessed, prio)
 	}
@@ -116,10 +114,24 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 	return nil
 }
 
+// priorityOf returns how much of the reserve a write may use.
+func priorityOf(w *store.Write) allocPriority {
+	switch {
+	case w.Record.Tombstone:
+		return priorityDelete
+	case !w.UseReserve:
+		return priorityGrow
+	case w.Record.Ballot == w.ExpectedBallot: // the promise that a delete needs
+		return priorityDelete
+	}
+	return priorityRepair
+}
+
 // checkPrecondition returns an error unless the stored record is the one that w expects.
 func (s *shard) checkPrecondition(w *store.Write, ref *recordRef, status lookupStatus) error {
 	if w.ReplaceCorrupt {
-		if status == keyUnknown || status == keyPresent && !s.isPayloadIntact(&ref.header) {
+		hasCorruptValue := status == keyPresent && !s.isPayloadIntact(&ref.header)
+		if status == keyUnknown || hasCorruptValue {
 			return nil
 		}
 		return errConflict
@@ -218,7 +230,8 @@ func (e *Engine) writeFragmented(p *partition, s *shard, tag uint32, l layout, w
 // allocFragmented allocates a header slot and the fragments for n bytes, and stores the fragments'
 // locs in the header.
 func (s *shard) allocFragmented(l layout, n int, prio allocPriority) (loc uint32, ok bool) {
-	if loc, ok = s.allocSlot(l.size, prio, true); !ok {
+	loc, ok = s.allocSlot(l.size, prio, true)
+	if !ok {
 		return 0, false
 	}
 	le := binary.LittleEndian
@@ -249,7 +262,9 @@ func (v *memoryView) fillFragments(loc uint32, l layout, w *store.Write, accesse
 		off += 4
 		fragment := v.memoryAt(le.Uint32(slot[off:]))[:fragmentLen(len(value)+len(meta))]
 		n := copy(fragment, value)
-		value, meta = value[n:], meta[copy(fragment[n:], meta):]
+		value = value[n:]
+		n = copy(fragment[n:], meta)
+		meta = meta[n:]
 	}
 	encodeHeader(slot, l, w, accessed)
 }
@@ -270,6 +285,7 @@ func (s *shard) freeRecord(loc uint32, h *header) {
 	s.releaseRecord(&partition{}, loc, h)
 }
 
+// countWrite updates the counts and the due index. old is the replaced record, or nil.
 func (s *shard) countWrite(p *partition, tag uint32, old *header, w *store.Write, due int64) {
 	if old != nil {
 		s.uncountRecord(p, old)
