@@ -26,7 +26,7 @@ type AddressBook struct {
 	saveMu sync.Mutex // serializes writes of the file; acquired before mu
 
 	mu          sync.Mutex // never held during file I/O
-	needsSave   bool
+	needsSave   bool       // addrs has a change that the file must get
 	addrs       map[unkai.NodeID]Address
 	savedAt     map[unkai.NodeID]int64 // each node's AnnouncedAt as stored in the file
 	announced   bool                   // this process has announced or kept its own entry
@@ -42,11 +42,12 @@ type Address struct {
 	// that the node has lost.
 	PrevAnnouncedAt int64 `json:"before,omitempty"`
 	// HostPort is a host name and port that locate the node after Peer has changed. It is empty if
-	// the node has none or runs a release that does not announce it.
+	// the node has none or runs release 0.1.0.
 	HostPort string `json:"name,omitempty"`
 }
 
 const (
+	// maxAddresses limits the nodes that peers can add to the book.
 	maxAddresses = 4096
 	// maxAnnouncedAt is the highest accepted timestamp. It leaves room for increments.
 	maxAnnouncedAt = 1 << 53
@@ -108,12 +109,13 @@ func (b *AddressBook) saveAnnouncement(addr string, now int64) error {
 	defer b.mu.Unlock()
 	// Include the timestamps that peers have reported: a stale node has rejoined by now.
 	prev := max(b.addrs[b.self].AnnouncedAt, b.seenByPeers)
-	own := Address{addr, max(now, prev+1), prev, b.hostPort}
+	own := Address{Peer: addr, AnnouncedAt: max(now, prev+1), PrevAnnouncedAt: prev, HostPort: b.hostPort}
 	// The announcement must be durable before peers see it.
 	if err := b.saveLocked(own); err != nil {
 		return err
 	}
-	b.addrs[b.self], b.announced = own, true
+	b.addrs[b.self] = own
+	b.announced = true
 	return nil
 }
 
@@ -160,27 +162,40 @@ func (b *AddressBook) mergeInMemory(byID map[string]Address) error {
 			isStale = b.announced && a.AnnouncedAt > b.addrs[id].AnnouncedAt
 			continue
 		}
-		old, ok := b.addrs[id]
-		if ok && old == a { // the network may have reached the node at another address since
-			b.onAddress(id, a.Peer)
-		}
-		if ok && old.AnnouncedAt >= a.AnnouncedAt || a.Peer == "" || !ok && len(b.addrs) >= maxAddresses {
-			continue
-		}
-		if len(a.HostPort) > maxHostPortLen || a.HostPort == "" && a.Peer == old.Peer { // the sender may be a release without HostPort
-			a.HostPort = old.HostPort
-		}
-		if ok && a.PrevAnnouncedAt != 0 && a.PrevAnnouncedAt < old.AnnouncedAt {
-			a.AnnouncedAt, a.PrevAnnouncedAt = a.AnnouncedAt+1, 0 // the node is stale; the later timestamp makes it stop with ErrStaleCopy
-		}
-		b.addrs[id] = a
-		b.onAddress(id, a.Peer)
-		b.needsSave = b.needsSave || old.Peer != a.Peer || old.HostPort != a.HostPort || a.AnnouncedAt-b.savedAt[id] > maxSaveLag
+		b.mergePeerLocked(id, a)
 	}
 	if isStale {
 		return ErrStaleCopy
 	}
 	return nil
+}
+
+// mergePeerLocked stores another node's address if it is newer than the known one. The caller holds b.mu.
+func (b *AddressBook) mergePeerLocked(id unkai.NodeID, a Address) {
+	old, isKnown := b.addrs[id]
+	if isKnown && old == a { // the network may have reached the node at another address since
+		b.onAddress(id, a.Peer)
+	}
+	isOutdated := isKnown && old.AnnouncedAt >= a.AnnouncedAt
+	exceedsLimit := !isKnown && len(b.addrs) >= maxAddresses
+	if isOutdated || exceedsLimit || a.Peer == "" {
+		return
+	}
+	mayOmitHostPort := a.HostPort == "" && a.Peer == old.Peer // the sender may run release 0.1.0
+	if mayOmitHostPort || len(a.HostPort) > maxHostPortLen {
+		a.HostPort = old.HostPort
+	}
+	if isKnown && a.PrevAnnouncedAt != 0 && a.PrevAnnouncedAt < old.AnnouncedAt {
+		// The node is stale. The later timestamp makes it stop with ErrStaleCopy.
+		a.AnnouncedAt++
+		a.PrevAnnouncedAt = 0
+	}
+	b.addrs[id] = a
+	b.onAddress(id, a.Peer)
+	hasMoved := old.Peer != a.Peer || old.HostPort != a.HostPort
+	if hasMoved || a.AnnouncedAt-b.savedAt[id] > maxSaveLag {
+		b.needsSave = true
+	}
 }
 
 // Remove drops the address of a node that is no longer a member.

@@ -19,7 +19,7 @@ func (b BallotFile) MinCounter() (uint64, error) {
 // the node may have used higher counters.
 func (b BallotFile) Load() (counter uint64, isCurrent bool, err error) {
 	const name = "ballot reservation"
-	if counter, err = b.file.loadUint(name, 63); err != nil { // Earlier releases could exceed 48 bits
+	if counter, err = b.file.loadUint(name, 63); err != nil { // Releases up to 0.4.0 could exceed 48 bits
 		return 0, false, fmt.Errorf("%w; if the file is corrupt, delete it, and the node rebuilds it", err)
 	}
 	if mirrored, err := b.file.Mirror().loadUint(name, 63); err == nil && mirrored > counter {

@@ -42,26 +42,27 @@ type Directory struct {
 	path     string
 	lock     *os.File
 	identity identity
-	created  bool
+	created  bool       // Open initialized the directory
 	formatMu sync.Mutex // guards identity.Format, the only field that changes
 	// durableFormat lets the store check the format without waiting for the fsync of RaiseFormat.
 	durableFormat atomic.Int64
 }
 
+// identity is the content of the identity file.
 type identity struct {
 	Format int    `json:"format"`
 	Node   string `json:"node"`
-	Store  string `json:"store"`
+	Store  string `json:"store"` // the node's --store setting
 }
 
 // All directory formats have the same files. The format rises with the cluster's feature level, so
-// that earlier releases refuse to open the directory.
+// that a release with a lower maximum level refuses to open the directory.
 const (
-	oldestFormat   = 1
-	blobFormat     = 4
-	extendedFormat = 6
-	duePageFormat  = 8
-	newestFormat   = 9
+	oldestFormat   = 1 // release 0.1.0
+	blobFormat     = 4 // release 0.3.0
+	extendedFormat = 6 // release 0.4.0
+	duePageFormat  = 8 // release 0.6.0
+	newestFormat   = 9 // release 0.7.0
 )
 
 // The files of a data directory.
@@ -174,7 +175,8 @@ func (d *Directory) loadOrCreateIdentity(kind string, random func() (uint64, err
 			return fmt.Errorf("generate a node ID: %w", err)
 		}
 		d.created = true
-		d.identity = identity{Format: oldestFormat, Node: unkai.NodeID(id | 1).String(), Store: kind}
+		nodeID := unkai.NodeID(id | 1) // never 0, which means no node
+		d.identity = identity{Format: oldestFormat, Node: nodeID.String(), Store: kind}
 		return d.saveIdentity()
 	}
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 type File string
 
 const (
-	tempSuffix     = ".new"
-	checksumPrefix = "crc32c "
+	tempSuffix     = ".new"    // of the file that Save writes and then renames
+	checksumPrefix = "crc32c " // starts the last line
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

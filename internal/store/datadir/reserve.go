@@ -26,7 +26,8 @@ func releaseReserve(dir string, n int) bool {
 	if err != nil || s.Size() == 0 {
 		return false
 	}
-	return os.Truncate(path, max(0, s.Size()-int64(n/blockSize+2)*blockSize)) == nil
+	blocks := n/blockSize + 2 // the file rounded up, and one to spare
+	return os.Truncate(path, max(0, s.Size()-int64(blocks)*blockSize)) == nil
 }
 
 // refillReserve grows the reserve to the size needed for files of n bytes. It ignores errors,

@@ -59,7 +59,10 @@ func IsPartOfNode(path string) bool {
 		path = abs
 	}
 	isStore := slices.Contains([]string{storeDir, hintsDir}, filepath.Base(path))
-	return hasEntry(path, identityFile) || isStore && hasEntry(filepath.Dir(path), identityFile)
+	if hasEntry(path, identityFile) {
+		return true
+	}
+	return isStore && hasEntry(filepath.Dir(path), identityFile)
 }
 
 // NodeID returns the directory's owner, or false if the identity file is unreadable.
