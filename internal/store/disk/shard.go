@@ -25,6 +25,7 @@ type memoryTier struct {
 }
 
 // shard holds the pending writes and cached records for one part of the key space.
+// The committer reads the in-flight buffer without the lock, because its records no longer change.
 type shard struct {
 	// The fields that every read uses come first, and are prefetched.
 	mu   sync.Mutex // Guards all fields
