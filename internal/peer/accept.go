@@ -15,12 +15,16 @@ import (
 	"unkai/internal/base/wait"
 )
 
+// This file is the listener's side of a connection. It accepts the connection, checks the dialer's
+// hello (the handshake message), and serves the connection until it closes. The first process that
+// connects with a node ID claims that ID, and others are rejected until its connections have closed.
+
 // idClaim records which process uses a node ID, and on how many inbound connections.
 type idClaim struct {
-	bootID   uint64
-	address  string
-	conns    int
-	detector *failureDetector
+	bootID   uint64           // Identifies the process
+	address  string           // Its peer address, or only its host
+	conns    int              // The claim is deleted when this reaches 0
+	detector *failureDetector // Shared by all connections with the node
 }
 
 // claimKey identifies an idClaim. Gateways choose their own IDs, so they have a separate ID space.
@@ -234,7 +238,8 @@ func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn,
 	local.status = checkHello(&local, &remote)
 	persistent := local.status == helloOK && remote.lane != laneDiscover
 	if persistent && !t.claimID(&remote) {
-		local.status, persistent = helloDuplicateID, false
+		local.status = helloDuplicateID
+		persistent = false
 		t.pingNode(remote.self) // The node may have restarted, so check its old connections
 	}
 	if local.status == helloDuplicateID {
@@ -276,19 +281,22 @@ func (t *Transport) claimID(h *hello) bool {
 	return true
 }
 
+// releaseID undoes a successful claimID.
 func (t *Transport) releaseID(h *hello) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	claim := t.claims[h.claimKey()]
-	if claim.conns--; claim.conns == 0 {
+	claim.conns--
+	if claim.conns == 0 {
 		delete(t.claims, h.claimKey())
 	}
 }
 
+// serveInbound serves requests until the connection ends, and then releases the dialer's ID.
 func (t *Transport) serveInbound(hc *establishedConn) {
 	defer t.releaseID(&hc.remoteHello)
 	i := newInbound(t, hc.remoteHello.self, hc.remoteHello.lane)
-	i.localCluster, i.remoteCluster, i.remoteVersion = hc.localHello.cluster, hc.remoteHello.cluster, hc.remoteHello.maxVersion
+	i.recordHandshake(hc)
 	i.remoteHost = remoteHost(hc)
 	i.quiet = i.gateway || i.remoteVersion >= pingVersion
 	t.mu.Lock()

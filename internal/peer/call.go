@@ -54,10 +54,10 @@ type queuedRequest struct {
 type LimitedHandler struct {
 	handle func(from unkai.NodeID, body []byte) ([]byte, error)
 
-	mu          sync.Mutex
-	running     int
-	queue       []queuedRequest
-	queuedBytes int
+	mu          sync.Mutex      // Guards the fields below
+	running     int             // Worker goroutines; at most MaxConcurrent
+	queue       []queuedRequest // Oldest first; empty unless all workers are running
+	queuedBytes int             // In the bodies of queue
 	closed      bool
 	idle        sync.Cond // Signaled when running drops to 0
 }
@@ -107,7 +107,8 @@ func (l *LimitedHandler) Serve(req *Request) {
 		l.running++
 		go l.runWorker(req)
 	case len(l.queue) < maxQueuedRequests && l.queuedBytes+len(req.Body) <= maxQueuedRequestBytes:
-		l.queue, l.queuedBytes = append(l.queue, queuedRequest{req, time.Now()}), l.queuedBytes+len(req.Body)
+		l.queue = append(l.queue, queuedRequest{req, time.Now()})
+		l.queuedBytes += len(req.Body)
 	default:
 		req.Reject(overloadedText)
 	}
@@ -134,13 +135,15 @@ func (l *LimitedHandler) dequeueOrExit() *Request {
 	for len(l.queue) > 0 {
 		req := l.queue[0]
 		l.queue[0] = queuedRequest{}
-		l.queue, l.queuedBytes = l.queue[1:], l.queuedBytes-len(req.Body)
+		l.queue = l.queue[1:]
+		l.queuedBytes -= len(req.Body)
 		if time.Since(req.queuedAt) <= MaxQueueWait {
 			return req.Request
 		}
 		req.Reject(overloadedText)
 	}
-	if l.running--; l.running == 0 {
+	l.running--
+	if l.running == 0 {
 		l.idle.Broadcast()
 	}
 	return nil

@@ -7,11 +7,13 @@ import (
 	"unkai/internal/base/wait"
 )
 
+// maxSleepTicks is the longest sleep of the monitor goroutine (Transport.monitorConns). Wakeups take
+// nearly all the CPU time of an idle node.
 const maxSleepTicks = int64(250 * time.Millisecond / tick)
 
-// clock counts the ticks of a Transport. When no deadline is near, the monitor goroutine sleeps for
-// many ticks at a time. The count never advances by more than the planned sleep, so a pause of this
-// process does not count as elapsed time.
+// clock counts the ticks in which a Transport measures its liveness timeouts. When no deadline is near,
+// the monitor goroutine sleeps for many ticks at a time. The count never advances by more than the
+// planned sleep, so a pause of this process does not count as elapsed time.
 type clock struct {
 	start  time.Time
 	last   atomic.Pointer[clockState]
@@ -34,6 +36,7 @@ func newClock() *clock {
 // now returns the nanoseconds since the clock started. Call deadlines use this scale.
 func (c *clock) now() int64 { return int64(time.Since(c.start)) }
 
+// currentTick returns the tick. It stays below the end of the planned sleep until advance is called.
 func (c *clock) currentTick() int64 {
 	state := c.last.Load()
 	if state.sleepTicks == 1 {
@@ -43,16 +46,18 @@ func (c *clock) currentTick() int64 {
 }
 
 // advance updates the clock when the monitor goroutine wakes. It returns the time, the tick, and
-// the number of ticks by which the goroutine overslept.
+// the number of ticks by which the goroutine overslept. early means that wakeMonitor ended the sleep.
 func (c *clock) advance(early bool) (now, ticks, late int64) {
 	state := c.last.Load()
 	now = c.now()
 	passed := (now - state.wokeAt) / int64(tick)
-	ticks, at := state.ticks+state.sleepTicks, now
+	ticks = state.ticks + state.sleepTicks
+	wokeAt := now
 	if early && passed < state.sleepTicks {
-		ticks, at = state.ticks+passed, state.wokeAt+passed*int64(tick)
+		ticks = state.ticks + passed
+		wokeAt = state.wokeAt + passed*int64(tick)
 	}
-	c.last.Store(&clockState{ticks, at, 1})
+	c.last.Store(&clockState{ticks: ticks, wokeAt: wokeAt, sleepTicks: 1})
 	return now, ticks, max(0, passed-state.sleepTicks)
 }
 

@@ -48,11 +48,15 @@ func (r *remote) connStats() ConnStats {
 	for _, o := range r.counters.live {
 		o.mu.Lock()
 		s.add(&o.stats)
-		c.InFlight += len(o.slots) - len(o.free)
+		c.InFlight += o.callsInFlight()
 		c.QueuedBytes += o.queuedBytes
 		o.mu.Unlock()
 	}
-	c.Calls, c.Timeouts, c.Lost, c.BytesIn, c.BytesOut = s.Calls, s.Timeouts, s.Lost, s.BytesIn, s.BytesOut
+	c.Calls = s.Calls
+	c.Timeouts = s.Timeouts
+	c.Lost = s.Lost
+	c.BytesIn = s.BytesIn
+	c.BytesOut = s.BytesOut
 	c.Rejected = s.Busy + r.unreachableCalls.Load()
 	return c
 }

@@ -13,6 +13,7 @@ import (
 	"unkai"
 )
 
+// establishedConn is a connection with the hellos (handshake messages) that both sides have sent.
 type establishedConn struct {
 	net.Conn
 	localHello, remoteHello hello
@@ -23,7 +24,9 @@ type establishedConn struct {
 func (t *Transport) dial(ctx context.Context, addr string, l lane, want unkai.NodeID) (*establishedConn, error) {
 	tlsConfig := t.clientTLS(addr)
 	hc, err := t.dialOnce(ctx, addr, l, want, tlsConfig)
-	if err != nil && tlsConfig != nil && t.cfg.AllowPlaintext && hc != nil && hc.remoteHello.self == 0 && !errors.Is(err, context.DeadlineExceeded) { // No hello arrived over TLS, so try plaintext
+	canFallBack := tlsConfig != nil && t.cfg.AllowPlaintext
+	gotNoHello := err != nil && hc != nil && hc.remoteHello.self == 0
+	if canFallBack && gotNoHello && !errors.Is(err, context.DeadlineExceeded) { // The node may not use TLS yet
 		hc, err = t.dialOnce(ctx, addr, l, want, nil)
 	}
 	if errors.Is(err, ErrOtherCluster) {
@@ -79,6 +82,7 @@ func (t *Transport) explainHangUp(err error, usedTLS bool) error {
 	return fmt.Errorf("%w: the node closed the connection; if it requires TLS, set --tls-ca and --tls-cert, or %s", err, keyFlag)
 }
 
+// setUpConn runs the TLS handshake, if any, and exchanges the hellos. Its result is never nil.
 func (t *Transport) setUpConn(ctx context.Context, c net.Conn, l lane, want unkai.NodeID, tlsConfig *tls.Config) (*establishedConn, error) {
 	if tlsConfig != nil {
 		tlsConn := tls.Client(c, tlsConfig)
@@ -88,11 +92,11 @@ func (t *Transport) setUpConn(ctx context.Context, c net.Conn, l lane, want unka
 		c = tlsConn
 	}
 	if t.cfg.Gateway && l != laneDiscover {
-		l += laneGatewaySmall - laneSmall
+		l += laneGatewaySmall - laneSmall // The gateway lane with the same purpose
 	}
 	start := time.Now()
 	local, remote, err := t.clientHandshake(c, l, want)
-	return &establishedConn{c, local, remote, time.Since(start)}, err
+	return &establishedConn{Conn: c, localHello: local, remoteHello: remote, roundTrip: time.Since(start)}, err
 }
 
 func (t *Transport) clientTLS(addr string) *tls.Config {
@@ -106,6 +110,7 @@ func (t *Transport) clientTLS(addr string) *tls.Config {
 	return t.cfg.TLSForHost(host)
 }
 
+// handshakeTimeout is how long a listener waits for the TLS handshake and the hello together.
 const handshakeTimeout = 2 * time.Second
 
 // scaleTimeout extends d by up to a factor of 4 while this process has scheduling delays. Otherwise

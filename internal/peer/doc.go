@@ -1,6 +1,20 @@
 // Package peer is the RPC transport between nodes. Other packages use the Network interface, which
 // Transport implements over TCP with optional mutual TLS.
 //
+// # Terms
+//
+//   - The dialer opens a connection, and the listener accepts it. The connection is outbound at the
+//     dialer and inbound at the listener.
+//   - A lane is the purpose of a connection: small calls, bulk data or discovery.
+//   - A hello is the handshake message of either side.
+//   - A boot ID identifies one run of a node's process.
+//   - A tick is 10 ms of time during which this process was not paused (see clock).
+//   - A heartbeat is a frame that shows only that its sender is alive. A ping is a heartbeat that
+//     requests one in return. A quiet connection sends none while it is idle, except for rare pings.
+//   - A probe is an empty request that measures the round trip. Package health has probes of its own.
+//   - The final frame is the last frame of a listener that stops. It tells the dialer that the
+//     requests without a response were not executed.
+//
 // # Connections
 //
 // Requests travel from the dialer to the listener, so two nodes that call each other use separate

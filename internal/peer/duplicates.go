@@ -13,7 +13,7 @@ import (
 // data directory. The process that has connected first keeps the ID.
 type Duplicate struct {
 	Node unkai.NodeID
-	// Accepted and Rejected are the peer addresses of the processes. For an earlier release, only the host
+	// Accepted and Rejected are the peer addresses of the processes. For 0.6.0 and earlier, only the host
 	// is known.
 	Accepted, Rejected string
 }
@@ -22,7 +22,8 @@ const (
 	// duplicatePeriod is how long the rejections must continue. A restarted node is rejected for a
 	// shorter time, until its old connections have closed. A rejected process redials more often.
 	duplicatePeriod = 4 * time.Second
-	maxDuplicates   = 16
+	// maxDuplicates limits Transport.duplicates. Further pairs are rejected but not reported.
+	maxDuplicates = 16
 )
 
 // rejections is a series of rejected handshakes.

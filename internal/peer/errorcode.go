@@ -6,7 +6,7 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-// A rejection carries the code of its error as a suffix, which earlier releases treat as text.
+// A rejection carries the code of its error as a suffix, which 0.2.0 and earlier treat as text.
 const (
 	codeOpen  = " [code="
 	codeClose = "]"
@@ -21,6 +21,8 @@ func (req *Request) RejectError(err error) {
 	req.Reject(reason)
 }
 
+// decodeRejection splits a rejection into its text and its code. Without a suffix, it infers the code
+// from the text.
 func decodeRejection(rejection string) (text string, code errcode.Code) {
 	rest, closed := strings.CutSuffix(rejection, codeClose)
 	i := strings.LastIndex(rest, codeOpen)

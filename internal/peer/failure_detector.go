@@ -15,19 +15,19 @@ type failureDetector struct {
 	lastPing  atomic.Int64 // Tick of the last ping from the node
 	roundTrip roundTripEstimator
 
-	mu     sync.Mutex
-	maxGap [2]int64 // In the current and the previous window
-	window int64    // Number of the current window
+	mu     sync.Mutex // Guards the fields below
+	maxGap [2]int64   // In the current and the previous window
+	window int64      // Number of the current window
 
 	timedOutBootID uint64 // The process that was last disconnected as unresponsive; 0 if none
-	timedOutAt     int64
+	timedOutAt     int64  // Tick of its first timeout in that outage
 }
 
 const (
-	minTimeoutTicks = int64(500 * time.Millisecond / tick)
-	maxTimeoutTicks = int64(2 * time.Second / tick) // A client waits no longer than this for a reply
-	timeoutFactor   = 3
-	windowTicks     = int64(30 * time.Second / tick)
+	minTimeoutTicks = int64(500 * time.Millisecond / tick) // Allows a failover within a second
+	maxTimeoutTicks = int64(2 * time.Second / tick)        // A client waits no longer than this for a reply
+	timeoutFactor   = 3                                    // The timeout is this many times the longest gap
+	windowTicks     = int64(30 * time.Second / tick)       // A gap counts for one to two windows
 )
 
 func (d *failureDetector) markSeen(now int64) {
@@ -52,7 +52,8 @@ func (d *failureDetector) recordTimeout(now int64, bootID uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.timedOutBootID != bootID { // Other connections time out later in the same outage
-		d.timedOutBootID, d.timedOutAt = bootID, now
+		d.timedOutBootID = bootID
+		d.timedOutAt = now
 	}
 }
 

@@ -38,7 +38,7 @@ const (
 	// pingID is the ID of a heartbeat that requests a heartbeat in return.
 	pingID = 1
 	// finalID marks the last frame of a listener that stops. It has executed no request to which it has not
-	// responded. Earlier releases treat the frame as a plain heartbeat.
+	// responded. 0.5.0 and earlier treat the frame as a plain heartbeat.
 	finalID = 2
 )
 
@@ -155,7 +155,7 @@ const (
 // frameReader splits a byte stream into frames. A declared length alone makes it allocate nothing.
 type frameReader struct {
 	buf        []byte
-	start, end int
+	start, end int  // buf[start:end] is read but not yet parsed
 	filled     bool // The last read filled the buffer
 	smallReads int  // Consecutive reads that would have fit in minReadBuffer
 }
@@ -172,7 +172,8 @@ func (r *frameReader) next() (f frame, ok bool, err error) {
 	}
 	if ok {
 		r.start += size
-		if f.ownsBody = len(r.buf) > maxRetainedBuffer; f.ownsBody { // Such a buffer holds exactly one frame
+		f.ownsBody = len(r.buf) > maxRetainedBuffer // Such a buffer holds exactly one frame
+		if f.ownsBody {
 			r.resizeBuffer(maxReadBuffer)
 		}
 		return f, true, nil
@@ -185,7 +186,8 @@ func (r *frameReader) next() (f frame, ok bool, err error) {
 func (r *frameReader) recordRead(n int) {
 	r.end += n
 	r.filled = r.end == len(r.buf)
-	if r.smallReads++; r.end > minReadBuffer {
+	r.smallReads++
+	if r.end > minReadBuffer {
 		r.smallReads = 0
 	}
 }
@@ -203,12 +205,13 @@ func (r *frameReader) wrapEOF(err error) error {
 // ensureSpace resizes or compacts the buffer so that more of a frame of the given size can be read.
 func (r *frameReader) ensureSpace(size int) {
 	buffered := r.end - r.start
+	canShrink := len(r.buf) > minReadBuffer && buffered == 0 && r.smallReads >= shrinkAfterReads
 	switch {
-	case len(r.buf) == 0 || len(r.buf) > minReadBuffer && buffered == 0 && r.smallReads >= shrinkAfterReads:
+	case len(r.buf) == 0 || canShrink:
 		r.resizeBuffer(minReadBuffer)
 	case r.filled && len(r.buf) < maxReadBuffer:
 		r.resizeBuffer(min(2*len(r.buf), maxReadBuffer))
-	case buffered == len(r.buf):
+	case buffered == len(r.buf): // The frame is longer than the buffer
 		r.resizeBuffer(min(max(2*buffered, largeReadBuffer), max(size, maxReadBuffer)))
 	case r.start > 0 && (buffered == 0 || r.start+size > len(r.buf)):
 		copy(r.buf, r.buf[r.start:r.end])
@@ -219,5 +222,7 @@ func (r *frameReader) ensureSpace(size int) {
 func (r *frameReader) resizeBuffer(size int) {
 	buf := make([]byte, size)
 	r.end = copy(buf, r.buf[r.start:r.end])
-	r.buf, r.start, r.filled = buf, 0, false
+	r.buf = buf
+	r.start = 0
+	r.filled = false
 }

@@ -50,24 +50,24 @@ type framedConn struct {
 	detector   *failureDetector // For the other node
 	memory     *account.Account // May be nil
 
-	mu            sync.Mutex
-	nc            net.Conn  // nil while dialing
-	writerCond    sync.Cond // The writer waits for frames
-	readerCond    sync.Cond // The reader waits for capacity
-	readerBlocked bool
-	sendBuf       []byte
-	spare         []byte
-	largeFrames   [][]byte // Too long to copy under the lock
-	queueLimit    int
-	queuedBytes   int            // In sendBuf and largeFrames
-	writingBytes  int            // Taken by the writer
-	openBytes     int            // Of the received requests without a response
-	charged       int            // See updateCharge
-	batch         uint64         // Sequence number of the batch being queued
-	writerIdle    bool           // The writer is waiting and no direct write is running
-	sender        *socket.Sender // For direct writes; nil if unsupported
-	directWrite   bool           // A direct write is running
-	closed        bool
+	mu            sync.Mutex      // Guards the fields in this group
+	nc            net.Conn        // nil while dialing
+	writerCond    sync.Cond       // The writer waits for frames
+	readerCond    sync.Cond       // The reader waits for capacity
+	readerBlocked bool            // The reader waits for readerCond
+	sendBuf       []byte          // Queued frames
+	spare         []byte          // An empty buffer that becomes the next sendBuf; may be nil
+	largeFrames   [][]byte        // Too long to copy under the lock
+	queueLimit    int             // For queuedBytes; constant after init
+	queuedBytes   int             // In sendBuf and largeFrames
+	writingBytes  int             // Taken by the writer
+	openBytes     int             // Of the received requests without a response
+	charged       int             // See updateCharge
+	batch         uint64          // Sequence number of the batch being queued
+	writerIdle    bool            // The writer is waiting and no direct write is running
+	sender        *socket.Sender  // For direct writes; nil if unsupported
+	directWrite   bool            // A direct write is running
+	closed        bool            // Never cleared; set together with cause
 	draining      bool            // Write the queued frames, then close
 	cause         error           // Why the connection closed
 	wg            *sync.WaitGroup // Transport.Close waits for it
@@ -82,7 +82,7 @@ type framedConn struct {
 	// which there may be thousands, are never pinged. Connections to nodes older than pingVersion
 	// are not quiet: both sides send heartbeats continuously.
 	quiet         bool
-	gateway       bool
+	gateway       bool         // The dialer is a gateway
 	awaitingSince atomic.Int64 // Tick since which a response is due; 0 if none
 	pingedAt      atomic.Int64 // Backdated tick of the outstanding ping; 0 if none
 
@@ -95,14 +95,31 @@ type framedConn struct {
 }
 
 func (fc *framedConn) init(t *Transport, detector *failureDetector) {
-	fc.clock, fc.localDelay, fc.detector, fc.wg = t.clock, &t.localDelay, detector, &t.wg
+	fc.clock = t.clock
+	fc.localDelay = &t.localDelay
+	fc.detector = detector
+	fc.wg = &t.wg
+	fc.memory = t.cfg.Memory
 	fc.queueLimit = maxQueuedBytes
-	if fc.memory = t.cfg.Memory; fc.memory != nil {
+	if fc.memory != nil {
 		fc.queueLimit = int(min(max(fc.memory.Size()/4, minQueuedBytes), maxQueuedBytes))
 	}
 	fc.writerCond.L, fc.readerCond.L = &fc.mu, &fc.mu
 	fc.lastWrite.Store(t.clock.currentTick())
 }
+
+// recordHandshake copies the results of the handshake. Call it before run.
+func (fc *framedConn) recordHandshake(hc *establishedConn) {
+	fc.localCluster = hc.localHello.cluster
+	fc.remoteCluster = hc.remoteHello.cluster
+	fc.remoteVersion = hc.remoteHello.maxVersion
+}
+
+// writerHasWork reports whether the writer must send frames or exit. fc.mu must be held.
+func (fc *framedConn) writerHasWork() bool { return fc.queuedBytes != 0 || fc.closed || fc.draining }
+
+// expectsInput reports whether the other side owes input, so that its silence suggests a failure.
+func (fc *framedConn) expectsInput(pingedAt int64) bool { return !fc.quiet || pingedAt != 0 }
 
 // isQueueFull reports whether n more bytes exceed the limit. An empty queue accepts any frame.
 func (fc *framedConn) isQueueFull(n int) bool {
@@ -128,7 +145,8 @@ func (fc *framedConn) updateCharge() {
 	if !fc.closed {
 		bytes += fc.queuedBytes + fc.writingBytes
 	}
-	if bytes -= bytes % writeChunkLen; bytes != fc.charged && fc.memory != nil {
+	bytes -= bytes % writeChunkLen
+	if bytes != fc.charged && fc.memory != nil {
 		fc.memory.Add(bytes - fc.charged)
 		fc.charged = bytes
 	}
@@ -153,14 +171,16 @@ func (fc *framedConn) flushQueue(direct bool) (written bool) {
 	n := fc.sender.TrySend(out)
 	fc.mu.Lock()
 	fc.directWrite = false
-	if written = n == len(out); written {
+	written = n == len(out)
+	if written {
 		fc.spare = out[:0]
 	} else { // Requeue the rest; the writer will block or get the error
 		fc.sendBuf = append(out[n:], fc.sendBuf...)
 		fc.queuedBytes += len(out) - n
 		fc.stats.BytesOut -= int64(len(out) - n)
 	}
-	if fc.writerIdle = fc.queuedBytes == 0 && !fc.closed && !fc.draining; !fc.writerIdle {
+	fc.writerIdle = !fc.writerHasWork()
+	if !fc.writerIdle {
 		fc.writerCond.Signal()
 	}
 	return written
@@ -170,7 +190,10 @@ func (fc *framedConn) flushQueue(direct bool) (written bool) {
 func (fc *framedConn) takeBatch() (out []byte, large [][]byte) {
 	out, large = fc.sendBuf, fc.largeFrames
 	fc.stats.BytesOut += int64(fc.queuedBytes)
-	fc.sendBuf, fc.spare, fc.largeFrames, fc.queuedBytes = fc.spare, nil, nil, 0
+	fc.sendBuf = fc.spare
+	fc.spare = nil
+	fc.largeFrames = nil
+	fc.queuedBytes = 0
 	fc.batch++
 	fc.wakeReader()
 	return out, large
@@ -225,7 +248,7 @@ func (fc *framedConn) recordInput(waitStart int64, n int) {
 	fc.lastRead.Store(now)
 	fc.readingSince.Store(0)
 	pingedAt := fc.pingedAt.Load()
-	if gap := fc.unexplainedGap(now, waitStart, pingedAt); gap > heartbeatTicks && (!fc.quiet || pingedAt != 0) {
+	if gap := fc.unexplainedGap(now, waitStart, pingedAt); gap > heartbeatTicks && fc.expectsInput(pingedAt) {
 		fc.detector.recordGap(now, gap)
 	}
 	if pingedAt != 0 {
@@ -246,12 +269,14 @@ func (fc *framedConn) unexplainedGap(now, waitStart, pingedAt int64) int64 {
 	return now - max(waitStart, pingedAt)
 }
 
+// writeLoop is the writer goroutine. It returns errDrained once the connection is closed, or has drained
+// and sent the final frame.
 func (fc *framedConn) writeLoop() error {
 	for {
 		fc.mu.Lock()
 		fc.writingBytes = 0
 		fc.updateCharge()
-		for fc.directWrite || fc.queuedBytes == 0 && !fc.closed && !fc.draining {
+		for fc.directWrite || !fc.writerHasWork() {
 			fc.writerIdle = !fc.directWrite
 			fc.writerCond.Wait()
 			fc.mu.Unlock()
@@ -265,7 +290,8 @@ func (fc *framedConn) writeLoop() error {
 		}
 		if fc.queuedBytes == 0 { // Every admitted request has its response
 			fc.mu.Unlock()
-			return cmp.Or(fc.writeAll(appendFrame(nil, frame{typ: frameHeartbeat, id: finalID})), errDrained)
+			final := appendFrame(nil, frame{typ: frameHeartbeat, id: finalID})
+			return cmp.Or(fc.writeAll(final), errDrained)
 		}
 		fc.writingBytes = fc.queuedBytes
 		out, large := fc.takeBatch()
@@ -312,16 +338,14 @@ func (fc *framedConn) writeAll(out []byte) error {
 // is due, and otherwise after pingAfter ticks without input.
 func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err error) {
 	readingSince, pingedAt := fc.readingSince.Load(), fc.pingedAt.Load()
-	if readingSince != 0 && (!fc.quiet || pingedAt != 0) {
-		if gap := fc.unexplainedGap(now, readingSince, pingedAt); gap >= minTimeoutTicks && gap >= fc.detector.timeoutTicks(now) && gap >= fc.localDelay.timeoutTicks(now) {
+	if readingSince != 0 && fc.expectsInput(pingedAt) {
+		if fc.exceedsTimeout(now, fc.unexplainedGap(now, readingSince, pingedAt)) {
 			return 0, errUnresponsive
 		}
-	} else if writingSince := fc.writingSince.Load(); writingSince != 0 && now-writingSince >= writeTimeoutTicks && (readingSince == 0 && now-fc.lastRead.Load() >= writeTimeoutTicks || fc.gateway && fc.awaitingSince.Load() == 0) {
-		// If the reader is blocked, or a gateway connection is never pinged, only a stalled write
-		// can reveal a failure.
+	} else if fc.hasWriteTimedOut(now, readingSince) {
 		return 0, errWriteTimeout
 	}
-	if !fc.quiet || pingedAt != 0 || readingSince == 0 || fc.midFrame.Load() {
+	if fc.expectsInput(pingedAt) || readingSince == 0 || fc.midFrame.Load() {
 		// While the reader is busy or in the middle of a long frame, the other node's ping may be
 		// stuck behind that input. Send heartbeats without waiting for it.
 		if now-fc.lastWrite.Load() >= heartbeatTicks {
@@ -332,7 +356,8 @@ func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err 
 	// The connection is quiet and has no outstanding ping. Find when the next one is due.
 	untilPing := int64(math.MaxInt64)
 	if !fc.gateway {
-		untilPing = max(readingSince, fc.detector.lastSeen.Load(), fc.detector.lastPing.Load()+pingStagger) + pingAfter - now
+		idleSince := max(readingSince, fc.detector.lastSeen.Load(), fc.detector.lastPing.Load()+pingStagger)
+		untilPing = idleSince + pingAfter - now
 	}
 	if awaitingSince := fc.awaitingSince.Load(); awaitingSince != 0 {
 		untilPing = min(untilPing, max(readingSince, awaitingSince)+heartbeatTicks-now)
@@ -344,11 +369,32 @@ func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err 
 	return untilPing, nil
 }
 
+// exceedsTimeout reports whether a gap in the input is too long, given the recent gaps of the other
+// node and the scheduling delays of this one. The first test avoids the locks of both detectors.
+func (fc *framedConn) exceedsTimeout(now, gap int64) bool {
+	return gap >= minTimeoutTicks && gap >= fc.detector.timeoutTicks(now) && gap >= fc.localDelay.timeoutTicks(now)
+}
+
+// hasWriteTimedOut reports whether a write has blocked for too long while pings cannot reveal a
+// failure. That is the case if the reader is blocked, and on a gateway connection with no response due.
+func (fc *framedConn) hasWriteTimedOut(now, readingSince int64) bool {
+	writingSince := fc.writingSince.Load()
+	if writingSince == 0 || now-writingSince < writeTimeoutTicks {
+		return false
+	}
+	isReaderBlocked := readingSince == 0 && now-fc.lastRead.Load() >= writeTimeoutTicks
+	isNeverPinged := fc.gateway && fc.awaitingSince.Load() == 0
+	return isReaderBlocked || isNeverPinged
+}
+
 // sendPing asks the other node for a heartbeat. It backdates the ping by one heartbeat interval, so
 // that the timeout works as it does with continuous heartbeats.
 func (fc *framedConn) sendPing() {
-	if !fc.up.Load() || !fc.quiet || !fc.pingedAt.CompareAndSwap(0, fc.clock.currentTick()-heartbeatTicks) {
+	if !fc.up.Load() || !fc.quiet {
 		return
+	}
+	if !fc.pingedAt.CompareAndSwap(0, fc.clock.currentTick()-heartbeatTicks) {
+		return // A ping is already outstanding
 	}
 	fc.mu.Lock()
 	defer fc.mu.Unlock()
@@ -407,9 +453,11 @@ func (fc *framedConn) run(c net.Conn, read func() error) error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if err := fc.writeLoop(); !errors.Is(err, errDrained) || !closeWrite(c) {
-			fc.closeWithError(err)
+		err := fc.writeLoop()
+		if errors.Is(err, errDrained) && closeWrite(c) {
+			return // The reader ends when the other side closes
 		}
+		fc.closeWithError(err)
 	}()
 	fc.closeWithError(read())
 	<-done

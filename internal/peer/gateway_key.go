@@ -14,6 +14,7 @@ import (
 // verifies nodes. It is derived from the nodes' shared secret and does not reveal that secret.
 const gatewayKeyTag = "unkai-gateway-1"
 
+// gatewayKeyPurpose is an input of deriveKey. Changing it would invalidate all gateway keys.
 const gatewayKeyPurpose = "of gateways"
 
 // NewGatewayKeyVerifier returns a function for Config.IsGateway. The function reports whether the
@@ -49,10 +50,11 @@ func GatewayTLS(credential []byte) (*tls.Config, error) {
 	if len(words) != 3 || string(words[0]) != gatewayKeyTag {
 		return nil, errInvalidGatewayKey
 	}
-	var keys [2][]byte
+	var keys [2][]byte // The seed of the gateways' private key, and the nodes' public key
 	for i := range keys {
 		var err error
-		if keys[i], err = base64.StdEncoding.DecodeString(string(words[i+1])); err != nil || len(keys[i]) != ed25519.SeedSize {
+		keys[i], err = base64.StdEncoding.DecodeString(string(words[i+1]))
+		if err != nil || len(keys[i]) != ed25519.SeedSize {
 			return nil, fmt.Errorf("%w (the file is corrupt)", errInvalidGatewayKey)
 		}
 	}

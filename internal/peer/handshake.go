@@ -67,19 +67,20 @@ type hello struct {
 	bootID                 uint64       // Chosen at random when the process starts
 	lineage                Lineage      // Sent only by the listener
 	// address is the dialer's peer address. With helloDuplicateID, the listener sends that of the process
-	// that keeps the ID. Earlier releases send none.
+	// that keeps the ID. 0.6.0 and earlier send none.
 	address string
 }
 
 const (
 	magicByte      = 0xea
-	helloHeaderLen = 6
-	helloBodyLen   = 36
-	maxHelloLen    = 1024
+	helloHeaderLen = 6    // The magic and the length
+	helloBodyLen   = 36   // The fields that every hello has
+	maxHelloLen    = 1024 // Of the rest, including fields that later versions append
 )
 
 var magic = [4]byte{magicByte, 'u', 'n', 'k'}
 
+// helloStatus is the listener's result of checkHello. A dialer always sends helloOK.
 type helloStatus uint8
 
 const (
@@ -107,7 +108,7 @@ func (h *hello) appendTo(b []byte) []byte {
 	b = append(b, magic[:]...)
 	tail := h.lineage.appendTo(nil)
 	if h.address != "" && len(h.address) <= math.MaxUint8 {
-		if len(tail) == 0 {
+		if len(tail) == 0 { // The address follows the lineage, so send an empty one
 			tail = make([]byte, lineageHeaderLen)
 		}
 		tail = append(append(tail, byte(len(h.address))), h.address...)
@@ -178,6 +179,7 @@ func commonVersion(a, b *hello) uint8 {
 	return v
 }
 
+// checkHello returns why the two sides must not connect, or helloOK.
 func checkHello(local, remote *hello) helloStatus {
 	switch {
 	case commonVersion(local, remote) == 0:
@@ -226,6 +228,7 @@ func handshakeError(status helloStatus, local, remote *hello) error {
 	return fmt.Errorf("handshake rejected with code %d", status)
 }
 
+// clientHandshake is the dialer's side of the handshake. Unless want is 0, the listener must have that ID.
 func (t *Transport) clientHandshake(c net.Conn, l lane, want unkai.NodeID) (local, remote hello, err error) {
 	local = t.newHello()
 	local.lane, local.want = l, want

@@ -8,8 +8,8 @@ import "unkai"
 
 // liveness is the latest known state of a node, from a connection or from other nodes' reports.
 type liveness struct {
-	bootID uint64
-	dead   bool
+	bootID uint64 // Identifies the node's process; 0 if it is unknown or dead
+	dead   bool   // Other nodes have reported it dead
 }
 
 // KeepConnected sets the nodes whose connections stay open while idle. Other connections close
@@ -23,8 +23,10 @@ func (t *Transport) KeepConnected(ids []unkai.NodeID) {
 	}
 	t.peersMu.Lock()
 	defer t.peersMu.Unlock()
-	if t.keepConnected.Store(&keep); ids == nil {
+	if ids == nil {
 		t.keepConnected.Store(nil)
+	} else {
+		t.keepConnected.Store(&keep)
 	}
 	for id, r := range *t.peers.Load() {
 		if t.shouldKeepConn(id) {
@@ -50,7 +52,7 @@ func (t *Transport) SetPresumedBootID(id unkai.NodeID, bootID uint64) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	reported := liveness{bootID, bootID == 0}
+	reported := liveness{bootID: bootID, dead: bootID == 0}
 	if r.liveness == reported {
 		return
 	}
@@ -86,7 +88,7 @@ func (r *remote) closeIfIdle(o *outbound) {
 		return
 	}
 	o.mu.Lock()
-	unused := !o.closed && !o.retired && len(o.slots) == len(o.free)
+	unused := !o.closed && !o.retired && o.callsInFlight() == 0
 	if unused {
 		o.retired, o.closedIdle = true, true
 		r.maintaining = false

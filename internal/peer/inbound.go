@@ -60,7 +60,7 @@ func (i *inbound) readRequests() error {
 		case frameResponse, frameRejection:
 			return errFrameType
 		case frameHeartbeat:
-			if i.gateway || f.id == pingID { // Gateways of earlier releases send pings without pingID
+			if i.gateway || f.id == pingID { // Gateways built before 0.2.0 send pings without pingID
 				i.handlePing()
 			}
 		}
@@ -79,6 +79,7 @@ func (i *inbound) flushResponses() (written bool) {
 	return i.flushQueue(true)
 }
 
+// dispatchRequest passes a request to its handler, or rejects it. An error closes the connection.
 func (i *inbound) dispatchRequest(f frame) error {
 	req, _ := i.transport.requests.Get().(*Request)
 	if req == nil {
@@ -92,8 +93,12 @@ func (i *inbound) dispatchRequest(f frame) error {
 	}
 	req.FromGateway = i.gateway
 	req.buf = f.keepBody(req.buf)
-	req.From, req.Kind, req.Body = i.from, f.kind, req.buf
-	req.id, req.chargedBytes, req.responder = f.id, len(f.body), i
+	req.From = i.from
+	req.Kind = f.kind
+	req.Body = req.buf
+	req.id = f.id
+	req.chargedBytes = len(f.body)
+	req.responder = i
 	switch h := i.transport.handlers[f.kind]; {
 	case err != nil:
 		req.RejectError(err)
@@ -101,7 +106,7 @@ func (i *inbound) dispatchRequest(f frame) error {
 		req.Respond(nil)
 	case h == nil:
 		req.Reject("unsupported request type")
-	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch && f.kind != MsgHealth:
+	case i.gateway && !isAllowedForGateways(f.kind):
 		req.Reject("gateways may only send client operations")
 	default:
 		h.Serve(req)
@@ -137,11 +142,17 @@ func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 	if f.kind != msgProbe {
 		i.stats.Served++
 	}
-	if i.batching = req; f.kind != MsgReplica && f.kind != MsgReads { // Other kinds may be slow, so do not batch them
+	if f.kind == MsgReplica || f.kind == MsgReads {
+		i.batching = req
+	} else { // Other kinds may be slow, so do not batch them
 		i.batching = nil
 	}
 	i.flushQueue(false) // Earlier responses must not wait for this request
 	return err
+}
+
+func isAllowedForGateways(k Kind) bool {
+	return k == MsgOperations || k == MsgReads || k == MsgWatch || k == MsgHealth
 }
 
 // isDiagnostic reports whether a stalled connection serves a kind. The handlers of these kinds have
@@ -166,9 +177,11 @@ func (i *inbound) hasCapacity(bytes int) bool {
 	if i.queueLimit < maxQueuedBytes { // The process has little memory
 		maxBytes = i.queueLimit
 	}
-	return !i.isQueueFull(0) && (i.open == 0 || i.open < maxOpenRequests && i.openBytes+bytes <= maxBytes)
+	isBelowLimits := i.open < maxOpenRequests && i.openBytes+bytes <= maxBytes
+	return !i.isQueueFull(0) && (i.open == 0 || isBelowLimits)
 }
 
+// SendResponse implements Responder.
 func (i *inbound) SendResponse(req *Request, reply []byte, rejected bool) {
 	f := frame{typ: frameResponse, kind: req.Kind, id: req.id, body: reply}
 	if rejected {

@@ -57,6 +57,7 @@ func (l *Lineage) appendTo(b []byte) []byte {
 	return b
 }
 
+// lineageHeaderLen is the encoded length of the alias and the number of fenced IDs.
 const lineageHeaderLen = 9
 
 // parseLineage also returns the bytes that follow the lineage.

@@ -8,6 +8,7 @@ import (
 	"unkai"
 )
 
+// summaryCheckTicks is how often monitorConns checks whether a summary of outages is due; see outageLog.
 const summaryCheckTicks = int64(time.Second / tick)
 
 // monitorConns is the Transport's timer goroutine. On each wakeup it expires calls, sends pings and
@@ -37,15 +38,16 @@ func (t *Transport) monitorConns() {
 		in = slices.AppendSeq(in[:0], maps.Keys(t.in))
 		t.mu.Unlock()
 		probeInterval := pollInterval(out)
-		interval, next := probeInterval, maxSleepTicks
+		pingInterval := probeInterval
 		if t.keepConnected.Load() != nil {
-			interval = gossipPingInterval
+			pingInterval = gossipPingInterval
 		}
+		next := maxSleepTicks // Ticks until the next wakeup
 		for _, o := range out {
 			o.expireCalls(now)
-			pingAfter := 2 * interval
+			pingAfter := 2 * pingInterval
 			if !o.bulk {
-				pingAfter = interval // The small connection determines whether the node is alive
+				pingAfter = pingInterval // The small connection determines whether the node is alive
 			}
 			next = min(next, o.checkConn(ticks, pingAfter, cluster, minVersion))
 			o.maybeProbe(ticks, probeInterval)
@@ -55,7 +57,7 @@ func (t *Transport) monitorConns() {
 			if t.isStalled() {
 				i.resumeReader()
 			}
-			next = min(next, i.checkConn(ticks, 2*interval, cluster, minVersion))
+			next = min(next, i.checkConn(ticks, 2*pingInterval, cluster, minVersion))
 		}
 		if ticks >= nextSummary {
 			nextSummary = ticks + summaryCheckTicks
@@ -64,15 +66,16 @@ func (t *Transport) monitorConns() {
 			}
 		}
 		if next > 1 { // Coalesce wakeups across connections
-			next = max(next, min(interval/5, maxSleepTicks))
+			next = max(next, min(pingInterval/5, maxSleepTicks))
 		}
-		if interval == gossipPingInterval {
+		if pingInterval == gossipPingInterval {
 			next = max(next, minGossipSleepTicks)
 		}
 		// Publish the sleep before checking deadlines. A concurrent call then either sees the sleep
 		// and wakes this goroutine, or is seen by the check.
 		t.clock.setSleepTicks(next)
-		if until := now + next*int64(tick); next > 1 && slices.ContainsFunc(out, func(o *outbound) bool { return o.needsCheckBefore(until) }) {
+		until := now + next*int64(tick)
+		if next > 1 && slices.ContainsFunc(out, func(o *outbound) bool { return o.needsCheckBefore(until) }) {
 			next = 1
 			t.clock.setSleepTicks(next)
 		}
@@ -109,6 +112,7 @@ func pollInterval(out []*outbound) int64 {
 	return max(minPingInterval, pingIntervalPerNode*nodes)
 }
 
+// pingNode pings all connections with a node, so that dead ones are found soon.
 func (t *Transport) pingNode(id unkai.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -12,10 +12,11 @@ type outageLog struct {
 
 	// Number and total duration of the outages not logged since lastLogged.
 	suppressed     int
-	suppressedTime time.Duration // all in all
+	suppressedTime time.Duration
 }
 
 const (
+	// outageSummaryInterval is how long after a log line brief outages are only counted.
 	outageSummaryInterval = time.Minute
 	// maxBriefOutage is how long an outage may last before it gets its own log line.
 	maxBriefOutage = 5 * time.Second
@@ -27,9 +28,13 @@ func (l *outageLog) recordDown(now time.Time, reason string) bool {
 	if l.downSince.IsZero() {
 		l.downSince = now
 	}
-	// If a summary is pending, it will cover this outage too.
-	loggedRecently := l.suppressed > 0 || !l.lastLogged.IsZero() && now.Sub(l.lastLogged) < outageSummaryInterval
-	if l.loggedReason == reason || l.loggedReason == "" && loggedRecently && now.Sub(l.downSince) < maxBriefOutage {
+	if l.loggedReason == reason {
+		return false
+	}
+	loggedRecently := !l.lastLogged.IsZero() && now.Sub(l.lastLogged) < outageSummaryInterval
+	isFlapping := loggedRecently || l.suppressed > 0 // A pending summary will cover this outage too
+	isBrief := now.Sub(l.downSince) < maxBriefOutage
+	if l.loggedReason == "" && isFlapping && isBrief {
 		return false
 	}
 	l.loggedReason, l.lastLogged = reason, now
@@ -49,7 +54,8 @@ func (l *outageLog) recordUp(now time.Time) (downtime time.Duration, shouldLog b
 		l.everConnected = true
 		return 0, first
 	}
-	downtime, shouldLog = now.Sub(l.downSince), l.loggedReason != ""
+	downtime = now.Sub(l.downSince)
+	shouldLog = l.loggedReason != ""
 	if !shouldLog {
 		l.suppressed++
 		l.suppressedTime += downtime
@@ -64,6 +70,8 @@ func (l *outageLog) takeSummary(now time.Time) (count int, downtime time.Duratio
 		return 0, 0
 	}
 	count, downtime = l.suppressed, l.suppressedTime
-	l.lastLogged, l.suppressed, l.suppressedTime = now, 0, 0
+	l.lastLogged = now
+	l.suppressed = 0
+	l.suppressedTime = 0
 	return count, downtime
 }

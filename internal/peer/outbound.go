@@ -10,6 +10,7 @@ import (
 )
 
 const (
+	// maxCalls limits the calls in flight on a connection. Further ones fail with ErrBusy.
 	maxCalls = 16 << 10
 	// An optional call starts only below these limits, which bound what waits for a slow node.
 	maxCallsForOptional = 64
@@ -21,7 +22,7 @@ const (
 type outbound struct {
 	framedConn
 	remote       *remote
-	bulk         bool
+	bulk         bool   // The lane is laneBulk
 	remoteBootID uint64 // Set before up
 	// hasFinalFrame means that the remaining calls were not executed. Only the reader goroutine uses it.
 	hasFinalFrame bool
@@ -32,18 +33,18 @@ type outbound struct {
 	// Guarded by framedConn.mu. A call's ID is its slot index and the slot's generation, so a late
 	// response matches no call. The goroutine that frees a slot completes its call.
 	slots        []slot
-	free         []uint32
-	numAwaited   int   // Calls and probes in flight that expect a prompt response
-	callBytes    int   // In the bodies of the calls
-	nextDeadline int64 // Lower bound on all call deadlines
-	lastUsed     int64 // Tick of the last call
-	retired      bool  // Accepts no new calls and closes when the last one completes
-	closedIdle   bool  // Closed for being idle, not because the node failed
+	free         []uint32 // Indexes of the slots without a call
+	numAwaited   int      // Calls and probes in flight that expect a prompt response
+	callBytes    int      // In the bodies of the calls
+	nextDeadline int64    // Lower bound on all call deadlines
+	lastUsed     int64    // Tick of the last call
+	retired      bool     // Accepts no new calls and closes when the last one completes
+	closedIdle   bool     // Closed for being idle, not because the node failed
 }
 
 type slot struct {
-	call *Call
-	gen  uint32
+	call *Call  // nil if the slot is free
+	gen  uint32 // Incremented when the slot is freed
 }
 
 func newOutbound(to *remote) *outbound {
@@ -84,16 +85,20 @@ func (o *outbound) startCall(c *Call) bool {
 		o.addAwaited(o.lastUsed)
 	}
 	c.deadline, c.batch = deadline, o.batch
-	o.queueFrame(frame{typ: frameRequest, kind: c.Kind, id: o.allocSlot(c), body: c.Body}, body)
+	id := o.allocSlot(c)
+	o.queueFrame(frame{typ: frameRequest, kind: c.Kind, id: id, body: c.Body}, body)
 	o.flushQueue(o.numAwaited <= 1) // With other calls in flight, more are likely, so let the writer batch
 	o.mu.Unlock()
 	o.clock.wakeBy(deadline)
 	return true
 }
 
+// callsInFlight returns the number of calls that have not completed. o.mu must be held.
+func (o *outbound) callsInFlight() int { return len(o.slots) - len(o.free) }
+
 // hasSpaceFor reports whether c may start. o.mu must be held.
 func (o *outbound) hasSpaceFor(c *Call) bool {
-	calls := len(o.slots) - len(o.free)
+	calls := o.callsInFlight()
 	if c.Optional {
 		return calls < maxCallsForOptional && o.callBytes+o.queuedBytes < maxBytesForOptional
 	}
@@ -102,14 +107,16 @@ func (o *outbound) hasSpaceFor(c *Call) bool {
 
 // addAwaited records that one more response is due. o.mu must be held.
 func (o *outbound) addAwaited(now int64) {
-	if o.numAwaited++; o.numAwaited == 1 {
+	o.numAwaited++
+	if o.numAwaited == 1 {
 		o.awaitingSince.Store(now)
 	}
 }
 
 // removeAwaited undoes addAwaited. o.mu must be held.
 func (o *outbound) removeAwaited() {
-	if o.numAwaited--; o.numAwaited == 0 {
+	o.numAwaited--
+	if o.numAwaited == 0 {
 		o.awaitingSince.Store(0)
 	}
 }
@@ -123,10 +130,12 @@ func (c *Call) completeCall(err error) {
 	c.Done.CallDone(c)
 }
 
+// allocSlot stores c in a slot and returns its call ID. o.mu must be held.
 func (o *outbound) allocSlot(c *Call) (id uint64) {
 	var index uint32
 	if n := len(o.free); n > 0 {
-		index, o.free = o.free[n-1], o.free[:n-1]
+		index = o.free[n-1]
+		o.free = o.free[:n-1]
 	} else {
 		index = uint32(len(o.slots))
 		o.slots = append(o.slots, slot{})
@@ -171,7 +180,8 @@ func (o *outbound) handleResponse(f frame) {
 	o.mu.Unlock()
 	var err error
 	if f.typ == frameRejection {
-		c.Reply, err = c.Reply[:0], &RemoteError{Text: string(f.body)}
+		c.Reply = c.Reply[:0]
+		err = &RemoteError{Text: string(f.body)}
 	} else {
 		c.Reply = f.keepBody(c.Reply)
 	}
@@ -185,6 +195,7 @@ func (o *outbound) needsCheckBefore(until int64) bool {
 	return o.nextDeadline < until || o.retired || o.isRemoteStopping()
 }
 
+// expireCalls fails the calls whose deadline has passed. now is on the scale of clock.now.
 func (o *outbound) expireCalls(now int64) {
 	var list *Call
 	o.mu.Lock()
@@ -194,7 +205,8 @@ func (o *outbound) expireCalls(now int64) {
 			switch c := o.slots[index].call; {
 			case c == nil:
 			case c.deadline <= now:
-				o.freeSlot(uint32(index)).next = list
+				o.freeSlot(uint32(index))
+				c.next = list
 				list = c
 				o.stats.Timeouts++
 			default:
@@ -223,9 +235,11 @@ const idleTimeoutTicks = int64(30 * time.Second / tick)
 func (o *outbound) maybeRetire(now int64) {
 	stopping := o.isRemoteStopping()
 	o.mu.Lock()
-	idle := len(o.slots) == len(o.free)
+	idle := o.callsInFlight() == 0
 	unused := idle && now-o.lastUsed > idleTimeoutTicks
-	o.retired = o.retired || stopping || o.bulk && unused
+	if stopping || (o.bulk && unused) {
+		o.retired = true
+	}
 	finished := o.retired && idle
 	o.mu.Unlock()
 	switch {

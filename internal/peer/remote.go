@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	dialTimeout      = time.Second // For the TCP connection, and again for the handshakes
-	dialRoundTrips   = 3           // TCP, TLS and hello
+	dialTimeout    = time.Second // For the TCP connection, and again for the handshakes
+	dialRoundTrips = 3           // TCP, TLS and hello
+	// The backoff between dials of an unreachable node. A connection that outlasts the maximum resets it.
 	minRedialBackoff = 50 * time.Millisecond
 	maxRedialBackoff = time.Second
 )
@@ -27,10 +28,11 @@ const (
 type remote struct {
 	transport *Transport
 	id        unkai.NodeID
-	ctx       context.Context
+	ctx       context.Context // Canceled when the node is removed or the Transport closes
 	cancel    context.CancelFunc
-	redial    wait.Signal
+	redial    wait.Signal // Ends the backoff of maintainConn
 
+	// The connections that take new calls, or nil. They may still be dialing.
 	small atomic.Pointer[outbound]
 	bulk  atomic.Pointer[outbound]
 
@@ -103,7 +105,7 @@ func (r *remote) routeCall(c *Call) bool {
 			return r.routeBulkCall(c)
 		case o.startCall(c):
 			return true
-		case r.small.Load() == o:
+		case r.small.Load() == o: // Otherwise o was closed as idle, and the loop opens another
 			return false // The node is stopping
 		}
 	}
@@ -112,8 +114,11 @@ func (r *remote) routeCall(c *Call) bool {
 func (r *remote) routeBulkCall(c *Call) bool {
 	for {
 		o := r.openBulk()
-		if o == nil || o.startCall(c) {
-			return o != nil
+		if o == nil {
+			return false
+		}
+		if o.startCall(c) {
+			return true
 		}
 		r.bulk.CompareAndSwap(o, nil) // The connection was retired
 	}
@@ -162,7 +167,10 @@ func (r *remote) maintainConn(o *outbound) {
 			return
 		}
 		o = newOutbound(r)
-		if r.ctx.Err() != nil || !r.transport.registerOutbound(o, func() {}) {
+		if r.ctx.Err() != nil {
+			return
+		}
+		if !r.transport.registerOutbound(o, func() {}) { // This goroutine runs the connection
 			return
 		}
 	}
@@ -184,10 +192,10 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 	// outage unless the next dial fails.
 	predatesCluster := err == nil && c.localHello.cluster == 0 && c.remoteHello.cluster == 0
 	if err == nil {
-		o.localCluster, o.remoteCluster, o.remoteVersion = c.localHello.cluster, c.remoteHello.cluster, c.remoteHello.maxVersion
+		o.recordHandshake(c)
 		o.remoteBootID = c.remoteHello.bootID
 		r.maxVersion.Store(uint32(o.remoteVersion))
-		o.quiet = c.remoteHello.lane.isGateway() || c.remoteHello.maxVersion >= pingVersion // Older nodes expect continuous heartbeats
+		o.quiet = c.remoteHello.lane.isGateway() || c.remoteHello.maxVersion >= pingVersion // 0.1.0 expects continuous heartbeats
 		o.gateway = r.transport.cfg.Gateway
 		r.detector.roundTrip.addSample(c.roundTrip)
 		r.detector.recordReconnect(r.transport.clock.currentTick(), o.remoteBootID)
@@ -240,7 +248,7 @@ func (r *remote) recordConnect(addr string, l lane, bootID uint64) {
 
 // errorWithoutAddrs returns the text of err without addresses, whose port numbers differ each time.
 func errorWithoutAddrs(err error) string {
-	if op := (*net.OpError)(nil); errors.As(err, &op) {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
 		return op.Err.Error()
 	}
 	return err.Error()

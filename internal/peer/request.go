@@ -11,12 +11,12 @@ type Request struct {
 	// FromGateway means that From is the ID of a gateway.
 	FromGateway bool
 
-	responder Responder
+	responder Responder // nil once the response is sent
 
 	// Used only by Transport.
-	id           uint64
-	chargedBytes int // Counted in inbound.openBytes
-	buf          []byte
+	id           uint64 // The caller's call ID
+	chargedBytes int    // Counted in inbound.openBytes
+	buf          []byte // Holds Body, and is reused with the Request
 }
 
 // Responder sends the response to a Request back to the caller. It copies reply before it returns,

@@ -12,7 +12,7 @@ import (
 )
 
 // A probe is an empty request that measures the round trip of a small connection. The other node's
-// reader responds without running a handler. Earlier releases reject the unknown kind just as
+// reader responds without running a handler. 0.2.0 and earlier reject the unknown kind just as
 // promptly, so probes need no protocol version.
 const (
 	msgProbe Kind = 0
@@ -41,8 +41,8 @@ type roundTripEstimator struct {
 	count    atomic.Int64 // Samples so far
 	rising   atomic.Bool  // The last sample was far above the estimate
 
-	mu             sync.Mutex
-	samples        [roundTripSamples]time.Duration
+	mu             sync.Mutex                      // Guards the fields below
+	samples        [roundTripSamples]time.Duration // A ring buffer, indexed by count
 	windowStart    time.Time
 	windowMinimums [2]time.Duration // The current window is first
 }
@@ -83,7 +83,8 @@ func (t *Transport) MinRoundTrip(id unkai.NodeID) time.Duration {
 
 // recordClientCall records the time of a call that serves a client; see maybeProbe.
 func (t *Transport) recordClientCall(kind Kind, now int64) {
-	if (kind == MsgReplica || kind == MsgOperations || kind == MsgReads) && t.lastClientCall.Load() < now {
+	servesClient := kind == MsgReplica || kind == MsgOperations || kind == MsgReads
+	if servesClient && t.lastClientCall.Load() < now {
 		t.lastClientCall.Store(now)
 	}
 }
@@ -98,7 +99,8 @@ func (o *outbound) maybeProbe(now, interval int64) {
 	}
 	t, estimator := o.remote.transport, &o.detector.roundTrip
 	if estimator.count.Load() >= initialSamples {
-		if (t.cfg.Gateway || t.keepConnected.Load() != nil) && t.lastClientCall.Load() < o.probedAt {
+		hasManyIdleConns := t.cfg.Gateway || t.keepConnected.Load() != nil
+		if hasManyIdleConns && t.lastClientCall.Load() < o.probedAt {
 			return
 		}
 		if !estimator.rising.Load() {

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/base/textfile"
 )
 
+// minSecretLen gives a random secret at least 128 bits.
 const minSecretLen = 16
 
 var errWrongKey = errors.New("the other side does not have this cluster's peer key")
@@ -42,6 +43,7 @@ func SharedKeyTLS(secret []byte) (*tls.Config, error) {
 	return newMutualTLS(private, peerKeys...)
 }
 
+// nodeKeyPurpose is an input of deriveKey. Nodes with different values could not connect.
 const nodeKeyPurpose = "between nodes"
 
 // normalizeSecret decodes a secret from its text encoding and trims white space. A binary secret is
@@ -53,6 +55,7 @@ func normalizeSecret(secret []byte) []byte {
 	return bytes.Clone(bytes.TrimSpace(secret))
 }
 
+// deriveKey returns the key pair of a secret. Different purposes give unrelated keys.
 func deriveKey(purpose string, secret []byte) (ed25519.PrivateKey, error) {
 	secret = bytes.TrimSpace(secret)
 	if len(secret) < minSecretLen {

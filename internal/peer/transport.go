@@ -72,27 +72,27 @@ type Config struct {
 // Transport implements Network over TCP.
 type Transport struct {
 	cfg              Config
-	serverTLS        *tls.Config
-	bootID           uint64
+	serverTLS        *tls.Config // Config.TLS, extended to accept gateways; nil without TLS
+	bootID           uint64      // Random; identifies this process
 	clock            *clock
-	localDelay       failureDetector // Tracks this process's own scheduling delays
-	handlers         [256]Handler
-	requests         sync.Pool
+	localDelay       failureDetector                          // Tracks this process's own scheduling delays
+	handlers         [256]Handler                             // By Kind; constant after Start
+	requests         sync.Pool                                // Of *Request
 	peersMu          sync.Mutex                               // Serializes updates of peers and keepConnected
 	peers            atomic.Pointer[map[unkai.NodeID]*remote] // Copy-on-write
 	keepConnected    atomic.Pointer[map[unkai.NodeID]bool]    // See KeepConnected; nil means all
 	unreachableCalls atomic.Int64
 	lastClientCall   atomic.Int64 // Tick; see recordClientCall
 
-	closeListener func() error
+	closeListener func() error  // May be called repeatedly
 	drainTimeout  time.Duration // How long Close waits for pending responses
-	inboundClosed wait.Signal
+	inboundClosed wait.Signal   // Wakes WaitForDisconnects
 
 	ctx    context.Context // Canceled by Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu           sync.Mutex
+	mu           sync.Mutex // Guards the fields below
 	closed       bool
 	out          map[*outbound]struct{}
 	in           map[*inbound]struct{}
@@ -101,15 +101,16 @@ type Transport struct {
 	nodeConns    int // Inbound, including all that are still in the handshake
 	gatewayConns int
 	rejectionLog loglimit.Limiter
-	total        Stats
-	zoneTraffic  map[string]Traffic
+	total        Stats              // Excludes the counters of open connections
+	zoneTraffic  map[string]Traffic // By zone; see ZoneTraffic
 }
 
 var _ Network = (*Transport)(nil)
 
 // Open returns a Transport that can send requests. It serves requests after Start.
 func Open(cfg Config) (*Transport, error) {
-	if cfg.Self == 0 || cfg.Listener == nil && !cfg.Gateway || cfg.ClusterID == nil {
+	lacksListener := cfg.Listener == nil && !cfg.Gateway
+	if cfg.Self == 0 || lacksListener || cfg.ClusterID == nil {
 		return nil, errors.New("opening the peer port: a listener, a node ID and a cluster are required")
 	}
 	if cfg.Log == nil {
@@ -126,12 +127,20 @@ func Open(cfg Config) (*Transport, error) {
 	var bootID [8]byte
 	_, _ = rand.Read(bootID[:]) // It never fails
 	t := &Transport{
-		cfg: cfg, bootID: binary.LittleEndian.Uint64(bootID[:]), clock: newClock(),
-		out: map[*outbound]struct{}{}, in: map[*inbound]struct{}{}, claims: map[claimKey]*idClaim{},
-		zoneTraffic: map[string]Traffic{},
-		duplicates:  map[Duplicate]rejections{},
+		cfg:           cfg,
+		serverTLS:     cfg.TLS,
+		bootID:        binary.LittleEndian.Uint64(bootID[:]),
+		clock:         newClock(),
+		closeListener: func() error { return nil },
+		drainTimeout:  time.Second,
+		inboundClosed: wait.NewSignal(),
+		out:           map[*outbound]struct{}{},
+		in:            map[*inbound]struct{}{},
+		claims:        map[claimKey]*idClaim{},
+		duplicates:    map[Duplicate]rejections{},
+		zoneTraffic:   map[string]Traffic{},
 	}
-	if t.serverTLS = cfg.TLS; cfg.TLS != nil && cfg.IsGateway != nil {
+	if cfg.TLS != nil && cfg.IsGateway != nil {
 		t.serverTLS = cfg.TLS.Clone()
 		t.serverTLS.VerifyConnection = func(s tls.ConnectionState) error {
 			if cfg.IsGateway(s) {
@@ -140,8 +149,6 @@ func Open(cfg Config) (*Transport, error) {
 			return cfg.TLS.VerifyConnection(s)
 		}
 	}
-	t.drainTimeout = time.Second
-	t.closeListener, t.inboundClosed = func() error { return nil }, wait.NewSignal()
 	if cfg.Listener != nil {
 		t.closeListener = sync.OnceValue(cfg.Listener.Close)
 	}
@@ -257,7 +264,7 @@ func (t *Transport) SetAddr(id unkai.NodeID, addr string) {
 	case addr != "":
 		r = newRemote(t, id, addr)
 		if t.shouldKeepConn(id) && r.openSmall() == nil {
-			return
+			return // The Transport is closed
 		}
 		peers[id] = r
 	}

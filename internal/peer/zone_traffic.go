@@ -47,5 +47,6 @@ func (t *Transport) attributeTraffic(fc *framedConn, id unkai.NodeID) {
 	sum := t.zoneTraffic[zone]
 	sum.BytesIn += current.BytesIn - fc.attributed.BytesIn
 	sum.BytesOut += current.BytesOut - fc.attributed.BytesOut
-	t.zoneTraffic[zone], fc.attributed = sum, current
+	t.zoneTraffic[zone] = sum
+	fc.attributed = current
 }
