@@ -1,6 +1,9 @@
 // Package health finds slow nodes. It times a sample of the clients' requests, probes the peers that
 // respond late, and passes the measurements to core/slowness.
 //
+// A step is one run of the detector. Its findings are the nodes that are not healthy. Requests avoid a
+// slow node. A stalled node is a slow one that cannot acknowledge writes in time.
+//
 // The results affect only the choice among replicas, never a quorum. Reading them takes no lock.
 // Run is one goroutine, and a second one writes the disk probes. Monitor.mu guards the detector, and
 // is never held during I/O.
@@ -53,13 +56,13 @@ type Monitor struct {
 	self    unkai.NodeID
 	network peer.Network
 	log     *slog.Logger
-	start   time.Time
-	wakeup  wait.Signal
-	isIdle  atomic.Bool
+	start   time.Time   // The origin of Monitor.now
+	wakeup  wait.Signal // Starts a step early
+	isIdle  atomic.Bool // Run is sleeping for idleInterval
 
-	samplers   atomic.Pointer[map[unkai.NodeID]*sampler]
-	hasSamples atomic.Bool  // A sampler has been in use since the last step
-	lateAfter  atomic.Int64 // The latency from which a sampled request is late
+	samplers   atomic.Pointer[map[unkai.NodeID]*sampler] // Copy-on-write
+	hasSamples atomic.Bool                               // A sampler has been in use since the last step
+	lateAfter  atomic.Int64                              // The latency from which a sampled request is late
 	view       atomic.Pointer[view]
 
 	diskLatency atomic.Int64 // In milliseconds
@@ -121,7 +124,9 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 	defer timer.Stop()
 	in := slowness.Input{RequestTimeout: src.RequestTimeout.Milliseconds()}
 	cpuTime := readCPUTime()
-	for due, diskDue := m.now(), m.now()+idleDiskInterval; ; {
+	due := m.now()
+	diskDue := m.now() + idleDiskInterval
+	for {
 		select {
 		case <-ctx.Done():
 			return
@@ -173,7 +178,8 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	m.mu.Lock()
 	m.top = top
 	plan := m.detector.Step(*in)
-	findings, isAvoided := m.detector.Findings(), m.detector.IsAvoided()
+	findings := m.detector.Findings()
+	isAvoided := m.detector.IsAvoided()
 	absentees := m.detector.Absentees()
 	m.lacksCPU.Store(m.detector.LacksCPU())
 	m.diskLatency.Store(m.detector.EstimateDiskLatency())
@@ -191,6 +197,7 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	return plan
 }
 
+// measure updates in with the measurements since the last step.
 func (m *Monitor) measure(src Sources, top *topology.Placement, in *slowness.Input) {
 	in.Now = m.now().Milliseconds()
 	in.Disk = slowness.NoDisk
@@ -205,7 +212,8 @@ func (m *Monitor) measure(src Sources, top *topology.Placement, in *slowness.Inp
 		m.syncSamplers(in.Members)
 	}
 	in.Late = in.Late[:0]
-	if in.IsActive = m.hasSamples.Swap(false); in.IsActive {
+	in.IsActive = m.hasSamples.Swap(false)
+	if in.IsActive {
 		in.Late = m.appendLateRequests(in.Late, in.Members)
 	}
 }

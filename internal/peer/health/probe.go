@@ -24,6 +24,7 @@ type probe struct {
 	sentAt  time.Duration
 }
 
+// encodeReport returns this node's report for another node, padded with zeros to probeBytes.
 func (m *Monitor) encodeReport(to unkai.NodeID) []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -37,7 +38,7 @@ func (m *Monitor) sendProbe(to unkai.NodeID) {
 	m.network.Call(to, &p.Call)
 }
 
-// CallDone records the response. An earlier release rejects a probe, which still shows its latency.
+// CallDone records the response. 0.4.0 and earlier reject a probe, which still shows their latency.
 func (p *probe) CallDone(*peer.Call) {
 	if p.Err != nil && !errors.As(p.Err, new(*peer.RemoteError)) {
 		return

@@ -27,12 +27,13 @@ type sampledNetwork struct {
 // Sample returns a network whose requests the monitor times. Use it for the requests of clients.
 func (m *Monitor) Sample(network peer.Network) peer.Network { return &sampledNetwork{network, m} }
 
+// Call times c if no other request to that node is being timed. It replaces c.Done until c completes.
 func (n *sampledNetwork) Call(to unkai.NodeID, c *peer.Call) {
 	m := n.monitor
 	switch s := (*m.samplers.Load())[to]; {
 	case s == nil:
 		m.wakeIfIdle()
-	case s.sentAt.Load() == 0 && s.sentAt.CompareAndSwap(0, int64(m.now())+1):
+	case s.sentAt.Load() == 0 && s.sentAt.CompareAndSwap(0, int64(m.now())+1): // The time must not be 0
 		s.done = c.Done
 		c.Done = s
 		if !m.hasSamples.Load() {

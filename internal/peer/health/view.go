@@ -9,7 +9,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// view is an immutable result of one step.
+// view is the immutable result of one run of the slowness detector: which nodes are slow, and which of
+// them requests avoid. Requests load it without a lock.
 type view struct {
 	findings []slowness.Finding
 	members  memberStates
@@ -80,7 +81,8 @@ func (m *Monitor) CanSkip(id unkai.NodeID) bool {
 }
 
 // publish replaces the view, and reports whether a handover starts. One also starts when an avoided
-// node returns, because that node still coordinates its keys.
+// node returns, because that node still coordinates its keys. The absentees count as slow without a
+// finding; see slowness.Detector.Absentees.
 func (m *Monitor) publish(top *topology.Placement, findings []slowness.Finding, absentees []unkai.NodeID) bool {
 	old := m.view.Load()
 	if len(old.findings)+len(old.members.slow)+len(findings)+len(absentees) == 0 {
@@ -120,6 +122,7 @@ func (m *Monitor) publish(top *topology.Placement, findings []slowness.Finding, 
 	return !slices.Equal(v.avoided, old.avoided) || !slices.Equal(v.members.up, old.members.up)
 }
 
+// isReceiver reports whether a running or queued migration copies buckets to a node.
 func isReceiver(top *topology.Placement, id unkai.NodeID) bool {
 	n, _ := top.Node(id)
 	return slices.ContainsFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool {
