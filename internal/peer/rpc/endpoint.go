@@ -22,8 +22,8 @@ type Endpoint struct {
 // pool limits the concurrent requests of one blocking method.
 type pool struct {
 	method string
-	prefix []byte // of every request of the method
-	slots  chan struct{}
+	prefix []byte        // of every request of the method
+	slots  chan struct{} // one element per running request; Close fills it
 }
 
 // NewEndpoint returns an Endpoint that serves the network's control messages.

@@ -90,7 +90,8 @@ func (m Method[Req, Resp]) roundTrip(to unkai.NodeID, req Req, send func([]byte)
 	if err := json.Unmarshal(body, &fields); err != nil {
 		return zero, fmt.Errorf("node %v: %w", to, err)
 	}
-	if body = fields[string(m)]; len(body) == 0 || string(body) == "null" {
+	body = fields[string(m)]
+	if len(body) == 0 || string(body) == "null" {
 		return zero, fmt.Errorf("node %v: %w", to, ErrEmptyResponse)
 	}
 	if err := json.Unmarshal(body, &resp); err != nil {
