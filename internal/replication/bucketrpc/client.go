@@ -1,5 +1,9 @@
 // Package bucketrpc provides the message kinds, framing and client for RPCs about the records of
 // buckets. Packages repair, transfer and listing define the message bodies.
+//
+// To install a record is to store a copy from another replica, with its ballot. A replica fences a
+// request by rejecting it unless it stores the bucket in the request's epoch. The distance factor
+// tells senders how many more requests to keep in flight to distant nodes.
 package bucketrpc
 
 import (
@@ -46,9 +50,11 @@ type Client struct {
 // View returns the part of the current topology that locates keys.
 func (c *Client) View() *topology.View { return &c.Topology().View }
 
-// IsUsable reports whether a task should wait for a member of a route, which may be this node.
+// IsUsable reports whether a caller should wait for a member of a route, which may be this node. The
+// ID 0 stands for a lost replica.
 func (c *Client) IsUsable(id unkai.NodeID) bool {
-	return (id == c.Self || id != 0 && c.Reachable(id)) && (c.CanSkip == nil || !c.CanSkip(id))
+	isUp := id == c.Self || (id != 0 && c.Reachable(id))
+	return isUp && (c.CanSkip == nil || !c.CanSkip(id))
 }
 
 // Throttle limits background copying so that it does not slow clients down.

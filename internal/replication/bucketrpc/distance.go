@@ -46,7 +46,8 @@ func (c *Client) DistanceFactor(ids []unkai.NodeID) int {
 // is down, because a lower rate would only delay the rebuild.
 func (c *Client) RecordResponse(from unkai.NodeID, latency time.Duration, rejected bool) {
 	if c.Throttle != nil && c.Reachable(from) {
-		c.Throttle.RecordResponse(latency-min(slowStartRoundTrips*c.RoundTripTo(from), maxDistanceDelay), rejected)
+		distanceDelay := min(slowStartRoundTrips*c.RoundTripTo(from), maxDistanceDelay)
+		c.Throttle.RecordResponse(latency-distanceDelay, rejected)
 	}
 }
 
@@ -79,7 +80,9 @@ func (c *Client) ReserveWindow(ctx context.Context, to unkai.NodeID, bytes int) 
 	}
 	w.mu.Unlock()
 	senders := max(1, len(c.View().Nodes)-1)
-	weight := min(int64(max(bytes, min(4*bytes, fullMessageBytes)))*int64(senders), receiveWindow/2)
+	// Each sender has an equal share of the window, so a request counts once per sender.
+	countedBytes := max(bytes, min(4*bytes, fullMessageBytes))
+	weight := min(int64(countedBytes)*int64(senders), receiveWindow/2)
 	if err := window.Acquire(ctx, weight); err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ const (
 	MsgSummary
 	MsgTransferCompressed
 	MsgWatermark // sent only if there are always-writable keys
-	MsgListKeys  // earlier releases reject this kind and the next as malformed
+	MsgListKeys  // 0.1.0 rejects this kind and the next as malformed
 	MsgKeyDigests
 	MsgQuery   // covers all buckets of a node; needs feature level 2
 	MsgChanges // needs feature level 3
