@@ -14,6 +14,16 @@
 //     lack it, and resolve every other difference with a round.
 //  5. Compare the roots of the repaired buckets again.
 //
+// # Terms
+//
+//   - A comparison is the work of one pass on one bucket. It starts a session if the roots differ.
+//   - A bucket is verified when a comparison finds it equal on all its current replicas.
+//   - A leaf is busy if a replica's digest of it changes during a session.
+//   - A record is chosen if a write quorum has accepted it. To install it is to copy it with its ballot.
+//   - A round is a CASPaxos round on one key, or a merge for an always-writable key.
+//   - A requested repair is one that an operator has started with "unkai repair".
+//   - A replica is catching up after a cluster event, and while passes find records to repair.
+//
 // # Invariants
 //
 //   - Only a record that is known to be chosen is installed directly.

@@ -30,7 +30,7 @@ func (r *Repairer) isReplicaInEpoch(b unkai.Bucket, e unkai.Epoch) bool {
 }
 
 // rootLen is the length of one bucket's entry in a MsgRoots response.
-const rootLen = 14
+const rootLen = 1 + 1 + 8 + 4
 
 func (r *Repairer) handleRoots(in *wire.Reader) ([]byte, error) {
 	buckets := r.View().Buckets
@@ -54,7 +54,8 @@ func (r *Repairer) handleRoots(in *wire.Reader) ([]byte, error) {
 
 // readNodes decodes a Merkle tree level and a list of its nodes.
 func readNodes(in *wire.Reader) (level int, nodes []uint32) {
-	if level = int(in.U8()); level > merkle.MaxDepth {
+	level = int(in.U8())
+	if level > merkle.MaxDepth {
 		in.Fail()
 		level = 0
 	}
@@ -74,12 +75,13 @@ func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch)
 	return wire.AppendList([]byte{byte(bucketrpc.StatusOK)}, digests, wire.AppendU64), nil
 }
 
+// handleListVersions returns the versions of the records below some tree nodes, once they are durable.
 func (r *Repairer) handleListVersions(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	level, nodes := readNodes(in)
 	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	const countOffset = 1 + 8
+	const countOffset = 1 + 8 // the count follows the status and the ballot, and is filled in last
 	out := wire.AppendU32(wire.AppendU64([]byte{byte(bucketrpc.StatusOK)}, uint64(r.Replica.DurableMinBallot(b))), 0)
 	n := uint32(0)
 	err := r.Replica.ScanSubtrees(b, level, setOf(nodes), func(e *store.Entry) bool {
@@ -109,9 +111,9 @@ func setOf(nodes []uint32) map[uint32]struct{} {
 }
 
 func (r *Repairer) handleFetchRecords(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
-	wanted := make([]recordRef, in.ListLen(17, maxKeys))
+	wanted := make([]recordRef, in.ListLen(minRecordRefLen, maxKeys))
 	for i := range wanted {
-		wanted[i].hash, wanted[i].ballot, wanted[i].key = in.U64(), unkai.Ballot(in.U64()), in.Key()
+		wanted[i] = recordRef{hash: in.U64(), ballot: unkai.Ballot(in.U64()), key: in.Key()}
 	}
 	if err := in.Finish(); err != nil {
 		return nil, err
@@ -127,6 +129,7 @@ func (r *Repairer) handleFetchRecords(in *wire.Reader, b unkai.Bucket, _ unkai.E
 	return out, nil
 }
 
+// recordRef identifies one version of a key's record.
 type recordRef struct {
 	hash   uint64
 	ballot unkai.Ballot
@@ -152,7 +155,7 @@ func (r *Repairer) readLocalRecords(b unkai.Bucket, wanted []recordRef) ([]entry
 		if f.Record.Ballot != w.ballot {
 			continue
 		}
-		out = append(out, entry{w.hash, w.key, f.Record, f.Fetched, f.LastAccess})
+		out = append(out, entry{hash: w.hash, key: w.key, record: f.Record, fetched: f.Fetched, accessed: f.LastAccess})
 		size += len(w.key) + f.ValueLen + store.MaxRecordOverhead
 	}
 	return out, nil

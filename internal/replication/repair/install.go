@@ -11,6 +11,7 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// handleInstall stores records that the sender knows to be chosen, and returns the result of each.
 func (r *Repairer) handleInstall(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
 	calls, err := readInstallCalls(in, r.View().Space(), b, epoch, maxKeys)
 	if err != nil {
@@ -26,7 +27,7 @@ func (r *Repairer) handleInstall(in *wire.Reader, b unkai.Bucket, epoch unkai.Ep
 
 // readInstallCalls decodes the list of entries that ends a message into install calls.
 func readInstallCalls(in *wire.Reader, space ring.Space, b unkai.Bucket, epoch unkai.Epoch, maxCalls int) ([]replica.Call, error) {
-	calls := make([]replica.Call, in.ListLen(18, maxCalls))
+	calls := make([]replica.Call, in.ListLen(minEntryLen, maxCalls))
 	for i := range calls {
 		e, err := readEntry(in, space, b)
 		if err != nil {
@@ -64,6 +65,7 @@ func (r *Repairer) recordInstalls(calls []replica.Call) []bucketrpc.InstallResul
 	return results
 }
 
+// handleReplicate runs a round for each key, because the sender cannot install its record directly.
 func (r *Repairer) handleReplicate(in *wire.Reader, _ unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	keys := wire.ReadList(in, 1, maxKeys, in.Key)
 	if err := in.Finish(); err != nil {

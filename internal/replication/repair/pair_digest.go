@@ -28,13 +28,20 @@ type nodePair struct {
 	matchedThisPass bool
 
 	// The last match. matchedAt is zero if there was none or it may no longer hold.
-	matchedAt                time.Time
-	matchedDigest, timestamp uint64
+	matchedAt     time.Time
+	matchedDigest uint64
+	timestamp     uint64 // Repairer.Timestamp before the match
+}
+
+// hasValidMatch reports whether the last match is recent and nothing has changed since.
+func (p *nodePair) hasValidMatch(digest, timestamp uint64, now time.Time) bool {
+	isRecent := !p.matchedAt.IsZero() && now.Sub(p.matchedAt) < pairDigestTTL
+	return isRecent && p.matchedDigest == digest && p.timestamp == timestamp
 }
 
 // pairTable holds this node's pairs for one topology epoch.
 type pairTable struct {
-	mu    sync.Mutex
+	mu    sync.Mutex // also guards the fields of the pairs
 	epoch unkai.Epoch
 	all   []*nodePair
 }
@@ -112,7 +119,8 @@ func (r *Repairer) HandlePairDigest(from unkai.NodeID, digest uint64) bool {
 // comparePairs compares digests with the peers whose last match is missing or out of date. It skips
 // pairs whose buckets are being written to, which only a comparison of roots can verify.
 func (r *Repairer) comparePairs(ctx context.Context, top *topology.View) {
-	timestamp, now := r.currentTimestamp(), time.Now()
+	timestamp := r.currentTimestamp()
+	now := time.Now()
 	var due []*nodePair
 	var digests []uint64
 	r.pairs.mu.Lock()
@@ -120,12 +128,14 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.View) {
 	for _, p := range r.pairs.all {
 		digest, known := r.pairDigest(top, p)
 		unchanged := digest == p.lastDigest
-		p.lastDigest, p.matchedThisPass = digest, false
+		p.lastDigest = digest
+		p.matchedThisPass = false
 		switch {
 		case !known || !unchanged || !r.Reachable(p.peer):
 			p.matchedAt = time.Time{}
-		case p.matchedAt.IsZero() || p.matchedDigest != digest || p.timestamp != timestamp || now.Sub(p.matchedAt) >= pairDigestTTL:
-			due, digests = append(due, p), append(digests, digest)
+		case !p.hasValidMatch(digest, timestamp, now):
+			due = append(due, p)
+			digests = append(digests, digest)
 		}
 	}
 	r.pairs.mu.Unlock()
@@ -141,7 +151,10 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.View) {
 	for i, p := range due {
 		p.matchedAt = time.Time{}
 		if same[i] {
-			p.matchedAt, p.matchedDigest, p.timestamp, p.matchedThisPass = now, digests[i], timestamp, true
+			p.matchedAt = now
+			p.matchedDigest = digests[i]
+			p.timestamp = timestamp
+			p.matchedThisPass = true
 		}
 	}
 }
@@ -156,14 +169,17 @@ func (r *Repairer) skipMatchedBuckets(ctx context.Context, top *topology.View, c
 	var out, same []comparison
 	r.pairs.mu.Lock()
 	for _, c := range comparisons {
-		equal, matchedNow := !c.requested && len(c.route.CurrentReplicas()) > 1, false // a sole replica needs no RPC
+		equal := !c.requested && len(c.route.CurrentReplicas()) > 1 // a sole replica needs no RPC
+		matchedNow := false
 		for _, id := range c.route.CurrentReplicas() {
 			if id == r.Self {
 				continue
 			}
 			p := r.pairs.findPair(id)
 			equal = equal && p != nil && !p.matchedAt.IsZero()
-			matchedNow = matchedNow || p != nil && p.matchedThisPass
+			if p != nil && p.matchedThisPass {
+				matchedNow = true
+			}
 		}
 		switch {
 		case !equal:

@@ -14,16 +14,19 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
+// comparison is the work of one pass on one bucket. The pass compares the root digests of the replicas'
+// Merkle trees. If they differ, it runs a session, which finds and repairs the differing records. A
+// bucket's first reachable replica leads it, and normally only that replica compares it.
 type comparison struct {
 	bucket        unkai.Bucket
 	route         *topology.Route
-	peers         []unkai.NodeID // the replicas that responded
-	rootsDiffer   bool
-	depth         int
-	maxRecords    int64 // the highest record count of any replica
-	complete      bool  // every replica took part
-	differingKeys int64
-	local         replica.TreeInfo
+	peers         []unkai.NodeID   // the replicas that responded
+	rootsDiffer   bool             // one of peers has another root digest than this node
+	depth         int              // of the shallowest tree
+	maxRecords    int64            // the highest record count of any replica
+	complete      bool             // every replica took part
+	differingKeys int64            // a skipped leaf counts as one key
+	local         replica.TreeInfo // this node's tree at the start
 
 	timestamp   uint64 // Repairer.Timestamp at the start
 	follower    bool   // another replica leads the bucket; see Repairer.NeedsComparison
@@ -35,7 +38,7 @@ type comparison struct {
 	// that all differing leaves were being written to, and were repaired.
 	provedEqual, onlyBusy       bool
 	err                         error
-	sent, rounds, failed, bytes int64
+	sent, rounds, failed, bytes int64 // see session.totals
 }
 
 // runPass compares and repairs the buckets that this node leads, or only those in a requested
@@ -71,7 +74,8 @@ func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) 
 		wg.Go(func() {
 			defer slots.Release(weight)
 			r.stats.differed.Add(1)
-			if c.provedEqual, c.err = r.repairBucket(ctx, top, c); c.err != nil && ctx.Err() == nil {
+			c.provedEqual, c.err = r.repairBucket(ctx, top, c)
+			if c.err != nil && ctx.Err() == nil {
 				c.differingKeys = max(c.differingKeys, 1)
 				r.Log.Debug("failed to finish comparing a bucket; retrying", "bucket", c.bucket, "err", c.err)
 			}
@@ -96,7 +100,9 @@ func (c *comparison) failure() error {
 // recordResult reports a comparison to OnBucketEqual, the requested repairs and the statistics.
 func (r *Repairer) recordResult(c *comparison, equal bool) {
 	r.Retries.Record(retries.Repair, int(c.bucket), c.failure())
-	if r.OnBucketEqual != nil && c.local.Built && (!c.rootsDiffer || c.provedEqual) && c.err == nil && !c.local.SkippedCorrupt {
+	coversAllRecords := c.local.Built && !c.local.SkippedCorrupt
+	foundNoDifference := c.err == nil && (!c.rootsDiffer || c.provedEqual)
+	if r.OnBucketEqual != nil && coversAllRecords && foundNoDifference {
 		r.OnBucketEqual(c.bucket, c.route.Epoch, c.timestamp, c.complete)
 	}
 	r.schedule.recordComparison(c)

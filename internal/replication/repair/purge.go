@@ -12,6 +12,9 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// This file asks the other replicas whether tombstones may be purged, that is, removed from the store.
+// Purging one too early would let a replica that missed the delete bring the old value back.
+
 // A replica's response for one tombstone of MsgCanPurge.
 const (
 	purgeRefused = iota
@@ -19,7 +22,7 @@ const (
 	purgeSuperseded // The replica has a later record
 )
 
-// laterRecordLevel is the feature level for purgeSuperseded, which earlier releases read as purgeConfirmed.
+// laterRecordLevel is the feature level for purgeSuperseded, which 0.5.0 and earlier read as purgeConfirmed.
 const laterRecordLevel = 8
 
 // CanPurge returns, for each local tombstone, what blocks its purge, if anything. A tombstone may
@@ -61,8 +64,10 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 	blockers := blockAll(sweep.NotBlocked, 0)
 	for i, id := range route.Members {
 		for k := range blockers {
+			// The first reason stands, except that any other one replaces BlockedByLaterRecord.
+			isDecided := blockers[k].Reason != sweep.NotBlocked && blockers[k].Reason != sweep.BlockedByLaterRecord
 			switch {
-			case id == r.Self || blockers[k].Reason != sweep.NotBlocked && blockers[k].Reason != sweep.BlockedByLaterRecord:
+			case id == r.Self || isDecided:
 			case k >= len(responses[i]):
 				blockers[k] = sweep.PurgeBlocker{Reason: sweep.BlockedByUnresponsive, Node: id}
 			case responses[i][k] == purgeSuperseded:
@@ -101,7 +106,9 @@ func (r *Repairer) probeCanPurge(ctx context.Context, to unkai.NodeID, b unkai.B
 	probed := r.fetchCanPurge(ctx, to, b, e, probes)
 	responses = responses[:len(probed)/2]
 	for i := range responses {
-		if responses[i] == purgeConfirmed && probed[2*i] == purgeConfirmed && probed[2*i+1] != purgeConfirmed {
+		coversNextBallot := probed[2*i] == purgeConfirmed
+		coversLastEpoch := probed[2*i+1] == purgeConfirmed
+		if responses[i] == purgeConfirmed && coversNextBallot && !coversLastEpoch {
 			responses[i] = purgeSuperseded
 		}
 	}
@@ -117,7 +124,7 @@ func appendTombstones(request []byte, tombstones []sweep.Tombstone) []byte {
 }
 
 func readTombstones(in *wire.Reader) ([]sweep.Tombstone, error) {
-	tombstones := make([]sweep.Tombstone, in.ListLen(21, maxKeys))
+	tombstones := make([]sweep.Tombstone, in.ListLen(minTombstoneLen, maxKeys))
 	for i := range tombstones {
 		tombstones[i] = sweep.Tombstone{Hash: in.U64(), Ballot: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32()), Key: in.Key()}
 	}

@@ -88,7 +88,8 @@ func (r *Repairer) rebuildTrees(ctx context.Context) bool {
 		case err != nil:
 			r.Log.Debug("failed to rebuild a bucket's Merkle tree; retrying", "bucket", b, "err", err)
 		}
-		if worked += time.Since(start); worked < rebuildBatchTime {
+		worked += time.Since(start)
+		if worked < rebuildBatchTime {
 			continue
 		}
 		if wait.Sleep(ctx, r.pauseAfter(worked)) != nil {

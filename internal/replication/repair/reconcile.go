@@ -19,6 +19,10 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// This file repairs the records below the differing leaves of a bucket's Merkle trees. A version that a
+// write quorum holds is chosen, and is copied directly. Any other difference needs a CASPaxos round.
+// The variables w and from are indexes in session.replicas, where 0 is this node.
+
 // keyDiff describes how the replicas differ on one key.
 type keyDiff struct {
 	key     string
@@ -49,7 +53,8 @@ func (s *session) repairLeaves(ctx context.Context, leaves []uint32, purged map[
 		switch {
 		case !ok:
 			if d.purged {
-				purged[merkle.NodeIndex(d.version.hash, uint(bits.TrailingZeros(uint(s.top.Buckets))), s.depth)] = struct{}{}
+				bucketBits := uint(bits.TrailingZeros(uint(s.top.Buckets)))
+				purged[merkle.NodeIndex(d.version.hash, bucketBits, s.depth)] = struct{}{}
 			}
 		case d.chosen:
 			toCopy[d.from] = append(toCopy[d.from], d)
@@ -76,7 +81,8 @@ func (s *session) diffKey(lists []versionList, key string) (keyDiff, bool) {
 		if !ok || s.top.IsFlushed([]byte(key), v.epoch) {
 			continue
 		}
-		if d.from < 0 || (register.State{Accepted: v.ballot, Epoch: v.epoch}).IsNewerThan(d.version.epoch, d.version.ballot) {
+		state := register.State{Accepted: v.ballot, Epoch: v.epoch}
+		if d.from < 0 || state.IsNewerThan(d.version.epoch, d.version.ballot) {
 			d.version, d.from = v, w
 		}
 	}
@@ -132,7 +138,9 @@ func (s *session) copyInChunks(ctx context.Context, bySource [][]keyDiff) error 
 					defer s.copyWindow.Release(bytes)
 					err = s.copyRecords(ctx, from, chunk)
 				}
-				failed.CompareAndSwap(false, err != nil)
+				if err != nil {
+					failed.Store(true)
+				}
 				return err
 			})
 		}
@@ -175,6 +183,7 @@ func (s *session) copyRecords(ctx context.Context, from int, diffs []keyDiff) er
 	return nil
 }
 
+// installOnReplicas installs the fetched entries on the replicas that lack them.
 func (s *session) installOnReplicas(ctx context.Context, entries []entry, diffs []keyDiff) error {
 	byKey := make(map[string]*entry, len(entries))
 	for i := range entries {
@@ -236,7 +245,7 @@ func (s *session) fetchRemoteRecords(ctx context.Context, from unkai.NodeID, spa
 	if err != nil {
 		return nil, err
 	}
-	fetched := make([]entry, in.ListLen(17, maxKeys))
+	fetched := make([]entry, in.ListLen(minRecordRefLen, maxKeys)) // an entry is longer than its reference
 	for i := range fetched {
 		if fetched[i], err = readEntry(in, space, s.bucket); err != nil {
 			return nil, err
@@ -297,4 +306,5 @@ func (s *session) runRoundsOn(ctx context.Context, w int, keys [][]byte) error {
 	return nil
 }
 
+// maxReplicateKeys limits the keys of a MsgReplicate request, whose response waits for all their rounds.
 const maxReplicateKeys = 128

@@ -38,7 +38,7 @@ type Repairer struct {
 	ComparePairDigest func(ctx context.Context, to unkai.NodeID, digest uint64) (bool, error)
 
 	once       sync.Once
-	verified   []verification
+	verified   []verification // by bucket
 	stats      counters
 	requests   requestList
 	pairs      pairTable
@@ -66,7 +66,8 @@ const (
 func (r *Repairer) init() {
 	r.once.Do(func() {
 		r.verified = make([]verification, r.View().Buckets)
-		r.wake, r.copyWindow = wait.NewSignal(), semaphore.NewWeighted(maxCopyBytes)
+		r.wake = wait.NewSignal()
+		r.copyWindow = semaphore.NewWeighted(maxCopyBytes)
 	})
 }
 
@@ -92,10 +93,16 @@ func (r *Repairer) Run(ctx context.Context) {
 			r.runPass(ctx, false, catchingUp || requested)
 		}
 		r.finishRequests()
-		switch pending := r.requests.hasRunning(); {
-		case pending && wait.Sleep(ctx, requestPause) != nil, !pending && !r.waitForNextPass(ctx, time.Since(start), tick.C):
+		if r.requests.hasRunning() {
+			if wait.Sleep(ctx, requestPause) != nil {
+				return
+			}
+			continue
+		}
+		if !r.waitForNextPass(ctx, time.Since(start), tick.C) {
 			return
-		case !pending && r.requests.hasRunning():
+		}
+		if r.requests.hasRunning() {
 			lastFullPass = time.Now() // serve the new request before the next full pass
 		}
 	}

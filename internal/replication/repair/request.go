@@ -10,6 +10,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file tracks the repairs that an operator requests with "unkai repair". A request does no work
+// itself. It makes the passes run more often, and collects their results until each of its buckets is
+// equal on all replicas or has timed out.
+
 // Report is one node's progress in a requested repair. It covers the buckets that the node leads.
 type Report struct {
 	ID        uint64 `json:"id"`
@@ -46,26 +50,33 @@ const (
 	minRequestDuration = time.Second
 	// restoreTimeout is how long a repair waits for the next corrupt record to be restored.
 	restoreTimeout = minRenewalBackoff + 5*time.Second
-	maxRequests    = 4
-	maxReasons     = 16
+	// maxRequests limits the repairs that a node remembers, running or finished.
+	maxRequests = 4
+	// maxReasons limits Report.Unrepaired. The last group takes all further reasons.
+	maxReasons = 16
 	// thoroughAfterTries is the number of comparisons after which leaves that keep changing are
 	// repaired too.
 	thoroughAfterTries = 3
 )
 
+// reason is why a comparison has not verified its bucket.
 type reason int
 
 const (
 	reasonDiffers     reason = iota // it was repaired; the next comparison verifies it
 	reasonUnreachable               // a replica is down or lost
 	reasonWrongEpoch                // a replica did not respond for the bucket's epoch
-	reasonRebuilding
-	reasonFailed
+	reasonRebuilding                // a replica has not built its Merkle tree
+	reasonFailed                    // the session or an install failed
 )
 
 // reasonTimeout is how long each reason may persist before a bucket is reported as unrepaired.
 var reasonTimeout = [...]time.Duration{
-	reasonDiffers: time.Minute, reasonUnreachable: time.Second, reasonWrongEpoch: 10 * time.Second, reasonRebuilding: 10 * time.Minute, reasonFailed: 10 * time.Second,
+	reasonDiffers:     time.Minute,
+	reasonUnreachable: time.Second,
+	reasonWrongEpoch:  10 * time.Second,
+	reasonRebuilding:  10 * time.Minute,
+	reasonFailed:      10 * time.Second,
 }
 
 type repairRequest struct {
@@ -78,15 +89,15 @@ type repairRequest struct {
 }
 
 type bucketProgress struct {
-	pending bool
-	tries   int
+	pending bool // requested, and not yet reported as equal or unrepaired
+	tries   int  // comparisons so far
 	reason  reason
 	since   time.Time // when the current reason first applied
 }
 
 type requestList struct {
-	mu  sync.Mutex
-	all []*repairRequest
+	mu  sync.Mutex       // also guards the fields of the requests
+	all []*repairRequest // oldest first
 }
 
 // StartRepair requests an immediate repair of those of the buckets that this node leads; nil means
@@ -94,7 +105,9 @@ type requestList struct {
 func (r *Repairer) StartRepair(id uint64, buckets []unkai.Bucket) error {
 	r.init()
 	req := &repairRequest{
-		report: Report{ID: id, StartedAt: r.Now(), Running: true, Buckets: buckets}, startedAt: time.Now(), buckets: make([]bucketProgress, len(r.verified)),
+		report:    Report{ID: id, StartedAt: r.Now(), Running: true, Buckets: buckets},
+		startedAt: time.Now(),
+		buckets:   make([]bucketProgress, len(r.verified)),
 	}
 	for i := range req.buckets {
 		req.buckets[i].pending = buckets == nil
@@ -132,7 +145,10 @@ func (r *Repairer) Report(id uint64) (Report, bool) {
 	for _, req := range slices.Backward(s.all) {
 		if id == 0 || req.report.ID == id {
 			report := req.report
-			report.Equal, report.Busy, report.Differed, report.Unrepaired = slices.Clone(report.Equal), slices.Clone(report.Busy), slices.Clone(report.Differed), slices.Clone(report.Unrepaired)
+			report.Equal = slices.Clone(report.Equal)
+			report.Busy = slices.Clone(report.Busy)
+			report.Differed = slices.Clone(report.Differed)
+			report.Unrepaired = slices.Clone(report.Unrepaired)
 			for i := range report.Unrepaired {
 				report.Unrepaired[i].Buckets = slices.Clone(report.Unrepaired[i].Buckets)
 			}
@@ -155,7 +171,8 @@ func (s *requestList) isRequested(b unkai.Bucket) (requested, thorough bool) {
 	defer s.mu.Unlock()
 	for _, req := range s.all {
 		if progress := &req.buckets[b]; req.report.Running && progress.pending {
-			requested, thorough = true, thorough || progress.tries >= thoroughAfterTries
+			requested = true
+			thorough = thorough || progress.tries >= thoroughAfterTries
 		}
 	}
 	return requested, thorough
@@ -173,11 +190,15 @@ func (s *requestList) recordComparison(c *comparison, equal bool) {
 			continue
 		}
 		report := &req.report
-		report.Sent, report.Rounds, report.Failed, report.Bytes = report.Sent+c.sent, report.Rounds+c.rounds, report.Failed+c.failed, report.Bytes+c.bytes
+		report.Sent += c.sent
+		report.Rounds += c.rounds
+		report.Failed += c.failed
+		report.Bytes += c.bytes
 		if c.rootsDiffer {
 			report.Differed.Add(c.bucket)
 		}
-		if progress.tries++; progress.tries == 1 || cause != progress.reason {
+		progress.tries++
+		if progress.tries == 1 || cause != progress.reason {
 			progress.reason, progress.since = cause, now
 		}
 		switch busy := c.complete && c.onlyBusy; {

@@ -26,12 +26,12 @@ type Restorer struct {
 	RenewEpochs func(ctx context.Context, r []topology.EpochRenewal) error
 	Log         *slog.Logger
 
-	nextRenewal time.Time // the earliest time to request a new epoch
-	pause       time.Duration
-	restored    int64 // Replica.RestoredCount at the last renewal
-	cursor      int   // index of the next corrupt key to restore
-	migrations  map[unkai.Bucket]observedMigration
-	warned      bool
+	nextRenewal time.Time                          // the earliest time to request a new epoch
+	pause       time.Duration                      // the current backoff between renewals
+	restored    int64                              // Replica.RestoredCount at the last renewal
+	cursor      int                                // index of the next corrupt key to restore
+	migrations  map[unkai.Bucket]observedMigration // as of the last step
+	warned      bool                               // the error about too many corrupt records has been logged
 }
 
 const (
@@ -48,7 +48,8 @@ const (
 	// renewal would roll it back, and its completion starts a new epoch anyway. The wait is limited
 	// because the other replicas may be corrupt too.
 	migrationTimeout = time.Minute
-	maxRestoreTime   = time.Second
+	// maxRestoreTime limits the rounds of one step. The next step continues at the cursor.
+	maxRestoreTime = time.Second
 )
 
 // observedMigration is the migration of a bucket that has a corrupt record.
@@ -68,7 +69,10 @@ func (r *Restorer) Run(ctx context.Context) {
 func (r *Restorer) Step(ctx context.Context) {
 	corrupt := r.Replica.Corrupt.Keys()
 	if len(corrupt) == 0 {
-		r.nextRenewal, r.pause, r.cursor, r.migrations = time.Time{}, 0, 0, nil
+		r.nextRenewal = time.Time{}
+		r.pause = 0
+		r.cursor = 0
+		r.migrations = nil
 		return
 	}
 	if r.Replica.Corrupt.IsFull() && !r.warned {
@@ -122,7 +126,8 @@ func (r *Restorer) renewEpochsIfDue(ctx context.Context, renewals []topology.Epo
 	r.pause = min(max(2*r.pause, minRenewalBackoff), maxRenewalBackoff)
 	r.nextRenewal = now.Add(r.pause)
 	if err := r.RenewEpochs(ctx, renewals); err != nil && ctx.Err() == nil {
-		r.pause, r.nextRenewal = 0, now.Add(minRenewalBackoff) // an outage must not delay the restore after it
+		r.pause = 0 // an outage must not delay the restore after it
+		r.nextRenewal = now.Add(minRenewalBackoff)
 		r.Log.Warn("cannot restore corrupt records until the managers renew their buckets' epoch; retrying", "buckets", len(renewals), "err", err,
 			"hint", "if this repeats, run 'unkai status' to check that a majority of the managers is reachable")
 	}

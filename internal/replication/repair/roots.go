@@ -9,6 +9,7 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// rootInfo describes another replica's Merkle tree of a bucket. It is one entry of a MsgRoots response.
 type rootInfo struct {
 	status  bucketrpc.Status
 	depth   int
@@ -19,7 +20,7 @@ type rootInfo struct {
 // compareRoots fetches the roots of the buckets from their other replicas and updates the
 // comparisons.
 func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
-	shared := map[unkai.NodeID][]int{}
+	shared := map[unkai.NodeID][]int{} // by replica, the indexes of its comparisons
 	var order []unkai.NodeID
 	for i := range comparisons {
 		for _, id := range comparisons[i].route.CurrentReplicas() {
@@ -54,7 +55,8 @@ func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 			}
 			root := responses[n][k]
 			c.peers = append(c.peers, id)
-			c.depth, c.maxRecords = min(c.depth, root.depth), max(c.maxRecords, root.records)
+			c.depth = min(c.depth, root.depth)
+			c.maxRecords = max(c.maxRecords, root.records)
 			c.rootsDiffer = c.rootsDiffer || root.digest != c.local.Root
 		}
 	}
@@ -65,7 +67,10 @@ func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison) {
 	var repaired []comparison
 	for i := range comparisons {
-		if c := &comparisons[i]; c.rootsDiffer && !c.provedEqual && c.complete && c.err == nil && c.failed == 0 {
+		c := &comparisons[i]
+		differed := c.rootsDiffer && !c.provedEqual
+		succeeded := c.complete && c.err == nil && c.failed == 0
+		if differed && succeeded {
 			again := r.newComparison(c.bucket, c.route)
 			again.follower = c.follower
 			repaired = append(repaired, again)
@@ -80,13 +85,12 @@ func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison)
 }
 
 func (r *Repairer) fetchRoots(ctx context.Context, id unkai.NodeID, comparisons []comparison, indexes []int) []rootInfo {
-	const entryLen = 1 + 1 + 8 + 4
-	in := bucketrpc.CallBuckets(ctx, r.Client, id, bucketrpc.MsgRoots, entryLen, indexes, func(i int) (unkai.Bucket, unkai.Epoch) {
+	in := bucketrpc.CallBuckets(ctx, r.Client, id, bucketrpc.MsgRoots, rootLen, indexes, func(i int) (unkai.Bucket, unkai.Epoch) {
 		return comparisons[i].bucket, comparisons[i].route.Epoch
 	})
-	out := make([]rootInfo, in.Len()/entryLen)
+	out := make([]rootInfo, in.Len()/rootLen)
 	for i := range out {
-		out[i] = rootInfo{bucketrpc.Status(in.U8()), int(in.U8()), in.U64(), int64(in.U32())}
+		out[i] = rootInfo{status: bucketrpc.Status(in.U8()), depth: int(in.U8()), digest: in.U64(), records: int64(in.U32())}
 	}
 	return out
 }

@@ -26,7 +26,7 @@ type passSchedule struct {
 	timestamp uint64
 	reachable []unkai.NodeID
 
-	skippedTicks int
+	skippedTicks int         // since the last full pass
 	urgentPasses int         // the passes that remain after an event
 	unfinished   atomic.Bool // a pass repaired something, or could not compare a bucket yet
 }
@@ -37,11 +37,16 @@ func (r *Repairer) advanceSchedule(top *topology.View) (due, catchingUp bool) {
 	s, timestamp := &r.schedule, r.currentTimestamp()
 	reachable := slices.DeleteFunc(r.listPeers(top), func(id unkai.NodeID) bool { return !r.Reachable(id) })
 	if top.Epoch != s.epoch || timestamp != s.timestamp || !slices.Equal(reachable, s.reachable) {
-		s.epoch, s.timestamp, s.reachable, s.urgentPasses = top.Epoch, timestamp, reachable, passesAfterEvent
+		s.epoch = top.Epoch
+		s.timestamp = timestamp
+		s.reachable = reachable
+		s.urgentPasses = passesAfterEvent
 	}
 	catchingUp = s.unfinished.Swap(false) || s.urgentPasses > 0
 	s.urgentPasses = max(0, s.urgentPasses-1)
-	if s.skippedTicks++; !catchingUp && s.skippedTicks*requestsPerTick < len(reachable) && s.skippedTicks < maxTicksPerPass {
+	s.skippedTicks++
+	isEarly := s.skippedTicks*requestsPerTick < len(reachable) && s.skippedTicks < maxTicksPerPass
+	if isEarly && !catchingUp {
 		return false, false
 	}
 	s.skippedTicks = 0
@@ -51,7 +56,9 @@ func (r *Repairer) advanceSchedule(top *topology.View) (due, catchingUp bool) {
 // recordComparison makes the next tick run a pass if a bucket needs more work. An unreachable
 // replica does not count, because its return is an event.
 func (s *passSchedule) recordComparison(c *comparison) {
-	if c.sent+c.rounds+c.failed > 0 || c.err != nil || !c.complete && c.skipReason != reasonUnreachable {
+	foundWork := c.sent+c.rounds+c.failed > 0
+	missedReachableReplica := !c.complete && c.skipReason != reasonUnreachable
+	if foundWork || c.err != nil || missedReachableReplica {
 		s.unfinished.Store(true)
 	}
 }

@@ -33,7 +33,9 @@ const (
 	targetListBytes = maxListBytes / 4
 )
 
-// session repairs one bucket whose root digests differ.
+// session repairs one bucket whose root digests differ. It descends the replicas' Merkle trees to the
+// leaves that differ, and repairs the records below them. A busy leaf is one that clients are writing
+// to. The variable w is an index in replicas.
 type session struct {
 	*Repairer
 	*comparison
@@ -49,7 +51,10 @@ type session struct {
 func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comparison) (bool, error) {
 	s := &session{Repairer: r, comparison: c, top: top, replicas: slices.Concat([]unkai.NodeID{r.Self}, c.peers)}
 	defer func() {
-		c.sent, c.rounds, c.failed, c.bytes = s.totals.sent.Load(), s.totals.rounds.Load(), s.totals.failed.Load(), s.totals.bytes.Load()
+		c.sent = s.totals.sent.Load()
+		c.rounds = s.totals.rounds.Load()
+		c.failed = s.totals.failed.Load()
+		c.bytes = s.totals.bytes.Load()
 	}()
 	leaves, first, err := s.findDifferingLeaves(ctx)
 	if err != nil || len(leaves) == 0 {
@@ -63,9 +68,10 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comp
 		return false, err
 	}
 	skipBusy := s.isRecentlyVerified() && !s.thorough
-	allEqual, onlyBusy := true, s.thorough
+	allEqual := true
+	onlyBusy := s.thorough
 	var todo []uint32
-	busy := false
+	skippedBusy := false
 	// A leaf is stable if no replica's digest changed between the two comparisons.
 	for i, leaf := range leaves {
 		same, stable := true, true
@@ -76,12 +82,13 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comp
 		if same {
 			continue
 		}
-		allEqual, onlyBusy = false, onlyBusy && !stable
+		allEqual = false
+		onlyBusy = onlyBusy && !stable
 		if stable || !skipBusy {
 			todo = append(todo, leaf) // repairLeaves counts its keys
 		} else {
 			s.differingKeys++
-			busy = true
+			skippedBusy = true
 		}
 	}
 	bytesPerLeaf := max(1, c.maxRecords>>c.depth) * approxVersionLen
@@ -95,7 +102,8 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comp
 	c.onlyBusy = onlyBusy && s.totals.failed.Load() == 0
 	// A tombstone that only some replicas have purged is not a difference.
 	hasRealDiff := slices.ContainsFunc(todo, func(leaf uint32) bool { _, ok := purged[leaf]; return !ok })
-	return allEqual || !busy && !hasRealDiff && s.differingKeys == keysBefore, nil
+	onlyPurgesDiffer := !skippedBusy && !hasRealDiff && s.differingKeys == keysBefore
+	return allEqual || onlyPurgesDiffer, nil
 }
 
 // isRecentlyVerified reports whether the bucket was verified, or first compared, within
@@ -123,7 +131,8 @@ func (s *session) findDifferingLeaves(ctx context.Context) (nodes []uint32, dige
 		if digests, err = s.fetchDigests(ctx, childLevel, children); err != nil {
 			return nil, nil, err
 		}
-		nodes, level = s.keepDiffering(children, digests), childLevel
+		nodes = s.keepDiffering(children, digests)
+		level = childLevel
 	}
 	return nodes, digests, nil
 }
@@ -131,7 +140,7 @@ func (s *session) findDifferingLeaves(ctx context.Context) (nodes []uint32, dige
 // keepDiffering filters nodes and digests in place, keeping the tree nodes on which replicas
 // disagree.
 func (s *session) keepDiffering(nodes []uint32, digests [][]uint64) []uint32 {
-	kept := 0
+	count := 0
 	for i, n := range nodes {
 		same := true
 		for w := range s.replicas {
@@ -140,16 +149,16 @@ func (s *session) keepDiffering(nodes []uint32, digests [][]uint64) []uint32 {
 		if same {
 			continue
 		}
-		nodes[kept] = n
+		nodes[count] = n
 		for w := range s.replicas {
-			digests[w][kept] = digests[w][i]
+			digests[w][count] = digests[w][i]
 		}
-		kept++
+		count++
 	}
 	for w := range s.replicas {
-		digests[w] = digests[w][:kept]
+		digests[w] = digests[w][:count]
 	}
-	return nodes[:kept]
+	return nodes[:count]
 }
 
 func (s *session) fetchDigests(ctx context.Context, level int, nodes []uint32) ([][]uint64, error) {
@@ -190,8 +199,9 @@ func (s *session) newRequest(kind bucketrpc.Kind) []byte {
 func (s *session) forEachReplica(ctx context.Context, call func(w int) error) error {
 	errs := bucketrpc.CallReplicas(s.replicas, quorum.FirstN(len(s.replicas)), func(w int, _ unkai.NodeID) error { return call(w) })
 	bytes := int(s.unthrottledBytes.Swap(0))
-	err := errors.Join(s.SelectThrottle(true).Wait(ctx, bytes), s.limiter.Wait(ctx, bytes, s.rateLimit))
-	return errors.Join(append(errs, err)...)
+	throttleErr := s.SelectThrottle(true).Wait(ctx, bytes)
+	limiterErr := s.limiter.Wait(ctx, bytes, s.rateLimit)
+	return errors.Join(append(errs, errors.Join(throttleErr, limiterErr))...)
 }
 
 func (s *session) rateLimit() (int64, error) {
@@ -202,9 +212,10 @@ func (s *session) rateLimit() (int64, error) {
 	return limit, nil
 }
 
+// versionList is one replica's response to MsgListVersions.
 type versionList struct {
 	minBallot unkai.Ballot
-	versions  map[string]version
+	versions  map[string]version // by key
 }
 
 // fetchVersions returns each replica's durable record versions below some leaves.
@@ -225,7 +236,7 @@ func (s *session) fetchVersions(ctx context.Context, leaves []uint32) ([]version
 			return err
 		}
 		out[w].minBallot = unkai.Ballot(in.U64())
-		for range in.ListLen(22, maxListBytes) {
+		for range in.ListLen(minVersionLen, maxListBytes) {
 			v, key := readVersion(in)
 			out[w].versions[string(key)] = v
 		}

@@ -10,9 +10,9 @@ import (
 
 // verification records when a bucket was last found equal on all its current replicas.
 type verification struct {
-	mu              sync.Mutex
-	verifiedAt      int64
-	firstComparedAt int64 // since this node became the bucket's leader
+	mu              sync.Mutex // guards the fields below
+	verifiedAt      int64      // Unix milliseconds; 0 if never
+	firstComparedAt int64      // since this node became the bucket's leader
 	// differingKeys is the count from the last comparison.
 	differingKeys int64
 }

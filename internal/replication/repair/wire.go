@@ -43,10 +43,19 @@ const (
 
 // Message size limits. A response may exceed them by one record.
 const (
-	maxListBytes   = 4 << 20 // of a MsgListVersions response
-	maxRecordBytes = 1 << 20 // of the records in a message
-	maxKeys        = 512     // keys in a request
-	maxNodes       = 64 << 10
+	maxListBytes   = 4 << 20  // of a MsgListVersions response
+	maxRecordBytes = 1 << 20  // of the records in a message
+	maxKeys        = 512      // keys in a request
+	maxNodes       = 64 << 10 // tree nodes in a request
+)
+
+// The minimum encoded lengths of list elements. A decoder checks a list's length against them before
+// it allocates.
+const (
+	minRecordRefLen = 8 + 8 + 1
+	minTombstoneLen = 8 + 8 + 4 + 1
+	minVersionLen   = 8 + 8 + 4 + 1 + 1
+	minEntryLen     = 8 + 1 + 4 + 1 + 4
 )
 
 // version describes a replica's record of a key without its value.
@@ -87,7 +96,9 @@ func appendEntry(b []byte, e *entry) []byte {
 }
 
 func readVersion(in *wire.Reader) (v version, key []byte) {
-	v.hash, v.ballot, v.epoch = in.U64(), unkai.Ballot(in.U64()), unkai.Epoch(in.U32())
+	v.hash = in.U64()
+	v.ballot = unkai.Ballot(in.U64())
+	v.epoch = unkai.Epoch(in.U32())
 	v.tombstone = in.U8()&flagTombstone != 0
 	return v, in.Key()
 }
@@ -100,7 +111,10 @@ func readEntry(in *wire.Reader, space ring.Space, b unkai.Bucket) (e entry, err 
 	e.accessed = in.U32()
 	e.key = in.Key()
 	raw := in.Next(int(in.U32()))
-	if in.Failed() || len(e.key) == 0 || len(e.key) > unkai.MaxKeyLen || e.hash != space.Hash(e.key) || space.Bucket(e.hash) != b {
+	if in.Failed() || len(e.key) == 0 || len(e.key) > unkai.MaxKeyLen {
+		return e, wire.ErrMalformed
+	}
+	if e.hash != space.Hash(e.key) || space.Bucket(e.hash) != b {
 		return e, wire.ErrMalformed
 	}
 	if e.record, err = store.DecodeRecord(e.key, raw); err == nil {
