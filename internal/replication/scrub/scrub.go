@@ -31,7 +31,7 @@ type Scrubber struct {
 	Retries *retries.Tracker
 
 	counters       replica.VerifyCounters
-	passes, bucket atomic.Int64
+	passes, bucket atomic.Int64 // See Stats
 }
 
 // PositionFile is a small file that is replaced atomically.
@@ -91,7 +91,8 @@ func (s *Scrubber) Run(ctx context.Context) {
 		if err != nil {
 			s.OnError(unkai.Bucket(b), err)
 		}
-		if b = (b + 1) % buckets; b == 0 {
+		b = (b + 1) % buckets
+		if b == 0 {
 			s.passes.Add(1)
 		}
 		s.bucket.Store(int64(b))
