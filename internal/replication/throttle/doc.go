@@ -15,6 +15,14 @@
 // The rate has a lower bound, so a copy always makes progress. A RateLimiter enforces the rate in
 // arrival order. Other packages also use RateLimiter directly for limits that an operator sets.
 //
+// # Terms
+//
+//   - A batch is a group of client operations that a node runs together.
+//   - A sample holds the measurements of one interval.
+//   - The baseline is the clients' median p99 latency while nothing is copied.
+//   - A receiver is a node to which this node copies records.
+//   - A rebuild is a copy that restores a missing replica. Any other copy is ordinary.
+//
 // # Goroutines and locks
 //
 // Only the goroutine in Pacer.Run adjusts the rate. Any goroutine may call the other methods.

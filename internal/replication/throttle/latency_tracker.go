@@ -44,27 +44,40 @@ func (t *latencyTracker) addSample(s *sample, k latency.BatchKind, rate float64,
 		t.pending[i] += n
 		t.recent[i] = t.recent[i]*decay + float64(n)
 	}
+	t.pendingFor += s.duration
 	t.baselineAge += s.duration
 	if s.batchCount() == 0 && !s.hasInFlight && s.duration >= maxInterval { // the clients have left
 		t.ratio, t.currentRatio = 0, 0
 	}
 	tooFew := t.pending.Count() < minLoadBatches
-	if t.pendingFor += s.duration; tooFew && t.pendingFor < decayWindow {
+	if tooFew && t.pendingFor < decayWindow {
 		return 0
 	}
 	latest := t.pending.P99()
-	t.pending, t.pendingFor, t.ratio, t.currentRatio = latency.Distribution{}, 0, 0, 0
+	t.pending = latency.Distribution{}
+	t.pendingFor = 0
+	t.ratio, t.currentRatio = 0, 0
 	// A node that had no clients before the copy takes its baseline from the start of the copy.
 	noBaseline := len(t.baseline) < minSamples
-	if !tooFew && (!s.copying || noBaseline && rate > 0 || !s.migrating && rate == minRate && t.baselineAge >= baselineRefreshInterval) {
-		t.baseline, t.baselineAge = append(t.baseline[max(0, len(t.baseline)+1-maxSamples):], latest), 0
+	startsBaseline := noBaseline && rate > 0
+	refreshesBaseline := !s.migrating && rate == minRate && t.baselineAge >= baselineRefreshInterval
+	if !tooFew && (!s.copying || startsBaseline || refreshesBaseline) {
+		t.addToBaseline(latest)
 	}
 	if tooFew || noBaseline || !s.copying {
 		return 0
 	}
 	// Use the median, so that a burst before the copy does not raise the baseline.
-	baseline := float64(slack + max(minBaseline, slices.Sorted(slices.Values(t.baseline))[len(t.baseline)/2]))
+	median := slices.Sorted(slices.Values(t.baseline))[len(t.baseline)/2]
+	baseline := float64(slack + max(minBaseline, median))
 	t.ratio = float64(latency.P99(t.recent[:])) / baseline
 	t.currentRatio = min(t.ratio, float64(latest)/baseline)
 	return t.currentRatio
+}
+
+// addToBaseline adds the p99 of a sample, and drops the oldest one beyond maxSamples.
+func (t *latencyTracker) addToBaseline(p99 time.Duration) {
+	excess := max(0, len(t.baseline)+1-maxSamples)
+	t.baseline = append(t.baseline[excess:], p99)
+	t.baselineAge = 0
 }

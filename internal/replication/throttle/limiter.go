@@ -16,7 +16,7 @@ type AdaptiveLimiter struct {
 	queue           RateLimiter // enforces controller.rate; its lock is acquired after mu
 	sawSlowReceiver atomic.Bool // since the last sample
 
-	mu          sync.Mutex
+	mu          sync.Mutex // guards the fields below
 	controller  rateController
 	throughput  float64 // bytes per second, averaged over one second
 	released    float64 // the queue's total at the last sample
@@ -51,7 +51,8 @@ func (l *AdaptiveLimiter) measureThroughput(d time.Duration) (latest, average fl
 	defer l.mu.Unlock()
 	_, released := l.queue.advance(int64(l.controller.rate), 0)
 	latest = (released - l.released) / d.Seconds()
-	l.released, l.copiedBytes = released, max(l.copiedBytes, released)
+	l.released = released
+	l.copiedBytes = max(l.copiedBytes, released)
 	l.throughput += (latest - l.throughput) * min(1, d.Seconds())
 	return latest, l.throughput
 }
@@ -75,7 +76,14 @@ func (l *AdaptiveLimiter) state() limiterState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := &l.controller
-	return limiterState{c.rate, l.throughput, l.copiedBytes, c.latencyRatio(), c.reportedRatio(), c.hasSlowReceiver()}
+	return limiterState{
+		rate:          c.rate,
+		throughput:    l.throughput,
+		copiedBytes:   l.copiedBytes,
+		latencyRatio:  c.latencyRatio(),
+		reportedRatio: c.reportedRatio(),
+		slowReceiver:  c.hasSlowReceiver(),
+	}
 }
 
 // isActive reports whether the throughput is high enough for the limit to have an effect.

@@ -34,14 +34,15 @@ type Pacer struct {
 	sawClientRead atomic.Bool // since the last sample
 
 	clientMu     sync.Mutex
-	lastClientAt time.Time
+	lastClientAt time.Time // guarded by clientMu
 }
 
 const (
 	// A sample lasts maxInterval. During a copy it ends once it has enough batches for a p99.
-	minP99Batches        = 200
-	minInterval          = 100 * time.Millisecond
-	maxInterval          = time.Second
+	minP99Batches = 200
+	minInterval   = 100 * time.Millisecond
+	maxInterval   = time.Second
+	// receiverPollInterval is the minimum time between two calls of PollReceivers.
 	receiverPollInterval = 500 * time.Millisecond
 	// backgroundRate is the bytes per second that count as normal load, such as short key listings.
 	backgroundRate = 2 * slowRate
@@ -76,12 +77,16 @@ func (p *Pacer) CopiedBytes() int64 {
 // State returns the current state. It describes the limit of the class that copies more.
 func (p *Pacer) State() State {
 	ordinary, rebuild := p.state(), p.Rebuild.state()
-	s, busier := State{Throughput: int64(ordinary.throughput + rebuild.throughput)}, &ordinary
+	s := State{Throughput: int64(ordinary.throughput + rebuild.throughput)}
+	busier := &ordinary
 	if rebuild.throughput > ordinary.throughput {
 		busier = &rebuild
 	}
 	if busier.isActive() {
-		s.RateLimit, s.LatencyRatio, s.SlowReceiver, s.Rebuilding = int64(busier.rate), ordinary.latencyRatio, busier.slowReceiver, busier == &rebuild
+		s.RateLimit = int64(busier.rate)
+		s.LatencyRatio = ordinary.latencyRatio
+		s.SlowReceiver = busier.slowReceiver
+		s.Rebuilding = busier == &rebuild
 	}
 	return s
 }
@@ -119,7 +124,8 @@ func (p *Pacer) Run(ctx context.Context) {
 		if wait.Sleep(ctx, interval) != nil {
 			return
 		}
-		now, totals := time.Now(), [latencyKinds]latency.Distribution{
+		now := time.Now()
+		totals := [latencyKinds]latency.Distribution{
 			latency.Reads:  p.Latencies.Snapshot(latency.Reads),
 			latency.Writes: p.Latencies.Snapshot(latency.Writes),
 			gatewayReads:   p.GatewayReads.Snapshot(latency.Reads),
@@ -135,11 +141,14 @@ func (p *Pacer) Run(ctx context.Context) {
 		s.migrating = p.Migrating()
 		s.isOverloaded = p.Gate.IsOverloaded()
 		throughput := p.applySample(&s, receivers)
-		receivers, interval = Ratios{}, minInterval
+		receivers = Ratios{}
+		interval = minInterval
 		if s.migrating && p.PollReceivers != nil && now.Sub(lastPoll) >= receiverPollInterval {
-			lastPoll, receivers = now, p.PollReceivers(ctx) // the call's time and result belong to the next sample
+			lastPoll = now
+			receivers = p.PollReceivers(ctx) // the call's time and result belong to the next sample
 		}
-		if !s.copying || s.batchCount() == 0 && throughput == 0 {
+		isIdle := s.batchCount() == 0 && throughput == 0
+		if !s.copying || isIdle {
 			interval = maxInterval // an idle node should rarely wake up
 		}
 	}
@@ -158,7 +167,9 @@ func (p *Pacer) applySample(s *sample, receivers Ratios) float64 {
 	s.throughput, s.receiverRatio = rebuild, receivers.Rebuild
 	p.Rebuild.adjustRate(s)
 	s.throughput, s.receiverRatio = ordinary, receivers.Ordinary
-	if hasClients := p.adjustRate(s); p.sawClientRead.Swap(false) || hasClients {
+	hasClients := p.adjustRate(s)
+	sawClientRead := p.sawClientRead.Swap(false)
+	if hasClients || sawClientRead {
 		p.clientMu.Lock()
 		p.lastClientAt = time.Now()
 		p.clientMu.Unlock()

@@ -18,7 +18,8 @@ const (
 	minRate          = 2 << 20
 	slowRate         = 256 << 10
 	slowRateDuration = 5 * time.Minute
-	startRate        = 4 << 20
+	// startRate is where slow start begins when a copy meets clients.
+	startRate = 4 << 20
 	// receiverReportTTL is how long a receiver's latency ratio or slow response stays in effect.
 	receiverReportTTL = 3 * time.Second
 	// minLoadBatches is the number of client batches that a sample needs to count as load.
@@ -34,6 +35,8 @@ const (
 	latencyKinds = gatewayReads + 1
 )
 
+// sample holds the measurements of one interval. A latency ratio is the clients' p99 latency divided by
+// its baseline from before the copy.
 type sample struct {
 	duration      time.Duration
 	batches       [latencyKinds]latency.Distribution // latencies of completed client batches
@@ -65,9 +68,9 @@ type rateController struct {
 	// Each kind is tracked separately, because many fast reads would hide a few slow writes.
 	trackers      [latencyKinds]latencyTracker
 	localRatio    float64 // the highest of the trackers' ratios; 0 if unknown
-	receiverRatio float64
+	receiverRatio float64 // the last ratio that receivers reported; 0 if none or too old
 
-	receiverRatioAge time.Duration
+	receiverRatioAge time.Duration // time since receiverRatio was set
 	slowRemaining    time.Duration // the rest of slowRateDuration
 }
 
@@ -76,8 +79,10 @@ type rateController struct {
 // clients or a slow receiver, the rate is unlimited.
 func (c *rateController) adjustRate(s *sample) {
 	c.slowRemaining = max(0, c.slowRemaining-s.duration)
-	if c.receiverRatioAge += s.duration; s.receiverRatio > 0 || c.receiverRatioAge > receiverReportTTL {
-		c.receiverRatio, c.receiverRatioAge = s.receiverRatio, 0
+	c.receiverRatioAge += s.duration
+	if s.receiverRatio > 0 || c.receiverRatioAge > receiverReportTTL {
+		c.receiverRatio = s.receiverRatio
+		c.receiverRatioAge = 0
 	}
 	currentRatio := max(c.trackLatency(s), s.receiverRatio)
 	switch {
@@ -96,7 +101,7 @@ func (c *rateController) adjustRate(s *sample) {
 		c.decreaseRate(s.throughput, min(max(decreaseAbove/currentRatio, 0.5), 0.85))
 	case currentRatio == 0 || c.latencyRatio() >= increaseBelow || c.hasSlowReceiver(): // keep the rate
 	case s.throughput < c.rate/2: // something else limits the copy; keep the rate
-	case c.step == 0:
+	case c.step == 0: // slow start
 		c.rate *= 1.5
 	default:
 		// The step depends on the rate after the last decrease. If it did not grow, a stall that
@@ -108,7 +113,8 @@ func (c *rateController) adjustRate(s *sample) {
 
 // trackLatency feeds a sample to the trackers and returns the highest of their results.
 func (c *rateController) trackLatency(s *sample) (currentRatio float64) {
-	c.hasClients = s.batchCount() >= minLoadBatches || c.hasClients && s.hasInFlight // stalled clients count too
+	clientsAreWaiting := c.hasClients && s.hasInFlight
+	c.hasClients = s.batchCount() >= minLoadBatches || clientsAreWaiting
 	c.localRatio = 0
 	for k := range latencyKinds {
 		currentRatio = max(currentRatio, c.trackers[k].addSample(s, k, c.rate, c.slack))

@@ -13,6 +13,7 @@ import (
 // ReportMethod returns a node's Report. The request is an empty report.
 const ReportMethod rpc.Method[Report, *Report] = "pace"
 
+// reportTimeout limits the wait for reports. Pacer.Run takes no sample while it waits.
 const reportTimeout = 500 * time.Millisecond
 
 // Report is the wire form of a node's copy rate limit and its cause.
