@@ -40,7 +40,11 @@ func (bt *batcher) addRecord(receivers quorum.Mask, e *store.Entry) (full bool) 
 			if bt.requests[i] == nil {
 				bt.requests[i] = (*bufferPool.Get().(*[]byte))[:0]
 			}
-			bt.requests[i] = wire.AppendU32(append(append(bt.requests[i], bucketrpc.NewRequest(bucketrpc.MsgTransfer, bt.bucket, bt.route.Epoch)...), noDigests), 0)
+			// sendMessage fills in the level of the digests and the number of records.
+			header := bucketrpc.NewRequest(bucketrpc.MsgTransfer, bt.bucket, bt.route.Epoch)
+			bt.requests[i] = append(bt.requests[i], header...)
+			bt.requests[i] = append(bt.requests[i], noDigests)
+			bt.requests[i] = wire.AppendU32(bt.requests[i], 0)
 		}
 		bt.requests[i] = appendRecord(bt.requests[i], e)
 		bt.counts[i]++
@@ -58,7 +62,8 @@ func (bt *batcher) sendBatch(ctx context.Context, isLast bool) error {
 	size := 0
 	for i := range bt.requests {
 		if bt.counts[i] > 0 {
-			receivers, size = receivers.With(i), size+len(bt.requests[i])
+			receivers = receivers.With(i)
+			size += len(bt.requests[i])
 		}
 	}
 	if size == 0 {

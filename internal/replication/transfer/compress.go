@@ -4,11 +4,11 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync/atomic"
-	"unkai/internal/replication/bucketrpc"
 
 	"github.com/klauspost/compress/s2"
 
 	"unkai"
+	"unkai/internal/replication/bucketrpc"
 )
 
 // compressor compresses transfer requests for as long as that saves enough space. The zero value is
@@ -18,6 +18,7 @@ type compressor struct {
 }
 
 const (
+	// A message shorter than minCompressLen is sent as it is, and does not count as incompressible.
 	minCompressLen = 1 << 10
 	// Compression must save 1/minSavingsDivisor of a message, because on a fast network the CPU is
 	// the bottleneck.

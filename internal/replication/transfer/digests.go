@@ -22,8 +22,8 @@ const maxLevel = 16
 // replicaDigests holds one level of the Merkle tree of each member of a migrating bucket. The
 // digests cover only durable data.
 type replicaDigests struct {
-	self    int
-	level   int
+	self    int        // this node's index among the members
+	level   int        // of the tree; 0 is the root
 	digests [][]uint64 // by member; nil if it is unreachable or returned none
 	// levels holds each member's level until all digests are folded to the same one.
 	levels []int
@@ -152,13 +152,15 @@ const (
 func (m *Migrator) ensureTree(ctx context.Context, b unkai.Bucket, level int) (replica.TreeInfo, error) {
 	for {
 		tree := m.Replica.Trees.TreeInfo(b)
-		if tree.Built && (tree.Depth >= level || tree.Records > 8<<level && !tree.Shallow) {
+		isTooCostlyToDeepen := tree.Records > 8<<level && !tree.Shallow
+		if tree.Built && (tree.Depth >= level || isTooCostlyToDeepen) {
 			return tree, nil
 		}
 		if err := m.Replica.Trees.RebuildTreeToDepth(ctx, b, level); err != nil {
 			return tree, err
 		}
-		if tree = m.Replica.Trees.TreeInfo(b); tree.Built {
+		tree = m.Replica.Trees.TreeInfo(b)
+		if tree.Built {
 			return tree, nil
 		}
 		if wait.Sleep(ctx, rebuildPollInterval) != nil { // another goroutine is rebuilding the tree

@@ -7,6 +7,10 @@
 // the first live one, or one in the receiver's zone if zones are far apart. The others wait for it
 // and then usually only have to compare root digests.
 //
+// The current replicas serve a bucket's reads. The joining set is the replica set to which it migrates,
+// and the new replicas are its members that are not current replicas. A record is chosen if a write
+// quorum has accepted it. In this package, a node of a Merkle tree is called a tree node.
+//
 // A transfer has these steps:
 //
 //  1. Fetch one level of the Merkle tree from the current and joining replicas.

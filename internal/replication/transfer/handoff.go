@@ -21,8 +21,11 @@ import (
 // tree node matches that of a reachable replica are skipped.
 func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
 	tree, err := m.ensureTree(ctx, b, 0)
-	if err != nil || tree.Records == 0 && m.Replica.StoreStats().Corrupt == 0 {
+	if err != nil {
 		return err
+	}
+	if tree.Records == 0 && m.Replica.StoreStats().Corrupt == 0 { // the tree omits corrupt records
+		return nil
 	}
 	reachable := slices.IndexFunc(route.CurrentReplicas(), func(id unkai.NodeID) bool { return id != 0 && m.isUp(id) })
 	if reachable < 0 {
@@ -60,7 +63,8 @@ func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *top
 		hasLoss = true
 		err = m.scanAroundCorruption(b, storeHint)
 	}
-	if err = errors.Join(err, hintErr); err == nil && hasLoss && m.RecordHintLoss != nil {
+	err = errors.Join(err, hintErr)
+	if err == nil && hasLoss && m.RecordHintLoss != nil {
 		err = m.RecordHintLoss(fmt.Sprintf("bucket %d had corrupt records when it moved to other nodes", b))
 	}
 	if err != nil {
@@ -71,7 +75,7 @@ func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *top
 
 // scanAroundCorruption scans a bucket in small ranges, because an unreadable block ends a scan.
 func (m *Migrator) scanAroundCorruption(b unkai.Bucket, yield func(e *store.Entry, corrupt bool) bool) (err error) {
-	const level = 8
+	const level = 8 // 256 ranges
 	for n, more := uint32(0), true; n < 1<<level && more && err == nil; n++ {
 		first, last := merkle.HashRange(uint64(b), m.bucketBits(), level, n)
 		opts := replica.ScanOptions{Purpose: replica.ScanForMigration, Ranges: []store.HashRange{{First: first, Last: last}}, OnCorrupt: replica.SkipCorrupt}

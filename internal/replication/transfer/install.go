@@ -14,6 +14,8 @@ import (
 	"unkai/internal/store"
 )
 
+// minRecordLen is the shortest result of appendRecord: the key's length, a key of one byte, the record's
+// length, and a store record without optional fields.
 const minRecordLen = 1 + 1 + 1 + 18
 
 // appendRecord encodes a record for MsgTransfer. It omits the Paxos promise of a strong key.
@@ -88,7 +90,8 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.E
 		return nil, err
 	}
 	m.Counters.Installed.Add(int64(installed))
-	failed, changedEpoch := byte(0), m.Topology().Route(b).ChangedEpoch
+	changedEpoch := m.Topology().Route(b).ChangedEpoch
+	var failed byte
 	var rejected [][]byte
 	for _, c := range others {
 		// The sender detects rejected and locally corrupt records by comparing digests. Corrupt ones

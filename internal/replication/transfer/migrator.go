@@ -32,19 +32,20 @@ type Migrator struct {
 	MayDrop func(top *topology.Topology, b unkai.Bucket) bool
 
 	once    sync.Once
-	changed wait.Signal    // the topology changed
-	ended   wait.Signal    // a sender goroutine ended
-	running sync.WaitGroup // the sender goroutines
-	limiter throttle.RateLimiter
+	changed wait.Signal          // the topology changed
+	ended   wait.Signal          // a sender goroutine ended
+	running sync.WaitGroup       // the sender goroutines
+	limiter throttle.RateLimiter // enforces the job's throttle
 
-	mu      sync.Mutex
+	mu      sync.Mutex    // guards the fields in this group
 	states  []bucketState // by bucket; nil until the first pass
 	sending int           // the number of buckets being sent
 	// The number of failed transfers and the last error since logFailures last ran.
-	failures     int
-	lastErr      error
-	records      atomic.Int64
-	movedBytes   atomic.Int64
+	failures int
+	lastErr  error
+
+	records      atomic.Int64 // see TransferredRecords
+	movedBytes   atomic.Int64 // see TransferredBytes
 	compressor   compressor
 	testTransfer func(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (int64, error) // replaces transferBucket if set
 }
@@ -167,7 +168,7 @@ func (m *Migrator) bucketBits() uint { return uint(bits.TrailingZeros(uint(m.Top
 
 // IsPending reports whether this node still has to send a bucket and has not been failing for
 // senderGracePeriod. It returns false while this node waits for a nearer replica. That replica may
-// run an earlier release or measure other distances, and the two must not wait for each other.
+// run another release or measure other distances, and the two must not wait for each other.
 func (m *Migrator) IsPending(b unkai.Bucket) bool {
 	top := m.Topology()
 	r := top.Route(b)
@@ -187,11 +188,13 @@ var errStopped = errors.New("the job is paused or the bucket is no longer migrat
 // errStopped if the bucket must not be sent now.
 func (m *Migrator) jobRateLimit(b unkai.Bucket, startEpoch unkai.Epoch) (int64, error) {
 	top := m.Topology()
-	if r := top.Route(b); !r.Joining || r.ChangedEpoch != startEpoch || top.Job != nil && top.Job.Paused {
+	if r := top.Route(b); !r.Joining || r.ChangedEpoch != startEpoch || isJobPaused(top) {
 		return 0, errStopped
 	}
 	return top.Throttle, nil
 }
+
+func isJobPaused(top *topology.Topology) bool { return top.Job != nil && top.Job.Paused }
 
 // dropUnownedBuckets drops the buckets of which this node is not a replica. It may have stored them
 // under an earlier topology or before a restart.
@@ -240,7 +243,10 @@ func (m *Migrator) isIdle() bool {
 	defer m.mu.Unlock()
 	for b := range top.Buckets {
 		r := top.Route(unkai.Bucket(b))
-		if r.Joining || !slices.Contains(r.Members, m.Self) && m.states[b].droppedEpoch != r.ChangedEpoch {
+		if r.Joining {
+			return false
+		}
+		if !slices.Contains(r.Members, m.Self) && m.states[b].droppedEpoch != r.ChangedEpoch {
 			return false
 		}
 	}

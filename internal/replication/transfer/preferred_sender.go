@@ -14,6 +14,10 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// This file keeps the current replicas of a migrating bucket from all sending the same records. The
+// preferred sender goes first. The others wait for it (skipPendingElsewhere), and then compare root
+// digests with the joining replicas (skipUpToDate).
+
 // preferredSender returns the current replica that should send a bucket first. It returns false if
 // that is this node or there is none.
 func (m *Migrator) preferredSender(top *topology.View, r *topology.Route) (unkai.NodeID, bool) {
@@ -82,9 +86,13 @@ func (m *Migrator) skipPendingElsewhere(ctx context.Context, top *topology.View,
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, task := range todo {
-		status := statuses[task.bucket]
-		if status == sendNone || status == sendBehind && hasGracePeriodExpired(&m.states[task.bucket].behindSince) {
+		switch statuses[task.bucket] {
+		case sendNone:
 			ready = append(ready, task)
+		case sendBehind:
+			if hasGracePeriodExpired(&m.states[task.bucket].behindSince) {
+				ready = append(ready, task)
+			}
 		}
 	}
 	return ready
@@ -94,9 +102,9 @@ func (m *Migrator) skipPendingElsewhere(ctx context.Context, top *topology.View,
 type sendStatus uint8
 
 const (
-	sendNone    sendStatus = iota
-	sendPending            // the replica is about to send the bucket
-	sendBehind             // the replica has not seen the migration's topology yet
+	sendNone    sendStatus = iota // there is nothing to wait for; also stands for a missing response
+	sendPending                   // the replica is about to send the bucket
+	sendBehind                    // the replica has not seen the migration's topology yet
 )
 
 // fetchSendStatuses returns another replica's sendStatus for each bucket. The result ends early if
@@ -133,9 +141,9 @@ func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
 // buckets.
 func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []transferTask) (remaining []transferTask) {
 	local := make([]replica.TreeInfo, len(todo))
-	matching := make([]quorum.Mask, len(todo))
-	required := make([]quorum.Mask, len(todo))
-	joining := map[unkai.NodeID][]int{}
+	matching := make([]quorum.Mask, len(todo)) // the members that are up to date
+	required := make([]quorum.Mask, len(todo)) // the members that must be
+	joining := map[unkai.NodeID][]int{}        // by member, the indexes in todo to ask it about
 	for i, task := range todo {
 		route := top.Route(task.bucket)
 		local[i] = m.Replica.Trees.TreeInfo(task.bucket)
@@ -168,8 +176,10 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []
 	for i, task := range todo {
 		route := top.Route(task.bucket)
 		rule := quorum.Rule{Current: route.Write.Joining}
-		isValid := route.ChangedEpoch == task.startEpoch && local[i].Built && !local[i].SkippedCorrupt && !m.Replica.Trees.TreeInfo(task.bucket).SkippedCorrupt
-		if _, err := m.jobRateLimit(task.bucket, task.startEpoch); err == nil && isValid && matching[i] == required[i] && rule.IsMet(matching[i]) {
+		wasTreeComplete := local[i].Built && !local[i].SkippedCorrupt
+		isValid := route.ChangedEpoch == task.startEpoch && wasTreeComplete && !m.Replica.Trees.TreeInfo(task.bucket).SkippedCorrupt
+		isUpToDate := matching[i] == required[i] && rule.IsMet(matching[i])
+		if _, err := m.jobRateLimit(task.bucket, task.startEpoch); err == nil && isValid && isUpToDate {
 			m.markTransferred(task.bucket, unknownSize)
 		} else {
 			remaining = append(remaining, task)
@@ -178,6 +188,7 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []
 	return remaining
 }
 
+// bucketSummary is one entry of a MsgSummary response. It describes durable data.
 type bucketSummary struct {
 	valid     bool
 	root      uint64
@@ -192,7 +203,8 @@ func (m *Migrator) fetchSummaries(ctx context.Context, to unkai.NodeID, top *top
 		return list[i].bucket, top.Route(list[i].bucket).Epoch
 	})
 	for in.Len() > 0 {
-		out = append(out, bucketSummary{bucketrpc.Status(in.U8()) == bucketrpc.StatusOK, in.U64(), unkai.Ballot(in.U64())})
+		status := bucketrpc.Status(in.U8())
+		out = append(out, bucketSummary{valid: status == bucketrpc.StatusOK, root: in.U64(), minBallot: unkai.Ballot(in.U64())})
 	}
 	return out
 }

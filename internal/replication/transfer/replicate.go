@@ -60,9 +60,13 @@ func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests,
 		if _, ok := slices.BinarySearch(nodes, n); !ok {
 			return true
 		}
-		batched = append(batched, unresolvedKey{e.Hash, slices.Clone(e.Key), e.Record.Ballot, s.staleReceivers(digests, digests.matchingMembers(n)) & added})
+		receivers := s.staleReceivers(digests, digests.matchingMembers(n)) & added
+		batched = append(batched, unresolvedKey{hash: e.Hash, key: slices.Clone(e.Key), ballot: e.Record.Ballot, receivers: receivers})
 		batchedBytes += len(e.Key) + len(e.Record.Item.Value)
-		return len(batched) < maxRoundKeys && batchedBytes < maxRoundBytes || flush()
+		if len(batched) < maxRoundKeys && batchedBytes < maxRoundBytes {
+			return true
+		}
+		return flush()
 	})
 	if err == nil && flushErr == nil {
 		flush()
@@ -96,7 +100,11 @@ func (s *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) err
 		if err != nil {
 			return fmt.Errorf("read a record after its consensus round: %w", err)
 		}
-		if f.Record.Ballot == k.ballot && bt.addRecord(k.receivers, &store.Entry{Hash: k.hash, Key: k.key, Record: f.Record}) {
+		if f.Record.Ballot != k.ballot {
+			continue
+		}
+		isFull := bt.addRecord(k.receivers, &store.Entry{Hash: k.hash, Key: k.key, Record: f.Record})
+		if isFull {
 			flushErr = bt.sendBatch(ctx, false)
 		}
 	}

@@ -38,10 +38,11 @@ func (m *Migrator) Run(ctx context.Context) {
 	}
 }
 
+// transferTask is a migrating bucket that this node has yet to send to its joining replicas.
 type transferTask struct {
 	bucket     unkai.Bucket
-	startEpoch unkai.Epoch
-	rank       int // see rankAsSender
+	startEpoch unkai.Epoch // identifies the migration
+	rank       int         // see rankAsSender
 }
 
 // runPass drops unowned buckets and starts the transfers that can start now. It does not wait for
@@ -51,7 +52,7 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 	m.init()
 	top := m.Topology()
 	m.dropUnownedBuckets(ctx, top)
-	if top.Job != nil && top.Job.Paused {
+	if isJobPaused(top) {
 		return false
 	}
 	todo := m.collectTasks(&top.View)
@@ -124,7 +125,7 @@ func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool
 			top = latest // other buckets have switched; this one may still be migrating
 			m.dropUnownedBuckets(ctx, top)
 		}
-		if ctx.Err() != nil || top.Job != nil && top.Job.Paused {
+		if ctx.Err() != nil || isJobPaused(top) {
 			m.releaseSlot(task.bucket)
 			return false
 		}
@@ -141,7 +142,8 @@ func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool
 func (m *Migrator) acquireSlot(ctx context.Context, b unkai.Bucket) bool {
 	for {
 		top := m.Topology()
-		slots := max(2, maxClusterTransfers/max(1, len(top.Nodes)-1)) * m.DistanceFactor(top.Route(b).Members)
+		senders := max(1, len(top.Nodes)-1)
+		slots := max(2, maxClusterTransfers/senders) * m.DistanceFactor(top.Route(b).Members)
 		m.mu.Lock()
 		free := m.sending < min(slots, maxNodeTransfers)
 		if free {
@@ -182,7 +184,8 @@ func (m *Migrator) attemptTransfer(ctx context.Context, b unkai.Bucket, startEpo
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := &m.states[b]
-	s.retryAt, s.stuck = time.Now().Add(s.backoff.Next()), hasGracePeriodExpired(&s.failingSince)
+	s.retryAt = time.Now().Add(s.backoff.Next())
+	s.stuck = hasGracePeriodExpired(&s.failingSince)
 	m.failures++
 	m.lastErr = fmt.Errorf("bucket %d: %w", b, err)
 }

@@ -16,12 +16,15 @@ import (
 	"unkai/internal/store"
 )
 
+// sender is one attempt to copy a migrating bucket to its joining set, the replicas that will store it.
+// It compares the replicas' Merkle trees, sends the records that a write quorum is known to have
+// accepted (the chosen ones), and runs a CASPaxos round for each key that still differs.
 type sender struct {
 	*Migrator
 	bucket    unkai.Bucket
 	route     *topology.Route
-	hashSkip  uint
-	rateLimit func() (int64, error)
+	hashSkip  uint                  // the leading hash bits that select the bucket; the tree uses those after them
+	rateLimit func() (int64, error) // see Migrator.jobRateLimit
 	// waitForQuota waits for both the adaptive throttle and the job's rate limit.
 	waitForQuota func(ctx context.Context, bytes int) error
 	bytes        int64 // total size of the local keys and values
@@ -170,7 +173,12 @@ func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests)
 		s.bytes += size
 		matching := digests.matchingMembers(merkle.NodeIndex(e.Hash, s.hashSkip, digests.level))
 		missing := s.staleReceivers(digests, matching)
-		if missing == 0 || len(e.Record.CausalMeta) == 0 && (e.Record.Epoch >= s.route.ChangedEpoch || !currentQuorum.IsMet(matching)) {
+		if missing == 0 {
+			return true
+		}
+		isStrong := len(e.Record.CausalMeta) == 0
+		isChosen := e.Record.Epoch < s.route.ChangedEpoch && currentQuorum.IsMet(matching)
+		if isStrong && !isChosen {
 			return true
 		}
 		s.recordsSent++

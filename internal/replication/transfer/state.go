@@ -22,8 +22,8 @@ type migration struct {
 	bytes       int64 // the size of the local copy once transferred, or unknownSize
 
 	backoff      wait.Backoff
-	retryAt      time.Time
-	failingSince time.Time
+	retryAt      time.Time // the earliest start of the next attempt
+	failingSince time.Time // the first failure; zero if there was none
 	stuck        bool      // an attempt failed at least senderGracePeriod after the first failure
 	behindSince  time.Time // when the preferred sender first reported an older topology
 }
