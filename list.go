@@ -19,8 +19,8 @@ type List struct {
 	Only [][2]uint64
 	// Prefixes restricts the listing to keys with one of these prefixes, unless it is empty.
 	Prefixes [][]byte
-	// Except, unless it is empty, lets the listing omit the keys with this prefix. Earlier releases
-	// return them. A gateway does not add its prefix to it.
+	// Except, unless it is empty, lets the listing omit the keys with this prefix. Releases before
+	// 0.5.0 return them. A gateway does not add its prefix to it.
 	Except []byte
 	// Brief ends a page after a fraction of a second, for clients with short timeouts.
 	Brief bool

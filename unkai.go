@@ -98,7 +98,7 @@ func (w Watermark) Covers(b Ballot) bool { return b.Counter() <= w.Counter && b.
 
 // Max returns the higher of the two watermarks.
 func (w Watermark) Max(o Watermark) Watermark {
-	if o.Counter > w.Counter || o.Counter == w.Counter && o.Seat > w.Seat {
+	if o.Counter > w.Counter || (o.Counter == w.Counter && o.Seat > w.Seat) {
 		return o
 	}
 	return w
