@@ -1,6 +1,14 @@
 // Package command defines the effect of each operation on an item as a pure function. The server,
 // the memcached compatibility tests and the linearizability model all use it, so they cannot
 // disagree.
+//
+// # Terms
+//
+//   - A raw value is a value as stored: the index terms that a client supplied, if any, followed by the
+//     value that clients see (package terms).
+//   - A stale item has been invalidated by the meta protocol, but can still be read.
+//   - A client wins the right to recache an item if it is the first to find it stale, absent or about to expire.
+//   - A program is a sequence of Redis commands and scripts that runs as one operation (program.go).
 package command
 
 import (
@@ -124,7 +132,8 @@ func (env Env) applyUnlimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, s
 func restoreTerms(it *unkai.Item, op *unkai.Op, res *unkai.Result, raw, explicit, scratch []byte) []byte {
 	switch op.Kind {
 	case unkai.Get, unkai.Touch:
-		if it.Value = raw; op.Kept && op.Kind == unkai.Get {
+		it.Value = raw
+		if op.Kept && op.Kind == unkai.Get {
 			res.Item.Value = raw
 		}
 		return scratch
@@ -142,7 +151,8 @@ func restoreTerms(it *unkai.Item, op *unkai.Op, res *unkai.Result, raw, explicit
 		explicit = nil
 	default:
 	}
-	if !it.Exists() || len(explicit) == 0 && !terms.HasMagicPrefix(it.Value) {
+	needsHeader := len(explicit) > 0 || terms.HasMagicPrefix(it.Value)
+	if !it.Exists() || !needsHeader {
 		return scratch
 	}
 	start := len(scratch)
@@ -185,7 +195,8 @@ func NeedsValue(op *unkai.Op) bool {
 
 // KeepsValue reports whether op, which had this effect and left an item, left its value unchanged.
 func (e Effect) KeepsValue(op *unkai.Op) bool {
-	return !e.Changed || !e.Replaced && op.Kind != unkai.Increment && op.Kind != unkai.Decrement
+	isArithmetic := op.Kind == unkai.Increment || op.Kind == unkai.Decrement // It can change a value without replacing the item
+	return !e.Changed || (!e.Replaced && !isArithmetic)
 }
 
 func reject(s unkai.Status) (unkai.Status, Effect) { return s, Effect{} }
@@ -210,17 +221,25 @@ func (env Env) applyGet(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.
 	if op.Retouch && op.RecacheLast {
 		expiry = op.Expiry
 	}
-	wins := op.Meta && !it.Won &&
-		(it.Stale || op.Recache != 0 && expiry != 0 && expiry < op.Recache)
+	expiresSoon := op.Recache != 0 && expiry != 0 && expiry < op.Recache
+	wins := op.Meta && !it.Won && (it.Stale || expiresSoon)
 	res.Won, res.WonBefore = wins, it.Won
 	if wins {
 		it.Won = true
 	}
-	keepsExpiry := op.Flags != 0 && op.Flags == it.Flags || op.Flags == rediskey.HashFlags && rediskey.IsCollection(it.Flags)
-	if op.Retouch && !keepsExpiry {
+	if op.Retouch && !skipsRetouch(op.Flags, it.Flags) {
 		it.Expiry = op.Expiry
 	}
 	return unkai.OK, Effect{Changed: wins || it.Expiry != before}
+}
+
+// skipsRetouch reports whether a Get with opFlags leaves the expiration time of an item with itemFlags
+// unchanged. Redis's GETEX uses this, because it must not change a key that is not a string.
+func skipsRetouch(opFlags, itemFlags uint32) bool {
+	if opFlags == rediskey.HashFlags {
+		return !rediskey.IsString(itemFlags)
+	}
+	return opFlags != 0 && opFlags == itemFlags
 }
 
 func applyTouch(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
@@ -247,7 +266,9 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 		if !it.Exists() {
 			return reject(unkai.Miss)
 		}
-		if outdated = op.CAS != it.CAS; outdated && (!op.Invalidate || op.CAS == 0 || op.CAS > it.CAS) {
+		outdated = op.CAS != it.CAS
+		storesAsStale := op.Invalidate && op.CAS != 0 && op.CAS < it.CAS
+		if outdated && !storesAsStale {
 			return reject(unkai.Exists)
 		}
 		if op.CompareExpiry && it.Expiry != op.ReadExpiry {
@@ -264,7 +285,10 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 			return reject(unkai.NotStored)
 		}
 	}
-	it.Value, it.Flags, it.CAS, it.Stale = op.Value, op.Flags, env.newCAS(op), outdated
+	it.Value = op.Value
+	it.Flags = op.Flags
+	it.CAS = env.newCAS(op)
+	it.Stale = outdated
 	if !outdated { // An outdated write keeps the win flag and the expiration time
 		it.Won, it.Expiry = false, expiry
 	}
@@ -349,7 +373,7 @@ func ParseNumber(v []byte) (uint64, bool) {
 		i++
 	}
 	negative := i < len(v) && v[i] == '-'
-	if negative || i < len(v) && v[i] == '+' {
+	if negative || (i < len(v) && v[i] == '+') {
 		i++
 	}
 	var n uint64
@@ -370,13 +394,14 @@ func ParseNumber(v []byte) (uint64, bool) {
 	return n, digits && (i == len(v) || v[i] == 0 || isSpace(v[i]))
 }
 
-func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
+func isSpace(c byte) bool { return c == ' ' || (c >= '\t' && c <= '\r') }
 
 func (env Env) applyDelete(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	if !it.Exists() {
 		return unkai.Miss, Effect{Changed: env.RecordsDeletes && (!op.Compare || op.CAS == 0)}
 	}
-	if op.Compare && (op.CAS != it.CAS || op.CompareExpiry && it.Expiry != op.ReadExpiry) {
+	expiryDiffers := op.CompareExpiry && it.Expiry != op.ReadExpiry
+	if op.Compare && (op.CAS != it.CAS || expiryDiffers) {
 		return reject(unkai.Exists)
 	}
 	if !op.Invalidate && !op.DropValue {

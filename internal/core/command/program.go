@@ -42,7 +42,8 @@ func (env Env) ApplyProgram(in Interpreter, it *unkai.Item, op *unkai.Op, res *u
 	var effect Effect
 	if hasWrite {
 		write.Limits = op.Limits
-		if effect, scratch = env.ApplyInPlace(it, &write, res, scratch); res.Err != nil {
+		effect, scratch = env.ApplyInPlace(it, &write, res, scratch)
+		if res.Err != nil { // A limit has rejected the write
 			output = *res
 		}
 	}
