@@ -47,7 +47,8 @@ func ParseInt(b []byte) (int64, bool) {
 	if len(b) == 0 || len(b) > len("-9223372036854775808") {
 		return 0, false
 	}
-	if b[0] == '+' || len(b) > 1 && (b[0] == '0' || b[0] == '-' && b[1] == '0') {
+	hasLeadingZero := len(b) > 1 && (b[0] == '0' || string(b[:2]) == "-0")
+	if b[0] == '+' || hasLeadingZero {
 		return 0, false
 	}
 	n, err := strconv.ParseInt(string(b), 10, 64)

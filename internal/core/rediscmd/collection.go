@@ -58,7 +58,8 @@ func (c *collection) store(value []byte, reply resp.Value) resp.Value {
 	case !c.key.AllowsCollections:
 		return NeedsUpgrade
 	}
-	if reply = c.key.update(value, reply); !reply.IsError() {
+	reply = c.key.update(value, reply)
+	if !reply.IsError() {
 		c.key.Flags = c.Flags
 	}
 	return reply

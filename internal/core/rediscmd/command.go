@@ -110,7 +110,13 @@ func (c *Command) Writes() bool { return c.Permission&access.Write != 0 }
 
 // AcceptsLen reports whether a request of n words is valid.
 func (c *Command) AcceptsLen(n int) bool {
-	return (n == c.Arity || c.Arity < 0 && n >= -c.Arity) && (c.Keys.Step != 2 || n%2 == 1)
+	if c.Keys.Step == 2 && n%2 == 0 { // The last key lacks its value
+		return false
+	}
+	if c.Arity < 0 {
+		return n >= -c.Arity
+	}
+	return n == c.Arity
 }
 
 // AcceptsSubcommand reports whether name is valid as the first argument.

@@ -35,7 +35,8 @@ func requireHash(run RunFunc) RunFunc {
 func (k *Key) fields(yield func(rediskey.Field) bool) {
 	for rest := k.Value; len(rest) > 0; {
 		var field rediskey.Field
-		if field, rest, _ = rediskey.CutField(rest); !yield(field) {
+		field, rest, _ = rediskey.CutField(rest)
+		if !yield(field) {
 			return
 		}
 	}

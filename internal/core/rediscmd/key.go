@@ -40,7 +40,10 @@ type Key struct {
 
 // Load sets the key's item.
 func (k *Key) Load(it *unkai.Item) {
-	k.Exists, k.Value, k.Flags, k.Expiry = true, it.Value, it.Flags, it.Expiry
+	k.Exists = true
+	k.Value = it.Value
+	k.Flags = it.Flags
+	k.Expiry = it.Expiry
 }
 
 func (k *Key) isString() bool { return rediskey.IsString(k.Flags) }
@@ -73,7 +76,8 @@ func (k *Key) update(value []byte, reply resp.Value) resp.Value {
 
 // replace stores a string in place of any item, and returns reply or an error.
 func (k *Key) replace(value []byte, expiry int64, reply resp.Value) resp.Value {
-	if reply = k.update(value, reply); !reply.IsError() {
+	reply = k.update(value, reply)
+	if !reply.IsError() {
 		k.Flags, k.Replaced = 0, true
 		if expiry != k.Expiry {
 			k.setExpiry(expiry)
@@ -134,7 +138,7 @@ var MemoryUsage = &Command{Name: "memory|usage", Arity: -2, Permission: read, Ru
 func runMemoryUsage(k *Key, args [][]byte) resp.Value {
 	for option := range slices.Chunk(args[2:], 2) {
 		switch samples, ok := ParseInt(option[len(option)-1]); {
-		case len(option) < 2 || Keyword(option[0]) != "samples" || ok && samples < 0:
+		case len(option) < 2, Keyword(option[0]) != "samples", ok && samples < 0:
 			return SyntaxError
 		case !ok:
 			return NotInteger

@@ -52,7 +52,8 @@ func runIncrement(sign int64) RunFunc {
 		if !ok {
 			return NotInteger
 		}
-		if n, ok = addInts(n, sign*delta); !ok {
+		n, ok = addInts(n, sign*delta)
+		if !ok {
 			return overflow
 		}
 		return k.update(strconv.AppendInt(nil, n, 10), resp.Int(n))
@@ -71,7 +72,8 @@ func runHIncrBy(k *Key, args [][]byte) resp.Value {
 	if !ok {
 		return resp.Error("ERR hash value is not an integer")
 	}
-	if n, ok = addInts(n, delta); !ok {
+	n, ok = addInts(n, delta)
+	if !ok {
 		return overflow
 	}
 	return k.setField(args[2], strconv.AppendInt(nil, n, 10), resp.Int(n))

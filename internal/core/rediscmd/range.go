@@ -16,7 +16,8 @@ const (
 	byLex
 )
 
-// bound reports whether the member at a position of a sorted set lies above a boundary.
+// bound reports whether the member at a position of a sorted set lies above a boundary. A member that
+// equals the limit is above an inclusive minimum and an exclusive maximum.
 type bound func(c *collection, i int) bool
 
 // parseScoreBound returns nil if arg is invalid.
@@ -26,9 +27,10 @@ func parseScoreBound(arg []byte, isMax bool) bound {
 	if !ok && len(arg) > 0 { // Redis treats an empty bound as 0
 		return nil
 	}
+	limitIsAbove := isExclusive == isMax
 	return func(c *collection, i int) bool {
 		score := c.Score(i)
-		return score > limit || score == limit && isExclusive == isMax
+		return score > limit || (score == limit && limitIsAbove)
 	}
 }
 
@@ -41,9 +43,10 @@ func parseLexBound(arg []byte, isMax bool) bound {
 		return nil
 	}
 	isExclusive := arg[0] == '('
+	limitIsAbove := isExclusive == isMax
 	return func(c *collection, i int) bool {
 		order := bytes.Compare(c.Member(i), arg[1:])
-		return order > 0 || order == 0 && isExclusive == isMax
+		return order > 0 || (order == 0 && limitIsAbove)
 	}
 }
 

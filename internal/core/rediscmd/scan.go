@@ -34,7 +34,8 @@ func ParseScan(args [][]byte) (scan Scan, failure resp.Value) {
 			scan.Type = Keyword(pair[1])
 		case "count":
 			var ok bool
-			if scan.Count, ok = ParseInt(pair[1]); !ok {
+			scan.Count, ok = ParseInt(pair[1])
+			if !ok {
 				return scan, NotInteger
 			}
 			if scan.Count < 1 {
@@ -129,7 +130,8 @@ func (m *Matcher) Matches(p Pattern, text []byte) bool {
 	var afterStar Pattern
 	var atStar []byte
 	for len(p) > 0 || len(text) > 0 {
-		if m.steps++; m.Err() != nil {
+		m.steps++
+		if m.Err() != nil {
 			return false
 		}
 		if len(p) > 0 && p[0] == '*' {
@@ -175,7 +177,10 @@ func (p Pattern) matchByte(c byte) (rest Pattern, ok bool) {
 		case len(p) > 2 && p[1] == '-':
 			low, high, n = min(p[0], p[2]), max(p[0], p[2]), 3
 		}
-		p, ok = p[n:], ok || low <= c && c <= high
+		p = p[n:]
+		if low <= c && c <= high {
+			ok = true
+		}
 	}
 	return p[min(len(p), 1):], ok != negated
 }

@@ -85,6 +85,15 @@ func runZAdd(defaults zaddOptions) RunFunc {
 	}
 }
 
+// forbidsUpdate reports whether an existing member must keep its old score.
+func (o *zaddOptions) forbidsUpdate(old, score float64) bool {
+	switch {
+	case o.gt && score <= old, o.lt && score >= old:
+		return true
+	}
+	return o.nx
+}
+
 func (o *zaddOptions) addMembers(c *collection, members [][]byte, scores []float64) resp.Value {
 	var inserted []rediskey.Scored
 	var removed []int           // The old positions of the inserted members
@@ -105,7 +114,7 @@ func (o *zaddOptions) addMembers(c *collection, members [][]byte, scores []float
 			score += old
 		}
 		switch {
-		case !exists && o.xx, exists && (o.nx || o.gt && score <= old || o.lt && score >= old):
+		case !exists && o.xx, exists && o.forbidsUpdate(old, score):
 			continue
 		case math.IsNaN(score):
 			return resp.Error("ERR resulting score is not a number (NaN)")
