@@ -28,7 +28,8 @@ func (p *Parser) parseInline(input []byte, args [][]byte) (_ [][]byte, n int, er
 	input = input[:min(len(input), maxInlineLen)]
 	end := bytes.IndexByte(input[p.offset:], '\n')
 	if end < 0 {
-		if p.offset = len(input); p.offset == maxInlineLen {
+		p.offset = len(input)
+		if p.offset == maxInlineLen {
 			return args, 0, ProtocolError("too big inline request")
 		}
 		return args, 0, ErrIncomplete
@@ -62,7 +63,8 @@ func cutWord(line []byte) (word, rest []byte, err error) {
 	if i < 0 {
 		i = len(line)
 	}
-	if word, rest = line[:i:i], line[i:]; len(rest) == 0 || isSpace(rest[0]) {
+	word, rest = line[:i:i], line[i:]
+	if len(rest) == 0 || isSpace(rest[0]) {
 		return word, rest, nil
 	}
 	quote := rest[0]
@@ -70,7 +72,9 @@ func cutWord(line []byte) (word, rest []byte, err error) {
 		c, n := unescape(rest, quote)
 		word, rest = append(word, c), rest[n:]
 	}
-	if len(rest) == 0 || len(rest) > 1 && !isSpace(rest[1]) {
+	isUnclosed := len(rest) == 0
+	textFollowsQuote := len(rest) > 1 && !isSpace(rest[1])
+	if isUnclosed || textFollowsQuote {
 		return nil, nil, errQuotes
 	}
 	return word, rest[1:], nil
@@ -80,7 +84,10 @@ func isSpace(c byte) bool { return strings.IndexByte(whiteSpace, c) >= 0 }
 
 // unescape returns the first character of quoted text, and the number of bytes that encode it.
 func unescape(text []byte, quote byte) (c byte, n int) {
-	if text[0] != '\\' || len(text) == 1 || quote == '\'' && text[1] != quote {
+	if text[0] != '\\' || len(text) == 1 {
+		return text[0], 1
+	}
+	if quote == '\'' && text[1] != quote { // Single quotes have no other escape
 		return text[0], 1
 	}
 	if text[1] == 'x' && len(text) >= 4 {

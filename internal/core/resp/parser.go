@@ -142,7 +142,8 @@ func parseHeader(input []byte, invalid ProtocolError) (number, n int, err error)
 	}
 	var value int64
 	for n = first; n < len(input) && input[n]-'0' <= 9; n++ {
-		if value = value*10 + int64(input[n]-'0'); value > maxBulkLen || n > maxHeaderLen {
+		value = value*10 + int64(input[n]-'0')
+		if value > maxBulkLen || n > maxHeaderLen {
 			return 0, 0, invalid
 		}
 	}
