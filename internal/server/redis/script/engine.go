@@ -48,7 +48,8 @@ func (e *Engine) Load(source []byte) (sha string, run Script, err error) {
 		return "", nil, errSource
 	}
 	sha = hashSource(source)
-	if run = e.cache.get([]byte(sha)); run != nil {
+	run = e.cache.get([]byte(sha))
+	if run != nil {
 		return sha, run, nil
 	}
 	p, size, err := compile(source, e.budget)

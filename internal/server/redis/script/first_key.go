@@ -20,7 +20,9 @@ func startsWithFirstKey(chunk []ast.Stmt) bool {
 	function, isFunction := findIndex(call.Func, "redis").(*ast.StringExpr)
 	name, isConstant := call.Args[0].(*ast.StringExpr)
 	index, isKey := findIndex(call.Args[1], "KEYS").(*ast.NumberExpr)
-	if !isFunction || !isConstant || !isKey || function.Value != "call" || index.Value != "1" {
+	isRedisCall := isFunction && function.Value == "call"
+	isFirstKey := isKey && index.Value == "1"
+	if !isRedisCall || !isConstant || !isFirstKey {
 		return false
 	}
 	cmd := rediscmd.Lookup([]byte(name.Value))

@@ -39,7 +39,8 @@ func parseFields(args arguments) iter.Seq[binaryField] {
 		}
 		var n int64
 		for ; format != "" && isDigit(format[0]); format = format[1:] {
-			if n = 10*n + int64(format[0]-'0'); n > math.MaxInt32 {
+			n = 10*n + int64(format[0]-'0')
+			if n > math.MaxInt32 {
 				args.m.fail("integral size overflow")
 			}
 		}
@@ -54,11 +55,13 @@ func parseFields(args arguments) iter.Seq[binaryField] {
 			case '<', '>':
 				f.isBigEndian = f.option == '>'
 			case '!':
-				if f.alignment = cutNumber(8); bits.OnesCount(uint(f.alignment)) != 1 {
+				f.alignment = cutNumber(8)
+				if bits.OnesCount(uint(f.alignment)) != 1 {
 					args.m.fail(fmt.Sprintf("alignment %d is not a power of 2", f.alignment))
 				}
 			case 'c', 'i', 'I':
-				if f.size = cutNumber(f.size); f.option != 'c' && f.size > maxIntegerBytes {
+				f.size = cutNumber(f.size)
+				if f.option != 'c' && f.size > maxIntegerBytes {
 					args.m.fail(fmt.Sprintf("integral size %d is larger than limit of %d", f.size, maxIntegerBytes))
 				}
 			default:

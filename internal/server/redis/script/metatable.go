@@ -114,7 +114,7 @@ func baseSetmetatable(m *machine, args arguments) {
 	t := args.table(0)
 	metatable, ok := args.at(1).(*table)
 	switch {
-	case len(args.values) < 2 || !ok && args.at(1) != nil:
+	case len(args.values) < 2, !ok && args.at(1) != nil:
 		args.fail(1, "nil or table expected")
 	case m.findHandler(t, "__metatable") != nil:
 		m.fail("cannot change a protected metatable")

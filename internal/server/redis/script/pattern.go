@@ -129,7 +129,10 @@ func (p *matcher) match(at int, pattern text, depth int) bool {
 func (p *matcher) matchRepeated(at int, class text, quantifier byte, rest text, depth int) bool {
 	switch quantifier {
 	case '?':
-		return p.matchByte(at, class) && p.match(at+1, rest, depth) || p.match(at, rest, depth)
+		if p.matchByte(at, class) && p.match(at+1, rest, depth) {
+			return true
+		}
+		return p.match(at, rest, depth)
 	case '-':
 		for ; !p.match(at, rest, depth); at++ {
 			if !p.matchByte(at, class) {
@@ -310,7 +313,7 @@ var classes = [256]func(c byte) bool{
 	's': func(c byte) bool { return strings.IndexByte(whitespace, c) >= 0 },
 	'u': func(c byte) bool { return isLetter(c) && !isLower(c) },
 	'w': func(c byte) bool { return isLetter(c) || isDigit(c) },
-	'x': func(c byte) bool { return isDigit(c) || isLetter(c) && c|caseBit <= 'f' },
+	'x': func(c byte) bool { return isDigit(c) || (isLetter(c) && c|caseBit <= 'f') },
 	'z': func(c byte) bool { return c == 0 },
 }
 

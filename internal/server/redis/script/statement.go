@@ -230,7 +230,7 @@ func (c *compiler) compileNumericFor(node *ast.NumberForStmt) statement {
 		first := evalFirst(m)
 		limit := evalLimit(m)
 		step := evalStep(m)
-		for i := first; step > 0 && i <= limit || step <= 0 && i >= limit; i += step {
+		for i := first; (step > 0 && i <= limit) || (step <= 0 && i >= limit); i += step {
 			counter.bind(m, i)
 			if f := body(m); f != flowNext {
 				return f.afterLoop()
@@ -266,7 +266,8 @@ func (c *compiler) compileGenericFor(node *ast.GenericForStmt) statement {
 			m.push(state, control)
 			m.call(iterator, "", base)
 			bindAll(m, variables, base)
-			if control = *variables[0].locate(m); control == nil {
+			control = *variables[0].locate(m)
+			if control == nil {
 				return flowNext
 			}
 			if f := body(m); f != flowNext {
