@@ -61,7 +61,8 @@ func runStateless(cmd *rediscmd.Command, args [][]byte, micros int64) resp.Value
 }
 
 func (c *conn) RunAlone(run func() resp.Value) {
-	if c.runSteps(); !c.Quit {
+	c.runSteps()
+	if !c.Quit {
 		c.RunCommand(func() { c.addReply(run()) })
 	}
 }

@@ -9,6 +9,7 @@ import (
 )
 
 const (
+	// maxArgs limits the arguments of a request, and the keys in a reply to KEYS.
 	maxArgs = 1 << 20
 	// maxRequestLen is how far a request or a transaction may exceed the maximum value size.
 	maxRequestLen = 64 << 20
@@ -79,7 +80,8 @@ func (c *conn) ProcessBatch() frontend.Progress {
 	c.exchange = exchange{}
 	p := frontend.Progress{Limit: frontend.MaxOps}
 	for !c.Quit && p.Requests < frontend.MaxOps && len(c.args) < manyArgs && !c.IsOverdue() {
-		if p.NeedsInput = len(c.Input()) == 0 || !c.parseRequest(); p.NeedsInput {
+		if len(c.Input()) == 0 || !c.parseRequest() {
+			p.NeedsInput = true
 			break
 		}
 		p.Requests++

@@ -27,7 +27,7 @@ type scriptCall struct {
 	source         []byte
 	keys, args     [][]byte
 	readOnly       bool
-	ignoresReplies bool
+	ignoresReplies bool   // The script's commands do not depend on their replies; see eval_keys.go
 	keyName        []byte // The only key that the script may use
 	keyTime        int64  // The result of TIME when the script chose keyName, in Unix microseconds
 }
@@ -107,7 +107,8 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 		_, s.ignoresReplies, usesFirstKey = c.s.Scripts.Source(s.sha)
 	} else {
 		s.sha = strings.ToLower(string(args[1]))
-		if s.source, s.ignoresReplies, usesFirstKey = c.s.Scripts.Source(s.sha); s.source == nil {
+		s.source, s.ignoresReplies, usesFirstKey = c.s.Scripts.Source(s.sha)
+		if s.source == nil {
 			return nil, resp.Error("NOSCRIPT No matching script. Please use EVAL.")
 		}
 	}
@@ -154,7 +155,8 @@ func (t *task) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, no
 	var usedKey, usedOtherKey bool
 	reply, ok := runner.run(s, func(args [][]byte) resp.Value {
 		cmd, reply := lookupInScript(args, now)
-		switch t.work += len(k.Value); {
+		t.work += len(k.Value)
+		switch {
 		case t.isLate():
 			violation = notApplied(errRunTimeout)
 		case cmd == nil:

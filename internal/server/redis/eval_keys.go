@@ -78,7 +78,8 @@ func (c *conn) collectCommands(s *scriptCall, tx *transaction) (reply resp.Value
 		if cmd, reply := lookupInScript(args, s.keyTime); cmd == nil {
 			return reply
 		}
-		if tx.spoiled = !tx.memory.grow(c.Conn, measureRequest(args)); tx.spoiled {
+		tx.spoiled = !tx.memory.grow(c.Conn, measureRequest(args))
+		if tx.spoiled {
 			return stopScript
 		}
 		tx.requests = append(tx.requests, args)

@@ -13,10 +13,10 @@ type execPlan struct {
 	parts     []*execPart          // In the order of their last calls, so that the release of a lock stays last
 	byKey     map[string]*execPart // The parts that can take further calls
 	replies   []plannedReply       // One per request
-	calls     int
-	isOrdered bool // Only consecutive calls share a part
-	hasSplit  bool // A request has several calls
-	db        int  // The selected database at the end
+	calls     int                  // Of all parts
+	isOrdered bool                 // Only consecutive calls share a part
+	hasSplit  bool                 // A request has several calls
+	db        int                  // The selected database at the end
 }
 
 // execPart is the calls on one key. A task cannot change an always-writable key, so each such write is
@@ -25,8 +25,8 @@ type execPart struct {
 	*task
 	isOp         bool
 	db           int // Of an operation
-	lastCall     int
-	firstRequest int
+	lastCall     int // The position of its last call among those of the plan, from 1
+	firstRequest int // Indexes into the plan's replies
 	lastRequest  int
 	results      []resp.Value // One per call
 }
@@ -61,7 +61,7 @@ type callIndex struct {
 
 // planExec checks a transaction. If it returns a failure, no request may run.
 func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Value) {
-	if tx.spoiled || w != nil && w.failed {
+	if tx.spoiled || (w != nil && w.failed) {
 		return nil, execAborted
 	}
 	defer c.restoreDatabase(c.db) // SELECT takes effect only if the transaction runs
@@ -151,7 +151,8 @@ func (c *conn) planServerCommand(p *execPlan, cmd *rediscmd.Command, args [][]by
 // findPart returns the part for a key's next call, which it creates if needed.
 func (p *execPlan) findPart(key []byte) *execPart {
 	part := p.byKey[string(key)]
-	if part == nil || p.isOrdered && part != p.parts[len(p.parts)-1] {
+	isClosed := part != nil && p.isOrdered && part != p.parts[len(p.parts)-1]
+	if part == nil || isClosed {
 		part = &execPart{task: &task{key: key, isExec: true}, firstRequest: len(p.replies)}
 		p.byKey[string(key)] = part
 		p.parts = append(p.parts, part)
@@ -179,7 +180,8 @@ func (p *execPlan) addOp(key []byte, c call, db int) callIndex {
 // mergeReplies returns the reply to EXEC, given the reply of each part.
 func (p *execPlan) mergeReplies(byPart []resp.Value) resp.Value {
 	for i, part := range p.parts {
-		if part.results = byPart[i].Elems; part.isOp {
+		part.results = byPart[i].Elems
+		if part.isOp {
 			part.results = byPart[i : i+1]
 		}
 	}

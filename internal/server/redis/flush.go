@@ -18,7 +18,10 @@ import (
 
 // isFlushMode reports whether the options of a flush are valid. ASYNC waits too.
 func isFlushMode(options [][]byte) bool {
-	return len(options) == 0 || len(options) == 1 && slices.Contains([]string{"sync", "async"}, rediscmd.Keyword(options[0]))
+	if len(options) == 0 {
+		return true
+	}
+	return len(options) == 1 && slices.Contains([]string{"sync", "async"}, rediscmd.Keyword(options[0]))
 }
 
 func (c *conn) RunFlushAll(args [][]byte) resp.Value {
@@ -37,7 +40,7 @@ func (c *conn) RunFlushDB(args [][]byte) resp.Value {
 	if bytes.HasPrefix(allowed, prefix) {
 		prefix = allowed
 	}
-	isOutside := !bytes.HasPrefix(prefix, allowed) || c.db == 0 && rediskey.IsReserved(prefix)
+	isOutside := !bytes.HasPrefix(prefix, allowed) || (c.db == 0 && rediskey.IsReserved(prefix))
 	var except []byte
 	if c.db == 0 && bytes.HasPrefix([]byte(rediskey.ReservedPrefix), prefix) {
 		except = []byte(rediskey.ReservedPrefix)

@@ -67,7 +67,7 @@ func (c *Handshake) RunAuth(args [][]byte) resp.Value {
 func (c *Handshake) hasUsers() bool { return c.guard != nil && c.guard.HasUsers() }
 
 func (c *Handshake) authenticate(user, password string) resp.Value {
-	if c.guard == nil || !c.hasUsers() && user == defaultUser {
+	if c.guard == nil || (!c.hasUsers() && user == defaultUser) {
 		return resp.OK // As in Redis, a default user without a password accepts any
 	}
 	// Some libraries have no setting for a username.
@@ -89,7 +89,8 @@ func (c *Handshake) RunHello(args [][]byte) resp.Value {
 	version := int64(c.version)
 	if len(args) > 1 {
 		var ok bool
-		if version, ok = rediscmd.ParseInt(args[1]); !ok {
+		version, ok = rediscmd.ParseInt(args[1])
+		if !ok {
 			return resp.Error("ERR Protocol version is not an integer or out of range")
 		}
 		if version != int64(resp.RESP2) && version != int64(resp.RESP3) {

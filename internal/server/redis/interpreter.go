@@ -57,8 +57,9 @@ func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, wri
 		t := &tasks[i]
 		t.key = op.Key
 		t.deadline = start.Add(in.Timeout)
-		if in.runner.apply(t, k, memory); max(memory.used, len(k.Value)) > memory.limit {
-			return memory.requestMore(max(memory.used, len(k.Value))), write, false
+		in.runner.apply(t, k, memory)
+		if needed := max(memory.used, len(k.Value)); needed > memory.limit {
+			return memory.requestMore(needed), write, false
 		}
 		res.Item.Value = appendOutcome(res.Item.Value, t)
 		t.memory.release(memory)

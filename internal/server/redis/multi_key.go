@@ -56,7 +56,9 @@ func (c *conn) runWithMerger(m *merger, addStep func(i int), merge func([]resp.V
 // failure must then close the connection, because libraries take an error in an array for a miss.
 func (c *conn) mergeReply(m *merger, reply *resp.Value, mayHaveWritten bool) {
 	isLarge := m.memory.bytes+sizeOf(*reply) > frontend.SmallBuffer
-	if m.isArray && !m.isStreaming && isLarge && !m.failure.IsError() && !reply.IsError() && c.s.shared.Memory.IsScarce() {
+	hasFailed := m.failure.IsError() || reply.IsError()
+	canStartStream := m.isArray && !m.isStreaming && !hasFailed
+	if canStartStream && isLarge && c.s.shared.Memory.IsScarce() {
 		m.isStreaming = true
 		c.Out = resp.AppendHeader(c.Out, '*', int64(m.steps))
 		for i := 0; i < len(m.replies) && c.FlushIfFull(); i++ {
@@ -91,7 +93,8 @@ func (c *conn) collectReplies(m *merger, addStep func(i int)) {
 			m.failure = notApplied(frontend.ErrDraining)
 			break
 		}
-		if addStep(i); len(c.steps) == frontend.MaxOps {
+		addStep(i)
+		if len(c.steps) == frontend.MaxOps {
 			c.runSteps()
 		}
 	}

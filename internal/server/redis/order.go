@@ -74,14 +74,18 @@ func (c *conn) joinStage(key []byte, kind stepKind) bool {
 // joinStageWithOp is joinStage for an operation. An EXPIRE counts as a part of the preceding command on
 // its key, so that pairs of INCR and EXPIRE share a stage.
 func (c *conn) joinStageWithOp(op *unkai.Op) bool {
-	return op.Kind == unkai.Touch && bytes.Equal(op.Key, c.stage.lastKey) || c.joinStage(op.Key, classifyOp(op))
+	if op.Kind == unkai.Touch && bytes.Equal(op.Key, c.stage.lastKey) {
+		return true
+	}
+	return c.joinStage(op.Key, classifyOp(op))
 }
 
 // startStage runs the pending steps, and starts a stage for the next one.
 func (c *conn) startStage(key []byte, kind stepKind) {
 	start := c.s.front.Uptime()
 	c.runSteps()
-	if c.exchange.replyDelay += c.s.front.Uptime() - start; c.exchange.replyDelay > maxReplyDelay {
+	c.exchange.replyDelay += c.s.front.Uptime() - start
+	if c.exchange.replyDelay > maxReplyDelay {
 		c.exchange.replyDelay = 0
 		c.Flush() // A failure ends the batch
 	}

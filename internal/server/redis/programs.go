@@ -150,7 +150,8 @@ func lacksSpace(res *unkai.Result) bool {
 	return res.Status == unkai.Failed && errors.Is(res.Err, store.ErrFull)
 }
 
-// isRejectedByEarlierRelease reports whether a failover may have reached a node that knows no programs.
+// isRejectedByEarlierRelease reports whether a failover may have reached a node before 0.6.0, which knows
+// no programs.
 func (s *Server) isRejectedByEarlierRelease(res *unkai.Result) bool {
 	return res.Status == unkai.Failed && !s.Topology().SupportsPrograms() && errors.As(res.Err, new(*peer.RemoteError))
 }

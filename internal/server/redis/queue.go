@@ -21,10 +21,10 @@ var errTimeout = errors.New("timed out behind other commands on this key")
 // tasks, so the connection limit bounds their number.
 type queues struct {
 	*taskRunner
-	memory  overdraft // For the values of the running rounds
+	memory  overdraft // For the values of the running cycles
 	timeout time.Duration
 	slowLog *activity.SlowLog
-	batches sync.Pool // Of *roundBatches
+	batches sync.Pool // Of *cycleBatches
 
 	mu    sync.Mutex
 	byKey map[string]*queue
@@ -36,9 +36,9 @@ type queue struct {
 	arrived []*task // Guarded by queues.mu
 
 	// The goroutine that runs the queue owns the remaining fields.
-	tasks      []*task // They precede arrived
-	applied    int     // The first tasks, whose outcome depends on the running commit
-	roundStart time.Time
+	tasks     []*task // They precede arrived
+	applied   int     // The first tasks, whose outcome depends on the running commit
+	cycleStart time.Time
 }
 
 func newQueues(front *frontend.Server, cfg Config) *queues {
@@ -49,7 +49,7 @@ func newQueues(front *frontend.Server, cfg Config) *queues {
 		slowLog:    cfg.SlowLog,
 		byKey:      map[string]*queue{},
 	}
-	qs.batches.New = func() any { return new(roundBatches) }
+	qs.batches.New = func() any { return new(cycleBatches) }
 	return qs
 }
 
@@ -62,7 +62,7 @@ func (qs *queues) run(sender unkai.BatchSender, tasks []*task) {
 		t.done, t.arrival, t.deadline = &done, start, start.Add(qs.timeout)
 	}
 	created := qs.enqueue(tasks)
-	qs.runRound(sender, created...)
+	qs.runCycle(sender, created...)
 	for _, q := range created {
 		if !qs.removeIfIdle(q) {
 			go qs.runUntilIdle(q)
@@ -108,7 +108,7 @@ func (qs *queues) isBusy(key []byte) bool {
 func (qs *queues) runUntilIdle(q *queue) {
 	for {
 		start := time.Now()
-		qs.runRound(nil, q)
+		qs.runCycle(nil, q)
 		q.backOff(time.Since(start))
 		if qs.removeIfIdle(q) {
 			return
@@ -116,11 +116,11 @@ func (qs *queues) runUntilIdle(q *queue) {
 	}
 }
 
-// backOff sleeps for a random part of a round after repeated conflicts. Otherwise two queues can run
+// backOff sleeps for a random part of a cycle after repeated conflicts. Otherwise two queues can run
 // in step, and the same one loses every time.
-func (q *queue) backOff(roundTime time.Duration) {
+func (q *queue) backOff(cycleTime time.Duration) {
 	if len(q.tasks) > 0 && q.tasks[0].conflicts > 1 {
-		time.Sleep(rand.N(roundTime + 1))
+		time.Sleep(rand.N(cycleTime + 1))
 	}
 }
 

@@ -147,7 +147,7 @@ func TestSharedReadNamesNoSender(t *testing.T) {
 		task.done.Add(1)
 	}
 	q := s.server.queues.enqueue(tasks)[0]
-	s.server.queues.runRound(new(frontend.Conn), q)
+	s.server.queues.runCycle(new(frontend.Conn), q)
 	s.server.queues.runUntilIdle(q)
 	if all, named := s.batches.Load(), s.batchesWithSender.Load(); all == 0 || named > 0 {
 		t.Errorf("%d of %d batches have a sender, want none", named, all)

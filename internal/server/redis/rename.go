@@ -36,7 +36,8 @@ func (c *conn) HandleRename(args [][]byte) {
 		}
 		keys[i] = key
 	}
-	if c.runSteps(); cmd.Name == "renamenx" {
+	c.runSteps()
+	if cmd.Name == "renamenx" {
 		c.addReply(c.moveKey(keys[0], keys[1], unkai.Add, resp.Int(1)))
 	} else {
 		c.addReply(c.moveKey(keys[0], keys[1], unkai.Set, resp.OK))

@@ -42,8 +42,8 @@ func (r *taskRunner) newEnv() rediscmd.Env {
 // loadedKey is the state on which the tasks of one key run.
 type loadedKey struct {
 	rediscmd.Key
-	loaded        version
-	explicitTerms []byte
+	loaded        version // Before the first task
+	explicitTerms []byte  // The index terms that a client stored with the loaded value
 }
 
 // loadKey returns the state for a raw item, which is the zero Item if the key is absent.

@@ -41,7 +41,8 @@ func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *redi
 	var matcher rediscmd.Matcher
 	for i := range keys {
 		name, ok := rediskey.Decode(c.db, keys[i].Key)
-		if !ok || !matcher.Matches(scan.Pattern, name) || scan.Type != "" && scan.Type != rediskey.TypeName(keys[i].Item.Flags) {
+		hasOtherType := scan.Type != "" && scan.Type != rediskey.TypeName(keys[i].Item.Flags)
+		if !ok || !matcher.Matches(scan.Pattern, name) || hasOtherType {
 			continue
 		}
 		kept, ok := c.memory.keep(c.Conn, resp.Bulk(name))
@@ -75,7 +76,8 @@ func (c *conn) RunScan(args [][]byte) resp.Value {
 	}
 	var next uint64
 	if !page.Done {
-		if next = page.Next >> cursorShift; next == 0 { // The client would take it for the end
+		next = page.Next >> cursorShift
+		if next == 0 { // The client would take it for the end
 			return notApplied(errors.New("the listing made no progress; try again"))
 		}
 		// The next page repeats the keys that share its cursor.
@@ -124,7 +126,8 @@ func (c *conn) RunDBSize([][]byte) resp.Value {
 	}
 	all, err := c.s.shared.Lister.EstimateCount(context.Background(), prefixes)
 	var hidden unkai.Count
-	if prefixes, ok = c.Grant.ReadablePrefixes([]byte(rediskey.ReservedPrefix)); ok && c.db == 0 && err == nil {
+	prefixes, ok = c.Grant.ReadablePrefixes([]byte(rediskey.ReservedPrefix))
+	if ok && c.db == 0 && err == nil {
 		hidden, err = c.s.shared.Lister.EstimateCount(context.Background(), prefixes)
 	}
 	if err != nil {

@@ -13,7 +13,7 @@
 //
 // A task runs in a queue of this process instead (queue.go) if it only reads, or if the coordinator
 // cannot run it. The queue reads the item, applies the waiting tasks, and commits them with one
-// conditional write.
+// conditional write (cycle.go).
 //
 // A command with several keys runs as one step per key, and its replies are merged.
 //
@@ -28,7 +28,7 @@
 // # Goroutines and locks
 //
 // Exactly one goroutine runs a key's queue. The connection that creates the queue runs its first
-// round, and starts a goroutine if tasks remain. No lock is held during a call or with another lock.
+// cycle, and starts a goroutine if tasks remain. No lock is held during a call or with another lock.
 package redis
 
 import (

@@ -34,7 +34,8 @@ func (c *conn) addLargeReply(reply resp.Value) {
 	if !memory.grow(c.Conn, sizeOf(reply)) {
 		reply = noMemory
 	}
-	if c.addReply(reply); memory.charged() > 0 {
+	c.addReply(reply)
+	if memory.charged() > 0 {
 		c.runSteps()
 	}
 }
@@ -74,7 +75,8 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 	if isOp {
 		required = access.RequiredPermissions(op)
 	}
-	if op.Key, failure = c.resolveKey(args[1], required); failure.IsError() {
+	op.Key, failure = c.resolveKey(args[1], required)
+	if failure.IsError() {
 		return planRejected, failure
 	}
 	isConditional := !isOp || op.Kind == unkai.Add || op.Kind == unkai.Replace
@@ -93,9 +95,12 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 }
 
 // canTouch reports whether an expiration time may change without a task. A touch would make the
-// key's running queue retry, and the commit of an older node would not notice it.
+// key's running queue retry, and the commit of a node before 0.4.0 would not notice it.
 func (c *conn) canTouch(key []byte) bool {
-	return c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isBusy(key) || c.s.isEventual(key)
+	if c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isBusy(key) {
+		return true
+	}
+	return c.s.isEventual(key) // It has no tasks that write
 }
 
 // addCommand adds the step for a command with one key.
@@ -129,7 +134,9 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 func (c *conn) addTask(t *task) {
 	t.isEventual = c.s.isEventual(t.key)
 	// Earlier writes to an always-writable key cannot become tasks, so they must finish first.
-	if kind := (stepKind{task: t}); !c.joinStage(t.key, kind) || t.isEventual && len(c.Batch.Ops) > 0 {
+	waitsForOps := t.isEventual && len(c.Batch.Ops) > 0
+	kind := stepKind{task: t}
+	if !c.joinStage(t.key, kind) || waitsForOps {
 		c.startStage(t.key, kind)
 	}
 	c.appendTask(t)

@@ -67,10 +67,10 @@ type task struct {
 	arrival   time.Time
 	deadline  time.Time
 	done      *sync.WaitGroup
-	conflicts int
+	conflicts int           // Commits that have failed because the key had changed
 	work      int           // Of the latest run; see maxTaskWork
-	waited    time.Duration // Until its latest round, and for the earlier tasks of that round
-	ran       time.Duration // In its latest round
+	waited    time.Duration // Until its latest cycle, and for the earlier tasks of that cycle
+	ran       time.Duration // In its latest cycle
 	memory    reservation   // For the reply
 	outcome
 }
@@ -101,7 +101,8 @@ func (t *task) isHuge() bool {
 		}
 	}
 	for _, c := range t.calls {
-		if count(c.args...); c.script != nil {
+		count(c.args...)
+		if c.script != nil {
 			count(c.script.source)
 			count(c.script.keys...)
 			count(c.script.args...)
@@ -115,7 +116,7 @@ func (t *task) isLate() bool { return time.Until(t.deadline) < 0 }
 // describe returns the finished task as one get or set.
 func (t *task) describe() (*unkai.Op, *unkai.Result) {
 	op := &unkai.Op{Key: t.key}
-	if t.wrote || t.err != nil && t.mayWrite() {
+	if t.wrote || (t.err != nil && t.mayWrite()) {
 		op.Kind = unkai.Set
 	}
 	return op, &unkai.Result{Status: t.status, Err: t.err, Noted: t.logged}
@@ -127,7 +128,8 @@ func (t *task) fail(err error) { t.outcome = outcome{status: unkai.Failed, err: 
 // loseReply records a failure after the task has run. It is in doubt if the task wrote.
 func (t *task) loseReply(err error) {
 	wrote := t.wrote
-	if t.fail(err); wrote {
+	t.fail(err)
+	if wrote {
 		t.status, t.wrote = unkai.InDoubt, true
 	}
 }
@@ -147,7 +149,8 @@ func (r *taskRunner) apply(t *task, key *loadedKey, b budget) {
 		t.fail(err)
 		return
 	}
-	if t.wrote = k.Changes != before.Changes; !t.wrote && !k.Exists {
+	t.wrote = k.Changes != before.Changes
+	if !t.wrote && !k.Exists {
 		t.status = unkai.Miss
 	}
 	if t.wrote && (!k.Exists || !rediskey.IsString(k.Flags)) {
@@ -165,7 +168,8 @@ func (r *taskRunner) runCalls(t *task, k *rediscmd.Key, b budget) (err error) {
 	var replies []resp.Value
 	t.work = 0
 	for _, call := range t.calls {
-		switch t.work += len(k.Value); {
+		t.work += len(k.Value)
+		switch {
 		case t.work > maxTaskWork:
 			return errTooMuchWork
 		case call.script != nil:
@@ -177,10 +181,11 @@ func (r *taskRunner) runCalls(t *task, k *rediscmd.Key, b budget) (err error) {
 			return errRunTimeout
 		}
 		var ok bool
-		if t.reply, ok = t.memory.keep(b, t.reply); !ok {
+		t.reply, ok = t.memory.keep(b, t.reply)
+		if !ok {
 			return frontend.ErrNoBufferMemory
 		}
-		if !t.isExec || t.isScriptPart && t.reply.IsError() {
+		if !t.isExec || (t.isScriptPart && t.reply.IsError()) {
 			return nil
 		}
 		replies = append(replies, t.reply)

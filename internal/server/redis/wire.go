@@ -17,7 +17,8 @@ import (
 const (
 	// maxProgramBytes is the size at which a program takes no further task.
 	maxProgramBytes = 64 << 10
-	maxReplyDepth   = 256
+	// maxReplyDepth bounds the recursion of the decoder. It exceeds the 200 levels that a script's reply may have.
+	maxReplyDepth = 256
 )
 
 func hasScripts(program []byte) bool { return len(program) > 0 && program[0] != 0 }
@@ -66,7 +67,8 @@ func appendProgram(dst []byte, tasks []*task, maxValueLen int) (_ []byte, n int)
 		t := tasks[n]
 		dst = appendBool(dst, t.isExec)
 		dst = appendBool(dst, t.isScriptPart)
-		if dst = appendBool(dst, t.watched != nil); t.watched != nil {
+		dst = appendBool(dst, t.watched != nil)
+		if t.watched != nil {
 			dst = binary.AppendVarint(wire.AppendU64(dst, t.watched.cas), t.watched.expiry)
 		}
 		dst = appendLen(dst, len(t.calls))
@@ -81,7 +83,8 @@ func appendProgram(dst []byte, tasks []*task, maxValueLen int) (_ []byte, n int)
 // follow the first use of an index.
 func appendCall(dst []byte, c call, sent *[]string) []byte {
 	s := c.script
-	if dst = appendArgs(dst, c.args); s == nil {
+	dst = appendArgs(dst, c.args)
+	if s == nil {
 		return dst
 	}
 	if i := slices.Index(*sent, s.sha); i >= 0 {
@@ -112,7 +115,7 @@ func decodeProgram(program []byte) (tasks []task, maxValueLen int, _ error) {
 		}
 		tasks = append(tasks, t)
 	}
-	if len(tasks) == 0 || len(loaded) > 0 && !hasScripts(program) {
+	if len(tasks) == 0 || (len(loaded) > 0 && !hasScripts(program)) {
 		r.Fail()
 	}
 	return tasks, maxValueLen, r.Finish()
@@ -120,8 +123,10 @@ func decodeProgram(program []byte) (tasks []task, maxValueLen int, _ error) {
 
 // readCall fails r if this release cannot run the call.
 func readCall(r *wire.Reader, loaded *[]scriptCall) (c call) {
-	if c.args = readArgs(r); len(c.args) > 0 {
-		if c.cmd = rediscmd.Lookup(c.args[0]); c.cmd == nil || c.cmd.Class != rediscmd.Keyed || !c.cmd.AcceptsLen(len(c.args)) {
+	c.args = readArgs(r)
+	if len(c.args) > 0 {
+		c.cmd = rediscmd.Lookup(c.args[0])
+		if c.cmd == nil || c.cmd.Class != rediscmd.Keyed || !c.cmd.AcceptsLen(len(c.args)) {
 			r.Fail()
 		}
 		return c
@@ -156,7 +161,7 @@ func appendOutcome(dst []byte, t *task) []byte {
 // decodeOutcomes sets the outcomes of the first n tasks, and at least of one.
 func decodeOutcomes(output []byte, tasks []*task) (n int, _ error) {
 	r := wire.NewReader(output)
-	for ; n == 0 || n < len(tasks) && r.Len() > 0; n++ {
+	for ; n == 0 || (n < len(tasks) && r.Len() > 0); n++ {
 		t := tasks[n]
 		t.outcome = outcome{status: unkai.Status(r.U8()), wrote: r.U8() != 0}
 		if t.status != unkai.Failed {

@@ -8,44 +8,47 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// A cycle of a queue reads its key, applies the waiting tasks to a copy of the item, and commits the copy
+// with a write that fails if the key has changed. The cycles of several queues share their batches.
+
 const (
-	// roundBytes is the size of the values that a round prepares before it commits them.
-	roundBytes = 128 << 10
-	// maxApplyTime is how long a round applies a key's tasks before it leaves the rest to the next one.
+	// cycleBytes is the size of the values that a cycle prepares before it commits them.
+	cycleBytes = 128 << 10
+	// maxApplyTime is how long a cycle or a program applies a key's tasks before it leaves the rest to the next one.
 	maxApplyTime = 20 * time.Millisecond
 )
 
-// roundBatches holds the operations of a round.
-type roundBatches struct {
+// cycleBatches holds the operations of a cycle.
+type cycleBatches struct {
 	reads, writes unkai.Batch
 	writers       []*queue    // Parallel to writes.Ops
 	memory        reservation // For the values in writes
 }
 
-// runRound reads the keys of some queues, applies their tasks, and commits the changes. After a
+// runCycle reads the keys of some queues, applies their tasks, and commits the changes. After a
 // conflict the tasks stay queued. sender is the connection that created the queues, or nil.
-func (qs *queues) runRound(sender unkai.BatchSender, round ...*queue) {
-	b := qs.batches.Get().(*roundBatches)
+func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
+	b := qs.batches.Get().(*cycleBatches)
 	b.reads.Sender = sender
 	start := time.Now()
-	for _, q := range round {
-		q.roundStart = start
+	for _, q := range running {
+		q.cycleStart = start
 		qs.takeArrived(q)
 		if q.hasSeveralSenders() { // One client that has gone must not fail the tasks of others
 			b.reads.Sender = nil
 		}
 		*b.reads.Add() = unkai.Op{Key: q.key, Kept: true}
 	}
-	for i := 0; i < len(round); {
+	for i := 0; i < len(running); {
 		qs.shared.Handler.Do(&b.reads)
 		qs.memory.Add(len(b.reads.Values))
 		for ; i < len(b.reads.Results); i++ {
 			if read := &b.reads.Results[i]; read.Err != nil {
-				round[i].failTasks(len(round[i].tasks), &unkai.Result{Status: unkai.Failed, Err: read.Err, Noted: read.Noted})
+				running[i].failTasks(len(running[i].tasks), &unkai.Result{Status: unkai.Failed, Err: read.Err, Noted: read.Noted})
 			} else {
-				qs.prepareWrite(b, round[i], read)
+				qs.prepareWrite(b, running[i], read)
 			}
-			if b.memory.bytes >= roundBytes {
+			if b.memory.bytes >= cycleBytes {
 				qs.commit(b)
 			}
 		}
@@ -54,7 +57,8 @@ func (qs *queues) runRound(sender unkai.BatchSender, round ...*queue) {
 		b.reads.Values = b.reads.Values[:0]
 	}
 	b.reads.Sender = nil
-	if b.reads.Reset(); cap(b.reads.Values) <= 2*roundBytes {
+	b.reads.Reset()
+	if cap(b.reads.Values) <= 2*cycleBytes {
 		qs.batches.Put(b)
 	}
 }
@@ -63,9 +67,10 @@ var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBuffe
 
 // prepareWrite applies q's tasks to the item that was read. If they change it, it adds a write that
 // succeeds only if the key still has that version.
-func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
+func (qs *queues) prepareWrite(b *cycleBatches, q *queue, read *unkai.Result) {
 	k := qs.loadKey(&read.Item)
-	if qs.applyTasks(q, k); q.applied == 0 {
+	qs.applyTasks(q, k)
+	if q.applied == 0 {
 		return
 	}
 	if !b.memory.grow(qs.memory, len(k.Value)) {
@@ -83,30 +88,29 @@ func (qs *queues) applyTasks(q *queue, k *loadedKey) {
 	var elapsed time.Duration
 	for q.applied = 0; q.applied < len(q.tasks) && elapsed <= maxApplyTime; {
 		t := q.tasks[q.applied]
-		t.waited = max(q.roundStart.Sub(t.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(t.arrival))
+		t.waited = max(q.cycleStart.Sub(t.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(t.arrival))
 		qs.apply(t, k, t.budget)
 		t.ran = time.Since(start) - elapsed
 		elapsed += t.ran
 		if k.Changes == 0 {
 			q.finish(1)
-		} else if q.applied++; q.applied == 1 {
+			continue
+		}
+		q.applied++
+		if q.applied == 1 {
 			qs.takeArrived(q)
 		}
 	}
 }
 
 // commit runs the prepared writes and finishes their tasks, except after a conflict.
-func (qs *queues) commit(b *roundBatches) {
+func (qs *queues) commit(b *cycleBatches) {
 	for len(b.writes.Results) < len(b.writes.Ops) {
 		qs.shared.Handler.Do(&b.writes)
 	}
 	for i, q := range b.writers {
-		success := unkai.OK
-		if op := &b.writes.Ops[i]; op.Kind == unkai.Get || op.Kind == unkai.Delete && op.CAS == 0 {
-			success = unkai.Miss
-		}
 		switch res := &b.writes.Results[i]; {
-		case res.Status == success:
+		case res.Status == expectedStatus(&b.writes.Ops[i]):
 			q.finish(q.applied)
 		case res.Err != nil:
 			q.failTasks(q.applied, res)
@@ -124,6 +128,15 @@ func (qs *queues) commit(b *roundBatches) {
 	b.writes.Reset()
 	b.writers = b.writers[:0]
 	b.memory.release(qs.memory)
+}
+
+// expectedStatus returns the status with which an operation from loadedKey.newWrite reports that the key
+// was unchanged. A read, or a delete without a CAS unique, confirms that the key is still absent.
+func expectedStatus(op *unkai.Op) unkai.Status {
+	if op.Kind == unkai.Get || (op.Kind == unkai.Delete && op.CAS == 0) {
+		return unkai.Miss
+	}
+	return unkai.OK
 }
 
 // failTasks finishes the first n tasks with the error of res.
