@@ -40,16 +40,16 @@ type conn struct {
 
 // workspace holds the state of a batch.
 type workspace struct {
-	shared   frontend.Workspace
-	exchange exchange
-	args     [][]byte // Of all requests
-	request  [][]byte // The one that is being handled; only its name if the parser has discarded it
-	stage    stage    // Of steps
-	steps    []step   // Not run yet
-	tasks    []*task  // Of those steps
-	merger   *merger  // If set, it receives the replies in place of the client
-	memory   reservation
-	sources  map[string][]byte // The scripts that memory covers, by SHA-1
+	shared     frontend.Workspace
+	exchange   exchange
+	args       [][]byte     // Of all requests
+	request    [][]byte     // The one that is being handled; only its name if the parser has discarded it
+	stage      stage        // Of steps
+	steps      []step       // Not run yet
+	procedures []*procedure // Of those steps
+	merger     *merger      // If set, it receives the replies in place of the client
+	memory     reservation
+	sources    map[string][]byte // The scripts that memory covers, by SHA-1
 }
 
 func (c *conn) AcquireWorkspace() *frontend.Workspace {

@@ -8,13 +8,13 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// A cycle of a queue reads its key, applies the waiting tasks to a copy of the item, and commits the copy
+// A cycle of a queue reads its key, applies the waiting procedures to a copy of the item, and commits the copy
 // with a write that fails if the key has changed. The cycles of several queues share their batches.
 
 const (
 	// cycleBytes is the size of the values that a cycle prepares before it commits them.
 	cycleBytes = 128 << 10
-	// maxApplyTime is how long a cycle or a program applies a key's tasks before it leaves the rest to the next one.
+	// maxApplyTime is how long a cycle or a program applies a key's procedures before it leaves the rest to the next one.
 	maxApplyTime = 20 * time.Millisecond
 )
 
@@ -25,8 +25,8 @@ type cycleBatches struct {
 	memory        reservation // For the values in writes
 }
 
-// runCycle reads the keys of some queues, applies their tasks, and commits the changes. After a
-// conflict the tasks stay queued. sender is the connection that created the queues, or nil.
+// runCycle reads the keys of some queues, applies their procedures, and commits the changes. After a
+// conflict the procedures stay queued. sender is the connection that created the queues, or nil.
 func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 	b := qs.batches.Get().(*cycleBatches)
 	b.reads.Sender = sender
@@ -34,7 +34,7 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 	for _, q := range running {
 		q.cycleStart = start
 		qs.takeArrived(q)
-		if q.hasSeveralSenders() { // One client that has gone must not fail the tasks of others
+		if q.hasSeveralSenders() { // One client that has gone must not fail the procedures of others
 			b.reads.Sender = nil
 		}
 		*b.reads.Add() = unkai.Op{Key: q.key, Kept: true}
@@ -44,7 +44,7 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 		qs.memory.Add(len(b.reads.Values))
 		for ; i < len(b.reads.Results); i++ {
 			if read := &b.reads.Results[i]; read.Err != nil {
-				running[i].failTasks(len(running[i].tasks), &unkai.Result{Status: unkai.Failed, Err: read.Err, Noted: read.Noted})
+				running[i].failProcedures(len(running[i].procedures), &unkai.Result{Status: unkai.Failed, Err: read.Err, Noted: read.Noted})
 			} else {
 				qs.prepareWrite(b, running[i], read)
 			}
@@ -65,33 +65,33 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 
 var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBufferMemory}
 
-// prepareWrite applies q's tasks to the item that was read. If they change it, it adds a write that
+// prepareWrite applies q's procedures to the item that was read. If they change it, it adds a write that
 // succeeds only if the key still has that version.
 func (qs *queues) prepareWrite(b *cycleBatches, q *queue, read *unkai.Result) {
 	k := qs.loadKey(&read.Item)
-	qs.applyTasks(q, k)
+	qs.applyProcedures(q, k)
 	if q.applied == 0 {
 		return
 	}
 	if !b.memory.grow(qs.memory, len(k.Value)) {
-		q.failTasks(q.applied, &noMemoryResult)
+		q.failProcedures(q.applied, &noMemoryResult)
 		return
 	}
 	*b.writes.Add() = k.newWrite(q.key)
 	b.writers = append(b.writers, q)
 }
 
-// applyTasks runs tasks in order. Those before the first change take effect at the read, so they are
-// finished. The others take effect at the commit, which tasks that arrived during the read can join.
-func (qs *queues) applyTasks(q *queue, k *loadedKey) {
+// applyProcedures runs procedures in order. Those before the first change take effect at the read, so they are
+// finished. The others take effect at the commit, which procedures that arrived during the read can join.
+func (qs *queues) applyProcedures(q *queue, k *loadedKey) {
 	start := time.Now()
 	var elapsed time.Duration
-	for q.applied = 0; q.applied < len(q.tasks) && elapsed <= maxApplyTime; {
-		t := q.tasks[q.applied]
-		t.waited = max(q.cycleStart.Sub(t.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(t.arrival))
-		qs.apply(t, k, t.budget)
-		t.ran = time.Since(start) - elapsed
-		elapsed += t.ran
+	for q.applied = 0; q.applied < len(q.procedures) && elapsed <= maxApplyTime; {
+		proc := q.procedures[q.applied]
+		proc.waited = max(q.cycleStart.Sub(proc.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(proc.arrival))
+		qs.apply(proc, k, proc.budget)
+		proc.ran = time.Since(start) - elapsed
+		elapsed += proc.ran
 		if k.Changes == 0 {
 			q.finish(1)
 			continue
@@ -103,7 +103,7 @@ func (qs *queues) applyTasks(q *queue, k *loadedKey) {
 	}
 }
 
-// commit runs the prepared writes and finishes their tasks, except after a conflict.
+// commit runs the prepared writes and finishes their procedures, except after a conflict.
 func (qs *queues) commit(b *cycleBatches) {
 	for len(b.writes.Results) < len(b.writes.Ops) {
 		qs.shared.Handler.Do(&b.writes)
@@ -113,12 +113,12 @@ func (qs *queues) commit(b *cycleBatches) {
 		case res.Status == expectedStatus(&b.writes.Ops[i]):
 			q.finish(q.applied)
 		case res.Err != nil:
-			q.failTasks(q.applied, res)
+			q.failProcedures(q.applied, res)
 		case res.Status == unkai.TooLarge:
-			q.failTasks(q.applied, &unkai.Result{Status: unkai.Failed, Err: resp.ErrArgTooLarge})
+			q.failProcedures(q.applied, &unkai.Result{Status: unkai.Failed, Err: resp.ErrArgTooLarge})
 		default:
-			for _, t := range q.tasks[:q.applied] {
-				t.conflicts++
+			for _, proc := range q.procedures[:q.applied] {
+				proc.conflicts++
 			}
 		}
 	}
@@ -139,15 +139,15 @@ func expectedStatus(op *unkai.Op) unkai.Status {
 	return unkai.OK
 }
 
-// failTasks finishes the first n tasks with the error of res.
-func (q *queue) failTasks(n int, res *unkai.Result) {
-	for _, t := range q.tasks[:n] {
+// failProcedures finishes the first n procedures with the error of res.
+func (q *queue) failProcedures(n int, res *unkai.Result) {
+	for _, proc := range q.procedures[:n] {
 		if res.Status == unkai.InDoubt {
-			t.loseReply(res.Err)
+			proc.loseReply(res.Err)
 		} else {
-			t.fail(res.Err)
+			proc.fail(res.Err)
 		}
-		t.logged = res.Noted
+		proc.logged = res.Noted
 	}
 	q.finish(n)
 }

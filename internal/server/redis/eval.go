@@ -66,7 +66,7 @@ func (c *conn) HandleEval(args [][]byte) {
 	if key, failure := c.admitScript(script); failure.IsError() {
 		c.addReply(failure)
 	} else {
-		c.addTask(newTask(key, call{script: script}))
+		c.addProcedure(newProcedure(key, call{script: script}))
 	}
 }
 
@@ -148,16 +148,16 @@ func (s *scriptCall) findKey(runner scriptRunner, now int64) resp.Value {
 	return reply
 }
 
-// runScript runs s on k and adds to t.work. A script that fails changes nothing. TIME returns now.
-func (t *task) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, now int64) resp.Value {
+// runScript runs s on k and adds to proc.work. A script that fails changes nothing. TIME returns now.
+func (proc *procedure) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, now int64) resp.Value {
 	before := *k
 	var violation resp.Value // The script must not catch it and commit half of its work
 	var usedKey, usedOtherKey bool
 	reply, ok := runner.run(s, func(args [][]byte) resp.Value {
 		cmd, reply := lookupInScript(args, now)
-		t.work += len(k.Value)
+		proc.work += len(k.Value)
 		switch {
-		case t.isLate():
+		case proc.isLate():
 			violation = notApplied(errRunTimeout)
 		case cmd == nil:
 			return reply
@@ -165,9 +165,9 @@ func (t *task) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, no
 			return rediscmd.ReadOnlyScript
 		case !bytes.Equal(args[1], s.keyName) || cmd.HasSeveralKeys(args):
 			violation, usedOtherKey = secondKey, true
-		case cmd.Writes() && t.isEventual:
+		case cmd.Writes() && proc.isEventual:
 			violation = notStrong
-		case t.work > maxTaskWork:
+		case proc.work > maxProcedureWork:
 			violation = tooMuchScriptWork
 		default:
 			usedKey = true
@@ -176,7 +176,7 @@ func (t *task) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, no
 		return stopScript
 	})
 	if usedOtherKey && !usedKey && now != s.keyTime { // The key's name may depend on the time
-		return t.runScript(runner, s, k, s.keyTime)
+		return proc.runScript(runner, s, k, s.keyTime)
 	}
 	if violation.IsError() {
 		reply, ok = violation, false

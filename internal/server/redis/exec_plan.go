@@ -19,10 +19,10 @@ type execPlan struct {
 	db        int                  // The selected database at the end
 }
 
-// execPart is the calls on one key. A task cannot change an always-writable key, so each such write is
+// execPart is the calls on one key. A procedure cannot change an always-writable key, so each such write is
 // a part of its own and runs as an operation.
 type execPart struct {
-	*task
+	*procedure
 	isOp         bool
 	db           int // Of an operation
 	lastCall     int // The position of its last call among those of the plan, from 1
@@ -31,13 +31,13 @@ type execPart struct {
 	results      []resp.Value // One per call
 }
 
-func (p *execPlan) isOneTask() bool {
+func (p *execPlan) isOneProcedure() bool {
 	return len(p.parts) == 1 && p.calls == len(p.replies) && !p.hasSplit && !p.parts[0].isOp
 }
 
 func (c *conn) addPart(part *execPart) {
 	if !part.isOp {
-		c.addTask(part.task)
+		c.addProcedure(part.procedure)
 		return
 	}
 	defer c.restoreDatabase(c.db)
@@ -153,7 +153,7 @@ func (p *execPlan) findPart(key []byte) *execPart {
 	part := p.byKey[string(key)]
 	isClosed := part != nil && p.isOrdered && part != p.parts[len(p.parts)-1]
 	if part == nil || isClosed {
-		part = &execPart{task: &task{key: key, isExec: true}, firstRequest: len(p.replies)}
+		part = &execPart{procedure: &procedure{key: key, isExec: true}, firstRequest: len(p.replies)}
 		p.byKey[string(key)] = part
 		p.parts = append(p.parts, part)
 	}
@@ -171,7 +171,7 @@ func (p *execPlan) addCall(key []byte, c call) callIndex {
 
 func (p *execPlan) addOp(key []byte, c call, db int) callIndex {
 	p.calls++
-	part := &execPart{task: newTask(key, c), isOp: true, db: db, lastCall: p.calls, firstRequest: len(p.replies), lastRequest: len(p.replies)}
+	part := &execPart{procedure: newProcedure(key, c), isOp: true, db: db, lastCall: p.calls, firstRequest: len(p.replies), lastRequest: len(p.replies)}
 	p.parts = append(p.parts, part)
 	delete(p.byKey, string(key)) // Later reads must follow it
 	return callIndex{part: part}

@@ -79,7 +79,7 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 	s.server = New(s.front, cfg)
 	t.Cleanup(func() {
 		err := s.front.Shutdown(context.Background())
-		for s.hasQueues() { // A cycle releases its memory after it has finished its tasks
+		for s.hasQueues() { // A cycle releases its memory after it has finished its procedures
 			runtime.Gosched()
 		}
 		if stats := s.front.Stats(); err != nil || stats.BufferBytes != 0 || stats.Panics != s.wantPanics {

@@ -23,23 +23,23 @@ type InterpreterConfig struct {
 // command.Interpreter. The sender has checked the client's permissions, as for any operation from a peer.
 type Interpreter struct {
 	InterpreterConfig
-	runner *taskRunner
+	runner *procedureRunner
 }
 
 // NewInterpreter returns an Interpreter that reports panics to front, and uses its clock and limits.
 func NewInterpreter(front *frontend.Server, cfg InterpreterConfig) *Interpreter {
-	return &Interpreter{cfg, newTaskRunner(front, cfg.Scripts, cfg.Topology)}
+	return &Interpreter{cfg, newProcedureRunner(front, cfg.Scripts, cfg.Topology)}
 }
 
 // MayRunLong implements command.Interpreter.
 func (*Interpreter) MayRunLong(op *unkai.Op) bool { return hasScripts(op.Value) || op.Delta > 0 }
 
-// Run implements command.Interpreter. The output has the outcomes of the first tasks, and at least one.
+// Run implements command.Interpreter. The output has the outcomes of the first procedures, and at least one.
 func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, write unkai.Op, hasWrite bool) {
 	if hasScripts(op.Value) && in.Listen == "" {
 		return unkai.Result{Status: unkai.NotStored, Number: uint64(in.Self)}, write, false
 	}
-	tasks, maxValueLen, err := decodeProgram(op.Value)
+	procedures, maxValueLen, err := decodeProgram(op.Value)
 	if err != nil { // For example, a command of a later release
 		return unkai.Result{Status: unkai.NotStored}, write, false
 	}
@@ -50,19 +50,19 @@ func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, wri
 	k := in.runner.loadKey(&item)
 	k.MaxValueLen = min(k.MaxValueLen, maxValueLen)
 	start := time.Now()
-	for i := range tasks {
+	for i := range procedures {
 		if i > 0 && (len(res.Item.Value) >= memory.limit || time.Since(start) > maxApplyTime) {
 			break
 		}
-		t := &tasks[i]
-		t.key = op.Key
-		t.deadline = start.Add(in.Timeout)
-		in.runner.apply(t, k, memory)
+		proc := &procedures[i]
+		proc.key = op.Key
+		proc.deadline = start.Add(in.Timeout)
+		in.runner.apply(proc, k, memory)
 		if needed := max(memory.used, len(k.Value)); needed > memory.limit {
 			return memory.requestMore(needed), write, false
 		}
-		res.Item.Value = appendOutcome(res.Item.Value, t)
-		t.memory.release(memory)
+		res.Item.Value = appendOutcome(res.Item.Value, proc)
+		proc.memory.release(memory)
 	}
 	res.Status = unkai.OK
 	if k.Changes > 0 {
@@ -81,7 +81,7 @@ func (a *allowance) Reserve(bytes int) bool {
 
 func (a *allowance) Release(bytes int) { a.used -= bytes }
 
-// maxAllowance keeps an output within one message. The sender's queue runs larger tasks.
+// maxAllowance keeps an output within one message. The sender's queue runs larger procedures.
 const maxAllowance = 8 << 20
 
 // requestMore returns the result of a program that needs more bytes. The allowance at least doubles, which

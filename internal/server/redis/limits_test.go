@@ -52,13 +52,13 @@ func delayPing(_ *frontend.Config, cfg *Config) {
 	}}
 }
 
-// newIncrTask returns a transaction of n increments of the key k, each followed by a call to after.
-func newIncrTask(n int, after func()) *task {
+// newIncrProcedure returns a transaction of n increments of the key k, each followed by a call to after.
+func newIncrProcedure(n int, after func()) *procedure {
 	cmd := &rediscmd.Command{Permission: access.Write, Run: func(k *rediscmd.Key, args [][]byte) resp.Value {
 		defer after()
 		return rediscmd.Lookup(args[0]).Run(k, args)
 	}}
-	t := &task{key: []byte("k"), isExec: true}
+	t := &procedure{key: []byte("k"), isExec: true}
 	for range n {
 		t.calls = append(t.calls, call{cmd: cmd, args: [][]byte{[]byte("incr"), t.key}})
 	}
@@ -90,12 +90,12 @@ func TestDeadlineStopsScriptsAndTransactions(t *testing.T) {
 		c, want := s.pipe(), "-NOTAPPLIED ERR not applied: the script or transaction timed out..."
 		c.Want("EVAL redis.call('incr','k')"+strings.Repeat(";pcall(redis.pcall,'ping')", 5)+" 1 k", want)
 		c.Want("MULTI; INCR k; "+strings.Repeat("EVAL redis.call('ping') 0; ", 5)+"EXEC", want)
-		s.server.queues.run(nil, []*task{newIncrTask(5, func() { time.Sleep(time.Second) })})
+		s.server.queues.run(nil, []*procedure{newIncrProcedure(5, func() { time.Sleep(time.Second) })})
 		c.Want("EXISTS k", ":0")
 	})
 }
 
-func TestWaitingTasksHoldNoCompiledScripts(t *testing.T) {
+func TestWaitingProceduresHoldNoCompiledScripts(t *testing.T) {
 	var compiled []weak.Pointer[Script]
 	s := newTestServer(t, func(_ *frontend.Config, cfg *Config) {
 		cfg.Scripts = wrappedScripts{cfg.Scripts, func(run Script) Script {
@@ -188,11 +188,11 @@ func TestSlowLogHasScriptsAndQueueWaits(t *testing.T) {
 	})
 }
 
-func TestPanicFailsOnlyItsTask(t *testing.T) {
+func TestPanicFailsOnlyItsProcedure(t *testing.T) {
 	s := newTestServer(t)
 	s.wantPanics = 1
-	broken := newIncrTask(1, func() { panic("bug") })
-	s.server.queues.run(nil, []*task{newIncrTask(1, func() {}), broken, newIncrTask(1, func() {})})
+	broken := newIncrProcedure(1, func() { panic("bug") })
+	s.server.queues.run(nil, []*procedure{newIncrProcedure(1, func() {}), broken, newIncrProcedure(1, func() {})})
 	if broken.status != unkai.Failed || broken.err == nil {
 		t.Errorf("got the outcome %+v", broken.outcome)
 	}

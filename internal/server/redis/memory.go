@@ -21,7 +21,7 @@ type budget interface {
 	Release(bytes int)
 }
 
-// overdraft is the budget for tasks that have started. They cannot wait for memory, because the tasks of
+// overdraft is the budget for procedures that have started. They cannot wait for memory, because the procedures of
 // other connections wait for them.
 type overdraft struct{ *account.Holder }
 

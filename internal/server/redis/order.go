@@ -19,8 +19,8 @@ const maxReplyDelay = time.Millisecond
 // stepKind identifies the steps that may overtake each other. The zero value stands for all reads and
 // unconditional changes of a value or TTL.
 type stepKind struct {
-	op   unkai.Kind // Of a delete or a conditional operation
-	task *task      // An example of the calls
+	op        unkai.Kind // Of a delete or a conditional operation
+	procedure *procedure // An example of the calls
 }
 
 func classifyOp(op *unkai.Op) stepKind {
@@ -31,10 +31,10 @@ func classifyOp(op *unkai.Op) stepKind {
 }
 
 func (k stepKind) matches(other stepKind) bool {
-	if k.task == nil || other.task == nil {
+	if k.procedure == nil || other.procedure == nil {
 		return k == other
 	}
-	return slices.EqualFunc(k.task.calls, other.task.calls, isSameCall)
+	return slices.EqualFunc(k.procedure.calls, other.procedure.calls, isSameCall)
 }
 
 func isSameCall(a, b call) bool {
@@ -67,7 +67,7 @@ func (c *conn) joinStage(key []byte, kind stepKind) bool {
 	if kind.op == unkai.Add {
 		c.locks.Add(key)
 	}
-	mayRemove := kind.op == unkai.Delete || kind.task != nil
+	mayRemove := kind.op == unkai.Delete || kind.procedure != nil
 	return c.stage.add(key, kind, mayRemove && c.locks.MayContain(key))
 }
 

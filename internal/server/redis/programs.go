@@ -12,38 +12,38 @@ import (
 	"unkai/internal/store"
 )
 
-// The tasks of one key travel to its coordinator as one operation, a program. The coordinator's round runs
+// The procedures of one key travel to its coordinator as one operation, a program. The coordinator's round runs
 // it among the key's other operations, so it has no conflicts.
 
 // maxProgramBatch limits the encoded programs that a connection holds at a time, in bytes.
 const maxProgramBatch = 256 << 10
 
-// program holds the unfinished tasks of one key, in order.
+// program holds the unfinished procedures of one key, in order.
 type program struct {
-	tasks     []*task
-	sent      int // The first tasks, which the operation in flight holds
-	allowance int // See command.Run. Admission control counts it like the value of a write.
+	procedures []*procedure
+	sent       int // The first procedures, which the operation in flight holds
+	allowance  int // See command.Run. Admission control counts it like the value of a write.
 }
 
-// programBatch is the reusable memory of runTasks.
+// programBatch is the reusable memory of runProcedures.
 type programBatch struct {
 	unkai.Batch
 	programs []program
 	encoded  []byte
-	queued   []*task // For the key queues of this process
+	queued   []*procedure // For the key queues of this process
 }
 
 var programBatches = sync.Pool{New: func() any { return new(programBatch) }}
 
-// runTasks returns when all tasks have an outcome.
-func (s *Server) runTasks(sender unkai.BatchSender, tasks []*task) {
+// runProcedures returns when all procedures have an outcome.
+func (s *Server) runProcedures(sender unkai.BatchSender, procedures []*procedure) {
 	b := programBatches.Get().(*programBatch)
 	b.Sender = sender
-	b.groupByKey(tasks)
+	b.groupByKey(procedures)
 	b.programs = slices.DeleteFunc(b.programs, func(p program) bool {
-		needsQueue := !s.canRunInRound(p.tasks)
+		needsQueue := !s.canRunInRound(p.procedures)
 		if needsQueue {
-			b.queued = append(b.queued, p.tasks...)
+			b.queued = append(b.queued, p.procedures...)
 		}
 		return needsQueue
 	})
@@ -60,32 +60,32 @@ func (s *Server) runTasks(sender unkai.BatchSender, tasks []*task) {
 	}
 }
 
-func (b *programBatch) groupByKey(tasks []*task) {
-	if len(tasks) == 1 {
-		b.programs = append(b.programs, program{tasks: tasks})
+func (b *programBatch) groupByKey(procedures []*procedure) {
+	if len(procedures) == 1 {
+		b.programs = append(b.programs, program{procedures: procedures})
 		return
 	}
 	indexes := map[string]int{}
-	for _, t := range tasks {
-		i, ok := indexes[string(t.key)]
+	for _, proc := range procedures {
+		i, ok := indexes[string(proc.key)]
 		if !ok {
 			i = len(b.programs)
-			indexes[string(t.key)] = i
+			indexes[string(proc.key)] = i
 			b.programs = append(b.programs, program{})
 		}
-		b.programs[i].tasks = append(b.programs[i].tasks, t)
+		b.programs[i].procedures = append(b.programs[i].procedures, proc)
 	}
 }
 
-// canRunInRound reports whether to send a key's tasks to its coordinator. Tasks that only read need no round.
-func (s *Server) canRunInRound(tasks []*task) bool {
+// canRunInRound reports whether to send a key's procedures to its coordinator. Procedures that only read need no round.
+func (s *Server) canRunInRound(procedures []*procedure) bool {
 	top := s.Topology()
-	place := top.LocateKey(s.addKeyPrefix(tasks[0].key), new(unkai.Placement))
-	if place.IsEventual || !slices.ContainsFunc(tasks, (*task).mayWrite) || slices.ContainsFunc(tasks, (*task).isHuge) {
+	place := top.LocateKey(s.addKeyPrefix(procedures[0].key), new(unkai.Placement))
+	if place.IsEventual || !slices.ContainsFunc(procedures, (*procedure).mayWrite) || slices.ContainsFunc(procedures, (*procedure).isHuge) {
 		return false
 	}
 	id := top.Coordinator(place, func(id unkai.NodeID) bool { return id == s.Self || s.Network.IsAlive(id) })
-	if bootID, ok := s.withoutScripts.Load(id); ok && bootID == s.Network.BootID(id) && slices.ContainsFunc(tasks, (*task).hasScript) {
+	if bootID, ok := s.withoutScripts.Load(id); ok && bootID == s.Network.BootID(id) && slices.ContainsFunc(procedures, (*procedure).hasScript) {
 		return false
 	}
 	return top.SupportsPrograms() || s.AcceptsPrograms(id)
@@ -96,17 +96,17 @@ func (s *Server) sendPrograms(b *programBatch) {
 	bytes, replyBytes := 0, 0
 	for i := 0; i < len(b.programs) && bytes < maxProgramBatch && int64(replyBytes) <= s.shared.Memory.Size()/4; i++ {
 		p, start := &b.programs[i], len(b.encoded)
-		b.encoded, p.sent = appendProgram(b.encoded, p.tasks, s.shared.MaxValueLen)
+		b.encoded, p.sent = appendProgram(b.encoded, p.procedures, s.shared.MaxValueLen)
 		op := b.Add()
 		op.Kind = command.Run
-		op.Key = p.tasks[0].key
+		op.Key = p.procedures[0].key
 		op.Value = b.encoded[start:]
 		op.Delta = uint64(p.allowance)
 		bytes += len(op.Value) + max(p.allowance, freeBytes)
 		replyBytes += command.Allowance(op)
 	}
-	// A reply must not fail after its task has taken effect, so its memory is reserved first.
-	if memory, n := b.programs[0].tasks[0].budget, frontend.ChargedBytes(replyBytes); memory.Acquire(n, s.shared.MaxBufferWait) {
+	// A reply must not fail after its procedure has taken effect, so its memory is reserved first.
+	if memory, n := b.programs[0].procedures[0].budget, frontend.ChargedBytes(replyBytes); memory.Acquire(n, s.shared.MaxBufferWait) {
 		defer memory.Release(n)
 	} else {
 		b.Reject(frontend.ErrNoBufferMemory)
@@ -117,30 +117,30 @@ func (s *Server) sendPrograms(b *programBatch) {
 	for i := range b.Results {
 		s.finishProgram(b, &b.programs[i], &b.Results[i])
 	}
-	b.programs = slices.DeleteFunc(b.programs, func(p program) bool { return len(p.tasks) == 0 })
+	b.programs = slices.DeleteFunc(b.programs, func(p program) bool { return len(p.procedures) == 0 })
 	b.encoded = b.encoded[:0]
 	clear(b.Ops)
 	clear(b.Results)
 	b.Reset()
 }
 
-// finishProgram handles the result of an operation. Tasks that have not run remain in p, or move to b.queued.
+// finishProgram handles the result of an operation. Procedures that have not run remain in p, or move to b.queued.
 func (s *Server) finishProgram(b *programBatch, p *program, res *unkai.Result) {
-	sent := p.tasks[:p.sent]
+	sent := p.procedures[:p.sent]
 	switch {
 	case res.Status == unkai.OK:
-		p.tasks = p.tasks[s.readOutput(res, sent):]
+		p.procedures = p.procedures[s.readOutput(res, sent):]
 	case res.Status == unkai.TooLarge:
 		p.allowance = res.Size
 	case res.Status == unkai.NotStored, lacksSpace(res), s.isRejectedByEarlierRelease(res):
 		if id := unkai.NodeID(res.Number); id != 0 {
 			s.withoutScripts.Store(id, s.Network.BootID(id))
 		}
-		b.queued = append(b.queued, p.tasks...)
-		p.tasks = nil
+		b.queued = append(b.queued, p.procedures...)
+		p.procedures = nil
 	default:
 		failSent(sent, res)
-		p.tasks = p.tasks[p.sent:]
+		p.procedures = p.procedures[p.sent:]
 	}
 }
 
@@ -156,25 +156,25 @@ func (s *Server) isRejectedByEarlierRelease(res *unkai.Result) bool {
 	return res.Status == unkai.Failed && !s.Topology().SupportsPrograms() && errors.As(res.Err, new(*peer.RemoteError))
 }
 
-// readOutput gives the first tasks their outcomes, and returns their number.
-func (s *Server) readOutput(res *unkai.Result, sent []*task) int {
+// readOutput gives the first procedures their outcomes, and returns their number.
+func (s *Server) readOutput(res *unkai.Result, sent []*procedure) int {
 	n, err := decodeOutcomes(res.Item.Value, sent)
 	if err != nil {
 		failSent(sent, &unkai.Result{Status: unkai.InDoubt, Err: err})
 		return len(sent)
 	}
-	for _, t := range sent[:n] {
-		t.logged = res.Noted
-		t.memory.bytes = sizeOf(t.reply)
-		t.budget.Add(t.memory.charged())
+	for _, proc := range sent[:n] {
+		proc.logged = res.Noted
+		proc.memory.bytes = sizeOf(proc.reply)
+		proc.budget.Add(proc.memory.charged())
 	}
 	return n
 }
 
-func failSent(tasks []*task, res *unkai.Result) {
-	for _, t := range tasks {
-		t.wrote = res.Status == unkai.InDoubt && t.mayWrite()
-		t.loseReply(res.Err)
-		t.logged = res.Noted
+func failSent(procedures []*procedure, res *unkai.Result) {
+	for _, proc := range procedures {
+		proc.wrote = res.Status == unkai.InDoubt && proc.mayWrite()
+		proc.loseReply(res.Err)
+		proc.logged = res.Noted
 	}
 }

@@ -19,7 +19,7 @@ import (
 
 const incrScript = "EVAL return(redis.call('incr',KEYS[1])) 1 k"
 
-// enablePrograms makes the server run tasks in rounds. Otherwise it uses its queues, as it does beside a
+// enablePrograms makes the server run procedures in rounds. Otherwise it uses its queues, as it does beside a
 // coordinator of an earlier release.
 func (s *testServer) enablePrograms() *testServer {
 	s.setFeatureLevel(topology.MaxFeatureLevel)
@@ -45,7 +45,7 @@ func (s *testServer) expectOps(pipeline, reply string, want ...unkai.Kind) {
 	}
 }
 
-func TestTasksOfOneKeyAreOneOperation(t *testing.T) {
+func TestProceduresOfOneKeyAreOneOperation(t *testing.T) {
 	s := newTestServer(t).enablePrograms()
 	s.expectOps("INCR k; EXPIRE k 10; "+incrScript+"; MULTI; INCR k; TTL k; EXEC", "*[ :3 :10 ]", command.Run)
 	s.expectOps("EVAL_RO return(redis.call('get',KEYS[1])) 1 k", `$"3"`, unkai.Get)
@@ -100,16 +100,16 @@ func TestProgramRunsAtMostOnce(t *testing.T) {
 
 func FuzzPrograms(f *testing.F) {
 	eval := call{script: &scriptCall{source: []byte("return {1, {redis.call('get', 'k')}}"), keyName: []byte("k")}}
-	exec := &task{isExec: true, watched: new(version), calls: []call{{args: bytes.Fields([]byte("incr k"))}, eval, eval}}
-	seed, _ := appendProgram(nil, []*task{exec}, 100)
+	exec := &procedure{isExec: true, watched: new(version), calls: []call{{args: bytes.Fields([]byte("incr k"))}, eval, eval}}
+	seed, _ := appendProgram(nil, []*procedure{exec}, 100)
 	f.Add(seed)
 	f.Fuzz(func(t *testing.T, message []byte) {
-		_, _ = decodeOutcomes(message, []*task{{}}) // It must not panic
+		_, _ = decodeOutcomes(message, []*procedure{{}}) // It must not panic
 		res := newTestServer(t).enablePrograms().apply(&unkai.Op{Kind: command.Run, Key: []byte("k"), Value: message})
 		if res.Status != unkai.OK {
 			return
 		}
-		if _, err := decodeOutcomes(res.Item.Value, slices.Repeat([]*task{{}}, len(message))); err != nil {
+		if _, err := decodeOutcomes(res.Item.Value, slices.Repeat([]*procedure{{}}, len(message))); err != nil {
 			t.Errorf("invalid output %q: %v", res.Item.Value, err)
 		}
 	})

@@ -15,7 +15,7 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-func TestWaitingTasksShareOneCommit(t *testing.T) {
+func TestWaitingProceduresShareOneCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t)
 		s.setIntercept(func(*unkai.Op) *unkai.Result {
@@ -34,7 +34,7 @@ func TestWaitingTasksShareOneCommit(t *testing.T) {
 }
 
 // A read that began before a request arrived may have missed an acknowledged write.
-func TestEarlierReadDoesNotAnswerTask(t *testing.T) {
+func TestEarlierReadDoesNotAnswerProcedure(t *testing.T) {
 	for _, first := range []string{"GETDEL k", "INCR k; GETDEL k"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTestServer(t)
@@ -52,7 +52,7 @@ func TestEarlierReadDoesNotAnswerTask(t *testing.T) {
 	}
 }
 
-// A touch keeps the CAS unique, but the task must still run again.
+// A touch keeps the CAS unique, but the procedure must still run again.
 func TestCommitNoticesTouch(t *testing.T) {
 	for _, write := range []string{"INCR k", "DEL k"} {
 		s := newTestServer(t)
@@ -130,8 +130,8 @@ func TestModifiedItemKeepsFlagsAndIndexTerms(t *testing.T) {
 	check("v", 0)
 }
 
-// Admission control may skip the read of a client that has gone. A commit can include other clients' tasks.
-func TestOnlyReadOfTaskNamesItsSender(t *testing.T) {
+// Admission control may skip the read of a client that has gone. A commit can include other clients' procedures.
+func TestOnlyReadOfProcedureNamesItsSender(t *testing.T) {
 	s := newTestServer(t)
 	s.pipe().Do("INCR", "k")
 	if all, named := s.batches.Load(), s.batchesWithSender.Load(); all != 2 || named != 1 {
@@ -141,12 +141,12 @@ func TestOnlyReadOfTaskNamesItsSender(t *testing.T) {
 
 func TestSharedReadNamesNoSender(t *testing.T) {
 	s := newTestServer(t)
-	tasks := []*task{newIncrTask(1, func() {}), newIncrTask(1, func() {})}
-	for _, task := range tasks {
-		task.done = new(sync.WaitGroup)
-		task.done.Add(1)
+	procedures := []*procedure{newIncrProcedure(1, func() {}), newIncrProcedure(1, func() {})}
+	for _, procedure := range procedures {
+		procedure.done = new(sync.WaitGroup)
+		procedure.done.Add(1)
 	}
-	q := s.server.queues.enqueue(tasks)[0]
+	q := s.server.queues.enqueue(procedures)[0]
 	s.server.queues.runCycle(new(frontend.Conn), q)
 	s.server.queues.runUntilIdle(q)
 	if all, named := s.batches.Load(), s.batchesWithSender.Load(); all == 0 || named > 0 {

@@ -11,16 +11,16 @@ import (
 	"unkai"
 )
 
-// taskRunner applies tasks to items, in a coordinator's round or in a queue.
-type taskRunner struct {
+// procedureRunner applies procedures to items, in a coordinator's round or in a queue.
+type procedureRunner struct {
 	front    *frontend.Server
 	shared   frontend.Config
 	topology func() *topology.View
 	scripts  scriptRunner
 }
 
-func newTaskRunner(front *frontend.Server, scripts Scripts, top func() *topology.View) *taskRunner {
-	return &taskRunner{
+func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *topology.View) *procedureRunner {
+	return &procedureRunner{
 		front:    front,
 		shared:   front.Config(),
 		topology: top,
@@ -28,7 +28,7 @@ func newTaskRunner(front *frontend.Server, scripts Scripts, top func() *topology
 	}
 }
 
-func (r *taskRunner) newEnv() rediscmd.Env {
+func (r *procedureRunner) newEnv() rediscmd.Env {
 	top := r.topology()
 	return rediscmd.Env{
 		Now:               r.shared.Now(),
@@ -39,15 +39,15 @@ func (r *taskRunner) newEnv() rediscmd.Env {
 	}
 }
 
-// loadedKey is the state on which the tasks of one key run.
+// loadedKey is the state on which the procedures of one key run.
 type loadedKey struct {
 	rediscmd.Key
-	loaded        version // Before the first task
+	loaded        version // Before the first procedure
 	explicitTerms []byte  // The index terms that a client stored with the loaded value
 }
 
 // loadKey returns the state for a raw item, which is the zero Item if the key is absent.
-func (r *taskRunner) loadKey(item *unkai.Item) *loadedKey {
+func (r *procedureRunner) loadKey(item *unkai.Item) *loadedKey {
 	k := &loadedKey{Key: rediscmd.Key{Env: r.newEnv()}}
 	if item.Exists() {
 		k.Load(item)
@@ -66,7 +66,7 @@ func (k *loadedKey) newWrite(key []byte) (op unkai.Op) {
 		op.Kind = unkai.Add
 	case !existed && k.AwaitsBackup:
 		op = unkai.Op{Kind: unkai.Delete, Key: key, Compare: true} // Leaves a tombstone if the key is still absent
-	case !existed: // The tasks created the key and deleted it, so it must still be absent
+	case !existed: // The procedures created the key and deleted it, so it must still be absent
 		op = rediscmd.NewMetadataRead(key)
 	case !k.Exists:
 		op.Kind = unkai.Delete

@@ -8,11 +8,11 @@
 //
 //   - A fixed reply.
 //   - An unkai.Op, if one operation has the command's effect, as for GET, SET and DEL.
-//   - A task: any other command, a script or a transaction. It runs in its key's round on the
+//   - A procedure: any other command, a script or a transaction. It runs in its key's round on the
 //     coordinator (programs.go, interpreter.go).
 //
-// A task runs in a queue of this process instead (queue.go) if it only reads, or if the coordinator
-// cannot run it. The queue reads the item, applies the waiting tasks, and commits them with one
+// A procedure runs in a queue of this process instead (queue.go) if it only reads, or if the coordinator
+// cannot run it. The queue reads the item, applies the waiting procedures, and commits them with one
 // conditional write (cycle.go).
 //
 // A command with several keys runs as one step per key, and its replies are merged.
@@ -20,7 +20,7 @@
 // # Invariants
 //
 //   - A connection's steps on one key take effect in order. Its stages run one at a time.
-//   - A task takes effect at most once. It runs again only after a result that shows no effect.
+//   - A procedure takes effect at most once. It runs again only after a result that shows no effect.
 //   - A failure is the reply to the whole request. It is never an element of an array, where client
 //     libraries would treat it as a miss.
 //   - Queued commands and unsent replies count against the frontend's account.
@@ -28,7 +28,7 @@
 // # Goroutines and locks
 //
 // Exactly one goroutine runs a key's queue. The connection that creates the queue runs its first
-// cycle, and starts a goroutine if tasks remain. No lock is held during a call or with another lock.
+// cycle, and starts a goroutine if procedures remain. No lock is held during a call or with another lock.
 package redis
 
 import (
@@ -99,9 +99,9 @@ type Config struct {
 	Roles Roles
 	// KeyPrefix is the prefix that the frontend's handler adds to every key.
 	KeyPrefix string
-	// Timeout limits how long a task waits in its queue and runs.
+	// Timeout limits how long a procedure waits in its queue and runs.
 	Timeout time.Duration
-	// SlowLog, if set, receives slow scripts and tasks.
+	// SlowLog, if set, receives slow scripts and procedures.
 	SlowLog *activity.SlowLog
 }
 

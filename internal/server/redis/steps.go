@@ -14,12 +14,12 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// step produces one reply. Exactly one of cmd, task and reply is set.
+// step produces one reply. Exactly one of cmd, procedure and reply is set.
 type step struct {
-	cmd   *rediscmd.Command // The step has an operation in the batch
-	args  [][]byte
-	task  *task
-	reply *resp.Value
+	cmd       *rediscmd.Command // The step has an operation in the batch
+	args      [][]byte
+	procedure *procedure
+	reply     *resp.Value
 }
 
 func (c *conn) addReply(reply resp.Value) {
@@ -64,11 +64,11 @@ type plan uint8
 const (
 	planRejected plan = iota
 	planOp
-	planTask
-	planTouchTask // A task with the effect of a touch operation
+	planProcedure
+	planTouchProcedure // A procedure with the effect of a touch operation
 )
 
-// planCommand checks a command with one key, and fills in a zero Op. Only op.Key is valid for planTask.
+// planCommand checks a command with one key, and fills in a zero Op. Only op.Key is valid for planProcedure.
 func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (_ plan, failure resp.Value) {
 	isOp := cmd.ToOp(op, args, c.s.shared.Now)
 	required := cmd.Permission
@@ -87,27 +87,27 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 	case isConditional && c.s.isEventual(op.Key): // A condition can hold on both sides of a partition
 		return planRejected, notStrong
 	case !isOp:
-		return planTask, resp.Null
+		return planProcedure, resp.Null
 	case (op.Kind == unkai.Touch || op.Retouch) && !c.canTouch(op.Key):
-		return planTouchTask, resp.Null
+		return planTouchProcedure, resp.Null
 	}
 	return planOp, resp.Null
 }
 
-// canTouch reports whether an expiration time may change without a task. A touch would make the
+// canTouch reports whether an expiration time may change without a procedure. A touch would make the
 // key's running queue retry, and the commit of a node before 0.4.0 would not notice it.
 func (c *conn) canTouch(key []byte) bool {
 	if c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isBusy(key) {
 		return true
 	}
-	return c.s.isEventual(key) // It has no tasks that write
+	return c.s.isEventual(key) // It has no procedures that write
 }
 
 // addCommand adds the step for a command with one key.
 func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	op := c.Batch.Add()
 	plan, failure := c.planCommand(op, cmd, args)
-	isInStage := (plan == planOp || plan == planTouchTask) && c.joinStageWithOp(op)
+	isInStage := (plan == planOp || plan == planTouchProcedure) && c.joinStageWithOp(op)
 	if plan == planOp && isInStage {
 		c.steps = append(c.steps, step{cmd: cmd, args: args})
 		return
@@ -121,47 +121,47 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 		c.startStage(planned.Key, classifyOp(&planned))
 		*c.Batch.Add() = planned
 		c.steps = append(c.steps, step{cmd: cmd, args: args})
-	case planTouchTask:
+	case planTouchProcedure:
 		if !isInStage {
 			c.startStage(planned.Key, stepKind{})
 		}
-		c.appendTask(newTask(planned.Key, call{cmd: cmd, args: args}))
-	case planTask:
-		c.addTask(newTask(planned.Key, call{cmd: cmd, args: args}))
+		c.appendProcedure(newProcedure(planned.Key, call{cmd: cmd, args: args}))
+	case planProcedure:
+		c.addProcedure(newProcedure(planned.Key, call{cmd: cmd, args: args}))
 	}
 }
 
-func (c *conn) addTask(t *task) {
-	t.isEventual = c.s.isEventual(t.key)
-	// Earlier writes to an always-writable key cannot become tasks, so they must finish first.
-	waitsForOps := t.isEventual && len(c.Batch.Ops) > 0
-	kind := stepKind{task: t}
-	if !c.joinStage(t.key, kind) || waitsForOps {
-		c.startStage(t.key, kind)
+func (c *conn) addProcedure(proc *procedure) {
+	proc.isEventual = c.s.isEventual(proc.key)
+	// Earlier writes to an always-writable key cannot become procedures, so they must finish first.
+	waitsForOps := proc.isEventual && len(c.Batch.Ops) > 0
+	kind := stepKind{procedure: proc}
+	if !c.joinStage(proc.key, kind) || waitsForOps {
+		c.startStage(proc.key, kind)
 	}
-	c.appendTask(t)
+	c.appendProcedure(proc)
 }
 
-func (c *conn) appendTask(t *task) {
-	c.steps = append(c.steps, step{task: t, args: c.request})
-	c.tasks = append(c.tasks, t)
+func (c *conn) appendProcedure(proc *procedure) {
+	c.steps = append(c.steps, step{procedure: proc, args: c.request})
+	c.procedures = append(c.procedures, proc)
 }
 
-// runSteps runs the pending steps, first the tasks and then the operations, and delivers their
+// runSteps runs the pending steps, first the procedures and then the operations, and delivers their
 // replies in order.
 func (c *conn) runSteps() {
 	defer c.resetSteps()
 	if c.HasEnded() {
 		return
 	}
-	if len(c.tasks) > 0 {
-		c.convertOpsToTasks()
-		for _, t := range c.tasks {
-			t.budget = overdraft{c.Admission().Memory}
+	if len(c.procedures) > 0 {
+		c.convertOpsToProcedures()
+		for _, proc := range c.procedures {
+			proc.budget = overdraft{c.Admission().Memory}
 		}
 		start := c.s.front.Uptime()
-		c.RunCommand(func() { c.s.runTasks(c.Conn, c.tasks) })
-		c.countTasks(c.s.front.Uptime() - start)
+		c.RunCommand(func() { c.s.runProcedures(c.Conn, c.procedures) })
+		c.countProcedures(c.s.front.Uptime() - start)
 	}
 	pending := c.deliverFinished(c.steps)
 	c.Execute(func(i int) {
@@ -172,54 +172,54 @@ func (c *conn) runSteps() {
 }
 
 func (c *conn) resetSteps() {
-	for _, t := range c.tasks {
-		t.memory.release(c.Conn)
+	for _, proc := range c.procedures {
+		proc.memory.release(c.Conn)
 	}
 	clear(c.steps)
-	clear(c.tasks)
-	c.steps, c.tasks = c.steps[:0], c.tasks[:0]
+	clear(c.procedures)
+	c.steps, c.procedures = c.steps[:0], c.procedures[:0]
 	c.stage = stage{}
 	c.Batch.Reset()
 }
 
-// convertOpsToTasks converts the operations on keys that also have a task. That keeps
+// convertOpsToProcedures converts the operations on keys that also have a procedure. That keeps
 // each key's steps in order, and commits them together.
-func (c *conn) convertOpsToTasks() {
+func (c *conn) convertOpsToProcedures() {
 	ops := c.Batch.Ops
 	if len(ops) == 0 {
 		return
 	}
-	queued := make(map[string]bool, len(c.tasks))
-	for _, t := range c.tasks {
-		queued[string(t.key)] = !t.isEventual
+	queued := make(map[string]bool, len(c.procedures))
+	for _, proc := range c.procedures {
+		queued[string(proc.key)] = !proc.isEventual
 	}
-	c.Batch.Ops, c.tasks = ops[:0], c.tasks[:0]
+	c.Batch.Ops, c.procedures = ops[:0], c.procedures[:0]
 	for i := range c.steps {
 		s := &c.steps[i]
 		if s.cmd != nil {
 			if key := ops[0].Key; queued[string(key)] {
-				*s = step{task: newTask(key, call{cmd: s.cmd, args: s.args}), args: s.args}
+				*s = step{procedure: newProcedure(key, call{cmd: s.cmd, args: s.args}), args: s.args}
 			} else {
 				c.Batch.Ops = append(c.Batch.Ops, ops[0])
 			}
 			ops = ops[1:]
 		}
-		if s.task != nil {
-			c.tasks = append(c.tasks, s.task)
+		if s.procedure != nil {
+			c.procedures = append(c.procedures, s.procedure)
 		}
 	}
 }
 
-// countTasks records each finished task as one get or set, however often it ran.
-func (c *conn) countTasks(elapsed time.Duration) {
-	for _, t := range c.tasks {
-		op, res := t.describe()
-		c.Counts[frontend.RedisRetries] += int64(t.conflicts)
+// countProcedures records each finished procedure as one get or set, however often it ran.
+func (c *conn) countProcedures(elapsed time.Duration) {
+	for _, proc := range c.procedures {
+		op, res := proc.describe()
+		c.Counts[frontend.RedisRetries] += int64(proc.conflicts)
 		c.Counts.RecordResult(op, res)
 		c.ObserveLatency(op.Kind, elapsed)
-		if t.err != nil {
+		if proc.err != nil {
 			c.s.front.RecordFailure(&c.Counts, op, res)
-			t.reply = describeFailure(res)
+			proc.reply = describeFailure(res)
 		}
 	}
 }
@@ -227,11 +227,11 @@ func (c *conn) countTasks(elapsed time.Duration) {
 // deliverFinished delivers the replies of the steps before the next operation, and returns the rest.
 func (c *conn) deliverFinished(steps []step) []step {
 	for ; len(steps) > 0 && steps[0].cmd == nil; steps = steps[1:] {
-		if t := steps[0].task; t != nil {
-			if t.isScriptPart {
-				t.reply = extractError(t.reply)
+		if proc := steps[0].procedure; proc != nil {
+			if proc.isScriptPart {
+				proc.reply = extractError(proc.reply)
 			}
-			c.deliver(steps[0].args, &t.reply, t.wrote && t.status != unkai.Failed)
+			c.deliver(steps[0].args, &proc.reply, proc.wrote && proc.status != unkai.Failed)
 		} else {
 			c.deliver(steps[0].args, steps[0].reply, false)
 		}

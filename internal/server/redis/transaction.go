@@ -135,8 +135,8 @@ func (c *conn) HandleExec([][]byte) {
 	switch p, failure := c.planExec(tx, w); {
 	case failure.IsError():
 		c.addReply(failure)
-	case p.isOneTask():
-		c.addTask(p.parts[0].task) // The usual case, which can share a stage with other requests
+	case p.isOneProcedure():
+		c.addProcedure(p.parts[0].procedure) // The usual case, which can share a stage with other requests
 	default:
 		c.runMerged(len(p.parts), func(i int) { c.addPart(p.parts[i]) }, func(byPart []resp.Value) resp.Value {
 			if w != nil && byPart[0].Kind == resp.KindNullArray { // The watched key has changed

@@ -11,11 +11,11 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// A program consists of a byte that marks scripts, the sender's maximum value size, and tasks. Its output has
-// one outcome for each task that has run.
+// A program consists of a byte that marks scripts, the sender's maximum value size, and procedures. Its output has
+// one outcome for each procedure that has run.
 
 const (
-	// maxProgramBytes is the size at which a program takes no further task.
+	// maxProgramBytes is the size at which a program takes no further procedure.
 	maxProgramBytes = 64 << 10
 	// maxReplyDepth bounds the recursion of the decoder. It exceeds the 200 levels that a script's reply may have.
 	maxReplyDepth = 256
@@ -58,21 +58,21 @@ func readArgs(r *wire.Reader) [][]byte {
 	return args
 }
 
-// appendProgram appends a program with the first n tasks, and at least one.
-func appendProgram(dst []byte, tasks []*task, maxValueLen int) (_ []byte, n int) {
+// appendProgram appends a program with the first n procedures, and at least one.
+func appendProgram(dst []byte, procedures []*procedure, maxValueLen int) (_ []byte, n int) {
 	start := len(dst)
-	dst = appendLen(appendBool(dst, slices.ContainsFunc(tasks, (*task).hasScript)), maxValueLen)
+	dst = appendLen(appendBool(dst, slices.ContainsFunc(procedures, (*procedure).hasScript)), maxValueLen)
 	var sent []string // The SHA-1 of each script in the program
-	for ; n < len(tasks) && len(dst)-start < maxProgramBytes; n++ {
-		t := tasks[n]
-		dst = appendBool(dst, t.isExec)
-		dst = appendBool(dst, t.isScriptPart)
-		dst = appendBool(dst, t.watched != nil)
-		if t.watched != nil {
-			dst = binary.AppendVarint(wire.AppendU64(dst, t.watched.cas), t.watched.expiry)
+	for ; n < len(procedures) && len(dst)-start < maxProgramBytes; n++ {
+		proc := procedures[n]
+		dst = appendBool(dst, proc.isExec)
+		dst = appendBool(dst, proc.isScriptPart)
+		dst = appendBool(dst, proc.watched != nil)
+		if proc.watched != nil {
+			dst = binary.AppendVarint(wire.AppendU64(dst, proc.watched.cas), proc.watched.expiry)
 		}
-		dst = appendLen(dst, len(t.calls))
-		for _, c := range t.calls {
+		dst = appendLen(dst, len(proc.calls))
+		for _, c := range proc.calls {
 			dst = appendCall(dst, c, &sent)
 		}
 	}
@@ -99,26 +99,26 @@ func appendCall(dst []byte, c call, sent *[]string) []byte {
 	return appendArgs(appendArgs(dst, s.keys), s.args)
 }
 
-// decodeProgram returns at least one task. The tasks alias program.
-func decodeProgram(program []byte) (tasks []task, maxValueLen int, _ error) {
+// decodeProgram returns at least one procedure. The procedures alias program.
+func decodeProgram(program []byte) (procedures []procedure, maxValueLen int, _ error) {
 	r := wire.NewReader(program)
 	r.U8()
 	maxValueLen = int(min(r.Uvarint(), unkai.MaxValueLen))
 	var loaded []scriptCall
 	for r.Len() > 0 {
-		t := task{isExec: r.U8() != 0, isScriptPart: r.U8() != 0}
+		proc := procedure{isExec: r.U8() != 0, isScriptPart: r.U8() != 0}
 		if r.U8() != 0 {
-			t.watched = &version{cas: r.U64(), expiry: r.Varint()}
+			proc.watched = &version{cas: r.U64(), expiry: r.Varint()}
 		}
 		for n := readLen(r); n > 0 && !r.Failed(); n-- {
-			t.calls = append(t.calls, readCall(r, &loaded))
+			proc.calls = append(proc.calls, readCall(r, &loaded))
 		}
-		tasks = append(tasks, t)
+		procedures = append(procedures, proc)
 	}
-	if len(tasks) == 0 || (len(loaded) > 0 && !hasScripts(program)) {
+	if len(procedures) == 0 || (len(loaded) > 0 && !hasScripts(program)) {
 		r.Fail()
 	}
-	return tasks, maxValueLen, r.Finish()
+	return procedures, maxValueLen, r.Finish()
 }
 
 // readCall fails r if this release cannot run the call.
@@ -147,27 +147,27 @@ func readCall(r *wire.Reader, loaded *[]scriptCall) (c call) {
 	return c
 }
 
-// taskErrors are the errors with which a task can fail in a round. An outcome holds the index.
-var taskErrors = []error{errPanic, errTooMuchWork, errRunTimeout}
+// procedureErrors are the errors with which a procedure can fail in a round. An outcome holds the index.
+var procedureErrors = []error{errPanic, errTooMuchWork, errRunTimeout}
 
-func appendOutcome(dst []byte, t *task) []byte {
-	dst = appendBool(append(dst, byte(t.status)), t.wrote)
-	if t.err != nil {
-		return append(dst, byte(max(slices.Index(taskErrors, t.err), 0)))
+func appendOutcome(dst []byte, proc *procedure) []byte {
+	dst = appendBool(append(dst, byte(proc.status)), proc.wrote)
+	if proc.err != nil {
+		return append(dst, byte(max(slices.Index(procedureErrors, proc.err), 0)))
 	}
-	return appendValue(dst, t.reply)
+	return appendValue(dst, proc.reply)
 }
 
-// decodeOutcomes sets the outcomes of the first n tasks, and at least of one.
-func decodeOutcomes(output []byte, tasks []*task) (n int, _ error) {
+// decodeOutcomes sets the outcomes of the first n procedures, and at least of one.
+func decodeOutcomes(output []byte, procedures []*procedure) (n int, _ error) {
 	r := wire.NewReader(output)
-	for ; n == 0 || (n < len(tasks) && r.Len() > 0); n++ {
-		t := tasks[n]
-		t.outcome = outcome{status: unkai.Status(r.U8()), wrote: r.U8() != 0}
-		if t.status != unkai.Failed {
-			t.reply = readValue(r, 0)
-		} else if i := int(r.U8()); i < len(taskErrors) {
-			t.err = taskErrors[i]
+	for ; n == 0 || (n < len(procedures) && r.Len() > 0); n++ {
+		proc := procedures[n]
+		proc.outcome = outcome{status: unkai.Status(r.U8()), wrote: r.U8() != 0}
+		if proc.status != unkai.Failed {
+			proc.reply = readValue(r, 0)
+		} else if i := int(r.U8()); i < len(procedureErrors) {
+			proc.err = procedureErrors[i]
 		} else {
 			r.Fail()
 		}
