@@ -15,12 +15,17 @@ const (
 	Increment             // Add Delta to a decimal number
 	Decrement             // Subtract Delta from a decimal number, stopping at 0
 	Delete                // Remove the item, or mark it stale if Invalidate is set
-	Kinds                 // The number of kinds
+	Kinds                 // The number of the kinds above, which metrics count separately
 )
+
+// Program is the kind of an operation that runs Redis commands or scripts on its key. Op.Value holds the
+// program, and Result.Item.Value its output. Only Unkai's own servers create it. Its number is part of
+// the peer protocol.
+const Program Kind = 10
 
 // String returns the name of the kind as it appears in metrics and logs.
 func (k Kind) String() string {
-	if k >= Kinds { // Redis commands that have no kind of their own
+	if k >= Kinds { // A Program counts as a set
 		return "set"
 	}
 	return [...]string{"get", "touch", "set", "add", "replace", "append", "prepend", "incr", "decr", "delete"}[k]
@@ -36,6 +41,10 @@ type Op struct {
 	Key   []byte
 	Value []byte
 	Flags uint32
+
+	// Allowance is the memory that the sender of a Program has reserved for the key's value and for each
+	// reply, in bytes. Zero selects a small default, which needs no reservation.
+	Allowance uint32
 
 	// Expiry is the expiration time of the stored item. Get and Delete use it only with Retouch.
 	Expiry int64
@@ -194,6 +203,12 @@ const (
 	InDoubt                  // Failed, but may have taken effect ("in doubt")
 )
 
+// The outcomes of a Program that has had no effect.
+const (
+	NeedsAllowance Status = InDoubt + 1 + iota // The key's value or a reply needs an Op.Allowance of Result.Size
+	CannotRun                                  // The coordinator cannot run the program, so its sender must
+)
+
 // Result is the response to an Op.
 type Result struct {
 	Status Status
@@ -202,6 +217,8 @@ type Result struct {
 	// HasKnownValue means that the item has the value of Op.KnownBallot. The router then supplies
 	// Item.Value and Size.
 	HasKnownValue bool
+	// Flushed is true if the key had an item that a flush_all invalidated.
+	Flushed bool
 	// Item is the item that a Get found, or the item after a write. Item.Value is set only for a
 	// Get, and is valid only until the batch is reused.
 	Item Item
@@ -214,10 +231,11 @@ type Result struct {
 	// ExpiryBefore is the item's expiration time before the operation. It is set even if the item
 	// had expired and the operation treated it as absent.
 	ExpiryBefore int64
-	// Flushed is true if the key had an item that a flush_all invalidated.
-	Flushed bool
 	// Number is the result of Increment or Decrement.
 	Number uint64
+	// NodeWithoutScripts is the coordinator's ID if the status is CannotRun because that node runs no
+	// scripts. Otherwise it is 0.
+	NodeWithoutScripts NodeID
 	// Created is true if Op.Vivify created the item.
 	Created bool
 	// Won is true if this client won the right to recache the item. WonBefore is true if another

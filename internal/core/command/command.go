@@ -110,8 +110,8 @@ func (env Env) applyUnlimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, s
 		res.Status, effect = env.applyConcat(it, op, &scratch)
 	case unkai.Increment, unkai.Decrement:
 		res.Status, effect = env.applyArithmetic(it, op, res, &scratch)
-	case Run: // See ApplyProgram
-		res.Status = unkai.NotStored
+	case unkai.Program: // See ApplyProgram
+		res.Status = unkai.CannotRun
 	default:
 		res.Status, effect = env.applyDelete(it, op)
 	}

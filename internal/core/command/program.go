@@ -2,22 +2,18 @@ package command
 
 import "unkai"
 
-// Run is the kind of an operation that runs a program on its key, such as a Redis command or script. Only
-// Unkai's own servers create it.
-//
-// Op.Value holds the program, and Result.Item.Value its output. Op.Delta, unless it is 0, replaces
-// DefaultAllowance. These statuses mean that the program had no effect:
-//
-//   - TooLarge: the key's value or the output needs an allowance of Result.Size bytes.
-//   - NotStored: the coordinator cannot run the program. Result.Number is its ID if it runs no scripts.
-const Run = unkai.Kinds
+// Run is the former name of unkai.Program.
+const Run = unkai.Program
 
 // DefaultAllowance is the size up to which a program's value and output need no reservation by its sender.
 const DefaultAllowance = 16 << 10
 
+// MaxAllowance is the upper bound of unkai.Op.Allowance: a value and a reply of the maximum size.
+const MaxAllowance = 2 * unkai.MaxValueLen
+
 // Allowance returns the maximum size of a program's value, and of each reply in its output.
 func Allowance(op *unkai.Op) int {
-	return int(min(max(op.Delta, DefaultAllowance), 2*unkai.MaxValueLen))
+	return int(max(op.Allowance, DefaultAllowance))
 }
 
 // Interpreter runs programs. It may run one several times, and only one of those runs takes effect.
@@ -28,10 +24,10 @@ type Interpreter interface {
 	MayRunLong(op *unkai.Op) bool
 }
 
-// ApplyProgram is ApplyInPlace for an operation of kind Run. in may be nil.
+// ApplyProgram is ApplyInPlace for an unkai.Program. in may be nil.
 func (env Env) ApplyProgram(in Interpreter, it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
 	if in == nil {
-		*res = unkai.Result{Status: unkai.NotStored}
+		*res = unkai.Result{Status: unkai.CannotRun}
 		return Effect{}, scratch
 	}
 	expired := env.hasExpired(it)

@@ -33,7 +33,7 @@ func costOf(op *unkai.Op) cost {
 	for i := range op.Beside {
 		bytes += len(op.Beside[i].Value)
 	}
-	if op.Kind == command.Run && op.Delta > 0 {
+	if op.Kind == unkai.Program && op.Allowance > 0 {
 		bytes = max(bytes, command.Allowance(op))
 	}
 	if bytes < largeValue {

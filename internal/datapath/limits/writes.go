@@ -116,7 +116,7 @@ func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
 		}
 		isFirst := growth == 0
 		growth += maxGrowth(op)
-		if op.Kind == command.Run { // A short script can write a value as large as its allowance
+		if op.Kind == unkai.Program { // A short script can write a value as large as its allowance
 			growth += int64(command.Allowance(op))
 		}
 		if growth > allowed && !isFirst {
@@ -134,8 +134,8 @@ func maxGrowth(op *unkai.Op) int64 {
 		return 0
 	case unkai.Increment, unkai.Decrement:
 		return int64(len(op.Key) + maxDigits)
-	case command.Run: // An estimate. The round checks the real size.
-		return int64(len(op.Key) + max(len(op.Value), int(min(op.Delta, unkai.MaxValueLen))))
+	case unkai.Program: // An estimate. The round checks the real size.
+		return int64(len(op.Key) + max(len(op.Value), int(min(op.Allowance, unkai.MaxValueLen))))
 	case unkai.Get:
 		if !op.Vivify {
 			return 0

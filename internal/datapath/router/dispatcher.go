@@ -105,11 +105,11 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 			continue
 		}
 		mode, end := top.Mode(ns), start+1
-		if mode != topology.Strong && b.Ops[start].Kind == command.Run { // The sender missed a change of mode
+		if mode != topology.Strong && b.Ops[start].Kind == unkai.Program { // The sender missed a change of mode
 			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: replica.ErrModeChanging})
 			continue
 		}
-		for end < len(b.Ops) && (mode == topology.Strong || b.Ops[end].Kind != command.Run) {
+		for end < len(b.Ops) && (mode == topology.Strong || b.Ops[end].Kind != unkai.Program) {
 			next := top.Locate(&b.Ops[end]).Namespace
 			if top.Mode(next) != mode || isChangingMode(next) {
 				break

@@ -491,6 +491,9 @@ func (gr *group) readResponse() (more bool, retry []int) {
 		i := gr.ops[done]
 		var res unkai.Result
 		ts := readResult(r, &res)
+		if f.batch.Ops[i].Kind == unkai.Program {
+			decodeProgramOutcome(&res)
+		}
 		if res.HasKnownValue && !f.attachKnownValue(i, &res) {
 			r.Fail()
 		}

@@ -49,7 +49,7 @@ func (d *Dispatcher) findOversized(ops []unkai.Op) (sizes map[int]int) {
 		if mustComplete || (isTight && op.Quota > 0) {
 			size = max(d.StoredSize(op.Key), int(written[slot]))
 		}
-		if op.Kind != command.Run {
+		if op.Kind != unkai.Program {
 			written[slot] = max(written[slot], int32(len(op.Value)))
 		}
 		if !followsOversized && size <= budget {

@@ -95,6 +95,9 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 		flags |= flagKnownVersion
 		delta, initial = uint64(op.KnownBallot), uint64(op.KnownEpoch)
 	}
+	if op.Kind == unkai.Program { // Its allowance replaces Delta, which it does not use
+		delta = uint64(op.Allowance)
+	}
 	dst = append(dst, byte(op.Kind))
 	dst = binary.AppendUvarint(dst, flags)
 	dst = wire.AppendBytes(dst, op.Key)
@@ -134,6 +137,10 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	if flags&flagKnownVersion != 0 && op.Kind == unkai.Get && op.Delta != 0 {
 		op.KnownBallot, op.KnownEpoch = unkai.Ballot(op.Delta), unkai.Epoch(op.Initial)
 		op.Delta, op.Initial = 0, 0
+	}
+	if op.Kind == unkai.Program {
+		op.Allowance = uint32(min(op.Delta, command.MaxAllowance))
+		op.Delta = 0
 	}
 	op.Expiry = r.Varint()
 	op.VivifyExpiry = r.Varint()
@@ -178,7 +185,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 
 // isWellFormed reports whether a router can have sent op.
 func isWellFormed(op *unkai.Op) bool {
-	if op.Kind > command.Run || len(op.Key) == 0 {
+	if op.Kind > unkai.Program || len(op.Key) == 0 {
 		return false
 	}
 	if len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside {
@@ -250,6 +257,32 @@ var errorFlags = [...]struct {
 // maxErrorText limits the error text in a result, in bytes.
 const maxErrorText = 200
 
+// The outcomes of a program have no numbers of their own in a message. They use the statuses and the field
+// that a program does not need otherwise.
+
+// encodeOutcome returns the status and the number that stand for res in a message.
+func encodeOutcome(res *unkai.Result) (status unkai.Status, number uint64) {
+	switch res.Status {
+	case unkai.NeedsAllowance:
+		return unkai.TooLarge, 0
+	case unkai.CannotRun:
+		return unkai.NotStored, uint64(res.NodeWithoutScripts)
+	}
+	return res.Status, res.Number
+}
+
+// decodeProgramOutcome reverses encodeOutcome for the result of a program.
+func decodeProgramOutcome(res *unkai.Result) {
+	switch res.Status {
+	case unkai.TooLarge:
+		res.Status = unkai.NeedsAllowance
+	case unkai.NotStored:
+		res.Status = unkai.CannotRun
+		res.NodeWithoutScripts = unkai.NodeID(res.Number)
+		res.Number = 0
+	}
+}
+
 // appendResult appends res, and ts unless it is 0.
 func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 	flags := flagIf(res.Item.Stale, flagStale) |
@@ -269,14 +302,15 @@ func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 			flags |= flagIf(errors.Is(res.Err, e.err), e.flag)
 		}
 	}
-	dst = append(dst, byte(res.Status))
+	status, number := encodeOutcome(res)
+	dst = append(dst, byte(status))
 	dst = binary.AppendUvarint(dst, flags)
 	if res.Err != nil {
 		text := res.Err.Error()
 		dst = wire.AppendBytes(dst, []byte(text[:min(len(text), maxErrorText)]))
 	}
 	dst = wire.AppendBytes(dst, res.Item.Value)
-	for _, n := range [...]uint64{res.Item.CAS, uint64(res.Item.Flags), uint64(res.Size), res.Number, uint64(res.Accessed)} {
+	for _, n := range [...]uint64{res.Item.CAS, uint64(res.Item.Flags), uint64(res.Size), number, uint64(res.Accessed)} {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	dst = binary.AppendVarint(dst, res.Item.Expiry)

@@ -161,7 +161,7 @@ func (s *testServer) apply(op *unkai.Op) *unkai.Result {
 	s.cas++
 	it, res := s.items[string(op.Key)], new(unkai.Result)
 	env := command.Env{Now: s.now, CAS: s.cas, MaxValueLen: 1 << 20}
-	if op.Kind == command.Run {
+	if op.Kind == unkai.Program {
 		env.ApplyProgram(s.programs, &it, op, res, nil)
 	} else {
 		env.ApplyInPlace(&it, op, res, nil)
@@ -170,7 +170,7 @@ func (s *testServer) apply(op *unkai.Op) *unkai.Result {
 	if s.items[string(op.Key)] = it; !it.Exists() {
 		delete(s.items, string(op.Key))
 	}
-	if op.Kind != unkai.Get && op.Kind != command.Run || op.NoValue {
+	if op.Kind != unkai.Get && op.Kind != unkai.Program || op.NoValue {
 		res.Item.Value = nil
 	}
 	return res

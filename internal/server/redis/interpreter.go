@@ -32,16 +32,16 @@ func NewInterpreter(front *frontend.Server, cfg InterpreterConfig) *Interpreter 
 }
 
 // MayRunLong implements command.Interpreter.
-func (*Interpreter) MayRunLong(op *unkai.Op) bool { return hasScripts(op.Value) || op.Delta > 0 }
+func (*Interpreter) MayRunLong(op *unkai.Op) bool { return hasScripts(op.Value) || op.Allowance > 0 }
 
 // Run implements command.Interpreter. The output has the outcomes of the first procedures, and at least one.
 func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, write unkai.Op, hasWrite bool) {
 	if hasScripts(op.Value) && in.Listen == "" {
-		return unkai.Result{Status: unkai.NotStored, Number: uint64(in.Self)}, write, false
+		return unkai.Result{Status: unkai.CannotRun, NodeWithoutScripts: in.Self}, write, false
 	}
 	procedures, maxValueLen, err := decodeProgram(op.Value)
 	if err != nil { // For example, a command of a later release
-		return unkai.Result{Status: unkai.NotStored}, write, false
+		return unkai.Result{Status: unkai.CannotRun}, write, false
 	}
 	memory := &allowance{limit: command.Allowance(op)}
 	if len(item.Value) > memory.limit {
@@ -88,7 +88,7 @@ const maxAllowance = 8 << 20
 // bounds the number of attempts.
 func (a *allowance) requestMore(bytes int) unkai.Result {
 	if bytes > maxAllowance {
-		return unkai.Result{Status: unkai.NotStored}
+		return unkai.Result{Status: unkai.CannotRun}
 	}
-	return unkai.Result{Status: unkai.TooLarge, Size: min(max(bytes+command.DefaultAllowance, 2*a.limit), maxAllowance)}
+	return unkai.Result{Status: unkai.NeedsAllowance, Size: min(max(bytes+command.DefaultAllowance, 2*a.limit), maxAllowance)}
 }

@@ -22,7 +22,7 @@ const maxProgramBatch = 256 << 10
 type program struct {
 	procedures []*procedure
 	sent       int // The first procedures, which the operation in flight holds
-	allowance  int // See command.Run. Admission control counts it like the value of a write.
+	allowance  int // See unkai.Op.Allowance. Admission control counts it like the value of a write.
 }
 
 // programBatch is the reusable memory of runProcedures.
@@ -98,10 +98,10 @@ func (s *Server) sendPrograms(b *programBatch) {
 		p, start := &b.programs[i], len(b.encoded)
 		b.encoded, p.sent = appendProgram(b.encoded, p.procedures, s.shared.MaxValueLen)
 		op := b.Add()
-		op.Kind = command.Run
+		op.Kind = unkai.Program
 		op.Key = p.procedures[0].key
 		op.Value = b.encoded[start:]
-		op.Delta = uint64(p.allowance)
+		op.Allowance = uint32(p.allowance)
 		bytes += len(op.Value) + max(p.allowance, freeBytes)
 		replyBytes += command.Allowance(op)
 	}
@@ -130,10 +130,10 @@ func (s *Server) finishProgram(b *programBatch, p *program, res *unkai.Result) {
 	switch {
 	case res.Status == unkai.OK:
 		p.procedures = p.procedures[s.readOutput(res, sent):]
-	case res.Status == unkai.TooLarge:
+	case res.Status == unkai.NeedsAllowance:
 		p.allowance = res.Size
-	case res.Status == unkai.NotStored, lacksSpace(res), s.isRejectedByEarlierRelease(res):
-		if id := unkai.NodeID(res.Number); id != 0 {
+	case res.Status == unkai.CannotRun, lacksSpace(res), s.isRejectedByEarlierRelease(res):
+		if id := res.NodeWithoutScripts; id != 0 {
 			s.withoutScripts.Store(id, s.Network.BootID(id))
 		}
 		b.queued = append(b.queued, p.procedures...)

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/server/frontend"
@@ -47,27 +46,27 @@ func (s *testServer) expectOps(pipeline, reply string, want ...unkai.Kind) {
 
 func TestProceduresOfOneKeyAreOneOperation(t *testing.T) {
 	s := newTestServer(t).enablePrograms()
-	s.expectOps("INCR k; EXPIRE k 10; "+incrScript+"; MULTI; INCR k; TTL k; EXEC", "*[ :3 :10 ]", command.Run)
+	s.expectOps("INCR k; EXPIRE k 10; "+incrScript+"; MULTI; INCR k; TTL k; EXEC", "*[ :3 :10 ]", unkai.Program)
 	s.expectOps("EVAL_RO return(redis.call('get',KEYS[1])) 1 k", `$"3"`, unkai.Get)
 }
 
 func TestNodeWithoutRedisPortRunsNoScript(t *testing.T) {
 	s := newTestServer(t).enablePrograms()
 	s.programs.Listen = ""
-	s.expectOps(incrScript+"; INCR k", ":2", command.Run, unkai.Get, unkai.Add)
+	s.expectOps(incrScript+"; INCR k", ":2", unkai.Program, unkai.Get, unkai.Add)
 	s.expectOps(incrScript, ":3", unkai.Get, unkai.Set)
-	s.expectOps("INCR k", ":4", command.Run)
+	s.expectOps("INCR k", ":4", unkai.Program)
 
 	s.programs.Listen = ":0"
 	s.server.Network = peertest.New(peertest.Node{BootID: 2}, 1) // The node has restarted
-	s.expectOps(incrScript, ":5", command.Run)
+	s.expectOps(incrScript, ":5", unkai.Program)
 }
 
 func TestLargeProgramRunsOnceWithItsAllowance(t *testing.T) {
 	s := newTestServer(t).enablePrograms()
-	s.expectOps("SETRANGE k 99999 x", ":100000", command.Run, command.Run)
-	s.expectOps("APPEND k y", ":100001", command.Run, command.Run)
-	s.expectOps("EVAL redis.call('incr','n')return(string.rep('x',50000)) 0", `$"xxx...`, command.Run, command.Run)
+	s.expectOps("SETRANGE k 99999 x", ":100000", unkai.Program, unkai.Program)
+	s.expectOps("APPEND k y", ":100001", unkai.Program, unkai.Program)
+	s.expectOps("EVAL redis.call('incr','n')return(string.rep('x',50000)) 0", `$"xxx...`, unkai.Program, unkai.Program)
 	s.expectOps("GET n", `$"1"`, unkai.Get)
 	s.expectOps("APPEND k "+strings.Repeat("z", 300_000), ":400001", unkai.Get, unkai.Set)
 }
@@ -88,7 +87,7 @@ func TestProgramRunsAtMostOnce(t *testing.T) {
 			cfg.AcceptsPrograms = func(unkai.NodeID) bool { return true }
 		})
 		s.setIntercept(func(op *unkai.Op) *unkai.Result {
-			if op.Kind != command.Run {
+			if op.Kind != unkai.Program {
 				return nil
 			}
 			return new(c.result)
@@ -105,7 +104,7 @@ func FuzzPrograms(f *testing.F) {
 	f.Add(seed)
 	f.Fuzz(func(t *testing.T, message []byte) {
 		_, _ = decodeOutcomes(message, []*procedure{{}}) // It must not panic
-		res := newTestServer(t).enablePrograms().apply(&unkai.Op{Kind: command.Run, Key: []byte("k"), Value: message})
+		res := newTestServer(t).enablePrograms().apply(&unkai.Op{Kind: unkai.Program, Key: []byte("k"), Value: message})
 		if res.Status != unkai.OK {
 			return
 		}
