@@ -41,8 +41,8 @@ type response struct {
 	State           paxos.State `json:"state"`
 	Update          *update     `json:"news,omitempty"`
 	NeedsUpdateFrom *version    `json:"lacks,omitempty"`
-	// Forwarded reports that the receiver forwards the update to ForwardTo. Earlier releases do
-	// not.
+	// Forwarded reports that the receiver forwards the update to ForwardTo. Releases before 0.2.0's
+	// commit 2b6d454 do not.
 	Forwarded bool   `json:"passes,omitempty"`
 	Error     string `json:"error,omitempty"`
 }
@@ -72,7 +72,9 @@ func (m *Manager) handleRequest(req request) (resp response) {
 		case actionPrepare, actionAccept:
 			resp, err = m.handleVote(req)
 		case actionAnnounce:
-			resp.Forwarded = len(req.ForwardTo) > 0 && req.Update != nil && m.broadcastUpdate(req.ForwardTo, req.Update, m.current.Load())
+			if len(req.ForwardTo) > 0 && req.Update != nil {
+				resp.Forwarded = m.broadcastUpdate(req.ForwardTo, req.Update, m.current.Load())
+			}
 		case actionFetch:
 			m.mu.Lock()
 			resp.Update, err = m.updateFor(req.KnownVersion)

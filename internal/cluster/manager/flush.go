@@ -11,6 +11,7 @@ import (
 )
 
 const (
+	// flushTimeout limits the attempts to commit one flush while the managers lack a majority.
 	flushTimeout = 10 * time.Second
 	// maxFlushWaitMillis caps the flush timer, because a distant time would overflow a
 	// time.Duration.
@@ -99,7 +100,7 @@ func (m *Manager) onFlushDue() {
 		now := m.earliestTime()
 		if next, isDue := t.RunDueFlushes(now); isDue {
 			// No client waits until the nodes have confirmed this flush, so any node may write late.
-			late := causal.LateWrites{After: now, AnySeatFrom: 1}
+			late := causal.LateWrites{After: now, AnySeatFrom: 1} // AddLateWrites raises the epoch.
 			if m.cfg.PredictLateWrites != nil {
 				late.Seats = m.cfg.PredictLateWrites(t).Seats
 			}

@@ -73,10 +73,10 @@ var (
 type Manager struct {
 	cfg       Config
 	current   atomic.Pointer[topology.Topology]
-	ctx       context.Context
+	ctx       context.Context // ended by Close
 	cancel    context.CancelFunc
-	running   sync.WaitGroup
-	proposing chan struct{} // semaphore: one local proposal at a time
+	running   sync.WaitGroup // the goroutines that Close waits for
+	proposing chan struct{}  // semaphore: one local proposal at a time
 
 	rounds, changes, changedAt atomic.Int64 // for Stats
 
@@ -84,14 +84,14 @@ type Manager struct {
 
 	applyMu sync.Mutex // serializes updates, so concurrent duplicates are applied once
 
-	mu           sync.Mutex // guards the fields below; never held during an RPC
-	encoded      []byte     // the current topology
-	history      []delta    // the most recent deltas that led to it
-	outcome      outcome    // the outcome of the latest local proposal
-	needsRewrite bool       // the current topology may not be durable
-	state        paxos.State
-	stateDurable bool
-	flushTimer   *time.Timer
+	mu           sync.Mutex  // guards the fields below; never held during an RPC
+	encoded      []byte      // the current topology
+	history      []delta     // the most recent deltas that led to it
+	outcome      outcome     // the outcome of the latest local proposal
+	needsRewrite bool        // the current topology may not be durable
+	state        paxos.State // the acceptor state, which may belong to an epoch that is decided by now
+	stateDurable bool        // PaxosFile certainly holds state
+	flushTimer   *time.Timer // fires when the next scheduled flush is due; may be nil
 	closed       bool
 }
 
@@ -130,7 +130,8 @@ func (m *Manager) loadState(initial func() (topology.Topology, error)) error {
 	m.publishUpdates(&t.View)
 	m.current.Store(t)
 	m.changedAt.Store(m.cfg.Now())
-	m.state, m.stateDurable = state, state.Epoch != 0
+	m.state = state
+	m.stateDurable = state.Epoch != 0
 	return nil
 }
 

@@ -46,7 +46,7 @@ func (m *Manager) ChangeTopology(ctx context.Context, f func(*topology.Topology)
 		}
 		// A sole manager commits by writing the topology, unless another node has started a Paxos
 		// round.
-		if len(base.Managers) == 1 && base.Managers[0] == m.cfg.Self {
+		if m.isSoleManager(base) {
 			err := m.installTopology(d.next, d.deltas, true /* soleManager */)
 			if err == nil {
 				m.announceDecision(base, d)
@@ -67,6 +67,11 @@ func (m *Manager) ChangeTopology(ctx context.Context, f func(*topology.Topology)
 			return d.next, nil
 		}
 	}
+}
+
+// isSoleManager reports whether this node alone decides the topology that follows base.
+func (m *Manager) isSoleManager(base *topology.Topology) bool {
+	return len(base.Managers) == 1 && base.Managers[0] == m.cfg.Self
 }
 
 // HasPendingProposal reports whether this manager has accepted a topology whose outcome it does not
@@ -147,7 +152,7 @@ func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *deci
 			}
 			return m.wasChosen(d)
 		}
-		if ctx.Err() != nil || len(base.Managers) == 1 && base.Managers[0] == m.cfg.Self {
+		if ctx.Err() != nil || m.isSoleManager(base) {
 			return false, p.failureError(offered, ctx.Err())
 		}
 	}
@@ -176,10 +181,11 @@ func (m *Manager) reserveBallot(epoch unkai.Epoch, b paxos.Ballot) error {
 type attempt struct {
 	paxos.Proposer
 	base      *topology.Topology
-	maxBallot paxos.Ballot
+	maxBallot paxos.Ballot // the next round must exceed it
 	errs      []error
 }
 
+// failureError adds the managers' errors to err. It wraps ErrInDoubt if the value was offered to an acceptor.
 func (p *attempt) failureError(offered bool, err error) error {
 	err = errors.Join(append(p.errs, err)...)
 	if n := len(p.errs); n > 0 && len(p.base.Managers) > 1 {
@@ -302,7 +308,8 @@ func (m *Manager) callEncoded(ctx context.Context, to unkai.NodeID, text []byte)
 	return resp, nil
 }
 
-// backOff sleeps for a random, exponentially growing time, so that competing proposers separate.
+// backOff sleeps for a random, exponentially growing time, so that competing proposers separate. The limit
+// doubles from 20 ms to 320 ms.
 func (m *Manager) backOff(ctx context.Context, try int) error {
 	maxDelay := uint64(10*time.Millisecond) << min(try, 5)
 	t := time.NewTimer(time.Duration(m.cfg.Rand() % maxDelay))

@@ -18,7 +18,8 @@ func LoadNewest(topologyFile, paxosFile File) (*topology.Topology, paxos.Ballot,
 	if err != nil {
 		return nil, paxos.Ballot{}, err
 	}
-	if state = state.ForEpoch(t.Epoch + 1); state.Accepted == (paxos.Ballot{}) {
+	state = state.ForEpoch(t.Epoch + 1)
+	if state.Accepted == (paxos.Ballot{}) {
 		return t, paxos.Ballot{}, nil
 	}
 	d, err := decodeDecision(t, state.Value)

@@ -28,6 +28,7 @@ type update struct {
 // that of a snapshot.
 const maxHistory = 32
 
+// delta is the encoded change from one topology to that of the next epoch.
 type delta struct {
 	from    version
 	encoded []byte
@@ -48,9 +49,9 @@ func (m *Manager) updateFor(known version) (*update, error) {
 // updateSource is an immutable copy of what updates are made from.
 type updateSource struct {
 	epoch     unkai.Epoch
-	encoded   []byte
+	encoded   []byte // the snapshot: the full encoding of the topology
 	history   []delta
-	isDurable bool
+	isDurable bool // otherwise the topology must be rewritten before it is served
 }
 
 // publishUpdates makes t, which is about to become current, the source of updates. m.mu must be held.
