@@ -28,24 +28,24 @@ type Clock struct {
 	system   func() int64
 	log      *slog.Logger
 	started  time.Time
-	estimate atomic.Pointer[clocksync.Estimate]
-	steps    atomic.Uint64
+	estimate atomic.Pointer[clocksync.Estimate] // a copy of state.Estimate for readers without mu
+	steps    atomic.Uint64                      // see Steps
 
 	// Go's monotonic clock stops while the machine is suspended, so that time is added.
 	suspension       func() (atLeast, atMost int64)
 	suspendedAtStart int64
 	suspended        atomic.Int64 // since New
 
-	mu          sync.Mutex
+	mu          sync.Mutex // guards the fields below
 	state       clocksync.State
 	self        unkai.NodeID
-	members     []unkai.NodeID // sorted; empty on a gateway, and before a node has joined
-	samples     map[unkai.NodeID]clocksync.Sample
-	claims      map[unkai.NodeID]claim
-	isFollowing bool // this is a gateway, and a node has reported the time
+	members     []unkai.NodeID                    // sorted; empty on a gateway, and before a node has joined
+	samples     map[unkai.NodeID]clocksync.Sample // the latest measurement of each node; these vote
+	claims      map[unkai.NodeID]claim            // these only reveal wrong clocks to the operator
+	isFollowing bool                              // this is a gateway, and a node has reported the time
 	// lastVerified is the monotonic time at which the cluster time was last seen verified.
 	lastVerified int64
-	logged       findings
+	logged       findings // as of the last update, so that each problem is logged once
 }
 
 // New returns a clock that is not verified yet. system reads the system clock.
@@ -116,9 +116,11 @@ func (c *Clock) Update() {
 func (c *Clock) updateLocked() {
 	total, _ := c.suspension()
 	c.suspended.Store(max(c.suspended.Load(), total-c.suspendedAtStart))
-	own, now := c.measureSystem(), c.Monotonic()
+	own := c.measureSystem()
+	now := c.Monotonic()
 	maps.DeleteFunc(c.samples, func(id unkai.NodeID, s clocksync.Sample) bool {
-		return now-s.MeasuredAt > sampleLifetime || len(c.members) > 0 && !c.isMember(id)
+		isNonMember := len(c.members) > 0 && !c.isMember(id)
+		return now-s.MeasuredAt > sampleLifetime || isNonMember
 	})
 	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool { return now-cl.at > sampleLifetime || !c.isMember(id) })
 	if !c.isFollowing {

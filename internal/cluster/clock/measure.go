@@ -16,7 +16,9 @@ type Reading struct {
 
 // Read returns the current reading.
 func (c *Clock) Read() *Reading {
-	own, e, now := c.measureSystem(), c.estimate.Load(), c.Monotonic()
+	own := c.measureSystem()
+	e := c.estimate.Load()
+	now := c.Monotonic()
 	r := &Reading{System: now + own, Latest: now + e.Hi, Verified: e.Confidence == clocksync.Verified}
 	if e.Confidence != clocksync.Unknown {
 		r.Earliest = now + e.Lo
@@ -45,7 +47,7 @@ func (c *Clock) RecordReply(id unkai.NodeID, sent int64, r *Reading) {
 }
 
 // RecordTimestamp records a timestamp that a node took from its system clock at most maxAge
-// milliseconds before it replied. Nodes of earlier releases reveal no more than that.
+// milliseconds before it replied. Nodes of 0.2.0 and earlier reveal no more than that.
 func (c *Clock) RecordTimestamp(id unkai.NodeID, sent, timestamp, maxAge int64) {
 	c.recordSample(id, clocksync.Sample{MeasuredAt: sent, System: clocksync.Interval{Lo: timestamp - c.Monotonic(), Hi: timestamp + maxAge - sent}})
 }
