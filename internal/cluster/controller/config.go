@@ -48,7 +48,7 @@ type Config struct {
 	// DrainTimeout is how long a drained node keeps serving clients before it is removed.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. The
-	// controller raises a shorter delay that an older release allowed.
+	// controller raises a shorter delay that release 0.1.0 allowed.
 	MinAutoReplace time.Duration
 	Now            func() int64 // Unix time in milliseconds
 	Log            *slog.Logger

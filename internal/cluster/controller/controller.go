@@ -16,6 +16,7 @@ import (
 )
 
 const (
+	// pollInterval is the usual time between two polls. A poll is one pass of Run.
 	pollInterval = 250 * time.Millisecond
 	// idlePollInterval applies while there is nothing to do. NotifyChange ends the idle state.
 	idlePollInterval = time.Second
@@ -30,22 +31,24 @@ const (
 // errNoChange aborts a topology change that is unnecessary or out of date.
 var errNoChange = errors.New("nothing to change")
 
+// changeTimeout limits one topology change, so that polls continue while the managers lack a majority.
 const changeTimeout = 10 * time.Second
 
 // Controller advances the topology automatically. Every node runs one, but only the leader acts.
 type Controller struct {
-	cfg                 Config
-	joinedAt            map[unkai.NodeID]time.Time // when each unattached node became reachable
-	unreachableSince    map[unkai.NodeID]time.Time
-	lastPoll            time.Time
-	lastEndedJobID      int    // last job seen by resetAfterOperatorCancel
-	replaceBlocked      string // why a dead node is not replaced; logged once
-	attachBlocked       string // why new nodes are not attached; logged once
-	choice              spareChoice
+	cfg              Config
+	joinedAt         map[unkai.NodeID]time.Time // when each unattached node became reachable
+	unreachableSince map[unkai.NodeID]time.Time // holds exactly the members that the last poll could not reach
+	lastPoll         time.Time                  // see maxPollGap
+	lastEndedJobID   int                        // last job seen by resetAfterOperatorCancel
+	replaceBlocked   string                     // why a dead node is not replaced; logged once
+	attachBlocked    string                     // why new nodes are not attached; logged once
+	choice           spareChoice
+	// The cooldowns limit the time that is spent on planning each kind of automatic job.
 	replaceCooldown     cooldown
 	attachCooldown      cooldown
 	rereplicateCooldown cooldown
-	lastReturnCheck     time.Time
+	lastReturnCheck     time.Time      // see returnCheckInterval
 	drained             []unkai.NodeID // leaving nodes that hold no buckets
 	drainedAt           time.Time      // start of the drain timeout
 	rereplicateEpoch    unkai.Epoch    // last epoch checked for missing replicas
@@ -115,7 +118,8 @@ func (ctl *Controller) Run(ctx context.Context) {
 			delay = ctl.nextPollDelay(ctl.cfg.Managers.Topology())
 		}
 		top = ctl.cfg.Managers.Topology()
-		if idle = !ctl.canLead(top) || ctl.isIdle(top); idle {
+		idle = !ctl.canLead(top) || ctl.isIdle(top)
+		if idle {
 			delay = idlePollInterval
 		}
 		// The delay starts now, so that this node's transfers have time to see the new topology.
@@ -141,11 +145,18 @@ func (ctl *Controller) nextPollDelay(top *topology.Topology) time.Duration {
 // isIdle reports whether there is nothing to do or wait for.
 func (ctl *Controller) isIdle(top *topology.Topology) bool {
 	summary := ctl.summarizeBuckets(top)
-	return summary.migrating == 0 && !summary.pendingDeletes && !summary.underReplicated && top.Job == nil && top.ChangingNamespace() == nil && len(ctl.unreachableSince) == 0 &&
-		top.Epoch == ctl.epoch && !ctl.cfg.Managers.HasPendingProposal() &&
-		!slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.State != topology.Attached })
+	switch {
+	case summary.migrating > 0 || summary.pendingDeletes || summary.underReplicated:
+		return false
+	case top.Job != nil || top.ChangingNamespace() != nil || len(ctl.unreachableSince) > 0:
+		return false
+	case top.Epoch != ctl.epoch || ctl.cfg.Managers.HasPendingProposal():
+		return false
+	}
+	return !slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.State != topology.Attached })
 }
 
+// reconcile takes the leader's next step. The package comment lists the steps.
 func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
 	if ctl.cfg.Managers.HasPendingProposal() {
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -159,14 +170,13 @@ func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
 	}
 	ctl.replaceManagers(ctx, top)
 	ctl.addMissingManagers(ctx, top)
-	if ctl.cancelExpiredModeChange(ctx, top) || ctl.raiseAutoReplaceDelay(ctx, top) || ctl.cancelReplacement(ctx, top) || ctl.cancelStalledJob(ctx, top) {
-		return
-	}
-	if ctl.summarizeBuckets(top).migrating > 0 {
+	switch { // Each function reports whether it has acted, which ends this poll.
+	case ctl.cancelExpiredModeChange(ctx, top):
+	case ctl.raiseAutoReplaceDelay(ctx, top):
+	case ctl.cancelReplacement(ctx, top):
+	case ctl.cancelStalledJob(ctx, top):
+	case ctl.summarizeBuckets(top).migrating > 0:
 		ctl.advanceMigrations(ctx, top)
-		return
-	}
-	switch {
 	case ctl.confirmDeletes(ctx, top):
 	case top.Job != nil:
 		ctl.advanceJob(ctx, top)
@@ -186,23 +196,26 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 	}
 	var unreachable []unkai.NodeID
 	if next.Job == nil {
-		mustWait := false
-		if unreachable, mustWait = ctl.checkDraining(ctx, top); mustWait {
+		var mustWait bool
+		unreachable, mustWait = ctl.checkDraining(ctx, top)
+		if mustWait {
 			return
 		}
 	}
 	loads := ctl.cfg.Nodes.FetchLoads(ctx, top)
 	size := top.EstimateBucketSizes(loads)
-	unreachable = slices.Concat(unreachable, topology.UnreachableNodes(loads), slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return !ctl.isSkipped(id) }))
+	slow := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return !ctl.isSkipped(id) })
+	unreachable = slices.Concat(unreachable, topology.UnreachableNodes(loads), slow)
 	var handoffPending []unkai.NodeID
-	if ctl.changeTopology(ctx, top, "advance a job", func(t *topology.Topology) (topology.Topology, error) {
+	committed := ctl.changeTopology(ctx, top, "advance a job", func(t *topology.Topology) (topology.Topology, error) {
 		next, ok := t.AdvanceJob(size, ctl.cfg.Now(), unreachable...)
 		if !ok {
 			return topology.Topology{}, errNoChange
 		}
 		handoffPending = next.HandoffPending()
 		return next, nil
-	}) && len(handoffPending) > 0 {
+	})
+	if committed && len(handoffPending) > 0 {
 		ctl.cfg.Log.Warn("retired an unreachable node that may store the only copy of some writes", "nodes", api.FormatNodeIDs(handoffPending),
 			"hint", "restart the node so that it hands off its always-writable keys; if its disk is lost, run 'unkai "+
 				"detach NODE --disk-lost'")
@@ -232,7 +245,8 @@ func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topolog
 	for _, m := range deleting {
 		pending += len(top.PendingDeletes(m.Seat))
 	}
-	if confirmed == 0 || confirmed < pending && time.Since(ctl.epochSeenAt) < maxBatchWait {
+	waitsForMore := confirmed < pending && time.Since(ctl.epochSeenAt) < maxBatchWait
+	if confirmed == 0 || waitsForMore {
 		return false
 	}
 	return ctl.changeTopology(ctx, top, "record deleted bucket copies", func(t *topology.Topology) (topology.Topology, error) {

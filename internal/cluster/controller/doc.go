@@ -16,6 +16,10 @@
 //
 // Before step 2 it also replaces managers that have been unreachable for a long time.
 //
+// A node is dead if it has been unreachable for the auto-replace delay. A spare is an empty node that waits to
+// be attached, and can replace a dead one. A receiver is a node that gets new buckets in a job. A wave is the
+// buckets that migrate at the same time.
+//
 // A job's state is in the topology, so any new leader can continue it. Two nodes may both act as
 // leader, briefly or during a network partition. That is safe: the managers commit one change at a
 // time, and a change is dropped if the topology has moved on since the poll.

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/peer"
 )
 
+// drainCheckTimeout limits a poll's wait for the report of a drained node.
 const drainCheckTimeout = 5 * time.Second
 
 // checkDraining reports whether the removal of drained nodes must wait. It must while a reachable

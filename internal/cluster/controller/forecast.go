@@ -44,7 +44,8 @@ func (ctl *Controller) buildForecasts(top *topology.Topology) (out []api.Forecas
 			p.Seconds = max(0, (attachDelay(len(ctl.joinedAt)) - time.Since(latest)).Seconds())
 			if m.ID == spare {
 				p.Seconds, p.BlockedReason = 0, fmt.Sprintf("it is reserved to replace node %v", dead)
-			} else if p.BlockedReason = cmp.Or(blocked, ctl.attachBlocked); p.BlockedReason != "" {
+			} else if reason := cmp.Or(blocked, ctl.attachBlocked); reason != "" {
+				p.BlockedReason = reason
 				p.Seconds = 0
 			}
 		case m.State == topology.Recognised && !m.ManualAttach && ctl.jobAbandonedFor(top, m.ID) != nil:

@@ -53,11 +53,15 @@ func (ctl *Controller) resetAfterOperatorCancel(top *topology.Topology) {
 		return
 	}
 	ctl.lastEndedJobID = j.ID
-	if j.Auto && j.Outcome == topology.JobCancelled && !j.IsAutoCancelled() {
+	if isAutoJobCancelledByOperator(j) {
 		for _, id := range j.Nodes {
 			delete(ctl.unreachableSince, id)
 		}
 	}
+}
+
+func isAutoJobCancelledByOperator(j *topology.Job) bool {
+	return j.Auto && j.Outcome == topology.JobCancelled && !j.IsAutoCancelled()
 }
 
 // lastJob returns the job that ended most recently, or nil.
@@ -68,6 +72,7 @@ func lastJob(top *topology.Topology) *topology.Job {
 	return &top.JobHistory[len(top.JobHistory)-1]
 }
 
+// unreachableFor returns the members that have been unreachable for longer than d.
 func (ctl *Controller) unreachableFor(top *topology.Topology, d time.Duration) (ids []unkai.NodeID) {
 	for _, m := range top.Nodes {
 		if since, ok := ctl.unreachableSince[m.ID]; ok && time.Since(since) > d {

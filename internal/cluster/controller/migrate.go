@@ -21,7 +21,8 @@ const (
 	maxWaveWait = 2 * time.Second
 	// changeGapPerBucket times the bucket count is the minimum time between changes. That is at
 	// least ten times what a node needs to apply one (docs/decisions/topology.md).
-	changeGapPerBucket  = 3 * time.Microsecond
+	changeGapPerBucket = 3 * time.Microsecond
+	// clientReportTimeout is how long the first wave waits for all nodes to report whether they have clients.
 	clientReportTimeout = 500 * time.Millisecond
 )
 

@@ -22,10 +22,13 @@ func (ctl *Controller) rereplicate(ctx context.Context, top *topology.Topology) 
 
 // planRereplication returns the change for rereplicate, if one is needed and safe.
 func (ctl *Controller) planRereplication(ctx context.Context, top *topology.Topology) (c topology.Change, loads []topology.NodeLoad, ok bool) {
-	if ctl.rereplicateEpoch == top.Epoch || !ctl.summarizeBuckets(top).underReplicated && !wasLastJobAutoCancelled(top) {
+	if ctl.rereplicateEpoch == top.Epoch {
 		return c, nil, false
 	}
-	if j := lastJob(top); j != nil && j.Auto && j.Kind == topology.KindRebalance && j.Outcome == topology.JobCancelled && !j.IsAutoCancelled() {
+	if !ctl.summarizeBuckets(top).underReplicated && !wasLastJobAutoCancelled(top) {
+		return c, nil, false
+	}
+	if j := lastJob(top); j != nil && j.Kind == topology.KindRebalance && isAutoJobCancelledByOperator(j) {
 		return c, nil, false // an operator cancelled the last attempt
 	}
 	if slices.ContainsFunc(top.Nodes, func(m topology.Node) bool {
@@ -53,7 +56,8 @@ func (ctl *Controller) planRereplication(ctx context.Context, top *topology.Topo
 	if err == nil && len(plan.NoSpace) > 0 {
 		ctl.rereplicateEpoch = 0 // retry, because space may be freed
 	}
-	better := plan.ToleranceAfter > plan.ToleranceBefore || wasLastJobAutoCancelled(top) && plan.ToleranceAfter >= plan.ToleranceBefore && plan.Size.Replicas > 0
+	completesPlacement := wasLastJobAutoCancelled(top) && plan.ToleranceAfter >= plan.ToleranceBefore && plan.Size.Replicas > 0
+	better := plan.ToleranceAfter > plan.ToleranceBefore || completesPlacement
 	if err != nil || !better || plan.BlockedBuckets > 0 || len(plan.NoSpace) > 0 {
 		return c, nil, false
 	}

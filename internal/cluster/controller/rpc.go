@@ -19,6 +19,7 @@ const (
 	ProgressMethod rpc.Method[TransferProgress, *TransferProgress] = "settled"
 )
 
+// loadTimeout is the limit that Nodes.FetchLoads guarantees. A node that misses it counts as not alive.
 const loadTimeout = time.Second
 
 // NodeReport is the state and load of one node.
@@ -86,5 +87,5 @@ func (r *NodeReport) isDraining(e unkai.Epoch, timedOut, mayHaveEventualRecords 
 	if r == nil || r.Epoch < uint32(e) {
 		return !timedOut || mayHaveEventualRecords
 	}
-	return r.HandoffPending || !timedOut && r.Clients > 0
+	return r.HandoffPending || (!timedOut && r.Clients > 0)
 }
