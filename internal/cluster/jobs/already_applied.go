@@ -58,7 +58,9 @@ func isInProgress(t *topology.Topology, c topology.Change) bool {
 	case topology.KindDetach:
 		return areAllInState(&t.View, c, topology.Leaving) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) && slices.ContainsFunc(c.Nodes, isInJob)
 	}
-	return j.Kind == c.Kind && slices.Equal(j.Nodes, c.Nodes) && j.Weight == c.Weight && j.Replicas == c.Replicas && (j.Zone == nil) == (c.Zone == nil) && (c.Zone == nil || *j.Zone == *c.Zone)
+	hasSameZone := (j.Zone == nil) == (c.Zone == nil) && (c.Zone == nil || *j.Zone == *c.Zone)
+	hasSameValues := j.Weight == c.Weight && j.Replicas == c.Replicas && hasSameZone
+	return j.Kind == c.Kind && slices.Equal(j.Nodes, c.Nodes) && hasSameValues
 }
 
 func newNoOpPlan(t *topology.Topology, c topology.Change, reason string) api.Plan {

@@ -39,5 +39,11 @@ func (o *Operator) clientWarnings(top *topology.View, p *topology.Plan, loads []
 }
 
 func isRemovedByPlan(p *topology.Plan, id unkai.NodeID) bool {
-	return p.Kind == topology.KindDetach && slices.Contains(p.Change.Nodes, id) || p.Kind == topology.KindReplace && p.Change.Nodes[0] == id
+	switch p.Kind {
+	case topology.KindDetach:
+		return slices.Contains(p.Change.Nodes, id)
+	case topology.KindReplace:
+		return p.Change.Nodes[0] == id
+	}
+	return false
 }

@@ -76,7 +76,9 @@ func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) 
 	}
 	for k := range out.Indexes {
 		index := &out.Indexes[k]
-		index.Prefix, index.Field, index.Progress = string(top.Indexes[k].Prefix), top.Indexes[k].Field, index.Progress/float64(max(responses, 1))
+		index.Prefix = string(top.Indexes[k].Prefix)
+		index.Field = top.Indexes[k].Field
+		index.Progress /= float64(max(responses, 1))
 		if index.Progress < 1 && top.Throttle > 0 {
 			index.WaitReasons = append(index.WaitReasons, "the build is throttled; 'unkai job throttle 0' removes the limit")
 		}

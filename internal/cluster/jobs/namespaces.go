@@ -33,7 +33,9 @@ func (o *Operator) Namespaces(ctx context.Context) (api.NamespaceList, error) {
 
 func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topology) api.NamespaceList {
 	reports := namespacesMethod.CallAll(ctx, o.cfg.RPC, top.NodeIDs(), o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
-	out, totals, oldest := api.NamespaceList{N: top.N, Unresponsive: []string{}}, map[string]nsstats.Stats{}, o.cfg.Now()
+	out := api.NamespaceList{N: top.N, Unresponsive: []string{}}
+	totals := map[string]nsstats.Stats{}
+	oldest := o.cfg.Now()
 	for i, r := range reports {
 		if r == nil {
 			out.Unresponsive = append(out.Unresponsive, top.Nodes[i].ID.String())
@@ -66,8 +68,14 @@ func DescribeNamespaces(top *topology.View, tolerance *api.FaultTolerance, stats
 	out := make([]api.Namespace, 0, len(top.Namespaces)+1)
 	add := func(entry api.Namespace, mode topology.Mode) {
 		f := stats[entry.Prefix]
-		entry.Keys, entry.Bytes, entry.KeysWithSiblings, entry.Operations, entry.Conflicts = f.Keys, f.Bytes, f.Siblings, f.Operations, f.Conflicts
-		entry.Evictions, entry.Mode, entry.ToleratedFailures = f.Evictions, string(mode), tolerance.ToleratedFailures()
+		entry.Keys = f.Keys
+		entry.Bytes = f.Bytes
+		entry.KeysWithSiblings = f.Siblings
+		entry.Operations = f.Operations
+		entry.Conflicts = f.Conflicts
+		entry.Evictions = f.Evictions
+		entry.Mode = string(mode)
+		entry.ToleratedFailures = tolerance.ToleratedFailures()
 		if n, ok := toleranceByPrefix[entry.Prefix]; ok {
 			entry.ToleratedFailures = n
 		}
@@ -142,6 +150,7 @@ func (o *Operator) changeNamespace(ctx context.Context, req api.NamespaceRequest
 	return ended, nil
 }
 
+// propagationTimeout limits awaitPropagation. The change is committed, so a timeout is not an error.
 const propagationTimeout = 5 * time.Second
 
 // awaitPropagation waits until all reachable members have top, so that a client sees an
@@ -153,6 +162,7 @@ func (o *Operator) awaitPropagation(ctx context.Context, top *topology.View) {
 		if !o.cfg.Nodes.IsReachable(m.ID) {
 			return
 		}
+		// A request that is already done starts no count. It only waits for the node to reach the epoch.
 		if _, err := o.pollKeyCount(ctx, m.ID, nsstats.CountRequest{Epoch: top.Epoch, Done: true}); err != nil {
 			o.cfg.Log.Warn("a node has not yet acknowledged a topology change", "node", m.ID, "err", err)
 		}
@@ -234,6 +244,7 @@ func (o *Operator) cancelModeChange(ctx context.Context, started *topology.Topol
 	return fmt.Errorf("failed to cancel the change, so the namespace rejects writes for up to a minute: %w", err)
 }
 
+// missedDeleteTimeout is how long checkEmpty waits for replicas to catch up with a delete.
 const missedDeleteTimeout = 5 * time.Second
 
 // checkEmpty returns an error if the namespace has keys. It retries while fewer than N nodes have

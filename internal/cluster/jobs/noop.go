@@ -20,7 +20,12 @@ func describeNoOp(t *topology.Topology, c topology.Change, loads []topology.Node
 		return ""
 	}
 	next, err := t.StartJob(c, nil, 0, topology.UnreachableNodes(loads)...)
-	if err != nil || next.Job.HasDeferred || next.CountMigrating() > 0 || next.N != t.N || !slices.Equal(next.Nodes, t.Nodes) {
+	if err != nil {
+		return ""
+	}
+	movesBuckets := next.Job.HasDeferred || next.CountMigrating() > 0
+	changesSettings := next.N != t.N || !slices.Equal(next.Nodes, t.Nodes)
+	if movesBuckets || changesSettings {
 		return ""
 	}
 	for b := range t.ReplicaSets {

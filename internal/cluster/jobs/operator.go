@@ -16,6 +16,7 @@ import (
 // MaxAutoReplace is the maximum delay before an unreachable node is replaced automatically.
 const MaxAutoReplace = 365 * 24 * time.Hour
 
+// changeTimeout limits one topology change, so that a request fails while the managers lack a majority.
 const changeTimeout = 10 * time.Second
 
 // ErrNoTopology is returned by a node that has not joined a cluster yet.

@@ -11,7 +11,8 @@ const (
 	speedWindow = 30_000
 	// minSampleGap is the minimum time between samples, in milliseconds.
 	minSampleGap = 250
-	maxSamples   = speedWindow/minSampleGap + 2
+	// maxSamples is enough for a whole window at that gap, and the sample before it.
+	maxSamples = speedWindow/minSampleGap + 2
 )
 
 // RecordProgress samples the running job's progress to estimate its speed. Call it periodically.
@@ -52,15 +53,19 @@ func (p *progressTracker) recordSample(table *topology.JobTable, now int64) {
 		moved, _ = workUnits(j)
 	}
 	if j == nil || j.Paused || j.ID != p.jobID || len(p.samples) == 0 {
-		p.samples, p.lastAdvanceAt, p.prevAdvanceAt = p.samples[:0], now, now
-		if p.jobID = 0; j != nil {
+		p.samples = p.samples[:0]
+		p.lastAdvanceAt = now
+		p.prevAdvanceAt = now
+		p.jobID = 0
+		if j != nil {
 			p.jobID = j.ID
 			p.samples = append(p.samples, progressSample{now, moved, j.Migrated.Bytes})
 		}
 		return
 	}
 	if last := p.samples[len(p.samples)-1]; moved > last.moved && now >= last.at+minSampleGap {
-		p.prevAdvanceAt, p.lastAdvanceAt = p.lastAdvanceAt, now
+		p.prevAdvanceAt = p.lastAdvanceAt
+		p.lastAdvanceAt = now
 		p.samples = append(p.samples, progressSample{now, moved, j.Migrated.Bytes})
 	}
 	for len(p.samples) > 2 && (p.samples[1].at <= now-speedWindow || len(p.samples) > maxSamples) {

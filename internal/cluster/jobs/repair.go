@@ -92,6 +92,7 @@ func (o *Operator) RepairProgress(ctx context.Context, id string) (api.RepairRun
 	return o.collectRepairReports(ctx, &top.View, msg)
 }
 
+// repairTimeout limits the wait for one node's report. The repair itself runs in the background.
 const repairTimeout = time.Second
 
 // repairResult is one node's response. Report is nil if the node does not know the repair.
@@ -138,7 +139,10 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 			earliest = result.Report
 		}
 		out.Running = out.Running || result.Running
-		out.RecordsSent, out.Rounds, out.Failed, out.Bytes = out.RecordsSent+result.Sent, out.Rounds+result.Rounds, out.Failed+result.Failed, out.Bytes+result.Bytes
+		out.RecordsSent += result.Sent
+		out.Rounds += result.Rounds
+		out.Failed += result.Failed
+		out.Bytes += result.Bytes
 		for b := range unkai.Bucket(top.Buckets) {
 			if result.Differed.Has(b) {
 				differed.Add(b)
@@ -163,7 +167,8 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 	for _, u := range out.Unrepaired {
 		out.Compared += u.Buckets // these buckets are finished, though unrepaired
 	}
-	if out.Compared += out.Equal; out.Buckets > 0 {
+	out.Compared += out.Equal
+	if out.Buckets > 0 {
 		out.Progress = float64(out.Compared) / float64(out.Buckets)
 	}
 	if out.Running && out.Compared > 0 {
@@ -215,9 +220,11 @@ func addUnrepaired(out *api.RepairRun, b unkai.Bucket, reason string) {
 		out.Unrepaired = append(out.Unrepaired, api.UnrepairedBuckets{Reason: reason})
 	}
 	u := &out.Unrepaired[at]
-	if u.Buckets++; len(u.Examples) < maxExampleBuckets {
+	u.Buckets++
+	if len(u.Examples) < maxExampleBuckets {
 		u.Examples = append(u.Examples, int(b))
 	}
 }
 
+// maxExampleBuckets limits the bucket numbers that a report lists for each reason.
 const maxExampleBuckets = 8

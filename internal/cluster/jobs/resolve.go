@@ -42,7 +42,10 @@ func (o *Operator) ResolveNode(top *topology.Topology, name string) (unkai.NodeI
 func (o *Operator) isOneAddress(found []unkai.NodeID, name string) bool {
 	nodes := o.cfg.Nodes
 	return !slices.ContainsFunc(found, func(id unkai.NodeID) bool {
-		return !o.hasAddress(id, name) || nodes.PeerAddr(id) != name && !strings.EqualFold(nodes.HostName(id), nodes.HostName(found[0]))
+		if !o.hasAddress(id, name) {
+			return true
+		}
+		return nodes.PeerAddr(id) != name && !strings.EqualFold(nodes.HostName(id), nodes.HostName(found[0]))
 	})
 }
 
@@ -129,7 +132,8 @@ func (o *Operator) requireOneNode(top *topology.View, name string, found []unkai
 		return 0, fmt.Errorf("%w: %d node IDs start with %q", api.ErrBadRequest, len(found), name)
 	}
 	for _, id := range slices.Backward(top.Removed) {
-		if name != "" && strings.HasPrefix(id.String(), name) || o.hasAddress(id, name) {
+		isIDPrefix := name != "" && strings.HasPrefix(id.String(), name)
+		if isIDPrefix || o.hasAddress(id, name) {
 			return id, nil
 		}
 	}

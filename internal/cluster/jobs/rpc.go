@@ -21,6 +21,8 @@ const (
 	indexesMethod    rpc.Method[rpc.Empty, *indexes.Report]                 = "indexes"
 )
 
+// reportTimeout limits the wait for a node's report on namespaces or indexes. A node that misses it is
+// listed as unresponsive.
 const reportTimeout = time.Second
 
 var errStarting = errors.New("the node is starting")

@@ -79,7 +79,7 @@ func parseUserRequest(req api.UserRequest) (func(*topology.Topology) (topology.T
 		}
 		u.PasswordHash = req.PasswordHash
 	}
-	if req.Action == "password" || req.Action == "add" && req.Password != "" {
+	if req.Action == "password" || (req.Action == "add" && req.Password != "") {
 		if u.PasswordHash, err = auth.HashPassword(req.Password); err != nil {
 			return nil, err
 		}
