@@ -9,7 +9,7 @@ import (
 
 const (
 	eventTimeout = 2 * time.Second
-	// maxEventAttempts limits the nodes that ReportEvent tries. Earlier releases ignore events.
+	// maxEventAttempts limits the nodes that ReportEvent tries. Releases 0.2.0 and earlier ignore events.
 	maxEventAttempts = 3
 )
 
@@ -27,7 +27,8 @@ func (w *Watcher) ReportEvent(ctx context.Context, e *api.Event) bool {
 		if err == nil && resp.EventStored {
 			return true
 		}
-		if attempts++; attempts == maxEventAttempts {
+		attempts++
+		if attempts == maxEventAttempts {
 			break
 		}
 	}

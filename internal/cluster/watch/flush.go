@@ -10,6 +10,7 @@ import (
 	"unkai/internal/peer"
 )
 
+// flushTimeout exceeds the ten seconds for which a node tries to commit a flush.
 const flushTimeout = 12 * time.Second
 
 // ErrFlushDisabled is a node's rejection of a flush because of its configuration.
@@ -29,7 +30,7 @@ type Flusher struct {
 // rejected it for that reason.
 func (f Flusher) Flush(at int64) error { return f.send(request{FlushAt: &at, Audited: true}) }
 
-// FlushPrefix is Flush for the keys with a prefix. The cluster must have feature level 6.
+// FlushPrefix is Flush for the keys with a prefix. The cluster must have topology.PrefixFlushLevel.
 func (f Flusher) FlushPrefix(prefix []byte, at int64) error {
 	return f.send(request{FlushPrefix: &prefixFlush{Prefix: prefix, At: at}})
 }

@@ -31,7 +31,7 @@ type listResponse struct {
 	// field name.
 	Wrong string
 
-	// AllReplicas confirms List.AllReplicas, which earlier releases ignore.
+	// AllReplicas confirms List.AllReplicas, which 0.3.0 and earlier ignore.
 	AllReplicas bool
 	Survey      bulkdelete.Survey
 	Deleted     int64
@@ -40,8 +40,10 @@ type listResponse struct {
 }
 
 const (
+	// listsVersion is the first byte of a listResponse. No JSON response starts with it.
 	listsVersion = 1
-	listTimeout  = 30 * time.Second
+	// listTimeout limits one request, on the gateway and on the node.
+	listTimeout = 30 * time.Second
 )
 
 func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
@@ -106,7 +108,7 @@ func (w *Watcher) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.C
 	return resp.Count, err
 }
 
-// Stats returns what ServerConfig.Stats returns on a node. A node of an earlier release returns
+// Stats returns what ServerConfig.Stats returns on a node. A node of 0.2.0 returns
 // no statistics, and a count of all keys instead.
 func (w *Watcher) Stats(ctx context.Context) ([]byte, unkai.Count, error) {
 	resp, err := w.callList(ctx, request{List: &unkai.List{}, Count: true, Stats: true})

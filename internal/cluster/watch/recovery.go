@@ -7,6 +7,7 @@ import (
 	"unkai/internal/peer"
 )
 
+// maxFormerIDs limits Watcher.formerIDs, which grows by one with each recovery.
 const maxFormerIDs = 64
 
 // OnMismatch follows a recovery of the cluster, which disconnects the nodes that it has fenced.
@@ -22,7 +23,9 @@ func (w *Watcher) OnMismatch(m peer.Mismatch) {
 		known = append(known, top.Recovery.Fenced...)
 	}
 	isConnected := slices.ContainsFunc(slices.Collect(maps.Keys(w.addrs)), w.cfg.Network.IsAlive)
-	isSuccessor := m.IsMember && m.Fences(w.ClusterID()) || !isConnected && slices.ContainsFunc(known, m.Fences)
+	isRecoveredMember := m.IsMember && m.Fences(w.ClusterID())
+	isRestoredCluster := !isConnected && slices.ContainsFunc(known, m.Fences)
+	isSuccessor := isRecoveredMember || isRestoredCluster
 	if !isSuccessor || slices.Contains(known, m.Cluster) {
 		return
 	}

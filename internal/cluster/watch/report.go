@@ -52,7 +52,7 @@ func (w *Watcher) SendDiagnostics(ctx context.Context, to unkai.NodeID, d *api.D
 }
 
 func (w *Watcher) encodeReport(report *api.GatewayMessage) ([]byte, error) {
-	// A node of an earlier release treats the request as a poll without known addresses. It responds
+	// A node of 0.2.0 or earlier treats the request as a poll without known addresses. It responds
 	// at once, and the known version keeps the topology out of the response.
 	known, err := manager.EncodeVersion(w.Topology())
 	if err != nil {

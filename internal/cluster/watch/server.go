@@ -58,11 +58,11 @@ type Server struct {
 	ctx        context.Context // canceled by Close
 	cancel     func()
 
-	mu          sync.Mutex
+	mu          sync.Mutex // guards the fields below
 	waiting     map[*peer.Request]pendingPoll
-	addrs       map[string]string
+	addrs       map[string]string // caches MemberAddrs; nil if the next poll must reload it
 	addrsDigest uint64
-	stopping    bool
+	stopping    bool // set by AnnounceShutdown
 }
 
 type pendingPoll struct {
@@ -74,6 +74,7 @@ type pendingPoll struct {
 const (
 	// maxWaiting limits the pending long polls. A gateway has at most one per node.
 	maxWaiting = 8192
+	// maxFlushes limits the running flushes, each of which has a goroutine.
 	maxFlushes = 16
 	// checkInterval is the time between checks for changed addresses and expired polls. A topology
 	// change may be delayed by up to batchDelay, so that several changes share a response.
@@ -227,6 +228,7 @@ func (s *Server) refreshAddrs() {
 	}
 }
 
+// digestAddrs never returns 0, which in a request means that the gateway knows no addresses.
 func digestAddrs(addrs map[string]string) uint64 {
 	h := fnv.New64a()
 	for _, id := range slices.Sorted(maps.Keys(addrs)) {
@@ -256,12 +258,14 @@ func (s *Server) respondIfReady(r *peer.Request, updates map[string]json.RawMess
 	if s.stopping {
 		resp.StoppingBootID = s.cfg.BootID()
 	}
-	needsTime := poll.NoWait && s.cfg.Clock != nil || poll.clockSteps != s.clockSteps()
-	if resp.Update == nil && resp.Addrs == nil && !s.stopping && !needsTime && time.Since(poll.receivedAt) < maxPollWait {
+	hasChanges := resp.Update != nil || resp.Addrs != nil || s.stopping
+	needsTime := (poll.NoWait && s.cfg.Clock != nil) || poll.clockSteps != s.clockSteps()
+	if !hasChanges && !needsTime && time.Since(poll.receivedAt) < maxPollWait {
 		return
 	}
 	if s.cfg.Clock != nil {
-		resp.WaitedMillis, resp.Clock = time.Since(poll.receivedAt).Milliseconds(), s.cfg.Clock.Read()
+		resp.WaitedMillis = time.Since(poll.receivedAt).Milliseconds()
+		resp.Clock = s.cfg.Clock.Read()
 	}
 	delete(s.waiting, r)
 	sendResponse(r, &resp)

@@ -25,7 +25,8 @@ func (w *Watcher) probeJoinAddresses(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	for pending := w.cfg.Join; len(pending) > 0 && ctx.Err() == nil; _ = wait.Sleep(ctx, probeInterval) {
+	pending := w.cfg.Join
+	for len(pending) > 0 && ctx.Err() == nil {
 		errs := peer.FanOut(ctx, pending, discoverTimeout, func(ctx context.Context, addr string) error {
 			_, err := w.cfg.Network.Discover(ctx, addr)
 			return err
@@ -44,6 +45,7 @@ func (w *Watcher) probeJoinAddresses(ctx context.Context) {
 		}
 		w.foreignAddrs.Store(&foreign)
 		pending = failed
+		_ = wait.Sleep(ctx, probeInterval) // The loop's condition checks ctx.
 	}
 }
 

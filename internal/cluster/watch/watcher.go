@@ -52,22 +52,25 @@ type Watcher struct {
 	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses
 	lastError    atomic.Pointer[error]    // see LastError
 
-	mu           sync.Mutex
-	addrs        map[unkai.NodeID]string
-	addrsDigest  uint64
-	formerIDs    []uint64       // earlier values of clusterID, newest first
-	polled       []unkai.NodeID // nodes with a long poll in flight
-	discoveredAt time.Time      // when the seeds were last tried
-	discoverErr  error          // set if no seed responded then
+	mu           sync.Mutex              // guards the fields below
+	addrs        map[unkai.NodeID]string // the members, and the seeds that have responded since the last list
+	addrsDigest  uint64                  // of the last list of members that a node has sent
+	formerIDs    []uint64                // earlier values of clusterID, newest first
+	polled       []unkai.NodeID          // nodes with a long poll in flight
+	discoveredAt time.Time               // when the seeds were last tried
+	discoverErr  error                   // set if no seed responded then
 }
 
 const (
-	numPollers          = 2 // concurrent long polls, each to a different node
-	minBackoff          = 100 * time.Millisecond
-	maxBackoff          = 2 * time.Second
+	numPollers = 2 // concurrent long polls, each to a different node
+	// A poll loop pauses for minBackoff after a failure, and up to maxBackoff after repeated ones.
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 2 * time.Second
+	// The seeds are tried at most once per discoverInterval. In between, a poll loop checks every
+	// connectPollInterval whether a node has become connected.
 	discoverInterval    = 500 * time.Millisecond
 	connectPollInterval = 5 * time.Millisecond
-	discoverTimeout     = 2 * time.Second
+	discoverTimeout     = 2 * time.Second // for each seed
 	// A warning is logged after warnAfterTries consecutive failures, and then every warnEveryTries.
 	warnAfterTries = 3
 	warnEveryTries = 20
@@ -132,7 +135,9 @@ func (w *Watcher) pollLoop(ctx context.Context, logFailures bool) {
 			tries = 0
 			continue
 		}
-		if logFailures && (tries == warnAfterTries || tries%warnEveryTries == 0) && ctx.Err() == nil && !errors.Is(err, errAllPolled) {
+		isWarningDue := tries == warnAfterTries || tries%warnEveryTries == 0
+		isFailure := ctx.Err() == nil && !errors.Is(err, errAllPolled)
+		if logFailures && isWarningDue && isFailure {
 			w.cfg.Log.Warn("cannot reach any node of the cluster; retrying", "err", err,
 				"hint", "check that --join lists the --peer addresses of running nodes, and that --key or the certificate matches the cluster")
 		}
@@ -291,7 +296,8 @@ func (w *Watcher) applyUpdate(known *topology.Topology, resp *response, sent int
 	if next == nil {
 		return nil
 	}
-	if w.clusterID.CompareAndSwap(0, next.HandshakeID()); w.ClusterID() != next.HandshakeID() {
+	w.clusterID.CompareAndSwap(0, next.HandshakeID()) // The first response chooses the cluster.
+	if w.ClusterID() != next.HandshakeID() {
 		return peer.ErrOtherCluster // the request was sent before a cluster was chosen
 	}
 	if resp.Clock != nil { // before clients are admitted
@@ -350,7 +356,7 @@ func (w *Watcher) CheckFlush(ctx context.Context) error {
 			continue
 		}
 		switch resp, err := callNode(ctx, w.cfg.Network, id, request{CheckFlush: true}); {
-		case err != nil, resp.Update != nil: // An earlier release sends the topology instead
+		case err != nil, resp.Update != nil: // Releases 0.3.0 and earlier send the topology instead
 		case resp.FlushAllowed:
 			return nil
 		default:
