@@ -25,6 +25,7 @@ const (
 	numClasses
 )
 
+// maxEvents limits the recent events of each class.
 var maxEvents = [numClasses]int{classChange: 128, classRejected: 64, classState: 64, classRead: 64}
 
 // maxFieldLen limits each string of an event, in bytes. Clients choose most of them.
@@ -114,7 +115,8 @@ func (l *Log) admitLine(e *api.Event) (suppressed int, ok bool) {
 		}
 		l.rejected++
 	}
-	suppressed, l.suppressed = l.suppressed, 0
+	suppressed = l.suppressed
+	l.suppressed = 0
 	return suppressed, true
 }
 

@@ -19,6 +19,8 @@ const (
 	maxReaders = 4096
 )
 
+// reader identifies the requests of one bulk read. It omits the client's port, because the pages may
+// arrive on several connections.
 type reader struct{ action, outcome, user, host string }
 
 // readFilter omits the repeated events of bulk reads, which consist of many requests. Logging only
@@ -26,7 +28,7 @@ type reader struct{ action, outcome, user, host string }
 type readFilter struct {
 	mu          sync.Mutex
 	windowStart int64
-	targets     map[reader][]string
+	targets     map[reader][]string // The prefixes that were logged since windowStart
 }
 
 // admit reports whether to record a bulk read. Denied requests have their own limit.
@@ -45,7 +47,8 @@ func (f *readFilter) admit(e *api.Event, now int64) bool {
 		f.targets = map[reader][]string{}
 	}
 	seen := f.targets[r]
-	if slices.Contains(seen, e.Target) || len(seen) >= maxReadTargets && e.Target != api.AllKeys {
+	exceedsLimit := len(seen) >= maxReadTargets && e.Target != api.AllKeys
+	if exceedsLimit || slices.Contains(seen, e.Target) {
 		return e.StartsExport
 	}
 	if len(seen) > 0 || len(f.targets) < maxReaders {
