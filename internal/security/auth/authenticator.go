@@ -81,7 +81,7 @@ type credentialDigest [sha256.Size]byte
 // passwordCheck is a pending check, shared by all clients that sent the same credentials.
 type passwordCheck struct {
 	done chan struct{}
-	err  error
+	err  error // Valid once done is closed
 }
 
 // New returns an Authenticator.
@@ -177,9 +177,9 @@ func lookupHash(top *topology.Topology, name string) (hash string, isOwnHash boo
 		return u.PasswordHash, true
 	}
 	for i := range top.Users {
-		if hash = top.Users[i].PasswordHash; hash != "" {
-			break
+		if other := top.Users[i].PasswordHash; other != "" {
+			return other, false
 		}
 	}
-	return hash, false
+	return "", false
 }

@@ -19,10 +19,11 @@ type Client struct {
 	hash        string // Hash of the password it logged in with, or "" if it used its certificate
 
 	top           *topology.Topology // The topology from which grant and authenticated were computed
-	grant         *access.Grant
+	grant         *access.Grant      // nil means unrestricted
 	authenticated bool
 }
 
+// startupGrant applies while the process has no topology, and so does not know the users.
 var startupGrant = access.Grant{Permissions: access.Monitor}
 
 // NewClient returns the state of a new connection. tlsState is nil without TLS.
@@ -98,7 +99,9 @@ func (a *Authenticator) IsUser(name string) bool {
 // has none until it logs in again, because as an anonymous client or by its certificate it could
 // have more.
 func (c *Client) refreshGrant(top *topology.Topology) {
-	c.top, c.authenticated, c.grant = top, false, nil
+	c.top = top
+	c.authenticated = false
+	c.grant = nil
 	if c.name == LocalUsername {
 		c.authenticated = true
 		return

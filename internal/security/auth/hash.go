@@ -7,6 +7,7 @@ import (
 )
 
 const (
+	// hashLen is the length of every bcrypt hash.
 	hashLen = 60
 	// maxCost keeps an imported hash from making each login attempt take many seconds.
 	maxCost = 14
