@@ -9,6 +9,7 @@ import (
 	"time"
 )
 
+// explainedError replaces the text of an error, and still wraps it.
 type explainedError struct {
 	text string
 	error

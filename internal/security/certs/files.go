@@ -25,6 +25,7 @@ type Files struct {
 	CA string
 }
 
+// bundle is the parsed content of Files. It is immutable, and a reload replaces it as a whole.
 type bundle struct {
 	digest [sha256.Size]byte // Of all the files
 	cert   *tls.Certificate  // nil without Files.Cert

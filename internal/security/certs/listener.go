@@ -148,7 +148,8 @@ func (l *Listener) negotiateTLS(c net.Conn) (net.Conn, error) {
 	if l.cfg.Optional {
 		// A plain client may connect long before its first request. A TLS client does not.
 		first, err := peekFirstByte(c)
-		if errors.Is(err, os.ErrDeadlineExceeded) || err == nil && first != recordHandshake {
+		isPlaintext := err == nil && first != recordHandshake
+		if isPlaintext || errors.Is(err, os.ErrDeadlineExceeded) {
 			return c, c.SetDeadline(time.Time{})
 		}
 		if err != nil {
@@ -174,6 +175,7 @@ func drainAndClose(c net.Conn) {
 	_ = c.Close()
 }
 
+// maxDrainBytes limits what drainAndClose reads from a client that keeps sending.
 const maxDrainBytes = 64 << 10
 
 // recordHandshake is the first byte of a TLS connection. No other supported protocol starts with
@@ -213,7 +215,9 @@ func peekFirstByte(c net.Conn) (first byte, err error) {
 
 // logHandshakeFailure logs a warning, except for port probes and recently logged errors.
 func (l *Listener) logHandshakeFailure(c net.Conn, err error) {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, syscall.ECONNRESET) {
+	closedByClient := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
+	closedByServer := errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded)
+	if closedByClient || closedByServer {
 		l.cfg.Log.Debug("connection closed during the TLS handshake", "port", l.cfg.PortName, "client", c.RemoteAddr(), "err", err)
 		return
 	}

@@ -25,7 +25,8 @@ func decodePEM(file []byte) (blocks []*pem.Block, err error) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		ends := strings.Contains(line, end)
-		if line == "" || line[0] == '#' || block.Len() == 0 && !ends && !strings.Contains(line, begin) {
+		isBetweenBlocks := block.Len() == 0 && !ends && !strings.Contains(line, begin)
+		if line == "" || line[0] == '#' || isBetweenBlocks {
 			continue
 		}
 		if block.Len() > 0 && strings.Contains(line, begin) {
@@ -37,7 +38,8 @@ func decodePEM(file []byte) (blocks []*pem.Block, err error) {
 			if decoded == nil {
 				return nil, malformed()
 			}
-			blocks, block = append(blocks, decoded), bytes.Buffer{}
+			blocks = append(blocks, decoded)
+			block = bytes.Buffer{}
 		}
 	}
 	if block.Len() > 0 {

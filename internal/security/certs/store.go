@@ -16,6 +16,7 @@ import (
 	"unkai/internal/base/setting"
 )
 
+// pollInterval is the time between two checks of the files for changes.
 const pollInterval = 5 * time.Second
 
 // Store holds a server's certificates and reloads them when the files change. A reload does not
@@ -186,6 +187,7 @@ type Status struct {
 	IsUnusable bool
 }
 
+// expiryWarningPeriod is how long before a certificate expires Status reports that as a problem.
 const expiryWarningPeriod = 7 * 24 * time.Hour
 
 // Status describes the current certificate. It returns nil for a nil Store.
