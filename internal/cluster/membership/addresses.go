@@ -64,11 +64,16 @@ func (l *locator) announceSelf() bool {
 	return err == nil
 }
 
+// unreachableHostnames returns the host names of the unreachable members. Without a topology, every known
+// node counts as a member.
 func (l *locator) unreachableHostnames() (out []string) {
 	top, known := l.source.Topology(), l.book.AllByID()
 	for _, id := range l.knownPeers() {
 		name := known[id].HostPort
-		if name != "" && !l.network.IsAlive(id) && !slices.Contains(out, name) && (top == nil || slices.Contains(top.NodeIDs(), id)) {
+		if name == "" || l.network.IsAlive(id) || slices.Contains(out, name) {
+			continue
+		}
+		if top == nil || slices.Contains(top.NodeIDs(), id) {
 			out = append(out, name)
 		}
 	}
@@ -91,7 +96,7 @@ func (l *locator) withoutLiveMembers(addresses []string) []string {
 		if top != nil {
 			_, isMember = top.Node(id)
 		}
-		if id == l.cfg.Self.ID || isMember && l.network.IsAlive(id) {
+		if id == l.cfg.Self.ID || (isMember && l.network.IsAlive(id)) {
 			taken[a.Peer], taken[a.HostPort] = true, true
 		}
 	}

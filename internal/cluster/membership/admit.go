@@ -90,7 +90,12 @@ func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 // waitForBatch delays a request in a large cluster, so that concurrent ones share a topology
 // change.
 func (a *admitter) waitForBatch(ctx context.Context) error {
-	if n := len(a.source.Topology().Nodes); n > maxSmallCluster && wait.Sleep(ctx, min(time.Duration(n)*batchDelayPerNode, maxBatchDelay)) != nil {
+	n := len(a.source.Topology().Nodes)
+	if n <= maxSmallCluster {
+		return nil
+	}
+	delay := min(time.Duration(n)*batchDelayPerNode, maxBatchDelay)
+	if wait.Sleep(ctx, delay) != nil {
 		return ctx.Err()
 	}
 	return nil

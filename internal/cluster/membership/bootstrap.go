@@ -45,12 +45,9 @@ type bootstrapResponse struct {
 	Node  topology.Node `json:"node"`
 	OK    bool          `json:"ok"`
 	State paxos.State   `json:"state"` // before the request
-	// FeatureLevel is the highest level that the node supports. Releases before level 4 omit it.
+	// FeatureLevel is the highest level that the node supports. Releases 0.2.0 and earlier omit it.
 	FeatureLevel int `json:"level,omitempty"`
 }
-
-// bootstrapLevel is the feature level of the first release that has --expect.
-const bootstrapLevel = 2
 
 // bootstrapVoter is this node's Paxos acceptor for the first topology.
 type bootstrapVoter struct {
@@ -181,7 +178,8 @@ func (b *bootstrapper) onBootstrap(_ unkai.NodeID, req *bootstrapRequest) (*boot
 	if err != nil {
 		return nil, err
 	}
-	resp.Node, resp.FeatureLevel = b.cfg.Self, topology.MaxFeatureLevel
+	resp.Node = b.cfg.Self
+	resp.FeatureLevel = topology.MaxFeatureLevel
 	return resp, nil
 }
 
@@ -222,7 +220,7 @@ func (b *bootstrapper) tryBootstrap(ctx context.Context, seeds []seed, waited ti
 	return top, explainMixedReleases(err, responses, b.addrs.book.PeerAddr)
 }
 
-// explainMixedReleases adds the voters of earlier releases to err. Releases before 0.3.0 propose
+// explainMixedReleases adds the voters with a lower feature level to err. Releases before 0.3.0 propose
 // their own feature level, which a still older voter rejects. Paxos cannot withdraw a proposal that
 // some nodes have accepted, so only an upgrade of that voter completes the bootstrap.
 func explainMixedReleases(err error, responses []*bootstrapResponse, peerAddr func(unkai.NodeID) string) error {
@@ -248,7 +246,7 @@ func (b *bootstrapper) proposeFirstTopology(ctx context.Context, ids []unkai.Nod
 	var others []topology.Node
 	for _, resp := range responses {
 		// A voter rejects a topology of a level that it does not support.
-		first.RaisedLevel = min(first.RaisedLevel, max(resp.FeatureLevel, bootstrapLevel))
+		first.RaisedLevel = min(first.RaisedLevel, max(resp.FeatureLevel, topology.BootstrapLevel))
 		if resp.Node.ID != b.cfg.Self.ID {
 			others = append(others, resp.Node)
 		}
@@ -260,6 +258,7 @@ func (b *bootstrapper) proposeFirstTopology(ctx context.Context, ids []unkai.Nod
 	if err != nil {
 		return nil, err
 	}
+	// A majority of 2E-1 acceptors is E.
 	p := paxos.NewProposer(b.cfg.Self.ID, 2*b.cfg.Expect-1, value, maxBallot)
 	for _, accept := range []bool{false, true} {
 		req := &bootstrapRequest{Expect: b.cfg.Expect, Ballot: p.Ballot}

@@ -6,6 +6,9 @@ import (
 	"unkai"
 )
 
+// Heartbeats also keep the cluster time: each response carries a reading of the sender's clocks, which this
+// file passes to package clock.
+
 const (
 	// announcementAge is the maximum age, in milliseconds, of the timestamp with which a serving
 	// node last announced its address. It is three times the interval between announcements.
@@ -21,7 +24,7 @@ func (hb *Heartbeater) recordClock(id unkai.NodeID, sent int64, reply *heartbeat
 		hb.cfg.Clock.RecordReply(id, sent, reply.Clock)
 		return
 	}
-	// Earlier releases send no reading, but timestamp their address. The timestamp is stale while
+	// Releases 0.2.0 and earlier send no reading, but timestamp their address. The timestamp is stale while
 	// the node does not serve, and is only a counter after its clock was set back.
 	ownAddr, ok := reply.AddressBook[id.String()]
 	if !ok { // the reply omits addresses that this node already has
@@ -32,6 +35,7 @@ func (hb *Heartbeater) recordClock(id unkai.NodeID, sent int64, reply *heartbeat
 	}
 }
 
+// updateClock passes the members to the clock, and reschedules a delayed flush if the time has stepped.
 func (hb *Heartbeater) updateClock() {
 	mgr := hb.source.manager.Load()
 	hb.cfg.Clock.SetMembers(hb.cfg.Self.ID, mgr.Topology().NodeIDs())

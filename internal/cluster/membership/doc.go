@@ -1,6 +1,18 @@
 // Package membership tracks the members of the cluster, their addresses and their liveness, and
 // decides whether this node may take part. It owns the node's manager.Manager.
 //
+// # Terms
+//
+//   - A seed is a node at one of the --join addresses.
+//   - The address book holds each node's last announcement: its address and a timestamp. A node renews its
+//     announcement while it runs.
+//   - A data directory is stale if it is an older copy. A peer then knows a later announcement of the node
+//     than the directory does.
+//   - A node is in quarantine until a peer has confirmed that its directory is not stale.
+//   - A boot ID identifies one process of a node. An incarnation is a node's life with one copy of its
+//     data. To rejoin is to start a new, empty incarnation.
+//   - A heartbeat round is one pass of the heartbeat loop. It normally runs once per second.
+//
 // # Startup
 //
 //  1. New loads the address book and registers the RPC handlers.

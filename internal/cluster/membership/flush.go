@@ -36,6 +36,8 @@ func (f *Flusher) FlushPrefix(prefix []byte, at int64) error {
 // always-writable keys alone. It is well below the one second for which many clients wait.
 const stragglerTimeout = 400 * time.Millisecond
 
+// commitFlush runs commit, and then waits until so many replicas know the flush that no quorum can miss it.
+// For always-writable keys, it also protects the later writes of the other nodes; see late_writes.go.
 func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Manager) error) error {
 	mgr := f.source.manager.Load()
 	if mgr == nil { // a gateway may send a flush while this node is starting
@@ -74,7 +76,9 @@ func (f *Flusher) awaitEpoch(ctx context.Context, top *topology.View, timeout ti
 		if id == f.cfg.Self.ID {
 			return true
 		}
-		if n, _ := top.Node(id); skip.Has(n.Seat) || timeout == stragglerTimeout && f.cfg.CanSkip(id) {
+		n, _ := top.Node(id)
+		isRetry := timeout != stragglerTimeout
+		if skip.Has(n.Seat) || (!isRetry && f.cfg.CanSkip(id)) {
 			return false
 		}
 		for delay := 2 * time.Millisecond; ; delay *= 2 {

@@ -24,7 +24,9 @@ type forecastCache struct {
 func (f *forecastCache) set(from unkai.NodeID, list []api.Forecast) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.from, f.receivedAt, f.list = from, time.Now(), list
+	f.from = from
+	f.receivedAt = time.Now()
+	f.list = list
 }
 
 // forLeader returns the leader's unexpired forecasts, with their countdowns brought up to date.

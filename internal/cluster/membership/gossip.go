@@ -17,8 +17,6 @@ import (
 )
 
 const (
-	// gossipLevel is the first feature level with gossip.
-	gossipLevel = 3
 	// maxSmallCluster is the largest cluster that detects failures by connections alone, which is
 	// faster than gossip at that size.
 	maxSmallCluster = 16
@@ -38,12 +36,12 @@ type gossiper struct {
 	stepNow   wait.Signal // wakes run
 	changes   wait.Signal // wakes applyChanges
 
-	mu         sync.Mutex
+	mu         sync.Mutex // guards state, top and nextStepAt
 	state      *gossip.Gossip
 	top        *topology.Topology // the topology last passed to state
-	nextStepAt int64
+	nextStepAt int64              // when run next calls Step, in the time of nowMillis
 
-	pinMu     sync.Mutex
+	pinMu     sync.Mutex     // guards the fields below, and orders the calls of KeepConnected
 	hasPinned bool           // updateConnections has called KeepConnected
 	pinned    []unkai.NodeID // the argument of that call; nil means all nodes
 }
@@ -56,7 +54,9 @@ type connectionKeeper interface {
 
 func (g *gossiper) init() {
 	self := g.cfg.Self.ID
-	g.startedAt, g.stepNow, g.changes = time.Now(), wait.NewSignal(), wait.NewSignal()
+	g.startedAt = time.Now()
+	g.stepNow = wait.NewSignal()
+	g.changes = wait.NewSignal()
 	g.live.dead.Store(&map[unkai.NodeID]uint64{})
 	g.state = gossip.New(gossip.Config{Self: self, BootID: g.cfg.Network.BootID(self), InitialVersion: uint64(max(1, g.cfg.Clock.System())), Rand: g.cfg.Rand})
 	if keeper, ok := g.network.Network.(connectionKeeper); ok {
@@ -90,9 +90,10 @@ func (g *gossiper) gossipTargets() []unkai.NodeID {
 }
 
 func usesGossip(top *topology.Topology) bool {
-	return top != nil && top.FeatureLevel() >= gossipLevel && len(top.Nodes) > maxSmallCluster
+	return top != nil && top.FeatureLevel() >= topology.GossipLevel && len(top.Nodes) > maxSmallCluster
 }
 
+// nowMillis returns the time for package gossip. It starts at 1, because that package uses 0 for "never".
 func (g *gossiper) nowMillis() int64 { return time.Since(g.startedAt).Milliseconds() + 1 }
 
 // run sends gossip until ctx ends. It is idle in a small cluster and during quarantine.
@@ -111,7 +112,10 @@ func (g *gossiper) run(ctx context.Context) {
 		g.updateConnections(top)
 		for _, req := range messages {
 			c := &gossipCall{g: g, to: req.To}
-			c.Kind, c.Body, c.Timeout, c.Done = peer.MsgGossip, req.Body, gossipTimeout, c
+			c.Kind = peer.MsgGossip
+			c.Body = req.Body
+			c.Timeout = gossipTimeout
+			c.Done = c
 			g.network.Call(req.To, &c.Call)
 		}
 		g.mu.Lock()
@@ -152,8 +156,10 @@ func (g *gossiper) publishStatus(h *heartbeat) {
 }
 
 const (
+	// addressSaveInterval is the minimum time between two writes of gossiped addresses to the address book.
 	addressSaveInterval = 5 * time.Second
-	applyRetryDelay     = time.Second
+	// applyRetryDelay is the pause before applyChanges retries the entries and addresses that had to wait.
+	applyRetryDelay = time.Second
 )
 
 // applyChanges passes gossiped changes to the rest of the node until ctx ends.
@@ -231,7 +237,8 @@ type gossipCall struct {
 }
 
 func (c *gossipCall) CallDone(*peer.Call) {
-	g, remoteErr := c.g, (*peer.RemoteError)(nil)
+	g := c.g
+	var remoteErr *peer.RemoteError
 	g.mu.Lock()
 	switch now := g.nowMillis(); {
 	case c.Err == nil:
@@ -262,7 +269,8 @@ func (g *gossiper) Serve(req *peer.Request) {
 // notifyChanges wakes the goroutines that have work after the gossip state has changed.
 func (g *gossiper) notifyChanges() {
 	g.mu.Lock()
-	changed, newerPeer := g.state.HasChanges(), g.state.PopNewerPeer()
+	changed := g.state.HasChanges()
+	newerPeer := g.state.PopNewerPeer()
 	dueSooner := g.live.isGossiping.Load() && g.state.NextStepAt(g.nowMillis()) < g.nextStepAt
 	g.mu.Unlock()
 	if newerPeer != 0 {

@@ -61,6 +61,8 @@ type plannedHeartbeat struct {
 	full bool
 }
 
+// planHeartbeats returns the heartbeats of one round in a large cluster. One goes to a gossip target. The
+// rest go to a part of the others if toAll is set, and otherwise to a part of the nodes with faults.
 func (hb *Heartbeater) planHeartbeats(others []unkai.NodeID, round int, toAll bool) (out []plannedHeartbeat) {
 	if targets := hb.gossiper.gossipTargets(); len(targets) > 0 {
 		out = append(out, plannedHeartbeat{targets[round%len(targets)], round/len(targets)%fullHeartbeatCycles == 0})
@@ -77,14 +79,16 @@ func (hb *Heartbeater) planHeartbeats(others []unkai.NodeID, round int, toAll bo
 
 // concernsAllPeers reports whether h has changing content that every peer needs.
 func (h *heartbeat) concernsAllPeers() bool {
-	return len(h.Forecasts) > 0 || h.Faults != nil && !h.Faults.IsZero()
+	return len(h.Forecasts) > 0 || h.hasFaults()
 }
+
+func (h *heartbeat) hasFaults() bool { return h.Faults != nil && !h.Faults.IsZero() }
 
 // needsBroadcast is like concernsAllPeers, for a large cluster. It omits the attaches that will start
 // within seconds. While the cluster forms, the leader would send a list of all nodes to all nodes.
 func (h *heartbeat) needsBroadcast() bool {
 	isLasting := func(f api.Forecast) bool { return f.Action != "attach" || f.BlockedReason != "" }
-	return slices.ContainsFunc(h.Forecasts, isLasting) || h.Faults != nil && !h.Faults.IsZero()
+	return slices.ContainsFunc(h.Forecasts, isLasting) || h.hasFaults()
 }
 
 // rotatedIndex returns the k-th of n peers to visit in a round. Each round starts where the

@@ -13,6 +13,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// An impairment is something that a running node cannot do. This file detects three kinds: writes to the
+// data directory fail (failedWrites), the node does not follow the topology (topologyLag), and two running
+// nodes cannot reach each other (brokenLink). Heartbeats carry the impairments to the other nodes.
+
 // The values of api.Impairment.Task that this package reports.
 const (
 	taskTopology      = "topology"
@@ -106,7 +110,9 @@ func (l *topologyLag) update(current unkai.Epoch, change func()) (hasFallenBehin
 		return false
 	}
 	if current > l.epoch {
-		l.epoch, l.err, l.isUnsaved = current, nil, false
+		l.epoch = current
+		l.err = nil
+		l.isUnsaved = false
 		l.first, l.last = time.Time{}, time.Time{}
 	}
 	if time.Since(l.last) > maxTopologyLag { // No reachable peer has a newer topology to fetch
@@ -157,15 +163,15 @@ func (l *topologyLag) describe() error {
 	return fmt.Errorf("it cannot follow the topology: %w", l.err)
 }
 
-// maxReportedCuts limits the unreachable members that a heartbeat lists.
-const maxReportedCuts = 8
+// maxReportedUnreachable limits the unreachable members that a heartbeat lists.
+const maxReportedUnreachable = 8
 
-// minCutAge is how long a peer must have failed to reach a member that this node reaches. It exceeds the
+// minBrokenLinkAge is how long a peer must have failed to reach a member that this node reaches. It exceeds the
 // time in which nodes reconnect after a restart or a partition.
-const minCutAge = 3 * time.Second
+const minBrokenLinkAge = 3 * time.Second
 
-// cut is a member that a peer cannot reach, although this node can.
-type cut struct {
+// brokenLink identifies a member that a peer cannot reach, although this node can.
+type brokenLink struct {
 	to     unkai.NodeID
 	bootID uint64 // Of that member
 	since  time.Time
@@ -174,45 +180,45 @@ type cut struct {
 // listUnreachable returns the first members that this node cannot reach.
 func (l *liveness) listUnreachable(top *topology.Topology) (out []unkai.NodeID) {
 	for _, n := range top.Nodes {
-		if len(out) < maxReportedCuts && !l.IsReachable(n.ID) {
+		if len(out) < maxReportedUnreachable && !l.IsReachable(n.ID) {
 			out = append(out, n.ID)
 		}
 	}
 	return out
 }
 
-// recordCuts compares the members that a peer cannot reach with those that this node reaches.
-func (l *liveness) recordCuts(from unkai.NodeID, unreachable []unkai.NodeID) {
-	var cuts []cut
+// recordBrokenLinks compares the members that a peer cannot reach with those that this node reaches.
+func (l *liveness) recordBrokenLinks(from unkai.NodeID, unreachable []unkai.NodeID) {
+	var brokenLinks []brokenLink
 	now := time.Now()
-	for _, id := range unreachable[:min(len(unreachable), maxReportedCuts)] {
+	for _, id := range unreachable[:min(len(unreachable), maxReportedUnreachable)] {
 		isServing := l.IsReachable(id) && l.HasReportedServing(id)
 		if id == l.cfg.Self.ID {
 			isServing = l.cfg.IsServing()
 		}
 		if isServing {
-			cuts = append(cuts, cut{id, l.network.BootID(id), now})
+			brokenLinks = append(brokenLinks, brokenLink{id, l.network.BootID(id), now})
 		}
 	}
 	l.peers.updatePeer(from, func(p *peerState) {
-		for i := range cuts {
-			at := slices.IndexFunc(p.cuts, func(c cut) bool { return c.to == cuts[i].to && c.bootID == cuts[i].bootID })
+		for i := range brokenLinks {
+			at := slices.IndexFunc(p.brokenLinks, func(c brokenLink) bool { return c.to == brokenLinks[i].to && c.bootID == brokenLinks[i].bootID })
 			if at >= 0 {
-				cuts[i].since = p.cuts[at].since
+				brokenLinks[i].since = p.brokenLinks[at].since
 			}
 		}
-		p.cuts, p.cutsAt = cuts, now
+		p.brokenLinks, p.brokenLinksAt = brokenLinks, now
 	})
 }
 
-// listLastingCuts returns, for each peer that has one, a member that it has not reached for minCutAge.
-func (t *peerTable) listLastingCuts() map[unkai.NodeID]unkai.NodeID {
+// listLastingBrokenLinks returns, for each peer that has one, a member that it has not reached for minBrokenLinkAge.
+func (t *peerTable) listLastingBrokenLinks() map[unkai.NodeID]unkai.NodeID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	out := map[unkai.NodeID]unkai.NodeID{}
 	for id, p := range t.byID {
-		for _, c := range p.cuts {
-			if p.cutsAt.Sub(c.since) >= minCutAge && time.Since(p.cutsAt) < faultPollTime {
+		for _, c := range p.brokenLinks {
+			if p.brokenLinksAt.Sub(c.since) >= minBrokenLinkAge && time.Since(p.brokenLinksAt) < faultPollTime {
 				out[id] = c.to
 			}
 		}
@@ -234,10 +240,10 @@ func (l *liveness) listImpairments() (out []api.Impairment) {
 			out = append(out, api.Impairment{Node: self, Task: task, Effect: api.EffectAtRisk, Reason: reason})
 		}
 	}
-	cuts := l.peers.listLastingCuts()
-	for _, id := range slices.Sorted(maps.Keys(cuts)) {
-		if l.IsReachable(id) && l.IsReachable(cuts[id]) {
-			reason := fmt.Sprintf("it cannot reach node %v, which is running; check the network and the log of both", cuts[id])
+	brokenLinks := l.peers.listLastingBrokenLinks()
+	for _, id := range slices.Sorted(maps.Keys(brokenLinks)) {
+		if l.IsReachable(id) && l.IsReachable(brokenLinks[id]) {
+			reason := fmt.Sprintf("it cannot reach node %v, which is running; check the network and the log of both", brokenLinks[id])
 			out = append(out, api.Impairment{Node: id.String(), Task: taskPeers, Effect: api.EffectAtRisk, Reason: reason})
 		}
 	}

@@ -32,7 +32,7 @@ type rejoinRequest struct {
 	ctx       context.Context // ends when the requester times out
 	cancel    context.CancelFunc
 	id        unkai.NodeID
-	bootID    uint64            // of the requester; 0 for this node and for earlier releases
+	bootID    uint64            // of the requester; 0 for this node, and if the request has none
 	lost      unkai.Incarnation // 0 matches any incarnation
 	fulfilled bool
 }
@@ -64,7 +64,8 @@ func (a *admitter) startIncarnation(ctx context.Context, id unkai.NodeID, lost u
 		if _, member := t.Node(id); !member {
 			return t.StartNewIncarnation(id) // returns ErrRemoved, which stops the node's retries
 		}
-		if batch = a.rejoins.validRequests(&t.View); !slices.Contains(batch, req) {
+		batch = a.rejoins.validRequests(&t.View)
+		if !slices.Contains(batch, req) {
 			return topology.Topology{}, errIncarnationEnded
 		}
 		var ids []unkai.NodeID

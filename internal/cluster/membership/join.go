@@ -29,13 +29,14 @@ type joinMessage struct {
 	NeedsCoverage bool `json:"needs_coverage,omitempty"`
 	// LostIncarnation is the incarnation that lost its data, or 0 if the node does not know.
 	LostIncarnation unkai.Incarnation `json:"lost,omitempty"`
-	// BootID identifies the requesting process. Earlier releases send 0.
+	// BootID identifies the requesting process. Releases before 0.2.0's commit 24ab650 send 0.
 	BootID       uint64             `json:"run,omitempty"`
 	Topology     *topology.Topology `json:"topology,omitempty"`
 	RejectReason string             `json:"never,omitempty"`
 }
 
 const (
+	// joinRetryDelay is the pause after a failed attempt to join or rejoin.
 	joinRetryDelay = 500 * time.Millisecond
 	// bootstrapGracePeriod is how long the other nodes of a new cluster may take to start before a
 	// waiting node logs warnings.
@@ -46,7 +47,9 @@ const (
 	// change. The cost of a change grows with the number of members.
 	batchDelayPerNode = 4 * time.Millisecond
 	maxBatchDelay     = time.Second
-	maxWeight         = topology.MaxWeight
+	// joinLogAttempts is the number of failed attempts per log message.
+	joinLogAttempts = 20
+	maxWeight       = topology.MaxWeight
 )
 
 // joinCluster sends join requests to the seed nodes until one succeeds. rejoin requests a new
@@ -91,7 +94,7 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 		}
 		err := fmt.Errorf("join: %w", errors.Join(errs...))
 		switch {
-		case attempt%20 != 0:
+		case attempt%joinLogAttempts != 0:
 		case st.cfg.Expect > 0 && !rejoin && !st.bootstrap.voter.hasSeenCluster() && time.Since(start) < bootstrapGracePeriod:
 			st.cfg.Log.Info("waiting for the other nodes to create the cluster", "status", errors.Join(errs...))
 		default:
@@ -104,6 +107,7 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 	}
 }
 
+// joinAt exchanges addresses with one node, and sends it a join request. It returns the sealed topology.
 func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*topology.Topology, error) {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()

@@ -78,7 +78,7 @@ type Config struct {
 type Report struct {
 	StoreFull bool  // its store rejects writes that need more space
 	Clients   int64 // number of connected clients
-	// OldGateways is the number of connected gateways that run an earlier release.
+	// OldGateways is the number of connected gateways that run an earlier release than this node.
 	OldGateways int
 }
 
@@ -152,7 +152,7 @@ func New(cfg Config) (*Membership, error) {
 	// now.
 	m.loadStoredTopology()
 	var err error
-	isLoaded := false
+	isLoaded := false // ConnectPeers dials the stored addresses later
 	m.book, err = cfg.Dir.OpenAddressBook(cfg.Hostname, func(id unkai.NodeID, addr string) {
 		if isLoaded && id != cfg.Self.ID {
 			m.network.SetAddr(id, addr)

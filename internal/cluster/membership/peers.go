@@ -17,14 +17,15 @@ type peerTable struct {
 	byID map[unkai.NodeID]peerState
 }
 
+// peerState is what this node knows about one node, which may be itself.
 type peerState struct {
-	lastSeen  time.Time
-	readiness readiness
-	storeFull bool
-	clients   int64
-	faults    faultReport // not set for this node
-	cuts      []cut       // as of its heartbeat at cutsAt
-	cutsAt    time.Time
+	lastSeen      time.Time // when its last status arrived
+	readiness     readiness
+	storeFull     bool
+	clients       int64
+	faults        faultReport  // not set for this node
+	brokenLinks   []brokenLink // as of its heartbeat at brokenLinksAt
+	brokenLinksAt time.Time
 	// oldGateways is set only for this node. UpgradeStatus queries other nodes directly.
 	oldGateways int
 	lastSent    [2]sentStatus // the last two statuses sent to the peer, newest first
@@ -35,11 +36,12 @@ type readiness struct {
 	bootID   uint64
 	serving  bool
 	stopping bool // final; delayed earlier reports are ignored
-	// announcesStop means that the process sets stopping when it stops serving. The first release does not.
+	// announcesStop means that the process sets stopping when it stops serving. Release 0.1.0 does not.
 	announcesStop bool
 	epoch         unkai.Epoch // its epoch at the time of the report
 }
 
+// nonMemberTTL is how long the status and address of a non-member are kept. It may be about to join.
 const nonMemberTTL = time.Minute
 
 func (t *peerTable) updatePeer(id unkai.NodeID, f func(*peerState)) {
@@ -62,15 +64,18 @@ func (t *peerTable) get(id unkai.NodeID) peerState {
 // recordStatus stores a node's status and reports whether its process has just stopped serving.
 func (t *peerTable) recordStatus(id unkai.NodeID, status readiness, full bool, clients int64) (stopped bool) {
 	t.updatePeer(id, func(p *peerState) {
-		p.lastSeen, p.storeFull, p.clients = time.Now(), full, clients
+		p.lastSeen = time.Now()
+		p.storeFull = full
+		p.clients = clients
 		sameProcess := p.readiness.bootID == status.bootID
-		if sameProcess && p.readiness.stopping || sameProcess && p.readiness.serving == status.serving && !status.stopping {
+		isUnchanged := p.readiness.serving == status.serving && !status.stopping
+		if sameProcess && (p.readiness.stopping || isUnchanged) {
 			return
 		}
 		if sameProcess && p.readiness.serving && status.announcesStop && !status.stopping {
 			return // A delayed report from before the process served
 		}
-		stopped = status.stopping || sameProcess && p.readiness.serving
+		stopped = status.stopping || (sameProcess && p.readiness.serving)
 		p.readiness = status
 	})
 	return stopped
@@ -121,7 +126,7 @@ func (l *liveness) HasReportedServing(id unkai.NodeID) bool {
 // lost its data. The predicate is always true for this node.
 func (l *liveness) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	return func(id unkai.NodeID) bool {
-		return id == l.cfg.Self.ID || id != 0 && l.peers.isServing(id, l.liveBootID(id), top.Epoch)
+		return id == l.cfg.Self.ID || (id != 0 && l.peers.isServing(id, l.liveBootID(id), top.Epoch))
 	}
 }
 
@@ -152,7 +157,7 @@ func (l *liveness) selectLivePeers(ids []unkai.NodeID) []unkai.NodeID {
 
 // IsReachable reports whether a node is reachable. This node always is.
 func (l *liveness) IsReachable(id unkai.NodeID) bool {
-	return id == l.cfg.Self.ID || id != 0 && l.liveBootID(id) != 0
+	return id == l.cfg.Self.ID || (id != 0 && l.liveBootID(id) != 0)
 }
 
 // liveBootID returns the boot ID of a peer's process, or 0 if the peer is unreachable or gossip has
@@ -171,13 +176,13 @@ type stopMarker interface {
 }
 
 // recordHeartbeatStatus records a peer's status. A process that stops serving is about to exit, so
-// it receives no more requests. If a delayed heartbeat of the first release causes that by mistake,
+// it receives no more requests. If a delayed heartbeat of release 0.1.0 causes that by mistake,
 // the next one clears the mark.
 func (l *liveness) recordHeartbeatStatus(from unkai.NodeID, h *heartbeat) {
 	if h.Faults != nil {
 		l.peers.recordFaults(from, h.BootID, *h.Faults)
 	}
-	l.recordCuts(from, h.Unreachable)
+	l.recordBrokenLinks(from, h.Unreachable)
 	l.recordPeerStatus(from, h.toReadiness(l.network.BootID(from)), h.StoreFull, h.Clients)
 }
 

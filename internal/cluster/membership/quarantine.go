@@ -25,8 +25,8 @@ type quarantine struct {
 	// missedEpoch is the epoch that a peer reported while this node was starting or quarantined. The node
 	// serves no clients before it has that topology, because it could serve flushed keys alone.
 	missedEpoch  atomic.Uint32
-	checkServing func() error // Membership.CheckServing
-	servingSince atomic.Pointer[time.Time]
+	checkServing func() error              // Membership.CheckServing
+	servingSince atomic.Pointer[time.Time] // see HasJustStarted
 }
 
 func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {

@@ -19,6 +19,7 @@ type seed struct {
 	err   error // why no node was found
 }
 
+// discoverTimeout keeps one unreachable seed from delaying the requests to the others for long.
 const discoverTimeout = 2 * time.Second
 
 // discoverSeeds identifies the nodes at the --join addresses. It resolves the names on every call.

@@ -113,7 +113,8 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 		st.addrs.book.KeepSelfEntry()
 		return nil
 	}
-	if st.stale = st.addrs.book.IsStaleCopy(); st.stale {
+	st.stale = st.addrs.book.IsStaleCopy()
+	if st.stale {
 		return nil // the node announces its address after it has dropped its data
 	}
 	return st.addrs.AnnounceAddress()
@@ -293,7 +294,7 @@ func (st *Starter) rejoinCurrent(ctx context.Context) error {
 // all nodes try the managers in the same order, so that one manager can batch their requests.
 func (st *Starter) requestIncarnation(ctx context.Context) error {
 	self, mgr := st.cfg.Self.ID, st.source.manager.Load()
-	if top := mgr.Topology(); usesGossip(top) { // earlier releases neither batch requests nor check LostIncarnation
+	if top := mgr.Topology(); usesGossip(top) { // releases without gossip neither batch requests nor check LostIncarnation
 		for _, id := range top.Managers {
 			if id == self {
 				break

@@ -12,7 +12,7 @@ import (
 
 // faultReport is what one process of a node last reported about its store.
 //
-// Gossip does not carry these reports, because earlier releases reject unknown fields in it.
+// Gossip does not carry these reports, because 0.3.0 and earlier would reject the unknown fields.
 // Instead, a node with faults sends heartbeats to all members, and they poll it until the faults are
 // gone. A healthy cluster sends no additional message.
 type faultReport struct {
@@ -83,7 +83,7 @@ type legacyStats struct {
 
 const legacyStatsMethod rpc.Method[rpc.Empty, *legacyStats] = "stats"
 
-// fetchLegacyFaults queries a node of an earlier release, whose heartbeats omit its faults.
+// fetchLegacyFaults queries a node of 0.3.0 or earlier, whose heartbeats omit its faults.
 func (l *liveness) fetchLegacyFaults(ctx context.Context, id unkai.NodeID, bootID uint64) {
 	stats, err := legacyStatsMethod.CallRemote(ctx, l.cfg.RPC, id, rpc.Empty{})
 	if err != nil {

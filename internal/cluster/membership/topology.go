@@ -121,10 +121,12 @@ func (s *topologySource) followTopology(ctx context.Context) {
 		case id := <-done:
 			delete(inFlight, id)
 		case from := <-s.newerPeer:
-			if inFlight[from] || len(inFlight) == maxConcurrentFetches || len(inFlight) > 0 && time.Since(lastStart) < fetchHedgeDelay {
+			isTooEarly := len(inFlight) > 0 && time.Since(lastStart) < fetchHedgeDelay
+			if inFlight[from] || len(inFlight) == maxConcurrentFetches || isTooEarly {
 				continue
 			}
-			inFlight[from], lastStart = true, time.Now()
+			inFlight[from] = true
+			lastStart = time.Now()
 			go func() {
 				s.fetchTopology(ctx, from)
 				done <- from

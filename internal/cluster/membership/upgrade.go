@@ -14,15 +14,11 @@ import (
 	"unkai/internal/peer"
 )
 
-// protocolVersions maps each feature level to the first peer protocol version that the previous
-// level lacks.
-var protocolVersions = [topology.MaxFeatureLevel + 1]uint8{1: 2, 2: 3, 3: 6, 4: 7, 5: 8, 6: 9, 7: 10, 8: 11, 9: 12}
-
 // MinProtocolVersion returns the lowest peer protocol version that the cluster's feature level
 // allows. 0 allows any version that this node supports.
 func (s *topologySource) MinProtocolVersion() uint8 {
 	if top := s.Topology(); top != nil {
-		return protocolVersions[top.FeatureLevel()]
+		return topology.DescribeLevel(top.FeatureLevel()).PeerProtocol
 	}
 	return 0
 }
@@ -57,7 +53,9 @@ func (m *Membership) fetchRelease(ctx context.Context, id unkai.NodeID) api.Node
 			return out
 		}
 	}
-	out.Version, out.FeatureLevel, out.OldGateways = h.Version, max(h.FeatureLevel, topology.MinFeatureLevel), h.OldGateways
+	out.Version = h.Version
+	out.FeatureLevel = max(h.FeatureLevel, topology.MinFeatureLevel)
+	out.OldGateways = h.OldGateways
 	return out
 }
 

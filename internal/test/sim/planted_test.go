@@ -94,8 +94,8 @@ var plantedBugs = []plantedBug{
 	}}, recoveries},
 	{"a stale data directory is not detected", 80, []edit{{
 		"internal/cluster/membership/startup.go",
-		"if st.stale = st.addrs.book.IsStaleCopy(); st.stale {",
-		"if st.stale = !PLANTED && st.addrs.book.IsStaleCopy(); st.stale {",
+		"st.stale = st.addrs.book.IsStaleCopy()",
+		"st.stale = !PLANTED && st.addrs.book.IsStaleCopy()",
 	}}, withFrequentFaults("backup,restore")},
 	{"a node that lost its data keeps its incarnation", 60, []edit{{
 		"internal/cluster/membership/startup.go",
