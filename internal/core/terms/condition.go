@@ -60,7 +60,8 @@ func parseCondition(text string) (c Condition, err error) {
 	if at < 0 {
 		return c, fmt.Errorf("invalid condition %q: use FIELD=VALUE, or one of >= > <= < instead of =", text)
 	}
-	if c.Field = text[:at]; len(c.Field) > 1 {
+	c.Field = text[:at]
+	if len(c.Field) > 1 {
 		c.Field = strings.TrimPrefix(c.Field, ".")
 	}
 	if c.path, err = ParsePath(c.Field); err != nil {
@@ -105,7 +106,8 @@ func parseCondition(text string) (c Condition, err error) {
 func parseOperand(value string) (out []scalar) {
 	b := []byte(value)
 	s, isJSON := parseLiteral(b)
-	if out = append(out, s); isJSON && b[0] != '"' {
+	out = append(out, s)
+	if isJSON && b[0] != '"' {
 		out = append(out, scalar{kind: kindString, text: b})
 	}
 	return out
@@ -124,16 +126,20 @@ func (c *Condition) intersectWith(o *Condition) {
 
 func (r *scalarRange) intersectWith(o *scalarRange) {
 	if c := o.first.compare(&r.first); c >= 0 {
-		r.first, r.excludeFirst = o.first, o.excludeFirst || c == 0 && r.excludeFirst
+		r.first = o.first
+		r.excludeFirst = o.excludeFirst || (c == 0 && r.excludeFirst)
 	}
 	if c := o.last.compare(&r.last); c <= 0 {
-		r.last, r.excludeLast = o.last, o.excludeLast || c == 0 && r.excludeLast
+		r.last = o.last
+		r.excludeLast = o.excludeLast || (c == 0 && r.excludeLast)
 	}
 }
 
 func (r *scalarRange) containsScalar(s *scalar) bool {
 	from, to := s.compare(&r.first), s.compare(&r.last)
-	return (from > 0 || from == 0 && !r.excludeFirst) && (to < 0 || to == 0 && !r.excludeLast)
+	meetsLowerBound := from > 0 || (from == 0 && !r.excludeFirst)
+	meetsUpperBound := to < 0 || (to == 0 && !r.excludeLast)
+	return meetsLowerBound && meetsUpperBound
 }
 
 // Matches reports whether a raw value's explicit terms or its JSON satisfy the condition.

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// EscapeExplicit applies escape to explicit terms. escape must write JSON's \uXXXX sequences. Those
-// are valid only inside quotes, so a value that needs one is quoted first.
+// EscapeExplicit applies escape to explicit terms, the FIELD=VALUE pairs that a client has supplied with
+// a value. escape must write JSON's \uXXXX sequences. Those are valid only inside quotes, so a value
+// that needs one is quoted first.
 func EscapeExplicit(explicit []byte, escape func(string) string) string {
 	if text := string(explicit); escape(text) == text {
 		return text
@@ -21,7 +22,8 @@ func EscapeExplicit(explicit []byte, escape func(string) string) string {
 		if !bytes.HasPrefix(term.value, []byte(`"`)) && escape(value) != value {
 			value = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\t", `\t`).Replace(value) + `"`
 		}
-		pairs, rest = append(pairs, string(term.field)+"="+value), next
+		pairs = append(pairs, string(term.field)+"="+value)
+		rest = next
 	}
 	return escape(strings.Join(pairs, ", "))
 }

@@ -41,7 +41,9 @@ func SplitRawValue(rawValue []byte) (explicit, value []byte) {
 
 // AppendExplicit appends the header and the explicit terms that precede a value.
 func AppendExplicit(dst, explicit []byte) []byte {
-	return append(binary.LittleEndian.AppendUint16(append(dst, magicPrefix[:]...), uint16(len(explicit))), explicit...)
+	dst = append(dst, magicPrefix[:]...)
+	dst = binary.LittleEndian.AppendUint16(dst, uint16(len(explicit)))
+	return append(dst, explicit...)
 }
 
 // ParseExplicit validates and joins lines of terms such as user=joe, article=17, city="Paris,
@@ -54,7 +56,7 @@ func ParseExplicit(lines []string) (explicit []byte, err error) {
 		return nil, fmt.Errorf("too long (%d bytes): the limit is %d", len(explicit), MaxExplicitLen)
 	case !utf8.Valid(explicit):
 		return nil, errors.New(`not valid UTF-8; use a quoted JSON escape instead, such as "S\u00e3o Paulo" for São Paulo`)
-	case bytes.ContainsFunc(explicit, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
+	case bytes.ContainsFunc(explicit, func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }):
 		return nil, errors.New(`control characters are not allowed; use a quoted JSON escape instead, such as "\n"`)
 	}
 	n := 0
@@ -85,7 +87,8 @@ func cutTerm(text []byte) (term explicitTerm, rest []byte, err error) {
 		}
 		return term, nil, fmt.Errorf("invalid term %q: use FIELD=VALUE, and quote a value that contains a comma", text[:at])
 	}
-	term.field, rest = bytes.Trim(text[:at], " \t"), bytes.TrimLeft(text[at+1:], " \t")
+	term.field = bytes.Trim(text[:at], " \t")
+	rest = bytes.TrimLeft(text[at+1:], " \t")
 	if len(rest) == 0 || rest[0] != '"' {
 		term.value, rest, _ = bytes.Cut(rest, []byte(","))
 		term.value = bytes.TrimRight(term.value, " \t")
@@ -95,7 +98,8 @@ func cutTerm(text []byte) (term explicitTerm, rest []byte, err error) {
 	if !s.scanString() {
 		return term, nil, fmt.Errorf(`%s: invalid quoted value: close the quotes, and write \" for a quote and \\ for a backslash`, term.field)
 	}
-	term.value, rest = rest[:s.pos], bytes.TrimLeft(rest[s.pos:], " \t")
+	term.value = rest[:s.pos]
+	rest = bytes.TrimLeft(rest[s.pos:], " \t")
 	if len(rest) > 0 && rest[0] != ',' {
 		return term, nil, fmt.Errorf("%s: unexpected text after the closing quote; separate terms with a comma", term.field)
 	}
@@ -110,7 +114,8 @@ func (p Path) visitExplicit(terms []byte, visit func(*scalar) bool) bool {
 		if err != nil { // the terms were never validated
 			return false
 		}
-		if terms = rest; !p.matchesField(term.field) {
+		terms = rest
+		if !p.matchesField(term.field) {
 			continue
 		}
 		if s, _ := parseLiteral(term.value); visit(&s) {
@@ -140,8 +145,10 @@ func (p Path) matchesField(field []byte) bool {
 	return len(field) == 0
 }
 
+// parseLiteral returns the JSON meaning of b if all of b is one JSON scalar, and otherwise b as a string.
 func parseLiteral(b []byte) (s scalar, isJSON bool) {
-	if j := (scanner{src: b, maxMatches: 1}); j.findMatches(nil) && j.numMatches == 1 && j.inline[0] == (span{0, len(b)}) {
+	j := scanner{src: b, maxMatches: 1}
+	if j.findMatches(nil) && j.numMatches == 1 && j.inline[0] == (span{0, len(b)}) {
 		return parseScalar(b, nil), true
 	}
 	return scalar{kind: kindString, text: b}, false

@@ -15,7 +15,9 @@ const MaxDepth = 1000
 // span is the byte range of a scalar in the input.
 type span struct{ from, to int }
 
-// scanner validates JSON and collects up to maxMatches scalars at the end of a path.
+// scanner validates JSON and collects up to maxMatches scalars (booleans, numbers and strings) at the end
+// of a path. Each scan method starts at the first byte of its element and advances pos past it. It
+// returns false if the element is invalid.
 type scanner struct {
 	src        []byte
 	pos        int
@@ -177,7 +179,7 @@ func (s *scanner) scanDigits() bool {
 
 // consumeEither consumes the next byte if it is a or b.
 func (s *scanner) consumeEither(a, b byte) bool {
-	if s.pos == len(s.src) || s.src[s.pos] != a && s.src[s.pos] != b {
+	if s.pos == len(s.src) || (s.src[s.pos] != a && s.src[s.pos] != b) {
 		return false
 	}
 	s.pos++
@@ -212,7 +214,8 @@ func (s *scanner) scanString() bool {
 		if s.src[s.pos] != '\\' {
 			continue
 		}
-		if s.pos++; s.pos == len(s.src) {
+		s.pos++
+		if s.pos == len(s.src) {
 			return false
 		}
 		switch s.src[s.pos] {
@@ -234,8 +237,10 @@ func (s *scanner) skipPlainText() {
 	for ; len(s.src)-s.pos >= 8; s.pos += 8 {
 		w := binary.LittleEndian.Uint64(s.src[s.pos:])
 		quote, slash := w^(ones*'"'), w^(ones*'\\')
+		// A subtraction sets the high bit of a byte that is below ' ', or that the XOR has made 0.
 		special := ((w - ones*' ') | (quote - ones) | (slash - ones)) & highs
-		if special &^= w; special != 0 { // bytes above 127 are ordinary text
+		special &^= w // bytes above 127 are ordinary text
+		if special != 0 {
 			s.pos += bits.TrailingZeros64(special) / 8
 			return
 		}
@@ -277,19 +282,23 @@ func unquote(inner, buf []byte) []byte {
 			continue
 		}
 		if plain {
-			plain, buf = false, append(buf, inner[:i]...)
+			plain = false
+			buf = append(buf, inner[:i]...)
 		}
-		if i++; inner[i] != 'u' {
+		i++
+		if inner[i] != 'u' {
 			buf = append(buf, escapes[inner[i]])
 			continue
 		}
 		r, _ := parseHex4(inner[i+1:])
-		if i += 4; utf16.IsSurrogate(r) {
+		i += 4
+		if utf16.IsSurrogate(r) { // the second half of the pair should follow as another \uXXXX
 			low := rune(0)
 			if len(inner) > i+6 && inner[i+1] == '\\' && inner[i+2] == 'u' {
 				low, _ = parseHex4(inner[i+3:])
 			}
-			if r = utf16.DecodeRune(r, low); r != utf8.RuneError {
+			r = utf16.DecodeRune(r, low)
+			if r != utf8.RuneError {
 				i += 6
 			}
 		}

@@ -67,7 +67,8 @@ func parseNumber(b, digits []byte) scalar {
 	if len(digits) == 0 {
 		return scalar{kind: kindZero}
 	}
-	if s.exp = int32(min(max(exp, math.MinInt32), math.MaxInt32)); exp > math.MinInt32 && exp < math.MaxInt32 {
+	s.exp = int32(min(max(exp, math.MinInt32), math.MaxInt32))
+	if exp > math.MinInt32 && exp < math.MaxInt32 {
 		s.text = bytes.TrimRight(digits, "0")
 	}
 	return s // numbers that saturate the exponent compare as equal
@@ -102,6 +103,9 @@ func (s *scalar) compare(o *scalar) int {
 // maxHashed is the number of bytes of a long text that are hashed.
 const maxHashed = 1024
 
+// toTerm returns the index key of s, whose prefix sorts bytewise like the scalars. The kind comes first.
+// A string continues with its text. A number continues with its exponent and two digits per byte, all
+// inverted if it is negative. If the text does not fit, its hash follows the prefix.
 func (s *scalar) toTerm() (v Term) {
 	v[0] = byte(s.kind)
 	pos, encoded := 1, 0 // encoded counts the bytes of s.text that fit in the prefix
@@ -109,10 +113,11 @@ func (s *scalar) toTerm() (v Term) {
 	case kindString:
 		encoded = copy(v[pos:prefixLen], s.text)
 	case kindNegative, kindPositive:
-		binary.BigEndian.PutUint32(v[pos:], uint32(s.exp)^1<<31)
+		binary.BigEndian.PutUint32(v[pos:], uint32(s.exp)^(1<<31)) // negative exponents sort first
 		for pos += 4; pos < prefixLen && encoded < len(s.text); pos++ {
 			v[pos] = 10 * (s.text[encoded] - '0')
-			if encoded++; encoded < len(s.text) {
+			encoded++
+			if encoded < len(s.text) {
 				v[pos] += s.text[encoded] - '0'
 				encoded++
 			}

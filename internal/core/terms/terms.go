@@ -1,6 +1,9 @@
 // Package terms extracts secondary index terms from values, and parses and evaluates query
 // conditions. Terms come from the scalars in a field of a JSON value, or from explicit terms that
 // the client supplies with the write.
+//
+// A scalar is a boolean, number or string. A term is the index key of a scalar. A raw value is a value
+// as it is stored: its explicit terms, if it has any, followed by the client's value.
 package terms
 
 import (
@@ -24,6 +27,7 @@ const (
 // last 8 hold a hash if the scalar does not fit in the first 16.
 type Term [24]byte
 
+// prefixLen is the length of the part of a Term that preserves the order.
 const prefixLen = 16
 
 // OverflowTerm is the term of a value that has too many scalars or is too long to parse.
@@ -71,9 +75,10 @@ func (p Path) AppendTerms(dst []Term, rawValue []byte) []Term {
 			return false
 		})
 	}
-	s := newScanner(json, MaxTerms+1)
+	s := newScanner(json, MaxTerms+1) // one more reveals an overflow
 	if len(json) > maxParsedLen {
-		if s.skipSpace(); s.pos < len(s.src) && p.canStartWith(s.src[s.pos]) {
+		s.skipSpace()
+		if s.pos < len(s.src) && p.canStartWith(s.src[s.pos]) {
 			dst = append(dst, OverflowTerm)
 		}
 		return dst
@@ -102,5 +107,11 @@ func IsIndexable(rawValue []byte) bool {
 
 // canStartWith reports whether JSON that starts with c can have a scalar at p.
 func (p Path) canStartWith(c byte) bool {
-	return c == '{' || c == '[' || len(p) == 0 && (c == '"' || c == '-' || c-'0' <= 9 || c == 't' || c == 'f')
+	switch c {
+	case '{', '[':
+		return true
+	case '"', '-', 't', 'f':
+		return len(p) == 0
+	}
+	return len(p) == 0 && c >= '0' && c <= '9'
 }
