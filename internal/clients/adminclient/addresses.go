@@ -27,7 +27,8 @@ func Addresses(first string, all []api.Node) []string {
 	addresses := []string{first}
 	for i := range all {
 		addr := NodeAddress(&all[i])
-		if !all[i].Alive || addr == "" || slices.Contains(addresses, addr) || IsLoopback(addr) && !IsLoopback(first) { // Loopback on another machine
+		isRemoteLoopback := IsLoopback(addr) && !IsLoopback(first) // It would lead to this machine instead
+		if !all[i].Alive || addr == "" || isRemoteLoopback || slices.Contains(addresses, addr) {
 			continue
 		}
 		addresses = append(addresses, addr)

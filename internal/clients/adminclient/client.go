@@ -84,7 +84,7 @@ func (c Client) TLSConfig(always bool) (*tls.Config, error) {
 // Response is an HTTP response with any status.
 type Response struct {
 	Status int
-	Code   errcode.Code // of an error; inferred where the CLI needs it and an earlier release sent none
+	Code   errcode.Code // of an error; inferred where the CLI needs it, because 0.2.0 and earlier send none
 	Body   []byte
 }
 
@@ -158,7 +158,9 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 	if err != nil {
 		return nil, err
 	}
-	if c.Cluster != nil && c.isDiscovered && (c.Login != nil || method != http.MethodGet) {
+	// A discovered address may lead to another cluster. Check that before it gets a password or a change.
+	isSensitive := c.Login != nil || method != http.MethodGet
+	if c.Cluster != nil && c.isDiscovered && isSensitive {
 		if _, err := c.probe(ctx, BaseURL(address, tlsConfig), "/healthz"); err != nil {
 			return nil, err
 		}

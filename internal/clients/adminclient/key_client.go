@@ -21,11 +21,12 @@ type KeyClient struct {
 // NewKeyClient returns a client for the node at HOST:PORT. tlsConfig and login may be nil. The
 // timeout limits each request.
 func NewKeyClient(address string, tlsConfig *tls.Config, login *Login, timeout time.Duration) *KeyClient {
-	return &KeyClient{BaseURL(address, tlsConfig) + "/v1/keys/", login, &http.Client{
+	client := &http.Client{
 		Transport:     &http.Transport{TLSClientConfig: tlsConfig}, // Ignores proxy environment variables
 		CheckRedirect: refuseRedirect,
 		Timeout:       timeout,
-	}}
+	}
+	return &KeyClient{keysURL: BaseURL(address, tlsConfig) + keysPath, login: login, client: client}
 }
 
 // Close closes the idle connections.

@@ -97,7 +97,7 @@ func (c Client) DeleteKey(ctx context.Context, key string, cond Condition) error
 }
 
 func parseVersion(h http.Header) (cas uint64, ok bool) {
-	for _, name := range []string{"Unkai-Version", "ETag"} { // Earlier releases send only the ETag
+	for _, name := range []string{"Unkai-Version", "ETag"} { // 0.2.0 sends only the ETag
 		if cas, err := strconv.ParseUint(strings.Trim(h.Get(name), `"`), 10, 64); err == nil {
 			return cas, true
 		}
@@ -112,7 +112,8 @@ func (c Client) requestKey(ctx context.Context, method, key string, body []byte,
 		GetConn: func(string) { dialed.Store(true) },
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	})
-	isWrite, temporary := method != http.MethodGet, ErrUnavailable
+	isWrite := method != http.MethodGet
+	temporary := ErrUnavailable // The error for a failure that is safe to retry
 	if isWrite {
 		temporary = ErrNotApplied
 	}
@@ -134,10 +135,11 @@ func (c Client) requestKey(ctx context.Context, method, key string, body []byte,
 	defer resp.Body.Close()
 	r := Response{Status: resp.StatusCode, Code: errcode.Code(resp.Header.Get(api.CodeHeader))}
 	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxKeyResponseSize+1))
+	hasValue := r.Status == http.StatusOK || r.Status == http.StatusMultipleChoices
 	switch {
 	case isWrite && (r.Status == http.StatusNoContent || r.Status == http.StatusCreated):
 		return r, resp.Header, nil
-	case isWrite || r.Status != http.StatusOK && r.Status != http.StatusMultipleChoices:
+	case isWrite || !hasValue:
 		return Response{}, nil, c.explainKeyStatus(r, isWrite, temporary)
 	case err != nil:
 		return Response{}, nil, fmt.Errorf("%w: the response from %s is incomplete: %w", temporary, c.Address, err)
@@ -147,7 +149,7 @@ func (c Client) requestKey(ctx context.Context, method, key string, body []byte,
 	return r, resp.Header, nil
 }
 
-// explainKeyStatus uses statuses instead of codes, because earlier releases send no codes.
+// explainKeyStatus uses statuses instead of codes, because 0.2.0 sends no codes.
 func (c Client) explainKeyStatus(r Response, isWrite bool, temporary error) error {
 	message := strings.TrimSpace(string(r.Body))
 	switch {

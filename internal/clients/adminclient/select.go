@@ -22,13 +22,14 @@ const selectGracePeriod = time.Second
 func (c Client) SelectAddresses(ctx context.Context, addresses []string) (usable []string, skipped []error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 	defer cancel()
-	gracePeriod := time.AfterFunc(2*ReadTimeout, cancel)
+	gracePeriod := time.AfterFunc(2*ReadTimeout, cancel) // It cannot fire in time unless it is reset
 	defer gracePeriod.Stop()
 	startGracePeriod := sync.OnceFunc(func() { gracePeriod.Reset(selectGracePeriod) })
 	isReady := make([]bool, len(addresses))
 	errs := make([]error, len(addresses))
 	wait.ForEach(addresses, func(i int, address string) {
-		if isReady[i], errs[i] = c.probe(ctx, address, "/readyz"); isReady[i] {
+		isReady[i], errs[i] = c.probe(ctx, address, "/readyz")
+		if isReady[i] {
 			startGracePeriod()
 		}
 	})
