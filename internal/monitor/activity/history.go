@@ -5,10 +5,10 @@ import "sync"
 // History keeps the samples of the last hour. The zero value is ready to use, and it is safe for
 // concurrent use.
 type History struct {
-	mu      sync.Mutex
-	samples []Sample // A ring buffer once it is full
-	next    int
-	endedAt int64
+	mu      sync.Mutex // Guards the fields below
+	samples []Sample   // A ring buffer once it is full
+	next    int        // Index of the oldest sample
+	endedAt int64      // Of the newest sample, in Unix milliseconds
 }
 
 const (

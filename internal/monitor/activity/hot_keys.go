@@ -19,7 +19,7 @@ import (
 type KeyTracker struct {
 	sampleMask atomic.Uint32 // One in sampleMask+1 operations is sampled; that is a power of two
 
-	mu                sync.Mutex
+	mu                sync.Mutex // Guards the fields below
 	current, previous sketch
 	nextHalving       int // Value of current.samples at which the sampling rate halves
 }
@@ -28,10 +28,11 @@ type KeyTracker struct {
 type sketch struct {
 	start      time.Time
 	samples    int
-	operations uint64
-	counters   []counter
+	operations uint64    // Estimated: each sample stands for sampleMask+1 of them
+	counters   []counter // At most maxCounters
 }
 
+// counter counts one key since that key took it over.
 type counter struct {
 	hash       uint64
 	key        []byte
@@ -50,7 +51,8 @@ const (
 	targetSamples = 2048
 	// minKeySamples is the number of samples below which a key is not reported.
 	minKeySamples = 8
-	maxHotKeys    = 32
+	// maxHotKeys limits the result of Hottest.
+	maxHotKeys = 32
 )
 
 var seed = maphash.MakeSeed()
@@ -101,7 +103,7 @@ func (k *KeyTracker) rotateWindow(now time.Time) {
 }
 
 func (s *sketch) reset(now time.Time) {
-	s.start, s.samples, s.operations, s.counters = now, 0, 0, s.counters[:0]
+	*s = sketch{start: now, counters: s.counters[:0]}
 }
 
 // addSample counts operations on key with the Space-Saving algorithm. If all counters are in use, a
@@ -128,7 +130,11 @@ func (s *sketch) addSample(hash uint64, key []byte, operations uint64) {
 		s.counters[victim].upperBound = 0
 	}
 	c := &s.counters[victim]
-	c.hash, c.key, c.samples, c.operations, c.upperBound = hash, append(c.key[:0], key...), 1, operations, c.upperBound+operations
+	c.hash = hash
+	c.key = append(c.key[:0], key...)
+	c.samples = 1
+	c.operations = operations
+	c.upperBound += operations
 }
 
 // HotKey is a key and its operations per second.

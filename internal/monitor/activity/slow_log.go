@@ -16,10 +16,10 @@ import (
 type SlowLog struct {
 	threshold atomic.Int64 // Nanoseconds; 0 means defaultSlowThreshold
 
-	mu      sync.Mutex
-	entries []SlowOp // A ring buffer once it is full
-	next    int
-	added   int // All entries so far
+	mu      sync.Mutex // Guards the fields below
+	entries []SlowOp   // A ring buffer once it is full
+	next    int        // Index of the oldest entry
+	added   int        // All entries so far
 }
 
 const (
