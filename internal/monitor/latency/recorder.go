@@ -28,7 +28,8 @@ type Recorder struct {
 }
 
 const (
-	// Slots is the number of histogram slots. Each power of two is split into eight slots.
+	// Slots is the number of histogram slots. Each power of two is split into eight slots. The last
+	// slot starts at about 16 seconds, and also counts all longer latencies.
 	Slots = 8 * 22
 	// slotShift sets the width of the first slots to 2^10 ns, about a microsecond.
 	slotShift = 10
@@ -56,7 +57,8 @@ func (r *Recorder) Start(mayWrite bool) BatchTimer {
 
 // End records and returns the latency of a batch.
 func (r *Recorder) End(b BatchTimer) time.Duration {
-	s, latency := &r.stripes[b.stripe], time.Since(clockBase)-b.start
+	latency := time.Since(clockBase) - b.start
+	s := &r.stripes[b.stripe]
 	s.counts[b.kind][Slot(latency)].Add(1)
 	s.inFlight.Add(-1)
 	return latency
@@ -93,7 +95,7 @@ func Slot(latency time.Duration) int {
 	if v < 8 {
 		return int(v)
 	}
-	octave := bits.Len64(v) - 4
+	octave := bits.Len64(v) - 4 // v>>octave keeps the top four bits, so it is between 8 and 15
 	return min(8*octave+int(v>>octave), Slots-1)
 }
 
@@ -134,7 +136,8 @@ func P99[N uint32 | float64](counts []N) time.Duration {
 		total += float64(n)
 	}
 	for i := len(counts) - 1; i > 0; i-- {
-		if above += float64(counts[i]); above > total/100 {
+		above += float64(counts[i])
+		if above > total/100 {
 			return slotMidpoint(i)
 		}
 	}

@@ -38,9 +38,9 @@ func (r *Recorder) Since(cursor *Cursor) (read, write Summary) {
 
 // window holds the positions that Recent measures from.
 type window struct {
-	mu           sync.Mutex
-	older, newer Cursor
-	newerAt      time.Time
+	mu           sync.Mutex // guards the fields below
+	older, newer Cursor     // Recent measures from older; newer replaces it after snapshotInterval
+	newerAt      time.Time  // when newer was taken
 }
 
 // snapshotInterval is the shortest period that Recent covers when it is called regularly.
