@@ -35,8 +35,8 @@ type Queue struct {
 	bytes      atomic.Int64 // Queued or being written
 	unreported atomic.Int64 // Dropped lines that the log does not mention yet
 
-	mu      sync.Mutex
-	lines   [][]byte
+	mu      sync.Mutex    // Guards the fields below
+	lines   [][]byte      // Not yet taken by the writing goroutine
 	drained chan struct{} // Closed when the writing goroutine exits; nil while there is none
 }
 
@@ -72,7 +72,8 @@ func (q *Queue) takeLines() [][]byte {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	lines := q.lines
-	if q.lines = nil; len(lines) == 0 {
+	q.lines = nil
+	if len(lines) == 0 {
 		close(q.drained)
 		q.drained = nil
 	}
@@ -104,7 +105,7 @@ type handler struct {
 func (h handler) Handle(ctx context.Context, r slog.Record) error {
 	queued := h.queue.bytes.Load()
 	isImportant := r.Level >= slog.LevelError || r.Message == AuditMessage
-	if queued >= maxBytes || queued >= maxBytes/2 && !isImportant {
+	if queued >= maxBytes || (queued >= maxBytes/2 && !isImportant) {
 		dropped.Add(1)
 		h.queue.unreported.Add(1)
 		return nil
