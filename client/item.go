@@ -49,7 +49,7 @@ func encodeTime(t time.Time) int64 {
 	case t.IsZero():
 		return 0
 	case seconds < 0:
-		return 1
+		return 1 // In the past; a negative result would be a TTL
 	case seconds > math.MaxInt64/1000 || t.UnixMilli() < 0:
 		return math.MaxInt64
 	}

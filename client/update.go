@@ -47,7 +47,8 @@ func (c *Client) Update(ctx context.Context, key string, modify func(current []I
 			return Item{}, err
 		}
 		item.Key = key
-		replacesExpiry := item.TTL != 0 || item.Expires.IsZero() && op.ReadExpiry != 0
+		removesExpiry := item.Expires.IsZero() && op.ReadExpiry != 0
+		replacesExpiry := item.TTL != 0 || removesExpiry
 		op.DetectTouch = op.Compare && !replacesExpiry
 		stored, err := c.storeItem(ctx, &item, op)
 		if err == nil {
