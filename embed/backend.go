@@ -25,7 +25,7 @@ var errClosed = errors.New("the node is closed")
 // backend implements client.Backend with a node in this process.
 type backend struct {
 	node     *node.Node
-	maxValue int
+	maxValue int // In bytes
 	// calls is read-locked by every call that uses the node. drainCalls locks it permanently, so
 	// that no call uses the store after it has closed.
 	calls sync.RWMutex
@@ -55,7 +55,7 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 			failBatch(batch, unkai.TooLarge, nil)
 			return
 		}
-		if op.Expiry < 0 {
+		if op.Expiry < 0 { // A TTL; see client.Backend
 			op.Expiry = b.node.Now() - op.Expiry
 		}
 		readOnly = readOnly && op.Kind == unkai.Get
@@ -66,11 +66,12 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 	}
 	// The node cannot abandon a batch, so cancellation needs a second goroutine. That would cost
 	// more than a local read itself.
-	if ctx.Done() == nil || readOnly && len(b.node.Topology().Nodes) == 1 {
+	if ctx.Done() == nil || (readOnly && b.isStandalone()) {
 		b.runAndUnlock(batch)
 		return
 	}
-	private, done := cloneBatch(batch), make(chan struct{})
+	private := cloneBatch(batch)
+	done := make(chan struct{})
 	go func() {
 		b.runAndUnlock(private)
 		close(done)
@@ -82,6 +83,8 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 		failBatch(batch, unkai.InDoubt, ctx.Err())
 	}
 }
+
+func (b *backend) isStandalone() bool { return len(b.node.Topology().Nodes) == 1 }
 
 // removeOldValue deletes key after a set was rejected, if the key belongs to a cache namespace. The
 // caller gets the error of its set even if the delete fails.

@@ -79,9 +79,13 @@ func (o *Options) validate() error {
 
 func (o *Options) newConfig(dir string) node.Config {
 	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.Version = dir, lifecycle.Version
-	cfg.Listen, cfg.HTTP, cfg.Peer = o.Listen, o.HTTP, o.Peer
-	cfg.Join, cfg.PeerKeyFile = slices.Clone(o.Join), o.PeerKeyFile
+	cfg.DataDir = dir
+	cfg.Version = lifecycle.Version
+	cfg.Listen = o.Listen
+	cfg.HTTP = o.HTTP
+	cfg.Peer = o.Peer
+	cfg.Join = slices.Clone(o.Join)
+	cfg.PeerKeyFile = o.PeerKeyFile
 	cfg.TLS.Files = certs.Files{Cert: o.TLSCertFile, Key: o.TLSKeyFile, CA: o.TLSCAFile}
 	cfg.Expect = o.Expect
 	cfg.Zone = o.Zone
@@ -98,7 +102,8 @@ func (o *Options) newConfig(dir string) node.Config {
 	return cfg
 }
 
-// optionNames maps the flags of "unkai serve" to their equivalents in this package.
+// optionNames maps the flags of "unkai serve" to their equivalents in this package. The first match
+// wins, so an entry must precede any that is a prefix of it.
 var optionNames = strings.NewReplacer(
 	" --cache", " Options.CacheBytes",
 	" --data", " the dir argument",

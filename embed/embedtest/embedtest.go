@@ -88,7 +88,8 @@ func checkStable(ctx context.Context, c *http.Client, addr string, size int) err
 		return fmt.Errorf("list the nodes: %s: %w", resp.Status, err)
 	}
 	attached := slices.DeleteFunc(list.Nodes, func(n api.Node) bool { return n.State != "attached" || n.Replicas == 0 })
-	if len(attached) < size || list.Migrating > 0 || list.Unavailable > 0 || list.ToleratedFailures < (min(size, list.Quorum.N)-1)/2 {
+	minority := (min(size, list.Quorum.N) - 1) / 2 // Of a key's replicas
+	if len(attached) < size || list.Migrating > 0 || list.Unavailable > 0 || list.ToleratedFailures < minority {
 		return fmt.Errorf("%d of %d nodes are attached, and %d buckets are migrating", len(attached), size, list.Migrating)
 	}
 	return nil
