@@ -13,26 +13,33 @@ import (
 	"time"
 )
 
-// Task is the work of a background loop. Name is stable, because it is a label of a metric. Action
-// completes the phrase "failed to".
-type Task struct{ Name, Action string }
+// Task is the work of a background loop.
+type Task struct {
+	// Name is stable, because it is a label of a metric.
+	Name string
+	// Action completes the phrase "failed to".
+	Action string
+	// neverGivesUp marks a loop that always tries again, although it may pause for longer than
+	// abandonedAfter. Only a success ends its failure.
+	neverGivesUp bool
+}
 
 // The tasks whose errors are retried.
 var (
-	Repair       = Task{"repair", "repair a bucket"}
-	TreeRebuild  = Task{"tree_rebuild", "rebuild a bucket's Merkle tree"}
-	Migration    = Task{"migration", "send a bucket to its new replicas"}
-	BucketDrop   = Task{"bucket_drop", "drop a bucket that has moved to other nodes"}
-	Sweep        = Task{"sweep", "remove expired keys and tombstones"}
-	Scrub        = Task{"scrub", "scrub the store"}
-	HintStore    = Task{"hint_store", "open or repair the hint store"}
-	Handoff      = Task{"handoff", "hand off hints to reachable replicas"}
-	Indexes      = Task{"indexes", "maintain the secondary indexes"}
-	Eviction     = Task{"eviction", "search for keys to evict"}
-	Jobs         = Task{"jobs", "commit a topology change"}
-	Subscription = Task{"topology", "fetch the topology"}
-	AuditEvents  = Task{"audit", "send audit events to a node"}
-	DelayedFlush = Task{"delayed_flush", "commit a scheduled flush_all"}
+	Repair       = Task{Name: "repair", Action: "repair a bucket"}
+	TreeRebuild  = Task{Name: "tree_rebuild", Action: "rebuild a bucket's Merkle tree"}
+	Migration    = Task{Name: "migration", Action: "send a bucket to its new replicas"}
+	BucketDrop   = Task{Name: "bucket_drop", Action: "drop a bucket that has moved to other nodes"}
+	Sweep        = Task{Name: "sweep", Action: "remove expired keys and tombstones"}
+	Scrub        = Task{Name: "scrub", Action: "scrub the store", neverGivesUp: true}
+	HintStore    = Task{Name: "hint_store", Action: "open or repair the hint store"}
+	Handoff      = Task{Name: "handoff", Action: "hand off hints to reachable replicas"}
+	Indexes      = Task{Name: "indexes", Action: "maintain the secondary indexes"}
+	Eviction     = Task{Name: "eviction", Action: "search for keys to evict"}
+	Jobs         = Task{Name: "jobs", Action: "commit a topology change"}
+	Subscription = Task{Name: "topology", Action: "fetch the topology"}
+	AuditEvents  = Task{Name: "audit", Action: "send audit events to a node"}
+	DelayedFlush = Task{Name: "delayed_flush", Action: "commit a scheduled flush_all"}
 )
 
 const (
@@ -42,14 +49,15 @@ const (
 	// abandonedAfter is how long a failure stays without another attempt. The loop has then given up
 	// the work, for example because the bucket has moved.
 	abandonedAfter = 2 * time.Minute
-	maxFailures    = 4096
+	// maxFailures limits the failures that a Tracker holds. It ignores further ones.
+	maxFailures = 4096
 )
 
 // Tracker holds the failures of a node's background loops. The zero value is ready for concurrent use,
 // and a nil Tracker records nothing.
 type Tracker struct {
 	mu       sync.Mutex
-	failures map[work]failure
+	failures map[work]failure // Guarded by mu
 }
 
 // work is a task on one subject, such as a bucket. Success on one subject says nothing about another.
@@ -58,14 +66,15 @@ type work struct {
 	subject int
 }
 
+// failure is a series of failed attempts without a success in between.
 type failure struct {
 	first, last time.Time
-	err         error
+	err         error // Of the last attempt
 }
 
-// isAbandoned reports whether the loop has given up the work. The scrub pauses for minutes, but never ends.
+// isAbandoned reports whether the loop has given up the work.
 func (f failure) isAbandoned(task Task) bool {
-	return task != Scrub && time.Since(f.last) >= abandonedAfter
+	return !task.neverGivesUp && time.Since(f.last) >= abandonedAfter
 }
 
 // Record records the result of one attempt at a task. subject is a bucket, or 0 if the task has no parts.
