@@ -54,15 +54,15 @@ type Client struct {
 	cfg         Config
 	ctx         context.Context // Ends at Close
 	cancel      context.CancelCauseFunc
-	view        atomic.Pointer[view]
-	activeCalls atomic.Int64
+	view        atomic.Pointer[view] // Never nil
+	activeCalls atomic.Int64         // Calls of Do in progress
 	wakeMonitor wait.Signal
 	wakePoller  wait.Signal
 	// loginRejection is the error of the latest login that a server checked, or nil if it succeeded.
 	loginRejection atomic.Pointer[error]
 
-	mu    sync.Mutex // Orders startTask and Close
-	tasks sync.WaitGroup
+	mu         sync.Mutex // Orders startGoroutine and Close
+	goroutines sync.WaitGroup
 }
 
 // New returns a Client that connects on first use. cfg.Addrs must not be empty.
@@ -73,7 +73,8 @@ func New(cfg Config) *Client {
 }
 
 func newClient(cfg Config) *Client {
-	cfg.Timeout, cfg.Conns = cmp.Or(cfg.Timeout, defaultTimeout), cmp.Or(cfg.Conns, defaultConns)
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
+	cfg.Conns = cmp.Or(cfg.Conns, defaultConns)
 	cfg.Cluster = cmp.Or(cfg.Cluster, new(ClusterPin))
 	c := &Client{cfg: cfg, wakeMonitor: wait.NewSignal(), wakePoller: wait.NewSignal()}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
@@ -88,9 +89,9 @@ func newClient(cfg Config) *Client {
 }
 
 func (c *Client) startMonitors(routesDelay time.Duration) {
-	c.startTask(c.monitorNodes)
+	c.startGoroutine(c.monitorNodes)
 	if !c.cfg.DisableRouting {
-		c.startTask(func() { c.pollRoutes(routesDelay) })
+		c.startGoroutine(func() { c.pollRoutes(routesDelay) })
 	}
 }
 
@@ -123,7 +124,10 @@ func (cfg *Config) validate() error {
 		return errors.New("a password requires a username")
 	}
 	for _, addr := range cfg.Addrs {
-		if _, _, err := net.SplitHostPort(addr); err != nil && !isSocketPath(addr) || strings.Contains(addr, "://") {
+		_, _, err := net.SplitHostPort(addr)
+		isAddress := err == nil || isSocketPath(addr)
+		isURL := strings.Contains(addr, "://")
+		if !isAddress || isURL {
 			return fmt.Errorf("invalid address %q: must be HOST:PORT or the path of a Unix socket", addr)
 		}
 	}
@@ -142,7 +146,7 @@ func (c *Client) findLiveSeed(ctx context.Context) (*node, error) {
 	outcomes := make(chan outcome, len(seeds))
 	for _, n := range seeds {
 		n.isDown.Store(true)
-		c.startTask(func() {
+		c.startGoroutine(func() {
 			ctx, cancel := context.WithTimeout(c.ctx, c.cfg.Timeout)
 			defer cancel()
 			outcomes <- outcome{n, n.ping(ctx)}
@@ -176,14 +180,14 @@ func (c *Client) findLiveSeed(ctx context.Context) (*node, error) {
 	return live, nil
 }
 
-// startTask runs f in a goroutine that Close waits for. It returns false if the client is closed.
-func (c *Client) startTask(f func()) bool {
+// startGoroutine runs f in a goroutine that Close waits for. It returns false if the client is closed.
+func (c *Client) startGoroutine(f func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil {
 		return false
 	}
-	c.tasks.Go(f)
+	c.goroutines.Go(f)
 	return true
 }
 
@@ -192,7 +196,7 @@ func (c *Client) Close() error {
 	c.mu.Lock()
 	c.cancel(errClosed)
 	c.mu.Unlock()
-	c.tasks.Wait()
+	c.goroutines.Wait()
 	return nil
 }
 
@@ -207,7 +211,7 @@ func (c *Client) Do(ctx context.Context, b *unkai.Batch) {
 	defer c.activeCalls.Add(-1)
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	var pending []int
+	var pending []int // Indexes of the operations that need an attempt
 	l := readLane
 	for i := len(b.Results); i < len(b.Ops); i++ {
 		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: ctx.Err()})
@@ -256,6 +260,7 @@ type group struct {
 	indexes []int // Of request.ops in the batch
 }
 
+// groupByNode picks a node for each pending operation, and returns one group per node.
 func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*node) (groups []*group) {
 	v := c.view.Load()
 	var picked map[uint64]*node // Keeps the writes of a key together if a node changes its state
@@ -266,16 +271,19 @@ func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*nod
 		hash := v.space.Hash(b.Ops[i].Key)
 		n := picked[hash]
 		if n == nil {
-			if n = v.pickNode(b.Ops[i].Key, hash, tried); picked != nil {
+			n = v.pickNode(b.Ops[i].Key, hash, tried)
+			if picked != nil {
 				picked[hash] = n
 			}
 		}
 		j := slices.IndexFunc(groups, func(g *group) bool { return g.node == n })
 		if j < 0 {
-			j, groups = len(groups), append(groups, &group{node: n})
+			j = len(groups)
+			groups = append(groups, &group{node: n})
 		}
 		g := groups[j]
-		g.ops, g.indexes = append(g.ops, b.Ops[i]), append(g.indexes, i)
+		g.ops = append(g.ops, b.Ops[i])
+		g.indexes = append(g.indexes, i)
 	}
 	return groups
 }

@@ -33,8 +33,8 @@ type request struct {
 	ops     []unkai.Op
 	results []unkai.Result // For a prefix of ops
 
-	command     string
-	isExtension bool // Only a server with the extensions may receive command
+	command     string // Set instead of ops, together with readReply
+	isExtension bool   // Only a server with the extensions may receive command
 	readReply   func(*replyReader) error
 
 	conn *conn
@@ -47,16 +47,16 @@ type request struct {
 // conn is a pipelined connection. It accepts requests while it is still connecting.
 type conn struct {
 	node   *node
-	slots  chan struct{} // One element for each request in queued and sent
-	wake   wait.Signal
+	slots  chan struct{}   // One element for each request in queued and sent
+	wake   wait.Signal     // Wakes the writer
 	ctx    context.Context // Ends when the connection fails; its cause is the failure
 	cancel context.CancelCauseFunc
 
 	isReady atomic.Bool // The handshake has succeeded
 
-	mu     sync.Mutex
-	queued []*request
-	sent   []*request
+	mu     sync.Mutex // Guards the fields below
+	queued []*request // Not yet encoded, oldest first
+	sent   []*request // Awaiting their replies, which arrive in this order
 	// oldest is the request that the monitor last saw waiting first, and oldestSince is when it
 	// first did.
 	oldest      *request
@@ -66,7 +66,7 @@ type conn struct {
 func startConn(n *node) *conn {
 	c := &conn{node: n, slots: make(chan struct{}, maxRequests), wake: wait.NewSignal()}
 	c.ctx, c.cancel = context.WithCancelCause(n.ctx)
-	if !n.client.startTask(c.run) {
+	if !n.client.startGoroutine(c.run) {
 		c.cancel(errClosed)
 	}
 	return c
@@ -96,6 +96,7 @@ func (c *conn) enqueue(ctx context.Context, req *request) {
 	c.wake.Notify()
 }
 
+// finishRequest completes a request and frees its slot. c.mu must be held.
 func (c *conn) finishRequest(req *request, err error) {
 	if err != nil {
 		if _, isReply := errors.AsType[*ServerError](err); !isReply {
@@ -136,7 +137,8 @@ func (c *conn) run() {
 	err := context.Cause(c.ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.queued)+len(c.sent) > 0 && !errors.Is(err, errConnReplaced) || errors.Is(err, errServerClosing) {
+	hasFailedRequests := len(c.queued)+len(c.sent) > 0 && !errors.Is(err, errConnReplaced)
+	if hasFailedRequests || errors.Is(err, errServerClosing) {
 		c.node.isDown.Store(true)
 	}
 	// In both cases, the server has not run any request that has no reply.
@@ -187,7 +189,8 @@ func (c *conn) writeRequests(nc net.Conn, server *serverInfo) {
 		if c.node.client.activeCalls.Load() > 1 {
 			runtime.Gosched() // Let other callers add their requests to this write
 		}
-		if out = c.encodeQueued(out[:0], server); len(out) == 0 {
+		out = c.encodeQueued(out[:0], server)
+		if len(out) == 0 {
 			continue
 		}
 		if _, err := nc.Write(out); err != nil {
@@ -221,7 +224,8 @@ func (c *conn) encodeQueued(out []byte, server *serverInfo) []byte {
 		req.mayHaveRun = true
 		c.sent = append(c.sent, req)
 	}
-	if c.queued = slices.Delete(c.queued, 0, n); len(c.queued) > 0 {
+	c.queued = slices.Delete(c.queued, 0, n)
+	if len(c.queued) > 0 {
 		c.wake.Notify()
 	}
 	return out

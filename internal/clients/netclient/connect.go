@@ -24,7 +24,7 @@ const (
 	saslList           = 0x20
 	saslStart          = 0x21
 	saslUnknownCommand = 0x81
-	maxLoginReply      = 1 << 10
+	maxLoginReply      = 1 << 10 // In bytes; also limits a text reply
 )
 
 // connectTimeout limits each step of opening a connection.
@@ -49,7 +49,7 @@ func (cfg *Config) connect(ctx context.Context, addr string, checkCluster func(f
 	if cfg.Username == "" {
 		return cfg.dialAddr(ctx, addr)
 	}
-	stop := func() bool { return true }
+	stop := func() bool { return true } // Detaches the latest connection from ctx; a login may dial twice
 	l := credentials{user: cfg.Username, password: cfg.Password, checkCluster: checkCluster}
 	c, err := l.logIn(func() (net.Conn, error) {
 		stop()
@@ -96,7 +96,7 @@ func (l credentials) logIn(dial func() (net.Conn, error), onNoUsers func()) (net
 			onNoUsers()
 		}
 		return dial()
-	case errors.Is(err, errBinaryOnly): // An earlier release, which has just accepted the password
+	case errors.Is(err, errBinaryOnly): // Release 0.2.0, which has just accepted the password
 		return dialAndRun(dial, l.authenticateByText)
 	}
 	return c, err
@@ -216,10 +216,12 @@ func sendTextRequest(c net.Conn, request string) (string, error) {
 		return "", err
 	}
 	var line []byte
-	for one := make([]byte, 1); len(line) < maxLoginReply && !bytes.HasSuffix(line, []byte("\r\n")); line = append(line, one...) {
+	one := make([]byte, 1)
+	for len(line) < maxLoginReply && !bytes.HasSuffix(line, []byte("\r\n")) {
 		if _, err := io.ReadFull(c, one); err != nil {
 			return "", err
 		}
+		line = append(line, one...)
 	}
 	return strings.TrimSpace(string(line)), nil
 }

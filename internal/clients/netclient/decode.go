@@ -17,7 +17,8 @@ import (
 
 const (
 	// maxBlockLen limits a data block in a reply: all siblings of a key, or a routing table.
-	maxBlockLen   = 4 * unkai.MaxValueLen
+	maxBlockLen = 4 * unkai.MaxValueLen
+	// maxStatsLines ends the reply of a server that never sends END.
 	maxStatsLines = 10_000
 	// mergedCASBit is set in the CAS unique of an always-writable key that has several values.
 	mergedCASBit = 1 << 63
@@ -170,13 +171,16 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 	default:
 		return res, -1, unexpectedReplyError(line)
 	}
-	res.Status, res.Item.Expiry, ttl = unkai.OK, max(op.Expiry, 0), -1
+	res.Status = unkai.OK
+	res.Item.Expiry = max(op.Expiry, 0)
+	ttl = -1
 	if op.Expiry < 0 {
 		ttl = -op.Expiry
 	}
 	for len(flags) > 0 {
 		var flag []byte
-		if flag, flags = cutToken(flags); len(flag) < 2 {
+		flag, flags = cutToken(flags)
+		if len(flag) < 2 {
 			continue
 		}
 		switch arg := flag[1:]; {
@@ -190,7 +194,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 				return res, -1, unexpectedReplyError(line)
 			}
 			res.Siblings = make([]unkai.Item, siblings)
-		case flag[0] != 't':
+		case flag[0] != 't': // The remaining cases are the forms of the t flag
 		case string(arg) == "-1":
 			res.Item.Expiry, ttl = 0, -1
 		case arg[0] == '@':
@@ -199,7 +203,8 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 			ttl = int64(min(p.parseUint(arg, 63), 1<<50)) * 1000
 		}
 	}
-	if p.failed || hasBlock != (isArithmetic || op.Kind == unkai.Get && !op.NoValue) {
+	expectsBlock := isArithmetic || (op.Kind == unkai.Get && !op.NoValue)
+	if p.failed || hasBlock != expectsBlock {
 		return res, -1, unexpectedReplyError(line)
 	}
 	if !hasBlock {
@@ -226,7 +231,8 @@ func toRequestedValue(op *unkai.Op, explicit, value []byte) []byte {
 	return value
 }
 
-// decodeValues parses the data block of mg with the V flag into res.
+// decodeValues parses the data block of mg with the V flag into res. Each value has a line with its
+// length, flags, expiration time and the length of its index terms. The terms and the value follow.
 func decodeValues(block []byte, op *unkai.Op, res *unkai.Result) error {
 	var items []unkai.Item
 	for len(block) > 0 || len(items) == 0 {
@@ -241,12 +247,15 @@ func decodeValues(block []byte, op *unkai.Op, res *unkai.Result) error {
 		if p.failed || termsLen > length || length+2 > uint64(len(rest)) {
 			return unexpectedReplyError(line)
 		}
-		if it.Value = toRequestedValue(op, rest[:termsLen], rest[termsLen:length:length]); len(items) == 0 {
+		it.Value = toRequestedValue(op, rest[:termsLen], rest[termsLen:length:length])
+		if len(items) == 0 {
 			res.Size = int(length - termsLen)
 		}
-		items, block = append(items, it), rest[length+2:]
+		items = append(items, it)
+		block = rest[length+2:]
 	}
-	if res.Item = items[0]; op.Siblings {
+	res.Item = items[0]
+	if op.Siblings {
 		res.Siblings = items[1:]
 	}
 	return nil

@@ -3,8 +3,12 @@
 //
 // A Client has one node for each address, and a node has a few pipelined connections. Each
 // connection has a writer goroutine, which sends all queued requests in one write, and a reader
-// goroutine. A monitor goroutine refreshes the routing table and probes nodes that failed or
-// stalled.
+// goroutine. A poller goroutine refreshes the routing table, and a monitor goroutine probes (pings)
+// the nodes that failed or stalled.
+//
+// A seed is a configured address, and a discovered node is one from the routing table. A lane is a
+// class of requests that has its own connections. A fingerprint is a digest of a cluster's ID, by
+// which the client stays with the first cluster that it reached (see ClusterPin).
 //
 // A write is retried only if it was never sent, or if the server reported that it had no effect.
 //

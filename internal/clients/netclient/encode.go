@@ -12,6 +12,9 @@ import (
 	"unkai/internal/core/terms"
 )
 
+// This file encodes operations as memcached meta commands. The extensions are Unkai's additions to that
+// protocol, which docs/reference/PROTOCOL.md describes. Release 0.2.0 and memcached lack them.
+
 // serverInfo is what the handshake of a connection learns about the server.
 type serverInfo struct {
 	extended bool   // The protocol extensions are enabled
@@ -43,15 +46,15 @@ func (s *serverInfo) readsAllValues(op *unkai.Op) bool {
 	return s.extended && !op.NoValue && (op.Siblings || op.Kept)
 }
 
-// readsClock reports whether stats follows a Get. An old server reports only a TTL in seconds. With
-// an estimated time, every read-modify-write would move the expiration time.
+// readsClock reports whether stats follows a Get. A server without the extensions reports only a TTL in
+// seconds. With an estimated time, every read-modify-write would move the expiration time.
 func (s *serverInfo) readsClock(op *unkai.Op) bool {
 	return !s.extended && op.Kind == unkai.Get && op.Siblings
 }
 
 // writesAllValues reports whether a write uses the V flag, which stores siblings and index terms.
 func writesAllValues(op *unkai.Op) bool {
-	return len(op.Beside) > 0 || op.Kept && terms.HasMagicPrefix(op.Value)
+	return len(op.Beside) > 0 || (op.Kept && terms.HasMagicPrefix(op.Value))
 }
 
 var storeModes = [unkai.Kinds]string{unkai.Add: " ME", unkai.Replace: " MR", unkai.Append: " MA", unkai.Prepend: " MP"}
@@ -60,17 +63,21 @@ var storeModes = [unkai.Kinds]string{unkai.Add: " ME", unkai.Replace: " MR", unk
 func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 	isBinary := slices.ContainsFunc(op.Key, func(b byte) bool { return b <= ' ' || b == 0x7f })
 	appendKey := func(command string) {
-		if out = append(out, command...); isBinary {
+		out = append(out, command...)
+		if isBinary {
 			out = base64.StdEncoding.AppendEncode(out, op.Key)
 		} else {
 			out = append(out, op.Key...)
 		}
 	}
-	value, isStore, hasExpiry := op.Value, false, op.Retouch
+	value := op.Value
+	isStore := false
+	hasExpiry := op.Retouch
 	switch op.Kind {
 	case unkai.Get:
 		appendKey("mg ")
-		if out = append(out, " c f"...); !op.NoValue {
+		out = append(out, " c f"...)
+		if !op.NoValue {
 			out = append(out, " v"...)
 		}
 		if s.readsAllValues(op) {
@@ -83,7 +90,8 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 		appendKey("md ")
 	case unkai.Increment, unkai.Decrement:
 		appendKey("ma ")
-		if out = appendNumber(out, " v c D", op.Delta); op.Kind == unkai.Decrement {
+		out = appendNumber(out, " v c D", op.Delta)
+		if op.Kind == unkai.Decrement {
 			out = append(out, " MD"...)
 		}
 	default:
@@ -92,10 +100,12 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 			value = s.encodeValues(op)
 		}
 		out = append(appendNumber(out, " ", uint64(len(value))), storeModes[op.Kind]...)
-		if out = appendNumber(out, " c F", uint64(op.Flags)); writesAllValues(op) {
+		out = appendNumber(out, " c F", uint64(op.Flags))
+		if writesAllValues(op) {
 			out = append(out, " V"...)
 		}
-		isStore, hasExpiry = true, op.Expiry != 0
+		isStore = true
+		hasExpiry = op.Expiry != 0
 	}
 	if isBinary {
 		out = append(out, " b"...)
@@ -112,10 +122,11 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 	if hasExpiry {
 		out = s.appendExpiry(append(out, " T"...), op.Expiry)
 	}
-	if op.Kind == unkai.Get || isStore && s.extended { // A maximum TTL can change any expiration time
+	if op.Kind == unkai.Get || (isStore && s.extended) { // A maximum TTL can change any expiration time
 		out = append(out, " t"...)
 	}
-	if out = append(out, "\r\n"...); isStore {
+	out = append(out, "\r\n"...)
+	if isStore {
 		out = append(append(out, value...), "\r\n"...)
 	}
 	if s.readsClock(op) {
@@ -134,8 +145,8 @@ const (
 	year2100      = 4102444800        // From here to math.MaxUint32, an exptime counts as negative
 )
 
-// appendExpiry appends an Op.Expiry. Without the extensions it rounds up, so that no key expires
-// early.
+// appendExpiry appends an Op.Expiry: a Unix time in milliseconds, or a TTL if it is negative. Without the
+// extensions it rounds up to seconds, so that no key expires early.
 func (s *serverInfo) appendExpiry(out []byte, expiry int64) []byte {
 	switch {
 	case expiry == 0:
@@ -144,14 +155,14 @@ func (s *serverInfo) appendExpiry(out []byte, expiry int64) []byte {
 		return append(strconv.AppendInt(out, -expiry, 10), "ms"...)
 	case s.extended:
 		return appendNumber(out, "@", uint64(expiry))
-	case expiry < -maxTTLSeconds*1000:
+	case expiry < -maxTTLSeconds*1000: // Too long for a TTL; s.now can be a second behind
 		expiry = s.now() + 1000 - expiry
 	case expiry < 0:
 		return strconv.AppendInt(out, (999-expiry)/1000, 10)
 	}
 	seconds := (expiry-1)/1000 + 1
 	switch {
-	case seconds <= maxTTLSeconds:
+	case seconds <= maxTTLSeconds: // A time in 1970, which would count as a TTL
 		seconds = -1
 	case seconds >= year2100 && seconds <= math.MaxUint32:
 		seconds = math.MaxUint32 + 1

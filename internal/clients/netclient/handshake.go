@@ -13,6 +13,9 @@ import (
 	"unkai/internal/api/clusterid"
 )
 
+// This file finds out what the server of a new connection supports, and checks that it belongs to the
+// client's cluster. A fingerprint is a digest of a cluster's ID; see package clusterid.
+
 // ErrOtherCluster means that a server does not belong to the cluster that the client first reached.
 var ErrOtherCluster = errors.New("the server belongs to another cluster")
 
@@ -59,7 +62,7 @@ func (n *node) connect(ctx context.Context) (net.Conn, error) {
 	return nc, err
 }
 
-// checkBeforeLogin decides whether a server may receive the password. Earlier releases send no
+// checkBeforeLogin decides whether a server may receive the password. 0.3.0 and earlier send no
 // fingerprint, so a discovered node may omit it until the cluster has finished its upgrade.
 func (n *node) checkBeforeLogin(fingerprint uint64) error {
 	if n.isDiscovered && fingerprint == 0 && n.client.view.Load().table.Fingerprints {

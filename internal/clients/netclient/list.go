@@ -21,7 +21,8 @@ const (
 // ListPage returns one page of a listing. It supports First, one prefix, Where, Values and Limit.
 // It does not set Listed.Hash.
 func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
-	if len(q.Prefixes) > 1 || len(q.Only) > 0 || q.Last != 0 || q.Siblings || q.Kept {
+	limitsHashes := len(q.Only) > 0 || q.Last != 0
+	if len(q.Prefixes) > 1 || limitsHashes || q.Siblings || q.Kept {
 		return unkai.Page{}, fmt.Errorf("%w: the memcached port supports only one prefix, conditions and values", unkai.ErrQuestion)
 	}
 	params := url.Values{"cursor": {strconv.FormatUint(q.First, 10)}, "where": q.Where, "limit": {strconv.Itoa(q.Limit)}}
@@ -69,7 +70,8 @@ func (r *replyReader) readPage(withValues bool) (page unkai.Page, err error) {
 			page.Done = true
 			return page, nil
 		case len(f) == 2 && string(f[0]) == "NEXT":
-			if page.Next = p.parseUint(f[1], 64); p.failed {
+			page.Next = p.parseUint(f[1], 64)
+			if p.failed {
 				return page, unexpectedReplyError(line)
 			}
 			return page, nil
@@ -88,7 +90,8 @@ func (r *replyReader) readPage(withValues bool) (page unkai.Page, err error) {
 				return page, err
 			}
 		}
-		page.Keys, total = append(page.Keys, entry), total+len(entry.Key)+len(entry.Item.Value)
+		page.Keys = append(page.Keys, entry)
+		total += len(entry.Key) + len(entry.Item.Value)
 	}
 	return page, errors.New("a page of the listing is too large")
 }

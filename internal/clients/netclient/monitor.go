@@ -10,8 +10,11 @@ import (
 )
 
 const (
+	// monitorInterval is how often the monitor checks for stalled requests. A request is late once the
+	// monitor has seen it wait first in line for half that time.
 	monitorInterval = 200 * time.Millisecond
-	routesInterval  = time.Second
+	// routesInterval is how often the routing table is polled. An outdated table costs only one hop.
+	routesInterval = time.Second
 	// probeTimeout is how long a node may take to answer a ping before requests avoid it.
 	probeTimeout = 600 * time.Millisecond
 	// probeInterval is the minimum time between two probes of a node.
@@ -28,8 +31,11 @@ func (c *Client) pollRoutes(delay time.Duration) {
 		v := c.view.Load()
 		source := v.pickAnyNode(slices.DeleteFunc(slices.Clone(v.nodes), func(n *node) bool { return !n.isLate.Load() }))
 		// After any other failure the old table stays in use, which costs at most one hop.
-		if errors.Is(c.refreshRoutes(ctx, source), context.DeadlineExceeded) && !source.isDown.Swap(true) {
-			c.suspectConnectedNodes()
+		if err := c.refreshRoutes(ctx, source); errors.Is(err, context.DeadlineExceeded) {
+			wasDown := source.isDown.Swap(true)
+			if !wasDown {
+				c.suspectConnectedNodes()
+			}
 		}
 		cancel()
 	}
@@ -43,14 +49,15 @@ func (c *Client) monitorNodes() {
 		now := time.Now()
 		for _, n := range c.view.Load().nodes {
 			isLate := n.checkStalls(now)
-			if n.isLate.Store(isLate); isLate { // The cluster may have marked the node as slow
+			n.isLate.Store(isLate)
+			if isLate { // The cluster may have marked the node as slow
 				c.wakePoller.Notify()
 			}
-			needsProbe := isLate || n.isSuspect.Load() || n.isDown.Load() && n.isWanted.Load()
+			needsProbe := isLate || n.isSuspect.Load() || (n.isDown.Load() && n.isWanted.Load())
 			if needsProbe && !now.Before(n.nextProbe) && !n.isProbing.Swap(true) {
 				n.nextProbe = now.Add(probeInterval)
 				n.isSuspect.Store(false)
-				c.startTask(n.probe)
+				c.startGoroutine(n.probe)
 			}
 		}
 	}
@@ -66,7 +73,9 @@ func (n *node) checkStalls(now time.Time) (stalled bool) {
 			hasTimedOut = true
 			c.cancel(errUnresponsive)
 		}
-		stalled = stalled || l != controlLane && d >= monitorInterval/2
+		if l != controlLane && d >= monitorInterval/2 {
+			stalled = true
+		}
 	})
 	if hasTimedOut {
 		n.closeIdleConns()
@@ -128,11 +137,15 @@ func (n *node) probe() {
 		}
 		n.closeIdleConns()
 		if !n.isRedialing.Swap(true) {
-			n.client.startTask(n.replaceDeadConns)
+			n.client.startGoroutine(n.replaceDeadConns)
 		}
 	}
 	v := n.client.view.Load()
-	if err == nil || errors.Is(err, errConnReplaced) || !slices.ContainsFunc(v.nodes, func(other *node) bool { return other != n && other.isUp() }) {
+	if err == nil || errors.Is(err, errConnReplaced) {
+		return
+	}
+	canFailOver := slices.ContainsFunc(v.nodes, func(other *node) bool { return other != n && other.isUp() })
+	if !canFailOver {
 		return
 	}
 	i := slices.Index(v.members, n)

@@ -10,8 +10,8 @@ import (
 )
 
 // lane is a class of requests that has its own connections. A server replies in order, so a slow
-// class would delay the others. An old server also closes the connection when a read fails, which
-// would leave writes in doubt.
+// class would delay the others. A server without the extensions also closes the connection when a read
+// fails, which would leave writes in doubt.
 type lane int
 
 const (
@@ -37,12 +37,12 @@ type node struct {
 	isWanted    atomic.Bool // A request avoided the node because it was down
 	isSuspect   atomic.Bool // A connection to this or another node has stopped responding
 	isLate      atomic.Bool // A request has waited long enough to justify a probe
-	isProbing   atomic.Bool
-	isRedialing atomic.Bool
-	nextProbe   time.Time // Owned by the monitor
+	isProbing   atomic.Bool // probe is running
+	isRedialing atomic.Bool // replaceDeadConns is running
+	nextProbe   time.Time   // Owned by the monitor
 
 	mu    sync.Mutex
-	conns [numLanes][]*conn
+	conns [numLanes][]*conn // Guarded by mu; may include failed connections
 }
 
 func (c *Client) newNode(addr string, isDiscovered bool) *node {
@@ -63,7 +63,8 @@ func (n *node) pickConn(l lane) *conn {
 			best = c
 		}
 	}
-	if best == nil || len(best.slots) > 0 && l != controlLane && len(conns) < n.client.cfg.Conns {
+	mayOpenMore := l != controlLane && len(conns) < n.client.cfg.Conns
+	if best == nil || (len(best.slots) > 0 && mayOpenMore) {
 		best = startConn(n)
 		conns = append(conns, best)
 	}

@@ -22,7 +22,7 @@ const (
 type retrier struct {
 	client   *Client
 	tried    []*node // The nodes that have failed this call
-	attempts int
+	attempts int     // Those that have failed
 	backoff  wait.Backoff
 }
 
@@ -47,7 +47,8 @@ func (r *retrier) recordFailure(n *node, err error) bool {
 // awaitNext waits until the next attempt is due. It returns false if there must be none. The first
 // retry starts at once, because it normally goes to another node.
 func (r *retrier) awaitNext(ctx context.Context) bool {
-	if r.attempts++; r.client.cfg.DisableRetries || r.attempts == maxAttempts || ctx.Err() != nil {
+	r.attempts++
+	if r.client.cfg.DisableRetries || r.attempts == maxAttempts || ctx.Err() != nil {
 		return false
 	}
 	if len(r.tried) >= len(r.client.view.Load().nodes) {

@@ -17,7 +17,7 @@ import (
 
 // view is an immutable set of nodes, and the routes to them.
 type view struct {
-	// nodes starts with the configured addresses.
+	// nodes starts with the numSeeds configured addresses. The discovered nodes follow.
 	nodes    []*node
 	numSeeds int
 	space    ring.Space
@@ -41,12 +41,16 @@ func (v *view) pickInNamespace(ns routes.Namespace, hash uint64, tried []*node) 
 	if v.table != nil {
 		i := v.table.PickCoordinator(v.space.Bucket(hash), ns.Home, func(i int) bool {
 			n := v.members[i]
-			return n != nil && v.table.Nodes[i].Live && !slices.Contains(tried, n) && n.isUp() && (!ns.Local || slices.Contains(v.nodes[:v.numSeeds], n))
+			if n == nil || !v.table.Nodes[i].Live || slices.Contains(tried, n) || !n.isUp() {
+				return false
+			}
+			return !ns.Local || slices.Contains(v.nodes[:v.numSeeds], n)
 		})
 		if i >= 0 {
 			return v.members[i]
 		}
 	}
+	// Any node forwards requests. Relax the requirements step by step, and prefer the seeds in each step.
 	for _, accept := range []func(*node) bool{
 		func(n *node) bool { return !slices.Contains(tried, n) && n.isUp() },
 		func(n *node) bool { return !slices.Contains(tried, n) && !n.isDiscovered },
@@ -128,7 +132,8 @@ func (c *Client) buildView(old *view, table *routes.Table, source *node) *view {
 	for i, member := range table.Nodes {
 		host := cmp.Or(member.Host, member.IP, sourceHost)
 		// A remote node's loopback address would lead to a server on this machine.
-		if member.Port == 0 || host == "" || isLoopback(host) && !isLoopback(sourceHost) {
+		isRemoteLoopback := isLoopback(host) && !isLoopback(sourceHost)
+		if member.Port == 0 || host == "" || isRemoteLoopback {
 			continue
 		}
 		addr := net.JoinHostPort(host, strconv.Itoa(member.Port))
@@ -144,7 +149,7 @@ func (c *Client) buildView(old *view, table *routes.Table, source *node) *view {
 	}
 	for _, n := range old.nodes {
 		if !slices.Contains(v.nodes, n) {
-			c.startTask(n.retire)
+			c.startGoroutine(n.retire)
 		}
 	}
 	return v
@@ -152,5 +157,5 @@ func (c *Client) buildView(old *view, table *routes.Table, source *node) *view {
 
 func isLoopback(host string) bool {
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }

@@ -19,7 +19,10 @@ var ErrLoginRequired = fmt.Errorf("%w: the server requires a username and passwo
 // NewPinned returns a Client that sends every operation to addr, once. It connects on first use, and
 // ignores the addresses in cfg.
 func NewPinned(cfg Config, addr string) *Client {
-	cfg.Addrs, cfg.DisableRouting, cfg.DisableRetries, cfg.Conns = []string{addr}, true, true, 1
+	cfg.Addrs = []string{addr}
+	cfg.DisableRouting = true
+	cfg.DisableRetries = true
+	cfg.Conns = 1
 	return New(cfg)
 }
 
@@ -58,7 +61,7 @@ func ReadStats(c net.Conn, r *bufio.Reader, command string) (map[string]string, 
 }
 
 // ProbeValueSupport reports whether the server at addr stores siblings, and explicit index terms.
-// Early releases and memcached store neither.
+// Release 0.1.0 and memcached store neither, and 0.2.0 stores terms only from commit 2b6d454.
 func ProbeValueSupport(ctx context.Context, cfg *Config, addr string) (hasSiblings, hasTerms bool, err error) {
 	c, err := Connect(ctx, cfg, addr)
 	if err != nil {
