@@ -79,13 +79,15 @@ func minToleratedFailures(s *api.FaultTolerance) int {
 // IsHealthy reports whether all nodes serve well, are intact and have space, and all buckets are fully
 // replicated and available.
 func IsHealthy(s *api.FaultTolerance) bool {
-	return len(s.ListProblems())+len(s.GatewayProblems) == 0 && len(s.Unreachable) == 0 && len(s.Full) == 0 && len(s.Corrupt) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
+	nodesAreHealthy := len(s.ListProblems()) == 0 && len(s.Unreachable) == 0 && len(s.Full) == 0 && len(s.Corrupt) == 0
+	bucketsAreHealthy := s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
+	return nodesAreHealthy && bucketsAreHealthy && len(s.GatewayProblems) == 0
 }
 
 func formatTolerance(n int) string { return "tolerates " + humanize.Plural(max(0, n), "node failure") }
 
-// FaultToleranceOf returns the cluster's fault tolerance. It derives one for nodes of the first
-// release, which report less.
+// FaultToleranceOf returns the cluster's fault tolerance. If the list has none, it derives one from the
+// list's totals and nodes.
 func FaultToleranceOf(n *api.NodeList) *api.FaultTolerance {
 	if n.FaultTolerance != nil {
 		return n.FaultTolerance

@@ -39,6 +39,7 @@ func formatEndedJobs(all []api.Job, names Names, verbose bool) string {
 	} else {
 		t.AddRow("JOB", "START (UTC)", "TOOK", "MOVED", "CHANGE")
 	}
+	// The last column gets the width that the others leave, and wraps into further rows.
 	widths := [3]int{len("JOB"), len("TOOK"), len("MOVED")}
 	for i := range all {
 		for c, cell := range []string{strconv.Itoa(all[i].ID), Duration(activeSeconds(&all[i])), humanize.Bytes(all[i].Migrated.Bytes)} {

@@ -15,7 +15,8 @@ type Names map[string]string
 
 // NewNames pairs ids with peers. It omits nodes whose address is missing or shared.
 func NewNames(ids, peers []string) Names {
-	n, holder := Names{}, map[string]string{}
+	n := Names{}
+	holder := map[string]string{} // The first node with each address
 	for i, id := range ids {
 		if i >= len(peers) || peers[i] == "" {
 			continue
@@ -24,7 +25,8 @@ func NewNames(ids, peers []string) Names {
 			delete(n, other)
 			continue
 		}
-		holder[peers[i]], n[id] = id, humanize.Printable(peers[i])
+		holder[peers[i]] = id
+		n[id] = humanize.Printable(peers[i])
 	}
 	return n
 }
@@ -83,6 +85,7 @@ var nodeIDPattern = regexp.MustCompile(`\b([0-9a-f]{16})\b( \([^ ()]+:[0-9]+\))?
 // ReplaceIDs replaces the node IDs in text with names.
 func (n Names) ReplaceIDs(text string) string {
 	return nodeIDPattern.ReplaceAllStringFunc(text, func(found string) string {
-		return cmp.Or(n[found[:16]], found)
+		const idLen = 16
+		return cmp.Or(n[found[:idLen]], found)
 	})
 }

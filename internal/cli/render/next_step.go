@@ -7,7 +7,8 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// NextStep formats a step, which may be nil. The command has its own line, so that it can be copied.
+// NextStep formats the cluster's advice to the operator after a failure, which may be nil. The command has
+// its own line, so that it can be copied.
 func NextStep(step *api.NextStep) string { return formatStep(step, nil, true) }
 
 func formatStep(step *api.NextStep, names Names, wrap bool) string {
@@ -32,7 +33,7 @@ func formatStep(step *api.NextStep, names Names, wrap bool) string {
 	return text + "\n"
 }
 
-// formatStatusStep derives the step for a node of an earlier release, which sends none.
+// formatStatusStep derives the step for a node of release 0.4.0 or earlier, which sends none.
 func formatStatusStep(s *api.Status, names Names, terminal bool) string {
 	step := s.NextStep
 	if step == nil && s.FaultTolerance != nil && !s.Gateway {
@@ -49,7 +50,7 @@ func formatStatusStep(s *api.Status, names Names, terminal bool) string {
 	return formatStep(step, names, terminal)
 }
 
-func describeKeptStore(path string) string {
+func describeReplacedStore(path string) string {
 	return "a replaced store on this node may hold keys that the cluster lacks; read them with 'unkai export --data " + path +
 		"', and then delete that directory"
 }

@@ -117,7 +117,7 @@ func NodeState(m *api.Node, j *api.Job) string {
 		return stateCorrupt
 	case m.Problem != "":
 		return stateProblem
-	case m.Joining > 0 || j != nil && isAttaching(j, m.ID):
+	case m.Joining > 0 || (j != nil && isAttaching(j, m.ID)):
 		return stateFilling
 	case m.State == "leaving":
 		return stateLeaving
@@ -176,14 +176,20 @@ func VerboseNodeList(n *api.NodeList) string {
 			state += ", down"
 		}
 		rtt, queue := LinkStats(m.Link)
-		stats := []any{"-", "-", "-", "-"} // Only a live node reports these
-		if m.Alive {
-			stats = []any{m.Epoch, m.Items, humanize.Bytes(m.Bytes), m.Connections}
-		}
-		t.AddRow(m.ID, humanize.Printable(m.Address()), OrDash(m.Zone), m.Weight, state, stats[0], NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, stats[1], stats[2], stats[3], rtt, queue, strings.Join(notes, "; "))
+		epoch, items, bytes, clients := formatLiveStats(&m)
+		t.AddRow(m.ID, humanize.Printable(m.Address()), OrDash(m.Zone), m.Weight, state, epoch,
+			NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, items, bytes, clients, rtt, queue, strings.Join(notes, "; "))
 	}
 	b.WriteString(t.String() + formatRetired(n))
 	return b.String()
+}
+
+// formatLiveStats formats the figures that only a live node reports.
+func formatLiveStats(m *api.Node) (epoch, items, bytes, clients string) {
+	if !m.Alive {
+		return "-", "-", "-", "-"
+	}
+	return fmt.Sprint(m.Epoch), fmt.Sprint(m.Items), humanize.Bytes(m.Bytes), fmt.Sprint(m.Connections)
 }
 
 // UnreachableByPeer maps the host name or peer address of each unreachable node to its ID.
@@ -217,7 +223,13 @@ func NodeNotes(m *api.Node, unreachable map[string]string) (notes []string) {
 
 // isAttaching reports whether a job gives the node id its first buckets.
 func isAttaching(j *api.Job, id string) bool {
-	return j.Kind == "attach" && slices.Contains(j.Nodes, id) || j.Kind == "replace" && len(j.Nodes) == 2 && j.Nodes[1] == id
+	switch j.Kind {
+	case "attach":
+		return slices.Contains(j.Nodes, id)
+	case "replace": // The nodes are OLD and NEW
+		return len(j.Nodes) == 2 && j.Nodes[1] == id
+	}
+	return false
 }
 
 // NodeBuckets formats a node's buckets as STORED+INCOMING-OUTGOING.
@@ -245,7 +257,8 @@ func LinkStats(l *api.Link) (rtt, queue string) {
 	if l == nil {
 		return "-", "-"
 	}
-	if rtt = "-"; l.RoundTrip > 0 {
+	rtt = "-"
+	if l.RoundTrip > 0 {
 		rtt = time.Duration(l.RoundTrip * float64(time.Second)).Round(10 * time.Microsecond).String()
 	}
 	queue = strconv.Itoa(l.InFlight)
@@ -267,7 +280,7 @@ func hasMixedStores(all []api.Node) bool {
 	first := ""
 	for i := range all {
 		if all[i].Store == "" {
-			continue // The node is down or runs an earlier release
+			continue // The node has not reported its store, for example because it is down
 		}
 		if store := formatStore(&all[i]); first == "" {
 			first = store

@@ -68,8 +68,17 @@ func formatMoves(p *api.Plan, names Names) (flows string) {
 		if s.State != "attached" {
 			note = s.State
 		}
-		t.AddRow(s.Node, humanize.Printable(cmp.Or(p.Names[s.Node], s.Peer)), s.Weight, fmt.Sprintf("%d → %d", s.ReplicasBefore, s.ReplicasAfter), formatPercentOfTarget(s.ReplicasBefore, s.IdealBefore)+" → "+formatPercentOfTarget(s.ReplicasAfter, s.IdealAfter),
-			humanize.Bytes(s.Bytes.Before)+" → "+humanize.Bytes(s.Bytes.After), formatStoreBytes(s.StoreBytes.Before)+" → "+formatStoreBytes(s.StoreBytes.After), formatStoreBytes(s.StoreBytes.Peak), note)
+		t.AddRow(
+			s.Node,
+			humanize.Printable(cmp.Or(p.Names[s.Node], s.Peer)),
+			s.Weight,
+			fmt.Sprintf("%d → %d", s.ReplicasBefore, s.ReplicasAfter),
+			formatPercentOfTarget(s.ReplicasBefore, s.IdealBefore)+" → "+formatPercentOfTarget(s.ReplicasAfter, s.IdealAfter),
+			humanize.Bytes(s.Bytes.Before)+" → "+humanize.Bytes(s.Bytes.After),
+			formatStoreBytes(s.StoreBytes.Before)+" → "+formatStoreBytes(s.StoreBytes.After),
+			formatStoreBytes(s.StoreBytes.Peak),
+			note,
+		)
 	}
 	return fmt.Sprintf("%s\n%s\n", flows, t)
 }

@@ -49,7 +49,8 @@ func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 	return fmt.Sprintf("%s\n%s\n%s", t, BucketCounts(p), notes.String())
 }
 
-// BucketCounts formats how many buckets are exact, suspect and lost.
+// BucketCounts formats how many buckets are exact, suspect and lost. A suspect bucket may lack
+// acknowledged writes, and a lost one restarts empty.
 func BucketCounts(p *api.RecoveryPlan) string {
 	return fmt.Sprintf("buckets: %d exact, %d suspect, %d lost\n", p.Exact, len(p.Suspect), len(p.Lost))
 }

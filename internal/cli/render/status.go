@@ -16,6 +16,7 @@ import (
 // statusIndent is as wide as the label column of Status.
 const statusIndent = "                "
 
+// The maximum numbers of lines about namespaces, and about refused Redis commands without --verbose.
 const (
 	maxNamespaces = 10
 	maxRefusals   = 10
@@ -43,163 +44,229 @@ var headlineLabels = []string{"down", "tolerates", "zones", "managers", "migrati
 // lines only for a terminal, because scripts search them for phrases.
 func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	write := func(name, text string) {
-		text = statusIndent + humanize.Printable(text)
-		if terminal {
-			text = Wrap(text, statusIndent)
-		}
-		for part := range strings.SplitSeq(text, "\n") {
-			_, _ = fmt.Fprintf(w, "%s\t%s\n", name, strings.TrimLeft(part, " ")) // Writes to memory cannot fail
-			name = ""
-		}
-	}
-	detail := func(name, format string, args ...any) {
-		if verbose {
-			write(name, fmt.Sprintf(format, args...))
-		}
-	}
-	hasProblem := false
-	problem := func(name, format string, args ...any) {
-		hasProblem = true
-		write(name, names.ReplaceIDs(fmt.Sprintf(format, args...)))
-	}
-	up := time.Duration(s.Uptime * float64(time.Second)).Round(time.Second)
-	detail("state", "%s, up %v", s.State, up)
-	if s.Gateway {
-		detail("gateway", "unkai %s", s.Version)
-	} else {
-		detail("node", "%s, unkai %s", s.Node, s.Version)
-	}
-	if s.Problem != "" {
-		problem("PROBLEM", "%s", s.Problem)
-	}
-	if s.Damage != "" && (s.FaultTolerance == nil || !s.FaultTolerance.IsDamaged(s.Node)) {
-		problem("DAMAGED", "node %s: %s", s.Node, s.Damage)
-	}
-	if l := s.DataLoss; l != nil {
-		problem("DATA LOSS", "a recovery left %s, which may lack writes, and %s", humanize.Plural(len(l.Suspect), "suspect bucket"), humanize.Plural(len(l.Lost), "lost bucket"))
-	}
-	for _, l := range s.HintLoss {
-		problem("DATA LOSS", "node %s may have lost hints (writes to always-writable keys): %s", l.Node, l.Reason)
-	}
-	if c := s.Clock; c != nil && c.Verified {
-		detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
-	}
-	detail("client address", "%s", s.Addresses.Listen)
-	if s.Addresses.Peer != "" {
-		detail("peer address", "%s", s.Addresses.Peer)
-	}
-	if s.TLS != nil {
-		day, _, _ := strings.Cut(s.TLS.Expires, "T")
-		detail("certificate", "for %s, expires %s", s.TLS.Certificate, day)
-	}
-	if s.Zone != "" {
-		detail("zone", "%s", s.Zone)
-	}
-	if s.Quorum != nil {
-		incarnation := ""
-		if s.Incarnation > 0 {
-			incarnation = fmt.Sprintf("incarnation %d, ", s.Incarnation)
-		}
-		detail("cluster", "epoch %d, %s%d buckets, N:R:W %d:%d:%d", s.Epoch, incarnation, s.Buckets, s.Quorum.N, s.Quorum.R, s.Quorum.W)
-		// A small cluster with the default replication factor keeps its one-line summary.
-		if s.ConfiguredN > s.Quorum.N && (verbose || s.ConfiguredN != node.DefaultConfig().N) {
-			write("replication", fmt.Sprintf("%d replicas configured; each key has %d until more nodes join", s.ConfiguredN, s.Quorum.N))
-		}
-	}
-	if st := s.Store; st != nil {
-		detail("store", "%s, sync %s", st.Kind, st.Sync)
-		detail("items", "%d, %s of keys and values; %d tombstones", st.Items, humanize.Bytes(st.Bytes), st.Tombstones)
-		if st.Limit > 0 {
-			detail("space", "%s of %s used", humanize.Bytes(st.Used), humanize.Bytes(st.Limit))
-		} else {
-			detail("space", "%s used", humanize.Bytes(st.Used))
-		}
-		if st.Full {
-			advice := "free up disk space or delete keys"
-			if st.Kind == node.StoreMemory {
-				advice = "delete keys"
-			}
-			problem("FULL", "this node rejects writes that need more space, but serves reads and deletes; %s", advice)
-		}
-		if st.Corrupt > 0 {
-			hasProblem = hasProblem || s.Repair == nil || s.Repair.CorruptKeys > 0
-			write("CORRUPT", fmt.Sprintf("corrupt records were detected %d times on this node; check its disk and log%s", st.Corrupt, formatRestored(s.Repair)))
-		}
-	}
-	if s.Overload != nil {
-		problem("OVERLOADED", "%s", s.Overload.Describe())
-	}
-	if c := s.Clients; c != nil {
-		detail("connections", "%d of %d, %d rejected", c.Connections, c.MaxConnections, c.Rejected)
-		detail("reads", "%d, %s", c.Counts["cmd_get"], formatHitRate(c.Counts["get_hits"], c.Counts["get_misses"]))
-		detail("writes", "%d", c.Counts["cmd_set"])
-		detail("failures", "%d operations", c.Failures)
-		for i, r := range c.RedisRefusals {
-			if verbose || i < maxRefusals && r.SecondsAgo < time.Hour.Seconds() {
-				write("refused", formatRefusal(r))
-			}
-		}
-	}
-	if s.FaultTolerance != nil {
-		for _, l := range s.FaultTolerance.Describe() {
-			if slices.Contains(headlineLabels, l[0]) || IsHealthy(s.FaultTolerance) {
-				detail(l[0], "%s", names.ReplaceIDs(l[1]))
-			} else {
-				problem(l[0], "%s", l[1])
-			}
-		}
-	}
+	w := &statusWriter{table: tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0), names: names, terminal: terminal, verbose: verbose}
+	w.addProcess(s)
+	w.addDataProblems(s)
+	w.addSettings(s)
+	w.addStore(s)
+	w.addClients(s)
+	w.addFaultTolerance(s.FaultTolerance)
 	for _, text := range s.Warnings {
-		write("WARNING", text)
+		w.write("WARNING", text)
 	}
-	for i, ns := range s.Namespaces {
-		if i == maxNamespaces {
-			detail("", "and %d more; see 'unkai namespace list'", len(s.Namespaces)-i)
-			break
-		}
-		if ns.Prefix != "" {
-			detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, humanize.Printable(ns.Prefix), ns.Conflicts)
-		}
-	}
-	if a := s.Eventual; a != nil && a.Hints > 0 {
-		detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, humanize.Bytes(a.HintBytes))
-	}
-	if s.AutoReplaceSeconds != nil {
-		detail("auto-replace", "%s", AutoReplace(*s.AutoReplaceSeconds))
-	}
-	for _, p := range s.Forecasts {
-		problem("automatic", "node %s %s", p.Node, p.Describe())
-	}
-	if r := s.Repair; r != nil {
-		isOutage := s.FaultTolerance != nil && s.FaultTolerance.Unavailable > 0 // It explains unverified buckets.
-		if r.OldestSeconds > maxUnverifiedSeconds && !isOutage {
-			problem("replicas", "%s", formatLastVerified(r))
-		} else {
-			detail("replicas", "%s", formatLastVerified(r))
-		}
-		for _, w := range r.PurgeBacklog {
-			detail("tombstones", "%d (%s) cannot be purged yet: %s", w.Items, humanize.Bytes(w.Bytes), names.ReplaceIDs(formatPurgeBlocker(&w)))
-		}
-		detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus", r.RecordsInstalled, r.RecordsSent, r.Rounds)
-	}
+	w.addNamespaces(s)
+	w.addAutoReplace(s)
+	w.addRepair(s)
 	if d := s.Manager; d != nil && d.IsLeader {
-		detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
+		w.detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
 	}
 	for _, path := range s.KeptStores {
-		write("KEPT FILES", describeKeptStore(path))
+		w.write("KEPT FILES", describeReplacedStore(path))
 	}
-	_ = w.Flush() // Writes to memory cannot fail
+	_ = w.table.Flush() // Writes to memory cannot fail
 	if s.Job != nil {
 		b.WriteString(RunningJob(s.Job, names))
 	}
 	b.WriteString(formatStatusStep(s, names, terminal))
 	first := summarizeStatus(s, names)
-	if hasProblem {
+	if w.hasProblem {
 		first = strings.TrimPrefix(first, "healthy: ")
 	}
 	return Wrap(first, "  ") + "\n" + b.String()
+}
+
+// statusWriter writes the labeled lines below the summary of a status.
+type statusWriter struct {
+	table             *tabwriter.Writer
+	names             Names
+	terminal, verbose bool
+	hasProblem        bool // A line reports a problem, so the summary must not say "healthy"
+}
+
+// write adds a line that is always shown.
+func (w *statusWriter) write(label, text string) {
+	text = statusIndent + humanize.Printable(text)
+	if w.terminal {
+		text = Wrap(text, statusIndent)
+	}
+	for part := range strings.SplitSeq(text, "\n") {
+		_, _ = fmt.Fprintf(w.table, "%s\t%s\n", label, strings.TrimLeft(part, " ")) // Writes to memory cannot fail
+		label = ""
+	}
+}
+
+// detail adds a line that only --verbose shows.
+func (w *statusWriter) detail(label, format string, args ...any) {
+	if w.verbose {
+		w.write(label, fmt.Sprintf(format, args...))
+	}
+}
+
+// problem adds a line that is always shown, and marks the status as not healthy.
+func (w *statusWriter) problem(label, format string, args ...any) {
+	w.hasProblem = true
+	w.write(label, w.names.ReplaceIDs(fmt.Sprintf(format, args...)))
+}
+
+func (w *statusWriter) addProcess(s *api.Status) {
+	up := time.Duration(s.Uptime * float64(time.Second)).Round(time.Second)
+	w.detail("state", "%s, up %v", s.State, up)
+	if s.Gateway {
+		w.detail("gateway", "unkai %s", s.Version)
+	} else {
+		w.detail("node", "%s, unkai %s", s.Node, s.Version)
+	}
+	if s.Problem != "" {
+		w.problem("PROBLEM", "%s", s.Problem)
+	}
+}
+
+func (w *statusWriter) addDataProblems(s *api.Status) {
+	// The lines about fault tolerance may already report the damage.
+	if s.Damage != "" && (s.FaultTolerance == nil || !s.FaultTolerance.IsDamaged(s.Node)) {
+		w.problem("DAMAGED", "node %s: %s", s.Node, s.Damage)
+	}
+	if l := s.DataLoss; l != nil {
+		w.problem("DATA LOSS", "a recovery left %s, which may lack writes, and %s", humanize.Plural(len(l.Suspect), "suspect bucket"), humanize.Plural(len(l.Lost), "lost bucket"))
+	}
+	for _, l := range s.HintLoss {
+		w.problem("DATA LOSS", "node %s may have lost hints (writes to always-writable keys): %s", l.Node, l.Reason)
+	}
+}
+
+// addSettings adds the clock, the addresses, the certificate, the zone and the quorums.
+func (w *statusWriter) addSettings(s *api.Status) {
+	if c := s.Clock; c != nil && c.Verified {
+		w.detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
+	}
+	w.detail("client address", "%s", s.Addresses.Listen)
+	if s.Addresses.Peer != "" {
+		w.detail("peer address", "%s", s.Addresses.Peer)
+	}
+	if s.TLS != nil {
+		day, _, _ := strings.Cut(s.TLS.Expires, "T")
+		w.detail("certificate", "for %s, expires %s", s.TLS.Certificate, day)
+	}
+	if s.Zone != "" {
+		w.detail("zone", "%s", s.Zone)
+	}
+	if s.Quorum == nil {
+		return
+	}
+	incarnation := ""
+	if s.Incarnation > 0 {
+		incarnation = fmt.Sprintf("incarnation %d, ", s.Incarnation)
+	}
+	w.detail("cluster", "epoch %d, %s%d buckets, N:R:W %d:%d:%d", s.Epoch, incarnation, s.Buckets, s.Quorum.N, s.Quorum.R, s.Quorum.W)
+	// A small cluster with the default replication factor keeps its one-line summary.
+	if s.ConfiguredN > s.Quorum.N && (w.verbose || s.ConfiguredN != node.DefaultConfig().N) {
+		w.write("replication", fmt.Sprintf("%d replicas configured; each key has %d until more nodes join", s.ConfiguredN, s.Quorum.N))
+	}
+}
+
+func (w *statusWriter) addStore(s *api.Status) {
+	st := s.Store
+	if st == nil {
+		return
+	}
+	w.detail("store", "%s, sync %s", st.Kind, st.Sync)
+	w.detail("items", "%d, %s of keys and values; %d tombstones", st.Items, humanize.Bytes(st.Bytes), st.Tombstones)
+	if st.Limit > 0 {
+		w.detail("space", "%s of %s used", humanize.Bytes(st.Used), humanize.Bytes(st.Limit))
+	} else {
+		w.detail("space", "%s used", humanize.Bytes(st.Used))
+	}
+	if st.Full {
+		advice := "free up disk space or delete keys"
+		if st.Kind == node.StoreMemory {
+			advice = "delete keys"
+		}
+		w.problem("FULL", "this node rejects writes that need more space, but serves reads and deletes; %s", advice)
+	}
+	if st.Corrupt > 0 {
+		isRestored := s.Repair != nil && s.Repair.CorruptKeys <= 0
+		if !isRestored {
+			w.hasProblem = true
+		}
+		w.write("CORRUPT", fmt.Sprintf("corrupt records were detected %d times on this node; check its disk and log%s", st.Corrupt, formatRestored(s.Repair)))
+	}
+}
+
+func (w *statusWriter) addClients(s *api.Status) {
+	if s.Overload != nil {
+		w.problem("OVERLOADED", "%s", s.Overload.Describe())
+	}
+	c := s.Clients
+	if c == nil {
+		return
+	}
+	w.detail("connections", "%d of %d, %d rejected", c.Connections, c.MaxConnections, c.Rejected)
+	w.detail("reads", "%d, %s", c.Counts["cmd_get"], formatHitRate(c.Counts["get_hits"], c.Counts["get_misses"]))
+	w.detail("writes", "%d", c.Counts["cmd_set"])
+	w.detail("failures", "%d operations", c.Failures)
+	for i, r := range c.RedisRefusals {
+		isRecent := r.SecondsAgo < time.Hour.Seconds()
+		if w.verbose || (i < maxRefusals && isRecent) {
+			w.write("refused", formatRefusal(r))
+		}
+	}
+}
+
+func (w *statusWriter) addFaultTolerance(ft *api.FaultTolerance) {
+	if ft == nil {
+		return
+	}
+	for _, line := range ft.Describe() {
+		label, text := line[0], line[1]
+		if slices.Contains(headlineLabels, label) || IsHealthy(ft) {
+			w.detail(label, "%s", w.names.ReplaceIDs(text))
+		} else {
+			w.problem(label, "%s", text)
+		}
+	}
+}
+
+// addNamespaces adds the operations on each namespace, and the hints of always-writable keys.
+func (w *statusWriter) addNamespaces(s *api.Status) {
+	for i, ns := range s.Namespaces {
+		if i == maxNamespaces {
+			w.detail("", "and %d more; see 'unkai namespace list'", len(s.Namespaces)-i)
+			break
+		}
+		if ns.Prefix != "" {
+			w.detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, humanize.Printable(ns.Prefix), ns.Conflicts)
+		}
+	}
+	if a := s.Eventual; a != nil && a.Hints > 0 {
+		w.detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, humanize.Bytes(a.HintBytes))
+	}
+}
+
+// addAutoReplace adds the setting, and what the cluster will do about nodes automatically.
+func (w *statusWriter) addAutoReplace(s *api.Status) {
+	if s.AutoReplaceSeconds != nil {
+		w.detail("auto-replace", "%s", AutoReplace(*s.AutoReplaceSeconds))
+	}
+	for _, p := range s.Forecasts {
+		w.problem("automatic", "node %s %s", p.Node, p.Describe())
+	}
+}
+
+func (w *statusWriter) addRepair(s *api.Status) {
+	r := s.Repair
+	if r == nil {
+		return
+	}
+	isOutage := s.FaultTolerance != nil && s.FaultTolerance.Unavailable > 0 // It explains unverified buckets.
+	if r.OldestSeconds > maxUnverifiedSeconds && !isOutage {
+		w.problem("replicas", "%s", formatLastVerified(r))
+	} else {
+		w.detail("replicas", "%s", formatLastVerified(r))
+	}
+	for _, backlog := range r.PurgeBacklog {
+		w.detail("tombstones", "%d (%s) cannot be purged yet: %s", backlog.Items, humanize.Bytes(backlog.Bytes), w.names.ReplaceIDs(formatPurgeBlocker(&backlog)))
+	}
+	w.detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus", r.RecordsInstalled, r.RecordsSent, r.Rounds)
 }
 
 func formatRefusal(r api.Refusal) string {

@@ -45,15 +45,18 @@ func Grid(rows [][]string, leftAligned, width int) string {
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i, cell := range row {
-			if row[i] = humanize.Printable(cell); i > 0 {
+			row[i] = humanize.Printable(cell)
+			if i > 0 {
 				row[i] = Truncate(row[i], maxCell)
 			}
 			widths[i] = max(widths[i], Width(row[i]))
 		}
 	}
-	shown, all := 0, -gap
+	shown := 0
+	total := -gap // No gap precedes the first column
 	for _, w := range widths {
-		if all += gap + w; all > width && shown > 0 {
+		total += gap + w
+		if total > width && shown > 0 {
 			break
 		}
 		shown++

@@ -51,7 +51,10 @@ func wrapLine(line, indent string, columns int) string {
 func splitWords(line string) (out []string) {
 	quoted := false
 	for part := range strings.SplitSeq(line, " ") {
-		if last := len(out) - 1; quoted || last >= 0 && strings.Trim(out[last], " ") == "" || last >= 0 && part == "" {
+		last := len(out) - 1
+		// A repeated space yields an empty part, and leading spaces yield a blank first word.
+		continuesSpaces := last >= 0 && (part == "" || strings.Trim(out[last], " ") == "")
+		if quoted || continuesSpaces {
 			out[last] += " " + part
 		} else {
 			out = append(out, part)
@@ -77,7 +80,8 @@ func Truncate(text string, width int) string {
 	var b strings.Builder
 	remaining := width - 1
 	for _, r := range text {
-		if remaining -= Width(string(r)); remaining < 0 {
+		remaining -= Width(string(r))
+		if remaining < 0 {
 			break
 		}
 		b.WriteRune(r)
