@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cli/render"
 )
 
+// frame is the text of one screen.
 type frame struct {
 	lines      []string
 	alarmLines int // Number of leading lines that report problems
@@ -30,13 +31,16 @@ type rates struct {
 }
 
 func (r *rates) add(other rates) {
-	r.reads, r.writes, r.failures = r.reads+other.reads, r.writes+other.writes, r.failures+other.failures
+	r.reads += other.reads
+	r.writes += other.writes
+	r.failures += other.failures
 }
 
 func (r rates) String() string {
 	return fmt.Sprintf("%s reads/s, %s writes/s, %s failed/s", formatRate(r.reads), formatRate(r.writes), formatRate(r.failures))
 }
 
+// The memcached statistics that count as reads and as writes.
 var (
 	readCounts  = []string{"cmd_get"}
 	writeCounts = []string{"cmd_set", "cmd_touch", "delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses"}
@@ -54,7 +58,8 @@ func nodeRates(prev, cur *Sample, m *api.Node) rates {
 func ratesOf(prev, cur *Sample, id string) rates {
 	a, b := prev.statuses[id], cur.statuses[id]
 	seconds := cur.at.Sub(prev.at).Seconds()
-	if a == nil || b == nil || a.Clients == nil || b.Clients == nil || seconds <= 0 || b.Uptime < a.Uptime {
+	hasCounters := a != nil && b != nil && a.Clients != nil && b.Clients != nil
+	if !hasCounters || seconds <= 0 || b.Uptime < a.Uptime {
 		return rates{}
 	}
 	since := func(names []string) float64 {
@@ -64,7 +69,12 @@ func ratesOf(prev, cur *Sample, id string) rates {
 		}
 		return max(0, float64(n)/seconds) // "stats reset" can lower the counters
 	}
-	return rates{true, since(readCounts), since(writeCounts), max(0, float64(b.Clients.Failures-a.Clients.Failures)/seconds)}
+	return rates{
+		known:    true,
+		reads:    since(readCounts),
+		writes:   since(writeCounts),
+		failures: max(0, float64(b.Clients.Failures-a.Clients.Failures)/seconds),
+	}
 }
 
 // columnTitles lists the node table's columns by importance. A narrow terminal drops the last ones.
@@ -83,12 +93,17 @@ type nodeRow struct {
 
 func newNodeRow(m *api.Node, cur *Sample, r rates, name string) nodeRow {
 	j := cur.jobs.Running
-	row := nodeRow{m.ID, []string{name, render.NodeState(m, j), render.OrDash(m.Zone)}, []float64{0, float64(render.Urgency(m, j)), 0}}
+	row := nodeRow{
+		id:       m.ID,
+		cells:    []string{name, render.NodeState(m, j), render.OrDash(m.Zone)},
+		sortKeys: []float64{0, float64(render.Urgency(m, j)), 0},
+	}
 	addCell := func(known bool, text string, value float64) {
 		if !known {
 			text, value = "-", -1
 		}
-		row.cells, row.sortKeys = append(row.cells, text), append(row.sortKeys, -value) // Negated, to sort the highest first
+		row.cells = append(row.cells, text)
+		row.sortKeys = append(row.sortKeys, -value) // Negated, to sort the highest first
 	}
 	addCell(r.known, formatRate(r.reads), r.reads)
 	addCell(r.known, formatRate(r.writes), r.writes)
@@ -172,43 +187,12 @@ func buildFrame(prev, cur *Sample, v view, width, height int) frame {
 	p.lines = append(p.lines, "")
 	available := math.MaxInt // Lines left for the page
 	if height > 0 {
-		available = max(2, height-len(p.lines)-2)
+		available = max(2, height-len(p.lines)-footerLines)
 	}
 	switch v.page {
 	case pageNodes:
-		first := len(p.lines)
-		rows := sortedRows(prev, cur, v.sort, names)
-		at := -1
-		for i, r := range rows {
-			p.order = append(p.order, r.id)
-			if r.id == v.selected {
-				at = i
-			}
-		}
-		lines := formatNodeTable(rows, v.sort, width)
-		from := 0 // First visible row; scrolls to keep the selection centered
-		if more := len(rows) - (available - 1); more > 0 {
-			from = min(max(0, at-(available-1)/2), more)
-			lines = append(lines[:1:1], lines[1+from:from+available]...)
-		}
-		p.lines = append(p.lines, lines...)
-		if at >= 0 {
-			p.selectedLine = first + 1 + at - from
-		}
-		spare := maxGatewayRows
-		if height > 0 {
-			spare = min(spare, height-len(p.lines)-4)
-		}
-		p.lines = append(p.lines, formatGatewayTable(cur.nodes.GatewayList, spare, width)...)
-		if hot := formatHotKeys(cur.hot, names, false, width); hot != nil {
-			limit := 1 + snapshotHotKeys
-			if height > 0 {
-				limit = height - len(p.lines) - 3
-			}
-			if limit > 1 {
-				p.lines = append(append(p.lines, ""), hot[:min(len(hot), limit)]...)
-			}
-		}
+		p.addNodeTable(sortedRows(prev, cur, v.sort, names), v, width, available)
+		p.addGatewaysAndHotKeys(cur, names, width, height)
 	default:
 		text := helpText
 		switch v.page {
@@ -232,6 +216,55 @@ func buildFrame(prev, cur *Sample, v view, width, height int) frame {
 	return p
 }
 
+// footerLines counts the key legend and the empty line above it.
+const footerLines = 2
+
+// addNodeTable adds the header and the rows that fit into the available lines.
+func (p *frame) addNodeTable(rows []nodeRow, v view, width, available int) {
+	first := len(p.lines)
+	at := -1 // The selected row
+	for i, r := range rows {
+		p.order = append(p.order, r.id)
+		if r.id == v.selected {
+			at = i
+		}
+	}
+	lines := formatNodeTable(rows, v.sort, width)
+	visibleRows := available - 1
+	from := 0 // First visible row; scrolls to keep the selection centered
+	if hidden := len(rows) - visibleRows; hidden > 0 {
+		from = min(max(0, at-visibleRows/2), hidden)
+		lines = append(lines[:1:1], lines[1+from:from+available]...)
+	}
+	p.lines = append(p.lines, lines...)
+	if at >= 0 {
+		p.selectedLine = first + 1 + at - from
+	}
+}
+
+// addGatewaysAndHotKeys fills the lines that the node table leaves. Each of the two tables has an empty
+// line and a header above its rows.
+func (p *frame) addGatewaysAndHotKeys(cur *Sample, names render.Names, width, height int) {
+	gatewayRows := maxGatewayRows
+	if height > 0 {
+		gatewayRows = min(gatewayRows, height-len(p.lines)-footerLines-2)
+	}
+	p.lines = append(p.lines, formatGatewayTable(cur.nodes.GatewayList, gatewayRows, width)...)
+	hot := formatHotKeys(cur.hot, names, false, width)
+	if hot == nil {
+		return
+	}
+	limit := 1 + snapshotHotKeys // Including the header
+	if height > 0 {
+		limit = height - len(p.lines) - footerLines - 1
+	}
+	if limit > 1 {
+		p.lines = append(p.lines, "")
+		p.lines = append(p.lines, hot[:min(len(hot), limit)]...)
+	}
+}
+
+// formatTotals returns the rates of all nodes and gateways together.
 func formatTotals(prev, cur *Sample) string {
 	sum, known, p99 := rates{}, 0, 0.0
 	for i := range cur.nodes.Nodes {

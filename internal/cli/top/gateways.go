@@ -35,6 +35,7 @@ func formatGateways(sum rates, reporting, connected int) (text string) {
 	return text
 }
 
+// maxGatewayRows limits the table of gateways below that of the nodes.
 const maxGatewayRows = 5
 
 // gatewayP99 returns the higher p99 latency of a gateway's reads and writes, or 0 if unknown.

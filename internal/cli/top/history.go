@@ -22,7 +22,8 @@ func formatSparkline(samples []int64, seconds int) string {
 			out[i] = ' '
 			continue
 		}
-		out[i] = steps[slices.Max(samples[max(0, to-perColumn):to])*int64(len(steps)-1)/highest]
+		columnMax := slices.Max(samples[max(0, to-perColumn):to])
+		out[i] = steps[columnMax*int64(len(steps)-1)/highest]
 	}
 	return string(out)
 }
@@ -39,33 +40,47 @@ func (s *Sample) historyOf(id string) *api.NodeHistory {
 	return nil
 }
 
+// haveEqualLengths reports whether first has samples, and each other series has as many.
+func haveEqualLengths(first []int64, others ...[]int64) bool {
+	return len(first) > 0 && !slices.ContainsFunc(others, func(series []int64) bool { return len(series) != len(first) })
+}
+
 // historyRates returns a node's rates in its newest history sample.
 func (s *Sample) historyRates(id string) rates {
 	h := s.historyOf(id)
-	if h == nil || len(h.Reads) == 0 || len(h.Writes) != len(h.Reads) || len(h.Failures) != len(h.Reads) || s.history.SampleSeconds <= 0 {
+	if h == nil || !haveEqualLengths(h.Reads, h.Writes, h.Failures) || s.history.SampleSeconds <= 0 {
 		return rates{}
 	}
 	last, seconds := len(h.Reads)-1, float64(s.history.SampleSeconds)
-	return rates{true, float64(h.Reads[last]) / seconds, float64(h.Writes[last]) / seconds, float64(h.Failures[last]) / seconds}
+	return rates{
+		known:    true,
+		reads:    float64(h.Reads[last]) / seconds,
+		writes:   float64(h.Writes[last]) / seconds,
+		failures: float64(h.Failures[last]) / seconds,
+	}
 }
 
 // historyCells returns the cells and sort keys for a node's failures, operations and p99 latency in
 // the last hour.
 func (s *Sample) historyCells(id string) (cells [3]string, sortKeys [3]float64) {
 	h := s.historyOf(id)
-	if h == nil || len(h.Reads) == 0 || len(h.Writes) != len(h.Reads) || len(h.ReadP99) != len(h.Reads) || len(h.WriteP99) != len(h.Reads) {
+	if h == nil || !haveEqualLengths(h.Reads, h.Writes, h.ReadP99, h.WriteP99) {
 		return [3]string{"-", "-", "-"}, [3]float64{-1, -1, -1}
 	}
+	var totalFailures, totalOperations, maxLatency float64
 	operations, latencies := make([]int64, len(h.Reads)), make([]int64, len(h.Reads))
 	for i := range h.Reads {
-		operations[i], latencies[i] = h.Reads[i]+h.Writes[i], max(h.ReadP99[i], h.WriteP99[i])
-		sortKeys[1] += float64(operations[i])
-		sortKeys[2] = max(sortKeys[2], float64(latencies[i]))
+		operations[i] = h.Reads[i] + h.Writes[i]
+		latencies[i] = max(h.ReadP99[i], h.WriteP99[i])
+		totalOperations += float64(operations[i])
+		maxLatency = max(maxLatency, float64(latencies[i]))
 	}
 	for _, n := range h.Failures {
-		sortKeys[0] += float64(n)
+		totalFailures += float64(n)
 	}
-	return [3]string{formatRate(sortKeys[0]), formatSparkline(operations, s.history.SampleSeconds), formatSparkline(latencies, s.history.SampleSeconds)}, sortKeys
+	seconds := s.history.SampleSeconds
+	cells = [3]string{formatRate(totalFailures), formatSparkline(operations, seconds), formatSparkline(latencies, seconds)}
+	return cells, [3]float64{totalFailures, totalOperations, maxLatency}
 }
 
 // historyInterval is the maximum age of the history on screen.

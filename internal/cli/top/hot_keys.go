@@ -14,23 +14,26 @@ func formatHotKeys(hot *api.HotKeys, names render.Names, showReplicas bool, widt
 	if hot == nil || len(hot.Keys) == 0 {
 		return nil
 	}
-	rows, keys, nodes := [][3]string{{"HOT KEY", "OPS/S", "REPLICAS"}}, 0, 0
+	rows := [][3]string{{"HOT KEY", "OPS/S", "REPLICAS"}}
+	keyWidth, replicasWidth := 0, 0
 	for _, k := range hot.Keys {
 		row := [3]string{humanize.Printable(k.Key), formatRate(k.Rate), strings.Join(names.LookupAll(k.Replicas), " ")}
 		if k.Hidden {
 			row[0] = render.HiddenKey
 		}
-		rows, keys, nodes = append(rows, row), max(keys, render.Width(row[0])), max(nodes, render.Width(row[2]))
+		rows = append(rows, row)
+		keyWidth = max(keyWidth, render.Width(row[0]))
+		replicasWidth = max(replicasWidth, render.Width(row[2]))
 	}
 	available := width - len("  OPS/S")
 	if showReplicas {
-		available = max(20, available-2-nodes)
+		available = max(20, available-2-replicasWidth)
 	}
-	keys = max(len(rows[0][0]), min(keys, available, 40))
+	keyWidth = max(len(rows[0][0]), min(keyWidth, available, 40))
 	var lines []string
 	for _, row := range rows {
-		key := render.Truncate(row[0], keys)
-		line := key + strings.Repeat(" ", keys-render.Width(key)) + fmt.Sprintf("  %5s", row[1])
+		key := render.Truncate(row[0], keyWidth)
+		line := key + strings.Repeat(" ", keyWidth-render.Width(key)) + fmt.Sprintf("  %5s", row[1])
 		if showReplicas {
 			line = render.Truncate(line+"  "+row[2], width)
 		}

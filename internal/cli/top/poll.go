@@ -28,6 +28,8 @@ const (
 	snapshotHotKeys = 5
 	// refreshInterval is the delay between later samples. It grows with the cluster.
 	refreshInterval = 2 * time.Second
+	// nodesPerRefreshStep is the number of nodes that add another refreshInterval.
+	nodesPerRefreshStep = 64
 )
 
 // Poller reads samples from a cluster.
@@ -48,7 +50,7 @@ func (p *Poller) Poll(ctx context.Context, address string, prev *Sample) (*Sampl
 	if sample.jobs, _, err = client.Jobs(ctx); err != nil {
 		return nil, err
 	}
-	if hot, _, err := client.HotKeys(ctx); err == nil { // Earlier releases do not report hot keys
+	if hot, _, err := client.HotKeys(ctx); err == nil { // Release 0.1.0 does not report hot keys
 		sample.hot = &hot
 	}
 	sample.at = time.Now()

@@ -32,30 +32,8 @@ func (p *Poller) Watch(ctx context.Context, address string, first *Sample) error
 func (p *Poller) runScreen(ctx context.Context, screen tcell.Screen, address string, first *Sample) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type pollResult struct {
-		*Sample
-		err error
-	}
 	results := make(chan pollResult)
-	go func() {
-		addresses, delay, prev := adminclient.Addresses(address, first.nodes.Nodes), FirstInterval, first
-		for {
-			if wait.Sleep(ctx, delay) != nil {
-				return
-			}
-			sample, err := p.Poll(ctx, addresses[0], prev)
-			if err == nil {
-				prev, addresses, delay = sample, adminclient.Addresses(addresses[0], sample.nodes.Nodes), refreshInterval*time.Duration(1+len(sample.nodes.Nodes)/64)
-			} else { // Fail over to the next node
-				addresses, delay = append(addresses[1:], addresses[0]), FirstInterval
-			}
-			select {
-			case <-ctx.Done():
-				return
-			case results <- pollResult{sample, err}:
-			}
-		}
-	}()
+	go p.runPolls(ctx, address, first, results)
 	prev, cur, v := first, first, view{sort: sortByState}
 	for {
 		f := drawFrame(screen, prev, cur, v)
@@ -67,7 +45,8 @@ func (p *Poller) runScreen(ctx context.Context, screen tcell.Screen, address str
 			if a.err != nil {
 				v.pollError = fmt.Sprintf("no response for %v: %v", time.Since(cur.at).Round(time.Second), a.err)
 			} else {
-				prev, cur, v.pollError = cur, a.Sample, ""
+				prev, cur = cur, a.Sample
+				v.pollError = ""
 			}
 		case e, ok := <-screen.EventQ():
 			if !ok {
@@ -76,10 +55,39 @@ func (p *Poller) runScreen(ctx context.Context, screen tcell.Screen, address str
 			if _, resized := e.(*tcell.EventResize); resized {
 				screen.Sync()
 			}
-			quit := false
-			if v, quit = v.handleKey(keyName(e), f.order); quit {
+			var quit bool
+			v, quit = v.handleKey(keyName(e), f.order)
+			if quit {
 				return nil
 			}
+		}
+	}
+}
+
+// pollResult is a sample, or the error that prevented it.
+type pollResult struct {
+	*Sample
+	err error
+}
+
+// runPolls sends the result of each poll until ctx ends. prev is a sample from the node at address.
+func (p *Poller) runPolls(ctx context.Context, address string, prev *Sample, results chan<- pollResult) {
+	addresses := adminclient.Addresses(address, prev.nodes.Nodes) // The first is the node to poll
+	delay := FirstInterval
+	for wait.Sleep(ctx, delay) == nil {
+		sample, err := p.Poll(ctx, addresses[0], prev)
+		if err == nil {
+			prev = sample
+			addresses = adminclient.Addresses(addresses[0], sample.nodes.Nodes)
+			delay = refreshInterval * time.Duration(1+len(sample.nodes.Nodes)/nodesPerRefreshStep)
+		} else { // Fail over to the next node
+			addresses = append(addresses[1:], addresses[0])
+			delay = FirstInterval
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case results <- pollResult{sample, err}:
 		}
 	}
 }

@@ -69,7 +69,7 @@ func (v view) handleKey(key string, order []string) (_ view, quit bool) {
 			step = 1 // Select the first node
 		}
 		v.selected = order[min(max(0, at+step), len(order)-1)]
-	case key == keyEscape || key == keyEnter && v.page != pageNodes:
+	case key == keyEscape, key == keyEnter && v.page != pageNodes:
 		v.page, v.scroll = pageNodes, 0
 	case key == keyEnter && len(order) > 0:
 		if !slices.Contains(order, v.selected) {
@@ -103,5 +103,6 @@ func (v view) togglePage(page string) view {
 func (v view) visibleLines(text string, height int) (part string, scroll int) {
 	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 	scroll = min(v.scroll, max(0, len(lines)-height))
-	return strings.Join(lines[scroll:min(len(lines)-scroll, height)+scroll], "\n"), scroll
+	end := scroll + min(len(lines)-scroll, height)
+	return strings.Join(lines[scroll:end], "\n"), scroll
 }
