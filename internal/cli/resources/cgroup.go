@@ -25,7 +25,8 @@ func ReadCgroupMemoryLimit(root fs.FS) int64 {
 	var lowest int64
 	for _, name := range listMemoryLimitFiles(read("/proc/self/cgroup"), read("/proc/self/mountinfo")) {
 		limit, err := parseMemoryLimit(name, read(name))
-		if err == nil && limit > 0 && limit < unlimitedMemory && (lowest == 0 || limit < lowest) {
+		isLimited := err == nil && limit > 0 && limit < unlimitedMemory
+		if isLimited && (lowest == 0 || limit < lowest) {
 			lowest = limit
 		}
 	}
@@ -53,6 +54,7 @@ var mountPathDecoder = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\
 func listMemoryLimitFiles(cgroups, mounts string) (files []string) {
 	var groupV1, groupV2 string
 	for line := range strings.SplitSeq(cgroups, "\n") {
+		// A line is ID:CONTROLLERS:PATH. That of cgroup v2 has no controllers.
 		switch f := strings.SplitN(line, ":", 3); {
 		case len(f) < 3:
 		case f[1] == "":
@@ -62,6 +64,8 @@ func listMemoryLimitFiles(cgroups, mounts string) (files []string) {
 		}
 	}
 	for line := range strings.SplitSeq(mounts, "\n") {
+		// The fourth and fifth fields are the mounted subtree and the mount point. After the dash come the
+		// type, the source and the options of the file system.
 		before, after, _ := strings.Cut(line, " - ")
 		mount, fileSystem := strings.Fields(before), strings.Fields(after)
 		if len(mount) < 5 || len(fileSystem) < 3 {

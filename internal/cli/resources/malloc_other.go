@@ -2,4 +2,5 @@
 
 package resources
 
+// limitMallocOverhead does nothing, because only glibc's allocator needs tuning.
 func limitMallocOverhead() {}

@@ -83,10 +83,14 @@ func fitNodeMemory(cfg *node.Config, memory Memory, cgo bool) memoryPlan {
 		cfg.CacheBytes = fitSize(usable/3, minStoreBytes, cfg.CacheBytes)
 	}
 	const heapFactor = writeBufferFactor + blobReferenceFactor // On the Go heap even with cgo
+	// The memtables and what grows with them get a third of the memory that the cache leaves.
 	cfg.MemTableBytes = fitSize((usable-cfg.CacheBytes)/(3*(memTableCount+heapFactor)), minMemTableBytes, maxMemTableBytes)
-	offHeap, onHeap := cfg.CacheBytes/4*3, cfg.CacheBytes/4+memTableCount*cfg.MemTableBytes
+	// Three quarters of the cache hold records, outside the Go heap. The rest is Pebble's block cache.
+	offHeap := cfg.CacheBytes / 4 * 3
+	onHeap := cfg.CacheBytes/4 + memTableCount*cfg.MemTableBytes
 	if cgo {
-		offHeap, onHeap = offHeap+onHeap, 0
+		offHeap += onHeap
+		onHeap = 0
 	}
 	plan := fitBuffers(&cfg.ClientLimits, limit, offHeap, onHeap+heapFactor*cfg.MemTableBytes+valueCopies*largeValues)
 	if cgo { // Large blocks fragment the C heap
@@ -130,7 +134,8 @@ func (m Memory) applyPlan(log *slog.Logger, plan memoryPlan, limits *lifecycle.C
 	case !m.KeepHeapLimit && plan.heapLimit > 0:
 		debug.SetMemoryLimit(plan.heapLimit)
 	case m.KeepHeapLimit:
-		if plan.heapLimit = debug.SetMemoryLimit(-1); plan.heapLimit < unlimitedMemory {
+		plan.heapLimit = debug.SetMemoryLimit(-1) // A negative value only reads the limit
+		if plan.heapLimit < unlimitedMemory {
 			needed = max(needed, plan.offHeap+plan.heapLimit)
 		}
 	}
@@ -140,8 +145,10 @@ func (m Memory) applyPlan(log *slog.Logger, plan memoryPlan, limits *lifecycle.C
 	log.Info("detected a cgroup memory limit", "limit", humanize.ExactBytes(plan.limit), store,
 		"buffers", humanize.ExactBytes(limits.BufferBytes), "go_heap", humanize.ExactBytes(plan.heapLimit>>20<<20))
 	if needed > usableMemory(plan.limit) {
+		neededLimit := needed / 4 * 5 // The inverse of usableMemory
+		neededMiB := neededLimit>>20 + 1
 		log.Warn("the settings need more memory than the cgroup limit allows; the kernel may kill this process",
-			"limit", humanize.ExactBytes(plan.limit), "needed", humanize.ExactBytes((needed/4*5>>20+1)<<20),
+			"limit", humanize.ExactBytes(plan.limit), "needed", humanize.ExactBytes(neededMiB<<20),
 			"hint", "raise the limit, or lower or unset --cache, --memory, --max-value and GOMEMLIMIT")
 	}
 }
