@@ -9,6 +9,9 @@ import (
 	"unkai/internal/api"
 )
 
+// A bug report omits the names of keys unless the operator passes --keys, because they can hold private
+// data.
+
 const redacted = "[redacted]"
 
 // safeTargets start the audit actions whose target is neither a key nor the start of one.

@@ -58,7 +58,7 @@ type localCluster struct {
 	serving int
 	// discardData is set if Dir is temporary.
 	discardData bool
-	exited      chan *nodeProcess
+	exited      chan *nodeProcess // Receives a node each time its process exits
 }
 
 type nodeProcess struct {
@@ -151,7 +151,8 @@ type portAllocator map[int]bool
 
 // allocate sets addr to a loopback address with the first free port from first on.
 func (allocated portAllocator) allocate(addr *string, first int) error {
-	end := first + len(allocated) + 1000
+	const maxBusyPorts = 1000 // Ports that other processes use
+	end := first + len(allocated) + maxBusyPorts
 	for port := first; port < end; port++ {
 		if allocated[port] {
 			continue

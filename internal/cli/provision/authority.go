@@ -32,6 +32,7 @@ type authority struct {
 	trusted string
 }
 
+// openAuthority creates or loads the CA, and decides when this run's certificates expire.
 func (r *run) openAuthority() (err error) {
 	if r.result.CreatedCA {
 		r.ca, err = r.createAuthority()

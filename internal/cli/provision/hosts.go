@@ -13,6 +13,7 @@ const (
 	gatewayName = "gateway." + nodeName
 )
 
+// maxHostName is the limit of DNS, in bytes.
 const maxHostName = 253
 
 // hostName matches a DNS name in lower case.

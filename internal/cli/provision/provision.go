@@ -83,7 +83,7 @@ type state struct {
 	Generated map[string]string `json:"generated"`
 }
 
-// run is one call of Run.
+// run is one call of Run. Its steps only add to writes, so that a failed step leaves the directory unchanged.
 type run struct {
 	Request
 	state  state
@@ -120,6 +120,7 @@ func (r *run) warnf(format string, args ...any) {
 	r.result.Warnings = append(r.result.Warnings, fmt.Sprintf(format, args...))
 }
 
+// loadState reads the state file. A missing or empty directory starts a new cluster with a new CA.
 func (r *run) loadState() error {
 	r.state = state{Hashes: map[string]string{}, Generated: map[string]string{}}
 	entries, err := os.ReadDir(r.Dir)
@@ -283,7 +284,7 @@ func mergeEdits(base, current, next string) (string, bool) {
 	if len(baseLines) != len(nextLines) {
 		return current, false
 	}
-	merged := "\n" + current + "\n"
+	merged := "\n" + current + "\n" // With newlines around it, a line matches only as a whole
 	for i := range baseLines {
 		from, to := "\n"+baseLines[i]+"\n", "\n"+nextLines[i]+"\n"
 		if from == to {
