@@ -38,7 +38,8 @@ func localHostPort(a net.Addr) (host, port string) {
 // splitAddresses splits a comma-separated list, and maps wildcard addresses to loopback.
 func splitAddresses(list string) (addresses []string) {
 	for address := range strings.SplitSeq(list, ",") {
-		if address = strings.TrimSpace(address); address != "" {
+		address = strings.TrimSpace(address)
+		if address != "" {
 			addresses = append(addresses, replaceWildcard(address))
 		}
 	}

@@ -40,7 +40,11 @@ type app struct {
 // Main runs the command that args name and returns the exit code.
 func Main(args []string) int {
 	a := &app{
-		in: os.Stdin, out: os.Stdout, err: os.Stderr, env: os.LookupEnv, terminal: isTerminal(os.Stderr),
+		in:            os.Stdin,
+		out:           os.Stdout,
+		err:           os.Stderr,
+		env:           os.LookupEnv,
+		terminal:      isTerminal(os.Stderr),
 		notifySignals: notifyStopSignals,
 		notifyHangups: func() <-chan os.Signal {
 			c := make(chan os.Signal, 1)
@@ -95,9 +99,10 @@ func (a *app) run(args []string) int {
 	if a.progressLines > 0 {
 		a.showProgress("")
 	}
+	isServer := cmd.Name() == "serve" || cmd.Name() == "gateway"
 	for line := range strings.SplitSeq(err.Error(), "\n") {
 		line = cmd.CommandPath() + ": " + line
-		if a.terminal || cmd.Name() != "serve" && cmd.Name() != "gateway" { // Servers may write this line to a log
+		if a.terminal || !isServer { // Servers may write this line to a log
 			line = render.Wrap(line, "  ")
 		}
 		a.printErr("%s\n", line)

@@ -23,6 +23,7 @@ import (
 )
 
 const (
+	// backupRetryTimeout is how long a backup retries without progress.
 	backupRetryTimeout = time.Minute
 	// backupGapTimeout outlasts a failover or a quick restart.
 	backupGapTimeout = 10 * time.Second
@@ -61,7 +62,9 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
   (set -o pipefail; umask 077; unkai backup - | zstd > unkai.zst)`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
-		b.clientOptions, b.path, b.scope = opts, args[0], formatPrefix(cmd, b.prefix)
+		b.clientOptions = opts
+		b.path = args[0]
+		b.scope = formatPrefix(cmd, b.prefix)
 		if opts.sources["keep"] != "" && b.keep < 1 {
 			return usageError{opts.sources.addSource(setting.Errorf("keep", "must be at least 1"))}
 		}
@@ -151,11 +154,13 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	if b.path == "-" {
 		err = writeStream(ctx, app, b, from, settings)
 	} else {
-		err = writeDirectory(ctx, app, b, from, settings, errors.Join(checkHashes(settings), settingsErr) == nil)
+		hasAllSettings := checkHashes(settings) == nil && settingsErr == nil
+		err = writeDirectory(ctx, app, b, from, settings, hasAllSettings)
 	}
 	switch {
 	case err == nil:
-		if err = errors.Join(checkGaps("backup", from), checkHashes(settings), settingsErr); err == nil && b.prefix == "" {
+		err = errors.Join(checkGaps("backup", from), checkHashes(settings), settingsErr)
+		if err == nil && b.prefix == "" {
 			recordBackup(ctx, app, b.client, from.Nodes)
 		}
 	case ctx.Err() != nil && b.path == "-":
@@ -182,6 +187,7 @@ func recordBackup(ctx context.Context, app *app, client adminclient.Client, node
 	app.printNote("the backup is complete, but the backup age metric was not updated: %v", firstErr)
 }
 
+// writeStream writes the backup to standard output.
 func writeStream(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings) error {
 	if out, ok := app.out.(*os.File); ok { // the shell usually creates a file that all users can read
 		if info, err := out.Stat(); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
@@ -198,7 +204,8 @@ func writeStream(ctx context.Context, app *app, b *backupOptions, from *backup.S
 	return nil
 }
 
-// writeDirectory updates a backup directory or, with --keep, a series. It prints a summary.
+// writeDirectory updates a backup directory or, with --keep, a series. A series is a directory with the
+// current backup and dated snapshots of it. writeDirectory prints a summary.
 func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings, hasAllSettings bool) (err error) {
 	var series *backup.Series
 	var to *backup.Directory
@@ -217,8 +224,12 @@ func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backu
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
 	run := &backup.Updater{
-		Source: from, Dir: to, Prefix: []byte(b.prefix), Workers: from.Concurrency(),
-		Settings: settings, LacksSettings: !hasAllSettings,
+		Source:        from,
+		Dir:           to,
+		Prefix:        []byte(b.prefix),
+		Workers:       from.Concurrency(),
+		Settings:      settings,
+		LacksSettings: !hasAllSettings,
 	}
 	summary, err := updateDirectory(ctx, app, run)
 	if err != nil {
@@ -250,7 +261,7 @@ func saveSnapshot(app *app, series *backup.Series, current *backup.Directory, ke
 		return err
 	}
 	if summary.LostMostKeys {
-		keep = max(keep, 2)
+		keep = max(keep, 2) // The previous backup may be the last one that has those keys
 	}
 	var foreign int
 	summary.Deleted, foreign, err = series.Prune(summary.SavedAs, keep)
@@ -281,6 +292,7 @@ func warnAboutLostKeys(app *app, s *backupSummary, keepsEarlier bool) {
 	app.printErr("%s\n", render.Wrap(text, "  "))
 }
 
+// updateDirectory runs the update, shows its progress, and reports the corrupt files that it found.
 func updateDirectory(ctx context.Context, app *app, run *backup.Updater) (_ *backupSummary, err error) {
 	start, done := time.Now(), make(chan error, 1)
 	go func() { done <- run.Update(ctx) }()
@@ -302,9 +314,17 @@ func updateDirectory(ctx context.Context, app *app, run *backup.Updater) (_ *bac
 	_, _, keys, bytes := run.Progress()
 	counts := run.KeyCounts()
 	summary := &backupSummary{
-		Keys: keys, Bytes: bytes, Seconds: time.Since(start).Seconds(), Prefix: string(run.Prefix),
-		PreviousKeys: counts.Previous, TotalKeys: counts.Total, ChangedKeys: counts.Changed, RemovedKeys: counts.Removed,
-		Repaired: run.Repaired(), UsersWithoutHash: run.Settings.UsersWithoutHash(), Gaps: run.Gaps.Groups(),
+		Keys:             keys,
+		Bytes:            bytes,
+		Seconds:          time.Since(start).Seconds(),
+		Prefix:           string(run.Prefix),
+		PreviousKeys:     counts.Previous,
+		TotalKeys:        counts.Total,
+		ChangedKeys:      counts.Changed,
+		RemovedKeys:      counts.Removed,
+		Repaired:         run.Repaired(),
+		UsersWithoutHash: run.Settings.UsersWithoutHash(),
+		Gaps:             run.Gaps.Groups(),
 	}
 	for _, p := range run.Unrepaired() {
 		app.printNote("%s; its part was not updated, because it may hold the last copy of some keys", p)
@@ -344,7 +364,9 @@ func newBackupSource(ctx context.Context, client adminclient.Client, throttle in
 		return nil, err
 	}
 	s := &backup.Source{
-		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: adminclient.Addresses(client.Address, all.Nodes),
+		Cluster:      all.Cluster,
+		Parts:        backup.PartCount(all.Buckets),
+		Nodes:        adminclient.Addresses(client.Address, all.Nodes),
 		RetryTimeout: backupRetryTimeout,
 		GapTimeout:   backupGapTimeout,
 		Limiter:      &backup.RateLimiter{Rate: throttle},

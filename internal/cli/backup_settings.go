@@ -18,6 +18,7 @@ func checkHashes(s *backup.Settings) error {
 		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", humanize.Printable(strings.Join(names, ", ")))
 }
 
+// formatClusterSettings returns a line that summarizes the settings in a backup.
 func formatClusterSettings(s *backup.Settings) string {
 	indexes, auth := fmt.Sprint(len(s.Indexes), " indexes"), "authentication not required"
 	if len(s.Indexes) == 1 {

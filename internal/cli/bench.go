@@ -78,7 +78,8 @@ error.`,
 			if err != nil {
 				return err
 			}
-			if load.TLS = access.TLS; access.Username != "" {
+			load.TLS = access.TLS
+			if access.Username != "" {
 				load.Login = func(dial func() (net.Conn, error)) (net.Conn, error) {
 					return netclient.Login(dial, access.Username, access.Password, access.OnNoUsers)
 				}
@@ -169,6 +170,6 @@ func writeJSON(w io.Writer, v any) error {
 func newProgressPrinter(w io.Writer) func(bench.Progress) {
 	return func(p bench.Progress) {
 		_, _ = fmt.Fprintf(w, "%4.0f s  %9.0f/s  mean %8s  %d done, %d misses, %d wrong, %d errors\n",
-			p.Elapsed.Seconds(), p.Throughput, p.MeanLatency.Round(1000), p.Operations, p.Misses, p.WrongValues, p.Errors)
+			p.Elapsed.Seconds(), p.Throughput, p.MeanLatency.Round(time.Microsecond), p.Operations, p.Misses, p.WrongValues, p.Errors)
 	}
 }

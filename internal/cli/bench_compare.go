@@ -110,9 +110,13 @@ func (f *compareFlags) newComparison(log io.Writer) (*bench.Comparison, error) {
 		}
 	}
 	c := &bench.Comparison{
-		Baseline: memcached, Scenarios: scenarios, Rounds: f.rounds, Workload: bench.DefaultWorkload(),
-		Dir: f.data, ProfileDir: f.profile,
-		Log: func(line string) { _, _ = fmt.Fprintln(log, line) },
+		Baseline:   memcached,
+		Scenarios:  scenarios,
+		Rounds:     f.rounds,
+		Workload:   bench.DefaultWorkload(),
+		Dir:        f.data,
+		ProfileDir: f.profile,
+		Log:        func(line string) { _, _ = fmt.Fprintln(log, line) },
 	}
 	c.Workload.Duration = f.duration
 	c.Workload.WarmUp = min(time.Second, f.duration/4)

@@ -17,6 +17,9 @@ import (
 	"unkai/internal/core/errcode"
 )
 
+// Each command in this file changes which nodes store which buckets. It requests a plan, lets the operator
+// confirm it, and starts a job. The job moves the data in the background, and one job runs at a time.
+
 // changeSpec defines a command that changes the cluster, and its 'unkai plan' subcommand.
 type changeSpec struct {
 	use, short, long, example string
@@ -31,78 +34,94 @@ func parseNodeArgs(kind string) func([]string) (api.JobRequest, error) {
 
 var changeSpecs = []changeSpec{
 	{
-		"attach NODE…", "Assign data to nodes that have joined",
-		"Assign buckets to nodes that have joined the cluster, and copy the data to\n" +
+		use:   "attach NODE…",
+		short: "Assign data to nodes that have joined",
+		long: "Assign buckets to nodes that have joined the cluster, and copy the data to\n" +
 			"them.\n\n" +
 			"A new node is normally attached automatically, two seconds after it joins. Use\n" +
 			"this command if the node runs with --attach manual or its attach job was\n" +
 			"cancelled.",
-		"  unkai attach 10.0.0.4:11011\n  unkai attach 7f3a 91c0 --yes --wait",
-		cobra.MinimumNArgs(1), parseNodeArgs("attach"), false,
+		example:   "  unkai attach 10.0.0.4:11011\n  unkai attach 7f3a 91c0 --yes --wait",
+		args:      cobra.MinimumNArgs(1),
+		parseArgs: parseNodeArgs("attach"),
 	},
 	{
-		"detach NODE…", "Move data off nodes and remove them (decommission)",
-		"Move the data off nodes and remove them from the cluster (decommission).\n\n" +
+		use:   "detach NODE…",
+		short: "Move data off nodes and remove them (decommission)",
+		long: "Move the data off nodes and remove them from the cluster (decommission).\n\n" +
 			"A live node keeps serving while its data is copied. The data of a dead node is\n" +
 			"copied from the other replicas.\n\n" +
 			"Point the node's clients at other nodes. Once drained, the node waits up to a\n" +
 			"minute for its clients to disconnect, and then its process exits. It can rejoin\n" +
 			"only as a new node, with an empty data directory.",
-		"  unkai detach 10.0.0.2:11011\n  unkai detach 7f3a --yes --wait",
-		cobra.MinimumNArgs(1), parseNodeArgs("detach"), true,
+		example:       "  unkai detach 10.0.0.2:11011\n  unkai detach 7f3a --yes --wait",
+		args:          cobra.MinimumNArgs(1),
+		parseArgs:     parseNodeArgs("detach"),
+		canGiveUpLost: true,
 	},
 	{
-		"replace OLD NEW", "Replace one node with another",
-		"Move all buckets of OLD to NEW, which also inherits its weight. No other bucket\n" +
+		use:   "replace OLD NEW",
+		short: "Replace one node with another",
+		long: "Move all buckets of OLD to NEW, which also inherits its weight. No other bucket\n" +
 			"moves. OLD may be alive or dead. NEW must have joined and be empty, so start it\n" +
 			"with --attach manual.\n\n" +
 			"OLD is removed after it is drained, when its clients have disconnected or a\n" +
 			"minute has passed.",
-		"  unkai serve --join 10.0.0.1:11011 --attach manual …\n  unkai replace 10.0.0.2:11011 10.0.0.5:11011\n  unkai replace db2 db2 --disk-lost",
-		cobra.ExactArgs(2), parseNodeArgs("replace"), false,
+		example:   "  unkai serve --join 10.0.0.1:11011 --attach manual …\n  unkai replace 10.0.0.2:11011 10.0.0.5:11011\n  unkai replace db2 db2 --disk-lost",
+		args:      cobra.ExactArgs(2),
+		parseArgs: parseNodeArgs("replace"),
 	},
 	{
-		"weigh NODE WEIGHT", "Change a node's weight (its share of the data)",
-		"Change a node's weight. Each node stores a share of the buckets that is\nproportional to its weight.",
-		"  unkai weigh 10.0.0.2:11011 3",
-		cobra.ExactArgs(2), func(args []string) (api.JobRequest, error) {
+		use:     "weigh NODE WEIGHT",
+		short:   "Change a node's weight (its share of the data)",
+		long:    "Change a node's weight. Each node stores a share of the buckets that is\nproportional to its weight.",
+		example: "  unkai weigh 10.0.0.2:11011 3",
+		args:    cobra.ExactArgs(2),
+		parseArgs: func(args []string) (api.JobRequest, error) {
 			weight, err := strconv.Atoi(args[1])
 			if err != nil || weight < 1 {
 				return api.JobRequest{}, usageError{fmt.Errorf("invalid weight %q: must be a positive integer", args[1])}
 			}
 			return api.JobRequest{Kind: "weigh", Nodes: args[:1], Weight: weight}, nil
-		}, false,
+		},
 	},
 	{
-		"rezone NODE ZONE", "Change a node's zone (rack or site)",
-		"Change a node's zone. A zone is a failure domain, such as a rack or site. The\n" +
+		use:   "rezone NODE ZONE",
+		short: "Change a node's zone (rack or site)",
+		long: "Change a node's zone. A zone is a failure domain, such as a rack or site. The\n" +
 			"cluster moves buckets to keep the replicas of each key in different zones.",
-		"  unkai rezone 10.0.0.2:11011 rack7",
-		cobra.ExactArgs(2), func(args []string) (api.JobRequest, error) {
+		example: "  unkai rezone 10.0.0.2:11011 rack7",
+		args:    cobra.ExactArgs(2),
+		parseArgs: func(args []string) (api.JobRequest, error) {
 			return api.JobRequest{Kind: "weigh", Nodes: args[:1], Zone: &args[1]}, nil
-		}, false,
+		},
 	},
 	{
-		"rebalance", "Restore the intended data placement",
-		"Move buckets until every node stores the share that its weight and zone call\n" +
+		use:   "rebalance",
+		short: "Restore the intended data placement",
+		long: "Move buckets until every node stores the share that its weight and zone call\n" +
 			"for. This is needed after a job was cancelled partway, skipped a full node, or\n" +
 			"replaced a node in an unbalanced cluster. It also re-creates lost replicas.",
-		"  unkai rebalance",
-		cobra.NoArgs, parseNodeArgs("rebalance"), true,
+		example:       "  unkai rebalance",
+		args:          cobra.NoArgs,
+		parseArgs:     parseNodeArgs("rebalance"),
+		canGiveUpLost: true,
 	},
 	{
-		"replicas N", "Change the replication factor",
-		"Change the replication factor (N) while the cluster serves requests. The read\n" +
+		use:   "replicas N",
+		short: "Change the replication factor",
+		long: "Change the replication factor (N) while the cluster serves requests. The read\n" +
 			"quorum (R) and write quorum (W) become majorities of N. A cluster with fewer\n" +
 			"than N nodes keeps one replica on each node.",
-		"  unkai replicas 3\n  unkai replicas 3 --yes --wait",
-		cobra.ExactArgs(1), func(args []string) (api.JobRequest, error) {
+		example: "  unkai replicas 3\n  unkai replicas 3 --yes --wait",
+		args:    cobra.ExactArgs(1),
+		parseArgs: func(args []string) (api.JobRequest, error) {
 			n, err := strconv.Atoi(args[0])
 			if err != nil || n < 1 {
 				return api.JobRequest{}, usageError{fmt.Errorf("invalid replication factor %q: must be a positive integer", args[0])}
 			}
 			return api.JobRequest{Kind: "replicas", Replicas: n}, nil
-		}, false,
+		},
 	},
 }
 
@@ -183,6 +202,8 @@ type jobStarter struct {
 // topology keeps changing between the two steps.
 const maxStartAttempts = 5
 
+// run starts the job for req. The job carries the epoch of the plan, so the cluster rejects it if the
+// topology has changed since the operator saw that plan.
 func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 	var j api.Job
 	isNoOp := false
@@ -221,7 +242,7 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 			return err
 		}
 	}
-	if !s.wait || j.ID == 0 {
+	if !s.wait || j.ID == 0 { // The ID is 0 if no job was needed
 		switch {
 		case s.json:
 			return s.app.printJSON(j)
@@ -247,7 +268,10 @@ const cleanupTimeout = 30 * time.Second
 func sendAfterCleanup[T any](ctx context.Context, send func(context.Context, api.JobRequest) (T, []byte, error), req api.JobRequest) (T, error) {
 	for start := time.Now(); ; {
 		response, _, err := send(ctx, req)
-		if errcode.Of(err) != errcode.CleanupPending || time.Since(start) > cleanupTimeout || wait.Sleep(ctx, retryInterval) != nil {
+		if errcode.Of(err) != errcode.CleanupPending || time.Since(start) > cleanupTimeout {
+			return response, err
+		}
+		if wait.Sleep(ctx, retryInterval) != nil {
 			return response, err
 		}
 	}

@@ -16,6 +16,10 @@ import (
 	"unkai/internal/node"
 )
 
+// A client command takes its connection settings from flags, UNKAI_* variables or a TOML file. That file is
+// either a connection file, which has only those settings, or a server's own configuration file. From the
+// latter, the command derives how to reach that server.
+
 // connectionSettings are the settings that a client command takes from its --config file.
 var connectionSettings = []string{"http", "endpoint", "endpoints", loginFlag, "tls-ca", "tls-cert", "tls-key"}
 
@@ -91,8 +95,8 @@ func leadsToDefault(list, defaultAddress string) bool {
 }
 
 // loadConnectionFile returns the settings of the --config file, if any. UNKAI_CONFIG may be set for
-// a server on this machine, and scripts for earlier releases expect client commands to ignore it.
-// Such a file therefore applies only if the command would otherwise miss that server.
+// a server on this machine, and scripts for release 0.2.0 and earlier expect client commands to ignore
+// it. Such a file therefore applies only if the command would otherwise miss that server.
 func loadConnectionFile(app *app, flags *pflag.FlagSet) (map[string]fileSetting, error) {
 	path := configPath(flags, app.env)
 	if path == "" {
@@ -104,7 +108,8 @@ func loadConnectionFile(app *app, flags *pflag.FlagSet) (map[string]fileSetting,
 	}
 	hasAddress := slices.ContainsFunc(addressSettings, func(name string) bool {
 		value, _ := app.env(envName(name))
-		return flags.Changed(name) || value != "" && flags.Lookup(name) != nil
+		isSetByEnv := value != "" && flags.Lookup(name) != nil
+		return flags.Changed(name) || isSetByEnv
 	})
 	defaults := node.DefaultConfig()
 	usesDefaults := leadsToDefault(file["http"].text, defaults.HTTP) && leadsToDefault(file["endpoint"].text, defaults.Listen)
@@ -139,12 +144,14 @@ func readConnectionFile(app *app, path string) (settings map[string]fileSetting,
 		case slices.Contains(connectionSettings, name):
 			settings[name] = s
 		case name == "metrics": // For 'unkai health'
-			settings[name], isServerFile = s, true
+			settings[name] = s
+			isServerFile = true
 		default:
 			isServerFile = true
 		}
 	}
-	if listen, ok := all["listen"]; ok && settings["endpoint"].text == "" && !leadsToDefault(listen.text, node.DefaultConfig().Listen) {
+	listen, hasListen := all["listen"]
+	if hasListen && settings["endpoint"].text == "" && !leadsToDefault(listen.text, node.DefaultConfig().Listen) {
 		// Commands find the memcached port through any other HTTP address.
 		if http := settings["http"].text; http == off || leadsToDefault(http, node.DefaultConfig().HTTP) {
 			listen.text = replaceWildcard(listen.text)
@@ -174,8 +181,11 @@ func replaceWildcard(address string) string {
 }
 
 func isWildcard(host string) bool {
+	if host == "" {
+		return true
+	}
 	ip, err := netip.ParseAddr(host)
-	return host == "" || err == nil && ip.IsUnspecified()
+	return err == nil && ip.IsUnspecified()
 }
 
 // readOnlyCommands change nothing. They accept --yes like all client commands, but their help omits it.

@@ -18,15 +18,21 @@ func explainDataDirError(app *app, dataDir string, err error) error {
 	}
 	dir, dirErr := filepath.Abs(dataDir)
 	failed, failedErr := filepath.Abs(pathErr.Path)
-	if dirErr != nil || failedErr != nil || !isWithin(failed, dir) && !isWithin(dir, failed) {
+	if dirErr != nil || failedErr != nil {
 		return err
 	}
-	_, systemd := app.env("INVOCATION_ID")
-	readOnly, denied := errors.Is(err, syscall.EROFS), errors.Is(err, fs.ErrPermission)
+	concernsDataDir := isWithin(failed, dir) || isWithin(dir, failed)
+	if !concernsDataDir {
+		return err
+	}
+	_, systemd := app.env("INVOCATION_ID") // systemd sets it for each unit
+	readOnly := errors.Is(err, syscall.EROFS)
+	denied := errors.Is(err, fs.ErrPermission)
+	isInHome := isWithin(dir, "/home") || isWithin(dir, "/root") || isWithin(dir, "/run/user")
 	const edit = "run 'systemctl edit unkai' and add these settings under [Service]"
 	create := fmt.Sprintf("create the directory with 'install -d -o unkai -g unkai -m 700 %s'", dir)
 	switch {
-	case systemd && (readOnly || denied) && (isWithin(dir, "/home") || isWithin(dir, "/root") || isWithin(dir, "/run/user")):
+	case systemd && (readOnly || denied) && isInHome:
 		return fmt.Errorf("%w\nthe systemd unit hides home directories: %s, then %s: ProtectHome=tmpfs and BindPaths=%s", err, create, edit, dir)
 	case systemd && readOnly:
 		return fmt.Errorf("%w\nif the disk is mounted read-write, the systemd unit protects this path: %s, then %s: ReadWritePaths=%s", err, create, edit, dir)

@@ -49,8 +49,12 @@ func newDevCommand(app *app) *cobra.Command {
 		cfg.Redis = cfg.Redis || cfg.Sentinel
 		signals, release := app.notifySignals()
 		defer release()
-		cfg.In, cfg.Terminal, cfg.Printf, cfg.Signals = app.in, app.terminal, app.printErr, signals
-		cfg.RequestTimeout, cfg.StopTimeout = requestTimeout, shutdownTimeout+4*time.Second
+		cfg.In = app.in
+		cfg.Terminal = app.terminal
+		cfg.Printf = app.printErr
+		cfg.Signals = signals
+		cfg.RequestTimeout = requestTimeout
+		cfg.StopTimeout = shutdownTimeout + 4*time.Second // Longer than a node waits for its own clients
 		return devcluster.Run(cfg)
 	}
 	return cmd

@@ -24,6 +24,7 @@ const (
 	exitSignal     = 128
 )
 
+// usageError reports an invalid command line or setting.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }

@@ -46,18 +46,25 @@ func newExplainCommand(app *app) *cobra.Command {
 	})
 }
 
+// highestBallot returns the highest ballot that a replica has accepted, or "". A ballot is COUNTER.SEAT,
+// where the seat is the proposer's ID and breaks ties.
 func highestBallot(states []api.ReplicaState) string {
 	var best string
-	var counter, seat uint64
+	var bestCounter, bestSeat uint64
 	for _, h := range states {
-		var c, s uint64
-		if _, err := fmt.Sscanf(h.Ballot, "%d.%d", &c, &s); err == nil && (c > counter || c == counter && s > seat) {
-			best, counter, seat = h.Ballot, c, s
+		var counter, seat uint64
+		if _, err := fmt.Sscanf(h.Ballot, "%d.%d", &counter, &seat); err != nil {
+			continue
+		}
+		if counter > bestCounter || (counter == bestCounter && seat > bestSeat) {
+			best = h.Ballot
+			bestCounter, bestSeat = counter, seat
 		}
 	}
 	return best
 }
 
+// formatReplicaStates shows the record of a strong key on each replica.
 func formatReplicaStates(e *api.Explanation) string {
 	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n", render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
 	t, best := render.NewTable(), highestBallot(e.States)
@@ -117,7 +124,7 @@ func formatVersions(e *api.Explanation) string {
 			notes = append(notes, h.Node+": "+h.Error)
 			continue
 		}
-		digests[h.Promise] = true
+		digests[h.Promise] = true // For an always-writable key, this field holds a digest of the record
 		if len(h.Versions) == 0 {
 			t.AddRow(h.Node, "-", "no record")
 		}

@@ -46,9 +46,11 @@ prints the keys of all others, names the rest and exits with code 1.`,
 	})
 }
 
+// exportWriter receives the parts of a backup, and writes their keys as JSON Lines. It collects the
+// gaps, which are ranges that the cluster could not supply, and ignores what only a backup needs.
 type exportWriter struct {
 	w    io.Writer
-	line []byte
+	line []byte // Reused for each key
 	gaps *backup.GapReport
 }
 

@@ -20,7 +20,7 @@ import (
 // addDataFlag adds --data, with which export reads directories instead of a running cluster.
 func addDataFlag(app *app, cmd *cobra.Command) *cobra.Command {
 	dirs := cmd.Flags().StringArray("data", nil, "read the data `directory` of a stopped node; repeat it for each node")
-	cmd.Flags().Lookup("data").Annotations = map[string][]string{commandLineOnlyAnnotation: nil} // UNKAI_DATA configures a node
+	markCommandLineOnly(cmd.Flags(), "data") // UNKAI_DATA configures a node
 	cmd.Long += `
 
 With --data, the command reads the directories of stopped nodes without changing
@@ -75,7 +75,8 @@ func exportDirectories(ctx context.Context, app *app, opts offline.Options, repl
 
 // checkOfflineExport returns an error if the export skipped data, or could replace a newer one.
 func checkOfflineExport(report *offline.Report, replacesFile bool) error {
-	if !report.IsComplete() || replacesFile && len(report.MaybeStale) > 0 {
+	mayReplaceNewerData := replacesFile && len(report.MaybeStale) > 0
+	if !report.IsComplete() || mayReplaceNewerData {
 		return fmt.Errorf("exported %s, but the export may be incomplete\nadd the directories of more nodes with --data, if there are any", humanize.Plural(int(report.Keys), "key"))
 	}
 	return nil

@@ -23,7 +23,8 @@ type enumFlag struct {
 }
 
 func (c enumFlag) Set(text string) error {
-	if text = strings.ToLower(text); !slices.Contains(c.allowed, text) {
+	text = strings.ToLower(text)
+	if !slices.Contains(c.allowed, text) {
 		last := len(c.allowed) - 1
 		return fmt.Errorf("must be %s or %s", strings.Join(c.allowed[:last], ", "), c.allowed[last])
 	}
@@ -65,11 +66,15 @@ func (s *byteSize) Set(text string) error {
 	}
 	number, unit := match[1], match[2]
 	size, ok := new(big.Rat).SetString(number)
-	if !ok || unit == "" && !size.IsInt() {
+	if !ok {
+		return errSize
+	}
+	if unit == "" && !size.IsInt() { // A fraction of a byte
 		return errSize
 	}
 	if unit != "" {
-		size.Mul(size, big.NewRat(1<<(10*(strings.Index(sizeUnits, unit)+1)), 1))
+		power := strings.Index(sizeUnits, unit) + 1 // Of 1024
+		size.Mul(size, big.NewRat(1<<(10*power), 1))
 	}
 	n := new(big.Int).Quo(size.Num(), size.Denom())
 	if !n.IsInt64() || n.Sign() != size.Sign() { // Rounding must not yield 0, which often means no limit.
@@ -90,7 +95,8 @@ type ttlFlag int64
 var errTTL = errors.New("must be a duration such as 90s, 15m, 12h or 30d, up to 100 years")
 
 func (t *ttlFlag) Set(text string) error {
-	const day, maxTTL = 24 * time.Hour, 100 * 366 * 24 * time.Hour
+	const hoursPerDay = 24
+	const maxTTL = 100 * 366 * hoursPerDay * time.Hour
 	if strings.ContainsAny(text, "+-") {
 		return errTTL
 	}
@@ -99,11 +105,14 @@ func (t *ttlFlag) Set(text string) error {
 	}
 	var ttl time.Duration
 	if days, rest, ok := strings.Cut(text, "d"); ok {
+		// ParseDuration has no unit for days, so parse them as hours and multiply.
 		hours, err := time.ParseDuration(days + "h")
-		if err != nil || strings.Trim(days, "0123456789.") != "" || hours > maxTTL/(day/time.Hour) {
+		isNumber := strings.Trim(days, "0123456789.") == ""
+		if err != nil || !isNumber || hours > maxTTL/hoursPerDay {
 			return errTTL
 		}
-		ttl, text = hours*(day/time.Hour), "0s"+rest
+		ttl = hours * hoursPerDay
+		text = "0s" + rest // Valid even if rest is empty
 	}
 	rest, err := time.ParseDuration(text)
 	if err != nil || rest > maxTTL-ttl {

@@ -155,13 +155,15 @@ func newGetOutput(key string, values []api.Sibling, cas uint64) getOutput {
 	for i, v := range values {
 		all[i] = valueOutput{Flags: v.Flags, MaxAge: v.MaxAge}
 		all[i].Value, all[i].ValueBase64 = splitTextOrBinary(v.Value)
-		if all[i].Members = decodeMembers(v.Flags, v.Value); all[i].Members != nil {
+		all[i].Members = decodeMembers(v.Flags, v.Value)
+		if all[i].Members != nil {
 			all[i].Type = rediskey.TypeName(v.Flags)
 		}
 	}
 	return getOutput{newKeyOutput(key, cas), all[0], all[1:]}
 }
 
+// splitTextOrBinary returns b as text if it is valid UTF-8, and otherwise as binary.
 func splitTextOrBinary(b []byte) (text *string, binary []byte) {
 	if utf8.Valid(b) {
 		return new(string(b)), nil

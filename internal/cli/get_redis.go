@@ -17,7 +17,7 @@ type memberOutput struct {
 	// Score is a string, because JSON has no infinity.
 	Score string `json:"score,omitempty"`
 
-	line string
+	line string // The member in the text output
 }
 
 func newMemberOutput(value []byte) memberOutput {
@@ -26,7 +26,8 @@ func newMemberOutput(value []byte) memberOutput {
 	return m
 }
 
-// decodeMembers returns nil unless a value is a valid hash or collection.
+// decodeMembers returns nil unless a value is a valid Redis hash or collection. The client flags of the
+// value name its type.
 func decodeMembers(flags uint32, value []byte) (members []memberOutput) {
 	switch {
 	case flags == rediskey.HashFlags:

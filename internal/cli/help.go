@@ -103,7 +103,8 @@ func formatFlags(flags *pflag.FlagSet) string {
 func formatEntry(name, description string, column int) string {
 	indent := strings.Repeat(" ", column)
 	text := render.Wrap(indent+strings.Join(strings.Fields(description), " "), indent) + "\n"
-	if name = "  " + name; len(name)+2 > column {
+	name = "  " + name
+	if len(name)+2 > column {
 		return name + "\n" + text
 	}
 	return name + text[len(name):]

@@ -14,6 +14,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// --if-not-exists makes the commands that create a user, an index or a namespace safe to repeat. They then
+// succeed if the object exists as requested, and still fail if it exists with other settings.
+
 const ifNotExistsFlag = "if-not-exists"
 
 func addIfNotExistsFlag(cmd *cobra.Command, value *bool, what string) {
@@ -78,13 +81,19 @@ func acceptExistingIndex(ctx context.Context, client adminclient.Client, req *ap
 // conflict if the namespace exists with other settings.
 func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, siblings bool) (exists bool, err error) {
 	ns, _ := findNamespace(all, req.Prefix)
-	// The list always has the cluster's default.
-	if ns == nil || req.Prefix == "" && ns.Mode == string(topology.Strong) && ns.NamespaceSettings == (api.NamespaceSettings{}) {
+	if ns == nil {
 		return false, nil
 	}
-	if ns.R != cmp.Or(req.R, ns.R) || ns.W != cmp.Or(req.W, ns.W) || ns.Siblings != siblings && (req.R != 0 || req.Siblings != nil) ||
-		differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) || differs(req.Evict, ns.Evict) ||
-		differs(req.Home, ns.Home) || differs(req.Local, ns.Local) {
+	// The list always has the cluster's default, even if no operator has created it.
+	isUnchangedDefault := req.Prefix == "" && ns.Mode == string(topology.Strong) && ns.NamespaceSettings == (api.NamespaceSettings{})
+	if isUnchangedDefault {
+		return false, nil
+	}
+	quorumDiffers := ns.R != cmp.Or(req.R, ns.R) || ns.W != cmp.Or(req.W, ns.W)
+	siblingsDiffer := ns.Siblings != siblings && (req.R != 0 || req.Siblings != nil)
+	limitsDiffer := differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) || differs(req.Evict, ns.Evict)
+	placementDiffers := differs(req.Home, ns.Home) || differs(req.Local, ns.Local)
+	if quorumDiffers || siblingsDiffer || limitsDiffer || placementDiffers {
 		flags := fmt.Sprintf("--r %d --w %d --siblings=%t %s", ns.R, ns.W, ns.Siblings, api.FormatNamespaceFlags(ns.NamespaceSettings))
 		return false, conflictError{fmt.Errorf("the namespace for %s already exists with %s; omit --%s to change it",
 			describeKeys(req.Prefix), strings.TrimSpace(flags), ifNotExistsFlag)}

@@ -86,7 +86,8 @@ first line wins, or with --overwrite its last. Expired lines are skipped.` + imp
 	})
 }
 
-// newLoadCommand adds the flags and the run function that restore and all imports share.
+// newLoadCommand adds the flags and the run function that restore and all imports share. open returns
+// the records to store. It may adjust cfg.
 func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error)) *cobra.Command {
 	cfg := loader.Config{Endpoints: []string{node.DefaultConfig().Listen}}
 	var printOnly bool
@@ -102,7 +103,9 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 			value, _ := f.GetBool(name) // Only some commands have these flags
 			return value
 		}
-		connects := !printOnly && !isSet("dry-run") && !isSet("check") || isSet("merge") || isSet("lost-buckets") || isSet("suspect-buckets")
+		stores := !printOnly && !isSet("dry-run") && !isSet("check")
+		readsDataLoss := isSet("merge") || isSet("lost-buckets") || isSet("suspect-buckets")
+		connects := stores || readsDataLoss
 		if connects {
 			if err := opts.findEndpoints(cmd.Context(), app, "endpoint", &cfg.Endpoints); err != nil {
 				return err
@@ -131,14 +134,17 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 		if printOnly {
 			return errors.Join(printRecords(app, from), from.Close())
 		}
-		return certs.SuggestTLS(errors.Join(loadRecords(ctx, app, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, opts.json), from.Close()), cfg.Client.TLS)
+		limiter := &backup.RateLimiter{Rate: int64(throttle)}
+		err = loadRecords(ctx, app, interrupted, from, cfg, limiter, opts.json)
+		return certs.SuggestTLS(errors.Join(err, from.Close()), cfg.Client.TLS)
 	}
 	return opts.bindMemcached(app, cmd, "endpoint")
 }
 
-// isRedirectedByEnv reports whether only UNKAI_HTTP replaced the default endpoint by another one. An
-// older script may set that variable for the source of a backup, which must not be overwritten.
+// isRedirectedByEnv reports whether only UNKAI_HTTP replaced the default endpoint by another one. A
+// script for release 0.2.0 may set that variable for the source of a backup, which must not be overwritten.
 func isRedirectedByEnv(sources settingSources, endpoints []string) bool {
-	return sources["http"] == envName("http") && sources.precedence("endpoint") < sources.precedence("http") &&
-		!slices.Contains(endpoints, node.DefaultConfig().Listen) && !slices.Contains(endpoints, "localhost:11211")
+	isChosenByEnv := sources["http"] == envName("http") && sources.precedence("endpoint") < sources.precedence("http")
+	includesDefault := slices.Contains(endpoints, node.DefaultConfig().Listen) || slices.Contains(endpoints, "localhost:11211")
+	return isChosenByEnv && !includesDefault
 }

@@ -122,6 +122,7 @@ func explainRedisError(address string, err error) error {
 	return fmt.Errorf("cannot import from %s: %s%s", address, renameTLSFlags(certs.ExplainError(err)), advice)
 }
 
+// redisSource is the recordSource of a running Redis.
 type redisSource struct{ *redis.Reader }
 
 func (r redisSource) UseClock(destination loader.ServerClock) { r.ClockOffset = destination.Offset() }

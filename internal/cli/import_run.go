@@ -19,9 +19,13 @@ import (
 )
 
 const (
-	maxBadLines            = 100
-	maxReportedLines       = 10
-	importConnections      = 16
+	// An import skips up to maxBadLines invalid lines, and prints the first maxReportedLines of them. One
+	// more invalid line stops it.
+	maxBadLines      = 100
+	maxReportedLines = 10
+	// importConnections is the number of connections that store records concurrently.
+	importConnections = 16
+	// importRetryTimeout is how long an import retries without any success.
 	importRetryTimeout     = time.Minute
 	importProgressInterval = 300 * time.Millisecond
 )
@@ -121,6 +125,8 @@ func printRecords(app *app, from recordSource) error {
 	}
 }
 
+// loadRecords stores all records of a source in the cluster, and prints a summary. It returns an error if
+// it has skipped any data.
 func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any) error, from recordSource, cfg loader.Config, limiter *backup.RateLimiter, asJSON bool) error {
 	cfg.Connections, cfg.RetryTimeout = importConnections, importRetryTimeout
 	to, err := loader.New(ctx, cfg)
@@ -151,13 +157,16 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 	if isEndOfInput(err) {
 		err = nil
 	}
-	if stop := to.Close(); err == nil || ctx.Err() != nil {
-		err = stop
+	closeErr := to.Close()
+	if err == nil || ctx.Err() != nil {
+		err = closeErr
 	}
 	app.showProgress("")
 	summary.Counts, summary.Seconds = to.Counts(), time.Since(start).Seconds()
 	from.CountSkipped(&summary)
-	if b, ok := from.(*backupSource); ok && b.target != nil && b.corruption == nil && err == nil {
+	// A restore sets the limits of namespaces only after all keys are stored.
+	b, isRestore := from.(*restoreSource)
+	if isRestore && b.target != nil && b.corruption == nil && err == nil {
 		b.target.ApplyLimits(ctx)
 	}
 	err = errors.Join(err, app.printResult(asJSON, summary, formatImportSummary(&summary, to.Rejections())))

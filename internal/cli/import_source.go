@@ -11,6 +11,7 @@ import (
 	"unkai/internal/tools/migrate/records"
 )
 
+// recordSource supplies the records that an import or a restore stores in the cluster.
 type recordSource interface {
 	// Read returns the next record, or io.EOF. It can continue after a *records.LineError.
 	Read() (*records.Record, error)
@@ -38,17 +39,21 @@ func (m memcachedSource) Close() error {
 type kumofsSource struct{ *kumofs.Reader }
 
 func (k kumofsSource) CountSkipped(summary *importSummary) {
-	summary.Deleted, summary.Superseded, summary.Mismatched, summary.CorruptBytes = k.Counts.Deleted, k.Counts.Superseded, k.Counts.Mismatched, k.Counts.CorruptBytes
+	summary.Deleted = k.Counts.Deleted
+	summary.Superseded = k.Counts.Superseded
+	summary.Mismatched = k.Counts.Mismatched
+	summary.CorruptBytes = k.Counts.CorruptBytes
 	summary.NoPrefix = k.Counts.NoPrefix
 }
 
+// jsonLinesSource reads several JSON Lines files in order.
 type jsonLinesSource struct {
-	paths      []string
+	paths      []string  // The current file, and those after it
 	in         io.Reader // Read for the path "-"
-	file       *os.File
+	file       *os.File  // The current file, or nil for "-"
 	r          *records.Reader
 	bytesDone  int64 // Total size of the finished files
-	totalBytes int64
+	totalBytes int64 // 0 if unknown
 }
 
 func openJSONLines(paths []string, in io.Reader) (*jsonLinesSource, error) {

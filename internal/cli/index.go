@@ -173,7 +173,7 @@ func formatIndexes(all *api.IndexList) string {
 			prefix = "(all keys)"
 		}
 		if x.Progress < 1 {
-			built = fmt.Sprintf("%.0f %%", 100*min(x.Progress, 0.99))
+			built = fmt.Sprintf("%.0f %%", 100*min(x.Progress, 0.99)) // Never round up to 100
 			if x.SecondsLeft > 0 {
 				built += ", " + render.Duration(x.SecondsLeft) + " left"
 			}

@@ -40,8 +40,8 @@ func newJobCommand(app *app) *cobra.Command {
 				var err error
 				if len(args) == 0 {
 					action.JobID, err = selectRunningJob(ctx, app, opts, action.Action)
-				} else if action.JobID, err = strconv.Atoi(args[0]); err != nil || action.JobID < 1 {
-					err = usageError{fmt.Errorf("invalid job ID %q: must be a number from 'unkai jobs'", args[0])}
+				} else {
+					action.JobID, err = parseJobID(args[0])
 				}
 				if err != nil {
 					return err
@@ -62,9 +62,20 @@ func newJobCommand(app *app) *cobra.Command {
 		return sendJobAction(ctx, app, opts, action)
 	}))
 	list := newJobsCommand(app)
-	list.Use, list.Aliases, list.Long, list.Example = "list", []string{"ls"}, "The same as 'unkai jobs'.", "  unkai job list"
+	list.Use = "list"
+	list.Aliases = []string{"ls"}
+	list.Long = "The same as 'unkai jobs'."
+	list.Example = "  unkai job list"
 	job.AddCommand(list)
 	return job
+}
+
+func parseJobID(text string) (int, error) {
+	id, err := strconv.Atoi(text)
+	if err != nil || id < 1 {
+		return 0, usageError{fmt.Errorf("invalid job ID %q: must be a number from 'unkai jobs'", text)}
+	}
+	return id, nil
 }
 
 // selectRunningJob returns the ID of the running job. On a terminal it first asks the operator to

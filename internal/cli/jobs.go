@@ -79,7 +79,8 @@ func waitForJob(ctx context.Context, app *app, client adminclient.Client, id int
 			app.showProgress(strings.Split(strings.TrimSuffix(render.RunningJob(j, names), "\n"), "\n")...)
 			return false, nil
 		}
-		return len(jobs.Ended) > 0 && jobs.Ended[0].ID > id, nil
+		hasLeftHistory := len(jobs.Ended) > 0 && jobs.Ended[0].ID > id
+		return hasLeftHistory, nil
 	})
 	switch {
 	case ended != nil:

@@ -108,9 +108,10 @@ func listKeys(ctx context.Context, app *app, opts *clientOptions, query url.Valu
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	query.Set("limit", "10000")
-	var cluster *adminclient.Failover
-	for n, start := 0, time.Now(); ; {
-		if len(ranges) > 0 {
+	var cluster *adminclient.Failover // Nil until the first page has arrived
+	n, start := 0, time.Now()
+	for {
+		if len(ranges) > 0 { // A cursor of the form FIRST-LAST ends the listing at the end of the range
 			first := cmp.Or(query.Get("after"), fmt.Sprintf("%016x", ranges[0].First))
 			query.Set("after", fmt.Sprintf("%s-%016x", first, ranges[0].Last))
 		}

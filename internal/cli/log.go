@@ -8,10 +8,11 @@ import (
 	"unkai"
 )
 
+// logOptions holds a server's --log-level and --log-format.
 type logOptions struct{ level, format string }
 
 func (l logOptions) isText(terminal bool) bool {
-	return l.format == "text" || l.format == "auto" && terminal
+	return l.format == "text" || (l.format == "auto" && terminal)
 }
 
 func (l logOptions) newLogger(w io.Writer, terminal bool) (*slog.Logger, error) {

@@ -14,7 +14,7 @@ import (
 
 const (
 	loginFlag    = "login"
-	maxLoginFile = 64 << 10
+	maxLoginFile = 64 << 10 // In bytes; a larger file cannot be a login file
 )
 
 // readLogin reads NAME:PASSWORD from the first line of a file. Credentials come from a file,

@@ -82,9 +82,13 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 			"  unkai namespace set '' --home eu-west",
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
-		req.Prefix, req.Siblings = args[0], ifChanged(cmd, "siblings", siblings)
-		req.MaxTTLSeconds, req.MaxBytes = ifChanged(cmd, "max-ttl", settings.MaxTTLSeconds), ifChanged(cmd, "max-bytes", settings.MaxBytes)
-		req.Evict, req.Home, req.Local = ifChanged(cmd, "evict", settings.Evict), ifChanged(cmd, "home", settings.Home), ifChanged(cmd, "local", settings.Local)
+		req.Prefix = args[0]
+		req.Siblings = ifChanged(cmd, "siblings", siblings)
+		req.MaxTTLSeconds = ifChanged(cmd, "max-ttl", settings.MaxTTLSeconds)
+		req.MaxBytes = ifChanged(cmd, "max-bytes", settings.MaxBytes)
+		req.Evict = ifChanged(cmd, "evict", settings.Evict)
+		req.Home = ifChanged(cmd, "home", settings.Home)
+		req.Local = ifChanged(cmd, "local", settings.Local)
 		switch {
 		case cmd.Flags().Changed("r") && req.R < 1, cmd.Flags().Changed("w") && req.W < 1:
 			return usageError{errors.New("--r and --w must be at least 1")}
@@ -158,7 +162,10 @@ func confirmSetNamespace(app *app, opts *clientOptions, all *api.NamespaceList, 
 			return err
 		}
 	}
-	if ns, _ := findNamespace(all, ""); req.Prefix == "" && req.Evict != nil && *req.Evict && (ns == nil || !ns.Evict) {
+	current, _ := findNamespace(all, "")
+	requestsEviction := req.Evict != nil && *req.Evict
+	alreadyEvicts := current != nil && current.Evict
+	if req.Prefix == "" && requestsEviction && !alreadyEvicts {
 		return confirmEviction(app, opts, "all keys that have no other namespace, including existing keys, can be evicted after this change")
 	}
 	return nil
@@ -176,7 +183,9 @@ func confirmEviction(app *app, opts *clientOptions, warning string) error {
 // weakensConsistency reports whether a request makes strong keys always writable.
 func weakensConsistency(all *api.NamespaceList, req *api.NamespaceRequest) bool {
 	exact, parent := findNamespace(all, req.Prefix)
-	if req.R == 0 && req.W == 0 || exact != nil && exact.Mode == string(topology.Eventual) {
+	keepsQuorums := req.R == 0 && req.W == 0
+	isAlreadyWeak := exact != nil && exact.Mode == string(topology.Eventual)
+	if keepsQuorums || isAlreadyWeak {
 		return false
 	}
 	current := cmp.Or(exact, parent, new(api.Namespace)) // The list omits what the user may not read.

@@ -10,10 +10,14 @@ import (
 	"unkai/internal/peer"
 )
 
+// The next step is the cluster's advice to the operator after a failure. It may give up nodes that the
+// cluster cannot reach. This machine may have a different view of the network, so the commands first check
+// that those nodes do not respond here either.
+
 // The time that a command waits for a connection to a node that the cluster cannot reach.
 const (
-	lostNodeTimeout = 3 * time.Second
-	downNodeTimeout = 500 * time.Millisecond
+	lostNodeTimeout = 3 * time.Second        // Before 'unkai recover' gives the node up
+	downNodeTimeout = 500 * time.Millisecond // Before a command prints the next step
 )
 
 // findRunningNode returns an address at which this machine reaches one of the nodes, or "". A listener
@@ -27,12 +31,14 @@ func findRunningNode(ctx context.Context, nodes []api.RecoveryNode, timeout time
 			idsAt[addr] = append(idsAt[addr], n.Node)
 		}
 	}
-	return cmp.Or(peer.FanOut(ctx, addresses, timeout, func(ctx context.Context, addr string) string {
-		if id, isListening := peer.IdentifyListener(ctx, addr); isListening && (id == 0 || slices.Contains(idsAt[addr], id.String())) {
+	running := peer.FanOut(ctx, addresses, timeout, func(ctx context.Context, addr string) string {
+		id, isListening := peer.IdentifyListener(ctx, addr)
+		if isListening && (id == 0 || slices.Contains(idsAt[addr], id.String())) {
 			return addr
 		}
 		return ""
-	})...)
+	})
+	return cmp.Or(running...)
 }
 
 // checkNextStep returns a step, corrected by what this machine can see. Its command addresses the same node.

@@ -59,11 +59,14 @@ func newNodesCommand(app *app) *cobra.Command {
 	return cmd
 }
 
+// waitReportInterval is how often a command with --wait prints what it is waiting for.
 const waitReportInterval = 10 * time.Second
 
 // waitForNodes waits until want nodes are ready, and periodically reports what is missing.
 func waitForNodes(ctx context.Context, app *app, client adminclient.Client, want int) error {
-	for start, lastReport := time.Now(), time.Duration(0); want > 0; {
+	start := time.Now()
+	var lastReport time.Duration
+	for want > 0 {
 		reason := ""
 		if n, _, err := client.Nodes(ctx); err != nil {
 			reason = err.Error()

@@ -17,7 +17,8 @@ const (
 	requestTimeout = adminclient.ReadTimeout
 	changeTimeout  = adminclient.ChangeTimeout
 	// pollInterval is the time between progress updates.
-	pollInterval  = adminclient.PollInterval
+	pollInterval = adminclient.PollInterval
+	// retryInterval is the time between checks of a condition that a command waits for.
 	retryInterval = 250 * time.Millisecond
 )
 
@@ -92,10 +93,13 @@ func (o *clientOptions) memcachedAccess(name string, endpoints []string) (cfg ne
 	if cfg.TLS, err = o.client.TLSConfig(o.alwaysTLS); err != nil || l == nil {
 		return cfg, err
 	}
-	cfg.Username, cfg.Password, cfg.OnNoUsers = l.Name, l.Password, o.warnNoUsers
+	cfg.Username = l.Name
+	cfg.Password = l.Password
+	cfg.OnNoUsers = o.warnNoUsers
 	return cfg, l.CheckValidAt(endpoints)
 }
 
+// printResponse prints the node's response body with --json, and text otherwise.
 func (o *clientOptions) printResponse(app *app, body []byte, text string) error {
 	if o.json {
 		text = string(body)

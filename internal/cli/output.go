@@ -48,9 +48,10 @@ func (a *app) showProgress(lines ...string) {
 	}
 	up := ""
 	if a.progressLines > 1 {
-		up = fmt.Sprintf("\x1b[%dA", a.progressLines-1)
+		up = fmt.Sprintf("\x1b[%dA", a.progressLines-1) // Move the cursor up
 	}
 	a.progressLines = len(lines)
+	// Return to the first column, erase to the end of the screen, and print with line wrapping off.
 	_, _ = fmt.Fprintf(a.err, "%s\r\x1b[J\x1b[?7l%s\x1b[?7h", up, api.EscapeControls(strings.Join(lines, "\n")))
 }
 

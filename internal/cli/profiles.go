@@ -7,4 +7,6 @@ import (
 	"unkai/internal/server/admin"
 )
 
+// Importing net/http/pprof changes http.DefaultServeMux. Only the binary does so, and passes the handlers
+// to the admin server. A program that embeds a node does not import this package.
 func init() { admin.Profiles = http.DefaultServeMux }

@@ -72,7 +72,7 @@ func newRecoverCommand(app *app) *cobra.Command {
 	f.BoolVar(&acknowledge, "acknowledge", false, "clear the reports of lost data")
 	f.BoolVar(&cancel, "cancel", false, "cancel a recovery that has not begun to merge")
 	f.BoolVar(&req.Force, "force", false, "ignore a process at a lost node's address")
-	f.Lookup("force").Annotations = map[string][]string{commandLineOnlyAnnotation: nil}
+	markCommandLineOnly(f, "force")
 	return cmd
 }
 
@@ -84,6 +84,7 @@ func cancelRecovery(ctx context.Context, app *app, opts *clientOptions) error {
 	return opts.printResponse(app, body, "cancelled the recovery; run 'unkai status' for the next step\n")
 }
 
+// acknowledgeLoss clears the reports of lost data. It first warns if no backup was merged.
 func acknowledgeLoss(ctx context.Context, app *app, opts *clientOptions) error {
 	s, _, err := opts.client.Status(ctx)
 	if err != nil {
@@ -119,7 +120,8 @@ func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.Reco
 	}
 	isFinal := dryRun || !plan.Needed
 	if isFinal || !opts.json {
-		if err := opts.printResponse(app, body, render.RecoveryPlan(&plan, time.Now())); err != nil || isFinal {
+		err := opts.printResponse(app, body, render.RecoveryPlan(&plan, time.Now()))
+		if err != nil || isFinal {
 			return err
 		}
 	}
@@ -176,7 +178,10 @@ func awaitRecovery(ctx context.Context, app *app, opts *clientOptions, plan *api
 			return errors.New("the recovery was cancelled")
 		}
 		if s.Ready && s.Recoveries >= plan.Number {
-			if probe, _ := opts.client.ProbeReady(ctx); s.FaultTolerance.Unavailable == 0 && (probe.Status == http.StatusOK || len(s.ForeignAddresses) > 0) {
+			probe, _ := opts.client.ProbeReady(ctx) // After an error, the status is not OK
+			// A node that has found another cluster through --join may report that it is not ready.
+			isServing := probe.Status == http.StatusOK || len(s.ForeignAddresses) > 0
+			if s.FaultTolerance.Unavailable == 0 && isServing {
 				plan.SetResult(&s)
 				return nil
 			}
@@ -187,7 +192,8 @@ func awaitRecovery(ctx context.Context, app *app, opts *clientOptions, plan *api
 		if time.Since(notedAt) < recoveryNoteInterval {
 			continue
 		}
-		if notedAt = time.Now(); !app.terminal {
+		notedAt = time.Now()
+		if !app.terminal {
 			app.printErr("%s\n", s.State)
 		}
 		if advice := render.NextStep(checkNextStep(ctx, opts, s.NextStep)); advice != lastAdvice && !s.Ready {

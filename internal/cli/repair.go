@@ -127,6 +127,7 @@ func waitForRepair(ctx context.Context, app *app, client adminclient.Client, req
 	}
 }
 
+// hasPendingReports reports whether a live node has not sent its result yet.
 func hasPendingReports(r *api.RepairRun) bool {
 	return slices.ContainsFunc(r.Unresponsive, func(n api.UnresponsiveNode) bool { return n.Alive })
 }

@@ -37,7 +37,7 @@ var errDryRunPassed = errors.New("dry run passed")
 func newRestoreCommand(app *app) *cobra.Command {
 	var r restoreOptions
 	var cmd *cobra.Command
-	var from *backupSource
+	var from *restoreSource
 	cmd = newLoadCommand(app, &r.clientOptions, &cobra.Command{
 		Use:   "restore BACKUP",
 		Short: "Restore keys and settings from a backup",
@@ -104,7 +104,7 @@ whose value in the backup may be newer.`,
 }
 
 // startRestore opens a backup and restores its settings. The caller stores the keys.
-func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (*backupSource, error) {
+func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (*restoreSource, error) {
 	from, err := openBackup(app, path)
 	if err != nil {
 		return nil, err
@@ -128,7 +128,7 @@ func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreO
 			return nil, err
 		}
 		return nil, errDryRunPassed
-	case isPrinting(cmd):
+	case isPrinting(cmd): // --print stores nothing
 	case from.Settings != nil:
 		from.target = newRestoreTarget(app, r, cfg)
 		if err := from.target.RestoreSettings(ctx, from.Iterator); err != nil {
@@ -152,7 +152,7 @@ func newRestoreTarget(app *app, r *restoreOptions, cfg *loader.Config) *restore.
 }
 
 // selectDamagedBuckets applies --merge, --lost-buckets and --suspect-buckets.
-func (b *backupSource) selectDamagedBuckets(ctx context.Context, app *app, r *restoreOptions, cfg *loader.Config) error {
+func (b *restoreSource) selectDamagedBuckets(ctx context.Context, app *app, r *restoreOptions, cfg *loader.Config) error {
 	switch {
 	case r.merge && (r.lostBuckets || r.suspectBuckets):
 		return usageError{errors.New("merge: already includes --lost-buckets and --suspect-buckets")}
@@ -188,12 +188,12 @@ func (b *backupSource) selectDamagedBuckets(ctx context.Context, app *app, r *re
 	return nil
 }
 
-func openBackup(app *app, path string) (*backupSource, error) {
+func openBackup(app *app, path string) (*restoreSource, error) {
 	if path == "-" {
 		if in, ok := app.in.(*os.File); ok && isTerminal(in) {
 			return nil, usageError{errors.New("standard input is a terminal: pipe a backup into the command, or name a file or directory")}
 		}
-		return &backupSource{Iterator: backup.NewStreamIterator("standard input", app.in), path: "standard input"}, nil
+		return &restoreSource{Iterator: backup.NewStreamIterator("standard input", app.in), path: "standard input"}, nil
 	}
 	info, err := os.Stat(path)
 	switch {
@@ -208,14 +208,14 @@ func openBackup(app *app, path string) (*backupSource, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &backupSource{Iterator: backup.NewStreamIterator(path, f), path: path, file: f}, nil
+	return &restoreSource{Iterator: backup.NewStreamIterator(path, f), path: path, file: f}, nil
 }
 
 // openBackupDirectory opens a backup, or the newest snapshot of a series.
-func openBackupDirectory(app *app, path string) (*backupSource, error) {
+func openBackupDirectory(app *app, path string) (*restoreSource, error) {
 	d, err := backup.Open(path, false)
 	if err == nil {
-		return &backupSource{Iterator: d.NewIterator(), path: path}, nil
+		return &restoreSource{Iterator: d.NewIterator(), path: path}, nil
 	}
 	newest, count, findErr := backup.FindNewestSnapshot(path)
 	if count == 0 {
@@ -240,23 +240,24 @@ func printBackupNotes(app *app, c *backup.Iterator) {
 	}
 }
 
-type backupSource struct {
+// restoreSource is the recordSource of a restore: the selected keys of a backup.
+type restoreSource struct {
 	*backup.Iterator
 	path, prefix string
 	file         *os.File        // of a saved stream
 	target       *restore.Target // nil if no settings are restored
 
-	selected *backup.Ranges  // the buckets to fill after a recovery; nil for all keys
-	merger   *restore.Merger // nil without --merge
-	read     func() (*records.Record, error)
+	selected *backup.Ranges                  // the buckets to fill after a recovery; nil for all keys
+	merger   *restore.Merger                 // nil without --merge
+	read     func() (*records.Record, error) // readBackup, or the merger's Read
 
-	corruption *backup.CorruptionError
-	gaps       backup.GapReport
+	corruption *backup.CorruptionError // set at the end of a corrupt backup
+	gaps       backup.GapReport        // the selected ranges that the backup lacks
 }
 
 // recordGap records a gap that affects the restored keys. After a recovery, the data of an earlier
 // run is what the operator asks for.
-func (b *backupSource) recordGap(g *backup.Gap) {
+func (b *restoreSource) recordGap(g *backup.Gap) {
 	switch {
 	case b.selected != nil && (g.HasEarlierData || !b.selected.Contains(g.First)):
 	case g.Cause == backup.GapUnreadableKey && !strings.HasPrefix(string(g.Key), b.prefix):
@@ -266,10 +267,10 @@ func (b *backupSource) recordGap(g *backup.Gap) {
 }
 
 // Read implements recordSource.
-func (b *backupSource) Read() (*records.Record, error) { return b.read() }
+func (b *restoreSource) Read() (*records.Record, error) { return b.read() }
 
 // readBackup leaves corruption for Close to report, so that all readable keys are stored.
-func (b *backupSource) readBackup() (*records.Record, error) {
+func (b *restoreSource) readBackup() (*records.Record, error) {
 	for {
 		k, err := b.Next()
 		if errors.As(err, &b.corruption) {
@@ -284,12 +285,12 @@ func (b *backupSource) readBackup() (*records.Record, error) {
 	}
 }
 
-func (b *backupSource) Progress() (done, all int64) {
+func (b *restoreSource) Progress() (done, all int64) {
 	part, parts := b.Iterator.Progress()
 	return int64(part), int64(parts)
 }
 
-func (b *backupSource) CountSkipped(summary *importSummary) {
+func (b *restoreSource) CountSkipped(summary *importSummary) {
 	summary.Gaps = b.gaps.Groups()
 	if b.merger != nil {
 		summary.Existing += b.merger.Skipped
@@ -301,7 +302,7 @@ func (b *backupSource) CountSkipped(summary *importSummary) {
 }
 
 // Close implements recordSource. It returns an error for everything that was not restored.
-func (b *backupSource) Close() error {
+func (b *restoreSource) Close() error {
 	errs := []error{b.Iterator.Close()}
 	if b.file != nil {
 		errs = append(errs, b.file.Close())
@@ -332,7 +333,8 @@ type dryRunSummary struct {
 	Gaps     []backup.GapGroup `json:"gaps,omitempty"`
 }
 
-func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool) (err error) {
+// checkBackup implements --dry-run. It reads all keys, and prints what it has found.
+func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool) (err error) {
 	result := dryRunSummary{Cluster: from.Cluster, Problems: []backup.Problem{}}
 	if from.StartedAt != 0 {
 		result.TakenAt = time.UnixMilli(from.StartedAt).UTC()
@@ -343,18 +345,21 @@ func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool)
 			break
 		}
 		if now := time.Now(); now.Sub(lastProgress) > importProgressInterval {
-			if lastProgress = now; ctx.Err() != nil {
+			lastProgress = now
+			if ctx.Err() != nil {
 				return errors.New("interrupted: the backup was not fully checked")
 			}
 			done, all := from.Progress()
 			app.showProgress(fmt.Sprintf("%s  %d keys, %.0f per second", render.ProgressBar(float64(done)/float64(max(1, all))), result.Keys, float64(result.Keys)/now.Sub(start).Seconds()))
 		}
 	}
-	if app.showProgress(""); !isEndOfInput(err) {
+	app.showProgress("")
+	if !isEndOfInput(err) {
 		return err
 	}
 	summary := humanize.Plural(result.Keys, "key") + ", no damage found\n"
-	if result.Gaps = from.gaps.Groups(); len(result.Gaps) > 0 {
+	result.Gaps = from.gaps.Groups()
+	if len(result.Gaps) > 0 {
 		summary = humanize.Plural(result.Keys, "key") + " in an incomplete backup\n"
 	}
 	if from.corruption != nil {
@@ -366,7 +371,8 @@ func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool)
 	}
 	var incomplete error
 	if s := from.Settings; s != nil && !s.ManifestLost {
-		summary, incomplete = summary+formatClusterSettings(s), checkHashes(s)
+		summary += formatClusterSettings(s)
+		incomplete = checkHashes(s)
 	}
 	return errors.Join(app.printResult(asJSON, result, summary), incomplete)
 }

@@ -55,31 +55,37 @@ func newRootCommand(a *app) *cobra.Command {
 	}
 	root.AddCommand(newCompletionCommand())
 	root.AddCommand(newChangeCommands(a)...)
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-			f := invalid.GetFlag()
-			return usageError{fmt.Errorf("invalid value %q for --%s: %w", invalid.GetValue(), f.Name, explainValueError(f, invalid.Unwrap()))}
-		}
-		takesText := cmd.Parent() == root && slices.Contains(keyCommands, cmd.Name())
-		if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
-			if suggestion := closestName(unknown.GetSpecifiedName(), settingNames(cmd.Flags())); suggestion != "" {
-				err = fmt.Errorf("%w; did you mean --%s?", err, suggestion)
-			}
-			if shorthand := unknown.GetSpecifiedShortnames(); !takesText && shorthand != "" && shorthand[0] >= '0' && shorthand[0] <= '9' {
-				err = fmt.Errorf("-%s: negative numbers are not allowed", shorthand)
-			}
-		}
-		if takesText {
-			err = fmt.Errorf("%w\n%s", err, dashHelp)
-		}
-		return usageError{err}
-	})
+	root.SetFlagErrorFunc(explainFlagError)
 	root.SetUsageFunc(printUsage)
 	wrapArgErrors(root)
 	hideUnusedYesFlags(root)
 	return root
 }
 
+// explainFlagError turns an error from parsing the flags into a usage error that says what to change.
+func explainFlagError(cmd *cobra.Command, err error) error {
+	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+		f := invalid.GetFlag()
+		return usageError{fmt.Errorf("invalid value %q for --%s: %w", invalid.GetValue(), f.Name, explainValueError(f, invalid.Unwrap()))}
+	}
+	takesText := cmd.Parent() == cmd.Root() && slices.Contains(keyCommands, cmd.Name())
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		if suggestion := closestName(unknown.GetSpecifiedName(), settingNames(cmd.Flags())); suggestion != "" {
+			err = fmt.Errorf("%w; did you mean --%s?", err, suggestion)
+		}
+		shorthand := unknown.GetSpecifiedShortnames()
+		isNumber := shorthand != "" && shorthand[0] >= '0' && shorthand[0] <= '9'
+		if isNumber && !takesText {
+			err = fmt.Errorf("-%s: negative numbers are not allowed", shorthand)
+		}
+	}
+	if takesText {
+		err = fmt.Errorf("%w\n%s", err, dashHelp)
+	}
+	return usageError{err}
+}
+
+// wrapArgErrors makes the argument checks of cmd and its subcommands return usage errors.
 func wrapArgErrors(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {

@@ -162,7 +162,9 @@ func warnAboutSettings(log *slog.Logger, cfg *node.Config) {
 		log.Warn("--sync off: a power failure or OS crash can lose minutes of writes",
 			"hint", "a crash of this process alone loses nothing; use --sync always to survive power failures")
 	}
-	if !adminclient.IsLoopback(cfg.Peer) && (cfg.PeerKeyFile == "" && cfg.TLS.CA == "" || cfg.TLS.AllowsPlaintext(certs.PortPeers)) {
+	hasNoPeerCredentials := cfg.PeerKeyFile == "" && cfg.TLS.CA == ""
+	acceptsAnyPeer := hasNoPeerCredentials || cfg.TLS.AllowsPlaintext(certs.PortPeers)
+	if !adminclient.IsLoopback(cfg.Peer) && acceptsAnyPeer {
 		log.Warn("peer authentication is off: anyone who can reach this address can join the cluster", "peer", cfg.Peer,
 			"hint", "set --peer-key, or require peer certificates with --tls-ca")
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
+// server is a running node or gateway.
 type server interface {
 	ClientAddr() net.Addr
 	RedisAddr() net.Addr

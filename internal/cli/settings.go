@@ -53,17 +53,25 @@ func settingNames(flags *pflag.FlagSet) (names []string) {
 // settingSources maps each setting that was given to its flag, variable or file location.
 type settingSources map[string]string
 
-// precedence ranks the source of a setting: a flag, a variable, the file, and last the default.
+// The sources of a setting, from the lowest precedence to the highest.
+const (
+	fromDefault = iota
+	fromFile
+	fromEnv
+	fromFlag
+)
+
+// precedence ranks the source of a setting.
 func (from settingSources) precedence(name string) int {
 	switch from[name] {
 	case "--" + name:
-		return 3
+		return fromFlag
 	case envName(name):
-		return 2
+		return fromEnv
 	case "":
-		return 0
+		return fromDefault
 	}
-	return 1
+	return fromFile
 }
 
 // addSource appends the sources of its settings to each setting.Error in err.

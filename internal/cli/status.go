@@ -67,7 +67,7 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		err = app.printf("%s", body)
 	} else {
 		var names render.Names
-		if s.Job != nil || len(s.HintLoss) > 0 || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !render.IsHealthy(s.FaultTolerance) {
+		if mentionsOtherNodes(&s) {
 			names = fetchNames(ctx, opts.client)
 		}
 		s.Warnings = append(s.Warnings, fetchRedisWarnings(ctx, opts, &s)...)
@@ -84,6 +84,14 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		err = checkAvailable(s.FaultTolerance)
 	}
 	return err
+}
+
+// mentionsOtherNodes reports whether the text of a status has node IDs, which need a request for their names.
+func mentionsOtherNodes(s *api.Status) bool {
+	hasSkewedPeers := s.Clock != nil && len(s.Clock.SkewedPeers) > 0
+	isUnhealthy := s.FaultTolerance != nil && !render.IsHealthy(s.FaultTolerance)
+	hasJobOrForecast := s.Job != nil || len(s.Forecasts) > 0
+	return hasJobOrForecast || len(s.HintLoss) > 0 || hasSkewedPeers || isUnhealthy
 }
 
 // fetchRedisWarnings returns the warnings of the other nodes, because only a key's coordinator sees its size.

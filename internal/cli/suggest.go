@@ -12,6 +12,8 @@ func closestName(typed string, names []string) string {
 	return best
 }
 
+// commonSubsequenceLen returns the length of the longest common subsequence of a and b. It keeps one row
+// of the usual table.
 func commonSubsequenceLen(a, b string) int {
 	row := make([]int, len(b)+1)
 	for i := range len(a) {

@@ -77,6 +77,7 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 }
 
 // formatUpgrade lists each node's release, followed by the next step.
+// The feature level selects the formats that the cluster may write. NextLevel is that of the new release.
 func formatUpgrade(u *api.UpgradeStatus) string {
 	t := render.NewTable()
 	t.AddRow("NODE", "PEER", "RELEASE")
@@ -84,7 +85,7 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 	for _, n := range u.Nodes {
 		release := n.Version
 		switch {
-		case n.FeatureLevel == 0:
+		case n.FeatureLevel == 0: // The node has not reported
 			release = "unreachable"
 		case n.FeatureLevel < u.NextLevel:
 			release = strings.TrimSpace("earlier " + n.Version)

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/clients/adminclient"
 )
 
+// passwordFlags holds --password-file (from) and --save. Both are paths, or "".
 type passwordFlags struct{ from, save string }
 
 func (p *passwordFlags) addFlags(cmd *cobra.Command) {
@@ -30,7 +31,8 @@ type passwordOutput struct {
 
 // setPassword adds a user or changes its password, and prints or saves the login.
 func setPassword(ctx context.Context, app *app, opts *clientOptions, req *api.UserRequest, p passwordFlags) (err error) {
-	if req.Password = rand.Text(); p.from != "" {
+	req.Password = rand.Text()
+	if p.from != "" {
 		if req.Password, err = readFirstLine(p.from); err != nil {
 			return usageError{fmt.Errorf("password-file: %w", err)}
 		}
@@ -71,12 +73,13 @@ func saveLogin(ctx context.Context, app *app, client adminclient.Client, req *ap
 		return usageError{fmt.Errorf("save: not overwriting an existing file: %w", err)}
 	case saved.Name != req.Name:
 		return usageError{fmt.Errorf("save: not overwriting %s, which holds another user's login", p.save)}
-	case req.Action == "add":
+	case req.Action == "add": // An earlier run has saved this user's login, so reuse its password
 		if p.from != "" && saved.Password != req.Password {
 			return usageError{fmt.Errorf("save: not overwriting %s, which holds another password", p.save)}
 		}
 		req.Password = saved.Password
-		if _, err = changeUsers(ctx, app, client, req); isConflict(err) && hasMatchingUser(ctx, client, req) {
+		_, err = changeUsers(ctx, app, client, req)
+		if isConflict(err) && hasMatchingUser(ctx, client, req) {
 			return nil
 		}
 		return err

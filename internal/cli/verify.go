@@ -74,7 +74,7 @@ func newVerifyCommand(app *app) *cobra.Command {
 			return usageError{fmt.Errorf("clients: must be from 1 to %[2]d, not %[1]d", cfg.Clients, maxVerifyClients)}
 		}
 		if given["namespace"] != "" {
-			if given["http"] == "" && given.precedence("endpoints") == 1 {
+			if given["http"] == "" && given.precedence("endpoints") == fromFile {
 				return usageError{fmt.Errorf("%s sets only a memcached address, but --namespace needs --http", given["endpoints"])}
 			}
 			cfg.HTTPAddrs = opts.httpAddrs

@@ -7,12 +7,14 @@ import (
 	"unkai/internal/tools/verify"
 )
 
+// lockSummary is the JSON output of 'unkai verify --locks'.
 type lockSummary struct {
 	verify.Counts
 	Passed    bool   `json:"passed"`
 	Violation string `json:"violation,omitempty"`
 }
 
+// verifyLocks checks that no update is lost when clients increment one key under a lock on another.
 func verifyLocks(ctx context.Context, app *app, cfg verify.Config, asJSON bool) error {
 	ctx, release := prepareVerify(ctx, app, &cfg, asJSON)
 	defer release()

@@ -28,6 +28,7 @@ type namespaceVerifySummary struct {
 	Seed       uint64   `json:"seed"`
 }
 
+// verifyNamespace implements 'unkai verify --namespace', which checks always-writable keys.
 func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg verify.Config, prefix string) error {
 	for i, address := range cfg.HTTPAddrs {
 		if err := checkAlwaysWritable(ctx, opts.client.At(address), prefix); err != nil {
@@ -44,7 +45,14 @@ func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg ver
 		return err
 	}
 	problems := slices.Concat(result.Diverged, result.Violations)
-	summary := namespaceVerifySummary{result.Counts, prefix, len(problems) == 0, append([]string{}, result.Diverged...), append([]string{}, result.Violations...), cfg.Seed}
+	summary := namespaceVerifySummary{
+		Counts:     result.Counts,
+		Namespace:  prefix,
+		Passed:     len(problems) == 0,
+		Diverged:   append([]string{}, result.Diverged...), // Not nil, so that the JSON has a list
+		Violations: append([]string{}, result.Violations...),
+		Seed:       cfg.Seed,
+	}
 	text := render.Wrap(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", result.Completed, result.NotApplied, result.InDoubt, cfg.Seed), "  ")
 	err = app.printResult(opts.json, summary, text+"\n")
 	switch {
