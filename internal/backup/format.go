@@ -36,10 +36,8 @@ const (
 	Format = 1
 	// storedFormat is the format of the directories and streams without CAS uniques.
 	storedFormat = 3
-	// casFormat adds CAS uniques.
+	// casFormat adds CAS uniques. It is written from topology.BackupCASLevel.
 	casFormat = 4
-	// CASLevel is the feature level from which no rollback can need a backup without CAS uniques.
-	CASLevel = 7
 
 	maxParts        = 256
 	targetFrameSize = 256 << 10

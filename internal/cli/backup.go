@@ -17,6 +17,7 @@ import (
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/topology"
 	"unkai/internal/tools/restore"
 
 	"github.com/spf13/cobra"
@@ -370,7 +371,7 @@ func newBackupSource(ctx context.Context, client adminclient.Client, throttle in
 		RetryTimeout: backupRetryTimeout,
 		GapTimeout:   backupGapTimeout,
 		Limiter:      &backup.RateLimiter{Rate: throttle},
-		WithCAS:      all.FeatureLevel >= backup.CASLevel,
+		WithCAS:      all.FeatureLevel >= topology.BackupCASLevel,
 		DataLoss:     listDataLoss(status.DataLoss, all.Buckets),
 	}
 	if client.Login != nil && client.Login.IsSingleNode() { // no other node accepts it

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
+	"unkai/internal/core/topology"
 )
 
 func newUpgradeCommand(app *app) *cobra.Command {
@@ -107,7 +108,7 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 	case u.FeatureLevel == u.NextLevel:
 		next = "no upgrade is pending"
 	}
-	if release := oldestReleases[u.FeatureLevel]; release != "" && u.FeatureLevel < u.NextLevel {
+	if release := oldestRelease(u.FeatureLevel); release != "" && u.FeatureLevel < u.NextLevel {
 		next = fmt.Sprintf("releases before %s cannot run in this cluster\n%s", release, next)
 	}
 	return fmt.Sprintf("%s%s\n%s\n", t, gateways, next)
@@ -126,6 +127,12 @@ func formatOldGateways(all []api.Gateway) string {
 	return t.String()
 }
 
-// oldestReleases maps a feature level to the first release that supports it. A recovery can raise the
-// level beyond that of the release from which the upgrade started.
-var oldestReleases = map[int]string{4: "0.3.0", 5: "0.4.0", 6: "0.4.0", 7: "0.5.0", 8: "0.6.0"}
+// oldestRelease returns the first release that supports a feature level. A recovery can raise the
+// level beyond that of the release from which the upgrade started. The result is "" for an unknown
+// level, and for the levels from before release 0.3.0.
+func oldestRelease(level int) string {
+	if level < topology.BlobFileLevel {
+		return ""
+	}
+	return topology.DescribeLevel(level).Release
+}

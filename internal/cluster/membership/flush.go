@@ -36,7 +36,7 @@ func (f *Flusher) FlushPrefix(prefix []byte, at int64) error {
 // always-writable keys alone. It is well below the one second for which many clients wait.
 const stragglerTimeout = 400 * time.Millisecond
 
-// commitFlush runs commit, and then waits until so many replicas know the flush that no quorum can miss it.
+// commitFlush runs commit, and then waits until every quorum includes a replica that knows the flush.
 // For always-writable keys, it also protects the later writes of the other nodes; see late_writes.go.
 func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Manager) error) error {
 	mgr := f.source.manager.Load()

@@ -49,7 +49,7 @@ func (v *View) AwaitsConfirmation(f causal.Flush) bool {
 	return v.RecordsFlushConfirmations() && f.Late.AnySeatFrom == 0 && !isConfirmed
 }
 
-// raiseWriteBounds records in WriteBounds that the seats of late may have missed the flush.
+// raiseWriteBounds records in WriteBounds that the seats in late.Seats may have missed the flush.
 func (t *FlushTable) raiseWriteBounds(flushEpoch unkai.Epoch, late *causal.LateWrites) {
 	seats := late.Seats
 	if late.AnySeatFrom != 0 {

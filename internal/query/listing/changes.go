@@ -19,9 +19,6 @@ import (
 // BackupID identifies a backup and its current and previous run.
 type BackupID = replica.BackupID
 
-// journalLevel is the first feature level at which nodes keep change journals for backups.
-const journalLevel = 3
-
 // backupIDLen is the encoded size of a BackupID.
 //
 // A MsgChanges request is a MsgListKeys request with a BackupID after the bucket and its epoch. The

@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/merkle"
+	"unkai/internal/core/topology"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 )
@@ -39,7 +40,7 @@ type BucketDiff struct {
 //
 // DiffBucket may take long, and calls keepAlive repeatedly while it runs.
 func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, c BackupID, byteLimit int, keepAlive func() error) (BucketDiff, error) {
-	if l.View().FeatureLevel() < journalLevel {
+	if l.View().FeatureLevel() < topology.ChangeJournalLevel {
 		c = BackupID{}
 	}
 	coarse, p, err := l.fetchDigests(ctx, b, merkle.MaxDepth-extraDepth, c)

@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/rediskey"
+	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
 
@@ -16,8 +17,6 @@ import (
 // a query without conditions, for which each node searches many buckets in one request.
 
 const (
-	// sparseLevel is the first feature level at which nodes serve queries without conditions.
-	sparseLevel = 7
 	// A listing is sparse if a step finds fewer than sparseKeys keys.
 	sparseKeys = 8
 	// searchTimeout is how long a node searches for one request, and how long it waits for the throttle.
@@ -34,7 +33,7 @@ func (p *pager) canSearch() bool {
 	hasFilter := len(q.Prefixes)+len(q.Except) > 0
 	isKeysOnly := q.KeysOnly && !q.Values
 	needsBucketRequests := q.AllReplicas || len(q.Only) > 0
-	return hasFilter && isKeysOnly && !needsBucketRequests && p.View().FeatureLevel() >= sparseLevel
+	return hasFilter && isKeysOnly && !needsBucketRequests && p.View().FeatureLevel() >= topology.SparseListingLevel
 }
 
 // searchNodes is like listRanges for as many buckets as the nodes search in one request. After an error

@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
@@ -19,11 +20,8 @@ import (
 const (
 	purgeRefused = iota
 	purgeConfirmed
-	purgeSuperseded // The replica has a later record
+	purgeSuperseded // The replica has a later record; sent from topology.LaterRecordLevel
 )
-
-// laterRecordLevel is the feature level for purgeSuperseded, which 0.5.0 and earlier read as purgeConfirmed.
-const laterRecordLevel = 8
 
 // CanPurge returns, for each local tombstone, what blocks its purge, if anything. A tombstone may
 // be purged once every other replica has durably confirmed it; see register.State.ConfirmsPurge. All are
@@ -48,7 +46,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 		r.Replica.AnnouncePurge(&tombstones[i])
 	}
 	fetch := r.fetchCanPurge
-	if r.View().FeatureLevel() < laterRecordLevel {
+	if r.View().FeatureLevel() < topology.LaterRecordLevel {
 		fetch = r.probeCanPurge
 	}
 	responses := make([][]byte, len(route.Members))
@@ -141,7 +139,7 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch
 		switch reason := r.Replica.CheckPurge(b, &tombstones[i]); {
 		case reason == sweep.NotBlocked:
 			out = append(out, purgeConfirmed)
-		case reason == sweep.BlockedByLaterRecord && r.View().FeatureLevel() >= laterRecordLevel:
+		case reason == sweep.BlockedByLaterRecord && r.View().FeatureLevel() >= topology.LaterRecordLevel:
 			out = append(out, purgeSuperseded)
 		default:
 			out = append(out, purgeRefused)
@@ -153,16 +151,13 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch
 	return out, nil
 }
 
-// purgeLevel is the feature level from which all nodes understand MsgPurge.
-const purgeLevel = 4
-
 // PurgeOnPeers makes the other replicas of a bucket purge tombstones that CanPurge has allowed in
 // the given epoch. The replicas' Merkle trees then stay equal. A replica that misses the request
 // purges the tombstones in its own sweep.
 func (r *Repairer) PurgeOnPeers(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []sweep.Tombstone) {
 	top := r.View()
 	route := top.Route(b)
-	if top.FeatureLevel() < purgeLevel || route.Epoch != epoch || len(route.Members) == 1 {
+	if top.FeatureLevel() < topology.PurgeLevel || route.Epoch != epoch || len(route.Members) == 1 {
 		return
 	}
 	for chunk := range slices.Chunk(tombstones, maxKeys) {

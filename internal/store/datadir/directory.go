@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"unkai"
+	"unkai/internal/core/topology"
 )
 
 // Directory is a node's data directory. It contains:
@@ -55,14 +56,11 @@ type identity struct {
 	Store  string `json:"store"` // the node's --store setting
 }
 
-// All directory formats have the same files. The format rises with the cluster's feature level, so
+// All directory formats have the same files. The format equals the cluster's feature level, so
 // that a release with a lower maximum level refuses to open the directory.
 const (
-	oldestFormat   = 1 // release 0.1.0
-	blobFormat     = 4 // release 0.3.0
-	extendedFormat = 6 // release 0.4.0
-	duePageFormat  = 8 // release 0.6.0
-	newestFormat   = 9 // release 0.7.0
+	oldestFormat = topology.MinFeatureLevel
+	newestFormat = topology.MaxFeatureLevel
 )
 
 // The files of a data directory.
@@ -228,15 +226,15 @@ func (d *Directory) RaiseFormat(format int) error {
 
 // AllowsBlobFiles reports whether the format keeps out the releases that cannot handle blob files in
 // the store.
-func (d *Directory) AllowsBlobFiles() bool { return d.hasFormat(blobFormat) }
+func (d *Directory) AllowsBlobFiles() bool { return d.hasFormat(topology.BlobFileLevel) }
 
 // AllowsExtendedRecords reports whether the format keeps out the releases that cannot read a
 // store.Extension.
-func (d *Directory) AllowsExtendedRecords() bool { return d.hasFormat(extendedFormat) }
+func (d *Directory) AllowsExtendedRecords() bool { return d.hasFormat(topology.ExtendedRecordLevel) }
 
 // AllowsDuePages reports whether the format keeps out the releases that would ignore the pages of the store's
 // due index.
-func (d *Directory) AllowsDuePages() bool { return d.hasFormat(duePageFormat) }
+func (d *Directory) AllowsDuePages() bool { return d.hasFormat(topology.DuePageLevel) }
 
 func (d *Directory) hasFormat(format int64) bool { return d.durableFormat.Load() >= format }
 
