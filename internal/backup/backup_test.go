@@ -530,7 +530,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// Keys with terms use their own frame kind. Earlier releases reject it instead of treating the
+// Keys with terms use their own frame kind. The first build of 0.2.0 rejects it instead of treating the
 // terms as part of the value, and can still read all other frames.
 func TestTermsUseSeparateFrameKind(t *testing.T) {
 	for value, kind := range map[string]byte{"value": kindKeys, string(terms.AppendExplicit(nil, []byte("user=joe"))) + "value": kindTerms} {

@@ -68,7 +68,7 @@ func (d *Directory) readFingerprints(part int, files []manifestEntry) ([]fingerp
 // compareFingerprints compares two lists that are sorted by key.
 func compareFingerprints(before, after []fingerprint) KeyCounts {
 	c := KeyCounts{Previous: int64(len(before)), Total: int64(len(after))}
-	var kept, unchanged int64
+	var inBoth, unchanged int64
 	for len(before) > 0 && len(after) > 0 {
 		switch {
 		case before[0].key < after[0].key:
@@ -76,7 +76,7 @@ func compareFingerprints(before, after []fingerprint) KeyCounts {
 		case before[0].key > after[0].key:
 			after = after[1:]
 		default:
-			kept++
+			inBoth++
 			if before[0].contents == after[0].contents {
 				unchanged++
 			}
@@ -85,7 +85,7 @@ func compareFingerprints(before, after []fingerprint) KeyCounts {
 		}
 	}
 	c.Changed = c.Total - unchanged
-	c.Removed = c.Previous - kept
+	c.Removed = c.Previous - inBoth
 	return c
 }
 

@@ -23,8 +23,8 @@ type Directory struct {
 	Manifest Manifest
 
 	path           string
-	lock           *os.File
-	mirrorChecksum string    // checksum of the mirror on disk
+	lock           *os.File  // nil unless the directory is open for writing
+	mirrorChecksum string    // checksum of the manifest's second copy on disk
 	problems       []Problem // found by Open
 	ignored        []string  // unlisted files that are harmless
 }
@@ -61,6 +61,7 @@ func (n fileName) String() string {
 	return fmt.Sprintf("change-%05d.%05d.%05d", n.part, n.run, n.after)
 }
 
+// lastRun returns the highest run number in the names, or 0.
 func lastRun(names []string) (run int) {
 	for _, name := range names {
 		run = max(run, parseName(name).run)
@@ -89,6 +90,7 @@ func Open(path string, write bool) (d *Directory, err error) {
 	return d, d.loadManifest(names, write)
 }
 
+// listFiles returns the names of all full parts and change files, listed in the manifest or not.
 func (d *Directory) listFiles() (names []string, err error) {
 	entries, err := os.ReadDir(d.path)
 	for _, e := range entries {
@@ -182,6 +184,7 @@ func (d *Directory) readHeader(name string) (*Header, error) {
 	return &r.Header, nil
 }
 
+// readDigests returns the digests at the start of a file. It does not read the ranges that follow.
 func (d *Directory) readDigests(name string) (out []Digests, err error) {
 	f, err := os.Open(d.pathOf(name))
 	if err != nil {

@@ -9,6 +9,9 @@ import (
 	"unkai/internal/base/wait"
 )
 
+// A backup measures the round trip to each node. It prefers the nearest nodes, and reads more parts at
+// a time if the cluster is far away. See docs/decisions/backup-and-import.md.
+
 const (
 	// minConcurrency is the number of parts that are read concurrently within one data center. It
 	// is added again for each concurrencyStep of distance.
@@ -25,8 +28,8 @@ const (
 	// nearTolerance is how much the round trip to a node may exceed the shortest one for the node
 	// to count as near.
 	nearTolerance = 5 * time.Millisecond
-	probeTimeout  = 2 * time.Second
-	maxProbes     = 32 // concurrently
+	probeTimeout  = 2 * time.Second // for both probes of one node
+	maxProbes     = 32              // nodes that are probed concurrently
 	// avoidFailedFor is how long other nodes are preferred to one whose request failed.
 	avoidFailedFor = time.Minute
 )
@@ -57,7 +60,8 @@ func (s *Source) MeasureDistances(ctx context.Context, probe func(ctx context.Co
 		}
 	}
 	// A near node also waits for distant replicas, so the farthest node determines the concurrency.
-	parts := min(minConcurrency*(1+int(farthest/concurrencyStep)), maxPartsPerNode*len(s.nearNodes), maxConcurrency)
+	forDistance := minConcurrency * (1 + int(farthest/concurrencyStep))
+	parts := min(forDistance, maxPartsPerNode*len(s.nearNodes), maxConcurrency)
 	if s.Limiter != nil && s.Limiter.Rate > 0 {
 		parts = int(min(int64(parts), s.Limiter.Rate/minPartRate))
 	}

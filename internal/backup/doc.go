@@ -5,6 +5,17 @@
 // Source fetches parts from the nodes, Updater writes them to a Directory, and Iterator reads the keys
 // of a directory or a stream. A Series keeps snapshots of a Directory.
 //
+// # Terms
+//
+//   - A run is one pass of an Updater over all parts. Runs are numbered from 1.
+//   - A full part is a file with all keys of a part. A change file holds what a later run found changed.
+//   - The manifest lists the files of a directory. The mirror is its second copy.
+//   - Digests summarize the keys of a bucket, so that the next run can find the ranges that have changed.
+//   - A gap is a range of hashes whose keys a run could not read from the cluster.
+//   - A bucket is suspect or lost if a recovery may have left it without some or all of its keys.
+//   - Formats 1 and 2 are those of release 0.2.0. They have no file IDs and no list of files. Format 3 is
+//     from 0.3.0, and format 4 from 0.5.0.
+//
 // # Updating a directory
 //
 //  1. Record a new run number in the manifest.

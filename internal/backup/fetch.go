@@ -23,20 +23,21 @@ type Request struct {
 	Prefix    []byte
 	// PrevDigests has the digests of the stored part. The node sends only what differs from them.
 	PrevDigests []Digests
-	// RawValue asks for client-supplied index terms before each value. Older clients do not set it.
+	// RawValue asks for client-supplied index terms before each value. The first build of 0.2.0 does
+	// not set it.
 	RawValue bool
-	// WantsCAS asks for the CAS unique of each key. Older clients do not set it.
+	// WantsCAS asks for the CAS unique of each key. Releases up to 0.4.0 do not set it.
 	WantsCAS bool
 	// BackupID asks the nodes to journal changes for this directory, and to send only those.
 	BackupID ID
 	// AllowGaps asks the node to send a Gap for keys that it cannot read, without waiting for their
-	// replicas. Older nodes ignore it.
+	// replicas. Nodes up to 0.3.0 ignore it.
 	AllowGaps bool
 	// KnowsDataLoss confirms that the client knows of the part's suspect and lost buckets.
 	KnowsDataLoss bool
 }
 
-// ID identifies the directory that is being updated. Older clients do not send it.
+// ID identifies the directory that is being updated. The first build of 0.2.0 does not send it.
 type ID struct {
 	ID      uint64 // 0: none
 	PrevRun uint32 // the run that last read the part
@@ -84,7 +85,8 @@ func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 			return q, fmt.Errorf("copy: %q is not ID.SINCE.RUN", c)
 		}
 	}
-	q.Prefix, q.RawValue = []byte(query.Get("prefix")), query.Has("terms")
+	q.Prefix = []byte(query.Get("prefix"))
+	q.RawValue = query.Has("terms")
 	q.WantsCAS = query.Has("cas")
 	q.AllowGaps = query.Has("gaps")
 	q.KnowsDataLoss = query.Has("data_loss")
@@ -128,13 +130,13 @@ type Source struct {
 	// Gaps summarizes the gaps that were written.
 	Gaps GapReport
 
-	hasSkipped atomic.Bool
+	hasSkipped atomic.Bool // a gap was written, so later ones do not wait for GapTimeout
 
-	nearNodes, farNodes    []string // the nodes that responded to MeasureDistances
-	concurrency            int
-	nextNode, nextNearNode atomic.Int64
+	nearNodes, farNodes    []string     // the nodes that responded to MeasureDistances
+	concurrency            int          // 0 before MeasureDistances
+	nextNode, nextNearNode atomic.Int64 // round-robin counters of pickNode
 
-	mu            sync.Mutex
+	mu            sync.Mutex           // guards the two maps
 	failedAt      map[string]time.Time // the time of each node's last failed request
 	unreachableAt map[string]time.Time // the same, but without the errors that nodes report in a part
 
@@ -175,7 +177,8 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 	}
 	lastProgress := time.Now()
 	for isRetry := false; ; isRetry = true {
-		from, node := q.FirstHash, gaps.prepareAttempt(isRetry)
+		from := q.FirstHash
+		node := gaps.prepareAttempt(isRetry)
 		err := s.fetchFromNode(ctx, node, &q, sink, &last, gaps)
 		var permanent PermanentError
 		switch {
@@ -263,14 +266,23 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sin
 			}
 			continue
 		}
-		if l := *last; l != nil && (k.Hash < l.Hash || k.Hash == l.Hash && bytes.Compare(k.Key, l.Key) <= 0) {
+		if *last != nil && !sortsAfter(k, *last) {
 			continue // already written before a failover
 		}
 		if err := sink.WriteKey(k); err != nil {
 			return PermanentError{err}
 		}
-		*last, q.FirstHash = k, k.Hash
+		*last = k
+		q.FirstHash = k.Hash
 	}
+}
+
+// sortsAfter reports whether a follows b in the order of a part, which is by hash and then by key.
+func sortsAfter(a, b *unkai.Listed) bool {
+	if a.Hash != b.Hash {
+		return a.Hash > b.Hash
+	}
+	return bytes.Compare(a.Key, b.Key) > 0
 }
 
 func (s *Source) chooseFormat() int {

@@ -22,7 +22,7 @@ const (
 	kindDigests    = 'S' // Digests of a bucket
 	kindRange      = 'R' // first and last hash, 8 bytes each; the following keys are all keys in that range
 	kindKeys       = 'K' // keys in hash order
-	kindTerms      = 'T' // like K, with index terms before values; releases without terms reject it
+	kindTerms      = 'T' // like K, with index terms before values; the first build of 0.2.0 rejects it
 	kindChanges    = 'C' // individually changed keys; a key without values was deleted
 	kindKeysCAS    = 'V' // like T, with a CAS unique after each key
 	kindChangesCAS = 'W' // like C, with a CAS unique after each key
@@ -39,7 +39,9 @@ const (
 	// casFormat adds CAS uniques. It is written from topology.BackupCASLevel.
 	casFormat = 4
 
-	maxParts        = 256
+	// maxParts limits the parts of a backup; see PartCount.
+	maxParts = 256
+	// targetFrameSize is the size at which a frame of keys ends. Corruption loses a whole frame.
 	targetFrameSize = 256 << 10
 )
 
@@ -66,6 +68,7 @@ type Header struct {
 	Settings *Settings `json:"settings,omitempty"`
 }
 
+// identity holds the header fields that all parts of one backup share.
 type identity struct {
 	cluster, prefix string
 	parts           int
@@ -102,7 +105,7 @@ type Range struct{ First, Last uint64 }
 // A slice whose digest is the same later has not changed.
 type Digests struct {
 	Range
-	FenceEpoch uint32
+	FenceEpoch uint32 // of the last flush or mode change; digests of different epochs are not comparable
 	Values     []uint64
 }
 
@@ -113,8 +116,8 @@ type Writer struct {
 
 	w      io.Writer
 	frame  []byte // the unfinished frame
-	seed   uint32
-	footer Footer
+	seed   uint32 // of the frames' checksums; see Header.ID
+	footer Footer // the totals so far
 }
 
 // NewWriter starts a part by writing its header.
@@ -141,7 +144,7 @@ func (w *Writer) flushFrame() error {
 	if len(w.frame) == 0 {
 		return nil
 	}
-	binary.LittleEndian.PutUint32(w.frame[1:], uint32(len(w.frame)-5))
+	binary.LittleEndian.PutUint32(w.frame[1:], uint32(len(w.frame)-frameHeader))
 	w.frame = wire.AppendU32(w.frame, crc32.Update(w.seed, castagnoli, w.frame))
 	if w.seed != 0 {
 		w.footer.FramesChecksum = crc32.Update(w.footer.FramesChecksum, castagnoli, w.frame[len(w.frame)-frameTrailer:])
@@ -157,7 +160,10 @@ func (w *Writer) WriteDigests(s *Digests) error {
 		return err
 	}
 	w.startFrame(kindDigests)
-	frame := wire.AppendU32(wire.AppendU64(wire.AppendU64(slices.Grow(w.frame, 8*len(s.Values)+24), s.First), s.Last), s.FenceEpoch)
+	frame := slices.Grow(w.frame, 8*len(s.Values)+24)
+	frame = wire.AppendU64(frame, s.First)
+	frame = wire.AppendU64(frame, s.Last)
+	frame = wire.AppendU32(frame, s.FenceEpoch)
 	for _, n := range s.Values {
 		frame = wire.AppendU64(frame, n)
 	}
@@ -298,8 +304,8 @@ type Reader struct {
 	IsChange, Deleted bool
 
 	frames      *frameReader
-	keyRange    Range // range of the current keys
-	keys        *wire.Reader
+	keyRange    Range        // range of the current keys
+	keys        *wire.Reader // the rest of the current frame of keys
 	keysHaveCAS bool
 	computed    Footer // computed from the frames read, to compare with Footer
 	ended       bool   // the footer was read
@@ -320,7 +326,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 // readHeader consumes a header frame. It leaves any other frame unread.
 func (f *frameReader) readHeader() (h Header, err error) {
 	kind, body, err := f.peekFrame(maxFrame)
-	if errors.Is(err, errCorrupt) || err == nil && kind != kindHeader {
+	isOtherFrame := err == nil && kind != kindHeader
+	if isOtherFrame || errors.Is(err, errCorrupt) {
 		err = errNotBackup
 	}
 	if err != nil {
@@ -355,13 +362,15 @@ func (f *frameReader) newPartReader(h Header) *Reader {
 func (r *Reader) Next() (*unkai.Listed, error) {
 	for r.keys.Len() == 0 {
 		kind, body, err := r.frames.peekFrame(maxFrame)
-		if errors.Is(err, io.EOF) || err == nil && kind == kindHeader {
+		startsNextPart := err == nil && kind == kindHeader
+		if startsNextPart || errors.Is(err, io.EOF) {
 			err = errTruncated
 		}
 		if err != nil {
 			return nil, err
 		}
-		if crc := r.frames.consumeFrame(body); r.frames.seed != 0 && kind != kindFooter {
+		crc := r.frames.consumeFrame(body)
+		if r.frames.seed != 0 && kind != kindFooter {
 			r.computed.FramesChecksum = crc32.Update(r.computed.FramesChecksum, castagnoli, crc)
 		}
 		in := wire.NewReader(body)
@@ -395,7 +404,8 @@ func (r *Reader) Next() (*unkai.Listed, error) {
 		case kindFooter:
 			r.ended = true
 			err := json.Unmarshal(body, &r.Footer)
-			if r.computed.EndedAt = r.Footer.EndedAt; err != nil || r.Footer != r.computed {
+			r.computed.EndedAt = r.Footer.EndedAt
+			if err != nil || r.Footer != r.computed {
 				return nil, errors.New("corrupt: the contents do not match the footer")
 			}
 			return nil, io.EOF
@@ -436,7 +446,8 @@ func (r *Reader) skipToValidFrame() bool {
 	if r.ended {
 		return false
 	}
-	r.keys, r.keyRange = wire.NewReader(nil), partRange(r.Header.Part, r.Header.Parts) // a range frame may be lost
+	r.keys = wire.NewReader(nil)
+	r.keyRange = partRange(r.Header.Part, r.Header.Parts) // a range frame may be lost
 	kind, found := r.frames.scanToFrame()
 	return found && kind != kindHeader
 }
@@ -462,7 +473,12 @@ func (r *Reader) decodeKey() (*unkai.Listed, error) {
 	}
 	k.Item.CAS = unique
 	r.Deleted = n == 0
-	if in.Failed() || len(k.Key) == 0 || !r.IsChange && (r.Deleted || k.Hash < r.keyRange.First || k.Hash > r.keyRange.Last) {
+	if in.Failed() || len(k.Key) == 0 {
+		return nil, wire.ErrMalformed
+	}
+	// Only an individually changed key may be deleted or lie outside the current range.
+	isInRange := k.Hash >= r.keyRange.First && k.Hash <= r.keyRange.Last
+	if !r.IsChange && (r.Deleted || !isInRange) {
 		return nil, wire.ErrMalformed
 	}
 	r.computed.Keys++

@@ -15,10 +15,11 @@ import (
 const (
 	frameHeader  = 5
 	frameTrailer = 4
-	maxFrame     = 256 << 20
+	maxFrame     = 256 << 20 // a greater length counts as corruption
 	// maxScanned is the largest frame that a scan recognizes. It bounds the work for each false match.
 	maxScanned = 2 << 20
 
+	// frameKinds lists the kinds at which a scan after corruption tries to resume.
 	frameKinds = "HSRKTCGNFE"
 )
 
@@ -29,9 +30,10 @@ var (
 	errCorrupt   = errors.New("corrupt: checksum mismatch")
 )
 
+// frameReader reads and verifies frames. After corruption, it can scan for the next valid one.
 type frameReader struct {
 	r    io.Reader
-	seed uint32
+	seed uint32 // of the checksums; 0 in formats 1 and 2
 	buf  []byte
 	pos  int   // first unread byte of buf
 	err  error // the error that ended the input
@@ -42,7 +44,8 @@ type frameReader struct {
 func (f *frameReader) fillBuffer(n int) bool {
 	for len(f.buf)-f.pos < n && f.err == nil {
 		if f.pos >= len(f.buf)/2 {
-			f.buf, f.pos = append(f.buf[:0], f.buf[f.pos:]...), 0
+			f.buf = append(f.buf[:0], f.buf[f.pos:]...)
+			f.pos = 0
 		}
 		have := len(f.buf)
 		step := min(n-(have-f.pos), 4<<20)
@@ -78,6 +81,7 @@ func (f *frameReader) peekFrame(limit int) (kind byte, body []byte, err error) {
 	return kind, frame[frameHeader:end], nil
 }
 
+// endError returns the error for input that ends before the requested bytes.
 func (f *frameReader) endError() error {
 	switch {
 	case !errors.Is(f.err, io.EOF) && !errors.Is(f.err, io.ErrUnexpectedEOF):
@@ -88,6 +92,7 @@ func (f *frameReader) endError() error {
 	return errTruncated
 }
 
+// consumeFrame moves past the frame that peekFrame has returned, and returns its checksum.
 func (f *frameReader) consumeFrame(body []byte) []byte {
 	f.pos += frameHeader + len(body) + frameTrailer
 	return f.buf[f.pos-frameTrailer : f.pos]
@@ -95,13 +100,15 @@ func (f *frameReader) consumeFrame(body []byte) []byte {
 
 // scanToFrame discards bytes up to the next valid frame, and returns its kind.
 func (f *frameReader) scanToFrame() (kind byte, found bool) {
-	for limit := maxFrame; f.fillBuffer(frameHeader + frameTrailer); f.pos, limit = f.pos+1, maxScanned {
-		if strings.IndexByte(frameKinds, f.buf[f.pos]) < 0 {
-			continue
+	limit := maxFrame // a frame of any size may start at the current position
+	for f.fillBuffer(frameHeader + frameTrailer) {
+		if strings.IndexByte(frameKinds, f.buf[f.pos]) >= 0 {
+			if kind, _, err := f.peekFrame(limit); err == nil {
+				return kind, true
+			}
 		}
-		if kind, _, err := f.peekFrame(limit); err == nil {
-			return kind, true
-		}
+		f.pos++
+		limit = maxScanned
 	}
 	return 0, false
 }

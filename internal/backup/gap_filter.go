@@ -12,7 +12,9 @@ const maxGapWitnesses = 5
 
 var errUnconfirmedGap = errors.New("another node may be able to read these keys")
 
-// gapFilter decides when the fetch of one part skips keys.
+// gapFilter decides when the fetch of one part skips keys and writes a Gap instead. It allows gaps once
+// the nodes have reported errors for Source.GapTimeout. A node that then sends a gap is a witness. The
+// filter repeats the request at other nodes until the gap has enough witnesses.
 type gapFilter struct {
 	source  *Source
 	request *Request
@@ -60,7 +62,9 @@ func (f *gapFilter) prepareAttempt(isRetry bool) (node string) {
 	s := f.source
 	timedOut := !f.failingSince.IsZero() && time.Since(f.failingSince) >= s.GapTimeout
 	f.request.AllowGaps = f.sink != nil && s.GapTimeout > 0 && (timedOut || s.hasSkipped.Load())
-	if node, f.nextNode = f.nextNode, ""; node != "" {
+	if f.nextNode != "" {
+		node = f.nextNode
+		f.nextNode = ""
 		return node
 	}
 	return s.pickNode(isRetry)
@@ -92,7 +96,8 @@ func (f *gapFilter) handleGap(node string, g *Gap) error {
 			f.bucket, f.witnesses = g.Bucket, nil
 		}
 		f.witnesses = append(f.witnesses, node)
-		if f.nextNode = f.pickWitness(); f.nextNode != "" {
+		f.nextNode = f.pickWitness()
+		if f.nextNode != "" {
 			return errUnconfirmedGap
 		}
 	}
@@ -100,7 +105,8 @@ func (f *gapFilter) handleGap(node string, g *Gap) error {
 	if err := f.sink.WriteGap(g); err != nil {
 		return PermanentError{err}
 	}
-	f.request.FirstHash = min(g.Last, partRange(f.request.Part, f.source.Parts).Last-1) + 1 // stay within the part
+	partEnd := partRange(f.request.Part, f.source.Parts).Last
+	f.request.FirstHash = min(g.Last, partEnd-1) + 1 // stay within the part
 	return nil
 }
 

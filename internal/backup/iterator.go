@@ -33,6 +33,8 @@ func (e *CorruptionError) Error() string { return fmt.Sprint("the backup is corr
 const maxProblems = 10_000
 
 // Iterator reads the keys of a backup, each once. It continues after corruption.
+// It reads each part's files from newest to oldest. A newer file replaces whole ranges of hashes and
+// individual keys, which the iterator then skips in the older files.
 type Iterator struct {
 	Cluster string
 	Prefix  []byte
@@ -55,7 +57,7 @@ type Iterator struct {
 	corruption  CorruptionError
 
 	reader      *Reader // of the current file, or nil
-	fileCorrupt bool
+	fileCorrupt bool    // the current file had an error
 	ranges      []Range // of the current file
 
 	replacedRanges Ranges              // ranges that newer files of this part replace, sorted
@@ -88,13 +90,15 @@ func (it *Iterator) Next() (*unkai.Listed, error) {
 		case errors.Is(err, io.EOF):
 			it.finishFile()
 		case err != nil:
-			if it.markCorrupt(err); !it.reader.skipToValidFrame() {
+			it.markCorrupt(err)
+			if !it.reader.skipToValidFrame() {
 				it.finishFile()
 			}
 		case it.replacedRanges.Contains(k.Hash) || it.isReplaced(k.Key):
 		default:
 			// A corrupt change file's ranges will not hide older values, so its keys must.
-			if it.reader.IsChange || it.AllowStale && parseName(it.reader.Header.Name).after > 0 {
+			mayPrecedeStaleFile := it.AllowStale && parseName(it.reader.Header.Name).after > 0
+			if it.reader.IsChange || mayPrecedeStaleFile {
 				it.replacedKeys[string(k.Key)] = struct{}{}
 			}
 			if !it.reader.Deleted {
@@ -113,7 +117,8 @@ func (it *Iterator) ensureOpen() bool {
 	if it.reader != nil {
 		return true
 	}
-	if it.reader = it.input.openNext(it); it.reader == nil {
+	it.reader = it.input.openNext(it)
+	if it.reader == nil {
 		return false
 	}
 	it.reader.OnRange = func(r Range) error {
@@ -140,7 +145,9 @@ func (it *Iterator) markCorrupt(err error) {
 
 func (it *Iterator) finishFile() {
 	it.input.finishFile(it)
-	it.reader, it.ranges, it.fileCorrupt = nil, nil, false
+	it.reader = nil
+	it.ranges = nil
+	it.fileCorrupt = false
 }
 
 func (it *Iterator) addProblem(file, reason string) {
@@ -186,22 +193,31 @@ type directoryInput struct {
 func (in *directoryInput) openNext(it *Iterator) *Reader {
 	for len(in.files) > 0 || len(in.remaining) > 0 {
 		if len(in.files) == 0 {
-			in.part, in.files, in.remaining = in.part+1, in.remaining[0], in.remaining[1:]
-			it.done, it.replacedRanges, it.replacedKeys = in.part, nil, map[string]struct{}{}
-			if len(in.files) == 0 {
-				it.addProblem(fmt.Sprintf("part-%05d.*", in.part), errMissing.Error())
-			}
+			in.startNextPart(it)
 			continue
 		}
 		f := in.files[0]
 		in.files, in.name = in.files[1:], f.Name
 		if r := in.openFile(it, f); r != nil {
-			r.Header.Name = f.Name // older formats lack it
+			r.Header.Name = f.Name // formats 1 and 2 lack it
 			return r
 		}
 		it.finishFile()
 	}
 	return nil
+}
+
+// startNextPart moves to the files of the next part.
+func (in *directoryInput) startNextPart(it *Iterator) {
+	in.part++
+	in.files = in.remaining[0]
+	in.remaining = in.remaining[1:]
+	it.done = in.part
+	it.replacedRanges = nil
+	it.replacedKeys = map[string]struct{}{}
+	if len(in.files) == 0 {
+		it.addProblem(fmt.Sprintf("part-%05d.*", in.part), errMissing.Error())
+	}
 }
 
 // openFile returns nil if nothing in the file can be used.
@@ -222,7 +238,8 @@ func (in *directoryInput) openFile(it *Iterator, f manifestEntry) *Reader {
 	if err != nil {
 		it.markCorrupt(err)
 		// The ID in the manifest proves that later frames belong to this file.
-		if r := frames.newPartReader(Header{ID: f.ID, Part: in.part, Parts: m.Parts}); f.ID != 0 && r.skipToValidFrame() {
+		r := frames.newPartReader(Header{ID: f.ID, Part: in.part, Parts: m.Parts})
+		if f.ID != 0 && r.skipToValidFrame() {
 			return r
 		}
 		return nil
@@ -258,6 +275,8 @@ func (in *directoryInput) finishFile(it *Iterator) {
 	}
 }
 
+// checkEnd checks that nothing follows the footer. It also checks that a full part in format 1 or 2,
+// which has no checksum over its frames, covers all its hashes.
 func (in *directoryInput) checkEnd(it *Iterator) {
 	if _, _, err := it.reader.frames.peekFrame(0); !errors.Is(err, io.EOF) {
 		it.addProblem(in.name, "has extra data after its end") // no key is lost

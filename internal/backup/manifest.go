@@ -32,7 +32,7 @@ type Manifest struct {
 	Complete  bool   `json:"complete"`     // the last run finished without gaps
 	StartedAt int64  `json:"began"`        // Unix milliseconds
 	EndedAt   int64  `json:"ended,omitempty"`
-	// Keys is the number of keys after the last run that ended, or 0 if an earlier release wrote the manifest.
+	// Keys is the number of keys after the last run that ended, or 0 if 0.6.0 or earlier wrote the manifest.
 	Keys int64 `json:"keys,omitempty"`
 	// LacksSettings means that Settings is incomplete or may be outdated.
 	LacksSettings bool `json:"lacks_settings,omitempty"`
@@ -64,6 +64,7 @@ func (m *Manifest) isInterrupted() bool {
 	return !m.Complete && !m.Reconstructed && !endedWithGaps
 }
 
+// manifestEntry is a file that the manifest lists.
 type manifestEntry struct {
 	Name string `json:"name"`
 	ID   uint64 `json:"id,omitempty"` // as in the file's header; 0 in formats 1 and 2
@@ -89,6 +90,7 @@ func replaceChecksum(text []byte, old, with string) []byte {
 	return bytes.Replace(text, []byte(field+old), []byte(field+with), 1)
 }
 
+// readManifest reads and verifies one copy of the manifest.
 func readManifest(path string) (*Manifest, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -131,7 +133,8 @@ func causeOf(err error) error {
 // saveManifest writes both copies of the manifest. Each is replaced atomically.
 func (d *Directory) saveManifest() error {
 	m := &d.Manifest
-	m.PreviousChecksum, m.Checksum = d.mirrorChecksum, zeroChecksum
+	m.PreviousChecksum = d.mirrorChecksum
+	m.Checksum = zeroChecksum
 	text, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
 		return err
@@ -168,10 +171,8 @@ func (d *Directory) loadManifest(names []string, write bool) error {
 	}
 	var newer newerFormatError
 	switch {
-	case main != nil && mirror != nil && mirror.Checksum != main.Checksum && mirror.Checksum != main.PreviousChecksum:
-		// The copies disagree. Trust the one that matches more files.
-		inMain, inMirror := d.countMatches(main, math.MaxInt), d.countMatches(mirror, math.MaxInt)
-		if inMirror > inMain || inMirror == inMain && inMirror > 0 && mirror.Run >= main.Run {
+	case copiesDisagree(main, mirror):
+		if d.prefersMirror(main, mirror) {
 			main, mainErr = nil, errForeign
 		} else {
 			mirror, mirrorErr = nil, errForeign
@@ -189,8 +190,9 @@ func (d *Directory) loadManifest(names []string, write bool) error {
 	if mainErr != nil {
 		d.addProblem(manifestName, mainErr)
 	}
-	// The mirror does not exist in older formats, or if the first save was interrupted.
-	if mirrorErr != nil && (!errors.Is(mirrorErr, errMissing) || main != nil && main.Format >= storedFormat && main.Complete) {
+	// The mirror does not exist in formats 1 and 2, or if the first save was interrupted.
+	mustHaveMirror := main != nil && main.Format >= storedFormat && main.Complete
+	if mirrorErr != nil && (mustHaveMirror || !errors.Is(mirrorErr, errMissing)) {
 		d.addProblem(mirrorName, mirrorErr)
 	}
 	switch {
@@ -206,6 +208,25 @@ func (d *Directory) loadManifest(names []string, write bool) error {
 	}
 	d.classifyUnlisted(names)
 	return nil
+}
+
+// copiesDisagree reports whether both copies of the manifest are readable, but are from different
+// histories. After a crash, the mirror may be one save behind.
+func copiesDisagree(main, mirror *Manifest) bool {
+	if main == nil || mirror == nil {
+		return false
+	}
+	return mirror.Checksum != main.Checksum && mirror.Checksum != main.PreviousChecksum
+}
+
+// prefersMirror decides between two copies that disagree. The one that matches more files wins.
+func (d *Directory) prefersMirror(main, mirror *Manifest) bool {
+	inMain := d.countMatches(main, math.MaxInt)
+	inMirror := d.countMatches(mirror, math.MaxInt)
+	if inMirror != inMain {
+		return inMirror > inMain
+	}
+	return inMirror > 0 && mirror.Run >= main.Run
 }
 
 // classifyUnlisted records the files that the manifest does not list. They are never read.
@@ -248,7 +269,8 @@ func (d *Directory) countMatches(m *Manifest, limit int) (n int) {
 	for part, files := range m.Files {
 		for _, f := range files {
 			if h, err := d.readHeader(f.Name); err == nil && m.checkHeader(part, f, h) == nil {
-				if n++; n == limit {
+				n++
+				if n == limit {
 					return n
 				}
 			}

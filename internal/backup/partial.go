@@ -11,6 +11,9 @@ import (
 	"unkai"
 )
 
+// A gap is a range of hashes whose keys the cluster cannot supply. The backup may hold their last
+// copy, so an update copies them from the part's existing files into the new one.
+
 var (
 	// errHasGaps abandons a file that would replace earlier data with a gap.
 	errHasGaps = errors.New("the part has gaps")
@@ -115,6 +118,7 @@ func (p *partialWriter) copyEarlierKeys(ranges Ranges) error {
 	}
 }
 
+// writeGaps records the gaps, and whether the file has earlier data for each.
 func (p *partialWriter) writeGaps() error {
 	// A restore may get more from the files, with AllowStale or after a read error has passed.
 	if p.corruption != nil && slices.ContainsFunc(p.existing, p.dir.mayHaveData) {

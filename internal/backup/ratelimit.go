@@ -10,7 +10,7 @@ import (
 
 // RateLimiter limits the combined bytes per second of several readers. A nil RateLimiter has no limit.
 type RateLimiter struct {
-	Rate int64
+	Rate int64 // bytes per second; 0 means no limit
 
 	once   sync.Once
 	tokens *rate.Limiter

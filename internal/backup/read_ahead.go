@@ -14,7 +14,7 @@ import (
 const (
 	// readAheadBytes is the buffer space that the parts in flight share in WriteParts.
 	readAheadBytes = 32 << 20
-	chunkBytes     = 64 << 10
+	chunkBytes     = 64 << 10 // the unit in which a part's goroutine passes on its output
 )
 
 // WriteParts calls writePart for each part, and writes their output to w in the order of the parts.
@@ -27,11 +27,12 @@ func (s *Source) WriteParts(ctx context.Context, w io.Writer, writePart func(ctx
 	// An interrupted part still delivers what it has written, so the output never ends within a write.
 	outputCtx, stopOutput := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopOutput()
-	var started []*partBuffer
+	var started []*partBuffer        // the parts in flight, in order
 	inFlight, largest := 1, int64(1) // the size of a part is unknown at first
 	for next := 0; next < s.Parts || len(started) > 0; started = started[1:] {
 		for ; next < s.Parts && len(started) < inFlight; next++ {
-			b, part := &partBuffer{ctx: outputCtx, chunks: make(chan []byte, readAheadBytes/chunkBytes/inFlight)}, next
+			part := next
+			b := &partBuffer{ctx: outputCtx, chunks: make(chan []byte, readAheadBytes/chunkBytes/inFlight)}
 			started = append(started, b)
 			running.Go(func() {
 				defer close(b.chunks)

@@ -19,6 +19,15 @@ type foundFile struct {
 	err    error // why it cannot be used
 }
 
+// seemsOlderThan reports whether f has an earlier time than a file that it should follow. Only formats
+// 1 and 2 need this check.
+func (f *foundFile) seemsOlderThan(base *foundFile) bool {
+	if f.err != nil || base.err != nil {
+		return false
+	}
+	return base.header.ID == 0 && f.header.StartedAt < base.header.StartedAt
+}
+
 // reconstructManifest builds the file list from file names and headers. old is a manifest in format
 // 1 or 2, which has no list, or nil if the manifest is lost. Without a matching manifest, the
 // identity that most files have wins.
@@ -28,11 +37,13 @@ func (d *Directory) reconstructManifest(old *Manifest, names []string) {
 	for i, name := range names {
 		f := &all[i]
 		f.fileName, f.name = parseName(name), name
-		if f.header, f.err = d.readHeader(name); f.err != nil {
+		f.header, f.err = d.readHeader(name)
+		if f.err != nil {
 			continue
 		}
 		id := f.header.identity()
-		if votes[id]++; votes[id] > votes[backup] {
+		votes[id]++
+		if votes[id] > votes[backup] {
 			backup = id
 		}
 	}
@@ -92,7 +103,7 @@ func (m *Manifest) checkFound(f *foundFile, backup identity) error {
 }
 
 // buildChain orders a part's files, from that of run want back to the one that holds the full part.
-// It marks gaps with entries that have a Problem.
+// It marks missing and unusable files with entries that have a Problem.
 func (m *Manifest) buildChain(part, want int, files []foundFile) (chain []manifestEntry) {
 	rank := func(f foundFile) int { // within a run: usable before unusable, full part before changes
 		if f.err != nil {
@@ -111,9 +122,10 @@ func (m *Manifest) buildChain(part, want int, files []foundFile) (chain []manife
 			continue
 		}
 		if f.run < want {
-			chain, newer = append(chain, missingFile(part, want)), nil
+			chain = append(chain, missingFile(part, want))
+			newer = nil
 		}
-		if newer != nil && newer.err == nil && f.err == nil && f.header.ID == 0 && newer.header.StartedAt < f.header.StartedAt {
+		if newer != nil && newer.seemsOlderThan(f) {
 			chain[len(chain)-1].Problem = errWrongTime.Error()
 		}
 		entry := manifestEntry{Name: f.name}
@@ -122,10 +134,12 @@ func (m *Manifest) buildChain(part, want int, files []foundFile) (chain []manife
 		} else {
 			entry.ID = f.header.ID
 		}
-		if chain = append(chain, entry); f.after == 0 {
+		chain = append(chain, entry)
+		if f.after == 0 {
 			return chain
 		}
-		want, newer = min(f.after, f.run-1), f
+		want = min(f.after, f.run-1)
+		newer = f
 	}
 	if want > 0 || len(chain) > 0 {
 		chain = append(chain, missingFile(part, want))

@@ -11,6 +11,8 @@ import (
 	"unkai"
 )
 
+// A stream is a whole backup in one file or pipe: a manifest, and then all parts in order.
+
 // manifestPart is the part number of a stream's manifest: a lone header that precedes the parts.
 const manifestPart = -1
 
@@ -26,7 +28,9 @@ func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, se
 	}
 	return s.WriteParts(ctx, w, func(ctx context.Context, part int, w io.Writer) error {
 		h := h
-		h.Part, h.StartedAt, h.Settings = part, time.Now().UnixMilli(), nil
+		h.Part = part
+		h.StartedAt = time.Now().UnixMilli()
+		h.Settings = nil
 		out, err := NewWriter(w, &h)
 		if err != nil {
 			return err
@@ -62,7 +66,9 @@ func NewStreamIterator(name string, r io.Reader) *Iterator {
 	in := &streamInput{name: name, frames: frameReader{r: bufio.NewReaderSize(r, bufferSize)}, seen: map[int]bool{}, part: manifestPart}
 	it := &Iterator{input: in, replacedKeys: map[string]struct{}{}}
 	if it.ensureOpen() { // a manifest is trusted only if data matches it
-		it.Cluster, it.Prefix, it.Settings = in.first.Cluster, in.first.Prefix, in.first.Settings
+		it.Cluster = in.first.Cluster
+		it.Prefix = in.first.Prefix
+		it.Settings = in.first.Settings
 		it.StartedAt = in.first.StartedAt
 	}
 	return it
@@ -72,9 +78,9 @@ func NewStreamIterator(name string, r io.Reader) *Iterator {
 type streamInput struct {
 	name   string
 	frames frameReader
-	first  *Header
-	seen   map[int]bool
-	part   int // the last one that was opened
+	first  *Header      // the first valid header; nil before it
+	seen   map[int]bool // the parts that were opened
+	part   int          // the last one that was opened
 	ended  bool
 }
 
@@ -98,7 +104,8 @@ func (in *streamInput) openNext(it *Iterator) *Reader {
 				continue
 			}
 		}
-		if in.ended = !in.frames.scanToHeader(); in.ended {
+		in.ended = !in.frames.scanToHeader()
+		if in.ended {
 			in.reportMissing(it)
 		}
 	}
@@ -143,7 +150,9 @@ func (in *streamInput) acceptHeader(it *Iterator, h *Header) bool {
 	case h.Part < 0 || h.Part >= h.Parts || in.seen[h.Part]:
 		it.addProblem(in.name, describePart(h.Part)+" is repeated or misplaced")
 	default:
-		in.seen[h.Part], in.part, it.done = true, h.Part, len(in.seen)
+		it.done = len(in.seen) // the parts before this one
+		in.seen[h.Part] = true
+		in.part = h.Part
 		return true
 	}
 	return false

@@ -27,16 +27,16 @@ type Updater struct {
 
 	done, parts, keys, bytes atomic.Int64
 
-	needsSecondPass atomic.Bool // a range with digests was read
-	verified        bool        // an earlier pass has checked all files
-	slots           chan struct{}
+	needsSecondPass atomic.Bool         // a range with digests was read
+	verified        bool                // an earlier pass has checked all files
+	slots           chan struct{}       // a semaphore for the Workers parts that may write at once
 	hasGaps         [maxParts]bool      // by part
 	counts          [maxParts]KeyCounts // by part
 
 	mu         sync.Mutex // guards the following, and the manifest while parts are read
 	dirty      bool       // the manifest has unsaved changes
 	obsolete   []string   // files to delete once the manifest is saved
-	repaired   []Problem
+	repaired   []Problem  // see Repaired
 	unrepaired []Problem
 }
 
@@ -131,10 +131,15 @@ func (u *Updater) startRun() error {
 	if m.ID == 0 {
 		m.ID = newID()
 	}
-	m.Format, m.Settings, m.Run = max(m.Format, u.chooseFormat()), u.Settings, max(m.Run, lastRun(names))+1
-	m.Complete, m.StartedAt, m.EndedAt = false, time.Now().UnixMilli(), 0
+	m.Format = max(m.Format, u.chooseFormat())
+	m.Settings = u.Settings
+	m.Run = max(m.Run, lastRun(names)) + 1
+	m.Complete = false
+	m.StartedAt = time.Now().UnixMilli()
+	m.EndedAt = 0
 	m.LacksSettings = u.LacksSettings
-	u.repaired, d.problems = append(u.repaired, d.problems...), nil
+	u.repaired = append(u.repaired, d.problems...)
+	d.problems = nil
 	u.parts.Store(int64(m.Parts))
 	return d.saveManifest()
 }
@@ -185,10 +190,13 @@ func (u *Updater) saveCheckpoint() error {
 	return u.Dir.removeFiles(obsolete)
 }
 
+// commitPart sets a part's files in the manifest. The next saveCheckpoint saves that, and deletes the
+// obsolete files.
 func (u *Updater) commitPart(part int, files, obsolete []manifestEntry) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.Dir.Manifest.Files[part], u.dirty = files, true
+	u.Dir.Manifest.Files[part] = files
+	u.dirty = true
 	for _, f := range obsolete {
 		if partName.MatchString(f.Name) && f.Name != files[0].Name {
 			u.obsolete = append(u.obsolete, f.Name)
@@ -255,15 +263,15 @@ func (u *Updater) updateCompletePart(ctx context.Context, part int, existing []m
 }
 
 // verifyPart reads a part's files, and reports whether an incremental update may build on them.
-// Files in older formats never qualify: earlier releases could lose keys without changing the
-// digests.
+// Files in formats 1 and 2 never qualify: release 0.2.0 could lose keys without changing the digests.
 func (u *Updater) verifyPart(ctx context.Context, part int, files []manifestEntry) (ok bool, problems []Problem) {
 	if u.verified {
 		return true, nil
 	}
 	ok = len(files) > 0 && !u.Dir.Manifest.Reconstructed
 	for _, f := range files {
-		if f.ID == 0 && f.Problem == "" || ctx.Err() != nil {
+		hasOldFormat := f.ID == 0 && f.Problem == ""
+		if hasOldFormat || ctx.Err() != nil {
 			ok = false
 		} else if corruption := u.Dir.verifyFile(part, f); corruption != nil {
 			ok = false
@@ -291,8 +299,12 @@ func (u *Updater) writeFile(name fileName, fill func(*Writer) error) (manifestEn
 	})
 }
 
+// downloadPart writes a node's response to a file. It returns errUnchanged or errHasGaps instead of
+// creating a file that is empty or incomplete.
 func (u *Updater) downloadPart(ctx context.Context, name fileName, q Request) (manifestEntry, error) {
-	q.Prefix, q.BackupID.ID, q.BackupID.Run = u.Prefix, u.Dir.Manifest.ID, uint32(name.run)
+	q.Prefix = u.Prefix
+	q.BackupID.ID = u.Dir.Manifest.ID
+	q.BackupID.Run = uint32(name.run)
 	return u.writeFile(name, func(out *Writer) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -308,6 +320,7 @@ func (u *Updater) downloadPart(ctx context.Context, name fileName, q Request) (m
 	})
 }
 
+// mergeFiles writes the current keys of a part's files as one full part, with the newest digests.
 func (u *Updater) mergeFiles(name fileName, files []manifestEntry) (manifestEntry, error) {
 	digests, err := u.Dir.readDigests(files[0].Name)
 	if err != nil {
