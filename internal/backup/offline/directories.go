@@ -19,14 +19,15 @@ type nodeDir struct {
 	files         *datadir.Stopped // Nil if the directory holds only the files of a store
 	id            unkai.NodeID
 	top           *topology.Topology
-	generation    uint64
-	announcements map[unkai.NodeID]int64
+	generation    uint64                 // That the store must have reached
+	announcements map[unkai.NodeID]int64 // The last timestamp of each node in the address book
 
 	seat        unkai.Seat
 	seenLaterBy []unkai.NodeID // The nodes whose directories know a later state of this one
 	isRepeat    bool           // An earlier directory is the same state of the node
 }
 
+// openDirs opens all directories and their stores, and finds the outdated and repeated ones.
 func (x *exporter) openDirs() error {
 	for _, path := range x.opts.Dirs {
 		if err := x.openDir(path); err != nil {
@@ -77,7 +78,8 @@ func (x *exporter) openDir(path string) error {
 	d := &nodeDir{path: path, files: files}
 	x.dirs = append(x.dirs, d)
 	var ok bool
-	if d.id, ok = files.NodeID(); !ok {
+	d.id, ok = files.NodeID()
+	if !ok {
 		x.addProblem("%s: the node's identity is unreadable", path)
 	}
 	encoded, err := files.LoadTopology()
@@ -99,11 +101,13 @@ func (x *exporter) openDir(path string) error {
 
 func (d *nodeDir) isOldCopy() bool { return len(d.seenLaterBy) > 0 }
 
+// isOlderThan reports whether other has seen a later announcement of d's node than d itself.
 func (d *nodeDir) isOlderThan(other *nodeDir) bool {
 	own, ok := d.announcements[d.id]
 	return ok && other.announcements[d.id] > own
 }
 
+// chooseTopology selects the newest topology of all directories.
 func (x *exporter) chooseTopology() error {
 	var newest *nodeDir
 	for _, d := range x.dirs {
@@ -119,7 +123,9 @@ func (x *exporter) chooseTopology() error {
 		x.addNote("no directory has a topology: flushed keys may reappear, and other clusters' directories are not detected")
 		return nil
 	}
-	x.top, x.buckets, x.flushes = newest.top, newest.top.Buckets, newest.top
+	x.top = newest.top
+	x.buckets = newest.top.Buckets
+	x.flushes = newest.top
 	if next, isDue := x.top.RunDueFlushes(x.opts.Now); isDue {
 		x.addNote("a delayed flush_all is due, so the keys that it covers count as deleted")
 		x.flushes = &next
@@ -163,7 +169,9 @@ func (x *exporter) checkStores() error {
 	for _, s := range x.sources {
 		buckets := s.reader.Buckets()
 		x.buckets = cmp.Or(x.buckets, buckets)
-		if buckets != 0 && buckets != x.buckets || x.top != nil && s.hasNext && x.top.Space().Hash(s.next.Key) != s.next.Hash {
+		hasOtherBuckets := buckets != 0 && buckets != x.buckets
+		hasOtherHashes := x.top != nil && s.hasNext && x.top.Space().Hash(s.next.Key) != s.next.Hash
+		if hasOtherBuckets || hasOtherHashes {
 			return fmt.Errorf("%s and the other files belong to different clusters: export them separately", s.path)
 		}
 	}

@@ -1,5 +1,9 @@
 // Package offline exports the keys in the data directories of stopped nodes. It merges the stores
 // in one pass, changes no file and starts no goroutines.
+//
+// A source is one store of one directory: a node's records or its hints. A copy is the state of one key
+// in one source. Package disaster decides from the copies which version is the newest, and whether the
+// key was deleted. A directory is an old copy if another directory knows a later state of its node.
 package offline
 
 import (
@@ -56,10 +60,12 @@ type KeySample struct {
 	Examples []string
 }
 
+// maxExamples limits KeySample.Examples.
 const maxExamples = 10
 
 func (s *KeySample) add(key []byte) {
-	if s.Count++; s.Count <= maxExamples {
+	s.Count++
+	if s.Count <= maxExamples {
 		s.Examples = append(s.Examples, string(key))
 	}
 }
@@ -97,6 +103,7 @@ type exporter struct {
 	flushes *topology.Topology // top after its due flushes
 }
 
+// exportBucket merges the sources' records of one bucket in key order.
 func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
 	var copies keyCopies
 	// A store without its data directory may hold keys that a recovery gave up.
@@ -112,7 +119,8 @@ func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
 		}
 		key, ok := x.findNextKey(b)
 		if !ok {
-			x.reportCoverage(b, max(cmp.Or(copies.Quorum, math.MaxInt), x.countEventualQuorum(b)))
+			strongQuorum := cmp.Or(copies.Quorum, math.MaxInt) // An unknown quorum is never met
+			x.reportCoverage(b, max(strongQuorum, x.countEventualQuorum(b)))
 			return nil
 		}
 		isWanted := bytes.HasPrefix(key.Key, x.opts.Prefix)
@@ -128,6 +136,7 @@ func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
 	}
 }
 
+// findNextKey returns the lowest key of a bucket that some source has yet to deliver.
 func (x *exporter) findNextKey(b unkai.Bucket) (key store.Entry, ok bool) {
 	for _, s := range x.sources {
 		if s.hasNext && s.next.Bucket == b && (!ok || compareKeys(&s.next.Entry, &key) < 0) {
@@ -147,7 +156,7 @@ func (x *exporter) exportKey(key *store.Entry, copies *keyCopies) error {
 		flush = x.flushes.FlushOf(key.Key)
 	}
 	resolve := copies.resolveStrong
-	if x.top != nil && x.top.IsEventual(key.Key) || x.top == nil && copies.looksEventual() {
+	if x.isEventual(key.Key, copies) {
 		resolve = copies.resolveEventual
 	}
 	items, verdict := resolve(flush)
@@ -171,10 +180,22 @@ func (x *exporter) exportKey(key *store.Entry, copies *keyCopies) error {
 	return x.write(&unkai.Listed{Key: key.Key, Hash: key.Hash, Item: items[0], Siblings: items[1:]})
 }
 
+// isEventual reports whether a key is always-writable. Without a topology, its records decide.
+func (x *exporter) isEventual(key []byte, copies *keyCopies) bool {
+	if x.top == nil {
+		return copies.looksEventual()
+	}
+	return x.top.IsEventual(key)
+}
+
+// reportCoverage reports a bucket that no directory is a replica of, or that has fewer intact replicas
+// than quorum.
 func (x *exporter) reportCoverage(b unkai.Bucket, quorum int) {
 	intact, isCovered := 0, x.top == nil
 	for _, s := range x.sources {
-		isCovered = isCovered || s.isReplica && !s.dir.isOldCopy()
+		if s.isReplica && !s.dir.isOldCopy() {
+			isCovered = true
+		}
 		if s.findCondition() == disaster.Intact && !s.hasUnreadable {
 			intact++
 		}

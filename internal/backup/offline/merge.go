@@ -10,16 +10,20 @@ import (
 	"unkai/internal/store"
 )
 
-// keyCopies holds the state of one key in each source.
+// keyCopies holds the state of one key in each source, which is one store of one node. Copies, records
+// and causal have one element per source.
 type keyCopies struct {
 	disaster.Bucket
 	records       []store.Record // Zero if the source has no readable record
 	causal        []causal.Record
-	hasUnreadable bool
+	hasUnreadable bool // Some source has the key, but cannot read its record
 }
 
 func (k *keyCopies) reset() {
-	*k = keyCopies{Bucket: disaster.Bucket{Copies: k.Copies[:0], Quorum: k.Quorum}, records: k.records[:0], causal: k.causal[:0]}
+	k.Bucket = disaster.Bucket{Copies: k.Copies[:0], Quorum: k.Quorum}
+	k.records = k.records[:0]
+	k.causal = k.causal[:0]
+	k.hasUnreadable = false
 }
 
 // resolveStrong returns the newest item of a strong key, if it has one.
@@ -48,7 +52,9 @@ func (k *keyCopies) resolveEventual(flush causal.Flush) ([]unkai.Item, disaster.
 func (k *keyCopies) looksEventual() bool {
 	newest := new(store.Record)
 	for i := range k.records {
-		if r := &k.records[i]; r.Ballot != 0 && (register.State{Accepted: r.Ballot, Epoch: r.Epoch}).IsNewerThan(newest.Epoch, newest.Ballot) {
+		r := &k.records[i]
+		state := register.State{Accepted: r.Ballot, Epoch: r.Epoch}
+		if r.Ballot != 0 && state.IsNewerThan(newest.Epoch, newest.Ballot) {
 			newest = r
 		}
 	}

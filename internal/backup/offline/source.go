@@ -18,10 +18,10 @@ type source struct {
 	path       string
 	reader     *disk.Reader
 	isHints    bool
-	isMissing  bool // Nothing is left of the store
-	next       disk.StoredRecord
+	isMissing  bool              // Nothing is left of the store
+	next       disk.StoredRecord // The first record that the merge has not taken; valid if hasNext
 	hasNext    bool
-	unreadable int
+	unreadable int // Records that were skipped
 
 	// These fields describe the current bucket.
 	bucket        unkai.Bucket
@@ -31,9 +31,12 @@ type source struct {
 
 func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
 	d := s.dir
-	s.bucket, s.hasUnreadable = b, false
-	s.isReplica = top != nil && !s.isHints && !s.isMissing && d.id != 0 && (!d.isRepeat || d.isOldCopy()) &&
-		slices.Contains(top.Route(b).Members, d.id) && slices.Contains(top.ReplicaSets[b].Replicas, d.seat)
+	s.bucket = b
+	s.hasUnreadable = false
+	isNodeStore := !s.isHints && !s.isMissing && d.id != 0
+	isDuplicate := d.isRepeat && !d.isOldCopy()
+	isAssigned := top != nil && slices.Contains(top.Route(b).Members, d.id) && slices.Contains(top.ReplicaSets[b].Replicas, d.seat)
+	s.isReplica = isNodeStore && !isDuplicate && isAssigned
 }
 
 // findCondition describes the current bucket as far as it has been read. Any store but a replica may
@@ -56,7 +59,8 @@ func (s *source) takeCopy(key *store.Entry, isWanted bool, copies *keyCopies) {
 	isUnreadable := false
 	if s.hasNext && compareKeys(&s.next.Entry, key) == 0 {
 		decoded, err := store.DecodeCausal(&s.next.Record)
-		if isUnreadable = s.next.IsUnreadable || err != nil; !isUnreadable {
+		isUnreadable = s.next.IsUnreadable || err != nil
+		if !isUnreadable {
 			record, versions = s.next.Record, decoded
 		}
 		s.next, s.hasNext = s.reader.Next()
