@@ -18,16 +18,30 @@ func (p *partWriter) writePart(ctx context.Context, space ring.Space, first, buc
 	switch {
 	case !p.AllowGaps:
 		err = p.writeBuckets(ctx, space, first, buckets)
-	case p.FirstHash > 0 || p.writeBuckets(listing.WithoutRetries(ctx), space, first, buckets) != nil:
-		for b := max(first, int(space.Bucket(p.position))); b < first+buckets && err == nil; b++ {
-			p.position = max(p.position, space.FirstHash(unkai.Bucket(b)))
-			err = p.writeReadableKeys(ctx, b, space.LastHash(unkai.Bucket(b)))
+	case p.FirstHash > 0:
+		err = p.writeReadableBuckets(ctx, space, first, buckets)
+	default:
+		err = p.writeBuckets(listing.WithoutRetries(ctx), space, first, buckets)
+		if err != nil {
+			err = p.writeReadableBuckets(ctx, space, first, buckets)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	return p.checkDataLoss(first, buckets)
+}
+
+// writeReadableBuckets writes the buckets from p.position on. For keys that it cannot read, it writes a
+// backup.Gap.
+func (p *partWriter) writeReadableBuckets(ctx context.Context, space ring.Space, first, buckets int) error {
+	for b := max(first, int(space.Bucket(p.position))); b < first+buckets; b++ {
+		p.position = max(p.position, space.FirstHash(unkai.Bucket(b)))
+		if err := p.writeReadableKeys(ctx, b, space.LastHash(unkai.Bucket(b))); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkDataLoss stops a client that would replace its earlier data with a suspect or lost bucket. It

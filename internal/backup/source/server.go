@@ -2,6 +2,10 @@
 // digests of the part's buckets, then the individually changed keys, then the changed ranges with
 // their keys. The buckets of a part are compared concurrently, and one goroutine then writes the
 // keys.
+//
+// A part is the keys of a range of buckets. Digests summarize a bucket's keys; the client sends those
+// of its last run, and gets only what differs. A gap is a range of keys that the cluster cannot supply.
+// Package backup defines the format.
 package source
 
 import (
@@ -62,7 +66,8 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	})
 	p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush, position: q.FirstHash}
 	if err == nil {
-		if out.ConvertCAS = top.Recovery.RevertCAS; !q.WantsCAS {
+		out.ConvertCAS = top.Recovery.RevertCAS
+		if !q.WantsCAS {
 			out.ConvertCAS = func(uint64) uint64 { return 0 }
 		}
 		// The count must drop before the footer, after which the client requests its next part.
@@ -78,6 +83,7 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	return errors.Join(err, buffered.Flush())
 }
 
+// partWriter holds the state of one response.
 type partWriter struct {
 	*Server
 	*backup.Request
@@ -116,6 +122,7 @@ func (p *partWriter) waitForThrottle(ctx context.Context, bytes int) error {
 	}
 }
 
+// writeBuckets writes the digests and the changes of some buckets, starting with the bucket first.
 func (p *partWriter) writeBuckets(ctx context.Context, space ring.Space, first, buckets int) error {
 	if p.FirstHash > 0 { // a client that resumes has the digests, and needs all remaining keys
 		return p.writeRanges(ctx, []store.HashRange{{First: p.FirstHash, Last: space.LastHash(unkai.Bucket(first + buckets - 1))}})
