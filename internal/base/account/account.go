@@ -1,6 +1,10 @@
 // Package account limits the memory that a process holds for requests, values, replies and peer queues.
 // See docs/decisions/admission.md.
 //
+// A holder is one connection or request, with the bytes that it has acquired. Its headroom is what it
+// must leave free. A holder that gets bytes although they do not fit overdraws the account, and is its
+// class's debtor.
+//
 // # Invariants
 //
 //   - A holder must leave as many bytes free as it has acquired, up to a quarter of the account. Large
@@ -41,17 +45,18 @@ type Account struct {
 	used    atomic.Int64
 	isShort atomic.Bool // Some holder waits or is in debt
 
-	mu           sync.Mutex
+	mu           sync.Mutex // Guards the fields below
 	queues       [numClasses]queue
-	reclaim      func()
-	isReclaiming bool
+	reclaim      func() // See OnShortage
+	isReclaiming bool   // reclaimWhileShort is running or scheduled
 }
 
+// queue holds the waiters of one class, oldest first.
 type queue struct {
 	waiters    []*waiter
 	advancedAt time.Time // When its first waiter was last served
-	debtor     *Holder
-	credit     int64 // What the debtor held before it overdrew
+	debtor     *Holder   // The holder that may overdraw, or nil
+	credit     int64     // What the debtor held before it overdrew
 }
 
 func (q *queue) debt() int64 {
@@ -61,12 +66,13 @@ func (q *queue) debt() int64 {
 	return max(q.debtor.held.Load()-q.credit, 0)
 }
 
+// waiter is a blocked call of Holder.Acquire.
 type waiter struct {
 	holder   *Holder
 	bytes    int64
-	headroom int64
+	headroom int64 // Bytes that must stay free afterwards
 	since    time.Time
-	granted  chan struct{}
+	granted  chan struct{} // Closed when the holder has the bytes
 }
 
 // New returns an account. A size of 0 selects DefaultSize.
@@ -114,7 +120,8 @@ func (a *Account) reclaimWhileShort() {
 
 // Add counts memory that already exists and has no holder. A negative n releases it.
 func (a *Account) Add(n int) {
-	if a.used.Add(int64(n)); n < 0 && a.isShort.Load() {
+	a.used.Add(int64(n))
+	if n < 0 && a.isShort.Load() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.grantWaiters()
@@ -167,6 +174,8 @@ func (a *Account) grantWaiters() {
 	a.isShort.Store(isShort)
 }
 
+// tryGrant gives w its bytes if they fit, or if its holder is or can become the debtor. a.mu must be
+// held.
 func (a *Account) tryGrant(q *queue, w *waiter) bool {
 	h := w.holder
 	debts := a.queues[Forwarded].debt() + a.queues[Shared].debt() + a.queues[Client].debt() // They must not delay small requests

@@ -84,6 +84,8 @@ func (h *Holder) TryOverdraw(n int) bool {
 	return h.Held()+int64(n) <= h.account.size && h.takeIfLeft(int64(n), -h.account.size)
 }
 
+// takeIfLeft acquires n bytes if at least left bytes of the account stay free. A negative left
+// overdraws it.
 func (h *Holder) takeIfLeft(n, left int64) bool {
 	for a := h.account; n > 0; {
 		used := a.Used()

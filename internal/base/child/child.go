@@ -109,7 +109,7 @@ func SelfCPUTime() time.Duration {
 func FreeAddrs(n int) (addrs []string, err error) {
 	host := "127.0.0.1"
 	if pid := os.Getpid(); runtime.GOOS == "linux" {
-		host = fmt.Sprintf("127.%d.%d.%d", 129+pid>>16&63, pid>>8&255, pid&255)
+		host = fmt.Sprintf("127.%d.%d.%d", 129+(pid>>16)&63, (pid>>8)&255, pid&255)
 	}
 	for range n {
 		l, err := net.Listen("tcp", host+":0")

@@ -99,10 +99,12 @@ func (r *Receiver) ReadLoop(nextBuf func() []byte, onRead func(n int) (written b
 			default:
 				written, err = onRead(n)
 			}
-			if loopErr = err; err != nil {
+			loopErr = err
+			if err != nil {
 				return true
 			}
-			if b = nextBuf(); !more && written {
+			b = nextBuf()
+			if !more && written {
 				return wait()
 			}
 		}

@@ -48,9 +48,11 @@ func (r *recvState) recvNonblocking(fd uintptr, b []byte) (n int, more bool, err
 		return 0, false, errno
 	}
 	annotateRead(fd)
-	return int(got), r.cmsg.Level != syscall.IPPROTO_TCP || r.cmsg.Type != tcpInq || r.cmsg.queued != 0, nil
+	hasQueueLength := r.cmsg.Level == syscall.IPPROTO_TCP && r.cmsg.Type == tcpInq
+	return int(got), !hasQueueLength || r.cmsg.queued != 0, nil
 }
 
+// canWriteRaw means that writeNonblocking works on this platform.
 const canWriteRaw = true
 
 // writeNonblocking returns the number of bytes written, which is 0 after any error.

@@ -7,6 +7,9 @@ import (
 	"syscall"
 )
 
+// These platforms use no raw system calls. NewReceiver and NewSender return nil, so callers use the
+// connection's own Read and Write.
+
 type recvState struct{}
 
 func enableTCPInq(*net.TCPConn) (syscall.RawConn, bool) { return nil, false }

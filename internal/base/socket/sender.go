@@ -10,9 +10,9 @@ import (
 // polls every few microseconds.
 type Sender struct {
 	raw       syscall.RawConn
-	b         []byte
-	sent      int
-	writeOnce func(fd uintptr) bool
+	b         []byte                // The argument of writeOnce; nil between calls of TrySend
+	sent      int                   // The result of writeOnce
+	writeOnce func(fd uintptr) bool // Created once, so that TrySend does not allocate
 }
 
 // NewSender returns nil if the platform or connection type is unsupported. A nil Sender is valid
