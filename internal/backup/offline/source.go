@@ -35,8 +35,15 @@ func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
 	s.hasUnreadable = false
 	isNodeStore := !s.isHints && !s.isMissing && d.id != 0
 	isDuplicate := d.isRepeat && !d.isOldCopy()
-	isAssigned := top != nil && slices.Contains(top.Route(b).Members, d.id) && slices.Contains(top.ReplicaSets[b].Replicas, d.seat)
-	s.isReplica = isNodeStore && !isDuplicate && isAssigned
+	s.isReplica = isNodeStore && !isDuplicate && d.isAssigned(top, b)
+}
+
+// isAssigned reports whether a topology, which may be nil, assigns a bucket to this incarnation of the node.
+func (d *nodeDir) isAssigned(top *topology.Topology, b unkai.Bucket) bool {
+	if top == nil {
+		return false
+	}
+	return slices.Contains(top.Route(b).Members, d.id) && slices.Contains(top.ReplicaSets[b].Replicas, d.seat)
 }
 
 // findCondition describes the current bucket as far as it has been read. Any store but a replica may
