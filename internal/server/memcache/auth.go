@@ -56,7 +56,7 @@ func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), 
 			return nil, false, true
 		}
 		user, password, found := bytes.Cut(value, []byte(" "))
-		if required || found && c.looksLikeLogin(loginKey, user, password) {
+		if required || (found && c.looksLikeLogin(loginKey, user, password)) {
 			c.Consume(lineLen + len(value) + 2)
 			if !found {
 				c.addLineReply(badLogin)
@@ -98,14 +98,19 @@ func (c *conn) looksLikeLogin(loginKey bool, user, password []byte) bool {
 	if string(user) == auth.LocalUsername || c.s.cfg.Guard.IsUser(string(user)) {
 		return true
 	}
-	hasUsers, generated := c.hasUsers(), auth.LooksGenerated(password)
-	return hasUsers && loginKey || generated && (hasUsers || loginKey)
+	hasUsers := c.hasUsers()
+	if auth.LooksGenerated(password) {
+		return hasUsers || loginKey
+	}
+	return hasUsers && loginKey
 }
 
 // peekLoginValue returns, without consuming it, the value of a set short enough to be a login.
 func (c *conn) peekLoginValue(name, rest []byte, lineLen int) (value []byte, isLogin, complete bool) {
 	var f [maxFields][]byte
-	if n := splitFields(rest, &f); string(name) != "set" || n != 4 && n != 5 {
+	n := splitFields(rest, &f)
+	isSet := string(name) == "set" && (n == 4 || n == 5) // The fifth argument is noreply
+	if !isSet {
 		return nil, false, false
 	}
 	length, ok := parseUint(f[3])
@@ -163,16 +168,28 @@ func (c *conn) clusterFingerprint() uint64 {
 	return c.s.cfg.Guard.ClusterFingerprint()
 }
 
-// handleSASL handles the SASL start and step opcodes. Only the PLAIN mechanism is supported:
-// authorization identity, username and password, separated by zero bytes.
+// parseSASLPlain parses the name of the PLAIN mechanism and its message: authorization identity, username
+// and password, separated by zero bytes. A user cannot act under another identity.
+func parseSASLPlain(body []byte) (user, password []byte, ok bool) {
+	message, isPlain := bytes.CutPrefix(body, []byte("PLAIN"))
+	parts := bytes.Split(message, []byte{0})
+	if !isPlain || len(parts) != 3 {
+		return nil, nil, false
+	}
+	identity, user, password := parts[0], parts[1], parts[2]
+	return user, password, len(identity) == 0 || bytes.Equal(identity, user)
+}
+
+// handleSASL handles the SASL start and step opcodes. Only the PLAIN mechanism is supported, and it has
+// no further steps.
 func (c *conn) handleSASL(req *request, body []byte) {
-	login, isPlain := bytes.CutPrefix(body, []byte("PLAIN"))
-	part := bytes.Split(login, []byte{0})
-	if req.opcode != opSASLStart || !isPlain || len(part) != 3 || len(part[0]) > 0 && !bytes.Equal(part[0], part[1]) {
+	user, password, ok := parseSASLPlain(body)
+	if req.opcode != opSASLStart || !ok {
 		c.appendTextPacket(req, authFailure, "")
 		return
 	}
-	if text := c.authenticate(string(part[1]), string(part[2]), "Authenticated", ""); text == "Authenticated" {
+	text := c.authenticate(string(user), string(password), "Authenticated", "")
+	if text == "Authenticated" {
 		c.afterSASL = true
 		c.appendTextPacket(req, success, text)
 	} else {

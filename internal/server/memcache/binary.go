@@ -104,18 +104,20 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 		return nil, false
 	}
 	code := data[1]
-	keyLen, extrasLen, bodyLen := int(binary.BigEndian.Uint16(data[2:])), int(data[4]), binary.BigEndian.Uint32(data[8:])
+	keyLen := int(binary.BigEndian.Uint16(data[2:]))
+	extrasLen := int(data[4])
+	bodyLen := binary.BigEndian.Uint32(data[8:])
+	valueLen := int(bodyLen) - keyLen - extrasLen // Valid after the checks below
 	o := &opcodes[code]
 	req := request{format: formatPlainPacket, quiet: o.quiet, opcode: code, opaque: binary.BigEndian.Uint32(data[12:])}
 	switch {
 	case uint64(keyLen+extrasLen) > uint64(bodyLen):
 		c.rejectMalformedPacket(req, unknownOpcode)
 		return nil, true
-	case keyLen > c.s.cfg.MaxKeyLen, bodyLen > math.MaxInt32, !o.allowsLengths(code, extrasLen, keyLen, int(bodyLen)-keyLen-extrasLen):
+	case keyLen > c.s.cfg.MaxKeyLen, bodyLen > math.MaxInt32, !o.allowsLengths(code, extrasLen, keyLen, valueLen):
 		c.rejectMalformedPacket(req, badArguments)
 		return nil, true
 	}
-	valueLen := int(bodyLen) - keyLen - extrasLen
 	isSASL := code == opSASLList || code == opSASLStart || code == opSASLStep
 	needsLogin := c.login == loginRequired && !isSASL && code != opVersion && code != opQuit
 	if needsLogin && (code == opFlush || code == opFlushQ) {
@@ -145,7 +147,8 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 	}
 	total := headerLen + int(bodyLen)
 	if len(data) < total {
-		c.Need, c.noMemoryReply = total, req
+		c.Need = total
+		c.noMemoryReply = req
 		c.noMemoryReply.status = outOfMemory
 		return nil, false
 	}
@@ -175,20 +178,25 @@ func (c *conn) parseExtras(op *unkai.Op, extras []byte) {
 	switch op.Kind {
 	case unkai.Get:
 		op.Compare = false
-		if op.Retouch = len(extras) > 0; op.Retouch {
+		op.Retouch = len(extras) > 0
+		if op.Retouch {
 			op.Expiry = expiryAt(0)
 		}
 	case unkai.Touch:
-		op.Compare, op.Expiry = false, expiryAt(0)
+		op.Compare = false
+		op.Expiry = expiryAt(0)
 	case unkai.Set, unkai.Add, unkai.Replace:
-		op.Flags, op.Expiry = binary.BigEndian.Uint32(extras), expiryAt(4)
+		op.Flags = binary.BigEndian.Uint32(extras)
+		op.Expiry = expiryAt(4)
 		if op.Compare {
 			op.Kind = unkai.Set // Given a CAS unique, memcached treats add and replace as cas
 		}
 	case unkai.Increment, unkai.Decrement:
-		op.Delta, op.Initial = binary.BigEndian.Uint64(extras), binary.BigEndian.Uint64(extras[8:])
+		op.Delta = binary.BigEndian.Uint64(extras)
+		op.Initial = binary.BigEndian.Uint64(extras[8:])
 		if binary.BigEndian.Uint32(extras[16:]) != math.MaxUint32 { // The maximum means: do not create a missing item
-			op.Vivify, op.VivifyExpiry = true, expiryAt(16)
+			op.Vivify = true
+			op.VivifyExpiry = expiryAt(16)
 		}
 	}
 }

@@ -56,7 +56,8 @@ func (c *conn) appendTextPacket(req *request, s status, text string) {
 func (c *conn) appendPacketReply(req *request, op *unkai.Op, res *unkai.Result) {
 	isGet := req.format == formatItemPacket
 	switch {
-	case res.Status != unkai.OK && isGet && req.quiet, res.Status == unkai.OK && !isGet && req.quiet:
+	case req.quiet && isGet && res.Status != unkai.OK: // A quiet get has no reply to a miss
+	case req.quiet && !isGet && res.Status == unkai.OK: // A quiet write has no reply to a success
 	case res.Status != unkai.OK && len(req.key) > 0:
 		c.appendPacketHeader(req, keyNotFound, 0, len(req.key), len(req.key), 0)
 		c.Out = append(c.Out, req.key...)

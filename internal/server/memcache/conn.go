@@ -63,7 +63,8 @@ func (*conn) Close() {}
 
 func (c *conn) ProcessBatch() (p frontend.Progress) {
 	defer c.endLongBatch()
-	c.requests, c.scratch = c.requests[:0], c.scratch[:0]
+	c.requests = c.requests[:0]
+	c.scratch = c.scratch[:0]
 	if c.UpdateGrant() {
 		c.updateLoginState()
 	}
@@ -77,12 +78,17 @@ func (c *conn) ProcessBatch() (p frontend.Progress) {
 			deferred, complete = c.parseRequest()
 		}
 		p.NeedsInput = !complete
-		p.Finished = p.Finished || complete && c.Skip == 0
+		if complete && c.Skip == 0 {
+			p.Finished = true
+		}
 	}
-	if c.executeBatch() && deferred != nil {
+	isOpen := c.executeBatch()
+	if isOpen && deferred != nil {
 		c.RunCommand(deferred)
 	}
-	p.Requests, p.Ops, p.Limit = len(c.requests), len(c.Batch.Ops), c.batchLimit()
+	p.Requests = len(c.requests)
+	p.Ops = len(c.Batch.Ops)
+	p.Limit = c.batchLimit()
 	p.Quiet = p.Requests > 0 && c.requests[0].quiet
 	return p
 }
@@ -105,7 +111,8 @@ func (c *conn) executeBatch() bool {
 		}
 	}
 	return c.executeStages(func(i int) {
-		if c.appendReply(&pending[0], i); !c.IsAborted() {
+		c.appendReply(&pending[0], i)
+		if !c.IsAborted() {
 			finishReplies(i + 1)
 		}
 	})

@@ -19,11 +19,14 @@ func (c *conn) parseLRUCrawler(rest []byte) func() {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)
 	subcommand, class := string(f[0]), string(f[1])
+	isToggle := n == 1 && (subcommand == "enable" || subcommand == "disable")
+	isTuning := n == 2 && (subcommand == "sleep" || subcommand == "tocrawl" || subcommand == "crawl")
+	isDump := n == 2 && (subcommand == "metadump" || subcommand == "mgdump")
 	switch {
-	case n == 1 && (subcommand == "enable" || subcommand == "disable"), n == 2 && (subcommand == "sleep" || subcommand == "tocrawl" || subcommand == "crawl"):
+	case isToggle, isTuning:
 		c.addLineReply("OK")
 		return nil
-	case n != 2 || subcommand != "metadump" && subcommand != "mgdump", c.s.cfg.Lister == nil:
+	case !isDump, c.s.cfg.Lister == nil:
 		c.addLineReply("ERROR")
 		return nil
 	case class != "all" && class != "hash" && class != "1": // All items are reported as slab class 1
@@ -51,7 +54,8 @@ func (c *conn) dumpKeys(appendLine func(out []byte, entry *unkai.Listed) []byte,
 		return nil
 	}
 	written := 0
-	for query := (unkai.List{Prefixes: prefixes, Limit: min(limit, dumpPageSize)}); ; {
+	query := unkai.List{Prefixes: prefixes, Limit: min(limit, dumpPageSize)}
+	for {
 		page, err := c.s.cfg.Lister.ListPage(context.Background(), &query)
 		if err == nil && c.IsDraining() {
 			err = frontend.ErrShutdown
@@ -62,7 +66,8 @@ func (c *conn) dumpKeys(appendLine func(out []byte, entry *unkai.Listed) []byte,
 		}
 		for i := range page.Keys {
 			before := len(c.Out)
-			if c.Out = appendLine(c.Out, &page.Keys[i]); len(c.Out) > before {
+			c.Out = appendLine(c.Out, &page.Keys[i])
+			if len(c.Out) > before { // appendLine may skip a key
 				written++
 			}
 			if limit > 0 && written == limit {

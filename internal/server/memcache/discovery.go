@@ -19,7 +19,7 @@ func (c *conn) parseRoutes(rest []byte) func() {
 	n := splitFields(rest, &f)
 	version, ok := parseUint(f[0])
 	switch {
-	case n > 1 || n == 1 && !ok:
+	case n > 1 || (n == 1 && !ok):
 		c.addLineReply(badFormat)
 	case c.s.cfg.Routes == nil:
 		c.addLineReply("EN")
@@ -68,7 +68,8 @@ func (c *conn) handleClusterConfig() {
 // handleBinaryConfig replies like a binary get of an item whose flags are 0.
 func (c *conn) handleBinaryConfig(req *request, name string) {
 	const flags = "\x00\x00\x00\x00"
-	switch body, err := c.formatClusterConfig(); {
+	body, err := c.formatClusterConfig()
+	switch {
 	case name != "cluster":
 		c.appendTextPacket(req, keyNotFound, "")
 	case err != nil:

@@ -61,7 +61,8 @@ func appendTime(out []byte, expiry int64) []byte {
 
 // appendTTLFlag appends the return flag t.
 func (c *conn) appendTTLFlag(expiry int64) {
-	if c.Out = append(c.Out, " t"...); c.extended && expiry != 0 {
+	c.Out = append(c.Out, " t"...)
+	if c.extended && expiry != 0 {
 		c.Out = appendTime(c.Out, expiry)
 	} else {
 		c.Out = strconv.AppendInt(c.Out, remainingTTL(expiry, c.s.cfg.Now()), 10)
@@ -75,8 +76,13 @@ func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
 	op.Siblings = f.siblings && f.value
 	op.Kept = op.Siblings && c.s.SupportsTerms()
 	var tokens [maxFields][]byte
-	if n := splitFields(c.requests[len(c.requests)-1].flags, &tokens); f.hasExpiry && (n == 1 || n == 2 && f.base64) {
-		op.Kind, op.Retouch = unkai.Touch, false // It returns nothing, so it needs no read permission
+	numFlags := splitFields(c.requests[len(c.requests)-1].flags, &tokens)
+	if f.base64 { // The flag b only describes the key
+		numFlags--
+	}
+	if f.hasExpiry && numFlags == 1 {
+		op.Kind = unkai.Touch // It returns nothing, so it needs no read permission
+		op.Retouch = false
 	}
 }
 

@@ -20,7 +20,8 @@ func (c *conn) parseFlushAll(rest []byte) func() {
 	}
 	quiet := n > 0 && isNoreply(f[n-1])
 	var at int64 // 0 means immediately, regardless of the flushing node's clock
-	if n == 2 || n == 1 && !quiet {
+	hasDelay := n == 2 || (n == 1 && !quiet)
+	if hasDelay {
 		seconds, ok := parseInt(f[0])
 		if !ok && !c.s.cfg.DisableFlushAll { // memcached checks -F before it parses the delay
 			c.auditFlush(0, api.OutcomeRejected, "invalid delay")
@@ -52,7 +53,8 @@ func (c *conn) handleFlushAll(req *request, at int64) {
 		return
 	}
 	var notApplied frontend.NotAppliedError
-	switch err := c.s.cfg.FlushAll(at); {
+	err := c.s.cfg.FlushAll(at)
+	switch {
 	case errors.Is(err, frontend.ErrFlushDisabled):
 		c.rejectDisabledFlush(req, at)
 	case errors.As(err, &notApplied):

@@ -23,8 +23,7 @@ func (c *conn) parseGet(f format, rest []byte, lineLen int, retouch bool, expiry
 		c.addLineReply(errText)
 		return
 	}
-	l := &c.list
-	l.lineLen, l.rest, l.format, l.retouch, l.expiry = lineLen, rest, f, retouch, expiry
+	c.list = keyList{lineLen: lineLen, rest: rest, format: f, retouch: retouch, expiry: expiry}
 	c.addListedKeys()
 }
 
@@ -37,7 +36,8 @@ func (c *conn) addListedKeys() {
 	}
 	for len(c.Batch.Ops) < limit {
 		var key []byte
-		if key, l.rest = nextToken(l.rest); len(key) == 0 {
+		key, l.rest = nextToken(l.rest)
+		if len(key) == 0 {
 			c.Consume(l.lineLen)
 			l.lineLen, l.rest = 0, nil
 			return
@@ -56,7 +56,8 @@ func (c *conn) validateKeys(keys []byte, allowEmpty bool) string {
 	}
 	for len(keys) > c.s.cfg.MaxKeyLen { // A shorter remainder cannot contain an overlong key
 		var key []byte
-		if key, keys = nextToken(keys); len(key) > c.s.cfg.MaxKeyLen {
+		key, keys = nextToken(keys)
+		if len(key) > c.s.cfg.MaxKeyLen {
 			return badFormat
 		}
 	}

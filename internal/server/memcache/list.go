@@ -61,13 +61,15 @@ func parseListQuery(text string) (q unkai.List, prefix []byte, err error) {
 			q.Where = values
 			continue
 		case "prefix":
-			prefix, ok = []byte(values[0]), len(values[0]) <= unkai.MaxKeyLen
+			prefix = []byte(values[0])
+			ok = len(prefix) <= unkai.MaxKeyLen
 		case "cursor":
 			q.First = n
 		case "limit":
 			q.Limit = int(min(n, math.MaxInt32))
 		case "values":
-			q.Values, ok = n == 1, ok && n <= 1
+			q.Values = n == 1
+			ok = ok && n <= 1
 		default:
 			return q, nil, fmt.Errorf("unknown parameter %.40q: use prefix, where, cursor, limit or values", name)
 		}
@@ -81,7 +83,8 @@ func parseListQuery(text string) (q unkai.List, prefix []byte, err error) {
 // handleList replies with one page of the keys that the client may read.
 func (c *conn) handleList(q *unkai.List, prefix []byte) {
 	var ok bool
-	if q.Prefixes, ok = c.AuthorizeListing(prefix, q.Values); !ok {
+	q.Prefixes, ok = c.AuthorizeListing(prefix, q.Values)
+	if !ok {
 		c.appendLine("CLIENT_ERROR " + c.DeniedResult("read these keys").Err.Error())
 		return
 	}
@@ -95,7 +98,8 @@ func (c *conn) handleList(q *unkai.List, prefix []byte) {
 		size += len(page.Keys[i].Key) + len(page.Keys[i].Item.Value)
 	}
 	// The page stays in memory for as long as the client takes to read it.
-	if size = frontend.ChargedBytes(size); err == nil && !c.Reserve(size) {
+	size = frontend.ChargedBytes(size)
+	if err == nil && !c.Reserve(size) {
 		err = frontend.ErrNoBufferMemory
 	}
 	if err != nil {
@@ -110,7 +114,8 @@ func (c *conn) handleList(q *unkai.List, prefix []byte) {
 			entry.Size = len(entry.Item.Value)
 		}
 		c.Out = appendTime(fmt.Appendf(c.Out, " %d %d ", entry.Size, entry.Item.Flags), entry.Item.Expiry)
-		if c.Out = fmt.Appendf(c.Out, " %d\r\n", entry.Item.CAS); q.Values {
+		c.Out = fmt.Appendf(c.Out, " %d\r\n", entry.Item.CAS)
+		if q.Values {
 			c.appendDataBlock(entry.Item.Value)
 		}
 		if !c.FlushValues() || !c.FlushIfFull() {

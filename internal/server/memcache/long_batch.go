@@ -40,7 +40,8 @@ func (c *conn) canExtendBatch() bool {
 		return false
 	}
 	c.isLongBatch = true
-	if c.s.longBatches.Add(1) > int64(max(c.s.cfg.MaxConns/connsPerLongBatch, 1)) {
+	running := c.s.longBatches.Add(1)
+	if running > int64(max(c.s.cfg.MaxConns/connsPerLongBatch, 1)) {
 		c.endLongBatch()
 	}
 	return c.isLongBatch

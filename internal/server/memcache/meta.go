@@ -5,7 +5,6 @@ import (
 	"math"
 
 	"unkai"
-	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
 )
 
@@ -30,7 +29,7 @@ type metaFlags struct {
 	mode                                           byte
 	hasMode, hasCAS, hasExpiry, vivify             bool
 	lastVivify, lastRecache                        bool // Whether N or R came after T
-	cas, newCAS, delta, initial, flags             uint64
+	cas, newCAS, delta, initial, clientFlags       uint64
 	expiry, vivifyExpiry, recache                  int64
 	unlessDeleted                                  bool
 	hasReadExpiry                                  bool
@@ -47,7 +46,8 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 	}
 	for {
 		var token []byte
-		if token, flags = nextToken(flags); len(token) == 0 {
+		token, flags = nextToken(flags)
+		if len(token) == 0 {
 			return f, ""
 		}
 		b, arg := token[0], token[1:]
@@ -82,10 +82,13 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 		case 'V':
 			f.siblings = true
 		case 'N':
-			f.vivify, f.lastVivify = true, true
+			f.vivify = true
+			f.lastVivify = true
 			f.vivifyExpiry, ok = c.parseExpiry(arg, now)
 		case 'T':
-			f.hasExpiry, f.lastVivify, f.lastRecache = true, false, false
+			f.hasExpiry = true
+			f.lastVivify = false
+			f.lastRecache = false
 			f.expiry, ok = c.parseExpiry(arg, now)
 		case 'R':
 			f.lastRecache = true
@@ -107,15 +110,18 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 		case 'E':
 			f.newCAS, ok = parseUint(arg)
 		case 'F':
-			if f.flags, ok = parseUint(arg); !ok || f.flags > math.MaxUint32 {
+			f.clientFlags, ok = parseUint(arg)
+			if !ok || f.clientFlags > math.MaxUint32 {
 				return f, badFormat
 			}
 		case 'D':
-			if f.delta, ok = parseUint(arg); !ok {
+			f.delta, ok = parseUint(arg)
+			if !ok {
 				return f, "CLIENT_ERROR invalid numeric delta value"
 			}
 		case 'J':
-			if f.initial, ok = parseUint(arg); !ok {
+			f.initial, ok = parseUint(arg)
+			if !ok {
 				return f, "CLIENT_ERROR invalid numeric initial value"
 			}
 		case 'M':
@@ -191,9 +197,16 @@ func (c *conn) parseMetaCommon(fm format, rest []byte, flagsErrText string) (*un
 		c.addLineReply(errText)
 		return nil, f
 	}
-	req := c.addRequest(fm, f.quiet)
-	req.flags, req.key, req.base64 = flags, token, f.base64
+	c.addMetaRequest(fm, token, flags, &f)
 	return c.addOp(key), f
+}
+
+// addMetaRequest starts a request, and keeps the parts of its line that the reply needs.
+func (c *conn) addMetaRequest(fm format, keyToken, flags []byte, f *metaFlags) {
+	req := c.addRequest(fm, f.quiet)
+	req.flags = flags
+	req.key = keyToken
+	req.base64 = f.base64
 }
 
 func (c *conn) parseMetaGet(rest []byte) {
@@ -201,9 +214,13 @@ func (c *conn) parseMetaGet(rest []byte) {
 	if op == nil {
 		return
 	}
-	op.Meta, op.NoValue, op.NoBump, op.Recache, op.NewCAS = true, !f.value, f.noBump, f.recache, f.newCAS
+	op.Meta = true
+	op.NoValue = !f.value
 	op.NoSize = op.NoValue && !f.size
-	op.Retouch, op.Expiry, op.RecacheLast = f.hasExpiry, f.expiry, f.lastRecache
+	op.NoBump = f.noBump
+	op.NewCAS = f.newCAS
+	op.Recache, op.RecacheLast = f.recache, f.lastRecache
+	op.Retouch, op.Expiry = f.hasExpiry, f.expiry
 	op.Compare, op.CAS = f.hasCAS, f.cas
 	op.Vivify, op.VivifyExpiry = f.vivify, f.createdExpiry()
 	if c.extended {
@@ -217,8 +234,10 @@ func (c *conn) parseMetaDelete(rest []byte) {
 		return
 	}
 	op.Kind = unkai.Delete
-	op.Compare, op.CAS, op.NewCAS = f.hasCAS, f.cas, f.newCAS
-	op.Invalidate, op.DropValue = f.invalidate, f.drop
+	op.NewCAS = f.newCAS
+	op.Invalidate = f.invalidate
+	op.DropValue = f.drop
+	op.Compare, op.CAS = f.hasCAS, f.cas
 	op.Retouch, op.Expiry = f.hasExpiry, f.expiry
 }
 
@@ -236,7 +255,9 @@ func (c *conn) parseMetaArithmetic(rest []byte) {
 		c.rejectLastRequest("CLIENT_ERROR invalid mode for ma M token")
 		return
 	}
-	op.Delta, op.Initial, op.NewCAS = f.delta, f.initial, f.newCAS
+	op.Delta = f.delta
+	op.Initial = f.initial
+	op.NewCAS = f.newCAS
 	op.Compare, op.CAS = f.hasCAS, f.cas
 	op.Retouch, op.Expiry = f.hasExpiry, f.expiry
 	op.Vivify, op.VivifyExpiry = f.vivify, f.createdExpiry()
@@ -285,29 +306,23 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 		c.rejectAndClose(errText)
 		return true
 	}
-	scratch := len(c.scratch)
+	scratchLen := len(c.scratch)
 	var key []byte
 	if errText == "" {
 		key, errText = c.decodeMetaKey(token, &f)
 	}
-	kind := unkai.Set
-	if errText == "" {
-		kind, ok = metaSetKind(&f)
-		if !ok {
-			errText = "CLIENT_ERROR invalid mode for ms M token"
-		}
-	}
-	limit := c.s.cfg.MaxValueLen
-	if f.siblings {
-		limit = max(limit, maxSiblingsBlockLen)
-	}
-	if errText == "" && length > uint64(limit) {
-		c.Counts[frontend.StoreTooLarge]++
-		errText = tooLarge
+	kind, isValidMode := metaSetKind(&f)
+	if errText == "" && !isValidMode {
+		errText = "CLIENT_ERROR invalid mode for ms M token"
 	}
 	if errText != "" {
 		c.rejectValue(lineLen, int(length), errText)
-		if errText == tooLarge && kind == unkai.Set && !f.hasCAS {
+		return true
+	}
+	if length > uint64(c.maxMetaSetLen(&f)) {
+		c.Counts[frontend.StoreTooLarge]++
+		c.rejectValue(lineLen, int(length), tooLarge)
+		if kind == unkai.Set && !f.hasCAS {
 			c.removeOldValue(key)
 		}
 		return true
@@ -318,7 +333,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	}
 	value, terminated, complete := c.peekDataBlock(lineLen, int(length), noMemoryText)
 	if !complete {
-		c.scratch = c.scratch[:scratch]
+		c.scratch = c.scratch[:scratchLen] // The next attempt decodes the key again
 		return false
 	}
 	c.Consume(lineLen + int(length) + 2)
@@ -328,29 +343,43 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	}
 	var items []unkai.Item
 	if f.siblings {
-		if items, errText = c.parseSiblings(value); errText != "" {
+		items, errText = c.parseSiblings(value)
+		if errText != "" {
 			c.addLineReply(errText)
 			return true
 		}
 	}
-	req := c.addRequest(formatMetaSet, f.quiet)
-	req.flags, req.key, req.base64 = flags, token, f.base64
+	c.addMetaRequest(formatMetaSet, token, flags, &f)
 	op := c.addOp(key)
-	op.Kind, op.Value, op.Flags, op.Expiry = kind, value, uint32(f.flags), f.expiry
-	op.Compare, op.CAS, op.NewCAS = f.hasCAS && kind != unkai.Add, f.cas, f.newCAS
+	op.Kind = kind
+	op.Value = value
+	f.applyToSet(op)
+	if len(items) > 0 {
+		setSiblings(op, items)
+	}
+	return true
+}
+
+// maxMetaSetLen returns the maximum length of the data block of ms.
+func (c *conn) maxMetaSetLen(f *metaFlags) int {
+	if f.siblings {
+		return max(c.s.cfg.MaxValueLen, maxSiblingsBlockLen)
+	}
+	return c.s.cfg.MaxValueLen
+}
+
+// applyToSet copies the flags of ms to its operation, whose Kind must be set.
+func (f *metaFlags) applyToSet(op *unkai.Op) {
+	op.Flags = uint32(f.clientFlags)
+	op.Expiry = f.expiry
+	op.Compare = f.hasCAS && op.Kind != unkai.Add
+	op.CAS = f.cas
+	op.NewCAS = f.newCAS
 	op.Invalidate = f.invalidate
-	op.DetectTouch = f.hasReadExpiry && f.hasCAS && kind == unkai.Set
+	op.DetectTouch = f.hasReadExpiry && f.hasCAS && op.Kind == unkai.Set
 	op.UnlessDeleted = f.unlessDeleted
 	op.ReadExpiry = f.readExpiry
 	op.Vivify, op.VivifyExpiry = f.vivify, f.vivifyExpiry
-	if len(items) > 0 {
-		op.Value, op.Flags, op.Expiry, op.Beside, op.Kept = items[0].Value, items[0].Flags, items[0].Expiry, items[1:], true
-		if kind == unkai.Append || kind == unkai.Prepend { // The item keeps its existing index terms
-			_, op.Value = terms.SplitRawValue(op.Value)
-			op.Kept = false
-		}
-	}
-	return true
 }
 
 func metaSetKind(f *metaFlags) (unkai.Kind, bool) {

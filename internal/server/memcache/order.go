@@ -78,7 +78,8 @@ func (s *stageSplitter) findStageEnd(ops []unkai.Op) int {
 }
 
 func (s *stageSplitter) mayReleaseLock(op *unkai.Op, class orderClass) bool {
-	isRelease := class == classDelete || op.Compare && op.Kind != unkai.Get
+	isCAS := op.Compare && op.Kind != unkai.Get
+	isRelease := class == classDelete || isCAS
 	return isRelease && s.locks.MayContain(op.Key)
 }
 

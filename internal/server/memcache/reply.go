@@ -67,13 +67,15 @@ func (c *conn) finishReply(req *request) {
 }
 
 func (f format) isRead() bool {
-	return f >= formatValues && f <= formatPartialValuesCAS || f == formatItemPacket || f == formatMetaGet || f == formatMetaDebug
+	isTextGet := f >= formatValues && f <= formatPartialValuesCAS
+	return isTextGet || f == formatItemPacket || f == formatMetaGet || f == formatMetaDebug
 }
 
 // clientIgnoresErrors reports whether client libraries would treat an error reply as a miss or skip
 // it. The exception among reads is a binary get that does not return its key.
 func (req *request) clientIgnoresErrors() bool {
-	return req.quiet || req.format.isRead() && (req.format != formatItemPacket || len(req.key) > 0)
+	isPlainBinaryGet := req.format == formatItemPacket && len(req.key) == 0
+	return req.quiet || (req.format.isRead() && !isPlainBinaryGet)
 }
 
 func (f format) isBinary() bool { return f >= formatPlainPacket && f <= formatNumberPacket }
@@ -183,7 +185,8 @@ const maxErrorLen = 200
 // request. In those cases reportFailure closes the connection, which every library reports.
 func (c *conn) reportFailure(req *request, op *unkai.Op, res *unkai.Result) {
 	full := c.s.RecordFailure(&c.Counts, op, res)
-	if req.clientIgnoresErrors() && (!c.extended || req.quiet || !req.format.isMeta()) {
+	understandsError := c.extended && req.format.isMeta() && !req.quiet // See extensions.go
+	if req.clientIgnoresErrors() && !understandsError {
 		c.throttleDeniedReads(req, res.Err)
 		c.CloseOnFailure(res.Err)
 		return
@@ -251,6 +254,18 @@ func isSuppressedByQuiet(req *request, res *unkai.Result) bool {
 	}
 }
 
+// wantsValue reports whether the reply to a successful meta command has a data block.
+func wantsValue(req *request, op *unkai.Op, res *unkai.Result) bool {
+	switch req.format {
+	case formatMetaGet:
+		isUnchanged := op.Compare && op.CAS == res.Item.CAS // The client already has this version
+		return !op.NoValue && !isUnchanged
+	case formatMetaNumber:
+		return hasFlag(req.flags, 'v')
+	}
+	return false
+}
+
 func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 	if res.Status == unkai.NotNumber {
 		c.appendLine(notNumber)
@@ -264,8 +279,7 @@ func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 		return
 	}
 	ok := res.Status == unkai.OK
-	unchanged := op.Compare && op.CAS == res.Item.CAS // The client already has this version
-	withValue := ok && (req.format == formatMetaGet && !op.NoValue && !unchanged || req.format == formatMetaNumber && hasFlag(req.flags, 'v'))
+	withValue := ok && wantsValue(req, op, res)
 	var digits [20]byte
 	number := digits[:0]
 	switch {
@@ -309,9 +323,11 @@ func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 // reports the old TTL.
 func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok bool) {
 	expiry := originalExpiry(op, res)
-	for flags := req.flags; ; {
+	flags := req.flags
+	for {
 		var f []byte
-		if f, flags = nextToken(flags); len(f) == 0 {
+		f, flags = nextToken(flags)
+		if len(f) == 0 {
 			return
 		}
 		switch f[0] {

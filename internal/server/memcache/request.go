@@ -11,7 +11,8 @@ func (c *conn) parseRequest() (deferred func(), complete bool) {
 	}
 	data := c.Input()
 	if c.protocol == unknownProtocol || c.afterSASL {
-		c.protocol, c.afterSASL = textProtocol, false
+		c.afterSASL = false
+		c.protocol = textProtocol
 		if data[0] == requestMagic {
 			c.protocol = binaryProtocol
 		}
@@ -30,7 +31,7 @@ func (c *conn) parseRequest() (deferred func(), complete bool) {
 		lineLen = end
 	}
 	c.scanned = 0
-	if lineLen > maxLine && (lineLen > maxKeysLine || !isKeysLine(data) || c.login == loginRequired) {
+	if lineLen > maxLine && !c.allowsLongLine(data, lineLen) {
 		c.Quit = true // memcached also closes on an overlong line
 		return nil, false
 	}
@@ -43,6 +44,11 @@ func (c *conn) parseRequest() (deferred func(), complete bool) {
 		line = line[:end-1]
 	}
 	return c.parseCommand(line, end+1)
+}
+
+// allowsLongLine reports whether the line at the start of data may exceed maxLine.
+func (c *conn) allowsLongLine(data []byte, lineLen int) bool {
+	return lineLen <= maxKeysLine && isKeysLine(data) && c.login != loginRequired
 }
 
 // isKeysLine reports whether line starts with a command that takes many keys.
@@ -63,7 +69,8 @@ func (c *conn) peekDataBlock(lineLen, n int, noMemoryText string) (value []byte,
 	data := c.Input()
 	total := lineLen + n + 2
 	if len(data) < total {
-		c.Need, c.noMemoryReply = total, request{text: noMemoryText, quiet: noMemoryText == ""}
+		c.Need = total
+		c.noMemoryReply = request{text: noMemoryText, quiet: noMemoryText == ""}
 		return nil, false, false
 	}
 	value = data[lineLen : lineLen+n : lineLen+n]

@@ -20,7 +20,8 @@ const (
 // parseSiblings parses the data block of ms with the V flag into items with raw values (index terms
 // included). If the block is invalid, errText is the error reply.
 func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) {
-	now, syntaxErr, maxTokens := c.s.cfg.Now(), badSiblings, 3
+	now := c.s.cfg.Now()
+	syntaxErr, maxTokens := badSiblings, 3
 	if c.s.SupportsTerms() {
 		syntaxErr, maxTokens = badTerms, 4
 	}
@@ -31,17 +32,19 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 		if n < 3 || n > maxTokens || len(items) > unkai.MaxBeside {
 			return nil, syntaxErr
 		}
-		length, ok1 := parseUint(f[0])
-		flags, ok2 := parseUint(f[1])
-		expiry, ok3 := c.parseExpiry(f[2], now)
+		length, lengthOK := parseUint(f[0])
+		flags, flagsOK := parseUint(f[1])
+		expiry, expiryOK := c.parseExpiry(f[2], now)
 		termsLen := uint64(0)
 		if n == 4 {
 			var ok bool
-			if termsLen, ok = parseUint(f[3]); !ok || termsLen > length {
+			termsLen, ok = parseUint(f[3])
+			if !ok || termsLen > length {
 				return nil, syntaxErr
 			}
 		}
-		if !ok1 || !ok2 || !ok3 || flags > math.MaxUint32 || length+2 > uint64(len(rest)) || length > maxSiblingsBlockLen || string(rest[length:length+2]) != "\r\n" {
+		isValidLine := lengthOK && flagsOK && expiryOK && flags <= math.MaxUint32
+		if !isValidLine || !startsWithValue(rest, length) {
 			return nil, syntaxErr
 		}
 		if length-termsLen > uint64(c.s.cfg.MaxValueLen) {
@@ -62,4 +65,25 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 		return nil, syntaxErr
 	}
 	return items, ""
+}
+
+// startsWithValue reports whether data starts with a value of the given length and CRLF.
+func startsWithValue(data []byte, length uint64) bool {
+	if length > maxSiblingsBlockLen || length+2 > uint64(len(data)) {
+		return false
+	}
+	return string(data[length:length+2]) == "\r\n"
+}
+
+// setSiblings makes op store the items from parseSiblings. op.Kind must be set.
+func setSiblings(op *unkai.Op, items []unkai.Item) {
+	op.Value = items[0].Value
+	op.Flags = items[0].Flags
+	op.Expiry = items[0].Expiry
+	op.Beside = items[1:]
+	if op.Kind == unkai.Append || op.Kind == unkai.Prepend { // The item keeps its existing index terms
+		_, op.Value = terms.SplitRawValue(op.Value)
+	} else {
+		op.Kept = true
+	}
 }

@@ -71,7 +71,8 @@ func (c *conn) handleBinaryStats(req *request, key string) {
 		c.s.ResetStats()
 	case "detail":
 		var reply []byte
-		if reply, ok = c.handleStatsDetail(args); reply != nil {
+		reply, ok = c.handleStatsDetail(args)
+		if reply != nil {
 			stats = []frontend.Stat{{Name: "detailed", Value: string(reply)}}
 		}
 	default:
@@ -193,7 +194,7 @@ func (s *server) generalStats() []frontend.Stat {
 	add("time", now/1000)
 	add("version", protocolVersion)
 	add("unkai_version", s.cfg.Version)
-	add("pointer_size", 32<<(^uint(0)>>63))
+	add("pointer_size", strconv.IntSize)
 	var ru unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &ru) == nil {
 		add("rusage_user", fmt.Sprintf("%d.%06d", ru.Utime.Sec, ru.Utime.Usec))

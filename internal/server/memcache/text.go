@@ -117,7 +117,9 @@ func (c *conn) addOp(key []byte) *unkai.Op {
 func (c *conn) addRequest(f format, quiet bool) *request {
 	c.requests = append(c.requests, request{})
 	req := &c.requests[len(c.requests)-1]
-	req.format, req.quiet, req.firstOp = f, quiet, len(c.Batch.Ops)
+	req.format = f
+	req.quiet = quiet
+	req.firstOp = len(c.Batch.Ops)
 	return req
 }
 
@@ -143,18 +145,20 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 		}
 		return text
 	}
-	flags, ok1 := parseUint(f[1])
-	seconds, ok2 := parseInt(f[2])
-	length, ok3 := parseUint(f[3])
-	unique, ok4 := uint64(0), true
+	flags, flagsOK := parseUint(f[1])
+	seconds, expiryOK := parseInt(f[2])
+	length, lengthOK := parseUint(f[3])
+	unique, uniqueOK := uint64(0), true
 	if cas {
-		unique, ok4 = parseUint(f[4])
+		unique, uniqueOK = parseUint(f[4])
 	}
-	if !ok3 || length > maxDeclaredLen || n > want && !quiet && containsNumber(f[want]) {
+	mayBeShifted := n > want && !quiet && containsNumber(f[want]) // By a space in the key
+	if !lengthOK || length > maxDeclaredLen || mayBeShifted {     // The data block cannot be skipped; see framing.go
 		c.rejectAndClose(unlessQuiet(badFormat))
 		return true
 	}
-	if len(f[0]) > c.s.cfg.MaxKeyLen || !ok1 || !ok2 || !ok4 || flags > math.MaxUint32 {
+	hasValidNumbers := flagsOK && expiryOK && uniqueOK && flags <= math.MaxUint32
+	if len(f[0]) > c.s.cfg.MaxKeyLen || !hasValidNumbers {
 		c.rejectValue(lineLen, int(length), unlessQuiet(badFormat))
 		return true
 	}
@@ -167,8 +171,8 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 		}
 		return true
 	}
-	value, terminated, ok := c.peekDataBlock(lineLen, int(length), unlessQuiet(noMemory))
-	if !ok {
+	value, terminated, complete := c.peekDataBlock(lineLen, int(length), unlessQuiet(noMemory))
+	if !complete {
 		return false
 	}
 	c.Consume(lineLen + int(length) + 2)
@@ -178,7 +182,10 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 	}
 	c.addRequest(formatStored, quiet)
 	op := c.addOp(f[0])
-	op.Kind, op.Value, op.Flags, op.Expiry = kind, value, uint32(flags), c.expiryTime(seconds)
+	op.Kind = kind
+	op.Value = value
+	op.Flags = uint32(flags)
+	op.Expiry = c.expiryTime(seconds)
 	op.Compare, op.CAS = cas, unique
 	return true
 }
@@ -221,12 +228,16 @@ func (c *conn) parseDelete(rest []byte) {
 		return
 	}
 	quiet := isNoreply(f[n-1])
-	if n > 1 {
-		zero := string(f[1]) == "0"
-		if n == 2 && !zero && !quiet || n == 3 && (!zero || !quiet) {
-			c.replyUnlessQuiet(quiet, badDelete)
-			return
-		}
+	numArgs := 1             // The key
+	if string(f[1]) == "0" { // memcached accepts a time of 0 from old clients
+		numArgs++
+	}
+	if quiet && n > 1 {
+		numArgs++
+	}
+	if n != numArgs {
+		c.replyUnlessQuiet(quiet, badDelete)
+		return
 	}
 	if len(f[0]) > c.s.cfg.MaxKeyLen {
 		c.replyUnlessQuiet(quiet, badFormat)
