@@ -10,6 +10,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// A client logs in with SASL in the binary protocol, or with a set in the text protocol. Package frontend
+// checks the credentials and the permissions for each operation.
+
 // maxLoginLen is the maximum length of a client's credentials in bytes.
 const maxLoginLen = 1 << 10
 
@@ -17,9 +20,9 @@ const maxLoginLen = 1 << 10
 type loginState uint8
 
 const (
-	loginDone     loginState = iota
-	loginOptional            // The first request may be a login
-	loginRequired            // No operation runs before a login succeeds
+	loginDone     loginState = iota // The parser no longer looks for a text login
+	loginOptional                   // The first request may be a login
+	loginRequired                   // No operation runs before a login succeeds
 )
 
 // updateLoginState follows a change of the client's identity or permissions.
@@ -199,6 +202,9 @@ func (c *conn) handleSASL(req *request, body []byte) {
 
 // throttleDeniedReads delays closing the connection if many quiet reads were denied recently. Dalli
 // reconnects and retries a multi-get as soon as its connection closes, without limit.
+//
+// The rate is measured with a leaky bucket. Each denial adds a quarter of deniedCloseDelay to a backlog that
+// shrinks in real time, so a burst of up to four denials is not delayed.
 func (c *conn) throttleDeniedReads(req *request, err error) {
 	var denied frontend.PermissionError
 	if !req.quiet || !req.format.isRead() || !errors.As(err, &denied) {

@@ -9,7 +9,9 @@ import (
 )
 
 // A binary request is a 24-byte header with the lengths of the extras, key and value, which follow
-// in that order.
+// in that order. The extras are the fixed-size arguments, such as the TTL. The header is big-endian:
+//
+//	0 magic, 1 opcode, 2-3 key length, 4 extras length, 8-11 body length, 12-15 opaque, 16-23 CAS unique
 
 const (
 	requestMagic  = 0x80
@@ -32,9 +34,10 @@ const (
 	opGetConfig = 0x60 // An extension of Amazon ElastiCache
 )
 
+// opcodeSpec describes the request and the reply of an opcode.
 type opcodeSpec struct {
-	format      format // 0 (formatLine) for an unknown opcode
-	kind        unkai.Kind
+	format      format     // 0 (formatLine) for an unknown opcode
+	kind        unkai.Kind // The zero value is unkai.Get
 	extrasLen   int
 	hasKey      bool
 	allowsValue bool
@@ -42,6 +45,8 @@ type opcodeSpec struct {
 	returnsKey  bool
 }
 
+// opcodes is indexed by opcode. The entries with a format of formatItemPacket are the variants of get, and
+// those of gat if they have extras.
 var opcodes = [256]opcodeSpec{
 	0x00: {format: formatItemPacket, hasKey: true},
 	0x09: {format: formatItemPacket, hasKey: true, quiet: true},
@@ -84,6 +89,7 @@ var opcodes = [256]opcodeSpec{
 	opSASLStep:  {format: formatPlainPacket, hasKey: true, allowsValue: true},
 }
 
+// allowsLengths reports whether the parts of a request's body have valid lengths for the opcode.
 func (o *opcodeSpec) allowsLengths(code byte, extras, key, value int) bool {
 	switch {
 	case o.format == formatLine: // Unknown opcode: the request is rejected and its body skipped
@@ -201,6 +207,7 @@ func (c *conn) parseExtras(op *unkai.Op, extras []byte) {
 	}
 }
 
+// parseControlPacket parses a request that is not an operation on one key.
 func (c *conn) parseControlPacket(req request, payload []byte) (deferred func()) {
 	switch req.opcode {
 	case opStat:
@@ -234,11 +241,13 @@ func (c *conn) parseControlPacket(req request, payload []byte) (deferred func())
 	return nil
 }
 
+// addPacketReply adds a request whose reply needs no operation.
 func (c *conn) addPacketReply(req request) {
 	req.firstOp = len(c.Batch.Ops)
 	c.requests = append(c.requests, req)
 }
 
+// rejectPacket replies with an error, and skips the request's body as it arrives.
 func (c *conn) rejectPacket(req request, status status, body int) {
 	req.status = status
 	c.Consume(headerLen)

@@ -23,6 +23,7 @@ const (
 	internalError status = 0x84
 )
 
+// statusTexts holds memcached's message for each status.
 var statusTexts = [256]string{
 	keyNotFound:   "Not found",
 	keyExists:     "Data exists for key.",
@@ -53,6 +54,8 @@ func (c *conn) appendTextPacket(req *request, s status, text string) {
 	c.Out = append(c.Out, text...)
 }
 
+// appendPacketReply appends the reply to an operation that has not failed. req.key is empty unless the opcode
+// returns the key. The extras of a reply are the item's 4 bytes of client flags.
 func (c *conn) appendPacketReply(req *request, op *unkai.Op, res *unkai.Result) {
 	isGet := req.format == formatItemPacket
 	switch {

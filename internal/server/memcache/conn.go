@@ -30,20 +30,21 @@ type conn struct {
 	*workspace    // nil while waiting for input
 	s             *server
 	protocol      protocol
-	extended      bool // The client has sent "extensions on"
-	login         loginState
-	afterSASL     bool    // The next request chooses the protocol, so that text clients can log in with SASL
-	isLongBatch   bool    // The current batch counts in server.longBatches
-	scanned       int     // Length of the prefix of the input known to have no newline
-	noMemoryReply request // Sent if the buffer cannot grow to Need; if quiet, the connection closes
-	list          keyList
-	stages        stageSplitter
+	extended      bool          // The client has sent "extensions on"
+	login         loginState    // See auth.go
+	afterSASL     bool          // The next request chooses the protocol, so that text clients can log in with SASL
+	isLongBatch   bool          // The current batch counts in server.longBatches
+	scanned       int           // Length of the prefix of the input known to have no newline
+	noMemoryReply request       // Sent if the buffer cannot grow to Need; if quiet, the connection closes
+	pendingGet    keyList       // A multi-key get that continues in the next batch
+	stages        stageSplitter // See order.go
 }
 
+// workspace holds the state of a batch. It is pooled, so that an idle connection has none.
 type workspace struct {
-	shared   frontend.Workspace
-	requests []request
-	scratch  []byte // Keys decoded from base64
+	shared      frontend.Workspace
+	requests    []request // In the order of their replies
+	decodedKeys []byte    // Keys decoded from base64
 }
 
 func (c *conn) AcquireWorkspace() *frontend.Workspace {
@@ -61,10 +62,12 @@ func (c *conn) ReleaseWorkspace(dropReferences bool) {
 
 func (*conn) Close() {}
 
+// ProcessBatch parses requests until the input ends, the batch is full or a command is deferred. It then runs
+// the batch, and finally the deferred command.
 func (c *conn) ProcessBatch() (p frontend.Progress) {
 	defer c.endLongBatch()
 	c.requests = c.requests[:0]
-	c.scratch = c.scratch[:0]
+	c.decodedKeys = c.decodedKeys[:0]
 	if c.UpdateGrant() {
 		c.updateLoginState()
 	}
@@ -121,6 +124,7 @@ func (c *conn) executeBatch() bool {
 // noMemory is memcached's reply when it cannot allocate memory for a value.
 const noMemory = "SERVER_ERROR out of memory storing object"
 
+// RejectRequest replies that memory is exhausted, and skips the rest of the request as it arrives.
 func (c *conn) RejectRequest() bool {
 	if c.Need == 0 || c.noMemoryReply.quiet { // A long key list, or a client that expects no reply
 		return false
@@ -131,7 +135,8 @@ func (c *conn) RejectRequest() bool {
 	return true
 }
 
-// NewRejecter has one error line, at which libraries end a pipeline. A binary client sees only the close.
+// NewRejecter discards the input and produces one error line, at which libraries end a pipeline. A binary
+// client sees only the close.
 func (c *conn) NewRejecter(cause error) io.ReadWriter {
 	line := "SERVER_ERROR not applied: " + cause.Error() + "\r\n"
 	if c.protocol == binaryProtocol {

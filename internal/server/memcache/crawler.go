@@ -86,6 +86,7 @@ func (c *conn) dumpKeys(appendLine func(out []byte, entry *unkai.Listed) []byte,
 	}
 }
 
+// dumpPageSize is the number of keys that a dump requests, and holds in memory, at a time.
 const dumpPageSize = 10_000
 
 // appendMetadumpLine appends a line of "lru_crawler metadump". The last access time is unknown and

@@ -21,7 +21,7 @@ func (c *conn) parseRoutes(rest []byte) func() {
 	switch {
 	case n > 1 || (n == 1 && !ok):
 		c.addLineReply(badFormat)
-	case c.s.cfg.Routes == nil:
+	case c.s.cfg.Routes == nil: // A gateway has no table
 		c.addLineReply("EN")
 	default:
 		return func() { c.handleRoutes(version) }
@@ -29,6 +29,8 @@ func (c *conn) parseRoutes(rest []byte) func() {
 	return nil
 }
 
+// handleRoutes replies in the style of the meta commands: HD if the client's table is current, and otherwise
+// VA with the table as JSON.
 func (c *conn) handleRoutes(knownVersion uint64) {
 	table := c.s.cfg.Routes()
 	if table.Version == knownVersion {
@@ -94,7 +96,7 @@ func (c *conn) formatClusterConfig() (string, error) {
 	}
 	var entries []string
 	for _, n := range table.Nodes {
-		if n.Host == "" && n.IP == "" {
+		if n.Host == "" && n.IP == "" { // The node runs on this machine
 			n.IP = local.Addr().Unmap().String()
 		}
 		if n.Live && n.Port != 0 {

@@ -76,7 +76,7 @@ func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
 	op.Siblings = f.siblings && f.value
 	op.Kept = op.Siblings && c.s.SupportsTerms()
 	var tokens [maxFields][]byte
-	numFlags := splitFields(c.requests[len(c.requests)-1].flags, &tokens)
+	numFlags := splitFields(c.requests[len(c.requests)-1].flagTokens, &tokens)
 	if f.base64 { // The flag b only describes the key
 		numFlags--
 	}
@@ -86,7 +86,8 @@ func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
 	}
 }
 
-// visitValues calls visit with the header line, the index terms and the value of each sibling.
+// visitValues calls visit with the header line, the client-supplied (explicit) index terms and the value of
+// each sibling. siblings.go describes the format.
 func visitValues(op *unkai.Op, res *unkai.Result, visit func(header, explicit, value []byte)) {
 	var header []byte
 	for i := range 1 + len(res.Siblings) {

@@ -12,8 +12,8 @@ type keyList struct {
 	lineLen int    // 0 if no get is in progress
 	rest    []byte // Keys not yet added to a batch
 	format  format
-	retouch bool
-	expiry  int64
+	retouch bool  // The command is gat or gats
+	expiry  int64 // The new expiration time in Unix milliseconds, if retouch is set
 }
 
 // parseGet parses the keys of a get, or of a gat if retouch is set.
@@ -23,15 +23,16 @@ func (c *conn) parseGet(f format, rest []byte, lineLen int, retouch bool, expiry
 		c.addLineReply(errText)
 		return
 	}
-	c.list = keyList{lineLen: lineLen, rest: rest, format: f, retouch: retouch, expiry: expiry}
+	c.pendingGet = keyList{lineLen: lineLen, rest: rest, format: f, retouch: retouch, expiry: expiry}
 	c.addListedKeys()
 }
 
+// addListedKeys adds keys of the pending get until the batch is full.
 func (c *conn) addListedKeys() {
-	l := &c.list
+	l := &c.pendingGet
 	c.addRequest(l.format, false)
 	limit := c.batchLimit()
-	if l.retouch {
+	if l.retouch { // Only plain reads may form a long batch
 		limit = frontend.MaxOps
 	}
 	for len(c.Batch.Ops) < limit {
@@ -72,6 +73,7 @@ func partialFormat(f format) format {
 	return formatPartialValues
 }
 
+// parseGetAndTouch parses "gat EXPTIME KEY..." or gats.
 func (c *conn) parseGetAndTouch(withCAS bool, rest []byte, lineLen int) {
 	f := formatValues
 	if withCAS {

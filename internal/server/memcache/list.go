@@ -12,6 +12,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// The list command is an extension that returns one page of keys, selected by a prefix and by indexed fields.
+// docs/reference/PROTOCOL.md describes its request and reply.
+
 // maxListQueryLen limits the data block of the list command, in bytes.
 const maxListQueryLen = 64 << 10
 

@@ -31,7 +31,7 @@ func (c *conn) canExtendBatch() bool {
 	switch {
 	case size < frontend.MaxOps:
 		return true
-	case size >= maxLongBatchOps, len(ops) == 0, c.list.lineLen > 0 && c.list.retouch:
+	case size >= maxLongBatchOps, len(ops) == 0, c.pendingGet.lineLen > 0 && c.pendingGet.retouch:
 		return false
 	case c.isLongBatch: // A request that is not a plain read is the last one
 		return c.hasOnlyValueReads(len(ops) - 1)

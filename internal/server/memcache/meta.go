@@ -8,9 +8,13 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// A meta command (mg, ms, md, ma or me) consists of its name, a key and flags. A flag is one letter, which an
+// argument may follow. This file parses the commands, and meta_reply.go appends their replies.
+
 const (
+	// These limits and error texts follow memcached's.
 	maxMetaFlags = 17
-	maxOpaque    = 32
+	maxOpaqueLen = 32
 
 	badFlag      = "CLIENT_ERROR invalid flag"
 	badMetaFlags = "CLIENT_ERROR invalid or duplicate flag"
@@ -23,24 +27,43 @@ const (
 // metaFlags holds the flags of a meta command that affect the operation. appendMetaFlags parses the
 // flags again for those that select fields of the reply.
 type metaFlags struct {
-	value, quiet, noBump, base64, invalidate, drop bool
-	size                                           bool
-	siblings                                       bool
-	mode                                           byte
-	hasMode, hasCAS, hasExpiry, vivify             bool
-	lastVivify, lastRecache                        bool // Whether N or R came after T
-	cas, newCAS, delta, initial, clientFlags       uint64
-	expiry, vivifyExpiry, recache                  int64
-	unlessDeleted                                  bool
-	hasReadExpiry                                  bool
-	readExpiry                                     int64
+	value         bool // v: return the value
+	size          bool // s: return the size
+	quiet         bool // q: omit the usual reply
+	noBump        bool // u: do not count this as an access
+	base64        bool // b: the key is in base64
+	invalidate    bool // I: mark the item as stale
+	drop          bool // x: remove only the value
+	siblings      bool // V: the data block holds all siblings; see siblings.go
+	unlessDeleted bool // U: do not add a key that was deleted since a loss of data
+	hasMode       bool // M
+	hasCAS        bool // C
+	hasExpiry     bool // T
+	hasReadExpiry bool // X
+	vivify        bool // N: create a missing item
+	lastVivify    bool // N is present, and no T follows it
+	lastRecache   bool // R is present, and no T follows it
+
+	mode        byte   // M: the variant of ms or ma
+	cas         uint64 // C: the CAS unique to compare
+	newCAS      uint64 // E: the CAS unique to store
+	delta       uint64 // D: what ma adds or subtracts
+	initial     uint64 // J: the value of a counter that ma creates
+	clientFlags uint64 // F: fits in 32 bits
+
+	// These are times in Unix milliseconds.
+	expiry       int64 // T: the new expiration time
+	vivifyExpiry int64 // N: the expiration time of a created item
+	recache      int64 // R: the client wins the right to recache an item that expires earlier
+	readExpiry   int64 // X: the expiration time that the client has read
 }
 
 // parseMetaFlags parses the flags of a meta command. errText is the reply to invalid flags.
 func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 	f.delta = 1
-	var seen [4]uint32
+	var seen [4]uint32 // One bit for each ASCII character
 	now := c.s.cfg.Now()
+	// Each flag needs at least two bytes, so a short line is not counted.
 	if len(flags) > 2*maxMetaFlags && splitFields(flags, &[maxFields][]byte{}) > maxMetaFlags {
 		return f, tooManyFlags
 	}
@@ -61,10 +84,11 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 		ok := true
 		switch b {
 		case 'O':
-			if len(token) > maxOpaque {
+			if len(token) > maxOpaqueLen {
 				return f, badOpaque
 			}
-		case 'k', 't', 'c', 'f', 'l', 'h', 'P', 'L':
+		case 'k', 't', 'c', 'f', 'l', 'h': // They affect only the reply
+		case 'P', 'L': // Hints for proxies, which are ignored
 		case 's':
 			f.size = true
 		case 'v':
@@ -159,14 +183,14 @@ func (c *conn) decodeMetaKey(token []byte, f *metaFlags) ([]byte, string) {
 	if !f.base64 {
 		return token, ""
 	}
-	start := len(c.scratch)
+	start := len(c.decodedKeys)
 	var err error
-	c.scratch, err = appendBase64(c.scratch, token)
-	if err != nil || len(c.scratch) == start || len(c.scratch)-start > c.s.cfg.MaxKeyLen {
-		c.scratch = c.scratch[:start]
+	c.decodedKeys, err = base64.StdEncoding.AppendDecode(c.decodedKeys, token)
+	if err != nil || len(c.decodedKeys) == start || len(c.decodedKeys)-start > c.s.cfg.MaxKeyLen {
+		c.decodedKeys = c.decodedKeys[:start]
 		return nil, badMetaKey
 	}
-	return c.scratch[start:len(c.scratch):len(c.scratch)], ""
+	return c.decodedKeys[start:len(c.decodedKeys):len(c.decodedKeys)], ""
 }
 
 // parseMetaCommon parses the key and flags of a meta command and adds its operation to the batch.
@@ -204,7 +228,7 @@ func (c *conn) parseMetaCommon(fm format, rest []byte, flagsErrText string) (*un
 // addMetaRequest starts a request, and keeps the parts of its line that the reply needs.
 func (c *conn) addMetaRequest(fm format, keyToken, flags []byte, f *metaFlags) {
 	req := c.addRequest(fm, f.quiet)
-	req.flags = flags
+	req.flagTokens = flags
 	req.key = keyToken
 	req.base64 = f.base64
 }
@@ -263,6 +287,7 @@ func (c *conn) parseMetaArithmetic(rest []byte) {
 	op.Vivify, op.VivifyExpiry = f.vivify, f.createdExpiry()
 }
 
+// rejectLastRequest replaces the request that parseMetaCommon has just added with an error reply.
 func (c *conn) rejectLastRequest(text string) {
 	c.requests = c.requests[:len(c.requests)-1]
 	c.Batch.Ops = c.Batch.Ops[:len(c.Batch.Ops)-1]
@@ -306,7 +331,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 		c.rejectAndClose(errText)
 		return true
 	}
-	scratchLen := len(c.scratch)
+	decodedLen := len(c.decodedKeys)
 	var key []byte
 	if errText == "" {
 		key, errText = c.decodeMetaKey(token, &f)
@@ -333,7 +358,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	}
 	value, terminated, complete := c.peekDataBlock(lineLen, int(length), noMemoryText)
 	if !complete {
-		c.scratch = c.scratch[:scratchLen] // The next attempt decodes the key again
+		c.decodedKeys = c.decodedKeys[:decodedLen] // The next attempt decodes the key again
 		return false
 	}
 	c.Consume(lineLen + int(length) + 2)
@@ -382,6 +407,7 @@ func (f *metaFlags) applyToSet(op *unkai.Op) {
 	op.Vivify, op.VivifyExpiry = f.vivify, f.vivifyExpiry
 }
 
+// metaSetKind returns the operation that the M flag of ms selects, or false if the mode is unknown.
 func metaSetKind(f *metaFlags) (unkai.Kind, bool) {
 	if !f.hasMode {
 		return unkai.Set, true

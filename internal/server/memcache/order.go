@@ -12,7 +12,8 @@ import (
 // needs more: its release must not overtake the writes that it protects. A connection therefore
 // divides its batch into stages, and runs one stage at a time. docs/CONSISTENCY.md states the rule.
 
-// orderClass is a set of commands. Consecutive operations of one class share a stage.
+// orderClass is a set of commands, with one bit for each class. Consecutive operations of one class share a
+// stage. A command is conditional if its effect depends on the stored item, as with add, cas and incr.
 type orderClass uint32
 
 const (
@@ -32,9 +33,9 @@ func classifyOp(op *unkai.Op) (class, waitsFor orderClass) {
 	switch {
 	case op.Evict: // Stands for a rejected set
 		return classSet, 0
-	case op.Compare && !isGet:
+	case op.Compare && !isGet: // With a CAS unique, each kind has a second class
 		class = classFirstConditional << (unkai.Kinds + op.Kind)
-	case op.Vivify || op.Recache != 0:
+	case op.Vivify || op.Recache != 0: // It may create the item, or win the right to recache it
 		class = classFirstConditional << op.Kind
 	case isGet && !op.Retouch:
 		return classRead, conditionalClasses
@@ -52,13 +53,13 @@ func classifyOp(op *unkai.Op) (class, waitsFor orderClass) {
 
 // stageSplitter divides the batches of one connection into stages.
 type stageSplitter struct {
-	locks frontend.RecentLocks
+	locks frontend.RecentLocks // The keys of the latest adds, which may be locks
 }
 
 // findStageEnd returns how many of ops may run concurrently. The caller must run them all.
 func (s *stageSplitter) findStageEnd(ops []unkai.Op) int {
-	var running orderClass
-	hasOneKey := true
+	var running orderClass // The classes in the stage so far
+	hasOneKey := true      // The handler then keeps the order itself
 	for i := range ops {
 		op := &ops[i]
 		class, waitsFor := classifyOp(op)
@@ -109,8 +110,8 @@ func (c *conn) executeStages(reply func(i int)) bool {
 	return ok
 }
 
-// flushIfDelayed sends the replies if they have waited too long since an uptime, which is 0 at first.
-// It returns the uptime for the next call.
+// flushIfDelayed sends the replies of the earlier stages if they have waited too long. since is the
+// Server.Uptime at which they began to wait, or 0 in the first call. It returns that time for the next call.
 func (c *conn) flushIfDelayed(since time.Duration) time.Duration {
 	now := c.s.Uptime()
 	switch {

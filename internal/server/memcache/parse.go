@@ -35,6 +35,7 @@ func splitFields(line []byte, out *[maxFields][]byte) int {
 	}
 }
 
+// parseUint parses a decimal number, which may start with a plus sign. Unlike strconv, it needs no string.
 func parseUint(b []byte) (uint64, bool) {
 	if len(b) > 0 && b[0] == '+' {
 		b = b[1:]
@@ -114,6 +115,7 @@ func absoluteExpiry(seconds, now int64) int64 {
 	return seconds * 1000
 }
 
+// hasFlag reports whether one of the tokens of a meta command starts with the letter f.
 func hasFlag(flags []byte, f byte) bool {
 	for {
 		var token []byte

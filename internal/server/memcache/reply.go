@@ -1,7 +1,6 @@
 package memcache
 
 import (
-	"encoding/base64"
 	"strconv"
 	"strings"
 	"unicode"
@@ -10,37 +9,41 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// This file appends the replies of the text protocol, and the replies to failed operations of all three
+// protocols. See binary_reply.go and meta_reply.go for the others.
+
 // request is a parsed command: a range of the batch's operations and how to format their replies.
 type request struct {
-	format  format
-	quiet   bool // noreply, the meta flag q, or a quiet opcode
-	base64  bool
-	opcode  byte // Binary protocol only, like status and opaque
-	status  status
-	opaque  uint32
-	firstOp int // Index in the batch
-	numOps  int
-	flags   []byte // Unparsed flags of a meta command
-	key     []byte // As sent, for replies that echo the key
-	text    string // Fixed reply of a request without operations
+	format     format
+	quiet      bool   // noreply, the meta flag q, or a quiet opcode
+	base64     bool   // key is in base64, because of the meta flag b
+	opcode     byte   // Binary protocol only, like status and opaque
+	status     status // Of a reply that is known without an operation
+	opaque     uint32 // The reply echoes it
+	firstOp    int    // Index in the batch
+	numOps     int
+	flagTokens []byte // Unparsed flags of a meta command
+	key        []byte // As sent, for replies that echo the key
+	text       string // Fixed reply of a request without operations
 }
 
+// format is the form of a request's reply. isRead, isBinary and isMeta depend on the order of the values.
 type format uint8
 
 const (
-	formatLine format = iota // A line of text; no operations
-	formatValues
-	formatValuesCAS
-	formatPartialValues // No END, because the get continues in the next batch
+	formatLine          format = iota // A line of text; no operations
+	formatValues                      // get and gat
+	formatValuesCAS                   // gets and gats
+	formatPartialValues               // No END, because the get continues in the next batch
 	formatPartialValuesCAS
 	formatStored
 	formatDeleted
 	formatTouched
-	formatNumber
+	formatNumber      // incr and decr
 	formatPlainPacket // A binary reply; no operations
-	formatItemPacket
+	formatItemPacket  // Binary get and gat
 	formatTouchedPacket
-	formatChangedPacket
+	formatChangedPacket // Binary storage commands and delete
 	formatNumberPacket
 	formatMetaGet
 	formatMetaSet
@@ -49,10 +52,13 @@ const (
 	formatMetaDebug
 )
 
+// addLineReply adds a request with a fixed reply, which follows the replies to the earlier requests.
 func (c *conn) addLineReply(text string) {
 	c.requests = append(c.requests, request{format: formatLine, text: text, firstOp: len(c.Batch.Ops)})
 }
 
+// finishReply appends what follows the replies to a request's operations. For a request without operations,
+// that is its whole reply.
 func (c *conn) finishReply(req *request) {
 	switch req.format {
 	case formatLine:
@@ -178,6 +184,7 @@ func (c *conn) appendStatusLine(req *request, s unkai.Status, okText string) {
 	}
 }
 
+// maxErrorLen is the maximum length in bytes of an error message that is sent to a client.
 const maxErrorLen = 200
 
 // reportFailure tells the client that an operation failed. Client libraries treat an error in place
@@ -224,247 +231,6 @@ func oneLine(text string) string {
 		return r
 	}, text)
 }
-
-// metaStatus returns the two-letter code that starts a meta reply.
-func metaStatus(req *request, res *unkai.Result) string {
-	switch res.Status {
-	case unkai.OK:
-		return "HD"
-	case unkai.Miss:
-		if req.format == formatMetaGet || req.format == formatMetaDebug {
-			return "EN"
-		}
-		return "NF"
-	case unkai.Exists:
-		return "EX"
-	default:
-		return "NS"
-	}
-}
-
-func isSuppressedByQuiet(req *request, res *unkai.Result) bool {
-	if !req.quiet {
-		return false
-	}
-	switch req.format {
-	case formatMetaGet:
-		return res.Status == unkai.Miss
-	default:
-		return res.Status == unkai.OK
-	}
-}
-
-// wantsValue reports whether the reply to a successful meta command has a data block.
-func wantsValue(req *request, op *unkai.Op, res *unkai.Result) bool {
-	switch req.format {
-	case formatMetaGet:
-		isUnchanged := op.Compare && op.CAS == res.Item.CAS // The client already has this version
-		return !op.NoValue && !isUnchanged
-	case formatMetaNumber:
-		return hasFlag(req.flags, 'v')
-	}
-	return false
-}
-
-func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
-	if res.Status == unkai.NotNumber {
-		c.appendLine(notNumber)
-		return
-	}
-	if isSuppressedByQuiet(req, res) {
-		return
-	}
-	if req.format == formatMetaDebug {
-		c.appendMetaDebugReply(req, op, res)
-		return
-	}
-	ok := res.Status == unkai.OK
-	withValue := ok && wantsValue(req, op, res)
-	var digits [20]byte
-	number := digits[:0]
-	switch {
-	case withValue && req.format == formatMetaNumber:
-		number = strconv.AppendUint(number, res.Number, 10)
-		c.Out = append(c.Out, "VA "...)
-		c.Out = strconv.AppendUint(c.Out, uint64(len(number)), 10)
-	case withValue && op.Siblings:
-		c.Out = append(c.Out, "VA "...)
-		c.Out = strconv.AppendInt(c.Out, int64(valuesBlockLen(op, res)), 10)
-	case withValue:
-		c.Out = append(c.Out, "VA "...)
-		c.Out = strconv.AppendUint(c.Out, uint64(len(res.Item.Value)), 10)
-	default:
-		c.Out = append(c.Out, metaStatus(req, res)...)
-	}
-	c.appendMetaFlags(req, op, res, ok)
-	if ok && req.format == formatMetaGet {
-		if res.WonBefore {
-			c.Out = append(c.Out, " Z"...)
-		}
-		if res.Item.Stale {
-			c.Out = append(c.Out, " X"...)
-		}
-		if res.Won {
-			c.Out = append(c.Out, " W"...)
-		}
-	}
-	c.Out = append(c.Out, '\r', '\n')
-	switch {
-	case withValue && req.format == formatMetaNumber:
-		c.Out = append(append(c.Out, number...), '\r', '\n')
-	case withValue && op.Siblings:
-		c.appendValuesBlock(op, res)
-	case withValue:
-		c.appendDataBlock(res.Item.Value)
-	}
-}
-
-// appendMetaFlags appends the return flags in the order of the request. A t flag before a T flag
-// reports the old TTL.
-func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok bool) {
-	expiry := originalExpiry(op, res)
-	flags := req.flags
-	for {
-		var f []byte
-		f, flags = nextToken(flags)
-		if len(f) == 0 {
-			return
-		}
-		switch f[0] {
-		case 'O':
-			c.Out = append(append(c.Out, ' '), f...)
-			continue
-		case 'k':
-			c.Out = append(append(c.Out, " k"...), req.key...)
-			if req.base64 {
-				c.Out = append(c.Out, " b"...)
-			}
-			continue
-		case 'T':
-			expiry = applyMaxTTL(op, res, op.Expiry)
-			continue
-		case 'N':
-			if res.Created {
-				expiry, _ = c.parseExpiry(f[1:], c.s.cfg.Now()) // Validated by parseMetaFlags
-				expiry = applyMaxTTL(op, res, expiry)
-			}
-			continue
-		}
-		if req.format == formatMetaSet {
-			cas, size := uint64(0), len(op.Value)
-			if ok {
-				cas, size = res.Item.CAS, res.Size
-			}
-			switch f[0] {
-			case 'c':
-				c.Out = strconv.AppendUint(append(c.Out, " c"...), cas, 10)
-			case 's':
-				c.Out = strconv.AppendInt(append(c.Out, " s"...), int64(size), 10)
-			case 't':
-				if ok && c.extended {
-					c.appendTTLFlag(res.Item.Expiry)
-				}
-			case 'V': // Number of values now stored; always 1 for a strong key
-				if ok {
-					c.Out = strconv.AppendInt(append(c.Out, " V"...), int64(1+len(res.Siblings)), 10)
-				}
-			}
-			continue
-		}
-		if !ok || req.format == formatMetaDelete {
-			continue
-		}
-		switch f[0] {
-		case 'c':
-			c.Out = strconv.AppendUint(append(c.Out, " c"...), res.Item.CAS, 10)
-		case 't':
-			c.appendTTLFlag(expiry)
-		}
-		if req.format != formatMetaGet {
-			continue
-		}
-		switch f[0] {
-		case 's':
-			c.Out = strconv.AppendInt(append(c.Out, " s"...), int64(res.Size), 10)
-		case 'f':
-			c.Out = strconv.AppendUint(append(c.Out, " f"...), uint64(res.Item.Flags), 10)
-		case 'h':
-			h := byte('0')
-			if res.Fetched {
-				h = '1'
-			}
-			c.Out = append(c.Out, ' ', 'h', h)
-		case 'l':
-			c.Out = strconv.AppendInt(append(c.Out, " l"...), secondsSinceAccess(res, c.s.cfg.Now()), 10)
-		}
-	}
-}
-
-// applyMaxTTL caps the expiration time of a T or N flag. The cap is known only if it took effect, in
-// which case the stored expiration time differs from the one that op requested.
-func applyMaxTTL(op *unkai.Op, res *unkai.Result, expiry int64) int64 {
-	requested, stored := op.Expiry, res.Item.Expiry
-	if res.Created {
-		requested = op.VivifyExpiry
-	}
-	if stored != requested && stored != 0 && (expiry == 0 || expiry > stored) {
-		return stored
-	}
-	return expiry
-}
-
-// originalExpiry returns the item's expiration time before any flag changed it.
-func originalExpiry(op *unkai.Op, res *unkai.Result) int64 {
-	switch {
-	case res.Created:
-		return 0
-	case op.Retouch:
-		return res.ExpiryBefore
-	}
-	return res.Item.Expiry
-}
-
-// remainingTTL returns the seconds until expiry, rounded up, or -1 if the item never expires.
-func remainingTTL(expiry, now int64) int64 {
-	if expiry == 0 {
-		return -1
-	}
-	return max((expiry-now+999)/1000, 0)
-}
-
-func secondsSinceAccess(res *unkai.Result, now int64) int64 {
-	if res.Accessed == 0 {
-		return 0
-	}
-	return max(now/1000-int64(res.Accessed), 0)
-}
-
-// appendMetaDebugReply appends the reply to me. The TTL is negated, as in memcached 1.6.18. The
-// class is always 1, because there are no slab classes.
-func (c *conn) appendMetaDebugReply(req *request, op *unkai.Op, res *unkai.Result) {
-	if res.Status != unkai.OK {
-		c.appendLine("EN")
-		return
-	}
-	now := c.s.cfg.Now()
-	c.Out = append(append(c.Out, "ME "...), req.key...)
-	exp := remainingTTL(res.Item.Expiry, now)
-	if exp > 0 {
-		exp = -exp
-	}
-	c.Out = strconv.AppendInt(append(c.Out, " exp="...), exp, 10)
-	c.Out = strconv.AppendInt(append(c.Out, " la="...), secondsSinceAccess(res, now), 10)
-	c.Out = strconv.AppendUint(append(c.Out, " cas="...), res.Item.CAS, 10)
-	fetch := " fetch=no"
-	if res.Fetched {
-		fetch = " fetch=yes"
-	}
-	c.Out = append(c.Out, fetch...)
-	c.Out = strconv.AppendInt(append(c.Out, " cls=1 size="...), int64(len(op.Key)+res.Size), 10)
-	c.Out = append(c.Out, '\r', '\n')
-}
-
-func appendBase64(dst, src []byte) ([]byte, error) { return base64.StdEncoding.AppendDecode(dst, src) }
 
 // appendDataBlock appends a value and CRLF to a text reply.
 func (c *conn) appendDataBlock(value []byte) {

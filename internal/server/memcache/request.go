@@ -5,7 +5,7 @@ import "bytes"
 // parseRequest parses the next request in the buffer. complete is false if more input is needed. If
 // deferred is not nil, the caller must run it after all earlier requests have their replies.
 func (c *conn) parseRequest() (deferred func(), complete bool) {
-	if c.list.lineLen > 0 {
+	if c.pendingGet.lineLen > 0 {
 		c.addListedKeys()
 		return nil, true
 	}
@@ -24,6 +24,7 @@ func (c *conn) parseRequest() (deferred func(), complete bool) {
 		c.rejectProtocol(protocol)
 		return nil, false
 	}
+	// A long line arrives in many reads, so the search for its end continues where it stopped.
 	end := bytes.IndexByte(data[c.scanned:], '\n')
 	lineLen := len(data)
 	if end >= 0 {

@@ -8,6 +8,7 @@ import (
 	"unkai/internal/core/terms"
 )
 
+// Siblings are the conflicting versions of an always-writable key.
 // A restore uses ms with the V flag to write a key that has siblings. For each value, the data
 // block has a line "LENGTH FLAGS EXPIRY" followed by the value. Client-supplied index terms precede
 // the value, and their length is a fourth token on the line.
@@ -51,7 +52,7 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 			return nil, tooLarge
 		}
 		value := rest[termsLen:length:length]
-		if termsLen > 0 || terms.HasMagicPrefix(value) {
+		if termsLen > 0 || terms.HasMagicPrefix(value) { // Such a value would be mistaken for one with terms
 			text, err := terms.ParseExplicit([]string{string(rest[:termsLen])})
 			if err != nil {
 				return nil, "CLIENT_ERROR bad terms: " + oneLine(err.Error())

@@ -17,6 +17,7 @@ import (
 // maxSlabClass is the highest slab class that memcached accepts. All items here are in class 1.
 const maxSlabClass = 63
 
+// handleStats replies to the text command "stats [SECTION [ARGUMENT...]]".
 func (c *conn) handleStats(request string) {
 	name, args := splitStats(request)
 	if name == "cachedump" {

@@ -7,6 +7,7 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// The error replies have memcached's wording.
 const (
 	badFormat = "CLIENT_ERROR bad command line format"
 	badChunk  = "CLIENT_ERROR bad data chunk"
@@ -94,9 +95,10 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 	case "shutdown":
 		c.addLineReply("ERROR: shutdown not enabled")
 	default:
-		switch protocol := detectProtocolByLine(name, rest); {
-		case protocol != "":
-			c.rejectProtocol(protocol)
+		otherProtocol := detectProtocolByLine(name, rest)
+		switch {
+		case otherProtocol != "":
+			c.rejectProtocol(otherProtocol)
 		case resemblesStorageCommand(line):
 			c.rejectAndClose("ERROR")
 		default:
@@ -106,6 +108,7 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 	return nil, true
 }
 
+// addOp adds an operation to the last request. It is a get until the caller sets its Kind.
 func (c *conn) addOp(key []byte) *unkai.Op {
 	op := c.Batch.Add()
 	op.Key = key
@@ -125,8 +128,8 @@ func (c *conn) addRequest(f format, quiet bool) *request {
 
 func isNoreply(token []byte) bool { return string(token) == "noreply" }
 
-// parseStorage parses set, add, replace, append, prepend and cas. It returns false if the data
-// block is incomplete.
+// parseStorage parses set, add, replace, append, prepend and cas, whose arguments are
+// "KEY FLAGS EXPTIME LENGTH [CAS_UNIQUE] [noreply]". It returns false if the data block is incomplete.
 func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int) bool {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)
@@ -193,6 +196,7 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 // maxDeclaredLen is the largest value length that memcached can parse.
 const maxDeclaredLen = 1<<31 - 3
 
+// parseArithmetic parses the arguments of incr and decr: "KEY DELTA [noreply]".
 func (c *conn) parseArithmetic(kind unkai.Kind, rest []byte) {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)
@@ -220,6 +224,7 @@ func (c *conn) replyUnlessQuiet(quiet bool, text string) {
 	}
 }
 
+// parseDelete parses "KEY [0] [noreply]".
 func (c *conn) parseDelete(rest []byte) {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)
@@ -247,6 +252,7 @@ func (c *conn) parseDelete(rest []byte) {
 	c.addOp(f[0]).Kind = unkai.Delete
 }
 
+// parseTouch parses "KEY EXPTIME [noreply]".
 func (c *conn) parseTouch(rest []byte) {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)
