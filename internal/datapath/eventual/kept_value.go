@@ -14,7 +14,7 @@ import (
 // mayOmitValue reports whether the replicas are likely to have the value of the task's write. The new
 // replicas of a migrating bucket would lack it.
 func (t *task) mayOmitValue() bool {
-	return !t.localReq.args.Kept.IsZero() && t.localStore == t.batch.coord.cfg.Local &&
+	return !t.localReq.args.UnchangedValue.IsZero() && t.localStore == t.batch.coord.cfg.Local &&
 		!t.route.Migrating && t.batch.top.SupportsKeptValues()
 }
 

@@ -516,7 +516,7 @@ func (t *task) sendMerge(id unkai.NodeID, reason replica.MergeReason, watermark 
 		req.args.Relaxed = false
 	}
 	if reason == replica.MergeWrite && !req.isPreferred && t.mayOmitValue() {
-		req.OmitKeptValue(t.localReq.args.Kept)
+		req.OmitValue(t.localReq.args.UnchangedValue)
 	}
 	if bt.coord.cfg.Remote(id).Merge(&req.Call) && !req.tryResendWithValue() {
 		bt.finishRequest(req)

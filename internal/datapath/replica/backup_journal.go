@@ -10,6 +10,10 @@ import (
 	"unkai/internal/core/merkle"
 )
 
+// An incremental backup reads only the keys that have changed since its last run. Each bucket therefore keeps a
+// journal in memory, with one log of changed keys per backup. A log is only an optimization. If it is dropped, the
+// backup scans the bucket instead.
+
 // BackupID identifies a run of an incremental backup.
 type BackupID struct {
 	ID      uint64 // 0 means that changes are not tracked
@@ -18,6 +22,7 @@ type BackupID struct {
 }
 
 const (
+	// maxBackups limits the logs of a journal. A further backup displaces the one that ran least recently.
 	maxBackups = 4
 	// maxJournalBytes is the approximate memory limit for all journals of a node.
 	maxJournalBytes = 64 << 20
@@ -47,16 +52,17 @@ type journal struct {
 
 // backupLog holds the changes that one backup lacks.
 type backupLog struct {
-	id      uint64
+	id      uint64 // This field and the next two are those of the last BackupID
 	prevRun uint32
 	run     uint32
 	closed  []*changeSet // Changes between prevRun and run; immutable
 	open    *changeSet   // Changes after run
 }
 
+// changeSet holds the keys that changed between two calls of StartBackup.
 type changeSet struct {
 	byKey map[string]*ChangedKey
-	size  int64
+	size  int64 // Its part of journal.totalBytes
 }
 
 // recordChange adds a change to every backup's log, and drops the logs that exceed a limit. records
@@ -76,7 +82,11 @@ func (j *journal) recordChange(hash uint64, key []byte, old, next unkai.Ballot, 
 		change.LastVersion = next
 	}
 	j.backups = slices.DeleteFunc(j.backups, func(c *backupLog) bool {
-		return int64(len(c.open.byKey)) > minChangedLimit+records/maxChangedDivisor && j.releaseBytes(c.open, c.closed...)
+		if int64(len(c.open.byKey)) <= minChangedLimit+records/maxChangedDivisor {
+			return false
+		}
+		j.releaseBytes(c)
+		return true
 	})
 	if j.totalBytes.Load() > maxJournalBytes && len(j.backups) > 0 {
 		j.removeBackup(0)
@@ -85,16 +95,15 @@ func (j *journal) recordChange(hash uint64, key []byte, old, next unkai.Ballot, 
 }
 
 func (j *journal) removeBackup(i int) {
-	j.releaseBytes(j.backups[i].open, j.backups[i].closed...)
+	j.releaseBytes(j.backups[i])
 	j.backups = slices.Delete(j.backups, i, i+1)
 }
 
-func (j *journal) releaseBytes(open *changeSet, closed ...*changeSet) bool {
-	j.totalBytes.Add(-open.size)
-	for _, set := range closed {
+func (j *journal) releaseBytes(log *backupLog) {
+	j.totalBytes.Add(-log.open.size)
+	for _, set := range log.closed {
 		j.totalBytes.Add(-set.size)
 	}
-	return true
 }
 
 // startRun starts a backup run and reports whether the journal has all changes since c.PrevRun.
@@ -106,7 +115,8 @@ func (j *journal) startRun(c BackupID) (complete bool) {
 		case c.PrevRun == prev.run:
 			next.closed = []*changeSet{prev.open}
 		case c.PrevRun == prev.prevRun && len(prev.closed) > 0 && len(prev.closed) < maxRuns: // The last run saved nothing or was interrupted
-			if next.closed = prev.closed; len(prev.open.byKey) > 0 {
+			next.closed = prev.closed
+			if len(prev.open.byKey) > 0 {
 				next.closed = append(slices.Clip(prev.closed), prev.open)
 			}
 		}

@@ -22,12 +22,12 @@ type BulkInstall struct {
 	r           *Local
 	bucket      unkai.Bucket
 	epoch       unkai.Epoch
-	probe       Call // Scratch argument for decideInstall
-	installed   int
-	singleCalls []*Call
-	skipped     []int
+	probe       Call           // Scratch argument for decideInstall
+	installed   int            // Records written in bulk
+	singleCalls []*Call        // One for each record that needs an ordinary Install
+	skipped     []int          // Indexes of the current chunk's entries that Engine.WriteNew did not write
 	pending     sync.WaitGroup // Writes that are not durable yet
-	mu          sync.Mutex
+	mu          sync.Mutex     // Guards err
 	err         error
 }
 
@@ -90,6 +90,7 @@ func (a *BulkInstall) installChunk(entries []store.Entry) {
 	}
 }
 
+// queueSingle leaves an entry to an ordinary Install, which runs after the chunk's locks are released.
 func (a *BulkInstall) queueSingle(t *store.Entry) {
 	c := &Call{
 		Epoch: a.epoch, Bucket: a.bucket, Hash: t.Hash, Key: t.Key,
@@ -101,6 +102,7 @@ func (a *BulkInstall) queueSingle(t *store.Entry) {
 	a.singleCalls = append(a.singleCalls, c)
 }
 
+// writeNewRecords writes the entries whose keys have no record in one call of the engine, and queues the others.
 func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 	r, b := a.r, a.bucket
 	locked := r.lockAll(entries)
@@ -115,8 +117,9 @@ func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 	minBallot := r.engine.MinBallot(b) // Purges, which would raise it, are blocked now
 	batch := entries[:0]
 	for i := range entries {
-		switch ok := a.prepareEntry(&entries[i], minBallot); {
-		case ok && len(batch) == i:
+		ok := a.prepareEntry(&entries[i], minBallot)
+		switch {
+		case ok && len(batch) == i: // The entry is already in its place
 			batch = entries[:i+1]
 		case ok:
 			batch = append(batch, entries[i])

@@ -97,16 +97,23 @@ type Call struct {
 	// Installed reports whether a successful Install changed the record.
 	Installed bool
 
-	replica *Local
-	write   store.Write
-	stage   atomic.Uint32
+	replica *Local        // The replica that executes the call
+	write   store.Write   // The call's write or barrier. The engine owns it until the callback.
+	stage   atomic.Uint32 // See stageStarted
 }
 
 // Reset clears the call's references to keys and values, so that a pooled call does not retain
 // them. It keeps Buf.
 func (c *Call) Reset() {
-	c.Key, c.Item, c.Found, c.Err, c.write, c.WantLineage, c.Causal = nil, unkai.Item{}, store.ReadResult{}, nil, store.Write{}, false, nil
-	c.Reserved, c.ValueOf = false, Version{}
+	c.Key = nil
+	c.Item = unkai.Item{}
+	c.Found = store.ReadResult{}
+	c.Err = nil
+	c.write = store.Write{}
+	c.WantLineage = false
+	c.Causal = nil
+	c.Reserved = false
+	c.ValueOf = Version{}
 	c.AllowUnsynced = false
 	c.Optional = false
 	c.IsNewKey = false
@@ -143,17 +150,20 @@ func (c *Call) isDoneOrDefer() bool {
 	return c.stage.Load() == stageDone || !c.stage.CompareAndSwap(stageStarted, stageAsync)
 }
 
+// completeWith sets the response. It returns true, so that a method can return it to report completion.
 func (c *Call) completeWith(s Status, err error) bool {
 	c.Status, c.Err = s, err
 	return true
 }
 
+// signalDone completes a call that has waited. It notifies c.Done only if the method has already returned.
 func (c *Call) signalDone() {
 	if !c.stage.CompareAndSwap(stageStarted, stageDone) {
 		c.Done.OnCallDone(c)
 	}
 }
 
+// setStatus sets the response from the result of c.write.
 func (c *Call) setStatus(operation string) {
 	switch {
 	case c.write.Err == nil:

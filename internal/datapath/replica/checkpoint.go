@@ -45,13 +45,17 @@ func (r *Local) Checkpoint() []byte {
 		hasCorrupt[k.Bucket] = true
 	}
 	out := wire.AppendU64([]byte{checkpointVersion}, r.topology().ClusterID)
-	out = wire.AppendBytes(binary.AppendUvarint(out, uint64(len(r.Trees.buckets))), layout.appendIdentity(nil))
+	out = binary.AppendUvarint(out, uint64(len(r.Trees.buckets)))
+	out = wire.AppendBytes(out, layout.appendIdentity(nil))
 	for i := range r.Trees.buckets {
 		t := &r.Trees.buckets[i]
 		t.mu.Lock()
 		t.blockPurges = true
-		if t.built && t.activePurges == 0 && !t.skippedCorrupt && !hasCorrupt[unkai.Bucket(i)] {
-			out = t.appendCheckpoint(wire.AppendU16(out, uint16(i)), layout)
+		isExact := t.built && t.activePurges == 0
+		isIntact := !t.skippedCorrupt && !hasCorrupt[unkai.Bucket(i)]
+		if isExact && isIntact {
+			out = wire.AppendU16(out, uint16(i))
+			out = t.appendCheckpoint(out, layout)
 		}
 		t.mu.Unlock()
 	}
@@ -60,18 +64,21 @@ func (r *Local) Checkpoint() []byte {
 
 // appendIdentity appends everything that isValidFor compares, and the sample.
 func (l *usageLayout) appendIdentity(dst []byte) []byte {
-	dst = wire.AppendU32(wire.AppendU32(dst, uint32(l.top.LastFlushEpoch())), uint32(l.top.ModeEpoch))
+	dst = wire.AppendU32(dst, uint32(l.top.LastFlushEpoch()))
+	dst = wire.AppendU32(dst, uint32(l.top.ModeEpoch))
 	dst = wire.AppendU32(dst, uint32(l.stride))
 	for i := range l.top.Namespaces {
 		ns := &l.top.Namespaces[i]
-		dst = wire.AppendKey(wire.AppendKey(dst, ns.Prefix), []byte(l.top.Mode(ns)))
+		dst = wire.AppendKey(dst, ns.Prefix)
+		dst = wire.AppendKey(dst, []byte(l.top.Mode(ns)))
 	}
 	return dst
 }
 
 func (t *tree) appendCheckpoint(dst []byte, layout *usageLayout) []byte {
 	depth := t.digests.Depth()
-	dst = binary.AppendVarint(append(dst, byte(depth)), t.digests.Records())
+	dst = append(dst, byte(depth))
+	dst = binary.AppendVarint(dst, t.digests.Records())
 	for _, leaf := range t.digests.Leaves() {
 		dst = binary.AppendUvarint(dst, leaf) // Most leaves of a presized tree are 0
 	}
@@ -80,7 +87,9 @@ func (t *tree) appendCheckpoint(dst []byte, layout *usageLayout) []byte {
 	}
 	dst = binary.AppendUvarint(dst, uint64(1+len(t.usage.counters)))
 	for _, u := range t.usage.counters {
-		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendVarint(dst, u.Bytes), u.Keys), u.Siblings)
+		dst = binary.AppendVarint(dst, u.Bytes)
+		dst = binary.AppendVarint(dst, u.Keys)
+		dst = binary.AppendVarint(dst, u.Siblings)
 	}
 	return dst
 }
@@ -119,7 +128,8 @@ func (ts *Trees) RestoreCheckpoint(data []byte) error {
 	for _, s := range saved {
 		t := &ts.buckets[s.bucket]
 		t.mu.Lock()
-		t.digests, t.built = *s.digests, true
+		t.digests = *s.digests
+		t.built = true
 		if s.counted && sameLayout && (s.counters == nil || len(s.counters) == layout.slots) {
 			t.setCounters(s.counters, true)
 		}
@@ -142,7 +152,8 @@ func (ts *Trees) InitTreesIfEmpty() {
 
 func (ts *Trees) readSavedBucket(in *wire.Reader) (s savedBucket) {
 	s.bucket = unkai.Bucket(in.U16())
-	depth, records := int(in.U8()), in.Varint()
+	depth := int(in.U8())
+	records := in.Varint()
 	if int(s.bucket) >= len(ts.buckets) || depth < merkle.MinDepth || depth > merkle.MaxDepth || 1<<depth > in.Len() {
 		in.Fail()
 		return s
@@ -153,7 +164,8 @@ func (ts *Trees) readSavedBucket(in *wire.Reader) (s savedBucket) {
 	}
 	s.digests = merkle.FromLeaves(ts.bucketBits(), leaves, records)
 	n := in.Uvarint()
-	if s.counted = n > 0; n > 1+uint64(in.Len()) {
+	s.counted = n > 0
+	if n > 1+uint64(in.Len()) {
 		in.Fail()
 	} else if n > 1 {
 		s.counters = make(usageCounters, n-1)

@@ -28,11 +28,13 @@ func (r *Local) admitChange(c *Call, mode topology.Mode, isReplay bool) bool {
 	ns := top.Namespace(c.Key)
 	switch {
 	case ns != nil && ns.Change != nil:
-		return !c.completeWith(Failed, ErrModeChanging)
+		c.completeWith(Failed, ErrModeChanging)
 	case top.Mode(ns) == mode:
 		return true
 	case isReplay:
-		return !c.completeWith(OK, nil)
+		c.completeWith(OK, nil)
+	default:
+		c.completeWith(Failed, errWrongMode)
 	}
-	return !c.completeWith(Failed, errWrongMode)
+	return false
 }

@@ -18,10 +18,10 @@ import (
 // and the replica makes no promise in between. A value accepted in that epoch can therefore replace
 // the corrupt record. See docs/decisions/recovery.md.
 type CorruptSet struct {
-	mu         sync.Mutex
-	count      atomic.Int64 // Lets callers skip mu when no key is corrupt
-	full       bool
-	detectedAt map[unkai.Bucket]map[string]unkai.Epoch
+	mu         sync.Mutex                              // Guards full, detectedAt and the changes of count
+	count      atomic.Int64                            // The keys in detectedAt. It lets callers skip mu when no key is corrupt.
+	full       bool                                    // A key was not tracked, because count had reached maxCorrupt
+	detectedAt map[unkai.Bucket]map[string]unkai.Epoch // By bucket and key: the bucket's epoch at the detection
 	restored   atomic.Int64
 }
 
@@ -95,7 +95,7 @@ func (r *Local) CorruptBuckets() (out []unkai.Bucket) {
 	for i := range r.Trees.buckets {
 		b, t := unkai.Bucket(i), &r.Trees.buckets[i]
 		t.mu.Lock()
-		isCorrupt := t.skippedCorrupt || stats.MissingFiles > 0 && !t.built
+		isCorrupt := t.skippedCorrupt || (stats.MissingFiles > 0 && !t.built)
 		t.mu.Unlock()
 		r.Corrupt.mu.Lock()
 		isCorrupt = isCorrupt || len(r.Corrupt.detectedAt[b]) > 0
@@ -241,7 +241,8 @@ func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Ep
 	select {
 	case err = <-done:
 	default:
-		completed, err = false, nil // Applied, but not durable yet
+		completed = false // Applied, but not durable yet
+		err = nil
 	}
 	if err == nil {
 		r.markRestored(&c)

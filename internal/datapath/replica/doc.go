@@ -11,6 +11,16 @@
 //  4. Apply the new record to the store and update the bucket's Merkle tree.
 //  5. Release the lock, and complete the call once the store has made the write durable.
 //
+// # Terms
+//
+//   - A call is one request to one replica, and its response (call.go).
+//   - A call is admitted if this node serves its bucket in the call's epoch. Otherwise it is fenced.
+//   - A head is a record without its value and causal metadata. Only always-writable records have the latter.
+//   - A leftover is a record from before its key's consistency mode changed. It reads as absent.
+//   - To install a record is to store a copy from another replica, for repair or migration (install.go).
+//   - To purge a record is to remove it from the store (purge.go).
+//   - A store is device-bound while many of its lookups wait for the disk (store.Engine.IsDeviceBound).
+//
 // # Invariants
 //
 //   - Read and Fetch wait for the fsync of the record that they return.

@@ -16,8 +16,8 @@ import (
 type CausalArgs struct {
 	// Record is the input of Merge and the result of Update. It may alias the call's Buf.
 	Record store.Record
-	// Kept, unless it is zero, is the value of both Record and the record that Update has replaced.
-	Kept Version
+	// UnchangedValue, unless it is zero, is the value of both Record and the record that Update has replaced.
+	UnchangedValue Version
 	// Reason is the cause of a Merge. For MergeRepair, Watermark is the replica's watermark at the
 	// time of the comparison, as returned by Fetch.
 	Reason    MergeReason
@@ -34,7 +34,7 @@ type CausalArgs struct {
 	// replicas. WasCorrupt reports that the record was corrupt.
 	ReplaceCorrupt, WasCorrupt bool
 
-	metaBuf []byte
+	metaBuf []byte // Backs Record.CausalMeta
 }
 
 // MergeReason is the cause of a Merge.
@@ -56,37 +56,44 @@ func (r *Local) Update(c *Call) bool { return r.retryOnConflict(c, (*Local).tryU
 // call has completed. Even if nothing changes, the call completes only once the record is durable.
 func (r *Local) tryUpdate(c *Call) bool {
 	l := r.lockKey(c)
-	if !r.admitChange(c, topology.Eventual, c.Causal.Mutate == nil && c.Causal.Reason != MergeWrite) {
+	isReplay := c.Causal.Mutate == nil && c.Causal.Reason != MergeWrite
+	if !r.admitChange(c, topology.Eventual, isReplay) {
 		l.Unlock()
 		return true
 	}
 	args := c.Causal
-	args.Kept = Version{}
+	args.UnchangedValue = Version{}
 	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
 	stored := causal.Record{}
 	if err == nil {
 		stored, err = store.DecodeCausal(&f.Record)
 	}
 	replacing := err != nil && args.ReplaceCorrupt && errors.Is(err, store.ErrCorrupt)
-	if args.WasCorrupt = replacing; replacing {
+	args.WasCorrupt = replacing
+	if replacing {
 		f, stored = store.ReadResult{}, causal.Record{}
 	} else if err != nil {
-		_ = r.Corrupt.checkReplaceable(c, err)
+		_ = r.Corrupt.checkReplaceable(c, err) // Only marks the key
 		l.Unlock()
 		return c.completeWith(Failed, fmt.Errorf("update: %w", err))
 	}
 	c.Found, c.Buf = f, buf
-	next, changed := stored, false
+	var next causal.Record
+	var changed bool
 	if args.Mutate != nil {
 		next, changed = args.Mutate(stored)
-	} else if next, changed, err = r.mergeIncoming(c, stored); err != nil {
-		l.Unlock()
-		if errors.Is(err, ErrValueMissing) {
-			return c.completeWith(Failed, err)
+	} else {
+		next, changed, err = r.mergeIncoming(c, stored)
+		if err != nil {
+			l.Unlock()
+			if errors.Is(err, ErrValueMissing) {
+				return c.completeWith(Failed, err)
+			}
+			return c.completeWith(Rejected, err)
 		}
-		return c.completeWith(Rejected, err)
 	}
-	if !changed && (!replacing || len(next.Versions) == 0) {
+	restoresRecord := replacing && len(next.Versions) > 0
+	if !changed && !restoresRecord {
 		args.Record = f.Record
 		l.Unlock()
 		if !f.Unsynced {
@@ -115,9 +122,10 @@ func (r *Local) tryUpdate(c *Call) bool {
 		LastAccess:     c.Accessed,
 	}
 	if v := soleVersion(&next); !v.IsZero() && v == soleVersion(&stored) && !r.isKnownCorrupt(c) {
-		args.Kept = v
+		args.UnchangedValue = v
 		c.write.UseReserve = true // A touch adds no data
-		c.write.KeepValue, c.write.Record.Item.Value = true, nil
+		c.write.KeepValue = true
+		c.write.Record.Item.Value = nil
 	}
 	return r.writeAndUnlock(c, l, &f)
 }

@@ -11,11 +11,12 @@ import (
 	"unkai/internal/store"
 )
 
-// Hints stores always-writable records for the buckets of which this node is not a replica.
+// Hints stores always-writable records for the buckets of which this node is not a replica. Such a record is a
+// hint: the node holds it for unreachable replicas, and hands it off when they return.
 type Hints struct {
 	*Local
 	maxBytes int64
-	states   []atomic.Uint32 // Per bucket
+	states   []atomic.Uint32 // Per bucket: one of the states below
 }
 
 // The states of a bucket in a hint store.
@@ -64,7 +65,8 @@ func (h *Hints) RefreshHasHints(b unkai.Bucket) {
 func (h *Hints) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for e, err := range h.engine.Scan(b) {
-			if errors.Is(err, store.ErrCorrupt) || err == nil && len(e.Record.CausalMeta) == 0 {
+			lacksCausalMeta := err == nil && len(e.Record.CausalMeta) == 0
+			if errors.Is(err, store.ErrCorrupt) || lacksCausalMeta {
 				continue
 			}
 			if !yield(e.Clone(), err) {

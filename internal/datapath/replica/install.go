@@ -13,6 +13,8 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the methods that repair and migration use to copy records between replicas.
+
 // Install stores a chosen record that this replica lacks. Ballot, Item, RecordEpoch, Fetched and
 // Accessed describe the record, and Epoch is the bucket's epoch. Install completes like Accept, but
 // also returns OK if the stored record is newer. c.Installed reports whether the record was
@@ -53,7 +55,8 @@ func (r *Local) tryInstall(c *Call) bool {
 	rec, status := r.decideInstall(c, &stored, minBallot)
 	if status != Pending {
 		l.Unlock()
-		if c.Status = status; status == Rejected {
+		c.Status = status
+		if status == Rejected {
 			return r.rejectBallot(c, c.HighestBallot)
 		}
 		return true
@@ -74,7 +77,8 @@ func (r *Local) decideInstall(c *Call, f *store.ReadResult, minBallot unkai.Ball
 		c.HighestBallot = old.Promised
 		return store.Record{}, Rejected
 	}
-	c.HighestBallot, c.Installed = s.Promised, true
+	c.HighestBallot = s.Promised
+	c.Installed = true
 	return store.Record{
 		Ballot: s.Accepted, Promise: s.Promised, Epoch: c.RecordEpoch, Tombstone: !c.Item.Exists(), Item: c.Item,
 	}, Pending

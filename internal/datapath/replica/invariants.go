@@ -14,7 +14,9 @@ func checkWrite(c *Call, l *keyLock, old *store.ReadResult, next *store.Record) 
 		return
 	}
 	prev := &old.Record
-	if next.Promise < prev.Promise || next.Ballot != prev.Ballot && next.Ballot < prev.Promise && !registerState(old, 0).IsReservedFor(next.Ballot) {
+	isBelowPromise := next.Ballot != prev.Ballot && next.Ballot < prev.Promise
+	breaksPromise := isBelowPromise && !registerState(old, 0).IsReservedFor(next.Ballot)
+	if next.Promise < prev.Promise || breaksPromise {
 		invariants.Fail("key %q has promised %v, but stores ballot %v and promise %v", c.Key, prev.Promise, next.Ballot, next.Promise)
 	}
 }
@@ -22,7 +24,8 @@ func checkWrite(c *Call, l *keyLock, old *store.ReadResult, next *store.Record) 
 // checkRepeatedBallot checks that a ballot is used for one value only.
 func checkRepeatedBallot(c *Call, stored *store.ReadResult) {
 	item := &stored.Record.Item
-	if stored.CausalMetaLen == 0 && stored.Record.Ballot == c.Ballot && (item.CAS != c.Item.CAS || item.Expiry != c.Item.Expiry) {
+	isSameBallot := stored.CausalMetaLen == 0 && stored.Record.Ballot == c.Ballot
+	if isSameBallot && (item.CAS != c.Item.CAS || item.Expiry != c.Item.Expiry) {
 		invariants.Fail("ballot %v proposes two values for key %q", c.Ballot, c.Key)
 	}
 }

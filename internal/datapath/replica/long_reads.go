@@ -29,7 +29,7 @@ func LongReadTimeout(keys int) time.Duration {
 type backgroundReads struct {
 	running sync.WaitGroup
 
-	mu      sync.Mutex
+	mu      sync.Mutex // Guards count, stopped and running.Add
 	count   int
 	stopped bool
 }

@@ -14,6 +14,9 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the replica's part of a purge, which removes a tombstone from the store. Package sweep decides
+// what to purge. See docs/decisions/deletes-and-expiration.md.
+
 // CheckPurge returns whether this replica blocks the purge of another one's tombstone, and why. The state
 // that it has checked may not be durable yet.
 func (r *Local) CheckPurge(b unkai.Bucket, t *sweep.Tombstone) sweep.BlockReason {
@@ -82,7 +85,8 @@ func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []sweep.Tombstone) err
 	tombstones = slices.DeleteFunc(tombstones, func(g sweep.Tombstone) bool {
 		f, err := r.engine.Head(b, g.Hash, g.Key)
 		rec := &f.Record
-		return err != nil || !rec.Tombstone || rec.Ballot != g.Ballot || f.CausalMetaLen > 0 || rec.Promise.Counter() > sweep.MaxPurgedCounter
+		isThatTombstone := err == nil && rec.Tombstone && rec.Ballot == g.Ballot && f.CausalMetaLen == 0
+		return !isThatTombstone || rec.Promise.Counter() > sweep.MaxPurgedCounter
 	})
 	r.Sweeps.DelayPurge(b)
 	if _, _, err := r.PurgeRecords(b, tombstones); err != nil {
@@ -99,8 +103,11 @@ func (r *Local) TrimRecord(b unkai.Bucket, hash uint64, key []byte, flush causal
 		remaining, changed := stored.Purge(r.engine.Watermark(b), flush)
 		return remaining, changed && len(remaining.Versions) > 0
 	}}
+	if isDone := r.Update(c); !isDone {
+		return true // Applied, but not durable yet
+	}
 	// A node that is not a replica drops the whole bucket.
-	return !r.Update(c) || c.Status == OK || !r.isMember(r.topology().Route(b))
+	return c.Status == OK || !r.isMember(r.topology().Route(b))
 }
 
 type ignoreDone struct{}

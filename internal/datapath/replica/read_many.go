@@ -43,18 +43,25 @@ var outboundReadsPool = sync.Pool{New: func() any { return new(outboundReads) }}
 // ReadMany returns.
 func (r *Remote) ReadMany(calls []*Call, budget int) {
 	out := outboundReadsPool.Get().(*outboundReads)
-	out.to, out.calls = r.to, append(out.calls[:0], calls...)
-	body := wire.AppendU32(append(out.Body[:0], byte(msgReadMany)), uint32(min(budget, unkai.MaxValueLen)))
+	out.to = r.to
+	out.calls = append(out.calls[:0], calls...)
+	body := append(out.Body[:0], byte(msgReadMany))
+	body = wire.AppendU32(body, uint32(min(budget, unkai.MaxValueLen)))
 	for _, c := range calls {
 		c.Status, c.Err = Pending, nil
-		start := len(body) + 2
-		body = appendRequest(wire.AppendU16(body, 0), msgRead, c)
+		body = wire.AppendU16(body, 0) // The length, which is set below
+		start := len(body)
+		body = appendRequest(body, msgRead, c)
 		binary.LittleEndian.PutUint16(body[start-2:], uint16(len(body)-start))
 	}
-	out.Body, out.Kind, out.Timeout, out.Done = body, r.kind, r.callTimeout(len(body))+LongReadTimeout(len(calls)), out
+	out.Body = body
+	out.Kind = r.kind
+	out.Timeout = r.callTimeout(len(body)) + LongReadTimeout(len(calls))
+	out.Done = out
 	r.network.Call(r.to, &out.Call)
 }
 
+// CallDone completes all calls of the message.
 func (out *outboundReads) CallDone(*peer.Call) {
 	err := out.Err
 	if err == nil {
@@ -102,9 +109,9 @@ type inboundReads struct {
 	request *peer.Request
 	call    *Call // Reused until a read completes asynchronously
 
-	mu       sync.Mutex
-	pending  int // Reads without a response, plus one until all have started
-	budget   int // Bytes left for values in the response
+	mu       sync.Mutex // Guards the fields below
+	pending  int        // Reads without a response, plus one until all have started
+	budget   int        // Bytes left for values in the response
 	response []byte
 }
 
@@ -122,9 +129,12 @@ func (s *Server) serveReads(req *peer.Request) {
 		req.RejectError(wire.ErrMalformed)
 		return
 	}
-	in.request, in.pending, in.budget = req, count+1, budget
+	in.request = req
+	in.pending = count + 1
+	in.budget = budget
 	timer := s.startTimer()
-	if count <= ShortBatchOps && !s.Replica.engine.IsDeviceBound() || !s.Replica.backgroundReads.tryStart() {
+	isQuick := count <= ShortBatchOps && !s.Replica.engine.IsDeviceBound() // See long_reads.go
+	if isQuick || !s.Replica.backgroundReads.tryStart() {
 		s.runReads(in, count)
 		s.endTimer(timer)
 		return
@@ -147,9 +157,11 @@ func (s *Server) runReads(in *inboundReads, count int) {
 			s.prefetchReads(*r, c, budget)
 		}
 		_, _ = readRequest(r.Next(int(r.U16())), c) // countValidReads has checked it
-		c.Buf, c.Done, c.Tag = c.Buf[:0], in, i
+		c.Buf = c.Buf[:0]
+		c.Done = in
+		c.Tag = i
 		// Neither load nor hold values that the response would omit.
-		c.NoValue = c.NoValue || budget < 0 || budget < TightBudget && s.Replica.PeekSize(c.Bucket, c.Hash, c.Key) > budget
+		c.NoValue = c.NoValue || s.exceedsBudget(c, budget)
 		c.MaxValueLen = max(budget, 1)
 		if s.OnGatewayRead != nil {
 			s.OnGatewayRead(c)
@@ -163,7 +175,9 @@ func (s *Server) runReads(in *inboundReads, count int) {
 			in.call = new(Call)
 			continue
 		}
-		sawNewerEpoch = sawNewerEpoch || c.Status == Fenced && epoch > c.Epoch
+		if c.Status == Fenced && epoch > c.Epoch {
+			sawNewerEpoch = true
+		}
 		in.OnCallDone(c)
 	}
 	if sawNewerEpoch && s.OnNewerTopology != nil {
@@ -171,6 +185,15 @@ func (s *Server) runReads(in *inboundReads, count int) {
 	}
 	in.mu.Lock()
 	in.finishOneAndUnlock()
+}
+
+// exceedsBudget reports whether the value of a read is known not to fit. It looks up the size only if the budget
+// is tight.
+func (s *Server) exceedsBudget(c *Call, budget int) bool {
+	if budget < 0 {
+		return true
+	}
+	return budget < TightBudget && s.Replica.PeekSize(c.Bucket, c.Hash, c.Key) > budget
 }
 
 // prefetchReads loads the records of the next valid reads in r. It overwrites scratch.
@@ -188,7 +211,8 @@ func (s *Server) countValidReads(r wire.Reader, scratch *Call) (count int) {
 	buckets := s.Replica.topology().Buckets
 	for ; r.Len() > 0; count++ {
 		msg, err := readRequest(r.Next(int(r.U16())), scratch)
-		if err != nil || msg != msgRead || scratch.WantLineage || int(scratch.Bucket) >= buckets || count == MaxReadsPerMessage {
+		isPlainRead := err == nil && msg == msgRead && !scratch.WantLineage
+		if !isPlainRead || int(scratch.Bucket) >= buckets || count == MaxReadsPerMessage {
 			return 0
 		}
 	}
@@ -203,7 +227,8 @@ func (in *inboundReads) OnCallDone(c *Call) {
 	} else {
 		item.Value = nil
 	}
-	b := wire.AppendU32(wire.AppendU16(in.response, uint16(c.Tag)), 0)
+	b := wire.AppendU16(in.response, uint16(c.Tag))
+	b = wire.AppendU32(b, 0) // The length, which is set below
 	start := len(b)
 	in.response = appendResponse(b, msgRead, c)
 	binary.LittleEndian.PutUint32(in.response[start-4:], uint32(len(in.response)-start))
@@ -219,7 +244,8 @@ func (in *inboundReads) finishOneAndUnlock() {
 		return
 	}
 	in.request.Respond(in.response)
-	in.request, in.response = nil, in.response[:0]
+	in.request = nil
+	in.response = in.response[:0]
 	in.call.Reset()
 	if cap(in.response)+cap(in.call.Buf) > maxPooledBuffer {
 		in.response, in.call.Buf = nil, nil

@@ -64,6 +64,7 @@ func (r *Remote) Merge(c *Call) bool { return r.sendRequest(msgMerge, c) }
 // Fetch calls Local.Fetch on the remote node.
 func (r *Remote) Fetch(c *Call) bool { return r.sendRequest(msgFetch, c) }
 
+// outboundCall is a Call in flight to another node. Such calls are pooled.
 type outboundCall struct {
 	peer.Call
 	msg  msgType
@@ -73,12 +74,17 @@ type outboundCall struct {
 
 var outboundPool = sync.Pool{New: func() any { return new(outboundCall) }}
 
+// sendRequest sends c, and reports whether it has already completed.
 func (r *Remote) sendRequest(msg msgType, c *Call) bool {
 	c.Status, c.Err = Pending, nil
 	out := outboundPool.Get().(*outboundCall)
-	out.msg, out.call, out.to = msg, c, r.to
+	out.msg = msg
+	out.call = c
+	out.to = r.to
 	out.Body = appendRequest(out.Body[:0], msg, c)
-	out.Kind, out.Timeout, out.Done = r.kind, r.callTimeout(len(out.Body)), out
+	out.Kind = r.kind
+	out.Timeout = r.callTimeout(len(out.Body))
+	out.Done = out
 	out.Optional = c.Optional
 	c.stage.Store(stageStarted)
 	r.network.Call(r.to, &out.Call)
@@ -152,6 +158,7 @@ func (s *Server) ReplicaOrHints(b unkai.Bucket) *Local {
 	return s.Replica // It responds with Fenced
 }
 
+// inboundCall is another node's Call that this replica is serving. Such calls are pooled.
 type inboundCall struct {
 	Call
 	msg     msgType
@@ -172,7 +179,9 @@ func (s *Server) Serve(req *peer.Request) {
 	}
 	in := inboundPool.Get().(*inboundCall)
 	in.request = req
-	in.Done, in.Buf, in.Item = in, in.Buf[:0], unkai.Item{}
+	in.Done = in
+	in.Buf = in.Buf[:0]
+	in.Item = unkai.Item{}
 	msg, err := readRequest(req.Body, &in.Call)
 	if err == nil && int(in.Bucket) >= s.Replica.topology().Buckets {
 		err = wire.ErrMalformed

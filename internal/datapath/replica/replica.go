@@ -33,7 +33,7 @@ type Local struct {
 	dropping           []atomic.Bool   // Per bucket: Drop is running
 	drainedEpoch       atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
 	promisedWatermarks []atomic.Uint64 // Per bucket, encoded as a ballot
-	missedWrites       atomic.Uint32
+	missedWrites       atomic.Uint32   // See MissedWrites
 	scanned            scanCounters
 	counters           counters
 	crowded            crowdedKeys
@@ -52,13 +52,14 @@ type Observer interface {
 	OnWrite(b unkai.Bucket, hash uint64, key []byte, rec store.Record)
 }
 
+// numKeyLocks is the number of locks that the keys share, by their hashes. lockSet needs a multiple of 64.
 const numKeyLocks = 1024
 
 // keyLock makes reading a record, writing it and updating the Merkle tree atomic. It is padded to a
 // cache line. See the package comment for the lock order.
 type keyLock struct {
 	sync.Mutex
-	promises register.VolatilePromises
+	promises register.VolatilePromises // Of the keys that share this lock; see volatile.go
 	_        [24]byte
 }
 
@@ -107,7 +108,8 @@ func (r *Local) Read(c *Call) bool {
 		return true
 	}
 	start := len(c.Buf)
-	f, buf, err := &c.Found, c.Buf, error(nil)
+	f, buf := &c.Found, c.Buf
+	var err error
 	if c.NoValue {
 		*f, err = r.engine.Head(c.Bucket, c.Hash, c.Key)
 	} else {
@@ -130,7 +132,8 @@ func (r *Local) Read(c *Call) bool {
 	}
 	c.Buf = buf
 	c.HighestBallot = registerState(f, r.engine.MinBallot(c.Bucket)).Promised
-	if top.HasNamespaces() && c.Access != store.NoAccess && r.Observer != nil && f.Record.Item.Exists() {
+	isObserved := top.HasNamespaces() && c.Access != store.NoAccess && r.Observer != nil
+	if isObserved && f.Record.Item.Exists() {
 		r.Observer.OnRead(c.Hash, c.Key)
 	}
 	if !f.Unsynced || c.AllowUnsynced || c.WantLineage {
@@ -140,10 +143,12 @@ func (r *Local) Read(c *Call) bool {
 	// The call completes after the fsync, and the caller reuses its buffer before then. Copy the
 	// value.
 	copied := append([]byte(nil), buf[start:]...)
-	c.Found.Record.Item.Value, c.Buf = copied, copied
+	c.Found.Record.Item.Value = copied
+	c.Buf = copied
 	if f.CausalMetaLen > 0 && len(copied) > 0 {
 		n := len(copied) - f.CausalMetaLen
-		c.Found.Record.Item.Value, c.Found.Record.CausalMeta = copied[:n:n], copied[n:]
+		c.Found.Record.Item.Value = copied[:n:n]
+		c.Found.Record.CausalMeta = copied[n:]
 	}
 	return r.awaitDurable(c, (*readCallback)(c))
 }
@@ -183,7 +188,8 @@ func (r *Local) retryOnConflict(c *Call, change func(*Local, *Call) bool) bool {
 		c.startOn(r)
 		c.Buf = c.Buf[:start]
 		done := change(r, c)
-		if !done || c.Status != Failed || try == conflictRetries || !errors.Is(c.Err, store.ErrConflict) {
+		hasConflict := done && c.Status == Failed && errors.Is(c.Err, store.ErrConflict)
+		if !hasConflict || try == conflictRetries {
 			return done
 		}
 	}
@@ -226,7 +232,8 @@ func (r *Local) tryPrepare(c *Call) bool {
 	rec.Promise = s.Promised
 	c.write = store.Write{Record: rec, Fetched: f.Fetched, LastAccess: f.LastAccess}
 	if c.IsValueOmitted() || r.canKeepValue(c, &f) {
-		c.write.KeepValue, c.write.Record.Item.Value = true, nil
+		c.write.KeepValue = true
+		c.write.Record.Item.Value = nil
 	}
 	return r.writeAndUnlock(c, l, &f)
 }
@@ -288,11 +295,17 @@ func (r *Local) tryAccept(c *Call) bool {
 // It reports whether the call has completed.
 func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult) bool {
 	w := &c.write
-	w.Bucket, w.Hash, w.Key = c.Bucket, c.Hash, c.Key
-	w.ExpectedBallot, w.ExpectedPromise = f.Record.Ballot, f.Record.Promise
+	w.Bucket = c.Bucket
+	w.Hash = c.Hash
+	w.Key = c.Key
+	w.ExpectedBallot = f.Record.Ballot
+	w.ExpectedPromise = f.Record.Promise
 	w.UseReserve = w.UseReserve || c.Reserved
 	w.Callback = (*writeCallback)(c)
-	rec, valueLen, restore := w.Record, len(w.Record.Item.Value), w.ReplaceCorrupt // The engine will own w
+	// Copy what is needed later, because the engine will own w.
+	rec := w.Record
+	valueLen := len(rec.Item.Value)
+	restore := w.ReplaceCorrupt
 	if w.KeepValue {
 		valueLen = f.ValueLen
 	} else if f.ValueLen > len(f.Record.Item.Value) && r.Corrupt.Count() > 0 { // Head misses a corrupt value
@@ -303,7 +316,8 @@ func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult) bool {
 	}
 	c.stage.Store(stageStarted)
 	r.engine.Write(w)
-	switch applied := c.isApplied(); {
+	applied := c.isApplied()
+	switch {
 	case !applied && errors.Is(w.Err, store.ErrCorrupt): // The engine has read a value to keep
 		r.Corrupt.markKey(c.Bucket, c.Key, c.Epoch)
 	case !applied:
@@ -330,6 +344,7 @@ func hideLeftover(f *store.ReadResult) store.ReadResult {
 	return store.ReadResult{Unsynced: f.Unsynced}
 }
 
+// registerState returns the acceptor's state for a stored record. A key without a value has promised minBallot.
 func registerState(f *store.ReadResult, minBallot unkai.Ballot) register.State {
 	if f.CausalMetaLen > 0 {
 		hidden := hideLeftover(f)
@@ -397,7 +412,8 @@ func (r *Local) admitCall(top *topology.View, c *Call) bool {
 	route := top.Route(c.Bucket)
 	if c.Epoch == route.Epoch && (r.hints != nil || r.isMember(route)) {
 		if r.dropping[c.Bucket].Load() {
-			return !c.completeWith(Failed, errDropping)
+			c.completeWith(Failed, errDropping)
+			return false
 		}
 		return true
 	}

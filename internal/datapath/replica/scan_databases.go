@@ -8,7 +8,8 @@ import (
 
 // Keys are stored in hash order, so a small Redis database is spread among the keys of a large one. Each
 // bucket therefore remembers the databases that it lacks. A write removes its database from that set,
-// and a scan of the whole bucket computes the set again.
+// and a scan of the whole bucket computes the set again. Such a scan is a survey, and a bucket has at most
+// one at a time.
 
 // markPresent records that the bucket may have keys of some databases. The caller must hold t.mu.
 func (t *tree) markPresent(databases rediskey.DatabaseSet) {
@@ -23,13 +24,15 @@ func (t *tree) beginSurvey(wanted rediskey.DatabaseSet) (needsScan, began bool) 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	needsScan = wanted&^t.absent != 0 || t.activeBulks > 0
-	if began = needsScan && !t.isSurveyed; began {
+	began = needsScan && !t.isSurveyed
+	if began {
 		t.isSurveyed = true
 		t.surveyed = 0
 	}
 	return needsScan, began
 }
 
+// endSurvey marks the databases as absent that were neither found by the survey nor written during it.
 func (t *tree) endSurvey(found rediskey.DatabaseSet) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -20,7 +20,7 @@ func scanSelected(engine store.Engine, b unkai.Bucket, ranges []store.HashRange,
 		var rest []store.HashRange
 		var e store.HeadEntry
 		var buf []byte
-		credit := freeLookups * recordsPerLookup
+		credit := freeLookups * recordsPerLookup // In records; negative once the lookups cost more than a scan with values
 		for head, err := range engine.ScanHeads(b, ranges) {
 			if err == nil && credit < 0 && head.Hash > e.Hash {
 				rest = store.ClipRanges(ranges, head.Hash, math.MaxUint64)

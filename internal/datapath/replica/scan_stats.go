@@ -33,7 +33,8 @@ func (c *scanCounters) countRecords(p ScanPurpose, records iter.Seq2[store.Entry
 	return func(yield func(store.Entry, error) bool) {
 		n := int64(0)
 		for e, err := range records {
-			if n++; !yield(e, err) {
+			n++
+			if !yield(e, err) {
 				break
 			}
 		}

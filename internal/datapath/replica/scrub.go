@@ -32,7 +32,7 @@ func (r *Local) VerifyBucket(ctx context.Context, b unkai.Bucket, counters *Veri
 		return nil
 	}
 	var suspects []hashedKey
-	untracked, bytesRead := false, 0
+	untracked, bytesRead := false, 0 // untracked means that a corrupt record is not in suspects
 	check := r.Trees.beginTreeCheck(b)
 	for e, err := range r.readRecords(b, ScanOptions{Purpose: ScanForScrub}) {
 		counters.Records.Add(1)
@@ -42,7 +42,9 @@ func (r *Local) VerifyBucket(ctx context.Context, b unkai.Bucket, counters *Veri
 			r.Sweeps.AddRecord(b, e.Key, &e.Record) // Finds a flushed record whose scan a crash has canceled
 		case errors.Is(err, store.ErrCorrupt):
 			counters.Corrupt.Add(1)
-			if hash := r.topology().Space().Hash(e.Key); len(e.Key) > 0 && hash == e.Hash && len(suspects) < maxScrubSuspects {
+			hash := r.topology().Space().Hash(e.Key)
+			hasIntactKey := len(e.Key) > 0 && hash == e.Hash
+			if hasIntactKey && len(suspects) < maxScrubSuspects {
 				suspects = append(suspects, hashedKey{hash, slices.Clone(e.Key)})
 			} else {
 				untracked = true
@@ -50,7 +52,8 @@ func (r *Local) VerifyBucket(ctx context.Context, b unkai.Bucket, counters *Veri
 		default:
 			return fmt.Errorf("scrub bucket %d: %w", b, err)
 		}
-		if bytesRead += len(e.Key) + len(e.Record.Item.Value) + store.MaxRecordOverhead; bytesRead >= VerifyChunkBytes {
+		bytesRead += len(e.Key) + len(e.Record.Item.Value) + store.MaxRecordOverhead
+		if bytesRead >= VerifyChunkBytes {
 			bytesRead = 0
 			if err := pause(VerifyChunkBytes); err != nil {
 				return err

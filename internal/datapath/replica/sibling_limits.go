@@ -61,7 +61,7 @@ func (r *Local) hintLimit(b unkai.Bucket) RecordSize {
 }
 
 // admitSiblings returns an error if next must not replace stored. c.Causal.Record is next in encoded form.
-// A record that an earlier release has let grow beyond the limit may still shrink or stay as it is.
+// A record that release 0.6.0 or earlier has let grow beyond the limit may still shrink or stay as it is.
 func (r *Local) admitSiblings(c *Call, stored, next *causal.Record) error {
 	limit := maxRecordSize
 	isHandoff := c.Causal.Mutate == nil && c.Causal.Reason == MergeHandoff
@@ -79,7 +79,10 @@ func (r *Local) admitSiblings(c *Call, stored, next *causal.Record) error {
 	if !size.exceeds(limit.atLeast(before)) {
 		return nil
 	}
-	r.crowded.add(CrowdedKey{string(c.Key), before, true, c.Bucket, c.Hash, c.Found.Record.Promise})
+	r.crowded.add(CrowdedKey{
+		Key: string(c.Key), RecordSize: before, RejectsMerges: true,
+		bucket: c.Bucket, hash: c.Hash, digest: c.Found.Record.Promise,
+	})
 	return ErrTooManySiblings
 }
 
@@ -95,6 +98,7 @@ type CrowdedKey struct {
 	digest unkai.Ballot // Of the record that was measured
 }
 
+// maxCrowdedKeys limits the keys that CrowdedKeys reports.
 const maxCrowdedKeys = 8
 
 // crowdedKeys holds the first crowded keys that reads and writes have found. The zero value is empty.
@@ -126,7 +130,7 @@ func (r *Local) RecordSiblings(c *Call, record *causal.Record, encoded *store.Re
 		return
 	}
 	if size := r.measureRecord(c.Key, record, encoded.Len()); size.exceeds(threshold) {
-		r.crowded.add(CrowdedKey{string(c.Key), size, false, c.Bucket, c.Hash, encoded.Promise})
+		r.crowded.add(CrowdedKey{Key: string(c.Key), RecordSize: size, bucket: c.Bucket, hash: c.Hash, digest: encoded.Promise})
 	}
 }
 

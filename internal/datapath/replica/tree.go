@@ -31,13 +31,15 @@ type Trees struct {
 // A write updates the tree under the key lock, after the engine has applied it. A purge also
 // updates the tree under the key lock, but it holds no key lock while the engine removes the
 // record. It therefore registers with tryBeginPurge first.
+//
+// mu guards all fields that are not atomic.
 type tree struct {
 	// The fields that a write touches share one cache line.
 	mu          sync.Mutex
 	built       bool // digests is valid
 	tracking    bool // duringSnapshot, afterSnapshot, journal or omitted is set
 	countsUsage bool // usage follows the writes
-	blockPurges bool
+	blockPurges bool // A snapshot is being taken, or the checkpoint has been
 	// skippedCorrupt means that the last rebuild left out corrupt records.
 	skippedCorrupt bool
 	isSurveyed     bool                 // A scan is collecting surveyed
@@ -47,7 +49,7 @@ type tree struct {
 	// snapshot was taken, and afterSnapshot has the changes since.
 	duringSnapshot map[string]keyVersion
 	afterSnapshot  *merkle.Tree
-	activePurges   int
+	activePurges   int // Purges between tryBeginPurge and endPurge
 	activeBulks    int // Running bulk installs, which block purges
 	generation     int // Incremented by invalidate
 
@@ -60,20 +62,21 @@ type tree struct {
 	omitted hashSet
 
 	corrections atomic.Int64 // Rebuilds that found the tree or the counters wrong
-	rebuilding  atomic.Bool
-	hasOmitted  atomic.Bool // Lets a promise skip mu when omitted is empty
-	journal     *journal    // Nil if no backup tracks changes
+	rebuilding  atomic.Bool  // Admits one rebuild at a time
+	hasOmitted  atomic.Bool  // Lets a promise skip mu when omitted is empty
+	journal     *journal     // Nil if no backup tracks changes
 	usage       bucketUsage
 	surveyed    rediskey.DatabaseSet // The databases that were written during that scan
-	_           [38]byte
+	_           [38]byte             // Pads the struct to whole cache lines
 }
 
 type hashSet map[uint64]struct{}
 
+// keyVersion is what one record adds to a tree and to the usage counters.
 type keyVersion struct {
 	hash   uint64
-	ballot unkai.Ballot
-	slot   int
+	ballot unkai.Ballot // The RecordVersion, or 0 if the key has no record
+	slot   int          // The counter that usage belongs to
 	usage  Usage
 }
 
@@ -212,7 +215,9 @@ func (t *tree) invalidate() {
 
 func (t *tree) invalidateLocked() {
 	t.markPresent(rediskey.AllDatabases)
-	t.built, t.digests, t.afterSnapshot = false, merkle.Tree{}, nil
+	t.built = false
+	t.digests = merkle.Tree{}
+	t.afterSnapshot = nil
 	t.setCounters(nil, false)
 	t.dropJournal()
 	t.updateTracking()
@@ -225,7 +230,9 @@ func (t *tree) resetToEmpty(bucketBits uint, depth int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.activePurges == 0 { // A running purge would still subtract its record
-		t.digests, t.built, t.skippedCorrupt = *merkle.New(bucketBits, depth), true, false
+		t.digests = *merkle.New(bucketBits, depth)
+		t.built = true
+		t.skippedCorrupt = false
 	}
 	t.absent = rediskey.AllDatabases
 	t.omitted = nil
@@ -239,7 +246,8 @@ func (t *tree) tryDeepen(bucketBits uint, minDepth int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.requestedDepth = minDepth
-	if t.built && t.digests.Depth() < minDepth && t.digests.Records() == 0 && t.digests.Root() == 0 {
+	isEmpty := t.built && t.digests.Records() == 0 && t.digests.Root() == 0
+	if isEmpty && t.digests.Depth() < minDepth {
 		t.digests = *merkle.New(bucketBits, minDepth)
 	}
 	return t.built && t.digests.Depth() >= minDepth
@@ -263,7 +271,14 @@ func (ts *Trees) TreeInfo(b unkai.Bucket) TreeInfo {
 	if !t.built {
 		return TreeInfo{}
 	}
-	return TreeInfo{Built: true, SkippedCorrupt: t.skippedCorrupt, Shallow: t.isShallow(), Depth: ts.usefulDepth(t), Records: t.digests.Records(), Root: t.digests.Root()}
+	return TreeInfo{
+		Built:          true,
+		SkippedCorrupt: t.skippedCorrupt,
+		Shallow:        t.isShallow(),
+		Depth:          ts.usefulDepth(t),
+		Records:        t.digests.Records(),
+		Root:           t.digests.Root(),
+	}
 }
 
 // AppendDigests appends the digests of the given nodes at one level of a bucket's Merkle tree. It
@@ -309,7 +324,8 @@ func (ts *Trees) NeedsRebuild(b unkai.Bucket) bool {
 	t := &ts.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.built || t.countsUsage && !t.usage.counted {
+	lacksUsage := t.countsUsage && !t.usage.counted
+	if !t.built || lacksUsage {
 		return true
 	}
 	if target := max(t.digests.TargetDepth(), ts.minTreeDepth()); target < t.digests.Depth() {

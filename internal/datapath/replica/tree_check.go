@@ -15,7 +15,7 @@ import (
 // A key that is created and purged during the scan can cause a false alarm, which costs a rebuild.
 type treeCheck struct {
 	bucket     unkai.Bucket
-	generation int
+	generation int          // tree.generation before the scan
 	before     []uint64     // The leaves before the scan
 	layout     *usageLayout // Nil if the usage is not counted
 	churn      Usage        // bucketUsage.churn before the scan
@@ -56,7 +56,8 @@ func (ts *Trees) endTreeCheck(c *treeCheck) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	after := t.digests.Leaves()
-	if c.digests == nil || t.generation != c.generation || len(after) != len(c.before) || t.activePurges > 0 {
+	isSameTree := c.digests != nil && t.generation == c.generation && len(after) == len(c.before)
+	if !isSameTree || t.activePurges > 0 {
 		return true
 	}
 	for i, scanned := range c.digests.Leaves() {

@@ -14,10 +14,20 @@ import (
 	"unkai/internal/store"
 )
 
+// A rebuild computes a bucket's Merkle tree and usage counters while writes continue:
+//
+//  1. It takes a snapshot. A write during that time may or may not be in the snapshot, so tree.duringSnapshot
+//     records the latest version of its key.
+//  2. It scans the snapshot, and uses those versions in place of the snapshot's.
+//  3. It adds the later changes, which have accumulated in tree.afterSnapshot, and replaces the tree.
+
 var errRebuildAborted = errors.New("the tree was invalidated during the scan")
 
 const (
+	// purgePollInterval is how often a rebuild checks whether the running purges have ended.
 	purgePollInterval = time.Millisecond
+	// recordsPerCancelCheck is how often a scan checks its context.
+	recordsPerCancelCheck = 1024
 	// maxOmitted is the maximum number of corrupt records that tree.omitted tracks. If an
 	// untracked record changes, the tree is wrong until the next rebuild or scrub.
 	maxOmitted = 1024
@@ -53,7 +63,8 @@ func (ts *Trees) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDept
 	}
 	if err != nil {
 		t.mu.Lock()
-		t.afterSnapshot, t.listed = nil, maxListedWhileShallow // If the tree is shallow, retry in the background
+		t.afterSnapshot = nil
+		t.listed = maxListedWhileShallow // If the tree is shallow, retry in the background
 		t.updateTracking()
 		t.mu.Unlock()
 		return fmt.Errorf("rebuild the Merkle tree of bucket %d: %w", b, err)
@@ -77,10 +88,12 @@ func (ts *Trees) scanForTree(ctx context.Context, b unkai.Bucket, minDepth int) 
 	t.mu.Unlock()
 	job.digests = merkle.New(ts.bucketBits(), max(depth, minDepth, ts.minTreeDepth()))
 	snapshot, err := ts.takeSnapshot(ctx, b, job)
-	if err == nil {
-		err = errors.Join(job.scanRecords(ctx, ts.replica.scanned.countRecords(ScanForRebuild, snapshot.All())), snapshot.Close())
+	if err != nil {
+		return job, err
 	}
-	return job, err
+	records := ts.replica.scanned.countRecords(ScanForRebuild, snapshot.All())
+	err = job.scanRecords(ctx, records)
+	return job, errors.Join(err, snapshot.Close())
 }
 
 // trackOmitted replaces t.omitted and reports whether any of the hashes is new.
@@ -109,7 +122,7 @@ func (ts *Trees) EnsureTree(ctx context.Context, b unkai.Bucket, minDepth int) e
 // rebuild is the state of one rebuild of a tree.
 type rebuild struct {
 	tree       *tree
-	generation int
+	generation int          // tree.generation at the start
 	layout     *usageLayout // Nil if the bucket's usage is not counted
 
 	// changed has the latest versions of the keys that changed while the snapshot was taken. They
@@ -118,6 +131,7 @@ type rebuild struct {
 	// startCounters is a copy of the bucket's counters from when the snapshot had been taken.
 	startCounters usageCounters
 
+	// The results of the scan. Most of them replace the fields of tree with the same names.
 	digests        *merkle.Tree
 	counters       usageCounters
 	skippedCorrupt bool
@@ -141,7 +155,9 @@ func (ts *Trees) takeSnapshot(ctx context.Context, b unkai.Bucket, job *rebuild)
 	} else {
 		job.layout = nil
 	}
-	t.duringSnapshot, t.afterSnapshot, t.blockPurges = nil, merkle.New(ts.bucketBits(), job.digests.Depth()), false
+	t.duringSnapshot = nil
+	t.afterSnapshot = merkle.New(ts.bucketBits(), job.digests.Depth())
+	t.blockPurges = false
 	return s, err
 }
 
@@ -152,7 +168,8 @@ func (t *tree) beginSnapshot(ctx context.Context) error {
 		t.mu.Lock()
 		t.blockPurges = true
 		if t.activePurges == 0 {
-			t.duringSnapshot, t.tracking = map[string]keyVersion{}, true
+			t.duringSnapshot = map[string]keyVersion{}
+			t.tracking = true
 		}
 		ready := t.duringSnapshot != nil
 		t.mu.Unlock()
@@ -172,7 +189,8 @@ func (t *tree) beginSnapshot(ctx context.Context) error {
 func (job *rebuild) scanRecords(ctx context.Context, snapshot iter.Seq2[store.Entry, error]) error {
 	n := 0
 	for e, err := range snapshot {
-		if n++; n%1024 == 0 && ctx.Err() != nil {
+		n++
+		if n%recordsPerCancelCheck == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if errors.Is(err, store.ErrCorrupt) {
@@ -223,12 +241,19 @@ func (job *rebuild) install() error {
 	if wasWrong {
 		t.dropJournal() // Its changes do not explain the new digests
 	}
-	t.digests, t.built, t.afterSnapshot, t.skippedCorrupt, t.listed = *job.digests, true, nil, job.skippedCorrupt, 0
+	t.digests = *job.digests
+	t.built = true
+	t.afterSnapshot = nil
+	t.skippedCorrupt = job.skippedCorrupt
+	t.listed = 0
 	t.updateTracking()
 	if job.layout != nil && job.layout == t.usage.layout {
+		// Add the changes since the snapshot.
 		job.counters.addAll(job.layout, t.usage.counters, 1)
 		job.counters.addAll(job.layout, job.startCounters, -1)
-		wasWrong = wasWrong || t.usage.counted && !job.counters.matches(job.layout, t.usage.counters, Usage{})
+		if t.usage.counted && !job.counters.matches(job.layout, t.usage.counters, Usage{}) {
+			wasWrong = true
+		}
 		t.setCounters(job.counters, true)
 	}
 	if wasWrong {

@@ -13,6 +13,22 @@ import (
 	"unkai/internal/store"
 )
 
+// This file counts the keys and bytes of each namespace, for the namespace limits and the status. Each bucket has one
+// counter per namespace. Writes keep the counters current, but only a scan (tree_rebuild.go) can give them their
+// starting values.
+//
+// A slot is the index of a namespace's counter, and a layout assigns the slots. A new layout, for example after a
+// namespace is created, normally needs a new scan of each bucket. Under a layout, a bucket is:
+//
+//   - sampled if it has counters. All buckets are, unless the counters would need too much memory.
+//   - counted once all of its counters are correct: it has been scanned, or is known to be empty.
+//   - inherited if it is not counted yet, but has the previous layout's counters for the unchanged namespaces.
+//   - covered if it is counted, and this node is one of its current replicas.
+//   - inheriting if it is inherited, and this node is one of its current replicas.
+//
+// The layout keeps running totals over the covered and inheriting buckets, so that a write can check its
+// namespace's size without a lock.
+
 // Usage is the data that a namespace holds. An expired item counts until it is replaced by a
 // tombstone. Tombstones and flushed items do not count.
 type Usage struct {
@@ -33,7 +49,7 @@ func (u *Usage) absolute() Usage {
 }
 
 // maxUsageCounters limits the counters of a node, one per bucket and namespace, to 48 MiB. Beyond
-// this limit, only a sample of the buckets is counted.
+// this limit, only some of the buckets are sampled.
 const maxUsageCounters = 2 << 20
 
 // usageLayout defines what the usage counters count. Slot 0 counts the keys without a namespace,
@@ -45,19 +61,19 @@ type usageLayout struct {
 	top *topology.View // The first topology that had this layout
 	// slots is the number of counters per bucket. It is 0 without namespaces.
 	slots int
-	// stride selects the sample: a bucket is counted if its number is a multiple of stride.
+	// stride selects the sample: a bucket is sampled if its number is a multiple of stride.
 	stride int
 
 	// Totals over the covered buckets, which are the counted buckets of which this node is a
 	// current replica.
 	bytes   []atomic.Int64 // Per slot
-	covered atomic.Int64
+	covered atomic.Int64   // The number of those buckets
 
 	// source holds, for each slot, the slot of the previous layout that counted the same keys, or 0.
 	// These slots are inherited: they are correct before the buckets are scanned again. Their bytes
 	// also include the inheriting buckets, which are not yet covered.
 	source     []int
-	inheriting atomic.Int64
+	inheriting atomic.Int64 // The number of those buckets
 
 	// flushed marks the slots whose keys were all flushed since the previous layout. onlyFlushed means
 	// that nothing else has changed, so no bucket needs another scan.
@@ -65,11 +81,13 @@ type usageLayout struct {
 	onlyFlushed bool
 }
 
+// newUsageLayout returns the layout for top. Unless enabled is set, it counts nothing.
 func newUsageLayout(top *topology.View, enabled bool) *usageLayout {
 	l := &usageLayout{top: top, stride: 1}
 	if enabled && top.HasNamespaces() {
 		l.slots = len(top.Namespaces) + 1
-		l.bytes, l.source = make([]atomic.Int64, l.slots), make([]int, l.slots)
+		l.bytes = make([]atomic.Int64, l.slots)
+		l.source = make([]int, l.slots)
 		l.flushed = make([]bool, l.slots)
 	}
 	for top.Buckets/l.stride*l.slots > maxUsageCounters {
@@ -96,14 +114,16 @@ func (l *usageLayout) findInheritedSlots(prev *usageState) {
 	if l.slots == 0 || old.slots == 0 || l.stride != old.stride || l.top.FlushEpoch != old.top.FlushEpoch {
 		return
 	}
-	// A namespace loses keys to an added child, and gains the keys of a removed child.
-	lostKeys, allCounted := make([]bool, old.slots), int(old.covered.Load()) >= prev.sampled
+	// A namespace loses keys to an added child, and gains the keys of a removed child. A child is a namespace
+	// with a longer prefix.
+	lostKeys := make([]bool, old.slots) // By old slot
+	allCounted := int(old.covered.Load()) >= prev.sampled
 	for i := range l.top.Namespaces {
 		ns := &l.top.Namespaces[i]
 		from := old.top.NamespaceNumber(ns.Prefix)
 		switch {
 		case from == 0:
-		case !bytes.Equal(old.top.Namespaces[from-1].Prefix, ns.Prefix):
+		case !bytes.Equal(old.top.Namespaces[from-1].Prefix, ns.Prefix): // ns is an added child
 			lostKeys[from] = true
 		case old.top.Mode(&old.top.Namespaces[from-1]) == l.top.Mode(ns) && (allCounted || old.source[from] != 0):
 			l.source[i+1] = from
@@ -111,7 +131,12 @@ func (l *usageLayout) findInheritedSlots(prev *usageState) {
 	}
 	for i := range old.top.Namespaces {
 		prefix := old.top.Namespaces[i].Prefix
-		if to := l.top.NamespaceNumber(prefix); to != 0 && (lostKeys[i+1] || !bytes.Equal(l.top.Namespaces[to-1].Prefix, prefix)) {
+		to := l.top.NamespaceNumber(prefix)
+		if to == 0 {
+			continue
+		}
+		isRemovedChild := !bytes.Equal(l.top.Namespaces[to-1].Prefix, prefix)
+		if lostKeys[i+1] || isRemovedChild {
 			l.source[to] = 0
 		}
 	}
@@ -161,7 +186,8 @@ func (l *usageLayout) isSampled(b unkai.Bucket) bool { return l.slots > 0 && int
 // measureRecord returns what a record adds to the counter in slot. rec may lack its value and its
 // causal metadata if the key is strong.
 func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, valueLen int, isCausal bool) Usage {
-	if isEventual := slot > 0 && l.top.Mode(&l.top.Namespaces[slot-1]) == topology.Eventual; isEventual != isCausal {
+	isEventual := slot > 0 && l.top.Mode(&l.top.Namespaces[slot-1]) == topology.Eventual
+	if isEventual != isCausal {
 		return Usage{} // Left over from a mode change
 	}
 	if causal.HasMultipleVersions(rec.CausalMeta) {
@@ -232,14 +258,17 @@ type bucketUsage struct {
 	// except in the layout's inherited slots if inherited is set.
 	counters  usageCounters
 	churn     Usage // Sum of the absolute changes in all slots; see treeCheck
-	counted   bool
-	inherited bool
-	isReplica bool // This node is a current replica of the bucket
+	counted   bool  // All counters are correct
+	inherited bool  // The inherited slots are correct; never set together with counted
+	isReplica bool  // This node is a current replica of the bucket
 }
 
 // isInTotal reports whether the layout's total for slot includes this bucket.
 func (u *bucketUsage) isInTotal(slot int) bool {
-	return u.isReplica && (u.counted || u.inherited && u.layout.source[slot] != 0)
+	if !u.isReplica {
+		return false
+	}
+	return u.counted || (u.inherited && u.layout.source[slot] != 0)
 }
 
 // update calls change, and adjusts the layout's totals to the result.
@@ -249,6 +278,7 @@ func (u *bucketUsage) update(change func()) {
 	u.addToTotals(1)
 }
 
+// addToTotals adds the bucket to the layout's totals, or with a factor of -1 removes it.
 func (u *bucketUsage) addToTotals(factor int64) {
 	switch {
 	case !u.isReplica:
@@ -268,7 +298,9 @@ func (u *bucketUsage) addToTotals(factor int64) {
 // setCounters replaces the counters. The caller must hold t.mu.
 func (t *tree) setCounters(counters usageCounters, counted bool) {
 	t.usage.update(func() {
-		t.usage.counters, t.usage.counted, t.usage.inherited = counters, counted && t.countsUsage, false
+		t.usage.counters = counters
+		t.usage.counted = counted && t.countsUsage
+		t.usage.inherited = false
 	})
 }
 
@@ -314,6 +346,7 @@ func (ts *Trees) syncUsage() *usageState {
 	return ts.updateUsageState()
 }
 
+// updateUsageState switches all buckets to the current topology, and to a new layout if it needs one.
 func (ts *Trees) updateUsageState() *usageState {
 	ts.usage.mu.Lock()
 	defer ts.usage.mu.Unlock()
@@ -330,7 +363,9 @@ func (ts *Trees) updateUsageState() *usageState {
 			next.layout.findInheritedSlots(prev)
 		}
 	}
-	if next.layout.slots > 0 || prev != nil && prev.layout.slots > 0 {
+	hadCounters := prev != nil && prev.layout.slots > 0
+	if next.layout.slots > 0 || hadCounters {
+		// A flush of all keys leaves every bucket empty, unless late writes survive it.
 		flushed := prev != nil && top.FlushEpoch > prev.top.FlushEpoch && top.LateWritesEpoch < top.FlushEpoch
 		for i := range ts.buckets {
 			b := unkai.Bucket(i)
@@ -355,17 +390,27 @@ func (t *tree) setUsageLayout(l *usageLayout, isSampled, isReplica, flushed bool
 	}
 	t.usage.update(func() {
 		if t.usage.layout != l {
-			old := t.usage
+			isEmpty := flushed || (t.built && t.digests.Records() == 0)
 			t.countsUsage = isSampled
-			t.usage = bucketUsage{layout: l, counted: isSampled && (flushed || t.built && t.digests.Records() == 0)}
-			if l.onlyFlushed && old.counted {
-				t.usage.counters, t.usage.counted = l.dropFlushed(old.counters), true
-			} else if isSampled && !t.usage.counted && (old.counted || old.inherited && old.isReplica) {
-				t.usage.counters, t.usage.inherited = l.inheritCounters(old.counters), true
-			}
+			t.usage = l.convertUsage(&t.usage, isSampled, isEmpty)
 		}
 		t.usage.isReplica = isReplica
 	})
+}
+
+// convertUsage returns a bucket's usage under l, given its usage under the previous layout.
+func (l *usageLayout) convertUsage(old *bucketUsage, isSampled, isEmpty bool) bucketUsage {
+	next := bucketUsage{layout: l, counted: isSampled && isEmpty}
+	canInherit := old.counted || (old.inherited && old.isReplica)
+	switch {
+	case l.onlyFlushed && old.counted:
+		next.counters = l.dropFlushed(old.counters)
+		next.counted = true
+	case isSampled && !next.counted && canInherit:
+		next.counters = l.inheritCounters(old.counters)
+		next.inherited = true
+	}
+	return next
 }
 
 // LocalBytes is the size of a namespace on this node.

@@ -6,6 +6,9 @@ import (
 	"unkai/internal/store"
 )
 
+// A replica may keep the promise for a new key in memory, which saves the prepare its fsync. After a restart, one
+// ceiling stands in for all such promises; see register.VolatilePromises.
+
 // EnableVolatilePromises lets the replica keep promises for keys without a record in memory. isReserved
 // reports, without blocking, whether the node has persisted an upper bound on a ballot's counter.
 // lastReserved is that bound from before this start. Call it before the first request.
@@ -22,8 +25,11 @@ func (r *Local) EnableVolatilePromises(lastReserved uint64, isReserved func(unka
 // canPromiseInMemory reports whether a promise needs no write. The absence of the record must be durable,
 // because the ceiling would not apply to a tombstone that a power loss brings back.
 func (r *Local) canPromiseInMemory(c *Call, f *store.ReadResult) bool {
-	return f.Record.Kind() == store.KindNone && !f.Unsynced &&
-		r.isReserved != nil && r.topology().SupportsVolatilePromises() && r.isReserved(c.Ballot)
+	isDurablyAbsent := f.Record.Kind() == store.KindNone && !f.Unsynced
+	if !isDurablyAbsent || r.isReserved == nil {
+		return false
+	}
+	return r.topology().SupportsVolatilePromises() && r.isReserved(c.Ballot)
 }
 
 // PromiseIfAbsent promises c.Ballot in memory, and reports whether it did. If not, the caller can use

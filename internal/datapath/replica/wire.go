@@ -45,9 +45,12 @@ const (
 
 func (m msgType) isWrite() bool { return m == msgPrepare || m == msgAccept || m == msgMerge }
 
+func (m msgType) isPaxosPhase() bool { return m == msgPrepare || m == msgAccept }
+
 // flagRelaxed shares a byte with the MergeReason.
 const flagRelaxed = 0x80
 
+// The flags of a request or a response.
 const (
 	flagNoValue = 1 << iota
 	flagFetched
@@ -55,8 +58,8 @@ const (
 	flagFull // The error is store.ErrFull
 	// flagLineage is Call.WantLineage. A response without it means that the lineage is unknown.
 	flagLineage
-	flagReserved // see Call.Reserved; earlier releases ignore it
-	flagCorrupt  // The error is store.ErrCorrupt; earlier releases ignore it
+	flagReserved // See Call.Reserved; releases before 0.3.0 ignore it
+	flagCorrupt  // The error is store.ErrCorrupt; releases before 0.4.0 ignore it
 	// flagValueOf means that Call.ValueOf follows, or that the error is ErrValueMissing. It requires
 	// feature level 6.
 	flagValueOf
@@ -65,6 +68,7 @@ const (
 	flagNewKey = flagTombstone
 )
 
+// The flags of an item.
 const (
 	itemExists = 1 << iota
 	itemStale
@@ -79,10 +83,10 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 	if msg == msgRead && c.WantLineage {
 		flags |= flagLineage
 	}
-	if c.Reserved && (msg == msgPrepare || msg == msgAccept) {
+	if c.Reserved && msg.isPaxosPhase() {
 		flags |= flagReserved
 	}
-	if c.IsNewKey && (msg == msgPrepare || msg == msgAccept) {
+	if c.IsNewKey && msg.isPaxosPhase() {
 		flags |= flagNewKey
 	}
 	if !c.ValueOf.IsZero() && msg.isWrite() {
@@ -149,9 +153,11 @@ func readItem(r *wire.Reader) (it unkai.Item) {
 	it.CAS = r.U64()
 	it.Flags = r.U32()
 	it.Expiry = int64(r.U64())
-	it.Stale, it.Won = flags&itemStale != 0, flags&itemWon != 0
+	it.Stale = flags&itemStale != 0
+	it.Won = flags&itemWon != 0
 	it.Value = r.Rest()
-	if (flags&itemExists != 0) != it.Exists() || !it.Exists() && len(it.Value) > 0 {
+	exists := flags&itemExists != 0
+	if exists != it.Exists() || (!exists && len(it.Value) > 0) {
 		r.Fail()
 	}
 	if len(it.Value) == 0 {
@@ -168,11 +174,13 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	c.Bucket = unkai.Bucket(r.U16())
 	c.Hash = r.U64()
 	flags := r.U8()
-	c.NoValue, c.Fetched = msg != msgAccept && flags&flagNoValue != 0, msg == msgAccept && flags&flagFetched != 0
-	c.Reserved = (msg == msgPrepare || msg == msgAccept) && flags&flagReserved != 0
-	c.IsNewKey = (msg == msgPrepare || msg == msgAccept) && flags&flagNewKey != 0
+	c.NoValue = msg != msgAccept && flags&flagNoValue != 0
+	c.Fetched = msg == msgAccept && flags&flagFetched != 0
+	c.Reserved = msg.isPaxosPhase() && flags&flagReserved != 0
+	c.IsNewKey = msg.isPaxosPhase() && flags&flagNewKey != 0
 	access := r.U32()
-	c.Key, c.Accessed = r.Key(), 0
+	c.Key = r.Key()
+	c.Accessed = 0
 	c.ValueOf = Version{}
 	if flags&flagValueOf != 0 && msg.isWrite() {
 		c.ValueOf = Version{unkai.Ballot(r.U64()), unkai.Epoch(r.U32())}
@@ -183,7 +191,8 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	var ballot, next unkai.Ballot
 	switch msg {
 	case msgRead, msgFetch:
-		c.Access, c.WantLineage = store.AccessTime(access), msg == msgRead && flags&flagLineage != 0
+		c.Access = store.AccessTime(access)
+		c.WantLineage = msg == msgRead && flags&flagLineage != 0
 	case msgMerge:
 		reason := r.U8()
 		c.Causal = &CausalArgs{Reason: MergeReason(reason &^ flagRelaxed), Relaxed: reason&flagRelaxed != 0, Watermark: readWatermark(r)}
@@ -197,12 +206,15 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 		ballot = unkai.Ballot(r.U64())
 	case msgAccept:
 		c.Accessed = access
-		ballot, next = unkai.Ballot(r.U64()), unkai.Ballot(r.U64())
+		ballot = unkai.Ballot(r.U64())
+		next = unkai.Ballot(r.U64())
 		c.Item = readItem(r)
 	default:
 		r.Fail()
 	}
-	if r.Finish() != nil || len(c.Key) == 0 || len(c.Key) > unkai.MaxKeyLen || (msg == msgPrepare || msg == msgAccept) && ballot == 0 {
+	hasValidKey := len(c.Key) > 0 && len(c.Key) <= unkai.MaxKeyLen
+	lacksBallot := msg.isPaxosPhase() && ballot == 0
+	if r.Finish() != nil || !hasValidKey || lacksBallot {
 		return 0, wire.ErrMalformed
 	}
 	if err := ValidateBallots(ballot, next); err != nil {
@@ -269,7 +281,8 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 func readResponse(b []byte, msg msgType, c *Call) error {
 	r := wire.NewReader(b)
 	c.Status = Status(r.U8())
-	epoch, highest := unkai.Epoch(r.U32()), unkai.Ballot(r.U64())
+	epoch := unkai.Epoch(r.U32())
+	highest := unkai.Ballot(r.U64())
 	flags := r.U8()
 	if r.Failed() || c.Status < OK || c.Status > Unknown {
 		return wire.ErrMalformed
@@ -315,8 +328,10 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 		return readCausalRecord(c.Buf[start:], c.Key, &c.Found.Record)
 	}
 	f.ValueLen = int(r.U32())
-	f.Record.Ballot, f.Record.Promise = unkai.Ballot(r.U64()), unkai.Ballot(r.U64())
-	f.Record.Epoch, f.Record.Tombstone = unkai.Epoch(r.U32()), flags&flagTombstone != 0
+	f.Record.Ballot = unkai.Ballot(r.U64())
+	f.Record.Promise = unkai.Ballot(r.U64())
+	f.Record.Epoch = unkai.Epoch(r.U32())
+	f.Record.Tombstone = flags&flagTombstone != 0
 	var minBallot unkai.Ballot
 	if msg == msgPrepare {
 		minBallot = unkai.Ballot(r.U64())

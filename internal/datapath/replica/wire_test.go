@@ -48,15 +48,15 @@ func TestRequestRoundTrip(t *testing.T) {
 }
 
 func TestMergeNamesOmittedValue(t *testing.T) {
-	kept := Version{7, 2}
+	unchanged := Version{7, 2}
 	record := store.Record{Ballot: 8, Promise: 9, Item: unkai.Item{CAS: 7, Value: []byte("value")}, CausalMeta: []byte{1}}
 	sent := &Call{Key: []byte("k"), Causal: &CausalArgs{Record: record}}
-	sent.OmitKeptValue(kept)
+	sent.OmitValue(unchanged)
 	got := new(Call)
 	if _, err := readRequest(appendRequest(nil, msgMerge, sent), got); err != nil {
 		t.Fatal(err)
 	}
-	if r := got.Causal.Record; got.ValueOf != kept || r.Ballot != record.Ballot || len(r.Item.Value) > 0 {
+	if r := got.Causal.Record; got.ValueOf != unchanged || r.Ballot != record.Ballot || len(r.Item.Value) > 0 {
 		t.Errorf("got %+v with the value of %v", r, got.ValueOf)
 	}
 }

@@ -8,6 +8,10 @@ import (
 	"unkai/internal/store"
 )
 
+// A write that leaves the value unchanged, such as a touch, omits the value from its messages. It sends the value's
+// Version in Call.ValueOf instead. A replica that lacks that version fails with ErrValueMissing, and the sender
+// repeats the call with the value (AttachValue).
+
 // Version identifies an accepted record of a key, and so its value. For an always-writable key, it
 // holds the dot and the epoch of the value. The zero Version identifies none.
 type Version struct {
@@ -48,14 +52,14 @@ func (r *Local) isKnownCorrupt(c *Call) bool {
 	return r.Corrupt.Count() > 0 && r.Corrupt.hasKey(c.Bucket, c.Key)
 }
 
-// OmitKeptValue makes a Merge refer to the value that an Update has kept. The call then owns its record,
+// OmitValue makes a Merge refer to the value that an Update has left unchanged. The call then owns its record,
 // so AttachValue can complete it at any time.
-func (c *Call) OmitKeptValue(kept Version) {
+func (c *Call) OmitValue(unchanged Version) {
 	args := c.Causal
 	args.metaBuf = append(args.metaBuf[:0], args.Record.CausalMeta...)
 	args.Record.CausalMeta = args.metaBuf
 	args.Record.Item.Value = nil
-	c.ValueOf = kept
+	c.ValueOf = unchanged
 }
 
 // decodeIncoming decodes the record of a Merge, and takes an omitted value from stored.
@@ -96,7 +100,7 @@ func (r *Local) PeekValue(b unkai.Bucket, hash uint64, key, dst []byte) (Version
 func (r *Local) readForPrepare(c *Call) (store.ReadResult, []byte, error) {
 	if !c.ValueOf.IsZero() {
 		f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)
-		if err != nil || ItemVersion(&f) == c.ValueOf && r.canKeepValue(c, &f) {
+		if err != nil || (ItemVersion(&f) == c.ValueOf && r.canKeepValue(c, &f)) {
 			return f, c.Buf, err
 		}
 	}
@@ -133,5 +137,6 @@ func (c *Call) takeValue(f *store.ReadResult, base Version) (ok bool) {
 	}
 	c.Item.Value = f.Record.Item.Value
 	stored := ItemVersion(f)
-	return stored == base || stored == Version{c.Ballot, c.Epoch}
+	proposed := Version{c.Ballot, c.Epoch} // This replica may already have accepted the call
+	return stored == base || stored == proposed
 }
