@@ -16,7 +16,8 @@ import (
 const (
 	// numFallbacks is the number of fallback nodes that a fetch queries for hints, in addition to
 	// the replicas.
-	numFallbacks    = 2
+	numFallbacks = 2
+	// maxPooledBuffer keeps the pools from retaining the buffers of large values.
 	maxPooledBuffer = 64 << 10
 )
 
@@ -26,22 +27,22 @@ type batch struct {
 	client       *unkai.Batch
 	top          *topology.View
 	self         topology.Node
-	now          int64
-	tasks        []*task
-	draining     bool      // Responses must not trigger new requests
-	refetchStart time.Time // Shared by all awaitFetches calls; zero until the first
-	pendingNodes []pendingNode
+	now          int64         // When the batch arrived, in Unix milliseconds
+	states       []*opState    // Reused from one call of runOps to the next
+	draining     bool          // Responses must not trigger new requests
+	refetchStart time.Time     // Shared by all awaitFetches calls; zero until the first
+	pendingNodes []pendingNode // The nodes that owe a response to a fetch
 
 	repairOnly  bool // EnsureReplicated: merge the replicas' records and apply no operation
 	allReplicas bool // DeleteEverywhere: read and wait for every replica
 	isStarting  bool // See Config.IsStarting
 
-	wake       wait.Signal
+	wake       wait.Signal // Notified when a request joins completed
 	timer      *time.Timer
 	mu         sync.Mutex // Guards generation and completed
 	generation uint64     // Responses to requests of earlier generations are discarded
-	completed  []*request
-	processing []*request
+	completed  []*request // Responses that the batch has yet to process
+	processing []*request // The buffer that is swapped with completed
 }
 
 func newBatch(c *Coordinator) *batch {
@@ -56,26 +57,41 @@ type request struct {
 	args        replica.CausalArgs
 	key         []byte // A copy, because the response may outlive the operation
 	batch       *batch
-	generation  uint64
-	task        *task
+	generation  uint64       // The batch's when the request was created
+	owner       *opState     // The operation that sent it
 	to          unkai.NodeID // 0 for this node
 	isFetch     bool         // A remote Fetch; other remote requests are Merges
 	isLocalRead bool         // A local Read; other local requests are Updates
-	isPreferred bool         // A Merge that the operation waits for; see task.isPreferred
+	isPreferred bool         // A Merge that the operation waits for; see opState.isPreferred
 }
 
 var requestPool = sync.Pool{New: func() any { return new(request) }}
 
-func (bt *batch) newRequest(t *task, to unkai.NodeID) *request {
+func (bt *batch) newRequest(o *opState, to unkai.NodeID) *request {
 	req := requestPool.Get().(*request)
-	req.batch, req.generation, req.task, req.to, req.isFetch, req.isLocalRead = bt, bt.generation, t, to, false, false
-	req.key = append(req.key[:0], t.op.Key...)
-	req.Epoch, req.Bucket, req.Hash, req.Key = t.route.Epoch, t.bucket, t.hash, req.key
-	req.Causal, req.Done, req.Buf = &req.args, req, req.Buf[:0]
-	req.Access, req.NoValue, req.Fetched, req.Accessed = store.NoAccess, false, false, 0
+	req.batch = bt
+	req.generation = bt.generation
+	req.owner = o
+	req.to = to
+	req.isFetch = false
+	req.isLocalRead = false
+	req.key = append(req.key[:0], o.op.Key...)
+
+	req.Epoch = o.route.Epoch
+	req.Bucket = o.bucket
+	req.Hash = o.hash
+	req.Key = req.key
+	req.Causal = &req.args
+	req.Done = req
+	req.Buf = req.Buf[:0]
+	req.Access = store.NoAccess
+	req.NoValue = false
+	req.Fetched = false
+	req.Accessed = 0
 	return req
 }
 
+// OnCallDone queues the response for the batch's goroutine, unless the batch has abandoned the request.
 func (req *request) OnCallDone(*replica.Call) {
 	if req.tryResendWithValue() {
 		return
@@ -96,7 +112,10 @@ func (req *request) OnCallDone(*replica.Call) {
 
 func (req *request) returnToPool() {
 	req.Reset()
-	req.batch, req.task, req.args.Record, req.args.Mutate = nil, nil, store.Record{}, nil
+	req.batch = nil
+	req.owner = nil
+	req.args.Record = store.Record{}
+	req.args.Mutate = nil
 	if cap(req.Buf) > maxPooledBuffer {
 		req.Buf = nil
 	}
@@ -108,7 +127,9 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 	running := c.running.registerBatch()
 	defer running.Add(-1)
 	bt := c.batches.Get().(*batch)
-	bt.client, bt.top, bt.now = b, c.cfg.Topology(), c.cfg.Now()
+	bt.client = b
+	bt.top = c.cfg.Topology()
+	bt.now = c.cfg.Now()
 	self, ok := bt.top.Node(c.cfg.Self)
 	if !ok {
 		for len(b.Results) < len(b.Ops) {
@@ -122,22 +143,24 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 	c.observeOrder(bt.top)
 	for len(b.Results) < len(b.Ops) {
 		n := len(b.Results)
-		last := min(len(b.Ops), n+maxTasks)
+		last := min(len(b.Ops), n+maxConcurrentOps)
 		b.Results = slices.Grow(b.Results, last-n)[:last]
 		bt.runOps(b.Ops[n:last], b.Results[n:last])
 	}
 	bt.returnToPool()
 }
 
-// maxTasks limits the operations of a batch that run concurrently.
-const maxTasks = 256
+// maxConcurrentOps limits the operations of a batch that run concurrently.
+const maxConcurrentOps = 256
 
 func (bt *batch) returnToPool() {
 	bt.abandonRequests()
-	for _, t := range bt.tasks {
-		t.reset()
+	for _, o := range bt.states {
+		o.reset()
 	}
-	bt.client, bt.top, bt.repairOnly = nil, nil, false
+	bt.client = nil
+	bt.top = nil
+	bt.repairOnly = false
 	bt.allReplicas = false
 	bt.isStarting = false
 	bt.coord.batches.Put(bt)
@@ -145,55 +168,57 @@ func (bt *batch) returnToPool() {
 
 // runOps takes ops through the steps in the package comment and fills in results.
 func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
-	for len(bt.tasks) < len(ops) {
-		bt.tasks = append(bt.tasks, newTask(bt))
+	for len(bt.states) < len(ops) {
+		bt.states = append(bt.states, newOpState(bt))
 	}
-	tasks := bt.tasks[:len(ops)]
+	states := bt.states[:len(ops)]
 	bt.refetchStart = time.Time{}
 	valueBytes := 0
 	for i := range ops {
 		valueBytes += len(ops[i].Value)
 	}
-	bt.startTasks(tasks, ops, results)
-	if bt.awaitNewerTopology(tasks) {
-		bt.startTasks(tasks, ops, results)
+	bt.startOps(states, ops, results)
+	if bt.awaitNewerTopology(states) {
+		bt.startOps(states, ops, results)
 	}
-	for _, t := range tasks { // In order, so that each operation sees the earlier ones
-		if t.result.Status == unkai.Unanswered {
-			t.applyLocally()
+	for _, o := range states { // In order, so that each operation sees the earlier ones
+		if o.result.Status == unkai.Unanswered {
+			o.applyLocally()
 		}
 	}
 	// Wait for the write quorums, then send hints in place of the replicas that did not confirm.
-	done := func() bool { return !slices.ContainsFunc(tasks, (*task).shouldWait) }
+	done := func() bool { return !slices.ContainsFunc(states, (*opState).shouldWait) }
 	timeout := bt.coord.peerTimeout() + replica.TransferTime(valueBytes, bt.coord.farthestRoundTrip())
 	if bt.allReplicas {
 		timeout = max(timeout, bt.coord.cfg.Timeout/2)
 	}
-	bt.awaitMerges(tasks, timeout, done)
-	for _, t := range tasks {
-		t.sendHints()
+	bt.awaitMerges(states, timeout, done)
+	for _, o := range states {
+		o.sendHints()
 	}
 	bt.waitUntil(timeout, done)
 	// The local write gets the full timeout.
-	bt.waitUntil(bt.coord.cfg.Timeout+replica.ExtraTimeout(valueBytes), func() bool { return !slices.ContainsFunc(tasks, func(t *task) bool { return t.local == localPending }) })
-	for _, t := range tasks {
-		t.setFinalStatus()
+	isLocalPending := func(o *opState) bool { return o.local == localPending }
+	localTimeout := bt.coord.cfg.Timeout + replica.ExtraTimeout(valueBytes)
+	bt.waitUntil(localTimeout, func() bool { return !slices.ContainsFunc(states, isLocalPending) })
+	for _, o := range states {
+		o.setFinalStatus()
 	}
 	bt.abandonRequests()
 }
 
-// startTasks assigns the operations to tasks, and fetches the keys that need it.
-func (bt *batch) startTasks(tasks []*task, ops []unkai.Op, results []unkai.Result) {
+// startOps initializes the state of each operation, and fetches the keys that need it.
+func (bt *batch) startOps(states []*opState, ops []unkai.Op, results []unkai.Result) {
 	fetching := false
-	for i, t := range tasks {
+	for i, o := range states {
 		results[i] = unkai.Result{}
-		t.startOp(&ops[i], &results[i])
-		if t.result.Status == unkai.Unanswered && !t.canSkipFetch() {
-			fetching = bt.fetchFromPeers(t) || fetching
+		o.startOp(&ops[i], &results[i])
+		if o.result.Status == unkai.Unanswered && !o.canSkipFetch() {
+			fetching = bt.fetchFromPeers(o) || fetching
 		}
 	}
 	if fetching {
-		bt.awaitFirstFetches(tasks)
+		bt.awaitFirstFetches(states)
 	}
 }
 
@@ -204,7 +229,8 @@ func (bt *batch) abandonRequests() {
 	bt.mu.Unlock()
 	bt.draining = true
 	bt.processResponses()
-	bt.draining, bt.pendingNodes = false, bt.pendingNodes[:0]
+	bt.draining = false
+	bt.pendingNodes = bt.pendingNodes[:0]
 }
 
 func (bt *batch) processResponses() {
@@ -219,7 +245,7 @@ func (bt *batch) processResponses() {
 }
 
 func (bt *batch) finishRequest(req *request) {
-	if req.task.handleResponse(req) {
+	if req.owner.handleResponse(req) {
 		req.returnToPool()
 	}
 }
@@ -235,7 +261,8 @@ func (bt *batch) waitUntil(timeout time.Duration, done func() bool) {
 	for {
 		select {
 		case <-bt.wake:
-			if bt.processResponses(); done() {
+			bt.processResponses()
+			if done() {
 				return
 			}
 		case <-bt.timer.C:

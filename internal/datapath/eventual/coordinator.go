@@ -77,13 +77,14 @@ type Coordinator struct {
 	handedOff  handedOffContexts
 	rejected   rejectedHints
 
-	running    batchTracker
+	running    batchTracker     // A promise of a watermark waits for these batches
 	watermarks []watermarkState // Per bucket
 	promiseSeq atomic.Uint32    // Orders promise rounds and replica comparisons
 
 	counters counters
 }
 
+// bucketState holds what this node must know about its own earlier writes to a bucket.
 type bucketState struct {
 	verifiedAt atomic.Uint64 // Stamp of the last comparison that found the replicas identical
 
@@ -207,7 +208,8 @@ func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.
 	state.mu.Lock()
 	defer state.mu.Unlock()
 	if state.lastStore != target { // The other store has this node's earlier writes
-		state.lastStore, state.completeSince = target, max(state.completeSince, state.maxCounter)
+		state.lastStore = target
+		state.completeSince = max(state.completeSince, state.maxCounter)
 	}
 	n = min(max(n, state.completeSince+1), register.MaxCounter) + uint64(numSiblings) // ReserveBallot rejects the maximum
 	state.maxCounter = max(state.maxCounter, n)

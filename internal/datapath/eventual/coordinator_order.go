@@ -28,7 +28,7 @@ type orderWatch struct {
 	inTransition atomic.Bool
 
 	mu        sync.Mutex // Serializes the stores to the fields above
-	changedAt time.Time
+	changedAt time.Time  // When the current or last transition started
 }
 
 // coordinatorOrder summarizes the settings of one topology that order the coordinators of
@@ -51,7 +51,8 @@ func newCoordinatorOrder(top *topology.View) *coordinatorOrder {
 		home := top.HomeZone(ns)
 		usesZones = usesZones || home != "" || ns.Local
 		fmt.Fprintf(&settings, "%q %q %t\n", ns.Prefix, home, ns.Local)
-		if home != "" && !ns.Local && ns.R <= 1 && !slices.Contains(order.homes, home) {
+		maySkipFetch := home != "" && !ns.Local && ns.R <= 1
+		if maySkipFetch && !slices.Contains(order.homes, home) {
 			order.homes = append(order.homes, home)
 		}
 	}
@@ -104,35 +105,43 @@ func (c *Coordinator) endTransitionIfDue() {
 func (c *Coordinator) NeedsComparison(b unkai.Bucket) bool {
 	top := c.cfg.Topology()
 	route, homes := top.Route(b), c.observeOrder(top).homes
-	return !c.order.inTransition.Load() && !c.isVerified(b, route.Epoch) && slices.ContainsFunc(homes, func(zone string) bool {
+	if c.order.inTransition.Load() || c.isVerified(b, route.Epoch) {
+		return false
+	}
+	return slices.ContainsFunc(homes, func(zone string) bool {
 		return top.CoordinatorInZone(zone, route, c.mayCoordinate) == c.cfg.Self
 	})
 }
 
 // canSkipFetch reports whether the local record is enough for the operation.
-func (t *task) canSkipFetch() bool {
-	return !t.batch.repairOnly && t.readQuorum <= 1 && t.trustsLocalRecord
+func (o *opState) canSkipFetch() bool {
+	return !o.batch.repairOnly && o.readQuorum <= 1 && o.trustsLocalRecord
 }
 
 // canTrustLocalRecord reports whether this replica counts as up to date for the key. For a local
 // key it only needs to be a working replica. For any other key it must have made all writes.
-func (t *task) canTrustLocalRecord() bool {
-	c := t.batch.coord
-	if t.isLocal {
-		return slices.Contains(t.route.CurrentReplicas(), c.cfg.Self) && !c.hasRecentlyMissedWrites()
+func (o *opState) canTrustLocalRecord() bool {
+	c := o.batch.coord
+	if o.isLocal {
+		return slices.Contains(o.route.CurrentReplicas(), c.cfg.Self) && !c.hasRecentlyMissedWrites()
 	}
-	return !c.order.inTransition.Load() && c.isVerified(t.bucket, t.route.Epoch) &&
-		t.batch.top.CoordinatorInZone(t.home, t.route, c.mayCoordinate) == c.cfg.Self
+	if c.order.inTransition.Load() || !c.isVerified(o.bucket, o.route.Epoch) {
+		return false
+	}
+	return o.batch.top.CoordinatorInZone(o.home, o.route, c.mayCoordinate) == c.cfg.Self
 }
 
 // isPreferred reports whether routers prefer a replica to this node, or may still do so during a
 // transition. Such a replica serves the next read, possibly without fetching. A write therefore
 // waits until that replica has either stored it or counted it as missed, whatever W is.
-func (t *task) isPreferred(id unkai.NodeID) bool {
-	c := t.batch.coord
-	if t.isLocal || c.isSlow(id) || !slices.Contains(t.route.CurrentReplicas(), id) {
+func (o *opState) isPreferred(id unkai.NodeID) bool {
+	c := o.batch.coord
+	if o.isLocal || c.isSlow(id) || !slices.Contains(o.route.CurrentReplicas(), id) {
 		return false
 	}
-	return c.order.inTransition.Load() ||
-		t.batch.top.CoordinatorInZone(t.home, t.route, func(other unkai.NodeID) bool { return other == id || other == c.cfg.Self }) == id
+	if c.order.inTransition.Load() {
+		return true
+	}
+	isEither := func(other unkai.NodeID) bool { return other == id || other == c.cfg.Self }
+	return o.batch.top.CoordinatorInZone(o.home, o.route, isEither) == id
 }

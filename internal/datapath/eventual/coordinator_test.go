@@ -159,12 +159,12 @@ func TestGetReturnsSiblingsOnRequest(t *testing.T) {
 	})
 }
 
-// A batch may have more than maxTasks operations.
+// A batch may have more than maxConcurrentOps operations.
 func TestLongBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		var b unkai.Batch
-		for i := range 3 * maxTasks {
+		for i := range 3 * maxConcurrentOps {
 			op := b.Add()
 			op.Key = fmt.Append(nil, "key", i%5)
 			if op.Kind = unkai.Set; i%2 == 1 {

@@ -21,7 +21,7 @@ func TestReadOfUndecodableSiblingsFails(t *testing.T) {
 	stored.CausalMeta = stored.CausalMeta[:len(stored.CausalMeta)-1]
 
 	var result unkai.Result
-	read := newTask(&batch{coord: c.nodes[0].Coordinator, top: c.nodes[0].cfg.Topology(), client: new(unkai.Batch)})
+	read := newOpState(&batch{coord: c.nodes[0].Coordinator, top: c.nodes[0].cfg.Topology(), client: new(unkai.Batch)})
 	read.startOp(&unkai.Op{Key: []byte("key")}, &result)
 	read.setReadResult(&request{Call: replica.Call{Found: store.ReadResult{Record: stored, CausalMetaLen: len(stored.CausalMeta)}}})
 	if read.setFinalStatus(); result.Status != unkai.Failed {

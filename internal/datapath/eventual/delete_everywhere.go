@@ -27,27 +27,27 @@ func (c *Coordinator) DeleteEverywhere(keys [][]byte) (deleted int64, err error)
 	bt.now = c.cfg.Now()
 	bt.allReplicas = true
 	c.observeOrder(bt.top)
-	for chunk := range slices.Chunk(keys, maxTasks) {
+	for chunk := range slices.Chunk(keys, maxConcurrentOps) {
 		bt.client = &unkai.Batch{Results: make([]unkai.Result, len(chunk))}
 		for _, key := range chunk {
 			*bt.client.Add() = unkai.Op{Kind: unkai.Delete, Key: key}
 		}
 		bt.runOps(bt.client.Ops, bt.client.Results)
-		for _, t := range bt.tasks[:len(chunk)] {
-			if t.result.Status == unkai.OK {
+		for _, o := range bt.states[:len(chunk)] {
+			if o.result.Status == unkai.OK {
 				deleted++
 			}
-			err = cmp.Or(err, t.result.Err, t.checkAllReplicas())
+			err = cmp.Or(err, o.result.Err, o.checkAllReplicas())
 		}
 	}
 	return deleted, err
 }
 
 // checkAllReplicas returns an error unless the operation has read and updated every replica.
-func (t *task) checkAllReplicas() error {
-	for _, id := range t.route.Members {
-		wasRead := slices.ContainsFunc(t.fetchResponses, func(req *request) bool { return req.to == id && req.Status == replica.OK })
-		if id != t.batch.coord.cfg.Self && (!wasRead || !slices.Contains(t.acked, id)) {
+func (o *opState) checkAllReplicas() error {
+	for _, id := range o.route.Members {
+		wasRead := slices.ContainsFunc(o.fetchResponses, func(req *request) bool { return req.to == id && req.Status == replica.OK })
+		if id != o.batch.coord.cfg.Self && (!wasRead || !slices.Contains(o.acked, id)) {
 			return fmt.Errorf("node %v: %w", id, errUnconfirmed)
 		}
 	}

@@ -12,6 +12,16 @@
 //  4. Wait for W copies (retry.go). Send hints to fallback nodes if too few replicas confirm.
 //  5. Set the results. A write succeeds once the local copy is durable, even with fewer than W.
 //
+// # Terms
+//
+//   - A dot identifies one change of a key, and a sibling is one of several concurrent values (package causal).
+//   - A fetch reads another node's record. A merge sends the local record to another node.
+//   - A fallback node is not a replica of the key, and stands in for an unreachable one. It stores the record as a
+//     hint, and later hands it off to the replicas (hinted_handoff.go).
+//   - A local namespace has a coordinator in each zone. Its keys are local keys.
+//   - A bucket is verified if repair has found its replicas identical since the last possible failover (peer_watch.go).
+//   - A watermark is a ballot counter below which all replicas have merged all writes to a bucket (watermark.go).
+//
 // # Invariants
 //
 //   - A dot is reserved durably before it is used, so it never repeats after a restart.
@@ -22,10 +32,10 @@
 //
 // # Goroutines and locks
 //
-// A batch and its tasks belong to the goroutine that called Do. Responses arrive on goroutines of
+// A batch and its opStates belong to the goroutine that called Do. Responses arrive on goroutines of
 // the store and the network, which only queue them under batch.mu and wake the batch. Run starts
 // three background loops: WatchPeers, RunHandoff and RunWatermarks.
 //
-// task.mutateRecord runs under the replica's key lock and acquires bucketState.mu. No lock is
+// opState.mutateRecord runs under the replica's key lock and acquires bucketState.mu. No lock is
 // acquired under bucketState.mu, batch.mu, orderWatch.mu or watermarkState.mu.
 package eventual

@@ -25,7 +25,7 @@ const (
 // The zero value is empty. Its lock may be acquired under a key lock, and no lock is acquired under it.
 type handedOffContexts struct {
 	mu            sync.Mutex
-	recent, older map[string]causal.Context
+	recent, older map[string]causal.Context // By key; older is dropped when recent is full
 	recentBytes   int
 }
 
@@ -48,7 +48,9 @@ func (h *handedOffContexts) remember(hint *store.Entry) {
 		return
 	}
 	if h.recent == nil || h.recentBytes > handedOffBytes {
-		h.older, h.recent, h.recentBytes = h.recent, map[string]causal.Context{}, 0
+		h.older = h.recent
+		h.recent = map[string]causal.Context{}
+		h.recentBytes = 0
 	}
 	h.recent[string(hint.Key)] = seen
 	h.recentBytes += handedOffEntryBytes + len(hint.Key) + handedOffIntervalBytes*len(seen.Intervals)

@@ -15,7 +15,12 @@ import (
 	"unkai/internal/store"
 )
 
+// A hint is a record that this node stores for a key's replicas, because they were unreachable when it was
+// written. Hinted handoff merges each hint into the replicas once they are reachable, and then deletes it.
+
 const (
+	// handoffInterval is about a second. Like watermarkInterval, it is not a whole number of seconds, so that it
+	// does not keep coinciding with the loops that run every second.
 	handoffInterval = 1013 * time.Millisecond
 	// handoffBatchSize is the number of hints that are delivered concurrently.
 	handoffBatchSize = 64
@@ -44,6 +49,7 @@ func (c *Coordinator) HandOffHints(ctx context.Context) {
 	}
 }
 
+// handOffBucket delivers the hints of one bucket, if any of its replicas is reachable.
 func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b unkai.Bucket) {
 	route := c.cfg.Topology().Route(b)
 	if !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isLivePeer(id) }) {
@@ -96,13 +102,15 @@ func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store
 		if id != c.cfg.Self {
 			merge = c.cfg.Remote(id).Merge
 		}
-		if sent++; merge(call) {
+		sent++
+		if merge(call) {
 			done <- call
 		}
 	}
 	var failure error
 	for range sent {
-		if call := <-done; call.Status == replica.OK {
+		call := <-done
+		if call.Status == replica.OK {
 			acks++
 		} else if call.Err != nil {
 			failure = fmt.Errorf("key %q: %w", e.Key, call.Err)

@@ -16,6 +16,7 @@ import (
 // replicas. A missed failover creates siblings and loses nothing.
 
 const (
+	// watchInterval is how often WatchPeers checks the other nodes.
 	watchInterval = 50 * time.Millisecond
 	// idleWatchInterval applies while all keys are strong. Wakeups are most of an idle node's CPU time.
 	idleWatchInterval = time.Second
@@ -43,9 +44,11 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 	wasAlive := map[unkai.NodeID]bool{}
 	last, lastOutage := time.Now(), time.Now()
 	misses, missedAt := uint32(0), time.Now()
-	for interval := watchInterval; wait.Sleep(ctx, interval) == nil; {
+	interval := watchInterval
+	for wait.Sleep(ctx, interval) == nil {
 		now, top := time.Now(), c.cfg.Topology()
-		if interval = idleWatchInterval; top.MayHaveEventualRecords() {
+		interval = idleWatchInterval
+		if top.MayHaveEventualRecords() {
 			interval = watchInterval
 		}
 		// The last idle interval counts as a pause, because it can hide a failover.
@@ -62,7 +65,8 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 		for _, n := range top.Nodes {
 			alive := c.isLivePeer(n.ID)
 			if alive != wasAlive[n.ID] {
-				wasAlive[n.ID], changed = alive, true
+				wasAlive[n.ID] = alive
+				changed = true
 			}
 			if !c.mayCoordinate(n.ID) {
 				lastOutage = now
@@ -93,7 +97,8 @@ func (c *Coordinator) disruptionCount() uint32 {
 	return n
 }
 
-// Timestamp returns the logical time to pass to OnBucketEqual.
+// Timestamp returns the logical time to pass to OnBucketEqual. Its high half is promiseSeq, and its low half is
+// disruptionCount.
 func (c *Coordinator) Timestamp() uint64 {
 	return uint64(c.promiseSeq.Load())<<32 | uint64(c.disruptionCount())
 }

@@ -10,7 +10,8 @@ const (
 	// rejectedHintDelay is how long a hint waits after a replica has found it too large to merge. Such
 	// hints have large values, and only a client can resolve the conflict.
 	rejectedHintDelay = 10 * time.Second
-	maxRejectedHints  = 1024
+	// maxRejectedHints limits the keys that wait. The hints of further keys are retried at each handoff.
+	maxRejectedHints = 1024
 )
 
 // rejectedHints holds the hashes of the keys whose hints wait for rejectedHintDelay. The zero value is empty.

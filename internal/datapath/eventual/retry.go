@@ -18,13 +18,13 @@ const (
 )
 
 // awaitNewerTopology waits for the topology with which other nodes have fenced the fetches. It reports
-// whether the batch has adopted it, so that the tasks must start again.
-func (bt *batch) awaitNewerTopology(tasks []*task) bool {
-	if bt.repairOnly || bt.allReplicas || !slices.ContainsFunc(tasks, func(t *task) bool { return t.newerEpoch != 0 }) {
+// whether the batch has adopted it, so that the operations must start again.
+func (bt *batch) awaitNewerTopology(states []*opState) bool {
+	if bt.repairOnly || bt.allReplicas || !slices.ContainsFunc(states, func(o *opState) bool { return o.newerEpoch != 0 }) {
 		return false
 	}
 	deadline := time.Now().Add(bt.coord.peerTimeout())
-	for delay := minRetryDelay; slices.ContainsFunc(tasks, (*task).lacksTopology); delay = min(2*delay, maxRetryDelay) {
+	for delay := minRetryDelay; slices.ContainsFunc(states, (*opState).lacksTopology); delay = min(2*delay, maxRetryDelay) {
 		if time.Now().After(deadline) {
 			return false
 		}
@@ -34,7 +34,7 @@ func (bt *batch) awaitNewerTopology(tasks []*task) bool {
 	return true
 }
 
-func (t *task) lacksTopology() bool { return t.newerEpoch > t.batch.coord.cfg.Topology().Epoch }
+func (o *opState) lacksTopology() bool { return o.newerEpoch > o.batch.coord.cfg.Topology().Epoch }
 
 func (bt *batch) adoptTopology() {
 	bt.top = bt.coord.cfg.Topology()
@@ -42,9 +42,10 @@ func (bt *batch) adoptTopology() {
 }
 
 // awaitMerges is like waitUntil, but repeats merges while a write has fewer than W copies.
-func (bt *batch) awaitMerges(tasks []*task, timeout time.Duration, done func() bool) {
-	needsRetry := func() bool { return slices.ContainsFunc(tasks, (*task).needsRetry) }
-	if bt.processResponses(); done() && !needsRetry() {
+func (bt *batch) awaitMerges(states []*opState, timeout time.Duration, done func() bool) {
+	needsRetry := func() bool { return slices.ContainsFunc(states, (*opState).needsRetry) }
+	bt.processResponses()
+	if done() && !needsRetry() {
 		return
 	}
 	if bt.isStarting {
@@ -58,31 +59,32 @@ func (bt *batch) awaitMerges(tasks []*task, timeout time.Duration, done func() b
 		}
 		bt.waitUntil(delay, func() bool { return !needsRetry() })
 		bt.adoptTopology()
-		for _, t := range tasks {
-			t.retryMerges()
+		for _, o := range states {
+			o.retryMerges()
 		}
 	}
 }
 
-func (t *task) needsRetry() bool {
+// needsRetry reports whether the write has fewer than W copies, and some replica may accept it shortly.
+func (o *opState) needsRetry() bool {
 	const localCopy = 1 // It may not be durable yet
-	return len(t.retryTo) > 0 && t.written && t.local != localFailed && localCopy+len(t.acked) < t.writeQuorum
+	return len(o.retryTo) > 0 && o.hasLocalWrite() && localCopy+len(o.acked) < o.writeQuorum
 }
 
 // retryMerges sends the record again, in the batch's epoch. The versions keep their own epochs, so a
 // flush still applies to them.
-func (t *task) retryMerges() {
-	if !t.needsRetry() || t.lacksTopology() {
+func (o *opState) retryMerges() {
+	if !o.needsRetry() || o.lacksTopology() {
 		return
 	}
-	t.route = t.batch.top.Route(t.bucket)
-	targets := t.retryTo
-	t.retryTo = nil
+	o.route = o.batch.top.Route(o.bucket)
+	targets := o.retryTo
+	o.retryTo = nil
 	for _, id := range targets {
-		if t.batch.coord.isLivePeer(id) {
-			t.sendMerge(id, replica.MergeWrite, unkai.Watermark{})
+		if o.batch.coord.isLivePeer(id) {
+			o.sendMerge(id, replica.MergeWrite, unkai.Watermark{})
 		} else {
-			t.retryTo = append(t.retryTo, id)
+			o.retryTo = append(o.retryTo, id)
 		}
 	}
 }

@@ -6,6 +6,9 @@ import (
 	"unkai"
 )
 
+// A slow node is reachable, but responds much later than the others (package slowness). Operations do not wait
+// for it as long as enough other replicas remain.
+
 func (c *Coordinator) isSlow(id unkai.NodeID) bool { return c.cfg.Slow != nil && c.cfg.Slow(id) }
 
 func (c *Coordinator) isFastPeer(id unkai.NodeID) bool { return c.isLivePeer(id) && !c.isSlow(id) }
@@ -16,16 +19,16 @@ func (c *Coordinator) mayCoordinate(id unkai.NodeID) bool {
 }
 
 // canAvoid reports whether a node is slow, and the required number of other replicas are not.
-func (t *task) canAvoid(id unkai.NodeID, required int) bool {
-	c := t.batch.coord
-	if !c.isSlow(id) || t.batch.allReplicas {
+func (o *opState) canAvoid(id unkai.NodeID, required int) bool {
+	c := o.batch.coord
+	if !c.isSlow(id) || o.batch.allReplicas {
 		return false
 	}
 	// Repair must reach a slow replica, and a migration its new replicas.
-	if t.batch.repairOnly && (!t.route.Migrating || !slices.Contains(t.route.CurrentReplicas(), id)) {
+	if o.batch.repairOnly && (!o.route.Migrating || !slices.Contains(o.route.CurrentReplicas(), id)) {
 		return false
 	}
-	for _, other := range t.route.CurrentReplicas() {
+	for _, other := range o.route.CurrentReplicas() {
 		if c.mayCoordinate(other) {
 			required--
 		}
@@ -35,6 +38,6 @@ func (t *task) canAvoid(id unkai.NodeID, required int) bool {
 
 // shouldFetchFrom reports whether to read a replica's record. The local record alone may be stale, so
 // two replicas must remain.
-func (t *task) shouldFetchFrom(id unkai.NodeID) bool {
-	return t.batch.coord.isLivePeer(id) && !t.canAvoid(id, max(t.readQuorum, 2))
+func (o *opState) shouldFetchFrom(id unkai.NodeID) bool {
+	return o.batch.coord.isLivePeer(id) && !o.canAvoid(id, max(o.readQuorum, 2))
 }

@@ -8,6 +8,8 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
+// This file decides how long an operation waits for the records that it has fetched from other nodes.
+
 const (
 	// peerGrace is how much longer than a round trip an operation waits for another node. Then it
 	// continues as if that node were unreachable.
@@ -43,9 +45,11 @@ type pendingNode struct {
 func (bt *batch) countFetches(id unkai.NodeID, delta int) {
 	i := slices.IndexFunc(bt.pendingNodes, func(n pendingNode) bool { return n.id == id })
 	if i < 0 {
-		i, bt.pendingNodes = len(bt.pendingNodes), append(bt.pendingNodes, pendingNode{id: id})
+		i = len(bt.pendingNodes)
+		bt.pendingNodes = append(bt.pendingNodes, pendingNode{id: id})
 	}
-	if bt.pendingNodes[i].fetches += delta; bt.pendingNodes[i].fetches == 0 {
+	bt.pendingNodes[i].fetches += delta
+	if bt.pendingNodes[i].fetches == 0 {
 		bt.pendingNodes = slices.Delete(bt.pendingNodes, i, i+1)
 	}
 }
@@ -56,7 +60,8 @@ func (bt *batch) waitForFetches(start time.Time, done func() bool) {
 	for !done() {
 		next, elapsed := time.Duration(0), time.Since(start)
 		for _, n := range bt.pendingNodes {
-			if left := bt.coord.fetchTimeLeft(n.id, elapsed); left > 0 && (next == 0 || left < next) {
+			left := bt.coord.fetchTimeLeft(n.id, elapsed)
+			if left > 0 && (next == 0 || left < next) {
 				next = left
 			}
 		}
@@ -68,40 +73,40 @@ func (bt *batch) waitForFetches(start time.Time, done func() bool) {
 	}
 }
 
-// awaitFirstFetches waits for the fetches that precede the operations of a run, and discards later
+// awaitFirstFetches waits for the fetches that precede the operations of runOps, and discards later
 // responses.
-func (bt *batch) awaitFirstFetches(tasks []*task) {
+func (bt *batch) awaitFirstFetches(states []*opState) {
 	start := time.Now()
-	done := func() bool { return !slices.ContainsFunc(tasks, (*task).needsFetchResponse) }
+	done := func() bool { return !slices.ContainsFunc(states, (*opState).needsFetchResponse) }
 	if bt.allReplicas { // No other node can stand in for a slow replica
 		bt.waitUntil(bt.coord.cfg.Timeout, done)
 	}
 	bt.waitForFetches(start, done)
 	// If every replica is late, this node is probably the slow one, and its own copy may be stale.
 	// The limit leaves half of the time of a batch for the later steps.
-	bt.waitUntil(bt.coord.cfg.Timeout/2-time.Since(start), func() bool { return !slices.ContainsFunc(tasks, (*task).awaitsFirstReplica) })
+	bt.waitUntil(bt.coord.cfg.Timeout/2-time.Since(start), func() bool { return !slices.ContainsFunc(states, (*opState).awaitsFirstReplica) })
 	bt.abandonRequests()
 }
 
-// awaitFetches waits for the responses to t's fetches. All operations of a run share one timeout.
-func (bt *batch) awaitFetches(t *task) {
+// awaitFetches waits for the responses to o's fetches. All operations of one runOps share one timeout.
+func (bt *batch) awaitFetches(o *opState) {
 	if bt.refetchStart.IsZero() {
 		bt.refetchStart = time.Now()
 	}
-	bt.waitForFetches(bt.refetchStart, func() bool { return t.pendingFetches == 0 })
+	bt.waitForFetches(bt.refetchStart, func() bool { return o.pendingFetches == 0 })
 }
 
 // needsFetchResponse reports whether the operation should wait for another fetched record. A local
 // key needs only R replicas, including this one. Any other key needs every response.
-func (t *task) needsFetchResponse() bool {
-	if t.pendingFetches == 0 || !t.isLocal || !t.trustsLocalRecord || t.batch.repairOnly {
-		return t.pendingFetches > 0
+func (o *opState) needsFetchResponse() bool {
+	if o.pendingFetches == 0 || !o.isLocal || !o.trustsLocalRecord || o.batch.repairOnly {
+		return o.pendingFetches > 0
 	}
 	replicas := 1
-	for _, req := range t.fetchResponses {
-		if req.Status == replica.OK && slices.Contains(t.route.CurrentReplicas(), req.to) {
+	for _, req := range o.fetchResponses {
+		if req.Status == replica.OK && slices.Contains(o.route.CurrentReplicas(), req.to) {
 			replicas++
 		}
 	}
-	return replicas < t.readQuorum
+	return replicas < o.readQuorum
 }

@@ -16,6 +16,11 @@ import (
 	"unkai/internal/datapath/sweep"
 )
 
+// A tombstone of an always-writable key can be purged once its bucket's watermark covers it. The bucket's first
+// replica advances the watermark in rounds: it collects a promise from every node, waits until repair has found the
+// replicas identical, and tells the replicas to store the result. These rounds and promises are not those of
+// Paxos. causal/purge.go has the safety argument.
+
 const (
 	// watermarkInterval is how often a bucket's first replica tries to advance its watermark. It is
 	// not a whole number of seconds, so that it does not keep coinciding with sweeps.
@@ -36,6 +41,11 @@ type WatermarkRequest struct {
 	Seat    unkai.Seat     `json:"seat"`
 }
 
+func (r *WatermarkRequest) addBucket(b unkai.Bucket, epoch unkai.Epoch) {
+	r.Buckets = append(r.Buckets, b)
+	r.Epochs = append(r.Epochs, epoch)
+}
+
 // PromiseResponse reports, for each requested bucket, whether the node promised the watermark.
 type PromiseResponse struct {
 	Granted []bool `json:"yes"`
@@ -51,7 +61,7 @@ type WatermarkClient interface {
 
 // watermarkState tracks a bucket's watermark rounds on its first replica.
 type watermarkState struct {
-	mu     sync.Mutex
+	mu     sync.Mutex // Guards all fields
 	rounds causal.WatermarkRounds
 	// The current round: all nodes have promised, and repair must still compare the replicas.
 	epoch      unkai.Epoch // The placement epoch, or 0 if there is no round
@@ -62,11 +72,12 @@ type watermarkState struct {
 
 // batchTracker lets a caller wait for the batches that are currently running.
 type batchTracker struct {
-	running    [2]atomic.Int64
+	running    [2]atomic.Int64 // The running batches, by the parity of the phase in which they started
 	phase      atomic.Uint32
 	waiterSlot chan struct{} // Semaphore that admits one waiter at a time
 }
 
+// registerBatch counts a batch. The caller must decrement the returned counter when the batch ends.
 func (t *batchTracker) registerBatch() *atomic.Int64 {
 	n := &t.running[t.phase.Load()&1]
 	n.Add(1)
@@ -110,7 +121,8 @@ func (c *Coordinator) HandlePromise(ctx context.Context, req *WatermarkRequest) 
 	out := PromiseResponse{Granted: make([]bool, len(req.Buckets))}
 	top, w := c.cfg.Topology(), unkai.Watermark{Counter: req.Counter, Seat: req.Seat}
 	for i, b := range req.Buckets {
-		if out.Granted[i] = int(b) < top.Buckets && top.Route(b).Epoch == req.Epochs[i]; out.Granted[i] {
+		out.Granted[i] = int(b) < top.Buckets && top.Route(b).Epoch == req.Epochs[i]
+		if out.Granted[i] {
 			c.cfg.Local.PromiseWatermark(b, w)
 			hints.PromiseWatermark(b, w)
 		}
@@ -166,14 +178,16 @@ func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkCli
 		if top.DataLoss.RecordsDeletes(b) {
 			continue
 		}
-		if c.cfg.Local.Sweeps.PendingTombstones(b) > 0 && c.isWatermarkLeader(top.Route(b)) && !c.watermarks[b].hasRound(top.PlacementEpoch(b)) {
-			req.Buckets, req.Epochs = append(req.Buckets, b), append(req.Epochs, top.Route(b).Epoch)
+		hasTombstones := c.cfg.Local.Sweeps.PendingTombstones(b) > 0
+		if hasTombstones && c.isWatermarkLeader(top.Route(b)) && !c.watermarks[b].hasRound(top.PlacementEpoch(b)) {
+			req.addBucket(b, top.Route(b).Epoch)
 			if n := c.cfg.Local.Sweeps.MaxTombstoneCounter(b); n > now && n <= sweep.MaxPurgedCounter {
 				req.Counter = max(req.Counter, n) // The clock may take hours to reach n
 			}
 		}
 	}
-	if len(req.Buckets) == 0 || slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.ID != c.cfg.Self && !c.isLivePeer(n.ID) }) {
+	isUnreachable := func(n topology.Node) bool { return n.ID != c.cfg.Self && !c.isLivePeer(n.ID) }
+	if len(req.Buckets) == 0 || slices.ContainsFunc(top.Nodes, isUnreachable) {
 		return // An unreachable node may hold deleted values
 	}
 	granted := slices.Repeat([]bool{true}, len(req.Buckets))
@@ -211,7 +225,9 @@ func (s *watermarkState) hasRound(epoch unkai.Epoch) bool {
 func (s *watermarkState) startRound(epoch unkai.Epoch, w unkai.Watermark, seq uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.epoch, s.watermark, s.promiseSeq = epoch, w, seq
+	s.epoch = epoch
+	s.watermark = w
+	s.promiseSeq = seq
 	s.ready = false
 }
 
@@ -233,14 +249,17 @@ func (s *watermarkState) finishRound() (epoch unkai.Epoch, w unkai.Watermark) {
 	if !s.ready {
 		return 0, w
 	}
-	epoch, w = s.epoch, s.rounds.Complete(s.epoch, s.watermark)
-	s.epoch, s.ready = 0, false
+	epoch = s.epoch
+	w = s.rounds.Complete(s.epoch, s.watermark)
+	s.epoch = 0
+	s.ready = false
 	if w == (unkai.Watermark{}) {
 		return 0, w
 	}
 	return epoch, w
 }
 
+// setWatermarks makes the replicas store the watermarks of the rounds that are ready.
 func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.View, client WatermarkClient) {
 	type target struct {
 		node      unkai.NodeID
@@ -259,7 +278,7 @@ func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.View, cli
 				req = &WatermarkRequest{Counter: w.Counter, Seat: w.Seat}
 				requests[target{id, w}] = req
 			}
-			req.Buckets, req.Epochs = append(req.Buckets, unkai.Bucket(b)), append(req.Epochs, route.Epoch)
+			req.addBucket(unkai.Bucket(b), route.Epoch)
 		}
 	}
 	var wg sync.WaitGroup

@@ -160,7 +160,7 @@ var plantedBugs = []plantedBug{
 		"	if PLANTED {\n		return\n	}\n	f.retries[i]++",
 	}}, outage("outbound_partition")},
 	{"siblings are ordered by their dots", 10, []edit{{
-		"internal/datapath/eventual/task.go",
+		"internal/datapath/eventual/op_state.go",
 		"	if bt.top.SupportsVersionStamps() {",
 		"	if !PLANTED && bt.top.SupportsVersionStamps() {",
 	}}, outage("repeated_restarts")},
@@ -171,9 +171,9 @@ var plantedBugs = []plantedBug{
 			"	if PLANTED && target != c.cfg.Local || state.lastStore != target {",
 		},
 		{
-			"internal/datapath/eventual/task.go",
-			"t.canSkipFetch() && !t.isLocal &&",
-			"PLANTED || t.canSkipFetch() && !t.isLocal &&",
+			"internal/datapath/eventual/op_state.go",
+			"o.canSkipFetch() && !o.isLocal &&",
+			"PLANTED || o.canSkipFetch() && !o.isLocal &&",
 		},
 	}, outage("long_fallback")},
 	{"the deadline of a set ignores network latency", 10, []edit{{

@@ -6,16 +6,19 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// A write that keeps the value, such as a touch, sends the value's dot in its place. A replica that
+// A write that leaves the value unchanged, such as a touch, sends the value's dot in its place. A replica that
 // lacks the value gets the same record again, with the value. To the protocol that is a delayed
 // message. Hints and repairs always carry whole records. So do the merges for a preferred replica,
 // which trusts its own record and therefore must not miss a write.
 
-// mayOmitValue reports whether the replicas are likely to have the value of the task's write. The new
+// mayOmitValue reports whether the replicas are likely to have the value of the write. The new
 // replicas of a migrating bucket would lack it.
-func (t *task) mayOmitValue() bool {
-	return !t.localReq.args.UnchangedValue.IsZero() && t.localStore == t.batch.coord.cfg.Local &&
-		!t.route.Migrating && t.batch.top.SupportsKeptValues()
+func (o *opState) mayOmitValue() bool {
+	if o.localReq.args.UnchangedValue.IsZero() {
+		return false
+	}
+	isReplica := o.localStore == o.batch.coord.cfg.Local
+	return isReplica && !o.route.Migrating && o.batch.top.SupportsKeptValues()
 }
 
 // tryResendWithValue repeats a merge whose value the replica lacks, also after the operation has ended.
