@@ -89,6 +89,7 @@ func (s *Sweeper) hasClearedBlocker(b unkai.Bucket) bool {
 	return false
 }
 
+// isCleared reports whether the cause of a blocker no longer exists.
 func (s *Sweeper) isCleared(b unkai.Bucket, blocker PurgeBlocker) bool {
 	route := s.Schedule.topology().Route(b)
 	member := slices.Contains(route.Members, blocker.Node)

@@ -43,8 +43,10 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 			w.incomplete = true
 		}
 	}
-	if n := countAwaitingWatermark(remaining.WithWatermark(w.Schedule.engine.Watermark(w.bucket))); n > 0 {
-		w.pendingTombstones, w.maxCounter = w.pendingTombstones+n, max(w.maxCounter, remaining.MaxDot().Counter())
+	watermark := w.Schedule.engine.Watermark(w.bucket)
+	if n := countAwaitingWatermark(remaining.WithWatermark(watermark)); n > 0 {
+		w.pendingTombstones += n
+		w.maxCounter = max(w.maxCounter, remaining.MaxDot().Counter())
 		w.revisitAt(store.DueNow)
 	}
 }

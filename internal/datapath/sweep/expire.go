@@ -13,12 +13,16 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the loop that turns expired items into tombstones. One replica is responsible for each bucket.
+// It finds the due keys in its index, and reads them through their coordinator, which writes the tombstones on all
+// replicas. The other replicas are followers.
+
 const (
-	maxExpirePerBucket = 1024    // Per round, so that a large backlog in one bucket delays no other
+	maxExpirePerBucket = 1024    // Per cycle, so that a large backlog in one bucket delays no other
 	maxExpireBytes     = 4 << 20 // Of the values in one call of Expire, which reads them all
 	// lagPerWorker is the age of the backlog that adds one concurrent batch.
 	lagPerWorker = 2 * time.Second
-	// minUrgentDelay is the shortest pause between two rounds in a nearly full store.
+	// minUrgentDelay is the shortest pause between two cycles in a nearly full store.
 	minUrgentDelay = 20 * time.Millisecond
 
 	// A node that is not responsible for a bucket checks only a few long overdue entries, to remove
@@ -44,6 +48,8 @@ func (s *Sweeper) awaitsBackup(b unkai.Bucket, rec *store.Record) bool {
 	return s.retainsItems(b) && rec.Epoch < s.Schedule.topology().DataLoss.Epoch && len(rec.CausalMeta) == 0
 }
 
+// retainsItems reports whether a bucket has lost data and waits for the merge of a backup. A store that is short
+// of space retains nothing.
 func (s *Sweeper) retainsItems(b unkai.Bucket) bool {
 	loss := &s.Schedule.topology().DataLoss
 	return loss.RecordsDeletes(b) && !loss.BackupMerged && !s.isShortOfSpace()
@@ -70,9 +76,10 @@ func (s *Sweeper) runExpiry(ctx context.Context) {
 	for range wait.Ticks(ctx.Done(), sweepPollInterval) {
 		for again := true; again && ctx.Err() == nil; {
 			start := time.Now()
-			worked, more := s.runExpiryRound(ctx)
+			worked, more := s.runExpiryCycle(ctx)
 			var pause time.Duration
-			if again = more; !more {
+			again = more
+			if !more {
 				pause, again = s.urgentExpiryDelay()
 			}
 			if !again && worked {
@@ -85,25 +92,25 @@ func (s *Sweeper) runExpiry(ctx context.Context) {
 	}
 }
 
-// runExpiryRound expires the items of all buckets that are ready. It reports whether there were any
-// such buckets, and whether the next round should start at once.
-func (s *Sweeper) runExpiryRound(ctx context.Context) (worked, more bool) {
-	defer s.roundOldest.Store(store.NeverDue)
+// runExpiryCycle expires the items of all buckets that are ready. It reports whether there were any
+// such buckets, and whether the next cycle should start at once.
+func (s *Sweeper) runExpiryCycle(ctx context.Context) (worked, more bool) {
+	defer s.cycleOldest.Store(store.NeverDue)
 	var buckets []unkai.Bucket
 	now := s.Now()
 	for i := range s.Schedule.buckets {
 		if b := unkai.Bucket(i); s.isReadyToExpire(b, now) {
 			buckets = append(buckets, b)
 			if due := s.Schedule.buckets[b].expireDue.Load(); due > store.MinExpiry && s.shouldExpire(b) {
-				lowerDueTime(&s.roundOldest, due)
+				lowerDueTime(&s.cycleOldest, due)
 			}
 		}
 	}
 	if len(buckets) == 0 {
 		return false, false
 	}
-	round := expiryRound{Sweeper: s, onError: s.errorReporter(ctx), minWorkers: 1, oldest: &s.roundOldest}
-	return true, round.expireBuckets(ctx, buckets)
+	cycle := expiryCycle{Sweeper: s, onError: s.errorReporter(ctx), minWorkers: 1, oldest: &s.cycleOldest}
+	return true, cycle.expireBuckets(ctx, buckets)
 }
 
 // urgentExpiryDelay returns the time until the next item expires, if that is before the next poll
@@ -115,7 +122,9 @@ func (s *Sweeper) urgentExpiryDelay() (delay time.Duration, urgent bool) {
 	next := now + sweepPollInterval.Milliseconds()
 	for i := range sweeps.buckets {
 		sched := &sweeps.buckets[i]
-		if due := sched.expireDue.Load(); due != store.NeverDue && due < next && sched.expireAfter.Load() <= elapsed && s.shouldExpire(unkai.Bucket(i)) {
+		due := sched.expireDue.Load()
+		isEarlier := due != store.NeverDue && due < next
+		if isEarlier && sched.expireAfter.Load() <= elapsed && s.shouldExpire(unkai.Bucket(i)) {
 			next, urgent = due, true
 		}
 	}
@@ -129,25 +138,29 @@ func (s *Sweeper) urgentExpiryDelay() (delay time.Duration, urgent bool) {
 func (s *Sweeper) isReadyToExpire(b unkai.Bucket, now int64) bool {
 	sched := &s.Schedule.buckets[b]
 	due := sched.expireDue.Load()
-	return isDue(due, now) && sched.expireAfter.Load() <= s.Schedule.now() && (isDue(due, now-followerDelay.Milliseconds()) || s.shouldExpire(b))
+	if !isDue(due, now) || sched.expireAfter.Load() > s.Schedule.now() {
+		return false
+	}
+	isLongOverdue := isDue(due, now-followerDelay.Milliseconds())
+	return isLongOverdue || s.shouldExpire(b)
 }
 
-// expiryRound expires the due items of some buckets, in batches that span buckets.
-type expiryRound struct {
+// expiryCycle expires the due items of some buckets, in batches that span buckets.
+type expiryCycle struct {
 	*Sweeper
 	onError    func(unkai.Bucket, error) // Called concurrently
-	minWorkers int
-	oldest     *atomic.Int64 // Lowered to the earliest due time that the round finds
+	minWorkers int                       // Concurrent batches without a backlog
+	oldest     *atomic.Int64             // Lowered to the earliest due time that the cycle finds
 
-	queue      []dueKey
-	inFlight   int
+	queue      []dueKey  // Entries that are in no batch yet
+	inFlight   int       // Batches
 	results    chan bool // Whether a batch has removed any entry
-	progressed bool
+	progressed bool      // Some batch has removed an entry
 }
 
-// expireBuckets runs the round. It reports whether it removed some entries and left others for the
-// next round.
-func (x *expiryRound) expireBuckets(ctx context.Context, buckets []unkai.Bucket) (more bool) {
+// expireBuckets runs the cycle. It reports whether it removed some entries and left others for the
+// next cycle.
+func (x *expiryCycle) expireBuckets(ctx context.Context, buckets []unkai.Bucket) (more bool) {
 	x.running.Add(1)
 	defer x.running.Add(-1)
 	x.results = make(chan bool, maxSweepWorkers)
@@ -158,7 +171,8 @@ func (x *expiryRound) expireBuckets(ctx context.Context, buckets []unkai.Bucket)
 		first := len(x.queue)
 		var truncated bool
 		var err error
-		if x.queue, truncated, err = x.appendExpired(x.queue, b); err != nil {
+		x.queue, truncated, err = x.appendExpired(x.queue, b)
+		if err != nil {
 			x.postponeExpiry(b, store.DueNow)
 			x.onError(b, fmt.Errorf("expire the keys of bucket %d: %w", b, err))
 		}
@@ -175,21 +189,23 @@ func (x *expiryRound) expireBuckets(ctx context.Context, buckets []unkai.Bucket)
 
 // startBatches starts batches while at least minLen entries are queued. The older the backlog is,
 // the more batches run concurrently.
-func (x *expiryRound) startBatches(ctx context.Context, minLen int) {
+func (x *expiryCycle) startBatches(ctx context.Context, minLen int) {
 	for len(x.queue) >= minLen {
 		workers := x.minWorkers
 		if oldest := x.oldest.Load(); oldest != store.NeverDue {
-			workers += int(min(max(x.Now()-oldest, 0)/lagPerWorker.Milliseconds(), int64(maxSweepWorkers-workers)))
+			lag := max(x.Now()-oldest, 0)
+			workers += int(min(lag/lagPerWorker.Milliseconds(), int64(maxSweepWorkers-workers)))
 		}
 		x.awaitBatches(workers - 1)
 		batch := x.queue[:min(len(x.queue), sweepBatch)]
-		x.queue, x.inFlight = x.queue[len(batch):], x.inFlight+1
+		x.queue = x.queue[len(batch):]
+		x.inFlight++
 		go func() { x.results <- x.expireBatch(ctx, batch, x.onError) }()
 	}
 }
 
 // awaitBatches waits until at most n batches are in flight.
-func (x *expiryRound) awaitBatches(n int) {
+func (x *expiryCycle) awaitBatches(n int) {
 	for ; x.inFlight > n; x.inFlight-- {
 		x.progressed = <-x.results || x.progressed
 	}
@@ -198,10 +214,13 @@ func (x *expiryRound) awaitBatches(n int) {
 // appendExpired appends a bucket's due index entries to queue, and schedules the bucket for the
 // first entry that it leaves. truncated means that this entry is due too.
 func (s *Sweeper) appendExpired(queue []dueKey, b unkai.Bucket) (_ []dueKey, truncated bool, err error) {
-	cutoff, limit, expire := s.Now(), maxExpirePerBucket, s.shouldExpire(b)
+	cutoff := s.Now()
+	limit := maxExpirePerBucket
+	expire := s.shouldExpire(b)
 	if !expire {
 		cutoff -= followerDelay.Milliseconds()
-		if expire = s.ShouldTakeOver != nil && s.ShouldTakeOver(b); !expire {
+		expire = s.ShouldTakeOver != nil && s.ShouldTakeOver(b)
+		if !expire {
 			limit = followerEntries
 		}
 	}
@@ -229,7 +248,8 @@ func (s *Sweeper) appendExpired(queue []dueKey, b unkai.Bucket) (_ []dueKey, tru
 			continue
 		}
 		entry.Key = slices.Clone(entry.Key)
-		queue, limit = append(queue, dueKey{entry, b, expire}), limit-1
+		queue = append(queue, dueKey{entry, b, expire})
+		limit--
 	}
 	return queue, false, nil
 }
@@ -283,7 +303,8 @@ func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(
 			s.postponeExpiry(k.bucket, k.Due)
 		default:
 			expired = append(expired, k)
-			if size += f.ValueLen + f.CausalMetaLen; size >= maxExpireBytes {
+			size += f.ValueLen + f.CausalMetaLen
+			if size >= maxExpireBytes {
 				progressed = s.expireKeys(expired, &buf) || progressed
 				expired, size = expired[:0], 0
 			}

@@ -16,6 +16,8 @@ func IsFlushed(top *topology.View, key []byte, rec *store.Record) bool {
 	return top.IsFlushed(key, rec.Epoch) && (len(rec.CausalMeta) == 0 || !mayHaveLateWrite(top.FlushOf(key), rec))
 }
 
+// mayHaveLateWrite reports whether a record may hold a write that followed the flush, on a node that had missed
+// it. Such a write has an earlier epoch, but survives; see causal.LateWrites.
 func mayHaveLateWrite(flush causal.Flush, rec *store.Record) bool {
 	if flush.Late.IsZero() {
 		return false
@@ -25,6 +27,8 @@ func mayHaveLateWrite(flush causal.Flush, rec *store.Record) bool {
 	return err != nil || slices.ContainsFunc(decoded.Versions, func(v causal.Version) bool { return v.Tombstone || !flush.Hides(&v) })
 }
 
+// maxAmendmentWait limits how long a pass waits for the amendment of a flush. That is the topology change which
+// records the nodes that have missed the flush.
 const maxAmendmentWait = time.Second
 
 // confirmFlush reports whether the pass may drop the flushed values of a record. A node can learn of a
@@ -41,11 +45,15 @@ func (w *sweepPass) confirmFlush(key []byte, rec *causal.Record) bool {
 		return true
 	}
 	// An amendment also decides whether the tombstones must describe the flushed counters.
-	for deadline := time.Now().Add(maxAmendmentWait); !w.refreshFailed && w.top.AwaitsConfirmation(w.top.FlushOf(key)) && time.Now().Before(deadline); {
+	deadline := time.Now().Add(maxAmendmentWait)
+	for !w.refreshFailed && w.top.AwaitsConfirmation(w.top.FlushOf(key)) && time.Now().Before(deadline) {
 		time.Sleep(maxAmendmentWait / 20)
 		w.top = w.Schedule.topology()
 	}
-	if w.refreshFailed = w.refreshFailed || !w.RefreshTopology(context.Background()); w.refreshFailed {
+	if !w.refreshFailed {
+		w.refreshFailed = !w.RefreshTopology(context.Background())
+	}
+	if w.refreshFailed {
 		return false
 	}
 	w.confirmedEpoch.Store(uint32(w.top.Epoch))

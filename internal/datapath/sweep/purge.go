@@ -69,14 +69,19 @@ func forEachBucket(buckets []unkai.Bucket, f func(unkai.Bucket)) {
 	wait.ForEachIndex(len(buckets), maxSweepWorkers, func(i int) { f(buckets[i]) })
 }
 
+// isReadyToPurge reports whether a bucket has due records and its backoff has ended. A blocker that has cleared
+// shortens the backoff to the minimum.
 func (s *Sweeper) isReadyToPurge(b unkai.Bucket, now int64) bool {
 	sched := &s.Schedule.buckets[b]
 	if !isDue(sched.purgeDue.Load(), now) {
 		return false
 	}
 	elapsed := s.Schedule.now()
-	return elapsed >= sched.purgeAfter.Load() ||
-		sched.hasRemainder.Load() && elapsed >= sched.lastPurge.Load()+int64(minSweepBackoff) && s.hasClearedBlocker(b)
+	if elapsed >= sched.purgeAfter.Load() {
+		return true
+	}
+	mayRetryEarly := sched.hasRemainder.Load() && elapsed >= sched.lastPurge.Load()+int64(minSweepBackoff)
+	return mayRetryEarly && s.hasClearedBlocker(b)
 }
 
 // purgeBucket sweeps the records that a bucket's due index lists as store.DueNow.
@@ -94,11 +99,11 @@ type sweepPass struct {
 	now           int64
 	shouldExpire  bool
 	batchSize     int
-	nextDue       int64 // When the next pass is due, or store.NeverDue
-	incomplete    bool  // A record that the index may not list could not be removed
-	refreshFailed bool  // See confirmFlush
-	expired       [][]byte
-	expiredBytes  int
+	nextDue       int64       // When the next pass is due, or store.NeverDue
+	incomplete    bool        // A record that the index may not list could not be removed
+	refreshFailed bool        // See confirmFlush
+	expired       [][]byte    // Keys that wait for Expire
+	expiredBytes  int         // Of their records
 	tombstones    []Tombstone // Purged only after CheckPurge
 	garbage       []Tombstone // Promise-only, flushed or leftover records; purged without CheckPurge
 	numBlocked    int         // Tombstones that could not be purged
@@ -138,7 +143,8 @@ func (w *sweepPass) finishPass(err error) error {
 	if err != nil || w.incomplete {
 		w.revisitAt(store.DueNow)
 	}
-	if w.numPurged > 0 || w.numBlocked == 0 && w.pendingTombstones <= blockedProbeBatch {
+	isUnblocked := w.numBlocked == 0 && w.pendingTombstones <= blockedProbeBatch
+	if w.numPurged > 0 || isUnblocked {
 		sched.purgeBackoff.Store(0)
 	} else {
 		backoff := min(max(2*sched.purgeBackoff.Load(), int64(minSweepBackoff)), int64(maxSweepBackoff))
@@ -146,7 +152,8 @@ func (w *sweepPass) finishPass(err error) error {
 		start := sched.lastPurge.Load()
 		sched.purgeAfter.CompareAndSwap(start+int64(minSweepBackoff), start+backoff) // Unless a watermark has arrived
 	}
-	if sched.hasRemainder.Store(w.nextDue == store.DueNow); w.nextDue != store.NeverDue {
+	sched.hasRemainder.Store(w.nextDue == store.DueNow)
+	if w.nextDue != store.NeverDue {
 		lowerDueTime(&sched.purgeDue, w.nextDue)
 	}
 	if err != nil {
@@ -155,6 +162,7 @@ func (w *sweepPass) finishPass(err error) error {
 	return nil
 }
 
+// revisitAt makes the bucket's next pass due at the given time or earlier.
 func (w *sweepPass) revisitAt(at int64) {
 	if w.nextDue == store.NeverDue || at < w.nextDue {
 		w.nextDue = at
@@ -164,6 +172,7 @@ func (w *sweepPass) revisitAt(at int64) {
 // approxTombstoneLen is the size of a tombstone without its key.
 var approxTombstoneLen = store.EncodedLen(&store.Record{Ballot: 1, Promise: 1, Tombstone: true})
 
+// sweepIndex sweeps the records whose index entries are store.DueNow, and removes the stale entries.
 func (w *sweepPass) sweepIndex(ctx context.Context) error {
 	var buf []byte
 	var stale []store.DueEntry
@@ -175,7 +184,8 @@ func (w *sweepPass) sweepIndex(ctx context.Context) error {
 			addBlocked(w.blockers, w.bucketBlocker, 1, int64(len(entry.Key)+approxTombstoneLen))
 			continue
 		}
-		switch f, matches, err := w.readDue(w.bucket, entry, &buf); {
+		f, matches, err := w.readDue(w.bucket, entry, &buf)
+		switch {
 		case errors.Is(err, store.ErrCorrupt): // Never purge a corrupt record
 		case err != nil:
 			return err
@@ -226,7 +236,8 @@ func (w *sweepPass) classifyRecord(e *store.Entry) {
 }
 
 func (w *sweepPass) queueExpired(e *store.Entry) {
-	w.expired, w.expiredBytes = append(w.expired, slices.Clone(e.Key)), w.expiredBytes+e.Record.Len()
+	w.expired = append(w.expired, slices.Clone(e.Key))
+	w.expiredBytes += e.Record.Len()
 }
 
 // processBatches expires or purges each queue that has at least minBatch records.
@@ -246,7 +257,8 @@ func (w *sweepPass) processBatches(ctx context.Context, minBatch int) error {
 		if err := w.purgeTombstones(ctx); err != nil {
 			return err
 		}
-		w.tombstones, w.batchSize = w.tombstones[:0], sweepBatch
+		w.tombstones = w.tombstones[:0]
+		w.batchSize = sweepBatch
 	}
 	return ctx.Err()
 }
@@ -290,7 +302,10 @@ func (w *sweepPass) purgeTombstones(ctx context.Context) error {
 
 func (w *sweepPass) purgeLocally(tombstones []Tombstone) error {
 	purged, started, err := w.Replica.PurgeRecords(w.bucket, tombstones)
-	if w.incomplete = w.incomplete || !started; purged > 0 {
+	if !started {
+		w.incomplete = true
+	}
+	if purged > 0 {
 		w.numPurged += purged
 		w.recordRemoval()
 	}

@@ -31,7 +31,10 @@ func (s *Sweeper) Reclaim(retry func() (succeeded bool)) {
 		}
 		last := s.lastRemoval.Load()
 		removedRecently := last != 0 && s.Schedule.now()-last < int64(reclaimTimeout)
-		if removedRecently && retry() || !worked && !othersRunning {
+		if removedRecently && retry() {
+			return
+		}
+		if !worked && !othersRunning {
 			return
 		}
 	}
@@ -55,7 +58,8 @@ func (s *Sweeper) reclaimSome(ctx context.Context) bool {
 			report(b, s.scanBucket(ctx, b))
 			return true
 		case s.isReadyToExpire(b, now):
-			expiring, chosen = append(expiring, b), append(chosen, b)
+			expiring = append(expiring, b)
+			chosen = append(chosen, b)
 		case mayPurge(b):
 			chosen = append(chosen, b)
 		}
@@ -64,8 +68,8 @@ func (s *Sweeper) reclaimSome(ctx context.Context) bool {
 		return false
 	}
 	s.reclaimCursor.Store(uint32(chosen[len(chosen)-1]) + 1)
-	round := expiryRound{Sweeper: s, onError: report, minWorkers: maxSweepWorkers, oldest: new(atomic.Int64)}
-	round.expireBuckets(ctx, expiring)
+	cycle := expiryCycle{Sweeper: s, onError: report, minWorkers: maxSweepWorkers, oldest: new(atomic.Int64)}
+	cycle.expireBuckets(ctx, expiring)
 	forEachBucket(chosen, func(b unkai.Bucket) {
 		if ctx.Err() == nil && mayPurge(b) {
 			report(b, s.purgeBucket(ctx, b))

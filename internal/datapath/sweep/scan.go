@@ -65,7 +65,8 @@ func (s *Sweeper) scanBucket(ctx context.Context, b unkai.Bucket) error {
 	w := s.beginPass(b)
 	w.sched.scannedEpoch.Store(hidingEpoch(w.top)) // A later write of a flushed record resets it
 	err := w.sweepRecords(ctx)
-	w.sched.scanFailed.Store(err != nil && ctx.Err() == nil || w.incomplete)
+	hasFailed := err != nil && ctx.Err() == nil
+	w.sched.scanFailed.Store(hasFailed || w.incomplete)
 	if err != nil || w.incomplete {
 		w.sched.scannedEpoch.Store(0)
 	}

@@ -17,31 +17,32 @@ type Schedule struct {
 	buckets  []bucketSchedule
 	started  time.Time
 	scans    atomic.Int32 // Running scans, whose buckets already count as scanned
-	wake     wait.Signal  // Makes runPurges start a round now
+	wake     wait.Signal  // Makes runPurges start a cycle now
 }
 
+// bucketSchedule is the schedule of one bucket. Writers and the sweeper's goroutines share it without a lock.
 type bucketSchedule struct {
 	// Lower bounds on the due times of the bucket's expiring records and of its other due records,
 	// or store.NeverDue. A sweep resets the bound first, and then lowers it for what it leaves.
 	expireDue, purgeDue atomic.Int64
 	// scannedEpoch is the hidingEpoch at the start of the last complete scan, or 0.
 	scannedEpoch atomic.Uint32
-	scanFailed   atomic.Bool
+	scanFailed   atomic.Bool // The last scan had an error or left a record
 
 	// Times on Schedule's clock.
 	expireAfter, purgeAfter atomic.Int64 // No sweep starts earlier
-	lastPurge               atomic.Int64
+	lastPurge               atomic.Int64 // When the last pass started
 	purgeDueSince           atomic.Int64 // When runPurges first found the bucket ready, or 0
 
 	// See skipRetained.
 	retainedBefore atomic.Int64
 	retainedRescan atomic.Int64
 
-	purgeBackoff atomic.Int64
-	hasRemainder atomic.Bool // The last purge had to leave records for later
+	purgeBackoff atomic.Int64 // A time.Duration; 0 unless purges are blocked
+	hasRemainder atomic.Bool  // The last purge had to leave records for later
 
-	pendingTombstones   atomic.Int64
-	maxTombstoneCounter atomic.Uint64
+	pendingTombstones   atomic.Int64  // See PendingTombstones
+	maxTombstoneCounter atomic.Uint64 // See MaxTombstoneCounter
 }
 
 // now returns the nanoseconds since the schedule was created. The result is positive.
@@ -103,7 +104,8 @@ func (s *Schedule) RequestPurge(b unkai.Bucket) {
 func lowerDueTime(v *atomic.Int64, to int64) {
 	for {
 		old := v.Load()
-		if old != store.NeverDue && old <= to || v.CompareAndSwap(old, to) {
+		isLowEnough := old != store.NeverDue && old <= to
+		if isLowEnough || v.CompareAndSwap(old, to) {
 			return
 		}
 	}

@@ -8,6 +8,17 @@
 // The first two read only the records that the store's due index lists. Each loop uses up to
 // maxSweepWorkers goroutines. Sweeper.Reclaim does the same work on a client's goroutine, so two
 // sweeps of one bucket can overlap.
+//
+// # Terms
+//
+//   - The due index is the store's list of records by the time at which they need a sweep. An item is due
+//     when it expires. A tombstone is due at once (store.DueNow).
+//   - An entry of that index is stale if its record is now due at another time.
+//   - To purge a record is to remove it from the store. Another replica covers a tombstone if it has confirmed
+//     that it cannot return an earlier value.
+//   - A record is hidden if a flush or a change of consistency mode has made it invisible.
+//   - A pass is one sweep of one bucket (purge.go). A cycle is one iteration of a loop over all buckets.
+//   - A watermark is the point below which all replicas have merged the writes of always-writable keys.
 package sweep
 
 import (
@@ -73,7 +84,7 @@ type Sweeper struct {
 	blocked        blockedByBucket
 	running        atomic.Int32  // Operations in progress that may remove records
 	lastRemoval    atomic.Int64  // When a record was last expired or purged, on Schedule's clock
-	roundOldest    atomic.Int64  // Earliest due time in the running round of runExpiry, or 0
+	cycleOldest    atomic.Int64  // Earliest due time in the running cycle of runExpiry, or 0
 	confirmedEpoch atomic.Uint32 // The epoch before a successful RefreshTopology
 	reclaimCursor  atomic.Uint32 // The bucket after the last one that reclaimSome chose
 }
@@ -84,9 +95,9 @@ const (
 	minSweepBackoff = 10 * time.Second
 	maxSweepBackoff = 80 * time.Second
 
-	sweepPollInterval = time.Second
-	sweepBatch        = 256 // Records per call of Expire, CheckPurge or Engine.PurgeAll
-	maxSweepWorkers   = 16  // Batches in flight per loop; they share fsyncs and hide round trips
+	sweepPollInterval = time.Second // How often each loop looks for due buckets
+	sweepBatch        = 256         // Records per call of Expire, CheckPurge or Engine.PurgeAll
+	maxSweepWorkers   = 16          // Batches in flight per loop; they share fsyncs and hide round trips
 
 	// maxSweepPeriod is the pacer's MaxPeriod for expiry and purging, which must keep up with clients.
 	maxSweepPeriod = 5 * time.Second
@@ -98,10 +109,11 @@ func (s *Sweeper) Run(ctx context.Context) {
 	loops.Go(func() { s.runExpiry(ctx) })
 	// The offsets keep the order of the loops deterministic in the simulation, and are too short
 	// to cost an idle node more wakeups.
-	if wait.Sleep(ctx, 300*time.Nanosecond) == nil {
+	const offset = 300 * time.Nanosecond
+	if wait.Sleep(ctx, offset) == nil {
 		loops.Go(func() { s.runPurges(ctx) })
 	}
-	if wait.Sleep(ctx, 300*time.Nanosecond) == nil {
+	if wait.Sleep(ctx, offset) == nil {
 		s.runScans(ctx)
 	}
 	loops.Wait()
@@ -115,12 +127,12 @@ func (s *Sweeper) Sweep(ctx context.Context, b unkai.Bucket) error {
 	err := s.purgeBucket(ctx, b)
 	for more := true; more && err == nil; {
 		var mu sync.Mutex
-		round := expiryRound{Sweeper: s, minWorkers: 1, oldest: new(atomic.Int64), onError: func(_ unkai.Bucket, failure error) {
+		cycle := expiryCycle{Sweeper: s, minWorkers: 1, oldest: new(atomic.Int64), onError: func(_ unkai.Bucket, failure error) {
 			mu.Lock()
 			defer mu.Unlock()
 			err = errors.Join(err, failure)
 		}}
-		more = round.expireBuckets(ctx, []unkai.Bucket{b})
+		more = cycle.expireBuckets(ctx, []unkai.Bucket{b})
 	}
 	return err
 }
@@ -134,7 +146,7 @@ func (s *Sweeper) errorReporter(ctx context.Context) func(unkai.Bucket, error) {
 	}
 }
 
-// pauseAfter returns the pause after a round of expiry or purging.
+// pauseAfter returns the pause after a cycle of expiry or purging.
 func (s *Sweeper) pauseAfter(worked time.Duration) time.Duration {
 	return pace.Pacer{
 		IsUrgent:  s.isShortOfSpace(),
@@ -145,7 +157,7 @@ func (s *Sweeper) pauseAfter(worked time.Duration) time.Duration {
 // isShortOfSpace reports whether the store is over 85% full.
 func (s *Sweeper) isShortOfSpace() bool {
 	st := s.Schedule.engine.Stats()
-	return st.Full || st.LimitBytes > 0 && st.UsedBytes > st.LimitBytes/100*85
+	return st.Full || (st.LimitBytes > 0 && st.UsedBytes > st.LimitBytes/100*85)
 }
 
 func (s *Sweeper) recordRemoval() { s.lastRemoval.Store(s.Schedule.now()) }
@@ -164,7 +176,7 @@ type Backlog struct {
 func (s *Sweeper) Backlog() (backlog Backlog) {
 	now, elapsed := s.Now(), s.Schedule.now()
 	oldest := now
-	if due := s.roundOldest.Load(); due != 0 {
+	if due := s.cycleOldest.Load(); due != 0 {
 		oldest = min(oldest, due)
 	}
 	for i := range s.Schedule.buckets {
