@@ -27,11 +27,11 @@ type bucket struct {
 	// peerCounter is the highest ballot counter that another node has reported with a permit.
 	peerCounter atomic.Uint64
 
-	mu         sync.Mutex
-	clock      uint64
-	ownCounter uint64 // The highest ballot counter of this node's finished rounds
+	mu         sync.Mutex // Guards the fields below, and the claims
+	clock      uint64     // At least that of every ticket that this node has drawn or seen
+	ownCounter uint64     // The highest ballot counter of this node's finished rounds
 	claims     []*claim
-	deferred   []inboundRequest
+	deferred   []inboundRequest // Requests that wait for this node's rounds
 	// grantee received the last permit. It may still run rounds after a migration has removed it.
 	grantee unkai.NodeID
 	// recovered is a node that this one considers slow, but that reported itself healthy in its last request.
@@ -42,11 +42,11 @@ type bucket struct {
 type claim struct {
 	bucket  *bucket
 	scope   scope
-	members []unkai.NodeID
+	members []unkai.NodeID // The bucket's replicas when the claim was last used
 	permits []permit
-	running int
-	waiting []*Turn
-	ticket  ticket // Valid while rounds wait
+	running int     // Rounds that hold a turn
+	waiting []*Turn // Rounds that wait for one
+	ticket  ticket  // Valid while rounds wait
 }
 
 // permit is another node's consent to this node's rounds.
@@ -106,7 +106,11 @@ func (b *bucket) advance(out *effects) {
 // tryGrant grants a permit, unless a round in its scope runs or has an earlier ticket.
 func (b *bucket) tryGrant(in inboundRequest, out *effects) bool {
 	for _, c := range b.claims {
-		if c.scope.overlaps(in.scope) && (c.running > 0 || len(c.waiting) > 0 && c.ticket.precedes(in.ticket)) {
+		if !c.scope.overlaps(in.scope) {
+			continue
+		}
+		waitsLonger := len(c.waiting) > 0 && c.ticket.precedes(in.ticket)
+		if c.running > 0 || waitsLonger {
 			return false
 		}
 	}

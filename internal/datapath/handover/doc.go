@@ -6,6 +6,13 @@
 // coordinator sends no messages. This is the mutual exclusion algorithm of Ricart and Agrawala (1981),
 // with the optimization of Carvalho and Roucairol (1983).
 //
+// # Terms
+//
+//   - A scope is the keys of a bucket that have one home zone. Each scope has its own permits (scope.go).
+//   - A claim is this node's state for one scope: its permits, and its running and waiting rounds (bucket.go).
+//   - A ticket is a logical time. It orders the nodes that want a turn in the same scope.
+//   - A turn is contested if it has started without the permit of a reachable node.
+//
 // # Invariants
 //
 //   - Two nodes never hold each other's permits for overlapping scopes. A node that grants a permit

@@ -25,6 +25,7 @@ type message struct {
 	isSlow bool // The sender considers itself slow
 }
 
+// flagSlow is message.isSlow.
 const flagSlow = 1
 
 // timeoutRoundTrips allows for the request, and for rounds of three phases on two other nodes.
@@ -89,7 +90,7 @@ func (r *outboundRequest) send() {
 }
 
 // CallDone records the response. A rejection counts as a permit, because the other process holds none: it
-// is starting, has stopped, or runs an earlier release.
+// is starting, has stopped, or runs release 0.5.0 or earlier.
 func (r *outboundRequest) CallDone(*peer.Call) {
 	c, b := r.claim, r.claim.bucket
 	b.table.inFlight.Add(-1)

@@ -15,7 +15,7 @@ type scope struct {
 	home   string
 }
 
-// overlaps reports whether a key may be in both scopes.
+// overlaps reports whether a key may be in both scopes. Under different layouts, any key may.
 func (s scope) overlaps(o scope) bool { return s.layout != o.layout || s.home == o.home }
 
 // homeLayout describes how a topology assigns keys to home zones.
@@ -35,15 +35,16 @@ func (t *Table) layoutOf(top *topology.View) *homeLayout {
 	for i := range top.Namespaces {
 		ns := &top.Namespaces[i]
 		home := top.HomeZone(ns)
-		text = wire.AppendBytes(wire.AppendBytes(text, []byte(ns.Prefix)), []byte(home))
+		text = wire.AppendBytes(text, []byte(ns.Prefix))
+		text = wire.AppendBytes(text, []byte(home))
 		if !slices.Contains(l.homes, home) {
 			l.homes = append(l.homes, home)
 		}
 	}
 	if len(l.homes) > 1 {
 		h := fnv.New64a()
-		_, _ = h.Write(text) // It never fails
-		l.digest = h.Sum64() | 1
+		_, _ = h.Write(text)     // It never fails
+		l.digest = h.Sum64() | 1 // Never 0
 	}
 	t.layout.Store(l)
 	return l

@@ -28,7 +28,7 @@ type Table struct {
 	cfg      Config
 	buckets  []bucket
 	layout   atomic.Pointer[homeLayout]
-	changed  wait.Signal
+	changed  wait.Signal  // See NotifyChange
 	inFlight atomic.Int64 // Requests without a response
 	isClosed atomic.Bool
 }
@@ -38,10 +38,10 @@ type Waiter interface{ OnTurn() }
 
 // Turn is one round's right to run. The zero value is not held.
 type Turn struct {
-	claim       *claim
+	claim       *claim // Nil unless the turn is held
 	waiter      Waiter
 	isContested bool
-	counter     uint64
+	counter     uint64 // The highest that RecordBallot has seen
 }
 
 // ErrClosed means that the node has handed over its keys because it is stopping.
@@ -78,7 +78,8 @@ func (t *Table) Acquire(turn *Turn, top *topology.View, place topology.Place, w 
 	}
 	c := b.findClaim(s, place.Route.Members)
 	c.drawTicket()
-	if isReady, isContested := c.collectPermits(true, &out); isReady && len(c.waiting) == 0 && !c.mustYield() {
+	isReady, isContested := c.collectPermits(true, &out)
+	if isReady && len(c.waiting) == 0 && !c.mustYield() {
 		c.startTurn(turn, isContested)
 		return true, nil
 	}
@@ -108,7 +109,8 @@ func (turn *Turn) Release() {
 	var out effects
 	b.mu.Lock()
 	b.ownCounter = max(b.ownCounter, counter)
-	if c.running--; c.running == 0 && len(b.deferred) > 0 {
+	c.running--
+	if c.running == 0 && len(b.deferred) > 0 {
 		b.advance(&out)
 	}
 	b.unlockAndRun(&out)
@@ -138,6 +140,7 @@ func (t *Table) Run(ctx context.Context) {
 	}
 }
 
+// prefetchPermits requests the permits for the scopes of a bucket that this node coordinates.
 func (t *Table) prefetchPermits(b *bucket) {
 	top := t.cfg.Topology()
 	layout, route := t.layoutOf(top), top.Route(b.id)
