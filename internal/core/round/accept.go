@@ -30,7 +30,7 @@ func (r *Round) requestAccept(to quorum.Mask) {
 		To:          to,
 		Ballot:      r.ballot,
 		NextBallot:  r.ballot.Heir(),
-		ValueOf:     r.keptVersion(),
+		ValueOf:     r.omittedVersion(),
 		UsesReserve: r.canUseReserve(),
 	}
 }
@@ -75,7 +75,7 @@ func (r *Round) onAcceptFailed(t *Tally) Action {
 
 // mayGetResponse reports whether it is worth waiting for the response of one of the members.
 func (r *Round) mayGetResponse(t *Tally, members quorum.Mask) bool {
-	return members&t.pending()&r.hints.Live&^t.avoided != 0
+	return members&t.pending()&r.beliefs.Live&^t.avoided != 0
 }
 
 // requiredReplicas returns how many replicas must accept the item, or 0 if a write quorum is enough. A namespace
@@ -89,5 +89,5 @@ func (r *Round) requiredReplicas() int {
 
 // lacksMinReplicas reports whether fewer replicas appear able to accept the item than the namespace requires.
 func (r *Round) lacksMinReplicas() bool {
-	return !hasReplicas(r.view.Route, r.hints.Live&^r.hints.Stalled, r.requiredReplicas())
+	return !hasReplicas(r.view.Route, r.beliefs.Live&^r.beliefs.Stalled, r.requiredReplicas())
 }

@@ -17,7 +17,7 @@ type manualRound struct {
 // startManualRound runs a change of an absent key up to its first prepare.
 func startManualRound(t *testing.T, s shape) *manualRound {
 	r := &manualRound{t: t, view: &newCluster(s).topologies[0].views[0]}
-	r.OnView(r.view, new(round.Hints))
+	r.OnView(r.view, new(round.Beliefs))
 	r.OnLocalRecord(new(round.Response), round.Operations{Count: 1}, round.Memory{})
 	r.applyChange()
 	r.OnTurn(true)
@@ -40,7 +40,7 @@ func (r *manualRound) expect(want round.Action) {
 func (r *manualRound) respond(phase round.Action, responses ...round.Response) unkai.Ballot {
 	r.t.Helper()
 	if action := r.Action(); action == round.Retry || action == round.BackOff {
-		r.OnView(r.view, new(round.Hints))
+		r.OnView(r.view, new(round.Beliefs))
 		r.OnTurn(true)
 	}
 	r.expect(phase)

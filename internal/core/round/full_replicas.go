@@ -13,11 +13,11 @@ package round
 
 // needsFullReplica reports whether the round's item can be chosen only with a full replica.
 func (r *Round) needsFullReplica() bool {
-	if r.hints.Full == 0 || !r.effect.storesValue() {
+	if r.beliefs.Full == 0 || !r.effect.storesValue() {
 		return false
 	}
 	rule := Tally{route: r.view.Route, minReplicas: r.requiredReplicas()}
-	return rule.isAccepted(r.hints.Live) && !rule.isAccepted(r.hints.Live&^r.hints.Full)
+	return rule.isAccepted(r.beliefs.Live) && !rule.isAccepted(r.beliefs.Live&^r.beliefs.Full)
 }
 
 // lacksSpace reports whether the first rule refuses the item.

@@ -47,15 +47,15 @@ type operation struct {
 
 // beliefs supplies the inputs of a round that safety must not depend on.
 type beliefs interface {
-	hints(view *round.View) round.Hints
+	beliefs(view *round.View) round.Beliefs
 	mayHaveRival() bool
 }
 
 // optimist believes that all nodes are healthy and that it has no rival. It therefore takes every shortcut.
 type optimist struct{}
 
-func (optimist) hints(view *round.View) round.Hints {
-	return round.Hints{Live: view.AllMembers()}
+func (optimist) beliefs(view *round.View) round.Beliefs {
+	return round.Beliefs{Live: view.AllMembers()}
 }
 
 func (optimist) mayHaveRival() bool { return false }
@@ -63,13 +63,13 @@ func (optimist) mayHaveRival() bool { return false }
 // skewedClocks is an optimist whose clock is ahead of the clocks of all nodes with lower IDs.
 type skewedClocks struct{ optimist }
 
-func (s skewedClocks) hints(view *round.View) round.Hints {
-	hints := s.optimist.hints(view)
+func (s skewedClocks) beliefs(view *round.View) round.Beliefs {
+	beliefs := s.optimist.beliefs(view)
 	if view.Self >= 0 {
 		id := view.Route.Members[view.Self]
-		hints.ClockCounter = uint64(id) * 16 * unkai.Stride
+		beliefs.ClockCounter = uint64(id) * 16 * unkai.Stride
 	}
-	return hints
+	return beliefs
 }
 
 // startOperation starts the next operation of a client's script.
@@ -156,8 +156,8 @@ func (w *world) executeAction(i int) bool {
 
 func (w *world) loadView(a *actor) {
 	view := w.view(a.node)
-	hints := w.beliefs.hints(view)
-	a.round.OnView(view, &hints)
+	beliefs := w.beliefs.beliefs(view)
+	a.round.OnView(view, &beliefs)
 }
 
 func (w *world) readLocal(i int) bool {

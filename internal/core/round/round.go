@@ -16,9 +16,9 @@ type Round struct {
 	// tries counts the failures so far.
 	tries int
 
-	// view and hints are those of the last OnView. The view's epoch never decreases.
-	view  View
-	hints Hints
+	// view and beliefs are those of the last OnView. The view's epoch never decreases.
+	view    View
+	beliefs Beliefs
 	// seat is this node's proposer ID. It does not change while the round is in doubt.
 	seat   unkai.Seat
 	memory Memory
@@ -135,7 +135,7 @@ func (r *Round) StartTally() Tally {
 		t.minReplicas = r.requiredReplicas()
 	}
 	if r.view.MinReplicas == 0 { // Otherwise a write may need the slow replicas
-		t.avoided = r.hints.Avoided
+		t.avoided = r.beliefs.Avoided
 	}
 	return t
 }
@@ -202,7 +202,7 @@ func (r *Round) observe(b unkai.Ballot) { r.maxSeen = max(r.maxSeen, b) }
 
 // highestCounter returns the counter that a new ballot must exceed.
 func (r *Round) highestCounter() uint64 {
-	return max(r.maxSeen.Counter(), r.memory.used, r.hints.PeerCounter, r.hints.ClockCounter)
+	return max(r.maxSeen.Counter(), r.memory.used, r.beliefs.PeerCounter, r.beliefs.ClockCounter)
 }
 
 // expect checks that an event belongs to the current action.

@@ -14,10 +14,10 @@ import (
 const MaxValueCounter = register.MaxCounter - 1<<40
 
 // OnView starts a try in a topology that is at least as new as the last one.
-func (r *Round) OnView(view *View, hints *Hints) {
+func (r *Round) OnView(view *View, beliefs *Beliefs) {
 	r.expect(r.action == LoadView || r.action == AcquireTurn || r.action == Retry || r.action == BackOff)
 	r.view = *view
-	r.hints = *hints
+	r.beliefs = *beliefs
 	if r.IsInDoubt() {
 		// Only this node knows of its attempts, so it continues even if it is no longer a replica.
 		r.action = r.acquireTurn(forPrepare)
@@ -128,7 +128,7 @@ func (r *Round) acquireTurn(p purpose) Action {
 	return AcquireTurn
 }
 
-// OnTurn continues after an AcquireTurn that did not wait. mayHaveRival is a hint that another coordinator may be
+// OnTurn continues after an AcquireTurn that did not wait. mayHaveRival is the belief that another coordinator may be
 // active despite the turn.
 func (r *Round) OnTurn(mayHaveRival bool) {
 	r.expect(r.action == AcquireTurn)
@@ -151,7 +151,7 @@ func (r *Round) OnTurn(mayHaveRival bool) {
 
 // expectsQuorum reports whether enough replicas appear able to accept the item.
 func (r *Round) expectsQuorum() bool {
-	return r.view.Route.Write.IsMet(r.hints.Live) && !r.needsFullReplica() && !r.lacksMinReplicas()
+	return r.view.Route.Write.IsMet(r.beliefs.Live) && !r.needsFullReplica() && !r.lacksMinReplicas()
 }
 
 // acceptAlone writes to the key's only replica.
@@ -164,7 +164,7 @@ func (r *Round) acceptAlone() Action {
 		To:          r.view.selfMask(),
 		Ballot:      r.ballot,
 		Base:        r.base.Ballot,
-		ValueOf:     r.keptVersion(),
+		ValueOf:     r.omittedVersion(),
 		UsesReserve: r.effect.storesValue() && r.effect.KeepsValue,
 	}
 	return AcceptAlone
@@ -196,7 +196,7 @@ func (r *Round) OnLocalAccept(resp *Response) {
 func (r *Round) ownsKey(local *Response) bool {
 	b := local.Record.Ballot
 	isOwnValue := b.Seat() == r.seat && local.Record.Epoch == r.view.Route.Epoch
-	isPromiseIntact := local.Promised == b.Heir() && b.Counter() > r.hints.PeerCounter
+	isPromiseIntact := local.Promised == b.Heir() && b.Counter() > r.beliefs.PeerCounter
 	return isOwnValue && isPromiseIntact && r.memory.isSettled(b)
 }
 
@@ -215,7 +215,7 @@ func (r *Round) canOffer() bool {
 	route := r.view.Route
 	isTwoOfThree := len(route.Members) == 3 && !route.Migrating && route.Write.Current.Required == 2
 	// With only one other replica, the local accept would add a second fsync.
-	areAllHealthy := r.hints.Live&^r.hints.Avoided == r.view.AllMembers()
+	areAllHealthy := r.beliefs.Live&^r.beliefs.Avoided == r.view.AllMembers()
 	return isTwoOfThree && r.view.MinReplicas == 0 && areAllHealthy && r.isNewKey()
 }
 

@@ -20,7 +20,7 @@ type Tally struct {
 	route       *topology.Route
 	phase       phase
 	minReplicas int         // See Round.requiredReplicas
-	avoided     quorum.Mask // See Hints.Avoided
+	avoided     quorum.Mask // See Beliefs.Avoided
 	// firstAttempt, in a prepare, is the ballot of the round's first attempt, or 0.
 	firstAttempt unkai.Ballot
 

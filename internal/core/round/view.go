@@ -77,9 +77,9 @@ func (v *View) selfMask() quorum.Mask {
 	return quorum.Mask(0).With(v.Self)
 }
 
-// Hints are a node's beliefs about the other nodes. They select the cheapest path and the responses to wait for.
+// Beliefs are what a node assumes about the other nodes. They select the cheapest path and the responses to wait for.
 // Safety does not depend on them, so any value is allowed.
-type Hints struct {
+type Beliefs struct {
 	// ClockCounter and PeerCounter are ballot counters that other coordinators have probably stayed below.
 	// Replicas may have promised PeerCounter for any key.
 	ClockCounter, PeerCounter uint64

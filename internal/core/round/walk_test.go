@@ -17,7 +17,7 @@ var (
 )
 
 // A random walk takes the steps of the exhaustive search, without its bounds: it has up to six nodes, three clients
-// with four operations each, several changes of the topology, arbitrary hints and any number of deviations.
+// with four operations each, several changes of the topology, arbitrary beliefs and any number of deviations.
 
 // gambler has random beliefs.
 type gambler struct{ *rand.Rand }
@@ -26,11 +26,11 @@ func (g gambler) someMembers(view *round.View) quorum.Mask {
 	return quorum.Mask(g.Uint64()&g.Uint64()) & view.AllMembers()
 }
 
-func (g gambler) hints(view *round.View) round.Hints {
+func (g gambler) beliefs(view *round.View) round.Beliefs {
 	if g.IntN(2) == 0 {
-		return optimist{}.hints(view)
+		return optimist{}.beliefs(view)
 	}
-	return round.Hints{
+	return round.Beliefs{
 		ClockCounter: g.Uint64N(8 * unkai.Stride),
 		PeerCounter:  g.Uint64N(4 * unkai.Stride),
 		Live:         view.AllMembers() &^ g.someMembers(view),

@@ -108,8 +108,8 @@ func (c *Coordinator) loadView(w *worker, d *driver) bool {
 	if d.state.Tries() == 0 {
 		d.timings = timings{startedAt: d.place.now}
 	}
-	hints := c.collectHints(d, &view)
-	d.state.OnView(&view, &hints)
+	beliefs := c.collectBeliefs(d, &view)
+	d.state.OnView(&view, &beliefs)
 	return true
 }
 

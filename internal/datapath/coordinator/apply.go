@@ -11,6 +11,9 @@ import (
 	"unkai/internal/store"
 )
 
+// This file applies a round's tasks to the key's item, with package command. The base is the record from which the
+// round starts, and the resulting item is what the round proposes.
+
 // application is the state of one Apply, between two tasks.
 type application struct {
 	base *store.ReadResult

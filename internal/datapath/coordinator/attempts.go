@@ -2,6 +2,9 @@ package coordinator
 
 import "unkai"
 
+// An attempt is a proposal that has missed its quorum, but may still take effect; see round/doubt.go. A later try
+// overwrites the tasks' results, so the driver saves them for each attempt.
+
 // savedResults holds the results that a round's tasks return if one of its attempts has survived.
 type savedResults []savedResult
 

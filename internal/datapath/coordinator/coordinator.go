@@ -180,8 +180,7 @@ func (c *Coordinator) EnsureKeyReplicated(key []byte) (unkai.Ballot, error) {
 func (c *Coordinator) ensureAll(keys [][]byte, promised []unkai.Ballot) error {
 	var b unkai.Batch
 	for _, k := range keys {
-		op := b.Add()
-		op.Key, op.NoValue, op.NoBump = k, true, true
+		*b.Add() = unkai.Op{Kind: unkai.Get, Key: k, NoValue: true, NoBump: true}
 	}
 	for len(b.Results) < len(b.Ops) {
 		c.runBatch(&b, promised)

@@ -227,5 +227,8 @@ func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
 	if t.op.NoRedirect && !c.isStalled(c.cfg.Self) && c.selfIndex(c.cfg.Topology().Locate(t.op).Route) >= 0 {
 		return false
 	}
-	return !c.isCoordinator(t.op.Key, &t.op.Placement) && w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})
+	if c.isCoordinator(t.op.Key, &t.op.Placement) {
+		return false
+	}
+	return w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})
 }

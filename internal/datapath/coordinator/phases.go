@@ -8,6 +8,9 @@ import (
 	"unkai/internal/store"
 )
 
+// This file executes the actions of a round.Round that send messages to the replicas. The results of its functions
+// mean the same as in actions.go.
+
 // startPhase sends the requests of a Confirm, a Prepare, an Offer or an Accept.
 func (c *Coordinator) startPhase(w *worker, d *driver) bool {
 	action := d.state.Action()

@@ -6,6 +6,9 @@ import (
 	"unkai/internal/core/command"
 )
 
+// A program is an operation that runs Redis commands or scripts on one key. Unlike other operations, it can keep a
+// round's leader busy for a long time.
+
 // maxApplyTime is how long a round runs programs before it leaves its other tasks to the next round.
 const maxApplyTime = 20 * time.Millisecond
 

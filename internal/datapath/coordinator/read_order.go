@@ -22,7 +22,8 @@ func (f *hashFilter) mayContain(hash uint64) bool { return f[hash>>6%32]&(1<<(ha
 
 // beginDirectRead records that t waits for replicas outside a round.
 func (w *worker) beginDirectRead(t *task) {
-	t.state, t.blocksKey = taskInFlight, true
+	t.state = taskInFlight
+	t.blocksKey = true
 	w.directReads++
 	w.blockedKeys.add(t.hash)
 }
@@ -36,7 +37,9 @@ func (w *worker) followPendingRead(t *task) bool {
 	for i := t.index - 1; i >= 0; i-- {
 		if previous := &w.tasks[i]; previous.hash == t.hash {
 			if previous.blocksKey {
-				previous.follower, t.state, t.blocksKey = t, taskWaiting, true
+				previous.follower = t
+				t.state = taskWaiting
+				t.blocksKey = true
 			}
 			return previous.blocksKey
 		}
@@ -53,9 +56,11 @@ func (w *worker) startFollowers(t *task, hasResult bool) {
 		next.blocksKey = false
 		hasResult = hasResult && isSameRead(t.op, next.op)
 		if hasResult {
-			*next.result, next.state = *t.result, taskDone
+			*next.result = *t.result
+			next.state = taskDone
 			if t.result.Status == unkai.OK && !t.op.NoBump {
-				next.result.Fetched, next.result.Accessed = true, uint32(store.AccessTimeOf(t.op, w.now))
+				next.result.Fetched = true
+				next.result.Accessed = uint32(store.AccessTimeOf(t.op, w.now))
 			}
 			if size := len(t.result.Item.Value); size > 0 && !next.chargeValue(size) { // Each reply copies it
 				*next.result = DeferredResult(size)

@@ -92,7 +92,8 @@ const never = time.Duration(math.MaxInt64)
 
 // scheduleHedge sets the time at which a direct read that was just sent to members is overdue.
 func (w *worker) scheduleHedge(q *quorumCall, members quorum.Mask) {
-	q.hedgeAt, q.awaitsTransfer = distance.HedgeDelay(w.c.farthestRoundTrip(q.route, members)), false
+	q.hedgeAt = distance.HedgeDelay(w.c.farthestRoundTrip(q.route, members))
+	q.awaitsTransfer = false
 	if !w.waitStart.IsZero() {
 		q.hedgeAt += time.Since(w.waitStart)
 	}

@@ -16,7 +16,7 @@ const lastCounter = register.MaxCounter - unkai.Stride
 // reservation persists an upper bound on the ballot counters in use, so that a restarted node never
 // repeats one.
 type reservation struct {
-	upTo    atomic.Uint64
+	upTo    atomic.Uint64 // The persisted bound; changes only under mu
 	mu      sync.Mutex
 	persist func(uint64) error
 }

@@ -3,9 +3,9 @@ package coordinator
 import "time"
 
 const (
-	minWritersForDelay = 8
+	minWritersForDelay = 8                      // A round that served fewer writers is followed by the next one at once
 	minRoundTime       = 100 * time.Microsecond // A faster round has no fsync or round trip to share
-	maxRoundDelay      = 5 * time.Millisecond
+	maxRoundDelay      = 5 * time.Millisecond   // Limits the latency that the delay adds to a write
 )
 
 // roundDelay is the group commit of a hot key. The next round waits for the writers that the last one has

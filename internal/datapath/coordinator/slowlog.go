@@ -25,6 +25,7 @@ func (tm *timings) recordRoundTrip(lastNode unkai.NodeID) {
 	tm.roundTrips++
 }
 
+// onTaskDone records that one of the worker's own tasks has its final result.
 func (w *worker) onTaskDone(t *task) {
 	w.pendingTasks--
 	w.batch.Last = t.timings.lastNode
@@ -51,7 +52,8 @@ func (w *worker) logSlowTask(t *task) {
 	case tm.roundTrips == 0:
 		out.Store = since(tm.startedAt)
 	case tm.readAt > 0:
-		out.Store, out.Replicas = since(tm.startedAt)-since(tm.readAt), since(tm.readAt)
+		out.Replicas = since(tm.readAt)
+		out.Store = since(tm.startedAt) - out.Replicas
 	default:
 		out.Replicas = since(tm.startedAt)
 	}

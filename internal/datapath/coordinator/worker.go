@@ -18,9 +18,9 @@ import (
 type worker struct {
 	c            *Coordinator
 	batch        *unkai.Batch
-	tasks        []task // Zero until started
-	pendingTasks int
-	driversLed   int
+	tasks        []task        // Zero until started
+	pendingTasks int           // Started, and neither done nor abandoned
+	driversLed   int           // Drivers whose leader this worker is
 	directReads  int           // Direct reads in flight
 	call         *replica.Call // For the next direct read of a key with a single replica
 	blockedKeys  hashFilter    // Keys that have had a direct read in flight
@@ -36,10 +36,10 @@ type worker struct {
 
 	wake     wait.Signal
 	alarm    alarm
-	mu       sync.Mutex
-	detached bool // The goroutine no longer handles events
+	mu       sync.Mutex // Guards detached and events
+	detached bool       // The goroutine no longer handles events
 	events   []event
-	drained  []event
+	drained  []event // The buffer that is swapped with events
 }
 
 // event is a notification for a worker. Exactly one field is set.
@@ -69,7 +69,9 @@ func (w *worker) startBatch(c *Coordinator, b *unkai.Batch, n int) {
 	if cap(w.tasks) < n {
 		w.tasks = make([]task, n)
 	}
-	w.tasks, w.waitStart, w.nextHedge = w.tasks[:n], time.Time{}, never
+	w.tasks = w.tasks[:n]
+	w.waitStart = time.Time{}
+	w.nextHedge = never
 	if budget := SumQuotas(b.Ops[len(b.Results):]); budget > 0 {
 		w.budget.Store(budget)
 	}
@@ -169,7 +171,9 @@ func (w *worker) waitForTasks(started int) bool {
 		}
 		deadline = nextDeadline()
 		if timeout <= waited {
-			timedOut, deadline, w.nextHedge = true, waited+applyGrace, never
+			timedOut = true
+			deadline = waited + applyGrace
+			w.nextHedge = never
 			w.timeOutTasks(started)
 		}
 	}

@@ -18,7 +18,7 @@ const (
 	confirm  = "internal/core/round/confirm.go"
 	doubt    = "internal/core/round/doubt.go"
 	full     = "internal/core/round/full_replicas.go"
-	kept     = "internal/core/round/kept_value.go"
+	omitted  = "internal/core/round/omitted_value.go"
 	prepare  = "internal/core/round/prepare.go"
 	read     = "internal/core/round/read.go"
 	start    = "internal/core/round/start.go"
@@ -90,7 +90,7 @@ func InCore() []mutation.Bug {
 		bug("the full replicas need not be a quorum", full,
 			"	if !t.isChosen() {",
 			"	if !t.isChosen() && !(PLANTED && t.holders != 0) {"),
-		bug("an accept sends a value that the round has not read", kept,
+		bug("an accept sends a value that the round has not read", omitted,
 			"		return r.base.Version\n",
 			"		if PLANTED {\n			return Version{}\n		}\n		return r.base.Version\n"),
 		bug("a ballot outranks an epoch", acceptor,

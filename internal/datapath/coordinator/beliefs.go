@@ -11,28 +11,28 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file collects what the node believes about the other nodes. Safety depends on none of it; see round.Hints.
+// This file collects what the node believes about the other nodes. Safety depends on none of it; see round.Beliefs.
 
-func (c *Coordinator) collectHints(d *driver, view *round.View) round.Hints {
+func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs {
 	d.sendsValue = d.sendsValue || c.stripeFor(d.hash).takeLaggingKey(d.hash)
-	hints := round.Hints{
+	beliefs := round.Beliefs{
 		ClockCounter: register.ClockCounter(d.place.now),
 		PeerCounter:  c.peerCounter(d.place.bucket),
 		SendsValue:   d.sendsValue,
 	}
 	if d.place.isPrimary { // The primary outbids a ballot just promised to a fallback coordinator
-		hints.ClockCounter += 2 * unkai.Stride
+		beliefs.ClockCounter += 2 * unkai.Stride
 	}
 	if view.HasOneReplica() && view.Self == 0 {
-		return hints
+		return beliefs
 	}
-	hints.Live = c.liveMembers(view.Route)
-	hints.Avoided = c.avoidedMembers(view.Route)
-	hints.Full = c.fullMembers(view, d.place.now)
+	beliefs.Live = c.liveMembers(view.Route)
+	beliefs.Avoided = c.avoidedMembers(view.Route)
+	beliefs.Full = c.fullMembers(view, d.place.now)
 	if view.MinReplicas > 0 {
-		hints.Stalled = selectMembers(view.Route, c.isStalled)
+		beliefs.Stalled = selectMembers(view.Route, c.isStalled)
 	}
-	return hints
+	return beliefs
 }
 
 // selectMembers returns the members of a route that meet a condition.

@@ -5,7 +5,7 @@ package round
 //
 //   - ReadLocal omits it if no operation depends on it.
 //   - A promise omits it if the replica holds the same version.
-//   - An accept refers to that version if the operations have kept the value.
+//   - An accept refers to that version if the operations have not changed the value.
 //
 // Safety: a version identifies one value, so such an accept has the effect of a complete one, or none.
 
@@ -13,7 +13,7 @@ package round
 // whole records. The new replicas of a migrating bucket would lack the value too.
 func (r *Round) MayOmitValue() bool {
 	isSupported := r.view.HasOneReplica() || r.view.top.SupportsKeptValues()
-	mayBeMissing := r.tries > 0 || r.hints.SendsValue || r.view.Route.Migrating
+	mayBeMissing := r.tries > 0 || r.beliefs.SendsValue || r.view.Route.Migrating
 	return isSupported && !mayBeMissing
 }
 
@@ -26,9 +26,9 @@ func (r *Round) omissibleVersion() Version {
 	return r.local.Version
 }
 
-// keptVersion returns Request.ValueOf for an accept. A write-back sends a value that the driver has, because some
+// omittedVersion returns Request.ValueOf for an accept. A write-back sends a value that the driver has, because some
 // replica lacks it.
-func (r *Round) keptVersion() Version {
+func (r *Round) omittedVersion() Version {
 	isOmissible := r.effect.IsChanged && r.base.Version == r.omissibleVersion()
 	if r.effect.KeepsValue && (r.effect.LacksValue || isOmissible) {
 		return r.base.Version
