@@ -68,7 +68,8 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	}
 	versions, expired := r.Versions, false
 	if slices.ContainsFunc(live, env.isExpired) {
-		versions, expired = env.expireValues(r.Versions, live), true
+		versions = env.expireValues(r.Versions, live)
+		expired = true
 		unexpired := Record{Versions: versions}
 		if remaining := unexpired.appendSiblings(nil, env.Flush); len(remaining) > 0 {
 			live, winner = remaining, remaining[0]
@@ -79,16 +80,24 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	replacesHandedOff := len(env.HandedOff.Intervals) > 0 && Overwrites(op)
 	// The key may be absent here only because this node has handed off its value.
 	recordsDeletes := env.RecordsDeletes || replacesHandedOff
-	itemEnv := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen, RecordsDeletes: recordsDeletes, ChangedSinceLoss: env.ChangedSinceLoss}
+	itemEnv := command.Env{
+		Now:              env.Now,
+		CAS:              uint64(env.Dot),
+		MaxValueLen:      env.MaxValueLen,
+		RecordsDeletes:   recordsDeletes,
+		ChangedSinceLoss: env.ChangedSinceLoss,
+	}
 	for i := 1; i < len(live); i++ {
 		itemEnv.UnseenBytes += len(live[i].item.Value)
 	}
 	out, scratch := itemEnv.Apply(winner.item, op, scratch)
 	outcome := Outcome{Record: r, Changed: out.Changed || expired, Replaced: out.Replaced, Result: out.Result}
+	staysAbsent := len(live) == 0 && !out.Item.Exists()
+	mustRecordDelete := recordsDeletes && op.Kind == unkai.Delete
 	switch {
 	case !outcome.Changed:
 		return outcome, scratch
-	case !out.Changed || len(live) == 0 && !out.Item.Exists() && (!recordsDeletes || op.Kind != unkai.Delete):
+	case !out.Changed, staysAbsent && !mustRecordDelete:
 		// The only change is the removal of expired values.
 	case len(live) > 0 && (op.Kind == unkai.Get || op.Kind == unkai.Touch):
 		versions = env.touchValues(&r.Seen, versions, live, op, out.Item)
@@ -134,7 +143,9 @@ func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 		return
 	}
 	v.Attempt = a
-	if n := env.Dot.Counter(); env.Clock != 0 && (n >= env.Clock+unkai.Stride || n+unkai.Stride < env.Clock) {
+	n := env.Dot.Counter()
+	isFarFromClock := n >= env.Clock+unkai.Stride || n+unkai.Stride < env.Clock
+	if env.Clock != 0 && isFarFromClock {
 		v.Clock = env.Clock
 	}
 	if a.isRetry() {
@@ -142,15 +153,19 @@ func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 	}
 }
 
+// recordWithSiblings returns the record for a write that also stores op.Beside. Those siblings get the dots before
+// the winner's.
 func (env *Env) recordWithSiblings(winner Version, seen Context, op *unkai.Op) Record {
 	siblings := op.Beside
 	versions := make([]Version, 0, len(siblings)+1)
 	for i := range siblings {
 		it := siblings[len(siblings)-1-i]
 		dot := unkai.MakeBallot(env.Dot.Counter()-uint64(len(siblings)-i), env.Dot.Seat())
-		it.CAS, it.Expiry = uint64(dot), command.CapExpiry(op, it.Expiry)
+		it.CAS = uint64(dot)
+		it.Expiry = command.CapExpiry(op, it.Expiry)
 		v := Version{Dot: dot, ValueDot: dot, Epoch: env.Epoch, Item: it, Attempt: winner.Attempt, Clock: winner.Clock}
-		versions, seen = append(versions, v), seen.withDot(dot, env.CompleteSince)
+		versions = append(versions, v)
+		seen = seen.withDot(dot, env.CompleteSince)
 	}
 	winner.Counter = nil
 	return Record{Versions: append(versions, winner), Seen: seen.withDot(env.Dot, env.CompleteSince)}
@@ -191,17 +206,22 @@ func splitFirstValue(versions []Version) (first, others []Version) {
 // are unchanged, because another node may still touch their values.
 func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, op *unkai.Op, it unkai.Item) []Version {
 	out := make([]Version, 0, len(versions))
+	touchesAll := op.Retouch || op.Kind != unkai.Get
 	for len(versions) > 0 {
 		var value Record
 		value.Versions, versions = splitFirstValue(versions)
 		visible := value.appendSiblings(nil, env.Flush)
-		if len(visible) == 0 || !op.Retouch && op.Kind == unkai.Get && !live[0].hasVersion(visible[0].newest, env.Flush) {
+		isTouched := len(visible) > 0 && (touchesAll || live[0].hasVersion(visible[0].newest, env.Flush))
+		if !isTouched {
 			out = append(out, value.Versions...)
 			continue
 		}
 		v := *visible[0].newest
-		v.Dot, v.Item, v.Counter = env.Dot, visible[0].item, visible[0].counter
-		if v.Item.Expiry = it.Expiry; live[0].hasVersion(&v, env.Flush) {
+		v.Dot = env.Dot
+		v.Item = visible[0].item
+		v.Item.Expiry = it.Expiry
+		v.Counter = visible[0].counter
+		if live[0].hasVersion(&v, env.Flush) {
 			v.Item.Won = it.Won
 			if v.Counter != nil && live[0].oldest == live[0].newest.ValueDot {
 				v.Counter = env.extendEntry(v.Counter, seen)

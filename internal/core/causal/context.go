@@ -13,6 +13,16 @@ type Interval struct {
 	First, Last uint64 // counters
 }
 
+// endsBefore reports whether i sorts before o without overlapping it.
+func (i Interval) endsBefore(o Interval) bool {
+	return i.Seat < o.Seat || (i.Seat == o.Seat && i.Last < o.First)
+}
+
+// startsAfter reports whether the first dot of i sorts after that of o.
+func (i Interval) startsAfter(o Interval) bool {
+	return i.Seat > o.Seat || (i.Seat == o.Seat && i.First > o.First)
+}
+
 // coveredCounter returns the counter up to which w covers the dots of seat s.
 func coveredCounter(w unkai.Watermark, s unkai.Seat) uint64 {
 	if s > w.Seat {
@@ -76,7 +86,8 @@ func (c Context) withWatermark(w unkai.Watermark) Context {
 	if w.Max(c.Watermark) == c.Watermark {
 		return c
 	}
-	c.Watermark, c.Retries = w, retriesAbove(c.Retries, w)
+	c.Watermark = w
+	c.Retries = retriesAbove(c.Retries, w)
 	below := func(i Interval) bool { return i.First <= coveredCounter(w, i.Seat) }
 	if !slices.ContainsFunc(c.Intervals, below) {
 		return c
@@ -84,7 +95,8 @@ func (c Context) withWatermark(w unkai.Watermark) Context {
 	all := c.Intervals
 	c.Intervals = nil
 	for _, i := range all {
-		if i.First = max(i.First, coveredCounter(w, i.Seat)+1); i.First <= i.Last {
+		i.First = max(i.First, coveredCounter(w, i.Seat)+1)
+		if i.First <= i.Last {
 			c.Intervals = append(c.Intervals, i)
 		}
 	}
@@ -105,7 +117,7 @@ func (c Context) Union(d Context) Context {
 	}
 	c.Intervals = make([]Interval, 0, len(a)+len(b))
 	for len(a) > 0 || len(b) > 0 {
-		if len(b) == 0 || len(a) > 0 && (a[0].Seat < b[0].Seat || a[0].Seat == b[0].Seat && a[0].First <= b[0].First) {
+		if len(b) == 0 || (len(a) > 0 && !a[0].startsAfter(b[0])) {
 			c.mergeInterval(a[0])
 			a = a[1:]
 		} else {
@@ -119,7 +131,7 @@ func (c Context) Union(d Context) Context {
 // containsAll reports whether a covers every interval of b.
 func containsAll(a, b []Interval) bool {
 	for _, i := range b {
-		for len(a) > 0 && (a[0].Seat < i.Seat || a[0].Seat == i.Seat && a[0].Last < i.First) {
+		for len(a) > 0 && a[0].endsBefore(i) {
 			a = a[1:]
 		}
 		if len(a) == 0 || a[0].Seat != i.Seat || a[0].First > i.First || a[0].Last < i.Last {
@@ -153,7 +165,8 @@ func (c Context) withDot(d Dot, completeSince uint64) Context {
 		return c
 	}
 	out := make([]Interval, 0, len(c.Intervals)+1)
-	out = append(append(out, c.Intervals[:at]...), Interval{s, n, n})
+	out = append(out, c.Intervals[:at]...)
+	out = append(out, Interval{s, n, n})
 	c.Intervals = append(out, c.Intervals[at:]...)
 	return c
 }

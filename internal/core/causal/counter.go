@@ -155,6 +155,7 @@ func joinFamilies(all []sibling) []sibling {
 	return all
 }
 
+// joinCounter adds the counter of o, which has the same family, to s.
 func (s *sibling) joinCounter(o *sibling) {
 	higher, lower := s.counter, o.counter
 	if lower.Base > higher.Base {
@@ -242,7 +243,8 @@ func (env *Env) applyArithmetic(v *Version, winner *sibling, seen *Context, op *
 	}
 	if v.Counter != nil && total < 0 { // command.Env.Apply saw 0, so correct its result
 		v.Item.Value = formatNumber(total+delta, v.Item.Value)
-		res.Number, res.Item = uint64(max(total+delta, 0)), v.Item
+		res.Number = uint64(max(total+delta, 0))
+		res.Item = v.Item
 		_, res.Item.Value = terms.SplitRawValue(v.Item.Value)
 		res.Size = len(res.Item.Value)
 	}
@@ -259,7 +261,9 @@ func formatNumber(n int64, value []byte) (out []byte) {
 // addDelta returns c with delta added, or nil if the counter must collapse into a plain number.
 func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 	total := c.total()
-	if env.Stable && len(c.Entries) >= foldEntries || delta > 0 && total > math.MaxInt64-delta {
+	shouldFold := env.Stable && len(c.Entries) >= foldEntries
+	overflows := delta > 0 && total > math.MaxInt64-delta
+	if shouldFold || overflows {
 		return nil
 	}
 	seat, covered := env.Dot.Seat(), coveredCounter(seen.Watermark, env.Dot.Seat())
@@ -270,13 +274,15 @@ func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 		e := c.Entries[at]
 		// Entries below the watermark are final and can be combined.
 		if n := len(out); e.Seat == seat && n > 0 && out[n-1].Seat == seat && e.First <= covered+1 {
-			out[n-1].Last, out[n-1].Sum = e.Last, out[n-1].Sum+e.Sum
+			out[n-1].Last = e.Last
+			out[n-1].Sum += e.Sum
 		} else {
 			out = append(out, e)
 		}
 	}
 	if n := len(out); n > 0 && out[n-1].Seat == seat && env.canExtendEntry(seen, out[n-1].Last) {
-		out[n-1].Last, out[n-1].Sum = next.Last, out[n-1].Sum+delta
+		out[n-1].Last = next.Last
+		out[n-1].Sum += delta
 	} else if len(out)+len(c.Entries)-at >= maxEntries {
 		return nil
 	} else {

@@ -7,6 +7,8 @@ import (
 	"unkai/internal/core/wire"
 )
 
+// This file decodes the format that encode.go describes.
+
 // Decode rebuilds a record from its head and causal metadata. The record's values alias both. It
 // accepts only the canonical output of Head and AppendCausalMeta, and returns wire.ErrMalformed
 // otherwise.
@@ -15,7 +17,8 @@ func Decode(h Head, meta []byte) (Record, error) {
 	flags := in.U8()
 	var extras byte
 	if flags&metaExtras != 0 {
-		if extras = in.U8(); extras == 0 || extras&^(extraRetries|versionAttempt|versionClock|versionRemoval) != 0 {
+		extras = in.U8()
+		if extras == 0 || extras&^(extraRetries|versionAttempt|versionClock|versionRemoval) != 0 {
 			in.Fail()
 		}
 	}
@@ -59,7 +62,8 @@ func Decode(h Head, meta []byte) (Record, error) {
 		v := &single.version[0]
 		*v = Version{Dot: h.Ballot, ValueDot: h.Ballot, Epoch: h.Epoch, Tombstone: h.Tombstone, Item: h.Item}
 		if flags&metaValueDot != 0 {
-			if v.ValueDot = Dot(in.U64()); v.ValueDot == v.Dot {
+			v.ValueDot = Dot(in.U64())
+			if v.ValueDot == v.Dot {
 				in.Fail()
 			}
 		}
@@ -100,15 +104,19 @@ func readListLen(in *wire.Reader, size, limit int) int {
 func readInterval(in *wire.Reader) Interval {
 	first := unkai.Ballot(in.U64())
 	last := uint64(in.U32())
-	return Interval{first.Seat(), first.Counter(), last | uint64(in.U16())<<32}
+	last |= uint64(in.U16()) << 32
+	return Interval{first.Seat(), first.Counter(), last}
 }
 
 func (v *Version) decodeFrom(in *wire.Reader, h *Head) {
-	v.Dot, v.ValueDot, v.Epoch = Dot(in.U64()), Dot(in.U64()), unkai.Epoch(in.U32())
+	v.Dot = Dot(in.U64())
+	v.ValueDot = Dot(in.U64())
+	v.Epoch = unkai.Epoch(in.U32())
 	flags := in.U8()
 	if flags&versionTombstone != 0 {
 		v.Tombstone = true
-		if v.readStamp(in, flags); flags&^versionRemoval != versionTombstone {
+		v.readStamp(in, flags)
+		if flags&^versionRemoval != versionTombstone {
 			in.Fail()
 		}
 		return
@@ -123,7 +131,8 @@ func (v *Version) decodeFrom(in *wire.Reader, h *Head) {
 			in.Fail()
 			return
 		}
-		if v.Item.Value = in.Next(int(n)); bytes.Equal(v.Item.Value, h.Item.Value) {
+		v.Item.Value = in.Next(int(n))
+		if bytes.Equal(v.Item.Value, h.Item.Value) { // The encoder would have set versionInHead
 			in.Fail()
 		}
 	}
@@ -133,6 +142,7 @@ func (v *Version) decodeFrom(in *wire.Reader, h *Head) {
 	}
 }
 
+// readStamp reads the output of appendStamp. An attempt or a clock must not be 0, and a tombstone has neither.
 func (v *Version) readStamp(in *wire.Reader, flags byte) {
 	if flags&versionAttempt != 0 {
 		v.Attempt = Attempt(in.U64())
@@ -143,7 +153,8 @@ func (v *Version) readStamp(in *wire.Reader, flags byte) {
 	if flags&versionRemoval != 0 {
 		v.Removal = readRemoval(in)
 	}
-	if got := v.stampFlags() &^ versionRemoval; got != flags&(versionAttempt|versionClock) || got != 0 && v.Tombstone {
+	got := v.stampFlags() &^ versionRemoval
+	if got != flags&(versionAttempt|versionClock) || (got != 0 && v.Tombstone) {
 		in.Fail()
 	}
 }
@@ -191,31 +202,50 @@ func (r *Record) isCanonical() bool {
 		if i.First > i.Last || i.First <= coveredCounter(r.Seen.Watermark, i.Seat) {
 			return false
 		}
-		if n > 0 {
-			if b := r.Seen.Intervals[n-1]; b.Seat > i.Seat || b.Seat == i.Seat && i.First <= b.Last+1 {
-				return false
-			}
+		if n == 0 {
+			continue
+		}
+		prev := r.Seen.Intervals[n-1]
+		touchesPrev := prev.Seat == i.Seat && i.First <= prev.Last+1
+		if prev.Seat > i.Seat || touchesPrev {
+			return false
 		}
 	}
 	for n, retry := range r.Seen.Retries {
-		if r.Seen.Watermark.Covers(retry.Dot) || n > 0 && compareRetries(r.Seen.Retries[n-1], retry) >= 0 {
+		isSorted := n == 0 || compareRetries(r.Seen.Retries[n-1], retry) < 0
+		if !isSorted || r.Seen.Watermark.Covers(retry.Dot) {
 			return false
 		}
 	}
 	for n := range r.Versions {
 		v := &r.Versions[n]
-		if r.Seen.Cancels(v.Attempt) || v.ValueDot > v.Dot || v.ValueDot == 0 || !r.Seen.Has(v.Dot) || !r.Seen.Has(v.ValueDot) ||
-			v.Tombstone == v.Item.Exists() || n > 0 && compareVersions(&r.Versions[n-1], v) >= 0 ||
-			v.Counter != nil && !areCanonical(v.Counter.Entries) || v.Removal != nil && !areCanonical(v.Removal.Entries) {
+		isSorted := n == 0 || compareVersions(&r.Versions[n-1], v) < 0
+		if !isSorted || !v.isCanonical(&r.Seen) {
 			return false
 		}
 	}
 	return true
 }
 
+// isCanonical reports whether a version is valid in a record with the given context.
+func (v *Version) isCanonical(seen *Context) bool {
+	switch {
+	case v.ValueDot == 0, v.ValueDot > v.Dot:
+		return false
+	case !seen.Has(v.Dot), !seen.Has(v.ValueDot), seen.Cancels(v.Attempt):
+		return false
+	case v.Tombstone == v.Item.Exists():
+		return false
+	case v.Counter != nil && !areCanonical(v.Counter.Entries):
+		return false
+	}
+	return v.Removal == nil || areCanonical(v.Removal.Entries)
+}
+
 func areCanonical(entries []CounterEntry) bool {
 	for n, e := range entries {
-		if e.First > e.Last || n > 0 && compareEntries(entries[n-1], e) >= 0 {
+		isSorted := n == 0 || compareEntries(entries[n-1], e) < 0
+		if !isSorted || e.First > e.Last {
 			return false
 		}
 	}
@@ -223,7 +253,9 @@ func areCanonical(entries []CounterEntry) bool {
 }
 
 func (h *Head) isEqual(o Head) bool {
-	return h.Ballot == o.Ballot && h.Digest == o.Digest && h.Epoch == o.Epoch && h.Tombstone == o.Tombstone &&
-		bytes.Equal(h.Item.Value, o.Item.Value) && h.Item.CAS == o.Item.CAS && h.Item.Flags == o.Item.Flags &&
-		h.Item.Expiry == o.Item.Expiry && h.Item.Stale == o.Item.Stale && h.Item.Won == o.Item.Won
+	a, b := &h.Item, &o.Item
+	isSameRecord := h.Ballot == o.Ballot && h.Digest == o.Digest && h.Epoch == o.Epoch && h.Tombstone == o.Tombstone
+	isSameMeta := a.CAS == b.CAS && a.Flags == b.Flags && a.Expiry == b.Expiry
+	isSameState := a.Stale == b.Stale && a.Won == b.Won
+	return isSameRecord && isSameMeta && isSameState && bytes.Equal(a.Value, b.Value)
 }

@@ -71,6 +71,7 @@ const (
 // The extra flags hold extraRetries and, for a single version, versionAttempt, versionClock and versionRemoval.
 const extraRetries = 1
 
+// The flags of a version.
 const (
 	versionTombstone = 1 << iota
 	versionStale
@@ -82,6 +83,7 @@ const (
 	versionRemoval
 )
 
+// The minimum encoded sizes in bytes. The decoder checks the length of a list against them.
 const (
 	intervalSize = 14
 	retrySize    = 16
@@ -123,7 +125,8 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 	if len(r.Seen.Retries) > 0 {
 		dst = wire.AppendU32(dst, uint32(len(r.Seen.Retries)))
 		for _, retry := range r.Seen.Retries {
-			dst = wire.AppendU64(wire.AppendU64(dst, uint64(retry.Attempt)), uint64(retry.Dot))
+			dst = wire.AppendU64(dst, uint64(retry.Attempt))
+			dst = wire.AppendU64(dst, uint64(retry.Dot))
 		}
 	}
 	if len(r.Versions) > 1 {
@@ -153,21 +156,26 @@ func dotInterval(d Dot) Interval { return Interval{d.Seat(), d.Counter(), d.Coun
 
 func appendInterval(dst []byte, i Interval) []byte {
 	dst = wire.AppendU64(dst, uint64(unkai.MakeBallot(i.First, i.Seat)))
-	return wire.AppendU16(wire.AppendU32(dst, uint32(i.Last)), uint16(i.Last>>32))
+	dst = wire.AppendU32(dst, uint32(i.Last))
+	return wire.AppendU16(dst, uint16(i.Last>>32))
 }
 
 func (v *Version) appendTo(dst []byte, h *Head) []byte {
-	dst = wire.AppendU64(wire.AppendU64(dst, uint64(v.Dot)), uint64(v.ValueDot))
+	dst = wire.AppendU64(dst, uint64(v.Dot))
+	dst = wire.AppendU64(dst, uint64(v.ValueDot))
 	dst = wire.AppendU32(dst, uint32(v.Epoch))
 	if v.Tombstone {
 		return v.appendStamp(append(dst, versionTombstone|v.stampFlags()))
 	}
 	flags := wire.FlagIf(v.Item.Stale, versionStale) | wire.FlagIf(v.Item.Won, versionWon) | v.stampFlags() |
 		wire.FlagIf(v.Counter != nil, versionCounter) | wire.FlagIf(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
-	dst = wire.AppendU32(append(dst, flags), v.Item.Flags)
-	dst = wire.AppendU64(wire.AppendU64(dst, uint64(v.Item.Expiry)), v.Item.CAS)
+	dst = append(dst, flags)
+	dst = wire.AppendU32(dst, v.Item.Flags)
+	dst = wire.AppendU64(dst, uint64(v.Item.Expiry))
+	dst = wire.AppendU64(dst, v.Item.CAS)
 	if flags&versionInHead == 0 {
-		dst = append(wire.AppendU32(dst, uint32(len(v.Item.Value))), v.Item.Value...)
+		dst = wire.AppendU32(dst, uint32(len(v.Item.Value)))
+		dst = append(dst, v.Item.Value...)
 	}
 	dst = v.appendStamp(dst)
 	if v.Counter != nil {
@@ -180,6 +188,7 @@ func (v *Version) stampFlags() byte {
 	return wire.FlagIf(v.Attempt != 0, versionAttempt) | wire.FlagIf(v.Clock != 0, versionClock) | wire.FlagIf(v.Removal != nil, versionRemoval)
 }
 
+// appendStamp appends the version's attempt, clock and removal, each only if it is set.
 func (v *Version) appendStamp(dst []byte) []byte {
 	if v.Attempt != 0 {
 		dst = wire.AppendU64(dst, uint64(v.Attempt))
@@ -188,7 +197,8 @@ func (v *Version) appendStamp(dst []byte) []byte {
 		dst = wire.AppendU64(dst, v.Clock)
 	}
 	if m := v.Removal; m != nil {
-		dst = wire.AppendU32(wire.AppendU64(dst, m.Until), uint32(len(m.Origins)))
+		dst = wire.AppendU64(dst, m.Until)
+		dst = wire.AppendU32(dst, uint32(len(m.Origins)))
 		for _, origin := range m.Origins {
 			dst = wire.AppendU64(dst, uint64(origin))
 		}
@@ -198,14 +208,16 @@ func (v *Version) appendStamp(dst []byte) []byte {
 }
 
 func (c *Counter) appendTo(dst []byte) []byte {
-	dst = wire.AppendU64(wire.AppendU64(dst, uint64(c.Origin)), uint64(c.Base))
+	dst = wire.AppendU64(dst, uint64(c.Origin))
+	dst = wire.AppendU64(dst, uint64(c.Base))
 	return appendEntries(dst, c.Entries)
 }
 
 func appendEntries(dst []byte, entries []CounterEntry) []byte {
 	dst = wire.AppendU16(dst, uint16(len(entries)))
 	for _, e := range entries {
-		dst = wire.AppendU64(appendInterval(dst, e.Interval), uint64(e.Sum))
+		dst = appendInterval(dst, e.Interval)
+		dst = wire.AppendU64(dst, uint64(e.Sum))
 	}
 	return dst
 }

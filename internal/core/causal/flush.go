@@ -30,11 +30,13 @@ type LateWrites struct {
 // IsZero reports whether no write is late.
 func (l LateWrites) IsZero() bool { return l.Seats == 0 && l.AnySeatFrom == 0 }
 
+// includesVersion reports whether v is a late write.
 func (l LateWrites) includesVersion(v *Version) bool {
 	isAfter := func(millis int64) bool { return v.writtenAt() > register.ClockCounter(millis) }
 	if seat := v.ValueDot.Seat(); l.Seats.Has(seat) {
 		bound := l.Bounds.Find(seat)
-		return v.Epoch >= bound.Epoch && isAfter(l.After) && (v.Epoch >= bound.MissedEpoch || isAfter(bound.After))
+		followsEarlierFlushes := v.Epoch >= bound.Epoch && (v.Epoch >= bound.MissedEpoch || isAfter(bound.After))
+		return followsEarlierFlushes && isAfter(l.After)
 	}
 	return l.AnySeatFrom != 0 && v.Epoch >= l.AnySeatFrom && isAfter(l.After)
 }

@@ -21,7 +21,8 @@ func Merge(a, b Record) Record {
 // should adopt. It allocates a new list only if the result differs from both inputs.
 func mergeVersions(a, b *Record) []Version {
 	var buf [8]*Version
-	kept, equalsA, equalsB := buf[:0], true, true
+	survivors := buf[:0]
+	equalsA, equalsB := true, true // Whether survivors matches each input so far
 	for i, j := 0, 0; i < len(a.Versions) || j < len(b.Versions); {
 		order := 0
 		switch {
@@ -35,14 +36,16 @@ func mergeVersions(a, b *Record) []Version {
 		switch {
 		case order < 0:
 			if b.isNewVersion(&a.Versions[i]) {
-				kept, equalsB = append(kept, &a.Versions[i]), false
+				survivors = append(survivors, &a.Versions[i])
+				equalsB = false
 			} else {
 				equalsA = false
 			}
 			i++
 		case order > 0:
 			if a.isNewVersion(&b.Versions[j]) {
-				kept, equalsA = append(kept, &b.Versions[j]), false
+				survivors = append(survivors, &b.Versions[j])
+				equalsA = false
 			} else {
 				equalsB = false
 			}
@@ -50,11 +53,12 @@ func mergeVersions(a, b *Record) []Version {
 		default: // A flushed or canceled version may be a tombstone on one side only
 			v, w := &a.Versions[i], &b.Versions[j]
 			if w.Tombstone && !v.Tombstone {
-				v, equalsA = w, false
+				v = w
+				equalsA = false
 			} else if v.Tombstone && !w.Tombstone {
 				equalsB = false
 			}
-			kept = append(kept, v)
+			survivors = append(survivors, v)
 			i++
 			j++
 		}
@@ -65,8 +69,8 @@ func mergeVersions(a, b *Record) []Version {
 	case equalsB:
 		return b.Versions
 	}
-	out := make([]Version, len(kept))
-	for i, v := range kept {
+	out := make([]Version, len(survivors))
+	for i, v := range survivors {
 		out[i] = *v
 	}
 	return out

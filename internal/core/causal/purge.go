@@ -20,8 +20,8 @@ import "unkai"
 
 // WatermarkRounds is the state of the replica that advances the watermark.
 type WatermarkRounds struct {
-	epoch    unkai.Epoch
-	compared unkai.Watermark
+	epoch    unkai.Epoch     // The placement epoch of the last completed round
+	compared unkai.Watermark // The watermark of that round
 }
 
 // Complete ends a round for w that ran within one placement epoch. It returns the watermark that all

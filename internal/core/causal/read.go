@@ -37,7 +37,9 @@ func (s sibling) compare(o sibling) int {
 // appendSiblings appends the live siblings, winner first. It skips flushed values.
 func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
 	out := r.groupVersions(dst, flush)
-	return out[:len(dst)+len(absorbRemoved(joinFamilies(out[len(dst):])))]
+	added := joinFamilies(out[len(dst):]) // Both calls shorten the slice in place
+	added = absorbRemoved(added)
+	return out[:len(dst)+len(added)]
 }
 
 // groupVersions is appendSiblings, but keeps the continuations of removed counters apart, and counters
@@ -56,13 +58,21 @@ next:
 				continue next
 			}
 		}
-		dst = append(dst, sibling{newest: v, oldest: v.ValueDot, writtenAt: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: flush.counterOf(v), removal: v.Removal})
+		dst = append(dst, sibling{
+			newest:    v,
+			oldest:    v.ValueDot,
+			writtenAt: v.writtenAt(),
+			epoch:     v.Epoch,
+			item:      v.Item,
+			counter:   flush.counterOf(v),
+			removal:   v.Removal,
+		})
 	}
 	all := dst[start:]
 	if len(all) > 1 {
 		slices.SortFunc(all, sibling.compare)
 	}
-	if len(all) > 1 || len(all) == 1 && len(r.Versions) > 1 {
+	if len(all) > 0 && len(r.Versions) > 1 { // A single version already has the record's CAS unique
 		cas := r.CAS()
 		for i := range all {
 			all[i].item.CAS = cas
@@ -84,7 +94,10 @@ func (s *sibling) addVersion(v *Version) {
 			it.Value = formatNumber(s.counter.total(), it.Value)
 		}
 	}
-	s.newest, s.writtenAt, s.epoch, s.item = v, max(s.writtenAt, v.writtenAt()), max(s.epoch, v.Epoch), it
+	s.newest = v
+	s.writtenAt = max(s.writtenAt, v.writtenAt())
+	s.epoch = max(s.epoch, v.Epoch)
+	s.item = it
 }
 
 // laterExpiry returns the later of two expiration times. 0 means never.
@@ -114,10 +127,13 @@ func (r *Record) CAS() uint64 {
 	values := 0
 	for i := range r.Versions {
 		v := &r.Versions[i]
-		if v.Tombstone || last != nil && last.ValueDot == v.ValueDot {
+		isSameValue := last != nil && last.ValueDot == v.ValueDot
+		if v.Tombstone || isSameValue {
 			continue
 		}
-		last, h, values = v, mixHash(h, uint64(v.ValueDot)), values+1
+		last = v
+		h = mixHash(h, uint64(v.ValueDot))
+		values++
 	}
 	switch values {
 	case 0:
@@ -134,5 +150,6 @@ func HasMultipleVersions(meta []byte) bool { return len(meta) > 0 && meta[0]&met
 // NeedsSweep reports whether causal metadata may hold work for the sweeper that the head does not
 // show: expiring siblings, tombstones or retries.
 func NeedsSweep(meta []byte) bool {
-	return HasMultipleVersions(meta) || len(meta) > 1 && meta[0]&metaExtras != 0 && meta[1]&extraRetries != 0
+	hasRetries := len(meta) > 1 && meta[0]&metaExtras != 0 && meta[1]&extraRetries != 0
+	return HasMultipleVersions(meta) || hasRetries
 }

@@ -4,6 +4,15 @@
 // Data moves between nodes only through Merge. See docs/decisions/always-writable-keys.md.
 //
 // Records share slices, which must never be modified.
+//
+// # Terms
+//
+//   - A dot identifies one change. Its seat identifies the proposer, and its counter roughly follows the clock.
+//   - A value is what one write has stored. A touch or an expiration makes a new version of the same value.
+//   - A sibling is a value as a client reads it. Concurrent counters can add up to one sibling (counter.go).
+//   - The winner is the sibling that a plain read returns (read.go).
+//   - A watermark covers the dots that all replicas have merged, so that no context needs to list them (purge.go).
+//   - A late write follows a flush that its node had missed, and survives that flush (flush.go).
 package causal
 
 import (

@@ -22,6 +22,7 @@ type Removal struct {
 // late increments become siblings.
 const maxRemovedOrigins = 64
 
+// isNeeded reports whether the watermark has yet to pass the removal, which may be nil.
 func (m *Removal) isNeeded(w unkai.Watermark) bool { return m != nil && m.Until > w.Counter }
 
 // mergedWith returns the union of two removals, which may be nil. It returns o if that is too large.
