@@ -1,6 +1,9 @@
 // Package register is the acceptor of the CASPaxos register (Rystsov 2018) behind each strong (linearizable) key,
 // with flexible quorums (Howard, Malkhi and Spiegelman 2016). Its rules are pure functions. Package round is the
 // proposer, and its model checker covers both.
+//
+// A ballot is a counter and a seat, which is the proposer's ID. A stride is unkai.Stride counters. The heir of a
+// ballot is the ballot one stride later, which an accept promises to the same proposer.
 package register
 
 import "unkai"
@@ -21,7 +24,7 @@ type State struct {
 // every chosen value is accepted in the later epoch before reads switch to it (Topology.IsCopied),
 // and nothing is chosen in an earlier epoch after that.
 func (s State) IsNewerThan(e unkai.Epoch, b unkai.Ballot) bool {
-	return s.Epoch > e || s.Epoch == e && s.Accepted > b
+	return s.Epoch > e || (s.Epoch == e && s.Accepted > b)
 }
 
 // WithMinBallot treats the bucket's minimum ballot as promised for a key without a record. A
@@ -67,7 +70,8 @@ func (s State) AcceptOnto(base, b, next unkai.Ballot) (State, bool) {
 // belongs to their proposer. The promise keeps all other proposers out of that range, so this one can
 // use any ballot in it. A prepare that follows b is at least a Stride above b, and so ends the range.
 func (s State) IsReservedFor(b unkai.Ballot) bool {
-	return b.Seat() == s.Accepted.Seat() && s.Accepted < b && b < s.Promised && s.Promised == s.Accepted.Heir()
+	isInRange := s.Accepted < b && b < s.Promised
+	return b.Seat() == s.Accepted.Seat() && isInRange && s.Promised == s.Accepted.Heir()
 }
 
 // Prepare returns the acceptor's state after promising ballot b, and whether it promises (phase 1).
@@ -85,7 +89,7 @@ func (s State) Prepare(b unkai.Ballot) (State, bool) {
 // A later value is not enough. The acceptor may never have had the tombstone, so that value, or another
 // one in flight, may be derived from the deleted one.
 func (s State) ConfirmsPurge(b unkai.Ballot) bool {
-	return s.Accepted == b || s.Accepted == 0 && s.Promised >= b
+	return s.Accepted == b || (s.Accepted == 0 && s.Promised >= b)
 }
 
 // MaxCounter is seven eighths of the range of ballot counters. Replicas reject higher counters, and
