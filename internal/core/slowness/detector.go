@@ -21,19 +21,19 @@ const (
 type Detector struct {
 	self     unkai.NodeID
 	describe func(unkai.NodeID) Peer
-	members  []unkai.NodeID
-	now      Millis
+	members  []unkai.NodeID // Sorted; nil before the first step and after Stop
+	now      Millis         // Of the last step
 	steps    uint64
 
 	peers       []*peerState // The neighbors and the suspects
 	notices     noticeTable
-	accusations []accusation
+	accusations []accusation // At most maxAccusers, and one per peer
 	hint        unkai.NodeID // A peer that another process suspects, or 0
 	budget      probeBudget
 
 	cpu             cpuGauge
 	disk            gauge
-	diskDelay       Millis
+	diskDelay       Millis // Input.Disk of the last step
 	diskRequestedAt Millis // By a peer that needs a reference for its own disk
 
 	load      Load
@@ -125,6 +125,7 @@ func (d *Detector) isValid(n Notice) bool {
 	return n.TTL > 0 && d.isCurrent(n.Node, n.Version) && (isRecent || d.describe(n.Node).BootID != 0)
 }
 
+// findDiskReference returns the neighbors' disk latency, with which this node compares its own.
 func (d *Detector) findDiskReference() Millis {
 	if d.diskDelay <= MinDelay {
 		return noReference
@@ -190,7 +191,8 @@ func (d *Detector) judgeSelf() Verdict {
 	}
 	for _, p := range d.peers {
 		isStalled := p.measuredVerdict().Stalled
-		if (isStalled || !p.isSuspect && p.delay() >= stallDelay) && !d.notices.lookUp(p.id).IsSlow() {
+		isOverdue := !p.isSuspect && p.delay() >= stallDelay
+		if (isStalled || isOverdue) && !d.notices.lookUp(p.id).IsSlow() {
 			unresponsive++
 			stalled += countIf(isStalled)
 		} else if p.isMeasured(d.now) || p.gauge.hasEvidence() {

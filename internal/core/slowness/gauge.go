@@ -38,10 +38,10 @@ type gauge struct {
 	peak        Millis // The highest recent delay
 	outlierTime Millis // For how long the delay has been an outlier
 	stallTime   Millis // For how long it has been stallDelay or more
-	score       Millis
+	score       Millis // Rises while the delay is an outlier, up to maxScore
 	isSlow      bool
 	stallLeft   Millis // For how much longer the node counts as stalled
-	relapseLeft Millis
+	relapseLeft Millis // The rest of relapseTime since the node last recovered
 }
 
 func decayPeak(peak, delay, elapsed Millis) Millis {
@@ -56,6 +56,7 @@ type sample struct {
 	isStale   bool   // Earlier steps have counted this measurement
 }
 
+// update applies one step's measurement.
 func (g *gauge) update(elapsed, requestTimeout Millis, s sample) {
 	step := min(elapsed, maxStep)
 	if s.isStale {
@@ -84,7 +85,8 @@ func (g *gauge) update(elapsed, requestTimeout Millis, s sample) {
 		}
 	}
 	// A delay beyond the request timeout needs no comparison. It fails requests even if all nodes share it.
-	if g.stallTime >= max(requestTimeout-stallDelay, stallDelay) && s.delay >= requestTimeout/2 || g.isSlow && g.stallTime > 0 {
+	failsRequests := g.stallTime >= max(requestTimeout-stallDelay, stallDelay) && s.delay >= requestTimeout/2
+	if failsRequests || (g.isSlow && g.stallTime > 0) {
 		g.stallLeft = stallDelay
 	}
 }

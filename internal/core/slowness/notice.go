@@ -61,7 +61,8 @@ func (t *noticeTable) add(now Millis, n Notice) bool {
 	if isKnown {
 		old := (*t)[i]
 		isOutdated := n.BootID != 0 && n.BootID == old.BootID && n.Step <= old.Step
-		if isOutdated || n.isHealthy() && old.isHealthy() {
+		staysHealthy := n.isHealthy() && old.isHealthy()
+		if isOutdated || staysHealthy {
 			return false
 		}
 		(*t)[i] = next

@@ -38,10 +38,10 @@ type peerState struct {
 	role
 	bootID         uint64
 	lateBootID     uint64 // Of a process that was late when it lost its connection; 0 once it is back
-	isUp           bool
-	isServing      bool
-	hasReconnected bool // Since the first evidence
-	upAt           Millis
+	isUp           bool   // Connected at the last step
+	isServing      bool   // Neither starting nor stopping
+	hasReconnected bool   // Since the first evidence
+	upAt           Millis // The last step at which it was connected
 	distance       Millis // The part of a response time that is normal; negative if unknown
 	gauge          gauge
 
@@ -93,7 +93,8 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 		p.forgetEvidence(now)
 	}
 	wasUp := p.isUp
-	if p.isUp = conn.BootID != 0; !p.isUp {
+	p.isUp = conn.BootID != 0
+	if !p.isUp {
 		return
 	}
 	if p.lateBootID == p.bootID {

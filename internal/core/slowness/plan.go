@@ -105,6 +105,7 @@ func (d *Detector) findNeighborInterval(isActive bool) Millis {
 	return interval
 }
 
+// planProbes ends a step. It selects the probes that are due, longest overdue first, as far as the budget allows.
 func (d *Detector) planProbes(isActive bool) Plan {
 	neighborInterval := d.findNeighborInterval(isActive)
 	plan := Plan{
@@ -117,7 +118,9 @@ func (d *Detector) planProbes(isActive bool) Plan {
 	}
 	var due []dueProbe
 	for _, p := range d.peers {
-		p.lacksNews = p.lacksNews || d.hasNews && d.isMember(d.self)
+		if d.hasNews && d.isMember(d.self) {
+			p.lacksNews = true
+		}
 		// One long step would drain the score of a late node that returns.
 		plan.IsUrgent = plan.IsUrgent || p.isSuspect
 		if !p.isUp {

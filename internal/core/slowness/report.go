@@ -3,6 +3,17 @@
 //
 // A node judges its own disk, and every process judges the response times of its peers. They
 // exchange the results in probes, so that they agree on the coordinator of a key.
+//
+// # Terms
+//
+//   - A step is one call of Detector.Step. It updates the verdicts, and plans the next probes.
+//   - A probe is a request that measures a peer's response time. The probe and its response each carry a Report.
+//   - A neighbor is one of the few peers that a process compares others with. A suspect is a peer that it probes
+//     because the peer may be slow (select.go).
+//   - A gauge turns the delays of one disk or peer into a score, and the score into a verdict (gauge.go).
+//   - An accusation is a peer's report that this node is slow.
+//   - A notice is a node's finding about itself, which probes relay to all processes (notice.go).
+//   - A stalled node is so slow that it cannot acknowledge writes in time. A starved process lacks CPU time.
 package slowness
 
 import (
@@ -119,7 +130,8 @@ func appendNotice(b []byte, n Notice) []byte {
 
 const (
 	// maxLatency keeps the arithmetic on a reported latency from overflowing.
-	maxLatency     = 1 << 40
+	maxLatency = 1 << 40
+	// minNoticeBytes is the size of an encoded notice whose varints each take one byte.
 	minNoticeBytes = 20
 )
 

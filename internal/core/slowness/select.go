@@ -14,7 +14,8 @@ const (
 	smallCluster = 7
 	// maxNeighborCandidates limits the search for neighbors that are up and not slow.
 	maxNeighborCandidates = 16
-	maxSuspects           = 16
+	// maxSuspects keeps the memory and the work of a step independent of the size of the cluster.
+	maxSuspects = 16
 )
 
 // selectPeers decides which peers to measure.
@@ -30,7 +31,10 @@ func (d *Detector) selectPeers(late []LateRequest) {
 			p.hasDelayedClient = false
 		}
 	}
-	d.peers = slices.DeleteFunc(d.peers, func(p *peerState) bool { return !p.isNeighbor && !p.isSuspect || !d.isMember(p.id) })
+	d.peers = slices.DeleteFunc(d.peers, func(p *peerState) bool {
+		hasRole := p.isNeighbor || p.isSuspect
+		return !hasRole || !d.isMember(p.id)
+	})
 	for _, id := range neighbors {
 		d.trackPeer(id).isNeighbor = true
 	}
