@@ -40,7 +40,8 @@ func Nearest[D Duration](ids []unkai.NodeID, candidates quorum.Mask, roundTrip f
 	shortest := D(-1)
 	for m := candidates; m != 0; m &= m - 1 {
 		i := first(m)
-		if trips[i] = roundTrip(ids[i]); shortest < 0 || trips[i] < shortest {
+		trips[i] = roundTrip(ids[i])
+		if shortest < 0 || trips[i] < shortest {
 			shortest = trips[i]
 		}
 	}
@@ -81,6 +82,7 @@ func PickByHash(candidates quorum.Mask, hash uint64) int {
 func PickSuccessor(ids []unkai.NodeID, candidates quorum.Mask, self unkai.NodeID) int {
 	next := -1
 	for m := candidates; m != 0; m &= m - 1 {
+		// The differences wrap around, so the successor has the smallest one.
 		if i := first(m); next < 0 || ids[i]-self < ids[next]-self {
 			next = i
 		}
