@@ -2,7 +2,8 @@ package errcode
 
 import "strings"
 
-// Earlier releases send these texts without a code, and recognize errors by them. They must not change.
+// Releases 0.5.0 and earlier send some of these texts without a code, and recognize errors by them. The texts must
+// not change.
 const (
 	CleanupPendingText   = "has yet to forget"
 	FlushDisabledText    = "flush_all is disabled on this node"
@@ -41,7 +42,7 @@ func InferFromHTTP(status int, body string) Code {
 	return Conflict
 }
 
-// IsUnknownField reports whether an earlier release rejected a JSON request because of a newer field.
+// IsUnknownField reports whether a server rejected a JSON request because its release predates one of the fields.
 func IsUnknownField(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "unknown field \"")
 }

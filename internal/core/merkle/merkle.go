@@ -34,6 +34,7 @@ func DepthFor(records int64) int {
 // RecordDigest returns the digest of a record, given its key's hash and its ballot. The two
 // identify the record, because a key never reuses a ballot.
 func RecordDigest(hash uint64, b unkai.Ballot) uint64 {
+	// Spread the ballot, and then apply the SplitMix64 finalizer. Nodes compare the results, so they must not change.
 	h := bits.RotateLeft64(uint64(b)*0x9e3779b97f4a7c15, 32) ^ hash
 	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
 	h = (h ^ h>>27) * 0x94d049bb133111eb
@@ -43,7 +44,7 @@ func RecordDigest(hash uint64, b unkai.Ballot) uint64 {
 // Tree is the Merkle tree of one bucket. Create it with New.
 type Tree struct {
 	leaves     []uint64
-	root       uint64
+	root       uint64 // The sum of the leaves
 	records    int64
 	bucketBits uint8 // leading hash bits that hold the bucket number
 	depth      uint8

@@ -1,4 +1,7 @@
 // Package overload adapts a limit on the work in flight to its latency. See docs/decisions/admission.md.
+//
+// The target latency is what the disks and the distance explain, plus maxQueueing. The limit grows with each sample
+// that is well below the target. It shrinks if the mean latency over a window of time exceeds the target.
 package overload
 
 // Micros is a duration, or a time on a monotonic clock, in microseconds.
@@ -16,8 +19,8 @@ const maxQueueing Micros = 200_000
 
 // Limit grows while admitted work is fast, and shrinks while that work queues. Use NewLimit.
 type Limit struct {
-	scale    int64
-	units    int64
+	scale    int64 // Multiplies MinUnits and maxQueueing
+	units    int64 // The current limit
 	maxUnits int64
 	lastMean Micros // The latency in the previous window
 
@@ -62,7 +65,8 @@ func (l *Limit) Record(s Sample) {
 	if !s.HasWaiters { // Only a clearly fast lane gets headroom
 		growBelow -= l.scale * maxQueueing / 4
 	}
-	if s.InFlight+s.Units > l.units/2 && max(latency, l.lastMean) < growBelow {
+	isLimitUsed := s.InFlight+s.Units > l.units/2
+	if isLimitUsed && max(latency, l.lastMean) < growBelow {
 		l.units = min(l.units+s.Units, l.maxUnits) // Doubles in each round trip
 	}
 	w := &l.window
@@ -76,7 +80,7 @@ func (l *Limit) Record(s Sample) {
 	if s.End-w.start < max(2*target, mean*3/2) {
 		return
 	}
-	if mean > target {
+	if mean > target { // Shrink in proportion, to no less than a quarter
 		l.units = max(l.units*target/min(mean, 4*target), l.scale*MinUnits)
 	}
 	l.lastMean = mean
