@@ -39,8 +39,8 @@ var plantedBugs = []plantedBug{
 	}}, plannedRun},
 	{"a Redis command in doubt runs again", 20, []edit{{
 		"internal/server/redis/programs.go",
-		"	case res.Status == unkai.NotStored,",
-		"	case PLANTED && res.Status == unkai.InDoubt, res.Status == unkai.NotStored,",
+		"	case res.Status == unkai.CannotRun,",
+		"	case PLANTED && res.Status == unkai.InDoubt, res.Status == unkai.CannotRun,",
 	}}, portsRun},
 	{"a prefix delete misses the always-writable keys of unreachable nodes", 40, []edit{{
 		"internal/query/bulkdelete/deleter.go",
