@@ -42,8 +42,8 @@ func (f *Features) SupportsReadQuotas() bool { return f.FeatureLevel() >= ReadQu
 // SupportsExpiryComparison reports whether every node understands unkai.Op.CompareExpiry.
 func (f *Features) SupportsExpiryComparison() bool { return f.FeatureLevel() >= ExpiryComparisonLevel }
 
-// SupportsKeptValues reports whether a round may omit a value that the replicas already store.
-func (f *Features) SupportsKeptValues() bool { return f.FeatureLevel() >= OmittedValueLevel }
+// SupportsOmittedValues reports whether a round may omit a value that the replicas already store.
+func (f *Features) SupportsOmittedValues() bool { return f.FeatureLevel() >= OmittedValueLevel }
 
 // SupportsBallotRanges reports whether every replica accepts its last proposer's ballots below the
 // piggybacked promise.
