@@ -19,13 +19,14 @@ import (
 
 const (
 	probeInterval = time.Second
-	probeTimeout  = 700 * time.Millisecond
+	probeTimeout  = 700 * time.Millisecond // For one attempt to connect
 	// maxProbers is how many members a node asks. One of two may have lost its own link.
 	maxProbers = 2
 	// maxFailedProbes is the number of consecutive failures at which an address is unreachable.
 	maxFailedProbes = 3
 )
 
+// probeMethod asks any member to connect to the caller's Redis address.
 const probeMethod rpc.Method[probeRequest, probeResult] = "sentinel_probe"
 
 type probeRequest struct {
@@ -45,7 +46,7 @@ type probeResult struct {
 type prober struct {
 	Cluster
 	mu      sync.Mutex
-	reached map[unkai.NodeID]string // The latest address that has worked
+	reached map[unkai.NodeID]string // The latest address that has worked; guarded by mu
 }
 
 func serveProbeRequests(c Cluster) {
@@ -93,6 +94,7 @@ type addressCheck struct {
 	cause    atomic.Pointer[string] // Nil unless the address is unreachable
 }
 
+// checkAddress runs one probe of this node's address, and updates d.address.
 func (d *Directory) checkAddress(ctx context.Context) {
 	cause := ""
 	host, _ := splitAddress(d.cfg.Redis)

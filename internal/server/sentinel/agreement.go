@@ -20,15 +20,16 @@ const agreementTimeout = 250 * time.Millisecond
 // election is what one node knows about the votes.
 type election struct {
 	current  unkai.NodeID // The master that it has named so far, or 0
-	own      offer
-	voters   []offer // The other reachable sentinels that have a vote
-	eligible int     // All known sentinels that can vote, including this one
+	own      offer        // This node's offer, with its vote
+	voters   []offer      // The other reachable sentinels that have a vote
+	eligible int          // All known sentinels that can vote, including this one
 	// rivals are the unreachable sentinels that would be a better master than its own vote.
 	rivals []unkai.NodeID
 	// witnessed are the rivals that most members of the cluster have failed to reach.
 	witnessed []unkai.NodeID
 }
 
+// countVotes returns the votes for a node, including this node's.
 func (e *election) countVotes(id unkai.NodeID) (n int) {
 	for _, o := range e.voters {
 		if o.Vote == id {
@@ -67,7 +68,8 @@ func (e *election) selectCandidate(members []member) offer {
 	return best
 }
 
-// decide returns the master to name, or 0. If the sentinels are too few to agree, it needs witnesses.
+// decide returns the master to name, or 0. A majority of all eligible sentinels decides. Without one, the
+// reachable sentinels switch if they are unanimous, and if witnesses confirm that any rivals are down.
 func (e *election) decide() (master unkai.NodeID, needsWitnesses bool) {
 	if e.own.Vote == 0 {
 		return 0, false
@@ -122,11 +124,11 @@ func (d *Directory) askWitnesses(ctx context.Context) {
 	agreements := peer.FanOut(ctx, d.cfg.listReachablePeers(), callTimeout, func(ctx context.Context, id unkai.NodeID) bool {
 		response, err := witnessMethod.Call(ctx, d.cfg.RPC, id, witnessRequest{rivals})
 		if err != nil {
-			return errors.As(err, new(*peer.RemoteError)) // An earlier release lacks the method, and must not block a switch
+			return errors.As(err, new(*peer.RemoteError)) // 0.6.0 and earlier lack the method, and must not block a switch
 		}
 		return !response.ReachesAny
 	})
-	supporters := 1
+	supporters := 1 // This node
 	for _, agrees := range agreements {
 		if agrees {
 			supporters++

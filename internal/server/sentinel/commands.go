@@ -12,8 +12,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// command is a command of the Sentinel port.
 type command struct {
-	minLen int
+	minLen int // The minimum number of arguments, including the command's name
 	handle func(c *conn, args [][]byte)
 }
 
@@ -38,7 +39,8 @@ func replyWith(run func(*conn, [][]byte) resp.Value) func(*conn, [][]byte) {
 
 func (c *conn) dispatch(args [][]byte) {
 	name := rediscmd.Keyword(args[0])
-	switch cmd, ok := commands[name]; {
+	cmd, ok := commands[name]
+	switch {
 	case !ok:
 		c.addReply(resp.Error(fmt.Sprintf("ERR unknown command '%.128s'; this is a Sentinel port, so configure the client for Sentinel", args[0])))
 	case len(args) < cmd.minLen:
@@ -67,7 +69,7 @@ func (c *conn) runRole([][]byte) resp.Value {
 // runInfo returns both sections, whichever the client has requested.
 func (c *conn) runInfo([][]byte) resp.Value {
 	v := c.directory.refreshView()
-	status := "odown"
+	status := "odown" // Redis's "objectively down"
 	if v.hasMaster() {
 		status = "ok"
 	}
@@ -117,7 +119,8 @@ func (c *conn) handleSentinel(args [][]byte) {
 	name := rediscmd.Keyword(args[1])
 	q, ok := queries[name]
 	takesName := q.unknownName != nil
-	switch v := c.awaitView(); {
+	v := c.awaitView()
+	switch {
 	case !ok:
 		c.RecordRefusal("sentinel|"+frontend.OtherCommand, "unknown_command", "the Sentinel port serves only discovery; see docs/CONNECTING.md")
 		c.addReply(resp.Error(fmt.Sprintf("ERR unknown subcommand '%.128s'", args[1])))

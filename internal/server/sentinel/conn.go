@@ -13,14 +13,15 @@ import (
 // requestLimits keep a request within a connection's small buffer.
 var requestLimits = resp.Limits{Args: 64, ArgLen: 4 << 10, RequestLen: 8 << 10}
 
-// conn is the protocol state of a connection. It implements frontend.Protocol.
+// conn is the protocol state of a connection to the Sentinel port. It implements frontend.Protocol. Its
+// commands read the Directory and run no operation on a key.
 type conn struct {
 	front     *frontend.Server
 	directory *Directory
 	workspace frontend.Workspace
 	parser    resp.Parser
-	closed    chan struct{}
-	publisher sync.Once
+	closed    chan struct{} // Closed with the connection, which stops the publisher
+	publisher sync.Once     // Starts the goroutine that sends events, at the first subscription
 
 	mu sync.Mutex // Guards the fields below, and orders replies and messages
 	redis.Handshake
@@ -59,12 +60,13 @@ func (c *conn) ProcessBatch() frontend.Progress {
 	c.hasWaited = false
 	p := frontend.Progress{Limit: frontend.MaxOps}
 	for !c.Quit && p.Requests < frontend.MaxOps && len(c.Out) < frontend.SmallBuffer {
-		if p.NeedsInput = len(c.Input()) == 0 || !c.parseRequest(); p.NeedsInput {
+		if len(c.Input()) == 0 || !c.parseRequest() {
+			p.NeedsInput = true
 			break
 		}
 		p.Requests++
 	}
-	c.Flush()
+	c.Flush() // Under c.mu, so that no event overtakes the confirmation of its subscription
 	p.Finished = p.Requests > 0
 	return p
 }

@@ -21,8 +21,10 @@ const (
 	// checkInterval is how soon subscribers learn what the failure detector knows.
 	checkInterval = 100 * time.Millisecond
 	// A node sends its offer when it changes, and repeats it after offerInterval.
-	offerInterval   = time.Second
-	callTimeout     = 500 * time.Millisecond
+	offerInterval = time.Second
+	// callTimeout limits each RPC to another node.
+	callTimeout = 500 * time.Millisecond
+	// witnessInterval is how often a node asks witnesses, while a switch waits for them.
 	witnessInterval = 200 * time.Millisecond
 )
 
@@ -42,9 +44,9 @@ type offer struct {
 	// hasLapsed means that the node has been unreachable since the offer arrived.
 	hasLapsed bool
 
-	BootID   uint64  `json:"boot_id"`
-	Name     string  `json:"name"`
-	Redis    string  `json:"redis"`
+	BootID   uint64  `json:"boot_id"` // Identifies the process; it changes with each restart
+	Name     string  `json:"name"`    // The master name of its group
+	Redis    string  `json:"redis"`   // Its advertised addresses
 	Sentinel string  `json:"sentinel"`
 	Fitness  Fitness `json:"fitness"`
 	// Since is the cluster time at which Fitness last changed. It rises with each change.
@@ -62,6 +64,7 @@ type offer struct {
 // hasRoles reports whether the node's release votes, and reports the role of a replica.
 func (o offer) hasRoles() bool { return o.Sequence > 0 }
 
+// rank is higher for a better master. It orders by fitness, and then puts a node with a bad address last.
 func (o offer) rank() int {
 	if o.HasBadAddress && o.Fitness != Unfit {
 		return 2*int(o.Fitness) - 1
@@ -112,14 +115,14 @@ type Config struct {
 // Directory tracks the nodes that have a Sentinel port, and selects the master.
 type Directory struct {
 	cfg          Config
-	needsSending wait.Signal
+	needsSending wait.Signal // Notified when own changes
 	multiplexers multiplexers
 	address      addressCheck
 
-	mu          sync.Mutex
+	mu          sync.Mutex // Guards the fields below
 	own         offer
 	offers      map[unkai.NodeID]offer // Of other nodes
-	hasAsked    bool                   // Until then, a starting node would name itself
+	hasAsked    bool                   // It has exchanged offers while not Unfit; before, it would vote for itself
 	wasMaster   bool                   // OnDemoted is due when another node is the master
 	unconfirmed []unkai.NodeID         // The rivals about which to ask witnesses
 	view        view
@@ -184,7 +187,7 @@ func (d *Directory) Announce(ctx context.Context) {
 	sent := d.own
 	peers := slices.DeleteFunc(d.cfg.listReachablePeers(), func(id unkai.NodeID) bool {
 		o := d.offers[id]
-		return o.Name != d.cfg.Name && o.BootID == d.cfg.BootID(id)
+		return o.Name != d.cfg.Name && o.BootID == d.cfg.BootID(id) // That process is known to be outside the group
 	})
 	d.mu.Unlock()
 
@@ -194,10 +197,15 @@ func (d *Directory) Announce(ctx context.Context) {
 	for i, o := range responses {
 		d.recordOffer(peers[i], o)
 	}
-	d.hasAsked = d.hasAsked || sent.Fitness != Unfit
+	if sent.Fitness != Unfit {
+		d.hasAsked = true
+	}
 	d.updateView()
-	isDemoted := d.wasMaster && !d.view.isMaster() && d.own.Since == sent.Since
-	d.wasMaster = d.wasMaster && !isDemoted
+	hasSentFitness := d.own.Since == sent.Since // Otherwise the next call notifies the other nodes first
+	isDemoted := d.wasMaster && !d.view.isMaster() && hasSentFitness
+	if isDemoted {
+		d.wasMaster = false
+	}
 	d.mu.Unlock()
 	if isDemoted && sent.Fitness != Fit { // A fit node serves every key, so its clients can stay
 		d.cfg.OnDemoted()
@@ -209,7 +217,8 @@ func (d *Directory) recordOffer(from unkai.NodeID, o offer) {
 	known := d.offers[from]
 	isNewer := o.BootID != known.BootID || o.Since > known.Since || o.Sequence > known.Sequence
 	isRenewal := known.hasLapsed && o.Since == known.Since && o.Sequence == known.Sequence
-	if o.BootID != 0 && o.BootID == d.cfg.BootID(from) && (isNewer || isRenewal) {
+	isFromCurrentProcess := o.BootID != 0 && o.BootID == d.cfg.BootID(from)
+	if isFromCurrentProcess && (isNewer || isRenewal) {
 		o.node = from
 		d.offers[from] = o
 	}
@@ -304,6 +313,7 @@ func (d *Directory) castVote(others []member) election {
 	return e
 }
 
+// setView wakes the watchers of the old view if clients can see a difference. The caller holds d.mu.
 func (d *Directory) setView(next view) {
 	old := d.view
 	if !next.looksLike(old) {

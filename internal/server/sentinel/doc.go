@@ -6,6 +6,17 @@
 // nodes report the role of a replica (roles.go). Every node serves every key, so a disagreement never
 // affects data.
 //
+// # Terms
+//
+//   - A sentinel is a node with a Sentinel port. A group is the sentinels with the same master name.
+//   - The master is the node to which the sentinels refer clients. It is only an entry point.
+//   - An offer is what a sentinel reports to the others: its addresses, its fitness and its vote. It lapses
+//     when its node becomes unreachable.
+//   - A view is a snapshot of the group and its master.
+//   - A rival is an unreachable sentinel that would be a better master than the candidate. A witness is any
+//     member of the cluster that confirms that the rivals are down.
+//   - A multiplexer is one client object of StackExchange.Redis, which has a connection to each node.
+//
 // # Invariants
 //
 //   - The master follows from the offers and from reachability. Nothing is stored.

@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// A subscriber gets the events of Redis Sentinel, which this file derives from the difference between two
+// views of the Directory. The channel's name is the kind of event; "sdown" means "subjectively down".
+
 const (
 	switchChannel = "+switch-master"
 	downChannel   = "+sdown"
@@ -14,7 +17,8 @@ const (
 	reminderInterval = time.Second
 )
 
-// publishChanges sends the events that follow a view, until the connection closes.
+// publishChanges sends the events that follow a view, until the connection closes. If there is no master, it
+// drains the connection, so that the client tries another sentinel. See startPublisher for reminders.
 func (c *conn) publishChanges(v view, needsReminders bool) {
 	for v.hasMaster() {
 		var reminder <-chan time.Time

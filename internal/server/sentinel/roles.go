@@ -26,7 +26,7 @@ const (
 type role uint8
 
 const (
-	roleUndecided role = iota
+	roleUndecided role = iota // AssignRole is still running
 	roleMaster
 	roleReplica
 	// roleStandalone is reported as a master. The multiplexer uses no other node, so it is a direct client.
@@ -59,6 +59,8 @@ type multiplexerRequest struct {
 	FromMaster bool `json:"from_master"`
 }
 
+// multiplexerState is one node's response. It is the zero value if the node has not responded. SeesMaster and
+// SeesReplica report what the node has told the multiplexer's open connections.
 type multiplexerState struct {
 	HasResponded bool `json:"has_responded"`
 	IsConnected  bool `json:"is_connected"`
@@ -69,11 +71,11 @@ type multiplexerState struct {
 // multiplexers holds the open connections of multiplexers that may use Sentinel.
 type multiplexers struct {
 	mu    sync.Mutex
-	conns map[*frontend.Conn]multiplexerConn
+	conns map[*frontend.Conn]multiplexerConn // Connections to the Redis port; guarded by mu
 }
 
 type multiplexerConn struct {
-	id   string
+	id   string // All connections of one multiplexer send the same ID
 	role role
 }
 
@@ -149,14 +151,16 @@ func (d *Directory) selectRole(id []byte) (_ role, isFinal bool) {
 	if i := slices.Index(peers, v.master.node); i >= 0 {
 		atMaster = states[i]
 	}
+	hasMasterElsewhere := slices.ContainsFunc(states, func(s multiplexerState) bool { return s.SeesMaster })
+	hasReplicaElsewhere := slices.ContainsFunc(states, func(s multiplexerState) bool { return s.SeesReplica })
 	switch {
-	case v.isMaster() && slices.ContainsFunc(states, func(s multiplexerState) bool { return s.SeesMaster }):
+	case v.isMaster() && hasMasterElsewhere: // Wait until the old master has closed its connection
 		return roleReplica, false
 	case v.isMaster():
 		return roleMaster, true
-	case atMaster.IsConnected, slices.ContainsFunc(states, func(s multiplexerState) bool { return s.SeesReplica }):
+	case atMaster.IsConnected, hasReplicaElsewhere: // The multiplexer uses several nodes
 		return roleReplica, true
-	case atMaster.HasResponded, !v.master.hasRoles():
+	case atMaster.HasResponded, !v.master.hasRoles(): // Its connection to the master may yet open
 		return roleStandalone, false
 	}
 	return rolePresumedReplica, false

@@ -37,7 +37,9 @@ func (s *Settings) Validate(redisListen string) error {
 	_, _, err := net.SplitHostPort(s.Listen)
 	errs.AddIf(err != nil, "sentinel", "%q is not HOST:PORT, as in 127.0.0.1:26379", s.Listen)
 	errs.AddIf(redisListen == "", "sentinel", "requires --redis, the port to which it refers clients")
-	errs.AddIf(err == nil && s.AdvertiseRedis == "" && isLoopback(redisListen) && !isLoopback(cmp.Or(s.AdvertiseSentinel, s.Listen)), "sentinel",
+	advertisesLoopback := s.AdvertiseRedis == "" && isLoopback(redisListen)
+	hasRemoteClients := err == nil && !isLoopback(cmp.Or(s.AdvertiseSentinel, s.Listen))
+	errs.AddIf(advertisesLoopback && hasRemoteClients, "sentinel",
 		"would refer clients on other machines to %s; change --redis or set --advertise-redis", redisListen)
 	errs.AddIf(!isWord(s.Name), "sentinel-name", "%q must be printable ASCII without spaces or commas", s.Name)
 	return errors.Join(errs...)

@@ -9,6 +9,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// The Sentinel port supports pub/sub only for its own events; see events.go. These limits bound the memory of
+// a connection.
 const (
 	maxSubscriptions = 64
 	maxChannelLen    = 128
@@ -24,7 +26,8 @@ func (c *conn) handleSubscribe(args [][]byte) {
 	c.publisher.Do(c.startPublisher)
 	verb := rediscmd.Keyword(args[0])
 	for _, name := range args[1:] {
-		switch s := (subscription{string(name), verb == "psubscribe"}); {
+		s := subscription{name: string(name), isPattern: verb == "psubscribe"}
+		switch {
 		case slices.Contains(c.subscriptions, s):
 		case len(c.subscriptions) == maxSubscriptions || len(name) > maxChannelLen:
 			c.closeWithError(fmt.Sprintf("ERR a connection may have %d subscriptions of up to %d bytes", maxSubscriptions, maxChannelLen))
@@ -60,6 +63,7 @@ func (c *conn) confirmChange(verb string, name resp.Value) {
 	c.Out = c.appendPush(c.Out, resp.String(verb), name, resp.Int(int64(len(c.subscriptions))))
 }
 
+// appendPush appends a message that is not a reply. In RESP3, it differs from an array only in its first byte.
 func (c *conn) appendPush(dst []byte, elems ...resp.Value) []byte {
 	start := len(dst)
 	dst = resp.Array(elems...).Append(dst, c.Version())
@@ -82,6 +86,7 @@ func (c *conn) startPublisher() {
 	}
 }
 
+// publishEvent sends an event once for each subscription that matches its channel. The caller holds c.mu.
 func (c *conn) publishEvent(channel string, fields ...string) {
 	event := strings.Join(fields, " ")
 	for _, s := range c.subscriptions {

@@ -2,7 +2,7 @@ package sentinel
 
 import "slices"
 
-// view is an immutable state of a Directory.
+// view is an immutable snapshot of the sentinels (the nodes with a Sentinel port) and of their master.
 type view struct {
 	master  offer // Zero if there is none
 	self    member
@@ -10,7 +10,7 @@ type view struct {
 	changed chan struct{} // Closed when the master or the state of a member changes
 }
 
-// member is a node with a Sentinel port.
+// member is a sentinel, as its latest offer describes it.
 type member struct{ offer }
 
 // isUp reports whether the node can be the master.
@@ -27,6 +27,7 @@ func (m member) looksLike(other member) bool {
 
 func (v view) hasMaster() bool { return v.master.node != 0 }
 
+// isMaster reports whether this node is the master.
 func (v view) isMaster() bool { return v.master.node == v.self.node }
 
 func (v view) hasSameMaster(other view) bool {
