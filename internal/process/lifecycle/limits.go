@@ -10,8 +10,9 @@ import (
 	"unkai/internal/base/setting"
 )
 
+// The lowest values that --max-value (in bytes) and --request-timeout accept.
 const (
-	minValue          = 1 << 10
+	minMaxValue       = 1 << 10
 	minRequestTimeout = 10 * time.Millisecond
 )
 
@@ -46,8 +47,8 @@ func (l *ClientLimits) ClientFlushPrefix(keyPrefix string) []byte {
 // Validate returns a setting.Error for each invalid limit.
 func (l *ClientLimits) Validate() error {
 	var errs setting.Errors
-	errs.AddIf(l.MaxValue < minValue || l.MaxValue > unkai.MaxValueLen, "max-value",
-		"%d is not from %d to %d bytes", l.MaxValue, minValue, unkai.MaxValueLen)
+	errs.AddIf(l.MaxValue < minMaxValue || l.MaxValue > unkai.MaxValueLen, "max-value",
+		"%d is not from %d to %d bytes", l.MaxValue, minMaxValue, unkai.MaxValueLen)
 	errs.AddIf(l.MaxConns < 1, "max-connections", "%d is less than 1", l.MaxConns)
 	errs.AddIf(l.IdleTimeout < 0, "idle-timeout", "%v is negative", l.IdleTimeout)
 	errs.AddIf(l.RequestTimeout < minRequestTimeout, "request-timeout", "%v is less than %v", l.RequestTimeout, minRequestTimeout)

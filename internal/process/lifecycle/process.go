@@ -34,10 +34,10 @@ type Process struct {
 	ctx      context.Context // of the tasks
 	cancel   context.CancelFunc
 	tasks    sync.WaitGroup
-	failed   chan error
-	err      atomic.Pointer[error]
-	stopping atomic.Bool
-	done     chan struct{}
+	failed   chan error            // Holds the first fatal error until it is handled
+	err      atomic.Pointer[error] // That error, once it stops the running process
+	stopping atomic.Bool           // Set by the first call of Stop
+	done     chan struct{}         // Closed when Config.Close has returned
 }
 
 // New returns a process that has not started.

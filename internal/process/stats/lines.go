@@ -17,23 +17,23 @@ type Store struct {
 	Items      int64 `json:"items"`
 	Tombstones int64 `json:"tombstones"`
 	Bytes      int64 `json:"bytes"`
-	Used       int64 `json:"used"`
+	Used       int64 `json:"used"`  // Bytes of disk or memory; Bytes counts only keys and values
 	Limit      int64 `json:"limit"` // 0: none
 
 	// In a cluster this is the maximum over the nodes that responded.
 	ExpiryBacklogSeconds int64 `json:"expiry_backlog_seconds"`
 
 	// In a cluster these are sums over the nodes that responded.
-	FullStores  int64 `json:"full"` // Number of full stores
-	Corrupt     int64 `json:"damaged"`
-	CorruptKeys int64 `json:"damaged_keys"`
-	Restored    int64 `json:"healed"`
+	FullStores  int64 `json:"full"`         // Number of full stores
+	Corrupt     int64 `json:"damaged"`      // Corrupt records found
+	CorruptKeys int64 `json:"damaged_keys"` // Those not restored yet
+	Restored    int64 `json:"healed"`       // Corrupt records restored from a replica
 	Syncs       int64 `json:"syncs"`
 	Expired     int64 `json:"expired"`
 	Evictions   int64 `json:"evictions"`
-	Shared      int64 `json:"shared"`
+	Shared      int64 `json:"shared"` // Operations that shared a consensus round
 	Timeouts    int64 `json:"timeouts"`
-	Siblings    int64 `json:"siblings"`
+	Siblings    int64 `json:"siblings"` // Reads that found conflicting versions
 }
 
 // Cluster is the data that a gateway fetches from a node to respond to "stats".
@@ -107,7 +107,8 @@ func (lines *Lines) AddStore(s *Store) {
 	lines.Add("unkai_timeouts", s.Timeouts)
 }
 
-// vnodes is how many virtual nodes a node of weight 1 has.
+// vnodes is how many virtual nodes a node of weight 1 has. Only the stats of Kai, a predecessor whose names
+// Unkai keeps, report it.
 const vnodes = 128
 
 // AddProcess adds the lines of "stats" that every node and gateway knows locally. Kai's

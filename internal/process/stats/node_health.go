@@ -6,7 +6,7 @@ import (
 	"unkai/internal/datapath/admission"
 )
 
-// NodeHealth converts a health monitor's findings.
+// NodeHealth lists the nodes that a health monitor has found slow, overloaded or failing.
 func NodeHealth(findings []slowness.Finding) (h api.NodeHealth) {
 	for _, f := range findings {
 		id := f.Node.String()
@@ -23,7 +23,8 @@ func NodeHealth(findings []slowness.Finding) (h api.NodeHealth) {
 	return h
 }
 
-// Overload returns nil unless a gate is overloaded. resource is the limit if memory is not.
+// Overload describes an overload of the process's admission control, or returns nil if there is none.
+// resource, such as "cpu", is reported as the cause unless the process lacks memory.
 func Overload(gate *admission.Gate, resource string) *api.Overload {
 	s := gate.Stats()
 	if !s.IsOverloaded {

@@ -44,10 +44,11 @@ func JoinProblems(problem string, s *api.Status) string {
 	if s.TLS != nil {
 		all = append(all, s.TLS.Problem)
 	}
-	return cmp.Or(strings.Join(slices.DeleteFunc(all, func(p string) bool { return p == "" }), "; "), s.RejectReason)
+	all = slices.DeleteFunc(all, func(p string) bool { return p == "" })
+	return cmp.Or(strings.Join(all, "; "), s.RejectReason)
 }
 
-// Clients returns the counters of a memcached server, which may be nil.
+// Clients returns the counters of the server behind the client ports, which may be nil.
 func Clients(server *frontend.Server, maxConns int) *api.ClientsStatus {
 	if server == nil {
 		return &api.ClientsStatus{MaxConnections: maxConns}
@@ -94,7 +95,8 @@ func Operations(r *router.Router) *api.OperationStats {
 // Links returns the state of the connections to nodes, in the given order. port may be nil.
 func Links(nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, roundTrip func(unkai.NodeID) time.Duration, port *peer.Transport) (out []api.Link) {
 	for _, id := range nodes {
-		up, rtt := isReachable(id), time.Duration(0)
+		up := isReachable(id)
+		var rtt time.Duration
 		if up { // the round-trip time of an unreachable node is stale
 			rtt = roundTrip(id)
 		}
@@ -106,8 +108,15 @@ func Links(nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, roundTrip 
 	for _, c := range port.ConnStats() {
 		if i := slices.Index(nodes, c.Node); i >= 0 { // the port also connects to nodes that are not members
 			l := &out[i]
-			l.InFlight, l.QueuedBytes, l.Calls, l.Rejected, l.Timeouts, l.Lost = c.InFlight, c.QueuedBytes, c.Calls, c.Rejected, c.Timeouts, c.Lost
-			l.Connects, l.BytesIn, l.BytesOut = c.Connects, c.BytesIn, c.BytesOut
+			l.InFlight = c.InFlight
+			l.QueuedBytes = c.QueuedBytes
+			l.Calls = c.Calls
+			l.Rejected = c.Rejected
+			l.Timeouts = c.Timeouts
+			l.Lost = c.Lost
+			l.Connects = c.Connects
+			l.BytesIn = c.BytesIn
+			l.BytesOut = c.BytesOut
 		}
 	}
 	return out

@@ -23,13 +23,14 @@ type Launch struct {
 // UsageMeter measures the CPU time of this process. The zero value is ready to use, and it is safe for
 // concurrent use.
 type UsageMeter struct {
-	mu      sync.Mutex
+	mu      sync.Mutex    // Guards the fields below
 	uptime  time.Duration // At the last sample
-	cpuTime time.Duration
-	cores   float64 // Used between the last two samples
+	cpuTime time.Duration // User and system time until the last sample
+	cores   float64       // Used between the last two samples
 }
 
-// Sample ends an interval. Describe reports the CPU usage of the last one.
+// Sample ends an interval, unless it has lasted less than a second. Describe reports the CPU usage of the
+// last one.
 func (m *UsageMeter) Sample(uptime time.Duration) {
 	var usage unix.Rusage
 	_ = unix.Getrusage(unix.RUSAGE_SELF, &usage) // Cannot fail with these arguments
