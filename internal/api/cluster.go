@@ -38,7 +38,7 @@ type NodeList struct {
 	ToleratedFailures int `json:"survives"`
 	// Gateways counts the gateways connected to the responding node. Gateways connect to all nodes.
 	Gateways int `json:"gateways"`
-	// GatewayList describes those gateways. Earlier releases omit it.
+	// GatewayList describes those gateways. Releases 0.2.0 and earlier omit it.
 	GatewayList []Gateway `json:"gateway_list,omitempty"`
 	// LastBackupAt is when the last backup of all keys completed, in Unix milliseconds; 0 if unknown.
 	LastBackupAt int64 `json:"last_backup_at,omitempty"`
@@ -159,7 +159,7 @@ type ReplicaState struct {
 // KeyVersion is one version of an always-writable key. Multiple values on one replica are siblings
 // or the parts of a counter.
 type KeyVersion struct {
-	ID        string `json:"id"` // counter.seat of the write
+	ID        string `json:"id"` // The write's counter and proposer ID (seat), as COUNTER.SEAT
 	Tombstone bool   `json:"tombstone"`
 	Flushed   bool   `json:"flushed"`
 	Counter   bool   `json:"counter"`

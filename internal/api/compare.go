@@ -7,6 +7,9 @@ import (
 	"unkai"
 )
 
+// After a recovery has lost data, unkai restore --merge compares the keys of a backup with those of the
+// cluster. It uses the results to decide which values to restore.
+
 // CompareRequest is the body of POST /v1/recover/compare.
 type CompareRequest struct {
 	Keys []BackupKey `json:"keys"`

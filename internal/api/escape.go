@@ -9,7 +9,10 @@ import (
 
 // IsControl reports whether r can drive a terminal or reorder the text around it.
 func IsControl(r rune) bool {
-	return unicode.IsControl(r) || r >= utf8.RuneSelf && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+	if unicode.IsControl(r) {
+		return true
+	}
+	return r >= utf8.RuneSelf && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
 
 // EscapeControls replaces control characters other than newline and tab with \uXXXX, and bytes

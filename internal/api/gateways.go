@@ -10,7 +10,7 @@ import (
 type Gateway struct {
 	ID      string `json:"id"`      // Changes when the gateway restarts
 	Address string `json:"address"` // The IP address that it connects from
-	// Report is nil if the gateway runs an earlier release or has not reported recently.
+	// Report is nil if the gateway runs 0.2.0 or earlier, or has not reported recently.
 	Report *GatewayReport `json:"report,omitempty"`
 }
 

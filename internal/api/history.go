@@ -6,7 +6,7 @@ type History struct {
 	Nodes         []NodeHistory `json:"nodes"`
 	Unresponsive  []string      `json:"silent,omitempty"` // Nodes that did not respond
 	// Gateways is the sum of all gateways since the responding node started. Total adds the nodes.
-	// Earlier releases report neither.
+	// Releases 0.2.0 and earlier report neither.
 	Gateways *OperationHistory `json:"gateways,omitempty"`
 	Total    *OperationHistory `json:"total,omitempty"`
 }
@@ -26,7 +26,15 @@ type OperationHistory struct {
 
 // NewOperationHistory returns a history of n empty samples.
 func NewOperationHistory(endedAt int64, n int) *OperationHistory {
-	return &OperationHistory{endedAt, make([]int64, n), make([]int64, n), make([]int64, n), make([]bool, n), make([]int64, n), make([]int64, n)}
+	return &OperationHistory{
+		EndedAt:  endedAt,
+		Reads:    make([]int64, n),
+		Writes:   make([]int64, n),
+		Failures: make([]int64, n),
+		Partial:  make([]bool, n),
+		ReadP99:  make([]int64, n),
+		WriteP99: make([]int64, n),
+	}
 }
 
 // Sum adds up the nodes and h.Gateways, which must be set. An operation counts only in the process
@@ -40,21 +48,24 @@ func (h *History) Sum() *OperationHistory {
 	var endedAt int64
 	length := 0
 	for _, p := range parts {
-		endedAt, length = max(endedAt, p.EndedAt), max(length, len(p.Reads))
+		endedAt = max(endedAt, p.EndedAt)
+		length = max(length, len(p.Reads))
 	}
 	sum := NewOperationHistory(endedAt, length)
 	for _, p := range parts {
 		for i := range length {
-			j := i - (length - len(p.Reads))
-			if j < 0 || len(h.Unresponsive) > 0 || p.Partial != nil && p.Partial[j] {
+			j := i - (length - len(p.Reads)) // The same sample in p
+			if j < 0 {                       // The history of p starts later
+				sum.Partial[i] = true
+				continue
+			}
+			if len(h.Unresponsive) > 0 || (p.Partial != nil && p.Partial[j]) {
 				sum.Partial[i] = true
 			}
-			if j >= 0 {
-				sum.Reads[i] += p.Reads[j]
-				sum.Writes[i] += p.Writes[j]
-				sum.Failures[i] += p.Failures[j]
-			}
-			if j >= 0 && j < min(len(p.ReadP99), len(p.WriteP99)) {
+			sum.Reads[i] += p.Reads[j]
+			sum.Writes[i] += p.Writes[j]
+			sum.Failures[i] += p.Failures[j]
+			if j < min(len(p.ReadP99), len(p.WriteP99)) {
 				sum.ReadP99[i] = max(sum.ReadP99[i], p.ReadP99[j])
 				sum.WriteP99[i] = max(sum.WriteP99[i], p.WriteP99[j])
 			}

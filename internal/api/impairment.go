@@ -43,6 +43,7 @@ func (e Effect) Label() string {
 	return "DEGRADED"
 }
 
+// rank is higher for a more severe effect.
 func (e Effect) rank() int {
 	return slices.Index([]Effect{EffectDegraded, EffectAtRisk, EffectDown}, e)
 }

@@ -8,7 +8,7 @@ type KeyPage struct {
 }
 
 // PreferKeysOnly is the value of the Prefer header (RFC 7240) with which a listing may report every
-// size as 0. It is a header because earlier releases take an unknown parameter for a field condition.
+// size as 0. It is a header because 0.3.0 and earlier take an unknown parameter for a field condition.
 const PreferKeysOnly = "return=minimal"
 
 // Key is a listed key with its metadata.

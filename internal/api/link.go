@@ -48,7 +48,7 @@ type OperationStats struct {
 	Hedged           int64 `json:"hedged"`            // Reads sent to more replicas than required
 	KeysTransferred  int64 `json:"moved"`             // Keys transferred to other replicas
 	BytesTransferred int64 `json:"-"`                 // Size of the keys and values transferred
-	SiblingReads     int64 `json:"-"`                 // reads that found siblings
+	SiblingReads     int64 `json:"-"`                 // Reads that found siblings
 }
 
 // seconds converts d to seconds, truncated to microseconds.

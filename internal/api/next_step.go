@@ -12,7 +12,8 @@ import (
 // while it does not serve.
 type RecoveryAdvice struct {
 	NextStep *NextStep `json:"next_step,omitempty"`
-	// KeptStores lists the directories on this node that hold the files of replaced stores.
+	// KeptStores lists the directories on this node that hold the files of replaced stores. A node keeps them
+	// when it starts again with an empty store.
 	KeptStores []string `json:"kept_stores,omitempty"`
 	// CancelledRecovery is the number of a recovery that was cancelled since the last finished one.
 	CancelledRecovery int `json:"cancelled_recovery,omitempty"`
@@ -50,6 +51,7 @@ func NewRecoverStep(down, givenUp []string) *NextStep {
 	return newGiveUpStep(down, "recover the survivors", command)
 }
 
+// newGiveUpStep advises to start the nodes that are down, or else to give them up with a command.
 func newGiveUpStep(down []string, action, command string) *NextStep {
 	subject := "it is"
 	if len(down) > 1 {
@@ -82,9 +84,10 @@ type Situation struct {
 	HasShrunk bool
 }
 
-// ChooseNextStep returns nil if the operator has nothing to do.
+// ChooseNextStep returns the step for the most urgent problem, or nil if the operator has nothing to do.
 func (s *Situation) ChooseNextStep() *NextStep {
-	switch down := s.DownNodes(); {
+	down := s.DownNodes()
+	switch {
 	case len(s.ImpairedNodes(EffectDown)) > 0:
 		return &NextStep{Text: "fix the cause on each node that is NOT SERVING; it then serves again automatically"}
 	case s.Unavailable > 0 || s.Managers.Spare < 0:
@@ -99,7 +102,7 @@ func (s *Situation) ChooseNextStep() *NextStep {
 		return s.DataLoss.NextStep()
 	case s.UnderReplicated == nil:
 		return s.chooseGrowth()
-	case strings.HasPrefix(s.UnderReplicated.Remedy, "unkai "):
+	case strings.HasPrefix(s.UnderReplicated.Remedy, "unkai "): // The remedy is a command
 		return &NextStep{Text: "re-create the lost replicas", Command: s.UnderReplicated.Remedy}
 	}
 	if i := slices.IndexFunc(s.Forecasts, func(f Forecast) bool { return f.BlockedReason != "" }); i >= 0 && !s.HasJob {
@@ -112,6 +115,7 @@ func (s *Situation) ChooseNextStep() *NextStep {
 	return &NextStep{Text: s.UnderReplicated.Remedy}
 }
 
+// chooseReplacement handles nodes that are down while all buckets are available.
 func (s *Situation) chooseReplacement(down []string) *NextStep {
 	scheduled := slices.IndexFunc(s.Forecasts, func(f Forecast) bool { return f.Node == down[0] && f.Action == "replace" && f.BlockedReason == "" })
 	switch {
@@ -129,6 +133,7 @@ func (s *Situation) chooseReplacement(down []string) *NextStep {
 	return newGiveUpStep(down, "re-replicate the data on the other nodes", "unkai detach "+strings.Join(down, " "))
 }
 
+// chooseGrowth advises to add nodes to a cluster that a recovery has left smaller than its replication factor.
 func (s *Situation) chooseGrowth() *NextStep {
 	switch {
 	case !s.HasShrunk || !s.LacksNodes || s.HasJob:

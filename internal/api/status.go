@@ -1,5 +1,15 @@
 // Package api defines the JSON types of the admin API and their text descriptions. Nodes, tools and
-// the CLI share them. The JSON keys are released and must not change.
+// the CLI share them. The JSON keys are released and must not change, so some differ from their fields' names.
+//
+// A node appears as its ID in hexadecimal. docs/CONCEPTS.md defines buckets, replicas, quorums and
+// namespaces. This package also uses these terms:
+//
+//   - The epoch is the version number of the topology. The managers decide the next topology.
+//   - A job moves buckets between nodes, for example to attach a node.
+//   - A damaged node cannot use its store, and does not serve. A corrupt node serves, but cannot read some
+//     records. An impaired node runs, but cannot do some task.
+//   - A recovery (unkai recover) returns the survivors to service after a majority is permanently lost.
+//   - A hint is a write to an always-writable key that a node stores for an unreachable replica.
 package api
 
 import (
@@ -165,9 +175,9 @@ type StoreStatus struct {
 	Sync        string `json:"sync"`
 	Items       int64  `json:"items"`
 	Tombstones  int64  `json:"tombstones"`
-	Bytes       int64  `json:"bytes"`
-	Used        int64  `json:"used"`
-	Limit       int64  `json:"limit"`
+	Bytes       int64  `json:"bytes"` // Of keys and values
+	Used        int64  `json:"used"`  // Of disk or memory
+	Limit       int64  `json:"limit"` // 0 means none
 	Full        bool   `json:"full"`
 	Corrupt     int64  `json:"damaged"`
 	Writes      int64  `json:"writes"`
@@ -197,7 +207,7 @@ type StoreStatus struct {
 	Evictions int64 `json:"evictions"`
 }
 
-// ClientsStatus is the memcached server's part of a Status.
+// ClientsStatus is the part of a Status that describes the memcached and Redis ports.
 type ClientsStatus struct {
 	Connections    int64 `json:"connections"`
 	MaxConnections int   `json:"max_connections"`
@@ -249,10 +259,10 @@ type RepairStatus struct {
 
 // RoundsStatus is the coordinator's part of a Status.
 type RoundsStatus struct {
-	Shared   int64 `json:"shared"`
-	Expired  int64 `json:"expired"`
-	Retried  int64 `json:"retried"`
-	Timeouts int64 `json:"timeouts"`
+	Shared   int64 `json:"shared"`   // Operations that shared a consensus round with another
+	Expired  int64 `json:"expired"`  // Expired items that were found and removed
+	Retried  int64 `json:"retried"`  // Rounds retried because of a newer topology or ballot
+	Timeouts int64 `json:"timeouts"` // Operations that timed out
 	// BallotsUsed is the fraction of the ballot counters that the node has used, from 0 to 1.
 	BallotsUsed float64 `json:"ballots_used"`
 }

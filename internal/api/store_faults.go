@@ -14,7 +14,7 @@ type StoreFaults struct {
 	Damage       string `json:"damage,omitempty"`
 	CorruptKeys  int64  `json:"keys,omitempty"`
 	MissingFiles int64  `json:"files,omitempty"`
-	// Buckets is a bitmap of the buckets with unreadable records. Earlier releases report only
+	// Buckets is a bitmap of the buckets with unreadable records. Releases 0.3.0 and earlier report only
 	// CorruptKeys, which may then be in any bucket.
 	Buckets topology.BucketSet `json:"buckets,omitempty"`
 	// BallotWarning is the result of DescribeBallotUsage. It affects no bucket.
@@ -33,6 +33,7 @@ func (f StoreFaults) IsZero() bool {
 
 func (f StoreFaults) isCorrupt() bool { return f.CorruptKeys > 0 || len(f.Buckets) > 0 }
 
+// affectsBucket reports whether the node counts as down for a bucket.
 func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
 	if len(f.Buckets) == 0 {
 		return f.Damage != "" || f.isCorrupt()
@@ -40,7 +41,7 @@ func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
 	return f.Buckets.Has(b)
 }
 
-// ClusterFaults holds the reports of the nodes whose stores are not intact.
+// ClusterFaults holds the reports of the nodes that have any fault.
 type ClusterFaults map[unkai.NodeID]StoreFaults
 
 func (c ClusterFaults) isCorruptFunc() topology.IsCorruptFunc {

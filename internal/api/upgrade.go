@@ -11,7 +11,7 @@ type UpgradeStatus struct {
 	FeatureLevel int           `json:"level"` // The level in use
 	NextLevel    int           `json:"next"`  // The level after finishing; equals FeatureLevel once finished
 	Nodes        []NodeRelease `json:"nodes"`
-	// OldGateways lists the connected gateways that run an earlier release.
+	// OldGateways lists the connected gateways that are not known to support NextLevel.
 	OldGateways []Gateway `json:"old_gateway_list,omitempty"`
 }
 
@@ -20,7 +20,7 @@ type NodeRelease struct {
 	Node         string `json:"node"`
 	Peer         string `json:"peer"`              // Last known peer address
 	Name         string `json:"name,omitempty"`    // As in Node
-	Version      string `json:"version,omitempty"` // Empty if the node is unreachable or runs the first release
+	Version      string `json:"version,omitempty"` // Empty if the node is unreachable or runs 0.1.0
 	FeatureLevel int    `json:"level"`             // The highest that it supports; 0 if it is unreachable
 	// OldGateways counts the connected gateways that will be rejected once the upgrade is finished.
 	OldGateways int `json:"old_gateways,omitempty"`

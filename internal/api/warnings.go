@@ -16,7 +16,7 @@ func FindWarnings(top *topology.View, ft *FaultTolerance) (out []string) {
 	if len(ft.CriticalZones) > 0 && ft.Unavailable == 0 {
 		out = append(out, ft.describeCriticalZones())
 	}
-	if used := int(top.MaxSeat); used > topology.MaxSeats/2 {
+	if used := int(top.MaxSeat); used > topology.MaxSeats/2 { // Each incarnation uses up one seat (proposer ID)
 		out = append(out, fmt.Sprintf("the cluster has used %d of its %d node incarnations; at the limit, no node can join or rejoin empty. "+
 			"Stop any node that restarts repeatedly with --store memory, and restore a backup into a new cluster before the limit", used, topology.MaxSeats))
 	}

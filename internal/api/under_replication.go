@@ -24,10 +24,13 @@ func findUnderReplication(top *topology.Topology, isAlive func(unkai.NodeID) boo
 	var manualNodes []string // Waiting for an operator to attach them
 	willAutoAttach := false
 	for _, n := range top.Nodes {
-		if n.State == topology.Recognised && isAlive(n.ID) {
-			if willAutoAttach = willAutoAttach || !n.ManualAttach; n.ManualAttach {
-				manualNodes = append(manualNodes, n.ID.String())
-			}
+		if n.State != topology.Recognised || !isAlive(n.ID) { // Only a running, unattached node can help
+			continue
+		}
+		if n.ManualAttach {
+			manualNodes = append(manualNodes, n.ID.String())
+		} else {
+			willAutoAttach = true
 		}
 	}
 	switch {
@@ -43,11 +46,12 @@ func findUnderReplication(top *topology.Topology, isAlive func(unkai.NodeID) boo
 	return out
 }
 
-// DescribeRetired explains the state of a node in HandoffPending.
+// DescribeRetired explains the state of a retired node: an unreachable one whose buckets have moved to other
+// nodes. See FaultTolerance.HandoffPending.
 func (ft *FaultTolerance) DescribeRetired(id string) string {
 	text := "node " + id + " stores no buckets. If it returns, it hands off its writes to always-writable keys and leaves. " +
 		"Until then, tombstones of such keys use space"
-	if ft.Managers.Spare < 0 {
+	if ft.Managers.Spare < 0 { // A detach needs a majority of the managers
 		return text
 	}
 	return text + ". If its disk is lost, run 'unkai detach " + id + " --disk-lost'"
