@@ -51,8 +51,11 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 		return nil, nil
 	}
 	client := s.cfg.Authenticator.NewClient(r.RemoteAddr, r.TLS)
-	if name, password, hasCredentials := parseCredentials(r); hasCredentials && (s.cfg.Authenticator.HasUsers() || name == auth.LocalUsername) {
-		switch err := client.Login(name, password); {
+	name, password, hasCredentials := parseCredentials(r)
+	// A cluster without users ignores credentials, except those of the local user.
+	if hasCredentials && (s.cfg.Authenticator.HasUsers() || name == auth.LocalUsername) {
+		err := client.Login(name, password)
+		switch {
 		case errors.Is(err, auth.ErrTooManyLogins):
 			w.Header().Set("Retry-After", "1")
 			return nil, &httpError{errcode.TooManyLogins, err.Error()}
@@ -77,7 +80,8 @@ func requestCredentials(w http.ResponseWriter, text string) *httpError {
 }
 
 func parseCredentials(r *http.Request) (name, password string, hasCredentials bool) {
-	if name, password, hasCredentials = r.BasicAuth(); hasCredentials {
+	name, password, hasCredentials = r.BasicAuth()
+	if hasCredentials {
 		return name, password, true
 	}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")

@@ -48,7 +48,8 @@ func (s *Server) handleSlowLog(w http.ResponseWriter, r *http.Request) {
 		report, err := s.cfg.Cluster.SlowOperations(r.Context(), 0)
 		for i := range report.Operations {
 			op := &report.Operations[i]
-			if hide(&op.Key, &op.Hidden); op.Hidden {
+			hide(&op.Key, &op.Hidden)
+			if op.Hidden {
 				op.Error = redactKey(op.Error)
 			}
 		}

@@ -21,13 +21,9 @@ const maxAuditedError = 1 << 10
 
 // withAudit records an audit event for each request to next that may change something, reads many
 // keys or exports password hashes.
-// Every method other than GET and HEAD counts as a change, so a new route is
-// audited without any further code.
 func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
-		isBulkRead := r.Pattern == "GET /v1/keys" || r.Pattern == "GET /v1/users" && wantsPasswordHashes(r)
-		if s.cfg.Audit == nil || isRead && !isBulkRead {
+		if s.cfg.Audit == nil || !needsAudit(r) {
 			next(w, r)
 			return
 		}
@@ -37,18 +33,36 @@ func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
 		next(response, r.WithContext(context.WithValue(r.Context(), auditEventKey{}, &event)))
 		code := errcode.Code(w.Header().Get(api.CodeHeader))
 		if event.Outcome == "" { // A handler sets it if it fails after sending the status.
-			event.Outcome, event.Error = outcomeOf(response.status, code), strings.TrimSpace(string(response.errorText))
+			event.Outcome = outcomeOf(response.status, code)
+			event.Error = strings.TrimSpace(string(response.errorText))
 		}
-		if event.IsBulkRead() && event.Outcome == api.OutcomeInDoubt {
+		if event.IsBulkRead() && event.Outcome == api.OutcomeInDoubt { // A read changes nothing.
 			event.Outcome = api.OutcomeFailed
 		}
 		if (r.Pattern == "POST /v1/users" || r.Pattern == "GET /v1/keys") && event.Outcome != api.OutcomeDenied {
 			event.Error = string(code) // The text may quote a password or a query condition.
 		}
-		if event.Outcome == api.OutcomeDenied || !slices.Contains(readOnlyPosts, r.Pattern) && !isDeleteDryRun(r) {
+		if event.Outcome == api.OutcomeDenied || !isPreview(r) {
 			s.cfg.Audit(event)
 		}
 	}
+}
+
+// needsAudit treats every method other than GET and HEAD as a change, so a new route is audited without any
+// further code.
+func needsAudit(r *http.Request) bool {
+	switch {
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		return true
+	case r.Pattern == "GET /v1/users":
+		return wantsPasswordHashes(r)
+	}
+	return r.Pattern == "GET /v1/keys"
+}
+
+// isPreview reports whether a request changes nothing although its method could.
+func isPreview(r *http.Request) bool {
+	return slices.Contains(readOnlyPosts, r.Pattern) || isDeleteDryRun(r)
 }
 
 type auditEventKey struct{}
@@ -115,7 +129,8 @@ func (w *auditWriter) Write(b []byte) (int, error) {
 func (s *Server) handleEvents(w http.ResponseWriter, r *http.Request) {
 	s.respondToUser(w, r, func(grant *access.Grant) (any, error) {
 		list, err := s.cfg.Events(r.Context())
-		if list.AuditHidden = grant != nil && !grant.Has(access.Operate); list.AuditHidden {
+		list.AuditHidden = grant != nil && !grant.Has(access.Operate)
+		if list.AuditHidden {
 			list.Events = slices.DeleteFunc(list.Events, func(e api.Event) bool { return e.Kind == api.EventAudit })
 		}
 		return list, err

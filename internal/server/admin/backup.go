@@ -47,7 +47,8 @@ func (s *Server) handleBackup(w http.ResponseWriter, r *http.Request) {
 	out := &streamWriter{w: w, controller: http.NewResponseController(w)}
 	out.clearDeadlines()
 	w.Header().Set("Content-Type", "application/octet-stream")
-	if err := source.WritePart(r.Context(), &req, out); err != nil && !out.started {
+	err = source.WritePart(r.Context(), &req, out)
+	if err != nil && !out.started {
 		s.writeError(w, err)
 	}
 }
@@ -63,7 +64,7 @@ func (s *Server) handleBackupCompleted(w http.ResponseWriter, r *http.Request) {
 type streamWriter struct {
 	w          io.Writer
 	controller *http.ResponseController
-	started    bool
+	started    bool // The status has been sent, so an error can no longer replace the response
 }
 
 // clearDeadlines lets the handler work for any time before it writes. An expired read deadline would

@@ -12,7 +12,7 @@ import (
 )
 
 // conditions are the If-Match and If-None-Match headers of a request (RFC 9110, section 13).
-// A list is nil when its header is absent.
+// A list is nil when its header is absent. The ETag of a key is its CAS unique in quotes.
 type conditions struct{ match, noneMatch []string }
 
 func parseConditions(h http.Header) (c conditions, err error) {
@@ -27,7 +27,7 @@ func parseConditions(h http.Header) (c conditions, err error) {
 func matchesItem(tags []string, it *unkai.Item) bool {
 	return it.Exists() && slices.ContainsFunc(tags, func(tag string) bool {
 		cas, ok := parseETag(tag)
-		return tag == "*" || ok && cas == it.CAS
+		return tag == "*" || (ok && cas == it.CAS)
 	})
 }
 
@@ -59,7 +59,8 @@ func (c conditions) readAndCheck(clients *frontend.Server, op *unkai.Op) error {
 	defer session.Close()
 	get := unkai.Op{Kind: unkai.Get, Key: op.Key, NoValue: true, Siblings: true}
 	res := session.Do(&get)
-	switch it := &res.Item; {
+	it := &res.Item
+	switch {
 	case res.Err != nil:
 		return operationError(&get, &res)
 	case !it.Exists() && op.Kind == unkai.Delete:
@@ -93,7 +94,8 @@ func setVersion(h http.Header, cas uint64) {
 // HAProxy add W/, and Apache and Caddy append the content coding. Such a tag still identifies
 // exactly one version of the key, and nginx ignores Cache-Control: no-transform.
 func parseETag(tag string) (uint64, bool) {
-	digits, coding, coded := strings.Cut(strings.Trim(strings.TrimPrefix(tag, "W/"), `"`), "-")
+	text := strings.Trim(strings.TrimPrefix(tag, "W/"), `"`)
+	digits, coding, coded := strings.Cut(text, "-")
 	if coded && !slices.Contains([]string{"gzip", "deflate", "br", "zstd"}, coding) {
 		return 0, false
 	}
@@ -115,7 +117,10 @@ func parseETagList(h http.Header, name string) (tags []string, present bool, err
 	for rest != "" {
 		start := strings.IndexByte(rest, '"')
 		end := start + 1 + strings.IndexByte(rest[start+1:], '"')
-		if start < 0 || end == start || start > 0 && rest[:start] != "W/" {
+		if start < 0 || end == start { // A quote is missing.
+			break
+		}
+		if prefix := rest[:start]; prefix != "" && prefix != "W/" {
 			break
 		}
 		tags = append(tags, rest[:end+1])

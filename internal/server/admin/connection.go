@@ -9,6 +9,7 @@ import (
 	"unkai/internal/security/auth"
 )
 
+// lastUserKey is the context key of the name of the last user that authenticated on a connection.
 type lastUserKey struct{}
 
 // trackAuthentication lets a connection remember the last user that authenticated on it.

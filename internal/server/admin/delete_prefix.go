@@ -15,6 +15,7 @@ import (
 	"unkai/internal/query/bulkdelete"
 )
 
+// deletePrefixRoute deletes all keys with a prefix, or estimates their number in a dry run.
 const deletePrefixRoute = "DELETE /v1/keys"
 
 // deleteQuery is the query string of deletePrefixRoute.
@@ -99,6 +100,8 @@ func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error
 	return nil
 }
 
+// newDeleteWarning describes the nodes that a delete does not reach. keepsLateWrites means that the cluster
+// keeps what such a node writes to the prefix after the delete.
 func newDeleteWarning(unreachable []unkai.NodeID, keepsLateWrites bool) (w api.DeleteWarning) {
 	for _, id := range unreachable {
 		w.Unreachable = append(w.Unreachable, id.String())
@@ -150,7 +153,8 @@ func (s *Server) runDelete(w http.ResponseWriter, r *http.Request, deleter *bulk
 			return err
 		}
 		state.Error = api.EscapeControls(err.Error())
-		event.Outcome, event.Error = api.OutcomeInDoubt, err.Error()
+		event.Outcome = api.OutcomeInDoubt
+		event.Error = err.Error()
 	}
 	sendState()
 	return nil

@@ -13,6 +13,8 @@
 // pages, except that the status page may read keys. Errors from handlers carry a code in the
 // header api.CodeHeader.
 //
+// A grant (access.Grant) holds a client's permissions. A nil grant allows everything.
+//
 // # Concurrency
 //
 // Start runs the accept loop in one goroutine, and net/http adds one per connection. The

@@ -40,6 +40,7 @@ var statusByCode = map[errcode.Code]int{
 	errcode.StoreFull:           http.StatusInsufficientStorage,
 }
 
+// httpError is an error response. Its code determines the status, and is sent in the header api.CodeHeader.
 type httpError struct {
 	code errcode.Code
 	text string
@@ -51,7 +52,8 @@ func (e httpError) Error() string { return e.text }
 // errcode.Unavailable.
 func toHTTPError(err error) httpError {
 	var httpErr httpError
-	switch code := errcode.Of(err); {
+	code := errcode.Of(err)
+	switch {
 	case errors.As(err, &httpErr):
 		return httpErr
 	case code == errcode.StoreFull, code == errcode.Overloaded: // The API uses these codes only for requests on one key

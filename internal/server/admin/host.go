@@ -22,7 +22,8 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		localAddr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		exempt := r.TLS != nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz"
-		checked := len(s.cfg.Hosts) > 0 || ok && isLoopback(localAddr)
+		onLoopback := ok && isLoopback(localAddr)
+		checked := len(s.cfg.Hosts) > 0 || onLoopback
 		if checked && !exempt && !isKnownHost(hostName(r.Host), s.hostNames) {
 			s.writeError(w, httpError{errcode.UnknownHost, fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts", r.Host)})
 			return
@@ -77,10 +78,12 @@ func isKnownHost(host string, names []string) bool {
 	return err == nil || host == "" || strings.HasSuffix(host, ".localhost") || slices.Contains(names, host)
 }
 
+func isInvalidInHostName(r rune) bool { return r <= ' ' || r > '~' || r == '/' || r == '*' }
+
 // ValidateHosts validates the setting http-hosts.
 func ValidateHosts(names []string) error {
 	for _, name := range names {
-		if hostName(name) == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' || r == '*' }) {
+		if hostName(name) == "" || strings.ContainsFunc(name, isInvalidInHostName) {
 			return setting.Errorf("http-hosts", "invalid host name %q: give a name such as store.example.com, without a scheme or wildcard", name)
 		}
 	}

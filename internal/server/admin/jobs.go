@@ -7,9 +7,11 @@ import (
 	"io"
 	"mime"
 	"net/http"
+
 	"unkai/internal/api"
 )
 
+// maxJSONBody limits the body of a request that handleJSON decodes, in bytes.
 const maxJSONBody = 64 << 10
 
 func (s *Server) handlePlanJob(w http.ResponseWriter, r *http.Request) {
@@ -29,7 +31,7 @@ func (s *Server) handleJobs(w http.ResponseWriter, r *http.Request) {
 func (s *Server) handleControlJob(w http.ResponseWriter, r *http.Request) {
 	var req struct {
 		api.JobAction
-		Throttle *int64 `json:"throttle"`
+		Throttle *int64 `json:"throttle"` // Hides JobAction's field, to tell 0 from an omitted value
 	}
 	s.handleJSON(w, r, &req, func() (any, error) {
 		switch {

@@ -66,7 +66,7 @@ func (s *Server) rejectRequest(w http.ResponseWriter, r *http.Request, httpErr h
 		return
 	}
 	drain := func() {
-		if r.Header.Get("Expect") == "" {
+		if r.Header.Get("Expect") == "" { // Otherwise the client waits for permission to send the body.
 			_, _ = io.CopyN(io.Discard, r.Body, unkai.MaxValueLen)
 		}
 	}
@@ -84,7 +84,8 @@ func (s *Server) rejectRequest(w http.ResponseWriter, r *http.Request, httpErr h
 }
 
 func (s *Server) setDeadlines(w http.ResponseWriter, read, write time.Duration) {
-	c, now := http.NewResponseController(w), time.Now()
+	c := http.NewResponseController(w)
+	now := time.Now()
 	err := errors.Join(c.SetReadDeadline(now.Add(read)), c.SetWriteDeadline(now.Add(write)))
 	if err != nil {
 		s.cfg.Log.Warn("failed to set the deadline of an HTTP request", "err", err)
@@ -98,8 +99,9 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 		w.Header().Set("Allow", allow)
 		return httpError{errcode.MethodNotAllowed, "method not allowed; use " + allow}
 	}
+	inFlight := s.keyRequests.Add(1)
 	defer s.keyRequests.Add(-1)
-	if s.keyRequests.Add(1) > maxKeyRequests {
+	if inFlight > maxKeyRequests {
 		return httpError{errcode.Overloaded, "too many concurrent requests"}
 	}
 	clients := s.cfg.Clients()
@@ -118,18 +120,23 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	if err != nil {
 		return err
 	}
-	conditionsInOp := op.Kind == unkai.Get || conds.applyTo(&op)
-	grant, httpErr := s.authenticate(w, r)
-	if httpErr == nil && grant != nil && !grant.AllowsOp(&op) {
-		httpErr = &httpError{errcode.PermissionDenied, "permission denied: you may not " + strings.Join(access.RequiredPermissions(&op).Names(), " and ") + " this key"}
+	conditionsInOp := true // Otherwise they need a separate read. The response to a get checks them.
+	if op.Kind != unkai.Get {
+		conditionsInOp = conds.applyTo(&op)
 	}
+	grant, httpErr := s.authenticate(w, r)
 	if httpErr != nil {
 		return *httpErr
+	}
+	if grant != nil && !grant.AllowsOp(&op) {
+		required := strings.Join(access.RequiredPermissions(&op).Names(), " and ")
+		return httpError{errcode.PermissionDenied, "permission denied: you may not " + required + " this key"}
 	}
 	timeout := frontend.TransferTimeout(maxValue)
 	s.setDeadlines(w, timeout, 2*timeout)
 	session := clients.NewSession()
 	defer session.Close()
+	// A deadline in the past interrupts the transfer.
 	session.AllowEviction(r.RemoteAddr, func() { s.setDeadlines(w, -time.Second, -time.Second) })
 	if r.Method == http.MethodPut {
 		if op.Kept && !clients.SupportsTerms() {
@@ -140,8 +147,10 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 		if length >= 0 {
 			length += int64(len(op.Value))
 		}
-		if op.Value, err = session.ReadValue(io.MultiReader(bytes.NewReader(op.Value), r.Body), length); err != nil {
-			if errors.Is(err, frontend.ErrTooLarge) && conditionsInOp && op.Kind == unkai.Set && !op.Compare {
+		op.Value, err = session.ReadValue(io.MultiReader(bytes.NewReader(op.Value), r.Body), length)
+		if err != nil {
+			isPlainSet := conditionsInOp && op.Kind == unkai.Set && !op.Compare
+			if errors.Is(err, frontend.ErrTooLarge) && isPlainSet {
 				session.RemoveOldValue(op.Key)
 			}
 			return readValueError(err, maxValue)

@@ -16,8 +16,8 @@ type limitListener struct {
 	limit int
 
 	mu      sync.Mutex
-	changed sync.Cond // Signaled when a field below changes
-	open    int
+	changed sync.Cond  // Signaled when a field below changes
+	open    int        // Connections that hold a slot
 	idle    []net.Conn // Keep-alive connections, longest idle first
 	evicted []net.Conn // Closed by Accept but not yet reported closed; not counted in open
 	closed  bool
@@ -43,7 +43,8 @@ func (l *limitListener) Accept() (net.Conn, error) {
 			continue
 		}
 		oldest := l.idle[0]
-		l.idle, l.evicted = l.idle[1:], append(l.evicted, oldest)
+		l.idle = l.idle[1:]
+		l.evicted = append(l.evicted, oldest)
 		l.open--
 		l.mu.Unlock()
 		if t, ok := oldest.(*tls.Conn); ok {

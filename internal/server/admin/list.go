@@ -14,6 +14,8 @@ import (
 	"unkai/internal/core/errcode"
 )
 
+// handleListKeys serves GET /v1/keys: one page of the keys that the client may read, in the order of their
+// hashes, or an estimate of their number.
 func (s *Server) handleListKeys(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
 	if err := s.serveKeyList(w, r); err != nil {
@@ -43,7 +45,8 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 		prefix = q.Prefixes[0]
 	}
 	var ok bool
-	if q.Prefixes, ok = grant.ReadablePrefixes(prefix); !ok {
+	q.Prefixes, ok = grant.ReadablePrefixes(prefix)
+	if !ok {
 		return httpError{errcode.PermissionDenied, "permission denied: you may not read these keys"}
 	}
 	var response any
@@ -93,7 +96,8 @@ func parseListQuery(r *http.Request) (q unkai.List, countOnly bool, err error) {
 			}
 		case "after":
 			var ok bool
-			if q.First, q.Last, ok = parseCursor(text); !ok {
+			q.First, q.Last, ok = parseCursor(text)
+			if !ok {
 				return q, false, badRequestf("after: invalid cursor %q: use the value of \"after\" from the previous response", text)
 			}
 		case "values", "count":
@@ -122,12 +126,18 @@ func parseListQuery(r *http.Request) (q unkai.List, countOnly bool, err error) {
 // parseCursor parses the hash at which a page starts. "-LAST" may follow, to end the listing early.
 func parseCursor(text string) (first, last uint64, ok bool) {
 	firstText, lastText, hasLast := strings.Cut(text, "-")
-	first, err := strconv.ParseUint(firstText, 16, 64)
-	if ok = err == nil && len(firstText) == 16; !ok || !hasLast {
+	first, ok = parseHash(firstText)
+	if !ok || !hasLast {
 		return first, 0, ok
 	}
-	last, err = strconv.ParseUint(lastText, 16, 64)
-	return first, last, err == nil && len(lastText) == 16 && last >= max(first, 1)
+	last, ok = parseHash(lastText)
+	return first, last, ok && last >= max(first, 1) // A last of 0 would mean no end.
+}
+
+// parseHash parses exactly 16 hexadecimal digits.
+func parseHash(text string) (uint64, bool) {
+	hash, err := strconv.ParseUint(text, 16, 64)
+	return hash, err == nil && len(text) == 16
 }
 
 func newKeyPage(p *unkai.Page, withValues bool, now int64) api.KeyPage {

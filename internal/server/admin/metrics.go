@@ -39,6 +39,7 @@ func boolToInt(b bool) int64 {
 	return 0
 }
 
+// clientCount returns a function that reads the client counter with the given memcached stat name.
 func clientCount(name string) func(*api.Status) int64 {
 	return func(s *api.Status) int64 { return s.Clients.Counts[name] }
 }

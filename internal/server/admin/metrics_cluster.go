@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
+// clusterMetrics describe the cluster as this node sees it, and the node's work on it. Gateways omit them.
 var clusterMetrics = []metric{
 	newGauge("buckets", "Number of buckets (partitions of the key space) in the cluster.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Buckets) }),
 	newGauge("buckets_moving", "Buckets that are migrating to other replicas.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Migrating) }),

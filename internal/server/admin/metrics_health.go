@@ -10,6 +10,7 @@ var slowNodeDesc = prometheus.NewDesc("unkai_node_slow", "1 for each node that r
 
 var impairedDesc = prometheus.NewDesc("unkai_node_impaired", "1 for each task that a running node cannot do. The effect is down, at_risk or degraded.", []string{"peer", "task", "effect"}, nil)
 
+// healthMetrics are exported by nodes and gateways that serve.
 var healthMetrics = []metric{
 	newGauge("nodes_slow", "Cluster members that requests avoid because they are slow.", func(s *api.Status) int64 { return int64(len(s.NodeHealth.Slow)) }),
 	newGauge("overloaded", "1 while requests wait long for admission or are rejected, else 0.", func(s *api.Status) int64 { return boolToInt(s.Overload != nil) }),

@@ -75,7 +75,9 @@ func namespaceLabel(prefix string) string {
 	switch {
 	case prefix == "":
 		return otherKeys
-	case !utf8.ValidString(prefix), strings.ContainsFunc(prefix, api.IsControl), prefix[0] == '"' && strings.Contains(prefix, `\`):
+	case !utf8.ValidString(prefix), strings.ContainsFunc(prefix, api.IsControl):
+		return strconv.QuoteToASCII(prefix)
+	case prefix[0] == '"' && strings.Contains(prefix, `\`):
 		return strconv.QuoteToASCII(prefix)
 	}
 	return prefix

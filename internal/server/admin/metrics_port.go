@@ -21,7 +21,8 @@ const metricsRouteList = `unkai
 // requires no authentication. It uses only cfg.Status, cfg.Processes, cfg.Hosts, cfg.ListenAddrs and cfg.Log.
 func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServer {
 	s := New(Config{Status: cfg.Status, Processes: cfg.Processes, Hosts: cfg.Hosts, ListenAddrs: cfg.ListenAddrs, Log: cfg.Log})
-	all, mux := s.http.Handler, http.NewServeMux()
+	all := s.http.Handler // Only the routes below reach it.
+	mux := http.NewServeMux()
 	for _, pattern := range []string{"GET /metrics", "GET /healthz", "GET /readyz"} {
 		mux.Handle(pattern, all)
 	}
@@ -34,7 +35,9 @@ func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServe
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		s.writeText(w, http.StatusNotFound, "this is the --metrics port; use the --http address for keys and administration\n")
 	})
-	s.http.Handler, s.http.WriteTimeout, s.maxConns = mux, defaultTimeout, MaxMetricsConns
+	s.http.Handler = mux
+	s.http.WriteTimeout = defaultTimeout
+	s.maxConns = MaxMetricsConns
 	return s.start(l, onError)
 }
 

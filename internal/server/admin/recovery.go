@@ -6,6 +6,9 @@ import (
 	"unkai/internal/api"
 )
 
+// These handlers serve the routes below /v1/recover. A recovery returns the surviving nodes to service after
+// a majority is permanently lost; see api.Recoverer.
+
 func (s *Server) handlePlanRecovery(w http.ResponseWriter, r *http.Request) {
 	var req api.RecoveryRequest
 	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Recoverer.PlanRecovery(r.Context(), req) })

@@ -7,6 +7,8 @@ import (
 	"unkai/internal/api"
 )
 
+// handleUpgradeStatus reports the progress of a rolling upgrade. Until it is finished, the report also lists
+// the gateways that are not known to support the next feature level.
 func (s *Server) handleUpgradeStatus(w http.ResponseWriter, r *http.Request) {
 	s.respondJSON(w, func() (any, error) {
 		u, err := s.cfg.Operator.UpgradeStatus(r.Context())

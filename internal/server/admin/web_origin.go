@@ -14,7 +14,8 @@ const pageHeader = "Unkai-Page"
 // rejectWebPages returns an error if a web page made the request.
 func rejectWebPages(r *http.Request) error {
 	site := r.Header.Get("Sec-Fetch-Site")
-	if r.Header.Get("Origin") != "" || site != "" && site != "none" { // "none" means that the user typed the URL.
+	isFromSite := site != "" && site != "none" // "none" means that the user typed the URL.
+	if r.Header.Get("Origin") != "" || isFromSite {
 		return httpError{errcode.BrowserRequest, "requests from web pages are not allowed on this route"}
 	}
 	return nil
@@ -24,7 +25,9 @@ func rejectWebPages(r *http.Request) error {
 func (s *Server) checkKeyOrigin(r *http.Request) error {
 	err := rejectWebPages(r)
 	// Another port of the same host is "same-site". A same-origin GET carries no Origin.
-	fromOwnPage := s.cfg.Cluster != nil && r.Header.Get(pageHeader) != "" && r.Header.Get("Sec-Fetch-Site") == "same-origin" && r.Header.Get("Origin") == ""
+	isSameOrigin := r.Header.Get("Sec-Fetch-Site") == "same-origin" && r.Header.Get("Origin") == ""
+	hasPage := s.cfg.Cluster != nil // A gateway has no status page.
+	fromOwnPage := hasPage && isSameOrigin && r.Header.Get(pageHeader) != ""
 	switch {
 	case err == nil || !fromOwnPage || r.Method != http.MethodGet:
 		return err
