@@ -14,6 +14,9 @@ import (
 	"unkai/internal/base/wait"
 )
 
+// A shared server also holds an application's keys. A run on such a server gives its keys a unique
+// prefix and a TTL, and deletes them at the end. A key is that prefix and a decimal key ID.
+
 const (
 	// keyMarker follows Workload.Prefix in every key on a shared server.
 	keyMarker = "unkai-bench-"
@@ -109,7 +112,8 @@ func (d *deleter) deleteRange(id, end uint64) error {
 			if err == nil {
 				break
 			}
-			if d.close(); attempt == cleanupAttempts {
+			d.close() // The next attempt uses a new connection
+			if attempt == cleanupAttempts {
 				return err
 			}
 		}
@@ -117,6 +121,7 @@ func (d *deleter) deleteRange(id, end uint64) error {
 	return nil
 }
 
+// sendDeletes sends a batch of n deletes, and reads their replies.
 func (d *deleter) sendDeletes(batch []byte, n int) error {
 	if d.conn == nil {
 		conn, err := d.workload.dial(context.Background(), d.endpoint, d.workload.Timeout)

@@ -101,8 +101,13 @@ func (c *Comparison) measureServer(ctx context.Context, s Scenario, spec ServerS
 	defer func() { err = errors.Join(err, srv.stop()) }()
 
 	l := c.Workload
-	l.Endpoints, l.TLS = []string{srv.Listen}, srv.tls
-	l.Connections, l.Pipeline, l.ReadPercent, l.Preload, l.Timeout = s.Connections, s.Pipeline, s.ReadPercent, true, compareTimeout
+	l.Endpoints = []string{srv.Listen}
+	l.TLS = srv.tls
+	l.Connections = s.Connections
+	l.Pipeline = s.Pipeline
+	l.ReadPercent = s.ReadPercent
+	l.Preload = true
+	l.Timeout = compareTimeout
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
@@ -125,10 +130,16 @@ func (c *Comparison) measureServer(ctx context.Context, s Scenario, spec ServerS
 			report.Operations, report.WrongValues, report.Errors, report.ErrorsByText, child.ReadLogTail(srv.logPath()))
 	}
 	return &Measurement{
-		Round: round, Scenario: s.Name, Server: spec.Name, Version: srv.version,
-		Operations: report.Operations, Throughput: report.Throughput,
-		P50: report.Latency["all"].P50, P99: report.Latency["all"].P99,
-		ServerCPU: toMicros(cpuTime.Nanoseconds()) / float64(report.Responses), ClientCPU: report.ClientCPUMicros,
+		Round:      round,
+		Scenario:   s.Name,
+		Server:     spec.Name,
+		Version:    srv.version,
+		Operations: report.Operations,
+		Throughput: report.Throughput,
+		P50:        report.Latency["all"].P50,
+		P99:        report.Latency["all"].P99,
+		ServerCPU:  toMicros(cpuTime.Nanoseconds()) / float64(report.Responses),
+		ClientCPU:  report.ClientCPUMicros,
 	}, nil
 }
 
@@ -143,7 +154,7 @@ func loadServer(ctx context.Context, l *Workload, srv *server, profile func() er
 	if err := r.preloadKeys(ctx); err != nil {
 		return nil, 0, err
 	}
-	if warm := l.WarmUp; warm > 0 {
+	if warm := l.WarmUp; warm > 0 { // Run it as a phase of its own, so that the CPU time excludes it
 		measured := l.Duration
 		l.Duration, l.WarmUp = warm, 0
 		if _, err := r.measure(ctx); err != nil {

@@ -71,6 +71,7 @@ func (d *goroutineDriver) abortWritesAfterDrain(done <-chan struct{}) {
 	}
 }
 
+// runSession sends one batch at a time until the schedule ends or the connection is lost for good.
 func (d *goroutineDriver) runSession(s *session, conn *net.Conn) {
 	buf := make([]byte, min(receiveBufferSize, 4096+s.workload.Pipeline*(s.workload.MaxValueLen+512)))
 	for {
@@ -95,6 +96,7 @@ func (d *goroutineDriver) runSession(s *session, conn *net.Conn) {
 	}
 }
 
+// reconnect records a lost connection, and reports whether it could replace *conn.
 func (d *goroutineDriver) reconnect(s *session, conn *net.Conn, err error) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

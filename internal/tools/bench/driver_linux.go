@@ -21,9 +21,9 @@ const timerEvent = -1
 type epollDriver struct {
 	worker    *worker
 	epoll     int
-	timer     int   // timerfd that fires when an open-loop request is due
-	fds       []int // Indexed by session; -1 if closed
-	unwritten [][]byte
+	timer     int      // timerfd that fires when an open-loop request is due
+	fds       []int    // Indexed by session; -1 if closed
+	unwritten [][]byte // Indexed by session; the part of its batch that the socket has not accepted yet
 	events    []unix.EpollEvent
 	buf       []byte
 	busy      int // Number of sessions that await replies
@@ -132,12 +132,16 @@ func (d *epollDriver) run() error {
 	for {
 		now := w.clock()
 		more, err := d.startDueBatches(now)
-		if err != nil || !more && d.busy == 0 {
+		if err != nil {
 			return err
+		}
+		if !more && d.busy == 0 {
+			return nil
 		}
 		if now >= nextCheck {
 			nextCheck = now + int64(pollInterval)
-			if d.checkTimeouts(now); w.schedule.isDrainExpired(now) {
+			d.checkTimeouts(now)
+			if w.schedule.isDrainExpired(now) {
 				return nil
 			}
 		}
@@ -286,7 +290,8 @@ func (d *epollDriver) reconnect(i int, err error) {
 	d.closeSession(i)
 	if c := s.redial(err); c != nil {
 		fd, err := detachFD(c)
-		if d.fds[i] = fd; err == nil {
+		d.fds[i] = fd
+		if err == nil {
 			err = d.registerFD(fd, i, unix.EPOLLIN|unix.EPOLLOUT|unix.EPOLLRDHUP)
 		}
 		if err == nil {

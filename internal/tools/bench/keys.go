@@ -19,9 +19,9 @@ type generator struct {
 	getThreshold uint64 // A random number below this selects a get
 	onlyGets     bool   // getThreshold cannot express 100%
 	minSize      int
-	numSizes     uint64
-	zipf         *zipf
-	sequentialID uint64
+	numSizes     uint64 // Sizes from minSize on are equally likely
+	zipf         *zipf  // Nil for the other distributions
+	sequentialID uint64 // The next key, if sequential is set
 	sequential   bool
 }
 
@@ -36,14 +36,17 @@ func newGenerator(l *Workload, z *zipf, conn int) *generator {
 		sequential:   l.Distribution == Sequential,
 	}
 	if !g.onlyGets {
-		g.getThreshold = uint64(l.ReadPercent / 100 * (1 << 63) * 2)
+		g.getThreshold = uint64(l.ReadPercent / 100 * (1 << 63) * 2) // That fraction of 2^64
 	}
 	g.rng.Seed(l.Seed, wire.Mix64(uint64(conn)))
 	return g
 }
 
 func (g *generator) nextKind() opKind {
-	if g.onlyGets || g.getThreshold > 0 && g.rng.Uint64() < g.getThreshold {
+	if g.onlyGets {
+		return opGet
+	}
+	if g.getThreshold > 0 && g.rng.Uint64() < g.getThreshold {
 		return opGet
 	}
 	return opSet
@@ -53,7 +56,8 @@ func (g *generator) nextKey() uint64 {
 	switch {
 	case g.sequential:
 		id := g.sequentialID
-		if g.sequentialID++; g.sequentialID == g.keys {
+		g.sequentialID++
+		if g.sequentialID == g.keys {
 			g.sequentialID = 0
 		}
 		return id
@@ -104,7 +108,8 @@ func (z *zipf) sampleKey(rng *rand.PCG) uint64 {
 // sampleRank returns a rank from 1 to the number of keys.
 func (z *zipf) sampleRank(rng *rand.PCG) uint64 {
 	for {
-		u := z.areaMin + float64(rng.Uint64()>>11)/(1<<53)*z.areaRange
+		uniform := float64(rng.Uint64()>>11) / (1 << 53) // In [0, 1), with the 53 bits of a float64
+		u := z.areaMin + uniform*z.areaRange
 		x := zipfAreaInverse(u)
 		k := min(max(math.Floor(x+0.5), 1), float64(z.keys))
 		if k-x <= z.acceptThreshold || u >= zipfArea(k+0.5)-zipfDensity(k) {
@@ -113,6 +118,7 @@ func (z *zipf) sampleRank(rng *rand.PCG) uint64 {
 	}
 }
 
+// zipfDensity is x^-zipfExponent. zipfArea is its integral from 1 to x.
 func zipfDensity(x float64) float64 { return math.Exp(-zipfExponent * math.Log(x)) }
 func zipfArea(x float64) float64 {
 	return math.Expm1((1-zipfExponent)*math.Log(x)) / (1 - zipfExponent)

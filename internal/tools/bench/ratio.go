@@ -59,6 +59,7 @@ func (r *ComparisonResult) computeRatios(c *Comparison) {
 	}
 }
 
+// checkTarget records whether the median meets t, if t has a bound for this metric.
 func (r *Ratio) checkTarget(t Target) {
 	var met bool
 	switch {
@@ -107,6 +108,7 @@ func (r *ComparisonResult) WriteText(w io.Writer) error {
 	return t.Flush()
 }
 
+// medianMeasurements returns one row for each scenario and server, with the medians of all rounds.
 func (r *ComparisonResult) medianMeasurements() (rows []Measurement) {
 	for _, m := range r.Measurements {
 		if m.Round != 1 {

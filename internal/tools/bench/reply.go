@@ -43,7 +43,8 @@ func (r *replyParser) parseReply(k opKind, id uint64, b []byte) (outcome, []byte
 				return 0, nil, err
 			}
 			b = b[n:]
-			if r.remaining -= n; r.remaining > 0 {
+			r.remaining -= n
+			if r.remaining > 0 {
 				break
 			}
 			if !r.expectEnd {
@@ -81,7 +82,8 @@ func (r *replyParser) cutLine(b []byte) (line, rest []byte, ok bool, err error) 
 		r.partialLine = append(r.partialLine, line...)
 		line = r.partialLine
 	}
-	if n = len(line); n > 0 && line[n-1] == '\r' {
+	n = len(line)
+	if n > 0 && line[n-1] == '\r' {
 		line = line[:n-1]
 	}
 	return line, rest, true, nil
@@ -99,7 +101,7 @@ func (r *replyParser) parseLine(k opKind, id uint64, line []byte) (outcome, erro
 		return r.hitOutcome(), nil
 	case k == opSet && (string(line) == "STORED" || string(line) == "HD"):
 		return replyOK, nil
-	case k == opGet && len(line) > 2 && line[0] == 'V' && line[1] == 'A':
+	case k == opGet && len(line) > 2 && line[0] == 'V' && line[1] == 'A': // VALUE, or VA in the meta protocol
 		return replyIncomplete, r.parseValueHeader(id, line)
 	case k == opGet && (string(line) == "END" || string(line) == "EN"):
 		return replyMiss, nil
@@ -146,6 +148,7 @@ func (r *replyParser) consumeValue(id uint64, b []byte) error {
 		}
 		offset, b = offset+valueBytes, b[valueBytes:]
 	}
+	// Any other bytes must continue the CRLF, which may arrive in two parts.
 	if len(b) > 0 && string(b) != "\r\n"[offset-r.valueLen:][:len(b)] {
 		return unexpectedReplyError("the end of a value", b)
 	}

@@ -69,12 +69,23 @@ func (r *Report) Failed() bool {
 func (r *runner) buildReport(sched *schedule, cpuTime time.Duration) *Report {
 	l := r.workload
 	out := &Report{
-		Endpoints: l.Endpoints, Loop: "closed", LatencyFrom: "sending",
-		Connections: l.Connections, Pipeline: l.Pipeline, Protocol: l.Protocol,
-		Keys: l.Keys, Distribution: l.Distribution, ReadPercent: l.ReadPercent,
-		MinValueLen: l.MinValueLen, MaxValueLen: l.MaxValueLen, Rate: l.Rate, Seed: l.Seed,
-		Verified: l.Verify, Interrupted: sched.interruptedAt.Load() != 0,
-		ErrorsByText: map[string]int64{}, Latency: map[string]Latency{},
+		Endpoints:    l.Endpoints,
+		Loop:         "closed",
+		LatencyFrom:  "sending",
+		Connections:  l.Connections,
+		Pipeline:     l.Pipeline,
+		Protocol:     l.Protocol,
+		Keys:         l.Keys,
+		Distribution: l.Distribution,
+		ReadPercent:  l.ReadPercent,
+		MinValueLen:  l.MinValueLen,
+		MaxValueLen:  l.MaxValueLen,
+		Rate:         l.Rate,
+		Seed:         l.Seed,
+		Verified:     l.Verify,
+		Interrupted:  sched.interruptedAt.Load() != 0,
+		ErrorsByText: map[string]int64{},
+		Latency:      map[string]Latency{},
 	}
 	until := int64(math.MaxInt64)
 	if out.Interrupted {
@@ -134,8 +145,15 @@ func summarizeLatency(h *hdrhistogram.Histogram) Latency {
 	percentile := func(q float64) float64 { return toMicros(h.ValueAtPercentile(q)) }
 	return Latency{
 		Count: h.TotalCount(),
-		Min:   toMicros(h.Min()), Mean: h.Mean() / 1000, Max: toMicros(h.Max()),
-		P50: percentile(50), P90: percentile(90), P95: percentile(95), P99: percentile(99), P999: percentile(99.9), P9999: percentile(99.99),
+		Min:   toMicros(h.Min()),
+		Mean:  h.Mean() / 1000,
+		P50:   percentile(50),
+		P90:   percentile(90),
+		P95:   percentile(95),
+		P99:   percentile(99),
+		P999:  percentile(99.9),
+		P9999: percentile(99.99),
+		Max:   toMicros(h.Max()),
 	}
 }
 

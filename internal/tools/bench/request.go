@@ -24,8 +24,8 @@ type requestEncoder struct {
 	getTemplate, setTemplate []byte // setTemplate ends before the size
 	getIDOffset              int    // Offset of the digits in the template
 	setIDOffset              int
-	afterSize                string
-	replyKeyOffset           int // Offset of the key in the first line of a hit; -1 if absent
+	afterSize                string // Ends the command line of a set
+	replyKeyOffset           int    // Offset of the key in the first line of a hit; -1 if absent
 }
 
 func newRequestEncoder(l *Workload) *requestEncoder {
@@ -40,11 +40,15 @@ func newRequestEncoder(l *Workload) *requestEncoder {
 		}
 		r.getTemplate = []byte("mg " + l.Prefix + blank + " v\r\n")
 		r.setTemplate = []byte("ms " + l.Prefix + blank + " ")
-		r.getIDOffset, r.setIDOffset, r.replyKeyOffset = len("mg ")+len(l.Prefix), len("ms ")+len(l.Prefix), -1
+		r.getIDOffset = len("mg ") + len(l.Prefix)
+		r.setIDOffset = len("ms ") + len(l.Prefix)
+		r.replyKeyOffset = -1
 	default:
 		r.getTemplate = []byte("get " + l.Prefix + blank + "\r\n")
 		r.setTemplate = []byte("set " + l.Prefix + blank + " 0 " + ttl + " ")
-		r.getIDOffset, r.setIDOffset, r.replyKeyOffset = len("get ")+len(l.Prefix), len("set ")+len(l.Prefix), len("VALUE ")
+		r.getIDOffset = len("get ") + len(l.Prefix)
+		r.setIDOffset = len("set ") + len(l.Prefix)
+		r.replyKeyOffset = len("VALUE ")
 	}
 	return r
 }
@@ -70,10 +74,12 @@ func (r *requestEncoder) appendSet(dst []byte, id uint64, size int) []byte {
 
 // isKey reports whether b is the name of key id.
 func (r *requestEncoder) isKey(b []byte, id uint64) bool {
-	if len(b) != r.keyLen || string(b[:r.keyLen-r.digits]) != string(r.getTemplate[r.getIDOffset-(r.keyLen-r.digits):r.getIDOffset]) {
+	prefixLen := r.keyLen - r.digits
+	prefix := r.getTemplate[r.getIDOffset-prefixLen : r.getIDOffset]
+	if len(b) != r.keyLen || string(b[:prefixLen]) != string(prefix) {
 		return false
 	}
-	for i := len(b) - 1; i >= r.keyLen-r.digits; i-- {
+	for i := len(b) - 1; i >= prefixLen; i-- {
 		if b[i] != byte('0'+id%10) {
 			return false
 		}

@@ -50,11 +50,13 @@ func runLoad(ctx context.Context, l *Workload) (*Report, error) {
 	return r.measure(ctx)
 }
 
+// runner holds the open connections of a run, and takes them through its phases: the preload, and then
+// the warm-up with the measurement.
 type runner struct {
 	workload *Workload
-	clock    func() int64
+	clock    func() int64 // Nanoseconds since the runner was created
 	workers  []*worker
-	drivers  []driver
+	drivers  []driver // One for each worker
 }
 
 func newRunner(ctx context.Context, l *Workload) (_ *runner, err error) {
@@ -137,8 +139,9 @@ func (l *Workload) dial(ctx context.Context, endpoint string, timeout time.Durat
 	return l.Login(dial)
 }
 
+// runPhase runs all workers until sched has ended. Canceling ctx interrupts the schedule.
 func (r *runner) runPhase(ctx context.Context, sched *schedule) error {
-	stop := context.AfterFunc(ctx, func() { sched.interruptedAt.Store(max(1, r.clock())) })
+	stop := context.AfterFunc(ctx, func() { sched.interruptedAt.Store(max(1, r.clock())) }) // 0 means no interruption
 	defer stop()
 	errs := make([]error, len(r.drivers))
 	var wg sync.WaitGroup

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -50,15 +51,12 @@ func FindScenarios(names []string) ([]Scenario, error) {
 	for _, s := range all {
 		known = append(known, s.Name)
 	}
-next:
 	for _, name := range names {
-		for _, s := range all {
-			if s.Name == name {
-				found = append(found, s)
-				continue next
-			}
+		i := slices.Index(known, name)
+		if i < 0 {
+			return nil, fmt.Errorf("unknown scenario %q: choose from %s", name, strings.Join(known, ", "))
 		}
-		return nil, fmt.Errorf("unknown scenario %q: choose from %s", name, strings.Join(known, ", "))
+		found = append(found, all[i])
 	}
 	return found, nil
 }

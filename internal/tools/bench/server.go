@@ -15,8 +15,10 @@ import (
 	"unkai/internal/base/child"
 )
 
+// startTimeout is how long a server may take to respond after its start.
 const startTimeout = 30 * time.Second
 
+// server is a memcached or Unkai process that a comparison has started.
 type server struct {
 	ServerConfig
 	version string      // From the version command

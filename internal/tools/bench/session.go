@@ -30,7 +30,7 @@ type request struct {
 // session is the protocol state of one connection. It builds batches and parses replies, and a
 // driver does the I/O. A session is either idle or waiting for the replies to one batch.
 type session struct {
-	number    int
+	number    int // The index among all connections of the run
 	workload  *Workload
 	worker    *worker
 	generator *generator
@@ -41,10 +41,10 @@ type session struct {
 	replied      int   // Number of requests in batch that have a reply
 	lastActivity int64 // Time of the last send or receive
 
-	nextArrival             int64 // Number of the next open-loop request
-	preloadNext, preloadEnd uint64
-	disconnected            bool
-	gotReply                bool // The current connection has delivered a reply
+	nextArrival             int64  // Number of the next open-loop request
+	preloadNext, preloadEnd uint64 // The key IDs that this session has yet to preload
+	disconnected            bool   // The connection is lost, and no redial has replaced it
+	gotReply                bool   // The current connection has delivered a reply
 }
 
 func newSession(l *Workload, number int, r *requestEncoder, z *zipf, w *worker) *session {
@@ -62,7 +62,13 @@ func (s *session) startPhase() {
 	keys := uint64(s.workload.Keys)
 	s.preloadNext, s.preloadEnd = n*keys/conns, (n+1)*keys/conns
 	s.nextArrival = int64(n)
-	s.out, s.batch, s.replied = s.out[:0], s.batch[:0], 0
+	s.resetBatch()
+}
+
+func (s *session) resetBatch() {
+	s.out = s.out[:0]
+	s.batch = s.batch[:0]
+	s.replied = 0
 }
 
 func (s *session) isIdle() bool { return s.replied == len(s.batch) }
@@ -70,7 +76,7 @@ func (s *session) isIdle() bool { return s.replied == len(s.batch) }
 // buildBatch encodes the next batch into out. It returns false if there is nothing to send now.
 func (s *session) buildBatch(now int64) bool {
 	sched := s.worker.schedule
-	s.out, s.batch, s.replied = s.out[:0], s.batch[:0], 0
+	s.resetBatch()
 	if s.disconnected || sched.hasEnded(now) {
 		return false
 	}
@@ -164,6 +170,7 @@ func (s *session) hasTimedOut(now int64) bool {
 	return !s.isIdle() && now-s.lastActivity > int64(s.workload.Timeout)
 }
 
+// recordDisconnect counts a lost connection. Each request without a reply counts as an error.
 func (s *session) recordDisconnect(err error) {
 	if s.disconnected {
 		return
@@ -211,6 +218,7 @@ func (s *session) resetConnState() {
 // never sent.
 func (s *session) countUnsent(until int64) int64 {
 	sched, stride := s.worker.schedule, int64(s.workload.Connections)
+	// This session sends every stride-th request.
 	from, to := s.nextArrival, sched.limit
 	if from < sched.firstMeasured {
 		from += (sched.firstMeasured - from + stride - 1) / stride * stride

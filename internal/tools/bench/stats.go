@@ -8,6 +8,7 @@ import (
 )
 
 const (
+	// maxLatency is the upper bound of the histograms. A longer latency is recorded as this one.
 	maxLatency = 10 * time.Minute
 	// maxErrorTexts limits the distinct error messages per worker. Further ones are counted as
 	// otherErrors.

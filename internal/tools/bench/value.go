@@ -21,7 +21,7 @@ type valueGenerator struct {
 
 func newValueGenerator(seed uint64) *valueGenerator {
 	v := &valueGenerator{seed: seed, pattern: make([]uint64, patternWords)}
-	rng := rand.NewPCG(seed, 0x76616c756573)
+	rng := rand.NewPCG(seed, 0x76616c756573) // "values" in ASCII
 	for i := range v.pattern {
 		v.pattern[i] = rng.Uint64()
 	}
