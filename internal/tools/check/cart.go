@@ -17,7 +17,8 @@ type CartWrite struct {
 // and returns the violations. Concurrent writes must all survive as siblings. An acknowledged value
 // may disappear only if a client read and replaced it, and then it must not reappear.
 func VerifyCart(writes []CartWrite, values []string) (violations []string) {
-	replaces, read := map[string][]string{}, map[string]bool{}
+	replaces := map[string][]string{} // By written value: the values that it replaced
+	read := map[string]bool{}         // Some client has read the value
 	for _, w := range writes {
 		if w.Value != "" {
 			replaces[w.Value] = w.Replaces
@@ -26,11 +27,13 @@ func VerifyCart(writes []CartWrite, values []string) (violations []string) {
 			read[v] = true
 		}
 	}
-	replaced, explained := map[string]bool{}, map[string]bool{}
+	replaced := map[string]bool{}            // A write that certainly took effect has replaced the value
+	explained := map[string]bool{}           // The value is present, or a present value or a delete has replaced it
 	markExplained := func(values []string) { // Includes, transitively, the values they replaced
 		for next := slices.Clone(values); len(next) > 0; {
 			v := next[len(next)-1]
-			if next = next[:len(next)-1]; !explained[v] {
+			next = next[:len(next)-1]
+			if !explained[v] {
 				explained[v] = true
 				next = append(next, replaces[v]...)
 			}
@@ -41,7 +44,8 @@ func VerifyCart(writes []CartWrite, values []string) (violations []string) {
 		if w.Value == "" {
 			markExplained(w.Replaces)
 		}
-		if !w.InDoubt || read[w.Value] || slices.Contains(values, w.Value) {
+		tookEffect := !w.InDoubt || read[w.Value] || slices.Contains(values, w.Value)
+		if tookEffect {
 			for _, v := range w.Replaces {
 				replaced[v] = true
 			}

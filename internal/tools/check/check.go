@@ -214,7 +214,8 @@ func (s state) applyOp(op unkai.Op, res unkai.Result) (after []any) {
 		if !out.Changed {
 			out.Item = before
 		}
-		unknown := out.Item.CAS == unknownCAS || s.casUnknown && out.Item.CAS == lowestCAS
+		hasLowestPlaceholder := s.casUnknown && out.Item.CAS == lowestCAS
+		unknown := out.Item.CAS == unknownCAS || hasLowestPlaceholder
 		if unknown {
 			out.Item.CAS = unknownCAS
 		}

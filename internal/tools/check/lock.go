@@ -17,14 +17,14 @@ type LockWorkload struct {
 	Prefix string
 
 	mu       sync.Mutex
-	counters []*lockedCounter // The last one is in use
+	counters []*lockedCounter // The last one is in use. mu also guards their mutable fields
 }
 
 // lockedCounter is one pair of keys. Another pair replaces it after a failure, because the lock may
 // stay taken, and after updatesPerCounter updates, so that the keys get other coordinators.
 type lockedCounter struct {
 	key, lock string
-	want      int
+	want      int // What the next holder must read
 	isRetired bool
 	// isUncertain means that a write has failed, which explains any value.
 	isUncertain bool
@@ -56,8 +56,12 @@ func (w *LockWorkload) TryUpdate(conn io.ReadWriter) (acquired bool, err error) 
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	c.isRetired = c.isRetired || err != nil || c.want >= updatesPerCounter
-	c.isUncertain = c.isUncertain || acquired && err != nil
+	if err != nil || c.want >= updatesPerCounter {
+		c.isRetired = true
+	}
+	if acquired && err != nil {
+		c.isUncertain = true
+	}
 	return acquired, err
 }
 

@@ -48,6 +48,7 @@ func NewMixedOp(r *rand.Rand, key string) MixedOp {
 	increment := func(s state) (state, string) {
 		return state{s.n + n, s.expiry}, fmt.Sprintf("*[ %s :%d ]", s.formatExpiry(), s.n+n)
 	}
+	// A reply is in RESP's notation: ":" starts a number, "$" a string, and "*[" an array.
 	ops := []struct {
 		request string
 		apply   func(state) (state, string)
