@@ -45,9 +45,9 @@ type Counts struct {
 type Reader struct {
 	opts        Options
 	files       []*os.File
-	tables      []*table
-	fileIndex   int // The file being read
-	offset      int64
+	tables      []*table // One for each file
+	fileIndex   int      // The file being read
+	offset      int64    // Of the next block in that file, or 0 at its start
 	recordsRead int64
 	Counts      Counts
 	// Warning is set if the values suggest that the Options are wrong.
@@ -133,7 +133,9 @@ func (r *Reader) Read() (*records.Record, error) {
 
 // decodeRecord decodes a block. If it skips the block, it updates Counts and returns nil.
 func (r *Reader) decodeRecord(t *table, b block) (*records.Record, error) {
-	if b.keyLen <= hashSize || b.keyLen > maxKeyLen || b.valueLen < clockSize && !t.deflate {
+	hasValidKeyLen := b.keyLen > hashSize && b.keyLen <= maxKeyLen
+	lacksClock := !t.deflate && b.valueLen < clockSize // A compressed value may be shorter than its clock
+	if !hasValidKeyLen || lacksClock {
 		r.Counts.Mismatched++
 		return nil, nil
 	}
@@ -233,7 +235,8 @@ func isClockAfter(a, b uint64) bool {
 	}
 	countA, countB := uint32(a), uint32(b)
 	const low, high = 1 << 10, 1 << 22 // Bounds for detecting counter wraparound
-	if countA < low && countB > high || countB < low && countA > high {
+	hasWrapped := (countA < low && countB > high) || (countB < low && countA > high)
+	if hasWrapped {
 		return countA < countB
 	}
 	return countA > countB

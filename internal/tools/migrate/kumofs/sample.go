@@ -12,7 +12,8 @@ import (
 const (
 	// sampleSize is the number of records per file that are checked before an import.
 	sampleSize = 1000
-	minSample  = 5
+	// minSample is the number of values below which the check draws no conclusion about the options.
+	minSample = 5
 	// maxTTL is the largest number that kumo-gateway converts from a TTL to a time.
 	maxTTL = 30 * 24 * 60 * 60
 )
@@ -31,10 +32,14 @@ func hashMatches(stored []byte) bool {
 // isImpossibleExpiry reports whether an expiration time is before 2000, long before kumofs existed.
 func isImpossibleExpiry(seconds uint32) bool { return seconds != 0 && seconds < 946684800 }
 
+// sample counts what the first records of a file look like under the given options.
 type sample struct {
-	records, hashed, values int
-	badExpiry, textAsFlags  int
-	leadingZero             int
+	records     int
+	hashed      int // Records whose key starts with its hash, as kumofs writes it
+	values      int // Of those, the ones with the prefix and a value; the counts below are of these
+	badExpiry   int // The value does not start with a plausible expiration time
+	textAsFlags int // The value has text, or nothing, in place of the flags
+	leadingZero int // What remains starts with a zero byte, as unremoved flags or times often do
 }
 
 // checkSample returns an error if a file is not from kumofs, or if the options would cut bytes off
@@ -54,7 +59,7 @@ func checkSample(t *table, opts Options) (warning string, err error) {
 		}
 		offset = b.offset + b.size
 	}
-	isTypical := func(n int) bool { return s.values >= minSample && 10*n >= 9*s.values }
+	isTypical := func(n int) bool { return s.values >= minSample && 10*n >= 9*s.values } // At least 90 %
 	switch {
 	case s.records > 0 && s.hashed == 0:
 		return "", errors.New("not a kumofs file: it is a Tokyo Cabinet database, but its keys do not start with their hash")
@@ -96,7 +101,8 @@ func (s *sample) addRecord(t *table, b block, opts Options) error {
 		}
 		// A valid expiration time can look like text, but it is usually within maxTTL of the write.
 		expiry := binary.BigEndian.Uint32(data)
-		if isImpossibleExpiry(expiry) || isText(data[:4]) && expiry-writtenAt > maxTTL {
+		looksLikeText := isText(data[:4]) && expiry-writtenAt > maxTTL
+		if isImpossibleExpiry(expiry) || looksLikeText {
 			s.badExpiry++
 		}
 		data = data[4:]

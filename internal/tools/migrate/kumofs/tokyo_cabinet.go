@@ -25,9 +25,22 @@ const (
 	optDeflate = 1 << 1
 	optOther   = 1<<2 | 1<<3 | 1<<4 // bzip2, TCBS or a custom codec
 
+	// A record starts with its magic and hash bytes, two child offsets, the size of its padding, and the
+	// variable-length sizes of its key and value.
 	maxRecordHeader = 2 + 2*8 + 2 + 2*5
 	// maxDepth stops a search in a corrupt tree that has a cycle.
 	maxDepth = 1 << 16
+)
+
+// The offsets of the header's fields. The first three have one byte, and the others eight.
+const (
+	headerKind        = 32
+	headerAlign       = 34
+	headerOptions     = 36
+	headerBuckets     = 40
+	headerRecords     = 48
+	headerFileSize    = 56
+	headerFirstRecord = 64
 )
 
 // table is a read-only Tokyo Cabinet hash database.
@@ -44,8 +57,8 @@ type table struct {
 	records        int64 // Record count from the header
 	truncatedBytes int64 // Bytes missing from the end of the file
 
-	scanBuf   readBuffer
-	lookupBuf readBuffer
+	scanBuf   readBuffer // For reading the records in order
+	lookupBuf readBuffer // For searching the trees
 }
 
 var errCorrupt = errors.New("corrupt record")
@@ -74,21 +87,27 @@ func openTable(f io.ReaderAt, size int64) (*table, error) {
 	switch {
 	case !bytes.HasPrefix(h, []byte("ToKyO CaBiNeT")):
 		return nil, errors.New("not a Tokyo Cabinet database")
-	case h[32] != kindHash:
+	case h[headerKind] != kindHash:
 		return nil, errors.New("not a hash database: only the default Tokyo Cabinet format of kumofs (.tch) is supported")
-	case h[36]&optOther != 0:
+	case h[headerOptions]&optOther != 0:
 		return nil, errors.New("the values are compressed by bzip2, TCBS or a custom codec: convert a copy with 'tchmgr optimize -td FILE'")
 	}
 	var order binary.ByteOrder = binary.LittleEndian
-	if order.Uint64(h[64:]) > uint64(size) {
+	if order.Uint64(h[headerFirstRecord:]) > uint64(size) { // The header does not name its byte order
 		order = binary.BigEndian
 	}
 	t := &table{
-		f: f, order: order, align: uint(h[34]), large: h[36]&optLarge != 0, deflate: h[36]&optDeflate != 0,
-		buckets: order.Uint64(h[40:]), records: int64(order.Uint64(h[48:])),
-		end: int64(order.Uint64(h[56:])), firstOffset: int64(order.Uint64(h[64:])),
+		f:           f,
+		order:       order,
+		align:       uint(h[headerAlign]),
+		large:       h[headerOptions]&optLarge != 0,
+		deflate:     h[headerOptions]&optDeflate != 0,
+		buckets:     order.Uint64(h[headerBuckets:]),
+		records:     int64(order.Uint64(h[headerRecords:])),
+		end:         int64(order.Uint64(h[headerFileSize:])),
+		firstOffset: int64(order.Uint64(h[headerFirstRecord:])),
 	}
-	if t.align > 16 || t.buckets == 0 || t.buckets > 1<<40 || t.firstOffset < headerSize+int64(t.buckets)*int64(t.offsetSize()) || t.firstOffset > size {
+	if !t.hasValidHeader(size) {
 		return nil, errors.New("the header is corrupt, or most of the file is missing")
 	}
 	if t.end > size || t.end < t.firstOffset {
@@ -97,6 +116,16 @@ func openTable(f io.ReaderAt, size int64) (*table, error) {
 	t.scanBuf = readBuffer{f: f, end: t.end, size: 1 << 20}
 	t.lookupBuf = readBuffer{f: f, end: t.end, size: 256}
 	return t, nil
+}
+
+// hasValidHeader reports whether the header's sizes are plausible, and the records start between the
+// bucket array and the end of the file.
+func (t *table) hasValidHeader(fileSize int64) bool {
+	if t.align > 16 || t.buckets == 0 || t.buckets > 1<<40 {
+		return false
+	}
+	bucketsEnd := headerSize + int64(t.buckets)*int64(t.offsetSize())
+	return t.firstOffset >= bucketsEnd && t.firstOffset <= fileSize
 }
 
 // offsetSize returns the size of an encoded offset in bytes.
@@ -114,11 +143,12 @@ func (t *table) decodeOffset(b []byte) int64 {
 	return int64(t.order.Uint32(b)) << t.align
 }
 
+// readBuffer caches one range of a file.
 type readBuffer struct {
 	f      io.ReaderAt
-	end    int64
-	size   int
-	offset int64
+	end    int64 // Reads beyond this offset are corrupt
+	size   int   // The minimum size of a read from f
+	offset int64 // Of buf in the file
 	buf    []byte
 }
 
@@ -142,6 +172,7 @@ func (w *readBuffer) readAt(offset int64, n int) ([]byte, error) {
 	return w.buf[:n], nil
 }
 
+// block is the header of a record, or a free range of the file.
 type block struct {
 	offset, size int64
 	free         bool
@@ -206,7 +237,7 @@ func decodeLength(b []byte) (v, n int) {
 // hashKey returns a key's bucket and its secondary hash, which is the first sort key in the
 // bucket's tree.
 func (t *table) hashKey(key []byte) (bucket uint64, secondaryHash byte) {
-	h, s := uint64(19780211), uint32(751)
+	h, s := uint64(19780211), uint32(751) // The file format fixes these constants and the factors below
 	for i, c := range key {
 		h = h*37 + uint64(c)
 		s = s*31 ^ uint32(key[len(key)-1-i])
