@@ -42,7 +42,8 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 		req.hasTooManySiblings = !fitsOneRequest(r)
 	}
 	explicitTerms, value := terms.SplitRawValue(r.Value)
-	req.termsDropped, req.expiryExtended = len(explicitTerms) > 0, isInExpiryGap(r.Expiry)
+	req.termsDropped = len(explicitTerms) > 0
+	req.expiryExtended = isInExpiryGap(r.Expiry)
 	for i := range r.Siblings {
 		explicitTerms, _ := terms.SplitRawValue(r.Siblings[i].Value)
 		req.termsDropped = req.termsDropped || len(explicitTerms) > 0
@@ -64,7 +65,8 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 	for _, it := range r.Siblings {
 		req.op.Beside = append(req.op.Beside, unkai.Item{Value: b.copyRawValue(it.Value, support), Flags: it.Flags, Expiry: toWritableExpiry(it.Expiry)})
 		req.size += len(it.Value)
-		req.expiry, neverExpires = max(req.expiry, it.Expiry), neverExpires || it.Expiry == 0
+		req.expiry = max(req.expiry, it.Expiry)
+		neverExpires = neverExpires || it.Expiry == 0
 	}
 	if neverExpires {
 		req.expiry = 0
@@ -113,7 +115,7 @@ func (b *batch) reset() {
 	clear(b.items[:cap(b.items)])
 	b.items = b.items[:0]
 	clear(b.keys)
-	if cap(b.bytes) > 4*maxBatchBytes {
+	if cap(b.bytes) > 4*maxBatchBytes { // Do not keep the memory of a large value
 		b.bytes = nil
 	}
 	b.bytes = b.bytes[:0]

@@ -34,9 +34,9 @@ func (m *MemcachedReader) getBinary() (*records.Record, error) {
 		return nil, err
 	}
 	req := make([]byte, packetHeaderLen, packetHeaderLen+len(k.key))
-	req[0] = magicRequest
-	binary.BigEndian.PutUint16(req[2:], uint16(len(k.key)))
-	binary.BigEndian.PutUint32(req[8:], uint32(len(k.key)))
+	req[0] = magicRequest                                   // The opcode that follows is 0, which means get
+	binary.BigEndian.PutUint16(req[2:], uint16(len(k.key))) // Key length
+	binary.BigEndian.PutUint32(req[8:], uint32(len(k.key))) // Body length
 	if _, err := m.binaryConn.Write(append(req, k.key...)); err != nil {
 		return nil, err
 	}
@@ -44,7 +44,9 @@ func (m *MemcachedReader) getBinary() (*records.Record, error) {
 	if _, err := io.ReadFull(m.binaryConn, head); err != nil {
 		return nil, fmt.Errorf("get key %q, which requires the binary protocol: %w", k.key, err)
 	}
-	extras, status, size := int(head[4]), binary.BigEndian.Uint16(head[6:]), int(binary.BigEndian.Uint32(head[8:]))
+	extras := int(head[4]) // The bytes that precede the value; a hit has 4, with the flags
+	status := binary.BigEndian.Uint16(head[6:])
+	size := int(binary.BigEndian.Uint32(head[8:]))
 	if head[0] != magicResponse || size > maxPacket || size < extras {
 		return nil, fmt.Errorf("unexpected response: %x", head)
 	}
@@ -60,6 +62,8 @@ func (m *MemcachedReader) getBinary() (*records.Record, error) {
 		return nil, fmt.Errorf("key %q: status %d: %q", k.key, status, body)
 	}
 	rec := &records.Record{Key: k.key}
-	rec.Flags, rec.Value, rec.Expiry = binary.BigEndian.Uint32(body), body[extras:], k.expiry*1000
+	rec.Flags = binary.BigEndian.Uint32(body)
+	rec.Value = body[extras:]
+	rec.Expiry = k.expiry * 1000
 	return rec, nil
 }

@@ -13,8 +13,8 @@ import (
 // ServerClock tracks a server's clock from one reading and the local monotonic clock. The local
 // wall clock may be wrong, so it is not used to expire records.
 type ServerClock struct {
-	server time.Time // zero: the server does not report its time
-	readAt time.Time
+	server time.Time // The reading, or zero if the server does not report its time
+	readAt time.Time // The local time of that reading
 }
 
 // readClock reads the statistic "time". It has whole seconds, so the result is never ahead of the
@@ -65,5 +65,11 @@ func (c ServerClock) Offset() time.Duration {
 // the server.
 func (c ServerClock) hasExpired(expiry int64) bool {
 	const maxTTL = 30 * 24 * 60 * 60 * 1000 // the server would read an earlier time as a TTL
-	return expiry != 0 && (expiry <= maxTTL || c.isKnown() && expiry <= c.now().UnixMilli())
+	if expiry == 0 {
+		return false
+	}
+	if expiry <= maxTTL {
+		return true
+	}
+	return c.isKnown() && expiry <= c.now().UnixMilli()
 }

@@ -18,8 +18,10 @@ import (
 )
 
 const (
-	maxBatchItems     = 128
-	maxBatchBytes     = 256 << 10
+	// A batch is sent when it reaches either limit.
+	maxBatchItems = 128
+	maxBatchBytes = 256 << 10
+	// These limit the results of Rejections and FullNamespaces.
 	maxExamples       = 10
 	maxFullNamespaces = 1000
 )
@@ -65,7 +67,7 @@ type Rejection struct {
 // A Loader is used by one goroutine.
 type Loader struct {
 	cfg       Config
-	ctx       context.Context
+	ctx       context.Context // Ends when the Loader fails; its cause is the error
 	fail      context.CancelCauseFunc
 	clock     ServerClock
 	seed      maphash.Seed
@@ -77,11 +79,11 @@ type Loader struct {
 
 	lastSuccess atomic.Int64 // A duration since started
 	started     time.Time
-	support     serverSupport
+	support     serverSupport // Probed for the first record that needs more than one plain value
 
-	lacksCollections bool
+	lacksCollections bool // The cluster cannot store Redis lists, sets and sorted sets
 
-	mu             sync.Mutex
+	mu             sync.Mutex // Guards the following fields
 	rejected       int64
 	examples       []Rejection
 	fullNamespaces map[string]int
@@ -201,8 +203,14 @@ func (l *Loader) Counts() Counts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return Counts{
-		Stored: l.stored.Load(), Existing: l.existing.Load(), Expired: l.expired.Load(), Rejected: l.rejected, Bytes: l.bytes.Load(),
-		WithoutSiblings: l.withoutSiblings.Load(), WithoutTerms: l.withoutTerms.Load(), ExpiryExtended: l.expiryExtended.Load(),
+		Stored:          l.stored.Load(),
+		Existing:        l.existing.Load(),
+		Expired:         l.expired.Load(),
+		Rejected:        l.rejected,
+		Bytes:           l.bytes.Load(),
+		WithoutSiblings: l.withoutSiblings.Load(),
+		WithoutTerms:    l.withoutTerms.Load(),
+		ExpiryExtended:  l.expiryExtended.Load(),
 	}
 }
 

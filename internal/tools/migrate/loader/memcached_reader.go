@@ -28,19 +28,19 @@ type MemcachedReader struct {
 	endpoint     string
 	conn         net.Conn
 	r            *bufio.Reader
-	stopCancel   func() bool
-	supportsMeta bool
+	stopCancel   func() bool // Keeps the end of the context from closing conn
+	supportsMeta bool        // The server has mg; otherwise the reader uses get
 	clock        ServerClock
 	expiryShift  int64 // milliseconds to add to every expiration time
 
-	keyFile     *os.File // unlinked temporary file with the keys
+	keyFile     *os.File // Unlinked; each entry is a key length (1), an expiration time (8) and a key
 	keyReader   *bufio.Reader
 	keysListed  int64
 	keysRead    int64
-	inFlight    chan keyGroup
-	sendErr     error // Set by sendRequests; valid once inFlight is closed
-	current     keyGroup
-	awaitingEnd bool // The END line of the current get has not been read
+	inFlight    chan keyGroup // The requested groups, whose responses Read has yet to consume
+	sendErr     error         // Set by sendRequests; valid once inFlight is closed
+	current     keyGroup      // The keys that are left of the group being read
+	awaitingEnd bool          // The END line of the current get has not been read
 	quit        chan struct{}
 
 	dial       func() (net.Conn, error)
@@ -56,6 +56,7 @@ type listedKey struct {
 	expiry int64
 }
 
+// keyGroup is a group of keys whose values are requested together.
 type keyGroup struct {
 	keys       []listedKey // in response order
 	binaryKeys []listedKey // keys that only the binary protocol can express
@@ -302,7 +303,8 @@ func (m *MemcachedReader) Read() (*records.Record, error) {
 			if !more {
 				return nil, fmt.Errorf("%s: %w", m.endpoint, m.sendErr)
 			}
-			m.current, m.awaitingEnd = next, !m.supportsMeta && len(next.keys) > 0
+			m.current = next
+			m.awaitingEnd = !m.supportsMeta && len(next.keys) > 0
 			continue
 		}
 		// Reset the deadline for each item, because the caller may have been slow to store the
@@ -326,6 +328,7 @@ func (m *MemcachedReader) Read() (*records.Record, error) {
 	}
 }
 
+// readMetaResponse reads the response to the next mg. It returns nil if the key is missing.
 func (m *MemcachedReader) readMetaResponse() (*records.Record, error) {
 	k := m.current.keys[0]
 	m.current.keys = m.current.keys[1:]
@@ -350,7 +353,10 @@ func (m *MemcachedReader) readMetaResponse() (*records.Record, error) {
 			// The response may have been buffered for a long time, so prefer the listed expiration
 			// time unless the TTL has changed.
 			rec.Expiry = m.clock.now().UnixMilli() + 1000*n
-			if listedExpiry := 1000 * k.expiry; listedExpiry > m.current.sentAt.UnixMilli()+1000*(n-clockPrecision) && listedExpiry < rec.Expiry+1000*clockPrecision {
+			listedExpiry := 1000 * k.expiry
+			earliest := m.current.sentAt.UnixMilli() + 1000*(n-clockPrecision)
+			latest := rec.Expiry + 1000*clockPrecision
+			if listedExpiry > earliest && listedExpiry < latest {
 				rec.Expiry = listedExpiry
 			}
 		case w[0] == 'f' && err == nil:
@@ -368,28 +374,36 @@ func (m *MemcachedReader) readGetResponse() (*records.Record, error) {
 	}
 	words := strings.Fields(line)
 	if line == "END" {
-		n := int64(len(m.current.keys))
-		m.keysRead, m.Missing, m.current.keys, m.awaitingEnd = m.keysRead+n, m.Missing+n, nil, false
+		m.skipMissingKeys(len(m.current.keys))
+		m.awaitingEnd = false
 		return nil, nil
 	}
 	if len(words) < 4 || words[0] != "VALUE" {
 		return nil, fmt.Errorf("unexpected response: %q", line)
 	}
 	for len(m.current.keys) > 0 && !bytes.Equal(m.current.keys[0].key, []byte(words[1])) {
-		m.keysRead, m.Missing, m.current.keys = m.keysRead+1, m.Missing+1, m.current.keys[1:]
+		m.skipMissingKeys(1)
 	}
 	if len(m.current.keys) == 0 {
 		return nil, fmt.Errorf("the response has a key that was not requested: %q", words[1])
 	}
 	rec := &records.Record{Key: m.current.keys[0].key}
 	rec.Expiry = m.current.keys[0].expiry * 1000
-	m.current.keys, m.keysRead = m.current.keys[1:], m.keysRead+1
+	m.current.keys = m.current.keys[1:]
+	m.keysRead++
 	flags, err := strconv.ParseUint(words[2], 10, 32)
 	if err != nil {
 		return nil, fmt.Errorf("unexpected response: %q", line)
 	}
 	rec.Flags = uint32(flags)
 	return rec, m.readValue(rec, words[3])
+}
+
+// skipMissingKeys counts the next n keys of the current group as missing.
+func (m *MemcachedReader) skipMissingKeys(n int) {
+	m.current.keys = m.current.keys[n:]
+	m.keysRead += int64(n)
+	m.Missing += int64(n)
 }
 
 func (m *MemcachedReader) readValue(rec *records.Record, size string) error {

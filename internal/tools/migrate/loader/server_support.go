@@ -31,7 +31,7 @@ func fitsOneRequest(r *records.Record) bool {
 	return len(r.Siblings) <= unkai.MaxBeside && r.Size() <= maxMultiValueBytes
 }
 
-// supportFor returns how a record can be stored. Earlier releases and memcached accept only one value,
+// supportFor returns how a record can be stored. Release 0.1.0 and memcached accept only one value,
 // without index terms.
 func (l *Loader) supportFor(r *records.Record) serverSupport {
 	isPlainValue := len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value)
@@ -60,6 +60,6 @@ func (l *Loader) supportFor(r *records.Record) serverSupport {
 // lacksCollections reports whether stats come from an Unkai cluster that may have nodes which would treat
 // a Redis collection as a string.
 func lacksCollections(stats map[string]string) bool {
-	level, _ := strconv.Atoi(stats["unkai_feature_level"]) // Earlier releases do not report it
+	level, _ := strconv.Atoi(stats["unkai_feature_level"]) // Release 0.4.0 and earlier do not report it
 	return stats["kai_node"] != "" && level < topology.CollectionsLevel
 }

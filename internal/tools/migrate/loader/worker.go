@@ -19,7 +19,7 @@ type worker struct {
 	l             *Loader
 	queue         chan *batch
 	pending       *batch // used only by the goroutine that calls Add
-	endpointIndex int
+	endpointIndex int    // Grows with each connection error; selects the endpoint, modulo their number
 	endpoint      string
 	client        *netclient.Client // pinned to endpoint; nil after a connection error
 	sent          unkai.Batch       // reused by sendBatch
@@ -76,7 +76,7 @@ func (w *worker) storeBatch(b *batch) error {
 		case len(b.items) < before:
 			w.l.lastSuccess.Store(int64(time.Since(w.l.started)))
 			backoff = minBackoff
-		case !hasNextEndpoint && time.Since(w.l.started)-max(start, time.Duration(w.l.lastSuccess.Load())) > w.l.cfg.RetryTimeout:
+		case !hasNextEndpoint && w.l.timeWithoutSuccess(start) > w.l.cfg.RetryTimeout:
 			return fmt.Errorf("nothing could be stored for %v: %w", w.l.cfg.RetryTimeout, err)
 		}
 		if err == nil || hasNextEndpoint {
@@ -89,9 +89,16 @@ func (w *worker) storeBatch(b *batch) error {
 	}
 }
 
+// timeWithoutSuccess returns how long no worker has stored a record. It counts from start at the earliest,
+// which is a duration since the Loader started.
+func (l *Loader) timeWithoutSuccess(start time.Duration) time.Duration {
+	return time.Since(l.started) - max(start, time.Duration(l.lastSuccess.Load()))
+}
+
 // outOfMemory precedes the reason why a write lacks space.
 const outOfMemory = "SERVER_ERROR out of memory storing object: "
 
+// fatalError is an error that a retry cannot fix. It fails the Loader.
 type fatalError struct{ error }
 
 var errUnauthenticated = errors.New("authentication is required: pass a valid login file with --login")
@@ -131,7 +138,8 @@ func (w *worker) sendBatch(b *batch) error {
 			w.disconnect()
 			w.endpointIndex++
 		}
-		retryErr, keep = err, append(keep, *req)
+		retryErr = err
+		keep = append(keep, *req)
 	}
 	b.items = keep
 	return retryErr
@@ -191,7 +199,8 @@ func (w *worker) hasAllValues(req *request) bool {
 			isMissing := func(want unkai.Item) bool {
 				return !slices.ContainsFunc(stored, func(it unkai.Item) bool { return bytes.Equal(it.Value, want.Value) })
 			}
-			return len(stored) >= req.valueCount && !isMissing(unkai.Item{Value: req.op.Value}) && !slices.ContainsFunc(req.op.Beside, isMissing)
+			hasFirstValue := !isMissing(unkai.Item{Value: req.op.Value})
+			return len(stored) >= req.valueCount && hasFirstValue && !slices.ContainsFunc(req.op.Beside, isMissing)
 		}
 	}
 	return false
