@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -110,7 +109,7 @@ func (r *Reader) readLine() ([]byte, error) {
 			}
 		}
 		size += len(part)
-		content += len(part) - 5*bytes.Count(part, []byte(`\u00`))
+		content += len(part) - 5*bytes.Count(part, []byte(`\u00`)) // The six bytes of an escape count as one
 		tooLong := size > maxLine || content > maxContent
 		isObject := len(parts) == 0 || parts[0][0] == '{'
 		if len(part) > 0 && isObject && !tooLong {
@@ -134,12 +133,15 @@ func (r *Reader) readPart() (part []byte, ended bool, err error) {
 	buffered, _ := r.r.Peek(r.r.Buffered()) // cannot fail
 	part = buffered
 	if r.afterCR {
-		part, r.afterCR = bytes.TrimPrefix(part, []byte("\n")), false
+		part = bytes.TrimPrefix(part, []byte("\n"))
+		r.afterCR = false
 	}
 	used := len(buffered)
 	if end := bytes.IndexAny(part, "\r\n"); end >= 0 {
 		used -= len(part) - end - 1
-		part, ended, r.afterCR = part[:end], true, part[end] == '\r'
+		r.afterCR = part[end] == '\r'
+		part = part[:end]
+		ended = true
 	}
 	r.bytes += int64(used)
 	_, err = r.r.Discard(used)
@@ -268,15 +270,27 @@ func (t *jsonText) UnmarshalJSON(b []byte) error {
 		if err := json.Unmarshal(b, (*string)(t)); err != nil {
 			return err
 		}
-		if n := strings.Count(string(*t), "\ufffd"); n > 0 && n > bytes.Count(b, []byte("\ufffd"))+bytes.Count(bytes.ToLower(b), []byte(`\ufffd`)) {
+		if hasUnpairedSurrogate(b, string(*t)) {
 			return fmt.Errorf("%s has an unpaired surrogate, like \\ud83d: write its bytes in base64", truncateInput(b))
 		}
 		return nil
-	case b[0] == '-' || b[0] >= '0' && b[0] <= '9':
+	case b[0] == '-', b[0] >= '0' && b[0] <= '9':
 		*t = jsonText(b)
 		return nil
 	}
 	return fmt.Errorf("%s is not a string: put it in quotes, as jq -c '.value|=tostring' does", truncateInput(b))
+}
+
+// hasUnpairedSurrogate reports whether decoding a JSON string has produced more replacement characters
+// than the input had. Package json replaces such a surrogate without an error.
+func hasUnpairedSurrogate(input []byte, decoded string) bool {
+	n := strings.Count(decoded, "\ufffd")
+	if n == 0 {
+		return false
+	}
+	literal := bytes.Count(input, []byte("\ufffd"))
+	escaped := bytes.Count(bytes.ToLower(input), []byte(`\ufffd`))
+	return n > literal+escaped
 }
 
 func truncateInput(b []byte) string {
@@ -320,7 +334,9 @@ func (m *jsonExpiry) UnmarshalJSON(b []byte) error {
 			return fmt.Errorf("expires: %s is out of range: expected seconds since 1970, not milliseconds", truncateInput(b))
 		}
 		at = time.UnixMilli(int64(math.Round(seconds * 1000)))
-	} else if i := slices.IndexFunc(dateLayouts, func(layout string) bool { at, err = time.Parse(layout, s); return err == nil }); i < 0 {
+	} else if date, ok := parseDate(s); ok {
+		at = date
+	} else {
 		return fmt.Errorf(`expires: %s must be a time with a zone, like "2030-01-31T23:59:59Z", or seconds since 1970`, truncateInput(b))
 	}
 	if y := at.UTC().Year(); y < 2000 || y > 9999 {
@@ -328,4 +344,13 @@ func (m *jsonExpiry) UnmarshalJSON(b []byte) error {
 	}
 	*m = jsonExpiry(at.UnixMilli())
 	return nil
+}
+
+func parseDate(text string) (time.Time, bool) {
+	for _, layout := range dateLayouts {
+		if date, err := time.Parse(layout, text); err == nil {
+			return date, true
+		}
+	}
+	return time.Time{}, false
 }

@@ -26,9 +26,10 @@ func (r *Record) SetPlainValue(value []byte) {
 
 // Size estimates the memory that the record uses.
 func (r *Record) Size() int {
-	n := len(r.Key) + len(r.Value) + 64
+	const overhead = 64 // Of each value
+	n := len(r.Key) + len(r.Value) + overhead
 	for i := range r.Siblings {
-		n += len(r.Siblings[i].Value) + 64
+		n += len(r.Siblings[i].Value) + overhead
 	}
 	return n
 }

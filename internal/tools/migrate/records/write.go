@@ -56,11 +56,12 @@ func appendText(b []byte, name string, text []byte) []byte {
 		return append(base64.StdEncoding.AppendEncode(b, text), '"')
 	}
 	b = append(b, `":"`...)
-	from := 0
+	from := 0 // The start of the text that is not yet appended
 	for i, c := range text {
 		// Escape C1 control characters (U+0080 to U+009F) too, because terminals interpret them.
 		isC1 := c >= 0x80 && c < 0xa0 && text[i-1] == 0xc2
-		if c >= ' ' && c != '"' && c != '\\' && c != 0x7f && !isC1 {
+		isControl := c < ' ' || c == 0x7f || isC1
+		if !isControl && c != '"' && c != '\\' {
 			continue
 		}
 		if isC1 {
