@@ -100,6 +100,7 @@ func (info serverInfo) countCalls() map[string]int64 {
 	return calls
 }
 
+// checkCommands sorts the commands that the source has served by what Unkai would do with them.
 func (a *Assessment) checkCommands(calls map[string]int64) {
 	var nonAtomic, oneKeyOnly []string
 	for _, name := range slices.Sorted(maps.Keys(calls)) {
@@ -162,7 +163,8 @@ func (a *Assessment) checkSentinel(c *conn) error {
 // checkClients allows for twice the current clients, because old and new pools overlap during a deployment.
 func (a *Assessment) checkClients(info serverInfo, defaultMaxConns int) {
 	if clients, err := strconv.Atoi(info["connected_clients"]); err == nil && 2*clients > defaultMaxConns {
-		a.Flags = append(a.Flags, NeededFlag{fmt.Sprintf("--max-connections %d", (2*clients+999)/1000*1000),
+		roundedUp := (2*clients + 999) / 1000 * 1000
+		a.Flags = append(a.Flags, NeededFlag{fmt.Sprintf("--max-connections %d", roundedUp),
 			fmt.Sprintf("the source has %d clients now, and a node or gateway accepts %d by default", clients, defaultMaxConns)})
 	}
 }
@@ -179,6 +181,7 @@ func (a *Assessment) checkServer(info serverInfo) {
 	}
 }
 
+// sampleKeys reads the first keys of each database, and records their types and sizes.
 func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int) error {
 	var oversized, slow, maxLen int
 	var largest []byte

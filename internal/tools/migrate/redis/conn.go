@@ -18,8 +18,8 @@ import (
 
 const (
 	dialTimeout   = 10 * time.Second
-	idleTimeout   = time.Minute
-	maxReplyDepth = 2
+	idleTimeout   = time.Minute // For each read and write
+	maxReplyDepth = 2           // SCAN has the deepest reply: an array in an array
 )
 
 // ServerError is an error reply.
@@ -35,10 +35,10 @@ var (
 // conn is a pipelined RESP2 connection.
 type conn struct {
 	socket    net.Conn
-	stopWatch func() bool
+	stopWatch func() bool // Keeps the end of the context from closing socket
 	in        *bufio.Reader
-	out       []byte
-	budget    int64 // The bytes that the current reply may still use; negative if it is being discarded
+	out       []byte // Queued commands
+	budget    int64  // The bytes that the current reply may still use; negative if it is being discarded
 }
 
 // dial connects to a server. Cancelling ctx closes the connection.

@@ -22,7 +22,7 @@ import (
 
 const (
 	keysPerPage       = "1000"
-	groupBytes        = 4 << 20
+	groupBytes        = 4 << 20 // The estimated size of the values that are requested together
 	assumedFieldBytes = 256     // Redis reports the size of a hash only in fields
 	maxFields         = 1 << 20 // HGETALL of a larger hash would block the source for seconds
 	maxExamples       = 10
@@ -45,12 +45,12 @@ type Reader struct {
 	ClockOffset time.Duration
 
 	conn        *conn
-	databases   []database // Not started yet
-	database    int
-	cursor      string // Empty between databases
-	waiting     []sourceKey
-	requested   []sourceKey
-	requestedAt time.Time
+	databases   []database  // Not started yet
+	database    int         // The one being read
+	cursor      string      // Empty between databases
+	waiting     []sourceKey // Keys of the current page whose values are not requested yet
+	requested   []sourceKey // Keys whose values and TTLs are the next replies
+	requestedAt time.Time   // Their TTLs count from this time
 	scanned     int64
 	total       int64
 
@@ -61,18 +61,18 @@ type Reader struct {
 // sourceKey is a key that the scan found in the current database.
 type sourceKey struct {
 	name   string
-	stored []byte
+	stored []byte // The key in Unkai, which includes the database
 	kind   string
 	size   int64 // Estimated, in bytes
 }
 
 // supportedKinds describes how to read each Redis type.
 var supportedKinds = map[string]struct {
-	lengthCommand string
+	lengthCommand string   // Returns the length, in bytes or elements
 	readCommand   []string // Without the key
 	maxLength     int64
-	unitBytes     int64
-	flags         uint32
+	unitBytes     int64  // The estimated bytes per unit of that length
+	flags         uint32 // The client flags that mark the type in Unkai
 }{
 	"string": {"STRLEN", []string{"GET"}, unkai.MaxValueLen, 1, 0},
 	"hash":   {"HLEN", []string{"HGETALL"}, maxFields, assumedFieldBytes, rediskey.HashFlags},
@@ -177,7 +177,8 @@ func (r *Reader) scanPage() error {
 		return errNotRESP
 	}
 	r.pages++
-	if r.cursor = string(reply.Elems[0].Bytes); r.cursor == firstCursor || r.pages == r.maxPages {
+	r.cursor = string(reply.Elems[0].Bytes)
+	if r.cursor == firstCursor || r.pages == r.maxPages { // SCAN returns the first cursor again at its end
 		r.cursor = ""
 	}
 	names := reply.Elems[1].Elems
