@@ -11,7 +11,8 @@ import (
 )
 
 // ReadDataLoss returns the target's suspect and lost buckets, and the number of all its buckets. It
-// fails unless a backup of backupCluster can fill them safely.
+// fails unless a backup of backupCluster can fill them safely. After a recovery, a suspect bucket may lack
+// writes, and a lost one has restarted empty.
 func (t *Target) ReadDataLoss(ctx context.Context, backupCluster string) (loss *api.DataLoss, buckets int, err error) {
 	cluster, err := t.connect(ctx)
 	if err != nil {

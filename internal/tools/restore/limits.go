@@ -57,7 +57,7 @@ func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req 
 		t.placeholders[ns.Prefix] = placeholder
 		return nil
 	}
-	// Older releases reject limits, but can still keep the consistency mode.
+	// Release 0.2.0 rejects limits, but can still keep the consistency mode.
 	t.skipped = append(t.skipped, err)
 	req.MaxBytes = nil
 	if req.R == 0 && !req.HasSettings() { // The default namespace needs nothing else.
@@ -160,7 +160,8 @@ func findSavedNamespace(s *backup.Settings, prefix string) *backup.Namespace {
 func (t *Target) hasKeys(ctx context.Context, prefix string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, adminclient.ListTimeout)
 	defer cancel()
-	for query := (url.Values{"prefix": {prefix}, "limit": {"1"}}); ; {
+	query := url.Values{"prefix": {prefix}, "limit": {"1"}}
+	for {
 		page, _, err := t.admin.ListKeys(ctx, query.Encode())
 		if err != nil || len(page.Keys) > 0 || page.Cursor == "" {
 			return len(page.Keys) > 0, err

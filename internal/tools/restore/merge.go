@@ -29,11 +29,11 @@ type Merger struct {
 	Skipped int64
 	Deleted int64
 
-	mu        sync.Mutex // Guards Deleted and absent while records are being stored
-	undecided keySample  // Either value may be newer
-	absent    keySample  // The backup's value may be newer than the delete
-	selected  []*records.Record
-	err       error // Of Next
+	mu        sync.Mutex        // Guards Deleted and absent while records are being stored
+	undecided keySample         // Either value may be newer
+	absent    keySample         // The backup's value may be newer than the delete
+	selected  []*records.Record // Not yet returned by Read
+	err       error             // Of Next
 }
 
 // keySample counts keys and keeps the first few.
@@ -43,7 +43,8 @@ type keySample struct {
 }
 
 func (s *keySample) addKey(key []byte) {
-	if s.count++; s.count <= maxExampleKeys {
+	s.count++
+	if s.count <= maxExampleKeys {
 		s.examples = append(s.examples, string(key))
 	}
 }
@@ -63,10 +64,13 @@ func (m *Merger) Read(ctx context.Context) (*records.Record, error) {
 	return r, nil
 }
 
+// readBatch returns the next records of the backup. It leaves an error of Next in m.err.
 func (m *Merger) readBatch() (batch []*records.Record) {
-	for requestBytes, batchBytes := 0, 0; requestBytes < maxRequestBytes && batchBytes < maxBatchBytes; {
-		var r *records.Record
-		if r, m.err = m.Next(); m.err != nil {
+	requestBytes, batchBytes := 0, 0
+	for requestBytes < maxRequestBytes && batchBytes < maxBatchBytes {
+		r, err := m.Next()
+		if err != nil {
+			m.err = err
 			break
 		}
 		batch = append(batch, r)
@@ -76,6 +80,8 @@ func (m *Merger) readBatch() (batch []*records.Record) {
 	return batch
 }
 
+// selectRecords asks the cluster how each key compares with the backup's version, and selects the records
+// to store.
 func (m *Merger) selectRecords(ctx context.Context, batch []*records.Record) error {
 	var req api.CompareRequest
 	for _, r := range batch {

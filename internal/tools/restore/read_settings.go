@@ -11,7 +11,7 @@ import (
 )
 
 // ReadClusterSettings reads the cluster's settings from the first node that exports all of them. Nodes
-// of older releases omit password hashes. A stalled node cannot store changes of the settings, so it
+// of release 0.2.0 and earlier omit password hashes. A stalled node cannot store changes of the settings, so it
 // is the last choice, and isCurrent is then false.
 func ReadClusterSettings(ctx context.Context, client adminclient.Client, nodes []string) (best *backup.Settings, isCurrent bool, firstErr error) {
 	for _, address := range nodes {
@@ -87,14 +87,23 @@ func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.S
 
 func isAlwaysWritable(n, r, w int) bool { return topology.ModeOf(n, r, w) == topology.Eventual }
 
+// convertNamespaces returns the namespaces that a backup saves. It omits an unchanged default namespace.
 func convertNamespaces(list *api.NamespaceList) (out []backup.Namespace) {
+	majority := list.N/2 + 1
 	for _, ns := range list.Namespaces {
-		if majority := list.N/2 + 1; ns.Prefix == "" && ns.R == majority && ns.W == majority && !ns.Siblings && ns.NamespaceSettings == (api.NamespaceSettings{}) {
-			continue // the default
+		hasDefaultQuorums := ns.R == majority && ns.W == majority
+		hasOptions := ns.Siblings || ns.NamespaceSettings != (api.NamespaceSettings{})
+		if ns.Prefix == "" && hasDefaultQuorums && !hasOptions {
+			continue
 		}
 		out = append(out, backup.Namespace{
-			Prefix: ns.Prefix, R: ns.R, W: ns.W, Siblings: ns.Siblings, AlwaysWritable: isAlwaysWritable(list.N, ns.R, ns.W),
-			ClusterQuorum: ns.ClusterQuorum, NamespaceSettings: backup.NamespaceSettings(ns.NamespaceSettings),
+			Prefix:            ns.Prefix,
+			R:                 ns.R,
+			W:                 ns.W,
+			Siblings:          ns.Siblings,
+			AlwaysWritable:    isAlwaysWritable(list.N, ns.R, ns.W),
+			ClusterQuorum:     ns.ClusterQuorum,
+			NamespaceSettings: backup.NamespaceSettings(ns.NamespaceSettings),
 		})
 	}
 	return out

@@ -13,6 +13,8 @@ import (
 	"unkai/internal/base/humanize"
 )
 
+// In this package, want holds the settings in the backup, and have those of the target cluster.
+
 // RestoreSettings creates the settings that the target lacks. It returns an error if the keys must
 // not be restored, because they would get another consistency mode or lose their password
 // protection. Other failures go to t.skipped.
@@ -55,7 +57,9 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 	if t.Prefix == "" && findUser(have, t.temporaryUser) != nil { // left by a restore that was killed
 		t.skipped = append(t.skipped, t.removeTemporaryUser(ctx))
 	}
-	if complete := t.restoreUsers(ctx, want, have); complete && want.AuthRequired && !have.AuthRequired && t.Prefix == "" {
+	hasAllUsers := t.restoreUsers(ctx, want, have)
+	lacksAuth := want.AuthRequired && !have.AuthRequired
+	if hasAllUsers && lacksAuth && t.Prefix == "" {
 		if err := t.requireAuth(ctx); err != nil {
 			return err
 		}
@@ -114,17 +118,20 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 	var conflicts []error
 	for _, saved := range want.Namespaces {
 		ns, fits := fitNamespace(saved, have)
-		switch i := slices.IndexFunc(have.Namespaces, func(h backup.Namespace) bool { return h.Prefix == ns.Prefix }); {
-		case i >= 0 && have.Namespaces[i].AlwaysWritable != ns.AlwaysWritable:
-			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", formatNamespace(saved), formatNamespace(have.Namespaces[i])))
-		case i >= 0 && (have.Namespaces[i].R != ns.R || have.Namespaces[i].W != ns.W || have.Namespaces[i].Siblings != ns.Siblings):
-			t.notef("keeping %s; the backup has %s", formatNamespace(have.Namespaces[i]), formatNamespace(saved))
-		case i >= 0:
+		current := findSavedNamespace(have, ns.Prefix)
+		switch {
+		case current != nil && current.AlwaysWritable != ns.AlwaysWritable:
+			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", formatNamespace(saved), formatNamespace(*current)))
+		case current != nil:
+			if current.R != ns.R || current.W != ns.W || current.Siblings != ns.Siblings {
+				t.notef("keeping %s; the backup has %s", formatNamespace(*current), formatNamespace(saved))
+			}
 		case !fits:
 			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2", formatNamespace(saved)))
-		case ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings && ns.NamespaceSettings == (backup.NamespaceSettings{}):
+		case hasDefaultMode(ns, have) && ns.NamespaceSettings == (backup.NamespaceSettings{}): // The target's default is the same.
 		default:
-			if missing = append(missing, ns); ns != saved {
+			missing = append(missing, ns)
+			if ns != saved {
 				t.notef("%s needs other quorums in this cluster", formatNamespace(saved))
 			}
 		}
@@ -137,7 +144,7 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		if ns.ClusterQuorum && !ns.Siblings && inheritsClusterQuorum(ns.Prefix, want, have) {
 			req.R, req.W, req.Evict = 0, 0, new(false) // A request must name one setting.
 		}
-		if ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings { // Only its settings differ.
+		if hasDefaultMode(ns, have) { // Only its settings differ.
 			req.R, req.W, req.Evict = 0, 0, nil
 		}
 		if ns.Siblings {
@@ -148,6 +155,11 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		}
 	}
 	return nil
+}
+
+// hasDefaultMode reports whether ns is the default namespace, with the target's quorums and without siblings.
+func hasDefaultMode(ns backup.Namespace, have *backup.Settings) bool {
+	return ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings
 }
 
 // inheritsClusterQuorum reports whether a new namespace follows the target's quorums if the request
@@ -165,8 +177,9 @@ func fitNamespace(ns backup.Namespace, target *backup.Settings) (backup.Namespac
 	if !isAlwaysWritable(n, target.R, target.W) {
 		minW = target.W // strong keys may not use a smaller W than the cluster
 	}
+	keepsMode := ns.R <= n && ns.W <= n && isAlwaysWritable(n, ns.R, ns.W) == ns.AlwaysWritable
 	switch {
-	case ns.R <= n && ns.W <= n && isAlwaysWritable(n, ns.R, ns.W) == ns.AlwaysWritable && (ns.AlwaysWritable || ns.W >= minW):
+	case keepsMode && (ns.AlwaysWritable || ns.W >= minW):
 	case ns.AlwaysWritable:
 		ns.R, ns.W = 1, 1
 	default:
@@ -204,17 +217,21 @@ func (t *Target) restoreJobSettings(ctx context.Context, want, have *backup.Sett
 	for _, s := range []struct {
 		what                 string
 		saved, isSet, differ bool
-		order                api.JobAction
+		action               api.JobAction
 	}{
 		{
-			fmt.Sprintf("the job throttle (%s per second)", humanize.Bytes(want.Throttle)),
-			want.Throttle != 0, have.Throttle != 0, want.Throttle != have.Throttle,
-			api.JobAction{Action: "throttle", Throttle: want.Throttle},
+			what:   fmt.Sprintf("the job throttle (%s per second)", humanize.Bytes(want.Throttle)),
+			saved:  want.Throttle != 0,
+			isSet:  have.Throttle != 0,
+			differ: want.Throttle != have.Throttle,
+			action: api.JobAction{Action: "throttle", Throttle: want.Throttle},
 		},
 		{
-			fmt.Sprintf("auto-replace (after %v)", time.Duration(want.AutoReplace*float64(time.Second))),
-			want.AutoReplace != 0, have.AutoReplace != 0, want.AutoReplace != have.AutoReplace,
-			api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &want.AutoReplace},
+			what:   fmt.Sprintf("auto-replace (after %v)", time.Duration(want.AutoReplace*float64(time.Second))),
+			saved:  want.AutoReplace != 0,
+			isSet:  have.AutoReplace != 0,
+			differ: want.AutoReplace != have.AutoReplace,
+			action: api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &want.AutoReplace},
 		},
 	} {
 		switch {
@@ -222,7 +239,7 @@ func (t *Target) restoreJobSettings(ctx context.Context, want, have *backup.Sett
 		case s.isSet:
 			t.notef("not restoring %s, because the cluster has its own value", s.what)
 		default:
-			if err := applySetting(ctx, t, s.what, t.admin.ControlJob, s.order); err != nil {
+			if err := applySetting(ctx, t, s.what, t.admin.ControlJob, s.action); err != nil {
 				t.skipped = append(t.skipped, err)
 			}
 		}

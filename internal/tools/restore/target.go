@@ -110,7 +110,7 @@ func (t *Target) tryConnect(ctx context.Context) (cluster string, err error) {
 		return "", err
 	}
 	same := stats["unkai_cluster"] == all.Cluster
-	if stats["unkai_cluster"] == "" { // an older release, whose gateways cannot be checked
+	if stats["unkai_cluster"] == "" { // release 0.2.0 or earlier, whose gateways cannot be checked
 		same = isGateway || slices.ContainsFunc(all.Nodes, func(n api.Node) bool { return n.ID == stats["kai_node"] })
 	}
 	if !same {
@@ -150,7 +150,7 @@ func (t *Target) readStats(ctx context.Context, endpoint string) (map[string]str
 	}
 	host, port, err := net.SplitHostPort(stats["http"])
 	switch {
-	case err != nil || adminclient.IsLoopback(stats["http"]) && !adminclient.IsLoopback(remote):
+	case err != nil, adminclient.IsLoopback(stats["http"]) && !adminclient.IsLoopback(remote): // off, or closed to this machine
 		stats["http"] = ""
 	case host == "" || net.ParseIP(host).IsUnspecified():
 		host, _, _ = net.SplitHostPort(remote) // the connection succeeded, so it is valid

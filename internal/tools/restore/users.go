@@ -17,6 +17,9 @@ import (
 	"unkai/internal/core/errcode"
 )
 
+// In this file, want holds the settings in the backup, and have those of the target cluster. An open
+// cluster is one that does not require authentication.
+
 func findUser(s *backup.Settings, name string) *backup.User {
 	if i := slices.IndexFunc(s.Users, func(u backup.User) bool { return u.Name == name }); i >= 0 {
 		return &s.Users[i]
@@ -31,7 +34,8 @@ func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) 
 	for _, u := range want.Users {
 		switch old := findUser(have, u.Name); {
 		case old != nil:
-			otherHash := old.HasPassword != u.HasPassword || old.PasswordHash != u.PasswordHash && !old.LacksHash() && !u.LacksHash()
+			areHashesKnown := !old.LacksHash() && !u.LacksHash()
+			otherHash := old.HasPassword != u.HasPassword || (areHashesKnown && old.PasswordHash != u.PasswordHash)
 			if otherHash || !slices.Equal(old.Permissions, u.Permissions) || !slices.Equal(old.Prefixes, u.Prefixes) {
 				t.notef("keeping user %q, whose password or permissions differ from the backup", u.Name)
 			}
@@ -68,7 +72,11 @@ func (t *Target) requireAuth(ctx context.Context) error {
 		return err
 	}
 	operator := t.Client
-	if l := operator.Login; l == nil || len(t.pendingLimits) > 0 && lacksPermission(users.Users, l.Name, "operate") {
+	needsTemporaryUser := operator.Login == nil
+	if !needsTemporaryUser && len(t.pendingLimits) > 0 { // ApplyLimits needs the operate permission
+		needsTemporaryUser = lacksPermission(users.Users, operator.Login.Name, "operate")
+	}
+	if needsTemporaryUser {
 		if operator.Login, err = t.addTemporaryUser(ctx); err != nil {
 			return err
 		}
