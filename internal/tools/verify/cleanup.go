@@ -21,7 +21,8 @@ func deleteKeys(keys []string, remove func(key string) unkai.Result) (remaining 
 	return keys, err
 }
 
-// deleteAtEndpoints deletes keys at the memcached endpoints, moving on when one fails.
+// deleteAtEndpoints deletes keys at the memcached endpoints, moving on when one fails. err is the error
+// of an earlier attempt, which it reports if there is no endpoint.
 func (v *verifier) deleteAtEndpoints(keys []string, err error) error {
 	for _, endpoint := range v.cfg.Endpoints {
 		if len(keys) == 0 {
@@ -37,6 +38,7 @@ func (v *verifier) deleteAtEndpoints(keys []string, err error) error {
 	return nil
 }
 
+// deleteTestKeys deletes every key that nextKey may have returned.
 func (v *verifier) deleteTestKeys() error {
 	var keys []string
 	for slot := range v.slotOps {

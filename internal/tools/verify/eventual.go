@@ -37,9 +37,10 @@ const (
 	requiredPasses = 3
 )
 
+// eventualVerifier records the writes of RunEventual. A cart is a key whose value is a list of tokens.
 type eventualVerifier struct {
 	verifier
-	lastToken atomic.Int64
+	lastToken atomic.Int64                // Each write of a cart adds the next number
 	carts     [numSlots][]check.CartWrite // Guarded by mu
 	counters  [numSlots]struct{ acknowledged, inDoubt atomic.Int64 }
 }
@@ -144,7 +145,8 @@ func (v *eventualVerifier) updateCart(ctx context.Context, hc *httpClient, r *ra
 		w.Value = strings.Join(tokens, " ")
 	}
 	res = hc.writeKey(v.cartKey(slot), w.Value, etag)
-	if w.InDoubt = res.Status == unkai.InDoubt; w.InDoubt || res.Status == unkai.OK {
+	w.InDoubt = res.Status == unkai.InDoubt
+	if w.InDoubt || res.Status == unkai.OK {
 		v.mu.Lock()
 		v.carts[slot] = append(v.carts[slot], w)
 		v.mu.Unlock()
@@ -158,10 +160,12 @@ func (v *eventualVerifier) awaitConvergence() (diverged, violations []string) {
 	passes := 0
 	for deadline := time.Now().Add(v.cfg.ConvergenceTimeout); ; time.Sleep(pollInterval) {
 		var values map[string][]string
-		if values, diverged = v.compareNodes(); len(diverged) == 0 {
+		values, diverged = v.compareNodes()
+		if len(diverged) == 0 {
 			violations = v.findViolations(values)
 		}
-		if passes++; len(diverged)+len(violations) > 0 {
+		passes++
+		if len(diverged)+len(violations) > 0 {
 			passes = 0
 		}
 		if passes == requiredPasses || time.Now().After(deadline) {
@@ -181,7 +185,8 @@ func (v *eventualVerifier) compareNodes() (majority map[string][]string, diverge
 		nodes[i] = map[string][]string{}
 		for _, key := range v.allKeys() {
 			values, _, res := hc.readKey(key)
-			if errs[i] = res.Err; res.Err != nil {
+			if res.Err != nil {
+				errs[i] = res.Err
 				return
 			}
 			nodes[i][key] = values

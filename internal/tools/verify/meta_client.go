@@ -31,7 +31,9 @@ func (c *metaClient) execute(op *unkai.Op) unkai.Result {
 	}
 	b := unkai.Batch{Ops: []unkai.Op{*op}}
 	if op.Kind == unkai.Touch { // The checker needs the CAS unique and flags, which only a Get returns
-		b.Ops[0].Kind, b.Ops[0].Retouch, b.Ops[0].NoValue = unkai.Get, true, true
+		b.Ops[0].Kind = unkai.Get
+		b.Ops[0].Retouch = true
+		b.Ops[0].NoValue = true
 	}
 	c.client.Do(context.Background(), &b)
 	if netclient.IsConnectionError(b.Results[0].Err) {

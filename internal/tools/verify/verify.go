@@ -56,6 +56,8 @@ type Report struct {
 // These limits bound the history of each key, so that the linearizability check finishes in time.
 // After opsPerKey operations, a new key replaces the old one.
 const (
+	// The clients form groups of up to clientsPerKey. Each group shares slotsPerGroup slots, and a slot has
+	// one key at a time.
 	clientsPerKey = 4
 	slotsPerGroup = 8
 	opsPerKey     = 1000
@@ -65,6 +67,7 @@ const (
 	checkTimeout     = 5 * time.Minute
 )
 
+// verifier holds the state that the clients of a run share.
 type verifier struct {
 	cfg     Config
 	history check.History
@@ -136,6 +139,7 @@ func (v *verifier) reportProgress(ctx context.Context) {
 	}
 }
 
+// nextKey counts an operation on a slot, and returns the slot's current key.
 func (v *verifier) nextKey(slot int) []byte {
 	generation := v.slotOps[slot].Add(1) / opsPerKey
 	return fmt.Appendf(nil, "%s%d.%d", v.cfg.Prefix, slot, generation)
