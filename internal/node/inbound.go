@@ -88,7 +88,7 @@ func (n *instance) admitPeers(p *components) {
 //  4. Wait briefly for peers to close their connections. Release 0.5.0 and earlier do not know the
 //     transport's final frame, so they would treat a request that crosses the close as lost.
 //
-// Each wait is a fraction of the request timeout, so that the requests that are held meanwhile still get
+// Each wait is a fraction of the request timeout, so that the held requests still get
 // their responses in time.
 func (n *instance) drainPeers(ctx context.Context) {
 	in := &n.inbound

@@ -71,7 +71,7 @@ func (d *goroutineDriver) abortWritesAfterDrain(done <-chan struct{}) {
 	}
 }
 
-// runSession sends one batch at a time until the schedule ends or the connection is lost for good.
+// runSession sends one batch at a time until the schedule ends or the connection cannot be replaced.
 func (d *goroutineDriver) runSession(s *session, conn *net.Conn) {
 	buf := make([]byte, min(receiveBufferSize, 4096+s.workload.Pipeline*(s.workload.MaxValueLen+512)))
 	for {
