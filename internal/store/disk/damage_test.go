@@ -411,7 +411,7 @@ func BenchmarkSalvage(b *testing.B) {
 }
 
 // The reader must agree with Pebble after blob file rewrites, purges and excises.
-func TestReaderMatchesEngine(t *testing.T) {
+func TestPebbleFileFormatsAreParsed(t *testing.T) {
 	s := openBlobStore(t, always)
 	s.setKeys(numberedKeys(0, 900, 1))
 	s.compactAll()

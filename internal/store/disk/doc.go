@@ -69,6 +69,9 @@
 //   - An I/O error on the WAL or the manifest stops the store permanently. See pebblefs.Guard.
 //   - On a full disk, the ballast files provide the space for deletes. See spaceMonitor.
 //
+// The engine also relies on undocumented behaviors of Pebble. pebble_version_test.go lists them, each
+// with its test.
+//
 // # Goroutines
 //
 //   - commitLoop, the committer, writes all batches after Open. Other goroutines use runExclusive

@@ -224,7 +224,7 @@ func checkStaleDueRemoved(t *testing.T, e *Engine, checked []store.DueEntry) {
 
 // A backfill sets entries that exist already, which Pebble's SingleDelete does not support. That may
 // leave stale entries, but it must never lose a valid one.
-func TestDuplicateDueEntriesLoseNothing(t *testing.T) {
+func TestPebbleSingleDeleteLosesNoLaterSet(t *testing.T) {
 	e := mustOpen(t, withoutDuePages(testConfig(vfs.NewMem())))
 	defer mustClose(t, e)
 	rng, done := rand.New(rand.NewPCG(1, 2)), newWaiter()

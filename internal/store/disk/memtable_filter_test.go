@@ -62,7 +62,7 @@ func TestMemTableFilter(t *testing.T) {
 }
 
 // A store that serves only reads never flushes, so the filter must work from the start.
-func TestMemTablesAreSkippedAfterRestart(t *testing.T) {
+func TestPebbleFlushesTheReplayedWAL(t *testing.T) {
 	s := openSplitStore(t)
 	s.set("old", 1000, 0)
 	s.losePower()

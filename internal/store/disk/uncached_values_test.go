@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func TestFindReaderProvider(t *testing.T) {
+func TestPebbleIteratorHasReaderProvider(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	it, err := e.db.NewIter(&tablesOnly)

@@ -109,7 +109,7 @@ func (b *BlobFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 // Create implements vfs.FS.
 func (b *BlobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	create := b.Guard.Create
-	if c == blobRewriteCategory {
+	if c == BlobRewriteCategory {
 		create = b.createRewrite
 	}
 	f, err := create(name, c)
@@ -117,7 +117,7 @@ func (b *BlobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 		return f, err
 	}
 	w := &blobWriter{File: f, g: b.Guard, name: name}
-	if c == flushCategory {
+	if c == FlushCategory {
 		w.pacer = b.newFlushPacer()
 	}
 	return w, nil

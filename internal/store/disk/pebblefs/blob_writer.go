@@ -27,8 +27,13 @@ type blobWriter struct {
 	finishing bool        // The last call of Write may have completed the file
 }
 
+// MayEndBlobFile reports whether p may be Pebble's last write to a blob file.
+func MayEndBlobFile(p []byte) bool {
+	return len(p) < pebbleWriteSize || bytes.HasSuffix(p, []byte(blobMagic))
+}
+
 func (w *blobWriter) Write(p []byte) (int, error) {
-	w.finishing = len(p) < pebbleWriteSize || bytes.HasSuffix(p, []byte(blobMagic))
+	w.finishing = MayEndBlobFile(p)
 	w.buf = append(w.buf, p...)
 	if len(w.buf) < blobWriteSize {
 		return len(p), nil

@@ -88,9 +88,9 @@ func TestFlushPausesOnlyWhileItIsAheadOfTheWAL(t *testing.T) {
 		logged      int // Bytes written to the WAL for each write to the blob file
 		want        time.Duration
 	}{
-		{flushCategory, false, blobWriteSize / 2, writes * maxFlushPauses * minThrottleSleep},
-		{flushCategory, false, blobWriteSize, 0},
-		{flushCategory, true, 0, 0},
+		{FlushCategory, false, blobWriteSize / 2, writes * maxFlushPauses * minThrottleSleep},
+		{FlushCategory, false, blobWriteSize, 0},
+		{FlushCategory, true, 0, 0},
 		{CompactionCategory, false, 0, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -75,8 +75,8 @@ func (g *Guard) filterError(op, name string, err error) error {
 // The categories with which Pebble creates the output of background work.
 const (
 	CompactionCategory  vfs.DiskWriteCategory = "pebble-compaction"
-	flushCategory       vfs.DiskWriteCategory = "pebble-memtable-flush"
-	blobRewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
+	FlushCategory       vfs.DiskWriteCategory = "pebble-memtable-flush"
+	BlobRewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
 )
 
 // Create implements vfs.FS. After a failure it returns a placeholder.
@@ -177,7 +177,7 @@ func (g *Guard) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f v
 	file := guardFile{File: f, g: g, name: name, keepDivisor: g.ballastKeepDivisor(name, c)}
 	// Throttling an SSTable also slows the blob file that is written with it.
 	isTable := strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.Dir
-	if isTable || c == blobRewriteCategory {
+	if isTable || c == BlobRewriteCategory {
 		return &throttledFile{guardFile: file}, nil
 	}
 	if !strings.HasSuffix(name, ".log") || !g.isCritical(name) {

@@ -33,7 +33,7 @@ func (g *Guard) ballastKeepDivisor(name string, c vfs.DiskWriteCategory) int64 {
 		return 0
 	case g.PathDir(name) != g.Dir:
 		return keepAll
-	case c == flushCategory:
+	case c == FlushCategory:
 		return 0
 	default:
 		return keepForCompaction
