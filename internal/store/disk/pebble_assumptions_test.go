@@ -20,6 +20,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/disk/pebblefs"
+	"unkai/internal/test/testenv"
 )
 
 // The tests in this file run Pebble without the store, so that no workaround hides a change in its
@@ -241,6 +242,7 @@ func (p *barePebble) listFiles() pebblefmt.Files {
 
 // The value sizes put the footer at the start, in the middle and across the end of Pebble's buffer.
 func TestPebbleLastBlobWriteIsRecognizable(t *testing.T) {
+	testenv.SkipIfShort(t) // Its 300 flushes are slow under the race detector
 	p := newBarePebble(t)
 	p.options.DisableAutomaticCompactions = true
 	p.options.L0StopWritesThreshold = 1000 // Each flush adds a sublevel
