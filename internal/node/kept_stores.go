@@ -29,7 +29,7 @@ func (r *replacedStores) load(storeDir string) error {
 	if err != nil {
 		return err
 	}
-	paths, err := disk.ListKept(disk.Config{Dir: storeDir})
+	paths, err := disk.ListSetAside(disk.Config{Dir: storeDir})
 	r.paths.Store(&paths)
 	return err
 }

@@ -145,6 +145,6 @@ func (n *instance) runRecovery(ctx context.Context) error {
 }
 
 func logSalvage(log *slog.Logger, dir string, report disk.SalvageReport) {
-	log.Warn("salvaged the readable records of a damaged store", "store", dir, "reason", report.Reason, "records", report.Records, "kept", report.KeptIn,
+	log.Warn("salvaged the readable records of a damaged store", "store", dir, "reason", report.Reason, "records", report.Records, "kept", report.SetAsideIn,
 		"hint", "check the disk; delete the kept files when you no longer need them")
 }

@@ -34,8 +34,8 @@ type SalvageReport struct {
 	Records int64
 	// Unreadable counts the copied keys whose value is lost. Reading them returns store.ErrCorrupt.
 	Unreadable int64
-	// KeptIn is the directory with the files of the damaged store, or "". Only an operator deletes it.
-	KeptIn string
+	// SetAsideIn is the directory with the files of the damaged store, or "". Only an operator deletes it.
+	SetAsideIn string
 }
 
 // Salvage turns a closed store that is damaged or missing into one that Open accepts with the same
@@ -213,8 +213,8 @@ func (s *salvager) moveDamagedFiles() error {
 func (s *salvager) installStore() error {
 	built := s.dir.child(salvageInstalling)
 	if built.contains(setAsidePrefix) {
-		s.report.KeptIn = nextSetAsidePath(s.dir)
-		if err := s.dir.fs.Rename(built.join(setAsidePrefix), s.report.KeptIn); err != nil {
+		s.report.SetAsideIn = nextSetAsidePath(s.dir)
+		if err := s.dir.fs.Rename(built.join(setAsidePrefix), s.report.SetAsideIn); err != nil {
 			return err
 		}
 	}

@@ -77,8 +77,8 @@ func nextSetAsidePath(dir directory) string {
 	}
 }
 
-// ListKept returns the directories in which SetAside and Salvage have kept files.
-func ListKept(cfg Config) (paths []string, err error) {
+// ListSetAside returns the directories into which SetAside and Salvage have moved files.
+func ListSetAside(cfg Config) (paths []string, err error) {
 	dir := cfg.directory()
 	names, err := dir.list()
 	for _, name := range names {

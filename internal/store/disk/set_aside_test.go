@@ -22,7 +22,7 @@ func TestSetAsideKeepsFilesAcrossCrash(t *testing.T) {
 		}
 		setAside(mem)
 		mustClose(t, mustOpen(t, nodeConfig(mem, 0)))
-		kept, err := ListKept(nodeConfig(mem, 0))
+		kept, err := ListSetAside(nodeConfig(mem, 0))
 		check(t, err)
 		after := readFileSet(t, mem)
 		for path, data := range h.files {
