@@ -37,20 +37,29 @@ func (k Kind) String() string {
 //
 // The caller may reuse the memory of Key and Value once the operation has completed.
 type Op struct {
-	Kind  Kind
-	Key   []byte
-	Value []byte
-	Flags uint32
+	// The order of the fields limits the padding, because the data path copies and clears many Ops.
+
+	Kind Kind
+
+	// WholeGroup means that Key is the name of a group's record, and that the operation reads or replaces
+	// all keys with one hash tag. Only Unkai's own servers set it; see internal/core/hashtag.
+	WholeGroup bool
 
 	// Allowance is the memory that the sender of a Program has reserved for the key's value and for each
 	// reply, in bytes. Zero selects a small default, which needs no reservation.
 	Allowance uint32
+
+	Key   []byte
+	Value []byte
 
 	// Expiry is the expiration time of the stored item. Get and Delete use it only with Retouch.
 	Expiry int64
 
 	// Delta is the operand of Increment and Decrement.
 	Delta uint64
+
+	// Flags are the client flags of the stored item.
+	Flags uint32
 
 	// Conditions.
 
@@ -93,14 +102,14 @@ type Op struct {
 	// DropValue makes a Delete keep the item but clear its value (md x).
 	DropValue bool
 
-	// NewCAS, if not 0, is the CAS unique to give the resulting item (meta flag E).
-	NewCAS uint64
-
 	// Vivify creates the item if it is absent, with the expiration time VivifyExpiry. Get creates
 	// an empty item, Append and Prepend store Value, and Increment and Decrement store Initial.
 	Vivify       bool
 	VivifyExpiry int64
 	Initial      uint64
+
+	// NewCAS, if not 0, is the CAS unique to give the resulting item (meta flag E).
+	NewCAS uint64
 
 	// Beside lists siblings that a Set or Add of an always-writable key stores along with Value,
 	// for example to restore a backup. They are raw values, in the order in which a Get returns
@@ -148,6 +157,10 @@ type Op struct {
 	KnownEpoch  Epoch
 	KnownBallot Ballot
 
+	// Member is the caller's key, if that key is stored in a group. The router sets it, and replaces Key
+	// with the name of the group's record until the operation has completed.
+	Member string
+
 	// Until is the deadline for starting a write to an always-writable key. After it, the write may
 	// already have been retried on another node. It is in nanoseconds of this process's uptime, and
 	// 0 means no deadline.
@@ -169,6 +182,9 @@ type Op struct {
 	// it is not sent to other nodes.
 	Placement Placement
 }
+
+// UsesGroup reports whether Key is the name of a group's record.
+func (op *Op) UsesGroup() bool { return op.WholeGroup || op.Member != "" }
 
 // Placement is the result of looking up a key in one topology.
 type Placement struct {

@@ -161,8 +161,11 @@ func restoreTerms(it *unkai.Item, op *unkai.Op, res *unkai.Result, raw, explicit
 	return scratch
 }
 
-// IsBlindWrite reports whether op's outcome is independent of the existing item.
-func IsBlindWrite(op *unkai.Op) bool { return op.Kind == unkai.Set && !op.Compare }
+// IsBlindWrite reports whether op's outcome is independent of the existing record.
+func IsBlindWrite(op *unkai.Op) bool { return IsPlainSet(op) && !op.UsesGroup() }
+
+// IsPlainSet reports whether op replaces its key's item, whatever that is.
+func IsPlainSet(op *unkai.Op) bool { return op.Kind == unkai.Set && !op.Compare }
 
 // IsReadOnly reports whether op can never change an item that is neither stale
 // nor expired.
@@ -183,6 +186,9 @@ func WritesKey(ops []unkai.Op, key []byte) bool {
 // NeedsValue reports whether the outcome of op depends on the bytes of the existing value. The size
 // that a client sees does, because it excludes the index terms.
 func NeedsValue(op *unkai.Op) bool {
+	if op.UsesGroup() { // The record's value holds the items of all its keys
+		return true
+	}
 	switch op.Kind {
 	case unkai.Touch, unkai.Set, unkai.Add, unkai.Replace, unkai.Delete:
 		return false

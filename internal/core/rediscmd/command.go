@@ -1,4 +1,4 @@
-// Package rediscmd declares every Redis command, and defines the effect of a command on one key as a
+// Package rediscmd declares every Redis command, and defines the effect of a command on its keys as a
 // pure function.
 //
 // Groups is the table of commands. Command.Run is the definition of an effect. Where one unkai.Op has
@@ -61,7 +61,9 @@ type Command struct {
 
 	ignoresValue bool // A read that needs only the item's metadata
 	toOp         opFunc
-	reply        func(res *unkai.Result) resp.Value
+	// runOnKeys implements RunOnKeys for a command that Split and Merge cannot.
+	runOnKeys func(keys []*Key, args [][]byte) resp.Value
+	reply     func(res *unkai.Result) resp.Value
 }
 
 // RunFunc is the type of Command.Run.

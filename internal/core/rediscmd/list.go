@@ -189,10 +189,16 @@ func runLPos(k *Key, args [][]byte) resp.Value {
 
 var listEnds = map[string]direction{"left": forward, "right": backward}
 
-func runLMove(k *Key, args [][]byte) resp.Value {
+// parseListEnds parses the last two arguments of LMOVE.
+func parseListEnds(args [][]byte) (from, to direction, ok bool) {
 	from, fromOK := listEnds[Keyword(args[3])]
 	to, toOK := listEnds[Keyword(args[4])]
-	if !fromOK || !toOK {
+	return from, to, fromOK && toOK
+}
+
+func runLMove(k *Key, args [][]byte) resp.Value {
+	from, to, ok := parseListEnds(args)
+	if !ok {
 		return SyntaxError
 	}
 	return k.rotateList(from, to)

@@ -2,6 +2,7 @@ package rediskey
 
 import (
 	"bytes"
+	"math/bits"
 	"strings"
 )
 
@@ -26,6 +27,9 @@ func DatabaseOf(key []byte) DatabaseSet {
 	}
 	return DefaultDatabase
 }
+
+// PrefixLen returns the length of the database's prefix in a stored key. It is 0 for database 0.
+func PrefixLen(key []byte) int { return len(prefixes[bits.TrailingZeros16(uint16(DatabaseOf(key)))]) }
 
 // DatabasesUnder returns the databases of all stored keys that can start with prefix.
 func DatabasesUnder(prefix []byte) DatabaseSet {

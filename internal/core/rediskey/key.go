@@ -66,8 +66,21 @@ func EncodeUnder(outer string, db int, key []byte) ([]byte, error) {
 	if kept < len(prefixes[db]) {
 		return nil, ErrTooLong
 	}
-	digest := sha256.Sum256(append([]byte(outer), key...))
-	return base64.RawURLEncoding.AppendEncode(key[:kept:kept], digest[:]), nil
+	return appendDigest(key[:kept:kept], append([]byte(outer), key...)), nil
+}
+
+// Shorten returns key if it fits into unkai.MaxKeyLen. Otherwise a digest replaces its end.
+func Shorten(key []byte) []byte {
+	if len(key) <= unkai.MaxKeyLen {
+		return key
+	}
+	const kept = unkai.MaxKeyLen - digestLen
+	return appendDigest(key[:kept:kept], key)
+}
+
+func appendDigest(dst, text []byte) []byte {
+	digest := sha256.Sum256(text)
+	return base64.RawURLEncoding.AppendEncode(dst, digest[:])
 }
 
 // Decode returns the name of a stored key in a valid database, or false if the key is not in that

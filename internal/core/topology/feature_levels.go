@@ -80,6 +80,7 @@ const (
 const (
 	BackupPermissionLevel = 9 // The permission access.Backup
 	CounterStartLevel     = 9 // Always-writable counters that start with a number other than 0
+	HashTagLevel          = 9 // Namespaces that store the keys of a hash tag in one record
 )
 
 // LevelInfo describes one feature level.

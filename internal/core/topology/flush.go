@@ -89,6 +89,9 @@ func (v *View) CheckPrefixFlush(prefix []byte, at int64, limit int) error {
 	if !isValidFlushPrefix(prefix) {
 		return fmt.Errorf("the prefix to flush must have 1 to %d bytes", unkai.MaxKeyLen)
 	}
+	if err := v.checkFlushOfGroups(prefix); err != nil {
+		return err
+	}
 	trial := v.FlushTable
 	trial.flushPrefix(v.Epoch, prefix, at)
 	if trial.countPrefixFlushes() > max(limit, v.countPrefixFlushes()) {

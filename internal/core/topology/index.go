@@ -55,6 +55,9 @@ func (t *Topology) AddIndex(prefix []byte, field string) (Topology, error) {
 	case len(t.Indexes) == MaxIndexes:
 		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d indexes", MaxIndexes)
 	}
+	if err := t.checkIndexOfGroups(&index); err != nil {
+		return Topology{}, err
+	}
 	next := t.cloneNext()
 	next.Indexes = append(slices.Clone(t.Indexes), index)
 	next.LastIndexNumber = index.Number

@@ -43,12 +43,13 @@ type Namespace struct {
 	Change *ModeChange `json:"change,omitempty"`
 }
 
-// ModeChange is a pending change of a namespace's consistency mode. Existing keys cannot change
-// modes, so it has two phases. UpdateNamespace or RemoveNamespace starts it, and every member
+// ModeChange is a pending change of a namespace's consistency mode, or of the groups in which its keys
+// are stored (hash_tags.go). Existing keys cannot change either, so it has two phases. UpdateNamespace or RemoveNamespace starts it, and every member
 // then counts its keys in the namespace. CommitModeChange or CancelModeChange ends it.
 type ModeChange struct {
-	R int `json:"r"` // R, W and the settings after the change
-	W int `json:"w"`
+	R             int  `json:"r"` // R, W and the settings after the change
+	W             int  `json:"w"`
+	ClusterQuorum bool `json:"cluster_quorum,omitempty"`
 	NamespaceSettings
 	// New and Removed are true if the change creates or removes the namespace.
 	New     bool `json:"new,omitempty"`
@@ -118,7 +119,7 @@ const (
 // Errors of namespaces.
 var (
 	// ErrModeChanging reports that a mode change is already pending.
-	ErrModeChanging = errors.New("a namespace is changing its consistency mode; wait until that change ends")
+	ErrModeChanging = errors.New("a namespace is changing its consistency mode or --hash-tags; wait until that change ends")
 	// ErrReplicasChanging reports that a running job is changing N. Cancelling it would restore the
 	// old N, with which the same R and W could imply the other mode.
 	ErrReplicasChanging = errors.New("the replication factor is changing, which affects the consistency mode; wait for that job or cancel it")
@@ -141,7 +142,7 @@ func (t *Topology) SetNamespace(prefix []byte, r, w int, now int64) (Topology, e
 }
 
 // UpdateNamespace creates or changes the namespace with prefix. The update takes effect immediately
-// if the keys' consistency mode stays the same, and otherwise starts a ModeChange.
+// if the keys keep their consistency mode and their records, and otherwise starts a ModeChange.
 //
 // A strong namespace's W must be at least the cluster's. A prepare quorum then always overlaps the
 // write quorums of any earlier W, so changing W requires no work on existing keys.
@@ -185,16 +186,23 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 		}
 		next.Namespaces = slices.Insert(next.Namespaces, pos, Namespace{Prefix: ns.Prefix})
 	}
-	if t.Mode(prev) == t.Mode(&ns) {
+	if t.Mode(prev) == t.Mode(&ns) && !changesLayout(prev, &ns) {
 		next.Namespaces[pos] = ns
 		next.fenceEvictions(prev, &ns)
 		return next, nil
 	}
-	return next.startModeChange(pos, prev, ModeChange{R: ns.R, W: ns.W, NamespaceSettings: ns.NamespaceSettings, New: !found, Deadline: now + modeChangeTimeout})
+	return next.startModeChange(pos, prev, ModeChange{
+		R:                 ns.R,
+		W:                 ns.W,
+		ClusterQuorum:     ns.ClusterQuorum,
+		NamespaceSettings: ns.NamespaceSettings,
+		New:               !found,
+		Deadline:          now + modeChangeTimeout,
+	})
 }
 
 // RemoveNamespace removes a namespace, whose keys then belong to its parent. It takes effect
-// immediately if their consistency mode stays the same, and otherwise starts a ModeChange.
+// immediately if they keep their consistency mode and their records, and otherwise starts a ModeChange.
 func (t *Topology) RemoveNamespace(prefix []byte, now int64) (Topology, error) {
 	next, pos, found, err := t.cloneForNamespaceChange(prefix)
 	if err != nil {
@@ -204,7 +212,7 @@ func (t *Topology) RemoveNamespace(prefix []byte, now int64) (Topology, error) {
 		return Topology{}, fmt.Errorf("topology: %q: %w", prefix, ErrNoNamespace)
 	}
 	parent := t.parentNamespace(prefix)
-	if t.Mode(parent) == t.Mode(&t.Namespaces[pos]) {
+	if t.Mode(parent) == t.Mode(&t.Namespaces[pos]) && !changesLayout(&t.Namespaces[pos], parent) {
 		next.dropNamespace(pos)
 		next.fenceEvictions(&t.Namespaces[pos], parent)
 		return next, nil
@@ -255,6 +263,9 @@ func (t *Topology) startModeChange(pos int, prev *Namespace, c ModeChange) (Topo
 	ns := &t.Namespaces[pos]
 	ns.R, ns.W = t.QuorumOf(prev)
 	ns.Change, t.ModeEpoch = &c, t.Epoch
+	if err := t.checkGroups(); err != nil {
+		return Topology{}, err
+	}
 	return *t, nil
 }
 
@@ -303,7 +314,15 @@ func (t *Topology) CommitModeChange(counts []KeyCount) (Topology, error) {
 		}
 	}
 	c := ns.Change
-	next := t.endModeChange(Namespace{Prefix: ns.Prefix, R: c.R, W: c.W, Siblings: ns.Siblings, NamespaceSettings: c.NamespaceSettings}, !c.Removed)
+	changed := Namespace{
+		Prefix:            ns.Prefix,
+		R:                 c.R,
+		W:                 c.W,
+		ClusterQuorum:     c.ClusterQuorum,
+		Siblings:          ns.Siblings,
+		NamespaceSettings: c.NamespaceSettings,
+	}
+	next := t.endModeChange(changed, !c.Removed)
 	next.ModeEpoch = next.Epoch
 	return next, nil
 }
@@ -404,8 +423,9 @@ func (v *View) validateNamespaces() error {
 		}
 		changing++
 		keepsMode := ModeOf(v.N, ns.Change.R, ns.Change.W) == v.Mode(ns)
+		keepsLayout := !ns.mayHaveHashTags() && !hasHashTags(v.parentNamespace(ns.Prefix))
 		createsAndRemoves := ns.Change.New && ns.Change.Removed
-		if changing > 1 || keepsMode || createsAndRemoves {
+		if changing > 1 || (keepsMode && keepsLayout) || createsAndRemoves {
 			return fmt.Errorf("namespace %q has an invalid pending change", ns.Prefix)
 		}
 	}

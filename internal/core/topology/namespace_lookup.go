@@ -1,10 +1,13 @@
 package topology
 
+import "slices"
+
 // namespaceLookup finds the namespace of a key. Seal builds it, and it is immutable afterwards. It points
 // into NamespaceTable.Namespaces.
 type namespaceLookup struct {
 	defaultNS   *Namespace  // The namespace with the empty prefix, or nil
 	prefixed    []Namespace // All other namespaces, sorted by prefix
+	hasHashTags bool        // Any namespace has them
 	prefixIndex             // Of prefixed
 }
 
@@ -30,6 +33,7 @@ func newNamespaceLookup(list []Namespace) *namespaceLookup {
 		return nil
 	}
 	l := new(namespaceLookup)
+	l.hasHashTags = slices.ContainsFunc(list, func(ns Namespace) bool { return ns.HashTags })
 	if len(list[0].Prefix) == 0 {
 		l.defaultNS, list = &list[0], list[1:]
 	}

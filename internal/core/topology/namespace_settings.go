@@ -21,6 +21,9 @@ type NamespaceSettings struct {
 	Home string `json:"home,omitempty"`
 	// Local serves requests from the client's zone. Only always-writable namespaces can have it.
 	Local bool `json:"local,omitempty"`
+	// HashTags stores all keys with the same hash tag in one record (hash_tags.go). Only strong namespaces
+	// can have it. Like the consistency mode, it changes only through a ModeChange.
+	HashTags bool `json:"hash_tags,omitempty"`
 }
 
 // NamespaceUpdate lists the changes to a namespace. Zero quorums and nil pointers leave a setting
@@ -32,6 +35,7 @@ type NamespaceUpdate struct {
 	MaxTTL, MaxBytes *int64
 	Evict, Local     *bool
 	Home             *string
+	HashTags         *bool
 }
 
 const (
@@ -91,6 +95,7 @@ func (u *NamespaceUpdate) applyTo(ns *Namespace) {
 	setIfPresent(&ns.Evict, u.Evict)
 	setIfPresent(&ns.Home, u.Home)
 	setIfPresent(&ns.Local, u.Local)
+	setIfPresent(&ns.HashTags, u.HashTags)
 }
 
 func setIfPresent[T any](dst, src *T) {
@@ -112,6 +117,8 @@ func (v *View) checkSettings(prefix []byte, s NamespaceSettings, mode Mode) erro
 		return fmt.Errorf("namespace %q: the maximum size must not be negative", prefix)
 	case s.Local && mode == Strong:
 		return fmt.Errorf("namespace %q: --local requires an always-writable namespace; use --r 1 --w 1, or --local=false for strong keys", prefix)
+	case s.HashTags:
+		return v.checkHashTags(prefix, mode)
 	}
 	return nil
 }

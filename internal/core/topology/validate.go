@@ -66,6 +66,9 @@ func (t *Topology) validate() error {
 	if err := t.validateIndexes(t.FeatureLevel()); err != nil {
 		return err
 	}
+	if err := t.checkGroups(); err != nil {
+		return err
+	}
 	return t.validateUsers(t.FeatureLevel())
 }
 
