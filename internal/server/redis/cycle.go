@@ -37,7 +37,9 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 		if q.hasSeveralSenders() { // One client that has gone must not fail the procedures of others
 			b.reads.Sender = nil
 		}
-		*b.reads.Add() = unkai.Op{Key: q.key, Kept: true}
+		read := b.reads.Add()
+		read.Kept = true
+		addressRecord(read, q.key)
 	}
 	for i := 0; i < len(running); {
 		qs.shared.Handler.Do(&b.reads)
@@ -46,7 +48,7 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 			if read := &b.reads.Results[i]; read.Err != nil {
 				running[i].failProcedures(len(running[i].procedures), &unkai.Result{Status: unkai.Failed, Err: read.Err, Noted: read.Noted})
 			} else {
-				qs.prepareWrite(b, running[i], read)
+				qs.prepareWrite(b, running[i], &b.reads.Ops[i], read)
 			}
 			if b.memory.bytes >= cycleBytes {
 				qs.commit(b)
@@ -67,32 +69,36 @@ var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBuffe
 
 // prepareWrite applies q's procedures to the item that was read. If they change it, it adds a write that
 // succeeds only if the key still has that version.
-func (qs *queues) prepareWrite(b *cycleBatches, q *queue, read *unkai.Result) {
-	k := qs.loadKey(&read.Item)
-	qs.applyProcedures(q, k)
+func (qs *queues) prepareWrite(b *cycleBatches, q *queue, op *unkai.Op, read *unkai.Result) {
+	rec, err := qs.loadRecord(op, &read.Item, qs.shared.MaxValueLen)
+	if err != nil {
+		q.failProcedures(len(q.procedures), &unkai.Result{Status: unkai.Failed, Err: err})
+		return
+	}
+	qs.applyProcedures(q, rec)
 	if q.applied == 0 {
 		return
 	}
-	if !b.memory.grow(qs.memory, len(k.Value)) {
+	if !b.memory.grow(qs.memory, rec.size()) {
 		q.failProcedures(q.applied, &noMemoryResult)
 		return
 	}
-	*b.writes.Add() = k.newWrite(q.key)
+	*b.writes.Add() = rec.newWrite()
 	b.writers = append(b.writers, q)
 }
 
 // applyProcedures runs procedures in order. Those before the first change take effect at the read, so they are
 // finished. The others take effect at the commit, which procedures that arrived during the read can join.
-func (qs *queues) applyProcedures(q *queue, k *loadedKey) {
+func (qs *queues) applyProcedures(q *queue, rec *loadedRecord) {
 	start := time.Now()
 	var elapsed time.Duration
 	for q.applied = 0; q.applied < len(q.procedures) && elapsed <= maxApplyTime; {
 		proc := q.procedures[q.applied]
 		proc.waited = max(q.cycleStart.Sub(proc.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(proc.arrival))
-		qs.apply(proc, k, proc.budget)
+		qs.apply(proc, rec, proc.budget)
 		proc.ran = time.Since(start) - elapsed
 		elapsed += proc.ran
-		if k.Changes == 0 {
+		if rec.changes() == 0 {
 			q.finish(1)
 			continue
 		}

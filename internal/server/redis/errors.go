@@ -6,18 +6,23 @@ import (
 	"fmt"
 
 	"unkai"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
 )
 
+// hashTagHint ends each CROSSSLOT error.
+const hashTagHint = "give the keys one {tag} and run 'unkai namespace set PREFIX --hash-tags'"
+
 var (
-	notAtomic       = resp.Error("CROSSSLOT writing several keys is not atomic; allow it with --redis-non-atomic")
-	notIsolated     = resp.Error("CROSSSLOT a transaction with several keys is not atomic; allow it with --redis-non-atomic")
-	notSplit        = resp.Error("CROSSSLOT this command must be atomic, so it accepts only one key")
-	secondKey       = resp.Error("CROSSSLOT scripts and WATCH must use the same key throughout")
+	notAtomic       = resp.Error("CROSSSLOT writing several keys is not atomic; allow it with --redis-non-atomic, or " + hashTagHint)
+	notIsolated     = resp.Error("CROSSSLOT a transaction with several keys is not atomic; allow it with --redis-non-atomic, or " + hashTagHint)
+	notSplit        = resp.Error("CROSSSLOT this command must be atomic, so it accepts only one key; or " + hashTagHint)
+	secondKey       = resp.Error("CROSSSLOT scripts and WATCH must use the same key throughout; or " + hashTagHint)
 	notStrong       = rediscmd.Unsupported("an always-writable key supports only reads, DEL, and SET and EXPIRE without conditions")
 	eventualInMulti = rediscmd.Unsupported("a transaction cannot change an always-writable key atomically; allow it with --redis-non-atomic")
+	groupTooLarge   = rediscmd.Unsupported("not applied: " + hashtag.TooLargeText)
 	notQueued       = resp.Error("ERR Command not allowed inside a transaction")
 	needsLogin      = resp.Error("NOAUTH Authentication required.")
 	noMemory        = notApplied(frontend.ErrNoBufferMemory)
@@ -35,7 +40,10 @@ const (
 )
 
 func notApplied(err error) resp.Value {
-	if errors.Is(err, errTooMuchWork) || errors.Is(err, rediscmd.ErrTooManySteps) { // A retry cannot succeed
+	switch {
+	case errors.Is(err, hashtag.ErrTooLarge):
+		return groupTooLarge
+	case errors.Is(err, errTooMuchWork), errors.Is(err, rediscmd.ErrTooManySteps): // A retry cannot succeed
 		return rediscmd.Unsupported("not applied: " + err.Error())
 	}
 	return resp.Error(codeNotApplied + "ERR not applied: " + err.Error())

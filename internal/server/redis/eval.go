@@ -2,10 +2,12 @@ package redis
 
 import (
 	"bytes"
+	"errors"
 	"strings"
 
 	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/monitor/activity"
@@ -28,7 +30,7 @@ type scriptCall struct {
 	keys, args     [][]byte
 	readOnly       bool
 	ignoresReplies bool   // The script's commands do not depend on their replies; see eval_keys.go
-	keyName        []byte // The only key that the script may use
+	keyName        []byte // The script's first key. It may use only the keys in the same record.
 	keyTime        int64  // The result of TIME when the script chose keyName, in Unix microseconds
 }
 
@@ -63,23 +65,27 @@ func (c *conn) HandleEval(args [][]byte) {
 	if script.ignoresReplies && !script.readOnly && c.runScriptAsTransaction(script) {
 		return
 	}
-	if key, failure := c.admitScript(script); failure.IsError() {
+	if id, failure := c.admitScript(script); failure.IsError() {
 		c.addReply(failure)
 	} else {
-		c.addProcedure(newProcedure(key, call{script: script}))
+		c.addProcedure(newProcedure(id, call{script: script, db: c.db}))
 	}
 }
 
-// admitScript returns the stored key of a call, or an error. It charges each source once per batch,
+// admitScript returns the record ID of a call, or an error. It charges each source once per batch,
 // because the cache may evict it while the call waits.
-func (c *conn) admitScript(s *scriptCall) (key []byte, failure resp.Value) {
+func (c *conn) admitScript(s *scriptCall) (id []byte, failure resp.Value) {
 	if source, ok := c.sources[s.sha]; ok {
 		s.source = source
 	} else if !c.memory.grow(c.Conn, len(s.source)) {
 		return nil, noMemory
 	}
 	c.sources[s.sha] = s.source
-	return c.resolveKey(s.keyName, s.requiredPermissions())
+	key, failure := c.resolveKey(s.keyName, s.requiredPermissions())
+	if failure.IsError() {
+		return nil, failure
+	}
+	return c.s.recordID(key), resp.Null
 }
 
 // prepareScript returns either a call that needs a key, or the final reply.
@@ -148,43 +154,69 @@ func (s *scriptCall) findKey(runner scriptRunner, now int64) resp.Value {
 	return reply
 }
 
-// runScript runs s on k and adds to proc.work. A script that fails changes nothing. TIME returns now.
-func (proc *procedure) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, now int64) resp.Value {
-	before := *k
-	var violation resp.Value // The script must not catch it and commit half of its work
-	var usedKey, usedOtherKey bool
+// runScript runs the script of c on rec, and adds to proc.work. A script that fails changes nothing. TIME
+// returns now.
+func (proc *procedure) runScript(runner scriptRunner, c call, rec *loadedRecord, now int64) resp.Value {
+	s := c.script
+	before := rec.takeSnapshot()
+	var violation error // The script must not catch it and commit half of its work
+	usedKey := false
 	reply, ok := runner.run(s, func(args [][]byte) resp.Value {
 		cmd, reply := lookupInScript(args, now)
-		proc.work += len(k.Value)
 		switch {
 		case proc.isLate():
-			violation = notApplied(errRunTimeout)
+			violation = errRunTimeout
 		case cmd == nil:
 			return reply
 		case cmd.Writes() && s.readOnly:
 			return rediscmd.ReadOnlyScript
-		case !bytes.Equal(args[1], s.keyName) || cmd.HasSeveralKeys(args):
-			violation, usedOtherKey = secondKey, true
+		case rec.group == nil && s.usesOtherKey(cmd, args):
+			violation = errOtherRecord
 		case cmd.Writes() && proc.isEventual:
-			violation = notStrong
-		case proc.work > maxProcedureWork:
-			violation = tooMuchScriptWork
+			violation = errNotStrong
 		default:
-			usedKey = true
-			return cmd.Run(k, args)
+			reply, violation = rec.runCommand(proc, call{cmd: cmd, args: args, db: c.db})
 		}
-		return stopScript
+		if violation != nil {
+			return stopScript
+		}
+		usedKey = true
+		return reply
 	})
-	if usedOtherKey && !usedKey && now != s.keyTime { // The key's name may depend on the time
-		return proc.runScript(runner, s, k, s.keyTime)
+	if !ok || violation != nil {
+		rec.restore(&before)
 	}
-	if violation.IsError() {
-		reply, ok = violation, false
+	switch {
+	case violation == nil:
+		return reply
+	case errors.Is(violation, errOtherRecord) && !usedKey && now != s.keyTime: // The key's name may depend on the time
+		return proc.runScript(runner, c, rec, s.keyTime)
 	}
-	if !ok {
-		*k = before
+	return describeViolation(violation)
+}
+
+// usesOtherKey reports whether a command of the script has any key but the script's first.
+func (s *scriptCall) usesOtherKey(cmd *rediscmd.Command, args [][]byte) bool {
+	return !bytes.Equal(args[1], s.keyName) || cmd.HasSeveralKeys(args)
+}
+
+var errNotStrong = errors.New("a script cannot change an always-writable key")
+
+// describeViolation returns the reply to a script that runScript has stopped.
+func describeViolation(err error) resp.Value {
+	switch {
+	case errors.Is(err, errOtherRecord):
+		return secondKey
+	case errors.Is(err, errNotStrong):
+		return notStrong
+	case errors.Is(err, errTooMuchWork):
+		return tooMuchScriptWork
+	case errors.Is(err, errKeyDenied):
+		return resp.Error("NOPERM " + err.Error())
+	case errors.Is(err, errRunTimeout), errors.Is(err, hashtag.ErrTooLarge):
+		return notApplied(err)
 	}
-	return reply
+	return rediscmd.Unsupported(err.Error()) // The key's name is invalid
 }
 
 // lookupInScript returns either a command that needs a key, or the reply to a script's request.

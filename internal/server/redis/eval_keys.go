@@ -13,16 +13,21 @@ import (
 // use several keys wherever a transaction may.
 
 // runScriptAsTransaction runs such a script. It returns false, without any effect, if the script uses
-// only one key.
+// only one record.
 func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 	var tx transaction
 	defer tx.memory.release(c.Conn)
 	reply, ok := c.collectCommands(s, &tx)
-	usesOtherKey := func(args [][]byte) bool {
-		return !bytes.Equal(args[1], s.keyName) || rediscmd.Lookup(args[0]).HasSeveralKeys(args)
+	group := c.findGroup(s.keyName)
+	usesOtherRecord := func(args [][]byte) bool {
+		cmd := rediscmd.Lookup(args[0])
+		if group != nil {
+			return !bytes.Equal(c.findGroup(cmd.KeyNames(args)...), group)
+		}
+		return s.usesOtherKey(cmd, args)
 	}
 	switch {
-	case !tx.spoiled && !slices.ContainsFunc(tx.requests, usesOtherKey):
+	case !tx.spoiled && !slices.ContainsFunc(tx.requests, usesOtherRecord):
 		return false
 	case tx.spoiled || !c.memory.grow(c.Conn, sizeOf(reply)):
 		c.addReply(noMemory)
@@ -92,7 +97,7 @@ func combineRemovals(calls []call) []call {
 	out := calls[:1]
 	for _, next := range calls[1:] {
 		last := &out[len(out)-1]
-		if next.cmd == last.cmd && removesMembers(next.cmd) {
+		if next.cmd == last.cmd && removesMembers(next.cmd) && bytes.Equal(next.args[1], last.args[1]) {
 			last.args = append(last.args, next.args[2:]...)
 		} else {
 			out = append(out, next)

@@ -11,7 +11,7 @@ import (
 // execPlan divides a transaction into parts that are each atomic.
 type execPlan struct {
 	parts     []*execPart          // In the order of their last calls, so that the release of a lock stays last
-	byKey     map[string]*execPart // The parts that can take further calls
+	byKey     map[string]*execPart // The parts that can take further calls, by record ID
 	replies   []plannedReply       // One per request
 	calls     int                  // Of all parts
 	isOrdered bool                 // Only consecutive calls share a part
@@ -19,12 +19,11 @@ type execPlan struct {
 	db        int                  // The selected database at the end
 }
 
-// execPart is the calls on one key. A procedure cannot change an always-writable key, so each such write is
+// execPart is the calls on one record. A procedure cannot change an always-writable key, so each such write is
 // a part of its own and runs as an operation.
 type execPart struct {
 	*procedure
 	isOp         bool
-	db           int // Of an operation
 	lastCall     int // The position of its last call among those of the plan, from 1
 	firstRequest int // Indexes into the plan's replies
 	lastRequest  int
@@ -41,7 +40,7 @@ func (c *conn) addPart(part *execPart) {
 		return
 	}
 	defer c.restoreDatabase(c.db)
-	c.db = part.db
+	c.db = part.calls[0].db
 	c.addCommand(part.calls[0].cmd, part.calls[0].args)
 }
 
@@ -67,7 +66,7 @@ func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Va
 	defer c.restoreDatabase(c.db) // SELECT takes effect only if the transaction runs
 	p := &execPlan{byKey: map[string]*execPart{}, isOrdered: tx.isOrdered}
 	if w != nil {
-		p.findPart(w.key).watched = &w.version
+		p.findPart(w.recordID).watched = w.keys
 	}
 	deadline := c.s.front.Uptime() + c.s.Timeout // Planning compiles and runs scripts
 	for _, args := range tx.requests {
@@ -105,7 +104,13 @@ func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, fail
 	}
 	requests := [][][]byte{args}
 	if cmd.HasSeveralKeys(args) {
-		if cmd.Merge == nil {
+		switch group, failure := c.planInGroup(cmd, args); {
+		case failure.IsError():
+			return reply, failure
+		case group != nil:
+			reply.calls = []callIndex{p.addCall(group, call{cmd: cmd, args: args, db: c.db})}
+			return reply, resp.Null
+		case cmd.Merge == nil:
 			return reply, notSplit
 		}
 		requests, reply.merge, p.hasSplit = cmd.Split(args), cmd.Merge, true
@@ -115,11 +120,11 @@ func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, fail
 		if plan, failure := c.planCommand(&op, cmd, request); plan == planRejected {
 			return reply, failure
 		}
-		switch next := (call{cmd: cmd, args: request}); {
+		switch next := (call{cmd: cmd, args: request, db: c.db}); {
 		case !cmd.Writes() || !c.s.isEventual(op.Key):
-			reply.calls = append(reply.calls, p.addCall(op.Key, next))
+			reply.calls = append(reply.calls, p.addCall(c.s.recordID(op.Key), next))
 		case c.s.allowsNonAtomic(op.Key):
-			reply.calls = append(reply.calls, p.addOp(op.Key, next, c.db))
+			reply.calls = append(reply.calls, p.addOp(op.Key, next))
 		default:
 			return reply, eventualInMulti
 		}
@@ -141,14 +146,14 @@ func (c *conn) planServerCommand(p *execPlan, cmd *rediscmd.Command, args [][]by
 	if script == nil {
 		return plannedReply{fixed: fixed}, resp.Null
 	}
-	key, failure := c.admitScript(script)
+	id, failure := c.admitScript(script)
 	if !failure.IsError() {
-		reply.calls = []callIndex{p.addCall(key, call{script: script})}
+		reply.calls = []callIndex{p.addCall(id, call{script: script, db: c.db})}
 	}
 	return reply, failure
 }
 
-// findPart returns the part for a key's next call, which it creates if needed.
+// findPart returns the part for a record's next call, which it creates if needed.
 func (p *execPlan) findPart(key []byte) *execPart {
 	part := p.byKey[string(key)]
 	isClosed := part != nil && p.isOrdered && part != p.parts[len(p.parts)-1]
@@ -169,9 +174,9 @@ func (p *execPlan) addCall(key []byte, c call) callIndex {
 	return callIndex{part: part, call: len(part.calls) - 1}
 }
 
-func (p *execPlan) addOp(key []byte, c call, db int) callIndex {
+func (p *execPlan) addOp(key []byte, c call) callIndex {
 	p.calls++
-	part := &execPart{procedure: newProcedure(key, c), isOp: true, db: db, lastCall: p.calls, firstRequest: len(p.replies), lastRequest: len(p.replies)}
+	part := &execPart{procedure: newProcedure(key, c), isOp: true, lastCall: p.calls, firstRequest: len(p.replies), lastRequest: len(p.replies)}
 	p.parts = append(p.parts, part)
 	delete(p.byKey, string(key)) // Later reads must follow it
 	return callIndex{part: part}

@@ -20,7 +20,8 @@ type InterpreterConfig struct {
 }
 
 // Interpreter runs the programs of all Redis ports in the rounds of one coordinator. It implements
-// command.Interpreter. The sender has checked the client's permissions, as for any operation from a peer.
+// command.Interpreter. The sender has checked the client's permissions, as for any operation from a peer. Only
+// the further keys of a script on a group are checked here (keyContext).
 type Interpreter struct {
 	InterpreterConfig
 	runner *procedureRunner
@@ -39,7 +40,7 @@ func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, wri
 	if hasScripts(op.Value) && in.Listen == "" {
 		return unkai.Result{Status: unkai.CannotRun, NodeWithoutScripts: in.Self}, write, false
 	}
-	procedures, maxValueLen, err := decodeProgram(op.Value)
+	procedures, maxValueLen, err := decodeProgram(op.Value, op.WholeGroup)
 	if err != nil { // For example, a command of a later release
 		return unkai.Result{Status: unkai.CannotRun}, write, false
 	}
@@ -47,28 +48,29 @@ func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, wri
 	if len(item.Value) > memory.limit {
 		return memory.requestMore(len(item.Value)), write, false
 	}
-	k := in.runner.loadKey(&item)
-	k.MaxValueLen = min(k.MaxValueLen, maxValueLen)
+	rec, err := in.runner.loadRecord(op, &item, maxValueLen)
+	if err != nil {
+		return unkai.Result{Status: unkai.Failed, Err: err}, write, false
+	}
 	start := time.Now()
 	for i := range procedures {
 		if i > 0 && (len(res.Item.Value) >= memory.limit || time.Since(start) > maxApplyTime) {
 			break
 		}
 		proc := &procedures[i]
-		proc.key = op.Key
 		proc.deadline = start.Add(in.Timeout)
-		in.runner.apply(proc, k, memory)
-		if needed := max(memory.used, len(k.Value)); needed > memory.limit {
+		in.runner.apply(proc, rec, memory)
+		if needed := max(memory.used, rec.size()); needed > memory.limit {
 			return memory.requestMore(needed), write, false
 		}
 		res.Item.Value = appendOutcome(res.Item.Value, proc)
 		proc.memory.release(memory)
 	}
 	res.Status = unkai.OK
-	if k.Changes > 0 {
-		write = k.newWrite(op.Key)
+	if rec.changes() == 0 {
+		return res, write, false
 	}
-	return res, write, k.Changes > 0
+	return res, rec.newWrite(), true
 }
 
 // allowance is the budget for the replies of one program. A failed reservation stays counted.

@@ -105,9 +105,15 @@ func (c *conn) collectReplies(m *merger, addStep func(i int)) {
 	c.merger = nil
 }
 
-// runMultiKey runs a command with several keys, key by key.
+// runMultiKey runs a command with several keys. Unless one group holds them all, it runs key by key.
 func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
-	switch {
+	switch group, failure := c.planInGroup(cmd, args); {
+	case failure.IsError():
+		c.addReply(failure)
+		return
+	case group != nil:
+		c.addProcedure(newProcedure(group, call{cmd: cmd, args: args, db: c.db}))
+		return
 	case cmd.Handle != nil:
 		cmd.Handle(c, args)
 		return

@@ -10,7 +10,7 @@ import (
 
 // The data path orders only the operations on one key. A lock needs more: the requests that it protects
 // must follow its acquisition and precede its release. A connection therefore runs its steps in stages,
-// one at a time. The steps of a stage run concurrently and share an fsync. They either use one key, or
+// one at a time. The steps of a stage run concurrently and share an fsync. They either use one record, or
 // are all of one kind.
 
 // maxReplyDelay is how long the replies of finished stages may wait for later stages to start.
@@ -41,7 +41,7 @@ func isSameCall(a, b call) bool {
 	return a.cmd == b.cmd && (a.script == nil || a.script.sha == b.script.sha)
 }
 
-// stage describes the pending steps that have a key. The zero value is empty.
+// stage describes the pending steps that have a key. Its keys are record IDs. The zero value is empty.
 type stage struct {
 	kind         stepKind // Of the first step
 	lastKey      []byte
@@ -72,12 +72,12 @@ func (c *conn) joinStage(key []byte, kind stepKind) bool {
 }
 
 // joinStageWithOp is joinStage for an operation. An EXPIRE counts as a part of the preceding command on
-// its key, so that pairs of INCR and EXPIRE share a stage.
-func (c *conn) joinStageWithOp(op *unkai.Op) bool {
-	if op.Kind == unkai.Touch && bytes.Equal(op.Key, c.stage.lastKey) {
+// its record, so that pairs of INCR and EXPIRE share a stage.
+func (c *conn) joinStageWithOp(id []byte, op *unkai.Op) bool {
+	if op.Kind == unkai.Touch && bytes.Equal(id, c.stage.lastKey) {
 		return true
 	}
-	return c.joinStage(op.Key, classifyOp(op))
+	return c.joinStage(id, classifyOp(op))
 }
 
 // startStage runs the pending steps, and starts a stage for the next one.

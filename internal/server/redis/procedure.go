@@ -24,11 +24,12 @@ var (
 	errPanic       = errors.New("internal error; see the server's log")
 )
 
-// call is a command with one key, or a script.
+// call is a command or a script whose keys are in one record.
 type call struct {
 	cmd    *rediscmd.Command
 	args   [][]byte
 	script *scriptCall
+	db     int // The database of its keys
 }
 
 func (c call) mayWrite() bool {
@@ -52,16 +53,23 @@ func versionOf(res *unkai.Result) version {
 	return version{cas: res.Item.CAS, expiry: res.Item.Expiry}
 }
 
-// procedure is a sequence of calls that takes effect on one key atomically. It may run several times.
-type procedure struct {
-	key          []byte // As stored
-	calls        []call
-	isExec       bool     // The reply is the array of the calls' replies
-	watched      *version // If set, the calls run only if the key has this version
-	isEventual   bool     // The key is always-writable, so a script may only read it
-	isScriptPart bool     // The first error of a call ends the procedure, and is its reply
+// watchedKey is a key whose version WATCH has read.
+type watchedKey struct {
+	key     []byte // As stored
+	version version
+}
 
-	budget overdraft // Of its connection
+// procedure is a sequence of calls that takes effect on one record atomically. It may run several times.
+type procedure struct {
+	key          []byte // The record ID; see record_id.go
+	calls        []call
+	isExec       bool         // The reply is the array of the calls' replies
+	watched      []watchedKey // The calls run only if these keys have not changed
+	isEventual   bool         // The key is always-writable, so a script may only read it
+	isScriptPart bool         // The first error of a call ends the procedure, and is its reply
+
+	budget     overdraft  // Of its connection
+	keyContext keyContext // Of its connection; only a procedure on a group needs it
 
 	// A queue owns the remaining fields until it signals done.
 	arrival   time.Time
@@ -100,6 +108,9 @@ func (proc *procedure) isHuge() bool {
 			bytes += len(arg) + 1
 		}
 	}
+	for _, w := range proc.watched {
+		count(w.key)
+	}
 	for _, c := range proc.calls {
 		count(c.args...)
 		if c.script != nil {
@@ -115,7 +126,8 @@ func (proc *procedure) isLate() bool { return time.Until(proc.deadline) < 0 }
 
 // describe returns the finished procedure as one get or set.
 func (proc *procedure) describe() (*unkai.Op, *unkai.Result) {
-	op := &unkai.Op{Key: proc.key}
+	op := new(unkai.Op)
+	addressRecord(op, proc.key)
 	if proc.wrote || (proc.err != nil && proc.mayWrite()) {
 		op.Kind = unkai.Set
 	}
@@ -135,31 +147,37 @@ func (proc *procedure) loseReply(err error) {
 }
 
 // apply runs a procedure, and reserves its reply in b.
-func (r *procedureRunner) apply(proc *procedure, key *loadedKey, b budget) {
-	k, loaded := &key.Key, key.loaded
+func (r *procedureRunner) apply(proc *procedure, rec *loadedRecord, b budget) {
 	proc.memory.release(b)
 	proc.outcome = outcome{status: unkai.OK}
-	if proc.watched != nil && (k.Changes > 0 || *proc.watched != loaded) {
+	switch isUnchanged, err := rec.matchesWatch(proc); {
+	case err != nil:
+		proc.fail(err)
+		return
+	case !isUnchanged:
 		proc.reply = resp.NullArray
 		return
 	}
-	before := *k
-	if err := r.runCalls(proc, k, b); err != nil {
-		*k = before
+	before := rec.takeSnapshot()
+	changesBefore := rec.changes()
+	if err := r.runCalls(proc, rec, b); err != nil {
+		rec.restore(&before)
 		proc.fail(err)
 		return
 	}
-	proc.wrote = k.Changes != before.Changes
-	if !proc.wrote && !k.Exists {
+	proc.wrote = rec.changes() != changesBefore
+	if !proc.wrote && !rec.exists() {
 		proc.status = unkai.Miss
 	}
-	if proc.wrote && (!k.Exists || !rediskey.IsString(k.Flags)) {
-		r.front.RecordCollectionSize(proc.key, len(before.Value), len(k.Value), k.MaxValueLen)
+	k := &rec.item
+	mayBeCollection := !k.Exists || !rediskey.IsString(k.Flags)
+	if proc.wrote && rec.group == nil && mayBeCollection { // The coordinator records the size of a group
+		r.front.RecordCollectionSize(rec.key, len(before.item.Value), len(k.Value), k.MaxValueLen)
 	}
 }
 
-func (r *procedureRunner) runCalls(proc *procedure, k *rediscmd.Key, b budget) (err error) {
-	defer func() { // The calls change only k, so the other procedures can continue
+func (r *procedureRunner) runCalls(proc *procedure, rec *loadedRecord, b budget) (err error) {
+	defer func() { // The calls change only rec, so the other procedures can continue
 		if p := recover(); p != nil {
 			r.front.RecordPanic("a Redis command failed after a panic", slog.Any("panic", p))
 			err = errPanic
@@ -168,14 +186,16 @@ func (r *procedureRunner) runCalls(proc *procedure, k *rediscmd.Key, b budget) (
 	var replies []resp.Value
 	proc.work = 0
 	for _, call := range proc.calls {
-		proc.work += len(k.Value)
 		switch {
+		case call.script == nil:
+			proc.reply, err = rec.runCommand(proc, call)
 		case proc.work > maxProcedureWork:
-			return errTooMuchWork
-		case call.script != nil:
-			proc.reply = proc.runScript(r.scripts, call.script, k, r.scripts.clock.read(k.Now))
+			err = errTooMuchWork
 		default:
-			proc.reply = call.cmd.Run(k, call.args)
+			proc.reply = proc.runScript(r.scripts, call, rec, r.scripts.clock.read(rec.item.Now))
+		}
+		if err != nil {
+			return err
 		}
 		if (proc.isExec || call.script != nil) && proc.isLate() {
 			return errRunTimeout

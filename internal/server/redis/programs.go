@@ -12,13 +12,13 @@ import (
 	"unkai/internal/store"
 )
 
-// The procedures of one key travel to its coordinator as one operation, a program. The coordinator's round runs
+// The procedures of one record travel to its coordinator as one operation, a program. The coordinator's round runs
 // it among the key's other operations, so it has no conflicts.
 
 // maxProgramBatch limits the encoded programs that a connection holds at a time, in bytes.
 const maxProgramBatch = 256 << 10
 
-// program holds the unfinished procedures of one key, in order.
+// program holds the unfinished procedures of one record, in order.
 type program struct {
 	procedures []*procedure
 	sent       int // The first procedures, which the operation in flight holds
@@ -80,7 +80,7 @@ func (b *programBatch) groupByKey(procedures []*procedure) {
 // canRunInRound reports whether to send a key's procedures to its coordinator. Procedures that only read need no round.
 func (s *Server) canRunInRound(procedures []*procedure) bool {
 	top := s.Topology()
-	place := top.LocateKey(s.addKeyPrefix(procedures[0].key), new(unkai.Placement))
+	place := top.LocateKey(s.clusterKey(procedures[0].key), new(unkai.Placement))
 	if place.IsEventual || !slices.ContainsFunc(procedures, (*procedure).mayWrite) || slices.ContainsFunc(procedures, (*procedure).isHuge) {
 		return false
 	}
@@ -99,7 +99,7 @@ func (s *Server) sendPrograms(b *programBatch) {
 		b.encoded, p.sent = appendProgram(b.encoded, p.procedures, s.shared.MaxValueLen)
 		op := b.Add()
 		op.Kind = unkai.Program
-		op.Key = p.procedures[0].key
+		addressRecord(op, p.procedures[0].key)
 		op.Value = b.encoded[start:]
 		op.Allowance = uint32(p.allowance)
 		bytes += len(op.Value) + max(p.allowance, freeBytes)

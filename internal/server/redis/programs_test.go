@@ -99,7 +99,7 @@ func TestProgramRunsAtMostOnce(t *testing.T) {
 
 func FuzzPrograms(f *testing.F) {
 	eval := call{script: &scriptCall{source: []byte("return {1, {redis.call('get', 'k')}}"), keyName: []byte("k")}}
-	exec := &procedure{isExec: true, watched: new(version), calls: []call{{args: bytes.Fields([]byte("incr k"))}, eval, eval}}
+	exec := &procedure{isExec: true, watched: []watchedKey{{}}, calls: []call{{args: bytes.Fields([]byte("incr k"))}, eval, eval}}
 	seed, _ := appendProgram(nil, []*procedure{exec}, 100)
 	f.Add(seed)
 	f.Fuzz(func(t *testing.T, message []byte) {

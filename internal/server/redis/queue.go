@@ -30,9 +30,9 @@ type queues struct {
 	byKey map[string]*queue
 }
 
-// queue holds the unfinished procedures of one key, in order.
+// queue holds the unfinished procedures of one record, in order.
 type queue struct {
-	key     []byte
+	key     []byte       // The record ID
 	arrived []*procedure // Guarded by queues.mu
 
 	// The goroutine that runs the queue owns the remaining fields.

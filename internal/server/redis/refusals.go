@@ -11,10 +11,11 @@ import (
 )
 
 const (
-	reasonUnknown   = "unknown_command"
-	remedyUnknown   = "see docs/REDIS.md for the supported commands"
-	remedyNonAtomic = "put the keys in a cache namespace or pass --redis-non-atomic"
-	remedyOneKey    = "change the application to use one key per request or keep those keys in Redis"
+	reasonUnknown     = "unknown_command"
+	remedyUnknown     = "see docs/REDIS.md for the supported commands"
+	remedyNonAtomic   = "put the keys in a cache namespace or pass --redis-non-atomic"
+	remedyOneKey      = hashTagHint + "; or use one key per request"
+	remedySeveralKeys = remedyNonAtomic + "; or " + hashTagHint
 )
 
 // refusal describes an error for a request that Redis would serve. Such an error can pass through a script
@@ -29,12 +30,13 @@ type refusal struct {
 var refusals = []refusal{
 	{resp.Error(unknownCommandText), reasonUnknown, remedyUnknown},
 	{resp.Error(unknownSubcommandText), reasonUnknown, remedyUnknown},
-	{rediscmd.Unsupported(unknownInScriptText), "unknown_in_script", "scripts can use only the commands for one key; see docs/REDIS.md"},
-	{notAtomic, "crossslot", remedyNonAtomic},
-	{notIsolated, "crossslot", remedyNonAtomic},
+	{rediscmd.Unsupported(unknownInScriptText), "unknown_in_script", "scripts can use only the commands that act on keys; see docs/REDIS.md"},
+	{notAtomic, "crossslot", remedySeveralKeys},
+	{notIsolated, "crossslot", remedySeveralKeys},
 	{notSplit, "crossslot_atomic", remedyOneKey},
 	{secondKey, "crossslot_atomic", remedyOneKey},
 	{rediscmd.TooLarge, "too_large", "raise --max-value or store less in one key"},
+	{groupTooLarge, "too_large", "raise --max-value or store less under one hash tag"},
 	{rediscmd.NeedsUpgrade, "needs_upgrade", "upgrade all nodes and gateways; then run 'unkai upgrade finish'"},
 	{notStrong, "always_writable", "move the key to a strong namespace"},
 	{eventualInMulti, "always_writable", remedyNonAtomic},

@@ -17,7 +17,7 @@ var (
 	newKeyChanged = resp.Error("the new key changed during the rename")
 )
 
-// HandleRename handles RENAME and RENAMENX with two different keys.
+// HandleRename handles RENAME and RENAMENX with two keys in different records.
 func (c *conn) HandleRename(args [][]byte) {
 	cmd := rediscmd.Lookup(args[0])
 	var keys [2][]byte

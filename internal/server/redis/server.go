@@ -1,5 +1,6 @@
-// Package redis serves the single-key subset of the Redis protocol on the connections of package
-// frontend.
+// Package redis serves the Redis commands that one record can hold, on the connections of package
+// frontend. A record holds one key, or a group: the keys with one hash tag, in a namespace that has
+// that setting (record_id.go, group.go).
 //
 // # Request processing
 //
@@ -8,18 +9,18 @@
 //
 //   - A fixed reply.
 //   - An unkai.Op, if one operation has the command's effect, as for GET, SET and DEL.
-//   - A procedure: any other command, a script or a transaction. It runs in its key's round on the
+//   - A procedure: any other command, a script or a transaction. It runs in its record's round on the
 //     coordinator (programs.go, interpreter.go).
 //
 // A procedure runs in a queue of this process instead (queue.go) if it only reads, or if the coordinator
 // cannot run it. The queue reads the item, applies the waiting procedures, and commits them with one
 // conditional write (cycle.go).
 //
-// A command with several keys runs as one step per key, and its replies are merged.
+// A command with keys in several records runs as one step per key, and its replies are merged.
 //
 // # Invariants
 //
-//   - A connection's steps on one key take effect in order. Its stages run one at a time.
+//   - A connection's steps on one record take effect in order. Its stages run one at a time.
 //   - A procedure takes effect at most once. It runs again only after a result that shows no effect.
 //   - A failure is the reply to the whole request. It is never an element of an array, where client
 //     libraries would treat it as a miss.
@@ -27,7 +28,7 @@
 //
 // # Goroutines and locks
 //
-// Exactly one goroutine runs a key's queue. The connection that creates the queue runs its first
+// Exactly one goroutine runs a record's queue. The connection that creates the queue runs its first
 // cycle, and starts a goroutine if procedures remain. No lock is held during a call or with another lock.
 package redis
 
@@ -133,13 +134,13 @@ func (s *Server) NewConn(fc *frontend.Conn) frontend.Protocol {
 	return &conn{Handshake: Handshake{Conn: fc, guard: s.shared.Guard, mode: modeStandalone, version: resp.RESP2}, s: s}
 }
 
-// isEventual reports whether a stored key is always-writable.
-func (s *Server) isEventual(key []byte) bool { return s.Topology().IsEventual(s.addKeyPrefix(key)) }
+// isEventual reports whether a stored key or a record ID is always-writable.
+func (s *Server) isEventual(key []byte) bool { return s.Topology().IsEventual(s.clusterKey(key)) }
 
-// allowsNonAtomic reports whether a stored key may be part of a request that runs key by key, although
+// allowsNonAtomic reports whether a stored key or a record ID may be part of a request that runs key by key, although
 // Redis runs it atomically. A cache can lose any key at any time, so its clients cannot rely on atomicity.
 func (s *Server) allowsNonAtomic(key []byte) bool {
-	return s.NonAtomic || s.Topology().IsEvictable(s.addKeyPrefix(key))
+	return s.NonAtomic || s.Topology().IsEvictable(s.clusterKey(key))
 }
 
 func (s *Server) addKeyPrefix(key []byte) []byte {

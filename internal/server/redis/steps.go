@@ -97,7 +97,7 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 // canTouch reports whether an expiration time may change without a procedure. A touch would make the
 // key's running queue retry, and the commit of a node before 0.4.0 would not notice it.
 func (c *conn) canTouch(key []byte) bool {
-	if c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isBusy(key) {
+	if c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isBusy(c.s.recordID(key)) {
 		return true
 	}
 	return c.s.isEventual(key) // It has no procedures that write
@@ -107,7 +107,8 @@ func (c *conn) canTouch(key []byte) bool {
 func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	op := c.Batch.Add()
 	plan, failure := c.planCommand(op, cmd, args)
-	isInStage := (plan == planOp || plan == planTouchProcedure) && c.joinStageWithOp(op)
+	id := c.s.recordID(op.Key)
+	isInStage := (plan == planOp || plan == planTouchProcedure) && c.joinStageWithOp(id, op)
 	if plan == planOp && isInStage {
 		c.steps = append(c.steps, step{cmd: cmd, args: args})
 		return
@@ -118,16 +119,16 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	case planRejected:
 		c.addReply(failure)
 	case planOp:
-		c.startStage(planned.Key, classifyOp(&planned))
+		c.startStage(id, classifyOp(&planned))
 		*c.Batch.Add() = planned
 		c.steps = append(c.steps, step{cmd: cmd, args: args})
 	case planTouchProcedure:
 		if !isInStage {
-			c.startStage(planned.Key, stepKind{})
+			c.startStage(id, stepKind{})
 		}
-		c.appendProcedure(newProcedure(planned.Key, call{cmd: cmd, args: args}))
+		c.appendProcedure(newProcedure(id, call{cmd: cmd, args: args, db: c.db}))
 	case planProcedure:
-		c.addProcedure(newProcedure(planned.Key, call{cmd: cmd, args: args}))
+		c.addProcedure(newProcedure(id, call{cmd: cmd, args: args, db: c.db}))
 	}
 }
 
@@ -158,6 +159,10 @@ func (c *conn) runSteps() {
 		c.convertOpsToProcedures()
 		for _, proc := range c.procedures {
 			proc.budget = overdraft{c.Admission().Memory}
+			proc.keyContext.gatewayPrefix = c.s.KeyPrefix
+			if c.Grant != nil && proc.hasScript() { // The keys of commands have been checked
+				proc.keyContext.allowed = c.Grant.Prefixes
+			}
 		}
 		start := c.s.front.Uptime()
 		c.RunCommand(func() { c.s.runProcedures(c.Conn, c.procedures) })
@@ -182,8 +187,8 @@ func (c *conn) resetSteps() {
 	c.Batch.Reset()
 }
 
-// convertOpsToProcedures converts the operations on keys that also have a procedure. That keeps
-// each key's steps in order, and commits them together.
+// convertOpsToProcedures converts the operations on records that also have a procedure. That keeps
+// each record's steps in order, and commits them together.
 func (c *conn) convertOpsToProcedures() {
 	ops := c.Batch.Ops
 	if len(ops) == 0 {
@@ -197,8 +202,8 @@ func (c *conn) convertOpsToProcedures() {
 	for i := range c.steps {
 		s := &c.steps[i]
 		if s.cmd != nil {
-			if key := ops[0].Key; queued[string(key)] {
-				*s = step{procedure: newProcedure(key, call{cmd: s.cmd, args: s.args}), args: s.args}
+			if id := c.s.recordID(ops[0].Key); queued[string(id)] {
+				*s = step{procedure: newProcedure(id, call{cmd: s.cmd, args: s.args, db: c.db}), args: s.args}
 			} else {
 				c.Batch.Ops = append(c.Batch.Ops, ops[0])
 			}

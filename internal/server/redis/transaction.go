@@ -2,6 +2,8 @@ package redis
 
 import (
 	"bytes"
+	"slices"
+	"strconv"
 
 	"unkai/internal/core/access"
 	"unkai/internal/core/rediscmd"
@@ -24,11 +26,14 @@ type transaction struct {
 	lacksValidRequest bool // Redis would have accepted a rejected request
 }
 
+// maxWatchedKeys bounds the memory of a connection's watch, which no account covers.
+const maxWatchedKeys = 256
+
 // watch is the state of WATCH.
 type watch struct {
-	key     []byte // As stored
-	version version
-	failed  bool // A key could not be watched, so EXEC must not run unprotected
+	recordID []byte // Of all keys
+	keys     []watchedKey
+	failed   bool // A key could not be watched, so EXEC must not run unprotected
 }
 
 func (c *conn) HandleMulti([][]byte) {
@@ -102,11 +107,18 @@ func (c *conn) HandleWatch(args [][]byte) {
 
 func (c *conn) watchKey(name []byte) (failure resp.Value) {
 	key, failure := c.resolveKey(name, access.Read)
-	switch {
-	case failure.IsError(), bytes.Equal(key, c.watch.key):
+	w := c.watch
+	isWatched := slices.ContainsFunc(w.keys, func(k watchedKey) bool { return bytes.Equal(k.key, key) })
+	if failure.IsError() || isWatched {
 		return failure
-	case c.watch.key != nil:
+	}
+	key = bytes.Clone(key)
+	id := c.s.recordID(key)
+	switch {
+	case w.recordID != nil && !bytes.Equal(id, w.recordID):
 		return secondKey
+	case len(w.keys) == maxWatchedKeys:
+		return rediscmd.Unsupported("a connection can watch at most " + strconv.Itoa(maxWatchedKeys) + " keys")
 	case c.s.isEventual(key):
 		return notStrong
 	}
@@ -114,7 +126,8 @@ func (c *conn) watchKey(name []byte) (failure resp.Value) {
 	if res.Err != nil {
 		return notApplied(res.Err)
 	}
-	c.watch.key, c.watch.version = bytes.Clone(key), versionOf(&res)
+	w.recordID = id
+	w.keys = append(w.keys, watchedKey{key: key, version: versionOf(&res)})
 	return resp.Null
 }
 
@@ -139,7 +152,7 @@ func (c *conn) HandleExec([][]byte) {
 		c.addProcedure(p.parts[0].procedure) // The usual case, which can share a stage with other requests
 	default:
 		c.runMerged(len(p.parts), func(i int) { c.addPart(p.parts[i]) }, func(byPart []resp.Value) resp.Value {
-			if w != nil && byPart[0].Kind == resp.KindNullArray { // The watched key has changed
+			if w != nil && byPart[0].Kind == resp.KindNullArray { // A watched key has changed
 				return byPart[0]
 			}
 			c.db = p.db

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/wire"
@@ -13,6 +14,9 @@ import (
 
 // A program consists of a byte that marks scripts, the sender's maximum value size, and procedures. Its output has
 // one outcome for each procedure that has run.
+//
+// A program for a group has further fields: the keyContext of each procedure, the key of each watched version,
+// and the database of each call. Release 0.6.0 gets no such program, because groups need a later feature level.
 
 const (
 	// maxProgramBytes is the size at which a program takes no further procedure.
@@ -67,16 +71,42 @@ func appendProgram(dst []byte, procedures []*procedure, maxValueLen int) (_ []by
 		proc := procedures[n]
 		dst = appendBool(dst, proc.isExec)
 		dst = appendBool(dst, proc.isScriptPart)
-		dst = appendBool(dst, proc.watched != nil)
-		if proc.watched != nil {
-			dst = binary.AppendVarint(wire.AppendU64(dst, proc.watched.cas), proc.watched.expiry)
+		dst = appendLen(dst, len(proc.watched))
+		for _, w := range proc.watched {
+			dst = binary.AppendVarint(wire.AppendU64(dst, w.version.cas), w.version.expiry)
 		}
 		dst = appendLen(dst, len(proc.calls))
 		for _, c := range proc.calls {
 			dst = appendCall(dst, c, &sent)
 		}
+		if isGroupID(proc.key) {
+			dst = appendGroupFields(dst, proc)
+		}
 	}
 	return dst, n
+}
+
+func appendGroupFields(dst []byte, proc *procedure) []byte {
+	dst = wire.AppendBytes(dst, []byte(proc.keyContext.gatewayPrefix))
+	dst = appendArgs(dst, proc.keyContext.allowed)
+	for _, w := range proc.watched {
+		dst = wire.AppendBytes(dst, w.key)
+	}
+	for _, c := range proc.calls {
+		dst = append(dst, byte(c.db))
+	}
+	return dst
+}
+
+func readGroupFields(r *wire.Reader, proc *procedure) {
+	proc.keyContext.gatewayPrefix = string(r.Bytes())
+	proc.keyContext.allowed = readArgs(r)
+	for i := range proc.watched {
+		proc.watched[i].key = r.Bytes()
+	}
+	for i := range proc.calls {
+		proc.calls[i].db = int(r.U8())
+	}
 }
 
 // appendCall encodes a script as an empty command and an index into sent. The SHA-1 and the source
@@ -100,18 +130,21 @@ func appendCall(dst []byte, c call, sent *[]string) []byte {
 }
 
 // decodeProgram returns at least one procedure. The procedures alias program.
-func decodeProgram(program []byte) (procedures []procedure, maxValueLen int, _ error) {
+func decodeProgram(program []byte, isGroup bool) (procedures []procedure, maxValueLen int, _ error) {
 	r := wire.NewReader(program)
 	r.U8()
 	maxValueLen = int(min(r.Uvarint(), unkai.MaxValueLen))
 	var loaded []scriptCall
 	for r.Len() > 0 {
 		proc := procedure{isExec: r.U8() != 0, isScriptPart: r.U8() != 0}
-		if r.U8() != 0 {
-			proc.watched = &version{cas: r.U64(), expiry: r.Varint()}
+		for n := readLen(r); n > 0 && !r.Failed(); n-- {
+			proc.watched = append(proc.watched, watchedKey{version: version{cas: r.U64(), expiry: r.Varint()}})
 		}
 		for n := readLen(r); n > 0 && !r.Failed(); n-- {
 			proc.calls = append(proc.calls, readCall(r, &loaded))
+		}
+		if isGroup {
+			readGroupFields(r, &proc)
 		}
 		procedures = append(procedures, proc)
 	}
@@ -148,7 +181,7 @@ func readCall(r *wire.Reader, loaded *[]scriptCall) (c call) {
 }
 
 // procedureErrors are the errors with which a procedure can fail in a round. An outcome holds the index.
-var procedureErrors = []error{errPanic, errTooMuchWork, errRunTimeout}
+var procedureErrors = []error{errPanic, errTooMuchWork, errRunTimeout, hashtag.ErrTooLarge, errOtherRecord}
 
 func appendOutcome(dst []byte, proc *procedure) []byte {
 	dst = appendBool(append(dst, byte(proc.status)), proc.wrote)
