@@ -434,6 +434,9 @@ func (gw *Gateway) Do(b *unkai.Batch) {
 	for i := range originalKeys {
 		op := &b.Ops[first+i]
 		originalKeys[i] = op.Key
+		if op.WholeGroup { // The name of a group already covers the prefix
+			continue
+		}
 		start := len(keys)
 		keys = append(keys, gw.cfg.Prefix...)
 		keys = append(keys, op.Key...)

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/query/nsstats"
+	"unkai/internal/server/frontend"
 )
 
 // This file creates the data path from the bottom up: the replica, the coordinators and the router.
@@ -67,6 +68,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Stalled:         n.health.IsStalled,
 		Turns:           p.Turns,
 		Programs:        n.newInterpreter(p.Frontend),
+		OnGroupSize:     groupSizeRecorder(p.Frontend),
 		RoundTrip:       network.RoundTrip,
 		OnNewerTopology: n.members.NotifyNewerTopology,
 		Remote:          func(id unkai.NodeID) coordinator.Replica { return n.remotes.Get(id) },
@@ -90,6 +92,14 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 	p.Eventual = n.newEventual(p, minCounter)
 	p.Limiter = n.newLimiter(p)
 	p.Replica.Observer = p.Limiter
+}
+
+// groupSizeRecorder returns nil for a node without a frontend, which reports no warnings about clients.
+func groupSizeRecorder(front *frontend.Server) func(name []byte, oldSize, size int) {
+	if front == nil {
+		return nil
+	}
+	return front.RecordGroupSize
 }
 
 // openRouter creates the dispatcher and the router. It needs the coordinators and the sweeper.

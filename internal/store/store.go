@@ -23,7 +23,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/command"
 	"unkai/internal/core/errcode"
 )
 
@@ -399,7 +398,7 @@ func (s *Stats) SetCounts(c Counts) {
 
 // AccessTimeOf returns the last access time that op sets on its key, or NoAccess.
 func AccessTimeOf(op *unkai.Op, now int64) AccessTime {
-	isAccess := op.Kind == unkai.Get || op.Kind == unkai.Touch || op.Kind == command.Run
+	isAccess := op.Kind == unkai.Get || op.Kind == unkai.Touch || op.Kind == unkai.Program
 	if op.NoBump || !isAccess {
 		return NoAccess
 	}

@@ -2,9 +2,6 @@ package command
 
 import "unkai"
 
-// Run is the former name of unkai.Program.
-const Run = unkai.Program
-
 // DefaultAllowance is the size up to which a program's value and output need no reservation by its sender.
 const DefaultAllowance = 16 << 10
 

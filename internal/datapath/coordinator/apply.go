@@ -5,6 +5,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/invariants"
 	"unkai/internal/core/round"
 	"unkai/internal/datapath/replica"
@@ -97,11 +98,16 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	existed := a.item.Exists()
 	buffer := &d.scratch[a.freeBuffer]
 	var effect command.Effect
-	if t.op.Kind == command.Run {
+	switch {
+	case t.promised == nil && groupcmd.Handles(top, t.op): // EnsureReplicated copies a record, whatever it holds
+		effect = c.applyToGroup(d, a, t, env)
+	case t.op.Kind == unkai.Program:
 		effect, *buffer = env.ApplyProgram(c.cfg.Programs, &a.item, t.op, t.result, (*buffer)[:0])
-		c.limitApplyTime(d, t)
-	} else {
+	default:
 		effect, *buffer = env.ApplyInPlace(&a.item, t.op, t.result, (*buffer)[:0])
+	}
+	if t.op.Kind == unkai.Program || t.op.UsesGroup() {
+		c.limitApplyTime(d, t)
 	}
 	t.modified = effect.Changed || (t.modified && d.state.IsInDoubt())
 	a.recordKind(t, effect, t == d.serving)
@@ -119,6 +125,22 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 		}
 	}
 	a.recordAccess(t, effect, d.place.now)
+}
+
+// applyToGroup applies a task in a namespace with hash tags, or one whose sender assumes such a namespace.
+func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs command.Env) (effect command.Effect) {
+	top := d.state.View().Topology()
+	env := groupcmd.Env{Env: inputs, Topology: top, Programs: c.cfg.Programs}
+	if env.RecordsDeletes {
+		env.ChangedSinceLoss = a.effect.IsChanged || top.IsChangedSinceLoss(d.key, a.base.Record.Epoch)
+	}
+	oldSize := len(a.item.Value)
+	buffer := &d.scratch[a.freeBuffer]
+	effect, *buffer = env.Apply(&a.item, t.op, t.result, (*buffer)[:0])
+	if effect.Changed && c.cfg.OnGroupSize != nil {
+		c.cfg.OnGroupSize(d.key, oldSize, len(a.item.Value))
+	}
+	return effect
 }
 
 // recordKind adds to the round's effect what kind of operation a task has turned out to be.
@@ -170,7 +192,7 @@ func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
 	t.result.Item.Value = nil
 	switch {
-	case t.op.Kind == command.Run: // The output has its own memory
+	case t.op.Kind == unkai.Program: // The output has its own memory
 		t.result.Item.Value = v
 	case t.op.Kind != unkai.Get || t.op.NoValue || t.result.HasKnownValue || len(v) == 0:
 	case !t.chargeValue(len(v)) && !t.result.Won: // Another read would not win

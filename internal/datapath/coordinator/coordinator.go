@@ -53,8 +53,11 @@ type Config struct {
 	Stalled func(unkai.NodeID) bool
 	// Turns keeps this node's rounds apart from those of other nodes. If it is nil, they may compete.
 	Turns *handover.Table
-	// Programs runs the operations of kind command.Run. If it is nil, they are refused.
+	// Programs runs the operations of kind unkai.Program. If it is nil, they are refused.
 	Programs command.Interpreter
+	// OnGroupSize is called when an operation changes a group's record, with its sizes in bytes. The change
+	// may still fail. It may be nil.
+	OnGroupSize func(name []byte, oldSize, size int)
 	// RoundTrip returns the network round trip to a node, or 0 if it is unknown. It may be nil.
 	RoundTrip func(unkai.NodeID) time.Duration
 	// Full reports whether a node rejects every write that needs more space. Nil: unknown.

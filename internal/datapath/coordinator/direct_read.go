@@ -5,6 +5,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 	"unkai/internal/datapath/replica"
@@ -80,7 +81,12 @@ func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *repl
 	env := command.Env{Now: w.now, MaxValueLen: c.cfg.MaxValue}
 	var item unkai.Item
 	isFlushed := loadVisibleItem(&item, &read.Visibility, &found.Record)
-	effect, _ := env.ApplyInPlace(&item, t.op, t.result, nil)
+	var effect command.Effect
+	if top := read.Topology(); groupcmd.Handles(top, t.op) {
+		effect = readFromGroup(groupcmd.Env{Env: env, Topology: top}, item, t)
+	} else {
+		effect, _ = env.ApplyInPlace(&item, t.op, t.result, nil)
+	}
 	if read.OnEffect(effect.Changed) == round.StartRound {
 		*t.result = unkai.Result{}
 		// The round reads the key again. Save the access metadata from before this read.
@@ -98,6 +104,12 @@ func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *repl
 	t.state = taskDone
 	w.onTaskDone(t)
 	return true
+}
+
+// readFromGroup takes the record by value, which keeps the item of an ordinary read on the stack.
+func readFromGroup(env groupcmd.Env, record unkai.Item, t *task) command.Effect {
+	effect, _ := env.Apply(&record, t.op, t.result, nil)
+	return effect
 }
 
 // completeRead ends a direct read with res. It returns true, so that its callers can return it.

@@ -3,7 +3,7 @@ package coordinator
 import (
 	"time"
 
-	"unkai/internal/core/command"
+	"unkai"
 )
 
 // A program is an operation that runs Redis commands or scripts on one key. Unlike other operations, it can keep a
@@ -19,15 +19,15 @@ func (c *Coordinator) hasLongProgram(w *worker, d *driver) bool {
 		return false
 	}
 	for t := d.serving; t != nil; t = t.next {
-		if t.op.Kind == command.Run && c.cfg.Programs.MayRunLong(t.op) {
+		if t.op.Kind == unkai.Program && c.cfg.Programs.MayRunLong(t.op) {
 			return true
 		}
 	}
 	return false
 }
 
-// limitApplyTime requeues the tasks after the program t if the round has run programs for too long. The
-// tasks of a proposal that is in doubt must stay together.
+// limitApplyTime requeues the tasks after t if the round has run for too long. It follows each program, and
+// each operation on a group, whose cost grows with the group. The tasks of a proposal that is in doubt must stay together.
 func (c *Coordinator) limitApplyTime(d *driver, t *task) {
 	if t.next == nil || d.state.IsInDoubt() || Uptime()-d.appliedAt < maxApplyTime {
 		return

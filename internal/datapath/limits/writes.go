@@ -215,8 +215,8 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 	}
 	var removals unkai.Batch
 	for _, r := range rejected {
-		if op := &b.Ops[r.index]; command.IsBlindWrite(op) && !r.isOverwritten && p.top.IsEvictable(op.Key) {
-			*removals.Add() = unkai.Op{Kind: unkai.Delete, Key: op.Key, Evict: true, Limits: op.Limits}
+		if op := &b.Ops[r.index]; command.IsPlainSet(op) && !r.isOverwritten && p.top.IsEvictable(op.Key) {
+			*removals.Add() = unkai.Op{Kind: unkai.Delete, Key: op.Key, Member: op.Member, Evict: true, Limits: op.Limits}
 		}
 	}
 	runAll(c.next.Do, &removals) // If a removal fails too, the client still gets the error of its set.
@@ -238,15 +238,19 @@ func findRejections(b *unkai.Batch, first int) (out []rejection) {
 	if first == len(b.Results) {
 		return nil
 	}
-	overwritten := map[string]bool{} // Has an entry for the key of each later operation
+	type clientKey struct{ record, member string }
+	repeated := map[string]bool{} // The record of each later operation
+	overwritten := map[clientKey]bool{}
 	for i := len(b.Results) - 1; i >= first; i-- {
 		op := &b.Ops[i]
-		isOverwritten, isRepeated := overwritten[string(op.Key)]
+		key := clientKey{string(op.Key), op.Member}
 		if isRejected(i) {
-			out = append(out, rejection{i, !isRepeated, isOverwritten})
+			out = append(out, rejection{i, !repeated[key.record], overwritten[key]})
 		}
-		isSuccessfulSet := op.Kind == unkai.Set && b.Results[i].Status == unkai.OK
-		overwritten[string(op.Key)] = isOverwritten || isSuccessfulSet
+		repeated[key.record] = true
+		if op.Kind == unkai.Set && b.Results[i].Status == unkai.OK {
+			overwritten[key] = true
+		}
 	}
 	return out
 }

@@ -105,11 +105,11 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 			continue
 		}
 		mode, end := top.Mode(ns), start+1
-		if mode != topology.Strong && b.Ops[start].Kind == unkai.Program { // The sender missed a change of mode
+		if mode != topology.Strong && needsRound(&b.Ops[start]) { // The sender missed a change of mode
 			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: replica.ErrModeChanging})
 			continue
 		}
-		for end < len(b.Ops) && (mode == topology.Strong || b.Ops[end].Kind != unkai.Program) {
+		for end < len(b.Ops) && (mode == topology.Strong || !needsRound(&b.Ops[end])) {
 			next := top.Locate(&b.Ops[end]).Namespace
 			if top.Mode(next) != mode || isChangingMode(next) {
 				break
@@ -128,6 +128,9 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 		}
 	}
 }
+
+// needsRound reports whether only the coordinator of strong keys can run op.
+func needsRound(op *unkai.Op) bool { return op.Kind == unkai.Program || op.UsesGroup() }
 
 func isChangingMode(ns *topology.Namespace) bool { return ns != nil && ns.Change != nil }
 

@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/slowness"
 	"unkai/internal/store"
 )
@@ -26,15 +27,20 @@ type failureHistory struct {
 
 func currentFailureSlot() int64 { return time.Now().UnixNano() / int64(failureSlot) }
 
-// recordResults ignores overload, a full store and a namespace's limit, which the status reports separately.
+// recordResults ignores overload, a full store, and the limits of namespaces and groups, which the status
+// reports separately.
 func (h *failureHistory) recordResults(results []unkai.Result) {
 	for i := range results {
-		if err := results[i].Err; err != nil && !errors.Is(err, store.ErrFull) && !isOverload(err) {
+		if err := results[i].Err; err != nil && !isLimit(err) && !isOverload(err) {
 			slot := currentFailureSlot()
 			h.slots[slot%failureSlots].Store(slot)
 			return
 		}
 	}
+}
+
+func isLimit(err error) bool {
+	return errors.Is(err, store.ErrFull) || errors.Is(err, hashtag.ErrTooLarge)
 }
 
 func isOverload(err error) bool { return errcode.Of(err) == errcode.Overloaded }

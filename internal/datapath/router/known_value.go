@@ -40,7 +40,7 @@ func (f *fanout) findKnownValue(i int) *knownValue {
 func (f *fanout) readKnownValue(top *topology.View, i int) replica.Version {
 	b, cfg := f.batch, &f.router.cfg
 	op := &b.Ops[i]
-	if cfg.Replica == nil || !returnsValue(op) || command.IsReadOnly(op) {
+	if cfg.Replica == nil || !returnsValue(op) || command.IsReadOnly(op) || op.UsesGroup() {
 		return replica.Version{}
 	}
 	if v := f.findKnownValue(i); v != nil {

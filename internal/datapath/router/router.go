@@ -114,6 +114,10 @@ func (r *Router) Do(b *unkai.Batch) {
 		r.routeOps(r.cfg.Topology(), b, len(b.Ops))
 		return
 	}
+	var memberKeys [][]byte
+	if top := r.cfg.Topology(); top.HasHashTags() {
+		memberKeys = addressGroups(top, b.Ops[first:])
+	}
 	if sender, ok := b.Sender.(admission.Sender); ok {
 		r.admitBatch(sender.Admission(), b)
 	} else {
@@ -122,6 +126,7 @@ func (r *Router) Do(b *unkai.Batch) {
 		c.Reset()
 		r.clients.Put(c)
 	}
+	restoreKeys(b.Ops[first:], memberKeys)
 	r.failures.recordResults(b.Results[first:])
 }
 

@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
@@ -50,6 +51,8 @@ const (
 	flagKnownVersion
 	flagNoRedirect    // Releases before 0.5.0 ignore it
 	flagUnlessDeleted // Releases before 0.6.0 ignore it
+	flagWholeGroup    // This flag and the next require feature level 9
+	flagMember
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -79,7 +82,9 @@ func opFlags(op *unkai.Op) uint64 {
 		flagIf(op.Background, flagBackground) |
 		flagIf(op.NoSize, flagNoSize) |
 		flagIf(op.NoRedirect, flagNoRedirect) |
-		flagIf(op.UnlessDeleted, flagUnlessDeleted)
+		flagIf(op.UnlessDeleted, flagUnlessDeleted) |
+		flagIf(op.WholeGroup, flagWholeGroup) |
+		flagIf(op.Member != "", flagMember)
 }
 
 // appendOp appends op. If hasDeadline is set, the receiver must start it within startWindow of ts.
@@ -119,6 +124,9 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 	}
 	if op.Quota > 0 {
 		dst = binary.AppendUvarint(dst, uint64(op.Quota))
+	}
+	if op.Member != "" {
+		dst = wire.AppendKey(dst, []byte(op.Member))
 	}
 	return dst
 }
@@ -162,6 +170,10 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	if flags&flagQuota != 0 {
 		op.Quota = int(min(r.Uvarint(), maxQuota))
 	}
+	if flags&flagMember != 0 {
+		op.Member = string(r.Key())
+	}
+	op.WholeGroup = flags&flagWholeGroup != 0
 	op.Compare = flags&flagCompare != 0
 	op.Vivify = flags&flagVivify != 0
 	op.Retouch = flags&flagRetouch != 0
@@ -189,6 +201,9 @@ func isWellFormed(op *unkai.Op) bool {
 		return false
 	}
 	if len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside {
+		return false
+	}
+	if len(op.Member) > unkai.MaxKeyLen {
 		return false
 	}
 	hasQuota := op.Quota > 0
@@ -238,6 +253,7 @@ const (
 	flagDeferred   // Only in response to a message with flagQuota
 	flagKnownValue // Only for an operation with flagKnownVersion
 	flagOverloaded // Releases before 0.6.0 ignore it
+	flagGroupTooLarge
 )
 
 // errorFlags lists the errors whose codes a result carries.
@@ -252,6 +268,7 @@ var errorFlags = [...]struct {
 	{flagExpired, coordinator.ErrRequestExpired},
 	{flagDeferred, coordinator.ErrDeferred},
 	{flagOverloaded, admission.ErrOverloaded},
+	{flagGroupTooLarge, hashtag.ErrTooLarge},
 }
 
 // maxErrorText limits the error text in a result, in bytes.

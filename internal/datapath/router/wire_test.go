@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
@@ -40,6 +41,8 @@ func TestOpRoundTrip(t *testing.T) {
 		case reflect.Interface, reflect.Struct: // Limits and Placement are local to a process.
 		case reflect.Bool:
 			f.SetBool(true)
+		case reflect.String:
+			f.SetString("member")
 		case reflect.Slice:
 			if f.Type() == reflect.TypeFor[[]unkai.Item]() {
 				f.Set(reflect.ValueOf([]unkai.Item{{Value: []byte("x"), Flags: 3, Expiry: 9}, {Value: []byte("y")}}))
@@ -112,12 +115,12 @@ func TestResultRoundTrip(t *testing.T) {
 			t.Errorf("sent %+v\n got %+v", sent, got)
 		}
 	}
-	for _, err := range []error{errors.New("no"), store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas, admission.ErrOverloaded} {
+	for _, err := range []error{errors.New("no"), store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas, admission.ErrOverloaded, hashtag.ErrTooLarge} {
 		sent := unkai.Result{Status: unkai.Failed, Err: err}
 		r := wire.NewReader(appendResult(nil, &sent, 0))
 		var got unkai.Result
 		readResult(r, &got)
-		for _, target := range []error{store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas, admission.ErrOverloaded} {
+		for _, target := range []error{store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas, admission.ErrOverloaded, hashtag.ErrTooLarge} {
 			if errors.Is(got.Err, target) != errors.Is(err, target) {
 				t.Errorf("%v became %v", err, got.Err)
 			}

@@ -37,7 +37,8 @@ type Server struct {
 	Latencies latency.Recorder
 	refusals  refusalCounts
 
-	largeCollection largeCollection
+	largeCollection largeRecord
+	largeGroup      largeRecord
 
 	logLimiter loglimit.Limiter // For warnings that many clients can cause at once
 
