@@ -169,7 +169,7 @@ func (e PermanentError) Unwrap() error { return e.Err }
 // FetchPart sends each key of a part to a Sink once. If a node fails, it resumes at another node.
 // A GapSink receives a gap for the keys that stay unavailable. With other sinks, FetchPart fails.
 func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
-	var last *unkai.Listed // the last key written to the sink
+	keys := keyWriter{sink: sink, request: &q}
 	q.WantsCAS = s.WithCAS
 	gaps := newGapFilter(s, &q, sink)
 	if err := gaps.writeDataLoss(); err != nil {
@@ -179,7 +179,7 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 	for isRetry := false; ; isRetry = true {
 		from := q.FirstHash
 		node := gaps.prepareAttempt(isRetry)
-		err := s.fetchFromNode(ctx, node, &q, sink, &last, gaps)
+		err := s.fetchFromNode(ctx, node, &q, sink, &keys, gaps)
 		var permanent PermanentError
 		switch {
 		case err == nil:
@@ -209,9 +209,9 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 const idleTimeout = 20 * time.Second
 
 // fetchFromNode sends q to a node and writes the response to sink. It advances
-// q.FirstHash and *last, the last key written, so that a retry resumes there. Errors from sink are
+// q.FirstHash, so that a retry resumes there. Errors from sink are
 // returned as PermanentError.
-func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sink Sink, last **unkai.Listed, gaps *gapFilter) error {
+func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sink Sink, keys *keyWriter, gaps *gapFilter) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	idle := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, idleTimeout)) })
@@ -240,49 +240,91 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sin
 	if q.FirstHash == 0 { // digests taken on a resumed request could mark outdated keys as current
 		r.OnDigests = func(s *Digests) error { return asPermanent(sink.WriteDigests(s)) }
 	}
+	keys.startResponse()
 	r.OnRange = func(x Range) error {
 		q.PrevDigests = nil // after a failover, the rest of this range is needed even if its digest matches
+		if err := keys.flush(); err != nil {
+			return err
+		}
 		return asPermanent(sink.WriteRange(x))
 	}
 	if q.AllowGaps {
-		r.OnGap = func(g *Gap) error { return gaps.handleGap(node, g) }
+		r.OnGap = func(g *Gap) error {
+			if err := keys.flush(); err != nil {
+				return err
+			}
+			return gaps.handleGap(node, g)
+		}
 	}
-	r.OnProgress = func(next uint64) { q.FirstHash = max(q.FirstHash, next) }
+	r.OnProgress = func(next uint64) error {
+		err := keys.flush()
+		q.FirstHash = max(q.FirstHash, next)
+		return err
+	}
 	for {
 		k, err := r.Next()
 		switch {
 		case errors.Is(err, io.EOF):
-			return nil
+			return keys.flush()
 		case err != nil:
 			return err
-		}
-		if r.IsChange {
+		case r.IsChange:
 			incremental, ok := sink.(IncrementalSink)
 			if !ok {
 				return fmt.Errorf("%s sent changes instead of all keys", node)
 			}
-			if err := incremental.WriteChange(k, r.Deleted); err != nil {
-				return PermanentError{err}
-			}
-			continue
+			err = asPermanent(incremental.WriteChange(k, r.Deleted))
+		default:
+			err = keys.add(k)
 		}
-		if *last != nil && !sortsAfter(k, *last) {
-			continue // already written before a failover
+		if err != nil {
+			return err
 		}
-		if err := sink.WriteKey(k); err != nil {
-			return PermanentError{err}
-		}
-		*last = k
-		q.FirstHash = k.Hash
 	}
 }
 
-// sortsAfter reports whether a follows b in the order of a part, which is by hash and then by key.
-func sortsAfter(a, b *unkai.Listed) bool {
-	if a.Hash != b.Hash {
-		return a.Hash > b.Hash
+// keyWriter passes the keys of a part to a sink. The keys with one hash all come from the same response. The keys
+// of a hash tag have one hash, so a failover cannot mix two states of their group.
+type keyWriter struct {
+	sink    Sink
+	request *Request
+	// pending has the latest keys of the current response, which all have one hash. Any frame other than a key
+	// with that hash shows that they are complete.
+	pending []*unkai.Listed
+	// written is the last key that the sink has received, and resumed the last one from an earlier response.
+	written, resumed *unkai.Listed
+}
+
+// startResponse drops the pending keys of a failed response. The next one repeats them.
+func (w *keyWriter) startResponse() {
+	w.pending = nil
+	w.resumed = w.written
+}
+
+func (w *keyWriter) add(k *unkai.Listed) error {
+	if w.resumed != nil && k.Hash <= w.resumed.Hash {
+		return nil // already written before a failover
 	}
-	return bytes.Compare(a.Key, b.Key) > 0
+	if len(w.pending) > 0 && w.pending[0].Hash != k.Hash {
+		if err := w.flush(); err != nil {
+			return err
+		}
+	}
+	w.pending = append(w.pending, k)
+	return nil
+}
+
+// flush writes the pending keys, and lets a retry resume at their hash. Its errors are permanent.
+func (w *keyWriter) flush() error {
+	for _, k := range w.pending {
+		if err := w.sink.WriteKey(k); err != nil {
+			return PermanentError{err}
+		}
+		w.written = k
+		w.request.FirstHash = k.Hash
+	}
+	w.pending = w.pending[:0]
+	return nil
 }
 
 func (s *Source) chooseFormat() int {

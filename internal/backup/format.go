@@ -297,7 +297,7 @@ type Reader struct {
 	// OnDigests, OnRange and OnProgress, if set, receive the frames between the keys.
 	OnDigests  func(*Digests) error
 	OnRange    func(Range) error
-	OnProgress func(next uint64)
+	OnProgress func(next uint64) error
 	// OnGap receives the gaps. If it is nil, a gap is an error.
 	OnGap func(*Gap) error
 	// IsChange reports that the last key changed individually, and Deleted that it was deleted.
@@ -393,7 +393,7 @@ func (r *Reader) Next() (*unkai.Listed, error) {
 		case kindProgress:
 			next := in.U64()
 			if r.OnProgress != nil {
-				r.OnProgress(next)
+				err = r.OnProgress(next)
 			}
 		case kindGap:
 			err = r.handleGap(in.Next(in.Len()))

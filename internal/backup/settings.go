@@ -38,6 +38,7 @@ type NamespaceSettings struct {
 	Evict         bool   `json:"evict,omitempty"`
 	Home          string `json:"home,omitempty"`
 	Local         bool   `json:"local,omitempty"`
+	HashTags      bool   `json:"hash_tags,omitempty"`
 }
 
 // Index is a secondary index.

@@ -16,6 +16,7 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -123,7 +124,7 @@ func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
 			x.reportCoverage(b, max(strongQuorum, x.countEventualQuorum(b)))
 			return nil
 		}
-		isWanted := bytes.HasPrefix(key.Key, x.opts.Prefix)
+		isWanted := x.mayHoldWantedKey(key.Key)
 		copies.reset()
 		for _, s := range x.sources {
 			s.takeCopy(&key, isWanted, &copies)
@@ -176,8 +177,52 @@ func (x *exporter) exportKey(key *store.Entry, copies *keyCopies) error {
 	if !verdict.Survives() {
 		return nil
 	}
+	if x.mayBeGroup(key.Key) && (x.top != nil || items[0].Flags == hashtag.Flags) {
+		return x.writeMembers(key, &items[0])
+	}
+	return x.writeIfWanted(&unkai.Listed{Key: key.Key, Hash: key.Hash, Item: items[0], Siblings: items[1:]})
+}
+
+// mayBeGroup reports whether a record has the name of a group. Without a topology, its flags must confirm that.
+func (x *exporter) mayBeGroup(record []byte) bool {
+	if x.top != nil {
+		return x.top.IsGroupName(record)
+	}
+	_, ok := hashtag.CutScope(record)
+	return ok
+}
+
+// mayHoldWantedKey reports whether a record can hold a key with the export's prefix.
+func (x *exporter) mayHoldWantedKey(record []byte) bool {
+	if bytes.HasPrefix(record, x.opts.Prefix) {
+		return true
+	}
+	scope, _ := hashtag.CutScope(record)
+	return x.mayBeGroup(record) && bytes.HasPrefix(x.opts.Prefix, scope)
+}
+
+// writeMembers writes the live keys of a group.
+func (x *exporter) writeMembers(record *store.Entry, item *unkai.Item) error {
+	group, err := hashtag.Decode(item)
+	if err != nil {
+		x.report.Unreadable.add(record.Key)
+		return nil
+	}
+	group.RemoveExpired(x.opts.Now)
+	for _, m := range group.Members {
+		if err := x.writeIfWanted(&unkai.Listed{Key: m.Key, Hash: record.Hash, Item: m.Item}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (x *exporter) writeIfWanted(key *unkai.Listed) error {
+	if !bytes.HasPrefix(key.Key, x.opts.Prefix) {
+		return nil
+	}
 	x.report.Keys++
-	return x.write(&unkai.Listed{Key: key.Key, Hash: key.Hash, Item: items[0], Siblings: items[1:]})
+	return x.write(key)
 }
 
 // isEventual reports whether a key is always-writable. Without a topology, its records decide.

@@ -134,6 +134,7 @@ func (p *partWriter) writeBuckets(ctx context.Context, space ring.Space, first, 
 	}
 	for i := 0; i < len(diffs) && err == nil; i++ {
 		err = p.writeChangedKeys(ctx, diffs[i].ChangedKeys)
+		diffs[i].AddChangedGroups()
 	}
 	// Ranges must be written in hash order, so list the pending ones before each buffered bucket.
 	var toList []store.HashRange

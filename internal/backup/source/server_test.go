@@ -179,11 +179,12 @@ func TestPartResumesOnAnotherNode(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.OnProgress = func(next uint64) {
+			r.OnProgress = func(next uint64) error {
 				if len(found) == 0 || found[len(found)-1] >= next {
 					t.Errorf("got progress %x after the keys %x", next, found)
 				}
 				resumePoints = append(resumePoints, next)
+				return nil
 			}
 			for {
 				k, err := r.Next()

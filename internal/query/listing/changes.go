@@ -96,6 +96,9 @@ type ChangedKeys struct {
 	// skipRanges are the remaining hash ranges that the caller lists in full. Next skips their
 	// keys.
 	skipRanges []store.HashRange
+	// groups has the hash of each changed group that Next has passed. Only a range can replace a group in a
+	// backup, because the record does not show which members were deleted.
+	groups []store.HashRange
 }
 
 // openChangedKeys fetches the first page of a backup's change journal. It fails if no replica can
@@ -150,7 +153,7 @@ func (ck *ChangedKeys) applyDeltas(to *Digests) {
 }
 
 // Next returns the next page of changed keys, in hash order. A key without an item no longer
-// exists.
+// exists. It omits groups; see BucketDiff.AddChangedGroups.
 func (ck *ChangedKeys) Next(ctx context.Context) (keys []unkai.Listed, done bool, err error) {
 	r, err := newRecordCursor(ck.source, ck.page)
 	var m mergeResult
@@ -159,6 +162,10 @@ func (ck *ChangedKeys) Next(ctx context.Context) (keys []unkai.Listed, done bool
 			ck.skipRanges = ck.skipRanges[1:]
 		}
 		if len(ck.skipRanges) > 0 && ck.skipRanges[0].First <= r.current.hash {
+			continue
+		}
+		if ck.top.IsGrouped(r.current.key) {
+			ck.groups = append(ck.groups, store.HashRange{First: r.current.hash, Last: r.current.hash})
 			continue
 		}
 		for _, s := range ck.replicas {

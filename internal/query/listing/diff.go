@@ -1,6 +1,7 @@
 package listing
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -30,6 +31,19 @@ type BucketDiff struct {
 	HasKeys bool
 	// ChangedKeys yields the changed keys outside ChangedRanges. It is nil if no journal was used.
 	ChangedKeys *ChangedKeys
+}
+
+// AddChangedGroups adds a range for each changed group to ChangedRanges. Call it after ChangedKeys has
+// returned its last page.
+func (d *BucketDiff) AddChangedGroups() {
+	if d.ChangedKeys == nil || len(d.ChangedKeys.groups) == 0 {
+		return
+	}
+	ranges := slices.Concat(d.ChangedRanges, d.ChangedKeys.groups)
+	slices.SortFunc(ranges, func(a, b store.HashRange) int { return cmp.Compare(a.First, b.First) })
+	d.ChangedRanges = slices.Compact(ranges)
+	d.Keys = nil
+	d.HasKeys = false
 }
 
 // DiffBucket compares a bucket with the digests prev, and returns new digests that are finer than

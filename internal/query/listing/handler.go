@@ -159,7 +159,8 @@ type listScan struct {
 // needsValue reports whether addRecord needs the whole record. A value's size excludes its index
 // terms, so it cannot be taken from the header.
 func (s *listScan) needsValue(e *store.HeadEntry) bool {
-	return (s.flags&omitSizes == 0 || e.CausalMetaLen > 0) && hasAnyPrefix(e.Key, s.prefixes)
+	headerSuffices := s.flags&omitSizes != 0 && e.CausalMetaLen == 0 && !s.top.IsGroupName(e.Key)
+	return !headerSuffices && hasAnyPrefix(e.Key, s.prefixes)
 }
 
 // addRecord adds a record to the response. If the response is full, it stops the scan at the next
@@ -201,10 +202,11 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 			it.size = len(value)
 		}
 	}
-	s.out = appendRecord(s.out, &r, s.flags&wantValues != 0)
+	isGroup := s.top.IsGroupName(e.Key) // Its value lists its keys
+	s.out = appendRecord(s.out, &r, s.flags&wantValues != 0 || isGroup)
 	s.n++
 	s.size += len(e.Key) + keyOverhead
-	if s.flags&countValues != 0 {
+	if s.flags&countValues != 0 || isGroup {
 		s.size += e.Record.Len()
 	}
 	return true

@@ -30,6 +30,7 @@ type bucketListing struct {
 }
 
 func (l *Lister) newBucketListing(query *unkai.List, q *listRequest) *bucketListing {
+	request := *q
 	call := l.newQuorumCall(bucketrpc.MsgListKeys, l.View().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
 		flags := byte(0)
 		if query.Values {
@@ -40,8 +41,9 @@ func (l *Lister) newBucketListing(query *unkai.List, q *listRequest) *bucketList
 		} else if query.KeysOnly {
 			flags = omitSizes
 		}
-		return q.appendTo(nil, flags)
+		return request.appendTo(nil, flags)
 	})
+	request.prefixes = call.top.RecordPrefixes(q.prefixes)
 	call.needsAll = query.AllReplicas
 	return &bucketListing{quorumCall: call, query: query, last: q.hashes.Last}
 }
@@ -148,6 +150,9 @@ func (c *recordCursor) isAt(listed *unkai.Listed) bool {
 // certain is false, the caller must read the key. A key that appears expired exists but is not
 // certain.
 func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *unkai.Listed) (exists, certain bool) {
+	if predatesGroups(bl.top, listed.Key) {
+		return false, true
+	}
 	for _, r := range cursors {
 		if r.isAt(listed) && r.current.flags&flagCorrupt != 0 {
 			skipsRead := bl.listsWithoutItem(listed.Key)
@@ -242,6 +247,9 @@ func (bl *bucketListing) fillItem(listed *unkai.Listed, items []item) (exists, c
 	if bl.query.Values && !items[0].hasValue {
 		return false, false
 	}
+	if bl.top.IsGroupName(listed.Key) && !isSettledGroup(bl.top, &items[0], now) {
+		return true, false
+	}
 	listed.Item, listed.Size = items[0].Item, items[0].size
 	for i := 1; i < len(items) && bl.query.Siblings; i++ {
 		listed.Siblings = append(listed.Siblings, items[i].Item)
@@ -249,13 +257,15 @@ func (bl *bucketListing) fillItem(listed *unkai.Listed, items []item) (exists, c
 	return true, true
 }
 
-// finalizeKeys reads the uncertain keys, and removes the keys that do not exist.
-func (bl *bucketListing) finalizeKeys(m *mergeResult) error {
+// finalizeKeys reads the uncertain keys, removes the keys that do not exist, and replaces groups with their
+// members.
+func (bl *bucketListing) finalizeKeys(m *mergeResult) (err error) {
 	if err := bl.readUncertainKeys(m); err != nil {
 		return err
 	}
 	m.keys = slices.DeleteFunc(m.keys, func(k unkai.Listed) bool { return !k.Item.Exists() && !bl.listsWithoutItem(k.Key) })
-	return nil
+	m.keys, err = expandGroups(bl.top, bl.query, m.keys)
+	return err
 }
 
 // readUncertainKeys fills in the items of the uncertain keys.
@@ -285,6 +295,7 @@ func (bl *bucketListing) readKeys(keys []unkai.Listed, indexes []int, onFailure 
 		op.NoValue = !bl.query.Values
 		op.Siblings = bl.query.Siblings
 		op.Kept = bl.query.Values
+		readWholeGroup(bl.top, op)
 	}
 	for len(b.Results) < len(b.Ops) {
 		bl.RunBatch(&b)

@@ -167,27 +167,34 @@ func (f *queryPager) readCandidates(ctx context.Context, found *candidateSet) (n
 		maxKeys := min(len(keys), maxRead, max(f.limit, 1))
 		for n < maxKeys && keys[n].hash <= found.covered && size < maxReadBytes {
 			size += keys[n].size
+			if f.View().IsGroupName(keys[n].key) { // A sparse search reports no size for the value
+				size += maxReadBytes / valueBatchSize
+			}
 			n++
 		}
-		var results []unkai.Result
+		var existing []unkai.Listed
 		err := withRetries(ctx, func(context.Context) (err error) {
-			results, err = f.readBatch(keys[:n])
+			existing, err = f.readBatch(keys[:n])
 			return err
 		})
 		if err != nil {
 			return 0, err
 		}
-		for i := range results {
-			if r := &results[i]; r.Status == unkai.OK {
-				f.addIfMatches(&unkai.Listed{Key: keys[i].key, Hash: keys[i].hash, Item: r.Item, Siblings: r.Siblings})
+		for i := range existing {
+			if f.endsBefore(existing[i].Hash) { // A group has filled the page
+				return existing[i].Hash, nil
 			}
+			f.addIfMatches(&existing[i])
 		}
 		keys = keys[n:]
 	}
 	return 0, nil
 }
 
-func (f *queryPager) readBatch(keys []candidate) ([]unkai.Result, error) {
+// readBatch returns the candidates that exist. It replaces a group with its members.
+func (f *queryPager) readBatch(keys []candidate) ([]unkai.Listed, error) {
+	top := f.View()
+	keys = slices.DeleteFunc(slices.Clone(keys), func(c candidate) bool { return predatesGroups(top, c.key) })
 	var b unkai.Batch
 	for i := range keys {
 		op := b.Add()
@@ -200,16 +207,22 @@ func (f *queryPager) readBatch(keys []candidate) ([]unkai.Result, error) {
 			op.NoSize = true
 			op.Siblings = f.query.Siblings
 		}
+		readWholeGroup(top, op)
 	}
 	for len(b.Results) < len(b.Ops) {
 		f.RunBatch(&b)
 	}
+	existing := make([]unkai.Listed, 0, len(keys))
 	for i := range b.Results {
-		if r := &b.Results[i]; r.Status != unkai.OK && r.Status != unkai.Miss {
+		switch r := &b.Results[i]; r.Status {
+		case unkai.OK:
+			existing = append(existing, unkai.Listed{Key: keys[i].key, Hash: keys[i].hash, Item: r.Item, Siblings: r.Siblings})
+		case unkai.Miss:
+		default:
 			return nil, fmt.Errorf("cannot read a candidate key: %w", r.Err)
 		}
 	}
-	return b.Results, nil
+	return expandGroups(top, &f.query, existing)
 }
 
 // addIfMatches adds a key to the page if it matches all conditions. It omits values and siblings

@@ -36,7 +36,7 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 		return candidateSet{}, err
 	}
 	q := queryRequest{
-		epoch: top.Epoch, first: cursor, last: f.query.Last, conditions: indexes, prefixes: f.query.Prefixes,
+		epoch: top.Epoch, first: cursor, last: f.query.Last, conditions: indexes, prefixes: top.RecordPrefixes(f.query.Prefixes),
 		limit: f.limit + 1, bytes: maxBytes / 4, except: f.query.Except,
 	}
 	msg := q.appendTo([]byte{byte(bucketrpc.MsgQuery)})

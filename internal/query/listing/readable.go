@@ -30,7 +30,7 @@ type ReadablePage struct {
 func (l *Lister) ListReadable(ctx context.Context, hashes store.HashRange, prefixes [][]byte, keepAlive func() error) (ReadablePage, error) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
-	bl := l.newBucketListing(&unkai.List{Values: true, Siblings: true}, &listRequest{hashes: hashes, prefixes: prefixes, limit: keysPerStep, bytes: defaultBytes})
+	bl := l.newBucketListing(&unkai.List{Prefixes: prefixes, Values: true, Siblings: true}, &listRequest{hashes: hashes, prefixes: prefixes, limit: keysPerStep, bytes: defaultBytes})
 	if err := bl.collectResponses(ctx, true); err != nil {
 		return ReadablePage{}, err
 	}
@@ -46,5 +46,6 @@ func (l *Lister) ListReadable(ctx context.Context, hashes store.HashRange, prefi
 		}
 	}
 	keys := slices.DeleteFunc(m.keys, func(k unkai.Listed) bool { return !k.Item.Exists() && !unreadable[string(k.Key)] })
-	return ReadablePage{Keys: keys, Covered: m.covered}, nil
+	keys, err = expandGroups(bl.top, bl.query, keys)
+	return ReadablePage{Keys: keys, Covered: m.covered}, err
 }

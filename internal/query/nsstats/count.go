@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
@@ -132,7 +133,9 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func(
 		for b := range top.Buckets {
 			latest, now := c.Topology(), c.Now()
 			err := local.Scan(unkai.Bucket(b), replica.ScanOptions{Purpose: replica.ScanForModeChange}, func(e *store.Entry, _ bool) bool {
-				if isInNamespace(top, e.Key, q.Prefix) && hasVisibleValue(latest, e, now) {
+				if top.IsGroupName(e.Key) {
+					resp.Keys = min(resp.Keys+countMembers(latest, e, q.Prefix, now), MaxCount)
+				} else if isInNamespace(top, e.Key, q.Prefix) && hasVisibleValue(latest, e, now) {
 					resp.Keys++
 				}
 				return resp.Keys < MaxCount
@@ -161,6 +164,24 @@ func isInNamespace(top *topology.View, key, prefix []byte) bool {
 	}
 	ns := top.Namespace(key)
 	return ns == nil || len(ns.Prefix) <= len(prefix)
+}
+
+// countMembers returns how many readable keys of a group belong to the namespace with this prefix, or would if
+// it existed. The record itself belongs to another namespace if that one is being created inside its own.
+func countMembers(top *topology.View, e *store.Entry, prefix []byte, now int64) (count int64) {
+	if !hasVisibleValue(top, e, now) {
+		return 0
+	}
+	group, err := hashtag.Decode(&e.Record.Item)
+	if err != nil {
+		return 1 // It may have such a key
+	}
+	for _, m := range group.Members {
+		if !m.HasExpired(now) && isInNamespace(top, m.Key, prefix) {
+			count++
+		}
+	}
+	return count
 }
 
 // hasVisibleValue reports whether a record has a readable value at now, in Unix milliseconds.
