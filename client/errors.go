@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/hashtag"
 )
 
 // The outcomes of an unsuccessful call. Test for them with errors.Is.
@@ -54,6 +55,9 @@ func resultError(kind unkai.Kind, res *unkai.Result) error {
 	cause := res.Err
 	if cause == nil {
 		cause = errors.New("the backend returned no result")
+	}
+	if errors.Is(cause, hashtag.ErrTooLarge) { // Like errTooLarge, because a retry cannot succeed
+		return hashtag.ErrTooLarge
 	}
 	if res.Status == unkai.Failed || kind == unkai.Get {
 		return wrapNotApplied(cause)

@@ -120,6 +120,7 @@ func (n *Node) Address() string { return cmp.Or(n.Name, n.Peer) }
 // Location is the JSON of /v1/locate.
 type Location struct {
 	Key         string   `json:"key"`
+	Group       string   `json:"group,omitempty"` // The record that holds the key, if its namespace has hash tags
 	Hash        string   `json:"hash"`
 	Bucket      int      `json:"bucket"`
 	Epoch       uint32   `json:"epoch"` // The bucket's epoch

@@ -53,6 +53,7 @@ type NamespaceSettings struct {
 	Evict         bool   `json:"evict,omitempty"`     // The namespace is a cache
 	Home          string `json:"home,omitempty"`      // Zone of the coordinators
 	Local         bool   `json:"local,omitempty"`     // Requests are served in the client's zone
+	HashTags      bool   `json:"hash_tags,omitempty"` // The keys of a hash tag share a record
 }
 
 // EventualStats describes a node's work on always-writable keys. Counters start with the process.
@@ -79,13 +80,16 @@ type NamespaceRequest struct {
 	Evict         *bool   `json:"evict,omitempty"`
 	Home          *string `json:"home,omitempty"`
 	Local         *bool   `json:"local,omitempty"`
+	HashTags      *bool   `json:"hash_tags,omitempty"`
 	// AllowEviction confirms a remove action that moves the keys into a cache namespace.
 	AllowEviction bool `json:"allow_eviction,omitempty"`
 }
 
 // HasSettings reports whether r names any field of NamespaceSettings.
 func (r *NamespaceRequest) HasSettings() bool {
-	return r.MaxTTLSeconds != nil || r.MaxBytes != nil || r.Evict != nil || r.Home != nil || r.Local != nil
+	hasLimits := r.MaxTTLSeconds != nil || r.MaxBytes != nil || r.Evict != nil
+	hasPlacement := r.Home != nil || r.Local != nil || r.HashTags != nil
+	return hasLimits || hasPlacement
 }
 
 // FormatNamespaceFlags returns the flags that produce s.
@@ -105,6 +109,9 @@ func FormatNamespaceFlags(s NamespaceSettings) string {
 	}
 	if s.Local {
 		flags = append(flags, "--local")
+	}
+	if s.HashTags {
+		flags = append(flags, "--hash-tags")
 	}
 	return strings.Join(flags, " ")
 }

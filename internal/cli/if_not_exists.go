@@ -92,7 +92,7 @@ func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, s
 	quorumDiffers := ns.R != cmp.Or(req.R, ns.R) || ns.W != cmp.Or(req.W, ns.W)
 	siblingsDiffer := ns.Siblings != siblings && (req.R != 0 || req.Siblings != nil)
 	limitsDiffer := differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) || differs(req.Evict, ns.Evict)
-	placementDiffers := differs(req.Home, ns.Home) || differs(req.Local, ns.Local)
+	placementDiffers := differs(req.Home, ns.Home) || differs(req.Local, ns.Local) || differs(req.HashTags, ns.HashTags)
 	if quorumDiffers || siblingsDiffer || limitsDiffer || placementDiffers {
 		flags := fmt.Sprintf("--r %d --w %d --siblings=%t %s", ns.R, ns.W, ns.Siblings, api.FormatNamespaceFlags(ns.NamespaceSettings))
 		return false, conflictError{fmt.Errorf("the namespace for %s already exists with %s; omit --%s to change it",

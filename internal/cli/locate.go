@@ -60,6 +60,9 @@ func checkKeys(args []string) error {
 func formatLocation(l *api.Location, names render.Names) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: bucket %d\n", humanize.Printable(l.Key), l.Bucket)
+	if l.Group != "" {
+		fmt.Fprintf(&b, "  in the group %q\n", l.Group)
+	}
 	t := render.NewTable()
 	replicas := slices.Concat(l.Replicas, l.Joining)
 	for i, id := range replicas {

@@ -63,23 +63,27 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 		Long: "Create or change the namespace of the keys that start with PREFIX. An empty\n" +
 			"prefix ('') selects all keys that have no other namespace. Settings that you\n" +
 			"omit stay unchanged. A new namespace takes its read quorum (R) and write quorum\n" +
-			"(W) from the namespace that covered its keys, but never its limits.\n\n" +
+			"(W) from the namespace that covered its keys, but no other setting.\n\n" +
 			"Keys are strong (linearizable) if R+W > N and W > N/2, where N is the\n" +
 			"replication factor. A W above the cluster's stores each write on more replicas\n" +
 			"before it is acknowledged.\n\n" +
 			"Otherwise keys are always writable (eventually consistent). --r 1 --w 1 has the\n" +
 			"lowest latency. With --w 2, a write survives the loss of one disk.\n\n" +
-			"To change the mode, the namespace must contain no keys and all nodes must be\n" +
-			"up. Checking this takes seconds, or minutes with many millions of keys per\n" +
-			"node. The exit code is 3 if the namespace has keys or cannot be changed now.\n" +
-			"All other settings can change while the namespace has keys.\n\n" +
+			"--hash-tags stores the strong keys with the same {tag} in one record. Redis\n" +
+			"commands, transactions and scripts can then change them atomically. Together\n" +
+			"they must fit in --max-value.\n\n" +
+			"To change the mode or --hash-tags, the namespace must contain no keys and all\n" +
+			"nodes must be up. So must a new namespace inside one with --hash-tags. Checking\n" +
+			"this takes seconds, or minutes with many millions of keys per node. The exit\n" +
+			"code is 3 if the namespace has keys or cannot be changed now. All other\n" +
+			"settings can change while the namespace has keys.\n\n" +
 			"--evict makes the namespace a cache. When the namespace or a node's store is\n" +
 			"full, its keys are deleted, least used first. Without --evict, writes\n" +
 			"that would exceed --max-bytes are rejected. The home zone of the empty prefix\n" +
 			"applies to all namespaces that have none.",
 		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cart: --r 1 --w 2 --yes\n" +
 			"  unkai namespace set cache: --max-ttl 1d --max-bytes 10GB --evict\n  unkai namespace set cache: --max-bytes 0 --evict=false\n" +
-			"  unkai namespace set '' --home eu-west",
+			"  unkai namespace set '' --home eu-west\n  unkai namespace set @redis:1: --hash-tags",
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		req.Prefix = args[0]
@@ -89,6 +93,7 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 		req.Evict = ifChanged(cmd, "evict", settings.Evict)
 		req.Home = ifChanged(cmd, "home", settings.Home)
 		req.Local = ifChanged(cmd, "local", settings.Local)
+		req.HashTags = ifChanged(cmd, "hash-tags", settings.HashTags)
 		switch {
 		case cmd.Flags().Changed("r") && req.R < 1, cmd.Flags().Changed("w") && req.W < 1:
 			return usageError{errors.New("--r and --w must be at least 1")}
@@ -124,6 +129,7 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 	f.BoolVar(&settings.Evict, "evict", false, "delete keys when the namespace or a store is full; --evict=false turns this off")
 	f.StringVar(&settings.Home, "home", "", "`zone` that coordinates the keys; '' removes it")
 	f.BoolVar(&settings.Local, "local", false, "serve always-writable keys from the client's zone, so reads can be stale; --local=false turns this off")
+	f.BoolVar(&settings.HashTags, "hash-tags", false, "let Redis clients change the keys with one {tag} atomically; --hash-tags=false turns this off")
 	addIfNotExistsFlag(cmd, &ifNotExists, "namespace")
 	return cmd
 }
@@ -197,8 +203,8 @@ func newRemoveNamespaceCommand(app *app) *cobra.Command {
 		Use:   "remove PREFIX",
 		Short: "Remove a namespace",
 		Long: "Remove a namespace. Its keys then use the settings of the next shorter matching\n" +
-			"prefix, or of the cluster. If that changes their consistency mode, the\n" +
-			"namespace must contain no keys, as for 'unkai namespace set'. If it would make\n" +
+			"prefix, or of the cluster. The namespace must contain no keys if that changes\n" +
+			"their consistency mode, or if either namespace has --hash-tags. If it would make\n" +
 			"them evictable, the command asks for confirmation, unless you pass --yes.",
 		Example: "  unkai namespace remove cart:",
 		Args:    cobra.ExactArgs(1),
@@ -223,6 +229,9 @@ func changeNamespace(ctx context.Context, app *app, opts *clientOptions, req *ap
 	ctx, cancel := context.WithTimeout(ctx, adminclient.NamespaceChangeTimeout)
 	defer cancel()
 	all, body, err := opts.client.ChangeNamespace(ctx, *req)
+	if req.HashTags != nil && errcode.IsUnknownField(err) {
+		return conflictError{topology.ErrHashTagsUnsupported}
+	}
 	if req.HasSettings() && errcode.IsUnknownField(err) {
 		return conflictError{topology.ErrSettingsUnsupported}
 	}

@@ -268,7 +268,7 @@ func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*nod
 		picked = make(map[uint64]*node, len(pending))
 	}
 	for _, i := range pending {
-		hash := v.space.Hash(b.Ops[i].Key)
+		hash := v.space.Hash(v.table.RecordOf(b.Ops[i].Key))
 		n := picked[hash]
 		if n == nil {
 			n = v.pickNode(b.Ops[i].Key, hash, tried)

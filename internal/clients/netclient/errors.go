@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/humanize"
+	"unkai/internal/core/hashtag"
 )
 
 // ErrUnexpectedReply means that the server violated the protocol.
@@ -52,10 +53,14 @@ func (e *ServerError) Error() string {
 	return humanize.ReplaceUnprintable(text)
 }
 
-// Is matches unkai.ErrQuestion if the server rejected a query as invalid, and ErrDenied.
+// Is matches unkai.ErrQuestion if the server rejected a query as invalid, ErrDenied, and
+// hashtag.ErrTooLarge.
 func (e *ServerError) Is(target error) bool {
 	if target == ErrDenied {
 		return deniedReply.MatchString(e.Reply)
+	}
+	if target == hashtag.ErrTooLarge {
+		return e.Reply == "SERVER_ERROR not applied: "+hashtag.TooLargeText
 	}
 	return target == unkai.ErrQuestion && strings.HasPrefix(e.Reply, "CLIENT_ERROR invalid query")
 }
@@ -79,7 +84,8 @@ func (e *ServerError) toResult() unkai.Result {
 // that attempt is safe.
 func isTransient(err error) bool {
 	if e, ok := errors.AsType[*ServerError](err); ok {
-		return strings.HasPrefix(e.Reply, "SERVER_ERROR") && !e.Is(ErrDenied) && !strings.HasPrefix(e.Reply, "SERVER_ERROR out of memory")
+		lacksSpace := strings.HasPrefix(e.Reply, "SERVER_ERROR out of memory") || e.Is(hashtag.ErrTooLarge)
+		return strings.HasPrefix(e.Reply, "SERVER_ERROR") && !e.Is(ErrDenied) && !lacksSpace
 	}
 	return !errors.Is(err, ErrAuth) && !errors.Is(err, errClosed)
 }

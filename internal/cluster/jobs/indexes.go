@@ -48,7 +48,7 @@ func (o *Operator) ChangeIndexes(ctx context.Context, req api.IndexRequest) (api
 }
 
 func classifyIndexError(err error) error {
-	return classifyError(err, topology.ErrIndexesUnsupported, topology.ErrIndexExists)
+	return classifyError(err, topology.ErrIndexesUnsupported, topology.ErrIndexExists, topology.ErrIndexOverGroups)
 }
 
 func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) api.IndexList {

@@ -88,7 +88,9 @@ func DescribeNamespaces(top *topology.View, tolerance *api.FaultTolerance, stats
 		ns := &top.Namespaces[i]
 		add(api.Namespace{
 			Prefix: string(ns.Prefix), R: ns.R, W: ns.W, ClusterQuorum: ns.ClusterQuorum, Siblings: ns.Siblings, ModeChanging: ns.Change != nil,
-			NamespaceSettings: api.NamespaceSettings{MaxTTLSeconds: ns.MaxTTL / 1000, MaxBytes: ns.MaxBytes, Evict: ns.Evict, Home: ns.Home, Local: ns.Local},
+			NamespaceSettings: api.NamespaceSettings{
+				MaxTTLSeconds: ns.MaxTTL / 1000, MaxBytes: ns.MaxBytes, Evict: ns.Evict, Home: ns.Home, Local: ns.Local, HashTags: ns.HashTags,
+			},
 		}, top.Mode(ns))
 	}
 	return out
@@ -188,7 +190,9 @@ func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (func(*topolo
 	case req.R == 0 && req.W == 0 && req.Siblings == nil && !req.HasSettings():
 		return nil, fmt.Errorf("%w: the request names no setting to change", api.ErrBadRequest)
 	}
-	update := topology.NamespaceUpdate{R: req.R, W: req.W, Siblings: req.Siblings, MaxBytes: req.MaxBytes, Evict: req.Evict, Home: req.Home, Local: req.Local}
+	update := topology.NamespaceUpdate{
+		R: req.R, W: req.W, Siblings: req.Siblings, MaxBytes: req.MaxBytes, Evict: req.Evict, Home: req.Home, Local: req.Local, HashTags: req.HashTags,
+	}
 	if req.MaxTTLSeconds != nil { // The bounds prevent an overflow, and keep an invalid value invalid.
 		update.MaxTTL = new(1000 * min(max(*req.MaxTTLSeconds, -1), topology.MaxMaxTTL))
 	}
@@ -200,7 +204,8 @@ func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (func(*topolo
 
 func classifyNamespaceError(err error) error {
 	return classifyError(err, topology.ErrMigrating, topology.ErrModeChanging, topology.ErrReplicasChanging,
-		topology.ErrNamespacesUnsupported, topology.ErrSettingsUnsupported)
+		topology.ErrNamespacesUnsupported, topology.ErrSettingsUnsupported,
+		topology.ErrHashTagsUnsupported, topology.ErrIndexOverGroups, topology.ErrFlushSplitsGroups)
 }
 
 // commitModeChange commits a consistency mode change if no member has a key in the namespace.
@@ -288,7 +293,8 @@ func (o *Operator) countExpectingEmpty(ctx context.Context, top *topology.Topolo
 		maxKeys = max(maxKeys, c.Keys)
 	}
 	if maxKeys > 0 {
-		return counts, fmt.Errorf("%w: at least %d keys %s, and the consistency mode of existing keys cannot change. Delete them or choose an unused prefix", api.ErrConflict, maxKeys, describePrefix(countReq.Prefix))
+		return counts, fmt.Errorf("%w: at least %d keys %s, and the consistency mode and --hash-tags of existing keys cannot change. "+
+			"Delete them or choose an unused prefix", api.ErrConflict, maxKeys, describePrefix(countReq.Prefix))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("%w: %w", api.ErrConflict, err)

@@ -66,7 +66,7 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 	if top == nil {
 		return api.KeyComparison{}, errors.New("this node is not a member of a cluster yet")
 	}
-	records, err := o.readRecords(&top.View, key.Key)
+	records, err := o.readRecords(&top.View, top.RecordOf(key.Key))
 	if err != nil {
 		return api.KeyComparison{}, err
 	}
@@ -76,6 +76,9 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 			if (register.State{Accepted: r.Ballot, Epoch: r.Epoch}).IsNewerThan(newest.Epoch, newest.Ballot) {
 				newest = r
 			}
+		}
+		if top.IsGrouped(key.Key) {
+			return compareMember(&top.View, key, newest, cfg.Now())
 		}
 		return compareStrong(&top.View, key, newest, cfg.Now()), nil
 	}
@@ -157,7 +160,7 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 	switch {
 	case r.Ballot == 0:
 		return compareAbsent(top, key.Key, 0)
-	case r.Tombstone || top.IsFlushed(key.Key, r.Epoch) || hasExpired(r.Item, now):
+	case !hasVisibleItem(top, key.Key, r, now):
 		// A read, a repair or a migration also rewrites an old record in the current epoch.
 		out := compareAbsent(top, key.Key, r.Epoch)
 		out.MayPrecedeLoss = out.State == api.KeyDeleted && !followsLoss(top, key.Key, top.FlushEpochOf(key.Key))
@@ -185,6 +188,33 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 		out.State = api.KeyDifferent
 	}
 	return out
+}
+
+func hasVisibleItem(top *topology.View, key []byte, r *store.Record, now int64) bool {
+	return r.Ballot != 0 && !r.Tombstone && !top.IsFlushed(key, r.Epoch) && !hasExpired(r.Item, now)
+}
+
+// compareMember is compareStrong for a key that is stored in the group r. A member has no tombstone. An absent
+// one therefore counts as deleted if any member may have been deleted since the loss, and is reported.
+func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now int64) (api.KeyComparison, error) {
+	member := key.Key
+	key.Key = top.GroupOf(member) // The group determines the bucket and the flushes.
+	if !hasVisibleItem(top, key.Key, r, now) {
+		return compareStrong(top, key, r, now), nil
+	}
+	record := r.Item
+	record.CAS = top.VisibleCAS(r.Epoch, record.CAS)
+	group, err := top.DecodeGroup(&record)
+	if err != nil {
+		return api.KeyComparison{}, err
+	}
+	switch item := group.Get(member); {
+	case item.Exists(): // Its CAS unique is already the visible one, as in a record of the current epoch.
+		return compareStrong(top, key, &store.Record{Ballot: r.Ballot, Epoch: top.Epoch, Item: item}, now), nil
+	case top.HasDeletesSinceLoss(&group):
+		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}, nil
+	}
+	return api.KeyComparison{State: api.KeyMissing}, nil
 }
 
 // compareEventual never reports KeyOutdated, because a write that the record has not seen may be

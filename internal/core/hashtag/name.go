@@ -70,3 +70,10 @@ func GroupName(key []byte, prefixLen int) []byte {
 func IsGroupName(key []byte, prefixLen int) bool {
 	return bytes.HasPrefix(key[len(Scope(key, prefixLen)):], []byte(separator))
 }
+
+// CutScope returns the scope of a group's name, or false if a record's key cannot be such a name. It serves
+// readers that may lack the topology.
+func CutScope(name []byte) (scope []byte, ok bool) {
+	scope, _, ok = bytes.Cut(name, []byte(separator))
+	return scope, ok
+}

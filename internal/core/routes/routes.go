@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"unkai"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/ring"
 )
 
@@ -35,6 +36,8 @@ type Namespace struct {
 	Home   string `json:"home,omitempty"`
 	// Local means that each zone has its own coordinator for a key.
 	Local bool `json:"local,omitempty"`
+	// HashTags means that a key is stored under the name of its group; see RecordOf.
+	HashTags bool `json:"hash_tags,omitempty"`
 }
 
 // Namespace returns the routing settings of key, or the zero value if it has none.
@@ -45,6 +48,17 @@ func (t *Table) Namespace(key []byte) Namespace {
 		}
 	}
 	return Namespace{}
+}
+
+// RecordOf returns the key whose hash selects the bucket of key. A nil table has no namespaces.
+func (t *Table) RecordOf(key []byte) []byte {
+	if t == nil {
+		return key
+	}
+	if ns := t.Namespace(key); ns.HashTags {
+		return hashtag.GroupName(key, len(ns.Prefix))
+	}
+	return key
 }
 
 // PickCoordinator returns the index in Nodes of the first usable coordinator of a bucket's keys with

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -26,6 +27,14 @@ func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	if len(key) > unkai.MaxKeyLen {
 		return api.Location{}, fmt.Errorf("%w: a key must be at most %d bytes", api.ErrBadRequest, unkai.MaxKeyLen)
 	}
+	out := s.locateRecord(&top.View, top.RecordOf(key))
+	out.Key = string(key)
+	out.Group = string(top.GroupOf(key))
+	return out, nil
+}
+
+// locateRecord is Locate for the key of a record, which may be the name of a group.
+func (s *Reporter) locateRecord(top *topology.View, key []byte) api.Location {
 	hash := top.Space().Hash(key)
 	bucket := top.Space().Bucket(hash)
 	r := top.Route(bucket)
@@ -45,7 +54,7 @@ func (s *Reporter) Locate(key []byte) (api.Location, error) {
 			out.Joining = append(out.Joining, id.String())
 		}
 	}
-	return out, nil
+	return out
 }
 
 // Explain implements api.ClusterInspector.
@@ -71,8 +80,10 @@ type keyReader interface {
 	Fetch(*replica.Call) bool
 }
 
-// readReplicaState reads a key's record from one replica. It reports failures in the Error field.
-func (s *Reporter) readReplicaState(ctx context.Context, top *topology.View, id unkai.NodeID, key []byte) api.ReplicaState {
+// readReplicaState reads a key's record from one replica. It reports failures in the Error field. Of a group it
+// shows the ballots of the record, and only the key's own item.
+func (s *Reporter) readReplicaState(ctx context.Context, top *topology.View, id unkai.NodeID, clientKey []byte) api.ReplicaState {
+	key := top.RecordOf(clientKey)
 	out := api.ReplicaState{Node: id.String()}
 	var reader keyReader
 	switch sources := s.Sources(); {
@@ -116,6 +127,15 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.View, id 
 	out.Tombstone = rec.Tombstone
 	out.Flushed = hasRecord && sweep.IsFlushed(top, key, rec)
 	out.Exists = hasRecord && !rec.Tombstone && !out.Flushed
+	if out.Exists && top.IsGrouped(clientKey) {
+		group, err := hashtag.Decode(&rec.Item)
+		if err != nil {
+			return api.ReplicaState{Node: out.Node, Error: err.Error()}
+		}
+		rec.Item = group.Get(clientKey)
+		out.Exists = rec.Item.Exists()
+		out.Tombstone = !out.Exists
+	}
 	out.Ballot = rec.Ballot.String()
 	out.Promise = rec.Promise.String()
 	out.Epoch = uint32(rec.Epoch)

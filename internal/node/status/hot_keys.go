@@ -42,10 +42,7 @@ func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
 		all = append(all, activity.HotKey{Key: []byte(key), Rate: rate})
 	}
 	for _, k := range activity.TopKeys(all, maxHotKeys) {
-		location, err := s.Locate(k.Key)
-		if err != nil {
-			return out, err
-		}
+		location := s.locateRecord(&top.View, k.Key) // The keys of a hash tag count as their group
 		out.Keys = append(out.Keys, api.HotKey{Key: string(k.Key), Rate: math.Round(10*k.Rate) / 10, Replicas: location.Replicas})
 	}
 	return out, nil

@@ -101,8 +101,11 @@ func listNamespaces(top *topology.View) []routes.Namespace {
 	var table routes.Table
 	for i := range top.Namespaces {
 		ns := &top.Namespaces[i]
-		if parent, home := table.Namespace(ns.Prefix), top.HomeZone(ns); parent.Home != home || parent.Local != ns.Local {
-			table.Namespaces = append(table.Namespaces, routes.Namespace{Prefix: string(ns.Prefix), Home: home, Local: ns.Local})
+		parent := table.Namespace(ns.Prefix)
+		own := routes.Namespace{Prefix: string(ns.Prefix), Home: top.HomeZone(ns), Local: ns.Local, HashTags: ns.HashTags}
+		hasOwnRecords := own.HashTags || parent.HashTags // The names of groups contain the namespace's prefix
+		if parent.Home != own.Home || parent.Local != own.Local || hasOwnRecords {
+			table.Namespaces = append(table.Namespaces, own)
 		}
 	}
 	return table.Namespaces

@@ -49,6 +49,7 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 		addOptional(&p, "evict", req.Evict)
 		addOptional(&p, "home", req.Home)
 		addOptional(&p, "local", req.Local)
+		addOptional(&p, "hash_tags", req.HashTags)
 		p.add(req.AllowEviction, "allow_eviction", true)
 		return p.toEvent("namespace "+req.Action, cmp.Or(req.Prefix, api.AllKeys))
 	case "POST /v1/indexes":

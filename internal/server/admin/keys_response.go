@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
 	"unkai/internal/store"
@@ -119,6 +120,8 @@ func operationError(op *unkai.Op, res *unkai.Result) error {
 	case op.Kind == unkai.Get:
 	case res.Status == unkai.InDoubt:
 		return httpError{errcode.InDoubt, "in doubt: " + res.Err.Error()}
+	case errors.Is(res.Err, hashtag.ErrTooLarge):
+		return httpError{errcode.ValueTooLarge, "not applied: " + res.Err.Error()}
 	case errors.Is(res.Err, store.ErrFull):
 		return httpError{errcode.StoreFull, "not applied: " + res.Err.Error()}
 	}

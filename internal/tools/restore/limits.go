@@ -49,6 +49,7 @@ func (t *Target) choosePlaceholder(ctx context.Context, ns *backup.Namespace) in
 func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req api.NamespaceRequest) error {
 	placeholder := t.choosePlaceholder(ctx, ns)
 	req.MaxBytes = nilIfZero(placeholder)
+	req.HashTags = nilIfZero(ns.HashTags) // It cannot follow the keys
 	err := applySetting(ctx, t, formatNamespace(*ns), t.admin.ChangeNamespace, req)
 	if placeholder == 0 {
 		return err
@@ -60,6 +61,7 @@ func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req 
 	// Release 0.2.0 rejects limits, but can still keep the consistency mode.
 	t.skipped = append(t.skipped, err)
 	req.MaxBytes = nil
+	req.HashTags = nil
 	if req.R == 0 && !req.HasSettings() { // The default namespace needs nothing else.
 		return nil
 	}

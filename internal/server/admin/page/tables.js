@@ -4,7 +4,7 @@ const prefixLink = prefix => element('a', {href: keysLink({prefix})}, userText(p
 
 const namespaceSettings = ns => [
   ns.evict && 'cache', ns.max_bytes && `at most ${bytes(ns.max_bytes)}`, ns.max_ttl_seconds && `TTL at most ${formatDuration(ns.max_ttl_seconds)}`,
-  ns.home && `home ${escapeInvisible(ns.home)}`, ns.local && 'local',
+  ns.home && `home ${escapeInvisible(ns.home)}`, ns.local && 'local', ns.hash_tags && 'hash tags',
 ].filter(Boolean).map(text => `, ${text}`).join('')
 
 function namespacesPanel(list) {

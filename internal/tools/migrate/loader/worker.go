@@ -12,6 +12,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/hashtag"
 )
 
 // worker stores batches in order over one connection.
@@ -219,6 +220,9 @@ func (w *worker) classifyFailure(req *request, err error) error {
 		return err // It names the endpoint
 	case strings.HasPrefix(reply.Reply, outOfMemory+"namespace "): // Keys of other namespaces still fit
 		w.l.recordFullNamespace(strings.TrimPrefix(reply.Reply, outOfMemory))
+		return nil
+	case errors.Is(err, hashtag.ErrTooLarge):
+		w.l.recordRejection(req.op.Key, hashtag.TooLargeText)
 		return nil
 	case strings.HasPrefix(reply.Reply, "ERROR"):
 		return fatalError{fmt.Errorf("%s does not support the command ms: --endpoint must be an Unkai node or gateway, or memcached 1.6 or later", w.endpoint)}

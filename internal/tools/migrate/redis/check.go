@@ -75,14 +75,18 @@ func (r *Reader) Assess(defaultMaxValue, defaultMaxConns int) (*Assessment, erro
 	}
 	info := serverInfo(parseFields(string(reply.Bytes), "\n", ":"))
 	calls := info.countCalls()
-	a.checkCommands(calls)
+	mayUseSeveralKeys := a.checkCommands(calls)
 	if err := a.checkSentinel(r.conn); err != nil {
 		return nil, err
 	}
 	a.checkServer(info)
 	a.checkClients(info, defaultMaxConns)
-	if err := a.sampleKeys(r, defaultMaxValue); err != nil {
+	var tags tagSample
+	if err := a.sampleKeys(r, defaultMaxValue, &tags); err != nil {
 		return nil, err
+	}
+	if mayUseSeveralKeys {
+		a.Warnings = append(a.Warnings, tags.listAdvice(defaultMaxValue)...)
 	}
 	a.Compatible = len(calls) > 0 && len(a.Commands) == 0 && len(a.SkippedKeys) == 0
 	return a, nil
@@ -101,7 +105,8 @@ func (info serverInfo) countCalls() map[string]int64 {
 }
 
 // checkCommands sorts the commands that the source has served by what Unkai would do with them.
-func (a *Assessment) checkCommands(calls map[string]int64) {
+// checkCommands reports whether any of the commands can need several keys to change atomically.
+func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bool) {
 	var nonAtomic, oneKeyOnly []string
 	for _, name := range slices.Sorted(maps.Keys(calls)) {
 		use := CommandUse{
@@ -127,7 +132,8 @@ func (a *Assessment) checkCommands(calls map[string]int64) {
 			"for " + strings.Join(nonAtomic, ", ") + " with several keys, unless all those keys are in cache namespaces"})
 	}
 	if len(oneKeyOnly) > 0 {
-		a.Warnings = append(a.Warnings, "clients use "+strings.Join(oneKeyOnly, ", ")+", which Unkai refuses with more than one key")
+		a.Warnings = append(a.Warnings, "clients use "+strings.Join(oneKeyOnly, ", ")+", which Unkai refuses with more than one key, "+
+			"unless the keys share a {tag} and you run 'unkai namespace set PREFIX --hash-tags'")
 	}
 	if len(calls) == 0 {
 		a.Unseen = append(a.Unseen, "any command, because the source does not report INFO commandstats")
@@ -135,6 +141,7 @@ func (a *Assessment) checkCommands(calls map[string]int64) {
 	a.Unseen = append(a.Unseen,
 		"the keys of scripts and transactions, the Lua functions of scripts, and the options of commands",
 		"commands sent to other servers, or before the last restart or CONFIG RESETSTAT")
+	return len(nonAtomic)+len(oneKeyOnly) > 0
 }
 
 // checkSentinel recognizes a source that Sentinel monitors. If Sentinel's channel is the only one, the calls
@@ -182,7 +189,7 @@ func (a *Assessment) checkServer(info serverInfo) {
 }
 
 // sampleKeys reads the first keys of each database, and records their types and sizes.
-func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int) error {
+func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int, tags *tagSample) error {
 	var oversized, slow, maxLen int
 	var largest []byte
 	r.maxPages = samplePages
@@ -198,6 +205,7 @@ func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int) error {
 			r.skip(sourceKey{name: string(record.Key), kind: kind}, errTooLarge)
 			continue
 		}
+		tags.addKey(record.Key, size)
 		a.Types[kind] = TypeUse{Keys: a.Types[kind].Keys + 1, MaxBytes: max(a.Types[kind].MaxBytes, int64(size))}
 		if size > maxLen {
 			maxLen, largest = size, record.Key
