@@ -16,7 +16,7 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-var seedFlag = flag.Uint64("seed", 1, "the first seed of TestRepliesMatchRedis")
+var seedFlag = flag.Uint64("seed", 1, "the first seed of the comparisons with Redis")
 
 // keyTemplates generate the commands with one key. generator.expand defines the placeholders.
 var keyTemplates = strings.Split(
@@ -78,10 +78,15 @@ var otherTemplates = []string{
 	"EVAL return(KEYS) $index a b", "EVALSHA 0000000000000000000000000000000000000000 0",
 }
 
+// groupKeys have one hash tag. The keys a and b of the templates become the first two.
+var groupKeys = []string{"{t}a", "t", "c*{t}\r\n{x}"}
+
 type generator struct {
 	*rand.Rand
 	key       string
 	templates []string // Of most commands
+	// isGrouped makes each $key any of groupKeys, and puts all other keys into that group too.
+	isGrouped bool
 }
 
 func (g *generator) pick(choices ...string) string { return choices[g.IntN(len(choices))] }
@@ -100,6 +105,13 @@ func (g *generator) expand(template string) (args []string) {
 			continue
 		case "$key":
 			word = g.key
+			if g.isGrouped {
+				word = g.pick(groupKeys...)
+			}
+		case "a", "b":
+			if g.isGrouped {
+				word = groupKeys[word[0]-'a']
+			}
 		case "$value":
 			word = g.pick("", "v", "7", "-3", "007", "1.5", "a b\r\n", "\xff")
 		case "$int":
@@ -155,6 +167,13 @@ func (g *generator) keyCommand() []string {
 func (g *generator) appendRequests(requests [][]string) [][]string {
 	g.key = g.pick("a", "b", "c*\r\n")
 	extra := multiKeyTemplates
+	if g.isGrouped {
+		g.key = g.pick(groupKeys...)
+		extra = extra[:len(extra)-1] // Another database has another group
+		if g.IntN(8) == 0 {
+			return append(requests, g.expand("WATCH $key $key"), g.keyCommand(), []string{"MULTI"}, g.keyCommand(), g.keyCommand(), []string{"EXEC"})
+		}
+	}
 	switch g.IntN(20) {
 	case 0:
 		return append(requests, g.expand(g.pick(otherTemplates...)))
@@ -203,6 +222,28 @@ func TestRepliesMatchRedis(t *testing.T) {
 			ours, theirs := s.dial(), redistest.Dial(t, addr)
 			g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
 			for _, g.templates = range groups {
+				setup := fmt.Sprintf("RESET; HELLO %d; FLUSHALL", 2+seed%2)
+				ours.Want(setup, "+OK")
+				theirs.Want(setup, "+OK")
+				compareReplies(t, g, ours, theirs)
+			}
+		})
+	}
+}
+
+// Every command, transaction and script on the keys of one tag has Redis's reply, without --redis-non-atomic.
+func TestRepliesOfGroupsMatchRedis(t *testing.T) {
+	addr := testenv.StartRedis(t)
+	for i := range uint64(testenv.ByTier(4, 200)) {
+		seed := *seedFlag + i
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			s := newTestServer(t).enablePrograms().enableHashTags("")
+			if seed/2%2 == 0 {
+				s.programs = nil
+			}
+			ours, theirs := s.dial(), redistest.Dial(t, addr)
+			g := &generator{Rand: rand.New(rand.NewPCG(seed, 1)), isGrouped: true}
+			for _, g.templates = range append([][]string{keyTemplates}, collectionTemplates[:3]...) {
 				setup := fmt.Sprintf("RESET; HELLO %d; FLUSHALL", 2+seed%2)
 				ours.Want(setup, "+OK")
 				theirs.Want(setup, "+OK")

@@ -16,17 +16,18 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/command"
+	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/topology"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis/script"
 	"unkai/internal/test/peertest"
 	"unkai/internal/test/redistest"
-
-	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -159,27 +160,68 @@ func (s *testServer) apply(op *unkai.Op) *unkai.Result {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cas++
+	op = s.route(*op)
 	it, res := s.items[string(op.Key)], new(unkai.Result)
 	env := command.Env{Now: s.now, CAS: s.cas, MaxValueLen: 1 << 20}
-	if op.Kind == unkai.Program {
-		env.ApplyProgram(s.programs, &it, op, res, nil)
-	} else {
+	var programs command.Interpreter
+	if s.programs != nil {
+		programs = s.programs
+	}
+	switch {
+	case groupcmd.Handles(s.view(), op):
+		(&groupcmd.Env{Env: env, Topology: s.view(), Programs: programs}).Apply(&it, op, res, nil)
+	case op.Kind == unkai.Program:
+		env.ApplyProgram(programs, &it, op, res, nil)
+	default:
 		env.ApplyInPlace(&it, op, res, nil)
 	}
 	it.Value = bytes.Clone(it.Value)
-	if s.items[string(op.Key)] = it; !it.Exists() {
+	s.items[string(op.Key)] = it
+	if !it.Exists() {
 		delete(s.items, string(op.Key))
 	}
-	if op.Kind != unkai.Get && op.Kind != unkai.Program || op.NoValue {
+	if (op.Kind != unkai.Get && op.Kind != unkai.Program) || op.NoValue {
 		res.Item.Value = nil
 	}
 	return res
 }
 
+// route addresses an operation as a gateway and its router do.
+func (s *testServer) route(op unkai.Op) *unkai.Op {
+	if op.WholeGroup {
+		return &op
+	}
+	op.Key = s.server.addKeyPrefix(op.Key)
+	if name := s.view().GroupOf(op.Key); name != nil {
+		op.Key, op.Member = name, string(op.Key)
+	}
+	return &op
+}
+
+// listItems returns the items by their clients' keys. The caller holds s.mu.
+func (s *testServer) listItems() map[string]unkai.Item {
+	items := map[string]unkai.Item{}
+	for key, it := range s.items {
+		if !s.view().IsGroupName([]byte(key)) {
+			items[key] = it
+			continue
+		}
+		group, err := s.view().DecodeGroup(&it)
+		if err != nil {
+			s.t.Error(err)
+		}
+		group.RemoveExpired(s.now)
+		for _, m := range group.Members {
+			items[string(m.Key)] = m.Item
+		}
+	}
+	return items
+}
+
 func (s *testServer) ListPage(_ context.Context, q *unkai.List) (page unkai.Page, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for key, it := range s.items {
+	for key, it := range s.listItems() {
 		hash := crc64.Checksum([]byte(key), crc64.MakeTable(crc64.ECMA))
 		hasPrefix := func(prefix []byte) bool { return strings.HasPrefix(key, string(prefix)) }
 		if hash >= q.First && (len(q.Prefixes) == 0 || slices.ContainsFunc(q.Prefixes, hasPrefix)) {

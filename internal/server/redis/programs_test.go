@@ -102,9 +102,16 @@ func FuzzPrograms(f *testing.F) {
 	exec := &procedure{isExec: true, watched: []watchedKey{{}}, calls: []call{{args: bytes.Fields([]byte("incr k"))}, eval, eval}}
 	seed, _ := appendProgram(nil, []*procedure{exec}, 100)
 	f.Add(seed)
+	exec.key = []byte(groupIDPrefix + " {k}")
+	seed, _ = appendProgram(nil, []*procedure{exec}, 100)
+	f.Add(seed)
 	f.Fuzz(func(t *testing.T, message []byte) {
 		_, _ = decodeOutcomes(message, []*procedure{{}}) // It must not panic
-		res := newTestServer(t).enablePrograms().apply(&unkai.Op{Kind: unkai.Program, Key: []byte("k"), Value: message})
+		s := newTestServer(t).enablePrograms()
+		res := s.apply(&unkai.Op{Kind: unkai.Program, Key: []byte("k"), Value: message})
+		if res.Status == unkai.CannotRun {
+			res = s.enableHashTags("").apply(&unkai.Op{Kind: unkai.Program, Key: []byte(" {k}"), WholeGroup: true, Value: message})
+		}
 		if res.Status != unkai.OK {
 			return
 		}

@@ -1,0 +1,172 @@
+package groupcmd
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"reflect"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/hashtag"
+	"unkai/internal/core/topology"
+)
+
+const groupName = "a: {t}"
+
+// fixture is the record of one group in the namespace "a:".
+type fixture struct {
+	t      *testing.T
+	top    *topology.Topology
+	env    command.Env
+	record unkai.Item
+}
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{t: t, env: command.Env{Now: 1000, MaxValueLen: 1000}}
+	first := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	f.adopt(first.RaiseFeatureLevel(topology.HashTagLevel))
+	f.startChange("a:", true)
+	f.commitChange()
+	return f
+}
+
+func (f *fixture) adopt(next topology.Topology, err error) {
+	if err := errors.Join(err, next.Seal()); err != nil {
+		f.t.Fatal(err)
+	}
+	f.top = &next
+}
+
+func (f *fixture) startChange(prefix string, hashTags bool) {
+	f.adopt(f.top.UpdateNamespace([]byte(prefix), topology.NamespaceUpdate{HashTags: &hashTags}, 0))
+}
+
+func (f *fixture) commitChange() {
+	f.adopt(f.top.CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: f.top.Epoch}}))
+}
+
+// apply applies op to the group's record, unless op has another key.
+func (f *fixture) apply(op unkai.Op) (res unkai.Result, isChanged bool) {
+	if op.Key == nil {
+		op.Key = []byte(groupName)
+	}
+	if !Handles(&f.top.View, &op) {
+		f.t.Fatalf("%+v is not handled", op)
+	}
+	f.env.CAS++
+	before := f.record
+	before.Value = bytes.Clone(before.Value)
+	effect, _ := (&Env{Env: f.env, Topology: &f.top.View}).Apply(&f.record, &op, &res, nil)
+	if !effect.Changed && !reflect.DeepEqual(before, f.record) {
+		f.t.Fatalf("%+v has changed the record without reporting it", op)
+	}
+	return res, effect.Changed
+}
+
+func (f *fixture) expect(op unkai.Op, status unkai.Status, err error) unkai.Result {
+	f.t.Helper()
+	res, _ := f.apply(op)
+	if res.Status != status || !errors.Is(res.Err, err) {
+		f.t.Errorf("%+v: got status %d and %v, want %d and %v", op, res.Status, res.Err, status, err)
+	}
+	return res
+}
+
+// Each member must behave like a key with its own record, whatever happens to the others.
+func TestMembersBehaveLikeKeys(t *testing.T) {
+	f, r := newFixture(t), rand.New(rand.NewPCG(1, 2))
+	maybe := func() bool { return r.IntN(4) == 0 }
+	model := map[string]unkai.Item{}
+	for range 20_000 {
+		f.env.Now += r.Int64N(3)
+		key := "a:{t}" + string(rune('a'+r.IntN(3)))
+		item := model[key]
+		op := unkai.Op{
+			Kind: unkai.Kind(r.IntN(int(unkai.Kinds))), Key: []byte(key), Value: []byte{byte('0' + r.IntN(12))}, Flags: r.Uint32N(3), Delta: 7,
+			Compare: maybe(), CAS: item.CAS + r.Uint64N(2), Retouch: maybe(), Vivify: maybe(), Invalidate: maybe(), Meta: maybe(),
+		}
+		if !maybe() {
+			op.Expiry = f.env.Now + r.Int64N(40)
+		}
+		member := op
+		member.Key, member.Member = nil, key
+		got, _ := f.apply(member)
+
+		var want unkai.Result
+		f.env.ApplyInPlace(&item, &op, &want, nil)
+		model[key] = item
+		got.ExpiryBefore, want.ExpiryBefore = 0, 0 // An operation on another member may have removed an expired item
+		sameValue := bytes.Equal(got.Item.Value, want.Item.Value)
+		got.Item.Value, want.Item.Value = nil, nil
+		if !sameValue || !reflect.DeepEqual(got, want) {
+			t.Fatalf("%+v:\n got %+v\nwant %+v", op, got, want)
+		}
+	}
+}
+
+func TestExpirationIsFinal(t *testing.T) {
+	f := newFixture(t)
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}short", Expiry: 1010}, unkai.OK, nil)
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}long", Expiry: 1020}, unkai.OK, nil)
+	f.env.Now = 1010
+	if res, isChanged := f.apply(unkai.Op{Member: "a:{t}short"}); res.Status != unkai.Miss || !isChanged || f.record.Expiry != 1020 {
+		t.Errorf("got %+v, changed %t, and the record %+v", res, isChanged, f.record)
+	}
+	f.env.Now = 1000 // Another coordinator's clock
+	f.expect(unkai.Op{Member: "a:{t}short"}, unkai.Miss, nil)
+	f.expect(unkai.Op{Kind: unkai.Delete, Member: "a:{t}long"}, unkai.OK, nil)
+	if f.record.Exists() {
+		t.Errorf("an empty group has the record %+v", f.record)
+	}
+}
+
+func TestFullGroupOnlyShrinks(t *testing.T) {
+	f := newFixture(t)
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}1", Value: make([]byte, 600)}, unkai.OK, nil)
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}2", Value: make([]byte, 600)}, unkai.Failed, hashtag.ErrTooLarge)
+	f.expect(unkai.Op{Member: "a:{t}2"}, unkai.Miss, nil)
+	f.env.MaxValueLen = 100
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}1", Value: make([]byte, 500)}, unkai.OK, nil)
+}
+
+func TestSenderWithAnotherTopologyIsRejected(t *testing.T) {
+	f := newFixture(t)
+	f.expect(unkai.Op{Key: []byte("a:{t}k")}, unkai.Failed, ErrLayoutChanged)
+	f.expect(unkai.Op{Kind: unkai.Set}, unkai.Failed, ErrLayoutChanged) // A client's key that looks like the name
+
+	f.startChange("a:n", false)
+	var whole hashtag.Group
+	whole.Put([]byte("a:n{t}"), unkai.Item{})
+	replace := unkai.Op{Kind: unkai.Set, WholeGroup: true, Flags: hashtag.Flags, Value: whole.Append(nil)}
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}k"}, unkai.OK, nil)
+	f.expect(unkai.Op{Member: "a:n{t}"}, unkai.Miss, nil)
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:n{t}"}, unkai.Failed, errLayoutChanging)
+	f.expect(replace, unkai.Failed, errLayoutChanging)
+	f.commitChange()
+	f.expect(unkai.Op{Member: "a:n{t}"}, unkai.Failed, ErrLayoutChanged)
+	f.expect(replace, unkai.Failed, ErrLayoutChanged)
+
+	f.startChange("a:", false)
+	f.commitChange()
+	f.expect(unkai.Op{Member: "a:{t}k"}, unkai.Failed, ErrLayoutChanged)
+	f.expect(unkai.Op{WholeGroup: true}, unkai.Failed, ErrLayoutChanged)
+}
+
+// The merge of a backup adds the members one by one, but must not undo a client's delete.
+func TestMergeAfterLossOfData(t *testing.T) {
+	f := newFixture(t)
+	f.top.DataLoss.Epoch = f.top.Epoch
+	f.env.RecordsDeletes = true
+	restore := func(key string) unkai.Op { return unkai.Op{Kind: unkai.Add, Member: key, UnlessDeleted: true} }
+	f.expect(restore("a:{t}1"), unkai.OK, nil)
+	f.env.ChangedSinceLoss = true
+	f.expect(restore("a:{t}2"), unkai.OK, nil)
+	f.expect(unkai.Op{Kind: unkai.Delete, Member: "a:{t}3"}, unkai.Miss, nil)
+	f.expect(restore("a:{t}3"), unkai.Miss, nil)
+
+	f.record = unkai.Item{} // A tombstone from after the loss
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}1"}, unkai.OK, nil)
+	f.expect(restore("a:{t}2"), unkai.Miss, nil)
+}
