@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"unkai/bench/internal/harness"
+	"unkai/bench/internal/load"
 	"unkai/bench/internal/system"
 )
 
@@ -31,6 +32,9 @@ func (s *settings) compareSystems(ctx context.Context, env *harness.Env) (harnes
 	if err != nil {
 		return nil, err
 	}
+	if err := env.CheckSpace(s.gigabytes * float64(len(configs))); err != nil {
+		return nil, err
+	}
 	servers, err := env.Start(ctx, configs...)
 	if err != nil {
 		return nil, err
@@ -41,26 +45,29 @@ func (s *settings) compareSystems(ctx context.Context, env *harness.Env) (harnes
 	}
 	c := make(comparison, len(servers))
 	for i, srv := range servers {
-		c[i] = systemResult{Name: srv.Name, Version: srv.Version(ctx), Phases: []phase{newPhase("fill", fill[srv.Name]...)}}
+		c[i] = systemResult{Name: srv.Name, Version: srv.Version(ctx), Phases: []phase{newPhase("fill", valueLen, fill[srv.Name]...)}}
 		if c[i].DiskBytes, err = system.DiskUsage(srv.Dir); err != nil {
 			return nil, err
 		}
 	}
-	pickKey := func() int { return rand.IntN(keys) }
+	pickSet := func() load.Request { return setKey(rand.IntN(keys)) }
 	loads := []harness.Load{
-		{Name: "get", Workload: randomRequests(0, pickKey), Cold: randomRequests(0, pickKey)},
-		{Name: "50/50", Workload: randomRequests(0.5, pickKey)},
-		{Name: "overwrite", Workload: randomRequests(1, pickKey)},
+		{Name: "get", Workload: randomRequests(0, pickSet), Cold: randomRequests(0, pickSet)},
+		{Name: "50/50", Workload: randomRequests(0.5, pickSet)},
+		{Name: "overwrite", Workload: randomRequests(1, pickSet)},
 	}
 	const rounds = 5
 	results, err := env.Compare(ctx, harness.Schedule{Rounds: rounds, Duration: s.duration / rounds, Conns: connections}, loads...)
 	for i, srv := range servers {
 		for j, r := range results {
-			c[i].Phases = append(c[i].Phases, newPhase(loads[j].Name, r[srv.Name]...))
+			c[i].Phases = append(c[i].Phases, newPhase(loads[j].Name, valueLen, r[srv.Name]...))
 			c[i].PeakMemory = system.Sum(r[srv.Name]).Used.PeakMemory
 		}
 	}
-	return c, err
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
 }
 
 func (c comparison) Print(out *harness.Markdown) {

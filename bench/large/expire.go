@@ -46,7 +46,7 @@ func (s *settings) expireKeys(ctx context.Context, env *harness.Env) (harness.Re
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		result, err := srv.Run(ctx, connections, stream.sendKeys, 0)
-		r.phase = newPhase("", result)
+		r.phase = newPhase("", valueLen, result)
 		return err
 	})
 	g.Go(func() error {

@@ -25,7 +25,7 @@ func TestKeyStreamCountsLiveKeys(t *testing.T) {
 }
 
 func TestInvalidFlagsAreRejected(t *testing.T) {
-	for _, args := range []string{"", "compare --gb 0", "shrink", "grow --gb 1", "expire --nodes 2", "expire --duration 1m"} {
+	for _, args := range []string{"", "compare --gb 0", "shrink", "node --gb 0", "expire --nodes 2", "expire --duration 1m"} {
 		if _, err := parseFlags(strings.Fields(args)); err == nil {
 			t.Errorf("%q was accepted", args)
 		}

@@ -16,11 +16,11 @@ func keysFor(gigabytes float64) int { return int(gigabytes * 1e9 / valueLen) }
 
 func setKey(key int) load.Request { return load.Request{Op: load.Set, Key: key, Size: valueLen} }
 
-// randomRequests sends gets and sets of the keys that pickKey returns.
-func randomRequests(setShare float64, pickKey func() int) load.Workload {
+// randomRequests sends gets and sets of the keys whose sets pickSet returns.
+func randomRequests(setShare float64, pickSet func() load.Request) load.Workload {
 	return func(_ int, send func(load.Request) bool) {
 		for {
-			r := setKey(pickKey())
+			r := pickSet()
 			if rand.Float64() >= setShare {
 				r.Op = load.Get
 			}
@@ -42,7 +42,7 @@ type phase struct {
 	Written, Stored float64
 }
 
-func newPhase(name string, turns ...system.Result) phase {
+func newPhase(name string, valueLen float64, turns ...system.Result) phase {
 	r := system.Sum(turns)
 	return phase{
 		Name:      name,

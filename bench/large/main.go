@@ -1,8 +1,8 @@
 // Large measures Unkai with more data than its cache holds. All keys are scattered, and all values
-// are 1,000 random bytes. It runs only on Linux.
+// are random bytes. It runs only on Linux.
 //
 //	large compare   one node beside Kvrocks, and beside memcached with extstore
-//	large grow      one node at 3 GB and at its full size, and its restart after kill -9
+//	large node      one node with sessions under a memory limit, and then Kvrocks
 //	large expire    a steady stream of new keys with TTLs
 package main
 
@@ -11,10 +11,10 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"strings"
 	"time"
 
 	"unkai/bench/internal/harness"
+	"unkai/bench/internal/load"
 )
 
 func main() { harness.Main("large", new(settings)) }
@@ -23,10 +23,11 @@ func main() { harness.Main("large", new(settings)) }
 type settings struct {
 	measure        func(context.Context, *harness.Env) (harness.Report, error)
 	duration       time.Duration
-	gigabytes      float64 // compare, grow
-	only           string  // compare
-	baseGigabytes  float64 // grow
-	nodes, rate    int     // expire
+	gigabytes      float64       // compare, node
+	only           string        // compare, node
+	memoryGiB      float64       // node
+	expireAfter    time.Duration // node
+	nodes, rate    int           // expire
 	minTTL, maxTTL time.Duration
 }
 
@@ -41,11 +42,13 @@ func (s *settings) ParseFlags(f *flag.FlagSet, args []string) error {
 		f.DurationVar(&s.duration, "duration", 30*time.Second, "total length of each load after the fill")
 		f.StringVar(&s.only, "only", "unkai,kvrocks,extstore", "comma-separated systems to measure")
 		s.measure, isValid = s.compareSystems, func() bool { return keysFor(s.gigabytes) > 0 }
-	case "grow":
-		f.Float64Var(&s.gigabytes, "gb", 32, "gigabytes of values at the end")
-		f.Float64Var(&s.baseGigabytes, "base-gb", 3, "gigabytes of values at the first measurement")
-		f.DurationVar(&s.duration, "duration", 20*time.Second, "length of each measurement of gets; the idle period is six times as long")
-		s.measure, isValid = s.growNode, func() bool { return keysFor(s.baseGigabytes) > 1 && s.gigabytes > s.baseGigabytes }
+	case "node":
+		f.Float64Var(&s.gigabytes, "gb", 32, "gigabytes of sessions")
+		f.Float64Var(&s.memoryGiB, "memory", 4, "memory limit in GiB, which needs root; 0 means none")
+		f.DurationVar(&s.duration, "duration", 20*time.Second, "length of each load after the fill")
+		f.DurationVar(&s.expireAfter, "expire-after", 30*time.Minute, "time from the start of the fill until half of the keys expire")
+		f.StringVar(&s.only, "only", "unkai,kvrocks", "comma-separated systems to measure")
+		s.measure, isValid = s.measureNodes, func() bool { return load.SessionsIn(s.gigabytes) > 0 && s.memoryGiB >= 0 }
 	case "expire":
 		f.IntVar(&s.nodes, "nodes", 1, "number of nodes: 1 or 3")
 		f.IntVar(&s.rate, "rate", 5000, "new keys per second")
@@ -56,7 +59,7 @@ func (s *settings) ParseFlags(f *flag.FlagSet, args []string) error {
 			return (s.nodes == 1 || s.nodes == 3) && s.rate > 0 && s.minTTL >= time.Second && s.maxTTL >= s.minTTL && s.duration > s.maxTTL
 		}
 	default:
-		return errors.New("usage: large compare|grow|expire [flags]")
+		return errors.New("usage: large compare|node|expire [flags]")
 	}
 	if err := f.Parse(args[1:]); err != nil {
 		return err
@@ -74,14 +77,11 @@ type report struct {
 }
 
 func (s *settings) Measure(ctx context.Context, env *harness.Env) (harness.Report, error) {
-	if err := env.CheckSpace(s.gigabytes * float64(1+strings.Count(s.only, ","))); err != nil {
-		return nil, err
-	}
 	result, err := s.measure(ctx, env)
-	if err != nil {
+	if result == nil {
 		return nil, err
 	}
-	return report{env.Conditions, result}, nil
+	return report{env.Conditions, result}, err
 }
 
 func toGB(bytes int64) float64 { return float64(bytes) / 1e9 }

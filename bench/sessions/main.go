@@ -82,7 +82,7 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	return err
 }
 
-func (b *benchmark) sessionsOnDisk() int { return int(b.Gigabytes * 1e9 / meanSize) }
+func (b *benchmark) sessionsOnDisk() int { return load.SessionsIn(b.Gigabytes) }
 
 func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Report, error) {
 	b.Conditions = env.Conditions

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"math"
 	"math/rand/v2"
 	"time"
 
@@ -9,8 +8,6 @@ import (
 )
 
 const (
-	minSize = 200
-	maxSize = 16_000
 	// ttl outlasts every run, so a miss means that a session was lost.
 	ttl = 24 * 60 * 60
 	// shortTTL is the lifetime of a lock and the window of a rate limiter, in seconds.
@@ -52,16 +49,7 @@ var allLoads = []webLoad{
 	}},
 }
 
-// meanSize is the mean size of a session, about 3,600 bytes.
-var meanSize = (maxSize - minSize) / math.Log(maxSize/minSize)
-
-// setSession returns the request that writes a session. The sizes are log-uniform: each doubling is
-// equally likely.
-func setSession(key int) load.Request {
-	const goldenRatio = 0x9e3779b97f4a7c15 // Spreads consecutive keys evenly
-	position := float64(uint64(key)*goldenRatio) / (1 << 64)
-	return load.Request{Op: load.Set, Key: key, Size: int(minSize * math.Pow(maxSize/minSize, position)), TTL: ttl}
-}
+func setSession(key int) load.Request { return load.SetSession(key, ttl) }
 
 // newWorkload returns the requests of a web application with n sessions. 90 % read a session with
 // the operation read, 9 % rewrite one, and 1 % are logins and logouts. A login creates a new key,

@@ -40,11 +40,11 @@ func TestSessionSizes(t *testing.T) {
 	total := 0
 	for key := range n {
 		size := setSession(key).Size
-		if total += size; size < minSize || size > maxSize {
+		if total += size; size < load.MinSessionSize || size > load.MaxSessionSize {
 			t.Fatalf("session %d has %d bytes", key, size)
 		}
 	}
-	if mean := float64(total) / n; math.Abs(mean/meanSize-1) > 0.01 {
-		t.Errorf("the mean size is %.0f, want %.0f", mean, meanSize)
+	if mean := float64(total) / n; math.Abs(mean/load.MeanSessionSize-1) > 0.01 {
+		t.Errorf("the mean size is %.0f, want %.0f", mean, load.MeanSessionSize)
 	}
 }

@@ -30,3 +30,7 @@ func valueOf(i, size int) []byte {
 	b := randomBytes()
 	return b[scatter(i)%uint64(len(b)-size):][:size]
 }
+
+// KeyAndValue returns the name of r's key, and a value that passes the check of a later get. The
+// caller must not change the value.
+func (r Request) KeyAndValue() (string, []byte) { return keyName(r.Key), valueOf(r.Key, r.Size) }

@@ -4,31 +4,63 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
+	"time"
 
 	"unkai/internal/base/child"
 )
 
 const (
 	cgroupRoot = "/sys/fs/cgroup"
-	// quotaPeriodMicros is the default period of the kernel, Docker and Kubernetes.
-	quotaPeriodMicros = 100_000
+	// defaultQuotaPeriod is the period of the kernel, Docker and Kubernetes.
+	defaultQuotaPeriod = 100 * time.Millisecond
 )
 
-// SetCPUQuota moves a process into a new cgroup that may use the given cores. Kill removes the cgroup.
-func (s *Server) SetCPUQuota(p *child.Process, cores float64) error {
-	parent, quotaFile := filepath.Join(cgroupRoot, "cpu"), "cpu.cfs_quota_us"
-	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers")); err == nil { // Version 2
-		parent, quotaFile = cgroupRoot, "cpu.max"
+func hasCgroupV2() bool {
+	_, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers"))
+	return err == nil
+}
+
+// cgroupSetting is the content of one of a cgroup's files.
+type cgroupSetting struct{ file, value string }
+
+// createCgroup creates a cgroup of a controller, and returns the file that lists its processes. Kill
+// removes the cgroup.
+func (s *Server) createCgroup(controller string, settings ...cgroupSetting) (procsFile string, err error) {
+	parent := filepath.Join(cgroupRoot, controller)
+	if hasCgroupV2() {
+		parent = cgroupRoot
 	}
 	dir, err := os.MkdirTemp(parent, "unkai-bench-")
 	if err != nil {
-		return err
+		return "", fmt.Errorf("create a cgroup, which needs root and the controller %s: %w", controller, err)
 	}
 	s.cgroups = append(s.cgroups, dir)
-	if err := os.WriteFile(filepath.Join(dir, quotaFile), fmt.Appendf(nil, "%.0f", cores*quotaPeriodMicros), 0o600); err != nil {
+	for _, setting := range settings {
+		if err := os.WriteFile(filepath.Join(dir, setting.file), []byte(setting.value), 0o600); err != nil {
+			return "", err
+		}
+	}
+	return filepath.Join(dir, "cgroup.procs"), nil
+}
+
+// SetCPUQuota moves a process into a new cgroup that may use the given cores.
+func (s *Server) SetCPUQuota(p *child.Process, cores float64) error {
+	period := defaultQuotaPeriod
+	if s.QuotaPeriod > 0 {
+		period = s.QuotaPeriod
+	}
+	periodMicros := fmt.Sprint(period.Microseconds())
+	quotaMicros := fmt.Sprintf("%.0f", cores*float64(period.Microseconds()))
+	settings := []cgroupSetting{{"cpu.cfs_period_us", periodMicros}, {"cpu.cfs_quota_us", quotaMicros}}
+	if hasCgroupV2() {
+		settings = []cgroupSetting{{"cpu.max", quotaMicros + " " + periodMicros}}
+	}
+	procsFile, err := s.createCgroup("cpu", settings...)
+	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, "cgroup.procs"), fmt.Append(nil, p.Cmd.Process.Pid), 0o600)
+	return os.WriteFile(procsFile, fmt.Append(nil, p.Cmd.Process.Pid), 0o600)
 }
 
 // LimitCPU limits each process to s.Cores. It is separate from Start, so that a fill can run at
@@ -36,8 +68,19 @@ func (s *Server) SetCPUQuota(p *child.Process, cores float64) error {
 func (s *Server) LimitCPU() error {
 	for _, p := range s.Procs {
 		if err := s.SetCPUQuota(p, s.Cores); err != nil {
-			return fmt.Errorf("set a CPU quota, which needs root and the cgroup controller cpu: %w", err)
+			return fmt.Errorf("set a CPU quota: %w", err)
 		}
 	}
 	return nil
+}
+
+// createMemoryCgroup creates a cgroup with s.MemoryLimit, and returns a command that executes its
+// arguments there. A process must start in the cgroup, because it reads its limit only once.
+func (s *Server) createMemoryCgroup() (enter []string, err error) {
+	limit := cgroupSetting{"memory.limit_in_bytes", strconv.FormatInt(s.MemoryLimit, 10)}
+	if hasCgroupV2() {
+		limit.file = "memory.max"
+	}
+	procsFile, err := s.createCgroup("memory", limit)
+	return []string{"sh", "-c", `echo $$ >"$0" && exec "$@"`, procsFile}, err
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -43,6 +42,10 @@ type Config struct {
 	Path  string  // Path of the executable
 	Nodes int     // Number of data nodes; the default is 1
 	Cores float64 // CPU quota of each node after LimitCPU
+	// QuotaPeriod is the period of that quota, and Threads is GOMAXPROCS under it. 0 selects the defaults.
+	QuotaPeriod time.Duration
+	Threads     int
+	MemoryLimit int64 // Of each process and its page cache, in bytes; 0 means none
 	// Failover selects short timeouts, and gives Valkey sentinels. Otherwise a stalled disk shows up
 	// as latency instead of errors.
 	Failover bool
@@ -187,12 +190,12 @@ func (s *Server) startNodes(describe func(node int) (config string, args []strin
 		if len(s.Procs) < s.Nodes {
 			args = append(args, s.Args...)
 		}
-		cmd := s.newCommand(node, args)
-		cmd.Dir = s.NodeDir(len(s.Procs))
-		if s.Cores > 0 { // Go would choose this value if the quota applied from the start
-			cmd.Env = append(os.Environ(), fmt.Sprint("GOMAXPROCS=", max(2, math.Ceil(s.Cores))))
+		cmd, err := s.newCommand(node, args)
+		if err != nil {
+			return err
 		}
-		err := s.createDir(len(s.Procs))
+		cmd.Dir = s.NodeDir(len(s.Procs))
+		err = s.createDir(len(s.Procs))
 		if err == nil && config != "" {
 			err = os.WriteFile(filepath.Join(cmd.Dir, "config"), []byte(config), 0o600)
 		}
