@@ -3,6 +3,7 @@
 //
 //	large compare   one node beside Kvrocks, and beside memcached with extstore
 //	large node      one node with sessions under a memory limit, and then Kvrocks
+//	large cluster   three nodes under load: replace one, repair, back up and restore
 //	large expire    a steady stream of new keys with TTLs
 package main
 
@@ -23,11 +24,12 @@ func main() { harness.Main("large", new(settings)) }
 type settings struct {
 	measure        func(context.Context, *harness.Env) (harness.Report, error)
 	duration       time.Duration
-	gigabytes      float64       // compare, node
+	gigabytes      float64       // compare, node, cluster
 	only           string        // compare, node
 	memoryGiB      float64       // node
 	expireAfter    time.Duration // node
-	nodes, rate    int           // expire
+	rate           int           // cluster, expire
+	nodes          int           // expire
 	minTTL, maxTTL time.Duration
 }
 
@@ -49,6 +51,10 @@ func (s *settings) ParseFlags(f *flag.FlagSet, args []string) error {
 		f.DurationVar(&s.expireAfter, "expire-after", 30*time.Minute, "time from the start of the fill until half of the keys expire")
 		f.StringVar(&s.only, "only", "unkai,kvrocks", "comma-separated systems to measure")
 		s.measure, isValid = s.measureNodes, func() bool { return load.SessionsIn(s.gigabytes) > 0 && s.memoryGiB >= 0 }
+	case "cluster":
+		f.Float64Var(&s.gigabytes, "gb", 8, "gigabytes of sessions, which each of three nodes stores")
+		f.IntVar(&s.rate, "rate", 500, "requests per second during each operation")
+		s.measure, isValid = s.operateCluster, func() bool { return load.SessionsIn(s.gigabytes) > 0 && s.rate > 0 }
 	case "expire":
 		f.IntVar(&s.nodes, "nodes", 1, "number of nodes: 1 or 3")
 		f.IntVar(&s.rate, "rate", 5000, "new keys per second")
@@ -59,12 +65,13 @@ func (s *settings) ParseFlags(f *flag.FlagSet, args []string) error {
 			return (s.nodes == 1 || s.nodes == 3) && s.rate > 0 && s.minTTL >= time.Second && s.maxTTL >= s.minTTL && s.duration > s.maxTTL
 		}
 	default:
-		return errors.New("usage: large compare|node|expire [flags]")
+		return errors.New("usage: large compare|node|cluster|expire [flags]")
 	}
 	if err := f.Parse(args[1:]); err != nil {
 		return err
 	}
-	if s.duration < time.Millisecond || !isValid() {
+	hasShortDuration := f.Lookup("duration") != nil && s.duration < time.Millisecond
+	if hasShortDuration || !isValid() {
 		return fmt.Errorf("invalid arguments; see large %s --help", args[0])
 	}
 	return nil

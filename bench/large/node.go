@@ -41,7 +41,7 @@ type expiration struct {
 func (s *settings) measureNodes(ctx context.Context, env *harness.Env) (harness.Report, error) {
 	configs, err := harness.Select(s.only, []system.Config{
 		{Name: "unkai", Kind: system.UnkaiRedis},
-		{Name: "kvrocks", Kind: system.Kvrocks, Args: kvrocksBlobFiles},
+		{Name: "kvrocks", Kind: system.Kvrocks, Args: kvrocksTuning, Timeout: 10 * time.Minute}, // Its writes can stall,
 	})
 	if err != nil {
 		return nil, err
@@ -66,8 +66,11 @@ func (s *settings) measureNodes(ctx context.Context, env *harness.Env) (harness.
 	return runs, nil
 }
 
-// kvrocksBlobFiles keeps large values out of Kvrocks's compactions, as Unkai does by default.
-var kvrocksBlobFiles = []string{"--rocksdb.enable_blob_files", "yes", "--rocksdb.min_blob_size", "1024"}
+// kvrocksTuning keeps large values out of Kvrocks's compactions, as Unkai does by default. It also
+// saves Kvrocks the attempt to compress random bytes.
+var kvrocksTuning = []string{
+	"--rocksdb.enable_blob_files", "yes", "--rocksdb.min_blob_size", "1024", "--rocksdb.compression", "no",
+}
 
 func (r *nodeRun) measure(ctx context.Context, s *settings, srv *system.Server) error {
 	data := sessions{count: load.SessionsIn(s.gigabytes), oddKeysExpire: time.Now().Add(s.expireAfter)}

@@ -1,5 +1,8 @@
 // Command overload offers three CPU-limited nodes from half to ten times their capacity, at a fixed
 // arrival rate. It reports the requests that succeed in time. It needs root for the cgroups.
+//
+//	overload         rising loads from a fixed number of connections
+//	overload storm   one load from clients that open any number of connections
 package main
 
 import (
@@ -9,6 +12,7 @@ import (
 	"fmt"
 	"log"
 	"math/rand/v2"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -37,7 +41,13 @@ var systems = []system.Config{
 	{Name: "valkey", Kind: system.Valkey},
 }
 
-func main() { harness.Main("overload", new(benchmark)) }
+func main() {
+	if len(os.Args) > 1 && os.Args[1] == "storm" {
+		harness.MainWithArgs("overload storm", new(storm), os.Args[2:])
+		return
+	}
+	harness.Main("overload", new(benchmark))
+}
 
 type benchmark struct {
 	systems    []system.Config
@@ -70,7 +80,8 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if b.cores < 0.01 || b.conns < minConns || b.retries < 0 || b.size < 1 || b.duration < time.Second {
+	isLoadValid := b.conns >= minConns && b.retries >= 0 && b.size >= 1
+	if !isLoadValid || b.cores < 0.01 || b.duration < time.Second {
 		return fmt.Errorf("expected at least 0.01 cores, %d connections, one byte and one second", minConns)
 	}
 	for text := range strings.SplitSeq(*loads+",0.5", ",") { // The last step shows the recovery

@@ -54,10 +54,13 @@ type Env struct {
 }
 
 // Main runs the benchmark in the directory name, and exits if it fails.
-func Main(name string, b Benchmark) {
+func Main(name string, b Benchmark) { MainWithArgs(name, b, os.Args[1:]) }
+
+// MainWithArgs is Main for a subcommand, whose arguments are args.
+func MainWithArgs(name string, b Benchmark, args []string) {
 	log.SetFlags(log.Ltime)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := Run(ctx, name, b, os.Args[1:], os.Stdout)
+	err := Run(ctx, name, b, args, os.Stdout)
 	stop()
 	if err != nil && !errors.Is(err, flag.ErrHelp) {
 		log.Fatalf("%s: %v", name, err)
@@ -88,7 +91,7 @@ func Run(ctx context.Context, name string, b Benchmark, args []string, out io.Wr
 	if e.Dir, err = filepath.Abs(e.Dir); err != nil {
 		return err
 	}
-	if e.Dir, err = os.MkdirTemp(e.Dir, name+"-"); err != nil {
+	if e.Dir, err = os.MkdirTemp(e.Dir, strings.ReplaceAll(name, " ", "-")+"-"); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, e.StopServers(), e.remove(e.Dir)) }()

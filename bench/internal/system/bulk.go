@@ -17,12 +17,17 @@ const (
 	bulkDepth = 64
 )
 
+// bulkTimeout outlasts the write stalls of an LSM tree whose compactions are behind.
+const bulkTimeout = 10 * time.Minute
+
 // BulkLoad sends set(key) for each key in [from, to) in Redis pipelines, as an import does. Each set
 // must have a TTL. BulkLoad stops at the first error. Its result has no latencies.
 func (s *Server) BulkLoad(ctx context.Context, from, to int, set func(key int) load.Request) (r Result, err error) {
 	var claimed atomic.Int64
 	sendPipelines := func(ctx context.Context, node int) error {
-		c, err := rueidis.NewClient(redisOptions(s.Addrs[node]))
+		options := redisOptions(s.Addrs[node])
+		options.ConnWriteTimeout = bulkTimeout
+		c, err := rueidis.NewClient(options)
 		if err != nil {
 			return err
 		}

@@ -23,6 +23,18 @@ var Valkey = &Kind{
 	findLeader: findPrimary,
 }
 
+// UnreplicatedValkey is a set of independent servers with appendfsync always.
+var UnreplicatedValkey = &Kind{
+	Program: Valkey.Program,
+	Install: Valkey.Install,
+	start: func(_ context.Context, s *Server) error {
+		return s.startNodes(func(node int) (string, []string) { return "", valkeyArgs(s.Addrs[node]) })
+	},
+	connect: func(ctx context.Context, s *Server, node int) (load.Client, error) {
+		return s.connectPort(ctx, s.Addrs[node], connectRedis)
+	},
+}
+
 // SentinelMaster is the name by which the sentinels know Valkey's primary.
 const SentinelMaster = "peers"
 
@@ -46,14 +58,18 @@ func startKvrocks(_ context.Context, s *Server) error {
 	})
 }
 
+func valkeyArgs(addr string) []string {
+	ip, port, _ := strings.Cut(addr, ":")
+	return []string{
+		"--bind", ip, "--port", port, "--protected-mode", "no", "--replica-announce-ip", ip, "--save", "",
+		"--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0",
+	}
+}
+
 func startValkey(ctx context.Context, s *Server) error {
 	primaryIP, primaryPort, _ := strings.Cut(s.Addrs[0], ":")
 	err := s.startNodes(func(node int) (string, []string) {
-		ip, port, _ := strings.Cut(s.Addrs[node], ":")
-		args := []string{
-			"--bind", ip, "--port", port, "--protected-mode", "no", "--replica-announce-ip", ip, "--save", "",
-			"--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0",
-		}
+		args := valkeyArgs(s.Addrs[node])
 		if node > 0 {
 			args = append(args, "--replicaof", primaryIP, primaryPort)
 		}

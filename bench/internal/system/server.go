@@ -223,6 +223,14 @@ func (s *Server) createDir(process int) error {
 	return os.Symlink(dir, s.NodeDir(process))
 }
 
+// EraseNode deletes the data of a node that was killed.
+func (s *Server) EraseNode(node int) error {
+	if err := os.RemoveAll(s.NodeDir(node)); err != nil {
+		return err
+	}
+	return s.createDir(node)
+}
+
 // RestartNode starts the process of a node that was killed.
 func (s *Server) RestartNode(node int) error {
 	old := s.Procs[node].Cmd

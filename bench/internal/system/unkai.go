@@ -11,7 +11,9 @@ import (
 
 	"unkai/bench/internal/load"
 	"unkai/client"
+	"unkai/internal/api"
 	"unkai/internal/base/child"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/clients/adminclient"
 )
 
@@ -66,10 +68,33 @@ func startUnkaiNodes(ctx context.Context, s *Server, listenFlags func(node int) 
 	if err != nil {
 		return err
 	}
+	return s.WaitUntilSettled(ctx)
+}
+
+// WaitUntilSettled waits until each Unkai node sees all nodes alive and attached.
+func (s *Server) WaitUntilSettled(ctx context.Context) error {
 	return s.waitForNodes(ctx, "all nodes are attached", func(ctx context.Context, node int) error {
 		return adminclient.Client{Address: s.Admin[node]}.CheckSettled(ctx, s.Nodes)
 	})
 }
+
+// WaitForReplacement waits until the first Unkai node lists a dead node and a new one.
+func (s *Server) WaitForReplacement(ctx context.Context) error {
+	return s.waitForNodes(ctx, "the new node has joined", func(ctx context.Context, _ int) error {
+		list, _, err := adminclient.Client{Address: s.Admin[0]}.Nodes(ctx)
+		if err != nil {
+			return err
+		}
+		alive := sliceutil.Count(list.Nodes, func(n api.Node) bool { return n.Alive })
+		if len(list.Nodes) != s.Nodes+1 || alive != s.Nodes {
+			return fmt.Errorf("%d of %d nodes are alive", alive, len(list.Nodes))
+		}
+		return nil
+	})
+}
+
+// PeerAddr returns the address at which the other nodes reach a node.
+func (s *Server) PeerAddr(node int) string { return s.peers[node] }
 
 // UnkaiGateway is Unkai behind one gateway. Its clients alternate between gomemcache and rueidis.
 var UnkaiGateway = &Kind{

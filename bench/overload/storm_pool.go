@@ -1,0 +1,163 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	stormKeys     = 20_000
+	stormAttempts = 3
+	// arrivalInterval is how often the requests that are due start.
+	arrivalInterval = 2 * time.Millisecond
+)
+
+var stormValue = strings.Repeat("0123456789", 100)
+
+// stormPool is a connection pool without a limit. It speaks the Redis protocol itself, because the
+// handshake of a library would take the CPU time that the servers need.
+type stormPool struct {
+	addrs    []string
+	getShare float64
+	isPooled bool // Otherwise each attempt opens a connection
+
+	successes  atomic.Int64
+	rejections atomic.Int64
+	timeouts   atomic.Int64 // On open connections
+
+	mu   sync.Mutex
+	idle []*stormConn // The most recently used one is last
+}
+
+type stormConn struct {
+	net.Conn
+	replies *bufio.Reader
+}
+
+func (p *stormPool) take() (*stormConn, error) {
+	p.mu.Lock()
+	if last := len(p.idle) - 1; last >= 0 {
+		defer p.mu.Unlock()
+		c := p.idle[last]
+		p.idle = p.idle[:last]
+		return c, nil
+	}
+	p.mu.Unlock()
+	conn, err := net.DialTimeout("tcp", p.addrs[rand.IntN(len(p.addrs))], clientTimeout)
+	if err != nil {
+		return nil, err
+	}
+	return &stormConn{conn, bufio.NewReaderSize(conn, 256)}, nil
+}
+
+func (p *stormPool) release(c *stormConn) {
+	if !p.isPooled {
+		_ = c.Close()
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.idle = append(p.idle, c)
+}
+
+// close closes the idle connections. No attempt may be running.
+func (p *stormPool) close() {
+	for _, c := range p.idle {
+		_ = c.Close()
+	}
+}
+
+// attempt sends one request, and reports whether it succeeded within the timeout.
+func (p *stormPool) attempt() bool {
+	deadline := time.Now().Add(clientTimeout)
+	c, err := p.take()
+	if err != nil {
+		return false
+	}
+	isRejected, err := c.exchange(rand.Float64() < p.getShare, deadline)
+	if err != nil {
+		p.timeouts.Add(1)
+		_ = c.Close()
+		return false
+	}
+	p.release(c)
+	if isRejected {
+		p.rejections.Add(1)
+		return false
+	}
+	p.successes.Add(1)
+	return true
+}
+
+// exchange gets or sets a random key, and reads the reply.
+func (c *stormConn) exchange(isGet bool, deadline time.Time) (isRejected bool, err error) {
+	if err := c.SetDeadline(deadline); err != nil {
+		return false, err
+	}
+	key := rand.IntN(stormKeys)
+	if isGet {
+		_, err = fmt.Fprintf(c, "*2\r\n$3\r\nGET\r\n$6\r\nk%05d\r\n", key)
+	} else {
+		_, err = fmt.Fprintf(c, "*5\r\n$3\r\nSET\r\n$6\r\nk%05d\r\n$%d\r\n%s\r\n$2\r\nEX\r\n$3\r\n600\r\n", key, len(stormValue), stormValue)
+	}
+	if err != nil {
+		return false, err
+	}
+	line, err := c.replies.ReadString('\n')
+	if err != nil {
+		return false, err
+	}
+	hasValue := line[0] == '$' && line != "$-1\r\n"
+	if hasValue {
+		_, err = c.replies.Discard(len(stormValue) + len("\r\n"))
+	}
+	return line[0] == '-', err
+}
+
+// measureClosedLoop returns the successes per second of clients that each keep one request in flight.
+func (p *stormPool) measureClosedLoop(d time.Duration) float64 {
+	var clients sync.WaitGroup
+	start := time.Now()
+	for range minConns {
+		clients.Go(func() {
+			for time.Since(start) < d {
+				p.attempt()
+			}
+		})
+	}
+	clients.Wait()
+	return float64(p.successes.Swap(0)) / time.Since(start).Seconds()
+}
+
+// offer starts requests at a fixed rate, and returns the successes of each second. The last requests
+// are still running when it returns.
+func (p *stormPool) offer(ctx context.Context, requests *sync.WaitGroup, rate float64, seconds int) (successes []float64) {
+	start := time.Now()
+	sent := 0
+	for len(successes) < seconds && ctx.Err() == nil {
+		elapsed := time.Since(start).Seconds()
+		for ; sent < int(elapsed*rate); sent++ {
+			requests.Go(p.request)
+		}
+		if elapsed >= float64(len(successes)+1) {
+			successes = append(successes, float64(p.successes.Swap(0)))
+		}
+		time.Sleep(arrivalInterval)
+	}
+	return successes
+}
+
+func (p *stormPool) request() {
+	for range stormAttempts {
+		if p.attempt() {
+			return
+		}
+	}
+}
