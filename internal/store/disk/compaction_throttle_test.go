@@ -16,7 +16,7 @@ func TestThrottlingStopsWhenBehind(t *testing.T) {
 		t.Error("an idle store is not throttled")
 	}
 	v := incompressibleBytes(64 << 10)
-	for i := uint64(0); e.db.Metrics().MemTable.Count < 3; i++ {
+	for i := uint64(0); e.db.Metrics().MemTable.Size <= 2*e.db.sizes.memTable; i++ {
 		key := benchKeyOf(i)
 		if err := e.db.Set(key, v, pebble.Sync); err != nil {
 			t.Fatal(err)

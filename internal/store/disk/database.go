@@ -104,7 +104,7 @@ func (d *database) newPebbleOptions(fs *pebblefs.BlobFS, blockCache *pebble.Cach
 		o.TargetFileSizes[i] = d.sizes.targetFileSize(i)
 		o.Levels[i].BlockSize = blockSize
 		o.Levels[i].IndexBlockSize = indexBlockSize
-		o.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
+		o.Levels[i].FilterPolicy = d.guard.ThrottleTables(bloom.FilterPolicy(bloomBitsPerKey))
 	}
 	return o
 }

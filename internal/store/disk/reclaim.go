@@ -268,7 +268,8 @@ func (r *reclaimer) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byt
 func (r *reclaimer) samplePebble() (total, transient int64) {
 	r.db.iterators.closeAll()
 	m, live := r.db.Metrics(), r.readStats()
-	r.db.guard.Unthrottled.Store(pebblefs.IsBackgroundBehind(m) || r.areDeletionsBehind(m) || r.space.full.Load())
+	isBehind := pebblefs.IsBackgroundBehind(m, r.db.sizes.memTable) || r.areDeletionsBehind(m)
+	r.db.guard.Unthrottled.Store(isBehind || r.space.full.Load())
 	r.db.backlog.debt.Store(int64(m.Compact.EstimatedDebt))
 	r.db.backlog.sublevels.Store(int64(m.Levels[0].Sublevels))
 	maxBodies := min(live.Items, int64(m.BlobFiles.ValueSize/minSplitBytes))

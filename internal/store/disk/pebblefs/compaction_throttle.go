@@ -1,14 +1,51 @@
 package pebblefs
 
 import (
+	"runtime"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// throttledFile is an SSTable that a flush or compaction writes. That work is CPU-bound for tenths
-// of a second, and starts at the same time on all replicas, so it would delay every step of a
-// request. The writer therefore sleeps as long as it works, unless background work is behind.
+// Flushes and compactions are CPU-bound for tenths of a second, and start at the same time on all
+// replicas, so they would delay every step of a request. They therefore sleep as long as they work,
+// unless background work is behind. This file has the places where they can be made to sleep.
+
+// ThrottleTables returns a policy that builds the same filters as p, and that throttles the writer of
+// each SSTable. Pebble passes every key to the filter. The file's writes would be too rare, because
+// blob files and compression keep most bytes out of it.
+func (g *Guard) ThrottleTables(p pebble.FilterPolicy) pebble.FilterPolicy {
+	return throttledPolicy{FilterPolicy: p, g: g}
+}
+
+type throttledPolicy struct {
+	pebble.FilterPolicy
+	g *Guard
+}
+
+func (p throttledPolicy) NewWriter(t pebble.FilterType) pebble.FilterWriter {
+	return &throttledFilter{FilterWriter: p.FilterPolicy.NewWriter(t), g: p.g}
+}
+
+// keysPerStep spreads the cost of reading the clock over several keys.
+const keysPerStep = 8
+
+type throttledFilter struct {
+	pebble.FilterWriter
+	g        *Guard
+	keys     int
+	throttle dutyCycle
+}
+
+func (t *throttledFilter) AddKey(key []byte) {
+	t.FilterWriter.AddKey(key)
+	t.keys++
+	if t.keys%keysPerStep == 0 {
+		t.g.throttleStep(&t.throttle)
+	}
+}
+
+// throttledFile is a blob file that Pebble rewrites. No SSTable is written with it.
 type throttledFile struct {
 	guardFile
 	throttle dutyCycle
@@ -16,12 +53,17 @@ type throttledFile struct {
 
 func (t *throttledFile) Write(p []byte) (int, error) {
 	n, err := t.guardFile.Write(p)
-	if t.g.Unthrottled.Load() {
-		t.throttle = dutyCycle{}
-	} else {
-		t.throttle.pauseAfterWork()
-	}
+	t.g.throttleStep(&t.throttle)
 	return n, err
+}
+
+// throttleStep ends one step of background work.
+func (g *Guard) throttleStep(d *dutyCycle) {
+	if g.Unthrottled.Load() {
+		*d = dutyCycle{}
+		return
+	}
+	d.pauseAfterWork()
 }
 
 const (
@@ -45,13 +87,14 @@ func (d *dutyCycle) pauseAfterWork() {
 	}
 	if d.sleepDebt >= minThrottleSleep {
 		time.Sleep(d.sleepDebt)
+		runtime.Gosched() // A timer's goroutine skips the run queue, in which requests wait
 		d.sleepDebt, now = 0, time.Now()
 	}
 	d.workStart = now
 }
 
 // flushPacer spreads the writes of a flush to its blob file over the time in which the next memtable
-// fills. Such a flush writes too little to its SSTable for throttledFile to slow it.
+// fills. Such a flush waits for the disk more than for the CPU.
 type flushPacer struct {
 	g        *Guard
 	walStart int64 // WALSet.written when the flush began
@@ -79,7 +122,10 @@ func (p *flushPacer) pauseAfterWrite(n int) {
 
 // IsBackgroundBehind reports whether flushes or compactions have a backlog: a memtable is queued
 // behind the one being flushed, or L0 sublevels have piled up.
-func IsBackgroundBehind(m *pebble.Metrics) bool {
+//
+// The number of memtables does not show that. After a start they double in size, and Pebble flushes
+// the small ones together.
+func IsBackgroundBehind(m *pebble.Metrics, memTableSize uint64) bool {
 	const maxSublevels = 4
-	return m.MemTable.Count > 2 || m.Levels[0].Sublevels > maxSublevels
+	return m.MemTable.Size > 2*memTableSize || m.Levels[0].Sublevels > maxSublevels
 }

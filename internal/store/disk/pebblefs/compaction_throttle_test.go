@@ -2,6 +2,7 @@ package pebblefs
 
 import (
 	"errors"
+	"fmt"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -33,9 +35,53 @@ func (f *workFile) Write(p []byte) (int, error) {
 	return f.File.Write(p)
 }
 
-// An SSTable writer sleeps as long as it works, unless throttling is off. The WAL and files in
-// other directories are never throttled.
-func TestSSTableWritesAreThrottled(t *testing.T) {
+// workPolicy is a filter policy whose keys each take keyWork.
+type workPolicy struct{ pebble.FilterPolicy }
+
+type workFilter struct{ pebble.FilterWriter }
+
+const keyWork = time.Millisecond / keysPerStep
+
+func (p workPolicy) NewWriter(t pebble.FilterType) pebble.FilterWriter {
+	return workFilter{p.FilterPolicy.NewWriter(t)}
+}
+
+func (f workFilter) AddKey(key []byte) {
+	time.Sleep(keyWork)
+	f.FilterWriter.AddKey(key)
+}
+
+// A flush sleeps as long as it works, also if its keys are too small to fill a write to the file.
+func TestFlushIsThrottled(t *testing.T) {
+	const steps = 50
+	for unthrottled, want := range map[bool]time.Duration{
+		true:  steps * time.Millisecond,
+		false: (2*steps - 1) * time.Millisecond, // The first step only starts the clock
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := new(Guard)
+			g.Unthrottled.Store(unthrottled)
+			options := &pebble.Options{FS: vfs.NewMem(), DisableWAL: true, FormatMajorVersion: pebble.FormatValueSeparation}
+			options.Levels[0].FilterPolicy = g.ThrottleTables(workPolicy{bloom.FilterPolicy(10)})
+			db, err := pebble.Open("", options)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i := range steps * keysPerStep {
+				err = errors.Join(err, db.Set(fmt.Append(nil, i), nil, pebble.NoSync))
+			}
+			start := time.Now()
+			err = errors.Join(err, db.Flush())
+			took := time.Since(start)
+			if err = errors.Join(err, db.Close()); err != nil || took != want {
+				t.Errorf("unthrottled %t: the flush took %v and returned %v, want %v", unthrottled, took, err, want)
+			}
+		})
+	}
+}
+
+// The rewrite of a blob file sleeps as long as it works, unless throttling is off. The WAL is never throttled.
+func TestBlobRewritesAreThrottled(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		unthrottled bool
@@ -43,12 +89,11 @@ func TestSSTableWritesAreThrottled(t *testing.T) {
 		writes      int
 		want        time.Duration
 	}{
-		{"store/000001.sst", false, time.Millisecond, 101, 201 * time.Millisecond}, // The first write only starts the clock
-		{"store/000001.sst", false, time.Millisecond / 10, 101, 20*time.Millisecond + time.Millisecond/10},
-		{"store/000001.sst", false, time.Second, 3, 3*time.Second + 2*maxWorkInterval},
-		{"store/000001.sst", true, time.Millisecond, 101, 101 * time.Millisecond},
+		{"store/000001.blob", false, time.Millisecond, 101, 201 * time.Millisecond}, // The first write only starts the clock
+		{"store/000001.blob", false, time.Millisecond / 10, 101, 20*time.Millisecond + time.Millisecond/10},
+		{"store/000001.blob", false, time.Second, 3, 3*time.Second + 2*maxWorkInterval},
+		{"store/000001.blob", true, time.Millisecond, 101, 101 * time.Millisecond},
 		{"store/000001.log", false, time.Millisecond, 101, 101 * time.Millisecond},
-		{"copy/000001.sst", false, time.Millisecond, 101, 101 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			mem := vfs.NewMem()
@@ -60,7 +105,11 @@ func TestSSTableWritesAreThrottled(t *testing.T) {
 			if err := mem.MkdirAll(filepath.Dir(c.name), 0o755); err != nil {
 				t.Fatal(err)
 			}
-			f, err := g.Create(c.name, vfs.WriteCategoryUnspecified)
+			category := vfs.WriteCategoryUnspecified
+			if filepath.Ext(c.name) == ".blob" {
+				category = BlobRewriteCategory
+			}
+			f, err := g.Create(c.name, category)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -114,12 +163,17 @@ func TestFlushPausesOnlyWhileItIsAheadOfTheWAL(t *testing.T) {
 func TestIsBackgroundBehind(t *testing.T) {
 	for _, c := range []struct {
 		memtables int64
+		size      uint64 // Of all memtables, of which a full one has 100
 		sublevels int32
 		want      bool
-	}{{1, 0, false}, {2, 4, false}, {3, 0, true}, {1, 5, true}} {
+	}{
+		{1, 100, 0, false}, {2, 200, 4, false}, {3, 300, 0, true}, {1, 100, 5, true},
+		{8, 199, 0, false}, // The first flush after a start
+	} {
 		var m pebble.Metrics
 		m.MemTable.Count, m.Levels[0].Sublevels = c.memtables, c.sublevels
-		if IsBackgroundBehind(&m) != c.want {
+		m.MemTable.Size = c.size
+		if IsBackgroundBehind(&m, 100) != c.want {
 			t.Errorf("%d memtables, %d sublevels: want %t", c.memtables, c.sublevels, c.want)
 		}
 	}

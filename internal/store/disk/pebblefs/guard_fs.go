@@ -22,7 +22,7 @@ import (
 // nothing, and it lets Pebble close normally. SSTable errors are passed on, because Pebble retries
 // with a new file.
 //
-// Guard also implements the sync policy (walFile) and throttles background work (throttledFile).
+// Guard also implements the sync policy (walFile) and throttles background work (ThrottleTables).
 type Guard struct {
 	// These fields are set before the first use.
 	vfs.FS
@@ -175,9 +175,7 @@ func (g *Guard) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f v
 		return &guardFile{g: g, name: name}, nil
 	}
 	file := guardFile{File: f, g: g, name: name, keepDivisor: g.ballastKeepDivisor(name, c)}
-	// Throttling an SSTable also slows the blob file that is written with it.
-	isTable := strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.Dir
-	if isTable || c == BlobRewriteCategory {
+	if c == BlobRewriteCategory {
 		return &throttledFile{guardFile: file}, nil
 	}
 	if !strings.HasSuffix(name, ".log") || !g.isCritical(name) {
