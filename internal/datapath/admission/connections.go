@@ -15,9 +15,14 @@ const (
 	// A lane earns one early rejection per grantsPerRejection requests, and saves up to maxRejectionCredit.
 	grantsPerRejection = 8
 	maxRejectionCredit = 256
-	// A paced listener accepts one connection per grantsPerAccept requests, but at least one per maxAcceptDelay.
+	// While the lane is busy, a paced listener accepts one connection per grantsPerAccept requests,
+	// but at least one per maxAcceptDelay.
 	grantsPerAccept = 64
 	maxAcceptDelay  = 100 * time.Millisecond
+	// Pacing starts at a queue of this length and duration. It must start early, because new connections
+	// wait for the CPU before they reach the lane.
+	pacingQueueLen  = overload.MinUnits / 8
+	pacingQueueTime = 100 * time.Millisecond
 )
 
 // canAffordRejection reports whether to reject a request before its client gives up. l.mu must be held.
@@ -32,24 +37,42 @@ func (l *Lane) canAffordRejection() bool {
 	return true
 }
 
-// AcceptDelay implements listen.Pacer. New connections wait while the small requests of the open ones do.
-func (g *Gate) AcceptDelay() time.Duration {
+// PaceAccept implements listen.Pacer. Pacing starts when small requests queue at a process that lacks CPU time.
+//
+// The queue cannot also end the pacing, because successful pacing keeps it short. Pacing lasts while the
+// lane is busy or clients wait to connect. In that time, new connections wait only while the lane is busy.
+func (g *Gate) PaceAccept(areClientsWaiting bool) (delay time.Duration, isPaced bool) {
 	l := &g.Clients
-	if !g.cfg.LacksCPU() {
-		return 0
-	}
+	lacksCPU := g.cfg.LacksCPU()
 	now := g.now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	q := &l.queues[light]
-	isLong := q.tickets.Len() > overload.MinUnits/2 && q.isLongerThan(now, trafficPeriod+2*g.baseLatency(q.oldest().distance))
-	// Once pacing has started, it continues for as long as requests find the lane full.
-	isStillFull := now < l.pacedUntil && now-q.waitedAt <= trafficPeriod/2
-	if !isLong && !isStillFull {
-		return 0
+	isPaced = now < l.pacedUntil
+	isBusy := l.lightUnits() >= l.limit.Units()/2
+	continues := isPaced && (isBusy || areClientsWaiting)
+	if lacksCPU && (continues || l.hasLightQueue(now)) {
+		isPaced = true
+		l.pacedUntil = now + overloadMemory
+		l.pressure.markOverloaded(now)
 	}
-	l.pacedUntil = now + overloadMemory
-	l.pressure.markOverloaded(now)
-	grantsPerPeriod := time.Duration(q.recentTraffic(now).grants + 1)
-	return min(grantsPerAccept*trafficPeriod/grantsPerPeriod, maxAcceptDelay)
+	if !isPaced || !isBusy {
+		return 0, isPaced
+	}
+	grantsPerPeriod := time.Duration(l.queues[light].recentTraffic(now).grants + 1)
+	return min(grantsPerAccept*trafficPeriod/grantsPerPeriod, maxAcceptDelay), true
+}
+
+// lightUnits returns the work of the light requests that run or wait. l.mu must be held.
+func (l *Lane) lightUnits() int64 {
+	running := cost(l.inFlight.Load()).units() - l.heavyUnits
+	return running + int64(l.queues[light].tickets.Len())
+}
+
+// hasLightQueue reports whether the light queue is long enough to start the pacing. l.mu must be held.
+func (l *Lane) hasLightQueue(now time.Duration) bool {
+	q := &l.queues[light]
+	if q.tickets.Len() <= pacingQueueLen {
+		return false
+	}
+	return q.isLongerThan(now, pacingQueueTime+2*l.gate.baseLatency(q.oldest().distance))
 }

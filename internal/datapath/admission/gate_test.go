@@ -287,18 +287,60 @@ func TestLackOfCPULimitsUnproductiveWork(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var wg sync.WaitGroup
 			s := &server{Gate: New(Config{LacksCPU: func() bool { return lacksCPU }})}
-			if s.offer(&wg, 900, 1, time.Minute); s.AcceptDelay() > 0 {
+			if s.offer(&wg, 900, 1, time.Minute); s.acceptDelay() > 0 {
 				t.Error("a load below the capacity paces the listeners")
 			}
 			s.offer(&wg, 3000, 2, time.Minute)
-			if delay, stats := s.AcceptDelay(), s.Stats(); (delay > 0) != lacksCPU || (stats.Rejected < 600) != lacksCPU {
+			if delay, stats := s.acceptDelay(), s.Stats(); (delay > 0) != lacksCPU || (stats.Rejected < 600) != lacksCPU {
 				t.Errorf("lacks CPU: %t, delay %v, %+v", lacksCPU, delay, stats)
 			}
-			if wg.Wait(); s.AcceptDelay() > 0 {
+			if wg.Wait(); s.acceptDelay() > 0 {
 				t.Error("the pacing outlasts the load")
 			}
 		})
 	}
+}
+
+func (s *server) acceptDelay() time.Duration {
+	delay, _ := s.PaceAccept(false)
+	return delay
+}
+
+// Pacing keeps the queue short, so it must not end because the queue is short. The waiting clients
+// would all connect at once, and the overload would start again.
+func TestPacingLastsWhileClientsWaitToConnect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		var lacksCPU atomic.Bool
+		lacksCPU.Store(true)
+		s := &server{Gate: New(Config{LacksCPU: lacksCPU.Load})}
+		check := func(when string, seconds int, areClientsWaiting, want bool) {
+			t.Helper()
+			var delay time.Duration
+			var isPaced bool
+			for range seconds {
+				s.offer(&wg, 100, 1, time.Minute)
+				delay, isPaced = s.PaceAccept(areClientsWaiting)
+			}
+			if isPaced != want || delay > 0 {
+				t.Errorf("%s: paced %t with a delay of %v", when, isPaced, delay)
+			}
+		}
+		overload := func() {
+			s.offer(&wg, 2000, 1, time.Minute)
+			if s.acceptDelay() == 0 {
+				t.Error("an overload does not delay new connections")
+			}
+		}
+		check("before an overload", 1, true, false)
+		overload()
+		check("with a short queue and waiting clients", 10, true, true)
+		check("without waiting clients", 2, false, false)
+		overload()
+		lacksCPU.Store(false)
+		check("with enough CPU time", 3, true, false)
+		wg.Wait()
+	})
 }
 
 func TestStreamingClientsAreNotRejected(t *testing.T) {

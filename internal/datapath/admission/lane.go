@@ -55,7 +55,7 @@ type Lane struct {
 	bulkBytes     int64         // The bytes in flight of the bulk tickets
 	bulkLatency   time.Duration // Of the fastest recent bulk slices; 0 before the first
 	rejectionDebt int           // The grants that must still pay for early rejections; see canAffordRejection
-	pacedUntil    time.Duration // See Gate.AcceptDelay
+	pacedUntil    time.Duration // See Gate.PaceAccept
 	pressure      pressure
 }
 
@@ -257,7 +257,6 @@ func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool
 	if t.element == nil {
 		return true
 	}
-	q.waitedAt = t.queuedAt
 	t.granted = make(chan struct{})
 	l.pressure.recordClient(t.queuedAt, client, t.cost.units())
 	return false

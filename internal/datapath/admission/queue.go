@@ -44,7 +44,6 @@ const (
 type queue struct {
 	tickets    list.List     // Of *ticket; retries first, and then the oldest
 	served     int64         // The units granted so far. The lane prefers the queue with the lowest number.
-	waitedAt   time.Duration // When a request last found the lane full
 	emptyAt    time.Duration // When it last had no ticket
 	grantedAt  time.Duration // When it last granted a ticket
 	shedsUntil time.Duration // It sheds load until then, because a request waited too long or a client gave up

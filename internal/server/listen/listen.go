@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -170,7 +169,7 @@ func (l *Listener) acceptLoop(socket *net.TCPListener) {
 	queue := acceptQueue{listener: l, socket: socket, queueTime: readQueueTime}
 	for {
 		_, changedBefore := l.pauseState()
-		conn, delay, err := queue.accept()
+		conn, next, err := queue.accept()
 		paused, changed := l.pauseState()
 		switch {
 		case paused && err == nil:
@@ -186,7 +185,7 @@ func (l *Listener) acceptLoop(socket *net.TCPListener) {
 		default:
 			select {
 			case l.conns <- acceptResult{conn, err}:
-				time.Sleep(delay)
+				next.wait()
 			case <-changed: // Pause came before Accept, as it does when a server starts.
 				if err == nil {
 					resetConn(conn)

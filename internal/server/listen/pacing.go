@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"runtime"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -25,8 +26,10 @@ const (
 
 // Pacer slows down a listener while its server is overloaded.
 type Pacer interface {
-	// AcceptDelay returns the time until the next accept.
-	AcceptDelay() time.Duration
+	// PaceAccept is called after each accept. areClientsWaiting is set if the accept queue is short and still
+	// full. While isPaced is set, the listener keeps that queue short. It then waits for the delay, and for
+	// the goroutines that are ready to run, before it accepts another connection.
+	PaceAccept(areClientsWaiting bool) (delay time.Duration, isPaced bool)
 }
 
 // SetPacer paces l if it is a Listener.
@@ -47,8 +50,21 @@ type acceptQueue struct {
 	accepted   int                              // Since checkedAt
 }
 
-// accept returns the next connection, and the time to wait before another.
-func (q *acceptQueue) accept() (net.Conn, time.Duration, error) {
+// pace is what the accept loop does between two connections.
+type pace struct {
+	delay   time.Duration
+	isPaced bool
+}
+
+func (p pace) wait() {
+	if p.isPaced {
+		time.Sleep(p.delay)
+		runtime.Gosched() // Open connections go first
+	}
+}
+
+// accept returns the next connection, and how to wait before another.
+func (q *acceptQueue) accept() (net.Conn, pace, error) {
 	conn, err := q.socket.AcceptTCP()
 	if errors.Is(err, os.ErrDeadlineExceeded) { // The overload has ended
 		if err = q.setBacklog(maxBacklog, time.Time{}); err == nil {
@@ -56,30 +72,39 @@ func (q *acceptQueue) accept() (net.Conn, time.Duration, error) {
 		}
 	}
 	if err != nil {
-		return nil, 0, err
+		return nil, pace{}, err
 	}
 	pacer := q.listener.pacer.Load()
 	if pacer == nil {
-		return conn, 0, nil
+		return conn, pace{}, nil
 	}
-	delay := (*pacer).AcceptDelay()
-	if err := q.recordAccept(conn, delay > 0); err != nil {
-		return nil, 0, errors.Join(err, conn.Close())
+	var waited time.Duration // Only an overloaded server pays for this system call at each accept
+	if q.isShort {
+		waited = q.queueTime(conn)
 	}
-	if delay > 0 && q.queueTime(conn) >= maxAcceptWait { // Otherwise every new client times out in the queue
-		delay = 0
+	var next pace
+	next.delay, next.isPaced = (*pacer).PaceAccept(waited >= waitCheckInterval)
+	if err := q.recordAccept(conn, next.isPaced); err != nil {
+		return nil, pace{}, errors.Join(err, conn.Close())
 	}
-	return conn, delay, nil
+	if waited >= maxAcceptWait { // Otherwise every new client times out in the queue
+		next.delay = 0
+	}
+	return conn, next, nil
 }
 
 // recordAccept shortens the queue if the server is overloaded.
 func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
 	q.accepted++
 	elapsed := time.Since(q.checkedAt)
-	if elapsed < waitCheckInterval {
+	backlog := minBacklog
+	switch {
+	case isPaced && !q.isShort: // The rate before the pacing is too high
+	case elapsed >= waitCheckInterval:
+		backlog = max(int(2*time.Duration(q.accepted)*waitCheckInterval/elapsed), minBacklog)
+	default:
 		return nil
 	}
-	backlog := max(int(2*time.Duration(q.accepted)*waitCheckInterval/elapsed), minBacklog)
 	q.checkedAt = time.Now()
 	q.accepted = 0
 	waited := q.queueTime(conn)

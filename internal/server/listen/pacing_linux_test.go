@@ -9,9 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-type fixedPacer time.Duration
+// fixedPacer paces with its delay, unless that is 0.
+type fixedPacer struct {
+	delay             time.Duration
+	areClientsWaiting bool // The argument of the last call
+}
 
-func (p fixedPacer) AcceptDelay() time.Duration { return time.Duration(p) }
+func (p *fixedPacer) PaceAccept(areClientsWaiting bool) (time.Duration, bool) {
+	p.areClientsWaiting = areClientsWaiting
+	return p.delay, p.delay > 0
+}
 
 func TestAcceptQueueIsShortOnlyDuringOverload(t *testing.T) {
 	sockets, err := bindEachHost([]string{"127.0.0.1"}, 0)
@@ -22,20 +29,27 @@ func TestAcceptQueueIsShortOnlyDuringOverload(t *testing.T) {
 	defer func() { _ = q.socket.Close() }()
 	for _, c := range []struct{ delay, waited, want time.Duration }{
 		{time.Second, 0, time.Second},
+		{time.Second, waitCheckInterval, time.Second},
 		{time.Second, maxAcceptWait, 0},
 		{0, 0, 0},
 	} {
 		delay := c.delay
 		q.checkedAt = time.Time{}
 		q.queueTime = func(*net.TCPConn) time.Duration { return c.waited }
-		SetPacer(q.listener, fixedPacer(delay))
+		pacer := &fixedPacer{delay: delay}
+		SetPacer(q.listener, pacer)
+		if delay == 0 { // End the period of the short queue
+			if err := q.socket.SetDeadline(time.Unix(1, 0)); err != nil {
+				t.Fatal(err)
+			}
+		}
 		client, err := net.Dial("tcp", q.socket.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		conn, got, err := q.accept()
-		if err != nil || got != c.want {
-			t.Fatalf("got a delay of %v and %v", got, err)
+		if err != nil || got.delay != c.want || pacer.areClientsWaiting != (c.waited > 0) {
+			t.Fatalf("after a wait of %v: got %+v, %+v and %v", c.waited, got, pacer, err)
 		}
 		var info *unix.TCPInfo
 		var keepAlive int
@@ -50,7 +64,6 @@ func TestAcceptQueueIsShortOnlyDuringOverload(t *testing.T) {
 			}),
 			client.Close(),
 			conn.Close(),
-			q.socket.SetDeadline(time.Unix(1, 0)), // End the period of the short queue
 		)
 		if err != nil {
 			t.Fatal(err)
