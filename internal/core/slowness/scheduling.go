@@ -26,7 +26,7 @@ type cpuGauge struct {
 	usage       int64 // In thousandths of a core
 }
 
-// update applies one step's measurement. Each average gives it a weight of an eighth.
+// update applies one step's measurement. averageWait and starvation give it a weight of an eighth.
 func (g *cpuGauge) update(elapsed Millis, s Scheduling) {
 	wait := s.Lag + s.QueueTime
 	g.peakWait = decayPeak(g.peakWait, wait, elapsed)

@@ -45,7 +45,8 @@ func (r *Remote) ReadMany(calls []*Call, budget int) {
 	out := outboundReadsPool.Get().(*outboundReads)
 	out.to = r.to
 	out.calls = append(out.calls[:0], calls...)
-	body := append(out.Body[:0], byte(msgReadMany))
+	body := out.Body[:0]
+	body = append(body, byte(msgReadMany))
 	body = wire.AppendU32(body, uint32(min(budget, unkai.MaxValueLen)))
 	for _, c := range calls {
 		c.Status, c.Err = Pending, nil
