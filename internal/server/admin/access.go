@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"strings"
@@ -16,16 +17,29 @@ const noPermission access.Permission = 0
 // monitorOrBackup marks a route that describes the cluster, and that a backup reads too.
 const monitorOrBackup = access.Monitor | access.Backup
 
-// checkPermission returns an error unless the client has one of the required permissions.
-func (s *Server) checkPermission(w http.ResponseWriter, r *http.Request, required access.Permission) *httpError {
+// grantKey is the context key of the *access.Grant of a request that authorize has accepted.
+type grantKey struct{}
+
+// authorize returns an error unless the client has one of the required permissions. Otherwise it returns the
+// request for the route's handler. That request carries the client's grant, so the client authenticates once.
+func (s *Server) authorize(w http.ResponseWriter, r *http.Request, required access.Permission) (*http.Request, *httpError) {
 	if required == noPermission {
-		return nil
+		return r, nil
 	}
 	grant, httpErr := s.authenticate(w, r)
+	if httpErr != nil {
+		return nil, httpErr
+	}
+	if httpErr := s.checkGrant(r, grant, required); httpErr != nil {
+		return nil, httpErr
+	}
+	return r.WithContext(context.WithValue(r.Context(), grantKey{}, grant)), nil
+}
+
+// checkGrant returns an error unless grant has one of the required permissions.
+func (s *Server) checkGrant(r *http.Request, grant *access.Grant, required access.Permission) *httpError {
 	isProfile := strings.HasPrefix(r.URL.Path, "/debug/pprof/")
 	switch {
-	case httpErr != nil:
-		return httpErr
 	case grant == nil:
 		return nil
 	case grant.HasAny(required) && (s.cfg.Authenticator.Ready() || !isProfile):
@@ -49,6 +63,9 @@ func describeAction(required access.Permission) string {
 func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.Grant, *httpError) {
 	if s.cfg.Authenticator == nil {
 		return nil, nil
+	}
+	if grant, isKnown := r.Context().Value(grantKey{}).(*access.Grant); isKnown {
+		return grant, nil
 	}
 	client := s.cfg.Authenticator.NewClient(r.RemoteAddr, r.TLS)
 	name, password, hasCredentials := parseCredentials(r)

@@ -66,3 +66,30 @@ func TestOnlyReadersSeeTheKeyOfAnImpairment(t *testing.T) {
 		}
 	}
 }
+
+// A handler that hides keys reuses the grant from the check of its route's permission.
+func TestRedactedRoutesAuthenticateOnce(t *testing.T) {
+	top := &topology.Topology{}
+	lookups := 0 // Each authentication reads the topology.
+	getTopology := func() *topology.Topology {
+		lookups++
+		return top
+	}
+	s := New(Config{
+		Status: fixedStatus(servingStatus()), Cluster: fakeCluster{}, Operator: fakeCluster{},
+		Authenticator: auth.New(auth.Config{Topology: getTopology}), Log: slog.New(slog.DiscardHandler),
+	})
+	countLookups := func(path string) int {
+		lookups = 0
+		if w := doRequest(s, "GET", path); w.Code != 200 {
+			t.Fatalf("%s: %d %s", path, w.Code, w.Body)
+		}
+		return lookups
+	}
+	want := countLookups("/metrics") // Its handler needs no grant.
+	for _, path := range []string{"/v1/status", "/v1/nodes", "/v1/hot", "/v1/slow"} {
+		if got := countLookups(path); got != want {
+			t.Errorf("%s read the topology %d times, want %d", path, got, want)
+		}
+	}
+}

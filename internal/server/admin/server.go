@@ -178,7 +178,8 @@ func (s *Server) newMux() http.Handler {
 			}
 			w.Header().Set("Cache-Control", "no-store")
 			w.Header().Set("X-Content-Type-Options", "nosniff")
-			if httpErr := s.checkPermission(w, r, required); httpErr != nil {
+			r, httpErr := s.authorize(w, r, required)
+			if httpErr != nil {
 				s.writeError(w, *httpErr)
 				return
 			}

@@ -18,7 +18,8 @@ func (s *Server) handleUsers(w http.ResponseWriter, r *http.Request) {
 	if withHashes {
 		required = access.Backup
 	}
-	if httpErr := s.checkPermission(w, r, required); httpErr != nil {
+	r, httpErr := s.authorize(w, r, required)
+	if httpErr != nil {
 		s.writeError(w, *httpErr)
 		return
 	}
