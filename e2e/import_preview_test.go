@@ -1,0 +1,25 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+)
+
+// An import and its preview both skip an invalid line, report it, and exit with 1.
+func TestImportPreviewSkipsInvalidLine(t *testing.T) {
+	t.Parallel()
+	const first, last = `{"key":"a","value":"1"}`, `{"key":"b","value":"2"}`
+	file := writeTempConfig(t, "keys.jsonl", first+"\nnot JSON\n"+last+"\n")
+	node := newServerConfig(t, "memory").start(t)
+	imported := runProgram(t, 1, binaryPath(t), "import", "json", file, "--endpoint", node.addr)
+	connect(t, node).expectReply(t, "get a b\r\n", "VALUE a 0 1\n1\nVALUE b 0 1\n2\nEND")
+	printed := runProgram(t, 1, binaryPath(t), "import", "json", file, "--print")
+	if !strings.Contains(printed, first) || !strings.Contains(printed, last) {
+		t.Errorf("the preview lacks a valid line: %s", printed)
+	}
+	for _, out := range []string{imported, printed} {
+		if !strings.Contains(out, "line 2") {
+			t.Errorf("the invalid line is not reported: %s", out)
+		}
+	}
+}
