@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -26,6 +27,15 @@ type keyWriter struct {
 type keyAck struct {
 	key string
 	at  time.Time
+}
+
+// startKeyWriter starts a client of the hosts. The last word of the command names the client.
+func startKeyWriter(t *testing.T, h *sentinelHosts, command []string) *keyWriter {
+	w := new(keyWriter)
+	cmd := exec.Command(command[0], slices.Concat(command[1:], h.listAddrs(""))...)
+	cmd.Stdout = w
+	w.process = startCommand(t, command[len(command)-1], cmd)
+	return w
 }
 
 func (w *keyWriter) Write(p []byte) (int, error) {
@@ -83,15 +93,11 @@ func (r *failoverResult) checkAcks(master *redistest.Client, start time.Time, ac
 	}
 }
 
-// measureFailovers runs the clients through each fault. The last word of a command names its client.
+// measureFailovers runs the clients through each fault.
 func measureFailovers(t *testing.T, h *sentinelHosts, commands [][]string) (results []failoverResult) {
 	var writers []*keyWriter
 	for _, command := range commands {
-		w := new(keyWriter)
-		cmd := exec.Command(command[0], slices.Concat(command[1:], h.listAddrs(""))...)
-		cmd.Stdout = w
-		w.process = startCommand(t, command[len(command)-1], cmd)
-		writers = append(writers, w)
+		writers = append(writers, startKeyWriter(t, h, command))
 	}
 	awaitNewAcks(t, writers)
 	logged := make([]int, len(writers))
@@ -154,6 +160,38 @@ func TestLibrariesFollowSentinel(t *testing.T) {
 		if unkai[i].pause > valkey[i].pause {
 			t.Errorf("%s: the client paused longer with Unkai", unkai[i].name)
 		}
+	}
+}
+
+// node-redis holds all commands while it queries the sentinels, and always tries the first one first. With
+// the manual's settings, it continues although that host neither responds nor refuses connections.
+func TestNodeRedisLeavesUnresponsiveHost(t *testing.T) {
+	requireFullTier(t)
+	useGlobalNodeModules(t)
+	command := []string{testenv.RequireProgram(t, "node", "nodejs"), "testdata/sentinel/writer.js", "node-redis"}
+	for name, inject := range map[string]func(h *sentinelHosts){
+		"unreachable": func(h *sentinelHosts) {
+			clients := h.hosts
+			h.setPartition(h.t, link{clients, 0}, link{1, 0}, link{2, 0}, link{0, 1}, link{0, 2})
+		},
+		"paused": func(h *sentinelHosts) { h.processes[0][0].sendSignal(h.t, syscall.SIGSTOP) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, _ := startUnkaiHosts(t)
+			writers := []*keyWriter{startKeyWriter(t, h, command)}
+			awaitNewAcks(t, writers)
+			start := time.Now()
+			inject(h)
+			for range 20 { // Enough writes to span several seconds after the failover
+				awaitNewAcks(t, writers)
+			}
+			r := failoverResult{errors: strings.Count(writers[0].output.String(), "\n")}
+			r.checkAcks(redistest.Dial(t, h.listAddrs(":6379")[1]), start, writers[0].listAcksSince(start))
+			t.Logf("pause (s), lost, errors: %v", r)
+			if r.lost > 0 {
+				t.Errorf("%d acknowledged writes are lost", r.lost)
+			}
+		})
 	}
 }
 

@@ -10,7 +10,8 @@ async function connect() {
     const Redis = require('ioredis');
     return new Redis({ name: 'mymaster', sentinels, failoverDetector: true }).on('error', ignore);
   }
-  return require('redis').createSentinel({ name: 'mymaster', sentinelRootNodes: sentinels, scanInterval: 1000 }).on('error', ignore).connect();
+  const sentinelClientOptions = { pingInterval: 1000, socket: { connectTimeout: 1000, socketTimeout: 2000 } };
+  return require('redis').createSentinel({ name: 'mymaster', sentinelRootNodes: sentinels, sentinelClientOptions }).on('error', ignore).connect();
 }
 
 connect().then(async (client) => {
