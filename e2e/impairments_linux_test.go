@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -98,7 +99,7 @@ func (h *faultyHosts) checkRequests(nodes ...*member) {
 // restartIfSafe restarts the second node if the first one's status allows it. No request may then fail.
 func (h *faultyHosts) restartIfSafe() error {
 	var s api.Status
-	if err := h.members[0].getJSON("/v1/status", &s); err != nil {
+	if err := h.members[0].getJSON("/v1/status?confirm", &s); err != nil {
 		return err
 	}
 	if !s.FaultTolerance.RestartSafe {
@@ -110,9 +111,32 @@ func (h *faultyHosts) restartIfSafe() error {
 	return nil
 }
 
+// expectUnsafeOnceKnown waits until one node knows of a fault. The first node must then call a restart
+// unsafe, although no heartbeat may have reached it.
+func (h *faultyHosts) expectUnsafeOnceKnown(finder *member) {
+	h.t.Helper()
+	eventually(h.t, finder.name+" finds the fault", func() error {
+		var s api.Status
+		if err := finder.getJSON("/v1/status", &s); err != nil {
+			return err
+		}
+		if s.FaultTolerance != nil && s.FaultTolerance.RestartSafe {
+			return errNotYet
+		}
+		return nil
+	})
+	if out, _ := h.runCLI(h.members[0], "status", "--json"); !restartUnsafe.MatchString(out) {
+		h.t.Errorf("a restart is safe, although %s has found the fault", finder.name)
+	}
+	runProgram(h.test, 3, binaryPath(h.t), "status", "--restart-safe", "--http", h.members[0].httpAddr)
+}
+
+var restartUnsafe = regexp.MustCompile(`"restart_safe": ?false`)
+
 type hostFault struct {
 	name   string
 	inject func(h *faultyHosts) (heal func())
+	finder int    // A node that finds the fault without the first node
 	want   string // In the output of "unkai status" at the first node
 }
 
@@ -127,31 +151,32 @@ var missedFlush = hostFault{"no free inode, then a flush", func(h *faultyHosts) 
 	}
 	h.checkRequests(h.members[:2]...)
 	return heal
-}, "it cannot follow the topology"}
+}, 2, "it cannot follow the topology"}
+
+var cutLink = hostFault{"one link is cut", func(h *faultyHosts) func() {
+	h.network.setPartition(h.t, link{1, 2}, link{2, 1})
+	return func() { h.network.setPartition(h.t) }
+}, 2, "it cannot reach node"}
 
 var otherHostFaults = []hostFault{
-	{"no free inode", (*faultyHosts).useUpInodes, "it cannot write to its data directory"},
+	{"no free inode", (*faultyHosts).useUpInodes, 2, "it cannot write to its data directory"},
 	{"the CA expires", func(h *faultyHosts) func() {
 		h.ca.WriteRoot(h.caFile(2), 10*time.Second)
 		return func() { h.ca.WriteRoot(h.caFile(2), certLifetime) }
-	}, "the CA certificate CN=test-ca"},
+	}, 2, "the CA certificate CN=test-ca"},
 	{"the certificate expires", func(h *faultyHosts) func() {
 		h.ca.WriteLeaf(h.certFile(2), "unkai-node", 10*time.Second)
 		return func() { h.ca.WriteLeaf(h.certFile(2), "unkai-node", certLifetime) }
-	}, "expired on"},
+	}, 2, "expired on"},
 	{"a firewall rejects new connections", func(h *faultyHosts) func() {
 		rule := strings.Fields("iptables -A INPUT -p tcp --dport 21011 --syn -j DROP")
 		h.network.mustRun(h.t, append(h.network.execPrefix(2), rule...)...)
 		return func() { h.network.setPartition(h.t) }
-	}, "it accepts no new connection"},
-	{"one link is cut", func(h *faultyHosts) func() {
-		h.network.setPartition(h.t, link{1, 2}, link{2, 1})
-		return func() { h.network.setPartition(h.t) }
-	}, "it cannot reach node"},
+	}, 1, "it accepts no new connection"},
 	{"the process is paused", func(h *faultyHosts) func() {
 		h.members[2].sendSignal(h.t, syscall.SIGSTOP)
 		return func() { h.members[2].sendSignal(h.t, syscall.SIGCONT) }
-	}, "1 of 3 nodes is down"},
+	}, 1, "1 of 3 nodes is down"},
 	{"a copy of the data directory runs", func(h *faultyHosts) func() {
 		original, ip := h.members[2], h.network.hostIP(2)
 		original.stopGracefully(h.t)
@@ -167,7 +192,7 @@ var otherHostFaults = []hostFault{
 			original.kill(h.t)
 			h.members[2] = duplicate
 		}
-	}, "two processes use its ID"},
+	}, 1, "two processes use its ID"},
 }
 
 func testHostFaults(t *testing.T, faults ...hostFault) {
@@ -176,6 +201,7 @@ func testHostFaults(t *testing.T, faults ...hostFault) {
 		t.Log(fault.name)
 		h.awaitCLIOutput(h.members[0], "healthy: 3 nodes, tolerates 1 node failure", "status")
 		heal := fault.inject(h)
+		h.expectUnsafeOnceKnown(h.members[fault.finder])
 		h.awaitCLIOutput(h.members[0], fault.want, "status")
 		out := h.mustRunCLI(h.members[0], "status")
 		t.Log(out)
@@ -190,6 +216,12 @@ func testHostFaults(t *testing.T, faults ...hostFault) {
 func TestNodeWithoutInodesCountsAsDown(t *testing.T) {
 	t.Parallel()
 	testHostFaults(t, missedFlush)
+}
+
+// The first node reaches both ends of the link, but stopping it would fail every request.
+func TestRestartIsUnsafeOnceALinkIsCut(t *testing.T) {
+	t.Parallel()
+	testHostFaults(t, cutLink)
 }
 
 // Each fault of one node reaches the status of another. Whenever that status calls a restart safe,

@@ -55,9 +55,12 @@ type FaultTolerance struct {
 	CriticalNodes []string `json:"needed"`
 	// RestartSafe reports whether any one node can stop without making keys unavailable, and can then
 	// return.
-	RestartSafe bool          `json:"restart_safe"`
-	Managers    ManagerQuorum `json:"managers"`
-	Buckets     int           `json:"buckets"`
+	RestartSafe bool `json:"restart_safe"`
+	// RestartUnconfirmed is set if RestartSafe is false only because a node has not confirmed it. It
+	// names the node and the reason. Only /v1/status?confirm queries the nodes.
+	RestartUnconfirmed string        `json:"restart_unconfirmed,omitempty"`
+	Managers           ManagerQuorum `json:"managers"`
+	Buckets            int           `json:"buckets"`
 	// Unavailable counts the buckets that lack a read or write quorum.
 	Unavailable int `json:"unavailable"`
 	Migrating   int `json:"moving"` // Buckets that are migrating to other replicas
@@ -388,6 +391,8 @@ func (ft *FaultTolerance) describeRestartSafety() string {
 		return "not safe: some buckets are LOST, and no returning node can recover them"
 	case ft.RestartSafe:
 		return "safe, one node at a time"
+	case ft.RestartUnconfirmed != "":
+		return "not safe: " + ft.RestartUnconfirmed
 	case len(ft.ImpairedNodes(EffectAtRisk)) > 0:
 		return "not safe: first fix the nodes that are AT RISK, which might not return"
 	case len(ft.CriticalNodes)+len(ft.Unreachable) >= ft.Nodes:

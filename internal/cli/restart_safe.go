@@ -98,7 +98,7 @@ func isPermanentError(err error) bool {
 // that it counts on responds now. It returns a conflictError if the node reports otherwise.
 func checkRestartSafe(ctx context.Context, client adminclient.Client) error {
 	const unknown = "cannot tell whether a restart is safe"
-	s, _, err := client.Status(ctx)
+	s, _, err := client.ConfirmedStatus(ctx)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", unknown, err)
@@ -121,6 +121,9 @@ func checkRestartSafe(ctx context.Context, client adminclient.Client) error {
 
 // explainUnsafeRestart returns "" if a restart is safe.
 func explainUnsafeRestart(ft *api.FaultTolerance, list *api.NodeList) string {
+	if ft.RestartUnconfirmed != "" {
+		return ft.RestartUnconfirmed
+	}
 	names := render.NamesOf(list.Nodes)
 	if !ft.RestartSafe {
 		headline := strings.TrimPrefix(render.Headline(ft, names), "healthy: ")

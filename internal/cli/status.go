@@ -56,7 +56,7 @@ func newStatusCommand(app *app) *cobra.Command {
 }
 
 func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool) error {
-	s, body, err := opts.client.Status(ctx)
+	s, body, err := opts.client.ConfirmedStatus(ctx)
 	if err != nil {
 		return err
 	}

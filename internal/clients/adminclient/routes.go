@@ -21,6 +21,11 @@ func (c Client) Status(ctx context.Context) (api.Status, []byte, error) {
 	return get[api.Status](ctx, c, "/v1/status")
 }
 
+// ConfirmedStatus is like Status, but a node first checks with the other nodes that a restart is safe.
+func (c Client) ConfirmedStatus(ctx context.Context) (api.Status, []byte, error) {
+	return get[api.Status](ctx, c, "/v1/status?confirm")
+}
+
 // Nodes lists the nodes of the cluster.
 func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
 	return get[api.NodeList](ctx, c, "/v1/nodes")

@@ -115,7 +115,7 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 				tryGo(slots, func() { _, _ = hb.callAddress(ctx, addr) }) // a later round retries
 			}
 		}
-		hb.live.refreshOwnStatus()
+		hb.live.RefreshOwnStatus()
 		hb.updateClock()
 		hb.live.peers.pruneNonMembers(&top.View)
 		hb.lag.expireReports(top.Epoch)
@@ -187,8 +187,8 @@ func (hb *Heartbeater) recordAlive() error {
 	return cmp.Or(err, hb.cfg.RecordAlive())
 }
 
-// refreshOwnStatus copies Config.Report into this node's entry in the peer table.
-func (l *liveness) refreshOwnStatus() {
+// RefreshOwnStatus copies Config.Report into this node's entry in the peer table.
+func (l *liveness) RefreshOwnStatus() {
 	r := l.cfg.Report()
 	l.peers.updatePeer(l.cfg.Self.ID, func(p *peerState) { p.storeFull, p.clients, p.oldGateways = r.StoreFull, r.Clients, r.OldGateways })
 }

@@ -101,6 +101,7 @@ func (s *Reporter) RegisterHandlers() {
 	slowLogMethod.Handle(s.RPC, s.handleSlowLog)
 	historyMethod.Handle(s.RPC, s.handleHistory)
 	lastBackupMethod.Handle(s.RPC, s.handleLastBackup)
+	restartMethod.Handle(s.RPC, s.handleRestart)
 	s.registerProcessHandlers()
 }
 

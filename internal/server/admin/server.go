@@ -46,6 +46,8 @@ type Config struct {
 	// Status is called concurrently from New until Shutdown has returned, also while the
 	// process starts or stops.
 	Status func() api.Status
+	// ConfirmRestart, if set, checks the RestartSafe of a status with the other nodes.
+	ConfirmRestart func(context.Context, *api.FaultTolerance)
 	// Cluster is called under the same conditions. If it is nil, the cluster routes do not exist.
 	Cluster api.ClusterInspector
 	// Processes is called under the same conditions. If it is nil, its routes do not exist.
@@ -288,6 +290,10 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 func (s *Server) handleStatus(w http.ResponseWriter, r *http.Request) {
 	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
 		status := s.cfg.Status()
+		canConfirm := s.cfg.ConfirmRestart != nil && status.FaultTolerance != nil
+		if canConfirm && r.URL.Query().Has("confirm") {
+			s.cfg.ConfirmRestart(r.Context(), status.FaultTolerance)
+		}
 		status.FaultTolerance = redactImpairments(status.FaultTolerance, hide)
 		return status, nil
 	})
