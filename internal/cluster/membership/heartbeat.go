@@ -29,31 +29,32 @@ type heartbeat struct {
 	Brief     bool `json:"brief,omitempty"`
 	StoreFull bool `json:"full,omitempty"` // its store rejects writes that need more space
 	// BootID identifies the sender's process, and Serving reports whether that process serves.
-	// Earlier releases send neither.
+	// Builds from before release 0.1.0 send neither.
 	BootID  uint64 `json:"run,omitempty"`
 	Serving *bool  `json:"serves,omitempty"`
 	// Stopping means that this process will not serve again. It overrides delayed heartbeats.
 	Stopping bool `json:"ends,omitempty"`
 	// Forecasts are the sender's planned automatic actions, if it is the leader.
 	Forecasts []api.Forecast `json:"prospects,omitempty"`
-	// Version is the sender's release. FeatureLevel is the highest level it supports; 0 means the
-	// first.
+	// Version is the sender's release. FeatureLevel is the highest level it supports. Release 0.1.0
+	// sends 0.
 	Version      string `json:"version,omitempty"`
 	FeatureLevel int    `json:"level,omitempty"`
 	// Clients is the number of connected clients.
 	Clients int64 `json:"clients,omitempty"`
-	// OldGateways is the number of connected gateways that run an earlier release.
+	// OldGateways is the number of connected gateways that run an earlier release than the sender.
 	OldGateways int `json:"old_gateways,omitempty"`
-	// Clock is nil in heartbeats of earlier releases.
+	// Clock is nil in heartbeats of 0.2.0 and earlier.
 	Clock *clock.Reading `json:"clock,omitempty"`
-	// Faults is nil in heartbeats of earlier releases.
+	// Faults is nil in heartbeats of 0.3.0 and earlier.
 	Faults *api.StoreFaults `json:"faults,omitempty"`
-	// Unreachable lists the first members that a serving sender cannot reach. Earlier releases omit it.
+	// Unreachable lists the first members that a serving sender cannot reach. Releases 0.6.0 and earlier
+	// omit it.
 	Unreachable []unkai.NodeID `json:"unreachable,omitempty"`
 }
 
-// toReadiness returns the sender's readiness. Earlier releases do not report it, so their connected
-// process counts as serving, as it does among those releases.
+// toReadiness returns the sender's readiness. Builds from before release 0.1.0 do not report it, so their
+// connected process counts as serving, as it does among those builds.
 func (h *heartbeat) toReadiness(connectedBootID uint64) readiness {
 	if h.Serving == nil {
 		return readiness{bootID: connectedBootID, serving: true, epoch: h.Epoch}
@@ -95,8 +96,8 @@ type Heartbeater struct {
 func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
-	slots := make(chan struct{}, peer.MaxConcurrent)
-	diskSlot := make(chan struct{}, 1)
+	slots := make(chan struct{}, peer.MaxConcurrent) // one for each heartbeat in flight
+	diskSlot := make(chan struct{}, 1)               // held during a write to the data directory
 	nonMemberSince := map[unkai.NodeID]time.Time{}
 	for round := 0; ; round++ {
 		top := hb.source.Topology()
@@ -128,7 +129,8 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 				hb.addrs.pruneAddresses(hb.source.View(), nonMemberSince) // reload the topology to include recent joins
 			}
 		}
-		full, brief := sync.OnceValue(hb.fullHeartbeat), hb.briefHeartbeat()
+		full := sync.OnceValue(hb.fullHeartbeat)
+		brief := hb.briefHeartbeat()
 		hb.gossiper.publishStatus(brief)
 		// A large cluster sends few heartbeats and skips the loop over all members below.
 		if hb.live.isGossiping.Load() {
@@ -190,7 +192,11 @@ func (hb *Heartbeater) recordAlive() error {
 // RefreshOwnStatus copies Config.Report into this node's entry in the peer table.
 func (l *liveness) RefreshOwnStatus() {
 	r := l.cfg.Report()
-	l.peers.updatePeer(l.cfg.Self.ID, func(p *peerState) { p.storeFull, p.clients, p.oldGateways = r.StoreFull, r.Clients, r.OldGateways })
+	l.peers.updatePeer(l.cfg.Self.ID, func(p *peerState) {
+		p.storeFull = r.StoreFull
+		p.clients = r.Clients
+		p.oldGateways = r.OldGateways
+	})
 }
 
 // tryGo runs f in a new goroutine if a slot is free, and otherwise drops it.
@@ -290,11 +296,23 @@ func (hb *Heartbeater) briefHeartbeat() *heartbeat {
 	serving := hb.cfg.IsServing() && hb.source.hasCaughtUp() // Faults reports a node that falls behind later
 	self := hb.cfg.Self.ID
 	own := hb.live.peers.get(self)
-	h := &heartbeat{AddressBook: hb.addrs.book.Lookup(self), Brief: true, StoreFull: own.storeFull, BootID: hb.network.BootID(self), Serving: &serving, Stopping: hb.stopping.Load(), Clients: own.clients, OldGateways: own.oldGateways}
-	h.Version, h.FeatureLevel, h.Clock = hb.cfg.Version, topology.MaxFeatureLevel, hb.cfg.Clock.Read()
-	h.Faults = new(hb.live.ownFaults())
+	h := &heartbeat{
+		AddressBook:  hb.addrs.book.Lookup(self),
+		Brief:        true,
+		StoreFull:    own.storeFull,
+		BootID:       hb.network.BootID(self),
+		Serving:      &serving,
+		Stopping:     hb.stopping.Load(),
+		Clients:      own.clients,
+		OldGateways:  own.oldGateways,
+		Version:      hb.cfg.Version,
+		FeatureLevel: topology.MaxFeatureLevel,
+		Clock:        hb.cfg.Clock.Read(),
+		Faults:       new(hb.live.ownFaults()),
+	}
 	if top := hb.source.Topology(); top != nil {
-		h.Epoch, h.Forecasts = top.Epoch, hb.forecasts.forLeader(self)
+		h.Epoch = top.Epoch
+		h.Forecasts = hb.forecasts.forLeader(self)
 		if serving {
 			h.Unreachable = hb.live.listUnreachable(top)
 		}
