@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"errors"
+	"strings"
 	"testing"
 
 	"unkai"
@@ -32,6 +33,31 @@ func TestPartMixesKeysWithAndWithoutCAS(t *testing.T) {
 			if k, err := r.Next(); err != nil || k.Item.CAS != want || r.IsChange != isChange {
 				t.Fatalf("got %+v, %v; want the unique %d", k, err, want)
 			}
+		}
+	}
+}
+
+// A corrupt frame does not hide the frames with CAS uniques that follow it.
+func TestSalvageKeysWithCAS(t *testing.T) {
+	const count = 3
+	for name, write := range map[string]func(*Writer, *unkai.Listed) error{
+		"keys":    (*Writer).WriteKey,
+		"changes": func(w *Writer, k *unkai.Listed) error { return w.WriteChange(k, false) },
+	} {
+		var stream bytes.Buffer
+		w, err := NewWriter(&stream, &Header{Format: casFormat, Parts: 1, ID: 1})
+		err = errors.Join(err, w.WriteRange(Range{0, count}))
+		for i := range count {
+			fullFrame := unkai.Item{CAS: 7, Value: make([]byte, targetFrameSize)}
+			err = errors.Join(err, write(w, &unkai.Listed{Hash: uint64(i), Key: []byte{'a' + byte(i)}, Item: fullFrame}))
+		}
+		if err := errors.Join(err, w.Close(0)); err != nil {
+			t.Fatal(err)
+		}
+		stream.Bytes()[targetFrameSize/2] ^= 1 // in the first value
+		got, problems := readAll(NewStreamIterator("stream", &stream))
+		if len(got) != count-1 || !strings.Contains(problems, errCorrupt.Error()) {
+			t.Errorf("%s: restored %d keys, want %d; problems: %s", name, len(got), count-1, problems)
 		}
 	}
 }

@@ -490,3 +490,24 @@ func TestOldFormatFileWithWrongTime(t *testing.T) {
 		}
 	}
 }
+
+// A scan must find every kind of frame that a Reader understands.
+func TestScanFindsEveryFrameKind(t *testing.T) {
+	for i := range 256 {
+		kind := byte(i)
+		var frame bytes.Buffer
+		w := &Writer{w: &frame}
+		w.startFrame(kind)
+		if err := w.flushFrame(); err != nil {
+			t.Fatal(err)
+		}
+		intact := &frameReader{r: bytes.NewReader(frame.Bytes())}
+		if _, err := intact.newPartReader(Header{}).Next(); strings.Contains(fmt.Sprint(err), "unknown frame kind") {
+			continue
+		}
+		corrupt := &frameReader{r: io.MultiReader(strings.NewReader("garbage"), &frame)}
+		if got, _ := corrupt.scanToFrame(); got != kind {
+			t.Errorf("the scan skips a frame of kind %q", kind)
+		}
+	}
+}

@@ -16,7 +16,7 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// A part is a sequence of frames (see frames.go) of these kinds.
+// A part is a sequence of frames (see frames.go) of these kinds. A kind must satisfy isFrameKind.
 const (
 	kindHeader     = 'H' // Header as JSON; the first frame
 	kindDigests    = 'S' // Digests of a bucket

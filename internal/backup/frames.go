@@ -6,7 +6,6 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
-	"strings"
 )
 
 // A frame is a kind (1 byte), a length (4 bytes), a body, and the CRC-32C of those (4 bytes). From
@@ -18,10 +17,11 @@ const (
 	maxFrame     = 256 << 20 // a greater length counts as corruption
 	// maxScanned is the largest frame that a scan recognizes. It bounds the work for each false match.
 	maxScanned = 2 << 20
-
-	// frameKinds lists the kinds at which a scan after corruption tries to resume.
-	frameKinds = "HSRKTCGNFE"
 )
+
+// isFrameKind reports whether a frame can start with b. Every kind is an uppercase letter, so a scan needs
+// no list of the kinds. The check spares a scan most checksums of false matches.
+func isFrameKind(b byte) bool { return 'A' <= b && b <= 'Z' }
 
 var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -102,7 +102,7 @@ func (f *frameReader) consumeFrame(body []byte) []byte {
 func (f *frameReader) scanToFrame() (kind byte, found bool) {
 	limit := maxFrame // a frame of any size may start at the current position
 	for f.fillBuffer(frameHeader + frameTrailer) {
-		if strings.IndexByte(frameKinds, f.buf[f.pos]) >= 0 {
+		if isFrameKind(f.buf[f.pos]) {
 			if kind, _, err := f.peekFrame(limit); err == nil {
 				return kind, true
 			}
