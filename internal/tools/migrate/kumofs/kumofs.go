@@ -192,7 +192,7 @@ func (r *Reader) decodeRecord(t *table, b block) (*records.Record, error) {
 		rec.Flags = uint32(binary.BigEndian.Uint16(value))
 		value = value[2:]
 	}
-	rec.Value = append([]byte{}, value...)
+	rec.SetPlainValue(append([]byte{}, value...))
 	return rec, nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/terms"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -282,4 +283,24 @@ func FuzzFile(f *testing.F) {
 			}
 		}
 	})
+}
+
+// A kumofs value has no index terms, even if it starts with their header.
+func TestValueResemblesTerms(t *testing.T) {
+	const key = "key:6"
+	original := expectedRecords()[key].Value
+	want := bytes.Clone(original)
+	copy(want, terms.AppendExplicit(nil, []byte("user=joe")))
+	file, err := os.ReadFile(serverFiles(t)[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(t.TempDir(), "server.tch")
+	if err := os.WriteFile(path, bytes.ReplaceAll(file, original, want), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	got, _ := readAll(t, testOptions, path)
+	if explicit, value := terms.SplitRawValue(got[key].Value); len(explicit) > 0 || !bytes.Equal(value, want) {
+		t.Errorf("got the terms %q and the value %q, want only the value %q", explicit, value, want)
+	}
 }

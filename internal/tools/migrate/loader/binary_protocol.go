@@ -63,7 +63,7 @@ func (m *MemcachedReader) getBinary() (*records.Record, error) {
 	}
 	rec := &records.Record{Key: k.key}
 	rec.Flags = binary.BigEndian.Uint32(body)
-	rec.Value = body[extras:]
+	rec.SetPlainValue(body[extras:])
 	rec.Expiry = k.expiry * 1000
 	return rec, nil
 }

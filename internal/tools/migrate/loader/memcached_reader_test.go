@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/terms"
 )
 
 // startOldMemcached imitates memcached 1.4, which has no meta commands and no hash table crawl.
@@ -216,5 +217,25 @@ func TestMemcachedLogin(t *testing.T) {
 			t.Errorf("%+v, %v", rec, err)
 		}
 		m.Close()
+	}
+}
+
+// A source's value has no index terms, even if it starts with their header.
+func TestMemcachedValueResemblesTerms(t *testing.T) {
+	want := string(terms.AppendExplicit(nil, []byte("user=joe"))) + "value"
+	items := map[string]string{"text": want, "binary key": want}
+	m, err := OpenMemcached(t.Context(), netclient.Config{}, startOldMemcached(t, items, []string{"text", "binary%20key"}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	for range items {
+		rec, err := m.Read()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if explicit, value := terms.SplitRawValue(rec.Value); len(explicit) > 0 || string(value) != want {
+			t.Errorf("%q has the terms %q and the value %q, want only the value %q", rec.Key, explicit, value, want)
+		}
 	}
 }

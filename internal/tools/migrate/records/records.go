@@ -16,7 +16,8 @@ type Record struct {
 	ReplacesCAS uint64
 }
 
-// SetPlainValue sets a value that has no index terms, even if it starts like one that has.
+// SetPlainValue sets a value that has no index terms, even if it starts like one that has. A reader
+// of another system must set every value with it.
 func (r *Record) SetPlainValue(value []byte) {
 	if terms.HasMagicPrefix(value) {
 		value = append(terms.AppendExplicit(nil, nil), value...)
