@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"strings"
 	"time"
 
@@ -58,7 +57,10 @@ func (gw *Gateway) notReadyReason() string {
 
 // describeConnectError returns why the gateway reaches no node, as a suffix of a sentence, or "".
 func (gw *Gateway) describeConnectError() string {
-	err := cmp.Or(gw.watcher.LastError(), gw.transport.DialError())
+	err := gw.watcher.LastError()
+	if err == nil && gw.transport != nil {
+		err = gw.transport.DialError()
+	}
 	if err == nil {
 		return ""
 	}
@@ -98,7 +100,7 @@ func (gw *Gateway) status() api.Status {
 		s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, api.Impairment{Node: "gateway", Task: f.Task.Name, Effect: api.EffectDegraded, Reason: f.Describe()})
 		s.Problem = strings.TrimPrefix(s.Problem+"; "+f.Describe(), "; ")
 	}
-	s.LacksQuorum = top.LacksMostQuorums(new(top.Health(gw.transport.IsAlive)))
+	s.LacksQuorum = top.LacksMostQuorums(new(top.Health(gw.network.IsAlive)))
 	s.Warnings = gw.clients.ListWarnings()
 	s.ClientLatencies = stats.ClientLatencies(gw.clients)
 	s.Overload = gw.describeOverload()
