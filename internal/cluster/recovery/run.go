@@ -249,7 +249,7 @@ func (p *Participant) RenewRequest() error {
 	req := *p.pending
 	req.Number++
 	req.ID = id
-	req.Replaces = []uint64{p.pending.ID}
+	req.Replaces = listReplaced(p.pending)
 	return p.acceptRequest(&req)
 }
 

@@ -284,6 +284,16 @@ func (s *survey) addressOf(id unkai.NodeID) string {
 	return ""
 }
 
+// listRequests returns the unfinished request of each node that has one, in the order of the node IDs.
+func (s *survey) listRequests() (out []*disaster.Request) {
+	for _, id := range slices.Sorted(maps.Keys(s.reports)) {
+		if req := s.reports[id].Request; req != nil {
+			out = append(out, req)
+		}
+	}
+	return out
+}
+
 // latestRequest returns the latest unfinished request, or nil.
 func (s *survey) latestRequest() (latest *disaster.Request) {
 	for _, r := range s.reports {
@@ -311,10 +321,26 @@ func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
 			req.Outdated = append(req.Outdated, id)
 		}
 	}
+	req.Replaces = listReplaced(s.listRequests()...)
 	if old := s.latestRequest(); old != nil {
-		req.Replaces = append([]uint64{old.ID}, old.Replaces[:min(len(old.Replaces), disaster.MaxFenced)]...)
 		req.Outdated = append(req.Outdated, old.Outdated...)
 	}
 	slices.Sort(req.Outdated)
 	return req, err
+}
+
+// listReplaced returns Request.Replaces for a request that replaces the unfinished ones. A lost node may
+// have finished any of them, or any request that they have replaced. The limit drops the latter first.
+func listReplaced(unfinished ...*disaster.Request) (out []uint64) {
+	var direct, inherited []uint64
+	for _, req := range unfinished {
+		direct = append(direct, req.ID)
+		inherited = append(inherited, req.Replaces...)
+	}
+	for _, id := range slices.Concat(direct, inherited) {
+		if len(out) < disaster.MaxFenced && !slices.Contains(out, id) {
+			out = append(out, id)
+		}
+	}
+	return out
 }
