@@ -63,7 +63,8 @@ func Default() Shared {
 
 // ValidateClientSettings returns a setting.Error for each invalid client limit or Redis setting.
 func (s *Shared) ValidateClientSettings() error {
-	return errors.Join(s.ClientLimits.Validate(), s.Redis.Validate())
+	limits := &s.ClientLimits
+	return errors.Join(limits.Validate(), s.Redis.Validate())
 }
 
 // ValidatePortSettings returns a setting.Error for each invalid metrics, HTTP host or TLS setting.

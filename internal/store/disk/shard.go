@@ -28,7 +28,7 @@ type memoryTier struct {
 // The committer reads the in-flight buffer without the lock, because its records no longer change.
 type shard struct {
 	// The fields that every read uses come first, and are prefetched.
-	mu   sync.Mutex // Guards all fields
+	mu   sync.Mutex // Guards all fields, except as noted above
 	hits int64      // Reads that did not need Pebble
 	// filters has one bit per key in each buffer, chosen by hash. Most reads can skip the buffers.
 	filters [2]uint64
