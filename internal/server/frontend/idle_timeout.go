@@ -43,7 +43,7 @@ func (s *Server) closeIdleConns(stop chan struct{}) {
 // closeIfIdleBefore closes a connection that became idle before cutoff, in Unix nanoseconds.
 func (c *Conn) closeIfIdleBefore(cutoff int64) {
 	since := c.idle.since.Load()
-	if since == notIdle || since >= cutoff {
+	if since == notIdle || since == closedForIdle || since >= cutoff {
 		return
 	}
 	if !c.writer.mu.TryLock() { // The client is still receiving its last reply
