@@ -101,7 +101,7 @@ func (r *nodeRun) measure(ctx context.Context, s *settings, srv *system.Server) 
 		return err
 	}
 	log.Printf("%s serves %v after kill -9", srv.Name, r.Restart)
-	if _, err := srv.WaitUntilIdle(ctx); err != nil {
+	if _, err := waitForCompactions(ctx, srv); err != nil {
 		return err
 	}
 	idle, err := srv.MeasureIdle(ctx, s.duration)
@@ -125,6 +125,21 @@ func (r *nodeRun) addPhase(name string, result system.Result) {
 	p := newPhase(name, load.MeanSessionSize, result)
 	log.Printf("%s: %.0f requests per second, %.0f µs of CPU time each", name, p.PerSecond, p.CPUMicros)
 	r.Phases = append(r.Phases, p)
+}
+
+// maxCompactionWait limits the wait for an idle server. Kvrocks can compact for much longer after a large fill.
+const maxCompactionWait = 100 * time.Second
+
+// waitForCompactions waits until a server is idle, or for maxCompactionWait. It returns what the server has used.
+func waitForCompactions(ctx context.Context, srv *system.Server) (system.Usage, error) {
+	limited, cancel := context.WithTimeout(ctx, maxCompactionWait)
+	defer cancel()
+	used, err := srv.WaitUntilIdle(limited)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		log.Printf("%s is still busy after %v", srv.Name, maxCompactionWait)
+		return used, nil
+	}
+	return used, err
 }
 
 // restartServer kills a server, and returns how long its next start takes.
@@ -220,7 +235,7 @@ func (s sessions) fill(ctx context.Context, srv *system.Server) (system.Result, 
 		log.Printf("fill: %d %% done, at %.0f keys per second and %.0f µs; about %v left",
 			100*step/steps, result.PerSecond(), result.CPUMicros(), left.Round(time.Second))
 	}
-	compactions, err := srv.WaitUntilIdle(ctx)
+	compactions, err := waitForCompactions(ctx, srv)
 	return system.Sum(append(results, system.Result{Used: compactions})), err
 }
 
