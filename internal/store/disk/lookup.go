@@ -48,7 +48,7 @@ func (d *database) trySeekWhole(l lookup, dst []byte) (_ []byte, ok bool) {
 	if l.HeadOnly || l.expectMiss || !d.guard.WarmTables.Load() || !d.memFilter.canSkipMemTables(l.Hash) {
 		return dst, false
 	}
-	it, err := d.iterators.acquire(d.DB)
+	it, err := d.iterators.acquire(d.DB, forRecord)
 	if err != nil {
 		return dst, false
 	}
@@ -116,11 +116,15 @@ var (
 // seekValue is like readKey but also uses the Bloom filters of the last level, which has most
 // blocks. It is slower for an existing key, but reads no data block there for an absent key.
 func (d *database) seekValue(dst []byte, start int) ([]byte, bool, error) {
-	options := &withFilters
 	if hash, _, _ := splitRecordKey(dst[start:]); d.memFilter.canSkipMemTables(hash) {
-		options = &withoutMemTables
+		it, err := d.iterators.acquire(d.DB, forMiss)
+		if err != nil {
+			return dst, false, err
+		}
+		dst, ok := seekKey(it.Iterator, dst, start)
+		return dst, ok, d.iterators.release(it)
 	}
-	it, err := d.NewIter(options)
+	it, err := d.NewIter(&withFilters)
 	if err != nil {
 		return dst, false, err
 	}

@@ -2,6 +2,7 @@ package disk
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -13,24 +14,36 @@ import (
 const maxIdleIterators = 64
 
 // tableIterators reuses iterators over the SSTables, which saves 9% of the CPU time of a get from
-// the device. An iterator has a fixed view, so it is reused only until the next flush. It also
+// the device, and more in the lookup of a new key. An iterator has a fixed view, so it is reused only until the next flush. It also
 // pins memtables and obsolete files, so each space sample closes the idle ones.
 type tableIterators struct {
 	view atomic.Uint64 // Incremented by invalidate
 
 	mu   sync.Mutex // Guards idle
-	idle []tableIterator
+	idle [numIteratorUses][]tableIterator
 }
+
+// iteratorUse is what a lookup expects to find, which decides the options of its iterator.
+type iteratorUse int
+
+const (
+	forRecord iteratorUse = iota // It reads values, and keeps them out of the block cache
+	forMiss                      // It reads and caches the Bloom filters of all levels
+	numIteratorUses
+)
 
 type tableIterator struct {
 	*pebble.Iterator
-	buffers *block.BufferPool // See bypassBlockCache
-	view    uint64            // tableIterators.view before the iterator was created
+	buffers *block.BufferPool // See bypassBlockCache; nil for forMiss
+	use     iteratorUse
+	view    uint64 // tableIterators.view before the iterator was created
 }
 
 // Close closes the iterator and frees its buffers.
 func (it tableIterator) Close() error {
-	defer it.buffers.Release()
+	if it.buffers != nil {
+		defer it.buffers.Release()
+	}
 	return it.Iterator.Close()
 }
 
@@ -38,11 +51,11 @@ func (it tableIterator) Close() error {
 func (p *tableIterators) invalidate() { p.view.Add(1) }
 
 // acquire returns an iterator that was created after the last call of invalidate.
-func (p *tableIterators) acquire(db *pebble.DB) (it tableIterator, err error) {
+func (p *tableIterators) acquire(db *pebble.DB, use iteratorUse) (it tableIterator, err error) {
 	p.mu.Lock()
-	if last := len(p.idle) - 1; last >= 0 {
-		it = p.idle[last]
-		p.idle = p.idle[:last]
+	if last := len(p.idle[use]) - 1; last >= 0 {
+		it = p.idle[use][last]
+		p.idle[use] = p.idle[use][:last]
 	}
 	p.mu.Unlock()
 	view := p.view.Load()
@@ -54,7 +67,11 @@ func (p *tableIterators) acquire(db *pebble.DB) (it tableIterator, err error) {
 			return tableIterator{}, err
 		}
 	}
-	it.view = view
+	it = tableIterator{use: use, view: view}
+	if use == forMiss {
+		it.Iterator, err = db.NewIter(&withoutMemTables)
+		return it, err
+	}
 	if it.Iterator, err = db.NewIter(&tablesOnly); err == nil {
 		it.buffers = bypassBlockCache(it.Iterator)
 	}
@@ -65,9 +82,9 @@ func (p *tableIterators) acquire(db *pebble.DB) (it tableIterator, err error) {
 func (p *tableIterators) release(it tableIterator) error {
 	err := it.Error()
 	p.mu.Lock()
-	isReusable := err == nil && len(p.idle) < maxIdleIterators && it.view == p.view.Load()
+	isReusable := err == nil && len(p.idle[it.use]) < maxIdleIterators && it.view == p.view.Load()
 	if isReusable {
-		p.idle = append(p.idle, it)
+		p.idle[it.use] = append(p.idle[it.use], it)
 	}
 	p.mu.Unlock()
 	if isReusable {
@@ -80,8 +97,8 @@ func (p *tableIterators) release(it tableIterator) error {
 func (p *tableIterators) closeAll() {
 	p.invalidate()
 	p.mu.Lock()
-	idle := p.idle
-	p.idle = nil
+	idle := slices.Concat(p.idle[:]...)
+	clear(p.idle[:])
 	p.mu.Unlock()
 	for _, it := range idle {
 		_ = it.Close() // release has checked it for errors

@@ -24,12 +24,14 @@ func TestReusedIteratorSeesTheLastFlush(t *testing.T) {
 			}
 			return nil
 		})
-		it, err := pool.acquire(s.e.db.DB)
-		check(t, err)
-		if !it.SeekPrefixGE(appendBodyKey(nil, s.locate(key))) {
-			t.Errorf("the iterator lacks %q", key)
+		for use := range numIteratorUses {
+			it, err := pool.acquire(s.e.db.DB, use)
+			check(t, err)
+			if !it.SeekPrefixGE(appendBodyKey(nil, s.locate(key))) {
+				t.Errorf("the iterator for use %d lacks %q", use, key)
+			}
+			check(t, pool.release(it)) // Close fails if the pool leaks it
 		}
-		check(t, pool.release(it)) // Close fails if the pool leaks it
 	}
 }
 
@@ -63,7 +65,7 @@ func TestValuesBypassBlockCache(t *testing.T) {
 	}
 	s.awaitWrites()
 	check(t, s.e.db.Flush())
-	it, err := s.e.db.iterators.acquire(s.e.db.DB)
+	it, err := s.e.db.iterators.acquire(s.e.db.DB, forRecord)
 	check(t, err)
 	for i := range keys {
 		if body, _ := seekKey(it.Iterator, appendBodyKey(nil, s.locate(fmt.Sprint(i))), 0); len(body) != stampSize+blockSize {
