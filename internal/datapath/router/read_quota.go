@@ -31,7 +31,8 @@ func returnsValue(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.NoValu
 
 // loadsValue reports whether the memory that op needs depends on the size of the stored value.
 func loadsValue(op *unkai.Op) bool {
-	return returnsValue(op) || op.Kind == unkai.Append || op.Kind == unkai.Prepend || op.Kind == unkai.Program
+	isConcatenation := op.Kind == unkai.Append || op.Kind == unkai.Prepend
+	return returnsValue(op) || isConcatenation || op.Kind == unkai.Program || op.UsesGroup()
 }
 
 func isDeferred(res unkai.Result) bool {
