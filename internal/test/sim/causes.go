@@ -132,7 +132,7 @@ func (sim *Simulation) observeQuorums(top *topology.Topology) {
 func (sim *Simulation) hasCause(req request) bool {
 	sim.observeCauses()
 	since := req.start.Add(-aftermath)
-	b := sim.causes.topology.LocateKey([]byte(req.key), new(unkai.Placement)).Bucket
+	b := sim.causes.topology.LocateKey(sim.causes.topology.RecordOf([]byte(req.key)), new(unkai.Placement)).Bucket
 	if sim.causes.noQuorumAt[b].After(since) || req.isInProcess && req.host.causes.downAt.After(since) {
 		return true
 	}

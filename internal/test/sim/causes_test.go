@@ -68,3 +68,13 @@ func TestPlannedWorkFailsNoRequest(t *testing.T) {
 func TestPortsUnderFaults(t *testing.T) {
 	runWithPorts(t, eventCounts{"request at a port": 200 * countPortRuns()}, func(*sim.Config) {})
 }
+
+// The sum of two keys with one hash tag never changes, and each key of the group is linearizable.
+func TestGroupsUnderFaults(t *testing.T) {
+	runs := countPortRuns()
+	minimums := eventCounts{"transfer": 30 * runs, "read of a sum": 30 * runs, "write with a TTL": 10 * runs}
+	runWithPorts(t, minimums, func(cfg *sim.Config) {
+		cfg.Groups = true
+		cfg.FeatureLevel = 0
+	})
+}

@@ -46,9 +46,14 @@ type portClient struct {
 func (sim *Simulation) runPortClient(ctx context.Context, number int) {
 	c := portClient{sim, number, rand.New(rand.NewPCG(sim.cfg.Seed, uint64(number)+9000))}
 	for i := 0; waitForTurn(ctx, c.rand, sim.cfg.ClientPause); i++ {
-		if c.rand.IntN(2) == 0 {
+		switch {
+		case sim.cfg.Groups && c.rand.IntN(2) == 0:
+			c.useGroup()
+		case c.rand.IntN(2) == 0:
 			c.useSharedKey()
-		} else {
+		case sim.cfg.Groups: // Two clients share each tag
+			c.useKeyOnce(fmt.Sprintf("%s{%d}once%d.%d", groupNamespace, number/2, number, i))
+		default:
 			c.useKeyOnce(fmt.Sprintf("once%d.%d", number, i))
 		}
 	}
@@ -57,6 +62,9 @@ func (sim *Simulation) runPortClient(ctx context.Context, number int) {
 // useSharedKey sends a request that joins the mixed history.
 func (c portClient) useSharedKey() {
 	key := c.sim.mixed.PickKey(c.number % mixedSlots)
+	if c.sim.cfg.Groups {
+		key = sharedGroup + key
+	}
 	op := checktest.NewMixedOp(c.rand, key)
 	finish := c.sim.mixed.StartOp(op)
 	replies, _ := c.send(key, op.Request)

@@ -66,6 +66,8 @@ type Config struct {
 	SlowNode *SlowNode
 	// Ports adds gateways, and clients of the Redis and memcached ports. It excludes Flush.
 	Ports bool
+	// Groups makes the clients of the ports use keys with hash tags (groups.go). It requires Ports.
+	Groups bool
 	// PlannedWork replaces the random faults with graceful restarts and an upgrade. It requires Ports.
 	PlannedWork bool
 	// FeatureLevel, if not 0, is the level at which the cluster starts.
@@ -277,6 +279,9 @@ func (sim *Simulation) runPhases() {
 	}
 	if sim.cfg.Find {
 		sim.createIndex()
+	}
+	if sim.cfg.Groups {
+		sim.createGroupNamespace()
 	}
 	stopGateways := func() {}
 	if sim.cfg.Ports {
