@@ -46,6 +46,8 @@ var (
 	lastLevel6Release = releases[5:6]
 	// lastLevel7Release lacks Sentinel discovery.
 	lastLevel7Release = releases[6:7]
+	// lastLevel8Release lacks hash tags.
+	lastLevel8Release = releases[7:8]
 	// mixedClusterReleases are tested in one cluster with nodes of this version.
 	mixedClusterReleases = []string{releases[0], releases[len(releases)-1]}
 )

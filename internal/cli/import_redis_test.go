@@ -191,6 +191,9 @@ func TestImportRedisCheck(t *testing.T) {
 	sendRedis(t, old, "RENAME z y", "SETRANGE large 2500000 v", "SELECT 1", `EVAL "for i = 1, 15000 do redis.call('SET', i, i) end" 0`)
 	check(exitOK, "--json=false", "--redis-non-atomic: for RENAME", "--max-value 3MiB", `"large"`, "clients use EVAL", "outside the sample")
 
+	sendRedis(t, old, "SELECT 3", "SET rl:fw:{a} 1", "SET rl:sw:{a}:exp 1", "SETRANGE rl:{b} 600000 v", "SETRANGE rl:{b}2 600000 v")
+	check(exitOK, "--json=false", "unkai namespace set '@redis:3:rl:' --hash-tags", `the keys with the tag "b" would exceed`)
+
 	sendRedis(t, old, "SELECT 2", "XADD x * a b", "PUBLISH c m", "CLIENT TRACKING off")
 	check(exitFailed, "--json=false", "PUBLISH: 1 call (pub/sub)", "CLIENT TRACKING", "stream: 1 key", `"x" in database 2`)
 }

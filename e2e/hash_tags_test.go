@@ -1,0 +1,317 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"unkai/internal/test/redistest"
+	"unkai/internal/test/testenv"
+)
+
+// transferScript moves ARGV[1] from its first key to its second, and returns both balances.
+const transferScript = "EVAL return({redis.call('decrby',KEYS[1],ARGV[1]),redis.call('incrby',KEYS[2],ARGV[1])}) 2 "
+
+// expectRejection runs a command that must fail with a message.
+func (c *cluster) expectRejection(node *member, phrase string, args ...string) {
+	c.t.Helper()
+	out, err := c.runCLI(node, args...)
+	if err == nil || !strings.Contains(strings.Join(strings.Fields(out), " "), phrase) {
+		c.t.Errorf("unkai %q: %v, want %q:\n%s", args, err, phrase, out)
+	}
+}
+
+// expectListed checks the keys that 'unkai keys' prints, in any order.
+func (c *cluster) expectListed(node *member, prefix string, want ...string) {
+	c.t.Helper()
+	got := strings.Fields(runUnkaiWithInput(c.t.(*testing.T), "", "keys", prefix, "--http", node.httpAddr))
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
+		c.t.Errorf("keys with the prefix %q: got %q, want %q", prefix, got, want)
+	}
+}
+
+func TestHashTagsInCluster(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	c, addrs := startRedisCluster(t, "--max-value", "64KiB")
+	first := c.members[0]
+	gatewayAddr := freeAddr(t)
+	gateway := c.startGateway(first.peer, "--redis", gatewayAddr, "--prefix", "g:")
+	gateway.awaitLog(t, `"msg":"serving"`)
+	client, viaGateway, memcached := redistest.Dial(t, addrs[1]), redistest.Dial(t, gatewayAddr), connect(t, c.members[2].process)
+
+	expectRedisReply(t, client, "SET g:{t}a old", "+OK")
+	client.Want(transferScript+"g:{u}a g:{u}b 1", "-CROSSSLOT...")
+	c.expectRejection(first, "at least 1 keys", "namespace", "set", "g:", "--hash-tags")
+	expectRedisReply(t, client, "DEL g:{t}a", ":1")
+	c.mustRunCLI(first, "namespace", "set", "g:", "--hash-tags")
+	eventually(t, "the gateway knows the setting", func() error {
+		if got := viaGateway.Send(transferScript + "t {t}b 0")[0]; got[0] != '*' {
+			return fmt.Errorf("got %s", got)
+		}
+		return nil
+	})
+
+	// Concurrent transfers through every port keep the sum.
+	var clients sync.WaitGroup
+	for _, addr := range append(addrs, gatewayAddr) {
+		conn, request := redistest.Dial(t, addr), transferScript+"g:{t}a g:{t}b 1"
+		if addr == gatewayAddr {
+			request = transferScript + "{t}a {t}b 1"
+		}
+		clients.Go(func() {
+			for range 25 {
+				var from, to int
+				got := conn.Send(request)[0]
+				if _, err := fmt.Sscanf(got, "*[ :%d :%d ]", &from, &to); err != nil || from+to != 0 {
+					t.Errorf("got %s", got)
+				}
+			}
+		})
+	}
+	clients.Wait()
+	viaGateway.Want("MGET {t}a {t}b t", `*[ $"-100" $"100" $"0" ]`)
+
+	// The members are ordinary keys to the other protocols and the tools.
+	memcached.expectReply(t, "incr g:{t}b 1\r\n", "101")
+	memcached.expectReply(t, "add g:{t}a 0 0 1\r\nx\r\n", "NOT_STORED")
+	memcached.expectReply(t, "set g:x{t} 0 0 1\r\nx\r\n", "STORED")
+	memcached.expectReply(t, "touch g:x{t} 9000\r\n", "TOUCHED")
+	client.Want("TTL g:{t}a", ":-1")
+	if got := c.mustRunCLI(first, "get", "g:{t}b"); strings.TrimSpace(got) != "101" {
+		t.Errorf("unkai get printed %q", got)
+	}
+	if code, body := first.httpGet(t, "/v1/keys/g:%20%7Bt%7D"); code != http.StatusNotFound {
+		t.Errorf("the group's name is a key: %d %q", code, body)
+	}
+	c.awaitCLIOutput(first, `in the group "g: {t}"`, "locate", "g:{t}b")
+	c.expectListed(first, "g", "g:t", "g:x{t}", "g:{t}a", "g:{t}b")
+	c.expectListed(first, "g:{t}", "g:{t}a", "g:{t}b")
+	viaGateway.Want("KEYS x*", `*[ $"x{t}" ]`)
+	client.Want("DBSIZE", ":4")
+
+	// A longer namespace needs only its own keys to be absent.
+	c.expectRejection(first, "at least 1 keys", "namespace", "set", "g:x", "--max-ttl", "1h")
+	c.mustRunCLI(first, "delete", "--prefix", "g:x", "--yes")
+	c.mustRunCLI(first, "namespace", "set", "g:x", "--max-ttl", "1h", "--hash-tags")
+	client.Want("MSET g:x{t}1 1 g:x{t}2 2", "+OK")
+	client.Want("TTL g:x{t}2", ":3...")
+	client.Want("MSET g:x{t}1 1 g:{t}a 2", "-CROSSSLOT...")
+	c.expectRejection(first, "an index cannot cover", "index", "add", "g:", "user")
+
+	// A group warns before it is full, and then rejects growth.
+	client.Want("SETRANGE g:{t}large 55000 x", ":55001")
+	c.awaitCLIOutput(first, "the keys of one hash tag", "nodes")
+	value := strings.Repeat("v", 20_000)
+	client.Want("SET g:{t}more "+value, "-UNSUPPORTED ERR not applied: the keys with this hash tag...")
+	memcached.expectReply(t, "set g:{t}more 0 0 20000\r\n"+value+"\r\n",
+		"SERVER_ERROR not applied: the keys with this hash tag would exceed --max-value together")
+	c.expectRejection(first, "would exceed --max-value together", "set", "g:{t}more", value)
+
+	expectRedisReply(t, viaGateway, "FLUSHDB", "+OK")
+	client.Want("DBSIZE", ":0")
+	c.mustRunCLI(first, "namespace", "remove", "g:x")
+	c.mustRunCLI(first, "namespace", "set", "g:", "--hash-tags=false")
+	client.Want("SET g:{t}a plain; KEYS *", `*[ $"g:{t}a" ]`)
+}
+
+func TestHashTagsListingAndFlushes(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	node, client := startNodeWithRedisClient(t, "--flush-prefix", "@redis:1:cache:")
+	runUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.httpAddr)
+	want := map[string]bool{}
+	client.Want("SET other:{0} 1; SELECT 1", "+OK")
+	for tag := range 150 {
+		request := []string{"MSET"}
+		for _, kind := range []string{"cache", "lock", "session"} {
+			key := fmt.Sprintf("%s:{%d}", kind, tag)
+			request = append(request, key, "v")
+			want[key] = true
+		}
+		client.Want(strings.Join(request, " "), "+OK")
+	}
+	client.Want("SET gone:{0} v PXAT 1", "+OK")
+	for cursor, isFirst := "0", true; isFirst || cursor != "0"; isFirst = false {
+		words := strings.Split(client.Do("SCAN", cursor), `"`)
+		cursor = words[1]
+		for i := 3; i < len(words); i += 2 {
+			if !want[words[i]] {
+				t.Errorf("SCAN returned %q twice, or although it does not exist", words[i])
+			}
+			delete(want, words[i])
+		}
+	}
+	if len(want) > 0 {
+		t.Errorf("SCAN missed %d keys", len(want))
+	}
+	client.Want("KEYS lock:{7}", `*[ $"lock:{7}" ]`)
+	client.Want("FLUSHDB; DBSIZE", ":300") // The flush covers one key of each group
+	client.Want("SELECT 0; KEYS *", `*[ $"other:{0}" ]`)
+}
+
+func TestHashTagsInBackups(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	addr := freeAddr(t)
+	c := &cluster{t: t, flags: []string{"--redis", addr, "--buckets", "16"}}
+	c.growTo(1)
+	source, client := c.members[0], redistest.Dial(t, addr)
+	expectRedisReply(t, client, "SET g:{t}a old", "+OK")
+	client.Want("DEL g:{t}a", ":1")
+	c.mustRunCLI(source, "namespace", "set", "g:", "--hash-tags")
+	// The other keys make the changes few enough for the journal of an incremental backup.
+	for i := range 2 {
+		var sets strings.Builder
+		for j := range 1000 {
+			fmt.Fprintf(&sets, "set k%d.%d 0 0 0 noreply\r\n\r\n", i, j)
+		}
+		connect(t, source.process).expectReply(t, sets.String(), "")
+	}
+	client.Want("MSET g:{t}a 1 g:{t}deleted 1; SET g:{gone} 1; RPUSH g:x{t} m; EXPIREAT g:x{t} 4000000000", ":1")
+	dir := filepath.Join(t.TempDir(), "backup")
+	c.mustRunCLI(source, "backup", dir)
+	client.Want("INCR g:{t}a; DEL g:{t}deleted g:{gone}", ":2")
+	c.mustRunCLI(source, "backup", dir)
+	online := runUnkaiWithInput(t, "", "export", "g:", "--http", source.httpAddr)
+	source.stopGracefully(t)
+	offline := runUnkaiWithInput(t, "", "export", "g:{", "--data", source.dir)
+
+	for _, test := range []struct {
+		input   string
+		command []string
+		list    string // The reply to LRANGE
+		mset    string // The reply to a command that needs the setting
+	}{
+		{"", []string{"restore", dir, "--prefix", "g:"}, `*[ $"m" ]`, "+OK"},
+		{"", []string{"restore", dir, "--prefix", "g:{"}, "*[ ]", "+OK"},
+		{online, []string{"import", "json", "-"}, `*[ $"m" ]`, "-CROSSSLOT..."},
+		{offline, []string{"import", "json", "-"}, "*[ ]", "-CROSSSLOT..."},
+	} {
+		target, client := startNodeWithRedisClient(t)
+		command := append(test.command, "--endpoint", target.addr)
+		if command[0] == "restore" {
+			command = append(command, "--http", target.httpAddr)
+		}
+		runUnkaiWithInput(t, test.input, command...)
+		client.Want("MGET g:{t}a g:{t}deleted g:{gone}", `*[ $"2" $nil $nil ]`)
+		client.Want("LRANGE g:x{t} 0 -1", test.list)
+		if test.list != "*[ ]" {
+			client.Want("EXPIRETIME g:x{t}", ":4000000000")
+		}
+		client.Want("MSET g:{t}a 1 g:{t}b 1", test.mset)
+		target.stopGracefully(t)
+	}
+}
+
+func TestHashTagsMergeAfterLoss(t *testing.T) {
+	requireFullTier(t)
+	c, addr := newDisasterCluster(t, 3), freeAddr(t)
+	c.runWhenReady(c.members[0], "namespace", "set", "g:", "--hash-tags")
+	set := func(value string, keys string) {
+		for key := range strings.FieldsSeq(keys) {
+			c.mustRunCLI(c.members[0], "set", key, value)
+		}
+	}
+	set("old", "g:{stale}a g:{stale}b")
+	survivor, backup := c.recoverFromStaleNode(func() {
+		set("new", "g:{stale}a g:{stale}b g:{stale}c g:{lost}a g:{lost}b g:{deleted}a")
+	}, "--redis", addr)
+	client := redistest.Dial(t, addr)
+	client.Want("SET g:{stale}b client; SET g:{deleted}b client; DEL g:{deleted}a", ":0")
+	c.expectCLI(1, "left 1 of the keys deleted", survivor, "restore", backup, "--merge")
+	client.Want("MGET g:{stale}a g:{stale}b g:{stale}c g:{lost}a g:{lost}b g:{deleted}a", `*[ $"new" $"client" $"new" $"new" $"new" $nil ]`)
+}
+
+// No process of 0.6.0 runs in a cluster that has groups, and its tools see ordinary keys.
+func TestHashTagsExcludeLastRelease(t *testing.T) {
+	t.Parallel()
+	forEachRelease(t, lastLevel8Release, func(t *testing.T, old string) {
+		c, node := startSingleNode(t, old)
+		enable := []string{"namespace", "set", "g:", "--hash-tags"}
+		c.expectRejection(node, "release 0.6.0 does not support --hash-tags", enable...)
+		c.switchBinary(0, "")
+		c.awaitReady(node)
+		c.expectRejection(node, "release 0.6.0 does not support --hash-tags", enable...)
+
+		// The gateway misses the end of the upgrade, and keeps its connection and its topology.
+		gatewayAddr := freeAddr(t)
+		gateway := startProcess(t, "old gateway", old, "gateway", "--join", node.peer, "--listen", gatewayAddr, "--http", "off")
+		gateway.addr = gatewayAddr
+		gateway.awaitServing(t)
+		connect(t, gateway).expectServed(t, "set k 0 0 1\r\nv\r\n", "STORED")
+		gateway.sendSignal(t, syscall.SIGSTOP)
+		eventually(t, "the upgrade is finished", func() error {
+			if out, err := c.runCLI(node, "upgrade", "finish", "--yes"); err != nil {
+				return fmt.Errorf("%w: %s", err, out)
+			}
+			return nil
+		})
+		c.mustRunCLI(node, enable...)
+		c.mustRunCLI(node, "set", "g:{t}a", "member")
+		gateway.sendSignal(t, syscall.SIGCONT)
+		for _, request := range []string{"mg g:{t}a v\r\n", "set g:{t}a 0 0 1\r\nx\r\n"} {
+			conn, err := dial(gateway)
+			if err != nil { // It has stopped
+				continue
+			}
+			if reply, err := conn.tryRequest(request); err == nil && !strings.HasPrefix(reply, "SERVER_ERROR") {
+				t.Errorf("the old gateway replied to %q with %q", request, reply)
+			}
+		}
+		connect(t, node.process).expectReply(t, "mg g:{t}a s\r\n", "HD s6")
+
+		dir := filepath.Join(t.TempDir(), "backup")
+		c.mustRunCLI(node, "backup", dir, "--prefix", "g:")
+		_, target := startSingleNode(t, old)
+		if out, err := exec.Command(old, "restore", dir, "--endpoint", target.addr, "--http", target.httpAddr).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		connect(t, target.process).expectReply(t, "mg g:{t}a s\r\n", "HD s6")
+
+		node.stopGracefully(t)
+		if out, err := exec.Command(old, "export", "--data", node.dir).CombinedOutput(); strings.Contains(string(out), "g: {t}") {
+			t.Errorf("the old release exported a group: %v: %s", err, out)
+		}
+		node.program = old
+		c.launchNode(0, "")
+		if node.awaitExit(t) == 0 {
+			t.Error("the old release opened the data directory")
+		}
+	})
+}
+
+func TestLibrariesForHashTags(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	run := func(t *testing.T, program, file string) {
+		t.Run("redis", func(t *testing.T) {
+			p := &process{name: "redis", addr: testenv.StartRedis(t)}
+			host, port := p.hostPort(t)
+			runClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
+		})
+		t.Run("unkai", func(t *testing.T) {
+			c, addrs := startRedisCluster(t)
+			c.mustRunCLI(c.members[0], "namespace", "set", "@redis:1:", "--hash-tags")
+			p := &process{name: "unkai", addr: addrs[1]}
+			host, port := p.hostPort(t)
+			runClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
+		})
+	}
+	t.Run("limits", func(t *testing.T) { run(t, requireCurrentPython(t), "hash_tags.py") })
+	t.Run("NestJS", func(t *testing.T) {
+		program := testenv.RequireProgram(t, "node", "nodejs")
+		useGlobalNodeModules(t)
+		if out, err := exec.Command(program, "-e", "require.resolve('@nest-lab/throttler-storage-redis')").CombinedOutput(); err != nil {
+			testenv.SkipOrFailInCI(t, "a library is missing (.ci/run full tools): %s", out)
+		}
+		run(t, program, "hash_tags.js")
+	})
+}
