@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"os/exec"
@@ -10,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
@@ -92,6 +94,7 @@ func TestHashTagsInCluster(t *testing.T) {
 		t.Errorf("the group's name is a key: %d %q", code, body)
 	}
 	c.awaitCLIOutput(first, `in the group "g: {t}"`, "locate", "g:{t}b")
+	c.awaitCLIOutput(first, "3 bytes", "explain", "g:{t}b")
 	c.expectListed(first, "g", "g:t", "g:x{t}", "g:{t}a", "g:{t}b")
 	c.expectListed(first, "g:{t}", "g:{t}a", "g:{t}b")
 	viaGateway.Want("KEYS x*", `*[ $"x{t}" ]`)
@@ -155,6 +158,86 @@ func TestHashTagsListingAndFlushes(t *testing.T) {
 	client.Want("KEYS lock:{7}", `*[ $"lock:{7}" ]`)
 	client.Want("FLUSHDB; DBSIZE", ":300") // The flush covers one key of each group
 	client.Want("SELECT 0; KEYS *", `*[ $"other:{0}" ]`)
+}
+
+func TestHashTagsWithNamespaceLimits(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	node, client := startNodeWithRedisClient(t)
+	for _, args := range [][]string{{"full:"}, {"cache:", "--evict"}} {
+		runUnkaiWithInput(t, "", slices.Concat([]string{"namespace", "set", "--hash-tags", "--max-bytes", "200KB", "--http", node.httpAddr}, args)...)
+	}
+	value := strings.Repeat("v", 1000)
+	write := func(prefix string, tag int) string {
+		return client.Do("MSET", fmt.Sprintf("%s{%d}a", prefix, tag), value, fmt.Sprintf("%s{%d}b", prefix, tag), value)
+	}
+	tags := 0
+	eventually(t, "the namespace is full", func() error {
+		for range 100 {
+			tags++
+			if reply := write("full:", tags); reply != "+OK" {
+				return nil
+			}
+		}
+		return errors.New("all writes have succeeded")
+	})
+	client.Want(fmt.Sprintf("EXISTS full:{%d}a full:{%[1]d}b", tags), ":0")
+	client.Want("SET full:{1}c "+value+value+value, "-NOTAPPLIED...")
+	client.Want("DEL full:{1}a", ":1")
+
+	// Eviction removes whole groups.
+	for tag := range 300 {
+		eventually(t, "the cache has space", func() error {
+			if reply := write("cache:", tag); reply != "+OK" {
+				return errors.New(reply)
+			}
+			return nil
+		})
+	}
+	counts := map[string]int{}
+	for tag := range 300 {
+		counts[client.Do("EXISTS", fmt.Sprintf("cache:{%d}a", tag), fmt.Sprintf("cache:{%d}b", tag))]++
+	}
+	if counts[":0"] == 0 || counts[":2"] == 0 || len(counts) != 2 {
+		t.Errorf("groups by their number of keys: %v", counts)
+	}
+}
+
+// A write that overlaps a change of the setting either fails, or can be read afterwards.
+func TestHashTagsChangeLosesNoWrite(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	c, addrs := startRedisCluster(t)
+	first, gatewayAddr := c.members[0], freeAddr(t)
+	c.startGateway(first.peer, "--redis", gatewayAddr).awaitLog(t, `"msg":"serving"`)
+	writer, reader := redistest.Dial(t, gatewayAddr), redistest.Dial(t, addrs[2])
+	c.mustRunCLI(first, "namespace", "set", "outer:", "--hash-tags")
+	expectRedisReply(t, reader, "SET outer:{t} stays", "+OK")
+	for i := range 12 {
+		prefix := fmt.Sprintf([]string{"new%d:", "outer:%d:"}[i%2], i)
+		var change sync.WaitGroup
+		change.Go(func() { _, _ = c.runCLI(first, "namespace", "set", prefix, "--hash-tags") }) // The write can make it fail
+		pause(time.Duration(i) * 20 * time.Millisecond)
+		reply := writer.Do("SET", prefix+"{t}", "v")
+		change.Wait()
+		want := map[bool]string{true: `$"v"`, false: "$nil"}[reply == "+OK"]
+		if !strings.HasPrefix(reply, "-INDOUBT") {
+			expectRedisReply(t, reader, "GET "+prefix+"{t}", want)
+		}
+	}
+	reader.Want("GET outer:{t}", `$"stays"`)
+}
+
+func TestHashTagsImportFromRedis(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	source := testenv.StartRedis(t)
+	redistest.Dial(t, source).Want("SELECT 1; HSET name rate 5; SET {name}:value 3 EX 9000; ZADD {name}:permits 1 a", ":1")
+	node, client := startNodeWithRedisClient(t)
+	runUnkaiWithInput(t, "", "namespace", "set", "@redis:1:", "--hash-tags", "--http", node.httpAddr)
+	runUnkaiWithInput(t, "", "import", "redis", source, "--endpoint", node.addr)
+	client.Want("SELECT 1; MULTI; HGET name rate; TTL name; DECR {name}:value; ZCARD {name}:permits; EXEC", `*[ $"5" :-1 :2 :1 ]`)
+	client.Want("PERSIST {name}:value", ":1")
 }
 
 func TestHashTagsInBackups(t *testing.T) {
