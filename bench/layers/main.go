@@ -102,7 +102,7 @@ func sumTraces(r io.Reader, classify func(stack []string) string, spent map[stri
 			continue
 		}
 		words := strings.Fields(line)
-		if !pastHeader || len(words) == 0 || len(stack) == 0 && strings.HasSuffix(words[0], ":") {
+		if !pastHeader || len(words) == 0 || (len(stack) == 0 && strings.HasSuffix(words[0], ":")) {
 			continue // a label
 		}
 		if len(stack) == 0 {

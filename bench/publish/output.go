@@ -35,7 +35,8 @@ func formatOutput(out string) string {
 	if strings.Contains(out, "--- SKIP") || strings.Contains(out, "no tests to run") {
 		return ""
 	}
-	if out = strings.Trim(testNoise.ReplaceAllString(out, ""), "\n"); out == "" {
+	out = strings.Trim(testNoise.ReplaceAllString(out, ""), "\n")
+	if out == "" {
 		return ""
 	}
 	return "```text\n" + out + "\n```"

@@ -71,7 +71,8 @@ func (a Arrivals) Start(ctx context.Context, pools []*Pool) (await func() []Outc
 	for i := range outcomes {
 		out, pool := &outcomes[i], pools[i%len(pools)]
 		out.At = time.Duration(float64(i) / a.Rate * float64(time.Second))
-		if out.Err = ctx.Err(); out.Err != nil {
+		out.Err = ctx.Err()
+		if out.Err != nil {
 			continue
 		}
 		time.Sleep(out.At - time.Since(start))
@@ -85,7 +86,8 @@ func (a Arrivals) Start(ctx context.Context, pools []*Pool) (await func() []Outc
 			var buf []byte
 			request := a.Next()
 			for range a.Retries + 1 {
-				if out.Err = c.Send(ctx, request, &buf); out.Err == nil || errors.Is(out.Err, ErrConflict) {
+				out.Err = c.Send(ctx, request, &buf)
+				if out.Err == nil || errors.Is(out.Err, ErrConflict) {
 					out.Err = nil
 					break
 				}

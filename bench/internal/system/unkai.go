@@ -147,7 +147,8 @@ func (s *Server) CountItems(ctx context.Context, node int) (int, error) {
 // UseGoClient replaces gomemcache with Unkai's own client, or the reverse. All goroutines share one
 // Go client, which sends each request to a replica of its key.
 func (s *Server) UseGoClient(ctx context.Context, use bool) error {
-	if s.usesGoClient = use; !use || s.goClient != nil {
+	s.usesGoClient = use
+	if !use || s.goClient != nil {
 		return nil
 	}
 	c, err := client.Dial(ctx, s.Addrs, client.Options{Timeout: s.timeout()})
