@@ -118,3 +118,29 @@ func TestOverwritesAndDeletesWorkWhenFull(t *testing.T) {
 		})
 	}
 }
+
+// A long value is copied when it changes, and can be longer than the reserve.
+func TestLongValuesShrinkWhenFull(t *testing.T) {
+	const limit, size = 16 << 20, 500_000
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: limit})
+	defer func() { _ = e.Close() }()
+	keys := fillUp(t, e, "k", size)
+	fillUp(t, e, "short", 1000)
+	rewrite := func(key []byte, from unkai.Ballot, size int) error {
+		w := newWrite(0, key, from, from+1<<16, make([]byte, size))
+		w.UseReserve = true
+		e.Write(w)
+		return w.Err
+	}
+	for i, key := range keys {
+		if err := rewrite(key, 1<<16, size-i); err != nil {
+			t.Fatalf("shrink by %d bytes: %v", i, err)
+		}
+	}
+	if used := e.Stats().UsedBytes; used > limit {
+		t.Errorf("%d bytes are used", used)
+	}
+	if err := rewrite(keys[0], 2<<16, size+1); !errors.Is(err, store.ErrFull) {
+		t.Errorf("grow: got %v", err)
+	}
+}

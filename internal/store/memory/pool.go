@@ -21,6 +21,7 @@ const (
 	priorityGrow      allocPriority = iota // may not use the reserve
 	priorityRepair                         // may use half of the reserve; see store.Write.UseReserve
 	priorityDelete                         // may use all of the reserve, so that deletes work in a full store
+	priorityRewrite                        // may exceed the limit by 1/16, because it frees a record that is no shorter
 	priorityUnlimited                      // may exceed the limit, for deletes that must not fail
 )
 
@@ -45,6 +46,8 @@ func (p *pagePool) pageLimit(prio allocPriority) int64 {
 	switch {
 	case p.limit == 0 || prio == priorityUnlimited:
 		return 1 << 40
+	case prio == priorityRewrite:
+		return pages + pages/16
 	case prio == priorityDelete:
 		return pages
 	case prio == priorityRepair:

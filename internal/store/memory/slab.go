@@ -107,6 +107,12 @@ func (s *shard) sizeOf(loc uint32) int { return int(classSizes[s.slabs[loc>>offs
 // allocSlot allocates a slot in size's class. If that fails and allowLarger is set, it tries larger
 // classes.
 func (s *shard) allocSlot(size int, prio allocPriority, allowLarger bool) (loc uint32, ok bool) {
+	if prio == priorityRewrite { // It exceeds the limit only as a last resort
+		loc, ok = s.allocSlot(size, priorityRepair, allowLarger)
+		if ok || !allowLarger {
+			return loc, ok
+		}
+	}
 	class := classOf(size)
 	if s.openSlabs[class] != 0 || s.addSlab(class, prio) {
 		return s.takeSlot(class), true

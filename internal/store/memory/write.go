@@ -73,7 +73,8 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 	if err := s.checkPrecondition(w, &ref, status); err != nil {
 		return err
 	}
-	prio := priorityOf(w)
+	fitsOldPayload := status == keyPresent && w.Record.Len() <= ref.header.payloadLen
+	prio := priorityOf(w, fitsOldPayload)
 	if l.fields&fieldFragments != 0 {
 		return e.writeFragmented(p, s, tag, l, w, terms, accessed, prio)
 	}
@@ -114,13 +115,16 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 	return nil
 }
 
-// priorityOf returns how much of the reserve a write may use.
-func priorityOf(w *store.Write) allocPriority {
+// priorityOf returns how much of the reserve a write may use. fitsOldPayload means that the write replaces a
+// record whose payload is no shorter. The new copy may still be longer than the reserve.
+func priorityOf(w *store.Write, fitsOldPayload bool) allocPriority {
 	switch {
 	case w.Record.Tombstone:
 		return priorityDelete
 	case !w.UseReserve:
 		return priorityGrow
+	case fitsOldPayload:
+		return priorityRewrite
 	case w.Record.Ballot == w.ExpectedBallot: // the promise that a delete needs
 		return priorityDelete
 	}
