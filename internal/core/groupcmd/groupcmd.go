@@ -46,9 +46,16 @@ type Env struct {
 	Programs command.Interpreter
 }
 
+// Effect describes how an operation changed a record.
+type Effect struct {
+	command.Effect
+	// KeepsMemberValues means that the operation has at most removed members or changed their metadata.
+	KeepsMemberValues bool
+}
+
 // Apply applies op to a record, which is the zero Item if it is absent. It may append the new value to
 // scratch, and returns the buffer for reuse. It does not modify the bytes of the old value.
-func (env *Env) Apply(record *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (command.Effect, []byte) {
+func (env *Env) Apply(record *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
 	a := application{Env: env, record: record, scratch: scratch}
 	err := env.checkLayout(op)
 	if err == nil {
@@ -67,7 +74,8 @@ func (env *Env) Apply(record *unkai.Item, op *unkai.Op, res *unkai.Result, scrat
 		*res = unkai.Result{Status: unkai.Failed, Err: err}
 	}
 	// Every change rewrites the record's value, even a touch.
-	return command.Effect{Changed: a.isChanged, Replaced: a.isChanged}, a.scratch
+	effect := command.Effect{Changed: a.isChanged, Replaced: a.isChanged}
+	return Effect{Effect: effect, KeepsMemberValues: !a.hasNewValue}, a.scratch
 }
 
 func (env *Env) checkLayout(op *unkai.Op) error {
@@ -96,10 +104,11 @@ func (env *Env) checkMember(name, key []byte, isWrite bool) error {
 // application is the state of one call of Apply.
 type application struct {
 	*Env
-	record    *unkai.Item
-	group     hashtag.Group // The members of record
-	isChanged bool
-	scratch   []byte
+	record      *unkai.Item
+	group       hashtag.Group // The members of record
+	isChanged   bool
+	hasNewValue bool // A member is new, or has another value
+	scratch     []byte
 }
 
 // loadGroup decodes the record, and removes what has expired.
@@ -168,6 +177,7 @@ func (a *application) applyToMember(op *unkai.Op, res *unkai.Result) error {
 		return nil
 	}
 	if item.Exists() {
+		a.compareValue(&a.group, key, item.Value)
 		a.group.Put(key, item)
 	} else {
 		a.group.Remove(key)
@@ -178,6 +188,14 @@ func (a *application) applyToMember(op *unkai.Op, res *unkai.Result) error {
 	}
 	a.storeGroup()
 	return nil
+}
+
+// compareValue records whether a changed member's value differs from its value in the old group.
+func (a *application) compareValue(old *hashtag.Group, key, value []byte) {
+	item := old.Get(key)
+	if !item.Exists() || !bytes.Equal(item.Value, value) {
+		a.hasNewValue = true
+	}
 }
 
 func (a *application) fits() bool {
@@ -211,12 +229,13 @@ func (a *application) applyToWhole(op *unkai.Op, res *unkai.Result) (err error) 
 	if !effect.Changed {
 		return nil
 	}
+	old := a.group
 	a.group = hashtag.Group{}
 	if next.Exists() {
 		a.group, err = hashtag.Decode(&next)
 	}
 	if err == nil {
-		err = a.admitChanges(op)
+		err = a.admitChanges(op, &old)
 	}
 	if err != nil {
 		return err
@@ -226,8 +245,8 @@ func (a *application) applyToWhole(op *unkai.Op, res *unkai.Result) (err error) 
 	return nil
 }
 
-// admitChanges checks the group that op stores, and completes its changed members.
-func (a *application) admitChanges(op *unkai.Op) error {
+// admitChanges checks the group that op stores in place of old, and completes its changed members.
+func (a *application) admitChanges(op *unkai.Op, old *hashtag.Group) error {
 	for i := range a.group.Members {
 		m := &a.group.Members[i]
 		if m.Item.Exists() {
@@ -236,6 +255,7 @@ func (a *application) admitChanges(op *unkai.Op) error {
 		if err := a.checkMember(op.Key, m.Key, true); err != nil {
 			return err
 		}
+		a.compareValue(old, m.Key, m.Item.Value)
 		m.Item.CAS = a.CAS
 		m.Item.Expiry = command.CapExpiry(op, m.Item.Expiry)
 	}

@@ -26,10 +26,12 @@ type Effect struct {
 	LacksValue bool
 	// Grows means that the item needs more space than its base.
 	Grows bool
+	// OnlyRemoves means that the operations have only shortened the value or changed TTLs, also those within a group.
+	OnlyRemoves bool
 }
 
 // storesValue reports whether the round writes an item, as opposed to a tombstone or an unchanged record.
 func (e *Effect) storesValue() bool { return e.IsChanged && e.HasItem }
 
-// storesNewValue reports whether the round writes a value that the base does not have.
-func (e *Effect) storesNewValue() bool { return e.storesValue() && !e.KeepsValue }
+// storesNewValue reports whether the round writes a value, and is neither a touch nor a removal.
+func (e *Effect) storesNewValue() bool { return e.storesValue() && !e.KeepsValue && !e.OnlyRemoves }

@@ -6,7 +6,7 @@ package round
 //  1. If no write quorum has free space, a value that grows is refused before any replica sees it. Other values
 //     run phase 1 first, which a replica without any space rejects.
 //  2. A read, a delete, a touch or an attempt that fails on full replicas is retried once with access to their
-//     reserved space.
+//     reserved space. The removal of a part of a value counts as a delete.
 //  3. If that fails too, a read returns the version on which the full replicas agree, if they are a write quorum.
 //
 // The first two rules only change which messages are sent and refused, so they cannot affect safety.

@@ -165,7 +165,7 @@ func (r *Round) acceptAlone() Action {
 		Ballot:      r.ballot,
 		Base:        r.base.Ballot,
 		ValueOf:     r.omittedVersion(),
-		UsesReserve: r.effect.storesValue() && r.effect.KeepsValue,
+		UsesReserve: r.effect.storesValue() && r.deservesReserve(),
 	}
 	return AcceptAlone
 }

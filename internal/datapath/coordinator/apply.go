@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"bytes"
 	"sync/atomic"
 
 	"unkai"
@@ -25,6 +26,8 @@ type application struct {
 	isFlushed bool
 	// followsOnlyReads means that no task so far has done more than remove an expired item.
 	followsOnlyReads bool
+	// addsData means that a task has done more than remove data or change TTLs.
+	addsData bool
 	// freeBuffer is the index of the scratch buffer that item does not alias.
 	freeBuffer int
 }
@@ -52,6 +55,7 @@ func (c *Coordinator) apply(w *worker, d *driver) bool {
 	effect.HasItem = a.item.Exists()
 	effect.LacksValue = len(a.base.Record.Item.Value) < a.base.ValueLen
 	effect.Grows = a.base.Record.Kind() != store.KindItem || len(a.item.Value) > a.base.ValueLen
+	effect.OnlyRemoves = !effect.Grows && !a.addsData
 	w.valueBytes = max(w.valueBytes, len(a.item.Value)) // The value may be much larger than the request
 	if effect.KeepsValue {
 		w.valueBytes = max(w.valueBytes, a.base.ValueLen) // A replica may still need it
@@ -96,11 +100,14 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 		env.UnseenBytes = a.base.ValueLen - len(a.item.Value)
 	}
 	existed := a.item.Exists()
+	oldValue := a.item.Value
 	buffer := &d.scratch[a.freeBuffer]
 	var effect command.Effect
+	keepsMemberValues := false
 	switch {
 	case t.promised == nil && groupcmd.Handles(top, t.op): // EnsureReplicated copies a record, whatever it holds
-		effect = c.applyToGroup(d, a, t, env)
+		group := c.applyToGroup(d, a, t, env)
+		effect, keepsMemberValues = group.Effect, group.KeepsMemberValues
 	case t.op.Kind == unkai.Program:
 		effect, *buffer = env.ApplyProgram(c.cfg.Programs, &a.item, t.op, t.result, (*buffer)[:0])
 	default:
@@ -111,6 +118,9 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	}
 	t.modified = effect.Changed || (t.modified && d.state.IsInDoubt())
 	a.recordKind(t, effect, t == d.serving)
+	if !effect.KeepsValue(t.op) && !keepsMemberValues {
+		a.recordNewValue(t.op, oldValue, env.UnseenBytes)
+	}
 	a.completeResult(t)
 	t.copyResultValue(w)
 	if effect.Changed {
@@ -128,7 +138,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 }
 
 // applyToGroup applies a task in a namespace with hash tags, or one whose sender assumes such a namespace.
-func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs command.Env) (effect command.Effect) {
+func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs command.Env) (effect groupcmd.Effect) {
 	top := d.state.View().Topology()
 	env := groupcmd.Env{Env: inputs, Topology: top, Programs: c.cfg.Programs}
 	if env.RecordsDeletes {
@@ -157,6 +167,20 @@ func (a *application) recordKind(t *task, effect command.Effect, isFirst bool) {
 	}
 	a.effect.HasWrite = a.effect.HasWrite || (effect.Changed && !isReadOnly)
 	a.effect.KeepsValue = a.effect.KeepsValue && a.item.Exists() && effect.KeepsValue(t.op)
+}
+
+// recordNewValue records whether op, which has replaced the item, has added data. Redis commands such as HDEL
+// and EXPIRE store a whole value, so only its size and content show what they did. A plain set never counts as a
+// removal, because overwrites would use up the space that a full disk reserves for deletes.
+func (a *application) recordNewValue(op *unkai.Op, oldValue []byte, unseenBytes int) {
+	if command.IsPlainSet(op) {
+		a.addsData = true
+		return
+	}
+	isShorter := len(a.item.Value) < len(oldValue)+unseenBytes
+	if !isShorter && !bytes.Equal(a.item.Value, oldValue) {
+		a.addsData = true
+	}
 }
 
 // completeResult adds what package command does not know to a task's result.

@@ -109,7 +109,7 @@ func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *repl
 // readFromGroup takes the record by value, which keeps the item of an ordinary read on the stack.
 func readFromGroup(env groupcmd.Env, record unkai.Item, t *task) command.Effect {
 	effect, _ := env.Apply(&record, t.op, t.result, nil)
-	return effect
+	return effect.Effect
 }
 
 // completeRead ends a direct read with res. It returns true, so that its callers can return it.

@@ -1,0 +1,105 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"unkai/internal/test/redistest"
+	"unkai/internal/test/testenv"
+)
+
+// A full store serves the requests that remove a part of a record or change its TTLs, although they rewrite it.
+func TestFullStoreServesRemovals(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint("memory, ", nodes, " nodes"), func(t *testing.T) {
+			t.Parallel()
+			c, addr := &cluster{t: t}, ""
+			for i := range nodes {
+				addr = freeAddr(t)
+				c.flags = []string{"--store", "memory", "--memory", "32MiB", "--redis", addr}
+				c.growTo(i + 1)
+			}
+			checkRemovals(t, c.members[0].process, redistest.Dial(t, addr), func() {})
+		})
+	}
+	t.Run("disk", func(t *testing.T) {
+		requireFullTier(t)
+		t.Parallel()
+		disk, addr := mountDisk(t, 128<<20), freeAddr(t)
+		s := newServerConfig(t, "disk", "--redis", addr)
+		s.dir = filepath.Join(disk, "data")
+		node := s.start(t)
+		t.Cleanup(func() { node.kill(t) })
+		client := redistest.Dial(t, addr)
+		checkRemovals(t, node, client, func() {
+			eventually(t, "the node rejects all values", func() error {
+				fillDisk(t, disk, filepath.Join(disk, "others"), 0)
+				if reply := client.Do("SET", "plain", "v"); !strings.Contains(reply, "store is full") {
+					return errors.New(reply)
+				}
+				return nil
+			})
+		})
+	})
+}
+
+// checkRemovals stores groups and collections, calls takeSpace, fills the remaining space, and then removes data.
+func checkRemovals(t *testing.T, node *process, client *redistest.Client, takeSpace func()) {
+	runUnkaiWithInput(t, "", "namespace", "set", "t:", "--hash-tags", "--http", node.httpAddr)
+	small, large := strings.Repeat("s", 20_000), strings.Repeat("l", 300_000)
+	for _, request := range []string{
+		"SET plain v",
+		"MSET t:{large}a L t:{large}b L t:{large}c L t:{large}d v",
+		"HSET hash a L b v",
+		"SADD set a b L",
+		"RPUSH list a b L",
+		"ZADD zset 1 a 2 L",
+	} {
+		request = strings.ReplaceAll(request, " L", " "+large)
+		eventually(t, "the data is stored", func() error { return sendRedisRequest(t, client, request, "") })
+	}
+	tags := 0
+	addGroup := func() bool {
+		tags++
+		return client.Do("MSET", fmt.Sprintf("t:{%d}a", tags), small, fmt.Sprintf("t:{%d}b", tags), small) == "+OK"
+	}
+	for range 20 {
+		addGroup()
+	}
+	takeSpace()
+	for _, step := range [][2]string{
+		{"EXPIRE t:{large}a 9000", ":1"},
+		{"MULTI; EXPIRE t:{large}b 9000; PERSIST t:{large}a; EXEC", "*[ :1 :1 ]"},
+		{"DEL t:{large}d", ":1"},
+		{"DEL t:{1}a", ":1"},
+		{"EVAL return(redis.call('del',KEYS[1])) 1 t:{2}a", ":1"},
+		{"PEXPIREAT t:{3}b 1; STRLEN t:{3}a", ":20000"},
+		{"HDEL hash b", ":1"},
+		{"SREM set a", ":1"},
+		{"LPOP list", `$"a"`},
+		{"ZREM zset a", ":1"},
+		{"MULTI; EXPIRE hash 9000; HLEN hash; EXEC", "*[ :1 :1 ]"},
+		{"PEXPIRE t:{large}c 50", ":1"},
+	} {
+		for addGroup() {
+			if tags > 5000 {
+				t.Fatal("the store does not fill up")
+			}
+		}
+		client.Want(step[0], step[1])
+	}
+	eventually(t, "a read removes the expired member", func() error {
+		if reply := client.Do("EXISTS", "t:{large}a", "t:{large}c"); reply != ":1" {
+			return errors.New(reply)
+		}
+		return nil
+	})
+	client.Want("KEYS t:{3}*", `*[ $"t:{3}a" ]`)
+	runUnkaiWithInput(t, "", "delete", "--prefix", "t:", "--yes", "--http", node.httpAddr)
+	client.Want("KEYS t:*", "*[ ]")
+}
