@@ -55,7 +55,7 @@ type Op struct {
 	// Expiry is the expiration time of the stored item. Get and Delete use it only with Retouch.
 	Expiry int64
 
-	// Delta is the operand of Increment and Decrement.
+	// Delta is the operand of Increment and Decrement. With WholeGroup, it can hold a groupcmd.LayoutDigest.
 	Delta uint64
 
 	// Flags are the client flags of the stored item.

@@ -83,7 +83,7 @@ func (env *Env) checkLayout(op *unkai.Op) error {
 	case op.Member != "":
 		return env.checkMember(op.Key, []byte(op.Member), !command.IsReadOnly(op))
 	case op.WholeGroup && env.Topology.IsGroupName(op.Key):
-		return nil
+		return CheckSenderLayout(env.Topology, op)
 	}
 	return ErrLayoutChanged
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
 )
@@ -40,6 +41,9 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 		read := b.reads.Add()
 		read.Kept = true
 		addressRecord(read, q.key)
+		if read.WholeGroup {
+			read.Delta = groupcmd.LayoutDigest(qs.topology(), read.Key)
+		}
 	}
 	for i := 0; i < len(running); {
 		qs.shared.Handler.Do(&b.reads)
@@ -83,7 +87,9 @@ func (qs *queues) prepareWrite(b *cycleBatches, q *queue, op *unkai.Op, read *un
 		q.failProcedures(q.applied, &noMemoryResult)
 		return
 	}
-	*b.writes.Add() = rec.newWrite()
+	write := b.writes.Add()
+	*write = rec.newWrite()
+	write.Delta = op.Delta // The write of a group also depends on the layout of its read
 	b.writers = append(b.writers, q)
 }
 

@@ -162,3 +162,30 @@ func TestNonAtomicScriptKeepsMembersApart(t *testing.T) {
 	c.Want("SADD {t}a 1 2; SADD {t}b 1 2; EVAL redis.call('srem','{t}a',1)redis.call('srem','{t}b',2)redis.call('del','other') 0", "$nil")
 	c.Want("MULTI; SMEMBERS {t}a; SMEMBERS {t}b; EXEC", `*[ *[ $"2" ] *[ $"1" ] ]`)
 }
+
+// A new namespace takes its keys out of the enclosing groups. A port that has missed it must not look for them there.
+func TestStalePortDoesNotMissKeysOfNestedNamespace(t *testing.T) {
+	port := newTestServer(t).enablePrograms().enableHashTags("a:")
+	port.programs = nil
+	cluster := newTestServer(t).enablePrograms().enableHashTags("a:")
+	port.setIntercept(cluster.apply)
+	cluster.enableHashTags("b:").dial().Want("SET a:{t} outer", "+OK")
+	port.dial().Want("MGET a:{t} a:n{t}", `*[ $"outer" $nil ]`)
+
+	cluster.enableHashTags("a:n").dial().Want("SET a:n{t} nested", "+OK")
+	port.dial().Want("MGET a:{t} a:n{t}", "-NOTAPPLIED...")
+	port.dial().Want("GET a:{t}", `$"outer"`)
+}
+
+// The commit of a queue depends on the keys that it has read, even if it does not change them.
+func TestQueueDoesNotCommitAcrossNewNamespace(t *testing.T) {
+	s := newTestServer(t).enablePrograms().enableHashTags("a:")
+	s.programs = nil
+	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		if op.Kind == unkai.Add {
+			s.enableHashTags("a:n")
+		}
+		return nil
+	})
+	s.dial().Want("MULTI; EXISTS a:n{t}; SET a:{t} 1; EXEC", "-NOTAPPLIED...")
+}

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"unkai"
+	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/hashtag"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
@@ -87,8 +88,8 @@ func (r *procedureRunner) loadRecord(op *unkai.Op, item *unkai.Item, maxValueLen
 		return rec, nil
 	}
 	g := &loadedGroup{name: op.Key, top: r.topology(), env: rec.item.Env, used: map[string]*usedKey{}}
-	var err error
-	if item.Exists() {
+	err := groupcmd.CheckSenderLayout(g.top, op) // The topology may have changed since the read was sent
+	if err == nil && item.Exists() {
 		g.stored, err = g.top.DecodeGroup(item)
 	}
 	g.size = g.stored.Size()
