@@ -39,6 +39,7 @@ type List struct {
 	Kept bool
 	// Limit is the maximum number of keys in a page, and Bytes is the maximum total size of its
 	// keys and values. Zero selects a default. The first key is returned even if it exceeds Bytes.
+	// The keys with one hash, such as those of a hash tag, stay on one page even if they exceed both.
 	Limit, Bytes int
 }
 

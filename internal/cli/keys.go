@@ -179,7 +179,8 @@ func printKeys(app *app, p *api.KeyPage, asJSON bool) error {
 // formatListProgress formats a progress line. The cursor is a key hash, so its position in the hash
 // space gives the fraction done.
 func formatListProgress(n int, after string, elapsed time.Duration) string {
-	at, _ := strconv.ParseUint(after, 16, 64) // An invalid cursor gives no fraction.
+	hash, _, _ := strings.Cut(after, ".")
+	at, _ := strconv.ParseUint(hash, 16, 64) // An invalid cursor gives no fraction.
 	return formatKeyProgress(n, float64(at)/math.MaxUint64, elapsed)
 }
 

@@ -19,7 +19,7 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 	case "GET /v1/users":
 		return api.Event{Action: "export password hashes", Target: "users"}
 	case "GET /v1/keys":
-		q, _, _ := parseListQuery(r) // The handler rejects an invalid query.
+		q, _ := parseListQuery(r) // The handler rejects an invalid query.
 		return api.NewListEvent(bytes.Join(q.Prefixes, nil), q.Values)
 	case deletePrefixRoute:
 		return api.Event{Action: "delete prefix", Target: r.URL.Query().Get("prefix")}

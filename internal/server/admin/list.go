@@ -27,7 +27,7 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 	if err := s.checkKeyOrigin(r); err != nil {
 		return err
 	}
-	q, countOnly, err := parseListQuery(r)
+	q, err := parseListQuery(r)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 		return httpError{errcode.PermissionDenied, "permission denied: you may not read these keys"}
 	}
 	var response any
-	if countOnly {
+	if q.countOnly {
 		n, err := lister.EstimateCount(r.Context(), q.Prefixes)
 		if err != nil {
 			return err
@@ -58,11 +58,12 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 		response = api.KeyCount{Count: n.Keys, Margin: n.Within}
 	} else {
 		q.KeysOnly = r.Header.Get("Prefer") == api.PreferKeysOnly
-		p, err := lister.ListPage(r.Context(), &q)
+		p, err := lister.ListPage(r.Context(), &q.List)
 		if err != nil {
 			return err
 		}
-		response = newKeyPage(&p, q.Values, clients.Now())
+		keys, cursor := cutPage(&p, q.start, q.Limit)
+		response = newKeyPage(keys, cursor, q.Values, clients.Now())
 	}
 	body, err := json.Marshal(response)
 	if err != nil {
@@ -72,81 +73,70 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
+// listQuery is a request to /v1/keys.
+type listQuery struct {
+	unkai.List
+	start     listCursor
+	countOnly bool
+}
+
 // parseListQuery parses the query string of /v1/keys. Any parameter that is not reserved is a field
 // condition, such as user=joe or age>=18.
-func parseListQuery(r *http.Request) (q unkai.List, countOnly bool, err error) {
+func parseListQuery(r *http.Request) (q listQuery, err error) {
+	q.Limit = defaultPageKeys
 	for escaped := range strings.SplitSeq(r.URL.RawQuery, "&") {
 		if escaped == "" {
 			continue
 		}
 		param, err := url.QueryUnescape(escaped)
 		if err != nil {
-			return q, false, badRequestf("invalid query string: %v", err)
+			return q, badRequestf("invalid query string: %v", err)
 		}
 		name, text, _ := strings.Cut(param, "=")
 		switch name {
 		case "prefix":
 			if len(text) > unkai.MaxKeyLen {
-				return q, false, badRequestf("prefix: must have at most %d bytes", unkai.MaxKeyLen)
+				return q, badRequestf("prefix: must have at most %d bytes", unkai.MaxKeyLen)
 			}
 			q.Prefixes = [][]byte{[]byte(text)}
 		case "limit":
 			if q.Limit, err = strconv.Atoi(text); err != nil || q.Limit < 1 {
-				return q, false, badRequestf("limit: invalid value %q: must be a positive integer", text)
+				return q, badRequestf("limit: invalid value %q: must be a positive integer", text)
 			}
 		case "after":
 			var ok bool
-			q.First, q.Last, ok = parseCursor(text)
+			q.start, q.Last, ok = parseCursor(text)
+			q.First = q.start.hash
 			if !ok {
-				return q, false, badRequestf("after: invalid cursor %q: use the value of \"after\" from the previous response", text)
+				return q, badRequestf("after: invalid cursor %q: use the value of \"after\" from the previous response", text)
 			}
 		case "values", "count":
 			enabled, err := strconv.ParseBool(text)
 			if err != nil {
-				return q, false, badRequestf("%s: %q is neither true nor false", name, text)
+				return q, badRequestf("%s: %q is neither true nor false", name, text)
 			}
 			if name == "count" {
-				countOnly = enabled
+				q.countOnly = enabled
 			} else {
 				q.Values, q.Siblings = enabled, enabled
 			}
 		default:
 			if !strings.ContainsAny(param, "=<>") {
-				return q, false, badRequestf("unknown parameter %q: use prefix, limit, after, values, count, or a field condition such as user=joe", name)
+				return q, badRequestf("unknown parameter %q: use prefix, limit, after, values, count, or a field condition such as user=joe", name)
 			}
 			q.Where = append(q.Where, param)
 		}
 	}
-	if countOnly && len(q.Where) > 0 {
-		return q, false, badRequestf("count cannot be combined with field conditions; list the keys and count them")
+	if q.countOnly && len(q.Where) > 0 {
+		return q, badRequestf("count cannot be combined with field conditions; list the keys and count them")
 	}
-	return q, countOnly, nil
+	return q, nil
 }
 
-// parseCursor parses the hash at which a page starts. "-LAST" may follow, to end the listing early.
-func parseCursor(text string) (first, last uint64, ok bool) {
-	firstText, lastText, hasLast := strings.Cut(text, "-")
-	first, ok = parseHash(firstText)
-	if !ok || !hasLast {
-		return first, 0, ok
-	}
-	last, ok = parseHash(lastText)
-	return first, last, ok && last >= max(first, 1) // A last of 0 would mean no end.
-}
-
-// parseHash parses exactly 16 hexadecimal digits.
-func parseHash(text string) (uint64, bool) {
-	hash, err := strconv.ParseUint(text, 16, 64)
-	return hash, err == nil && len(text) == 16
-}
-
-func newKeyPage(p *unkai.Page, withValues bool, now int64) api.KeyPage {
-	out := api.KeyPage{Keys: make([]api.Key, len(p.Keys))}
-	if !p.Done {
-		out.Cursor = fmt.Sprintf("%016x", p.Next)
-	}
-	for i := range p.Keys {
-		listed, k := &p.Keys[i], &out.Keys[i]
+func newKeyPage(keys []unkai.Listed, cursor string, withValues bool, now int64) api.KeyPage {
+	out := api.KeyPage{Keys: make([]api.Key, len(keys)), Cursor: cursor}
+	for i := range keys {
+		listed, k := &keys[i], &out.Keys[i]
 		*k = api.Key{ETag: formatETag(listed.Item.CAS), Size: listed.Size, Flags: listed.Item.Flags, MaxAge: maxAgeOrZero(&listed.Item, now)}
 		if utf8.Valid(listed.Key) {
 			k.Key = string(listed.Key)
