@@ -95,7 +95,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 }
 
 // groupSizeRecorder returns nil for a node without a frontend, which reports no warnings about clients.
-func groupSizeRecorder(front *frontend.Server) func(name []byte, oldSize, size int) {
+func groupSizeRecorder(front *frontend.Server) func(name []byte, hash uint64, oldSize, size int) {
 	if front == nil {
 		return nil
 	}

@@ -148,7 +148,7 @@ func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs co
 	buffer := &d.scratch[a.freeBuffer]
 	effect, *buffer = env.Apply(&a.item, t.op, t.result, (*buffer)[:0])
 	if effect.Changed && c.cfg.OnGroupSize != nil {
-		c.cfg.OnGroupSize(d.key, oldSize, len(a.item.Value))
+		c.cfg.OnGroupSize(d.key, d.hash, oldSize, len(a.item.Value))
 	}
 	return effect
 }

@@ -57,7 +57,7 @@ type Config struct {
 	Programs command.Interpreter
 	// OnGroupSize is called when an operation changes a group's record, with its sizes in bytes. The change
 	// may still fail. It may be nil.
-	OnGroupSize func(name []byte, oldSize, size int)
+	OnGroupSize func(name []byte, hash uint64, oldSize, size int)
 	// RoundTrip returns the network round trip to a node, or 0 if it is unknown. It may be nil.
 	RoundTrip func(unkai.NodeID) time.Duration
 	// Full reports whether a node rejects every write that needs more space. Nil: unknown.

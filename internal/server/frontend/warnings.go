@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/core/hashtag"
 )
 
 // This file reports problems of client applications to the operator: connections that were rejected at the
@@ -22,21 +23,22 @@ const (
 type largeRecord struct {
 	mu        sync.Mutex // Guards the fields below
 	key       string     // Empty if there is none
+	hash      uint64     // Of a group's name
 	percent   int        // Its size, relative to the limit
 	changedAt time.Time
 }
 
 // RecordCollectionSize records that a command has changed a Redis hash or collection from oldSize to size bytes.
 func (s *Server) RecordCollectionSize(key []byte, oldSize, size, limit int) {
-	s.largeCollection.recordSize(key, oldSize, size, limit)
+	s.largeCollection.recordSize(key, 0, oldSize, size, limit)
 }
 
 // RecordGroupSize records that an operation has changed the group of a hash tag from oldSize to size bytes.
-func (s *Server) RecordGroupSize(name []byte, oldSize, size int) {
-	s.largeGroup.recordSize(name, oldSize, size, s.cfg.MaxValueLen)
+func (s *Server) RecordGroupSize(name []byte, hash uint64, oldSize, size int) {
+	s.largeGroup.recordSize(name, hash, oldSize, size, s.cfg.MaxValueLen)
 }
 
-func (l *largeRecord) recordSize(key []byte, oldSize, size, limit int) {
+func (l *largeRecord) recordSize(key []byte, hash uint64, oldSize, size, limit int) {
 	if 100*max(oldSize, size) < nearLimitPercent*limit || limit <= 0 {
 		return
 	}
@@ -46,6 +48,7 @@ func (l *largeRecord) recordSize(key []byte, oldSize, size, limit int) {
 	switch {
 	case percent >= nearLimitPercent:
 		l.key = string(key)
+		l.hash = hash
 		l.percent = percent
 		l.changedAt = time.Now()
 	case l.key == string(key): // It has shrunk
@@ -53,14 +56,25 @@ func (l *largeRecord) recordSize(key []byte, oldSize, size, limit int) {
 	}
 }
 
-// recentPercent returns the record's size relative to the limit, or 0 if there is nothing to report.
-func (l *largeRecord) recentPercent() int {
+// loadRecent returns the record and its size relative to the limit. percent is 0 if there is nothing to report.
+func (l *largeRecord) loadRecent() (key string, hash uint64, percent int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.key == "" || time.Since(l.changedAt) > problemTTL {
-		return 0
+		return "", 0, 0
 	}
-	return l.percent
+	return l.key, l.hash, l.percent
+}
+
+// describeLargeGroup omits the tag, which is a part of the keys. The listing of the group's hash shows each
+// user the keys that they may read.
+func describeLargeGroup(name string, hash uint64, percent int) string {
+	keys := "the keys of one hash tag"
+	if scope, ok := hashtag.CutScope([]byte(name)); ok && len(scope) > 0 {
+		keys += fmt.Sprintf(" under %q", scope)
+	}
+	return fmt.Sprintf("%s have reached %d%% of --max-value together; list them with GET /v1/keys?after=%016x-%016x, "+
+		"and shrink them, use more tags or raise the limit", keys, percent, hash, hash)
 }
 
 // ListWarnings describes the risks to this server's clients. It omits keys, which need the read permission.
@@ -68,13 +82,12 @@ func (s *Server) ListWarnings() (warnings []string) {
 	if at := s.total.rejectedAt.Load(); at != 0 && s.Uptime()-time.Duration(at) < problemTTL {
 		warnings = append(warnings, fmt.Sprintf("clients were rejected at the limit of %d connections in the last hour; raise --max-connections", s.cfg.MaxConns))
 	}
-	if percent := s.largeCollection.recentPercent(); percent > 0 {
+	if _, _, percent := s.largeCollection.loadRecent(); percent > 0 {
 		warnings = append(warnings, fmt.Sprintf("a Redis hash or collection has reached %d%% of --max-value; "+
 			"find it with 'redis-cli --memkeys', and shrink it or raise the limit", percent))
 	}
-	if percent := s.largeGroup.recentPercent(); percent > 0 {
-		warnings = append(warnings, fmt.Sprintf("the keys of one hash tag have reached %d%% of --max-value together; "+
-			"use more tags, shrink the keys or raise the limit", percent))
+	if name, hash, percent := s.largeGroup.loadRecent(); percent > 0 {
+		warnings = append(warnings, describeLargeGroup(name, hash, percent))
 	}
 	return warnings
 }
