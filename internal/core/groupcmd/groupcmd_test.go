@@ -170,3 +170,17 @@ func TestMergeAfterLossOfData(t *testing.T) {
 	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}1"}, unkai.OK, nil)
 	f.expect(restore("a:{t}2"), unkai.Miss, nil)
 }
+
+// A client may have shortened the TTL since the loss, so the merge must not restore the member. A miss makes
+// the merge report the key, and exit with 1.
+func TestMergeReportsGroupWithExpiredMember(t *testing.T) {
+	f := newFixture(t)
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}short", Expiry: 1010}, unkai.OK, nil)
+	f.expect(unkai.Op{Kind: unkai.Set, Member: "a:{t}long"}, unkai.OK, nil)
+	f.top.DataLoss.Epoch = f.top.Epoch
+	f.env.RecordsDeletes = true
+	f.env.Now = 1010
+	f.expect(unkai.Op{Member: "a:{t}long"}, unkai.OK, nil)
+	f.expect(unkai.Op{Kind: unkai.Add, Member: "a:{t}short", UnlessDeleted: true}, unkai.Miss, nil)
+	f.expect(unkai.Op{Kind: unkai.Add, Member: "a:{t}lost", UnlessDeleted: true}, unkai.Miss, nil)
+}
