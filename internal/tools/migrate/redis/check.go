@@ -105,7 +105,7 @@ func (info serverInfo) countCalls() map[string]int64 {
 }
 
 // checkCommands sorts the commands that the source has served by what Unkai would do with them.
-// checkCommands reports whether any of the commands can need several keys to change atomically.
+// It reports whether any of the commands can need several keys to change atomically.
 func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bool) {
 	var nonAtomic, oneKeyOnly []string
 	for _, name := range slices.Sorted(maps.Keys(calls)) {
