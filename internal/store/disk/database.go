@@ -137,7 +137,10 @@ func (d *database) openPebble() (*pebble.DB, error) {
 		o.Cleaner = pebblefs.NoRecycleCleaner{}
 	}
 	o.EnsureDefaults()
+	// Open flushes the replayed WAL, and would then wait for the compaction that the flush starts.
+	d.guard.CancelCompactions.Store(true)
 	db, err := pebble.Open(d.cfg.Dir, o)
+	d.guard.CancelCompactions.Store(false)
 	if err == nil {
 		d.readerOptions = o.MakeReaderOptions()
 		if db.Metrics().MemTable.Count == 1 { // Open has flushed the WAL that it replayed

@@ -38,7 +38,7 @@ type Guard struct {
 	Unthrottled  atomic.Bool // Disables the throttling of background work
 	WarmTables   atomic.Bool // Enables tableWarmup
 	WaitForSpace atomic.Bool // Whether writes to critical files wait when the disk is full
-	// CancelCompactions ends each compaction before its next SSTable. Pebble's Close would wait for
+	// CancelCompactions ends each compaction before its next SSTable. Pebble's Open and Close would wait for
 	// the whole compaction.
 	CancelCompactions atomic.Bool
 
