@@ -144,3 +144,41 @@ func TestLongValuesShrinkWhenFull(t *testing.T) {
 		t.Errorf("grow: got %v", err)
 	}
 }
+
+// A snapshot pins the old records, so every touch takes more memory until the store rejects it.
+func TestTouchesLeaveMemoryForDeletes(t *testing.T) {
+	const limit, size = 8 << 20, 1000
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: limit})
+	defer func() { _ = e.Close() }()
+	keys := fillUp(t, e, "k", size)
+	sn, err := e.Snapshot(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = sn.Close() }()
+	var rejected []byte
+	for _, key := range keys {
+		touch := newWrite(0, key, 1<<16, 2<<16, make([]byte, size))
+		touch.UseReserve = true
+		e.Write(touch)
+		if errors.Is(touch.Err, store.ErrFull) {
+			rejected = key
+		} else if touch.Err != nil {
+			t.Fatal(touch.Err)
+		}
+	}
+	if rejected == nil {
+		t.Fatal("the store has accepted every touch")
+	}
+
+	promise := newWrite(0, rejected, 1<<16, 1<<16, make([]byte, size))
+	promise.Record.Promise = 2 << 16
+	promise.UseReserve = true
+	e.Write(promise)
+	if promise.Err != nil {
+		t.Errorf("promise: %v", promise.Err)
+	}
+	if used := e.Stats().UsedBytes; used > limit+limit/16 {
+		t.Errorf("%d bytes are used", used)
+	}
+}

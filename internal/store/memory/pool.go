@@ -20,9 +20,9 @@ type allocPriority uint8
 const (
 	priorityGrow      allocPriority = iota // may not use the reserve
 	priorityRepair                         // may use half of the reserve; see store.Write.UseReserve
-	priorityDelete                         // may use all of the reserve, so that deletes work in a full store
-	priorityRewrite                        // may exceed the limit by 1/16, because it frees a record that is no shorter
-	priorityUnlimited                      // may exceed the limit, for deletes that must not fail
+	priorityRewrite                        // may exceed the limit, because it frees a record that is no shorter
+	priorityDelete                         // may use half a reserve more than a rewrite, up to 17/16 of the limit
+	priorityUnlimited                      // has no limit, for deletes that must not fail
 )
 
 // pagePool maps memory in segments, hands it to the shards in pages, and enforces the memory limit.
@@ -46,10 +46,10 @@ func (p *pagePool) pageLimit(prio allocPriority) int64 {
 	switch {
 	case p.limit == 0 || prio == priorityUnlimited:
 		return 1 << 40
-	case prio == priorityRewrite:
-		return pages + pages/16
 	case prio == priorityDelete:
-		return pages
+		return pages + pages/16
+	case prio == priorityRewrite: // A pin delays the release of old records, so rewrites can reach this limit
+		return pages + pages/16 - reserve/2
 	case prio == priorityRepair:
 		return pages - reserve/2
 	}

@@ -123,10 +123,10 @@ func priorityOf(w *store.Write, fitsOldPayload bool) allocPriority {
 		return priorityDelete
 	case !w.UseReserve:
 		return priorityGrow
-	case fitsOldPayload:
-		return priorityRewrite
 	case w.Record.Ballot == w.ExpectedBallot: // the promise that a delete needs
 		return priorityDelete
+	case fitsOldPayload:
+		return priorityRewrite
 	}
 	return priorityRepair
 }
