@@ -107,7 +107,7 @@ type application struct {
 	record      *unkai.Item
 	group       hashtag.Group // The members of record
 	isChanged   bool
-	hasNewValue bool // A member is new, or has another value
+	hasNewValue bool // A member is new or overwritten
 	scratch     []byte
 }
 
@@ -177,7 +177,11 @@ func (a *application) applyToMember(op *unkai.Op, res *unkai.Result) error {
 		return nil
 	}
 	if item.Exists() {
-		a.compareValue(&a.group, key, item.Value)
+		if op.Kind == unkai.Program {
+			a.compareMember(&a.group, key, &item)
+		} else if !effect.KeepsValue(op) {
+			a.hasNewValue = true
+		}
 		a.group.Put(key, item)
 	} else {
 		a.group.Remove(key)
@@ -190,10 +194,12 @@ func (a *application) applyToMember(op *unkai.Op, res *unkai.Result) error {
 	return nil
 }
 
-// compareValue records whether a changed member's value differs from its value in the old group.
-func (a *application) compareValue(old *hashtag.Group, key, value []byte) {
+// compareMember records whether a stored member is an overwrite. Programs and writes of the whole group also store
+// a member to change its TTL.
+func (a *application) compareMember(old *hashtag.Group, key []byte, stored *unkai.Item) {
 	item := old.Get(key)
-	if !item.Exists() || !bytes.Equal(item.Value, value) {
+	changesOnlyTTL := item.Exists() && item.Expiry != stored.Expiry && bytes.Equal(item.Value, stored.Value)
+	if !changesOnlyTTL {
 		a.hasNewValue = true
 	}
 }
@@ -255,7 +261,7 @@ func (a *application) admitChanges(op *unkai.Op, old *hashtag.Group) error {
 		if err := a.checkMember(op.Key, m.Key, true); err != nil {
 			return err
 		}
-		a.compareValue(old, m.Key, m.Item.Value)
+		a.compareMember(old, m.Key, &m.Item)
 		m.Item.CAS = a.CAS
 		m.Item.Expiry = command.CapExpiry(op, m.Item.Expiry)
 	}

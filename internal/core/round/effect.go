@@ -26,7 +26,7 @@ type Effect struct {
 	LacksValue bool
 	// Grows means that the item needs more space than its base.
 	Grows bool
-	// OnlyRemoves means that the operations have only shortened the value or changed TTLs, also those within a group.
+	// OnlyRemoves means that the operations have only removed data or changed TTLs, also within a group.
 	OnlyRemoves bool
 }
 

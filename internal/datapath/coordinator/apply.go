@@ -100,7 +100,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 		env.UnseenBytes = a.base.ValueLen - len(a.item.Value)
 	}
 	existed := a.item.Exists()
-	oldValue := a.item.Value
+	oldValue, oldExpiry := a.item.Value, a.item.Expiry
 	buffer := &d.scratch[a.freeBuffer]
 	var effect command.Effect
 	keepsMemberValues := false
@@ -119,7 +119,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	t.modified = effect.Changed || (t.modified && d.state.IsInDoubt())
 	a.recordKind(t, effect, t == d.serving)
 	if !effect.KeepsValue(t.op) && !keepsMemberValues {
-		a.recordNewValue(t.op, oldValue, env.UnseenBytes)
+		a.recordNewValue(t.op, oldValue, oldExpiry)
 	}
 	a.completeResult(t)
 	t.copyResultValue(w)
@@ -169,16 +169,17 @@ func (a *application) recordKind(t *task, effect command.Effect, isFirst bool) {
 	a.effect.KeepsValue = a.effect.KeepsValue && a.item.Exists() && effect.KeepsValue(t.op)
 }
 
-// recordNewValue records whether op, which has replaced the item, has added data. Redis commands such as HDEL
-// and EXPIRE store a whole value, so only its size and content show what they did. A plain set never counts as a
-// removal, because overwrites would use up the space that a full disk reserves for deletes.
-func (a *application) recordNewValue(op *unkai.Op, oldValue []byte, unseenBytes int) {
-	if command.IsPlainSet(op) {
+// recordNewValue records whether op, which has replaced the item, has added data. Programs such as HDEL and
+// EXPIRE store a whole value, so only the result shows what they did. Any other operation is an overwrite,
+// whatever its value. Overwrites would use up the space that a full disk reserves for deletes.
+func (a *application) recordNewValue(op *unkai.Op, oldValue []byte, oldExpiry int64) {
+	if op.Kind != unkai.Program {
 		a.addsData = true
 		return
 	}
-	isShorter := len(a.item.Value) < len(oldValue)+unseenBytes
-	if !isShorter && !bytes.Equal(a.item.Value, oldValue) {
+	isShorter := len(a.item.Value) < len(oldValue)
+	changesOnlyTTL := a.item.Expiry != oldExpiry && bytes.Equal(a.item.Value, oldValue)
+	if !isShorter && !changesOnlyTTL {
 		a.addsData = true
 	}
 }

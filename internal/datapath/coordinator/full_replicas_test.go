@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/tools/check"
 )
@@ -163,5 +164,56 @@ func TestFullQuorumServesTouches(t *testing.T) {
 	res := h.runOps(touch("k", 1e9), set("k", "new"))
 	if res[0].Status != unkai.OK || res[1].Status != unkai.Failed {
 		t.Errorf("single node: touch: %s; set: %s", formatResult(res[0]), formatResult(res[1]))
+	}
+}
+
+// enableHashTags creates a namespace with hash tags.
+func (h *singleNode) enableHashTags(t *testing.T, prefix string) {
+	adopt := func(next topology.Topology, err error) *topology.Topology {
+		if err := errors.Join(err, next.Seal()); err != nil {
+			t.Fatal(err)
+		}
+		h.top.Store(&next)
+		return &next
+	}
+	top := adopt(h.top.Load().RaiseFeatureLevel(topology.HashTagLevel))
+	top = adopt(top.UpdateNamespace([]byte(prefix), topology.NamespaceUpdate{HashTags: new(true)}, 0))
+	adopt(top.CommitModeChange([]topology.KeyCount{{Node: self, Epoch: top.Epoch}}))
+}
+
+// Applications save unchanged sessions repeatedly, which must not use up the space that deletes need.
+func TestOverwritesDoNotUseReserve(t *testing.T) {
+	for _, key := range []string{"k", "a:{t}k"} {
+		h := newSingleNode(time.Minute)
+		h.enableHashTags(t, "a:")
+		run := func(op unkai.Op) unkai.Result {
+			if group := h.top.Load().GroupOf(op.Key); len(group) > 0 {
+				op.Member = string(op.Key)
+				op.Key = group
+			}
+			return h.runOps(op)[0]
+		}
+		run(set("a:{t}other", "v"))
+		cas := run(set(key, "old")).Item.CAS
+		h.engine.setFull(true, true)
+
+		for _, value := range []string{"old", "o"} {
+			for name, op := range map[string]unkai.Op{
+				"set":          {Kind: unkai.Set},
+				"set with TTL": {Kind: unkai.Set, Expiry: 1e9},
+				"replace":      {Kind: unkai.Replace},
+				"cas":          {Kind: unkai.Set, Compare: true, CAS: cas},
+			} {
+				op.Key, op.Value = []byte(key), []byte(value)
+				if res := run(op); !errors.Is(res.Err, store.ErrFull) {
+					t.Errorf("%s of %s to %q: %s", name, key, value, formatResult(res))
+				}
+			}
+		}
+		for _, op := range []unkai.Op{touch(key, 2e9), {Kind: unkai.Delete, Key: []byte(key)}} {
+			if res := run(op); res.Status != unkai.OK {
+				t.Errorf("operation %d on %s: %s", op.Kind, key, formatResult(res))
+			}
+		}
 	}
 }
