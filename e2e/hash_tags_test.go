@@ -279,7 +279,7 @@ func TestHashTagsInBackups(t *testing.T) {
 		{offline, []string{"import", "json", "-"}, "*[ ]", "-CROSSSLOT..."},
 	} {
 		target, client := startNodeWithRedisClient(t)
-		command := append(test.command, "--endpoint", target.addr)
+		command := slices.Concat(test.command, []string{"--endpoint", target.addr})
 		if command[0] == "restore" {
 			command = append(command, "--http", target.httpAddr)
 		}
