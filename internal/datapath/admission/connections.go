@@ -48,7 +48,7 @@ func (g *Gate) PaceAccept(areClientsWaiting bool) (delay time.Duration, isPaced 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	isPaced = now < l.pacedUntil
-	isBusy := l.lightUnits() >= l.limit.Units()/2
+	isBusy := l.lightUnits() > l.limit.Units()/2 // Up to half, requests pass without a grant
 	continues := isPaced && (isBusy || areClientsWaiting)
 	if lacksCPU && (continues || l.hasLightQueue(now)) {
 		isPaced = true

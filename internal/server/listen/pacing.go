@@ -20,7 +20,7 @@ const (
 	waitCheckInterval = 100 * time.Millisecond
 	// The queue stays short for shortBacklogTime after the last sign of overload. It then holds twice what the
 	// server accepts in one waitCheckInterval, and at least minBacklog.
-	shortBacklogTime = 4 * time.Second
+	shortBacklogTime = 2 * time.Second
 	minBacklog       = 2
 )
 
