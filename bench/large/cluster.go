@@ -95,7 +95,7 @@ func (r *clusterRun) replace(ctx context.Context) error {
 	if err := r.srv.RestartNode(spareNode); err != nil {
 		return err
 	}
-	if err := r.srv.WaitForReplacement(ctx); err != nil {
+	if err := r.srv.WaitForDeadNode(ctx, clusterNodes); err != nil {
 		return err
 	}
 	addr := r.srv.PeerAddr(spareNode)
@@ -107,13 +107,16 @@ func (r *clusterRun) repair(ctx context.Context) error {
 	if err := r.srv.Procs[spareNode].Kill(); err != nil {
 		return err
 	}
+	if err := r.srv.WaitForDeadNode(ctx, clusterNodes-1); err != nil {
+		return err
+	}
 	if err := r.changeSomeKeys(ctx); err != nil {
 		return err
 	}
 	if err := r.srv.RestartNode(spareNode); err != nil {
 		return err
 	}
-	if err := r.srv.WaitUntilSettled(ctx); err != nil {
+	if err := errors.Join(r.srv.WaitUntilReady(ctx), r.srv.WaitUntilSettled(ctx)); err != nil {
 		return err
 	}
 	return r.runUnderLoad(ctx, "repair after a crash", "repair")
@@ -134,7 +137,8 @@ func (r *clusterRun) backUp(ctx context.Context) (err error) {
 	return r.runUnderLoad(ctx, "incremental backup", "backup", r.backupDir())
 }
 
-// restore loads the backup into a new cluster, whose clients write other keys. It then checks the data.
+// restore loads the backup into a new cluster, whose clients write other keys. It then reads a
+// sample of the keys.
 func (r *clusterRun) restore(ctx context.Context) error {
 	if err := r.env.StopServers(); err != nil {
 		return err
@@ -172,8 +176,16 @@ func avoidSpareNode(w load.Workload) load.Workload {
 
 func (r *clusterRun) changeSomeKeys(ctx context.Context) error {
 	set := func(i int) load.Request { return r.data.set(i * changedEvery) }
-	_, err := r.srv.MeasureSteady(ctx, connections, avoidSpareNode(load.Fill(0, r.data.count/changedEvery, set)), 0)
-	return err
+	clients, err := r.srv.Connect(ctx, connections)
+	if err != nil {
+		return err
+	}
+	// Server.Run would read the resource use of the spare node, which may be dead.
+	tally, _ := load.Run(ctx, clients, avoidSpareNode(load.Fill(0, r.data.count/changedEvery, set)), 0)
+	if tally.Rejected > 0 {
+		return fmt.Errorf("%d changes failed: %s", tally.Rejected, tally.FirstRejection)
+	}
+	return ctx.Err()
 }
 
 func (r *clusterRun) runCommand(ctx context.Context, args ...string) error {

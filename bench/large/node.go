@@ -248,7 +248,11 @@ func (runs nodeRuns) Print(out *harness.Markdown) {
 	}
 	out.Table("System | Disk use (GB) | Peak memory (MB) | Start after kill -9 (s) | Idle (% of a core)")
 	for _, r := range runs {
-		out.Row("%s | %.1f | %.0f | %.1f | %.1f", r.Version, toGB(r.DiskBytes), toMB(r.PeakMemory), r.Restart.Seconds(), 100*r.IdleCores)
+		idle := fmt.Sprintf("%.1f", 100*r.IdleCores)
+		if r.IdleCores >= system.IdleCores {
+			idle = "still compacting"
+		}
+		out.Row("%s | %.1f | %.0f | %.1f | %s", r.Version, toGB(r.DiskBytes), toMB(r.PeakMemory), r.Restart.Seconds(), idle)
 	}
 	for _, r := range runs {
 		if e := r.Expiration; e != nil {

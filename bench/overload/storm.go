@@ -22,7 +22,6 @@ type storm struct {
 	rounds    int
 	factor    float64
 	seconds   int
-	getShare  float64
 	isPooled  bool
 	perSecond bool
 }
@@ -43,7 +42,6 @@ func (b *storm) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	f.IntVar(&b.rounds, "rounds", 5, "storms for each system")
 	f.Float64Var(&b.factor, "load", 2, "offered load, relative to the capacity")
 	f.IntVar(&b.seconds, "seconds", 14, "length of a storm")
-	f.Float64Var(&b.getShare, "gets", 0, "share of gets among the requests")
 	f.BoolVar(&b.isPooled, "pooled", true, "reuse connections")
 	f.BoolVar(&b.perSecond, "verbose", false, "log the successes of each second")
 	if err := f.Parse(args); err != nil {
@@ -87,10 +85,13 @@ func (b *storm) Measure(ctx context.Context, env *harness.Env) (harness.Report, 
 
 func (b *storm) runStorm(ctx context.Context, s *system.Server) (stormRun, error) {
 	run := stormRun{System: s.Version(ctx)}
+	if s.Name == "baseline" { // It may have the same version
+		run.System += " (baseline)"
+	}
 	if err := s.LimitCPU(); err != nil {
 		return run, err
 	}
-	pool := &stormPool{addrs: s.Addrs, getShare: b.getShare, isPooled: b.isPooled}
+	pool := &stormPool{addrs: s.Addrs, isPooled: b.isPooled}
 	defer pool.close()
 	pool.measureClosedLoop(3 * time.Second) // Warms the servers up
 	run.Capacity = pool.measureClosedLoop(4 * time.Second)

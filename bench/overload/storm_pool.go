@@ -25,7 +25,6 @@ var stormValue = strings.Repeat("0123456789", 100)
 // handshake of a library would take the CPU time that the servers need.
 type stormPool struct {
 	addrs    []string
-	getShare float64
 	isPooled bool // Otherwise each attempt opens a connection
 
 	successes  atomic.Int64
@@ -81,7 +80,7 @@ func (p *stormPool) attempt() bool {
 	if err != nil {
 		return false
 	}
-	isRejected, err := c.exchange(rand.Float64() < p.getShare, deadline)
+	isRejected, err := c.setRandomKey(deadline)
 	if err != nil {
 		p.timeouts.Add(1)
 		_ = c.Close()
@@ -96,17 +95,13 @@ func (p *stormPool) attempt() bool {
 	return true
 }
 
-// exchange gets or sets a random key, and reads the reply.
-func (c *stormConn) exchange(isGet bool, deadline time.Time) (isRejected bool, err error) {
+// setRandomKey sends a set, and reads the reply.
+func (c *stormConn) setRandomKey(deadline time.Time) (isRejected bool, err error) {
 	if err := c.SetDeadline(deadline); err != nil {
 		return false, err
 	}
-	key := rand.IntN(stormKeys)
-	if isGet {
-		_, err = fmt.Fprintf(c, "*2\r\n$3\r\nGET\r\n$6\r\nk%05d\r\n", key)
-	} else {
-		_, err = fmt.Fprintf(c, "*5\r\n$3\r\nSET\r\n$6\r\nk%05d\r\n$%d\r\n%s\r\n$2\r\nEX\r\n$3\r\n600\r\n", key, len(stormValue), stormValue)
-	}
+	const set = "*5\r\n$3\r\nSET\r\n$6\r\nk%05d\r\n$%d\r\n%s\r\n$2\r\nEX\r\n$3\r\n600\r\n"
+	_, err = fmt.Fprintf(c, set, rand.IntN(stormKeys), len(stormValue), stormValue)
 	if err != nil {
 		return false, err
 	}
@@ -114,11 +109,7 @@ func (c *stormConn) exchange(isGet bool, deadline time.Time) (isRejected bool, e
 	if err != nil {
 		return false, err
 	}
-	hasValue := line[0] == '$' && line != "$-1\r\n"
-	if hasValue {
-		_, err = c.replies.Discard(len(stormValue) + len("\r\n"))
-	}
-	return line[0] == '-', err
+	return line[0] == '-', nil
 }
 
 // measureClosedLoop returns the successes per second of clients that each keep one request in flight.

@@ -83,7 +83,10 @@ func (s *Server) MeasureSteady(ctx context.Context, conns int, w load.Workload, 
 	return r, nil
 }
 
-// WaitUntilIdle waits until the processes use less than 5 % of a core each for a second, and
+// IdleCores is the CPU use below which a process counts as idle.
+const IdleCores = 0.05
+
+// WaitUntilIdle waits until the processes use less than IdleCores each for a second, and
 // returns what they used before that. It fails after 15 minutes.
 func (s *Server) WaitUntilIdle(ctx context.Context) (total Usage, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute)
@@ -93,7 +96,7 @@ func (s *Server) WaitUntilIdle(ctx context.Context) (total Usage, err error) {
 		if err != nil {
 			return total, fmt.Errorf("wait until %s is idle: %w", s.Name, err)
 		}
-		if used.CPU.Seconds() < 0.05*float64(s.Nodes) {
+		if used.CPU.Seconds() < IdleCores*float64(s.Nodes) {
 			return total, nil
 		}
 		total.add(used, 1)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -78,15 +79,26 @@ func (s *Server) WaitUntilSettled(ctx context.Context) error {
 	})
 }
 
-// WaitForReplacement waits until the first Unkai node lists a dead node and a new one.
-func (s *Server) WaitForReplacement(ctx context.Context) error {
-	return s.waitForNodes(ctx, "the new node has joined", func(ctx context.Context, _ int) error {
-		list, _, err := adminclient.Client{Address: s.Admin[0]}.Nodes(ctx)
+// WaitUntilReady waits until /readyz succeeds on each Unkai node.
+func (s *Server) WaitUntilReady(ctx context.Context) error {
+	return s.waitForNodes(ctx, "all nodes are ready", func(ctx context.Context, node int) error {
+		response, err := adminclient.Client{Address: s.Admin[node]}.ProbeReady(ctx)
+		if err == nil && response.Status != http.StatusOK {
+			return fmt.Errorf("status %d", response.Status)
+		}
+		return err
+	})
+}
+
+// WaitForDeadNode waits until the first running Unkai nodes list each other and one dead node.
+func (s *Server) WaitForDeadNode(ctx context.Context, running int) error {
+	return s.waitForNodes(ctx, "one node is listed as dead", func(ctx context.Context, node int) error {
+		list, _, err := adminclient.Client{Address: s.Admin[node%running]}.Nodes(ctx)
 		if err != nil {
 			return err
 		}
 		alive := sliceutil.Count(list.Nodes, func(n api.Node) bool { return n.Alive })
-		if len(list.Nodes) != s.Nodes+1 || alive != s.Nodes {
+		if len(list.Nodes) != running+1 || alive != running {
 			return fmt.Errorf("%d of %d nodes are alive", alive, len(list.Nodes))
 		}
 		return nil
