@@ -291,26 +291,27 @@ type keyWriter struct {
 	// pending has the latest keys of the current response, which all have one hash. Any frame other than a key
 	// with that hash shows that they are complete.
 	pending []*unkai.Listed
-	// written is the last key that the sink has received, and resumed the last one from an earlier response.
-	written, resumed *unkai.Listed
+	// written is the last key that the sink has received.
+	written *unkai.Listed
 }
 
 // startResponse drops the pending keys of a failed response. The next one repeats them.
-func (w *keyWriter) startResponse() {
-	w.pending = nil
-	w.resumed = w.written
-}
+func (w *keyWriter) startResponse() { w.pending = nil }
 
+// add takes the next key of a response. A node repeats keys after a failover, and when it lists a
+// part again to skip an unreadable bucket.
 func (w *keyWriter) add(k *unkai.Listed) error {
-	if w.resumed != nil && k.Hash <= w.resumed.Hash {
-		return nil // already written before a failover
-	}
-	if len(w.pending) > 0 && w.pending[0].Hash != k.Hash {
-		if err := w.flush(); err != nil {
-			return err
+	if len(w.pending) > 0 {
+		first := w.pending[0]
+		if first.Hash != k.Hash || bytes.Equal(first.Key, k.Key) {
+			if err := w.flush(); err != nil {
+				return err
+			}
 		}
 	}
-	w.pending = append(w.pending, k)
+	if w.written == nil || k.Hash > w.written.Hash {
+		w.pending = append(w.pending, k)
+	}
 	return nil
 }
 

@@ -38,3 +38,17 @@ func TestFailoverDoesNotMixStatesOfOneHash(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+// A node that lists a part again repeats keys within one response.
+func TestRepeatedKeysAreWrittenOnce(t *testing.T) {
+	var got keyList
+	w := keyWriter{sink: &got, request: new(Request)}
+	for _, key := range []string{"a1", "b1", "b2", "b1", "b2", "a1", "b1", "b2", "c1"} {
+		if err := w.add(&unkai.Listed{Hash: uint64(key[0]), Key: []byte(key)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := w.flush(); err != nil || !slices.Equal(got, keyList{"a1=", "b1=", "b2=", "c1="}) {
+		t.Errorf("got %q, %v", got, err)
+	}
+}

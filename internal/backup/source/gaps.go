@@ -23,7 +23,8 @@ func (p *partWriter) writePart(ctx context.Context, space ring.Space, first, buc
 	default:
 		err = p.writeBuckets(listing.WithoutRetries(ctx), space, first, buckets)
 		if err != nil {
-			err = p.writeReadableBuckets(ctx, space, first, buckets)
+			// The progress frame completes the last group, so the client cannot mix it with its repetition.
+			err = errors.Join(p.sendProgress(), p.writeReadableBuckets(ctx, space, first, buckets))
 		}
 	}
 	if err != nil {
