@@ -146,7 +146,9 @@ func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs co
 	}
 	oldSize := len(a.item.Value)
 	buffer := &d.scratch[a.freeBuffer]
-	effect, *buffer = env.Apply(&a.item, t.op, t.result, (*buffer)[:0])
+	record := a.item // It escapes, and must not move a to the heap for other keys
+	effect, *buffer = env.Apply(&record, t.op, t.result, (*buffer)[:0])
+	a.item = record
 	if effect.Changed && c.cfg.OnGroupSize != nil {
 		c.cfg.OnGroupSize(d.key, d.hash, oldSize, len(a.item.Value))
 	}
