@@ -74,6 +74,9 @@ var kvrocksTuning = []string{
 
 func (r *nodeRun) measure(ctx context.Context, s *settings, srv *system.Server) error {
 	data := sessions{count: load.SessionsIn(s.gigabytes), oddKeysExpire: time.Now().Add(s.expireAfter)}
+	if !srv.Kind.IsUnkai() { // Its expiration is not measured
+		data.oddKeysExpire = time.Now().Add(lastingTTL * time.Second)
+	}
 	fill, err := data.fill(ctx, srv)
 	if err != nil {
 		return err
