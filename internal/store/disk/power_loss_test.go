@@ -175,7 +175,7 @@ func TestPowerLossOfAnyUnsyncedPages(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range seedCount(100, 3) {
+			for seed := range seedCount(100, 5) {
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { testPowerLosses(t, uint64(seed), configure) })
 			}
 		})

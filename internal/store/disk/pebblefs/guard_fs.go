@@ -84,6 +84,7 @@ func (g *Guard) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if c == CompactionCategory && g.CancelCompactions.Load() && strings.HasSuffix(name, ".sst") {
 		return nil, pebble.ErrCancelledCompaction
 	}
+	g.syncDirBeforeMarker(name)
 	if g.HasFailed.Load() {
 		return &guardFile{g: g, name: name}, nil
 	}
@@ -137,7 +138,24 @@ func (g *Guard) Rename(oldname, newname string) error {
 // store.
 func (g *Guard) Remove(name string) error { return g.removeWith(name, g.FS.Remove) }
 
+// syncDirBeforeMarker makes the directory durable before a marker file is created or removed.
+//
+// To switch manifests, Pebble creates the manifest and its marker, removes the old marker, and only then
+// syncs the directory. A power failure may keep any subset of those changes, so it could leave a marker
+// without its manifest, or no marker.
+func (g *Guard) syncDirBeforeMarker(name string) {
+	if g.PathDir(name) != g.Dir || !strings.HasPrefix(g.PathBase(name), "marker.") {
+		return
+	}
+	dir, err := g.OpenDir(g.Dir)
+	if err == nil {
+		err = errors.Join(dir.Sync(), dir.Close())
+	}
+	_ = g.filterError("syncing", g.Dir, err) // An error fails the store
+}
+
 func (g *Guard) removeWith(name string, remove func(string) error) error {
+	g.syncDirBeforeMarker(name)
 	if g.HasFailed.Load() {
 		return nil
 	}
