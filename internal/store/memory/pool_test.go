@@ -30,7 +30,7 @@ func TestPoolReusesPages(t *testing.T) {
 			t.Fatalf("round %d: %d pages, %d bytes used, full %v", round, len(pages), used, full)
 		}
 		reserve := takeAll(priorityDelete)
-		if len(reserve) != 2000/128 {
+		if len(reserve) != 2000/128+2000/16 { // Deletes may exceed the limit by a sixteenth
 			t.Errorf("round %d: a reserve of %d pages", round, len(reserve))
 		}
 		if page, _, ok := p.allocPage(priorityUnlimited); !ok {
@@ -48,7 +48,7 @@ func TestPoolReusesPages(t *testing.T) {
 			t.Errorf("%d free pages were kept, want %d at most", len(p.resident), maxResidentFree)
 		}
 	}
-	if int(p.nextPage) > 2001 {
+	if int(p.nextPage) > 2000+2000/16+1 {
 		t.Errorf("%d pages were mapped for a limit of 2000", p.nextPage)
 	}
 }
