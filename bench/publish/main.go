@@ -7,9 +7,10 @@
 //	<!-- results scaling 4m -->
 //	<!-- end of results -->
 //
-// Publish runs the block in the repository's root, and puts its output between the markers. In the
-// block, /tmp/unkai stands for the measured binary, and /tmp/unkai-SUFFIX for the last release. A
-// section that fails keeps its results and charts, and the run continues.
+// Publish runs the block in the repository's root, and puts its output between the markers. The
+// output must contain a Markdown table. In the block, /tmp/unkai stands for the measured binary, and
+// /tmp/unkai-SUFFIX for the last release. A section that fails keeps its results and charts, and the
+// run continues.
 package main
 
 import (
@@ -149,15 +150,12 @@ func (p *publisher) publishSection(ctx context.Context, s section, dir string) e
 		return err
 	}
 	out, err := p.newCommand(ctx, s, dir, charts).Output()
-	if err != nil && !missedOnlyTargets(string(out)) {
+	if err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
 	}
-	if err != nil {
-		log.Printf("section %s missed a target; see MISSED in its results", s)
-	}
-	results := formatOutput(string(out))
-	if results == "" {
-		return fmt.Errorf("the command printed no results\n%s", out)
+	results, ok := extractResults(string(out))
+	if !ok {
+		return fmt.Errorf("the command printed no Markdown table\n%s", out)
 	}
 	if err := copyCharts(charts, filepath.Join(filepath.Dir(p.page), "images")); err != nil {
 		return err

@@ -30,8 +30,8 @@ func mustReadPage(t *testing.T, path string) (string, []section) {
 }
 
 func TestOnlySuccessfulSectionsChange(t *testing.T) {
-	failing := formatSection("failing", "echo > ../docs/images/bad.svg; echo partial; false | cat") + formatSection("empty", "true")
-	working := formatSection("working", "echo > ../docs/images/good.svg; printf '%s,' /tmp/unkai /tmp/unkai-last")
+	failing := formatSection("failing", "echo > ../docs/images/bad.svg; echo partial; false | cat") + formatSection("text", "echo no table")
+	working := formatSection("working", "echo > ../docs/images/good.svg; printf '| %s | %s |\\n|---|---|' /tmp/unkai /tmp/unkai-last")
 	p := &publisher{
 		page:    writePage(t, failing+working+"Footer.\n"),
 		newPath: "new binary",
@@ -40,12 +40,12 @@ func TestOnlySuccessfulSectionsChange(t *testing.T) {
 	}
 	_, p.sections = mustReadPage(t, p.page)
 	for range 2 {
-		if err := p.publishSections(t.Context(), t.TempDir()); err == nil || !strings.HasSuffix(err.Error(), "--only failing,empty") {
+		if err := p.publishSections(t.Context(), t.TempDir()); err == nil || !strings.HasSuffix(err.Error(), "--only failing,text") {
 			t.Fatalf("got %v, want an error that names the failed sections", err)
 		}
 	}
 	text, _ := mustReadPage(t, p.page)
-	for _, want := range []string{failing, "unkai 9.9", "fsync took", "new binary,old binary,", endMarker + "\nFooter.\n"} {
+	for _, want := range []string{failing, "unkai 9.9", "fsync took", "| new binary | old binary |", endMarker + "\nFooter.\n"} {
 		if strings.Count(text, want) != 1 {
 			t.Errorf("the page must contain %q once:\n%s", want, text)
 		}
@@ -75,23 +75,10 @@ func TestInvalidPagesAreRejected(t *testing.T) {
 	}
 }
 
-func TestFormatOutput(t *testing.T) {
-	for out, want := range map[string]string{
-		"\n`go run ./a --unkai /x`\n\nData on ext4.\n\n| A |\n|---|\n":      "| A |\n|---|",
-		"=== RUN   T\n    a_test.go:6: 3 s\n--- PASS: T\nPASS\nok  \tx\n":   "```text\n3 s\n```",
-		"    a_test.go:6: needs root\n--- SKIP: T\nPASS\n":                  "",
-		"BenchmarkA/n=3-2 \t 1\t 5.0 x/op\t 6 y/op\n  a.go:1: late\nPASS\n": "| Benchmark | x/op | y/op |\n|---|---|---|\n| A/n=3 | 5.0 | 6 |\n\nlate",
-	} {
-		if got := formatOutput(out); got != want {
-			t.Errorf("formatOutput(%q) = %q, want %q", out, got, want)
-		}
-	}
-}
-
-func TestFailedMeasurementIsNotAMissedTarget(t *testing.T) {
-	const missed = "missed a target: get\n--- FAIL: TestZones\n"
-	if !missedOnlyTargets(missed) || missedOnlyTargets(missed+"    --- FAIL: TestZones/cut\n") {
-		t.Error("only a run without a failed subtest may be published")
+func TestResultsOmitLocalPaths(t *testing.T) {
+	got, ok := extractResults("\n`go run ./a --unkai /x`\n\nData on ext4.\n\n| A |\n|---|\n")
+	if want := "| A |\n|---|"; !ok || got != want {
+		t.Errorf("got %q and %v, want %q", got, ok, want)
 	}
 }
 
@@ -100,5 +87,10 @@ func TestEveryCommandOnThePageHasResults(t *testing.T) {
 	_, body, _ := strings.Cut(text, "\n## ")
 	if commands := len(shellBlock.FindAllString(body, -1)); commands != len(sections) {
 		t.Errorf("the page has %d commands, but %d pairs of result markers", commands, len(sections))
+	}
+	for _, s := range sections {
+		if !containsTable(text[s.from:s.to]) {
+			t.Errorf("the results of section %s have no table", s)
+		}
 	}
 }
