@@ -12,6 +12,10 @@ import (
 	"unkai"
 )
 
+// This file counts the keys that an update of a backup directory has changed or removed. The Updater reads
+// each part, which is a range of hashes, from the directory before and after it updates that part. It
+// compares hashes of the keys and their contents, so that it need not keep the values in memory.
+
 // KeyCounts compares the keys of a directory before and after an update.
 type KeyCounts struct {
 	Previous int64 // before the update

@@ -16,6 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// A backup is divided by hash into parts. A run is one update of the backup, and the manifest lists the
+// backup's files (manifest.go). This file names, locks, creates and deletes the files.
+
 // Directory is a backup in a directory. A file part-PART.RUN holds a full part. A file
 // change-PART.RUN.AFTER holds the changes that run RUN found since run AFTER. Files are never
 // modified, and are deleted only after both copies of the manifest have stopped listing them.
@@ -260,6 +263,7 @@ func syncDir(path string) error {
 }
 
 // maxChanges is the maximum number of change files of a part.
+// A reader of the part opens all of them.
 const maxChanges = 30
 
 // needsMerge reports whether a part's change files are too many, or half as large as the part.

@@ -16,6 +16,10 @@ import (
 	"unkai/internal/base/wait"
 )
 
+// This file downloads the parts of a backup from the cluster. A part holds the keys of one range of hashes,
+// and any node can serve it (package source). Digests summarize the keys that the backup already has, so
+// that the node sends only changes. A gap is a range of hashes whose keys the cluster cannot supply.
+
 // Request is a request for a part, or for the rest of one.
 type Request struct {
 	Part      int
@@ -206,6 +210,7 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 }
 
 // idleTimeout is how long to wait for data from one node.
+// A node that waits for its throttle sends progress frames more often (package source).
 const idleTimeout = 20 * time.Second
 
 // fetchFromNode sends q to a node and writes the response to sink. It advances

@@ -16,6 +16,10 @@ import (
 	"unkai/internal/core/wire"
 )
 
+// This file defines the encoding of a part, which holds the keys of one range of hashes. The same encoding
+// serves for a node's response, for a file in a backup directory, and for a stream. doc.go lists the
+// releases that introduced the formats.
+
 // A part is a sequence of frames (see frames.go) of these kinds. A kind must satisfy isFrameKind.
 const (
 	kindHeader     = 'H' // Header as JSON; the first frame

@@ -8,6 +8,8 @@ import (
 	"slices"
 )
 
+// Backup files, streams and the nodes' responses are sequences of frames. format.go defines their kinds.
+//
 // A frame is a kind (1 byte), a length (4 bytes), a body, and the CRC-32C of those (4 bytes). From
 // format 3 the CRC of every frame but the header starts from the file's ID, so a frame from another
 // file is invalid.

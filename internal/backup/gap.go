@@ -6,6 +6,10 @@ import (
 	"sync"
 )
 
+// A backup continues if the cluster cannot supply some keys, and records a Gap for them. This file defines
+// gaps, and the summary of them that a command prints. A bucket is suspect or lost if a recovery may have
+// left it without some or all of its keys.
+
 // Gap is a range of hashes within one bucket whose keys a backup could not bring up to date.
 type Gap struct {
 	First  uint64   `json:"first"`

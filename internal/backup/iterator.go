@@ -12,6 +12,10 @@ import (
 	"unkai"
 )
 
+// This file reads the keys of a backup directory; stream.go adds the input for a stream. A backup is
+// divided by hash into parts. In a directory, a part consists of a file with all of its keys and of the
+// change files of later updates (directory.go).
+
 // Problem describes a corrupt, missing or misplaced file.
 type Problem struct {
 	File   string `json:"file"`

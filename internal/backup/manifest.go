@@ -15,6 +15,10 @@ import (
 	"strings"
 )
 
+// The manifest is the file that lists which files make up a backup directory. The directory holds it twice,
+// so that one corrupt file loses nothing. The second copy is the mirror. This file saves both copies, and
+// chooses between them when a directory is opened. doc.go defines parts, runs and the formats.
+
 const (
 	manifestName = "backup.json"
 	// mirrorName is a second copy of the manifest. It is written after the first.

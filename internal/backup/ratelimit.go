@@ -8,6 +8,9 @@ import (
 	"golang.org/x/time/rate"
 )
 
+// This file lets an operator limit the bandwidth of a backup. Source reads all responses of the nodes
+// through one RateLimiter.
+
 // RateLimiter limits the combined bytes per second of several readers. A nil RateLimiter has no limit.
 type RateLimiter struct {
 	Rate int64 // bytes per second; 0 means no limit

@@ -11,6 +11,10 @@ import (
 	"sync"
 )
 
+// A stream or an export must write the parts of the cluster's keys in order. Fetching one part at a time
+// would wait for a round trip before each, so this file fetches later parts concurrently into bounded
+// buffers.
+
 const (
 	// readAheadBytes is the buffer space that the parts in flight share in WriteParts.
 	readAheadBytes = 32 << 20

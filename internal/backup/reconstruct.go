@@ -7,6 +7,11 @@ import (
 	"slices"
 )
 
+// This file rebuilds the list of a backup directory's files, if both copies of the manifest are lost or if
+// release 0.2.0 wrote the backup (formats 1 and 2). Each part needs a chain of files, from its newest
+// change file back to the file with all of its keys. A file's name holds the run that wrote it and the run
+// that it follows (directory.go).
+
 // errWrongTime marks a file that is probably from another backup of the same cluster. A clock that
 // was set back has the same effect, so Iterator.AllowStale overrides it.
 var errWrongTime = errors.New("its time does not fit this backup; if a clock was wrong, --allow-stale uses it")

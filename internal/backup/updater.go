@@ -14,6 +14,11 @@ import (
 	"unkai/internal/base/wait"
 )
 
+// This file runs a backup into a directory. A run updates each part, which holds the keys of one range of
+// hashes. It sends the digests of the stored part to a node, and stores the keys that differ as a change
+// file. doc.go describes the steps and their invariants. partial.go handles the gaps, which are keys that
+// the cluster cannot supply.
+
 // Updater creates or updates a backup directory.
 type Updater struct {
 	*Source
