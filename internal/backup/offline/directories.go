@@ -13,6 +13,11 @@ import (
 	"unkai/internal/store/disk"
 )
 
+// This file is the first step of Export, which reads the keys in the data directories of stopped nodes. It
+// opens what is readable, and reports the rest as problems. An announcement is a node's timestamped entry
+// in the address book that every node keeps. Announcements show whether a directory is an old copy of its
+// node.
+
 // nodeDir is one data directory. A field is zero if its file is unreadable.
 type nodeDir struct {
 	path          string

@@ -10,6 +10,10 @@ import (
 	"unkai/internal/store"
 )
 
+// Export reads the data directories of several stopped nodes, which may disagree about a key. This file
+// selects the value to export, with the rules that a recovery uses (package disaster). It also drops the
+// values that a flush has removed.
+
 // keyCopies holds the state of one key in each source, which is one store of one node. Copies, records
 // and causal have one element per source.
 type keyCopies struct {

@@ -12,7 +12,11 @@ import (
 	"unkai/internal/store/disk"
 )
 
-// source is a node's store or its hints.
+// source reads one store in the data directory of a stopped node, in key order. The store holds either the
+// node's records or its hints, which are writes that it keeps for unreachable replicas.
+//
+// Export merges all sources key by key. Each source also states how far its copy can be trusted, because
+// the lack of a key is evidence of a delete only in a complete replica (package disaster).
 type source struct {
 	dir        *nodeDir
 	path       string
