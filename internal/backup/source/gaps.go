@@ -12,6 +12,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file serves a part of a backup from a damaged cluster. A gap is a range of hashes whose keys the
+// cluster cannot supply. If the request allows gaps, the node reports each one and continues with the next
+// keys. A bucket is suspect or lost if a recovery may have left it without some or all of its keys.
+
 // writePart writes the keys of a part's buckets. If the request allows gaps, it continues after an
 // error with whatever is readable.
 func (p *partWriter) writePart(ctx context.Context, space ring.Space, first, buckets int) (err error) {
