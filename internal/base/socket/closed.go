@@ -8,6 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file inspects a socket without reading from it. A server uses it to learn whether a client has gone,
+// and how much output the client has yet to receive.
+
 // PeerState describes the other side of a connection.
 type PeerState int
 

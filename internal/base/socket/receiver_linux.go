@@ -8,6 +8,10 @@ import (
 	"unsafe"
 )
 
+// This file holds the raw system calls of Receiver and Sender. With the socket option TCP_INQ, each recvmsg
+// also returns the number of bytes that are still queued. Receiver can then omit the read that would only
+// return EAGAIN.
+
 // recvState holds the arguments of recvmsg, including space for the TCP_INQ control message.
 type recvState struct {
 	msg  syscall.Msghdr
