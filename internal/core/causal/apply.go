@@ -7,6 +7,12 @@ import (
 	"unkai/internal/core/command"
 )
 
+// This file applies a client's operation to the Record of an always-writable key. The node that receives
+// the operation calls Env.Apply on its own record, and then replicates the result.
+//
+// A record may hold several concurrent values, which are its siblings. The operation sees only one of them,
+// the winner. Each change gets a unique ID, its dot. record.go defines the other terms.
+
 // Env holds the inputs of an operation other than the record.
 type Env struct {
 	// Now is the current time in Unix milliseconds.

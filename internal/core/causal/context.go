@@ -7,6 +7,10 @@ import (
 	"unkai"
 )
 
+// A dot identifies one change of a key. It consists of a seat, which identifies the proposer of the change,
+// and a counter. Each record has a Context with the dots that it has seen. Merge uses it to distinguish a
+// version that the record has replaced from one that is new to it.
+
 // Interval is all dots of one proposer from First to Last, inclusive.
 type Interval struct {
 	Seat        unkai.Seat

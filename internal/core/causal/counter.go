@@ -12,6 +12,12 @@ import (
 	"unkai/internal/core/terms"
 )
 
+// This file makes increments and decrements of an always-writable key add up, even if nodes on both sides
+// of a partition apply them. Without it, each side's number would be a separate sibling (a concurrent
+// value). Env.Apply attaches a Counter to a number, and reads combine the counters (read.go).
+//
+// A dot identifies one change, and its seat identifies the proposer. record.go defines the other terms.
+
 // Counter is a CRDT counter. Concurrent counters with the same origin add up.
 type Counter struct {
 	// Origin is the change that wrote Base, the plain number from which counting started. If the

@@ -7,7 +7,8 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// This file decodes the format that encode.go describes.
+// This file decodes the format that encode.go describes. The store keeps an always-writable record in two
+// parts. The Head holds the value that a plain read returns, and the causal metadata holds the rest.
 
 // Decode rebuilds a record from its head and causal metadata. The record's values alias both. It
 // accepts only the canonical output of Head and AppendCausalMeta, and returns wire.ErrMalformed

@@ -11,6 +11,8 @@ import (
 // A version that only one side holds survives if the other side has not seen its dot. The exception
 // is a value that the other side has seen and holds no version of. That value was replaced or
 // deleted, and a touch does not resurrect it.
+//
+// A dot identifies one change, and Record.Seen holds the dots that a side has seen (record.go).
 func Merge(a, b Record) Record {
 	r := Record{Versions: mergeVersions(&a, &b), Seen: a.Seen.Union(b.Seen)}
 	r.tombstoneCanceled()

@@ -2,6 +2,9 @@ package causal
 
 import "unkai"
 
+// A dot identifies one change of a key by a counter and the seat of its proposer. A watermark covers all dots
+// up to a counter and a seat.
+//
 // Tombstones are purged below a per-bucket watermark that all replicas store. One replica advances
 // it in rounds:
 //

@@ -7,6 +7,10 @@ import (
 	"unkai"
 )
 
+// This file turns the versions of a Record into what clients read. Concurrent writes leave several values,
+// which are siblings. A plain read returns the newest of them, the winner. Counters that add up
+// (counter.go) form a single sibling.
+
 // sibling is one readable value: all versions of a value, or all values of a counter.
 type sibling struct {
 	newest    *Version // By ValueDot, then Dot

@@ -8,6 +8,9 @@ import (
 	"unkai/internal/core/register"
 )
 
+// This file handles increments that are concurrent with the delete or flush of a number. counter.go defines
+// a counter's origin and entries, and purge.go the watermark.
+
 // Removal describes the counters that deletes and flushes have removed from a key. The tombstone holds it,
 // and then the next number. If a partitioned node has continued such a counter, the increments that the
 // removal lacks add up with that number.
