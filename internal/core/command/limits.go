@@ -2,6 +2,10 @@ package command
 
 import "unkai"
 
+// This file enforces the limits of a key's namespace on an operation. unkai.Op.Limits can reject a write
+// that needs more space, and can cap an expiration time. An eviction is a delete that frees space. It
+// applies only if the limits allow the key to be evicted.
+
 // applyLimited is ApplyInPlace for an operation that has Limits or is an eviction.
 func (env Env) applyLimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
 	old, limits := *it, op.Limits
