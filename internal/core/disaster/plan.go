@@ -12,6 +12,12 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file plans the recovery of a cluster that has permanently lost nodes, or that was restored from
+// snapshots. Each survivor runs NewPlan on the same inventories, which summarize the survivors' stores, and
+// gets the same Plan. A bucket is exact if its copies hold every acknowledged write, lost if it has no
+// copy, and otherwise suspect. An awaited node is a member whose snapshot may still arrive. resolve.go
+// merges the copies of each key.
+
 // Plan is the outcome of a request.
 type Plan struct {
 	// Base is the survivors' newest topology, and Next the one in which they continue.

@@ -9,6 +9,12 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file decides the value of one key from the surviving copies of its bucket (plan.go). The newest
+// version usually wins. However, a copy that lacks the key may have purged its tombstone, and an older
+// version on another copy must then not return. A holder is a copy that has the key. A witness is a copy
+// whose lack of the key is evidence of a delete. A purge raises the bucket's minimum ballot, or its
+// watermark for always-writable keys.
+
 // Verdict states whether a key was deleted after its newest version, and its tombstone purged.
 type Verdict uint8
 
