@@ -6,6 +6,11 @@ import (
 	"unkai/internal/core/wire"
 )
 
+// This file holds the timed part of the protocol. A member pings its successors on the ring, and accuses
+// one that is missing. The accusations of two members make it a suspect, which is declared dead unless it
+// refutes them in time. Step also broadcasts the changed entries of the member table. gossip.go holds the
+// intervals, which are in milliseconds, and handles incoming messages.
+
 // Step does the work that is due and returns the messages to send. Call it again at NextStepAt.
 func (g *Gossip) Step(now int64) []Message {
 	if g.nextStepAt > 0 && now-g.nextStepAt > maxStepDelay { // this process stalled, so the silence of others proves nothing

@@ -17,6 +17,7 @@ import (
 	"unkai/internal/core/wire"
 )
 
+// The parameters of the protocol. Times are in milliseconds.
 const (
 	// Each member monitors numMonitored live neighbours. It also monitors neighbours whose state is
 	// still unknown, up to maxMonitored in total.
