@@ -9,6 +9,10 @@ import (
 	"unkai/internal/core/ring"
 )
 
+// This file implements DIGEST, which returns a hash of a string, and DELEX. DELEX deletes a key, optionally
+// only if its value or digest meets a condition. The run functions are Command.Run for their rows in
+// table.go, and delExToOp is Command.ToOp.
+
 // digestLen is the number of hexadecimal digits in a digest.
 const digestLen = 16
 

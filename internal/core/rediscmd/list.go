@@ -9,6 +9,10 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// This file implements the commands for Redis lists. collection.go defines the operations on the encoded
+// members, and table.go maps the command names to the run functions. The direction forward stands for a
+// list's left end, and backward for its right end.
+
 // runPush returns LPUSH for the direction forward, and RPUSH for backward.
 func runPush(dir direction) RunFunc {
 	return requireType(listType, func(c *collection, args [][]byte) resp.Value {

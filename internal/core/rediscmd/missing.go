@@ -6,6 +6,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// This file names the features of Redis that Unkai lacks. The server can then reply with the missing
+// feature instead of "unknown command".
+
 // MissingInScript returns the error for a feature that only the scripts of Redis have.
 func MissingInScript(feature string) resp.Value { return Unsupported("scripts cannot use " + feature) }
 

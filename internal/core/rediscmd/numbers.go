@@ -9,6 +9,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// This file implements INCR, INCRBYFLOAT and their variants for strings and hash fields. The numbers are
+// stored as decimal text. table.go maps the command names to the run functions.
+
 // Redis computes with the long double of x86-64, and prints 17 decimal places.
 const (
 	floatPrecision   = 64
