@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// All Redis databases share Unkai's key space. A stored key of database N starts with "@redis:N:", and one
+// of database 0 has no prefix (key.go). This file finds the databases to which stored keys belong.
+
 // DatabaseSet has one bit for each database.
 type DatabaseSet uint16
 
