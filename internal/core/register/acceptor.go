@@ -93,7 +93,7 @@ func (s State) ConfirmsPurge(b unkai.Ballot) bool {
 }
 
 // MaxCounter is seven eighths of the range of ballot counters. Replicas reject higher counters, and
-// coordinators stay below it.
+// coordinators stay below it. The last eighth lets AdvanceBallot add a step without wrapping around.
 const MaxCounter = 7 << 45
 
 // MaxSharedCounter is the highest counter that a node adopts from another one for unrelated keys. A node
@@ -112,8 +112,8 @@ func AdvanceBallot(counter, step uint64, seat unkai.Seat) unkai.Ballot {
 func ClockCounter(now int64) uint64 {
 	const (
 		origin      = 1_704_067_200_000 // 2024-01-01 in Unix milliseconds
-		msPerStride = 16
-		maxCounter  = 1 << 47 // Half of the counter range, however wrong the clock is
+		msPerStride = 16                // 64,000 counters per second, which reach maxCounter in 2093
+		maxCounter  = 1 << 47           // Half of the counter range, however wrong the clock is
 	)
 	return min(uint64(max(now-origin, 0))/msPerStride*unkai.Stride, maxCounter)
 }

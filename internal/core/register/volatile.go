@@ -6,12 +6,16 @@ import (
 	"unkai"
 )
 
-// maxVolatilePromises limits the entries of one VolatilePromises.
+// maxVolatilePromises limits the entries of one VolatilePromises. It is small because find searches them
+// linearly. Any limit is safe, because Promise covers a dropped entry with the ceiling.
 const maxVolatilePromises = 16
 
 // VolatilePromises holds, in memory, an acceptor's promises for keys without a value. An acceptor may
 // always promise more than it was asked to. So a promise that it drops or loses in a restart is covered by
 // a ceiling, which counts as promised for all such keys. The zero value is empty.
+//
+// A promise in memory saves the prepare of a new key its fsync. A replica has one VolatilePromises for each
+// of its key locks.
 type VolatilePromises struct {
 	ceiling unkai.Ballot
 	entries []volatilePromise // Oldest first
