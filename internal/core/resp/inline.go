@@ -6,8 +6,11 @@ import (
 	"strings"
 )
 
+// A Redis request is normally an array of bulk strings (parser.go). Any other input is an inline request,
+// as typed into telnet. Clients of HTTP and TLS therefore also end up here, and get their own errors.
+
 const (
-	maxInlineLen = 64 << 10
+	maxInlineLen = 64 << 10 // Redis's limit
 	whiteSpace   = " \t\r\v\f"
 	// tlsHandshake is the first byte of a TLS connection.
 	tlsHandshake = 0x16
