@@ -2,6 +2,10 @@ package ring
 
 import "slices"
 
+// This file holds a late step of PlaceBuckets (placement.go), in which every bucket already has its
+// replicas. A move is a replica on a node that did not hold the bucket in the old placement. Each move
+// makes the cluster copy a bucket.
+
 // maxMinimizeSteps bounds the work of minimizeMoves, counted in (replica, node) pairs examined.
 const maxMinimizeSteps = 200 << 20
 

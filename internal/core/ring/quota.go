@@ -2,6 +2,10 @@ package ring
 
 import "slices"
 
+// This file holds the two steps of PlaceBuckets (placement.go) that balance the load. computeQuotas decides
+// how many replicas each node should hold, before they are placed. balancePrimaries runs last and reorders
+// each bucket's replicas. The primary is the first replica of a bucket.
+
 // claim is a zone's or a node's claim to a share of the replicas.
 type claim struct {
 	weight, minShare, maxShare int

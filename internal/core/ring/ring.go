@@ -18,7 +18,7 @@ type Space struct {
 	shift uint
 }
 
-// Bounds on the number of buckets in a cluster.
+// Bounds on the number of buckets in a cluster. An unkai.Bucket has 16 bits.
 const (
 	MinBuckets = 16
 	MaxBuckets = 65536
