@@ -2,6 +2,10 @@ package round
 
 import "unkai/internal/core/quorum"
 
+// This file holds Paxos phase 2 of a Round. The round proposes its item, and succeeds if a write quorum
+// accepts it. A change that misses the quorum but may be on some replica becomes an attempt (doubt.go).
+// Each method that returns an Action returns the driver's next step.
+
 // accept starts phase 2.
 //
 // A coordinator whose replica is migrating away sends the accept to the remaining replicas first. If only

@@ -1,5 +1,9 @@
 package round
 
+// A Round never sees operations or values. Its driver applies the operations to a record, which is their
+// base, and describes them with the types in this file. The round selects its next action from that
+// description.
+
 // Operations describes the operations of a round.
 type Operations struct {
 	// Count is at most unkai.Stride, because each operation needs a counter for its CAS unique.

@@ -4,6 +4,9 @@ import "unkai"
 
 // Memory is what a proposer remembers of its rounds on a group of keys. It is two counters however many keys the
 // group has, because a counter that is too high costs only a prepare.
+//
+// The driver passes it from each round to the next. It keeps a new round from using a ballot again, and
+// tells Round.ownsKey whether the round may skip phase 1.
 type Memory struct {
 	used uint64 // No ballot above this counter has been sent
 	// unsettled covers the proposals that a write quorum or the local replica may lack. It is at most used.

@@ -1,5 +1,10 @@
 package round
 
+// This file holds Paxos phase 1 of a Round. A prepare quorum promises a new ballot and returns its records.
+// The newest of them becomes the base, to which the driver applies the operations. The round then proposes
+// the result (accept.go), unless the base is unchanged and needs no write-back. A write-back is an accept
+// of the base itself, for example because it may not be chosen yet.
+
 // prepare starts phase 1 with a new ballot.
 func (r *Round) prepare() Action {
 	r.ballot = r.nextBallot()

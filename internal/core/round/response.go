@@ -5,6 +5,9 @@ import (
 	"unkai/internal/core/register"
 )
 
+// This file defines what a Round or a Read learns from one replica. The driver converts each replica's
+// message into a Response, and records it in a Tally (tally.go).
+
 // Version identifies an accepted value. The zero Version means that there is none.
 type Version struct {
 	Ballot unkai.Ballot

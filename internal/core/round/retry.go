@@ -1,6 +1,11 @@
 package round
 
-// MaxTries limits the retries of a round. The driver's deadline usually ends it earlier.
+// This file decides what a Round does after a failure: try again at once (Retry), try again after a pause
+// (BackOff), or end. A try is one pass from loading the view to the failure. A rival is another coordinator
+// that runs a round on the same key.
+
+// MaxTries limits the retries of a round, and so the size of its array of attempts (MaxAttempts). The driver's
+// deadline usually ends a round earlier.
 const MaxTries = 16
 
 // Tries returns the number of failures so far.

@@ -6,6 +6,11 @@ import (
 )
 
 // Round is the state of one coordinator's round on one key. The zero value is a new round, whose action is LoadView.
+//
+// The driver, which is package coordinator or the model checker, calls Action and executes that step. It
+// reports the result to the method that the Action's comment names, and repeats this until the action is
+// Finish. This file holds the state and its accessors. The package comment defines the terms and shows the
+// transitions.
 type Round struct {
 	action Action
 	// purpose tells the actions apart that occur at several places.

@@ -6,6 +6,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// phase is the kind of request whose responses a Tally counts: a read, a prepare or an accept.
 type phase uint8
 
 const (
@@ -16,6 +17,10 @@ const (
 
 // Tally summarizes the responses of one phase. It is separate from Round, so that the goroutines that receive
 // responses can record them and wake the driver only once.
+//
+// A quorum.Mask is a set of members, which are the key's replicas by their index in the route. A member is
+// fenced if it is in another epoch than the request. The fields about attempts supply the proofs in
+// doubt.go.
 type Tally struct {
 	route       *topology.Route
 	phase       phase
