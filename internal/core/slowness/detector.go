@@ -6,6 +6,10 @@ import (
 	"unkai"
 )
 
+// Each node and gateway runs one Detector to find slow nodes. Its caller runs Step periodically, sends the
+// probes of the resulting Plan, and records the responses and the peers' reports. Findings returns the
+// result. report.go defines the terms, such as probe, neighbor, suspect and notice.
+
 const (
 	// minAccusers is the number of peers that must find a node slow before it agrees. One alone may
 	// have the fault itself.

@@ -2,6 +2,10 @@ package slowness
 
 import "slices"
 
+// A Detector has one gauge for its own disk, and one for each peer that it measures. Each step compares the
+// delay with that of other nodes, and raises or drains a score. The score turns the noisy measurements into
+// a stable verdict. docs/decisions/slow-nodes.md describes the rules.
+
 const (
 	// MinDelay is the longest delay that never counts as slow.
 	MinDelay Millis = 20

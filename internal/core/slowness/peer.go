@@ -2,6 +2,10 @@ package slowness
 
 import "unkai"
 
+// This file holds a Detector's measurements of one peer's response time. The peer is a neighbor, with which
+// others are compared, or a suspect, which may be slow (select.go). A probe is the request that takes the
+// measurement. The peer's gauge turns the delays into a verdict (gauge.go).
+
 const (
 	// reportLifetime is how long a peer's report, and a measurement of the peer, remain valid.
 	reportLifetime Millis = 2000

@@ -7,6 +7,10 @@ import (
 	"unkai"
 )
 
+// This file decides which peers a Detector probes after each step. A probe measures a peer's response time,
+// and carries the sender's findings. Suspects may be slow, and neighbors serve for comparison (select.go).
+// The more a verdict depends on a peer, the more often the peer is probed.
+
 // The times between two probes of a peer. The nodes of a healthy cluster send no probe.
 const (
 	everyStep       Millis = 0
