@@ -6,6 +6,10 @@ import (
 	"strings"
 )
 
+// This file parses and evaluates the conditions of an index query. A scalar is a boolean, number or string
+// in a value, and a term is its key in the index. Different scalars can share a term. A query therefore
+// scans the TermRanges of a condition, and checks each value with Matches.
+
 // MaxConditions is the maximum number of conditions in a query.
 const MaxConditions = 16
 

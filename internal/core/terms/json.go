@@ -9,6 +9,10 @@ import (
 	"unicode/utf8"
 )
 
+// This file finds the values of one field in a JSON document, without building the document in memory.
+// Writes use it to extract index terms (Path.AppendTerms), and queries to check a value
+// (Condition.Matches).
+
 // MaxDepth is how deeply objects and arrays may be nested. An index cannot read a deeper value.
 const MaxDepth = 1000
 
