@@ -8,6 +8,11 @@ import (
 	"unkai"
 )
 
+// A job migrates buckets after a change of the cluster's nodes (job.go). An operator can cancel any job.
+// The leader cancels an automatic one if a node that should receive buckets stays unresponsive, or if the
+// dead node that the job replaces returns. A bucket has switched once its new replicas serve its reads; see
+// ReplicaSet.
+
 // CancelJob cancels the running job. Buckets that have not switched to their new replicas stay on
 // the old ones. Buckets that have switched stay on the new ones, which hold the writes accepted
 // since. The job's nodes return to their earlier state, except that a node that now holds buckets

@@ -10,6 +10,11 @@ import (
 	"unkai/internal/core/ring"
 )
 
+// This file turns an operator's change of the nodes into bucket migrations. Apply updates the nodes'
+// states, computes the placement that the buckets should have, and gives each bucket that differs a joining
+// set (see ReplicaSet). StartJob and Plan both call it. migration.go takes the buckets through the
+// remaining steps.
+
 // ChangeKind is the type of a Change.
 type ChangeKind string
 

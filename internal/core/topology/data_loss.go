@@ -9,6 +9,10 @@ import (
 
 // DataLoss lists the buckets in which an operator has accepted a loss. It stays in the topology
 // until an operator acknowledges it.
+//
+// A loss results from a recovery, or from giving up lost replicas. The operator can then merge a backup
+// into the cluster to fill the gaps. Epoch tells the changes that followed the loss, which the merge must
+// keep, from the older data.
 type DataLoss struct {
 	Suspect BucketSet `json:"suspect,omitempty"` // They may lack acknowledged writes
 	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty

@@ -8,6 +8,11 @@ import (
 	"unkai/internal/core/wire"
 )
 
+// This file holds the topology's rules for always-writable keys, which identifiers call eventual. While the
+// replicas of such a key are unreachable, other nodes accept its writes and hand them off later. Any node
+// may therefore hold the only copy of a write. A drained node, which no replica set includes any more,
+// stays a member until it has handed off such writes.
+
 // HasNamespaces reports whether any namespace exists. If none does, all keys are strong. The
 // topology must be sealed.
 func (t *NamespaceTable) HasNamespaces() bool { return t.lookup != nil }

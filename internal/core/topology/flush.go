@@ -11,6 +11,10 @@ import (
 )
 
 // FlushTable records the past and the scheduled flushes.
+//
+// A flush deletes no record. It starts a new epoch, and hides the records that were accepted in earlier
+// ones until the sweeper removes them. A late write comes from a node that has missed the flush, and must
+// survive it (late_writes.go).
 type FlushTable struct {
 	// FlushEpoch is the epoch of the last flush_all. Records accepted in earlier epochs count as
 	// deleted. Use FlushEpochOf for a key, because its prefix may have been flushed since.
@@ -46,7 +50,8 @@ type ScheduledFlush struct {
 	At     int64  `json:"at"`
 }
 
-// MaxPrefixFlushes limits FlushedPrefixes and ScheduledFlushes together.
+// MaxPrefixFlushes limits FlushedPrefixes and ScheduledFlushes together. Both are stored and sent with the
+// topology.
 const MaxPrefixFlushes = 4096
 
 // Reasons why a prefix cannot be flushed.

@@ -23,6 +23,10 @@ type JobTable struct {
 
 // Job is a running or finished Change. Its entire state is in the topology, so any leader can
 // continue it.
+//
+// StartJob queues the buckets that must migrate, and AdvanceMigrations takes them through their steps
+// (migration.go). Once no bucket migrates, AdvanceJob queues the deferred buckets, which could not start
+// earlier, or moves the job to the history.
 type Job struct {
 	ID int `json:"id"`
 	Change

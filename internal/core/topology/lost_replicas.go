@@ -7,6 +7,12 @@ import (
 	"unkai"
 )
 
+// This file handles replicas that have lost their data. Replica sets list nodes by seat, which is the
+// proposer ID of one incarnation of a node. A seat is retired when its node loses its data or is removed,
+// and then counts as a replica that is permanently down. A bucket that has lost its quorum in that way
+// stays unavailable, unless its survivors have all acknowledged writes or an operator gives up the lost
+// replicas.
+
 // StartNewIncarnation records that nodes have lost their data. Each gets a new incarnation and a
 // new seat without buckets. The old seat counts as a down replica until its buckets have been
 // copied to the new one (see Attach).

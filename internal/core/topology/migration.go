@@ -7,6 +7,11 @@ import (
 	"unkai/internal/base/sliceutil"
 )
 
+// A job migrates each bucket in steps: queued, joining, switched, released and deleted. The package comment
+// describes them, and ReplicaSet holds their state. This file has the condition for each step, and the
+// changes that take it. The leader collects the nodes' progress, and applies those changes. Replica sets
+// list nodes by seat, and a retired seat belongs to a node that was removed or has lost its data.
+
 // CountMigrating returns the number of buckets that are queued, being copied or not yet released.
 func (p *Placement) CountMigrating() (n int) {
 	for b := range p.ReplicaSets {
@@ -32,8 +37,8 @@ func (p *Placement) queueMigrations(before *Topology) {
 	}
 }
 
-// bucketStride is odd, so stepping by it visits every bucket. Adjacent buckets usually have the
-// same sender, and starting them together would leave the other nodes idle.
+// bucketStride is odd and the number of buckets is a power of two, so stepping by it visits every bucket.
+// Adjacent buckets usually have the same sender, and starting them together would leave the other nodes idle.
 const bucketStride = 619
 
 // StartableBuckets returns the queued buckets that can start copying now, if at most limit buckets

@@ -110,7 +110,7 @@ func (t *NamespaceTable) setDefaultQuorum(n, r, w int) {
 }
 
 const (
-	// MaxNamespaces is the maximum number of namespaces.
+	// MaxNamespaces is the maximum number of namespaces. They are stored and sent with the topology.
 	MaxNamespaces = 1000
 	// modeChangeTimeout limits a mode change, which blocks writes. It is in milliseconds.
 	modeChangeTimeout = 60_000

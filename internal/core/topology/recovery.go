@@ -12,6 +12,10 @@ import (
 // Recovery describes the cluster's last recovery, in which the surviving nodes replaced the
 // topology without a vote of the managers. It is zero if there was none. See
 // docs/decisions/recovery.md.
+//
+// An operator starts a recovery when the cluster has permanently lost a majority of its managers, or a
+// quorum of some buckets. The new ID fences the nodes that did not take part, which can then no longer
+// connect.
 type Recovery struct {
 	// ID is random, and replaces the cluster ID in the peer handshake.
 	ID uint64 `json:"id"`

@@ -8,6 +8,9 @@ import (
 
 // IsRebuilding reports whether a queued or running migration restores a missing replica of any
 // bucket. See IsRebuildingBucket.
+//
+// Such a copy has priority over the clients' latency, because a second failure could make keys unavailable;
+// see docs/decisions/pacing.md.
 func (t *Topology) IsRebuilding(isUp func(unkai.NodeID) bool) bool {
 	isDown := t.seatIsDownFunc(isUp)
 	return slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return t.restoresReplica(&s, isDown) })

@@ -9,6 +9,11 @@ import (
 	"unkai/internal/core/wire"
 )
 
+// This file derives the routes from the replica sets. A replica set lists a bucket's nodes by seat, which
+// is the proposer ID of one incarnation of a node. A route has the node IDs and the quorum rules that a
+// request needs. Seal computes all routes once per topology. A quorum.Mask selects members by their index
+// in Route.Members.
+
 // Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {
 	// Epoch is sent with requests for the bucket. It is not the topology's epoch, so that a change

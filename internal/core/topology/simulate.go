@@ -8,6 +8,8 @@ import (
 )
 
 // Layout describes a hypothetical cluster for placement simulation.
+// An operator can use it to see how evenly the buckets would be spread, and how many would move when nodes
+// are added or removed.
 type Layout struct {
 	Nodes   int
 	Zones   int // Assigned round-robin; 0 or 1 means no zones

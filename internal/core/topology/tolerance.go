@@ -7,6 +7,10 @@ import (
 	"unkai"
 )
 
+// This file computes two reports for the operator. NamespaceTolerances gives the failures that the
+// namespaces with their own R and W tolerate. A Shortfall warns that a planned change would leave buckets
+// in too few failure domains. A failure domain is a named zone, or a node without a zone.
+
 // NamespaceTolerance is the fault tolerance of namespaces that share an R and W other than the
 // cluster's.
 type NamespaceTolerance struct {

@@ -117,7 +117,7 @@ func (p *Placement) validateSet(s *ReplicaSet) error {
 	return nil
 }
 
-// maxReplicas is the largest N.
+// maxReplicas is the largest N. The two replica sets of a migrating bucket then fit into one quorum.Mask.
 const maxReplicas = 16
 
 // CheckQuorum returns an error if N, R or W is out of range.
