@@ -5,6 +5,10 @@ import (
 	"unkai/internal/core/command"
 )
 
+// This file measures the work of a batch, which a Lane limits. A unit of work is one operation, or
+// largeValue bytes of a written value. A slice is the leading part of a batch that a lane admits at one
+// time.
+
 const (
 	// largeValue is the size from which a value's bytes matter. It is also the size of one unit of work.
 	largeValue = 8 << 10

@@ -40,6 +40,10 @@ func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTi
 // Lane admits the batches of either the process's own clients or other routers. Far from its limit, it
 // admits a slice with one atomic instruction (tryAdmit). Otherwise the slice gets a ticket, and its
 // goroutine waits in await. Every goroutine that queues or finishes a slice grants the tickets that then fit.
+//
+// A slice is the leading part of a batch's pending operations, and its work is measured in units (cost.go).
+// Tickets wait in three queues: light, heavy and bulk (queue.go). docs/decisions/admission.md gives the
+// reasons for the rules and their values.
 type Lane struct {
 	gate     *Gate
 	inFlight atomic.Uint64 // The total cost of the admitted slices that have not finished

@@ -41,6 +41,10 @@ const (
 )
 
 // queue holds the waiting tickets of one class. Lane.mu guards it.
+//
+// It normally serves the oldest ticket first. If requests keep arriving faster than the lane can serve
+// them, the queue sheds load. It then serves the newest ticket first, and the lane rejects old ones early,
+// so that some requests still finish in time.
 type queue struct {
 	tickets    list.List     // Of *ticket; retries first, and then the oldest
 	served     int64         // The units granted so far. The lane prefers the queue with the lowest number.

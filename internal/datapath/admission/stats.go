@@ -9,6 +9,9 @@ import (
 	"unkai"
 )
 
+// This file decides whether a Gate is overloaded, and which clients send it the most work. The status
+// reports both, and background work slows down during an overload.
+
 const (
 	// A lane is overloaded for overloadMemory after a rejection, or after a wait of standingWait.
 	overloadMemory = 2 * time.Second
