@@ -16,6 +16,8 @@ import (
 // has ended or has a new leader. The caller must then not touch the driver.
 
 // runDriver advances a key's rounds until one must wait, or w no longer leads them.
+// A driver runs the rounds of one key, and its leader is the worker whose goroutine currently runs it. A
+// task is one operation that a round serves.
 func (c *Coordinator) runDriver(w *worker, d *driver) {
 	for more := true; more; {
 		if invariants.Enabled && d.leader != w {

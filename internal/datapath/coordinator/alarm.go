@@ -8,6 +8,9 @@ import (
 // alarm calls onFire after a delay. Setting a timer can cost a system call that interrupts the
 // network poller, and the next deadline is usually later than the current one. So an alarm is never
 // stopped, and is reset only if it has fired or would fire too late.
+//
+// onFire may therefore run early, or after its owner has stopped waiting. A worker uses an alarm to wake up
+// for its batch's deadlines, and checks the time itself.
 type alarm struct {
 	onFire  func()
 	timer   *time.Timer

@@ -86,6 +86,10 @@ func Uptime() time.Duration { return time.Since(processStart) }
 
 // Coordinator runs operations on strong keys. It is safe for concurrent use, but each batch belongs
 // to one goroutine.
+//
+// Do turns each operation into a task. A plain read goes directly to the replicas (direct_read.go). Any
+// other task queues for its key's next CASPaxos round (driver.go). A gateway's Coordinator has no local
+// replica, and serves only direct reads.
 type Coordinator struct {
 	stripes        [4096]stripe // First, so that each stripe is within one cache line
 	cfg            Config

@@ -15,7 +15,8 @@ import (
 // This file executes the actions of a round.Read. Its functions return false if the read needs a round, and true if
 // the read has ended or waits for replicas.
 
-// startDirectRead serves a read without a round, now or when the replicas respond.
+// startDirectRead serves a read without a round, now or when the replicas respond. Such a direct read
+// succeeds if a write quorum holds the same version. Any node or gateway can run it.
 func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 	top := c.cfg.Topology()
 	bucket := c.space.Bucket(t.hash)

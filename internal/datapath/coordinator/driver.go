@@ -13,6 +13,10 @@ import (
 
 // driver runs the rounds of one key, one at a time. It exists while the key has a task. Only its leader's goroutine
 // accesses it, except for mayBePurged and the fields that the stripe's lock guards.
+//
+// A task is one operation (queue.go). The leader is a worker, which is the goroutine of some batch
+// (worker.go). The worker that queues a key's first task leads its round. After the round, the worker of
+// the next queued task takes over. This file starts and ends rounds, and actions.go runs them.
 type driver struct {
 	c    *Coordinator
 	hash uint64

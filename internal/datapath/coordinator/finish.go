@@ -10,6 +10,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file ends a round. A round that has succeeded leaves its tasks the results of their operations.
+// Otherwise the tasks are queued again, or get an error that describes the cause. See round.Outcome and
+// round.Cause.
+
 // failure holds the details of a round's last failure. They select the error message and the backoff.
 type failure struct {
 	abortErr   error // See driver.abort

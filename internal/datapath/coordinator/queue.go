@@ -9,6 +9,11 @@ import (
 	"unkai/internal/store"
 )
 
+// This file moves a key's tasks from the driver's queue into a round, and back to their batches. One round
+// serves the tasks of many batches, and its leader is the goroutine of only one of them. The others can
+// time out and reuse their memory at any time. A task's state decides whether the leader or the batch may
+// access that memory.
+
 // task is one operation of a batch. op and result point into the batch, so a leader may access them
 // only in state taskApplying, or in state taskQueued under the stripe's lock.
 type task struct {

@@ -15,6 +15,9 @@ import (
 
 // quorumCall sends the requests of one phase or direct read, and records the responses in a tally. It notifies its
 // leader when the tally is decided. It returns to the pool when it has been released and all members have responded.
+//
+// The leader is the worker that runs the round or the read. A tally is decided when a quorum has responded
+// or can no longer be reached. The slower replicas respond after that, so a call can outlive its round.
 type quorumCall struct {
 	c        *Coordinator
 	requests []request // Indexed like the route's members; an entry does not change after its response

@@ -13,7 +13,8 @@ import (
 // of the same batch on that key therefore waits as the read's follower. Operations on other keys
 // start without delay.
 
-// hashFilter is a Bloom filter of key hashes. It saves most searches for a repeated key.
+// hashFilter is a Bloom filter of key hashes. It saves most searches for a repeated key. Each hash sets one
+// of 2,048 bits: its low six bits select the bit, and the next five the word.
 type hashFilter [32]uint64
 
 func (f *hashFilter) add(hash uint64) { f[hash>>6%32] |= 1 << (hash % 64) }

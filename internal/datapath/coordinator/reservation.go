@@ -10,11 +10,16 @@ import (
 	"unkai/internal/core/round"
 )
 
-// lastCounter leaves space for the piggybacked promise.
+// lastCounter is the highest counter of a ballot that this node may send. An accept also promises the
+// ballot one stride later, which must not exceed register.MaxCounter.
 const lastCounter = register.MaxCounter - unkai.Stride
 
 // reservation persists an upper bound on the ballot counters in use, so that a restarted node never
 // repeats one.
+//
+// The bound also lets the local replica keep promises in memory. After a restart, the replica treats all
+// ballots up to the bound as promised. The reservation therefore grows with the ballots of other
+// coordinators too (IsReserved).
 type reservation struct {
 	upTo    atomic.Uint64 // The persisted bound; changes only under mu
 	mu      sync.Mutex

@@ -15,6 +15,10 @@ import (
 
 // worker is the state of a goroutine that runs one batch and leads rounds. Other goroutines reach
 // it only through postEvent.
+//
+// A task is one operation of the batch. To lead is to run a key's driver, whose round may also serve the
+// tasks of other batches (driver.go). A worker detaches if its batch ends while a round or a read still
+// refers to it. New goroutines then adopt its rounds.
 type worker struct {
 	c            *Coordinator
 	batch        *unkai.Batch
