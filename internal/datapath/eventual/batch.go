@@ -22,6 +22,10 @@ const (
 )
 
 // batch is the coordinator's state for one unkai.Batch. Batches are pooled.
+//
+// Each operation has an opState (op_state.go), which sends requests to the local store and to other nodes.
+// A fetch reads another node's record, and a merge sends it the local one. Responses arrive on other
+// goroutines, which only queue them. The batch's goroutine processes them while it waits (waitUntil).
 type batch struct {
 	coord        *Coordinator
 	client       *unkai.Batch

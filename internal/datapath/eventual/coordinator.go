@@ -66,6 +66,9 @@ type Config struct {
 
 // Coordinator runs operations on always-writable keys. It is safe for concurrent use, but a Batch
 // must not be shared.
+//
+// This file holds its state, starts its background loops and assigns dots. A dot is a ballot that
+// identifies one change of a key. Do is in batch.go, and the package comment lists its steps.
 type Coordinator struct {
 	cfg        Config
 	batches    sync.Pool

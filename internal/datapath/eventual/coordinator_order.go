@@ -114,6 +114,7 @@ func (c *Coordinator) NeedsComparison(b unkai.Bucket) bool {
 }
 
 // canSkipFetch reports whether the local record is enough for the operation.
+// Otherwise the operation first fetches the key's record from the other nodes.
 func (o *opState) canSkipFetch() bool {
 	return !o.batch.repairOnly && o.readQuorum <= 1 && o.trustsLocalRecord
 }

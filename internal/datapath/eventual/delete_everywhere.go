@@ -13,6 +13,9 @@ import (
 // DeleteEverywhere deletes keys of which this node is a replica, whatever their R and W. It returns
 // nil only if every replica has durably dropped every value that any replica held before the call.
 // It also returns the number of keys that existed, even with an error.
+//
+// A prefix delete uses it. An ordinary delete replaces only the values that its coordinator has seen, and
+// may leave a concurrent one on another replica.
 func (c *Coordinator) DeleteEverywhere(keys [][]byte) (deleted int64, err error) {
 	running := c.running.registerBatch()
 	defer running.Add(-1)

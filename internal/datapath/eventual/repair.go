@@ -9,6 +9,11 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
+// This file makes the replicas of an always-writable key agree. The coordinator fetches their records,
+// merges them into its own, and sends the result to each replica that differs. A client's operation does
+// that after a fetch (readRepair). Anti-entropy repair and migration request it for a list of keys
+// (EnsureReplicated).
+
 // EnsureReplicated makes the records of keys identical on all reachable replicas and all joining
 // replicas. It returns the first error, after which the caller should retry.
 func (c *Coordinator) EnsureReplicated(keys [][]byte) error {

@@ -7,6 +7,9 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
+// This file names the RPCs that call a Coordinator on another node. watermark.go explains promises and
+// watermarks. Records travel through package replica instead.
+
 const (
 	// PromiseMethod calls Coordinator.HandlePromise on a node.
 	PromiseMethod rpc.Method[*WatermarkRequest, PromiseResponse] = "promise"
