@@ -13,6 +13,10 @@ import (
 	"unkai/internal/peer"
 )
 
+// This file sends and serves the requests for permits. A permit is a replica's consent that the requester
+// runs the rounds of a bucket. The response is the permit itself, so the receiver delays it until its own
+// rounds have ended (bucket.go).
+
 // message is a request for a permit. Its fields have these sizes in bytes:
 //
 //	2 bucket, 8 clock, 1 flags, 8 layout, home zone with its length

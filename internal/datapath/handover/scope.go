@@ -10,6 +10,10 @@ import (
 )
 
 // scope selects the keys of a bucket that have one home zone, and so one coordinator.
+//
+// Each scope has its own permits, because the coordinators of different home zones would otherwise keep
+// taking the bucket from each other. Nodes with different topologies may assign a key to different homes,
+// so a scope also identifies that assignment, which is its layout.
 type scope struct {
 	layout uint64 // See homeLayout.digest
 	home   string

@@ -24,6 +24,10 @@ type Config struct {
 }
 
 // Table holds a node's turns for all buckets. It is the peer.Handler for peer.MsgHandover.
+//
+// A turn is a round's right to prepare and propose. It keeps the coordinators of different nodes from
+// competing for a key. A node has the turn while it holds a permit from each other replica of the bucket
+// (bucket.go).
 type Table struct {
 	cfg      Config
 	buckets  []bucket
