@@ -97,6 +97,10 @@ func (s *accessSet) findColdest(now uint32) (slot *atomic.Uint64) {
 
 // accessTable records the accesses to cache keys on this replica. It is a set-associative table that
 // drops its coldest entries when it is full. It takes no lock, so concurrent updates may be lost.
+//
+// Eviction ranks keys by their last use and their number of reads (sampler.go). The table stores only a
+// part of each key's hash, which is its tag. A collision or a lost update can only change which key is
+// evicted.
 type accessTable struct {
 	sets      atomic.Pointer[[]accessSet] // The length is a power of two
 	displaced atomic.Int64                // Entries dropped since the table last grew

@@ -9,6 +9,10 @@ import (
 	"unkai/internal/store"
 )
 
+// A cache is a namespace whose keys may be evicted, least useful first. Each replica records the reads and
+// writes that it sees in its accessTable. Only one replica sees each read, so the evicting node merges the
+// entries of all replicas before it ranks its keys.
+
 // AccessMethod returns what a replica has recorded about some cache keys. The request has the 4-byte
 // tag of each key. The response has 4 bytes of idle time and 1 byte of reads for each. Integers are
 // little-endian. Releases up to 0.3.0 reject the request.

@@ -36,6 +36,8 @@ const (
 // free only when it is empty. Evicting until it falls would empty the caches. The budget therefore
 // converts the limit into a capacity for keys and values, whose size falls at once. The conversion
 // uses the size of the data at the time when the most space was in use.
+//
+// docs/decisions/namespace-limits.md lists the rules by which the budget shrinks and grows.
 type storeBudget struct {
 	// peakUsed is the most space in use since the store exceeded storeHigh, or 0 if there is no
 	// budget. peakData is the size of the data that is assumed to need that much space.

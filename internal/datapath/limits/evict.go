@@ -12,6 +12,11 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
+// This file holds the loop that frees space. A cache is a namespace whose keys may be evicted. A target is
+// a namespace with a size limit, or the whole store. In each pass, the loop chooses one batch of victims
+// from each target that lacks space, and deletes them through the router. A node's share of a namespace is
+// the part of its limit that corresponds to the node's buckets.
+
 const (
 	// A cache is evicted from namespaceHigh down to namespaceLow, as fractions of its limit.
 	namespaceHigh, namespaceLow = 0.95, 0.92

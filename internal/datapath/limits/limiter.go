@@ -38,6 +38,10 @@ type Config struct {
 }
 
 // Limiter enforces the namespace limits. It is safe for concurrent use.
+//
+// A namespace can limit its TTLs and its size, and a cache namespace allows eviction. Wrap applies the
+// limits to the writes that this node coordinates (writes.go). Run frees space in passes (evict.go). Each
+// node enforces its share of a size limit, which is the part that corresponds to its buckets.
 type Limiter struct {
 	cfg      Config
 	wake     wait.Signal // Starts a pass at once

@@ -13,6 +13,9 @@ import (
 const maxStepRecords = 1 << 14
 
 // search describes the keys that one pass may remove from a target, and where to look for them.
+//
+// A target is a namespace or the whole store, and a pass is one iteration of Limiter.Run. The pass gives
+// its search to an expiredPicker, or to a sampler if live keys may be evicted.
 type search struct {
 	matches          func(key []byte) bool // Whether the key belongs to the target
 	expiredOnly      bool                  // No live key may be removed

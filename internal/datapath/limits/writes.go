@@ -11,6 +11,11 @@ import (
 	"unkai/internal/store"
 )
 
+// This file applies the namespace limits to the batches that this node coordinates. A write that lacks
+// space asks Limiter.Run to free some, waits for its next pass, and is retried. A cache is a namespace
+// whose keys may be evicted. The allowance is the number of bytes that clients may write to a nearly full
+// store before they wait for a pass.
+
 // Coordinator runs at least one of the operations of a batch that have no result yet.
 type Coordinator interface{ Do(*unkai.Batch) }
 
