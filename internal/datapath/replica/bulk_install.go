@@ -18,6 +18,10 @@ import (
 const maxBulkRecords = 256
 
 // BulkInstall tracks an InstallAll in progress.
+//
+// To install a record is to store a copy from another replica. A bucket migration sends many records to a
+// replica that has almost none of their keys. One call of the engine writes those, and the few other
+// records take the ordinary path (Local.Install).
 type BulkInstall struct {
 	r           *Local
 	bucket      unkai.Bucket

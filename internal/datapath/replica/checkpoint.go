@@ -11,6 +11,8 @@ import (
 	"unkai/internal/core/wire"
 )
 
+// A node saves a checkpoint at a graceful shutdown, so that its next start need not scan the store.
+//
 // The checkpoint of a replica holds the Merkle trees and the usage counters. Fixed-size integers
 // are little-endian, and the others are varints.
 //

@@ -6,6 +6,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// A namespace is either strong or always writable, and the two modes store different kinds of record. An
+// operator can change the mode of a namespace that has no keys. This file keeps writes out of the namespace
+// during the change, and writes of the old mode out after it.
+
 // Errors for writes that a consistency mode change prevents.
 var (
 	// ErrModeChanging means that the nodes are counting the namespace's keys, so none may be added.

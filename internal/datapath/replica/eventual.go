@@ -11,6 +11,12 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds a replica's calls for always-writable keys. The local coordinator changes a record with
+// Update. Other nodes send their records with Merge, and read this one with Fetch.
+//
+// A bucket's watermark is a ballot counter below which all replicas have merged all writes, so tombstones
+// below it can be purged. A node promises a watermark before any replica stores it; see package eventual.
+
 // CausalArgs holds the arguments of a Call for an always-writable key. Such keys need no Paxos
 // promises, because any two records can be merged. See docs/decisions/always-writable-keys.md.
 type CausalArgs struct {

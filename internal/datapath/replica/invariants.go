@@ -5,6 +5,8 @@ import (
 	"unkai/internal/store"
 )
 
+// The write path calls these checks only if invariants.Enabled is set.
+
 // checkWrite checks that the caller holds the key lock, and that an acceptor's ballots only rise.
 func checkWrite(c *Call, l *keyLock, old *store.ReadResult, next *store.Record) {
 	if l.TryLock() {

@@ -14,6 +14,9 @@ import (
 	"unkai/internal/peer"
 )
 
+// This file carries a Call between nodes. A Remote sends it, and the Server on the other node runs it on
+// its Local and responds. wire.go defines the messages, and read_many.go the message for many reads.
+
 // Remote is a client for the replica on another node; see Remotes. It is safe for concurrent use.
 type Remote struct {
 	network peer.Network

@@ -17,6 +17,10 @@ import (
 
 // Local is the replica in this process. It is safe for concurrent use, but a Call must not be
 // shared.
+//
+// For a strong key, it is the Paxos acceptor: Read, Prepare and Accept apply the rules of package register
+// to the stored record. Each call first passes the epoch fence (admitCall). eventual.go has the calls for
+// always-writable keys, and the package comment lists the steps of a write and the lock order.
 type Local struct {
 	// Observer is optional. It must be set before the first call.
 	Observer Observer
@@ -179,9 +183,12 @@ func (r *Local) Prepare(c *Call) bool { return r.retryOnConflict(c, (*Local).try
 // completed; if not, c.Done is notified later. It copies the key and value before it returns.
 func (r *Local) Accept(c *Call) bool { return r.retryOnConflict(c, (*Local).tryAccept) }
 
-// conflictRetries limits the retries of a write whose old record a sweep purged concurrently.
+// conflictRetries limits the retries of a write whose old record a sweep purged concurrently. The key lock
+// excludes other writes, so a second conflict is already rare.
 const conflictRetries = 8
 
+// retryOnConflict runs change, and repeats it if the stored record changed between its read and its write.
+// It reports whether the call has completed.
 func (r *Local) retryOnConflict(c *Call, change func(*Local, *Call) bool) bool {
 	start := len(c.Buf)
 	for try := 0; ; try++ {

@@ -10,6 +10,11 @@ import (
 	"unkai/internal/store"
 )
 
+// Listings, repair, migration and the sweeper read a bucket's records through this file. It selects the
+// engine's scan, counts the records by purpose, and applies the caller's policy for corrupt records. To
+// mark a key is to add it to the replica's CorruptSet, so that repair restores its record from the other
+// replicas.
+
 // ScanOptions selects the records of a scan.
 type ScanOptions struct {
 	Purpose ScanPurpose

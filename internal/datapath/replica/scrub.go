@@ -11,6 +11,11 @@ import (
 	"unkai/internal/store"
 )
 
+// The scrubber (package replication/scrub) slowly reads all buckets, to find corruption before a client
+// needs the record. This file holds the replica's part, which verifies one bucket. A suspect is a key whose
+// record the scan found corrupt. CheckRecord reads it again under its lock, because a write may have
+// replaced it since.
+
 const (
 	// VerifyChunkBytes is how much VerifyBucket reads between two pauses.
 	VerifyChunkBytes = 256 << 10

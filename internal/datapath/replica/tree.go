@@ -14,6 +14,10 @@ import (
 
 // Trees summarizes a replica's buckets: their Merkle trees, their usage per namespace, and their
 // changes since each backup.
+//
+// Repair and migration compare the Merkle trees of two replicas to find the keys that differ. This file
+// keeps a tree up to date as records change. tree_rebuild.go builds it from a scan, usage.go has the usage
+// counters, and backup_journal.go the changes.
 type Trees struct {
 	// Presize gives small buckets deeper Merkle trees than they need, so that they can grow without a
 	// scan. It must be set before the replica's first call.
@@ -338,6 +342,7 @@ const (
 	// With Trees.Presize, all trees together have at least 2^presizedLeafBits leaves, or 4 MiB. That
 	// is enough for ten million records.
 	presizedLeafBits = 19
+	// maxPresizedDepth limits a presized tree to 1,024 leaves if the cluster has few buckets.
 	maxPresizedDepth = 10
 )
 

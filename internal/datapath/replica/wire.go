@@ -9,6 +9,9 @@ import (
 	"unkai/internal/store"
 )
 
+// This file encodes the fields of a Call for Remote and Server (remote.go). Nodes of different releases
+// exchange these messages, so the order of fields and flags is fixed.
+
 // msgType is the first byte of a request. In the formats below, numbers are field sizes in bytes,
 // and integers are little-endian.
 //
