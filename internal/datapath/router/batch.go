@@ -11,6 +11,10 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
+// This file chooses how a batch reaches its coordinators. If this process can run all operations, the
+// router calls the local coordinator directly. Otherwise a fanout sends one group of operations to each
+// node (fanout.go).
+
 // routeOps runs at least one pending operation of b, and none from index last on. It calls the local
 // coordinator directly if that can run them all. It uses a fanout otherwise, and for rerouted operations.
 func (r *Router) routeOps(top *topology.View, b *unkai.Batch, last int) {

@@ -35,6 +35,8 @@ const (
 type timestamp uint64
 
 const (
+	// The boot ID is the low bits of the start time in microseconds. It tells the timestamps of a restarted
+	// node from those of its predecessor. The other 40 bits last for 34 years.
 	bootIDBits = 24
 	timeBits   = 64 - bootIDBits
 	timeMask   = 1<<timeBits - 1

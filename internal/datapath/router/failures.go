@@ -12,6 +12,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file detects that a process keeps failing its clients' operations. Router.Do records the results,
+// and the health reports carry Router.Load to the other nodes. The status then shows the process as failing
+// requests.
+
 const (
 	// A process is failing while operations have failed in minFailedSlots of the last failureSlots
 	// slots. The brief errors of a failover do not count.

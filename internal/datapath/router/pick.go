@@ -7,6 +7,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file chooses the node to which the router sends an operation. Routers that agree on the nodes'
+// states choose the same coordinator for a key. A fallback node is not a replica, and stores the writes of
+// an always-writable key as hints.
+
 // nodeState orders nodes by preference.
 type nodeState uint8
 

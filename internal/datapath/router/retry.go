@@ -10,6 +10,10 @@ import (
 	"unkai/internal/datapath/coordinator"
 )
 
+// This file decides whether a fanout sends an operation again. An operation that was not applied can go to
+// another node. A write is in doubt if a node may have applied it. The router retries such a write only if
+// a second attempt is harmless, and otherwise reports the doubt to the client.
+
 // isRetryable reports whether an operation that one node may have applied can be sent to another.
 func isRetryable(top *topology.View, op *unkai.Op) bool {
 	switch {

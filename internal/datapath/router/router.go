@@ -22,8 +22,11 @@ import (
 // Coordinator runs at least one of the operations of a batch that have no result yet.
 type Coordinator interface{ Do(*unkai.Batch) }
 
-// Router implements frontend.Handler. It is safe for concurrent use, but a Batch must not be
-// shared.
+// Router sends the operations of a batch to the coordinators of their keys, and returns the results in
+// order. This file takes a batch through admission control. read_quota.go then limits the memory of its
+// values, and batch.go routes it.
+//
+// Router implements frontend.Handler. It is safe for concurrent use, but a Batch must not be shared.
 type Router struct {
 	cfg         Config
 	classify    func(unkai.NodeID) nodeState // classifyNode, bound once

@@ -16,6 +16,10 @@ import (
 
 // Server runs operations that other routers forward to this node. It implements peer.Handler.
 // Create one with NewServer.
+//
+// Serve must not block its connection, so it passes each request to a worker goroutine. The worker reserves
+// memory for the values, waits for admission, and runs the batch on the local coordinator. A response may
+// cover only the first operations, and the sender then repeats the rest.
 type Server struct {
 	gate       *admission.Gate
 	local      Coordinator

@@ -210,7 +210,8 @@ func isWellFormed(op *unkai.Op) bool {
 	return !hasQuota || command.IsReadOnly(op) || loadsValue(op)
 }
 
-// maxOps limits the operations in one request, and so the memory that its decoding takes.
+// maxOps limits the operations in one request, and so the memory that its decoding takes. It equals the
+// length of a connection's longest batch; see docs/decisions/distance.md.
 const maxOps = 1024
 
 // readOps appends the operations of a request to b.
