@@ -9,6 +9,10 @@ import (
 	"unkai"
 )
 
+// A replica may purge the tombstone of a strong key only after all other replicas have confirmed that they
+// hold nothing older. This file records why a sweep did not get those confirmations. The status reports the
+// reasons, and the sweeper tries a bucket again sooner once a reason has cleared.
+
 // BlockReason is the reason why a tombstone cannot be purged yet.
 type BlockReason uint8
 

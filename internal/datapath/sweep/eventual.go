@@ -9,6 +9,10 @@ import (
 
 // classifyEventual decides what the sweep does with the record of an always-writable key.
 // Tombstones below the bucket's watermark need no confirmation from other replicas.
+//
+// The watermark is the point below which all replicas have merged all writes. The pass queues a record for
+// expiration if one of its versions has expired. Otherwise it drops the flushed versions and the tombstones
+// below the watermark, and purges the record if nothing remains.
 func (w *sweepPass) classifyEventual(e *store.Entry) {
 	stored, err := store.DecodeCausal(&e.Record)
 	if err != nil {

@@ -10,6 +10,10 @@ import (
 	"unkai/internal/store"
 )
 
+// A flush hides the records of earlier epochs, and the sweeper removes them later. Always-writable keys
+// have an exception. A node that missed the flush keeps accepting writes in the old epoch, and those late
+// writes must survive. This file keeps the sweeper from removing them.
+
 // IsFlushed reports whether a flush has made a whole record obsolete. The record of an
 // always-writable key must include its causal metadata.
 func IsFlushed(top *topology.View, key []byte, rec *store.Record) bool {

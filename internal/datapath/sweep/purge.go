@@ -14,6 +14,11 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the loop that purges records, which removes them from the store. The tombstone of a
+// strong key is purged only after all other replicas have confirmed that they hold nothing older
+// (Sweeper.CheckPurge). Other garbage needs no confirmation. The loop finds its records in the due index,
+// which lists them by the time at which they need a sweep. See docs/decisions/deletes-and-expiration.md.
+
 // blockedProbeBatch is the size of the first batch in a bucket whose last purge was blocked.
 const blockedProbeBatch = 16
 

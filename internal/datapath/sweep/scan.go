@@ -11,6 +11,10 @@ import (
 	"unkai/internal/store"
 )
 
+// The due index lists the records that need a sweep, but not those that a flush or a mode change has
+// hidden. The loop in this file scans each bucket once after such an event. It also backfills the due index
+// of a store that lacks it.
+
 // runScans does the work that reads whole buckets, until ctx is done.
 func (s *Sweeper) runScans(ctx context.Context) {
 	report := s.errorReporter(ctx)

@@ -11,6 +11,10 @@ import (
 )
 
 // Schedule tracks when each bucket needs the sweeper, so that idle buckets cost no reads.
+//
+// The replica reports each write to AddRecord, and the sweeper's loops poll the resulting due times. A due
+// time is a Unix time in milliseconds, store.DueNow or store.NeverDue. Delays use the schedule's own
+// monotonic clock (now).
 type Schedule struct {
 	engine   store.Engine
 	topology func() *topology.View
