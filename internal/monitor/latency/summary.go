@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// A Recorder counts client batches by latency since its start (recorder.go). This file subtracts two copies
+// of those counts to get the number of batches and the p99 latency of a period.
+
 // Summary describes the latency of one kind of batch.
 type Summary struct {
 	Batches int
