@@ -9,6 +9,9 @@ import (
 	"unkai"
 )
 
+// Network.Call and Handler.Serve must not block. This file has the adapters for code that does: CallSync
+// for a caller, and LimitedHandler for a handler.
+
 // DefaultCallTimeout is the timeout of CallSync, unless the context ends earlier.
 const DefaultCallTimeout = 5 * time.Second
 

@@ -13,6 +13,7 @@ const (
 )
 
 // RejectError is like Reject, and also sends the error's code if it has one.
+// The caller can then identify the error without matching its text; see package errcode.
 func (req *Request) RejectError(err error) {
 	reason := err.Error()
 	if code := errcode.Of(err); code != "" {

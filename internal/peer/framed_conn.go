@@ -44,6 +44,10 @@ var (
 // and a writer goroutine writes all that were queued since its last write. It yields once first but
 // never waits for more, so batches grow only with load. Without load, the goroutine that queues a
 // frame writes it directly, which saves waking the writer.
+//
+// It also detects that the other node has failed (checkLiveness). A heartbeat is a frame that only shows
+// that its sender is alive, and a ping is a heartbeat that requests one in return. outbound and inbound add
+// the calls and the requests.
 type framedConn struct {
 	clock      *clock           // Shared by the Transport
 	localDelay *failureDetector // Shared by the Transport

@@ -12,6 +12,10 @@ import (
 	"unkai/internal/base/humanize"
 )
 
+// Both sides start a connection with a hello. They keep the connection only if they share a protocol
+// version and a cluster, and if each is the node that the other expects. This file defines the message and
+// those checks. dial.go and accept.go exchange the hellos.
+
 // Protocol versions. All use the same frame format.
 //
 //   - 3 only marks a later release than 2; see Config.MinProtocolVersion.

@@ -5,6 +5,9 @@ import "unkai"
 // In a large cluster most pairs of nodes exchange no requests for long periods and need no
 // connection. Closing an idle connection does not change whether the node counts as alive. Reports
 // from other nodes update that through SetPresumedBootID.
+//
+// A boot ID identifies one run of a node's process. The small connection carries the ordinary calls to
+// a node, and remote.maintainConn redials it.
 
 // liveness is the latest known state of a node, from a connection or from other nodes' reports.
 type liveness struct {

@@ -16,6 +16,10 @@ const (
 var errStalled = errors.New("this node is not completing its requests; its disk may hang")
 
 // inbound is a connection dialed by another node, which sends its requests over it.
+//
+// Its reader goroutine passes each request to the Handler for its kind. The handler responds later, from
+// any goroutine, and the request is open until then. A stopping node drains the connection: it responds to
+// the open requests, and then sends a final frame.
 type inbound struct {
 	framedConn
 	transport  *Transport

@@ -9,6 +9,9 @@ import (
 
 // Lineage relates a node's cluster ID to other IDs of the same cluster. A recovery replaces the ID,
 // which disconnects the nodes that did not take part.
+//
+// A listener sends its lineage in the handshake. A dialer that is rejected can then tell a recovery that
+// has fenced it from an unrelated cluster; see Config.OnMismatch.
 type Lineage struct {
 	// Fenced lists the IDs that the current one has replaced.
 	Fenced []uint64

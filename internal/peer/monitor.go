@@ -13,6 +13,9 @@ const summaryCheckTicks = int64(time.Second / tick)
 
 // monitorConns is the Transport's timer goroutine. On each wakeup it expires calls, sends pings and
 // closes dead or idle connections. It sleeps for several ticks when no deadline is near.
+//
+// A tick is 10 ms; see clock. A ping tests whether a node is alive, and a probe measures the round trip to
+// it. With Transport.KeepConnected, the cluster detects failures by gossip, so pings are rare.
 func (t *Transport) monitorConns() {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()

@@ -19,6 +19,9 @@ const (
 
 // outbound is a connection dialed by this node. It carries this node's requests and their
 // responses. Calls may be queued on it before it is connected.
+//
+// Each call in flight has a slot. Three events can complete it: its response (handleResponse), its deadline
+// (expireCalls) and the end of the connection (failCalls).
 type outbound struct {
 	framedConn
 	remote       *remote

@@ -70,6 +70,10 @@ type Config struct {
 }
 
 // Transport implements Network over TCP.
+//
+// It keeps a remote for each known node, which dials and redials that node's outbound connections
+// (remote.go). It accepts the inbound connections on which other nodes send their requests (accept.go). One
+// goroutine runs all timers (monitor.go). The package comment describes the path of a call.
 type Transport struct {
 	cfg              Config
 	serverTLS        *tls.Config // Config.TLS, extended to accept gateways; nil without TLS
