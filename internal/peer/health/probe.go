@@ -17,6 +17,9 @@ const (
 
 // probe is a health request in flight. It shares a connection with the clients' requests, and so
 // waits in the same queues.
+//
+// The monitor probes a node that may be slow, and some others to compare it with. The request and the
+// response each carry their sender's slowness.Report, so probes also spread the findings.
 type probe struct {
 	peer.Call
 	monitor *Monitor

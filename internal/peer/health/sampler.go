@@ -12,6 +12,9 @@ import (
 )
 
 // sampler times one request to a peer at a time. Slow requests last longer, so it rarely misses them.
+//
+// It takes the place of the request's callback, and records the latency if the response is late. A late
+// request makes the monitor suspect the peer, and probe it.
 type sampler struct {
 	monitor    *Monitor
 	sentAt     atomic.Int64  // Of the sampled request; 0 if there is none
