@@ -9,6 +9,9 @@ import (
 	"unkai/internal/api"
 )
 
+// A bulk read is a listing or an export of many keys. Log.RecordIfNew uses this filter to record such a
+// read once per reader, prefix and minute, instead of once per page.
+
 const (
 	// readWindow is how long one event stands for the later pages of a bulk read, in milliseconds.
 	readWindow = 60_000
