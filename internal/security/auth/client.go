@@ -9,6 +9,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// Each connection of every protocol has a Client, which supplies the permissions (the grant) for its
+// requests. The users are part of the topology, the cluster's shared configuration. A change to a user
+// therefore also applies to open connections.
+
 // Client is the authentication state of one connection. It is anonymous until it logs in or presents
 // a user's certificate. One goroutine uses it.
 type Client struct {

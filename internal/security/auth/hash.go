@@ -14,6 +14,7 @@ const (
 )
 
 // ValidateHash returns an error unless hash could be the result of HashPassword.
+// It checks the hashes that come from outside, in a request to add a user or in a file of users.
 func ValidateHash(hash string) error {
 	if cost, err := bcrypt.Cost([]byte(hash)); err != nil || len(hash) != hashLen || cost > maxCost {
 		return fmt.Errorf("invalid password hash: must be a bcrypt hash with a cost of at most %d", maxCost)

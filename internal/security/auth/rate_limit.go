@@ -8,6 +8,10 @@ import (
 	"golang.org/x/time/rate"
 )
 
+// Authenticator.checkPassword limits the failed logins of each client address. That slows down the guessing
+// of passwords, and limits the CPU time that one client can spend on bcrypt. Authenticator.mu guards the
+// limiter.
+
 const (
 	// An address may fail failureBurst logins in a row, and then one per refillInterval.
 	failureBurst   = 16

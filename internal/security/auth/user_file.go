@@ -11,6 +11,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file reads and writes a text file that lists users with their permissions and password hashes.
+// 'unkai serve' reads it at startup (--initial-users).
+
 // FormatUser returns a user's line for ParseUsers.
 func FormatUser(name string, permissions access.Permission, hash string) string {
 	return name + ":" + permissions.String() + ":" + hash + "\n"
