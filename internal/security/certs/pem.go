@@ -10,6 +10,10 @@ import (
 	"strings"
 )
 
+// This file decodes the certificate and key files that operators supply (files.go). It tolerates the
+// encodings that editors produce. It reports damage instead of skipping it, so that no certificate of a
+// chain is silently missing.
+
 // asciiOnly undoes what editors and cat do to PEM. PEM is ASCII, so dropping byte-order marks and NUL
 // bytes decodes UTF-8, UTF-16 and concatenations of both.
 var asciiOnly = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "", "\r", "\n")

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// SuggestTLS suggests TLS if the server closed a plain connection.
+// SuggestTLS adds a hint to a command's error if the server closed a connection without TLS. A TLS port
+// does that when it receives plaintext. tlsConfig is the client's configuration, or nil if it uses no TLS.
 func SuggestTLS(err error, tlsConfig *tls.Config) error {
 	if err == nil || tlsConfig != nil {
 		return err
