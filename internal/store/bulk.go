@@ -7,7 +7,8 @@ import (
 	"unkai"
 )
 
-// WriteEach implements Engine.WriteNew with single writes.
+// WriteEach implements Engine.WriteNew with single writes, for an engine that has no faster way to store
+// many new keys. Each write expects that its key has no record, so the engine skips the existing keys.
 func WriteEach(e Engine, b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int {
 	group := &writeGroup{w: w}
 	group.pending.Store(1) // Keeps w from completing until all writes have started

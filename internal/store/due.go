@@ -11,6 +11,9 @@ import (
 	"unkai/internal/core/causal"
 )
 
+// An engine's due index lists each bucket's keys by due time. The sweeper therefore finds expired items and
+// tombstones without a scan of the records (Engine.ScanDue).
+
 // A due time is when a record next needs garbage collection. It is NeverDue, DueNow, or an
 // expiration time in Unix milliseconds from MinExpiry to MaxDue.
 const (

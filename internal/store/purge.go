@@ -3,6 +3,8 @@ package store
 import "unkai"
 
 // PurgeRequest holds the arguments and the result of Engine.Purge or Engine.PurgeEventual.
+// Both remove a key's record if it still has the given ballot. The sweeper passes many requests to
+// Engine.PurgeAll, so that they can share an fsync.
 type PurgeRequest struct {
 	Hash   uint64
 	Key    []byte

@@ -5,6 +5,9 @@ import "unkai"
 // GuessCorruptRecord estimates the kind and Record.Len of a corrupt record. Use the result only for
 // statistics. It is exact if a single bit before the value was flipped, or if all corruption is in
 // or after the value.
+//
+// An engine needs the estimate to correct its counts when it replaces or purges such a record. The function
+// flips each bit of the header in turn, and stops when the checksum matches.
 func GuessCorruptRecord(key, b []byte) (k Kind, length int) {
 	var r Record
 	candidate := append([]byte(nil), b...)

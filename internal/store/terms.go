@@ -7,6 +7,10 @@ import (
 	"sync/atomic"
 )
 
+// This file defines what the engines share for secondary indexes. An index entry pairs a term with the hash
+// of a key whose record has that term. A write only adds entries, so a query must check each candidate
+// against its record. The stale entries are removed later (Engine.RemoveTerms).
+
 // Term is a secondary index key: an index number and an order-preserving encoding of the indexed
 // value. Engines only compare terms.
 type Term struct {
@@ -126,6 +130,7 @@ func (e *TermEntry) Candidate() (c Candidate) {
 
 // TermVersions counts writes of index entries, in slots chosen by checksum. An engine uses it to
 // detect that an entry may have been written again since it was scanned.
+// Two entries that share a slot can only postpone a removal. The table takes 1 MiB.
 type TermVersions [1 << 18]atomic.Uint32
 
 // Get returns the version of an entry, or 0 if v is nil.
