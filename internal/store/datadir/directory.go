@@ -32,6 +32,7 @@ import (
 //	indexes    the indexes that have been built
 //	mark       the store's last generation number
 //	synced     the store's last acknowledged commit; synced-hints is that of the hints
+//	hint-loss  an unacknowledged loss of hints
 //	recovery   this node's progress in a recovery
 //	scrub      the bucket at which the scrubber continues
 //	reserve    space for replacing these files when the disk is full

@@ -8,6 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// A node that starts with --restored must know whether its directory is really a copy, or whether the flag
+// has only stayed in its configuration. It saves a stamp while it runs, and compares it at the next start
+// (recovery.RestoredFlag).
+
 // Stamp returns a value that a copy of the directory's files does not share: the inode number and
 // change time of the lock file. A snapshot of the whole volume does share it.
 func (d *Directory) Stamp() (string, error) {
