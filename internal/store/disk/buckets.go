@@ -10,6 +10,10 @@ import (
 )
 
 // bucketTable holds the state of each bucket apart from its records. Its slices are indexed by bucket.
+//
+// The minimum ballot stands in for the promises of the bucket's purged records. The watermark tells which
+// always-writable tombstones may be purged. Pebble stores both under metadata keys, and this table is their
+// copy in memory. A drop deletes the whole bucket (drop.go).
 type bucketTable struct {
 	minBallots []atomic.Uint64                   // See store.Engine.MinBallot; only a drop lowers one
 	watermarks []atomic.Pointer[unkai.Watermark] // Nil if the bucket has none

@@ -18,7 +18,8 @@ import (
 // See sortedRun and shard.versions.
 
 const (
-	// maxRunEntries is the maximum number of records in a run. They share one Pebble iterator.
+	// maxRunEntries is the maximum number of records in a run. They share one Pebble iterator, and an index
+	// among them fits into one byte.
 	maxRunEntries = 256
 	// maxRunAttempts limits the attempts for keys whose version counter changed during the lookup.
 	// The cause is usually another key that shares the counter.

@@ -52,6 +52,7 @@ const (
 
 // maxSecondChances is the number of entries that one insertion may move to the tail. After that, it
 // evicts entries regardless of their flags.
+// That bounds the copying under the shard's lock.
 const maxSecondChances = 8
 
 // newCache returns a cache that uses about n bytes.
@@ -130,7 +131,8 @@ type entryMeta struct {
 	fetched    bool
 }
 
-// findSlot returns the index slot of a key's entry, or -1.
+// findSlot returns the index slot of a key's entry, or -1. It removes an entry from before a drop of its
+// bucket.
 func (c *cache) findSlot(id keyID, key []byte) int {
 	if len(c.index) == 0 {
 		return -1

@@ -11,6 +11,9 @@ import (
 	"unkai/internal/store"
 )
 
+// A checkpoint holds state that the node has derived from the records, such as the Merkle trees. It spares
+// the start after a graceful shutdown a scan; see docs/decisions/starts.md.
+//
 // A checkpoint has two parts: its data in checkpointFile, and a seal under checkpointKey. The seal
 // holds the store's generation and the SHA-256 hash of the data, and is the last write before the
 // store is closed. The checkpoint is used only if both parts match:

@@ -28,6 +28,9 @@ const (
 // two sets would alternate, and every write would wait for two fsyncs. It only adds latency if writes
 // arrive independently of the acknowledgments, so the committer then backs off to a short delay. That
 // one ends when the group is about as large as the previous one.
+//
+// A group is the set of writes that share one fsync; see commit.go. Writes with LazySync do not count,
+// because no client waits for them.
 type commitDelay struct {
 	pending atomic.Int64 // Writes without LazySync that are not durable yet
 	target  atomic.Int64 // The value of pending at which the delay ends

@@ -14,6 +14,8 @@ import (
 // Afterwards, Open creates a new store if cfg.MinGeneration is 0.
 //
 // After a crash, the store is intact, damaged or deleted. It never opens with a part of its data.
+//
+// The synced file is Config.SyncedFile, which records the store's last commit outside its directory.
 func Discard(cfg Config) error {
 	if err := discardFiles(&cfg); err != nil {
 		return fmt.Errorf("discarding the store in %s: %w", cfg.Dir, err)

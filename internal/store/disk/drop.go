@@ -8,6 +8,10 @@ import (
 	"unkai/internal/store"
 )
 
+// A node drops a bucket after the bucket has migrated away. DropBucket blocks the bucket's writes, counts
+// its records to keep the store's totals exact, and removes them with a range deletion. It then increments
+// the bucket's drop count, which invalidates its records in the cache.
+
 // dropGate blocks writes to a bucket while the bucket is being dropped.
 type dropGate struct {
 	opened chan struct{} // Closed when the gate is removed

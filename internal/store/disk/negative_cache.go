@@ -7,6 +7,9 @@ import "bytes"
 //
 // A key is added only if no write to it was applied since the lookup started, and any write removes
 // it. The shard's lock guards the cache.
+//
+// Those lookups follow each other closely, so 32 entries per shard suffice. Each key has one possible
+// entry, and displaces the previous key there.
 type negativeCache [32]negativeEntry
 
 type negativeEntry struct {

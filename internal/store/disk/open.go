@@ -19,6 +19,10 @@ const formatVersion = 1
 
 // Open opens the store in cfg.Dir, and creates it if necessary. It returns a *DamageError if the
 // store may lack a synced write.
+//
+// Open checks the files before Pebble can change them (inspect.go), and drops the torn tails of its logs
+// (recovery.go). Pebble then replays the WAL. Open finally records the state that the next start must find
+// (position.go), and starts the background goroutines.
 func Open(cfg Config) (*Engine, error) { return openEngine(cfg, false) }
 
 // openEngine opens a store. With acceptLoss, it also opens a consistent store that lacks writes.

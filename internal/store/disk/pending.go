@@ -11,6 +11,10 @@ import (
 
 // writeBuffer holds a shard's writes that are applied but not yet durable: either the queued ones
 // or those of the group being committed. It owns its memory and reuses it for the next group.
+//
+// A group is the set of writes that share one fsync. Each shard has two buffers: writers append to one
+// while the committer writes the other to Pebble (commit.go). Reads search both, so a write is visible as
+// soon as it is applied. split.go explains a record's body, and due.go its due time.
 type writeBuffer struct {
 	data    []byte // Concatenated keys and records
 	entries []pendingEntry

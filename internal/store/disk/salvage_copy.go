@@ -18,6 +18,9 @@ const (
 
 // storeCopier copies a Reader into a new store. It runs on that store's committer. It writes in key
 // order and without commit numbers, so that the SSTables do not overlap and need no compaction.
+//
+// Salvage uses it to rebuild a damaged store. A key whose value is lost normally gets a placeholder, which
+// reads as corrupt and not as absent.
 type storeCopier struct {
 	from       *Reader
 	to         *Engine

@@ -26,6 +26,10 @@ type memoryTier struct {
 
 // shard holds the pending writes and cached records for one part of the key space.
 // The committer reads the in-flight buffer without the lock, because its records no longer change.
+//
+// A write is pending from when it is applied until it is durable. Writers append to the active buffer. The
+// committer swaps the two buffers, writes the one in flight to Pebble, and then moves its records into the
+// cache (commit.go).
 type shard struct {
 	// The fields that every read uses come first, and are prefetched.
 	mu   sync.Mutex // Guards all fields, except as noted above

@@ -19,6 +19,9 @@ import (
 //
 // A run is queued before its shards are unlocked. A later write to one of its keys is therefore in
 // the same commit group or a later one. Within a group, runs are written first.
+//
+// Engine.WriteNew creates runs for a bucket migration (bulk.go). A commit group is the set of writes that
+// share one Pebble batch and one fsync.
 type sortedRun struct {
 	bucket     unkai.Bucket
 	entries    []runEntry

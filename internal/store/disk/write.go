@@ -9,6 +9,11 @@ import (
 	"unkai/internal/store"
 )
 
+// Every write and purge goes through applyWrite. Under the lock of its key's shard, it reads the state of
+// the old record (replace.go), and checks the write's condition and the free space. It then adds the new
+// record to the shard's write buffer, where reads see it. The committer later writes the buffer to Pebble
+// and runs the callback (commit.go).
+
 // Writes fail with ErrBusy at pendingLimit, which is at most maxPendingBytes. That size fits 10,000
 // connections with 16 small writes, or a few kilobytes, each.
 const (
