@@ -9,6 +9,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/colblk"
 )
 
+// This file reads Pebble's blob files, which hold the large values. A blob file is a sequence of value
+// blocks, followed by an index block and a footer. An SSTable refers to a value by its block and its number
+// in that block. A rewrite of the file keeps those references valid through virtual blocks.
+
 // BlobFooterSize is the size of a blob file's footer, which follows the value blocks and the index
 // block. The footer starts with a checksum of its remaining bytes, and the handle of the index.
 const BlobFooterSize = 38

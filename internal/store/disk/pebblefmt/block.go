@@ -13,6 +13,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
+// SSTables and blob files consist of blocks. Each block ends with a trailer of one compression type byte
+// and a 4-byte checksum. Most blocks store their rows by column, in the format of Pebble's package colblk.
+
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // HasValidChecksum reports whether a block ends with the correct checksum. That is LevelDB's masked

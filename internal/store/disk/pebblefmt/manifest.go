@@ -9,6 +9,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
+// The manifest is Pebble's log of the files that make up the database. Each record is a version edit, which
+// adds or deletes SSTables and blob files. An edit is a sequence of tags, each followed by its fields. The
+// numbers of the tags are Pebble's.
+
 // Manifest is the state after the version edits of a manifest file.
 type Manifest struct {
 	// MinUnflushedWAL is the number of the first WAL that Pebble replays.

@@ -64,6 +64,9 @@ type ScanConfig struct {
 
 // Scanner reads all keys of a closed database in order, and continues after any damage. It holds
 // the WALs, the block offsets of each file and one block of each file in memory.
+//
+// It merges the WALs and the SSTables as Pebble would. Each of them is a sorted run, and a heap yields the
+// versions of each key from newest to oldest. A deletion hides the older ones.
 type Scanner struct {
 	cfg       ScanConfig
 	files     fileCache

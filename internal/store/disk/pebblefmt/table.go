@@ -29,6 +29,10 @@ var dataColumns = []colblk.DataType{
 }
 
 // tableReader reads an SSTable block by block, and skips the unreadable ones.
+//
+// A Scanner uses it to read what is left of a damaged store. A gap is a sequence of unreadable blocks, and
+// the keys around the gaps bound the table's Loss. If the index is unreadable too, the reader searches the
+// file for blocks.
 type tableReader struct {
 	Table  // Only File is known if the manifest does not list the table
 	files  *fileCache
