@@ -35,6 +35,9 @@ func IsCorruption(err error) bool {
 // BlobFS adds the handling of blob files to Guard. Pebble 2.1 panics if it finds a blob file
 // missing or corrupt. BlobFS detects both first and returns ErrBlobUnreadable, which Pebble passes on
 // to the reader.
+//
+// A blob file holds large values outside the SSTables. Guard is the next layer of the file system, which
+// handles I/O errors and a full disk.
 type BlobFS struct {
 	*Guard
 	createRewrite CreateFunc

@@ -14,6 +14,9 @@ import (
 )
 
 // WALSet tracks Pebble's WAL files: the open ones, and those that await a flush or recycling.
+//
+// Guard wraps each WAL in a walFile, which implements the sync policy and keeps fsyncs cheap. The set lets
+// the store fsync all open WALs, and measure the disk space that they have preallocated.
 type WALSet struct {
 	PreallocSize int64 // Bytes that a WAL preallocates at a time
 
