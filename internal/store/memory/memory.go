@@ -11,6 +11,11 @@ import (
 	"unkai/internal/store"
 )
 
+// This file creates the Engine and maps a key to its place. A shard is a lock and a slab allocator. A
+// partition holds the hash tables of a bucket, or of a fraction of one if there are more shards than
+// buckets. A tag is the part of a key's hash that locates it in those tables. doc.go describes the whole
+// structure.
+
 // MinLimit is the smallest allowed memory limit.
 const MinLimit = 4 << 20
 

@@ -2,6 +2,8 @@
 
 package memory
 
+// The page pool (pool.go) gets its memory from these functions on systems without mmap.
+
 // mapMemory allocates n pointer-free bytes on the Go heap.
 func mapMemory(n int) ([]byte, error) { return make([]byte, n), nil }
 

@@ -4,6 +4,9 @@ package memory
 
 import "golang.org/x/sys/unix"
 
+// The page pool (pool.go) gets its memory from these functions. It lies outside the Go heap, so the garbage
+// collector neither scans nor counts it.
+
 // mapMemory maps n bytes of anonymous memory. Untouched pages use no physical memory.
 func mapMemory(n int) ([]byte, error) {
 	m, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, mapFlags)

@@ -10,6 +10,11 @@ import (
 	"unkai/internal/store"
 )
 
+// A purge removes a record entirely, whereas a delete replaces it with a tombstone. It applies only if the
+// record still has the ballot that the caller has read. The purge of a strong record raises the bucket's
+// minimum ballot, so that the record's Paxos promise stays in force. This file also removes corrupt
+// records. doc.go defines partition, shard, slot, loc and tag.
+
 // Purge implements store.Engine.
 func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error {
 	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at})

@@ -8,6 +8,9 @@ import (
 	"unkai/internal/store"
 )
 
+// A slot is a piece of a shard's memory, and a loc is its address (slab.go). Each record has one slot, its
+// header. A long record also has fragments, which are further slots.
+//
 // A record's slot has the following layout. Integers are little-endian. The payload is the value
 // followed by the causal metadata. The format has no version, because it never leaves the process.
 //

@@ -11,6 +11,11 @@ import (
 	"unkai/internal/store"
 )
 
+// This file iterates over a bucket's records. A scan copies them in batches, and may see concurrent writes.
+// A snapshot shows one point in time, because writers copy a hash table before they change it. Both pin the
+// partition, so that they can read its slots without the shard's lock (pins.go). A tag is the part of a
+// key's hash that orders a partition's tables (hash_table.go).
+
 const (
 	// scanEntries is roughly how many table entries a scan reads per lock acquisition.
 	scanEntries = 64

@@ -7,6 +7,9 @@ import (
 	"unkai/internal/store"
 )
 
+// This file is the engine's memory allocator. A shard takes pages from the pool (pool.go) and divides each
+// into slots of one size. A slot holds a record, a fragment of a long value, or part of an index.
+//
 // A loc is the 32-bit address of a slot in a shard. The upper bits are the shard's page number, and
 // the lower bits are the offset in units of slotAlign. Page 0 is unused, so no slot has loc 0.
 const (

@@ -16,6 +16,9 @@ import (
 	"unkai/internal/store"
 )
 
+// A term is a value's key in a secondary index, which a store.Indexer extracts. An index entry consists of a
+// term and the hash of a record's key. A write only adds entries. RemoveTerms removes outdated ones later.
+//
 // Each shard stores the secondary index entries of its own records, so that one lock covers both.
 // The entries form a sorted list of leaves. A write appends to a leaf, and the leaf is sorted only
 // when it is searched or full. A write thus touches one cache line of the leaf and does no search

@@ -10,6 +10,11 @@ import (
 	"unkai/internal/store"
 )
 
+// This file writes one record, on condition that the stored record has the ballots that the caller expects.
+// A write overwrites the record's slot if it can, and otherwise allocates a new one. A long payload is
+// split into fragments. The record's terms, which are its keys in the secondary indexes, are inserted under
+// the same lock. doc.go defines the other terms.
+
 // Write implements store.Engine. It runs the callback before it returns.
 func (e *Engine) Write(w *store.Write) {
 	w.Err = e.applyWrite(w)
