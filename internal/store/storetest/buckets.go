@@ -11,6 +11,9 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the conformance tests of the store.Engine methods that scan, snapshot or drop a whole
+// bucket, and of Purge. Run (storetest.go) runs them on each engine. write.go has the helpers.
+
 // contents holds the records of a bucket by key.
 type contents map[string]store.Record
 

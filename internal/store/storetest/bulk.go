@@ -13,6 +13,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the conformance tests of store.Engine.WriteNew, which writes many records at once and
+// skips the keys that already have one. Run (storetest.go) runs them on each engine. write.go has the
+// helpers.
+
 // newEntry returns an entry for keyN(n).
 func newEntry(n int, rec store.Record) store.Entry {
 	w := newWrite(0, keyN(n), 0, rec, nil)

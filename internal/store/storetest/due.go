@@ -14,6 +14,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the conformance tests of the due index and of PurgeAll. A record is due when the sweeper
+// must visit it, because it expires or is a tombstone or a promise (store.DueTime). ScanDue lists the
+// records by that time. Run (storetest.go) runs the tests on each engine.
+
 func newExpiring(b unkai.Ballot, expiry int64) store.Record {
 	r := newItem(b, "value")
 	r.Item.Expiry = expiry

@@ -14,6 +14,9 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds a property test, which applies random operations to an engine and to maps that model it,
+// and compares the two. durable.go uses the same model across reopens.
+
 // model is a reference implementation of an engine.
 type model struct {
 	buckets    [3]contents

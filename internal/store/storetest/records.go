@@ -13,6 +13,10 @@ import (
 	"unkai/internal/test/testenv"
 )
 
+// This file holds the conformance tests of reading and writing single records. A write is conditional on
+// the ballot, which is the version, of the stored record. Run (storetest.go) runs the tests on each engine.
+// write.go has the helpers.
+
 func testAbsent(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	dst := []byte("before")

@@ -12,6 +12,9 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the helpers that the conformance tests share. They build records and writes, wait for an
+// engine's asynchronous callbacks, and compare what the engine returns.
+
 // tester is what *testing.T and *rapid.T have in common.
 type tester interface {
 	Helper()
