@@ -13,8 +13,8 @@ import (
 // that all its scans have read.
 func awaitRebuilds(t *testing.T, n *node.Node) (scanned int64) {
 	t.Helper()
-	pollUntil(t, "the rebuilds", func() bool { return n.LocalStatus().Repair.RebuildBacklog == 0 })
-	for _, records := range n.LocalStatus().Store.Scanned {
+	pollUntil(t, "the rebuilds", func() bool { return n.Status().Repair.RebuildBacklog == 0 })
+	for _, records := range n.Status().Store.Scanned {
 		scanned += records
 	}
 	return scanned
@@ -29,7 +29,7 @@ func TestStartScansAtMostOnce(t *testing.T) {
 	cfg.Buckets, cfg.Sync = 16, "off"
 	n := start(t, cfg)
 	setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "key", R: 2, W: 2})
-	if backlog := n.LocalStatus().Repair.RebuildBacklog; backlog > 0 {
+	if backlog := n.Status().Repair.RebuildBacklog; backlog > 0 {
 		t.Errorf("%d buckets of a new store wait for a scan", backlog)
 	}
 	dial(t, n).fillKeys(0, keys)
@@ -55,7 +55,7 @@ func TestStartScansAtMostOnce(t *testing.T) {
 			t.Errorf("%s: scanned %d records, want %d", c.name, got, c.wantScanned)
 		}
 		counted := int64(0)
-		for _, ns := range n.LocalStatus().Namespaces {
+		for _, ns := range n.Status().Namespaces {
 			counted += ns.Keys
 		}
 		if counted != keys {
@@ -73,14 +73,14 @@ func TestTreesAreBuiltOnlyWhenNeeded(t *testing.T) {
 		dial(t, a).fillKeys(0, 100)
 		stop(t, a)
 		a = startMember(t, node.StoreDisk, dir) // The store of this test saves no checkpoint
-		pollUntil(t, "a repair pass", func() bool { return a.LocalStatus().Repair.Equal >= 64 })
+		pollUntil(t, "a repair pass", func() bool { return a.Status().Repair.Equal >= 64 })
 		if got := awaitRebuilds(t, a); got != 0 {
 			t.Errorf("a sole node scanned %d records", got)
 		}
 		b := startMember(t, node.StoreDisk, t.TempDir(), a.PeerAddr())
 		awaitSettled(t, 2, a, b)
 		awaitRebuilds(t, a)
-		if got := a.LocalStatus().Store.Scanned["rebuild"]; got != 100 {
+		if got := a.Status().Store.Scanned["rebuild"]; got != 100 {
 			t.Errorf("rebuilds scanned %d records for the second node, want 100", got)
 		}
 	})

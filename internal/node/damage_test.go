@@ -301,7 +301,7 @@ func (c *diskCluster) await(try func() error) {
 		if (<-tick).After(deadline) {
 			for i, n := range c.nodes {
 				if n != nil {
-					c.t.Logf("node %d: %s, error %v", i, n.Phase(), n.Err())
+					c.t.Logf("node %d: %s, error %v", i, n.Status().State, n.Err())
 				}
 			}
 			c.t.Fatal(err)
@@ -311,7 +311,7 @@ func (c *diskCluster) await(try func() error) {
 
 func (c *diskCluster) checkReplicated() error {
 	for i, n := range c.nodes {
-		if s := n.LocalStatus(); !s.Ready || s.FaultTolerance.ToleratedFailures() < 1 || s.Job != nil {
+		if s := n.Status(); !s.Ready || s.FaultTolerance.ToleratedFailures() < 1 || s.Job != nil {
 			return fmt.Errorf("node %d tolerates no failure", i)
 		}
 	}

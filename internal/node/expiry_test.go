@@ -91,7 +91,7 @@ func TestSweeperKeepsUpAtDistance(t *testing.T) {
 				}
 				sum := func(field func(api.Status) int64) (total int64) {
 					for _, n := range c.nodes {
-						total += field(n.LocalStatus())
+						total += field(n.Status())
 					}
 					return total
 				}

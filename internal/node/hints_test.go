@@ -24,14 +24,14 @@ func TestDamagedHintsAreReportedUntilAcknowledged(t *testing.T) {
 		return err
 	})
 	for _, damage := range []string{"delete", "truncate", "zero", "flip"} {
-		if got := c.nodes[0].LocalStatus().HintLoss; len(got) > 0 {
+		if got := c.nodes[0].Status().HintLoss; len(got) > 0 {
 			t.Fatalf("before the damage %q, the status has %v", damage, got)
 		}
 		c.stopNodes(0)
 		damageFiles(t, c.dirs[0], "", "hints/*", damage)
 		c.startNodes(0)
 		c.await(func() error {
-			if len(c.nodes[0].LocalStatus().HintLoss) == 0 {
+			if len(c.nodes[0].Status().HintLoss) == 0 {
 				return fmt.Errorf("the damage %q is not reported", damage)
 			}
 			return nil

@@ -192,7 +192,7 @@ func TestEvictionsAndExpirationsAreNotClientOperations(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		countForwarded := func() (total int64) {
 			for _, n := range all {
-				total += n.LocalStatus().Operations.Forwarded
+				total += n.Status().Operations.Forwarded
 			}
 			return total
 		}
@@ -200,7 +200,7 @@ func TestEvictionsAndExpirationsAreNotClientOperations(t *testing.T) {
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:", MaxBytes: new(int64(50_000))})
 		time.Sleep(6 * time.Second)
 		for _, n := range all {
-			if latencies := n.LocalStatus().Latencies; *latencies != (api.Latencies{}) {
+			if latencies := n.Status().Latencies; *latencies != (api.Latencies{}) {
 				t.Errorf("got client latencies without clients: %+v", *latencies)
 			}
 		}

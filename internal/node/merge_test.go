@@ -73,6 +73,6 @@ func TestMergeRespectsRequestsSinceRecovery(t *testing.T) {
 		if _, err := c.nodes[0].Recoverer().AcknowledgeLoss(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		pollUntil(t, "the purge", func() bool { return c.nodes[0].LocalStatus().Store.Tombstones == 0 })
+		pollUntil(t, "the purge", func() bool { return c.nodes[0].Status().Store.Tombstones == 0 })
 	})
 }

@@ -192,9 +192,9 @@ func (p *preloadedCluster) runningNodes() iter.Seq[*node.Node] {
 func (p *preloadedCluster) countTrees() (built, equal int) {
 	for k := range p.nodes[0].Topology().Buckets {
 		all, same := true, true
-		want := p.nodes[0].Tree(unkai.Bucket(k)).Root
+		want := p.nodes[0].TreeInfo(unkai.Bucket(k)).Root
 		for n := range p.runningNodes() {
-			t := n.Tree(unkai.Bucket(k))
+			t := n.TreeInfo(unkai.Bucket(k))
 			all, same = all && t.Built, same && t.Built && t.Root == want
 		}
 		if all {
@@ -239,7 +239,7 @@ func (p *preloadedCluster) awaitRootsEqual(b *testing.B) time.Duration {
 // unreconciled returns the number of keys that are known to differ between replicas.
 func (p *preloadedCluster) unreconciled() (sum int64) {
 	for n := range p.runningNodes() {
-		sum += n.RepairStats().Unreconciled
+		sum += n.Status().Repair.Unreconciled
 	}
 	return sum
 }

@@ -162,7 +162,7 @@ func TestMismatchedSnapshotsAreMerged(t *testing.T) {
 				large := strings.Repeat("new", 200<<10) // A page holds one such record
 				c.write(0, 30, 50, "new")
 				c.write(0, 50, 53, large)
-				if n := c.nodes[2].LocalStatus().Store.Tombstones; n > 0 {
+				if n := c.nodes[2].Status().Store.Tombstones; n > 0 {
 					t.Fatalf("%d tombstones are not purged", n)
 				}
 				c.stop(0, 1, 2)
@@ -175,7 +175,7 @@ func TestMismatchedSnapshotsAreMerged(t *testing.T) {
 				c.expect(0, 20, 30, "old")
 				c.expect(0, 30, 50, "new")
 				c.expect(0, 50, 53, large)
-				if c.nodes[0].LocalStatus().DataLoss == nil {
+				if c.nodes[0].Status().DataLoss == nil {
 					t.Error("no bucket is suspect")
 				}
 			})
@@ -197,7 +197,7 @@ func TestRestoredIsIgnoredInRunningCluster(t *testing.T) {
 		c := newVirtualCluster(t, node.StoreDisk, 3)
 		c.stop(1)
 		c.startRestored(1).expect(1, 0, 40, "old")
-		if n := c.nodes[1].LocalStatus().Recoveries; n != 0 {
+		if n := c.nodes[1].Status().Recoveries; n != 0 {
 			t.Errorf("%d recoveries have run", n)
 		}
 	})
@@ -222,8 +222,8 @@ func TestSurvivorIsLostDuringRecovery(t *testing.T) {
 		c.startRecovery(2, 0)
 		c.stop(1)
 		c.settle()
-		if phase := c.nodes[2].Phase(); !strings.Contains(phase, "add it to --lost") {
-			t.Fatalf("the phase is %q", phase)
+		if state := c.nodes[2].Status().State; !strings.Contains(state, "add it to --lost") {
+			t.Fatalf("the state is %q", state)
 		}
 		c.startRecovery(2, 0, 1)
 		c.settle()
@@ -262,8 +262,8 @@ func TestSnapshotsKeepNewerTopology(t *testing.T) {
 		if !c.startRestored(0).nodes[0].IsWaiting() {
 			t.Fatal("a minority has restored the cluster")
 		}
-		if phase := c.startRestored(1).startRestored(2).nodes[2].Phase(); !strings.Contains(phase, "has a newer topology") {
-			t.Errorf("the late node's phase is %q", phase)
+		if state := c.startRestored(1).startRestored(2).nodes[2].Status().State; !strings.Contains(state, "has a newer topology") {
+			t.Errorf("the late node's state is %q", state)
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/monitor/latency"
 	"unkai/internal/node"
 )
 
@@ -26,7 +27,7 @@ func TestJobReportsThrottledNodes(t *testing.T) {
 		fourth := startWith(t, withDefaults, all[0].PeerAddr())
 		for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
 			for _, n := range all {
-				n.SimulateSlowReceiver()
+				n.Throttle().RecordResponse(time.Minute, false) // As from a slow receiver
 			}
 			jobs, err := fourth.Operator().Jobs(t.Context())
 			if err != nil {
@@ -47,6 +48,18 @@ func TestJobReportsThrottledNodes(t *testing.T) {
 	})
 }
 
+// countObservedBatches returns the number of batches whose latency the nodes' throttles have seen.
+func countObservedBatches(all []*node.Node) (reads, writes int) {
+	for _, n := range all {
+		recorder := n.Throttle().Latencies
+		readLatencies := recorder.Snapshot(latency.Reads)
+		writeLatencies := recorder.Snapshot(latency.Writes)
+		reads += readLatencies.Count()
+		writes += writeLatencies.Count()
+	}
+	return reads, writes
+}
+
 // Coordinators measure the latency of client batches, but not of the node's own work.
 func TestThrottleObservesOnlyClientBatches(t *testing.T) {
 	t.Parallel()
@@ -54,16 +67,10 @@ func TestThrottleObservesOnlyClientBatches(t *testing.T) {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) {
 				all := startCluster(t, size, withDefaults)
-				var counters []func() (reads, writes int64)
-				for _, n := range all {
-					counters = append(counters, n.CountBatches())
-				}
-				batches := func() (reads, writes int64) {
-					for _, count := range counters {
-						r, w := count()
-						reads, writes = reads+r, writes+w
-					}
-					return reads, writes
+				readsBefore, writesBefore := countObservedBatches(all)
+				batches := func() (reads, writes int) {
+					reads, writes = countObservedBatches(all)
+					return reads - readsBefore, writes - writesBefore
 				}
 				c := dial(t, all[0])
 				c.checkKeys(300)
