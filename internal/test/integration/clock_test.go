@@ -1,0 +1,193 @@
+package integration_test
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/node"
+	"unkai/internal/test/testenv"
+)
+
+// skewedClock is a system clock that a test can set wrong.
+type skewedClock struct{ offset atomic.Int64 }
+
+func (c *skewedClock) now() int64 { return time.Now().UnixMilli() + c.offset.Load() }
+
+func (c *skewedClock) set(offset time.Duration) { c.offset.Store(offset.Milliseconds()) }
+
+const ttlKeys = 30
+
+// storeWithTTL stores ttlKeys keys that expire in 30 minutes.
+func storeWithTTL(c *client, prefix string) {
+	c.t.Helper()
+	for i := range ttlKeys {
+		if got := c.roundTrip(fmt.Sprintf("set %s%d 0 1800 1\r\nv\r\n", prefix, i)); got != "STORED" {
+			c.t.Fatal(got)
+		}
+	}
+}
+
+// checkTTLs checks that these keys exist and have at most 30 minutes left.
+func checkTTLs(c *client, prefix string) {
+	c.t.Helper()
+	for i := range ttlKeys {
+		checkTTL(c.t, c.roundTrip(fmt.Sprintf("mg %s%d t\r\n", prefix, i)))
+	}
+}
+
+func checkTTL(t *testing.T, reply string) {
+	t.Helper()
+	if ttl, err := strconv.Atoi(strings.TrimSpace(strings.TrimPrefix(reply, "HD t"))); err != nil || ttl < 1200 || ttl > 1802 {
+		t.Fatalf("got %q, want a TTL of almost 1800", reply)
+	}
+}
+
+func fetchMetrics(t *testing.T, address string) string {
+	t.Helper()
+	resp, err := http.Get("http://" + address + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	for _, size := range []int{2, 3} {
+		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
+			t.Parallel()
+			all := startCluster(t, size-1, withDefaults)
+			dir := t.TempDir()
+			var system skewedClock
+			var log logBuffer
+			startLast := func() *node.Node {
+				return startWith(t, func(c *node.Config) {
+					c.DataDir, c.Store, c.Now, c.Log = dir, node.StoreDisk, system.now, slog.New(slog.NewTextHandler(&log, nil))
+				}, all[0].PeerAddr())
+			}
+			last := startLast()
+			awaitSettled(t, size, append(all, last)...)
+			storeWithTTL(dial(t, all[0]), "old")
+			if got := dial(t, all[0]).roundTrip("flush_all 1800\r\n"); got != "OK" {
+				t.Fatal(got)
+			}
+			check := func(direction string) {
+				t.Helper()
+				checkTTLs(dial(t, last), "old")
+				storeWithTTL(dial(t, last), "new")
+				checkTTLs(dial(t, all[0]), "new")
+				awaitStatus(t, last, func(s *api.Status) bool { return strings.Contains(s.Problem, direction) })
+				awaitStatus(t, all[0], func(s *api.Status) bool {
+					return strings.Contains(s.Problem, last.ID().String()) && strings.Contains(s.Problem, direction)
+				})
+				checkTTLs(dial(t, last), "old")
+			}
+
+			stop(t, last)
+			system.set(time.Hour)
+			last = startLast()
+			awaitSettled(t, size, append(all, last)...)
+			check("ahead of")
+			if log.count("system clock differs from the cluster time") == 0 {
+				t.Error("the skew is not logged")
+			}
+			system.set(-time.Hour)
+			check("behind")
+			if text := fetchMetrics(t, last.HTTPAddr().String()); !strings.Contains(text, "unkai_clock_offset_seconds -3") {
+				t.Errorf("the metrics lack the offset:\n%s", text)
+			}
+			system.set(0)
+			for _, n := range append(all, last) {
+				awaitStatus(t, n, func(s *api.Status) bool { return s.Problem == "" })
+			}
+		})
+	}
+}
+
+func TestSingleNodeIgnoresAClockJump(t *testing.T) {
+	t.Parallel()
+	var system skewedClock
+	n := startWith(t, func(c *node.Config) { c.Now = system.now })
+	c := dial(t, n)
+	storeWithTTL(c, "k")
+	system.set(time.Hour)
+	checkTTLs(c, "k")
+	awaitStatus(t, n, func(s *api.Status) bool { return strings.Contains(s.Problem, "restart the node") })
+}
+
+// The gateway's system clock is correct here. It is the one that disagrees with the cluster.
+func TestGatewayUsesTheClusterTime(t *testing.T) {
+	t.Parallel()
+	for _, offset := range []time.Duration{time.Hour, -time.Hour} {
+		var system skewedClock
+		system.set(offset)
+		n := startWith(t, func(c *node.Config) { c.Now = system.now })
+		g := startGateway(t, n, "")
+		gateway, direct := dialGateway(t, g), dial(t, n)
+		gateway("set k 0 1800 1\r\nv\r\n", "STORED\r\n")
+		checkTTL(t, direct.roundTrip("mg k t\r\n"))
+		checkTTL(t, gateway("mg k t\r\n", "\r\n"))
+		if text := fetchMetrics(t, g.HTTPAddr().String()); strings.Contains(text, "unkai_clock_offset_seconds 0") || !strings.Contains(text, "unkai_clock_verified 1") {
+			t.Errorf("the metrics lack the offset:\n%s", text)
+		}
+		gateway("flush_all\r\n", "OK\r\n")
+		if got := direct.get("k"); got != "" {
+			t.Errorf("got %q after flush_all", got)
+		}
+	}
+}
+
+func TestIsolatedNodeServesAlwaysWritableKeysAfterAClockJump(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	var system skewedClock
+	writable := func(c *node.Config) { c.R, c.W = 1, 1 }
+	n := startWith(t, func(c *node.Config) { writable(c); c.Now = system.now })
+	others := []*node.Node{startWith(t, writable, n.PeerAddr()), startWith(t, writable, n.PeerAddr())}
+	awaitSettled(t, 3, append(others, n)...)
+	for _, other := range others {
+		stop(t, other)
+	}
+	c := dial(t, n)
+	storeWithTTL(c, "k")
+	system.set(time.Hour)
+	awaitStatus(t, n, func(s *api.Status) bool { return strings.Contains(s.Problem, "ahead of") })
+	checkTTLs(c, "k")
+	if got := c.roundTrip("set short 0 1 1\r\nv\r\n"); got != "STORED" {
+		t.Fatal(got)
+	}
+	awaitStatus(t, n, func(*api.Status) bool { return c.get("short") == "" })
+}
+
+func TestSmallClockOffsetDoesNotShortenLocks(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		var system skewedClock
+		system.set(450 * time.Millisecond)
+		all := startCluster(t, 2, withDefaults)
+		all = append(all, startWith(t, func(c *node.Config) { c.Now = system.now }, all[0].PeerAddr()))
+		awaitSettled(t, 3, all...)
+		c := dial(t, all[0])
+		for i := range 12 {
+			acquire := fmt.Sprintf("add lock%d 0 1 1\r\nx\r\n", i)
+			first := c.roundTrip(acquire)
+			time.Sleep(900 * time.Millisecond)
+			if second := c.roundTrip(acquire); first != "STORED" || second != "NOT_STORED" {
+				t.Errorf("lock %d: got %s and then %s", i, first, second)
+			}
+		}
+	})
+}

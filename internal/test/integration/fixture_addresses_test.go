@@ -1,0 +1,21 @@
+package integration_test
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"sync/atomic"
+)
+
+var hosts atomic.Uint32
+
+// stableAddr returns a loopback address with port 0 whose port stays free while a node restarts.
+// Outgoing connections use 127.0.0.1 and could take the port there, so each call uses another IP
+// address. Only Linux has more than one loopback address.
+func stableAddr() string {
+	if runtime.GOOS != "linux" {
+		return "127.0.0.1:0"
+	}
+	process, host := os.Getpid(), hosts.Add(1)
+	return fmt.Sprintf("127.%d.%d.%d:0", 1+process>>8&127, process&255, 1+host%254)
+}
