@@ -3,69 +3,13 @@ package integration_test
 import (
 	"context"
 	"errors"
-	"net"
 	"net/http"
-	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"unkai/internal/node"
 	"unkai/internal/test/redistest"
 )
-
-// freeAddr returns an address that is unused and will stay unused.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	l, err := listenTCP(t, stableAddr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
-}
-
-// connectClient connects to the memcached port, and retries while the node refuses connections.
-func connectClient(t testing.TB, n *node.Node) net.Conn {
-	t.Helper()
-	for until := time.Now().Add(testTimeout); ; time.Sleep(5 * time.Millisecond) {
-		c, err := dialTCP(t, n.ClientAddr().String())
-		if err == nil {
-			return c
-		}
-		if !errors.Is(err, syscall.ECONNREFUSED) || time.Now().After(until) {
-			t.Fatal(err)
-		}
-	}
-}
-
-// isRefused reports whether a connection to address is refused.
-func isRefused(t *testing.T, address string) bool {
-	t.Helper()
-	c, err := dialTCP(t, address)
-	if err == nil {
-		_ = c.Close()
-		return false
-	}
-	if !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Fatal(err)
-	}
-	return true
-}
-
-// awaitReadyz waits until /readyz returns code and a body that contains text.
-func awaitReadyz(t *testing.T, address string, code int, text string) {
-	t.Helper()
-	for until := time.Now().Add(testTimeout); ; time.Sleep(5 * time.Millisecond) {
-		got, body, err := readyz(t, address)
-		if err == nil && got == code && strings.Contains(body, text) {
-			return
-		}
-		if time.Now().After(until) {
-			t.Fatalf("/readyz: %d %q, %v; want %d %q", got, body, err, code, text)
-		}
-	}
-}
 
 // A starting node refuses connections so that clients fail over, but it keeps its address bound.
 func TestStartingNodeRefusesClients(t *testing.T) {

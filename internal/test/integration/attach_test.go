@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"encoding/json"
 	"log/slog"
 	"strings"
 	"testing"
@@ -11,14 +10,6 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
-
-func fetchStatus(t *testing.T, n *node.Node) (s api.Status) {
-	t.Helper()
-	if err := json.Unmarshal([]byte(fetchBody(t, n, "/v1/status")), &s); err != nil {
-		t.Fatal(err)
-	}
-	return s
-}
 
 // A node without persistent storage restarts repeatedly, each time with a new ID. Only its first
 // instance is attached while that instance is down, so the other nodes keep a quorum of every

@@ -12,12 +12,6 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-func runOp(n *node.Node, kind unkai.Kind, key, value string) unkai.Result {
-	b := unkai.Batch{Ops: []unkai.Op{{Kind: kind, Key: []byte(key), Value: []byte(value), Delta: 1}}}
-	n.Do(&b)
-	return b.Results[0]
-}
-
 // writeAndGetCounter returns the ballot counter of the write's CAS unique.
 func writeAndGetCounter(t *testing.T, n *node.Node, kind unkai.Kind, key string) uint64 {
 	t.Helper()

@@ -2,12 +2,9 @@ package integration_test
 
 import (
 	"fmt"
-	"io"
 	"log/slog"
-	"net/http"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,13 +12,6 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
-
-// skewedClock is a system clock that a test can set wrong.
-type skewedClock struct{ offset atomic.Int64 }
-
-func (c *skewedClock) now() int64 { return time.Now().UnixMilli() + c.offset.Load() }
-
-func (c *skewedClock) set(offset time.Duration) { c.offset.Store(offset.Milliseconds()) }
 
 const ttlKeys = 30
 
@@ -50,20 +40,6 @@ func checkTTL(t *testing.T, reply string) {
 	}
 }
 
-func fetchMetrics(t *testing.T, address string) string {
-	t.Helper()
-	resp, err := http.Get("http://" + address + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
 func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -73,7 +49,7 @@ func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 			all := startCluster(t, size-1, withDefaults)
 			dir := t.TempDir()
 			var system skewedClock
-			var log logBuffer
+			var log syncBuffer
 			startLast := func() *node.Node {
 				return startWith(t, func(c *node.Config) {
 					c.DataDir, c.Store, c.Now, c.Log = dir, node.StoreDisk, system.now, slog.New(slog.NewTextHandler(&log, nil))

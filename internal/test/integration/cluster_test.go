@@ -1,173 +1,12 @@
 package integration_test
 
 import (
-	"bufio"
-	"context"
-	"encoding/json"
-	"fmt"
-	"io"
-	"log/slog"
-	"net"
-	"slices"
-	"strings"
 	"testing"
-	"time"
 
-	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
-
-// startMember starts a cluster node on free ports.
-func startMember(t *testing.T, kind, dir string, join ...string) *node.Node {
-	t.Helper()
-	return startMemberAtLevel(t, topology.MaxFeatureLevel, kind, dir, join...)
-}
-
-// startMemberAtLevel is like startMember, but bootstraps a cluster at the given feature level.
-func startMemberAtLevel(t *testing.T, level int, kind, dir string, join ...string) *node.Node {
-	t.Helper()
-	return startMemberAt(t, "127.0.0.1:0", level, kind, dir, join...)
-}
-
-// startMemberAt is like startMemberAtLevel, but uses addr as the peer address.
-func startMemberAt(t *testing.T, addr string, level int, kind, dir string, join ...string) *node.Node {
-	t.Helper()
-	cfg := node.DefaultConfig()
-	cfg.FeatureLevel = level
-	cfg.DataDir, cfg.Store, cfg.Join = dir, kind, join
-	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", addr, "127.0.0.1:0"
-	cfg.MemoryBytes, cfg.CacheBytes, cfg.Buckets, cfg.RequestTimeout = 64<<20, 8<<20, 64, testRequestTimeout
-	cfg.Log = slog.New(slog.DiscardHandler)
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-	defer cancel()
-	n, err := startNode(ctx, t, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { stop(t, n) })
-	return n
-}
-
-func fetchNodes(t testing.TB, n *node.Node) api.NodeList {
-	t.Helper()
-	resp, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + "/v1/nodes")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var out api.NodeList
-	if err := json.Unmarshal(b, &out); err != nil {
-		t.Fatalf("%s: %v", b, err)
-	}
-	return out
-}
-
-// awaitSettled waits until want nodes are attached and no bucket is migrating.
-func awaitSettled(t *testing.T, want int, all ...*node.Node) api.NodeList {
-	t.Helper()
-	until := time.Now().Add(testTimeout)
-	for {
-		ready := true
-		var list api.NodeList
-		for _, n := range all {
-			if slices.ContainsFunc(all, (*node.Node).IsWaiting) {
-				ready = false
-				break
-			}
-			list = fetchNodes(t, n)
-			attached := 0
-			for _, m := range list.Nodes {
-				if m.State == "attached" && m.Replicas > 0 {
-					attached++
-				}
-			}
-			ready = ready && attached == want && list.Migrating == 0 && list.Job == nil && list.ToleratedFailures >= (min(want, 3)-1)/2 && list.Epoch == fetchNodes(t, all[0]).Epoch
-		}
-		if ready {
-			return list
-		}
-		if time.Now().After(until) {
-			t.Fatalf("want %d attached nodes, got %+v", want, list)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-}
-
-// client speaks memcached's text protocol.
-type client struct {
-	t *testing.T
-	c net.Conn
-	r *bufio.Reader
-}
-
-func dial(t *testing.T, n *node.Node) *client {
-	t.Helper()
-	c := connectClient(t, n)
-	t.Cleanup(func() { _ = c.Close() })
-	return &client{t, c, bufio.NewReader(c)}
-}
-
-// roundTrip sends request, which may be empty, and returns the next line of the reply.
-func (c *client) roundTrip(request string) string {
-	c.t.Helper()
-	defer checkLatency(c.t, request)()
-	if err := c.c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
-		c.t.Fatal(err)
-	}
-	if _, err := io.WriteString(c.c, request); err != nil {
-		c.t.Fatal(err)
-	}
-	line, err := c.r.ReadString('\n')
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return strings.TrimRight(line, "\r\n")
-}
-
-func (c *client) set(key, value string) {
-	c.t.Helper()
-	if got := c.roundTrip(fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value)); got != "STORED" {
-		c.t.Fatalf("set %s: %s", key, got)
-	}
-}
-
-func (c *client) get(key string) string {
-	c.t.Helper()
-	head := c.roundTrip("get " + key + "\r\n")
-	if head == "END" {
-		return ""
-	}
-	if !strings.HasPrefix(head, "VALUE ") {
-		c.t.Fatalf("get %s: %s", key, head)
-	}
-	value := c.roundTrip("")
-	if end := c.roundTrip(""); end != "END" {
-		c.t.Fatalf("get %s: %s", key, end)
-	}
-	return value
-}
-
-func (c *client) fillKeys(from, to int) {
-	c.t.Helper()
-	for i := from; i < to; i++ {
-		c.set(fmt.Sprint("key", i), fmt.Sprint("value", i))
-	}
-}
-
-func (c *client) checkKeys(to int) {
-	c.t.Helper()
-	for i := range to {
-		if got, want := c.get(fmt.Sprint("key", i)), fmt.Sprint("value", i); got != want {
-			c.t.Fatalf("key%d is %q, want %q", i, got, want)
-		}
-	}
-}
 
 // Nodes join a node that already holds data. No data is lost, and every node serves every key.
 func TestNodesJoin(t *testing.T) {
@@ -211,18 +50,6 @@ func TestNodesJoin(t *testing.T) {
 			}
 		})
 	}
-}
-
-// startThreeMembers starts a three-node cluster and returns its data directories and nodes.
-func startThreeMembers(t *testing.T, kind string) (dirs []string, all []*node.Node) {
-	t.Helper()
-	dirs = []string{t.TempDir(), t.TempDir(), t.TempDir()}
-	all = []*node.Node{startMember(t, kind, dirs[0])}
-	for _, dir := range dirs[1:] {
-		all = append(all, startMember(t, kind, dir, all[0].PeerAddr()))
-	}
-	awaitSettled(t, 3, all...)
-	return dirs, all
 }
 
 // All nodes restart at new addresses. One new address is enough for them to find each other.

@@ -1,14 +1,8 @@
 package integration_test
 
 import (
-	"bufio"
 	"errors"
-	"fmt"
-	"net"
-	"os"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,118 +11,6 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
-
-// pooledClients behave like a good connection pool. Before each request they check whether the
-// connection is closed, and if so they switch to another node.
-type pooledClients struct {
-	t          *testing.T
-	quit       chan struct{}
-	leave      chan struct{} // Closing it makes the last node's clients switch nodes
-	wg         sync.WaitGroup
-	connected  sync.WaitGroup // Waits for each client's first reply
-	replies    atomic.Int64
-	reconnects atomic.Int64
-	failures   atomic.Int64
-}
-
-// startPooledClients starts four clients on each node.
-func startPooledClients(t *testing.T, all ...*node.Node) *pooledClients {
-	t.Helper()
-	p := &pooledClients{t: t, quit: make(chan struct{}), leave: make(chan struct{})}
-	p.connected.Add(4 * len(all))
-	for i := range 4 * len(all) {
-		p.wg.Go(func() { p.runClient(i, all) })
-	}
-	t.Cleanup(p.stop)
-	p.connected.Wait()
-	return p
-}
-
-func (p *pooledClients) stop() {
-	select {
-	case <-p.quit:
-	default:
-		close(p.quit)
-	}
-	p.wg.Wait()
-}
-
-func (p *pooledClients) recordFailure(format string, args ...any) {
-	if p.failures.Add(1) == 1 {
-		p.t.Errorf(format, args...)
-	}
-}
-
-func (p *pooledClients) runClient(i int, all []*node.Node) {
-	at := i % len(all)
-	var first sync.Once
-	defer first.Do(p.connected.Done)
-	for {
-		nc, err := dialTCP(p.t, all[at].ClientAddr().String())
-		if err != nil { // The node has stopped, and no request was sent
-			at = (at + 1) % len(all)
-			continue
-		}
-		reconnect := p.useConn(nc, i, at == len(all)-1, func() { first.Do(p.connected.Done) })
-		_ = nc.Close()
-		if !reconnect {
-			return
-		}
-		p.reconnects.Add(1)
-		at = (at + 1) % len(all)
-	}
-}
-
-// useConn sends requests until the node or the test ends the connection. It reports whether to
-// reconnect.
-func (p *pooledClients) useConn(nc net.Conn, i int, last bool, onReply func()) bool {
-	r := bufio.NewReader(nc)
-	leave := p.leave
-	if !last {
-		leave = nil
-	}
-	for k := 0; ; k++ {
-		_ = nc.SetReadDeadline(time.Now().Add(time.Duration(20+i) * time.Millisecond))
-		if _, err := r.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
-			return true
-		}
-		_ = nc.SetReadDeadline(time.Time{})
-		select {
-		case <-p.quit:
-			return false
-		case <-leave:
-			return true
-		default:
-		}
-		// Use keys that the test does not check.
-		q, want := fmt.Sprintf("set polite%d-%d 0 0 1\r\nx\r\n", i, k), "STORED\r\n"
-		if k%2 == 1 {
-			q, want = "get nothing\r\n", "END\r\n"
-		}
-		_, err := nc.Write([]byte(q))
-		line := ""
-		if err == nil {
-			line, err = r.ReadString('\n')
-		}
-		if err != nil {
-			p.recordFailure("no reply: %v", err)
-			return true
-		}
-		if line != want {
-			p.recordFailure("%q", line)
-		}
-		p.replies.Add(1)
-		onReply()
-	}
-}
-
-// shortDrainTimeout expires quickly but is long enough to observe.
-const shortDrainTimeout = 5 * time.Second
-
-func withShortDrain(c *node.Config) { c.DrainTimeout = shortDrainTimeout }
-
-// withLongDrain sets a drain timeout that never expires during a test.
-func withLongDrain(c *node.Config) { c.DrainTimeout = 10 * testTimeout }
 
 // isWaitingForClients reports whether a job waits only for clients to disconnect.
 func isWaitingForClients(j api.Job) bool {

@@ -8,21 +8,6 @@ import (
 	"unkai/internal/node"
 )
 
-// setCartQuorum sets R and W for the prefix "cart:".
-func setCartQuorum(t *testing.T, n *node.Node, r, w int) {
-	t.Helper()
-	setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "cart:", R: r, W: w})
-}
-
-func setNamespace(t *testing.T, n *node.Node, req api.NamespaceRequest) api.NamespaceList {
-	t.Helper()
-	all, err := n.Operator().SetNamespace(t.Context(), req)
-	if err != nil {
-		t.Fatalf("%+v: %v", req, err)
-	}
-	return all
-}
-
 // An isolated node accepts writes to always-writable keys. They reach the other nodes when those
 // return, and also a node that joins later.
 func TestIsolatedWritesReachAllReplicas(t *testing.T) {

@@ -2,15 +2,11 @@ package integration_test
 
 import (
 	"fmt"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/node"
-	"unkai/internal/store"
 	"unkai/internal/store/memory"
 	"unkai/internal/test/testenv"
 )
@@ -20,16 +16,6 @@ func startSmallMemoryNode(t *testing.T) *node.Node {
 	c := testConfig(t, node.StoreMemory)
 	c.MemoryBytes = 8 << 20
 	return start(t, c)
-}
-
-// setKeys sends n pipelined sets, and returns how many were stored.
-func setKeys(t *testing.T, to *node.Node, prefix string, n, ttl, size int) int {
-	t.Helper()
-	var requests strings.Builder
-	for i := range n {
-		fmt.Fprintf(&requests, "set %s%d 0 %d %d\r\n%s\r\n", prefix, i, ttl, size, strings.Repeat("v", size))
-	}
-	return strings.Count(sendCommands(t, to, requests.String()+"mn\r\n", "MN"), "STORED\r\n")
 }
 
 func TestDeadDataNeverRejectsWrites(t *testing.T) {
@@ -109,31 +95,6 @@ func TestSweeperKeepsUpAtDistance(t *testing.T) {
 			})
 		})
 	}
-}
-
-// fullDisk rejects new values once it is full, as the disk store does.
-type fullDisk struct {
-	store.Engine
-	full atomic.Bool
-}
-
-func (e *fullDisk) Stats() store.Stats {
-	s := e.Engine.Stats()
-	s.Full = e.full.Load()
-	return s
-}
-
-func (e *fullDisk) Write(w *store.Write) {
-	if e.full.Load() && w.Record.Kind() != store.KindTombstone {
-		w.Err = store.ErrFull
-		w.Callback.WriteDone(w)
-		return
-	}
-	e.Engine.Write(w)
-}
-
-func (e *fullDisk) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
-	return store.WriteEach(e, b, entries, skipped, w)
 }
 
 // A full node cannot expire the keys that it has rejected, so the other replicas must.

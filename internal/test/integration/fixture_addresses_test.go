@@ -1,10 +1,13 @@
 package integration_test
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"runtime"
 	"sync/atomic"
+	"syscall"
+	"testing"
 )
 
 var hosts atomic.Uint32
@@ -18,4 +21,29 @@ func stableAddr() string {
 	}
 	process, host := os.Getpid(), hosts.Add(1)
 	return fmt.Sprintf("127.%d.%d.%d:0", 1+process>>8&127, process&255, 1+host%254)
+}
+
+// freeAddr returns an address that is unused and will stay unused.
+func freeAddr(t *testing.T) string {
+	t.Helper()
+	l, err := listenTCP(t, stableAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = l.Close() }()
+	return l.Addr().String()
+}
+
+// isRefused reports whether a connection to address is refused.
+func isRefused(t *testing.T, address string) bool {
+	t.Helper()
+	c, err := dialTCP(t, address)
+	if err == nil {
+		_ = c.Close()
+		return false
+	}
+	if !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Fatal(err)
+	}
+	return true
 }

@@ -207,19 +207,6 @@ func (p *preloadedCluster) countTrees() (built, equal int) {
 	return built, equal
 }
 
-// await polls until ready returns true and returns the elapsed time.
-func await(b *testing.B, what string, limit time.Duration, ready func() bool) time.Duration {
-	b.Helper()
-	start := time.Now()
-	for !ready() {
-		if time.Since(start) > limit {
-			b.Fatalf("timed out after %v waiting until %s", limit, what)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
-	return time.Since(start)
-}
-
 // awaitTreesBuilt waits until all nodes have built all Merkle trees.
 func (p *preloadedCluster) awaitTreesBuilt(b *testing.B) time.Duration {
 	return await(b, "all trees are known", 10*time.Minute, func() bool {

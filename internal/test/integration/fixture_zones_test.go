@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"log/slog"
@@ -160,13 +159,8 @@ func startZonedClusterAt(t *testing.T, ab, ac, bc time.Duration, options ...func
 	return c
 }
 
-// dialAddr connects a client to the ClientAddr of a node or gateway, from within its zone.
-func dialAddr(t *testing.T, addr net.Addr) *client {
-	t.Helper()
-	c, err := dialTCP(t, addr.String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return &client{t, c, bufio.NewReader(c)}
-}
+// nearestZone is the round trip from each zone of a zonedCluster to the nearest other zone.
+var nearestZone = [numZones]time.Duration{20 * time.Millisecond, 20 * time.Millisecond, 60 * time.Millisecond}
+
+// localHops is the latency that a request may spend within zones.
+const localHops = 8 * memLatency

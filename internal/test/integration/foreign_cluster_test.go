@@ -1,35 +1,15 @@
 package integration_test
 
 import (
-	"bytes"
 	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"unkai/internal/api"
 	"unkai/internal/node"
 )
-
-// logBuffer collects log output and is safe for concurrent use.
-type logBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *logBuffer) count(s string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(l.text.String(), s)
-}
 
 // A node that was once started without --join has its own cluster. It reports how to join another
 // one.
@@ -38,7 +18,7 @@ func TestNodeOfAnotherClusterExplainsHowToJoin(t *testing.T) {
 		dir := t.TempDir()
 		stop(t, startMember(t, node.StoreMemory, dir))
 		other := startMember(t, node.StoreMemory, t.TempDir())
-		var log logBuffer
+		var log syncBuffer
 		n := startWith(t, func(c *node.Config) {
 			c.DataDir, c.Log = dir, slog.New(slog.NewTextHandler(&log, nil))
 		}, other.PeerAddr())

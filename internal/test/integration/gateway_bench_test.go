@@ -1,13 +1,11 @@
 package integration_test
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"log/slog"
 	"net"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -72,42 +70,4 @@ func BenchmarkGateway(b *testing.B) {
 			b.ReportMetric(median(took[1])/median(took[2]), "gateway/other")
 		})
 	}
-}
-
-// dialAll connects to each address.
-func dialAll(b *testing.B, all ...net.Addr) map[net.Addr]*bufio.ReadWriter {
-	b.Helper()
-	clients := map[net.Addr]*bufio.ReadWriter{}
-	for _, addr := range all {
-		c, err := net.Dial("tcp", addr.String())
-		if err != nil {
-			b.Fatal(err)
-		}
-		b.Cleanup(func() { _ = c.Close() })
-		clients[addr] = bufio.NewReadWriter(bufio.NewReader(c), bufio.NewWriter(c))
-	}
-	return clients
-}
-
-// timeRequest returns the latency of a get, or of a set of 100 bytes.
-func timeRequest(b *testing.B, c *bufio.ReadWriter, kind, key string) time.Duration {
-	b.Helper()
-	line, last := "get "+key+"\r\n", "END\r\n"
-	if kind == "set" {
-		line, last = fmt.Sprintf("set %s 0 0 100\r\n%0100d\r\n", key, 0), "STORED\r\n"
-	}
-	start := time.Now()
-	_, err := c.WriteString(line)
-	if err == nil {
-		err = c.Flush()
-	}
-	for reply := ""; err == nil && reply != last; {
-		if reply, err = c.ReadString('\n'); strings.HasPrefix(reply, "SERVER_ERROR") {
-			b.Fatal(reply)
-		}
-	}
-	if err != nil {
-		b.Fatal(err)
-	}
-	return time.Since(start)
 }

@@ -1,12 +1,7 @@
 package integration_test
 
 import (
-	"bufio"
-	"context"
 	"encoding/json"
-	"fmt"
-	"log/slog"
-	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -14,50 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/gateway"
-	"unkai/internal/node"
 )
-
-func startGateway(t *testing.T, n *node.Node, prefix string) *gateway.Gateway {
-	t.Helper()
-	cfg := gateway.DefaultConfig()
-	cfg.Join, cfg.Listen, cfg.HTTP, cfg.RequestTimeout = []string{n.PeerAddr()}, "127.0.0.1:0", "127.0.0.1:0", testRequestTimeout
-	cfg.Prefix, cfg.Log = prefix, slog.New(slog.DiscardHandler)
-	g, err := gateway.Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := g.Stop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
-	return g
-}
-
-// dialGateway returns a function that sends a memcached request and reads until the reply ends with
-// last.
-func dialGateway(t *testing.T, g *gateway.Gateway) func(request, last string) string {
-	t.Helper()
-	c, err := net.Dial("tcp", g.ClientAddr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	r := bufio.NewReader(c)
-	return func(request, last string) (all string) {
-		t.Helper()
-		if _, err := fmt.Fprint(c, request); err != nil {
-			t.Fatal(err)
-		}
-		for !strings.HasSuffix(all, last) {
-			line, err := r.ReadString('\n')
-			if all += line; err != nil {
-				t.Fatal(all, err)
-			}
-		}
-		return all
-	}
-}
 
 // A gateway reads directly from the replicas and forwards only writes to a coordinator.
 func TestGatewayReadsFromReplicas(t *testing.T) {

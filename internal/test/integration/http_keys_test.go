@@ -18,59 +18,6 @@ import (
 	"unkai/internal/node"
 )
 
-// keyRequest is an HTTP request for a key, with its expected response.
-type keyRequest struct {
-	method, path string // Relative to /v1/keys/
-	header       string // One "Name: value" per line
-	body         string
-
-	code       int
-	wantHeader string // Same format; a bare "Name:" must be absent
-	wantBody   string // A substring, or the exact body after a leading "="
-}
-
-// do sends the request and checks the response.
-func (q keyRequest) do(t *testing.T, n *node.Node) http.Header {
-	t.Helper()
-	var body io.Reader
-	if q.body != "" {
-		body = strings.NewReader(q.body)
-	}
-	r, err := http.NewRequestWithContext(t.Context(), q.method, "http://"+n.HTTPAddr().String()+"/v1/keys/"+q.path, body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(q.header) {
-		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": ")
-		r.Header.Add(name, value)
-	}
-	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	defer client.CloseIdleConnections()
-	w, err := client.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = w.Body.Close() }()
-	got, err := io.ReadAll(w.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	exact, isExact := strings.CutPrefix(q.wantBody, "=")
-	if w.StatusCode != q.code || isExact && string(got) != exact || !isExact && !strings.Contains(string(got), q.wantBody) {
-		t.Errorf("%s %s [%s]: %s %.200q, want %d %.200q", q.method, q.path, q.header, w.Status, got, q.code, q.wantBody)
-	}
-	for line := range strings.Lines(q.wantHeader) {
-		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-		if got := w.Header.Get(name); got != strings.TrimSpace(value) {
-			t.Errorf("%s %s [%s]: %s is %q, want %q", q.method, q.path, q.header, name, got, value)
-		}
-	}
-	if cached := w.Header.Get("Cache-Control"); cached != "private, no-cache, no-transform" {
-		t.Errorf("%s %s: Cache-Control is %q", q.method, q.path, cached)
-	}
-	return w.Header
-}
-
 func TestKeysOverHTTP(t *testing.T) {
 	n := start(t, testConfig(t, node.StoreMemory))
 	first := keyRequest{method: "PUT", path: "k", header: "Unkai-Flags: 7\nUnkai-Max-Age: 1000", body: "one", code: 204, wantBody: "="}.do(t, n).Get("ETag")

@@ -3,7 +3,6 @@ package integration_test
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/node"
@@ -68,17 +67,4 @@ func TestAutomaticJobAbandonsDeadTarget(t *testing.T) {
 		})
 		dial(t, target).checkKeys(300)
 	})
-}
-
-// awaitNodes polls the node list until want accepts it.
-func awaitNodes(t *testing.T, n *node.Node, want func(api.NodeList) bool) api.NodeList {
-	t.Helper()
-	for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
-		switch all := fetchNodes(t, n); {
-		case want(all):
-			return all
-		case time.Now().After(until):
-			t.Fatalf("timed out; last node list: %+v", all)
-		}
-	}
 }

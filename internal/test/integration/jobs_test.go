@@ -1,14 +1,8 @@
 package integration_test
 
 import (
-	"bufio"
-	"bytes"
-	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -17,184 +11,9 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/core/errcode"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
-
-// startWith starts a cluster node after set has adjusted its configuration.
-func startWith(t *testing.T, set func(*node.Config), join ...string) *node.Node {
-	t.Helper()
-	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.Store, cfg.Join = t.TempDir(), node.StoreMemory, join
-	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	cfg.MemoryBytes, cfg.CacheBytes, cfg.Buckets, cfg.RequestTimeout = 64<<20, 8<<20, 64, testRequestTimeout
-	cfg.MinAutoReplace = time.Second
-	cfg.Log = slog.New(slog.DiscardHandler)
-	set(&cfg)
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-	defer cancel()
-	n, err := startNode(ctx, t, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { stop(t, n) })
-	return n
-}
-
-func withDefaults(*node.Config) {}
-
-func withManualAttach(c *node.Config) { c.Attach = node.AttachManual }
-
-// startCluster starts size attached nodes and stores 300 keys.
-func startCluster(t *testing.T, size int, set func(*node.Config)) []*node.Node {
-	t.Helper()
-	all := []*node.Node{startWith(t, set)}
-	for range size - 1 {
-		all = append(all, startWith(t, set, all[0].PeerAddr()))
-	}
-	awaitSettled(t, size, all...)
-	dial(t, all[0]).fillKeys(0, 300)
-	return all
-}
-
-// post sends an admin request. It decodes a successful response into out.
-func post(t *testing.T, n *node.Node, path string, v, out any) (int, string) {
-	t.Helper()
-	b, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := httpClient(t).Post("http://"+n.HTTPAddr().String()+path, "application/json", bytes.NewReader(b))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if b, err = io.ReadAll(resp.Body); err != nil {
-		t.Fatal(err)
-	}
-	if resp.StatusCode == http.StatusOK && out != nil {
-		if err := json.Unmarshal(b, out); err != nil {
-			t.Fatalf("%s: %v", b, err)
-		}
-	}
-	return resp.StatusCode, string(b)
-}
-
-// controlJob sends a job action and returns the resulting job list.
-func controlJob(t *testing.T, n *node.Node, action api.JobAction) (list api.JobList) {
-	t.Helper()
-	if code, text := post(t, n, "/v1/job", action, &list); code != http.StatusOK {
-		t.Fatalf("%s: %d %s", action.Action, code, text)
-	}
-	return list
-}
-
-// setThrottle limits all jobs to rate bytes per second. 0 removes the limit.
-func setThrottle(t *testing.T, n *node.Node, rate int64) {
-	t.Helper()
-	controlJob(t, n, api.JobAction{Action: "throttle", Throttle: rate})
-}
-
-// startReaders reads from each node until the test ends, which makes buckets migrate in waves.
-func startReaders(t *testing.T, all ...*node.Node) {
-	t.Helper()
-	var clients sync.WaitGroup
-	var conns []net.Conn
-	for _, n := range all {
-		c := connectClient(t, n)
-		conns = append(conns, c)
-		clients.Go(func() {
-			in := bufio.NewReader(c)
-			for i := 0; ; i++ {
-				if _, err := fmt.Fprintf(c, "get nothing%d\r\n", i%100); err != nil {
-					return // the test has ended
-				}
-				if _, err := in.ReadString('\n'); err != nil {
-					return
-				}
-				time.Sleep(5 * time.Millisecond) // Leave CPU for parallel tests
-			}
-		})
-	}
-	t.Cleanup(func() {
-		for _, c := range conns {
-			_ = c.Close()
-		}
-		clients.Wait()
-	})
-}
-
-// startJob fetches the plan of a job and then starts the job. As the CLI does with --yes, it plans again
-// if the topology has changed, and waits for nodes to drop old buckets.
-func startJob(t *testing.T, n *node.Node, kind string, names ...string) (api.Plan, api.Job) {
-	t.Helper()
-	for until := time.Now().Add(testTimeout); ; time.Sleep(50 * time.Millisecond) {
-		var p api.Plan
-		var j api.Job
-		req := api.JobRequest{Kind: kind, Nodes: names}
-		code, text := post(t, n, "/v1/plan", req, &p)
-		if code == http.StatusOK {
-			req.Epoch = p.Epoch
-			code, text = post(t, n, "/v1/jobs", req, &j)
-		}
-		if code == http.StatusOK {
-			return p, j
-		}
-		isTemporary := strings.Contains(text, string(errcode.TopologyChanged)) || strings.Contains(text, string(errcode.CleanupPending))
-		if !isTemporary || time.Now().After(until) {
-			t.Fatalf("%s %v: %d %s", kind, names, code, text)
-		}
-	}
-}
-
-func fetchJobs(t *testing.T, n *node.Node) (j api.JobList) {
-	t.Helper()
-	resp, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + "/v1/jobs")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(resp.Body).Decode(&j); err != nil {
-		t.Fatal(err)
-	}
-	return j
-}
-
-// awaitJob waits until a job has ended or satisfies until.
-func awaitJob(t *testing.T, n *node.Node, id int, until func(api.Job) bool) api.Job {
-	t.Helper()
-	var list api.JobList
-	for limit := time.Now().Add(testTimeout); time.Now().Before(limit); time.Sleep(20 * time.Millisecond) {
-		list = fetchJobs(t, n)
-		for _, j := range list.Ended {
-			if j.ID == id {
-				return j
-			}
-		}
-		if j := list.Running; j != nil && j.ID == id && until != nil && until(*j) {
-			return *j
-		}
-	}
-	t.Fatalf("job %d did not finish: %+v", id, list.Running)
-	return api.Job{}
-}
-
-func awaitJobEnd(t *testing.T, n *node.Node, id int) api.Job {
-	t.Helper()
-	return awaitJob(t, n, id, nil)
-}
-
-func fetchNodeID(t *testing.T, n *node.Node) string {
-	t.Helper()
-	for _, m := range fetchNodes(t, n).Nodes {
-		if m.Peer == n.PeerAddr() {
-			return m.ID
-		}
-	}
-	t.Fatal("the node is missing from its own node list")
-	return ""
-}
 
 func TestAttachWaitsForTheOperator(t *testing.T) {
 	testenv.SkipIfShort(t)
@@ -583,22 +402,4 @@ func TestAutoReplaceSkipsUnsafeCases(t *testing.T) {
 			}
 		}
 	})
-}
-
-// syncBuffer is a buffer that is safe for concurrent use.
-type syncBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *syncBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *syncBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
 }

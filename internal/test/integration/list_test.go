@@ -3,8 +3,6 @@ package integration_test
 import (
 	"encoding/json"
 	"fmt"
-	"io"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -65,19 +63,4 @@ func TestKeysAreListed(t *testing.T) {
 	if got := fmt.Sprint(len(lines)); got != "5" {
 		t.Errorf("the crawler lists %q", lines)
 	}
-}
-
-// fetchKeyPage returns the response of a node or gateway to GET /v1/keys.
-func fetchKeyPage(t *testing.T, n interface{ HTTPAddr() net.Addr }, query string, code int) string {
-	t.Helper()
-	w, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + "/v1/keys?" + query)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = w.Body.Close() }()
-	body, err := io.ReadAll(w.Body)
-	if err != nil || w.StatusCode != code {
-		t.Fatalf("%s: %s %s %v", query, w.Status, body, err)
-	}
-	return string(body)
 }

@@ -8,24 +8,6 @@ import (
 	"unkai/internal/node"
 )
 
-// expectHTTPStatus requests path from n. An empty host means the node's address.
-func expectHTTPStatus(t *testing.T, n *node.Node, host, path string, want int) {
-	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+n.HTTPAddr().String()+path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.Host = host
-	resp, err := httpClient(t).Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != want {
-		t.Errorf("%s%s at %v: got %s, want %d", host, path, n.HTTPAddr(), resp.Status, want)
-	}
-}
-
 // Without --http-hosts, a node checks the Host header only on loopback.
 func TestHTTPThroughServiceName(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {

@@ -10,17 +10,11 @@ import (
 	"time"
 
 	"unkai"
-
 	"unkai/internal/core/resp"
 	"unkai/internal/node"
 	"unkai/internal/server/redis"
-	"unkai/internal/server/redis/script"
 	"unkai/internal/test/redistest"
 )
-
-func enableRedis(cfg *node.Config) {
-	cfg.Redis = redis.Settings{Listen: cfg.Listen, Scripts: script.NewEngine()}
-}
 
 // With conditional writes, the client that is nearest to the key's coordinator would win every commit.
 func TestHotRedisKeyServesAllZones(t *testing.T) {

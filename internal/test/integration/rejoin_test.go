@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -21,15 +20,6 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
-
-// startDiskCluster starts three disk nodes and also returns the data directory of the last.
-func startDiskCluster(t *testing.T) (all []*node.Node, dir string) {
-	all = startCluster(t, 2, func(c *node.Config) { c.Store = node.StoreDisk })
-	dir = t.TempDir()
-	all = append(all, startMember(t, node.StoreDisk, dir, all[0].PeerAddr()))
-	awaitSettled(t, 3, all...)
-	return all, dir
-}
 
 func incarnationOf(t *testing.T, list api.NodeList, n *node.Node) uint32 {
 	t.Helper()
@@ -254,26 +244,6 @@ func TestNodeIsQuarantinedUntilPeerResponds(t *testing.T) {
 		dial(t, first).checkKeys(20)
 		dial(t, other).checkKeys(20)
 	})
-}
-
-// mustReadyz returns the status code and body of /readyz.
-func mustReadyz(t *testing.T, n *node.Node) (int, string) {
-	t.Helper()
-	code, text, err := readyz(t, n.HTTPAddr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return code, text
-}
-
-func readyz(t *testing.T, address string) (int, string, error) {
-	resp, err := httpClient(t).Get("http://" + address + "/readyz")
-	if err != nil {
-		return 0, "", err
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	return resp.StatusCode, string(text), err
 }
 
 // A node started with --restored keeps running on an old copy, even if it starts first and learns

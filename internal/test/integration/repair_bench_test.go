@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/node"
 	"unkai/internal/store"
 )
 
@@ -89,22 +88,6 @@ func (p *preloadedCluster) measureRepair(b *testing.B, rejecting *atomic.Bool, k
 	messages, links = p.repairBytes()-messages, p.peerBytes()-links
 	await(b, "no key is known to differ", time.Minute, func() bool { return p.unreconciled() == 0 })
 	return took, messages, links
-}
-
-// updateKeys overwrites the given number of keys, spread evenly over total.
-func updateKeys(b *testing.B, n *node.Node, keys, total int) {
-	value := []byte(strings.Repeat("w", 100))
-	for i := range uint32(keys) {
-		var q unkai.Batch
-		op := q.Add()
-		op.Kind, op.Key, op.Value = unkai.Set, benchKey(nil, i*uint32(total/keys)), value
-		for len(q.Results) == 0 {
-			n.Do(&q)
-		}
-		if q.Results[0].Status != unkai.OK {
-			b.Fatal(q.Results[0])
-		}
-	}
 }
 
 // peerBytes returns the total traffic between the nodes so far.

@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"encoding/json"
 	"io"
 	"strings"
 	"testing"
@@ -10,35 +9,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/node"
 )
-
-// runRepair starts a repair on the first node and polls all nodes in turn until it ends.
-func runRepair(t *testing.T, req api.RepairRequest, all ...*node.Node) (r api.RepairRun) {
-	t.Helper()
-	if code, text := post(t, all[0], "/v1/repair", req, &r); code != 200 {
-		t.Fatalf("%d %s", code, text)
-	}
-	id := r.ID
-	for at, until := 0, time.Now().Add(testTimeout); r.Running; at++ {
-		if time.Now().After(until) {
-			t.Fatalf("the repair did not finish: %+v", r)
-		}
-		time.Sleep(20 * time.Millisecond)
-		resp, err := httpClient(t).Get("http://" + all[at%len(all)].HTTPAddr().String() + "/v1/repair?id=" + id)
-		if err != nil {
-			t.Fatal(err)
-		}
-		b, err := io.ReadAll(resp.Body)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = resp.Body.Close() // The body was read in full
-		r = api.RepairRun{}
-		if err := json.Unmarshal(b, &r); err != nil || r.ID != id {
-			t.Fatalf("%s: %v", b, err)
-		}
-	}
-	return r
-}
 
 // Every node reports the repair progress of the whole cluster.
 func TestRepair(t *testing.T) {

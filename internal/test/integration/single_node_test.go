@@ -1,96 +1,17 @@
 package integration_test
 
 import (
-	"bufio"
-	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"io"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 )
-
-// testTimeout bounds every wait in these tests. It is long because CI machines are slow, and only
-// failing tests reach it.
-const testTimeout = 2 * time.Minute
-
-// testRequestTimeout is the default request timeout in tests. It is long enough to tolerate a slow
-// disk.
-const testRequestTimeout = 20 * time.Second
-
-// pollUntil waits for a condition, and fails the test after testTimeout.
-func pollUntil(t *testing.T, what string, isDone func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(testTimeout); !isDone(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
-
-func testConfig(t *testing.T, kind string) node.Config {
-	t.Helper()
-	c := node.DefaultConfig()
-	c.DataDir, c.Store = filepath.Join(t.TempDir(), "data"), kind
-	c.Listen, c.Peer, c.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	c.MemoryBytes, c.CacheBytes, c.RequestTimeout = 64<<20, 16<<20, testRequestTimeout
-	c.Log = slog.New(slog.DiscardHandler)
-	return c
-}
-
-func start(t *testing.T, c node.Config) *node.Node {
-	t.Helper()
-	n, err := startNode(t.Context(), t, c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { stop(t, n) })
-	return n
-}
-
-func stop(t *testing.T, n *node.Node) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
-	defer cancel()
-	if err := n.Stop(ctx); err != nil {
-		t.Error(err)
-	}
-}
-
-// sendCommands sends memcached requests and returns the reply up to the first line that starts with
-// end.
-func sendCommands(t *testing.T, n *node.Node, requests, end string) string {
-	t.Helper()
-	defer checkLatency(t, requests)()
-	c := connectClient(t, n)
-	defer func() { _ = c.Close() }()
-	if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := io.WriteString(c, requests); err != nil {
-		t.Fatal(err)
-	}
-	var out strings.Builder
-	for r := bufio.NewReader(c); ; {
-		line, err := r.ReadString('\n')
-		out.WriteString(line)
-		if err != nil {
-			t.Fatalf("%v after %q", err, out.String())
-		}
-		if strings.HasPrefix(line, end) {
-			return out.String()
-		}
-	}
-}
 
 func TestDataSurvivesRestart(t *testing.T) {
 	c := testConfig(t, node.StoreDisk)
@@ -208,43 +129,5 @@ func TestPortInUseFailsBeforeCreatingDataDirectory(t *testing.T) {
 	}
 	if _, err := os.Stat(c.DataDir); err == nil {
 		t.Error("the data directory was created despite the error")
-	}
-}
-
-// rewriteFile replaces text in a metadata file and updates its checksum.
-func rewriteFile(t *testing.T, dir, name, from, to string) {
-	t.Helper()
-	path := filepath.Join(dir, name)
-	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	body := string(b[:strings.LastIndex(string(b), "crc32c ")])
-	if !strings.Contains(body, from) {
-		t.Fatalf("no %q in %s", from, body)
-	}
-	body = strings.Replace(body, from, to, 1)
-	sum := crc32.Checksum([]byte(body), crc32.MakeTable(crc32.Castagnoli))
-	if err := os.WriteFile(path, fmt.Appendf([]byte(body), "crc32c %08x\n", sum), 0o600); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func flipBit(t *testing.T, path string) {
-	t.Helper()
-	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b[len(b)/2] ^= 4
-	if err := os.WriteFile(path, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func removeFile(t *testing.T, path string) {
-	t.Helper()
-	if err := os.Remove(path); err != nil {
-		t.Fatal(err)
 	}
 }

@@ -1,61 +1,13 @@
 package integration_test
 
 import (
-	"encoding/json"
-	"io"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/node"
 )
-
-// fetchBody returns the body of an HTTP GET to a node.
-func fetchBody(t *testing.T, n *node.Node, path string) string {
-	t.Helper()
-	resp, err := httpClient(t).Get("http://" + n.HTTPAddr().String() + path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(b)
-}
-
-// awaitStatus polls until want accepts a node's status. It also returns the fault tolerance summary
-// as text.
-func awaitStatus(t *testing.T, n *node.Node, want func(*api.Status) bool) (s api.Status, summary string) {
-	t.Helper()
-	for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
-		s = api.Status{}
-		if err := json.Unmarshal([]byte(fetchBody(t, n, "/v1/status")), &s); err != nil {
-			t.Fatal(err)
-		}
-		if s.FaultTolerance != nil && want(&s) {
-			for _, l := range s.FaultTolerance.Describe() {
-				summary += l[0] + ": " + l[1] + "\n"
-			}
-			return s, summary
-		}
-		if time.Now().After(until) {
-			t.Fatalf("timed out; last fault tolerance: %+v", s.FaultTolerance)
-		}
-	}
-}
-
-func checkContains(t *testing.T, text string, parts ...string) {
-	t.Helper()
-	for _, p := range parts {
-		if !strings.Contains(text, p) {
-			t.Errorf("%q is not in\n%s", p, text)
-		}
-	}
-}
 
 // The status, its summary, the metrics and the stats track nodes that stop one by one and return.
 func TestStatusTracksNodeFailures(t *testing.T) {

@@ -1,9 +1,7 @@
 package integration_test
 
 import (
-	"encoding/json"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -11,19 +9,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
-
-func fetchStatusAt(t *testing.T, httpAddr net.Addr) (s api.Status) {
-	t.Helper()
-	resp, err := httpClient(t).Get("http://" + httpAddr.String() + "/v1/status")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(resp.Body).Decode(&s); err != nil {
-		t.Fatal(err)
-	}
-	return s
-}
 
 // Nodes and gateways report the network round trip to each node, and follow a change.
 func TestRoundTripsAcrossZones(t *testing.T) {

@@ -14,12 +14,6 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// nearestZone is the round trip from each zone of a zonedCluster to the nearest other zone.
-var nearestZone = [numZones]time.Duration{20 * time.Millisecond, 20 * time.Millisecond, 60 * time.Millisecond}
-
-// localHops is the latency that a request may spend within zones.
-const localHops = 8 * memLatency
-
 // forEachEntryPoint calls f with a client of every node and gateway.
 func (c *zonedCluster) forEachEntryPoint(t *testing.T, f func(name string, zone int, conn *client)) {
 	visit := func(kind string, i int, addr net.Addr) {
@@ -58,16 +52,6 @@ func (c *client) expectReply(request, want string) time.Duration {
 	}
 	return latency
 }
-
-func numberedKeys(prefix string, n int) (keys []string) {
-	for i := range n {
-		keys = append(keys, fmt.Sprintf("%s%03d", prefix, i))
-	}
-	return keys
-}
-
-// paddedValue returns a value of the given size that starts with its key.
-func paddedValue(key string, size int) string { return key + strings.Repeat(".", size-len(key)) }
 
 // setPipelined stores a paddedValue for each key with one write, and returns the latency.
 func (c *client) setPipelined(keys []string, size int) time.Duration {

@@ -2,28 +2,11 @@ package integration_test
 
 import (
 	"fmt"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"unkai/internal/node"
 )
-
-func fetchMetric(t *testing.T, n *node.Node, name string) int {
-	t.Helper()
-	for line := range strings.Lines(fetchBody(t, n, "/metrics")) {
-		if value, ok := strings.CutPrefix(line, name+" "); ok {
-			v, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return int(v)
-		}
-	}
-	t.Fatalf("there is no metric %s", name)
-	return 0
-}
 
 // Each sequential write costs each replica one record and at most one fsync.
 func TestWriteCostsOneFsyncPerReplica(t *testing.T) {

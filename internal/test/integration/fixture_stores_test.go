@@ -1,0 +1,33 @@
+package integration_test
+
+import (
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// fullDisk rejects new values once it is full, as the disk store does.
+type fullDisk struct {
+	store.Engine
+	full atomic.Bool
+}
+
+func (e *fullDisk) Stats() store.Stats {
+	s := e.Engine.Stats()
+	s.Full = e.full.Load()
+	return s
+}
+
+func (e *fullDisk) Write(w *store.Write) {
+	if e.full.Load() && w.Record.Kind() != store.KindTombstone {
+		w.Err = store.ErrFull
+		w.Callback.WriteDone(w)
+		return
+	}
+	e.Engine.Write(w)
+}
+
+func (e *fullDisk) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(e, b, entries, skipped, w)
+}
