@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/node"
 	"unkai/internal/test/redistest"
+	"unkai/internal/test/testenv"
 )
 
 // A starting node refuses connections so that clients fail over, but it keeps its address bound.
@@ -77,6 +78,7 @@ func TestCanceledStartReleasesAddress(t *testing.T) {
 // A node that reaches too few peers refuses new clients until they return. It closes the existing
 // connections, so that pools move.
 func TestIsolatedNodeRefusesNewClients(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()
 	first := startMember(t, node.StoreDisk, t.TempDir())

@@ -8,14 +8,12 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
-	"unkai/internal/test/testenv"
 )
 
 // A node without persistent storage restarts repeatedly, each time with a new ID. Only its first
 // instance is attached while that instance is down, so the other nodes keep a quorum of every
 // bucket.
 func TestCrashLoopKeepsQuorum(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		var log syncBuffer
 		all := startCluster(t, 3, func(c *node.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
@@ -41,7 +39,6 @@ func TestCrashLoopKeepsQuorum(t *testing.T) {
 // In a cluster of exactly N nodes, one is dead and a spare has joined. Every node reports why the
 // spare is not attached. Once auto-replace is enabled, the spare replaces the dead node.
 func TestSpareReplacesDeadNode(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 3, withDefaults)
 		dead := fetchNodeID(t, all[2])
@@ -111,7 +108,6 @@ func TestSpareReplacesDeadNode(t *testing.T) {
 
 // A joining node learns the addresses of members only, and does not dial a removed node.
 func TestRemovedNodeIsNotDialed(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 4, withDefaults)
 		removed := fetchNodeID(t, all[3])

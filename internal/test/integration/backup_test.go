@@ -67,6 +67,7 @@ func TestRestoreClusterFromDirectoryCopies(t *testing.T) {
 
 // An operator who copies a data directory needs to know which files it contains.
 func TestDataDirectoryFilesAreDocumented(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	all, dir := startDiskCluster(t)
 	dial(t, all[2]).fillKeys(0, 50)

@@ -107,6 +107,7 @@ func TestSingleNodeIgnoresAClockJump(t *testing.T) {
 
 // The gateway's system clock is correct here. It is the one that disagrees with the cluster.
 func TestGatewayUsesTheClusterTime(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, offset := range []time.Duration{time.Hour, -time.Hour} {
 		var system skewedClock

@@ -10,6 +10,7 @@ import (
 
 // Nodes join a node that already holds data. No data is lost, and every node serves every key.
 func TestNodesJoin(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, kind := range []string{node.StoreMemory, node.StoreDisk} {
 		t.Run(kind, func(t *testing.T) {
@@ -74,7 +75,6 @@ func TestAllAddressesChange(t *testing.T) {
 // A node that knows no current address is found by the nodes that have its address in --join, even
 // if they found each other much earlier.
 func TestAllAddressesChangeAndOneNodeStartsLate(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		dirs, all := startThreeMembers(t, node.StoreDisk)
 		for _, n := range all {
@@ -98,7 +98,7 @@ func TestAllAddressesChangeAndOneNodeStartsLate(t *testing.T) {
 // A restarted memory node rejoins as a new incarnation and receives its buckets again. The cluster
 // then tolerates the failure of another node.
 func TestMemoryNodeRejoinsEmpty(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
+	runVirtualSmoke(t, func(t *testing.T) {
 		dirs, all := startThreeMembers(t, node.StoreMemory)
 		dial(t, all[0]).fillKeys(0, 200)
 		stop(t, all[1])

@@ -12,6 +12,9 @@
 // Most tests call runVirtual, which provides virtual time, an in-memory network and memory stores.
 // Tests of sockets, TLS or the files of the disk store run in real time.
 //
+// With -short, only a smoke set runs: the tests that call runVirtualSmoke, and the quick tests in
+// real time.
+//
 // The files fixture_*_test.go hold the shared fixtures. Every other file holds the tests or the
 // benchmarks of one topic.
 package integration

@@ -9,7 +9,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
-	"unkai/internal/test/testenv"
 )
 
 // isWaitingForClients reports whether a job waits only for clients to disconnect.
@@ -96,7 +95,6 @@ func removeWithClients(t *testing.T, p *pooledClients, kind string, leaver, via,
 
 // A job that waits only for clients can be canceled, and the node is then attached again.
 func TestCancelWhileClientsLeave(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 4, withLongDrain)
 		p := startPooledClients(t, all...)

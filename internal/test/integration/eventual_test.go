@@ -6,11 +6,13 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // An isolated node accepts writes to always-writable keys. They reach the other nodes when those
 // return, and also a node that joins later.
 func TestIsolatedWritesReachAllReplicas(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, kind := range []string{node.StoreDisk} {
 		t.Run(kind, func(t *testing.T) {
@@ -62,7 +64,7 @@ func TestIsolatedWritesReachAllReplicas(t *testing.T) {
 // A cluster bootstrapped with R=W=1 keeps always-writable keys after a restart with other settings.
 // A namespace can hold strong keys, and the status reports the two modes separately.
 func TestAlwaysWritableByDefault(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
+	runVirtualSmoke(t, func(t *testing.T) {
 		dir := t.TempDir()
 		one := func(c *node.Config) { c.DataDir, c.Store, c.R, c.W = dir, node.StoreDisk, 1, 1 }
 		stop(t, startWith(t, one))

@@ -8,7 +8,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/node"
 	"unkai/internal/store/memory"
-	"unkai/internal/test/testenv"
 )
 
 func startSmallMemoryNode(t *testing.T) *node.Node {
@@ -61,7 +60,6 @@ func TestShortTTLsNeverFillStore(t *testing.T) {
 
 // Keys in all buckets expire at once in three distant zones. Purging them must not start repairs.
 func TestSweeperKeepsUpAtDistance(t *testing.T) {
-	testenv.SkipIfShort(t)
 	for _, prefix := range []string{"strong:", "cart:"} {
 		t.Run(prefix, func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) {
@@ -99,7 +97,6 @@ func TestSweeperKeepsUpAtDistance(t *testing.T) {
 
 // A full node cannot expire the keys that it has rejected, so the other replicas must.
 func TestKeysExpireWhileOneNodeIsFull(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		var disks []*fullDisk
 		all := startCluster(t, 3, func(c *node.Config) {

@@ -12,12 +12,22 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/testenv"
 )
 
 // runVirtual runs a test in virtual time, in parallel with other tests. The helpers of this package
 // then use an in-memory network, and a node with the disk store gets a memory store that outlives
-// the node. Tests of sockets, TLS or the files of the store use real time.
+// the node. Tests of sockets, TLS or the files of the store use real time. With -short, runVirtual
+// skips the test.
 func runVirtual(t *testing.T, test func(t *testing.T)) {
+	t.Helper()
+	testenv.SkipIfShort(t)
+	runVirtualSmoke(t, test)
+}
+
+// runVirtualSmoke is like runVirtual, but also runs the test with -short. It is for one or two quick
+// tests of each main feature.
+func runVirtualSmoke(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
 	t.Parallel()
 	now := time.Now()

@@ -9,7 +9,6 @@ import (
 	"unkai"
 	"unkai/internal/node"
 	"unkai/internal/query/bulkdelete"
-	"unkai/internal/test/testenv"
 )
 
 const numCarts = 20
@@ -103,7 +102,6 @@ func expectOnlyNewCarts(t *testing.T, all []*node.Node) {
 }
 
 func TestWriteAfterMissedFlushSurvivesWrongClock(t *testing.T) {
-	testenv.SkipIfShort(t)
 	for _, wrong := range []int{0, zoneC} { // The node that flushes, and the one that misses the flush
 		for _, skew := range []time.Duration{-time.Hour, -450 * time.Millisecond, 450 * time.Millisecond, time.Hour} {
 			t.Run(fmt.Sprint(wrong, ",", skew), func(t *testing.T) {

@@ -8,13 +8,11 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
-	"unkai/internal/test/testenv"
 )
 
 // A job whose receiver is full names that node and gives no time estimate. It can still be
 // canceled.
 func TestJobReportsFullReceiver(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 3, withDefaults)
 		c := dial(t, all[0])

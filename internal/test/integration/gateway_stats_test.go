@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/internal/test/testenv"
 )
 
 func statNames(reply string) (names []string) {
@@ -19,6 +21,7 @@ func statNames(reply string) (names []string) {
 
 // A gateway answers every section that a node answers, and counts each key once.
 func TestGatewayReportsClusterStats(t *testing.T) {
+	testenv.SkipIfShort(t)
 	_, all := startThreeMembers(t, "memory")
 	send := dialGateway(t, startGateway(t, all[0], ""))
 	const keys = 30

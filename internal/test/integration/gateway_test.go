@@ -9,10 +9,12 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/gateway"
+	"unkai/internal/test/testenv"
 )
 
 // A gateway reads directly from the replicas and forwards only writes to a coordinator.
 func TestGatewayReadsFromReplicas(t *testing.T) {
+	testenv.SkipIfShort(t)
 	g := startGateway(t, startMember(t, "memory", t.TempDir()), "")
 	send := dialGateway(t, g)
 	send("set k 7 0 1\r\nv\r\n", "STORED\r\n")

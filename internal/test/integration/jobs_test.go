@@ -12,11 +12,9 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
-	"unkai/internal/test/testenv"
 )
 
 func TestAttachWaitsForTheOperator(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 3, withDefaults)
 		extra := []*node.Node{startWith(t, withManualAttach, all[0].PeerAddr()), startWith(t, withManualAttach, all[0].PeerAddr())}
@@ -142,7 +140,7 @@ func TestDetachADeadNode(t *testing.T) {
 }
 
 func TestReplace(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
+	runVirtualSmoke(t, func(t *testing.T) {
 		all := startCluster(t, 3, withDefaults)
 		replacement := startWith(t, withManualAttach, all[0].PeerAddr())
 		p, j := startJob(t, replacement, "replace", fetchNodeID(t, all[1]), replacement.PeerAddr())

@@ -7,13 +7,11 @@ import (
 
 	"unkai"
 	"unkai/internal/node"
-	"unkai/internal/test/testenv"
 )
 
 // A cluster large enough to need gossip for failure detection forms when its nodes start
 // concurrently. Every node notices when one leaves and returns.
 func TestLargeClusterDetectsFailures(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		const size = 18
 		dirs, all := make([]string, size), make([]*node.Node, size)

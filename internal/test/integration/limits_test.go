@@ -14,6 +14,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 const outOfMemory = "SERVER_ERROR out of memory storing object"
@@ -362,6 +363,7 @@ func TestStrongNamespaceOpensNoHintStore(t *testing.T) {
 }
 
 func TestCacheThroughGateway(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	n := start(t, testConfig(t, node.StoreDisk))
 	setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "app:c:", MaxTTLSeconds: new(int64(3600)), Evict: new(true)})

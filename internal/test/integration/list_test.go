@@ -9,10 +9,12 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // Keys are listed in pages over HTTP and by lru_crawler, and binary keys are preserved.
 func TestKeysAreListed(t *testing.T) {
+	testenv.SkipIfShort(t)
 	n := start(t, testConfig(t, node.StoreDisk))
 	for _, q := range []keyRequest{
 		{method: "PUT", path: "cart:1", header: "Unkai-Flags: 7\nUnkai-Max-Age: 1000", body: "one", code: 204},

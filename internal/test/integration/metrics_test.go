@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 func scrapeMetrics(t *testing.T, n *node.Node) string {
@@ -25,6 +26,7 @@ func scrapeMetrics(t *testing.T, n *node.Node) string {
 
 // A node lists a gateway's operations, but leaves them out of its own histogram.
 func TestGatewayReportsToNodes(t *testing.T) {
+	testenv.SkipIfShort(t)
 	n := startMember(t, "memory", t.TempDir())
 	dialGateway(t, startGateway(t, n, ""))("set k 0 0 1\r\nv\r\nget k k2\r\n", "END\r\n")
 	pollUntil(t, "the gateway's counters", func() bool {
@@ -38,6 +40,7 @@ func TestGatewayReportsToNodes(t *testing.T) {
 
 // A node that was not running during a backup learns its time from the others.
 func TestNewNodeLearnsLastBackup(t *testing.T) {
+	testenv.SkipIfShort(t)
 	backupTime := func(n *node.Node) string {
 		_, rest, _ := strings.Cut(scrapeMetrics(t, n), "\nunkai_backup_last_success_timestamp_seconds ")
 		value, _, _ := strings.Cut(rest, "\n")

@@ -12,7 +12,6 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
-	"unkai/internal/test/testenv"
 )
 
 // serialDisk completes 500 writes per second, in order.
@@ -46,7 +45,6 @@ func (c delayedCallback) WriteDone(w *store.Write) {
 }
 
 func TestRepairAndExpiryProgressUnderConstantOverload(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		var disks []*fullDisk
 		all := startCluster(t, 3, func(c *node.Config) {

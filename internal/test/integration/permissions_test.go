@@ -15,6 +15,7 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
+	"unkai/internal/test/testenv"
 )
 
 // The default cost of hashing a password would dominate the time of these tests.
@@ -26,6 +27,7 @@ type accessRule struct{ request, permission string }
 // Every command and route requires the permission that docs/SECURITY.md lists, with every
 // authentication method.
 func TestPermissionsMatchDocs(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	table := readAccessTable(t)
 	pair, files := generateCerts(t)

@@ -12,6 +12,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // queryKeys returns the keys that match a query, sorted and separated by spaces.
@@ -46,6 +47,7 @@ func awaitIndexes(t *testing.T, n *node.Node) {
 // A query on a JSON field finds keys written before and after the index was added, also after a
 // restart.
 func TestQueryByJSONField(t *testing.T) {
+	testenv.SkipIfShort(t)
 	cfg := testConfig(t, node.StoreDisk)
 	n := start(t, cfg)
 	sendCommands(t, n, "set s:1 0 0 14\r\n{\"user\":\"joe\"}\r\nset s:2 0 0 14\r\n{\"user\":\"ann\"}\r\nset s:3 0 0 14\r\n{\"user\":\"joe\"}\r\ndelete s:3\r\nmn\r\n", "MN\r\n")

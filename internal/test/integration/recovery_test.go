@@ -8,12 +8,10 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/node"
-	"unkai/internal/test/testenv"
 )
 
 // The newest snapshot wins, also for keys whose tombstones it has purged, however the nodes start.
 func TestMismatchedSnapshotsAreMerged(t *testing.T) {
-	testenv.SkipIfShort(t)
 	t.Parallel()
 	for name, restore := range map[string]func(c *virtualCluster){
 		"together":                 func(c *virtualCluster) { c.startRestored(0, 1, 2) },
@@ -84,7 +82,7 @@ func TestRecoveryKeepsMemoryStore(t *testing.T) {
 }
 
 func TestSurvivorIsLostDuringRecovery(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
+	runVirtualSmoke(t, func(t *testing.T) {
 		c := newVirtualCluster(t, node.StoreDisk, 3)
 		c.stop(0)
 		c.settle()
@@ -122,7 +120,7 @@ func TestFormerReplicaKeepsLastCopy(t *testing.T) {
 
 // An old snapshot never overrides intact directories, whether its node starts alone or with a majority.
 func TestSnapshotsKeepNewerTopology(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
+	runVirtualSmoke(t, func(t *testing.T) {
 		c := newVirtualCluster(t, node.StoreDisk, 3)
 		first, second := c.snapshot(0), c.snapshot(1)
 		setNamespace(t, c.nodes[2], api.NamespaceRequest{Action: "set", Prefix: "later:", R: 1, W: 1})

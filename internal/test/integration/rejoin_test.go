@@ -133,6 +133,7 @@ func TestNodeWithOnlyIDFileRejoins(t *testing.T) {
 
 // The node also rejoins if its clock was ahead when it last reported to its peers.
 func TestEmptiedNodeRejoinsAfterClockWasAhead(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	all := startCluster(t, 2, withDefaults)
 	dir := t.TempDir()
@@ -249,6 +250,7 @@ func TestNodeIsQuarantinedUntilPeerResponds(t *testing.T) {
 // A node started with --restored keeps running on an old copy, even if it starts first and learns
 // only later that its peers remember a newer state.
 func TestRestoredNodeStartsBeforePeers(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	dirs := []string{t.TempDir(), t.TempDir()}
 	disk := func(i int) func(*node.Config) {

@@ -12,7 +12,7 @@ import (
 
 // Every node reports the repair progress of the whole cluster.
 func TestRepair(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
+	runVirtualSmoke(t, func(t *testing.T) {
 		dir := t.TempDir()
 		all := startCluster(t, 2, withDefaults)
 		third := startWith(t, func(c *node.Config) { c.DataDir, c.Store = dir, node.StoreDisk }, all[0].PeerAddr())

@@ -10,7 +10,7 @@ import (
 )
 
 func TestSentinelsSwitchBeforeMasterStops(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
+	runVirtualSmoke(t, func(t *testing.T) {
 		_, nodes := startSentinels(t)
 		i := findMaster(t, nodes)
 		others := slices.Concat(nodes[:i], nodes[i+1:])

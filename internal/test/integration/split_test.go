@@ -58,6 +58,7 @@ func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
 }
 
 func TestOneForeignJoinAddressIsReportedByAReadyProcess(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	first, foreign := startWith(t, withDefaults), startWith(t, withDefaults)
 	second := startWith(t, withDefaults, first.PeerAddr(), foreign.PeerAddr())
@@ -68,6 +69,7 @@ func TestOneForeignJoinAddressIsReportedByAReadyProcess(t *testing.T) {
 }
 
 func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	cfg := gateway.DefaultConfig()
 	cfg.Join = []string{startWith(t, withDefaults).PeerAddr(), startWith(t, withDefaults).PeerAddr()}
@@ -93,6 +95,7 @@ func TestGatewayReportsAForeignJoinAddress(t *testing.T) {
 }
 
 func TestAnotherClusterCannotVouchForADataDirectory(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()
 	first := startMember(t, node.StoreDisk, dir)

@@ -9,7 +9,7 @@ import (
 // A graceful shutdown does not affect the clients of other nodes: no operation fails or is in
 // doubt.
 func TestGracefulShutdownFailsNoRequests(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
+	runVirtualSmoke(t, func(t *testing.T) {
 		dir, addr := t.TempDir(), stableAddr()
 		disk := func(c *node.Config) { c.Store, c.Sync = node.StoreDisk, "off" }
 		all := startCluster(t, 3, disk)

@@ -11,7 +11,6 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/node"
 	"unkai/internal/store"
-	"unkai/internal/test/testenv"
 )
 
 // unreadableStore reports one key as corrupt, even after it is overwritten.
@@ -55,7 +54,6 @@ func (s *unreadableStore) WriteNew(b unkai.Bucket, entries []store.Entry, skippe
 // Every node counts another node's corruption until it is gone, with or without gossip. The Merkle
 // trees stay equal, but a repair must not succeed.
 func TestAllNodesReportCorruption(t *testing.T) {
-	testenv.SkipIfShort(t)
 	for _, size := range []int{3, 18} {
 		t.Run(strconv.Itoa(size), func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) { testAllNodesReportCorruption(t, size) })

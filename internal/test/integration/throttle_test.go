@@ -65,7 +65,7 @@ func TestThrottleObservesOnlyClientBatches(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 3} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			runVirtual(t, func(t *testing.T) {
+			runVirtualSmoke(t, func(t *testing.T) {
 				all := startCluster(t, size, withDefaults)
 				readsBefore, writesBefore := countObservedBatches(all)
 				batches := func() (reads, writes int) {

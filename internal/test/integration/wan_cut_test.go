@@ -8,8 +8,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"unkai/internal/test/testenv"
 )
 
 // sendOnce sends one request on a new connection and returns the first line of the reply.
@@ -28,7 +26,6 @@ func sendOnce(t *testing.T, addr net.Addr, request string) (string, error) {
 // When a zone is cut off silently and returns, the requests of the other zones that fail or take
 // more than 300 ms amount to at most 0.3 s of traffic, which is 0.1% of five minutes.
 func TestZoneOutageStaysWithinLatencyBudget(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		const interval, cutAt, healAt, end = 10 * time.Millisecond, time.Second, 6 * time.Second, 11 * time.Second
 		const slow, budget, keys = 300 * time.Millisecond, 300 * time.Millisecond, 101

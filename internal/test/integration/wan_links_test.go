@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/test/testenv"
 )
 
 // Nodes and gateways report the network round trip to each node, and follow a change.
@@ -83,7 +82,6 @@ func TestRepeatedZoneOutageIsDetectedPromptly(t *testing.T) {
 
 // Very distant zones bootstrap with --expect and exchange large values without any warning.
 func TestDistantZonesLogNoWarnings(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedClusterAt(t, 250*time.Millisecond, 250*time.Millisecond, 250*time.Millisecond)
 		conn, value := dialAddr(t, c.gateways[zoneA].ClientAddr()), strings.Repeat("v", 1<<20)

@@ -13,7 +13,6 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
-	"unkai/internal/test/testenv"
 )
 
 // slowReadStore delays each read by the time.Duration in delay.
@@ -33,7 +32,6 @@ func (s slowReadStore) Head(b unkai.Bucket, hash uint64, key []byte) (store.Read
 }
 
 func TestLongMultiGetAcrossZones(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		const size = 100
 		var readDelay atomic.Int64

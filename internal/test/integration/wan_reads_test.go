@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/test/testenv"
 )
 
 // forEachEntryPoint calls f with a client of every node and gateway.
@@ -108,7 +107,6 @@ func (c *client) getQuietBinary(keys []string, size int) time.Duration {
 }
 
 func TestReadsAndPipelinesAcrossZones(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		const size = 4096
 		c := startZonedCluster(t)
@@ -156,7 +154,6 @@ func TestReadsAndPipelinesAcrossZones(t *testing.T) {
 
 // Values that exceed the budget of one round trip are deferred, and still arrive in order.
 func TestMultiGetOfLargeValuesAcrossZones(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		const size = 300_000
 		c, keys := startZonedCluster(t), numberedKeys("k", 20)
@@ -172,7 +169,6 @@ func TestMultiGetOfLargeValuesAcrossZones(t *testing.T) {
 
 // Hedging serves strong reads before the failure detector notices a silent zone.
 func TestStrongReadsHideSilentZone(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c, keys := startZonedCluster(t), numberedKeys("k", 20)
 		dial(t, c.nodes[0]).setPipelined(keys, 100)

@@ -11,7 +11,6 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
-	"unkai/internal/test/testenv"
 )
 
 const (
@@ -65,7 +64,6 @@ func locateCoordinator(t *testing.T, n *node.Node, key string) string {
 }
 
 func TestHomeZoneWritesInOneRoundTrip(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		setNamespace(t, c.nodes[0], api.NamespaceRequest{Action: "set", Home: new("b")})
@@ -102,7 +100,6 @@ func TestHomeZoneWritesInOneRoundTrip(t *testing.T) {
 }
 
 func TestLocalNamespaceStaysInItsZone(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		setNamespace(t, c.nodes[0], api.NamespaceRequest{Action: "set", Prefix: "w1:", R: 1, W: 1, Local: new(true)})
@@ -149,7 +146,6 @@ func TestLocalNamespaceStaysInItsZone(t *testing.T) {
 
 // Reads of always-writable keys do not wait until a silent zone is detected.
 func TestSilentZoneDoesNotDelayEventualReads(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		setNamespace(t, c.nodes[0], api.NamespaceRequest{Action: "set", Prefix: "cart:", R: 1, W: 1})
@@ -187,7 +183,6 @@ func TestSilentZoneDoesNotDelayEventualReads(t *testing.T) {
 }
 
 func TestEventualWritesOverLongLinks(t *testing.T) {
-	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		const roundTrip = 250 * time.Millisecond

@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // Each sequential write costs each replica one record and at most one fsync.
 func TestWriteCostsOneFsyncPerReplica(t *testing.T) {
+	testenv.SkipIfShort(t)
 	// A stall can cause a failover, which writes more records. Only a stall allows another attempt.
 	const maxAttempts, maxHarmlessStall = 10, 300 * time.Millisecond
 	stalls := watchStalls()
