@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"unkai/internal/core/causal"
+	"unkai/internal/test/testenv"
 )
 
 // plantedBugs are tempting but unsafe simplifications of the protocol.
@@ -76,6 +77,7 @@ var plantedBugs = []struct {
 }
 
 func TestPlantedBugsAreFound(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, bug := range plantedBugs {
 		t.Run(bug.name, func(t *testing.T) {
 			for _, cfg := range configurations {

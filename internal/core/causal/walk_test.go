@@ -22,6 +22,7 @@ func runRandomHistory(seed uint64, r rules) (violation string, c *cluster) {
 }
 
 func TestRandomHistories(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for seed := range testenv.ByTier(2000, 6000) {
 		if violation, c := runRandomHistory(uint64(seed), rules{}); violation != "" {
 			t.Fatalf("seed %d: %s", seed, c.formatTrace())

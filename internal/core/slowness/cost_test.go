@@ -5,11 +5,14 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 const largestCluster = 256
 
 func TestProbeRateIsBounded(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, c := range []struct {
 		nodes int
 		slow  int
@@ -27,6 +30,7 @@ func TestProbeRateIsBounded(t *testing.T) {
 }
 
 func TestSlowNodeReceivesFewProbes(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for cause, fault := range map[Cause]conditions{Disk: {disk: 200}, CPU: {lag: 100}, Link: {link: 100}} {
 		t.Run(cause.String(), func(t *testing.T) {
 			m := newModel(largestCluster)
@@ -49,6 +53,7 @@ func TestStepDoesNotVisitAllMembers(t *testing.T) {
 
 // Only a gateway has clients, so the nodes depend on its hints and on notices.
 func TestNoticesReachAllProcesses(t *testing.T) {
+	testenv.SkipIfShort(t)
 	m := newModel(largestCluster)
 	m.entries = []*machine{m.addMachine()}
 	m.machines[9].disk = 200
@@ -89,6 +94,7 @@ func TestSlowNodeDisplacesOverloadNotice(t *testing.T) {
 
 // The delays of a CPU shortage vary widely between nodes and steps.
 func TestCPUShortageMarksNoNode(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, nodes := range []int{3, 112} {
 		for _, meanLag := range []float64{40, 300, 2000} {
 			t.Run(fmt.Sprintf("%d nodes lag %v ms", nodes, meanLag), func(t *testing.T) {

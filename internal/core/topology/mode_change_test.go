@@ -50,6 +50,7 @@ var modelKey = []byte("cart:1")
 // mode appears later. This holds despite delayed, duplicated and lost messages, migrations and
 // joins.
 func TestNoKeyOutlivesModeChange(t *testing.T) {
+	testenv.SkipIfShort(t)
 	changed := 0
 	testenv.SetRapidChecks(t, testenv.ByTier(200, 500))
 	rapid.Check(t, func(t *rapid.T) {

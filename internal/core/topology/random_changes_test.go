@@ -29,6 +29,7 @@ type randomCluster struct {
 // After any sequence of changes, no bucket waits forever, no seat rejoins a set before deleting its
 // old copy, and no set changes within an epoch. Once the changes stop, the job finishes.
 func TestRandomChangesKeepInvariants(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.SetRapidChecks(t, testenv.ByTier(400, 6000)) // rare sequences need many cases
 	rapid.Check(t, checkRandomChanges)
 }

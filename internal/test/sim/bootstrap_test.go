@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 // Identically configured nodes form one cluster, in any start order and under faults.
 func TestConcurrentBootstrap(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, s := range pickSeeds(10, 200) {
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			nodes := 1 + int(s%5)

@@ -5,10 +5,12 @@ import (
 	"time"
 
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 // Connected coordinators take turns, so random faults rarely make a promise decide between two of them.
 func TestCompetingCoordinators(t *testing.T) {
+	testenv.SkipIfShort(t)
 	runWithCoverage(t, countRuns(1, 10), nil, func(t *testing.T, s uint64, _ eventCounts) {
 		r := run(t, sim.Config{
 			Seed:        s,

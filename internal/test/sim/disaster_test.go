@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 // A recovery finishes although nodes crash at each of its steps. It keeps the newest surviving
 // value of each key, names the buckets that lost one, and fences the lost nodes.
 func TestRecovery(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, s := range pickSeeds(3, 60) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			r := run(t, sim.Config{Seed: s, Length: 5 * time.Second, Nodes: 3 + int(s%3), Clients: 4, NoFaults: true, Disaster: true})

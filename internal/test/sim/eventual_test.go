@@ -22,6 +22,7 @@ func eventualConfig(s uint64) sim.Config {
 // Under random faults, always-writable keys lose no update, deleted values never return, and
 // counters are exact.
 func TestAlwaysWritable(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, s := range pickSeeds(3, 20) {
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			start := time.Now()

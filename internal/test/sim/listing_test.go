@@ -3,6 +3,8 @@ package sim_test
 import (
 	"testing"
 	"time"
+
+	"unkai/internal/test/testenv"
 )
 
 // With at least listingCoverageRuns runs, the events that move, corrupt or lose index entries must
@@ -17,6 +19,7 @@ var minListingCounts = eventCounts{
 // Under random faults, a listing or query returns what concurrent reads of each key could have
 // returned.
 func TestListingsAreLinearizable(t *testing.T) {
+	testenv.SkipIfShort(t)
 	runs := countRuns(2, 20)
 	length := pickLength(30 * time.Second)
 	minimums := minListingCounts

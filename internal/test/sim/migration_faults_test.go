@@ -46,6 +46,7 @@ func TestFaultAtMigrationStep(t *testing.T) {
 // The final checks assume that no more faults occur. A step that a migration reaches after the
 // fault period must therefore not trigger its fault. A required fault delays healing instead.
 func TestStepReachedAfterFaultPeriod(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, tc := range []struct {
 		name     string
 		required bool

@@ -40,6 +40,7 @@ func TestOutages(t *testing.T) {
 }
 
 func TestRandomOutages(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, s := range pickSeeds(1, 10) {
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(s, 0x0a7))

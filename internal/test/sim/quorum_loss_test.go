@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 // After a loss beyond the fault tolerance, giving up the lost buckets restores service and all
 // guarantees.
 func TestGiveUpLost(t *testing.T) {
+	testenv.SkipIfShort(t)
 	s := pickSeed(0)
 	for nodes := 4; nodes <= 5; nodes++ {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {

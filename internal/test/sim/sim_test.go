@@ -188,6 +188,7 @@ func TestRandomFaults(t *testing.T) {
 // A seed repeats the same run, message for message. Without internal/test/sim/seeded, simultaneous
 // timers occasionally change it, so the test tries several times.
 func TestSeedIsDeterministic(t *testing.T) {
+	testenv.SkipIfShort(t)
 	testenv.SkipUnderRace(t, "the Go scheduler shuffles its run queues")
 	s := pickSeed(0)
 	cfg := randomConfig(s)

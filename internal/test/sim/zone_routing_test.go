@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 // While home zones and local namespaces come and go under random faults, strong keys stay
 // linearizable. Always-writable keys lose no update, deleted values never return, and counters are
 // exact.
 func TestRoutingChanges(t *testing.T) {
+	testenv.SkipIfShort(t)
 	minimums := eventCounts{"set home": 1, "set local": 1}
 	runWithCoverage(t, countRuns(1, 10), minimums, func(t *testing.T, s uint64, counts eventCounts) {
 		cfg := eventualConfig(s)
@@ -30,6 +32,7 @@ func TestRoutingChanges(t *testing.T) {
 
 // Nodes learn of a new home zone at different times. No read is stale because of that.
 func TestHomeChangesKeepReadsFresh(t *testing.T) {
+	testenv.SkipIfShort(t)
 	s := max(*seed, 1)
 	t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 		r := run(t, sim.Config{
