@@ -6,9 +6,12 @@ import (
 	"os"
 	"sync"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 func TestNodesWithTheSameJoinListCreateOneCluster(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	t.Parallel()
 	var peers []string
 	for i := range 3 { // The addresses must be known in advance, so each process has its own

@@ -15,6 +15,7 @@ import (
 	"unkai"
 	"unkai/client"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/test/testenv"
 	"unkai/internal/tools/check"
 )
 
@@ -184,6 +185,7 @@ func testLostQuorum(t *testing.T, c *testCluster) {
 }
 
 func TestKilledNodeKeepsAcknowledgedWrites(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	dir := t.TempDir()
 	n := openSmall(t, dir, Options{})
 	must(t, n.Set(t.Context(), newItem("count", "0")))

@@ -21,6 +21,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/terms"
+	"unkai/internal/test/testenv"
 )
 
 func init() { fsync = func(*os.File) error { return nil } }
@@ -258,6 +259,7 @@ func TestIncrementalUpdate(t *testing.T) {
 // Individually changed keys replace exactly their older versions, even if nodes fail or lose their
 // journals, or runs are interrupted.
 func TestUpdateFromChangeJournal(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		for seed := range uint64(4) {
 			c, path, rng := newCluster(600), t.TempDir(), rand.New(rand.NewPCG(seed, 1))

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/test/testenv"
 )
 
 // files is the content of a backup directory.
@@ -181,6 +182,7 @@ func frameOffsets(data []byte) []int {
 // never returns a wrong key or setting, and salvages all other parts. The next backup repairs the
 // directory.
 func TestCorruptDirectory(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	c, intact, others := newHistory(t, rng)
 	for i := range 200 {
@@ -352,6 +354,7 @@ func TestLostManifests(t *testing.T) {
 
 // An update can stop at any fsync. Each part is then restored in its old or its new state.
 func TestCrashDuringUpdate(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for _, format := range []int{2, storedFormat} {
 		rng := rand.New(rand.NewPCG(4, 4))
 		c, f, _ := newHistory(t, rng)
@@ -444,6 +447,7 @@ func (f files) downgrade(t *testing.T) files {
 // Formats 1 and 2 get the same guarantees, except against files from the same cluster and part.
 // An update converts them by rereading every key.
 func TestCorruptOldFormat(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	rng := rand.New(rand.NewPCG(5, 5))
 	c, current, others := newHistory(t, rng)
 	intact, foreign := current.downgrade(t), others[len(others)-1].downgrade(t)

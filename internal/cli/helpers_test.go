@@ -20,6 +20,7 @@ import (
 
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 var update = flag.Bool("update", false, "rewrite the files in testdata and the generated pages in docs/reference")
@@ -190,8 +191,10 @@ func serveRoute(t *testing.T, path string, code int, body string) string {
 const testRequestTimeout = 20 * time.Second
 
 // startNode starts a single-node cluster in memory, after applying configure to its settings.
+// With -short it skips the test, which leaves the tests against fake nodes.
 func startNode(t *testing.T, configure ...func(*node.Config)) *node.Node {
 	t.Helper()
+	testenv.SkipIfShortUnlessRace(t)
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"

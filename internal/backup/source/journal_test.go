@@ -254,6 +254,7 @@ func TestTwoDirectoriesMatchModel(t *testing.T) {
 
 // An update reads only the changed keys, whichever node responds.
 func TestOnlyChangesAreRead(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		w, dir := newModelCluster(t, 1), filepath.Join(t.TempDir(), "backup")
 		const all, changes = 10_000, 100

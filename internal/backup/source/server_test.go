@@ -19,11 +19,13 @@ import (
 	"unkai/internal/backup/source"
 	"unkai/internal/core/terms"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 // A repeatedly updated directory matches the cluster, whichever node responds. An update reads no
 // keys if nothing has changed.
 func TestIncrementalBackupMatchesCluster(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		const buckets = 16
 		c, rng, path := nodetest.New(t, 3, buckets), rand.New(rand.NewPCG(1, 1)), filepath.Join(t.TempDir(), "backup")
@@ -135,6 +137,7 @@ func TestOldClientsGetValuesWithoutTerms(t *testing.T) {
 
 // If too few replicas are reachable, the client gets the reason before it times out.
 func TestMissingReplicasAreReportedPromptly(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 3, 4096) // 16 for each part
 		c.Nodes[1].Unreachable.Store(true)

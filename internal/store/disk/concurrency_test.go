@@ -20,6 +20,7 @@ import (
 // The cache is tiny, so records are constantly evicted and reloaded. A read must never return a
 // ballot older than that of a write that had returned before the read started.
 func TestNoStaleReads(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	cfg := testConfig(vfs.NewMem())
 	cfg.CacheBytes = 1 // The minimum size
 	e := mustOpen(t, cfg)

@@ -181,6 +181,7 @@ func TestCorruptCacheEntryIsReadFromDisk(t *testing.T) {
 
 // TestCorruptSSTable flips bits throughout a flushed SSTable.
 func TestCorruptSSTable(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	mem := vfs.NewMem()
 	e := mustOpen(t, testConfig(mem))
 	const n = 2000

@@ -15,6 +15,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/test/testenv"
 )
 
 // ledger records the last acknowledged and the last written ballot of each key. After a crash, a
@@ -197,6 +198,7 @@ func checkCounts(t *testing.T, e *Engine) {
 
 // TestPowerCut simulates power failures that keep a random part of the unsynced data.
 func TestPowerCut(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) { testPowerCut(t, policy) })
 	}
@@ -299,6 +301,7 @@ func TestPeriodicSyncSurvivesPowerCut(t *testing.T) {
 
 // A purge and the raise of the minimum ballot are atomic.
 func TestPowerCutWithPurges(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for seed := range seedCount(40, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 3))
 		mem := vfs.NewCrashableMem()
@@ -342,6 +345,7 @@ func TestPowerCutWithPurges(t *testing.T) {
 
 // An acknowledged watermark survives. If a watermark survives, so do all writes applied before it.
 func TestPowerCutWithWatermark(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for seed := range seedCount(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 7))
 		mem := vfs.NewCrashableMem()
@@ -396,6 +400,7 @@ func (d runAcker) WriteDone(w *store.Write) {
 // Records from WriteNew, and writes that replace them before they are durable, survive in order and
 // are counted once.
 func TestPowerCutWithWriteNew(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for seed := range seedCount(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
@@ -480,6 +485,7 @@ func TestOpenWithGapInWAL(t *testing.T) {
 
 // Promise-only records survive a power failure and are counted as promises.
 func TestPowerCutWithPromises(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for seed := range seedCount(20, 5) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 6))
 		mem := vfs.NewCrashableMem()

@@ -19,6 +19,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/storetest"
+	"unkai/internal/test/testenv"
 )
 
 // fileSet holds the files of a file system by path.
@@ -220,6 +221,7 @@ func holdsRecords(path string) bool {
 }
 
 func TestEveryFileWithEveryDamage(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for _, crash := range []bool{false, true} {
 		h, n := newStoreHistory(t, crash), 0
 		run := func(path, name string, files fileSet) {
@@ -331,6 +333,7 @@ func cloneAfterKill(mem *vfs.MemFS) *vfs.MemFS {
 }
 
 func TestSalvageResumesAfterCrash(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	h := newStoreHistory(t, true)
 	files := h.files.replaceMatching("MANIFEST", nil)
 	salvage := func(fsys vfs.FS) {

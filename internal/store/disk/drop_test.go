@@ -221,6 +221,7 @@ func TestDropDoesNotBlockOtherBuckets(t *testing.T) {
 
 // A concurrent write is ordered before or after a drop. It never replaces a dropped record.
 func TestDropIsAtomicWithConcurrentWrites(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	key, old, d := []byte("k"), unkai.MakeBallot(1, 1), newWaiter()

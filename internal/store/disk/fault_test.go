@@ -18,6 +18,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/test/testenv"
 )
 
 // faultInjector fails the at-th matching operation, and all later ones if it is persistent.
@@ -64,6 +65,7 @@ func isManifestWriteOp(op errorfs.Op) bool {
 // TestFaults fails each write and each fsync of a small workload in turn. Every write completes,
 // acknowledged writes survive, and OnFailure is called.
 func TestFaults(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for _, c := range []struct {
 		name    string
 		matches func(errorfs.Op) bool
@@ -171,6 +173,7 @@ func testFault(t *testing.T, p *faultInjector) {
 // The disk is full from the n-th write on, with no ballast. The store waits and resumes when space
 // is free. Acknowledged writes survive a Close or a power failure during the wait.
 func TestFullAtEveryWrite(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for at := int64(1); ; at += faultStride(1) {
 		// Skip fsyncs: a failed fsync loses data and stops the store. See TestFaults.
 		p := &faultInjector{matches: func(op errorfs.Op) bool { return isWriteOp(op) && !isSyncOp(op) }, at: at, persistent: true, err: syscall.ENOSPC}
@@ -256,6 +259,7 @@ func TestFullAtEveryWrite(t *testing.T) {
 // TestFaultsInOpen fails each write of Open in turn, for a new and a crashed store. Open succeeds
 // or returns the cause, and a later Open succeeds.
 func TestFaultsInOpen(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	mem := vfs.NewCrashableMem()
 	e := mustOpen(t, testConfig(mem))
 	l := newLedger()

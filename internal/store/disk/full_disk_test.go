@@ -161,6 +161,7 @@ func TestUsedBytesMatchesDiskUsage(t *testing.T) {
 // Another process has filled the disk completely. A small or full store can still read, delete and
 // reopen, and it accepts new data once the space is free.
 func TestStoreWorksOnCompletelyFullDisk(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for _, dataSize := range []int{4 << 20, 64 << 20} {
 		t.Run(fmt.Sprint(dataSize>>20, "MiB"), func(t *testing.T) {
 			if testing.Short() && dataSize > 4<<20 {
@@ -197,6 +198,7 @@ func TestStoreWorksOnCompletelyFullDisk(t *testing.T) {
 // Another process immediately takes all space that the store frees. The store keeps its ballast and
 // can delete every key.
 func TestBallastSurvivesCompetingWriter(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	d := newSmallDisk(vfs.NewMem(), 64<<20)
 	e := mustOpen(t, configOnDisk(d))
 	defer mustClose(t, e)

@@ -19,6 +19,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/test/testenv"
 )
 
 const (
@@ -166,6 +167,7 @@ func openAfterOutage(t *testing.T, cfg Config, o *outage) (*Engine, map[string]u
 
 // The store opens after any series of power failures, including those during its recovery and shutdown.
 func TestPowerLossOfAnyUnsyncedPages(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for name, configure := range map[string]func(*Config){
 		"store":     func(*Config) {},
 		"lazy sync": func(cfg *Config) { cfg.Sync = SyncOff },

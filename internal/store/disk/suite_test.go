@@ -126,6 +126,7 @@ func TestSuiteRealFiles(t *testing.T) {
 }
 
 func TestSuiteDurable(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
 			storetest.RunDurable(t, func(t *testing.T) func(t *testing.T) store.Engine {

@@ -43,6 +43,7 @@ func TestEngine(t *testing.T) {
 }
 
 func TestEngineWithCausalMeta(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	storetest.Run(t, storetest.WithCausalMeta(func(t *testing.T, opts storetest.Options) store.Engine {
 		return openEngine(t, Config{Buckets: 16, LimitBytes: opts.LimitBytes})
 	}))

@@ -33,6 +33,15 @@ func SkipIfShort(t testing.TB) {
 	}
 }
 
+// SkipIfShortUnlessRace is SkipIfShort for a slow test of concurrent code. The gate passes -short to
+// the race detector, which must still run the test.
+func SkipIfShortUnlessRace(t testing.TB) {
+	t.Helper()
+	if !raceEnabled {
+		SkipIfShort(t)
+	}
+}
+
 // SkipAllocsUnderRace skips a test that counts allocations if the race detector is on. The
 // detector makes sync.Pool drop items at random, so the counts vary from run to run.
 func SkipAllocsUnderRace(t *testing.T) {

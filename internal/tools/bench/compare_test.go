@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/internal/test/testenv"
 )
 
 // fakeServerSpec runs the test binary as a server.
@@ -37,6 +39,7 @@ func smallComparison(t *testing.T) *Comparison {
 }
 
 func TestCompare(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t)
 	c := smallComparison(t)
 	var log []string
 	c.Log = func(line string) { log = append(log, line) }
