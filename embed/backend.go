@@ -22,7 +22,8 @@ const (
 
 var errClosed = errors.New("the node is closed")
 
-// backend implements client.Backend with a node in this process.
+// backend implements client.Backend with a node in this process. It replaces the network, so it also does
+// what a server's port would do. It checks the size of values, and converts TTLs to expiration times.
 type backend struct {
 	node     *node.Node
 	maxValue int // In bytes
