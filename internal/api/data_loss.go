@@ -18,7 +18,7 @@ type DataLoss struct {
 	Hints []HintLoss `json:"hint_loss,omitempty"`
 }
 
-// HintLoss is a node that may have lost writes to always-writable keys before their replicas had them.
+// HintLoss is a node that may have lost hints: writes to always-writable keys that it held for their replicas.
 type HintLoss struct {
 	Node   string `json:"node"`
 	Reason string `json:"reason"`

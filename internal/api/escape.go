@@ -15,8 +15,9 @@ func IsControl(r rune) bool {
 	return r >= utf8.RuneSelf && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
 
-// EscapeControls replaces control characters other than newline and tab with \uXXXX, and bytes
-// that are not UTF-8 with \xXX. Applied to JSON, it returns equivalent JSON.
+// EscapeControls replaces control characters other than newline and tab with \uXXXX, and bytes that are not
+// UTF-8 with \xXX. Applied to JSON, it returns equivalent JSON. Keys, usernames and log lines come from
+// clients, so text that includes them is escaped before it reaches a terminal.
 func EscapeControls(text string) string {
 	var out strings.Builder
 	done := 0 // text[:done] is in out

@@ -14,6 +14,10 @@ import (
 
 // FaultTolerance describes the cluster's current availability and the failures that it tolerates,
 // as seen by the reporting node.
+//
+// Keys are hashed into buckets, and several nodes store each bucket. A bucket is available while a read
+// quorum and a write quorum of those replicas are up. Package topology counts the quorums
+// (topology.Health). This file converts the result to JSON, and to the text of 'unkai status'.
 type FaultTolerance struct {
 	// HasEventual reports whether always-writable namespaces exist. If so, Namespaces describes
 	// them, and all other fields apply to strong keys.
@@ -111,9 +115,12 @@ type ManagerQuorum struct {
 	CriticalZones []string `json:"needed_zones,omitempty"`
 }
 
+// maxListedBuckets limits Tolerance.Buckets, because an outage can affect thousands of buckets.
 const maxListedBuckets = 16
 
-// NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes.
+// NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes. A node that
+// reports that it cannot serve counts as down. A node that is at risk (EffectAtRisk) serves now but might
+// not return from a restart, so it counts towards availability but not towards fault tolerance.
 func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults) *FaultTolerance {
 	isServing := func(id unkai.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
 	ft := computeFaultTolerance(top, isServing, isFull, faults)
@@ -127,6 +134,7 @@ func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID
 	return ft
 }
 
+// computeFaultTolerance is NewFaultTolerance for one set of live nodes. It ignores impairments.
 func computeFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults) *FaultTolerance {
 	isCorrupt := faults.isCorruptFunc()
 	health := top.HealthWithCorruption(isAlive, isCorrupt)
@@ -162,6 +170,8 @@ func computeFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.No
 		withoutFull := top.HealthWithCorruption(func(id unkai.NodeID) bool { return isAlive(id) && !isFull(id) }, isCorrupt)
 		growth := newTolerance(&withoutFull, &withoutFull.Writes)
 		ft.GrowingWrites = &growth
+		// A node is then also critical if writes of new data need it, because a full node cannot replace
+		// it.
 		if growth.WithoutQuorum == 0 {
 			ft.CriticalNodes = FormatNodeIDs(withoutFull.CriticalNodes)
 		}
@@ -184,6 +194,7 @@ func computeFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.No
 	return ft
 }
 
+// newTolerance converts src, which is health.Reads or health.Writes. It omits Zones if no zone is named.
 func newTolerance(health *topology.Health, src *topology.Tolerance) Tolerance {
 	out := Tolerance{Nodes: src.Nodes, CriticalZones: src.CriticalZones, WithoutQuorum: len(src.WithoutQuorum)}
 	if len(health.Zones) > 0 {
@@ -204,6 +215,7 @@ func FormatNodeIDs(ids []unkai.NodeID) []string {
 	return out
 }
 
+// mergeZones returns the sorted union of the lists.
 func mergeZones(lists ...[]string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
 }
@@ -225,7 +237,8 @@ func (ft *FaultTolerance) DownNodes() []string {
 // or -1 if a bucket has already lost it.
 func (ft *FaultTolerance) ToleratedFailures() int { return min(ft.Writes.Nodes, ft.Reads.Nodes) }
 
-// Describe returns a summary for operators. Each line is a label and a text.
+// Describe returns a summary for operators. Each line is a label and a text. An upper-case label marks a
+// problem.
 func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	addLine := func(cond bool, label, format string, args ...any) {
 		if cond {
@@ -347,6 +360,7 @@ func (ft *FaultTolerance) describeNodeFailures() string {
 	return "writes tolerate " + humanize.Plural(writes, "node failure") + ", reads " + humanize.Plural(reads, "node failure")
 }
 
+// maxPrefixes limits the namespaces that one line of Describe names.
 const maxPrefixes = 4
 
 func (n *NamespaceTolerance) describeTolerance() string {
@@ -381,6 +395,8 @@ func (ft *FaultTolerance) describeZoneFailures() string {
 	return fmt.Sprintf("of %d zones, writes tolerate the failure of any %d and reads of any %d", len(ft.Zones), writes, reads)
 }
 
+// describeRestartSafety says whether one node may be restarted now, or else gives the most severe reason
+// against it.
 func (ft *FaultTolerance) describeRestartSafety() string {
 	switch {
 	case ft.Unavailable > 0 && len(ft.Damaged)+ft.CorruptBuckets > 0:
@@ -397,7 +413,7 @@ func (ft *FaultTolerance) describeRestartSafety() string {
 		return "not safe: first fix the nodes that are AT RISK, which might not return"
 	case len(ft.CriticalNodes)+len(ft.Unreachable) >= ft.Nodes:
 		return "not safe: every live node is needed for a quorum"
-	case len(ft.CriticalNodes) > 4:
+	case len(ft.CriticalNodes) > 4: // Too many IDs for one line
 		return fmt.Sprintf("not safe: %d nodes are each needed for a quorum", len(ft.CriticalNodes))
 	}
 	return "not safe for " + strings.Join(ft.CriticalNodes, ", ") + " (needed for a quorum); safe for the other nodes"
@@ -413,5 +429,3 @@ func (m *ManagerQuorum) describeQuorum() string {
 	}
 	return fmt.Sprintf("%s; %d more can fail without blocking topology changes", reachable, m.Spare)
 }
-
-// formatBucketList joins bucket numbers, with an ellipsis if they are fewer than total.

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Forecast describes an automatic action on a node: when it will happen, or why it is blocked.
+// Forecast describes an automatic action on a node: when it will happen, or why it is blocked. The leader
+// of the managers computes the forecasts, and sends them to all nodes in its heartbeats.
 type Forecast struct {
 	Node string `json:"node"`
 	// Action is "attach" for a node that has joined, or "replace" for a node that is down.

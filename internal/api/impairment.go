@@ -6,7 +6,9 @@ import (
 	"slices"
 )
 
-// Impairment is something that a running node cannot do.
+// Impairment is something that a running node cannot do. For example, the node cannot write to its data
+// directory or open a new connection. Nodes send their impairments in heartbeats. See
+// docs/decisions/health.md.
 type Impairment struct {
 	Node string `json:"node"`
 	// Task is a stable name for what the node cannot do, such as "topology" or "repair".

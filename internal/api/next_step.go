@@ -85,6 +85,8 @@ type Situation struct {
 }
 
 // ChooseNextStep returns the step for the most urgent problem, or nil if the operator has nothing to do.
+// The cases are in the order of urgency. Package node/status fills in the Situation, and 'unkai status'
+// prints the step.
 func (s *Situation) ChooseNextStep() *NextStep {
 	down := s.DownNodes()
 	switch {

@@ -11,7 +11,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// FindWarnings describes the risks to a cluster that do not affect it yet.
+// FindWarnings describes the risks to a cluster that do not affect it yet. These are a zone that the
+// cluster cannot lose, and counters that never restart and are half used. docs/reference/LIMITS.md gives
+// the lifetime of each counter.
 func FindWarnings(top *topology.View, ft *FaultTolerance) (out []string) {
 	if len(ft.CriticalZones) > 0 && ft.Unavailable == 0 {
 		out = append(out, ft.describeCriticalZones())
@@ -27,7 +29,8 @@ func FindWarnings(top *topology.View, ft *FaultTolerance) (out []string) {
 	return out
 }
 
-// DescribeBallotUsage returns the problem of a node with this RoundsStatus.BallotsUsed, or "".
+// DescribeBallotUsage returns the problem of a node with this RoundsStatus.BallotsUsed, or "". Every write
+// uses a new ballot, which is a Paxos proposal number with a 48-bit counter.
 func DescribeBallotUsage(used float64) string {
 	switch {
 	case used >= 1:
