@@ -8,7 +8,8 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// checkHashes returns an error if a restore could not recreate some users.
+// checkHashes returns an error if a restore could not recreate some users. Nodes of release 0.2.0 and
+// earlier do not export password hashes, so a backup from them lists users without one.
 func checkHashes(s *backup.Settings) error {
 	names := s.UsersWithoutHash()
 	if len(names) == 0 {

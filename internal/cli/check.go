@@ -18,7 +18,8 @@ import (
 	"unkai/internal/server/listen"
 )
 
-// checkFlags are the flags of 'serve --check' and 'gateway --check'.
+// checkFlags are the flags of 'serve --check' and 'gateway --check'. A check lets an operator validate new
+// settings before a restart. serve.go and gateway.go each pass their own steps to runCheck.
 type checkFlags struct{ enabled, json bool }
 
 func (c *checkFlags) addFlags(f *pflag.FlagSet) {

@@ -18,6 +18,9 @@ import (
 	"unkai/internal/tools/migrate/records"
 )
 
+// This file runs the part that all imports and restore share. It reads records from a recordSource
+// (import_source.go), passes them to package loader, and summarizes what was stored and what was skipped.
+
 const (
 	// An import skips up to maxBadLines invalid lines, and prints the first maxReportedLines of them. One
 	// more invalid line stops it.

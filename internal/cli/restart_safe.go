@@ -18,7 +18,8 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-// restartCheck is 'unkai status --restart-safe'.
+// restartCheck is 'unkai status --restart-safe'. A rolling restart runs it before each node. A restart is
+// safe if any one node can stop without making keys unavailable.
 type restartCheck struct {
 	enabled, wait bool
 	timeout       time.Duration

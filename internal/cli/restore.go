@@ -22,6 +22,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
+// restoreOptions holds the flags of 'unkai restore'. The command opens the backup and restores its settings
+// (package restore). It then stores the keys as an import does (import_run.go).
+//
+// The last three fields apply after 'unkai recover', and select only the keys of damaged buckets. A lost
+// bucket has restarted empty, and a suspect one may lack writes.
 type restoreOptions struct {
 	clientOptions
 	prefix                       string

@@ -1,7 +1,8 @@
 package cli
 
-// closestName returns the name that is most similar to typed. It returns "" unless more than half
-// of their letters match in order.
+// closestName returns the name that is most similar to typed. It returns "" unless more than half of their
+// letters match in order. The errors for an unknown command, flag or setting use it for their "did you
+// mean" hint.
 func closestName(typed string, names []string) string {
 	best, score := "", 0.5
 	for _, n := range names {
