@@ -24,7 +24,8 @@ const (
 	backdating = 24 * time.Hour
 )
 
-// authority is the cluster's CA.
+// authority is the cluster's CA. It signs a certificate for each host. Each run of 'unkai init' renews
+// those certificates, but never replaces the CA, because running hosts would not trust a new one.
 type authority struct {
 	cert *x509.Certificate
 	key  crypto.PrivateKey

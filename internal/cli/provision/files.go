@@ -11,6 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// A run of 'unkai init' first collects its files in memory. This file writes them, so that a failure or a
+// concurrent run leaves no partly written file.
+
 const (
 	publicMode  fs.FileMode = 0o644
 	privateMode fs.FileMode = 0o600

@@ -7,6 +7,9 @@ import (
 	"strings"
 )
 
+// This file maintains the lists of node and gateway hosts that 'unkai init' keeps between its runs. Each
+// host gets a folder of its name, so a name must also be safe as a path.
+
 // The DNS names that identify the certificates of nodes and gateways.
 const (
 	nodeName    = "unkai-node"

@@ -9,8 +9,8 @@ import (
 	"unkai/internal/api"
 )
 
-// Each value that depends on the request is on a line of its own, and the number of lines is fixed.
-// mergeEdits needs both.
+// These are the configuration files that 'unkai init' generates. Each value that depends on the request is
+// on a line of its own, and the number of lines is fixed. mergeEdits needs both.
 
 // ConfigDirPrefix starts a path that is relative to the configuration file.
 const ConfigDirPrefix = "${CONFIG_DIR}/"
