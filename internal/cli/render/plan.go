@@ -10,7 +10,9 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// Plan formats the plan of a cluster change.
+// Plan formats the plan of a cluster change. The plan predicts the data that the change moves, the fault
+// tolerance before, during and after it, and its duration. 'unkai plan' prints it, and so does each command
+// that starts a job.
 func Plan(p *api.Plan, verbose bool) string {
 	ids, peers := make([]string, len(p.NodeChanges)), make([]string, len(p.NodeChanges))
 	for i, s := range p.NodeChanges {

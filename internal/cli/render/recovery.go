@@ -10,7 +10,8 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// RecoveryPlan formats the plan that an operator confirms.
+// RecoveryPlan formats the plan that an operator confirms. 'unkai recover' prints it before it merges the
+// surviving nodes' stores. The notes name the consequences that apply to this plan.
 func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 	if !p.Needed {
 		return "nothing to recover: all members respond, and none reports damage\n" + BucketCounts(p)
