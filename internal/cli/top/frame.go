@@ -13,7 +13,8 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// frame is the text of one screen.
+// frame is the text of one screen. buildFrame computes it from two consecutive samples of the cluster
+// (poll.go), whose difference gives the rates, and from the view, which the keyboard controls (view.go).
 type frame struct {
 	lines      []string
 	alarmLines int // Number of leading lines that report problems

@@ -12,6 +12,9 @@ import (
 	"unkai/internal/cli/render"
 )
 
+// Gateways are proxies that are not cluster members, so 'unkai top' does not poll them. Their rates come
+// from the reports that they send to the nodes.
+
 // sumGateways returns the total rates of the gateways that have reported, and their number.
 func sumGateways(nodes *api.NodeList) (sum rates, reporting int) {
 	for _, g := range nodes.GatewayList {

@@ -7,6 +7,10 @@ import (
 	"unkai/internal/api"
 )
 
+// Each node keeps an hour of per-interval counts and p99 latencies, which one node collects as api.History.
+// This file turns them into the sparklines of the node table. They also supply the rates of a node whose
+// HTTP address is unreachable.
+
 const sparklineWidth = 16
 
 // formatSparkline draws an hour of samples, oldest first, taken seconds apart. Each column shows

@@ -9,7 +9,8 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// formatHotKeys formats the hot keys within width columns, or returns nil if there are none.
+// formatHotKeys formats the hot keys within width columns, or returns nil if there are none. Hot keys are
+// the most requested ones. The main page shows their rates. The page of keys adds their replicas.
 func formatHotKeys(hot *api.HotKeys, names render.Names, showReplicas bool, width int) []string {
 	if hot == nil || len(hot.Keys) == 0 {
 		return nil

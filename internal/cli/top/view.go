@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// view is the state that the keyboard controls.
+// view is the state that the keyboard controls. The screen loop (screen.go) passes each key press to
+// handleKey, and buildFrame draws the page that the view selects.
 type view struct {
 	page      string
 	sort      int    // Column index
