@@ -22,7 +22,8 @@ func IsLoopback(address string) bool {
 	return err == nil && ip.IsLoopback()
 }
 
-// Addresses returns first, followed by the distinct HTTP addresses of the live nodes.
+// Addresses returns first, followed by the distinct HTTP addresses of the live nodes. A command uses them
+// to reach another node when the one that the operator named fails (see Failover).
 func Addresses(first string, all []api.Node) []string {
 	addresses := []string{first}
 	for i := range all {

@@ -32,8 +32,9 @@ func (c Client) EstimateDelete(ctx context.Context, prefix string) (api.DeleteEs
 	return n, err
 }
 
-// DeletePrefix deletes the keys with a prefix, and calls report for each step. It returns nil only
-// if the server has confirmed the end.
+// DeletePrefix deletes the keys with a prefix, and calls report for each step. It returns nil only if the
+// server has confirmed the end. The server streams its progress as one JSON object per line. A delete can
+// take long, so only a pause in that stream times out.
 func (c Client) DeletePrefix(ctx context.Context, prefix string, report func(api.DeleteProgress)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -14,6 +14,9 @@ import (
 	"unkai/internal/security/certs"
 )
 
+// This file turns HTTP and network failures into errors that tell an operator what to check. The error
+// types let a command tell an invalid request from one that the cluster's state forbids.
+
 // InvalidError reports a request or a client setting that is invalid in any state of the cluster.
 type InvalidError struct{ error }
 

@@ -105,7 +105,9 @@ func parseVersion(h http.Header) (cas uint64, ok bool) {
 	return 0, false
 }
 
-// requestKey sends one request for a key, and returns the response only if it reports success.
+// requestKey sends one request for a key, and returns the response only if it reports success. It traces
+// the connection to classify a failure. A write without a response is in doubt only if the client had
+// connected, because only then can the server have received it.
 func (c Client) requestKey(ctx context.Context, method, key string, body []byte, header http.Header) (Response, http.Header, error) {
 	var dialed, connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{

@@ -14,6 +14,9 @@ import (
 	"unkai/internal/core/errcode"
 )
 
+// This file has the typed methods of the HTTP API's routes. Most return the decoded response and its raw
+// JSON, which a command prints for --json. Package api defines the types and their terms.
+
 const usersPath = "/v1/users"
 
 // Status returns the status of the node or gateway.

@@ -19,6 +19,8 @@ const selectGracePeriod = time.Second
 // SelectAddresses returns the addresses whose servers are ready, in order, or else those that
 // respond at all. skipped explains the ones that do not respond. If c.Cluster is set, addresses of
 // different clusters are an error.
+//
+// A command that accepts several nodes calls it before it starts. The addresses are probed concurrently.
 func (c Client) SelectAddresses(ctx context.Context, addresses []string) (usable []string, skipped []error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 	defer cancel()
