@@ -45,6 +45,10 @@ type request struct {
 }
 
 // conn is a pipelined connection. It accepts requests while it is still connecting.
+//
+// Callers add requests with enqueue and wait in await. A writer goroutine sends the queued requests, and a
+// reader goroutine matches the replies to them in order. After a failure, mayHaveRun tells the caller
+// whether a write is in doubt or safe to retry. The monitor (monitor.go) watches for requests that stall.
 type conn struct {
 	node   *node
 	slots  chan struct{}   // One element for each request in queued and sent

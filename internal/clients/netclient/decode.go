@@ -25,6 +25,11 @@ const (
 )
 
 // replyReader parses replies. After any error other than a *ServerError, the connection is unusable.
+//
+// The replies are those of memcached's meta protocol: VA has a value, HD reports success without one, EN
+// and NF report a miss, EX a different CAS unique, and NS a failed precondition. docs/reference/PROTOCOL.md
+// describes Unkai's extensions, such as the V flag for siblings (the conflicting values of an
+// always-writable key).
 type replyReader struct {
 	*bufio.Reader
 	server serverInfo

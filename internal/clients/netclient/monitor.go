@@ -9,6 +9,11 @@ import (
 	"unkai/internal/base/wait"
 )
 
+// This file has the client's background work. pollRoutes keeps the routing table current. monitorNodes
+// finds the nodes that have failed or stalled and probes (pings) them, so that requests move to other nodes
+// before they time out. A lane is a class of requests with its own connections, and the control lane
+// carries probes.
+
 const (
 	// monitorInterval is how often the monitor checks for stalled requests. A request is late once the
 	// monitor has seen it wait first in line for half that time.

@@ -18,7 +18,8 @@ const (
 	maxBackoff  = 800 * time.Millisecond
 )
 
-// retrier holds the retry state of one call.
+// retrier holds the retry state of one call. It decides only whether and when another attempt is
+// worthwhile. The caller must first establish that the failed attempt had no effect.
 type retrier struct {
 	client   *Client
 	tried    []*node // The nodes that have failed this call
