@@ -23,7 +23,11 @@ const (
 	beforeAnyTTL = 1
 )
 
-// Clock is safe for concurrent use.
+// Clock holds the cluster time of one process. It is safe for concurrent use.
+//
+// The Clock collects measurements of the other nodes' clocks (measure.go), and package clocksync computes
+// the offset from them. The offset is an interval, which is wide while the clocks disagree. The time is
+// verified once a majority of the clocks agrees on it. See docs/decisions/cluster-time.md.
 type Clock struct {
 	system   func() int64
 	log      *slog.Logger

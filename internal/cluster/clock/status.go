@@ -13,7 +13,7 @@ import (
 const (
 	// skewLimit is the largest offset that is not reported, in milliseconds.
 	skewLimit = 2 * clocksync.Tolerance
-	// verifyGrace is how long the time may be unverified before that is reported.
+	// verifyGrace is how many milliseconds the time may be unverified before that is reported.
 	verifyGrace = 5_000
 	// maxNamed is the number of other nodes that a problem text names.
 	maxNamed = 3
@@ -23,7 +23,8 @@ const (
 	unverifiedHint = "start the nodes that are down and synchronize the clocks of all nodes"
 )
 
-// findings is what is wrong with the clocks.
+// findings is what is wrong with the clocks. The log and the status both report it. Offsets are in
+// milliseconds, and are positive for a clock that is ahead of the cluster time.
 type findings struct {
 	offset     int64                  // of the system clock from the cluster time
 	peers      map[unkai.NodeID]int64 // offsets above skewLimit
