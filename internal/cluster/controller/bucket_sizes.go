@@ -2,7 +2,8 @@ package controller
 
 import "unkai"
 
-// bucketSizes holds the largest size that any node reported for each bucket, in bytes.
+// bucketSizes holds the largest size that any node reported for each bucket, in bytes. Nodes report the
+// sizes of the buckets that they have copied, and advanceMigrations adds them to the job's progress.
 type bucketSizes map[unkai.Bucket]int64
 
 // recordSize records one node's report. A negative size means unknown and is ignored.

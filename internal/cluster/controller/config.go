@@ -38,14 +38,15 @@ type Nodes interface {
 	IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, timedOut bool) bool
 }
 
-// Config configures a Controller. All fields but CanSkip are required.
+// Config configures a Controller. All fields but CanSkip and Retries are required.
 type Config struct {
 	Self     unkai.NodeID
 	Managers Managers
 	Nodes    Nodes
-	// CanSkip reports whether a node is slow and not needed; see health.Monitor.
+	// CanSkip reports whether a node is slow and not needed; see health.Monitor. It may be nil.
 	CanSkip func(unkai.NodeID) bool
-	// DrainTimeout is how long a drained node keeps serving clients before it is removed.
+	// DrainTimeout is how long a drained node keeps serving clients before it is removed. A drained node
+	// is a leaving node whose buckets have all moved to others.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. The
 	// controller raises a shorter delay that release 0.1.0 allowed.

@@ -34,7 +34,9 @@ var errNoChange = errors.New("nothing to change")
 // changeTimeout limits one topology change, so that polls continue while the managers lack a majority.
 const changeTimeout = 10 * time.Second
 
-// Controller advances the topology automatically. Every node runs one, but only the leader acts.
+// Controller advances the topology automatically. Every node runs one, but only the leader acts. The leader
+// is the first manager that is serving. Each poll takes at most one step of a job, which moves buckets
+// between nodes. The package comment lists the steps and defines the terms.
 type Controller struct {
 	cfg              Config
 	joinedAt         map[unkai.NodeID]time.Time // when each unattached node became reachable
@@ -132,6 +134,7 @@ func (ctl *Controller) canLead(top *topology.Topology) bool {
 	return slices.Contains(top.Managers, ctl.cfg.Self)
 }
 
+// nextPollDelay returns the leader's pause before its next poll; see minPollInterval.
 func (ctl *Controller) nextPollDelay(top *topology.Topology) time.Duration {
 	switch {
 	case ctl.summarizeBuckets(top).migrating == 0 && !ctl.summarizeBuckets(top).pendingDeletes && (top.Job == nil || top.Job.Paused):
@@ -254,6 +257,8 @@ func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topolog
 	})
 }
 
+// removeDrainedNodes removes the leaving nodes that hold no buckets, once checkDraining allows it. It
+// reports whether the topology changed.
 func (ctl *Controller) removeDrainedNodes(ctx context.Context, top *topology.Topology) bool {
 	if len(top.DrainedNodes()) == 0 {
 		return false

@@ -2,7 +2,9 @@ package controller
 
 import "time"
 
-// cooldown limits an action to a fifth of the elapsed time. The zero value is ready to use.
+// cooldown limits an action to a fifth of the elapsed time. The zero value is ready to use. The leader has
+// one for each kind of automatic job. It plans a blocked job again on later polls, and a plan examines
+// every bucket.
 type cooldown struct{ next time.Time }
 
 // isOver reports whether the action may run now.

@@ -10,6 +10,10 @@ import (
 	"unkai/internal/peer"
 )
 
+// A drained node is a leaving node whose buckets have all moved to others. It stays a member for up to
+// Config.DrainTimeout, because the memcached protocol cannot redirect its clients. See
+// docs/decisions/jobs.md.
+
 // drainCheckTimeout limits a poll's wait for the report of a drained node.
 const drainCheckTimeout = 5 * time.Second
 

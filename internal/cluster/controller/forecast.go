@@ -12,7 +12,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// buildForecasts returns the pending automatic actions and what blocks each, as of the last poll.
+// buildForecasts returns the pending automatic actions and what blocks each, as of the last poll. The
+// actions are the replacement of an attached node that is unreachable, and the attach of a node that has
+// joined (topology.Recognised). Only the leader calls buildForecasts. Operators see the result in the
+// status, and it decides nothing.
 func (ctl *Controller) buildForecasts(top *topology.Topology) (out []api.Forecast) {
 	blocked := ctl.blockedReason(top)
 	dead := ctl.soleUnreachableNode(top)

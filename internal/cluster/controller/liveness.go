@@ -9,7 +9,12 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// managerTimeout is how long a manager may be unreachable before another node replaces it.
+// This file tracks for how long each member has been unreachable. Automatic replacements and cancellations
+// depend on those times. It also keeps the set of managers complete, which are the nodes that vote on the
+// topology.
+
+// managerTimeout is how long a manager may be unreachable before another node replaces it. It is much
+// longer than a restart takes.
 const managerTimeout = 5 * time.Minute
 
 // progressTimeout limits a poll's wait for nodes that do not respond.

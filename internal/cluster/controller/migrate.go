@@ -10,6 +10,12 @@ import (
 	"unkai/internal/peer"
 )
 
+// A bucket migrates in three steps, and each step is a topology change. When the bucket starts, writes also
+// go to the new replicas (the joining set), and the current replicas copy their records there. When it
+// switches, reads go to the new replicas, and the old ones become the leaving set. When it is released,
+// writes stop going to the leaving set. A wave is the buckets that migrate at the same time. A seat is the
+// number by which replica sets refer to a node.
+
 const (
 	// While nodes have clients, 1/waveDivisor of the buckets migrate at once. Requests to a
 	// migrating bucket cost more (docs/decisions/jobs.md), but each wave costs a topology change.

@@ -14,6 +14,11 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// With auto-replace on, the leader replaces a node that has been unreachable for a configured delay. Such a
+// node is dead. A spare is an empty node that has joined and waits to be attached (topology.Recognised).
+// The leader acts only on a single failure, because several may be a network partition. See
+// docs/decisions/jobs.md.
+
 // replaceDeadNode starts a job that re-replicates a dead node's buckets, either to a spare or to
 // the remaining nodes.
 func (ctl *Controller) replaceDeadNode(ctx context.Context, top *topology.Topology) {

@@ -9,9 +9,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// rereplicate starts a rebalance that restores replicas lost with former incarnations, if all nodes
-// are reachable and fault tolerance improves. It also completes the placement after a job was
-// cancelled automatically. It reports whether it started a job.
+// rereplicate starts a rebalance that restores replicas lost with former incarnations, if all nodes are
+// reachable and fault tolerance improves. It also completes the placement after a job was cancelled
+// automatically. It reports whether it started a job. A node starts a new, empty incarnation when it has
+// lost its data.
 func (ctl *Controller) rereplicate(ctx context.Context, top *topology.Topology) bool {
 	c, loads, ok := ctl.planRereplication(ctx, top)
 	if ok && !ctl.startAutoJob(ctx, top, c, loads) {
@@ -20,7 +21,9 @@ func (ctl *Controller) rereplicate(ctx context.Context, top *topology.Topology) 
 	return ok
 }
 
-// planRereplication returns the change for rereplicate, if one is needed and safe.
+// planRereplication returns the change for rereplicate, if one is needed and safe. It plans once per epoch.
+// It waits while a node that has buckets is unreachable, or while an empty node (topology.Recognised) is
+// about to be attached. A retired node (HandoffPending) has no buckets, so it may be unreachable.
 func (ctl *Controller) planRereplication(ctx context.Context, top *topology.Topology) (c topology.Change, loads []topology.NodeLoad, ok bool) {
 	if ctl.rereplicateEpoch == top.Epoch {
 		return c, nil, false

@@ -22,7 +22,8 @@ const (
 // loadTimeout is the limit that Nodes.FetchLoads guarantees. A node that misses it counts as not alive.
 const loadTimeout = time.Second
 
-// NodeReport is the state and load of one node.
+// NodeReport is the state and load of one node. The controller and package jobs plan with it, and 'unkai
+// nodes' lists it.
 type NodeReport struct {
 	topology.NodeLoad
 	State  string `json:"state"` // why the node is not serving normally; empty if it is

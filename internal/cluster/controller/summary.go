@@ -14,6 +14,8 @@ type bucketSummary struct {
 	underReplicated bool
 }
 
+// summarizeBuckets returns the summary of top. A poll needs it several times, so it scans the buckets only
+// if the topology has changed.
 func (ctl *Controller) summarizeBuckets(top *topology.Topology) *bucketSummary {
 	if ctl.summary.top != top || ctl.summary.epoch != top.Epoch {
 		ctl.summary = bucketSummary{top: top, epoch: top.Epoch, migrating: top.CountMigrating(), pendingDeletes: top.HasPendingDeletes(), underReplicated: top.CountUnderReplicated() > 0}
