@@ -13,6 +13,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file converts the plans and jobs of package topology to the types of the admin API, and writes their
+// warnings and wait reasons. A job moves buckets between nodes, and a plan is its preview.
+
 func (o *Operator) describePlan(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) api.Plan {
 	out := api.Plan{
 		Kind: string(p.Kind), Nodes: api.FormatNodeIDs(p.Change.Nodes), Peers: o.peerAddrs(p.Change.Nodes), Weight: p.Weight, Zone: p.Zone, Replicas: p.Replicas, Epoch: uint32(p.Epoch),
@@ -144,6 +147,8 @@ func (o *Operator) DescribeJobs(top *topology.Topology) api.JobList {
 	return out
 }
 
+// describeJob describes a running or ended job. For a running one, it also records a progress sample, and
+// estimates the remaining time from the recent samples.
 func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job {
 	out := api.Job{
 		ID: j.ID, Kind: string(j.Kind), Nodes: api.FormatNodeIDs(j.Nodes), Peers: o.peerAddrs(j.Nodes), Weight: j.Weight, Zone: j.Zone, Replicas: j.Replicas, Auto: j.Auto, State: api.JobRunning,
@@ -218,7 +223,10 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 	for _, id := range full {
 		addBlocker(true, "free space on node %s, which is full (free up space or run 'unkai job cancel')", o.formatNode(id))
 	}
-	// Count the buckets by migration phase, and the joining ones by what delays them.
+	// Count the buckets by migration phase. A queued bucket has not started. A joining one is being copied
+	// to its new replicas, and a leaving one waits for its old replicas to be released. Some joining
+	// buckets are not copied: they lack live replicas, a full node rejects them, or they only lose
+	// replicas (shrinking).
 	var lackingReplicas, joining, leaving, queued, rejected, shrinking int
 	for b := range top.Buckets {
 		r := top.Route(unkai.Bucket(b))

@@ -12,7 +12,9 @@ import (
 
 const forceHint = "use --force to proceed anyway"
 
-// checkForceRequired rejects a change that is probably a mistake, unless req.Force is set.
+// checkForceRequired rejects a change that is probably a mistake, unless req.Force is set. Such a change
+// leaves keys with too few replicas, would stall, or needs more space than a node has. StartJob calls it
+// with the topology on which the job would start.
 func checkForceRequired(t *topology.Topology, c topology.Change, req api.JobRequest, loads []topology.NodeLoad) error {
 	p, err := t.Plan(c, loads)
 	if err != nil {

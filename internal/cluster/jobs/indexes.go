@@ -51,6 +51,8 @@ func classifyIndexError(err error) error {
 	return classifyError(err, topology.ErrIndexesUnsupported, topology.ErrIndexExists, topology.ErrIndexOverGroups)
 }
 
+// describeIndexes lists the secondary indexes of top. The topology only defines an index, and each node
+// builds it for its own records. The progress of an index is the mean over the nodes that respond.
 func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) api.IndexList {
 	reports := indexesMethod.CallAll(ctx, o.cfg.RPC, top.NodeIDs(), o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
 	out := api.IndexList{Indexes: make([]api.Index, len(top.Indexes)), Unresponsive: []string{}}

@@ -18,6 +18,16 @@ import (
 	"unkai/internal/query/nsstats"
 )
 
+// A namespace is a key prefix with its own quorums and limits. Its quorums determine its consistency mode,
+// which is strong or always writable. The modes store different records, so a namespace changes its mode
+// only while it is empty:
+//
+//   - The operator's node counts the keys on all members.
+//   - It commits a topology that blocks writes to the namespace until a deadline.
+//   - It counts again, and then commits or cancels the change.
+//
+// Turning hash tags on or off takes the same steps.
+
 // precheckTimeout limits the key count that precedes a mode change, while the namespace is still
 // writable. The count during the change is limited by the change's deadline.
 const precheckTimeout = time.Minute
@@ -310,6 +320,7 @@ func (o *Operator) countKeysOnNode(ctx context.Context, id unkai.NodeID, countRe
 	return topology.KeyCount{Node: id, Epoch: resp.Epoch, Keys: resp.Keys}, err
 }
 
+// countPollInterval is the pause before pollKeyCount asks a node again.
 const countPollInterval = 50 * time.Millisecond
 
 // pollKeyCount polls a node until the node has counted its keys in a namespace.

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// errNoOp aborts a topology change that would have no effect. Callers report success.
 var errNoOp = errors.New("nothing to do")
 
 // describeNoOp returns a message if c is valid but would move no bucket and change no node.

@@ -24,6 +24,9 @@ var ErrNoTopology = errors.New("this node is not a member of a cluster yet")
 
 // Operator handles administrative requests. Any node can serve them, because the managers commit
 // the changes.
+//
+// This file plans, starts and controls jobs. A job moves buckets between nodes, for example to attach or
+// detach one. The Operator only commits the job to the topology, and package controller advances it.
 type Operator struct {
 	Upgrades
 	cfg     Config
@@ -71,6 +74,8 @@ func (o *Operator) PlanJob(ctx context.Context, req api.JobRequest) (api.Plan, e
 	return out, err
 }
 
+// planChange previews c. A change that is already applied, is in progress or has no effect yields a plan
+// with a NoOpReason, and no error.
 func (o *Operator) planChange(ctx context.Context, top *topology.Topology, c topology.Change) (api.Plan, error) {
 	loads := o.cfg.FetchLoads(ctx, top)
 	c.EmptyNodes = topology.EmptyNodes(loads)
@@ -201,6 +206,7 @@ func (o *Operator) ControlJob(ctx context.Context, action api.JobAction) (api.Jo
 	return o.DescribeJobs(next), nil
 }
 
+// applyJobAction returns the topology that follows t after an operator's action.
 func (o *Operator) applyJobAction(t *topology.Topology, action api.JobAction, unreachable []unkai.NodeID) (topology.Topology, error) {
 	switch now := o.cfg.Now(); action.Action {
 	case "pause":
@@ -217,7 +223,7 @@ func (o *Operator) applyJobAction(t *topology.Topology, action api.JobAction, un
 	case "auto-replace":
 		after := action.AutoReplaceSeconds
 		switch minDelay := o.cfg.MinAutoReplace; {
-		case after == nil || !(*after >= 0 && *after <= MaxAutoReplace.Seconds()):
+		case after == nil || !(*after >= 0 && *after <= MaxAutoReplace.Seconds()): // also rejects NaN
 			return topology.Topology{}, fmt.Errorf("%w: the auto-replace delay must be from %v to %v, or 0 to disable", api.ErrBadRequest, minDelay, MaxAutoReplace)
 		case *after == 0:
 			return t.SetAutoReplace(0)

@@ -20,7 +20,8 @@ func (o *Operator) RecordProgress(top *topology.Topology) {
 	o.tracker.recordSample(&top.JobTable, o.cfg.Now())
 }
 
-// progressTracker holds recent progress samples of the running job. The zero value is ready to use.
+// progressTracker holds recent progress samples of the running job. The zero value is ready to use. The
+// job's status derives its rate and its remaining time from them. All times are Unix milliseconds.
 type progressTracker struct {
 	mu      sync.Mutex
 	jobID   int

@@ -15,6 +15,10 @@ import (
 	"unkai/internal/replication/repair"
 )
 
+// This file implements 'unkai repair'. It starts an anti-entropy repair with one ID on every node. Each
+// node then compares the buckets that it leads (package repair), and keeps a report in memory. The progress
+// of the repair is the merge of those reports.
+
 // repairMessage is the request and response of the repair RPC. A request starts a repair or polls
 // its progress. The response carries the node's report, if it has one.
 type repairMessage struct {

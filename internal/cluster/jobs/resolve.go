@@ -11,6 +11,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// An operator names a node by its ID, a prefix of the ID, its peer address or its host name. Several nodes
+// can have one address, because a machine that has lost its disk joins again with a new ID. A retired node
+// is an unreachable member whose buckets have moved to others.
+
 // resolveNodes returns the nodes that a job request names.
 func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out []unkai.NodeID, err error) {
 	for i, name := range req.Nodes {

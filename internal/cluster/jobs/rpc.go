@@ -54,6 +54,7 @@ func (o *Operator) RegisterHandlers() {
 	})
 }
 
+// fetchThrottledNodes lists the nodes that limit their copy rate at the moment.
 func (o *Operator) fetchThrottledNodes(ctx context.Context, top *topology.Placement) (out []api.ThrottledNode) {
 	ids := top.NodeIDs()
 	full := len(FullReceivers(top, o.cfg.Nodes.IsFull)) > 0 // a full receiver rejects transfers; its disk is not slow

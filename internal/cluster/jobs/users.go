@@ -13,6 +13,9 @@ import (
 	"unkai/internal/security/auth"
 )
 
+// Users are stored in the topology, so every node and gateway authenticates clients from its own copy. This
+// file validates the requests that change them, and commits each one as a topology change.
+
 // Users implements api.Operator.
 func (o *Operator) Users(context.Context) (api.Users, error) {
 	top := o.cfg.Managers.Topology()
