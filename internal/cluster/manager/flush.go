@@ -10,6 +10,11 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
+// A flush (flush_all) is a topology change: it records an epoch, and the records of earlier epochs then
+// count as absent. A scheduled flush is stored in the topology until it is due. Late writes are the writes
+// to always-writable keys that a node accepts after a flush which it has missed. The flush must not remove
+// them; see docs/decisions/clearing-a-prefix.md.
+
 const (
 	// flushTimeout limits the attempts to commit one flush while the managers lack a majority.
 	flushTimeout = 10 * time.Second

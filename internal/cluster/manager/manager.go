@@ -70,6 +70,9 @@ var (
 
 // Manager stores the topology and takes part in deciding the next one. It is safe for concurrent
 // use.
+//
+// Every node has a Manager, but only the nodes in Topology.Managers vote. This file opens the Manager and
+// installs chosen topologies. The Paxos roles are in proposer.go and acceptor.go.
 type Manager struct {
 	cfg       Config
 	current   atomic.Pointer[topology.Topology]

@@ -14,6 +14,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file is the Paxos proposer for the topology. Each epoch is one Paxos instance, whose acceptors are
+// the managers of the previous topology (the base). Any node may propose. The value is a decision
+// (update.go), which is usually a delta from the base.
+
 // ChangeTopology commits the topology that f derives from the newest one, and returns it. If
 // another change commits first, f is called again. It fails if ctx ends, f fails, the result is
 // invalid or a write fails. After ErrInDoubt the change may or may not be committed. After any other

@@ -10,6 +10,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file brings nodes that have missed a topology change up to date. A delta is the encoded change from
+// one epoch to the next, and a snapshot is a whole encoded topology. A Manager keeps its last deltas, and
+// sends a snapshot to a node that is further behind.
+
 // version identifies a topology.
 type version struct {
 	Epoch  unkai.Epoch `json:"epoch"`
