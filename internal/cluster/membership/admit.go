@@ -15,7 +15,9 @@ import (
 	"unkai/internal/peer"
 )
 
-// admitter serves the requests of nodes that join or need a new incarnation.
+// admitter serves the requests of nodes that join or need a new incarnation. Any member can admit a node,
+// by proposing a topology change. A member that has lost its data rejoins as a new, empty incarnation
+// (incarnation.go). join.go has the requesting side.
 type admitter struct {
 	*env
 	live   *liveness

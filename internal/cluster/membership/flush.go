@@ -13,7 +13,9 @@ import (
 	"unkai/internal/peer"
 )
 
-// Flusher commits flushes, and waits until they are in effect.
+// Flusher commits flushes (flush_all), and waits until they are in effect. A flush is a topology change
+// that hides the records of earlier epochs. A node that has not seen it would still return them, so the
+// Flusher sends heartbeats until enough nodes report the new epoch.
 type Flusher struct {
 	*env
 	live       *liveness

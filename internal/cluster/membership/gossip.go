@@ -26,6 +26,10 @@ const (
 
 // gossiper drives core/gossip in a large cluster. Gossip complements this node's connections, which
 // quickly detect a process that has exited, but detect a stalled one only during a request.
+//
+// Package gossip is a SWIM-style failure detector without I/O. The gossiper gives it the time and the
+// members, sends its messages, and applies its verdicts. A verdict concerns one process of a node, which
+// its boot ID identifies. See docs/decisions/failure-detection.md.
 type gossiper struct {
 	*env
 	live   *liveness
@@ -142,6 +146,7 @@ func (g *gossiper) stepProtocol(top *topology.Topology) []gossip.Message {
 	return out
 }
 
+// publishStatus passes the status in this node's heartbeat to the gossip protocol, which spreads it.
 func (g *gossiper) publishStatus(h *heartbeat) {
 	g.mu.Lock()
 	ownAddr := h.AddressBook[g.cfg.Self.ID.String()]
@@ -230,6 +235,7 @@ func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map
 	}
 }
 
+// gossipCall is one gossip request. It passes its response or failure to the protocol.
 type gossipCall struct {
 	peer.Call
 	g  *gossiper
@@ -254,6 +260,7 @@ func (c *gossipCall) CallDone(*peer.Call) {
 	g.notifyChanges()
 }
 
+// Serve implements peer.Handler for the gossip of other nodes.
 func (g *gossiper) Serve(req *peer.Request) {
 	g.mu.Lock()
 	resp, err := g.state.HandleRequest(g.nowMillis(), req.From, req.Body)

@@ -76,7 +76,13 @@ const (
 	announceRounds = 10
 )
 
-// Heartbeater exchanges heartbeats, and passes their contents to the other parts.
+// Heartbeater exchanges heartbeats, and passes their contents to the other parts of a Membership. A round
+// is one pass of sendHeartbeats. It contacts only a few peers, which heartbeat_schedule.go selects. A full
+// heartbeat carries all known addresses, and a brief one only the sender's.
+//
+// Heartbeats also check the data directory. A peer that knows a later announcement of this node's address
+// proves that the directory is an older copy. Until a peer has responded, the node is in quarantine
+// (quarantine.go).
 type Heartbeater struct {
 	*env
 	live     *liveness
@@ -226,6 +232,8 @@ func (hb *Heartbeater) callAddress(ctx context.Context, addr string) (unkai.Node
 	return id, err
 }
 
+// sendHeartbeat exchanges heartbeats with one node and applies the response. The response to a full
+// heartbeat can end the quarantine.
 func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *heartbeat) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
@@ -261,6 +269,7 @@ func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, 
 	return resp, nil
 }
 
+// onHeartbeat serves a peer's heartbeat, and responds with this node's.
 func (hb *Heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, error) {
 	if h.Clock != nil {
 		hb.cfg.Clock.RecordRequest(from, h.Clock)

@@ -10,14 +10,15 @@ import (
 
 // A node sends heartbeats to only a few peers per round, so their cost does not grow with the
 // cluster. Urgent status changes go to all peers immediately, and everything else spreads from node
-// to node.
+// to node. A round is one pass of Heartbeater.sendHeartbeats, and normally takes a second.
 const (
 	fullHeartbeatsPerRound = 2
 	heartbeatsPerRound     = 4
 )
 
-// heartbeatDue reports whether the i-th of n peers gets a heartbeat in a round, and whether that
-// heartbeat includes all addresses.
+// heartbeatDue reports whether the i-th of n peers gets a heartbeat in a round, and whether that heartbeat
+// includes all addresses. Two windows move over the peers, half of the list apart. The peers in the first
+// one get full heartbeats.
 func heartbeatDue(i, n, round int) (isDue, isFull bool) {
 	isFull = (i+fullHeartbeatsPerRound*round)%n < fullHeartbeatsPerRound
 	isDue = n <= heartbeatsPerRound || isFull || (i+n/2+fullHeartbeatsPerRound*round)%n < heartbeatsPerRound-fullHeartbeatsPerRound

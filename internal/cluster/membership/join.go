@@ -52,9 +52,9 @@ const (
 	maxWeight       = topology.MaxWeight
 )
 
-// joinCluster sends join requests to the seed nodes until one succeeds. rejoin requests a new
-// incarnation. With --expect, nodes that find no cluster bootstrap one. It fails if ctx ends or
-// this node was removed from the cluster.
+// joinCluster sends join requests to the seed nodes until one succeeds. rejoin requests a new incarnation.
+// With --expect, nodes that find no cluster bootstrap one. It fails if ctx ends or this node was removed
+// from the cluster. The seed nodes are those at the --join addresses. admit.go serves the requests.
 func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topology, error) {
 	st.cfg.OnPhase("joining")
 	if st.cfg.Expect > 0 {

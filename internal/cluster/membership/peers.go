@@ -98,7 +98,14 @@ func (t *peerTable) pruneNonMembers(top *topology.View) {
 	})
 }
 
-// liveness tracks which nodes are reachable and what they last reported.
+// liveness tracks which nodes are reachable and what they last reported. It distinguishes three states of a
+// peer, and each implies the one before:
+//
+//   - A peer is reachable if the network knows its process, and gossip has not declared that dead.
+//   - It is serving if that process has reported so in a heartbeat or by gossip.
+//   - It is in service if it also is not slow, and follows the topology.
+//
+// A boot ID identifies one process of a node.
 type liveness struct {
 	*env
 

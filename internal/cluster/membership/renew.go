@@ -7,7 +7,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// RenewEpochs starts a new epoch for buckets in which this node has lost records to corruption.
+// RenewEpochs starts a new epoch for buckets in which this node has lost records to corruption. A corrupt
+// record also held Paxos promises. The replicas reject proposals of earlier epochs, so nothing depends on
+// those promises afterwards, and repair.Restorer may overwrite the record. See docs/decisions/recovery.md.
 func (s *topologySource) RenewEpochs(ctx context.Context, renewals []topology.EpochRenewal) error {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()

@@ -21,7 +21,9 @@ const mergeHint = "to merge the clusters, choose one to keep; save the keys of e
 	"start them again, and run 'unkai restore DIR'; " +
 	"if the clusters are meant to be separate, remove the address from --join"
 
-// SplitDetector finds other clusters at the --join addresses.
+// SplitDetector finds other clusters at the --join addresses. That happens if nodes were first started
+// separately, so that each created a cluster. The clusters share no keys and cannot merge automatically, so
+// the detector only reports them.
 type SplitDetector struct {
 	*env
 	live       *liveness

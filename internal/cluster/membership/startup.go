@@ -29,6 +29,11 @@ const (
 )
 
 // Starter checks the data directory, and makes this node a member with a valid incarnation.
+//
+// A directory is stale if it is an older copy, for example a restored snapshot. The node has then lost
+// writes and Paxos promises, so it must rejoin as a new, empty incarnation. Only a peer can detect that: it
+// knows a later announcement of this node's address than the directory does. A node that reaches no peer
+// stays in quarantine, and serves nothing until one responds.
 type Starter struct {
 	*env
 	source     *topologySource

@@ -16,7 +16,9 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// topologySource owns the node's manager, and keeps its topology current.
+// topologySource owns the node's manager, and keeps its topology current. The manager stores the topology
+// and runs Paxos on the next one. When a heartbeat or a rejected request reveals a newer epoch,
+// followTopology fetches that topology from the peer.
 type topologySource struct {
 	*env
 	live *liveness

@@ -14,6 +14,10 @@ import (
 	"unkai/internal/peer"
 )
 
+// A feature level identifies the formats and messages that the cluster may use (topology.MaxFeatureLevel).
+// In a rolling upgrade, the level stays as it is until all nodes run the new release and an operator
+// finishes the upgrade. Until then, any node can be rolled back.
+
 // MinProtocolVersion returns the lowest peer protocol version that the cluster's feature level
 // allows. 0 allows any version that this node supports.
 func (s *topologySource) MinProtocolVersion() uint8 {
