@@ -15,6 +15,10 @@ import (
 	"unkai/internal/store"
 )
 
+// An inventory summarizes a survivor's store for a recovery, with a digest, the minimum ballot and the
+// watermark of each bucket. All survivors exchange their inventories, and compute the same plan from them
+// (disaster.NewPlan). The journal stores the inventory, so that it does not change after a restart.
+
 // storeScan is the result of reading a whole store.
 type storeScan struct {
 	buckets map[unkai.Bucket]disaster.Summary

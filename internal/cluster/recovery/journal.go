@@ -13,6 +13,10 @@ import (
 )
 
 // Journal is a node's durable progress in a recovery. It is safe for concurrent use.
+//
+// A survivor persists four steps: the request that it has accepted, the inventory of its store, the outcome
+// once it has merged its buckets, and the commit. The node restarts during a recovery, and resumes from the
+// last step. The package comment describes the steps.
 type Journal struct {
 	file datadir.File
 

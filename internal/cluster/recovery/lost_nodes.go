@@ -11,6 +11,9 @@ import (
 	"unkai/internal/peer"
 )
 
+// A recovery fences the nodes that the operator names with --lost, and undoes their later writes. This file
+// uses a survey, which holds the reports of the reachable members, to check that those nodes have stopped.
+
 // checkNotRunning returns an error if a lost node may have rejected a handshake. Otherwise it returns
 // the addresses at which the node may be running beyond a network partition.
 func (s *survey) checkNotRunning(id unkai.NodeID, newIdentity bool) (unchecked []string, err error) {

@@ -15,6 +15,10 @@ import (
 
 // Operator implements api.Recoverer: it runs the commands of 'unkai recover' on the node that receives
 // them. Set all fields.
+//
+// The Operator surveys the reachable members, checks the operator's list of lost nodes, and creates a
+// request (disaster.Request). It passes the request to the local Participant, which spreads it to the other
+// survivors.
 type Operator struct {
 	Participant *Participant
 	// Replica returns a node's replica, or nil if it is unreachable.

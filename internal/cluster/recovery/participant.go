@@ -78,6 +78,11 @@ var (
 )
 
 // Participant is one node's part in recoveries. It is safe for concurrent use.
+//
+// In a recovery, the surviving nodes stop serving, merge their records, and continue with a new topology. A
+// request (disaster.Request) names those survivors. Its ID then replaces the cluster ID in the peer
+// handshake, which fences the lost nodes. A restore is a recovery of nodes that start from snapshots
+// (--restored). This file accepts requests and reacts to handshakes. run.go has the steps of a recovery.
 type Participant struct {
 	cfg Config
 	// Records serves this node's store to other nodes.

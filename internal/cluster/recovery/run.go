@@ -18,6 +18,11 @@ import (
 	"unkai/internal/store"
 )
 
+// This file takes one survivor through a recovery. The survivor takes an inventory of its store, fetches
+// those of the others, computes the plan, and merges its share of the buckets. It commits when all
+// survivors have merged. No node leads: the survivors poll each other, and each poll also carries the
+// request.
+
 const pollMethod rpc.Method[poll, *progress] = "recovery_poll"
 
 // pollInterval is the pause before a survivor asks the others for their progress again.

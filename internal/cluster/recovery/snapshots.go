@@ -22,8 +22,10 @@ const (
 	gatherDelay = 10 * time.Second
 )
 
-// GatherSnapshots waits for the other nodes that start from snapshots, and then starts a recovery
-// that merges them. It returns when ctx ends, which an accepted request causes.
+// GatherSnapshots waits for the other nodes that start from snapshots, and then starts a recovery that
+// merges them. It returns when ctx ends, which an accepted request causes. A node starts from a snapshot if
+// the operator passes --restored. It runs GatherSnapshots instead of entering its cluster. The restoring
+// node with the lowest ID starts the recovery.
 func (p *Participant) GatherSnapshots(ctx context.Context) error {
 	p.cfg.OnPhase("restoring: looking for the other nodes")
 	p.cfg.Log.Warn("starting from a snapshot because of --restored; waiting for the other restored nodes",

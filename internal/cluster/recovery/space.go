@@ -10,7 +10,9 @@ import (
 	"unkai/internal/core/disaster"
 )
 
-// Space describes a node's disk, in bytes.
+// Space describes a node's disk, in bytes. Each survivor reports it before a recovery starts, so that the
+// recovery does not suspend the cluster and then run out of space. A survivor needs space to copy the
+// readable records of a damaged store, or to receive its buckets if it is empty.
 type Space struct {
 	Data int64 `json:"data"` // Used by the store
 	Free int64 `json:"free"`

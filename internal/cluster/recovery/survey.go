@@ -19,6 +19,11 @@ import (
 	"unkai/internal/store/datadir"
 )
 
+// A survey collects a report from every member that this node can reach. It is the first step of 'unkai
+// recover' and of a restore from snapshots. The members that respond become the survivors of the new
+// request (newRequest). Addresses may have changed in a disaster, so a survey also dials those that the
+// reports reveal.
+
 // The request of both methods is the sender's peer address.
 const (
 	surveyMethod  rpc.Method[string, *report] = "recovery_survey"

@@ -9,7 +9,9 @@ import (
 // maxWrites limits the writes of one writer that wait for an fsync.
 const maxWrites = 1024
 
-// writer lets many writes share an fsync, and keeps the first error.
+// writer lets many writes share an fsync, and keeps the first error. A recovery uses it to write records
+// directly to the engine. The writes may use part of the space that a full store keeps for deletes. One
+// goroutine calls start and finish.
 type writer struct {
 	engine   store.Engine
 	results  chan error // Has room for every write in flight, so WriteDone never blocks
