@@ -19,7 +19,8 @@ var ErrFlushDisabled = errcode.New(errcode.FlushDisabled, errcode.FlushDisabledT
 // ErrNotSent means that no node accepted the flush.
 var ErrNotSent = errors.New("could not send the flush to any node")
 
-// Flusher has the first live one of some nodes commit a flush.
+// Flusher has the first live one of some nodes commit a flush. A gateway uses it, because only a member can
+// change the topology. A slow node uses it too.
 type Flusher struct {
 	Network peer.Network
 	Nodes   []unkai.NodeID

@@ -15,6 +15,10 @@ import (
 	"unkai/internal/query/bulkdelete"
 )
 
+// A gateway has no replica, so it sends key listings, counts, statistics requests and prefix deletes to a
+// node. This file has both sides: Server.handleList runs on the node, and the methods of Watcher run on the
+// gateway.
+
 // Lister lists the keys of the cluster.
 type Lister interface {
 	ListPage(ctx context.Context, req *unkai.List) (unkai.Page, error)

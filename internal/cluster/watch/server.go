@@ -49,7 +49,9 @@ type ServerConfig struct {
 	Clock *clock.Clock
 }
 
-// Server is a peer.Handler that serves the long polls, flushes and listings of gateways.
+// Server is a peer.Handler that serves the long polls, flushes and listings of gateways. Each node runs
+// one. A gateway is not a member and gets no heartbeats, so it follows the topology with long polls. The
+// Server holds a poll until the topology, the addresses or the cluster time have changed.
 type Server struct {
 	cfg        ServerConfig
 	changed    wait.Signal

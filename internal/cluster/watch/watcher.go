@@ -42,7 +42,9 @@ type Network interface {
 	MarkStopping(id unkai.NodeID, bootID uint64)
 }
 
-// Watcher tracks the cluster's topology without being a member.
+// Watcher tracks the cluster's topology without being a member. Each gateway runs one. It keeps a long poll
+// open to up to numPollers nodes, which respond when the topology or the members' addresses change. It
+// finds its first nodes at the seeds, which are the --join addresses.
 type Watcher struct {
 	cfg          WatcherConfig
 	current      atomic.Pointer[topology.Topology]
