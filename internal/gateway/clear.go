@@ -10,6 +10,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// This file removes keys in bulk for the gateway's clients: flush_all, FLUSHDB and deletion by prefix. The
+// watcher sends a flush to the nodes, and package bulkdelete removes the keys with a prefix.
+
 // unprefixed accesses the cluster without adding the gateway's --prefix. The deleter uses it, because it
 // adds the prefix itself.
 type unprefixed Gateway

@@ -96,7 +96,9 @@ func isHostPort(addr string) bool {
 
 func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
 
-// Gateway is a running gateway.
+// Gateway is a running gateway. It serves clients as a node does, but stores nothing. Its watcher fetches
+// the topology (the nodes and the placement of keys), and its router sends each operation to the nodes that
+// hold the key.
 type Gateway struct {
 	cfg       Config
 	id        unkai.NodeID // Random; each process has a new one

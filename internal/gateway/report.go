@@ -15,8 +15,8 @@ import (
 	"unkai/internal/server/admin"
 )
 
-// A gateway reports to every node, so it reports less often in a large cluster. Both intervals
-// divide the length of a history sample.
+// A gateway is not a cluster member, so the nodes learn of it from its reports. A gateway reports to every
+// node, so it reports less often in a large cluster. Both intervals divide the length of a history sample.
 const (
 	reportInterval             = 2 * time.Second
 	largeClusterReportInterval = 5 * time.Second
