@@ -15,8 +15,9 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// A node must never use a ballot twice, even across restarts. It therefore writes an upper bound for its
-// ballot counters to the data directory before it uses them. That bound is the ballot reservation.
+// A ballot is a Paxos proposal number, which consists of a counter and a proposer ID. A node must never use
+// a ballot twice, even across restarts. It therefore writes an upper bound for its ballot counters to the
+// data directory before it uses them. That bound is the ballot reservation.
 
 // lostBallotsGap covers the ballots that this node may have sent to other replicas without storing
 // them: 64 reservations of release 0.4.0.

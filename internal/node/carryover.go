@@ -11,8 +11,9 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// carryover holds what a node keeps from one instance to the next.
-// The supervisor owns it, and only one instance uses it at a time.
+// carryover holds what a node keeps from one instance to the next. An instance is one run of the node's
+// components, and a recovery replaces it without ending the process. The supervisor owns the carryover, and
+// only one instance uses it at a time.
 type carryover struct {
 	loginKey string     // The password in the data directory's login file
 	events   *audit.Log // Nil until the first instance creates it

@@ -56,6 +56,7 @@ func addInitialUsers(top *topology.Topology, users []topology.User) error {
 	return nil
 }
 
+// validateInitialUsers adds the users to a throwaway topology, which runs the checks of a real one.
 func (c *Config) validateInitialUsers() error {
 	if len(c.InitialUsers) == 0 {
 		return nil

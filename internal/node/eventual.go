@@ -8,6 +8,9 @@ import (
 	"unkai/internal/query/indexes"
 )
 
+// This file connects the coordinator of always-writable keys (package eventual) to the node. It also has
+// the adapters through which repair and migration treat both consistency modes alike.
+
 // newEventual creates the coordinator of always-writable (eventually consistent) keys. The node has used
 // no ballot counter above minCounter.
 func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coordinator {

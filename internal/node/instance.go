@@ -25,8 +25,9 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// instance is one run of a node, from opening its components to closing them. It only connects its
-// parts, which have their own state.
+// instance is one run of a node, from opening its components to closing them. It only connects its parts,
+// which have their own state. The supervisor starts a new instance in the same process when a recovery
+// needs a restart. The package comment lists the steps of open.
 type instance struct {
 	*env
 	clusterServices

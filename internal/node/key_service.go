@@ -8,7 +8,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// keyService passes requests to the components once they are open.
+// keyService passes requests to the components once they are open. It is the handler of the client servers
+// and of in-process calls. It rejects a request while the node may have stale data or an old topology
+// (membership.Membership.CheckServing).
 type keyService struct {
 	*env
 	cluster *clusterServices

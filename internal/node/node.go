@@ -10,7 +10,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// Node is one running node.
+// Node is one running node. Its supervisor runs one instance of the node's components at a time, and
+// replaces the instance during a recovery. Each method therefore looks up the current instance.
 type Node struct{ supervisor }
 
 // Start opens a node. It returns once the node serves, or waits for a recovery of its data.

@@ -13,8 +13,9 @@ import (
 	"unkai/internal/replication/transfer"
 )
 
-// openComponents opens the components that use the store, starts the background tasks, and admits
-// peers.
+// openComponents opens the components that use the store, starts the background tasks, and admits peers. It
+// is the last part of instance.open. The components refer to each other through p, and some callbacks use a
+// field of p that is set later.
 func (n *instance) openComponents(ctx context.Context) error {
 	minCounter, err := n.data.loadBallots(ctx)
 	if err = errors.Join(ctx.Err(), err); err != nil {

@@ -15,8 +15,9 @@ import (
 	"unkai/internal/security/certs"
 )
 
-// openPort opens the peer port. It makes no connection before isWired is set, and until then its
-// callbacks must not use the components that need the port.
+// openPort opens the peer port. It makes no connection before isWired is set, and until then its callbacks
+// must not use the components that need the port. The peer port carries all traffic between this node and
+// other nodes and gateways.
 func (n *instance) openPort(isWired *atomic.Bool) error {
 	cfg := peer.Config{
 		Listener:    n.servers.peer,

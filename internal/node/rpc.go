@@ -19,7 +19,8 @@ import (
 
 var errNotOpen = errors.New("this node is starting")
 
-// registerHandlers serves the methods of components that open after the network has started.
+// registerHandlers serves the methods of components that open after the network has started. Other nodes
+// call these methods. Each handler looks up its component, which does not exist until the store is open.
 func (n *instance) registerHandlers() {
 	n.hintLoss.RegisterHandler(n.rpc)
 	controller.ReportMethod.Handle(n.rpc, n.handleReport)

@@ -10,8 +10,10 @@ import (
 	"unkai/internal/process/stats"
 )
 
-// runSampler periodically adds the clients' operations and latencies to the history, until ctx ends.
-// It passes the end of each sample to onSample.
+// runSampler periodically adds the clients' operations and latencies to the history, until ctx ends. It
+// passes the end of each sample to onSample. The history is the last hour of this node, which /v1/history
+// reports. A sample's p99 latency is the higher of two: that of the node's own clients, and that of the
+// batches which it has coordinated.
 func (p *components) runSampler(ctx context.Context, now func() int64, onSample func(endedAt int64)) {
 	var before activity.Sample // The totals at the end of the previous sample
 	var cursor, clientCursor latency.Cursor

@@ -11,7 +11,8 @@ import (
 	"unkai/internal/store"
 )
 
-// runHealthMonitor looks for slow nodes until ctx ends.
+// runHealthMonitor looks for slow nodes until ctx ends. A slow node responds much later than the others,
+// and requests avoid it. See docs/decisions/slow-nodes.md.
 func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
 	src := health.Sources{
 		RequestTimeout: n.cfg.RequestTimeout,

@@ -18,8 +18,9 @@ var ErrRestart = recovery.ErrRestart
 // interruptTimeout limits how long an interrupted instance waits for its clients.
 const interruptTimeout = 5 * time.Second
 
-// supervisor runs the instances of a node, one at a time. A node restarts in this way to recover
-// its data or to rebuild its hint store.
+// supervisor runs the instances of a node, one at a time. A node restarts in this way to recover its data
+// or to rebuild its hint store. An instance is one run of the node's components, from opening them to
+// closing them. The process and the node's addresses stay the same across a restart.
 type supervisor struct {
 	current atomic.Pointer[instance]        // The last instance that has served or waited
 	cancel  context.CancelFunc              // Stops the current instance and prevents another

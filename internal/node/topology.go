@@ -9,6 +9,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file applies the node's settings to the topology. Most of them take effect only when the node
+// creates a cluster. Afterwards the topology decides, and the node warns about settings that differ from
+// it.
+
 // clampAutoReplace raises --auto-replace to the minimum, so that a pause or restart does not
 // trigger it.
 func (e *env) clampAutoReplace() {
