@@ -4,7 +4,8 @@ import (
 	"net/netip"
 )
 
-// memberCounts counts the other members by their peer addresses.
+// memberCounts counts the other members by their peer addresses. The counts show whether a listen address
+// whose host name resolves to a loopback address (SelfCheck.LoopbackNames) is a mistake.
 type memberCounts struct{ onLoopback, onOtherHosts int }
 
 func (c *SelfCheck) countMembers() (counts memberCounts) {

@@ -13,7 +13,9 @@ import (
 // connectSeconds is how long a starting node may take to reach the others.
 const connectSeconds = 2
 
-// Advisor chooses the operator's next step after a failure. Set all fields.
+// Advisor chooses the operator's next step after a failure. Set all fields. 'unkai status' prints that
+// step. A running recovery has its own step. Otherwise the Advisor describes the cluster in an
+// api.Situation, which selects one.
 type Advisor struct {
 	Members  *membership.Membership
 	Recovery *recovery.Participant

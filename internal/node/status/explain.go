@@ -17,6 +17,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file implements 'unkai locate' and 'unkai explain', which show where a key is stored and what each
+// replica has. In a namespace with hash tags, the keys with one tag share a record, which is called a
+// group.
+
 // Locate implements api.ClusterInspector.
 // It returns a key's bucket, replicas and coordinator from the topology alone.
 func (s *Reporter) Locate(key []byte) (api.Location, error) {

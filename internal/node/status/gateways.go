@@ -22,7 +22,7 @@ const (
 	// Limits for the reports, which come from other processes.
 	maxGateways        = 8192
 	maxReportText      = 255
-	maxGatewayProblems = 4
+	maxGatewayProblems = 4 // In a status
 )
 
 // gatewayTable holds the last report of each gateway, and the history of their sum. Gateways report

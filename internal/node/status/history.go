@@ -12,6 +12,7 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
+// handleHistory returns this node's samples to the node that runs History.
 func (s *Reporter) handleHistory(unkai.NodeID, rpc.Empty) (*activity.Samples, error) {
 	if sources := s.servingSources(); sources != nil {
 		return new(sources.History.All()), nil

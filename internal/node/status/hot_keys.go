@@ -21,7 +21,8 @@ func (s *Reporter) handleHotKeys(unkai.NodeID, rpc.Empty) ([]activity.HotKey, er
 	return []activity.HotKey{}, nil
 }
 
-// HotKeys implements api.ClusterInspector.
+// HotKeys implements api.ClusterInspector. Each node estimates the rates of its most requested keys by
+// sampling. HotKeys adds up the rates of all nodes, and returns the hottest keys.
 func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
 	top := s.Members.Topology()
 	if top == nil {

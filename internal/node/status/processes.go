@@ -13,6 +13,9 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
+// This file reports on the operating system processes of nodes: their version and resource usage for 'unkai
+// nodes', their settings, and their diagnostics for a bug report.
+
 // Nodes before release 0.7.0 reject these methods.
 const (
 	processMethod     rpc.Method[rpc.Empty, *processReport]    = "process"

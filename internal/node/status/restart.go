@@ -44,7 +44,7 @@ func (s *Reporter) ConfirmRestart(ctx context.Context, ft *api.FaultTolerance) {
 	objections := peer.FanOut(ctx, up, callTimeout, func(ctx context.Context, id unkai.NodeID) string {
 		view, err := restartMethod.Call(ctx, s.RPC, id, rpc.Empty{})
 		switch {
-		case isUnknownMethod(err): // The node runs an earlier release, and has responded
+		case isUnknownMethod(err): // The node runs 0.6.0 or earlier, and has responded
 			return ""
 		case err != nil:
 			return fmt.Sprintf("node %v does not respond", id)

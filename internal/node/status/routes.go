@@ -43,7 +43,9 @@ type listenAddress struct {
 	bootID uint64
 }
 
-// Routes returns the routing table for clients. The caller must not modify it.
+// Routes returns the routing table for clients. The caller must not modify it. The table lists the nodes'
+// memcached addresses and the replicas of each bucket. With it, a client sends each request directly to a
+// replica. The node list also serves the auto-discovery command "config get cluster".
 func (s *Reporter) Routes() *routes.Table {
 	cache := &s.routes
 	// While another caller builds a table, the previous one is good enough.

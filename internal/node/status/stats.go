@@ -7,7 +7,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// Stats returns the node's part of a section of "stats". Package memcache adds the rest.
+// Stats returns the node's part of a section of the memcached command "stats". Package memcache adds the
+// rest. The result is false for an unknown section. The names of the lines are released and must not
+// change.
 func (s *Reporter) Stats(section string) ([]frontend.Stat, bool) {
 	var out stats.Lines
 	var local api.Status
