@@ -11,7 +11,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// Store holds the values behind "stats", for one node or the whole cluster.
+// Store holds the values behind "stats", for one node or the whole cluster. The JSON names cross the
+// network between nodes and gateways, which may run different releases.
 type Store struct {
 	// In a cluster these count each key once, not once per replica.
 	Items      int64 `json:"items"`
@@ -44,7 +45,9 @@ type Cluster struct {
 	Cluster Lines `json:"cluster"`
 }
 
-// Lines are lines of the memcached command "stats".
+// Lines are lines of the memcached command "stats". Nodes and gateways build their replies with its Add
+// methods. Names without a prefix are memcached's. Names with "kai_" are those of Kai, Unkai's predecessor.
+// Clients and monitoring tools parse both.
 type Lines []frontend.Stat
 
 // Add adds a line.

@@ -21,7 +21,7 @@ type Launch struct {
 }
 
 // UsageMeter measures the CPU time of this process. The zero value is ready to use, and it is safe for
-// concurrent use.
+// concurrent use. A node or gateway reports the result to operators in an api.Process.
 type UsageMeter struct {
 	mu      sync.Mutex    // Guards the fields below
 	uptime  time.Duration // At the last sample
