@@ -23,7 +23,7 @@ import (
 	"unkai/internal/store"
 )
 
-// Config holds the dependencies of a Maintainer. All fields but SavedDirtySet are required.
+// Config holds the dependencies of a Maintainer. All fields but SavedDirtySet and Retries are required.
 type Config struct {
 	Engine   store.Engine
 	Topology func() *topology.Topology
@@ -51,6 +51,11 @@ type File interface {
 }
 
 // Maintainer builds, drops and garbage-collects the indexes of a node.
+//
+// The topology defines the secondary indexes, and each node indexes the records that it stores. An entry
+// pairs a term, which is an indexed value, with the hash of a key. The store writes the entries of each new
+// record, through the indexer that the Maintainer installs. The Maintainer backfills those of the existing
+// records, one bucket at a time.
 type Maintainer struct {
 	Config
 	changed  wait.Signal          // Wakes Run
