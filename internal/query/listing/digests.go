@@ -13,8 +13,9 @@ import (
 	"unkai/internal/store"
 )
 
-// Digests summarize a bucket at one time, with one digest per slice of its hash range. If a slice's
-// digest is unchanged, no key in it has changed. Expiration does not count as a change.
+// Digests summarize a bucket at one time, with one digest per slice of its hash range. If a slice's digest
+// is unchanged, no key in it has changed. Expiration does not count as a change. An incremental backup
+// compares them with those of its previous run, and lists only the slices that differ.
 type Digests struct {
 	Hashes store.HashRange // The bucket's hash range
 	// FenceEpoch is the epoch of the last flush or consistency mode change. Digests with different

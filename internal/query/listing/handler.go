@@ -16,6 +16,11 @@ import (
 	"unkai/internal/store"
 )
 
+// This file is the replica's side of a key listing. The replica scans a hash range of one bucket, and
+// returns the version of each record, including tombstones. The node that builds the page merges the
+// responses of several replicas (merge.go). A response that reaches a limit ends early, and reports the
+// last hash that it covers.
+
 const (
 	// maxScans limits concurrent scans. Up to maxWaitingScans further requests wait up to maxYield
 	// for their turn. Other requests are rejected, and their senders retry. The sum of both limits is

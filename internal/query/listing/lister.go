@@ -20,6 +20,10 @@ import (
 )
 
 // Lister lists and queries the keys of the cluster. Set its exported fields before use.
+//
+// A listing walks the hash space in order, bucket by bucket, and returns the keys in pages. Its cursor is a
+// hash, so no node keeps state between pages. This file builds the pages. A Lister also serves the requests
+// that other nodes send for their pages (handler.go).
 type Lister struct {
 	*bucketrpc.Client
 	// RunBatch runs at least one of the batch's operations that have no result yet, through the

@@ -16,6 +16,10 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// Each node indexes only the records that it stores, so a query on a secondary index goes to all nodes.
+// Their responses are candidates: keys that may match. The candidates include every acknowledged write once
+// enough replicas of each bucket have responded, which is max(R, W) for strong keys.
+
 // candidateSet holds the keys that may match a query, according to the indexes of a quorum of each
 // bucket's replicas.
 type candidateSet struct {

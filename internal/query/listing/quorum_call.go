@@ -31,7 +31,9 @@ var (
 	errUnreachable = errors.New("the node appears to be down")
 )
 
-// quorumCall sends one request to the replicas of a bucket, under one topology.
+// quorumCall sends one request to the replicas of a bucket, under one topology. Listings and backups use
+// it. It waits for enough replicas that the responses include every acknowledged write of a strong key.
+// Only one replica returns the values, and the others return their versions.
 type quorumCall struct {
 	*Lister
 	// body encodes the request after the bucket and its epoch. values is true for the replica that
