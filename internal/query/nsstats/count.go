@@ -18,6 +18,10 @@ import (
 	"unkai/internal/store"
 )
 
+// A namespace may change its consistency mode only while it is empty. The node that runs such a change
+// (package jobs) therefore has every member count its keys. A count scans the whole store, so it runs in
+// the background and the caller polls it.
+
 // CountRequest asks a node how many keys of a namespace it stores, including hints. The response
 // has the same type. The caller repeats the request with the same ID until the response is Done.
 type CountRequest struct {
