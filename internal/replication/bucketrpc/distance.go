@@ -10,6 +10,10 @@ import (
 	"unkai"
 )
 
+// A request to a distant node takes longer, so a sender needs more of them in flight to reach the same
+// throughput. This file computes that factor for migration, repair and listings. It also limits the bytes
+// in flight to each receiver. See docs/decisions/bucket-migration.md.
+
 const (
 	// distanceUnit is about what a bucket RPC takes in one data center, including its fsync.
 	distanceUnit = 10 * time.Millisecond

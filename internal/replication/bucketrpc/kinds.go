@@ -13,6 +13,8 @@ type Kind uint8
 
 // The message kinds. Their numbers are part of the wire format and must not change.
 const (
+	// Package repair defines the kinds up to MsgCanPurge, and MsgPurge. Package transfer defines those
+	// from MsgLevelDigests to MsgWatermark, and package listing the rest.
 	MsgRoots Kind = 1 + iota
 	MsgDigests
 	MsgListVersions
@@ -45,7 +47,8 @@ const (
 	StatusTooLarge        // the response would be too large; request less
 )
 
-// MaxBuckets is the maximum number of buckets in one request.
+// MaxBuckets is the maximum number of buckets in one request. Receivers reject a longer request, so it is
+// part of the wire format.
 const MaxBuckets = 4096
 
 // HeaderLen is the length of the header that NewRequest returns.
