@@ -12,6 +12,11 @@ import (
 	"unkai/internal/store"
 )
 
+// This file serves the requests of the replica that compares a bucket (session.go). That replica fetches
+// the roots of the Merkle trees, descends through their digests to the leaves that differ, lists the record
+// versions below them, and then fetches and installs records. A node is a tree node here. wire.go has the
+// formats.
+
 // RegisterHandlers adds the handlers of repair requests to mux.
 func (r *Repairer) RegisterHandlers(mux bucketrpc.Mux) {
 	mux[bucketrpc.MsgRoots] = r.handleRoots

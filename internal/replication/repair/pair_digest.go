@@ -13,7 +13,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Two nodes compare one digest over the roots of all the buckets that they share. While it matches
+// Two nodes compare one digest over the Merkle tree roots of all the buckets that they share. While it matches
 // and nothing changes, they repeat that only every pairDigestTTL, so idle nodes rarely wake each
 // other. If it differs, they compare the roots individually.
 
@@ -83,7 +83,7 @@ func (p *pairTable) syncWithTopology(top *topology.View, self unkai.NodeID) {
 // has skipped a corrupt record.
 func (r *Repairer) pairDigest(top *topology.View, p *nodePair) (digest uint64, known bool) {
 	h := fnv.New64a()
-	var b [14]byte
+	var b [14]byte // bucket, epoch and root
 	for _, bucket := range p.buckets {
 		t := r.Replica.Trees.TreeInfo(bucket)
 		if !t.Built || t.SkippedCorrupt {

@@ -12,6 +12,10 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
+// Each replica keeps a Merkle tree of every bucket in memory, and repair compares those trees. A tree is
+// missing after a crash, and a scan of the bucket builds it again. This file runs those scans in the
+// background.
+
 // rebuildBatchTime is how long trees are rebuilt between pauses. A pause after every bucket would be
 // slow on a loaded machine, where each wake-up waits for a CPU.
 const rebuildBatchTime = 50 * time.Millisecond

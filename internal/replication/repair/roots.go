@@ -17,8 +17,10 @@ type rootInfo struct {
 	records int64
 }
 
-// compareRoots fetches the roots of the buckets from their other replicas and updates the
-// comparisons.
+// compareRoots fetches the roots of the buckets from their other replicas and updates the comparisons. A
+// root is the digest at the top of a bucket's Merkle tree, so equal roots mean equal records. This is the
+// first step of a repair pass, and one request to a replica covers all the buckets that it shares with this
+// node.
 func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 	shared := map[unkai.NodeID][]int{} // by replica, the indexes of its comparisons
 	var order []unkai.NodeID

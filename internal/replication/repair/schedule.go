@@ -18,8 +18,9 @@ const (
 	passesAfterEvent = 5
 )
 
-// passSchedule decides on which ticks a full pass runs. Only the goroutine in Repairer.Run uses it,
-// except for unfinished.
+// passSchedule decides on which ticks a full pass runs. Only the goroutine in Repairer.Run uses it, except
+// for unfinished. A full pass compares all the buckets that this node leads with their other replicas, and
+// a tick comes every passInterval.
 type passSchedule struct {
 	// The state at the previous tick.
 	epoch     unkai.Epoch

@@ -8,7 +8,9 @@ import (
 	"unkai"
 )
 
-// verification records when a bucket was last found equal on all its current replicas.
+// verification records when a bucket was last found equal on all its current replicas. Such a bucket is
+// verified. Only the replica that leads the bucket compares it, so only that replica keeps the record
+// current.
 type verification struct {
 	mu              sync.Mutex // guards the fields below
 	verifiedAt      int64      // Unix milliseconds; 0 if never
