@@ -16,6 +16,10 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// The sender of a migrating bucket compares one level of the members' Merkle trees to find the records that
+// the new replicas lack. Level n has 2^n tree nodes, and each covers an equal range of key hashes. A
+// parent's digest is the sum of its children's, so a deeper level can be folded into a coarser one.
+
 // maxLevel is the deepest Merkle tree level that can be requested. Its digests take 512 KiB.
 const maxLevel = 16
 

@@ -16,6 +16,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file has the steps of a migration that only always-writable keys need. A hint is a record that a
+// node stores for other nodes, and delivers later. A bucket's watermark stands for the purged tombstones of
+// its always-writable keys.
+
 // handOffBucket stores hints for the always-writable records of a bucket that is about to be
 // dropped. With W=1 this node may have the only copy of the latest writes. Records whose Merkle
 // tree node matches that of a reachable replica are skipped.

@@ -14,6 +14,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file is the receiving side of a bucket migration. To install a record is to store a copy from
+// another replica, with its ballot. The sender copies only chosen records, which a write quorum has
+// accepted. handler.go describes the message formats.
+
 // minRecordLen is the shortest result of appendRecord: the key's length, a key of one byte, the record's
 // length, and a store record without optional fields.
 const minRecordLen = 1 + 1 + 1 + 18

@@ -20,6 +20,11 @@ import (
 
 // Migrator transfers the migrating buckets of which this node is a current replica, and drops the
 // buckets that the node no longer stores. Set the exported fields, then call Run.
+//
+// A job in the topology gives a bucket a joining set, which is the replica set to which it migrates. The
+// Migrator copies the local records there (sender.go). The leader of the managers polls TransferredBuckets,
+// and switches reads to the joining set once enough replicas have finished. It polls DroppedBuckets in the
+// same way.
 type Migrator struct {
 	*bucketrpc.Client
 	// Buckets is the local replica.

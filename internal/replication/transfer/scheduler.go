@@ -12,6 +12,10 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
+// This file decides when the Migrator sends which bucket. Each pass drops the buckets that this node no
+// longer stores, and starts a goroutine for each migrating bucket that it has yet to send. All current
+// replicas of a bucket must confirm its copy, but the preferred sender goes first (preferred_sender.go).
+
 // Run transfers and drops buckets until the context ends.
 func (m *Migrator) Run(ctx context.Context) {
 	m.init()
