@@ -11,6 +11,10 @@ import (
 	"unkai/internal/core/access"
 )
 
+// This file serves /v1/hot, the most requested keys, and /v1/slow, the recent slow operations. A client
+// with the monitor permission may see these reports, but not every key in them. The handlers therefore hide
+// the keys that the client's grant (its permissions) does not let it read.
+
 // respondToUser is like respondJSON, but first authenticates the client and passes its grant to f.
 func (s *Server) respondToUser(w http.ResponseWriter, r *http.Request, f func(*access.Grant) (any, error)) {
 	grant, httpErr := s.authenticate(w, r)
@@ -83,7 +87,7 @@ func redactKey(text string) string {
 func (s *Server) handleSetSlowThreshold(w http.ResponseWriter, r *http.Request) {
 	var req api.SlowLogRequest
 	s.handleJSON(w, r, &req, func() (any, error) {
-		if !(req.ThresholdSeconds > 0 && req.ThresholdSeconds < 1e6) {
+		if !(req.ThresholdSeconds > 0 && req.ThresholdSeconds < 1e6) { // The limit keeps the duration from overflowing
 			return nil, fmt.Errorf("%w: the slow-operation threshold must be a positive number of seconds", api.ErrBadRequest)
 		}
 		report, err := s.cfg.Cluster.SlowOperations(r.Context(), time.Duration(req.ThresholdSeconds*float64(time.Second)))

@@ -76,6 +76,7 @@ func auditEventOf(r *http.Request) *api.Event {
 	return new(api.Event)
 }
 
+// outcomeOf maps the status and the error code of a response to the outcome of its audit event.
 func outcomeOf(status int, code errcode.Code) string {
 	switch {
 	case status < http.StatusBadRequest:

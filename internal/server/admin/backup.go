@@ -28,6 +28,8 @@ const (
 	backupStallTimeout = time.Minute
 )
 
+// handleBackup serves POST /v1/backup. 'unkai backup' divides the keys into parts, and sends one such
+// request for each. The response streams the part's records for as long as it makes progress.
 func (s *Server) handleBackup(w http.ResponseWriter, r *http.Request) {
 	if err := rejectWebPages(r); err != nil {
 		s.writeError(w, err)

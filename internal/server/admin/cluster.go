@@ -9,6 +9,10 @@ import (
 	"unkai/internal/core/errcode"
 )
 
+// These handlers serve the read-only reports about the whole cluster: /v1/nodes, /v1/history, /v1/locate
+// and /v1/explain. Config.Cluster builds the reports. The file also has the helpers that send a result as
+// JSON.
+
 func (s *Server) handleNodes(w http.ResponseWriter, r *http.Request) {
 	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
 		nodes, err := s.cfg.Cluster.Nodes(r.Context())

@@ -78,6 +78,8 @@ func (r *bufferedResponse) Header() http.Header { return r.header }
 
 func (r *bufferedResponse) WriteHeader(code int) { r.code = code }
 
+// handleDiagnostics serves /v1/debug, from which 'unkai debug' builds a bug report. The parameter id
+// selects another node or a gateway.
 func (s *Server) handleDiagnostics(w http.ResponseWriter, r *http.Request) {
 	if err := rejectWebPages(r); err != nil {
 		s.writeError(w, err)
@@ -91,6 +93,8 @@ func (s *Server) handleSettings(w http.ResponseWriter, r *http.Request) {
 	s.respondJSON(w, func() (any, error) { return s.cfg.Processes.NodeSettings(r.Context()) })
 }
 
+// handleNodeTargets and handleGatewayTargets list the metrics ports for Prometheus's HTTP service
+// discovery.
 func (s *Server) handleNodeTargets(w http.ResponseWriter, r *http.Request) {
 	s.respondJSON(w, func() (any, error) { return s.cfg.Processes.NodeTargets(r.Context()) })
 }

@@ -10,6 +10,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// statusByCode maps each error code of the HTTP API to its status. Several codes share a status, so a
+// client reads the code from the header api.CodeHeader.
 var statusByCode = map[errcode.Code]int{
 	errcode.BadRequest:          http.StatusBadRequest,
 	errcode.InvalidQuery:        http.StatusBadRequest,

@@ -6,6 +6,9 @@ import (
 	"unkai/internal/api"
 )
 
+// These handlers serve /v1/indexes, which lists, adds and removes secondary indexes. newMux checks the
+// permissions, and Config.Operator does the work.
+
 func (s *Server) handleIndexes(w http.ResponseWriter, r *http.Request) {
 	s.respondJSON(w, func() (any, error) { return s.cfg.Operator.Indexes(r.Context()) })
 }

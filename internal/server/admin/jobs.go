@@ -11,6 +11,9 @@ import (
 	"unkai/internal/api"
 )
 
+// These handlers serve /v1/plan, /v1/jobs and /v1/job. A job moves buckets between nodes, for example to
+// attach one, and a plan is its preview. newMux checks the permissions, and Config.Operator does the work.
+
 // maxJSONBody limits the body of a request that handleJSON decodes, in bytes.
 const maxJSONBody = 64 << 10
 

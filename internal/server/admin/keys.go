@@ -92,7 +92,9 @@ func (s *Server) setDeadlines(w http.ResponseWriter, read, write time.Duration) 
 	}
 }
 
-// serveKey runs a request for a key. If it returns an error, the caller writes the response.
+// serveKey runs a request for a key. If it returns an error, the caller writes the response. The request
+// becomes one unkai.Op, which runs in a session of the frontend and so shares the limits and counters of
+// the memcached and Redis ports.
 func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) error {
 	if !slices.Contains(keyMethods, r.Method) {
 		allow := strings.Join(keyMethods, ", ")

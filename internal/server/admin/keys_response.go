@@ -17,6 +17,8 @@ import (
 	"unkai/internal/store"
 )
 
+// writeGetResponse responds to GET and HEAD of /v1/keys/KEY. The body is the value, and the headers carry
+// its ETag (the CAS unique), flags, TTL and client-supplied index terms. now is in Unix milliseconds.
 func (s *Server) writeGetResponse(w http.ResponseWriter, r *http.Request, conds conditions, res *unkai.Result, now int64) error {
 	it, h := &res.Item, w.Header()
 	explicitTerms, value := terms.SplitRawValue(it.Value)
@@ -115,6 +117,8 @@ func writeUpdateResponse(w http.ResponseWriter, op *unkai.Op, res *unkai.Result)
 	return httpError{errcode.PreconditionFailed, "no such key"}
 }
 
+// operationError returns the response to a failed operation. A write that is in doubt may have been
+// applied.
 func operationError(op *unkai.Op, res *unkai.Result) error {
 	switch {
 	case op.Kind == unkai.Get:

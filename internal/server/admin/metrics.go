@@ -7,6 +7,10 @@ import (
 	"unkai/internal/api"
 )
 
+// This file defines the Prometheus metrics of /metrics. Each one reads a field of an api.Status, which the
+// collector takes once per scrape. The metrics_*.go files define the others. The names are released and
+// must not change, so some differ from the terms in their help texts.
+
 // metric is a series without labels, read from a status.
 type metric struct {
 	desc  *prometheus.Desc

@@ -6,6 +6,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
+// These Prometheus metrics report the nodes that run but serve badly: slow, impaired or overloaded ones.
+// The collector in metrics.go reads them from an api.Status at each scrape.
+
 var slowNodeDesc = prometheus.NewDesc("unkai_node_slow", "1 for each node that requests avoid, or 2 if it cannot acknowledge writes. The cause is disk, cpu or link.", []string{"peer", "cause"}, nil)
 
 var impairedDesc = prometheus.NewDesc("unkai_node_impaired", "1 for each task that a running node cannot do. The effect is down, at_risk or degraded.", []string{"peer", "task", "effect"}, nil)

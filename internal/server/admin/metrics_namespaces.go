@@ -10,11 +10,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
+// These Prometheus metrics describe namespaces and always-writable keys. A namespace is a key prefix with
+// its own quorums and limits. The collector in metrics.go reads them from an api.Status at each scrape.
+
 // maxNamespaceLabels is how many namespaces, in prefix order, get their own label. The others share
 // one label.
 const maxNamespaceLabels = 100
 
-// These labels cannot collide with a prefix, because keys contain no spaces.
+// These labels cannot collide with a prefix, because a namespace's prefix contains no spaces.
 const (
 	otherKeys       = "all other keys"
 	otherNamespaces = "all other namespaces"

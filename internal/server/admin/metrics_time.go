@@ -8,6 +8,9 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
+// These Prometheus metrics are latency histograms and timestamps. The collector in metrics.go reads them
+// from an api.Status at each scrape.
+
 var (
 	requestDurationDesc = prometheus.NewDesc("unkai_request_duration_seconds", "Seconds to execute the operations of this process's own clients, including failed ones. Pipelined operations share the duration of their batch.", []string{"operation"}, nil)
 	fsyncDurationDesc   = prometheus.NewDesc("unkai_fsync_duration_seconds", "Seconds per fsync of this node's write-ahead log.", nil, nil)

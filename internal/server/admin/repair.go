@@ -6,6 +6,9 @@ import (
 	"unkai/internal/api"
 )
 
+// These handlers serve /v1/repair, which starts an anti-entropy repair on all nodes and reports its
+// progress. newMux checks the permissions, and Config.Operator does the work.
+
 func (s *Server) handleStartRepair(w http.ResponseWriter, r *http.Request) {
 	var req api.RepairRequest
 	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Operator.StartRepair(r.Context(), req) })

@@ -85,7 +85,8 @@ type Config struct {
 	Log         *slog.Logger
 }
 
-// Server is the admin HTTP server.
+// Server is the admin HTTP server. Nodes and gateways both run one, and their Config decides which routes
+// exist. newMux lists the routes, each with its permission and its timeout.
 type Server struct {
 	http        http.Server
 	cfg         Config
@@ -165,6 +166,7 @@ const processRouteList = `/v1/settings   the settings of each node, JSON
 /v1/debug      diagnostics of this node, or of the node or gateway ?id=…, JSON
 ` + targetRouteList
 
+// newMux registers the routes. A route's timeout is the write deadline of its response.
 func (s *Server) newMux() http.Handler {
 	metrics := promhttp.HandlerFor(newRegistry(s.cfg.Status), promhttp.HandlerOpts{
 		MaxRequestsInFlight: maxScrapes,
@@ -259,9 +261,10 @@ func (s *Server) newMux() http.Handler {
 	return addErrorCodes(mux)
 }
 
-// handleReady reports whether clients should be sent to this process. A full store counts as ready,
-// because it still serves reads and deletes. With ?replicas, a node must also hold its replicas, so
-// that an orchestrator does not count an empty node when it decides to stop another.
+// handleReady reports whether clients should be sent to this process. A full store counts as ready, because
+// it still serves reads and deletes. With ?replicas, a node must also hold its replicas, so that an
+// orchestrator does not count an empty node when it decides to stop another. With ?strong, most strong keys
+// must also be available through this process.
 func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	status := s.cfg.Status()
 	var problems []string
