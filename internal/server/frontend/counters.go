@@ -13,7 +13,8 @@ import (
 	"unkai"
 )
 
-// CommandCounts holds command statistics. It is not safe for concurrent use.
+// CommandCounts holds the counters that memcached's "stats" command reports. Each connection has its own,
+// and Server.Stats adds them up. It is not safe for concurrent use.
 type CommandCounts [numCounts]int64
 
 // Indexes into CommandCounts, named after memcached's stats.

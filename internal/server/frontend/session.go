@@ -63,7 +63,8 @@ func (sess *Session) Close() {
 // TransferTimeout returns the time allowed for transferring a request or reply of size bytes.
 func TransferTimeout(size int) time.Duration { return readTimeout + transferTime(size) }
 
-// ReadValue reads a value from r until EOF. length is the declared length, or -1 if unknown.
+// ReadValue reads a value from r until EOF. length is the declared length, or -1 if unknown. It grows the
+// buffer as data arrives, and charges it to the memory account that all clients share.
 func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
 	limit := sess.s.cfg.MaxValueLen
 	if length > int64(limit) {
