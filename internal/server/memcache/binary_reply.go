@@ -6,6 +6,9 @@ import (
 	"unkai"
 )
 
+// This file appends the replies of memcached's binary protocol. A reply has the 24-byte header of a request
+// (see binary.go), with the status in bytes 6 and 7.
+
 // status is a status code of the binary protocol. All defined codes fit in one byte.
 type status uint8
 

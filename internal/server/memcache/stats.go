@@ -14,6 +14,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// This file implements memcached's "stats" command for the text and binary protocols. It reports the
+// counters of the client ports, and frontend.Config.Stats adds those of the node or gateway.
+
 // maxSlabClass is the highest slab class that memcached accepts. All items here are in class 1.
 const maxSlabClass = 63
 
