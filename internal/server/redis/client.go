@@ -8,6 +8,10 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// This file has the commands that change a connection's state. Package rediscmd's command table calls the
+// Run and Handle methods of conn (see dispatch). The limits on a request depend on whether the client has
+// logged in, so AUTH, HELLO and RESET update them.
+
 func (c *conn) RunAuth(args [][]byte) resp.Value {
 	defer c.updateLimits()
 	return c.Handshake.RunAuth(args)

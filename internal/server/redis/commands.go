@@ -6,7 +6,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// dispatch handles one request.
+// dispatch handles one request, according to the class that package rediscmd's command table gives its
+// command. A command with keys becomes a step, a pending reply that runs later with its neighbors
+// (steps.go). Most other commands reach a Run or Handle method of conn through cmd.Handle.
 func (c *conn) dispatch(args [][]byte) {
 	switch cmd := rediscmd.Lookup(args[0]); {
 	case cmd == nil && isStackExchangeProbe(args): // Its older releases do not send their name
@@ -60,6 +62,7 @@ func runStateless(cmd *rediscmd.Command, args [][]byte, micros int64) resp.Value
 	return cmd.Run(&rediscmd.Key{Env: rediscmd.Env{Micros: micros}}, args)
 }
 
+// RunAlone implements rediscmd.Session. It calls run after the connection's earlier requests have finished.
 func (c *conn) RunAlone(run func() resp.Value) {
 	c.runSteps()
 	if !c.Quit {

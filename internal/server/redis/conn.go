@@ -24,7 +24,9 @@ const (
 // loginLimits apply until a client has authenticated, if it must.
 var loginLimits = resp.Limits{Args: 16, ArgLen: 4 << 10, RequestLen: 8 << 10}
 
-// conn is the protocol state of a connection. It implements frontend.Protocol.
+// conn is the protocol state of a connection. It implements frontend.Protocol. Package frontend owns the
+// socket and calls ProcessBatch when input has arrived. A batch is the requests that one such call parses,
+// runs and answers. The account is the process's limit on the memory that clients use.
 type conn struct {
 	Handshake
 	*workspace // nil while waiting for input

@@ -12,6 +12,10 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// This file has the error replies of the Redis port. Only a request on one record is atomic, and keys share
+// a record only if they have the same hash tag in a namespace with that setting. The CROSSSLOT errors
+// reject requests that would lose their atomicity otherwise.
+
 // hashTagHint ends each CROSSSLOT error.
 const hashTagHint = "give the keys one {tag} and run 'unkai namespace set PREFIX --hash-tags'"
 

@@ -13,6 +13,11 @@ import (
 	"unkai/internal/monitor/activity"
 )
 
+// This file implements EVAL and SCRIPT. A script is atomic because it runs on one record: a key, or the
+// keys with one hash tag. The port must therefore know the record in advance. prepareScript finds the
+// script's first key, by a dry run if needed (findKey). runScript later runs the script on that record, and
+// stops it if it uses another. eval_keys.go has the exception for scripts that ignore replies.
+
 var (
 	// The interpreter stops a script that gets a reply with this prefix, even inside pcall.
 	tooMuchScriptWork = resp.Error("ERR script limit exceeded: too many commands for a value of this size")

@@ -8,7 +8,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// execPlan divides a transaction into parts that are each atomic.
+// execPlan divides a transaction into parts that are each atomic. EXEC builds it from the queued requests.
+// A call is one command or script on one record, and a part holds calls on the same record. planExec
+// accepts several parts only if every key permits non-atomic requests (allowsNonAtomic).
 type execPlan struct {
 	parts     []*execPart          // In the order of their last calls, so that the release of a lock stays last
 	byKey     map[string]*execPart // The parts that can take further calls, by record ID

@@ -16,6 +16,10 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// This file implements FLUSHALL and FLUSHDB. A Redis database is a key prefix (package rediskey), so
+// FLUSHDB removes the keys with that prefix. Database 0 has the empty prefix, and holds the keys outside
+// rediskey.ReservedPrefix. With --flush-prefix, both commands remove only keys that have that prefix.
+
 // isFlushMode reports whether the options of a flush are valid. ASYNC waits too.
 func isFlushMode(options [][]byte) bool {
 	if len(options) == 0 {

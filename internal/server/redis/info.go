@@ -15,6 +15,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// This file implements INFO and CONFIG GET. Both translate Unkai's statistics and settings to the names
+// that Redis uses.
+
 // infoWriter formats the requested sections of INFO.
 type infoWriter struct {
 	requested [][]byte

@@ -22,6 +22,9 @@ type InterpreterConfig struct {
 // Interpreter runs the programs of all Redis ports in the rounds of one coordinator. It implements
 // command.Interpreter. The sender has checked the client's permissions, as for any operation from a peer. Only
 // the further keys of a script on a group are checked here (keyContext).
+//
+// A program is the encoded commands, scripts and transactions for one record (programs.go). The coordinator
+// is the node that orders the record's writes, and a round is one such write to its replicas.
 type Interpreter struct {
 	InterpreterConfig
 	runner *procedureRunner

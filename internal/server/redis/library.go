@@ -6,7 +6,8 @@ import (
 	"unkai/internal/core/rediscmd"
 )
 
-// library is a client library that needs a special treatment.
+// library is a client library that needs a special treatment. Lettuce and StackExchange.Redis both act on
+// the role that a server reports (replication.go, multiplexer.go).
 type library uint8
 
 const (

@@ -7,6 +7,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// The account is the process's limit on the memory that clients use (package account). This file counts the
+// requests and replies of Redis clients against it.
+
 const (
 	// freeBytes is the part of a reservation that does not count against the account, so that
 	// small requests work while it is exhausted.

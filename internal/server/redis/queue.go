@@ -19,6 +19,9 @@ var errTimeout = errors.New("timed out behind other commands on this key")
 // queues runs the procedures that no round runs, as a read and a conditional write. It holds a queue for each key
 // that has unfinished procedures, so that the clients of one process do not conflict. A connection waits for its
 // procedures, so the connection limit bounds their number.
+//
+// A procedure is a command, script or transaction that is atomic on one record. Most procedures that write
+// run in a round on the record's coordinator instead (programs.go). cycle.go has the read and the write.
 type queues struct {
 	*procedureRunner
 	memory  overdraft // For the values of the running cycles

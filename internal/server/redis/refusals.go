@@ -19,7 +19,8 @@ const (
 )
 
 // refusal describes an error for a request that Redis would serve. Such an error can pass through a script
-// or another node, so only the start of its text identifies it.
+// or another node, so only the start of its text identifies it. The port counts refusals, so that INFO can
+// show an operator what an application lacks and how to remedy it.
 type refusal struct {
 	start  resp.Value
 	reason string

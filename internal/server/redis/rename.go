@@ -7,6 +7,7 @@ import (
 )
 
 const (
+	// maxRenameAttempts bounds the copies of a key that keeps changing. Config.Timeout also ends them.
 	maxRenameAttempts = 64
 	// minCopyTTL is the TTL, in milliseconds, that lets a copy outlive its rename.
 	minCopyTTL = 10_000
@@ -17,7 +18,8 @@ var (
 	newKeyChanged = resp.Error("the new key changed during the rename")
 )
 
-// HandleRename handles RENAME and RENAMENX with two keys in different records.
+// HandleRename handles RENAME and RENAMENX with two keys in different records. No write can change two
+// records, so the rename is a copy followed by a delete, and is not atomic.
 func (c *conn) HandleRename(args [][]byte) {
 	cmd := rediscmd.Lookup(args[0])
 	var keys [2][]byte

@@ -15,6 +15,11 @@ import (
 )
 
 // step produces one reply. Exactly one of cmd, procedure and reply is set.
+//
+// A connection turns each request into a step and appends it to c.steps. runSteps runs the pending steps
+// together, and sends their replies in order. A command becomes an unkai.Op if one operation has its
+// effect, and a procedure (procedure.go) otherwise. order.go decides which steps may run together in one
+// stage.
 type step struct {
 	cmd       *rediscmd.Command // The step has an operation in the batch
 	args      [][]byte

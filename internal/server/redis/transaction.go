@@ -11,6 +11,10 @@ import (
 	"unkai/internal/server/frontend"
 )
 
+// This file implements MULTI, EXEC, DISCARD and WATCH. MULTI only queues requests in the connection. WATCH
+// reads a key's version and locks nothing. EXEC plans the requests (exec_plan.go), and runs them only if
+// the watched keys still have those versions.
+
 var (
 	queued      = resp.Status("QUEUED")
 	execAborted = resp.Error("EXECABORT Transaction discarded because of previous errors.")
