@@ -2,7 +2,8 @@ package script
 
 import "fmt"
 
-// arguments are the values passed to a function. The typed accessors throw Lua's usual errors.
+// arguments are the values passed to a function. The typed accessors throw Lua's usual errors. Every
+// function of the Lua library (lib_*.go) reads its arguments through them.
 type arguments struct {
 	m      *machine
 	callee *function

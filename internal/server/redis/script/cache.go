@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// cache holds compiled scripts up to a total size, and evicts the least recently used.
+// cache holds compiled scripts up to a total size, and evicts the least recently used. Its key is the SHA-1
+// of the source, by which EVALSHA names a script. Engine.Source explains an entry's flags.
 type cache struct {
 	capacity int
 

@@ -2,6 +2,9 @@ package script
 
 import "unkai/internal/core/resp"
 
+// This file converts values between Lua and the Redis protocol by Redis's rules. KEYS, ARGV and the results
+// of commands become Lua values, and the script's result becomes a reply.
+
 func (m *machine) newStringList(elements [][]byte) *table {
 	t := m.newTable()
 	m.chargeMemory(len(elements) * slotBytes)

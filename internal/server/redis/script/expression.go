@@ -6,6 +6,10 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
+// This file compiles Lua expressions to Go closures. A compile function runs once per script. The closure
+// that it returns runs at each evaluation, on the machine (the state of one run). Lists of values, such as
+// arguments and results, pass on the machine's stack.
+
 // expression is compiled code that yields one value.
 type expression func(m *machine) value
 

@@ -9,6 +9,9 @@ import (
 // startsWithFirstKey reports whether a script begins with a command on KEYS[1], as most locks and limiters
 // do. No statement precedes that command, so no local variable hides redis or KEYS. The command must have
 // no other argument, because that could fail or use another key first.
+//
+// The Redis port must know a script's first key before it runs the script. If this function returns true,
+// the port skips the dry run that otherwise finds that key.
 func startsWithFirstKey(chunk []ast.Stmt) bool {
 	if len(chunk) == 0 {
 		return false

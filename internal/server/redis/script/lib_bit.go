@@ -6,6 +6,7 @@ import (
 	"math/bits"
 )
 
+// bitLibrary is the "bit" table that Redis offers to scripts (LuaBitOp). It operates on 32-bit integers.
 var bitLibrary = newLibrary(map[string]functionBody{
 	"arshift": wrapShift(func(x uint32, n int) uint32 { return uint32(int32(x) >> n) }),
 	"band":    foldBits(func(x, y uint32) uint32 { return x & y }),

@@ -2,6 +2,7 @@ package script
 
 import "iter"
 
+// coroutineLibrary is Lua 5.1's "coroutine" table.
 var coroutineLibrary = newLibrary(map[string]functionBody{
 	"create":  func(m *machine, args arguments) { m.push(m.newCoroutine(args)) },
 	"resume":  coroutineResume,

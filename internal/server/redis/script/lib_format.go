@@ -29,6 +29,7 @@ type directive struct {
 	verb      string
 }
 
+// stringFormat implements Lua's string.format, whose directives follow C's printf.
 func stringFormat(m *machine, args arguments) {
 	format := string(args.text(0))
 	out := textBuilder{m: m}

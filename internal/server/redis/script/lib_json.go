@@ -11,6 +11,8 @@ import (
 	"unicode/utf8"
 )
 
+// jsonLibrary is the "cjson" table that Redis offers to scripts. It has cjson's default settings, and
+// refuses the functions that change them.
 var jsonLibrary = newLibrary(map[string]functionBody{
 	"decode":                  jsonDecode,
 	"decode_invalid_numbers":  refuseCall("cjson.decode_invalid_numbers"),
@@ -135,6 +137,7 @@ func (e *jsonEncoder) measureArray(t *table) (length int) {
 		length = max(length, i+1)
 		count++
 	}
+	// These are cjson's default thresholds for a sparse array.
 	if length > max(10, 2*count) {
 		e.fail(t, "excessively sparse array")
 	}

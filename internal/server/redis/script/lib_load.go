@@ -5,6 +5,8 @@ import (
 	"strings"
 )
 
+// This file implements Lua's load and loadstring, which compile source code while a script runs.
+
 func baseLoadstring(m *machine, args arguments) { m.pushCompiled(args.text(0)) }
 
 func baseLoad(m *machine, args arguments) {

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 )
 
+// mathLibrary is Lua 5.1's "math" table. precise_math.go has the functions that do not use Go's math
+// directly.
 var mathLibrary = newLibrary(map[string]functionBody{
 	"abs":        wrapUnary(math.Abs),
 	"acos":       wrapUnary(math.Acos),

@@ -5,6 +5,7 @@ import (
 	"math"
 )
 
+// msgpackLibrary is the "cmsgpack" table that Redis offers to scripts. It encodes and decodes MessagePack.
 var msgpackLibrary = newLibrary(map[string]functionBody{
 	"pack":   msgpackPack,
 	"unpack": func(m *machine, args arguments) { m.unpackMessages(args.text(0), 0, 0) },

@@ -10,6 +10,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// redisLibrary is the "redis" table, through which a script runs commands. The functions and constants for
+// Redis's replication and debugger exist so that scripts which use them still run.
 var redisLibrary = newLibrary(map[string]functionBody{
 	"acl_check_cmd":      refuseCall("redis.acl_check_cmd"),
 	"breakpoint":         func(m *machine, _ arguments) { m.push(boolean(false)) },

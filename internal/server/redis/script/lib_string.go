@@ -6,6 +6,8 @@ import (
 	"strings"
 )
 
+// stringLibrary is Lua 5.1's "string" table. The init function in lib_base.go fills it with
+// stringFunctions. pattern.go matches patterns, and lib_format.go implements string.format.
 var stringLibrary = new(table)
 
 var stringFunctions = map[string]functionBody{

@@ -10,12 +10,15 @@ import (
 	"strings"
 )
 
+// structLibrary is the "struct" table that Redis offers to scripts. It converts between Lua values and
+// binary data, as a format string describes.
 var structLibrary = newLibrary(map[string]functionBody{
 	"pack":   structPack,
 	"size":   structSize,
 	"unpack": structUnpack,
 }, nil)
 
+// maxIntegerBytes is the widest integer that a format may name, as in Redis's struct library.
 const maxIntegerBytes = 32
 
 // structSizes holds the default size of each option, as on x86-64.

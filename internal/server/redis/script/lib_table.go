@@ -5,6 +5,7 @@ import (
 	"sort"
 )
 
+// tableLibrary is Lua 5.1's "table" library. The table type itself is in table.go.
 var tableLibrary = newLibrary(map[string]functionBody{
 	"concat":   tableConcat,
 	"foreach":  tableForeach,

@@ -19,7 +19,8 @@ const (
 	maxErrorText    = 4 << 10
 )
 
-// The limits of an engine. Running scripts use at most 64 MiB together.
+// The limits of an engine. Running scripts use at most 64 MiB together: smallRuns times smallMemory, plus
+// largeRuns times maxMemory.
 const (
 	smallMemory = 256 << 10
 	smallRuns   = 64

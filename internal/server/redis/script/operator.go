@@ -7,6 +7,8 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
+// compileOperator compiles a unary or binary Lua operator to a Go closure; see expression.go. If the
+// operator does not accept its operands, the closure tries their metatables before it throws an error.
 func (c *compiler) compileOperator(node ast.Expr) expression {
 	switch node := node.(type) {
 	case *ast.LogicalOpExpr:

@@ -3,7 +3,9 @@ package script
 import "strings"
 
 const (
-	maxCaptures   = 32
+	// maxCaptures is Lua's limit for one pattern.
+	maxCaptures = 32
+	// maxLiteralLen is the longest pattern that simplifyLiteral examines. It sizes a buffer on the stack.
 	maxLiteralLen = 256
 )
 

@@ -2,7 +2,10 @@ package script
 
 import "github.com/yuin/gopher-lua/ast"
 
-// replyUsage finds out during compilation whether a script can observe the result of a command.
+// replyUsage finds out during compilation whether a script can observe the result of a command. A script
+// that cannot do so only computes a list of commands. The Redis port may then run that list as a
+// transaction, which can have several keys. The analysis is conservative: every use of a global that could
+// reveal a result must be a statement of the form redis.call(...).
 type replyUsage struct {
 	references int // To the global variables that run commands or catch their errors
 	discarded  int // The references that start a statement of the form redis.call(...)

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// cutShebang removes a first line such as "#!lua flags=no-writes". The body keeps its line numbers.
+// cutShebang removes a first line such as "#!lua flags=no-writes". The body keeps its line numbers. Redis 7
+// introduced that line. Only no-writes has an effect here, and Redis's other flags are ignored.
 func cutShebang(source []byte) (body []byte, isReadOnly bool, err error) {
 	if !bytes.HasPrefix(source, []byte("#!")) {
 		return source, false, nil
