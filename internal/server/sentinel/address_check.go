@@ -13,9 +13,9 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// Clients may use another network than peers. A node therefore asks other members to connect to its advertised
-// Redis address. Behind NAT or a firewall they can never do that, so a failure counts only if the same member
-// has succeeded before.
+// Sentinel should not name a master that clients cannot reach. Clients may use another network than peers.
+// A node therefore asks other members to connect to its advertised Redis address. Behind NAT or a firewall
+// they can never do that, so a failure counts only if the same member has succeeded before.
 
 const (
 	probeInterval = time.Second

@@ -11,8 +11,11 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// A node that is being cut off loses its peers one at a time, and in between it prefers itself as the
-// master. Some libraries follow the announcement of any sentinel, so one vote must not cause a switch.
+// A sentinel is a node with a Sentinel port. Each one votes for the node that it prefers as the master, and
+// this file decides which master it names to clients. A witness is any cluster member that is asked whether
+// a node is down. A node that is being cut off loses its peers one at a time, and in between it prefers
+// itself as the master. Some libraries follow the announcement of any sentinel, so one vote must not cause
+// a switch.
 
 // agreementTimeout is below the time that libraries wait for a sentinel.
 const agreementTimeout = 250 * time.Millisecond

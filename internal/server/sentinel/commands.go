@@ -12,7 +12,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// command is a command of the Sentinel port.
+// command is a command of the Sentinel port. Clients use these commands only to find the master and its
+// replicas. The replies imitate Redis Sentinel's, and are built from the Directory's current view
+// (view.go). Fields without a meaning in Unkai are constants.
 type command struct {
 	minLen int // The minimum number of arguments, including the command's name
 	handle func(c *conn, args [][]byte)

@@ -113,6 +113,10 @@ type Config struct {
 }
 
 // Directory tracks the nodes that have a Sentinel port, and selects the master.
+//
+// Every node serves every key, so the master is only the node to which Sentinel sends clients. Nodes with
+// the same master name form a group. They exchange offers, which hold each node's addresses, fitness and
+// vote. Each node computes its view from the offers that it has. agreement.go counts the votes.
 type Directory struct {
 	cfg          Config
 	needsSending wait.Signal // Notified when own changes
