@@ -14,8 +14,9 @@ import (
 	"unkai/internal/base/child"
 )
 
-// Comparison runs the same scenarios against several servers. The servers take turns in each round,
-// so that noise on the machine affects all of them.
+// Comparison runs the same scenarios against several servers. The servers take turns in each round, so that
+// noise on the machine affects all of them. A scenario is a load pattern (scenario.go). The result gives
+// each candidate's metrics as ratios to the baseline's in the same round (ratio.go).
 type Comparison struct {
 	Baseline   ServerSpec
 	Candidates []ServerSpec

@@ -17,8 +17,9 @@ const (
 	pollInterval = 50 * time.Millisecond
 )
 
-// driver does the network I/O for a worker's sessions. Its run method returns when the schedule has
-// ended and every request has a reply or has been abandoned.
+// driver does the network I/O for a worker's sessions. Its run method returns when the schedule has ended
+// and every request has a reply or has been abandoned. A session is the protocol state of one connection,
+// and a worker is a group of sessions (session.go). Linux uses epollDriver unless the workload has TLS.
 type driver interface {
 	run() error
 	close()

@@ -18,6 +18,10 @@ const timerEvent = -1
 // epollDriver serves all connections of a worker from one goroutine with its own epoll instance.
 // Go's poller would wake a goroutine for every reply, which costs the client as much CPU time as
 // the request costs the server.
+//
+// A session is the protocol state of one connection. It builds the batches and parses the replies
+// (session.go), and the driver only moves the bytes. In an open loop, requests are due at a fixed rate
+// instead of after the previous replies.
 type epollDriver struct {
 	worker    *worker
 	epoll     int

@@ -127,7 +127,8 @@ func zipfAreaInverse(u float64) float64 {
 	return math.Exp(math.Log1p((1-zipfExponent)*u) / (1 - zipfExponent))
 }
 
-// coprimeStride returns a number near 0.618n that is coprime with n.
+// coprimeStride returns a number near 0.618n that is coprime with n. Because it is coprime, multiplying by
+// it modulo n gives each rank its own key. The golden ratio spreads consecutive ranks evenly.
 func coprimeStride(n uint64) uint64 {
 	s := uint64(float64(n)*0.618) | 1
 	for gcd(s, n) != 1 {

@@ -42,7 +42,8 @@ func FindMemcached() (ServerSpec, error) {
 	return MemcachedSpec("memcached", path), nil
 }
 
-// MemcachedSpec describes the memcached binary at path.
+// MemcachedSpec describes the memcached binary at path. It runs without UDP, with 2 threads, 4 GiB of
+// memory and up to 4096 connections.
 func MemcachedSpec(name, path string) ServerSpec {
 	return ServerSpec{Name: name, Command: func(cfg ServerConfig) []string {
 		host, port, err := net.SplitHostPort(cfg.Listen)

@@ -29,6 +29,10 @@ type request struct {
 
 // session is the protocol state of one connection. It builds batches and parses replies, and a
 // driver does the I/O. A session is either idle or waiting for the replies to one batch.
+//
+// In a closed loop, it builds the next batch when it has all replies. In an open loop, the run's requests
+// are numbered and due at a fixed rate, and the sessions take them in turn. The preload sets every key once
+// before the measurement.
 type session struct {
 	number    int // The index among all connections of the run
 	workload  *Workload

@@ -16,6 +16,7 @@ const (
 	otherErrors   = "(other errors)"
 )
 
+// newHistogram returns a histogram of nanoseconds with three significant digits.
 func newHistogram() *hdrhistogram.Histogram {
 	return hdrhistogram.New(int64(time.Microsecond), int64(maxLatency), 3)
 }
