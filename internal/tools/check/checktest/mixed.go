@@ -125,7 +125,8 @@ type MixedHistory struct {
 }
 
 // PickKey returns the current key of a slot. Keys change over time, because long histories and operations
-// in doubt are hard to check.
+// in doubt are hard to check. The keys change after every 60 completed operations, and after every 4 in
+// doubt.
 func (h *MixedHistory) PickKey(slot int) string {
 	completed, inDoubt := h.Counts()
 	return fmt.Sprintf("mixed%d.%d", slot, completed/60+inDoubt/4)
