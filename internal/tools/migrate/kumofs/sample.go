@@ -9,6 +9,10 @@ import (
 	"slices"
 )
 
+// The files of kumofs do not record whether values start with an expiration time or flags, so the operator
+// must say so in Options. Wrong options would silently corrupt every value. This file checks them against
+// the first records of each file.
+
 const (
 	// sampleSize is the number of records per file that are checked before an import.
 	sampleSize = 1000
