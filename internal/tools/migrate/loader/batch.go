@@ -15,7 +15,9 @@ type batch struct {
 	keys  map[uint64]struct{} // hashes of the keys in it
 }
 
-// request is the write of one record.
+// request is the write of one record. Siblings are the conflicting values of an always-writable key, and
+// index terms are the searchable attributes that a client stored with a value. Not every server can store
+// them; see serverSupport.
 type request struct {
 	op                 unkai.Op
 	size               int   // Total size of the key and values

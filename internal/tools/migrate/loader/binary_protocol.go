@@ -9,6 +9,10 @@ import (
 	"unkai/internal/tools/migrate/records"
 )
 
+// MemcachedReader uses the text protocol for most keys. A key with spaces or control characters needs
+// base64 there, which old servers lack and which can make the key too long. This file reads such keys over
+// a second connection with the binary protocol.
+
 // The parts of memcached's binary protocol that a get needs.
 const (
 	packetHeaderLen   = 24

@@ -15,7 +15,8 @@ import (
 	"unkai/internal/core/hashtag"
 )
 
-// worker stores batches in order over one connection.
+// worker stores batches in order over one connection. Loader.Add assigns each key to one worker. A worker
+// retries each record until the server has stored or rejected it, and counts that outcome in the Loader.
 type worker struct {
 	l             *Loader
 	queue         chan *batch
