@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// serverInfo holds the fields of the reply to INFO.
+// serverInfo holds the fields of the reply to INFO. The Reader gets it from the source, the Redis that it
+// copies. The fields show which databases have keys, and whether a copy can be complete.
 type serverInfo map[string]string
 
 // database describes a database that has keys.
