@@ -19,6 +19,10 @@ const (
 )
 
 // Merger selects the records of a backup that a recovered cluster lacks or has in an older version.
+//
+// A recovery can lose the latest writes of some keys, and clients keep writing after it. The Merger
+// therefore asks the cluster about each key of the backup, so that it does not undo a newer write or
+// delete. It reports the keys whose order is unknown, and leaves the decision to the operator.
 type Merger struct {
 	Target *Target // ReadDataLoss must have succeeded
 	Next   func() (*records.Record, error)
