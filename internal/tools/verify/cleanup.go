@@ -6,6 +6,9 @@ import (
 	"unkai"
 )
 
+// A run uses a live cluster, so it deletes its test keys at the end. Some nodes may be down by then, and
+// the deletes move on to the next address.
+
 // maxCleanupFailures is the number of failed deletes after which cleanup tries the next address.
 const maxCleanupFailures = 3
 
