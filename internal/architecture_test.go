@@ -292,6 +292,18 @@ func TestNodeHasNoLargeTypes(t *testing.T) {
 	}
 }
 
+func TestNodeTestsMatchSourceFiles(t *testing.T) {
+	for _, s := range readSources(t) {
+		if s.pkg != "internal/node" || !s.test {
+			continue
+		}
+		tested := strings.TrimSuffix(filepath.ToSlash(s.path), "_test.go") + ".go"
+		if _, err := fs.Stat(repository, tested); err != nil {
+			t.Errorf("%s tests no source file; a test of whole nodes belongs in internal/test/integration", s.path)
+		}
+	}
+}
+
 func TestLibrariesDoNotLinkTheInterpreter(t *testing.T) {
 	imports := readImports(t)
 	for root, want := range map[string]bool{"client": false, "embed": false, "embed/embedtest": false, "cmd/unkai": true} {

@@ -1,5 +1,6 @@
 // Package node opens the components of a storage node, connects them and stops them.
 // The components do the work; this package only wires them together.
+// The tests of whole nodes are in internal/test/integration.
 //
 // # Terms
 //
