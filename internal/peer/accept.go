@@ -9,6 +9,8 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
+	"syscall"
 	"time"
 
 	"unkai"
@@ -131,11 +133,20 @@ func (t *Transport) startInbound(c net.Conn) {
 // rejectLogInterval limits warnings per host and reason. A rejected node retries twice per second.
 const rejectLogInterval = 10 * time.Minute
 
-// logRejection logs a rejected connection. Repeats are logged at debug level.
+// isHangUp reports whether a handshake failed only because the other side closed the connection.
+// A port probe does that, and so does a slow node whose dial timed out. Neither has a wrong key,
+// and the node reports its own failure.
+func isHangUp(err error) bool {
+	hangUps := []error{io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, syscall.EPIPE, syscall.ECONNRESET}
+	return slices.ContainsFunc(hangUps, func(target error) bool { return errors.Is(err, target) })
+}
+
+// logRejection logs a rejected connection. Repeats and hang-ups are logged at debug level.
 func (t *Transport) logRejection(c net.Conn, err error) {
 	_, isDue := t.rejectionLog.Allow(remoteHost(c)+": "+errorWithoutAddrs(err), rejectLogInterval)
+	isExpected := isHangUp(err) || errors.Is(err, errSelfDial) // A bootstrapping node also dials its own address
 	logLevel := slog.LevelWarn
-	if !isDue || errors.Is(err, errSelfDial) { // A bootstrapping node also dials its own address
+	if !isDue || isExpected {
 		logLevel = slog.LevelDebug
 	}
 	t.cfg.Log.Log(t.ctx, logLevel, "rejected a peer connection", "from", c.RemoteAddr(), "err", err,

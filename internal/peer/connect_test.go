@@ -318,3 +318,23 @@ func TestRepeatedRejectionIsLoggedOnce(t *testing.T) {
 		t.Errorf("the log has %d lines", n)
 	}
 }
+
+// A dialer that gives up has no wrong key, so the warning about rejections would mislead.
+func TestAbandonedHandshakeIsNotLogged(t *testing.T) {
+	var log logBuffer
+	b, addr := startOnLoopback(t, 2, logTo(&log))
+	for i, sent := range []string{"", "\xeau"} {
+		c, err := net.Dial("tcp", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := io.WriteString(c, sent); err != nil {
+			t.Fatal(err)
+		}
+		_ = c.Close()
+		waitFor(t, "the end of the handshake", func() bool { return b.Stats().RejectedConns > int64(i) })
+	}
+	if n := log.lines(); n != 0 {
+		t.Errorf("the log has %d lines", n)
+	}
+}

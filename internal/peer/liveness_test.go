@@ -103,8 +103,8 @@ func TestTimeoutAdaptsToSlowNode(t *testing.T) {
 				t.Error("a pause above the maximum timeout was tolerated")
 			}
 		}
-		if n := log.lines() - before; n > 4 {
-			t.Errorf("%d log lines for 40 outages", n)
+		if n := log.lines() - before; n > 3 {
+			t.Errorf("%d log lines for 40 outages, want at most one for each of the three minutes", n)
 		}
 	})
 }
