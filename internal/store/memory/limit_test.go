@@ -182,3 +182,35 @@ func TestTouchesLeaveMemoryForDeletes(t *testing.T) {
 		t.Errorf("%d bytes are used", used)
 	}
 }
+
+// A tombstone fits in the slot of its record. If it took a smaller slot from the reserve instead,
+// scattered deletes would free no page and leave none for the touch of a long value.
+func TestScatteredDeletesLeaveTheReserve(t *testing.T) {
+	const limit, longSize = 32 << 20, 200_000
+	e := openEngine(t, Config{Buckets: 1, LimitBytes: limit})
+	defer func() { _ = e.Close() }()
+	long := newWrite(0, []byte("long"), 0, 1<<16, make([]byte, longSize))
+	e.Write(long)
+	if long.Err != nil {
+		t.Fatal(long.Err)
+	}
+	keys := fillUp(t, e, "k", 100)
+	for i := 0; i < len(keys); i += 2 {
+		deletion := newWrite(0, keys[i], 1<<16, 2<<16, nil)
+		deletion.Record.Tombstone, deletion.Record.Item = true, unkai.Item{}
+		e.Write(deletion)
+		if deletion.Err != nil {
+			t.Fatal(deletion.Err)
+		}
+	}
+	if used := e.Stats().UsedBytes; used > limit {
+		t.Errorf("%d bytes are used after the deletes, want at most %d", used, limit)
+	}
+
+	touch := newWrite(0, long.Key, 1<<16, 2<<16, make([]byte, longSize))
+	touch.UseReserve = true
+	e.Write(touch)
+	if touch.Err != nil {
+		t.Errorf("touch: %v", touch.Err)
+	}
+}
