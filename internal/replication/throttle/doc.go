@@ -19,7 +19,8 @@
 //
 //   - A batch is a group of client operations that a node runs together.
 //   - A sample holds the measurements of one interval.
-//   - The baseline is the clients' median p99 latency while nothing is copied.
+//   - The baseline is the clients' median p99 latency while nothing is copied. It has a lower
+//     bound, which is higher outside a job.
 //   - A receiver is a node to which this node copies records.
 //   - A rebuild is a copy that restores a missing replica. Any other copy is ordinary.
 //

@@ -10,10 +10,15 @@ import (
 const (
 	// decayWindow is the period that the p99 covers, so that a short stall has little effect.
 	decayWindow = 4 * time.Second
-	// The baseline needs minSamples samples and uses at most maxSamples. It is at least
-	// minBaseline, because clients do not notice lower latencies.
+	// The baseline needs minSamples samples and uses at most maxSamples.
 	minSamples, maxSamples = 4, 30
-	minBaseline            = 500 * time.Microsecond
+	// During a job, the baseline is at least minJobBaseline, because clients do not notice lower
+	// latencies.
+	minJobBaseline = 500 * time.Microsecond
+	// minScanBaseline replaces minJobBaseline for backups, key listings and index builds. On a
+	// small node, one page of a scan delays a few clients by milliseconds at any rate. A lower
+	// baseline would keep the scan at minRate without helping them.
+	minScanBaseline = 10 * time.Millisecond
 	// baselineRefreshInterval is how often a sample taken at minRate joins the baseline. Key
 	// listings may run forever while the load grows. A job ends, so it keeps its baseline.
 	baselineRefreshInterval = 10 * time.Second
@@ -69,6 +74,10 @@ func (t *latencyTracker) addSample(s *sample, k latency.BatchKind, rate float64,
 	}
 	// Use the median, so that a burst before the copy does not raise the baseline.
 	median := slices.Sorted(slices.Values(t.baseline))[len(t.baseline)/2]
+	minBaseline := minScanBaseline
+	if s.migrating {
+		minBaseline = minJobBaseline
+	}
 	baseline := float64(slack + max(minBaseline, median))
 	t.ratio = float64(latency.P99(t.recent[:])) / baseline
 	t.currentRatio = min(t.ratio, float64(latest)/baseline)

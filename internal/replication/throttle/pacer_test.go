@@ -211,10 +211,10 @@ func TestCopyingWithoutAJob(t *testing.T) {
 	p := Pacer{Migrating: func() bool { return false }}
 	withRunningPacer(t, &p, func(t *testing.T) {
 		var latency atomic.Int64
-		latency.Store(int64(3 * time.Millisecond))
+		latency.Store(int64(12 * time.Millisecond))
 		defer startClients(&p, func() time.Duration { return time.Duration(latency.Load()) })()
 		time.Sleep(5 * time.Second)
-		latency.Store(int64(9 * time.Millisecond))
+		latency.Store(int64(36 * time.Millisecond))
 		for range 10 {
 			if err := p.Wait(t.Context(), 2*minRate); err != nil {
 				t.Error(err)
@@ -222,6 +222,26 @@ func TestCopyingWithoutAJob(t *testing.T) {
 		}
 		if s := p.State(); s.RateLimit != minRate || s.LatencyRatio < 2.5 {
 			t.Errorf("%+v", s)
+		}
+	})
+}
+
+// A backup that raises client latency to a few milliseconds keeps its speed.
+func TestScanIgnoresLowLatency(t *testing.T) {
+	p := Pacer{Migrating: func() bool { return false }}
+	withRunningPacer(t, &p, func(t *testing.T) {
+		var latency atomic.Int64
+		latency.Store(int64(time.Millisecond))
+		defer startClients(&p, func() time.Duration { return time.Duration(latency.Load()) })()
+		time.Sleep(5 * time.Second)
+		latency.Store(int64(4 * time.Millisecond))
+		for range 10 {
+			if err := p.Wait(t.Context(), 2*minRate); err != nil {
+				t.Error(err)
+			}
+		}
+		if s := p.State(); s.RateLimit <= startRate {
+			t.Errorf("the rate has not risen: %+v", s)
 		}
 	})
 }

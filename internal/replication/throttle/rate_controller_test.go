@@ -358,7 +358,7 @@ func TestStalledJobKeepsRate(t *testing.T) {
 	sim.run(20*time.Second, true)
 	before := sim.controller.rate
 	for range 200 {
-		s := sample{duration: minInterval, copying: true}
+		s := sample{duration: minInterval, copying: true, migrating: true}
 		s.batches[latency.Writes][latency.Slot(5*sim.baseLatency)] = 100
 		sim.controller.adjustRate(&s)
 	}
