@@ -202,7 +202,7 @@ func buildFrame(prev, cur *Sample, v view, width, height int) frame {
 		case pageJobs:
 			text = render.JobList(&cur.jobs, names, false)
 		case pageKeys:
-			text = formatHotKeysPage(cur.hot, names, width)
+			text = formatHotKeysPage(cur, names, width)
 		}
 		text, p.scroll = v.visibleLines(render.WrapTo(text, "  ", width), available)
 		add(text)

@@ -43,11 +43,12 @@ func formatHotKeys(hot *api.HotKeys, names render.Names, showReplicas bool, widt
 	return lines
 }
 
-func formatHotKeysPage(hot *api.HotKeys, names render.Names, width int) string {
+func formatHotKeysPage(s *Sample, names render.Names, width int) string {
+	hot := s.hot
 	lines := formatHotKeys(hot, names, true, width)
 	switch {
 	case hot == nil:
-		return "this node runs an earlier release that does not report hot keys\n"
+		return fmt.Sprintf("the hot keys are unknown: %v\n", s.hotErr)
 	case lines == nil:
 		return "no hot keys\n"
 	case len(hot.Unresponsive) > 0:

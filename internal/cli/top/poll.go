@@ -15,6 +15,7 @@ type Sample struct {
 	nodes     api.NodeList
 	jobs      api.JobList
 	hot       *api.HotKeys           // nil if the node does not report hot keys
+	hotErr    error                  // why hot is nil
 	history   *api.History           // nil if the node does not report history
 	historyAt time.Time              // when history was read
 	statuses  map[string]*api.Status // of the nodes that responded, by ID
@@ -50,7 +51,10 @@ func (p *Poller) Poll(ctx context.Context, address string, prev *Sample) (*Sampl
 	if sample.jobs, _, err = client.Jobs(ctx); err != nil {
 		return nil, err
 	}
-	if hot, _, err := client.HotKeys(ctx); err == nil { // Release 0.1.0 does not report hot keys
+	// Release 0.1.0 does not report hot keys, so the other pages must work without them.
+	hot, _, err := client.HotKeys(ctx)
+	sample.hotErr = err
+	if err == nil {
 		sample.hot = &hot
 	}
 	sample.at = time.Now()

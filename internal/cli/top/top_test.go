@@ -1,6 +1,7 @@
 package top
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"net/http"
@@ -175,7 +176,8 @@ func TestTopHotKeys(t *testing.T) {
 			}
 		}
 	}
-	for text, hot := range map[string]*api.HotKeys{"an earlier release": nil, "no hot keys": {}, "no response from 10.0.0.5:11011": {Keys: cur.hot.Keys, Unresponsive: []string{cur.nodes.Nodes[4].ID}}} {
+	cur.hotErr = context.DeadlineExceeded
+	for text, hot := range map[string]*api.HotKeys{"unknown: context deadline exceeded": nil, "no hot keys": {}, "no response from 10.0.0.5:11011": {Keys: cur.hot.Keys, Unresponsive: []string{cur.nodes.Nodes[4].ID}}} {
 		cur.hot = hot
 		checkContains(t, "the frame", strings.Join(buildFrame(prev, cur, view{page: pageKeys}, 80, 24).lines, "\n"), text)
 	}
