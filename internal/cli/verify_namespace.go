@@ -31,10 +31,11 @@ type namespaceVerifySummary struct {
 // verifyNamespace implements 'unkai verify --namespace', which checks always-writable keys.
 func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg verify.Config, prefix string) error {
 	for i, address := range cfg.HTTPAddrs {
-		if err := checkAlwaysWritable(ctx, opts.client.At(address), prefix); err != nil {
+		client := opts.client.At(address)
+		if err := checkAlwaysWritable(ctx, client, prefix); err != nil {
 			return err
 		}
-		cfg.HTTPAddrs[i] = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // Accept a URL copied from a browser
+		cfg.HTTPAddrs[i] = client.HostPort()
 	}
 	cfg.Prefix, cfg.ConvergenceTimeout = prefix, convergenceTimeout
 	ctx, release := prepareVerify(ctx, app, &cfg, opts.json)
