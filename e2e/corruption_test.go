@@ -94,9 +94,9 @@ func testCorruptFile(t *testing.T, ext string, valueLen int) {
 			})
 		}
 	}
-	checker := newDurabilityChecker(c)
+	load := newRandomLoad(c)
 	victim := c.members[1]
-	c.runWithFaults(checker, func() {
+	c.runWithFaults(load, func() {
 		victim.stopGracefully(t)
 		c.startNode(1, "") // Restarting flushes the WAL to an SSTable
 		victim.stopGracefully(t)

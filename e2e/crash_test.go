@@ -18,35 +18,6 @@ func crashRounds() int {
 	return 3
 }
 
-// loadUntil runs the workload until the server has sent numReplies more replies. It then calls
-// stop, and returns when all clients have disconnected.
-func (l *ledger) loadUntil(t testing.TB, p *process, seed uint64, numReplies int64, stop func()) {
-	t.Helper()
-	target := l.acked.Load() + numReplies
-	done := make(chan error, 1)
-	go func() { done <- l.runLoad(p, seed) }()
-	eventually(t, "the server has sent enough replies", func() error {
-		select {
-		case err := <-done:
-			t.Fatalf("the load ended early: %v", err)
-		default:
-		}
-		if l.acked.Load() < target {
-			return errNotYet
-		}
-		return nil
-	})
-	stop()
-	select {
-	case err := <-done:
-		if err != nil {
-			t.Error(err)
-		}
-	case <-time.After(2 * waitTimeout):
-		t.Fatal("clients are still waiting for a stopped server")
-	}
-}
-
 // errNotYet reports that a polled condition does not hold yet.
 var errNotYet = errors.New("not yet")
 
@@ -58,9 +29,9 @@ func TestKillUnderLoad(t *testing.T) {
 	seed := testSeed(t)
 	r := newRand(seed, -1)
 	p := s.start(t)
-	l := newLedger(t, p)
+	l := newPipelines(t, p)
 	for round := range crashRounds() {
-		l.loadUntil(t, p, seed+uint64(round), int64(50+r.IntN(4000)), func() { p.kill(t) })
+		l.runUntil(t, p, seed+uint64(round), int64(50+r.IntN(4000)), func() { p.kill(t) })
 		if r.IntN(3) == 0 {
 			// Kill the server again at a random time during startup.
 			p = s.startAsync(t)
@@ -76,7 +47,7 @@ func TestKillUnderLoad(t *testing.T) {
 			t.Fatalf("in round %d of seed %d", round, seed)
 		}
 	}
-	t.Logf("%d rounds, %d replies, seed %d", crashRounds(), l.acked.Load(), seed)
+	t.Logf("%d rounds, %d replies, seed %d", crashRounds(), l.countReplies(), seed)
 }
 
 // On SIGTERM or SIGINT under load, the server finishes the requests it accepted, truncates no
@@ -89,10 +60,10 @@ func TestStopUnderLoad(t *testing.T) {
 				s := newServerConfig(t, store)
 				seed := testSeed(t)
 				p := s.start(t)
-				l := newLedger(t, p)
+				l := newPipelines(t, p)
 				l.graceful = true
 				for round := range 2 {
-					l.loadUntil(t, p, seed+uint64(round), 1000, func() { p.sendSignal(t, signal) })
+					l.runUntil(t, p, seed+uint64(round), 1000, func() { p.sendSignal(t, signal) })
 					if code := p.awaitExit(t); code != 0 {
 						t.Fatalf("exit code %d", code)
 					}

@@ -177,13 +177,13 @@ func TestDiskFullAtOneNode(t *testing.T) {
 	c.startNode(1, c.members[0].peer)
 	c.growTo(3)
 	c.writeKeys(100)
-	checker := newDurabilityChecker(c)
+	load := newRandomLoad(c)
 	value := strings.Repeat("v", 10_000)
 	wantSuffix := fmt.Sprintf(" 0 %d\n%s\nEND", len(value), value)
-	c.runWithFaults(checker, func() {
+	c.runWithFaults(load, func() {
 		fillDisk(t, disk, fillerPath, 0)
 		c.awaitDiskFull(c.members[1], true)
-		checker.awaitAcks(2000)
+		load.awaitAcks(2000)
 		for i := range 60 {
 			conn := connect(t, c.members[i%3].process)
 			conn.expectServed(t, fmt.Sprintf("set late%d 0 0 %d\r\n%s\r\n", i, len(value), value), "STORED")
@@ -243,9 +243,9 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 		c.startNode(i, c.members[0].peer)
 	}
 	c.awaitStable(3)
-	checker := newDurabilityChecker(c)
+	load := newRandomLoad(c)
 	value := incompressibleValue(240_000)
-	c.runWithFaults(checker, func() {
+	c.runWithFaults(load, func() {
 		conn := connect(t, c.members[0].process)
 		c.awaitReady(c.members[0])
 		set := func(i int) (reply string) {

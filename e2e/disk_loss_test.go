@@ -14,13 +14,12 @@ import (
 	"unkai/internal/tools/verify"
 )
 
-// runWithFaults runs injectFaults under two workloads: the linearizability checker and k. It then
+// runWithFaults runs injectFaults under two workloads: that of the linearizability checker, and load. It then
 // checks that all replicas are equal, and that the remaining nodes have every acknowledged write
 // and no deleted key.
-func (c *cluster) runWithFaults(checker *durabilityChecker, injectFaults func()) {
+func (c *cluster) runWithFaults(load *randomLoad, injectFaults func()) {
 	c.t.Helper()
 	s := testSeed(c.t)
-	nodes := slices.Clone(c.members)
 	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
 	type result struct {
@@ -34,22 +33,22 @@ func (c *cluster) runWithFaults(checker *durabilityChecker, injectFaults func())
 		})
 		done <- result{r, err}
 	}()
-	checker.runDuring(s, nodes, func() {
-		checker.awaitAcks(500)
+	load.runDuring(s, func() {
+		load.awaitAcks(500)
 		injectFaults()
-		checker.awaitAcks(500)
+		load.awaitAcks(500)
 	})
 	cancel()
 	r := <-done
 	if r.error != nil {
 		c.t.Fatal(r.error)
 	}
-	c.t.Logf("%+v, and %d operations of the durability checker", r.Counts, checker.acked.Load())
+	c.t.Logf("%+v, and %d operations of the random load", r.Counts, load.succeeded.Load())
 	if !r.Result.Linearizable {
 		c.t.Errorf("the history is not linearizable (check timed out: %v)", r.Result.TimedOut)
 	}
 	c.awaitReplicasEqual()
-	checker.checkAllKeys(c.members)
+	checkThroughAllNodes(c, slices.Concat(load.keys...))
 }
 
 func (c *cluster) readStatus(m *member) (s api.Status, err error) {
@@ -96,8 +95,8 @@ func TestDiskWiped(t *testing.T) {
 			t.Parallel()
 			c := &cluster{t: t}
 			c.growTo(3)
-			checker := newDurabilityChecker(c)
-			c.runWithFaults(checker, func() {
+			load := newRandomLoad(c)
+			c.runWithFaults(load, func() {
 				victim := c.members[1]
 				oldID := c.nodeID(victim)
 				victim.kill(t)
@@ -109,7 +108,7 @@ func TestDiskWiped(t *testing.T) {
 				if newID == oldID {
 					t.Fatalf("node %s kept its ID after losing its disk", oldID)
 				}
-				checker.awaitAcks(200)
+				load.awaitAcks(200)
 				victim.awaitLog(t, "new empty node has the address of an existing member")
 				replace := fmt.Sprintf("unkai replace %s %s", oldID, newID)
 				victim.awaitLog(t, replace)
@@ -140,8 +139,8 @@ func TestDiskRestored(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t}
 	c.growTo(3)
-	checker := newDurabilityChecker(c)
-	c.runWithFaults(checker, func() {
+	load := newRandomLoad(c)
+	c.runWithFaults(load, func() {
 		second, third := c.members[1], c.members[2]
 		second.stopGracefully(t)
 		dirCopy := copyDir(t, second.dir)
@@ -149,13 +148,13 @@ func TestDiskRestored(t *testing.T) {
 		third.stopGracefully(t)
 		store := copyDir(t, filepath.Join(third.dir, "store"))
 		c.startNode(2, "")
-		checker.awaitAcks(4000)
+		load.awaitAcks(4000)
 		c.awaitMarkUpdate(second, third)
-		checker.awaitAcks(500)
+		load.awaitAcks(500)
 
 		before := c.readIncarnation(second)
 		second.kill(t)
-		checker.awaitAcks(200)
+		load.awaitAcks(200)
 		restoreDir(t, dirCopy, second.dir)
 		c.startNode(1, "")
 		second.awaitLog(t, `"reason":"the data directory is an older copy"`)
@@ -179,13 +178,13 @@ func TestDiskRestoredWhilePeersAreDown(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t}
 	c.growTo(3)
-	checker := newDurabilityChecker(c)
+	load := newRandomLoad(c)
 	second := c.members[1]
-	c.runWithFaults(checker, func() {
+	c.runWithFaults(load, func() {
 		second.stopGracefully(t)
 		old := copyDir(t, second.dir)
 		c.startNode(1, "")
-		checker.awaitAcks(2000)
+		load.awaitAcks(2000)
 		c.awaitMarkUpdate(c.members[0]) // This also persists what the node knows about its peers
 		before := c.readIncarnation(second)
 		for _, m := range c.members {

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"unkai/e2e/internal/acked"
 )
 
 const (
@@ -190,7 +192,7 @@ func (p *netnsCluster) createProbers() {
 		node := i % numHosts
 		if kind := fmt.Sprint(node, replicas); !got[kind] {
 			got[kind] = true
-			p.probers = append(p.probers, &keyProber{node: node, key: key, replicas: replicas, process: p.members[node].process})
+			p.probers = append(p.probers, &keyProber{node: node, key: acked.NewKey(key), replicas: replicas, client: newCheckedClient(p.members[node].addr)})
 		}
 	}
 	p.t.Logf("probing %d keys", len(p.probers))
@@ -284,7 +286,7 @@ func (p *netnsCluster) checkNoSplitBrain(s partition, blockedAt, healedAt time.T
 		}
 		within := slices.DeleteFunc(prober.resultsBetween(blockedAt, healedAt), func(r probeResult) bool { return r.start.Add(r.latency).After(healedAt) })
 		if wrote, read := findSuccesses(within); wrote || read {
-			p.t.Errorf("node %d served %s (replicas %v) without a quorum", prober.node+1, prober.key, nodeNumbers(prober.replicas))
+			p.t.Errorf("node %d served %s (replicas %v) without a quorum", prober.node+1, prober.key.Name(), nodeNumbers(prober.replicas))
 		}
 	}
 }
@@ -297,7 +299,7 @@ func (p *netnsCluster) awaitRecovery(after time.Time) {
 		for _, prober := range p.probers {
 			results := prober.resultsBetween(after, time.Now())
 			if wrote, read := findSuccesses(results); !wrote || !read {
-				return fmt.Errorf("node %d does not serve %s (replicas %v): %w", prober.node+1, prober.key, nodeNumbers(prober.replicas), lastFailure(results))
+				return fmt.Errorf("node %d does not serve %s (replicas %v): %w", prober.node+1, prober.key.Name(), nodeNumbers(prober.replicas), lastFailure(results))
 			}
 		}
 		return nil
@@ -397,7 +399,7 @@ func (p *netnsCluster) checkResponseTimes(from, until time.Time) {
 	for _, prober := range p.probers {
 		for _, r := range prober.resultsBetween(from, until) {
 			if stalled := stallTime(r.start, r.start.Add(r.latency)); r.latency > maxResponseTime+stalled {
-				p.t.Errorf("node %d took %v to respond for %s (replicas %v): %v; the machine stalled for %v", prober.node+1, r.latency, prober.key, nodeNumbers(prober.replicas), r.err, stalled)
+				p.t.Errorf("node %d took %v to respond for %s (replicas %v): %v; the machine stalled for %v", prober.node+1, r.latency, prober.key.Name(), nodeNumbers(prober.replicas), r.err, stalled)
 			}
 		}
 	}
@@ -406,24 +408,11 @@ func (p *netnsCluster) checkResponseTimes(from, until time.Time) {
 // checkAllKeys reads every prober's key through every node. The probers must be stopped.
 func (p *netnsCluster) checkAllKeys() {
 	p.t.Helper()
-	for i, m := range p.members {
-		p.awaitReady(m)
-		conn := connect(p.t, m.process)
-		for _, prober := range p.probers {
-			mustSucceed(p.t, fmt.Sprintf("node %d reads %s (replicas %v)", i+1, prober.key, nodeNumbers(prober.replicas)), func() error {
-				got, err := conn.tryRequest(prober.readRequest())
-				if err == nil {
-					_ = prober.checkRead(got) // Violations are reported below
-				}
-				return err
-			})
-		}
-	}
+	var keys []*acked.Key
 	for _, prober := range p.probers {
-		if err := prober.lastViolation(); err != nil {
-			p.t.Error(err)
-		}
+		keys = append(keys, prober.key)
 	}
+	checkThroughAllNodes(p.cluster, keys)
 }
 
 // testFullRestart kills all nodes at the same time under load, and restarts them.

@@ -127,10 +127,10 @@ func TestDirectoryOfEarlierRelease(t *testing.T) {
 		s, seed := newServerConfig(t, "disk"), testSeed(t)
 		s.program = old
 		p := s.start(t)
-		l := newLedger(t, p)
+		l := newPipelines(t, p)
 		for round := range 4 {
 			l.graceful = round%4 > 1
-			l.loadUntil(t, p, seed+uint64(round), 2000, func() {
+			l.runUntil(t, p, seed+uint64(round), 2000, func() {
 				if l.graceful {
 					p.sendSignal(t, syscall.SIGTERM)
 				} else {

@@ -1,0 +1,141 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"unkai/e2e/internal/acked"
+)
+
+// checkedClient sends one request at a time to a node, and reports each outcome to the key's
+// checker. It connects on demand, so the node may be down or restart. An error only means that a
+// request has failed; the key's Violation method reports an impossible read.
+type checkedClient struct {
+	server *process
+	conn   *rawConn // Nil while disconnected
+}
+
+// newCheckedClient returns a client of the memcached port at addr.
+func newCheckedClient(addr string) *checkedClient {
+	return &checkedClient{server: &process{addr: addr}}
+}
+
+// disconnect closes the connection, if there is one.
+func (c *checkedClient) disconnect() {
+	if c.conn != nil {
+		c.conn.Close()
+		c.conn = nil
+	}
+}
+
+// set stores a new value, which ends with padding.
+func (c *checkedClient) set(k *acked.Key, padding []byte) error {
+	if err := c.connect(); err != nil {
+		return err
+	}
+	w, value := k.StartSet(padding)
+	return c.write(w, fmt.Sprintf("ms %s %d\r\n%s\r\n", k.Name(), len(value), value), "HD")
+}
+
+// delete deletes the key.
+func (c *checkedClient) delete(k *acked.Key) error {
+	if err := c.connect(); err != nil {
+		return err
+	}
+	return c.write(k.StartDelete(), "md "+k.Name()+"\r\n", "HD", "NF")
+}
+
+// get reads the key and checks the result.
+func (c *checkedClient) get(k *acked.Key) error {
+	if err := c.connect(); err != nil {
+		return err
+	}
+	return checkGet(k, func(request string) (string, error) {
+		reply, err := c.send(request)
+		// Some nodes reply to a failed read instead of closing the connection.
+		if err == nil && strings.HasPrefix(reply, "SERVER_ERROR") {
+			err = errors.New(reply)
+		}
+		return reply, err
+	})
+}
+
+// write sends a write, and records whether it is acknowledged by one of acks, rejected or in doubt.
+func (c *checkedClient) write(w *acked.Write, request string, acks ...string) error {
+	reply, err := c.send(request)
+	switch {
+	case err != nil:
+		w.LeaveInDoubt()
+		return err
+	case slices.Contains(acks, reply):
+		w.Acknowledge()
+		return nil
+	case strings.HasPrefix(reply, "SERVER_ERROR not applied"), strings.HasPrefix(reply, "SERVER_ERROR out of memory storing object"):
+		w.Reject()
+	default:
+		w.LeaveInDoubt()
+	}
+	return fmt.Errorf("%v: %s", w, reply)
+}
+
+func (c *checkedClient) connect() (err error) {
+	if c.conn == nil {
+		c.conn, err = dial(c.server)
+	}
+	return err
+}
+
+// send returns the reply to a request. It appends no marker, whose key the node may be unable to read.
+func (c *checkedClient) send(request string) (string, error) {
+	err := c.conn.SetDeadline(time.Now().Add(waitTimeout))
+	if err == nil {
+		_, err = c.conn.Write([]byte(request))
+	}
+	var reply textReply
+	if err == nil {
+		reply, err = c.conn.readReply()
+	}
+	if err != nil {
+		c.disconnect()
+	}
+	return reply.String(), err
+}
+
+// checkGet reads a key with send, and checks the reply unless send fails.
+func checkGet(k *acked.Key, send func(request string) (string, error)) error {
+	read := k.StartRead()
+	reply, err := send("mg " + k.Name() + " v\r\n")
+	if err != nil {
+		return err
+	}
+	if reply == "EN" {
+		return read.CheckMiss()
+	}
+	value := reply // An unexpected reply is reported as a value that was never stored
+	if _, afterLine, ok := strings.Cut(reply, "\n"); ok {
+		value = afterLine
+	}
+	_, err = read.CheckValue([]byte(value))
+	return err
+}
+
+// checkThroughAllNodes fails the test if an earlier read of a key was impossible. It then reads and checks
+// every key through every node. The load must be stopped.
+func checkThroughAllNodes(c *cluster, keys []*acked.Key) {
+	c.t.Helper()
+	for _, k := range keys {
+		if err := k.Violation(); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	for i, m := range c.members {
+		c.awaitReady(m)
+		conn := connect(c.t, m.process)
+		for _, k := range keys {
+			mustSucceed(c.t, fmt.Sprintf("read %s at node %d", k.Name(), i+1), func() error { return checkGet(k, conn.tryRequest) })
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package e2e
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"unkai/e2e/internal/acked"
+)
+
+// randomLoad sets, deletes and reads random keys through all nodes of a cluster. Each key belongs to
+// one worker, and package acked checks every read.
+type randomLoad struct {
+	cluster   *cluster
+	keys      [][]*acked.Key // Indexed by worker
+	succeeded atomic.Int64   // Operations
+	latency   latencyMonitor
+
+	mu        sync.Mutex
+	violation error // An impossible read
+	lastErr   error
+}
+
+const (
+	numWorkers    = 6
+	keysPerWorker = 60
+)
+
+func newRandomLoad(c *cluster) *randomLoad {
+	l := &randomLoad{cluster: c}
+	for i := range numWorkers {
+		var keys []*acked.Key
+		for j := range keysPerWorker {
+			keys = append(keys, acked.NewKey(fmt.Sprintf("kept%d-%d", i, j)))
+		}
+		l.keys = append(l.keys, keys)
+	}
+	return l
+}
+
+// runDuring runs the load against the cluster's current nodes until f returns.
+func (l *randomLoad) runDuring(seed uint64, f func()) {
+	t, addrs := l.cluster.t, l.cluster.endpoints()
+	t.Helper()
+	stop := make(chan struct{})
+	var workers sync.WaitGroup
+	for i, keys := range l.keys {
+		workers.Go(func() { l.runWorker(newRand(seed, i), addrs, keys, stop) })
+	}
+	defer func() {
+		close(stop)
+		workers.Wait()
+		if l.violation != nil {
+			t.Fatal(l.violation)
+		}
+		l.latency.checkMaxLatency(t)
+	}()
+	f()
+}
+
+// awaitAcks waits until n more operations have succeeded.
+func (l *randomLoad) awaitAcks(n int64) {
+	l.cluster.t.Helper()
+	target := l.succeeded.Load() + n
+	eventually(l.cluster.t, "operations are acknowledged", func() error {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.violation != nil {
+			l.cluster.t.Fatal(l.violation)
+		}
+		if got := l.succeeded.Load(); got < target {
+			return fmt.Errorf("%d are missing; last error: %w", target-got, l.lastErr)
+		}
+		return nil
+	})
+}
+
+// runWorker sends operations on keys to random nodes until stop is closed.
+func (l *randomLoad) runWorker(r *rand.Rand, addrs []string, keys []*acked.Key, stop <-chan struct{}) {
+	var clients []*checkedClient
+	for _, addr := range addrs {
+		client := newCheckedClient(addr)
+		defer client.disconnect()
+		clients = append(clients, client)
+	}
+	for {
+		select {
+		case <-stop:
+			return
+		default:
+		}
+		client, key := clients[r.IntN(len(clients))], keys[r.IntN(len(keys))]
+		startTime := time.Now()
+		err := sendRandomOp(r, client, key)
+		l.latency.recordOp(key.Name(), startTime)
+		if err == nil {
+			l.succeeded.Add(1)
+			continue
+		}
+		l.recordFailure(key, err)
+		pause(5 * time.Millisecond) // Back off while a node is down
+	}
+}
+
+func sendRandomOp(r *rand.Rand, client *checkedClient, key *acked.Key) error {
+	switch r.IntN(6) {
+	case 0, 1, 2:
+		return client.set(key, bytes.Repeat([]byte("x"), r.IntN(400)))
+	case 3, 4:
+		return client.delete(key)
+	default:
+		return client.get(key)
+	}
+}
+
+func (l *randomLoad) recordFailure(key *acked.Key, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lastErr = err
+	if l.violation == nil {
+		l.violation = key.Violation()
+	}
+}
+
+// awaitReplicasEqual waits until every node reports a healthy status and a repair finds all
+// replicas equal.
+func (c *cluster) awaitReplicasEqual() {
+	c.t.Helper()
+	eventually(c.t, "all replicas are equal", func() error {
+		for _, m := range c.members {
+			if out, err := c.runCLI(m, "status"); err != nil || strings.Contains(out, "NOT VERIFIED") {
+				return fmt.Errorf("%w: %s", err, out)
+			}
+		}
+		out, err := c.runCLI(c.members[0], "repair")
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+}
+
+// awaitLog waits until the node's output contains text.
+func (m *member) awaitLog(t testing.TB, text string) {
+	t.Helper()
+	eventually(t, m.name+" logs "+strconv.Quote(text), func() error {
+		exited := m.HasExited()
+		if strings.Contains(m.output.String(), text) {
+			return nil
+		}
+		if exited {
+			t.Fatalf("%s exited with %v:\n%s", m.name, m.Cmd.ProcessState, m.output.tail())
+		}
+		return errNotYet
+	})
+}
