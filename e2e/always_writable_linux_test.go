@@ -65,14 +65,7 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 		})
 	}
 	p := &netnsCluster{cluster: &cluster{t: t}, network: newNetwork(t, numHosts)}
-	for i := range numHosts {
-		ip := p.network.hostIP(i)
-		m := &member{dir: t.TempDir() + "/data", peer: ip + ":21011", commandPrefix: p.network.execPrefix(i)}
-		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
-		p.members = append(p.members, m)
-		p.startNode(i, p.members[0].peer)
-	}
-	p.awaitStable(numHosts)
+	p.network.startNodes(p.cluster)
 	for _, prefix := range []string{"cart:", "hits:", markerKey} {
 		p.changeCluster(p.members[0], "namespace", "set", prefix, "--r", "1", "--w", "1", "--yes")
 	}

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"unkai/internal/api"
-
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/internal/api"
 )
 
 const disasterKeys = 200

@@ -70,14 +70,7 @@ func TestDisasterPartitionIsNoLoss(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, network := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "16"}}, t}, newNetwork(t, 3)
-	for i := range 3 {
-		ip := network.hostIP(i)
-		m := &member{dir: t.TempDir(), peer: ip + ":21011", commandPrefix: network.execPrefix(i)}
-		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
-		c.members = append(c.members, m)
-		c.startNode(i, c.members[0].peer)
-	}
-	c.awaitStable(3)
+	network.startNodes(c.cluster)
 	network.setPartition(t, linksBetween([]int{2}, []int{0, 1})...)
 	c.awaitStatusText(c.members[2], "2 of 3 nodes are down")
 	c.awaitRejection("appears to be running", c.members[2], "recover", "--dry-run", "--lost", c.members[0].peer+","+c.members[1].peer)

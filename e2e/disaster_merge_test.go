@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/test/redistest"
-
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/internal/test/redistest"
 )
 
 // recoverFromStaleNode runs write while the last of three nodes is down, takes a backup, and loses the

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bradfitz/gomemcache/memcache"
+
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
-
-	"github.com/bradfitz/gomemcache/memcache"
 )
 
 // No node gives up its store after a failed mount on all of them, not even with --restored.

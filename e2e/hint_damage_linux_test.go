@@ -15,17 +15,7 @@ import (
 // newCartCluster starts each node in its own network namespace, and makes "cart:" always-writable.
 func newCartCluster(t *testing.T, nodes int) (disasterCluster, *network) {
 	c, network := &cluster{t: t, useDefaultTimeout: true, flags: []string{"--buckets", "64"}}, newNetwork(t, nodes)
-	for i := range nodes {
-		ip := network.hostIP(i)
-		c.members = append(c.members, &member{
-			process:       &process{addr: ip + ":21211", httpAddr: ip + ":21080"},
-			dir:           t.TempDir() + "/data",
-			peer:          ip + ":21011",
-			commandPrefix: network.execPrefix(i),
-		})
-		c.startNode(i, c.members[0].peer)
-	}
-	c.awaitStable(nodes)
+	network.startNodes(c)
 	c.changeCluster(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
 	c.awaitReady(c.members[nodes-1])
 	return disasterCluster{c, t}, network

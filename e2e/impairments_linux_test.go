@@ -40,9 +40,8 @@ func startFaultyHosts(t *testing.T) *faultyHosts {
 		disk:    mountDisk(t, 256<<20),
 	}
 	for i, dir := range []string{t.TempDir(), t.TempDir(), h.disk} {
-		ip := h.network.hostIP(i)
-		m := &member{dir: filepath.Join(dir, "data"), peer: ip + ":21011", commandPrefix: h.network.execPrefix(i)}
-		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
+		m := h.network.newMember(t, i)
+		m.dir = filepath.Join(dir, "data")
 		h.members = append(h.members, m)
 		h.ca.WriteRoot(h.caFile(i), certLifetime)
 		h.ca.WriteLeaf(h.certFile(i), "unkai-node", certLifetime)
@@ -154,7 +153,7 @@ var missedFlush = hostFault{"no free inode, then a flush", func(h *faultyHosts) 
 }, 2, "it cannot follow the topology"}
 
 var cutLink = hostFault{"one link is cut", func(h *faultyHosts) func() {
-	h.network.setPartition(h.t, link{1, 2}, link{2, 1})
+	h.network.setPartition(h.t, linksBetween([]int{1}, []int{2})...)
 	return func() { h.network.setPartition(h.t) }
 }, 2, "it cannot reach node"}
 

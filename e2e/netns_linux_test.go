@@ -24,6 +24,21 @@ type network struct {
 // link is one direction of traffic between two hosts.
 type link struct{ from, to int }
 
+// linksFrom returns the links from each host of one group to each host of another.
+func linksFrom(senders, receivers []int) (links []link) {
+	for _, from := range senders {
+		for _, to := range receivers {
+			links = append(links, link{from, to})
+		}
+	}
+	return links
+}
+
+// linksBetween returns the links between two groups of hosts, in both directions.
+func linksBetween(left, right []int) []link {
+	return append(linksFrom(left, right), linksFrom(right, left)...)
+}
+
 // newNetwork creates a network that is removed when the test ends.
 func newNetwork(t testing.TB, hosts int) *network {
 	t.Helper()
@@ -99,6 +114,27 @@ func (n *network) hostIP(i int) string { return fmt.Sprintf("198.18.%d.%d", n.sl
 
 // execPrefix returns the arguments that run a command on host i.
 func (n *network) execPrefix(i int) []string { return []string{"ip", "netns", "exec", n.hostName(i)} }
+
+// newMember returns a node that will run on host i, and whose peer port is 21011.
+func (n *network) newMember(t testing.TB, i int) *member {
+	ip := n.hostIP(i)
+	return &member{
+		process:       &process{addr: ip + ":21211", httpAddr: ip + ":21080"},
+		dir:           filepath.Join(t.TempDir(), "data"),
+		peer:          ip + ":21011",
+		commandPrefix: n.execPrefix(i),
+	}
+}
+
+// startNodes starts one node of an empty cluster on each host, and waits until all are attached.
+func (n *network) startNodes(c *cluster) {
+	c.t.Helper()
+	for i := range n.hosts {
+		c.members = append(c.members, n.newMember(c.t, i))
+		c.startNode(i, c.members[0].peer)
+	}
+	c.awaitStable(n.hosts)
+}
 
 // setPartition drops the packets on the given links and allows all others, so calling it without
 // links heals the network. It returns when all hosts have applied the rules.

@@ -40,8 +40,8 @@ func (p *netnsCluster) partitionsToTest() []partition {
 		{name: "halves", blocked: linksBetween([]int{0, 1}, []int{2, 3, 4})},
 		p.worstBridge(),
 		{name: "link", blocked: linksBetween([]int{1}, []int{2})},
-		{name: "deaf", blocked: []link{{0, 3}, {1, 3}, {2, 3}, {4, 3}}},
-		{name: "mute", blocked: []link{{4, 0}, {4, 1}, {4, 2}, {4, 3}}},
+		{name: "deaf", blocked: linksFrom([]int{0, 1, 2, 4}, []int{3})},
+		{name: "mute", blocked: linksFrom([]int{4}, []int{0, 1, 2, 3})},
 		{name: "flapping", blocked: linksBetween([]int{2}, []int{0, 1, 3, 4}), flapping: true},
 	}
 }
@@ -72,19 +72,10 @@ func (p *netnsCluster) worstBridge() (worst partition) {
 	return worst
 }
 
-// linksBetween returns the links between two groups of hosts, in both directions.
-func linksBetween(left, right []int) (out []link) {
-	for _, prober := range left {
-		for _, b := range right {
-			out = append(out, link{prober, b}, link{b, prober})
-		}
-	}
-	return out
-}
-
 // isConnected reports whether packets pass between two nodes in both directions.
-func (s partition) isConnected(prober, b int) bool {
-	return prober == b || !slices.Contains(s.blocked, link{prober, b}) && !slices.Contains(s.blocked, link{b, prober})
+func (s partition) isConnected(a, b int) bool {
+	isBlocked := slices.Contains(s.blocked, link{from: a, to: b}) || slices.Contains(s.blocked, link{from: b, to: a})
+	return a == b || !isBlocked
 }
 
 func (s partition) countReachable(node int, replicas []int) (n int) {
@@ -135,14 +126,7 @@ type netnsCluster struct {
 func TestPartitions(t *testing.T) {
 	requireIdleMachine(t)
 	p := &netnsCluster{cluster: &cluster{t: t, useDefaultTimeout: true}, network: newNetwork(t, numHosts)}
-	for i := range numHosts {
-		ip := p.network.hostIP(i)
-		m := &member{dir: t.TempDir() + "/data", peer: ip + ":21011", commandPrefix: p.network.execPrefix(i)}
-		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
-		p.members = append(p.members, m)
-		p.startNode(i, p.members[0].peer)
-	}
-	p.awaitStable(numHosts)
+	p.network.startNodes(p.cluster)
 	p.createProbers()
 	for _, s := range p.partitionsToTest() {
 		t.Run(s.name, func(t *testing.T) {

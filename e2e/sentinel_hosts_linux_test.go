@@ -127,8 +127,8 @@ func (h *sentinelHosts) restartAll(last int, during func()) {
 
 // isolateHost cuts a host off from the others. Clients still reach it.
 func (h *sentinelHosts) isolateHost(i int, during func()) {
-	a, b := (i+1)%3, (i+2)%3
-	h.setPartition(h.t, link{i, a}, link{a, i}, link{i, b}, link{b, i})
+	others := []int{(i + 1) % 3, (i + 2) % 3}
+	h.setPartition(h.t, linksBetween([]int{i}, others)...)
 	during()
 	h.setPartition(h.t)
 	h.startHosts()

@@ -171,8 +171,8 @@ func TestNodeRedisLeavesUnresponsiveHost(t *testing.T) {
 	command := []string{testenv.RequireProgram(t, "node", "nodejs"), "testdata/sentinel/writer.js", "node-redis"}
 	for name, inject := range map[string]func(h *sentinelHosts){
 		"unreachable": func(h *sentinelHosts) {
-			clients := h.hosts
-			h.setPartition(h.t, link{clients, 0}, link{1, 0}, link{2, 0}, link{0, 1}, link{0, 2})
+			fromClients := link{from: h.hosts, to: 0}
+			h.setPartition(h.t, append(linksBetween([]int{0}, []int{1, 2}), fromClients)...)
 		},
 		"paused": func(h *sentinelHosts) { h.processes[0][0].sendSignal(h.t, syscall.SIGSTOP) },
 	} {

@@ -25,14 +25,7 @@ var largeValueFlags = []string{"--max-value", "4MiB", "--buckets", "16"}
 
 func startFlappingCluster(t *testing.T) *flappingCluster {
 	c := &flappingCluster{&cluster{t: t, flags: largeValueFlags}, newNetwork(t, flappingNode+1)}
-	for i := range flappingNode + 1 {
-		ip := c.network.hostIP(i)
-		m := &member{dir: filepath.Join(t.TempDir(), "data"), peer: ip + ":21011", commandPrefix: c.network.execPrefix(i)}
-		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
-		c.members = append(c.members, m)
-		c.startNode(i, c.members[0].peer)
-	}
-	c.awaitStable(len(c.members))
+	c.network.startNodes(c.cluster)
 	c.mustRunCLI(c.members[0], "namespace", "set", "w:", "--r", "1", "--w", "1", "--yes")
 	c.awaitStable(len(c.members))
 	return c
@@ -55,11 +48,7 @@ func (c *flappingCluster) findForeignKey(prefix string) (key string, replicas []
 
 // duringPartition isolates the flapping node while f runs, and then waits until it has few hints left.
 func (c *flappingCluster) duringPartition(hintsLeft int64, f func(isolated *rawConn)) {
-	var links []link
-	for i := range flappingNode {
-		links = append(links, link{i, flappingNode}, link{flappingNode, i})
-	}
-	c.network.setPartition(c.t, links...)
+	c.network.setPartition(c.t, linksBetween([]int{0, 1, 2, 3}, []int{flappingNode})...)
 	c.awaitFlappingNode(func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == flappingNode })
 	f(connect(c.t, c.members[flappingNode].process))
 	c.network.setPartition(c.t)

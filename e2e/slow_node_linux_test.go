@@ -16,12 +16,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bradfitz/gomemcache/memcache"
+
 	"unkai/client"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/test/testenv"
-
-	"github.com/bradfitz/gomemcache/memcache"
 )
 
 func mustRunProgram(t *testing.T, args ...string) {

@@ -14,19 +14,14 @@ import (
 func TestVerifyNamespaceAcrossPartitions(t *testing.T) {
 	requireFullTier(t)
 	p := &netnsCluster{cluster: &cluster{t: t}, network: newNetwork(t, numHosts)}
-	var http, clients []string
-	for i := range numHosts {
-		ip := p.network.hostIP(i)
-		m := &member{dir: t.TempDir() + "/data", peer: ip + ":21011", commandPrefix: p.network.execPrefix(i)}
-		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
-		p.members = append(p.members, m)
-		p.startNode(i, p.members[0].peer)
-		http, clients = append(http, m.httpAddr), append(clients, m.addr)
+	p.network.startNodes(p.cluster)
+	var httpAddrs []string
+	for _, m := range p.members {
+		httpAddrs = append(httpAddrs, m.httpAddr)
 	}
-	p.awaitStable(numHosts)
 	p.changeCluster(p.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
 	verify := exec.CommandContext(t.Context(), binaryPath(t), "verify", "--namespace", "cart:", "--duration", "10m",
-		"--http", strings.Join(http, ","), "--endpoints", strings.Join(clients, ","))
+		"--http", strings.Join(httpAddrs, ","), "--endpoints", strings.Join(p.endpoints(), ","))
 	var out strings.Builder
 	verify.Stdout, verify.Stderr = &out, &out
 	if err := verify.Start(); err != nil {
