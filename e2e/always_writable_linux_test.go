@@ -17,7 +17,7 @@ import (
 func newCartClient(t *testing.T) (do func(m *member, args ...string) (string, error)) {
 	t.Helper()
 	testenv.RequireProgram(t, "python3", "python3")
-	manual, err := os.ReadFile("../docs/reference/HTTP.md")
+	manual, err := os.ReadFile(repoPath("docs/reference/HTTP.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ import (
 
 // startHAProxy runs the shipped configuration with the test's addresses, and returns its own address.
 func startHAProxy(t *testing.T, h *sentinelHosts) string {
-	config, err := os.ReadFile("../packaging/haproxy.cfg")
+	config, err := os.ReadFile(repoPath("packaging/haproxy.cfg"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,7 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: %s)", f.packages)
 			}
 			mustSucceed(t, f.script, func() error {
-				out, err := exec.Command(f.program, "testdata/clients/"+f.script, "../docs/CACHES.md", c.members[1].addr).CombinedOutput()
+				out, err := exec.Command(f.program, "testdata/clients/"+f.script, repoPath("docs/CACHES.md"), c.members[1].addr).CombinedOutput()
 				if err != nil {
 					err = fmt.Errorf("%w: %s", err, out)
 				}

@@ -13,7 +13,7 @@ import (
 // sections are the releases that the compatibility tests use.
 func TestChangelogListsReleases(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../CHANGELOG.md")
+	text, err := os.ReadFile(repoPath("CHANGELOG.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,11 +17,7 @@ func TestGoManual(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	bash := testenv.RequireProgram(t, "bash", "bash")
-	source, err := filepath.Abs("..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	page, err := os.ReadFile("../docs/GO.md")
+	page, err := os.ReadFile(repoPath("docs/GO.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +31,7 @@ func TestGoManual(t *testing.T) {
 		t.Helper()
 		cmd := exec.Command(bash, "-e", "-c", script)
 		// The first run downloads a few go.mod files that building the tests does not need.
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "UNKAI_SRC="+source, "GOWORK=off")
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "UNKAI_SRC="+repoPath("."), "GOWORK=off")
 		var stderr strings.Builder
 		cmd.Stderr = &stderr
 		out, err := cmd.Output()

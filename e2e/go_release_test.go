@@ -29,7 +29,7 @@ func TestGoProgramOfEarlierRelease(t *testing.T) {
 				t.Fatalf("%s: %v\n%s", cmd, err, out)
 			}
 		}
-		run("..", "git", "archive", "-o", dir+"/sources.tar", firstGoRelease[0])
+		run(repoPath("."), "git", "archive", "-o", dir+"/sources.tar", firstGoRelease[0])
 		run(dir, "tar", "-x", "-f", "sources.tar")
 		run(".", "cp", "-R", "testdata/goapi", dir)
 		run(dir, "go", "build", "-buildvcs=false", "-o", "old", "./goapi")

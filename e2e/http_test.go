@@ -13,7 +13,7 @@ import (
 func TestKeysWithCurl(t *testing.T) {
 	t.Parallel()
 	testenv.RequireProgram(t, "curl", "curl")
-	manual, err := os.ReadFile("../docs/reference/HTTP.md")
+	manual, err := os.ReadFile(repoPath("docs/reference/HTTP.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -117,7 +117,7 @@ func (s *site) awaitCertificate(t *testing.T, file, address string) {
 // readShellBlocks returns the sh blocks of the section of a page that starts with heading.
 func readShellBlocks(t *testing.T, page, heading string) (blocks []string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("../docs", page))
+	text, err := os.ReadFile(repoPath("docs/" + page))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,11 +139,8 @@ func newSite(t *testing.T) *site {
 		testenv.RequireProgram(t, program, pkg)
 	}
 	s := &site{network: newNetwork(t, len(siteHosts))}
-	source, err := filepath.Abs("..")
-	if err != nil {
-		t.Fatal(err)
-	}
 	// The user unkai must reach the binary, which rules out t.TempDir.
+	var err error
 	s.dir, err = os.MkdirTemp("/tmp", "unkai-site")
 	if err != nil {
 		t.Fatal(err)
@@ -157,7 +154,7 @@ func newSite(t *testing.T) *site {
 			t.Error(err)
 		}
 	})
-	s.env = []string{"HOSTS=" + s.dir, "SOURCE=" + source, "HOME=" + s.dir + "/home", "PATH=" + s.dir + "/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+	s.env = []string{"HOSTS=" + s.dir, "SOURCE=" + repoPath("."), "HOME=" + s.dir + "/home", "PATH=" + s.dir + "/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	hosts := "127.0.0.1 localhost\n"
 	for _, name := range siteHosts {
 		hosts += s.ipOf(name) + " " + name + "\n"

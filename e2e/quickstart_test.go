@@ -26,7 +26,7 @@ func TestQuickStart(t *testing.T) {
 	if err := exec.Command("/usr/bin/python3", "-c", "import redis").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "the Debian package python3-redis is missing: %v", err)
 	}
-	text, err := os.ReadFile("../docs/QUICKSTART.md")
+	text, err := os.ReadFile(repoPath("docs/QUICKSTART.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ func TestRailsSessionMigration(t *testing.T) {
 	}
 	source, target := startMemcached(t), newServerConfig(t, "memory").start(t)
 	connect(t, source).expectReply(t, "lru_crawler enable\r\n", "OK")
-	out, err := exec.Command(ruby, "testdata/clients/rails_migration.rb", "../docs/MIGRATION.md", binaryPath(t), source.addr, target.addr).CombinedOutput()
+	out, err := exec.Command(ruby, "testdata/clients/rails_migration.rb", repoPath("docs/MIGRATION.md"), binaryPath(t), source.addr, target.addr).CombinedOutput()
 	if want := "old 1\nmoving 2\nmoving 3\nmoved 4\nidle 2\nout 1\n"; err != nil || string(out) != want {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -10,7 +10,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -69,8 +68,7 @@ func forEachRelease(t *testing.T, releases []string, test func(t *testing.T, old
 			if i < len(releases)-1 {
 				requireFullTier(t)
 			}
-			build, _ := releaseBuilds.LoadOrStore(commit, sync.OnceValues(func() (string, error) { return buildRelease(commit) }))
-			old, err := build.(func() (string, error))()
+			old, err := findRelease(commit)
 			if errors.Is(err, errNoHistory) {
 				testenv.SkipOrFailInCI(t, "%v", err)
 			}
@@ -82,41 +80,52 @@ func forEachRelease(t *testing.T, releases []string, test func(t *testing.T, old
 	}
 }
 
-var (
-	releaseBuilds sync.Map // by commit
-	errNoHistory  = errors.New("the sources of an earlier release are missing: the test needs a clone with full history")
-)
+var errNoHistory = errors.New("the sources of an earlier release are missing: the test needs a clone with full history")
 
-// buildRelease returns the binary of a commit. It keeps binaries in the user's cache directory,
-// if there is one.
-func buildRelease(commit string) (string, error) {
-	cache, err := os.UserCacheDir()
-	if cache = filepath.Join(cache, "unkai-e2e"); err != nil || os.MkdirAll(cache, 0o755) != nil {
+// findRelease returns the binary of a commit. It keeps binaries in the user's cache directory, if there
+// is one, and builds each only once however many tests and processes need it.
+func findRelease(commit string) (string, error) {
+	userCache, err := os.UserCacheDir()
+	cache := filepath.Join(userCache, "unkai-e2e")
+	if err != nil || os.MkdirAll(cache, 0o755) != nil {
 		cache = scratchDir
 	}
 	program := filepath.Join(cache, fmt.Sprintf("unkai-%s-%s-%s", commit, runtime.GOOS, runtime.GOARCH))
 	if _, err := os.Stat(program); err == nil {
 		return program, nil
 	}
-	dir := filepath.Join(scratchDir, commit)
-	sources := dir + ".tar"
-	if out, err := exec.Command("git", "-C", "..", "archive", "-o", sources, commit).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("%w (git archive %s: %w: %s)", errNoHistory, commit, err, out)
-	}
-	if err := os.Mkdir(dir, 0o755); err != nil {
+	unlock, err := lockDir(cache)
+	if err != nil {
 		return "", err
 	}
-	if out, err := exec.Command("tar", "-x", "-f", sources, "-C", dir).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("unpacking %s: %w: %s", commit, err, out)
+	defer unlock()
+	if _, err := os.Stat(program); err == nil { // The previous holder of the lock has built it
+		return program, nil
 	}
-	// The rename keeps a concurrent run from starting a partly written binary.
+	return program, buildRelease(commit, program)
+}
+
+// buildRelease builds the binary of a commit at the path program.
+func buildRelease(commit, program string) error {
+	dir, err := os.MkdirTemp(scratchDir, commit)
+	if err != nil {
+		return err
+	}
+	sources := dir + ".tar"
+	if out, err := exec.Command("git", "-C", repoPath("."), "archive", "-o", sources, commit).CombinedOutput(); err != nil {
+		return fmt.Errorf("%w (git archive %s: %w: %s)", errNoHistory, commit, err, out)
+	}
+	if out, err := exec.Command("tar", "-x", "-f", sources, "-C", dir).CombinedOutput(); err != nil {
+		return fmt.Errorf("unpacking %s: %w: %s", commit, err, out)
+	}
+	// The rename keeps another test from starting a partly written binary.
 	partial := fmt.Sprint(program, ".", os.Getpid())
 	cmd := exec.Command("go", "build", "-pgo=off", "-buildvcs=false", "-o", partial, "./cmd/unkai")
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building %s: %w\n%s", commit, err, out)
+		return fmt.Errorf("building %s: %w\n%s", commit, err, out)
 	}
-	return program, os.Rename(partial, program)
+	return os.Rename(partial, program)
 }
 
 // An earlier release and this version take turns on one data directory, after kills and after

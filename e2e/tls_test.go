@@ -21,7 +21,7 @@ func createCertificates(t *testing.T) (dir string) {
 	t.Helper()
 	bash := testenv.RequireProgram(t, "bash", "bash")
 	testenv.RequireProgram(t, "openssl", "openssl")
-	page, err := os.ReadFile("../docs/TLS.md")
+	page, err := os.ReadFile(repoPath("docs/TLS.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

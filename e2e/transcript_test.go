@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -28,6 +29,8 @@ import (
 // newer memcached versions. testdata/differs covers intentional differences and gives the reasons.
 
 const closedMarker = "{closed}"
+
+var update = flag.Bool("update", false, "rewrite testdata/*.txt with the replies of memcached")
 
 // transcriptStep is one request of a transcript and its reply.
 type transcriptStep struct {
