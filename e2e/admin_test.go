@@ -3,26 +3,10 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"testing"
 )
-
-// httpGet sends a GET request to the HTTP port and returns the status code and body.
-func (p *process) httpGet(t testing.TB, path string) (int, string) {
-	t.Helper()
-	resp, err := http.Get("http://" + p.httpAddr + path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return resp.StatusCode, string(b)
-}
 
 func TestHTTPAdminEndpoints(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
 
@@ -81,7 +83,7 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 	var hits [keys]incrCounts
 	for side, m := range []*member{p.members[0], p.members[3]} {
 		conn := connect(t, m.process)
-		p.awaitUnreachable(m, []int{4, 1}[side])
+		awaitUnreachable(p.cluster, m, []int{4, 1}[side])
 		addToCarts(m, []string{"apples", "pears"}[side])
 		for i := range keys {
 			send := func(request string) (got string) {
@@ -165,4 +167,16 @@ func (c *incrCounts) isConsistentWith(got string, i int) bool {
 		}
 	}
 	return false
+}
+
+// awaitUnreachable waits until a node has detected that it cannot reach n others.
+func awaitUnreachable(c *cluster, node *member, n int) {
+	c.t.Helper()
+	eventually(c.t, fmt.Sprintf("%s cannot reach %d nodes", node.name, n), func() error {
+		var s api.Status
+		if err := node.getJSON("/v1/status", &s); err != nil || s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != n {
+			return fmt.Errorf("%w: %+v", cmp.Or(err, errNotYet), s.FaultTolerance)
+		}
+		return nil
+	})
 }

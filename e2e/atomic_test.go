@@ -1,46 +1,11 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"testing"
 )
-
-// runConcurrently runs work on n connections concurrently and waits for all of them.
-func runConcurrently(t *testing.T, p *process, n int, work func(i int, conn *rawConn) error) {
-	t.Helper()
-	conns := make([]*rawConn, n)
-	for i := range conns {
-		conns[i] = connect(t, p)
-	}
-	errs := make(chan error, n)
-	for i, conn := range conns {
-		go func() { errs <- work(i, conn) }()
-	}
-	var err error
-	for range n {
-		err = errors.Join(err, <-errs)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// requestOne sends a request that must have exactly one reply, and returns that reply.
-func (conn *rawConn) requestOne(format string, args ...any) (string, error) {
-	replies, err := conn.roundTrip(fmt.Appendf(nil, format, args...))
-	if err != nil {
-		return "", err
-	}
-	if len(replies) != 1 {
-		return "", fmt.Errorf("%q: got %q, want one reply", format, replies)
-	}
-	return replies[0].String(), nil
-}
-
-func unexpectedReply(reply string) error { return fmt.Errorf("unexpected reply %q", reply) }
 
 const (
 	numConns   = 64

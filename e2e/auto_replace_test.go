@@ -11,7 +11,7 @@ import (
 )
 
 // awaitAutoReplace waits until an automatic job of the given kind has removed the dead node.
-func (c *cluster) awaitAutoReplace(kind, dead string) {
+func awaitAutoReplace(c *cluster, kind, dead string) {
 	c.t.Helper()
 	node := c.members[0]
 	eventually(c.t, "the dead node is replaced", func() error {
@@ -48,7 +48,7 @@ func TestDeadNodesAreReplacedAutomatically(t *testing.T) {
 		c.members[2] = &member{dir: filepath.Join(t.TempDir(), "data")}
 		c.startNode(2, c.members[0].peer)
 	})
-	c.awaitAutoReplace("replace", dead)
+	awaitAutoReplace(c, "replace", dead)
 	c.checkKeys(300)
 	if !testenv.IsThorough() {
 		return
@@ -68,6 +68,6 @@ func TestDeadNodesAreReplacedAutomatically(t *testing.T) {
 		pause(time.Second)
 		victim.kill(t)
 	})
-	c.awaitAutoReplace("detach", dead)
+	awaitAutoReplace(c, "detach", dead)
 	c.checkKeys(300)
 }

@@ -9,17 +9,6 @@ import (
 	"testing"
 )
 
-// runProgram runs a command, checks its exit code, and returns its output on one line.
-func runProgram(t *testing.T, code int, program string, args ...string) string {
-	t.Helper()
-	cmd := exec.Command(program, args...)
-	out, err := cmd.CombinedOutput()
-	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) || cmd.ProcessState.ExitCode() != code {
-		t.Fatalf("%q: %v, want exit code %d:\n%s", args, err, code, out)
-	}
-	return strings.Join(strings.Fields(string(out)), " ")
-}
-
 // Backups of the previous release restore and can be updated. That release refuses the new format,
 // and its nodes work as source and target for everything but password hashes.
 func TestBackupsOfEarlierRelease(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"io"
 	"math"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -15,54 +14,6 @@ import (
 
 	"unkai/internal/test/testenv"
 )
-
-func newCacheCluster(t *testing.T, nodes int) *cluster {
-	c := &cluster{t: t, flags: []string{"--buckets", "16", "--flush-prefix", "cache:", "--disable-flush-all"}}
-	c.growTo(nodes)
-	c.mustRunCLI(c.members[0], "namespace", "set", "cache:", "--max-bytes", "10GB", "--evict")
-	return c
-}
-
-func (c *cluster) storeKeys(m *member, keys string) {
-	c.t.Helper()
-	c.awaitReady(m)
-	conn := connect(c.t, m.process)
-	for key := range strings.FieldsSeq(keys) {
-		conn.expectServed(c.t, "set "+key+" 0 0 1\r\n1\r\n", "STORED")
-	}
-}
-
-func (c *cluster) expectListing(m *member, want string) {
-	c.t.Helper()
-	if got := strings.Join(slices.Sorted(strings.FieldsSeq(c.mustRunCLI(m, "keys"))), " "); got != want {
-		c.t.Fatalf("the keys are %q, want %q", got, want)
-	}
-}
-
-// The recipes in docs/CACHES.md clear the cache and log no user out.
-func TestFrameworksClearOnlyTheirCache(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	c := newCacheCluster(t, 3)
-	c.awaitReady(c.members[1])
-	for _, f := range []struct{ script, program, flag, probe, packages string }{
-		{"django_cache.py", "/usr/bin/python3", "-c", "import django, pymemcache", "python3-django python3-pymemcache"},
-		{"rails_cache.rb", "ruby", "-e", "gem 'railties'; gem 'dalli'", "ruby-railties ruby-dalli"},
-	} {
-		t.Run(f.script, func(t *testing.T) {
-			if err := exec.Command(f.program, f.flag, f.probe).Run(); err != nil {
-				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: %s)", f.packages)
-			}
-			mustSucceed(t, f.script, func() error {
-				out, err := exec.Command(f.program, "testdata/clients/"+f.script, repoPath("docs/CACHES.md"), c.members[1].addr).CombinedOutput()
-				if err != nil {
-					err = fmt.Errorf("%w: %s", err, out)
-				}
-				return err
-			})
-		})
-	}
-}
 
 func TestFlushPrefix(t *testing.T) {
 	testenv.SkipIfShort(t)
@@ -102,33 +53,6 @@ func TestFlushPrefix(t *testing.T) {
 	}
 	c.startNode(0, "")
 	c.expectListing(node, "session:1")
-}
-
-// The only survivor of a disaster was down during a delete and a flush.
-func TestClearedKeysDoNotReturn(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	c := disasterCluster{newCacheCluster(t, 3), t}
-	first, last := c.members[0], c.members[2]
-	c.changeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
-	c.storeKeys(last, "cache:1 cart:1 cart:2 session:1 user:1")
-	last.kill(t)
-	c.awaitStatusText(first, "1 of 3 nodes")
-	c.expectCLI(2, "warning: unreachable or lagging nodes", first, "delete", "--prefix", "cart:")
-	if out := c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes", "--json"); !strings.Contains(out, `"unreachable"`) {
-		t.Errorf("no warning in the result: %s", out)
-	}
-	first.awaitLog(t, " unreachable=")
-	c.mustRunCLI(first, "delete", "--prefix", "user:", "--yes")
-	connect(t, first.process).expectServed(t, "flush_all\r\n", "OK")
-	c.startNode(2, "")
-	c.awaitReady(last)
-	connect(t, last.process).expectServed(t, "get cache:1 user:1\r\n", "END")
-	connect(t, last.process).expectServed(t, "get cart:1 cart:2\r\n", "END")
-	c.runWhenReady(first, "repair")
-	c.runRecover(last, c.loseNodes(0, 1))
-	c.awaitReady(last)
-	c.expectListing(last, "session:1")
 }
 
 func TestClearingNeedsOnlyWritePermission(t *testing.T) {
@@ -171,41 +95,6 @@ func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 			t.Errorf("%q: got %q, %v", request, got, err)
 		}
 	}
-}
-
-// Before the upgrade is finished, a flush deletes the keys, so that a rollback cannot reveal them.
-func TestFlushPrefixWithEarlierRelease(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	forEachRelease(t, releases[4:5], func(t *testing.T, old string) {
-		c, node := startSingleNode(t, old)
-		c.storeKeys(node, "cache:1 session:1")
-		conn := connect(t, c.startGateway(node.peer, "--flush-prefix", "cache:").process)
-		conn.expectServed(t, "flush_all\r\n", "OK")
-		if got := conn.mustRequest(t, "flush_all 5\r\n"); !strings.Contains(got, "not applied") {
-			t.Errorf("a delayed flush got %s", got)
-		}
-		c.expectListing(node, "session:1")
-	})
-}
-
-// A node of the previous release cannot delete a key on all replicas, so another replica does.
-func TestDeletePrefixBesideEarlierRelease(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	forEachRelease(t, releases[4:5], func(t *testing.T, old string) {
-		c, _ := startSingleNode(t, old)
-		c.growTo(4)
-		node := c.members[3]
-		c.changeCluster(node, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
-		var keys strings.Builder
-		for i := range 100 {
-			fmt.Fprint(&keys, " cart:", i)
-		}
-		c.storeKeys(node, "session:1"+keys.String())
-		c.mustRunCLI(node, "delete", "--prefix", "cart:", "--yes")
-		c.expectListing(node, "session:1")
-	})
 }
 
 const cachedItemBytes = 1000

@@ -2,42 +2,18 @@ package e2e
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"unkai/internal/test/testenv"
 )
-
-// forEachServer runs a test on each storage engine, and on memcached to validate the test itself.
-func forEachServer(t *testing.T, test func(t *testing.T, p *process)) {
-	t.Run("memcached", func(t *testing.T) {
-		t.Parallel()
-		test(t, startMemcached(t))
-	})
-	forEachStore(t, func(t *testing.T, store string) { test(t, newServerConfig(t, store).start(t)) })
-}
-
-// runClient runs a client program, which must print "ok" last.
-func runClient(t *testing.T, p *process, program string, args ...string) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
-	defer cancel()
-	out, err := exec.CommandContext(ctx, program, args...).CombinedOutput()
-	if err != nil || !strings.HasSuffix(strings.TrimSpace(string(out)), "ok") {
-		t.Errorf("against %s: %v\n%s", p.name, err, out)
-	}
-}
 
 // runWithEachProtocol runs a client with the text protocol and with the binary protocol.
 func runWithEachProtocol(t *testing.T, p *process, program string, args ...string) {
@@ -47,15 +23,6 @@ func runWithEachProtocol(t *testing.T, p *process, program string, args ...strin
 			runClient(t, p, program, append(slices.Clone(args), host, port, protocol)...)
 		})
 	}
-}
-
-func (p *process) hostPort(t *testing.T) (host, port string) {
-	t.Helper()
-	host, port, err := net.SplitHostPort(p.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return host, port
 }
 
 func TestClientPython(t *testing.T) {
@@ -131,16 +98,6 @@ func TestClientDalli(t *testing.T) {
 		host, port := p.hostPort(t)
 		runClient(t, p, program, "testdata/clients/client.rb", host, port)
 	})
-}
-
-func useGlobalNodeModules(t testing.TB) {
-	t.Helper()
-	if global, err := exec.Command(testenv.RequireProgram(t, "npm", "npm"), "root", "-g").Output(); err == nil {
-		// Never unset the variable, because parallel tests share the environment.
-		if err := os.Setenv("NODE_PATH", strings.TrimSpace(string(global))); err != nil {
-			t.Fatal(err)
-		}
-	}
 }
 
 // requireMemjs returns a Node.js that has memjs, or skips the test.
@@ -336,40 +293,5 @@ func TestClientGo(t *testing.T) {
 			}
 			return nil
 		})
-	})
-}
-
-// Items expire in real time: not before their TTL, and they do not reappear.
-func TestItemsExpireInRealTime(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	forEachServer(t, func(t *testing.T, p *process) {
-		conn := connect(t, p)
-		startTime := time.Now()
-		conn.expectReply(t, "set k 0 2 1\r\nx\r\n", "STORED")
-		conn.expectReply(t, fmt.Sprintf("set date 0 %d 1\r\nx\r\n", time.Now().Unix()+3), "STORED")
-		conn.expectReply(t, "set touched 0 5 1\r\nx\r\ntouch touched 1000\r\n", "STORED\nTOUCHED")
-		conn.expectReply(t, "set now 0 1000 1\r\nx\r\ngat 1 now\r\n", "STORED\nVALUE now 0 1\nx\nEND")
-		conn.expectReply(t, "mg viv N2 v\r\n", "VA 0 W\n")
-		conn.expectReply(t, "set counter 0 5 1\r\n5\r\nincr counter 1\r\nappend counter 0 0 1\r\n0\r\n", "STORED\n6\nSTORED")
-		unexpired := map[string]bool{"k": true, "date": true, "now": true, "viv": true, "counter": true}
-		for ; len(unexpired) > 0; pause(20 * time.Millisecond) {
-			for key := range unexpired {
-				found := conn.mustRequest(t, "mg "+key+"\r\n") != "EN"
-				elapsed := time.Since(startTime)
-				if !found {
-					delete(unexpired, key)
-				}
-				switch {
-				case !found && key != "now" && elapsed < 900*time.Millisecond:
-					t.Fatalf("%s expired after only %v", key, elapsed)
-				case found && elapsed > waitTimeout:
-					t.Fatalf("%s still exists after %v", key, elapsed)
-				}
-			}
-		}
-		conn.expectReply(t, "get k date now viv counter\r\n", "END")
-		conn.expectReply(t, "get touched\r\n", "VALUE touched 0 1\nx\nEND")
-		conn.expectReply(t, "add k 0 0 1\r\ny\r\nget k\r\n", "STORED\nVALUE k 0 1\ny\nEND")
 	})
 }

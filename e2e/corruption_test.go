@@ -3,7 +3,6 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,45 +10,6 @@ import (
 )
 
 const corruptionKeys = 600
-
-// corruptLargestFile flips two bits in a stopped node's largest store file with the given extension.
-func (m *member) corruptLargestFile(t *testing.T, ext string, minSize int64) {
-	t.Helper()
-	var largest string
-	var size int64
-	err := filepath.WalkDir(filepath.Join(m.dir, "store"), func(path string, d fs.DirEntry, err error) error {
-		if err != nil || filepath.Ext(path) != ext {
-			return err
-		}
-		info, err := d.Info()
-		if err == nil && info.Size() > size {
-			largest, size = path, info.Size()
-		}
-		return err
-	})
-	if err != nil || size < minSize {
-		t.Fatalf("the largest file %q has %d bytes: %v", largest, size, err)
-	}
-	f, err := os.OpenFile(largest, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := f.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
-	var b [1]byte
-	for _, offset := range []int64{size / 4, size / 2} {
-		if _, err := f.ReadAt(b[:], offset); err != nil {
-			t.Fatal(err)
-		}
-		b[0] ^= 0x10
-		if _, err := f.WriteAt(b[:], offset); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
 
 // A file is corrupted while its node is stopped. Reads never return a wrong value or a miss, and
 // they restore the affected keys from other replicas. The operator then empties the store, and the
@@ -96,7 +56,7 @@ func testCorruptFile(t *testing.T, ext string, valueLen int) {
 	}
 	load := newRandomLoad(c)
 	victim := c.members[1]
-	c.runWithFaults(load, func() {
+	runWithFaults(c, load, func() {
 		victim.stopGracefully(t)
 		c.startNode(1, "") // Restarting flushes the WAL to an SSTable
 		victim.stopGracefully(t)

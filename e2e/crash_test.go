@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"errors"
 	"os"
 	"syscall"
 	"testing"
@@ -17,9 +16,6 @@ func crashRounds() int {
 	}
 	return 3
 }
-
-// errNotYet reports that a polled condition does not hold yet.
-var errNotYet = errors.New("not yet")
 
 // After repeated SIGKILLs under load, every acknowledged write is present and no deleted key
 // reappears.

@@ -8,29 +8,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"unkai/internal/test/testenv"
 )
-
-// expectStartFailure checks that a node fails to start with a message that names its data
-// directory, and returns the output.
-func expectStartFailure(t *testing.T, s serverConfig) string {
-	t.Helper()
-	p := s.startAsync(t)
-	if code := p.awaitExit(t); code <= 0 {
-		t.Fatalf("exit code %d:\n%s", code, p.output)
-	}
-	out := p.output.String()
-	if !strings.Contains(out, s.dir) {
-		t.Errorf("the message does not name %s:\n%s", s.dir, out)
-	}
-	if strings.Contains(out, "panic") || strings.Contains(out, "goroutine ") {
-		t.Errorf("got a stack trace, want an error message:\n%s", out)
-	}
-	return out
-}
 
 // Only one process at a time can use a data directory.
 func TestDataDirIsLocked(t *testing.T) {
@@ -161,7 +142,7 @@ func TestDiskFull(t *testing.T) {
 func TestDiskFilledByOtherProgram(t *testing.T) {
 	requireFullTier(t)
 	t.Parallel()
-	disk := mountSmallDisk(t)
+	disk := mountDisk(t, 1<<30)
 	s := newServerConfig(t, "disk")
 	s.dir = filepath.Join(disk, "data")
 	p := s.start(t)
@@ -200,7 +181,7 @@ func TestDiskFilledByOtherProgram(t *testing.T) {
 // error. Every acknowledged write is present once space is free.
 func TestDiskSuddenlyFull(t *testing.T) {
 	t.Parallel()
-	disk := mountSmallDisk(t)
+	disk := mountDisk(t, 1<<30)
 	s := newServerConfig(t, "disk")
 	s.dir = filepath.Join(disk, "data")
 	p := s.start(t)
@@ -237,27 +218,6 @@ func TestDiskSuddenlyFull(t *testing.T) {
 		conn.expectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
 	}
 	conn.expectReply(t, "set fine 0 0 1\r\nx\r\n", "STORED")
-}
-
-// fillDisk appends to the file at path until at most left bytes are free.
-func fillDisk(t *testing.T, disk, path string, left int64) {
-	t.Helper()
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := f.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
-	for block := make([]byte, 1<<20); freeBytes(t, disk) > left; {
-		if _, err := f.Write(block); errors.Is(err, syscall.ENOSPC) {
-			return
-		} else if err != nil {
-			t.Fatalf("filling the disk: %v", err)
-		}
-	}
 }
 
 // At its limit, the memory store rejects new values and evicts nothing. Deletes free space again.

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -135,22 +134,6 @@ func (c disasterCluster) awaitWaiting(indexes ...int) {
 	}
 }
 
-// awaitExitCode polls a command that reports a state, such as a status, a dry run or a refusal.
-func (c disasterCluster) awaitExitCode(want int, m *member, args ...string) (out string) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("unkai %s exits with %d", strings.Join(args, " "), want), func() (err error) {
-		out, err = c.runCLI(m, args...)
-		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == want || err == nil && want == 0 {
-			return nil
-		}
-		if err == nil && slices.Contains(args, "--yes") {
-			c.t.Fatalf("unkai %s was accepted:\n%s", strings.Join(args, " "), out)
-		}
-		return errors.Join(err, errors.New(out))
-	})
-	return out
-}
-
 // runRecover waits until a plan is possible, and then runs the recovery once.
 func (c disasterCluster) runRecover(m *member, args ...string) (result api.RecoveryPlan) {
 	c.t.Helper()
@@ -205,4 +188,58 @@ func (c disasterCluster) check(err error) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+}
+
+// awaitRejection waits until a command exits with code 3 for a given reason. A stalled survivor can
+// cause another reason first.
+func (c disasterCluster) awaitRejection(reason string, m *member, args ...string) {
+	c.t.Helper()
+	eventually(c.t, fmt.Sprintf("unkai %v prints %q", args, reason), func() error {
+		if out := c.awaitExitCode(3, m, args...); !strings.Contains(strings.Join(strings.Fields(out), " "), reason) {
+			return errors.New(out)
+		}
+		return nil
+	})
+}
+
+// awaitStatusText waits until unkai status prints a phrase, with any exit code.
+func (c disasterCluster) awaitStatusText(m *member, phrase string) (out string) {
+	c.t.Helper()
+	eventually(c.t, fmt.Sprintf("the status contains %q", phrase), func() error {
+		if out, _ = c.runCLI(m, "status"); !strings.Contains(out, phrase) {
+			return errors.New(out)
+		}
+		return nil
+	})
+	return out
+}
+
+// launchEmpty starts a new node at the addresses of node i, which must be stopped.
+func (c disasterCluster) launchEmpty(i int, flags ...string) {
+	var peers []string
+	for _, m := range c.members {
+		peers = append(peers, m.peer)
+	}
+	c.members[i].dir = filepath.Join(c.t.TempDir(), "data")
+	c.launchNode(i, strings.Join(peers, ","), flags...)
+}
+
+func (c disasterCluster) launchRestored() {
+	for i := range c.members {
+		c.launchNode(i, "", "--restored")
+	}
+	c.awaitStable(len(c.members))
+}
+
+// swapStore replaces the store of a stopped node, and returns where the old one is. from may be empty.
+func (c disasterCluster) swapStore(i int, from string) string {
+	parent, err := os.MkdirTemp(filepath.Dir(c.members[i].dir), "") // On the same disk
+	c.check(err)
+	path, old := filepath.Join(c.members[i].dir, "store"), filepath.Join(parent, "old")
+	c.check(os.MkdirAll(path, 0o700))
+	c.check(os.Rename(path, old))
+	if from != "" {
+		c.check(os.Rename(from, path))
+	}
+	return old
 }

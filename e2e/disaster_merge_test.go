@@ -133,3 +133,22 @@ func TestDisasterRetainedItemsDoNotBlockExpiry(t *testing.T) {
 	c.mustRunCLI(survivor, "recover", "--acknowledge")
 	awaitItems(fmt.Sprint(disasterKeys))
 }
+
+func TestHashTagsMergeAfterLoss(t *testing.T) {
+	requireFullTier(t)
+	c, addr := newDisasterCluster(t, 3), freeAddr(t)
+	c.runWhenReady(c.members[0], "namespace", "set", "g:", "--hash-tags")
+	set := func(value string, keys string) {
+		for key := range strings.FieldsSeq(keys) {
+			c.mustRunCLI(c.members[0], "set", key, value)
+		}
+	}
+	set("old", "g:{stale}a g:{stale}b")
+	survivor, backup := c.recoverFromStaleNode(func() {
+		set("new", "g:{stale}a g:{stale}b g:{stale}c g:{lost}a g:{lost}b g:{deleted}a")
+	}, "--redis", addr)
+	client := redistest.Dial(t, addr)
+	client.Want("SET g:{stale}b client; SET g:{deleted}b client; DEL g:{deleted}a", ":0")
+	c.expectCLI(1, "left 1 of the keys deleted", survivor, "restore", backup, "--merge")
+	client.Want("MGET g:{stale}a g:{stale}b g:{stale}c g:{lost}a g:{lost}b g:{deleted}a", `*[ $"new" $"client" $"new" $"new" $"new" $nil ]`)
+}

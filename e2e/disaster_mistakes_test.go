@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,73 +13,6 @@ import (
 
 	"unkai/internal/test/testenv"
 )
-
-// expectCLI runs a command once, and checks its exit code and a phrase in its output.
-func (c disasterCluster) expectCLI(code int, phrase string, m *member, args ...string) {
-	c.t.Helper()
-	out, err := c.runCLI(m, args...)
-	got := 0
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		got = exit.ExitCode()
-	}
-	if got != code || !strings.Contains(strings.Join(strings.Fields(out), " "), phrase) {
-		c.t.Fatalf("unkai %v: %v, want code %d and %q:\n%s", args, err, code, phrase, out)
-	}
-}
-
-// awaitRejection waits until a command exits with code 3 for a given reason. A stalled survivor can
-// cause another reason first.
-func (c disasterCluster) awaitRejection(reason string, m *member, args ...string) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("unkai %v prints %q", args, reason), func() error {
-		if out := c.awaitExitCode(3, m, args...); !strings.Contains(strings.Join(strings.Fields(out), " "), reason) {
-			return errors.New(out)
-		}
-		return nil
-	})
-}
-
-// awaitStatusText waits until unkai status prints a phrase, with any exit code.
-func (c disasterCluster) awaitStatusText(m *member, phrase string) (out string) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("the status contains %q", phrase), func() error {
-		if out, _ = c.runCLI(m, "status"); !strings.Contains(out, phrase) {
-			return errors.New(out)
-		}
-		return nil
-	})
-	return out
-}
-
-// launchEmpty starts a new node at the addresses of node i, which must be stopped.
-func (c disasterCluster) launchEmpty(i int, flags ...string) {
-	var peers []string
-	for _, m := range c.members {
-		peers = append(peers, m.peer)
-	}
-	c.members[i].dir = filepath.Join(c.t.TempDir(), "data")
-	c.launchNode(i, strings.Join(peers, ","), flags...)
-}
-
-func (c disasterCluster) launchRestored() {
-	for i := range c.members {
-		c.launchNode(i, "", "--restored")
-	}
-	c.awaitStable(len(c.members))
-}
-
-// swapStore replaces the store of a stopped node, and returns where the old one is. from may be empty.
-func (c disasterCluster) swapStore(i int, from string) string {
-	parent, err := os.MkdirTemp(filepath.Dir(c.members[i].dir), "") // On the same disk
-	c.check(err)
-	path, old := filepath.Join(c.members[i].dir, "store"), filepath.Join(parent, "old")
-	c.check(os.MkdirAll(path, 0o700))
-	c.check(os.Rename(path, old))
-	if from != "" {
-		c.check(os.Rename(from, path))
-	}
-	return old
-}
 
 var keptStorePattern = regexp.MustCompile(`'unkai (export --data \S+)'`)
 
@@ -303,63 +235,4 @@ func TestDisasterSingleNodeFromRunningCopy(t *testing.T) {
 	c.launchRestored()
 	c.expectAll(c.members[0], "old")
 	c.expectCLI(0, "no backup was merged", c.members[0], "recover", "--acknowledge")
-}
-
-func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
-	requireFullTier(t)
-	t.Parallel()
-	start := func(t *testing.T, old string) disasterCluster {
-		c := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "64"}}, t}
-		for i := range 3 {
-			c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), program: old})
-			c.startNode(i, c.members[0].peer)
-		}
-		c.awaitStable(3)
-		c.setAll(c.members[0], "old")
-		c.runWhenReady(c.members[0], "repair")
-		c.switchBinary(2, "")
-		return c
-	}
-	forEachRelease(t, lastLevel4Release, func(t *testing.T, old string) {
-		c := start(t, old)
-		lost := c.loseNodes(0, 1)
-		c.awaitCLIOutput(c.members[2], "does not exit when it returns", "recover", lost, "--dry-run")
-		c.runRecover(c.members[2], lost)
-		c.expectCLI(0, "releases before 0.4.0 cannot run", c.members[2], "upgrade")
-	})
-	// Survivors of both releases recover together, and the older one can read the backups.
-	forEachRelease(t, releases[5:], func(t *testing.T, old string) {
-		c, backup := start(t, old), t.TempDir()
-		c.runWhenReady(c.members[2], "backup", backup)
-		c.check(exec.Command(old, "restore", backup, "--dry-run").Run())
-		lost := c.loseNodes(0)
-		c.stopNodes(2)
-		c.swapStore(2, "")
-		c.launchNodes(2)
-		c.awaitWaiting(2)
-		c.runRecover(c.members[2], lost)
-		c.expectCLI(0, "stored 0 keys", c.members[2], "restore", backup, "--merge")
-		c.runWhenReady(c.members[1], "recover", "--acknowledge")
-		c.stopNodes(2)
-		c.members[2].program = old
-		c.launchNodes(2)
-		c.expectAll(c.members[2], "old")
-	})
-}
-
-func TestEarlierReleaseRecognizesNewerBackup(t *testing.T) {
-	requireFullTier(t)
-	forEachRelease(t, lastLevel6Release, func(t *testing.T, old string) {
-		c, backup := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "16"}}, t}, t.TempDir()
-		c.growTo(1)
-		c.setAll(c.members[0], "old")
-		c.runWhenReady(c.members[0], "backup", backup)
-		for _, args := range [][]string{{"restore", backup, "--dry-run"}, {"backup", backup, "--http", c.members[0].httpAddr}} {
-			out, err := exec.Command(old, args...).CombinedOutput()
-			if err == nil || !strings.Contains(string(out), "needs a newer release") {
-				t.Errorf("unkai %s: %v:\n%s", args[0], err, out)
-			}
-		}
-		c.awaitExitCode(0, c.members[0], "restore", backup, "--dry-run")
-	})
 }

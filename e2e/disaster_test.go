@@ -243,3 +243,30 @@ func TestDisasterWithUsersAndTLS(t *testing.T) {
 		t.Errorf("the key is %.20q", out)
 	}
 }
+
+// The only survivor of a disaster was down during a delete and a flush.
+func TestClearedKeysDoNotReturn(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	c := disasterCluster{newCacheCluster(t, 3), t}
+	first, last := c.members[0], c.members[2]
+	c.changeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
+	c.storeKeys(last, "cache:1 cart:1 cart:2 session:1 user:1")
+	last.kill(t)
+	c.awaitStatusText(first, "1 of 3 nodes")
+	c.expectCLI(2, "warning: unreachable or lagging nodes", first, "delete", "--prefix", "cart:")
+	if out := c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes", "--json"); !strings.Contains(out, `"unreachable"`) {
+		t.Errorf("no warning in the result: %s", out)
+	}
+	first.awaitLog(t, " unreachable=")
+	c.mustRunCLI(first, "delete", "--prefix", "user:", "--yes")
+	connect(t, first.process).expectServed(t, "flush_all\r\n", "OK")
+	c.startNode(2, "")
+	c.awaitReady(last)
+	connect(t, last.process).expectServed(t, "get cache:1 user:1\r\n", "END")
+	connect(t, last.process).expectServed(t, "get cart:1 cart:2\r\n", "END")
+	c.runWhenReady(first, "repair")
+	c.runRecover(last, c.loseNodes(0, 1))
+	c.awaitReady(last)
+	c.expectListing(last, "session:1")
+}

@@ -26,7 +26,7 @@ func TestDiskFullAtQuorum(t *testing.T) {
 	for _, disk := range disks[1:] {
 		fillDisk(t, disk, filepath.Join(disk, "others"), 0)
 	}
-	c.awaitDiskFull(c.members[0], true)
+	awaitDiskFull(c, c.members[0], true)
 	for i := range keys {
 		key, value := fmt.Sprint("k", i), "3\nold"
 		conn := connect(t, c.members[i%3].process)
@@ -35,11 +35,11 @@ func TestDiskFullAtQuorum(t *testing.T) {
 			value = "6\nlonger"
 		case strings.Contains(reply, "in doubt"):
 			t.Logf("set %s: %s", key, reply)
-			c.deleteKey(conn, key)
+			deleteKey(c, conn, key)
 			continue
 		}
 		conn.expectServed(t, "get "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
 		conn.expectServed(t, "gat 9000 "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
-		c.deleteKey(conn, key)
+		deleteKey(c, conn, key)
 	}
 }

@@ -20,7 +20,7 @@ const (
 )
 
 // awaitDiskFull waits until a node's status reports that its store is full, or is not.
-func (c *cluster) awaitDiskFull(m *member, full bool) {
+func awaitDiskFull(c *cluster, m *member, full bool) {
 	c.t.Helper()
 	eventually(c.t, fmt.Sprintf("the store of %s is full: %v", m.name, full), func() error {
 		out, err := c.runCLI(m, "status")
@@ -32,7 +32,7 @@ func (c *cluster) awaitDiskFull(m *member, full bool) {
 }
 
 // deleteKey deletes an existing key, and checks that it is absent.
-func (c *cluster) deleteKey(conn *rawConn, key string) {
+func deleteKey(c *cluster, conn *rawConn, key string) {
 	c.t.Helper()
 	conn.expectServed(c.t, "delete "+key+"\r\n", "DELETED")
 	conn.expectServed(c.t, "get "+key+"\r\n", "END")
@@ -180,9 +180,9 @@ func TestDiskFullAtOneNode(t *testing.T) {
 	load := newRandomLoad(c)
 	value := strings.Repeat("v", 10_000)
 	wantSuffix := fmt.Sprintf(" 0 %d\n%s\nEND", len(value), value)
-	c.runWithFaults(load, func() {
+	runWithFaults(c, load, func() {
 		fillDisk(t, disk, fillerPath, 0)
-		c.awaitDiskFull(c.members[1], true)
+		awaitDiskFull(c, c.members[1], true)
 		load.awaitAcks(2000)
 		for i := range 60 {
 			conn := connect(t, c.members[i%3].process)
@@ -205,7 +205,7 @@ func TestDiskFullAtOneNode(t *testing.T) {
 			})
 		}
 		for i := range 50 {
-			c.deleteKey(conn, fmt.Sprint("stays", i))
+			deleteKey(c, conn, fmt.Sprint("stays", i))
 		}
 		eventually(t, "unkai nodes reports the full node", func() error {
 			out, err := c.runCLI(c.members[0], "nodes")
@@ -217,7 +217,7 @@ func TestDiskFullAtOneNode(t *testing.T) {
 		if err := os.Remove(fillerPath); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitDiskFull(c.members[1], false)
+		awaitDiskFull(c, c.members[1], false)
 	})
 	for i := range 60 {
 		eventually(t, "all replicas have the key", func() error {
@@ -245,7 +245,7 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 	c.awaitStable(3)
 	load := newRandomLoad(c)
 	value := incompressibleValue(240_000)
-	c.runWithFaults(load, func() {
+	runWithFaults(c, load, func() {
 		conn := connect(t, c.members[0].process)
 		c.awaitReady(c.members[0])
 		set := func(i int) (reply string) {
@@ -271,7 +271,7 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 			conn.expectServed(t, fmt.Sprintf("get big%d\r\n", i), fmt.Sprintf("VALUE big%d 0 %d\n%s\nEND", i, len(value), value))
 		}
 		for i := 0; i < stored; i++ {
-			c.deleteKey(conn, fmt.Sprint("big", i))
+			deleteKey(c, conn, fmt.Sprint("big", i))
 		}
 		eventually(t, "the disks have free space again", func() error {
 			for i := range 3 {
@@ -282,7 +282,7 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 			return nil
 		})
 		for _, m := range c.members {
-			c.awaitDiskFull(m, false)
+			awaitDiskFull(c, m, false)
 		}
 	})
 }

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,14 +9,13 @@ import (
 	"strings"
 	"testing"
 
-	"unkai/internal/api"
 	"unkai/internal/tools/verify"
 )
 
 // runWithFaults runs injectFaults under two workloads: that of the linearizability checker, and load. It then
 // checks that all replicas are equal, and that the remaining nodes have every acknowledged write
 // and no deleted key.
-func (c *cluster) runWithFaults(load *randomLoad, injectFaults func()) {
+func runWithFaults(c *cluster, load *randomLoad, injectFaults func()) {
 	c.t.Helper()
 	s := testSeed(c.t)
 	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
@@ -51,40 +49,6 @@ func (c *cluster) runWithFaults(load *randomLoad, injectFaults func()) {
 	checkThroughAllNodes(c, slices.Concat(load.keys...))
 }
 
-func (c *cluster) readStatus(m *member) (s api.Status, err error) {
-	out, err := c.runCLI(m, "status", "--json")
-	if err != nil {
-		return s, fmt.Errorf("%w: %s", err, out)
-	}
-	return s, json.Unmarshal([]byte(out), &s)
-}
-
-// awaitStatus waits until a node serves and all keys are available, which "unkai status" reports with
-// exit code 0. It returns that status.
-func (c *cluster) awaitStatus(m *member) (s api.Status) {
-	c.t.Helper()
-	eventually(c.t, m.name+" reports its status", func() (err error) {
-		s, err = c.readStatus(m)
-		return err
-	})
-	return s
-}
-
-func (c *cluster) nodeID(m *member) string {
-	c.t.Helper()
-	return c.awaitStatus(m).Node
-}
-
-// copyDir copies a directory of a stopped node and returns the path of the copy.
-func copyDir(t *testing.T, dir string) string {
-	t.Helper()
-	to := filepath.Join(t.TempDir(), "copy")
-	if err := os.CopyFS(to, os.DirFS(dir)); err != nil {
-		t.Fatal(err)
-	}
-	return to
-}
-
 // A node loses its disk and restarts with the same flags. It joins with a new ID, waits, and logs
 // that the old node must be replaced or detached. Either command restores full replication.
 func TestDiskWiped(t *testing.T) {
@@ -96,7 +60,7 @@ func TestDiskWiped(t *testing.T) {
 			c := &cluster{t: t}
 			c.growTo(3)
 			load := newRandomLoad(c)
-			c.runWithFaults(load, func() {
+			runWithFaults(c, load, func() {
 				victim := c.members[1]
 				oldID := c.nodeID(victim)
 				victim.kill(t)
@@ -140,7 +104,7 @@ func TestDiskRestored(t *testing.T) {
 	c := &cluster{t: t}
 	c.growTo(3)
 	load := newRandomLoad(c)
-	c.runWithFaults(load, func() {
+	runWithFaults(c, load, func() {
 		second, third := c.members[1], c.members[2]
 		second.stopGracefully(t)
 		dirCopy := copyDir(t, second.dir)
@@ -149,25 +113,25 @@ func TestDiskRestored(t *testing.T) {
 		store := copyDir(t, filepath.Join(third.dir, "store"))
 		c.startNode(2, "")
 		load.awaitAcks(4000)
-		c.awaitMarkUpdate(second, third)
+		awaitMarkUpdate(c, second, third)
 		load.awaitAcks(500)
 
-		before := c.readIncarnation(second)
+		before := readIncarnation(c, second)
 		second.kill(t)
 		load.awaitAcks(200)
 		restoreDir(t, dirCopy, second.dir)
 		c.startNode(1, "")
 		second.awaitLog(t, `"reason":"the data directory is an older copy"`)
 		c.awaitStable(3)
-		c.expectNewIncarnation(second, before)
+		expectNewIncarnation(c, second, before)
 
-		before = c.readIncarnation(third)
+		before = readIncarnation(c, third)
 		third.kill(t)
 		restoreDir(t, store, filepath.Join(third.dir, "store"))
 		c.startNode(2, "")
 		third.awaitLog(t, "the store is empty or an older copy: this node rejoins empty")
 		c.awaitStable(3)
-		c.expectNewIncarnation(third, before)
+		expectNewIncarnation(c, third, before)
 	})
 }
 
@@ -180,25 +144,25 @@ func TestDiskRestoredWhilePeersAreDown(t *testing.T) {
 	c.growTo(3)
 	load := newRandomLoad(c)
 	second := c.members[1]
-	c.runWithFaults(load, func() {
+	runWithFaults(c, load, func() {
 		second.stopGracefully(t)
 		old := copyDir(t, second.dir)
 		c.startNode(1, "")
 		load.awaitAcks(2000)
-		c.awaitMarkUpdate(c.members[0]) // This also persists what the node knows about its peers
-		before := c.readIncarnation(second)
+		awaitMarkUpdate(c, c.members[0]) // This also persists what the node knows about its peers
+		before := readIncarnation(c, second)
 		for _, m := range c.members {
 			m.kill(t)
 		}
 		restoreDir(t, old, second.dir)
 		c.startNode(1, "")
 		second.awaitLog(t, "waiting for another node to confirm that the data directory is current")
-		c.awaitMarkUpdate(second) // This write must not hide that the directory is stale
+		awaitMarkUpdate(c, second) // This write must not hide that the directory is stale
 		c.startNode(0, "")
 		c.startNode(2, "")
 		second.awaitLog(t, `"reason":"the data directory is an older copy"`)
 		c.awaitStable(3)
-		c.expectNewIncarnation(second, before)
+		expectNewIncarnation(c, second, before)
 	})
 }
 
@@ -213,20 +177,20 @@ func restoreDir(t *testing.T, from, dir string) {
 	}
 }
 
-func (c *cluster) readIncarnation(m *member) uint32 {
+func readIncarnation(c *cluster, m *member) uint32 {
 	c.t.Helper()
 	return c.awaitStatus(m).Incarnation
 }
 
-func (c *cluster) expectNewIncarnation(m *member, before uint32) {
+func expectNewIncarnation(c *cluster, m *member, before uint32) {
 	c.t.Helper()
-	if current := c.readIncarnation(m); current <= before {
+	if current := readIncarnation(c, m); current <= before {
 		c.t.Errorf("%s has incarnation %d, want more than %d", m.name, current, before)
 	}
 }
 
 // awaitMarkUpdate waits until each node rewrites its "mark" file, which happens every ten seconds.
-func (c *cluster) awaitMarkUpdate(nodes ...*member) {
+func awaitMarkUpdate(c *cluster, nodes ...*member) {
 	c.t.Helper()
 	for _, m := range nodes {
 		read := func() string {

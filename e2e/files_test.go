@@ -2,10 +2,12 @@ package e2e
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"sync"
 	"syscall"
+	"testing"
 )
 
 // repoPath returns the absolute path of a file in the repository, such as "docs/TLS.md".
@@ -36,4 +38,61 @@ func lockDir(dir string) (unlock func(), err error) {
 		return nil, fmt.Errorf("locking %s: %w", dir, err)
 	}
 	return unlock, nil
+}
+
+func writeTempConfig(t *testing.T, name, text string) string {
+	path := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// copyDir copies a directory of a stopped node and returns the path of the copy.
+func copyDir(t *testing.T, dir string) string {
+	t.Helper()
+	to := filepath.Join(t.TempDir(), "copy")
+	if err := os.CopyFS(to, os.DirFS(dir)); err != nil {
+		t.Fatal(err)
+	}
+	return to
+}
+
+// corruptLargestFile flips two bits in a stopped node's largest store file with the given extension.
+func (m *member) corruptLargestFile(t *testing.T, ext string, minSize int64) {
+	t.Helper()
+	var largest string
+	var size int64
+	err := filepath.WalkDir(filepath.Join(m.dir, "store"), func(path string, d fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(path) != ext {
+			return err
+		}
+		info, err := d.Info()
+		if err == nil && info.Size() > size {
+			largest, size = path, info.Size()
+		}
+		return err
+	})
+	if err != nil || size < minSize {
+		t.Fatalf("the largest file %q has %d bytes: %v", largest, size, err)
+	}
+	f, err := os.OpenFile(largest, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := f.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
+	var b [1]byte
+	for _, offset := range []int64{size / 4, size / 2} {
+		if _, err := f.ReadAt(b[:], offset); err != nil {
+			t.Fatal(err)
+		}
+		b[0] ^= 0x10
+		if _, err := f.WriteAt(b[:], offset); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

@@ -6,22 +6,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 )
-
-// startGateway starts a gateway with the given seed addresses and flags, and waits until it serves.
-func (c *cluster) startGateway(join string, args ...string) *member {
-	c.t.Helper()
-	m := &member{}
-	addr, httpAddr := freeAddr(c.t), freeAddr(c.t)
-	m.process = startProcess(c.t, "gateway", binaryPath(c.t), slices.Concat([]string{"gateway", "--join", join, "--listen", addr, "--http", httpAddr}, c.timeoutFlags(), args)...)
-	m.addr, m.httpAddr = addr, httpAddr
-	m.awaitServing(c.t)
-	return m
-}
 
 // A gateway hides node restarts, joins and removals from its clients. Only requests in flight at a
 // killed node may be in doubt.

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -20,17 +19,8 @@ import (
 // transferScript moves ARGV[1] from its first key to its second, and returns both balances.
 const transferScript = "EVAL return({redis.call('decrby',KEYS[1],ARGV[1]),redis.call('incrby',KEYS[2],ARGV[1])}) 2 "
 
-// expectRejection runs a command that must fail with a message.
-func (c *cluster) expectRejection(node *member, phrase string, args ...string) {
-	c.t.Helper()
-	out, err := c.runCLI(node, args...)
-	if err == nil || !strings.Contains(strings.Join(strings.Fields(out), " "), phrase) {
-		c.t.Errorf("unkai %q: %v, want %q:\n%s", args, err, phrase, out)
-	}
-}
-
 // expectListed checks the keys that 'unkai keys' prints, in any order.
-func (c *cluster) expectListed(node *member, prefix string, want ...string) {
+func expectListed(c *cluster, node *member, prefix string, want ...string) {
 	c.t.Helper()
 	got := strings.Fields(runUnkaiWithInput(c.t.(*testing.T), "", "keys", prefix, "--http", node.httpAddr))
 	slices.Sort(got)
@@ -95,8 +85,8 @@ func TestHashTagsInCluster(t *testing.T) {
 	}
 	c.awaitCLIOutput(first, `in the group "g: {t}"`, "locate", "g:{t}b")
 	c.awaitCLIOutput(first, "3 bytes", "explain", "g:{t}b")
-	c.expectListed(first, "g", "g:t", "g:x{t}", "g:{t}a", "g:{t}b")
-	c.expectListed(first, "g:{t}", "g:{t}a", "g:{t}b")
+	expectListed(c, first, "g", "g:t", "g:x{t}", "g:{t}a", "g:{t}b")
+	expectListed(c, first, "g:{t}", "g:{t}a", "g:{t}b")
 	viaGateway.Want("KEYS x*", `*[ $"x{t}" ]`)
 	client.Want("DBSIZE", ":4")
 
@@ -292,83 +282,6 @@ func TestHashTagsInBackups(t *testing.T) {
 		client.Want("MSET g:{t}a 1 g:{t}b 1", test.mset)
 		target.stopGracefully(t)
 	}
-}
-
-func TestHashTagsMergeAfterLoss(t *testing.T) {
-	requireFullTier(t)
-	c, addr := newDisasterCluster(t, 3), freeAddr(t)
-	c.runWhenReady(c.members[0], "namespace", "set", "g:", "--hash-tags")
-	set := func(value string, keys string) {
-		for key := range strings.FieldsSeq(keys) {
-			c.mustRunCLI(c.members[0], "set", key, value)
-		}
-	}
-	set("old", "g:{stale}a g:{stale}b")
-	survivor, backup := c.recoverFromStaleNode(func() {
-		set("new", "g:{stale}a g:{stale}b g:{stale}c g:{lost}a g:{lost}b g:{deleted}a")
-	}, "--redis", addr)
-	client := redistest.Dial(t, addr)
-	client.Want("SET g:{stale}b client; SET g:{deleted}b client; DEL g:{deleted}a", ":0")
-	c.expectCLI(1, "left 1 of the keys deleted", survivor, "restore", backup, "--merge")
-	client.Want("MGET g:{stale}a g:{stale}b g:{stale}c g:{lost}a g:{lost}b g:{deleted}a", `*[ $"new" $"client" $"new" $"new" $"new" $nil ]`)
-}
-
-// No process of 0.6.0 runs in a cluster that has groups, and its tools see ordinary keys.
-func TestHashTagsExcludeLastRelease(t *testing.T) {
-	t.Parallel()
-	forEachRelease(t, lastLevel8Release, func(t *testing.T, old string) {
-		c, node := startSingleNode(t, old)
-		enable := []string{"namespace", "set", "g:", "--hash-tags"}
-		c.expectRejection(node, "release 0.6.0 does not support --hash-tags", enable...)
-		c.switchBinary(0, "")
-		c.awaitReady(node)
-		c.expectRejection(node, "release 0.6.0 does not support --hash-tags", enable...)
-
-		// The gateway misses the end of the upgrade, and keeps its connection and its topology.
-		gatewayAddr := freeAddr(t)
-		gateway := startProcess(t, "old gateway", old, "gateway", "--join", node.peer, "--listen", gatewayAddr, "--http", "off")
-		gateway.addr = gatewayAddr
-		gateway.awaitServing(t)
-		connect(t, gateway).expectServed(t, "set k 0 0 1\r\nv\r\n", "STORED")
-		gateway.sendSignal(t, syscall.SIGSTOP)
-		eventually(t, "the upgrade is finished", func() error {
-			if out, err := c.runCLI(node, "upgrade", "finish", "--yes"); err != nil {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		})
-		c.mustRunCLI(node, enable...)
-		c.mustRunCLI(node, "set", "g:{t}a", "member")
-		gateway.sendSignal(t, syscall.SIGCONT)
-		for _, request := range []string{"mg g:{t}a v\r\n", "set g:{t}a 0 0 1\r\nx\r\n"} {
-			conn, err := dial(gateway)
-			if err != nil { // It has stopped
-				continue
-			}
-			if reply, err := conn.tryRequest(request); err == nil && !strings.HasPrefix(reply, "SERVER_ERROR") {
-				t.Errorf("the old gateway replied to %q with %q", request, reply)
-			}
-		}
-		connect(t, node.process).expectReply(t, "mg g:{t}a s\r\n", "HD s6")
-
-		dir := filepath.Join(t.TempDir(), "backup")
-		c.mustRunCLI(node, "backup", dir, "--prefix", "g:")
-		_, target := startSingleNode(t, old)
-		if out, err := exec.Command(old, "restore", dir, "--endpoint", target.addr, "--http", target.httpAddr).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-		connect(t, target.process).expectReply(t, "mg g:{t}a s\r\n", "HD s6")
-
-		node.stopGracefully(t)
-		if out, err := exec.Command(old, "export", "--data", node.dir).CombinedOutput(); strings.Contains(string(out), "g: {t}") {
-			t.Errorf("the old release exported a group: %v: %s", err, out)
-		}
-		node.program = old
-		c.launchNode(0, "")
-		if node.awaitExit(t) == 0 {
-			t.Error("the old release opened the data directory")
-		}
-	})
 }
 
 func TestLibrariesForHashTags(t *testing.T) {

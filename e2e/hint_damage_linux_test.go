@@ -12,15 +12,6 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
-// newCartCluster starts each node in its own network namespace, and makes "cart:" always-writable.
-func newCartCluster(t *testing.T, nodes int) (disasterCluster, *network) {
-	c, network := &cluster{t: t, useDefaultTimeout: true, flags: []string{"--buckets", "64"}}, newNetwork(t, nodes)
-	network.startNodes(c)
-	c.changeCluster(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
-	c.awaitReady(c.members[nodes-1])
-	return disasterCluster{c, t}, network
-}
-
 func TestDamagedHintStore(t *testing.T) {
 	requireFullTier(t)
 	const (
@@ -98,7 +89,7 @@ func TestDamagedHintStore(t *testing.T) {
 	t.Log("an SSTable is damaged while the node runs")
 	writeHints("cart:a")
 	damaged.kill(t)
-	c.launchNodes(last) // It writes an SSTable, but cannot hand it off, so few blocks are cached
+	c.launchNode(last, "") // It writes an SSTable, but cannot hand it off, so few blocks are cached
 	eventually(t, "both stores are open", func() error {
 		if strings.Count(damaged.output.String(), "opened the store") < 2 {
 			return errNotYet

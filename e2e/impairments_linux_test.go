@@ -169,7 +169,7 @@ var otherHostFaults = []hostFault{
 	}, 2, "expired on"},
 	{"a firewall rejects new connections", func(h *faultyHosts) func() {
 		rule := strings.Fields("iptables -A INPUT -p tcp --dport 21011 --syn -j DROP")
-		h.network.mustRun(h.t, append(h.network.execPrefix(2), rule...)...)
+		mustRunProgram(h.t, append(h.network.execPrefix(2), rule...)...)
 		return func() { h.network.setPartition(h.t) }
 	}, 1, "it accepts no new connection"},
 	{"the process is paused", func(h *faultyHosts) func() {

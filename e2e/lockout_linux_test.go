@@ -27,7 +27,7 @@ func runLockout(t *testing.T, p *process, redisAddr string, scenarios ...string)
 	}
 }
 
-func (m *member) mustFetchStatus(t *testing.T) (s api.Status) {
+func mustFetchStatus(t *testing.T, m *member) (s api.Status) {
 	t.Helper()
 	if err := m.getJSON("/v1/status", &s); err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestClientLimitIsReported(t *testing.T) {
 	redisAddr := freeAddr(t)
 	p := newServerConfig(t, "memory", "--redis", redisAddr).start(t)
 	runLockout(t, p, redisAddr, "long_pipeline", "too_many_clients")
-	if s := (&member{process: p}).mustFetchStatus(t); !strings.Contains(strings.Join(s.Warnings, ""), "--max-connections") {
+	if s := mustFetchStatus(t, &member{process: p}); !strings.Contains(strings.Join(s.Warnings, ""), "--max-connections") {
 		t.Errorf("the warnings are %q", s.Warnings)
 	}
 }
@@ -75,10 +75,10 @@ func TestClientShortagesAtSmallGateway(t *testing.T) {
 	c, redisAddr := &cluster{t: t, useDefaultTimeout: true}, freeAddr(t)
 	c.growTo(3)
 	gateway := newSmallMember(t)
-	c.launchGatewayAs(gateway, redisAddr)
+	launchGatewayAs(c, gateway, redisAddr)
 	runLockout(t, gateway.process, redisAddr, "simultaneous_touches", "stalled_readers", "stalled_writers", "excessive_pipeline")
 	gateway.awaitLog(t, `"msg":"evicted a client connection","client":"127.0.0.1:`)
-	if evicted := gateway.mustFetchStatus(t).Clients.Evicted; evicted["stalled"] == 0 || evicted["pipeline"] != 1 {
+	if evicted := mustFetchStatus(t, gateway).Clients.Evicted; evicted["stalled"] == 0 || evicted["pipeline"] != 1 {
 		t.Errorf("the evictions are %v", evicted)
 	}
 }

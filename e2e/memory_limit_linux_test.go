@@ -1,8 +1,6 @@
 package e2e
 
 import (
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -19,11 +17,7 @@ func TestMemoryLimitOfHiddenParentCgroup(t *testing.T) {
 		t.Skip("only cgroup v1 reveals the limit of a hidden parent")
 	}
 	parent.limitMemory(512 << 20)
-	container := cgroup{t: t, dir: filepath.Join(parent.dir, "container")}
-	if err := os.Mkdir(container.dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { eventually(t, "the cgroup is empty", func() error { return os.Remove(container.dir) }) })
+	container := parent.newChild("container")
 	hideParent := []string{unshare, "--mount", "sh", "-c", `mount --bind "$0" /sys/fs/cgroup/memory && exec "$@"`, container.dir}
 	m := &member{dir: t.TempDir(), commandPrefix: slices.Concat(container.commandPrefix(), hideParent)}
 	c := &cluster{t: t, members: []*member{m}}

@@ -97,15 +97,8 @@ func readBurst(command string, clients, depth, keys, size int) burst {
 	return b
 }
 
-// newSmallMember returns a member whose process will have 256 MiB.
-func newSmallMember(t *testing.T) *member {
-	group := newCgroup(t, "memory")
-	group.limitMemory(256 << 20)
-	return &member{dir: t.TempDir(), commandPrefix: group.commandPrefix()}
-}
-
 // launchGatewayAs starts a gateway as the process of m, and waits until it is ready.
-func (c *cluster) launchGatewayAs(m *member, redisAddr string) {
+func launchGatewayAs(c *cluster, m *member, redisAddr string) {
 	addr, httpAddr := freeAddr(c.t), freeAddr(c.t)
 	m.process = startProcess(c.t, "gateway", "sh", append(m.commandPrefix[1:], binaryPath(c.t), "gateway",
 		"--join", c.members[0].peer, "--listen", addr, "--http", httpAddr, "--redis", redisAddr)...)
@@ -127,7 +120,7 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	c.awaitStable(3)
 	gateway := newSmallMember(t)
 	c.members = append(c.members, gateway)
-	c.launchGatewayAs(gateway, redisAddrs[3])
+	launchGatewayAs(c, gateway, redisAddrs[3])
 	send := func(b burst, at int) {
 		addr, start := c.members[at].addr, time.Now()
 		if b.isRedis {
@@ -175,7 +168,7 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	// At a new gateway, each request holds some values while it waits for the others.
 	for _, clients := range []int{118, 400} {
 		gateway.kill(t)
-		c.launchGatewayAs(gateway, redisAddrs[3])
+		launchGatewayAs(c, gateway, redisAddrs[3])
 		send(readBurst("gat 0", 100, 4, burstKeys, medium), 3) // The limit on the work grows
 		send(readBurst("gat 0", clients, 4, burstKeys, large), 3)
 		checkAlive()

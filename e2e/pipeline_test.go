@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -145,11 +143,6 @@ func (l *pipelines) isExpectedEnd(err error) bool {
 		return !l.graceful
 	}
 	return isConnClosed(err)
-}
-
-// isConnClosed reports whether an error means that either side has closed the connection.
-func isConnClosed(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // errTruncatedReply reports that a connection closed in the middle of a reply. Only a killed server

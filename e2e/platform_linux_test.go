@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"syscall"
@@ -12,12 +11,6 @@ import (
 
 	"unkai/internal/test/testenv"
 )
-
-// mountSmallDisk mounts a tmpfs of 1 GiB and returns its path.
-func mountSmallDisk(t *testing.T) string {
-	t.Helper()
-	return mountDisk(t, 1<<30)
-}
 
 // mountDisk mounts a tmpfs of size bytes and returns its path.
 func mountDisk(t *testing.T, size int) string {
@@ -66,33 +59,6 @@ func unmountStaleDisks() error {
 		}
 	}
 	return nil
-}
-
-// The disks of exited test processes are unmounted, and those of running ones are not.
-func TestStaleDisksAreUnmounted(t *testing.T) {
-	liveDisk := mountDisk(t, 1<<20)
-	exited := exec.Command("true")
-	if err := exited.Run(); err != nil {
-		t.Fatal(err)
-	}
-	staleDisk := t.TempDir()
-	if err := syscall.Mount(fmt.Sprint(mountPrefix, exited.ProcessState.Pid()), staleDisk, "tmpfs", 0, "size=65536"); err != nil {
-		t.Fatal(err)
-	}
-	if err := unmountStaleDisks(); err != nil {
-		t.Error(err)
-	}
-	list, err := os.ReadFile("/proc/self/mounts")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if strings.Contains(string(list), " "+staleDisk+" ") {
-		t.Error("the stale disk is still mounted")
-		_ = syscall.Unmount(staleDisk, 0) // Otherwise its directory cannot be removed
-	}
-	if !strings.Contains(string(list), " "+liveDisk+" ") {
-		t.Error("a disk in use was unmounted")
-	}
 }
 
 func freeBytes(t *testing.T, disk string) int64 {

@@ -8,12 +8,11 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-func mountSmallDisk(t *testing.T) string {
+// mountDisk skips the test, because small disks need Linux.
+func mountDisk(t *testing.T, _ int) string {
 	t.Helper()
 	testenv.SkipOrFailInCI(t, "small disks are mounted on Linux only")
 	return ""
 }
-
-func mountDisk(t *testing.T, _ int) string { return mountSmallDisk(t) }
 
 func freeBytes(*testing.T, string) int64 { return 0 }

@@ -3,12 +3,11 @@ package e2e
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
+	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -18,10 +17,6 @@ import (
 	"unkai/internal/base/child"
 	"unkai/internal/test/testenv"
 )
-
-// waitTimeout limits every wait for an expected event. It is long because CI machines are slow, and
-// only a failing test reaches it.
-const waitTimeout = 5 * time.Minute
 
 // process is a server under test.
 type process struct {
@@ -185,127 +180,26 @@ func (p *process) residentBytes(t testing.TB) int64 {
 	return kb << 10
 }
 
-// eventually polls try until it returns nil, and fails the test after waitTimeout.
-func eventually(t testing.TB, what string, try func() error) {
+func (p *process) hostPort(t *testing.T) (host, port string) {
 	t.Helper()
-	startTime := time.Now()
-	for {
-		err := try()
-		if err == nil {
-			return
-		}
-		waited := time.Since(startTime)
-		if waited > waitTimeout {
-			t.Fatalf("waiting until %s: %v", what, err)
-		}
-		// Back off, so that polling does not take the CPU from the servers.
-		time.Sleep(min(10*time.Millisecond+waited/20, 100*time.Millisecond))
+	host, port, err := net.SplitHostPort(p.addr)
+	if err != nil {
+		t.Fatal(err)
 	}
+	return host, port
 }
 
-var (
-	portsMu    sync.Mutex
-	portsTaken = map[int]bool{}
-)
-
-// freeAddr returns an unused loopback address. The port is below the kernel's ephemeral range, so
-// it stays free until the server binds it, and across a restart.
-func freeAddr(t testing.TB) string {
+// httpGet sends a GET request to the HTTP port and returns the status code and body.
+func (p *process) httpGet(t testing.TB, path string) (int, string) {
 	t.Helper()
-	portsMu.Lock()
-	defer portsMu.Unlock()
-	// A process that another test forks now would hold the probing socket until its exec.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
-	for range 1000 {
-		port := 12000 + rand.IntN(20000) // above the default ports, which unkai dev uses
-		if portsTaken[port] {
-			continue
-		}
-		l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port))
-		if err != nil {
-			continue
-		}
-		l.Close()
-		portsTaken[port] = true
-		return l.Addr().String()
+	resp, err := http.Get("http://" + p.httpAddr + path)
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Fatal("no free port")
-	return ""
-}
-
-// longTimeoutFlag lets requests outlast a temporarily slow disk.
-const longTimeoutFlag = "--request-timeout=10s"
-
-// startMemcached starts a real memcached with additional options. Its background threads are
-// disabled, because replies change while they hold a reference to an item, for example the padding
-// after decr.
-func startMemcached(t testing.TB, options ...string) *process {
-	t.Helper()
-	program := testenv.RequireProgram(t, "memcached", "memcached")
-	addr := freeAddr(t)
-	host, port, _ := net.SplitHostPort(addr)
-	args := append([]string{"-l", host, "-p", port, "-U", "0", "-t", "2", "-m", "512", "-o", "no_lru_maintainer,no_lru_crawler"}, options...)
-	if os.Getuid() == 0 {
-		args = append(args, "-u", "root")
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
 	}
-	p := startProcess(t, "memcached", program, args...)
-	p.addr = addr
-	p.awaitServing(t)
-	return p
-}
-
-// serverConfig describes a standalone node. Starting it again reuses the data directory.
-type serverConfig struct {
-	program  string // Empty for the binary under test
-	store    string // disk or memory
-	dir      string
-	addr     string
-	httpAddr string
-	options  []string
-}
-
-// newServerConfig picks a data directory and free ports.
-func newServerConfig(t testing.TB, store string, options ...string) serverConfig {
-	return serverConfig{
-		store: store, dir: filepath.Join(t.TempDir(), "data"),
-		addr: freeAddr(t), httpAddr: freeAddr(t), options: options,
-	}
-}
-
-// startAsync starts the node and does not wait for it to serve.
-func (s serverConfig) startAsync(t testing.TB) *process {
-	t.Helper()
-	program := s.program
-	if program == "" {
-		program = binaryPath(t)
-	}
-	args := append([]string{
-		"serve", "--data", s.dir, "--store", s.store,
-		"--listen", s.addr, "--http", s.httpAddr, "--peer", freeAddr(t), longTimeoutFlag,
-	}, s.options...)
-	p := startProcess(t, "unkai "+s.store, program, args...)
-	p.addr, p.httpAddr = s.addr, s.httpAddr
-	return p
-}
-
-// start starts the node and waits until it serves.
-func (s serverConfig) start(t testing.TB) *process {
-	t.Helper()
-	p := s.startAsync(t)
-	p.awaitServing(t)
-	return p
-}
-
-// stores lists the storage engines that most tests run on.
-var stores = []string{"disk", "memory"}
-
-// forEachStore runs a parallel subtest for each storage engine.
-func forEachStore(t *testing.T, test func(t *testing.T, store string)) {
-	for _, store := range stores {
-		t.Run(store, func(t *testing.T) {
-			t.Parallel()
-			test(t, store)
-		})
-	}
+	return resp.StatusCode, string(b)
 }

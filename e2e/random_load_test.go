@@ -4,11 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"unkai/e2e/internal/acked"
@@ -126,37 +123,4 @@ func (l *randomLoad) recordFailure(key *acked.Key, err error) {
 	if l.violation == nil {
 		l.violation = key.Violation()
 	}
-}
-
-// awaitReplicasEqual waits until every node reports a healthy status and a repair finds all
-// replicas equal.
-func (c *cluster) awaitReplicasEqual() {
-	c.t.Helper()
-	eventually(c.t, "all replicas are equal", func() error {
-		for _, m := range c.members {
-			if out, err := c.runCLI(m, "status"); err != nil || strings.Contains(out, "NOT VERIFIED") {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-		}
-		out, err := c.runCLI(c.members[0], "repair")
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
-}
-
-// awaitLog waits until the node's output contains text.
-func (m *member) awaitLog(t testing.TB, text string) {
-	t.Helper()
-	eventually(t, m.name+" logs "+strconv.Quote(text), func() error {
-		exited := m.HasExited()
-		if strings.Contains(m.output.String(), text) {
-			return nil
-		}
-		if exited {
-			t.Fatalf("%s exited with %v:\n%s", m.name, m.Cmd.ProcessState, m.output.tail())
-		}
-		return errNotYet
-	})
 }

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -83,18 +82,6 @@ func checkConnected(s *api.Status, nodes []api.Status) error {
 	return nil
 }
 
-// awaitUnreachable waits until a node has detected that it cannot reach n others.
-func (c *cluster) awaitUnreachable(node *member, n int) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("%s cannot reach %d nodes", node.name, n), func() error {
-		var s api.Status
-		if err := node.getJSON("/v1/status", &s); err != nil || s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != n {
-			return fmt.Errorf("%w: %+v", cmp.Or(err, errNotYet), s.FaultTolerance)
-		}
-		return nil
-	})
-}
-
 // runWhenReady waits until a node is ready, and then runs a command once.
 func (c *cluster) runWhenReady(node *member, args ...string) string {
 	c.t.Helper()
@@ -120,14 +107,4 @@ func (c *cluster) changeCluster(node *member, args ...string) string {
 	c.t.Helper()
 	c.awaitNoJob(node)
 	return c.runWhenReady(node, args...)
-}
-
-// startJob is like changeCluster, for a command that starts a job.
-func (c *cluster) startJob(node *member, args ...string) (job api.Job) {
-	c.t.Helper()
-	out := c.changeCluster(node, append(args, "--yes", "--json")...)
-	if err := json.Unmarshal([]byte(out), &job); err != nil {
-		c.t.Fatalf("%v: %s", err, out)
-	}
-	return job
 }

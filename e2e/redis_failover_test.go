@@ -16,31 +16,6 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// startRedisCluster returns three nodes and the addresses of their Redis ports.
-func startRedisCluster(t *testing.T, flags ...string) (c *cluster, addrs []string) {
-	c = &cluster{t: t}
-	for i := range 3 {
-		addrs = append(addrs, freeAddr(t))
-		c.flags = append([]string{"--redis", addrs[i]}, flags...)
-		c.growTo(i + 1)
-	}
-	return c, addrs
-}
-
-// killLastNode returns when the other nodes have noticed, so that no later write is in doubt.
-func (c *cluster) killLastNode() {
-	last := len(c.members) - 1
-	c.members[last].kill(c.t)
-	for _, m := range c.members[:last] {
-		eventually(c.t, "the killed node is unreachable", func() error {
-			if s := c.awaitStatus(m); s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != 1 {
-				return errNotYet
-			}
-			return nil
-		})
-	}
-}
-
 // requireCurrentPython returns a Python with newer libraries than Debian's, or skips the test.
 func requireCurrentPython(t *testing.T) string {
 	env := os.Getenv("UNKAI_PYTHON_ENV")

@@ -3,52 +3,15 @@ package e2e
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
-	"unkai/internal/core/rediskey"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
-
-// runUnkaiWithInput runs a command that must succeed, and returns its standard output.
-func runUnkaiWithInput(t *testing.T, input string, args ...string) string {
-	t.Helper()
-	var stderr strings.Builder
-	cmd := exec.Command(binaryPath(t), args...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(input), &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%v: %v\n%s%s", args, err, out, &stderr)
-	}
-	return string(out)
-}
-
-func startNodeWithRedisClient(t *testing.T, flags ...string) (*process, *redistest.Client) {
-	addr := freeAddr(t)
-	node := newServerConfig(t, "disk", append(flags, "--redis", addr)...).start(t)
-	return node, redistest.Dial(t, addr)
-}
-
-// sendRedisRequest returns an error if the request fails. Any other reply must start with want.
-func sendRedisRequest(t *testing.T, c *redistest.Client, request, want string) error {
-	t.Helper()
-	got := c.Do(strings.Fields(request)...)
-	if strings.Contains(got, "ERR in doubt") || strings.Contains(got, "ERR not applied") {
-		return errors.New(got)
-	}
-	if !strings.HasPrefix(got, want) {
-		t.Errorf("%.80q: got %.200q, want %q", request, got, want)
-	}
-	return nil
-}
 
 func expectRedisReply(t *testing.T, c *redistest.Client, request, want string) {
 	t.Helper()
@@ -141,42 +104,6 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 	direct.Want("DBSIZE", ":1")
 }
 
-// The Redis port of an upgraded node works while older nodes coordinate its keys. Release 0.3.0
-// rejects forwarded Redis commands, and later releases run them.
-func TestRedisBesideEarlierRelease(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	forEachRelease(t, []string{lastLevel4Release[0], releases[len(releases)-1]}, func(t *testing.T, old string) {
-		c, first := startSingleNode(t, old)
-		addrs := []string{freeAddr(t), freeAddr(t)}
-		for i, addr := range addrs {
-			c.flags = []string{"--redis", addr}
-			c.growTo(2 + i)
-		}
-		const keys, increments = 12, 10
-		c.awaitReady(first)
-		var clients sync.WaitGroup
-		errs := make([]error, len(addrs))
-		for n, addr := range addrs {
-			client := redistest.Dial(t, addr)
-			clients.Go(func() {
-				for i := 0; i < keys*increments && errs[n] == nil; i++ {
-					key := fmt.Sprint("k", i/increments)
-					errs[n] = errors.Join(sendRedisRequest(t, client, "INCR "+key, ":"), sendRedisRequest(t, client, "EXPIRE "+key+" 9000", ":1"))
-				}
-			})
-		}
-		mustSucceed(t, "an increment", func() error {
-			clients.Wait()
-			return errors.Join(errs...)
-		})
-		conn := connect(t, first.process)
-		for i := range keys {
-			conn.expectServed(t, fmt.Sprintf("incr k%d 0\r\n", i), strconv.Itoa(2*increments))
-		}
-	})
-}
-
 // This is the recipe in docs/CACHES.md, for strong and for always-writable keys.
 func TestRedisDatabaseAsCache(t *testing.T) {
 	t.Parallel()
@@ -213,37 +140,6 @@ func TestEmptyRedisDatabaseNeedsNoScanOfTheStore(t *testing.T) {
 	c.Want("SELECT 2; EXISTS k1", ":1")
 }
 
-// Release 0.4.0 would treat a collection as a string, so neither a client nor an import may create one.
-func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	forEachRelease(t, lastLevel6Release, func(t *testing.T, old string) {
-		c, _ := startSingleNode(t, old)
-		addr := freeAddr(t)
-		c.flags = []string{"--redis", addr}
-		c.growTo(2)
-		c.members[1].awaitServing(t)
-		client := redistest.Dial(t, addr)
-		client.Want("ZADD z 1 a", "-UNSUPPORTED ERR lists, sets and sorted sets need...")
-		line := fmt.Sprintf(`{"key":"l","value":"\u0001a","flags":%d}`, rediskey.ListFlags)
-		for _, m := range c.members {
-			cmd := exec.Command(binaryPath(t), "import", "json", "-", "--endpoint", m.addr)
-			cmd.Stdin = strings.NewReader(line)
-			if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "sorted sets") {
-				t.Errorf("the import was not refused: %v\n%s", err, out)
-			}
-		}
-		client.Want("EXISTS z l", ":0")
-
-		c.flags = nil
-		c.switchBinary(0, "")
-		c.awaitStable(2)
-		c.mustRunCLI(c.members[1], "upgrade", "finish", "--yes")
-		runUnkaiWithInput(t, line, "import", "json", "-", "--endpoint", c.members[1].addr)
-		client.Want("RPUSH l b; LRANGE l 0 -1", `*[ $"a" $"b" ]`)
-	})
-}
-
 func TestOperatorSeesRefusedRedisCommands(t *testing.T) {
 	t.Parallel()
 	node, c := startNodeWithRedisClient(t)
@@ -261,4 +157,15 @@ func TestOperatorSeesRefusedRedisCommands(t *testing.T) {
 			t.Errorf("%q is missing from:\n%.1000s", want, text)
 		}
 	}
+}
+
+// startRedisCluster returns three nodes and the addresses of their Redis ports.
+func startRedisCluster(t *testing.T, flags ...string) (c *cluster, addrs []string) {
+	c = &cluster{t: t}
+	for i := range 3 {
+		addrs = append(addrs, freeAddr(t))
+		c.flags = append([]string{"--redis", addrs[i]}, flags...)
+		c.growTo(i + 1)
+	}
+	return c, addrs
 }

@@ -42,12 +42,12 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 		}
 		restartAll := func(program string) {
 			for i := range c.members {
-				c.restartNode(i, program, syscall.SIGTERM)
+				restartNode(c, i, program, syscall.SIGTERM)
 			}
 		}
 		write("old")
-		c.restartNode(0, "", syscall.SIGTERM) // its counters are ahead of the clock now
-		c.restartNode(1, "", syscall.SIGTERM)
+		restartNode(c, 0, "", syscall.SIGTERM) // its counters are ahead of the clock now
+		restartNode(c, 1, "", syscall.SIGTERM)
 		write("mixed")
 		restartAll(old)
 		read("old", "mixed")
@@ -73,7 +73,7 @@ func TestCountersAcrossReleases(t *testing.T) {
 		const keys = 20
 		sendToAllKeys := func(program, format, want string) {
 			for i := range c.members {
-				c.restartNode(i, program, syscall.SIGTERM)
+				restartNode(c, i, program, syscall.SIGTERM)
 			}
 			c.awaitReady(c.members[0])
 			conn := connect(t, c.members[0].process)

@@ -13,8 +13,8 @@ func TestGatAcrossReleases(t *testing.T) {
 	forEachRelease(t, releases[5:], func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		c.growTo(3)
-		c.restartNode(0, "", syscall.SIGTERM)
-		c.restartNode(1, "", syscall.SIGTERM)
+		restartNode(c, 0, "", syscall.SIGTERM)
+		restartNode(c, 1, "", syscall.SIGTERM)
 		for _, m := range c.members {
 			conn := connect(t, m.process)
 			for i := range 30 {

@@ -4,10 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -15,118 +13,8 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
 )
-
-// releases lists the commits of earlier releases, oldest first. This version opens their data
-// directories and works in one cluster with their nodes. CHANGELOG.md has the same list.
-var releases = []string{
-	"a458ef85b74aec073ffdeb4b8fd0154e4c40601d", // 0.1.0
-	"a6586b81ff2b5209ce6e5ea69e5df7c21812c148", // 0.2.0
-	"2b6d454068fc1b213bd6856da7d45f8e85be0efc", // 0.2.0
-	"24ab650f3622e7960a8b6eb849318c91a8cfbebf", // 0.2.0
-	"5f1c5efc378aa82d727b368d9eb69ec2b9443a31", // 0.3.0
-	"396947e996bd9df6a7879650fda37fd657c3cea3", // 0.4.0
-	"f6c33492dbd54651677fd57479636e2bf20fbaf8", // 0.5.0
-	"6210e2c4e05346a3b0a5390a935f67ed03e559c4", // 0.6.0
-}
-
-var (
-	// releasesWithoutTerms cannot store index terms that a client supplies.
-	releasesWithoutTerms = releases[:2]
-	// releasesWithoutCheckpoints neither write nor remove store/CHECKPOINT.
-	releasesWithoutCheckpoints = releases[:4]
-	// lastLevel3Release lacks blob files, attempt IDs and backup format 3.
-	lastLevel3Release = releases[3:4]
-	// lastLevel4Release cannot read extended records.
-	lastLevel4Release = releases[4:5]
-	// lastLevel6Release lacks Redis collections and backup format 4.
-	lastLevel6Release = releases[5:6]
-	// lastLevel7Release lacks Sentinel discovery.
-	lastLevel7Release = releases[6:7]
-	// lastLevel8Release lacks hash tags.
-	lastLevel8Release = releases[7:8]
-	// mixedClusterReleases are tested in one cluster with nodes of this version.
-	mixedClusterReleases = []string{releases[0], releases[len(releases)-1]}
-)
-
-// lastReleaseLevel is the feature level of the last release.
-const lastReleaseLevel = 8
-
-// hasLowerFeatureLevel reports whether an upgrade from a release's binary must be finished.
-func hasLowerFeatureLevel(program string) bool {
-	return lastReleaseLevel < topology.MaxFeatureLevel || !strings.Contains(program, releases[len(releases)-1])
-}
-
-// forEachRelease runs a test with the binary of each release. Outside the full tier, it uses only
-// the last one. With -short it builds none.
-func forEachRelease(t *testing.T, releases []string, test func(t *testing.T, old string)) {
-	testenv.SkipIfShort(t)
-	for i, commit := range releases {
-		t.Run(commit[:7], func(t *testing.T) {
-			if i < len(releases)-1 {
-				requireFullTier(t)
-			}
-			old, err := findRelease(commit)
-			if errors.Is(err, errNoHistory) {
-				testenv.SkipOrFailInCI(t, "%v", err)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			test(t, old)
-		})
-	}
-}
-
-var errNoHistory = errors.New("the sources of an earlier release are missing: the test needs a clone with full history")
-
-// findRelease returns the binary of a commit. It keeps binaries in the user's cache directory, if there
-// is one, and builds each only once however many tests and processes need it.
-func findRelease(commit string) (string, error) {
-	userCache, err := os.UserCacheDir()
-	cache := filepath.Join(userCache, "unkai-e2e")
-	if err != nil || os.MkdirAll(cache, 0o755) != nil {
-		cache = scratchDir
-	}
-	program := filepath.Join(cache, fmt.Sprintf("unkai-%s-%s-%s", commit, runtime.GOOS, runtime.GOARCH))
-	if _, err := os.Stat(program); err == nil {
-		return program, nil
-	}
-	unlock, err := lockDir(cache)
-	if err != nil {
-		return "", err
-	}
-	defer unlock()
-	if _, err := os.Stat(program); err == nil { // The previous holder of the lock has built it
-		return program, nil
-	}
-	return program, buildRelease(commit, program)
-}
-
-// buildRelease builds the binary of a commit at the path program.
-func buildRelease(commit, program string) error {
-	dir, err := os.MkdirTemp(scratchDir, commit)
-	if err != nil {
-		return err
-	}
-	sources := dir + ".tar"
-	if out, err := exec.Command("git", "-C", repoPath("."), "archive", "-o", sources, commit).CombinedOutput(); err != nil {
-		return fmt.Errorf("%w (git archive %s: %w: %s)", errNoHistory, commit, err, out)
-	}
-	if out, err := exec.Command("tar", "-x", "-f", sources, "-C", dir).CombinedOutput(); err != nil {
-		return fmt.Errorf("unpacking %s: %w: %s", commit, err, out)
-	}
-	// The rename keeps another test from starting a partly written binary.
-	partial := fmt.Sprint(program, ".", os.Getpid())
-	cmd := exec.Command("go", "build", "-pgo=off", "-buildvcs=false", "-o", partial, "./cmd/unkai")
-	cmd.Dir = dir
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("building %s: %w\n%s", commit, err, out)
-	}
-	return os.Rename(partial, program)
-}
 
 // An earlier release and this version take turns on one data directory, after kills and after
 // graceful shutdowns. No acknowledged write is lost and no deleted key reappears.
@@ -252,10 +140,10 @@ func TestRollingUpgrade(t *testing.T) {
 		c.writeKeys(300)
 		stopPool := func() {}
 		if testenv.IsThorough() {
-			stopPool = c.startUpgradeClients()
+			stopPool = startUpgradeClients(c)
 		}
 		c.checkLinearizable(0, c.endpoints(), func() {
-			c.restartNode(0, "", syscall.SIGTERM)
+			restartNode(c, 0, "", syscall.SIGTERM)
 			if hasLowerFeatureLevel(old) {
 				out, err := c.runCLI(c.members[0], "upgrade", "finish", "--yes")
 				if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != 3 {
@@ -269,14 +157,14 @@ func TestRollingUpgrade(t *testing.T) {
 				c.members = c.members[:3]
 				c.awaitReplicasEqual()
 			}
-			c.restartNode(1, "", syscall.SIGTERM)
-			c.restartNode(2, "", syscall.SIGTERM)
+			restartNode(c, 1, "", syscall.SIGTERM)
+			restartNode(c, 2, "", syscall.SIGTERM)
 		})
 		stopPool()
 		c.checkKeys(300)
 		c.checkLinearizable(0, c.endpoints(), func() {
 			for i := range c.members {
-				c.restartNode(i, old, syscall.SIGKILL)
+				restartNode(c, i, old, syscall.SIGKILL)
 			}
 		})
 		c.checkKeys(300)
@@ -285,8 +173,8 @@ func TestRollingUpgrade(t *testing.T) {
 
 // startUpgradeClients starts pooled clients for three graceful restarts. No request may fail, but earlier
 // releases leave some in doubt.
-func (c *cluster) startUpgradeClients() (stop func()) {
-	pool := c.startPooledClients(true)
+func startUpgradeClients(c *cluster) (stop func()) {
+	pool := startPooledClients(c, true)
 	return func() {
 		pool.stop()
 		if got, limit := pool.inDoubt.Load(), int64(clientsPerNode*3*len(c.members)); got > limit {
@@ -417,17 +305,9 @@ func startSingleNode(t *testing.T, program string) (*cluster, *member) {
 	return c, c.members[0]
 }
 
-// switchBinary stops node i gracefully and starts it with another binary.
-func (c *cluster) switchBinary(i int, program string) {
-	c.t.Helper()
-	c.members[i].stopGracefully(c.t)
-	c.members[i].program = program
-	c.startNode(i, "")
-}
-
 // restartNode stops node i with a signal and starts it with another binary. It waits until it is
 // safe to restart the next node.
-func (c *cluster) restartNode(i int, program string, signal syscall.Signal) {
+func restartNode(c *cluster, i int, program string, signal syscall.Signal) {
 	c.t.Helper()
 	m := c.members[i]
 	m.sendSignal(c.t, signal)

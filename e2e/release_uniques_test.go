@@ -35,13 +35,13 @@ func TestUniquesRiseAcrossReleases(t *testing.T) {
 		}
 		for _, program := range []string{old, "", old, ""} {
 			for i := range c.members {
-				c.restartNode(i, program, syscall.SIGKILL)
+				restartNode(c, i, program, syscall.SIGKILL)
 				incrementKeys()
 			}
 		}
 		c.changeCluster(c.members[0], "upgrade", "finish", "--yes")
 		incrementKeys()
-		c.restartNode(1, "", syscall.SIGKILL)
+		restartNode(c, 1, "", syscall.SIGKILL)
 		incrementKeys()
 	})
 }

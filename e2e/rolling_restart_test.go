@@ -16,7 +16,7 @@ import (
 // startWriters starts clients that continuously pipeline sets to addrs. awaitReplies waits for n
 // more replies. stop waits for the outstanding replies and returns the first ten failures; any
 // reply other than STORED is a failure.
-func (c *cluster) startWriters(addrs []string) (awaitReplies func(n int64), stop func() []string) {
+func startWriters(c *cluster, addrs []string) (awaitReplies func(n int64), stop func() []string) {
 	c.t.Helper()
 	var wg sync.WaitGroup
 	var quit atomic.Bool
@@ -85,7 +85,7 @@ func TestShutdownFailsNoRequestAtOtherNodes(t *testing.T) {
 	c := &cluster{t: t}
 	c.growTo(4)
 	for _, i := range []int{3, 0} {
-		awaitReplies, stop := c.startWriters(slices.Delete(c.endpoints(), i, i+1))
+		awaitReplies, stop := startWriters(c, slices.Delete(c.endpoints(), i, i+1))
 		awaitReplies(1000)
 		c.members[i].sendSignal(t, syscall.SIGTERM)
 		if code := c.members[i].awaitExit(t); code != 0 {

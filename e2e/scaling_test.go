@@ -1,10 +1,8 @@
 package e2e
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,50 +12,11 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// runCLI runs an unkai command against a node and returns its output.
-func (c *cluster) runCLI(node *member, args ...string) (string, error) {
-	program := binaryPath(c.t)
-	out, err := exec.Command(program, append(args, "--http", node.httpAddr)...).CombinedOutput()
-	return string(out), err
-}
-
-// mustRunCLI is like runCLI, for a command that must succeed.
-func (c *cluster) mustRunCLI(node *member, args ...string) (out string) {
-	c.t.Helper()
-	mustSucceed(c.t, "unkai "+strings.Join(args, " "), func() (err error) {
-		if out, err = c.runCLI(node, args...); err != nil {
-			err = fmt.Errorf("%w: %s", err, out)
-		}
-		return err
-	})
-	return out
-}
-
-// awaitCLIOutput reruns a command until its output contains want.
-func (c *cluster) awaitCLIOutput(node *member, want string, args ...string) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("unkai %s prints %q", strings.Join(args, " "), want), func() error {
-		out, err := c.runCLI(node, args...)
-		if err != nil || !strings.Contains(out, want) {
-			return fmt.Errorf("%w: %s", cmp.Or(err, errNotYet), out)
-		}
-		return nil
-	})
-}
-
-func (c *cluster) listJobs(node *member) (j api.JobList, err error) {
-	out, err := c.runCLI(node, "jobs", "--json")
-	if err != nil {
-		return j, fmt.Errorf("%w: %s", err, out)
-	}
-	return j, json.Unmarshal([]byte(out), &j)
-}
-
 // runJobWithKill starts a job and kills victim when only some buckets have migrated. It then
 // restarts victim and waits for the job to finish.
-func (c *cluster) runJobWithKill(node, victim *member, args ...string) {
+func runJobWithKill(c *cluster, node, victim *member, args ...string) {
 	c.t.Helper()
-	job := c.startJob(node, args...)
+	job := startJob(c, node, args...)
 	eventually(c.t, "the job has migrated a bucket", func() error {
 		j, err := c.listJobs(node)
 		if err == nil && (j.Running == nil || j.Running.Migrated.Buckets == 0) {
@@ -96,7 +55,7 @@ func (c *cluster) runJobWithKill(node, victim *member, args ...string) {
 }
 
 // checkBalanced checks that each of n nodes has an equal share of the replicas, within 5%.
-func (c *cluster) checkBalanced(n int) {
+func checkBalanced(c *cluster, n int) {
 	c.t.Helper()
 	l, err := c.members[0].listNodes()
 	if err != nil {
@@ -137,14 +96,14 @@ func TestGrowAndShrinkUnderKills(t *testing.T) {
 	for _, joiner := range m[3:] {
 		attach = append(attach, joiner.peer)
 	}
-	c.checkLinearizable(duration, c.endpoints(), func() { c.runJobWithKill(first, first, attach...) }) // Kill the node that received the command
+	c.checkLinearizable(duration, c.endpoints(), func() { runJobWithKill(c, first, first, attach...) }) // Kill the node that received the command
 	c.awaitStable(maxNodes)
-	c.checkBalanced(maxNodes)
+	checkBalanced(c, maxNodes)
 	for _, victim := range []*member{m[maxNodes-1], m[2], m[1]}[:maxNodes-3] { // Kill both leaving and remaining nodes
 		n := len(c.members)
 		leaver := c.members[n-1]
 		// The leaving node stays up until its clients have finished.
-		c.checkLinearizable(duration, c.endpoints(), func() { c.runJobWithKill(first, victim, "detach", leaver.peer) })
+		c.checkLinearizable(duration, c.endpoints(), func() { runJobWithKill(c, first, victim, "detach", leaver.peer) })
 		// The job may finish while the leaving node is down. That node then learns of its removal
 		// when it restarts.
 		code, out := leaver.awaitExit(t), leaver.output.String()
@@ -155,10 +114,20 @@ func TestGrowAndShrinkUnderKills(t *testing.T) {
 		}
 		c.members = c.members[:n-1]
 		c.awaitStable(n - 1)
-		c.checkBalanced(n - 1)
+		checkBalanced(c, n-1)
 	}
 	c.checkKeys(600)
 	if out := c.mustRunCLI(first, "jobs"); strings.Count(out, "done") < maxNodes-2 {
 		t.Error(out)
 	}
+}
+
+// startJob waits until the cluster accepts changes, and then runs a command that starts a job.
+func startJob(c *cluster, node *member, args ...string) (job api.Job) {
+	c.t.Helper()
+	out := c.changeCluster(node, append(args, "--yes", "--json")...)
+	if err := json.Unmarshal([]byte(out), &job); err != nil {
+		c.t.Fatalf("%v: %s", err, out)
+	}
+	return job
 }

@@ -69,7 +69,7 @@ func (c *flappingCluster) awaitFlappingNode(isDone func(*api.Status) bool) {
 }
 
 // expectLine is expectReply without the read of a strong key, which would fail at an isolated node.
-func (conn *rawConn) expectLine(t *testing.T, request, want string) {
+func expectLine(t *testing.T, conn *rawConn, request, want string) {
 	t.Helper()
 	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
@@ -82,7 +82,7 @@ func (conn *rawConn) expectLine(t *testing.T, request, want string) {
 	}
 }
 
-func (c *cluster) countValues(key string) int {
+func countValues(c *cluster, key string) int {
 	c.t.Helper()
 	var item struct{ Siblings []json.RawMessage }
 	out, err := c.runCLI(c.members[0], "get", key, "--json")
@@ -102,18 +102,18 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 	added, _ := c.findForeignKey("w:counter")
 	vivified, _ := c.findForeignKey("w:limiter")
 	count := func(conn *rawConn) {
-		conn.expectLine(t, "add "+added+" 0 0 1\r\n1\r\n", "STORED")
-		conn.expectLine(t, "incr "+added+" 5\r\n", "6")
-		conn.expectLine(t, "ma "+vivified+" N0 J1\r\n", "HD")
-		conn.expectLine(t, "incr "+vivified+" 5\r\n", "6")
+		expectLine(t, conn, "add "+added+" 0 0 1\r\n1\r\n", "STORED")
+		expectLine(t, conn, "incr "+added+" 5\r\n", "6")
+		expectLine(t, conn, "ma "+vivified+" N0 J1\r\n", "HD")
+		expectLine(t, conn, "incr "+vivified+" 5\r\n", "6")
 	}
 	const fitting = 4 // Siblings of 4 MiB
 	for i := range 18 {
 		value := fmt.Sprintf("%d\r\n%s\r\n", 4<<20, strings.Repeat(string(rune('a'+i)), 4<<20))
 		c.duringPartition(min(int64(i/fitting), 1), func(isolated *rawConn) {
-			isolated.expectLine(t, "set "+overwritten+" 0 0 "+value, "STORED")
+			expectLine(t, isolated, "set "+overwritten+" 0 0 "+value, "STORED")
 			if i <= fitting {
-				isolated.expectLine(t, "add "+crowded+" 0 0 "+value, "STORED")
+				expectLine(t, isolated, "add "+crowded+" 0 0 "+value, "STORED")
 			}
 			if i == 0 {
 				count(isolated)
@@ -122,9 +122,9 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 		})
 	}
 	conn := connect(t, first.process)
-	conn.expectLine(t, "incr "+added+" 0\r\n", "11")
-	conn.expectLine(t, "incr "+vivified+" 0\r\n", "12")
-	if n := c.countValues(overwritten); n != 1 {
+	expectLine(t, conn, "incr "+added+" 0\r\n", "11")
+	expectLine(t, conn, "incr "+vivified+" 0\r\n", "12")
+	if n := countValues(c.cluster, overwritten); n != 1 {
 		t.Errorf("successive sets have left %d values", n)
 	}
 	// The key has one more sibling if its replicas have accepted different hints and then merged them.
@@ -138,15 +138,15 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 	restored := &cluster{t: t, flags: largeValueFlags}
 	restored.growTo(3)
 	restored.mustRunCLI(restored.members[0], "restore", backup)
-	if n := restored.countValues(crowded); n < fitting {
+	if n := countValues(restored, crowded); n < fitting {
 		t.Errorf("the restored key has %d values", n)
 	}
 
 	leaving := replicas[slices.IndexFunc(replicas, func(id string) bool { return id != c.nodeID(first) })]
 	c.mustRunCLI(first, "detach", leaving, "--yes")
-	if n := c.countValues(crowded); n < fitting {
+	if n := countValues(c.cluster, crowded); n < fitting {
 		t.Errorf("after the detach, the key has %d values", n)
 	}
-	conn.expectLine(t, "set "+crowded+" 0 0 1\r\nv\r\n", "STORED")
+	expectLine(t, conn, "set "+crowded+" 0 0 1\r\nv\r\n", "STORED")
 	c.awaitFlappingNode(func(s *api.Status) bool { return s.Eventual.Hints == 0 && len(s.FaultTolerance.Impaired) == 0 })
 }

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -21,27 +19,7 @@ import (
 	"unkai/client"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
-	"unkai/internal/test/testenv"
 )
-
-func mustRunProgram(t *testing.T, args ...string) {
-	t.Helper()
-	if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
-		t.Fatalf("%q: %v: %s", args, err, out)
-	}
-}
-
-// mountLoopDisk returns a new file system that can be frozen.
-func mountLoopDisk(t *testing.T) string {
-	if os.Getuid() != 0 {
-		testenv.SkipOrFailInCI(t, "mounting a disk needs root")
-	}
-	dir, image := t.TempDir(), filepath.Join(t.TempDir(), "image")
-	mustRunProgram(t, "mkfs.ext4", "-q", image, "8G")
-	mustRunProgram(t, "mount", "-o", "loop", image, dir)
-	t.Cleanup(func() { mustRunProgram(t, "umount", "--lazy", dir) })
-	return dir
-}
 
 // requestLog records the requests that have failed.
 type requestLog struct {
@@ -100,7 +78,7 @@ func (l *requestLog) expectNoFailureSince(t testing.TB, since time.Time) {
 	}
 }
 
-func (c *cluster) awaitSlowNode(observer *member, cause string, mustStall bool) (ft *api.FaultTolerance) {
+func awaitSlowNode(c *cluster, observer *member, cause string, mustStall bool) (ft *api.FaultTolerance) {
 	c.t.Helper()
 	eventually(c.t, "a slow "+cause+" is reported", func() error {
 		var s api.Status
@@ -113,19 +91,6 @@ func (c *cluster) awaitSlowNode(observer *member, cause string, mustStall bool) 
 		return nil
 	})
 	return ft
-}
-
-// expectNoSlowWarning checks the logs of the members' current processes.
-func (c *cluster) expectNoSlowWarning() {
-	c.t.Helper()
-	for _, m := range c.members {
-		for line := range strings.Lines(m.output.String()) {
-			if strings.Contains(line, "a node is slow") {
-				c.t.Errorf("%s logged %s", m.name, line)
-				break
-			}
-		}
-	}
 }
 
 // The node that serves all clients waits for its own work, which is no fault.
@@ -156,7 +121,7 @@ func TestHungDisk(t *testing.T) {
 	noticedAt := time.Now().Add(time.Second)
 	c.checkLinearizable(0, c.endpoints(), func() {
 		for _, m := range c.members {
-			if ft := c.awaitSlowNode(m, "disk", true); ft.RestartSafe {
+			if ft := awaitSlowNode(c, m, "disk", true); ft.RestartSafe {
 				t.Errorf("%s calls a restart safe", m.name)
 			}
 		}
@@ -217,7 +182,7 @@ func TestHungSyncedFileDoesNotPauseNode(t *testing.T) {
 	mustRunProgram(t, "fsfreeze", "--freeze", disk)
 	defer mustRunProgram(t, "fsfreeze", "--unfreeze", disk)
 	for _, m := range c.members {
-		c.awaitSlowNode(m, "disk", true)
+		awaitSlowNode(c, m, "disk", true)
 	}
 	if failed, err := setBurst(100, 5, 100_000).send(hung.addr); failed > 0 { // The burst causes garbage collections
 		t.Errorf("%d clients of the hung node failed: %v", failed, err)
@@ -235,7 +200,7 @@ func TestStarvedNode(t *testing.T) {
 	c.writeKeys(200)
 	group.limitCPU(0.01)
 	noticedAt := time.Now().Add(time.Second)
-	c.checkLinearizable(5*time.Second, c.endpoints()[1:], func() { c.awaitSlowNode(c.members[1], "cpu", false) })
+	c.checkLinearizable(5*time.Second, c.endpoints()[1:], func() { awaitSlowNode(c, c.members[1], "cpu", false) })
 	group.limitCPU(2)
 	c.awaitCLIOutput(c.members[1], "healthy", "status")
 	pause(2 * time.Second)

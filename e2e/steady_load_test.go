@@ -25,7 +25,7 @@ type steadyLoad struct {
 	maxLatencyMs                 atomic.Int64 // Since the last reset
 }
 
-func (c *cluster) startSteadyLoad(g *member) *steadyLoad {
+func startSteadyLoad(c *cluster, g *member) *steadyLoad {
 	s := new(steadyLoad)
 	python, php := testenv.RequireProgram(c.t, "/usr/bin/python3", "python3"), requirePHP(c.t)
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
@@ -73,7 +73,7 @@ func TestApplicationsSurviveNodeFaults(t *testing.T) {
 	}
 	c := &cluster{t: t, useDefaultTimeout: *everyNode}
 	c.growTo(5)
-	s := c.startSteadyLoad(c.startGateway(c.members[0].peer))
+	s := startSteadyLoad(c, c.startGateway(c.members[0].peer))
 	runPhase := func(phase string, injectFaults func()) {
 		done, inDoubt, failed := s.done.Load(), s.inDoubt.Load(), s.failed.Load()
 		s.maxLatencyMs.Store(0)

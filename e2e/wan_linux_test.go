@@ -92,11 +92,11 @@ func (w *wan) openDevice(t testing.TB, zone int) *os.File {
 	if err != nil {
 		t.Fatalf("creating %s: %v", name, err)
 	}
-	w.mustRun(t, "ip", "link", "set", name, "netns", host)
-	w.mustRun(t, "ip", "-n", host, "link", "set", name, "txqueuelen", fmt.Sprint(wanQueueLen), "up")
+	mustRunProgram(t, "ip", "link", "set", name, "netns", host)
+	mustRunProgram(t, "ip", "-n", host, "link", "set", name, "txqueuelen", fmt.Sprint(wanQueueLen), "up")
 	for to := range numZones {
 		if to != zone { // CUBIC is the usual default, and unlike BBR it restarts slowly after a pause
-			w.mustRun(t, "ip", "-n", host, "route", "add", w.hostIP(to), "dev", name, "src", w.hostIP(zone), "congctl", "cubic")
+			mustRunProgram(t, "ip", "-n", host, "route", "add", w.hostIP(to), "dev", name, "src", w.hostIP(zone), "congctl", "cubic")
 		}
 	}
 	return device

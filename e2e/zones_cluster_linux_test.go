@@ -93,7 +93,7 @@ func (c *zonedCluster) startZonedNode(args ...string) *member {
 func (c *zonedCluster) timeCommand(args ...string) time.Duration {
 	c.t.Helper()
 	start := time.Now()
-	c.wan.mustRun(c.t, slices.Concat(c.wan.execPrefix(0), []string{binaryPath(c.t)}, args, []string{"--yes", "--http", c.members[0].httpAddr})...)
+	mustRunProgram(c.t, slices.Concat(c.wan.execPrefix(0), []string{binaryPath(c.t)}, args, []string{"--yes", "--http", c.members[0].httpAddr})...)
 	return time.Since(start)
 }
 

@@ -1,8 +1,6 @@
 package e2e
 
 import (
-	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,13 +8,11 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
-	"sync/atomic"
-	"syscall"
+	"strconv"
+	"strings"
 	"testing"
-	"time"
 
 	"unkai/internal/test/testenv"
-	"unkai/internal/tools/verify"
 )
 
 // member is one node of a cluster of real processes.
@@ -158,129 +154,70 @@ func (c *cluster) endpoints() (out []string) {
 	return out
 }
 
-var keyPrefixCount atomic.Int64
+func newCacheCluster(t *testing.T, nodes int) *cluster {
+	c := &cluster{t: t, flags: []string{"--buckets", "16", "--flush-prefix", "cache:", "--disable-flush-all"}}
+	c.growTo(nodes)
+	c.mustRunCLI(c.members[0], "namespace", "set", "cache:", "--max-bytes", "10GB", "--evict")
+	return c
+}
 
-// newKeyPrefix returns an unused key prefix, so that a history starts with absent keys.
-func newKeyPrefix() string { return fmt.Sprint("v", keyPrefixCount.Add(1), "-") }
-
-// checkLinearizable runs injectFaults while clients send requests to the endpoints. It fails the
-// test if the history is not linearizable or an operation hangs. With a duration of 0, the clients
-// run until injectFaults returns.
-func (c *cluster) checkLinearizable(duration time.Duration, endpoints []string, injectFaults func()) verify.Report {
+// startGateway starts a gateway with the given seed addresses and flags, and waits until it serves.
+func (c *cluster) startGateway(join string, args ...string) *member {
 	c.t.Helper()
-	s := testSeed(c.t)
-	done := make(chan struct{})
-	var r verify.Report
-	var err error
-	ctx, cancel := context.WithCancel(c.t.Context())
-	defer cancel()
-	go func() {
-		defer close(done)
-		r, err = verify.Run(ctx, verify.Config{
-			Endpoints: endpoints, Duration: cmp.Or(duration, time.Hour), Clients: 12, Prefix: newKeyPrefix(), Seed: s, Timeout: waitTimeout,
+	m := &member{}
+	addr, httpAddr := freeAddr(c.t), freeAddr(c.t)
+	m.process = startProcess(c.t, "gateway", binaryPath(c.t), slices.Concat([]string{"gateway", "--join", join, "--listen", addr, "--http", httpAddr}, c.timeoutFlags(), args)...)
+	m.addr, m.httpAddr = addr, httpAddr
+	m.awaitServing(c.t)
+	return m
+}
+
+// killLastNode returns when the other nodes have noticed, so that no later write is in doubt.
+func (c *cluster) killLastNode() {
+	last := len(c.members) - 1
+	c.members[last].kill(c.t)
+	for _, m := range c.members[:last] {
+		eventually(c.t, "the killed node is unreachable", func() error {
+			if s := c.awaitStatus(m); s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != 1 {
+				return errNotYet
+			}
+			return nil
 		})
-	}()
-	checkLatency := c.startLatencyProbes(endpoints, done)
-	injectFaults()
-	if duration == 0 {
-		cancel()
 	}
-	<-done
-	checkLatency()
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.t.Logf("%+v", r.Counts)
-	if !r.Result.Linearizable {
-		c.t.Errorf("the history is not linearizable (check timed out: %v)", r.Result.TimedOut)
-	}
-	return r
 }
 
-// checkKeys checks that every node returns the keys that writeKeys stored.
-func (c *cluster) checkKeys(keys int) {
+// switchBinary stops node i gracefully and starts it with another binary.
+func (c *cluster) switchBinary(i int, program string) {
 	c.t.Helper()
-	for i, m := range c.members {
-		c.awaitReady(m)
-		conn := connect(c.t, m.process)
-		for k := range keys {
-			value := fmt.Sprint("value", k)
-			conn.expectServed(c.t, fmt.Sprintf("get stays%d\r\n", k), fmt.Sprintf("VALUE stays%d 0 %d\n%s\nEND", k, len(value), value))
-		}
-		if c.t.Failed() {
-			c.t.Fatalf("read through node %d", i+1)
-		}
-	}
+	c.members[i].stopGracefully(c.t)
+	c.members[i].program = program
+	c.startNode(i, "")
 }
 
-func (c *cluster) writeKeys(keys int) {
+// awaitLog waits until the node's output contains text.
+func (m *member) awaitLog(t testing.TB, text string) {
+	t.Helper()
+	eventually(t, m.name+" logs "+strconv.Quote(text), func() error {
+		exited := m.HasExited()
+		if strings.Contains(m.output.String(), text) {
+			return nil
+		}
+		if exited {
+			t.Fatalf("%s exited with %v:\n%s", m.name, m.Cmd.ProcessState, m.output.tail())
+		}
+		return errNotYet
+	})
+}
+
+// expectNoSlowWarning checks the logs of the members' current processes.
+func (c *cluster) expectNoSlowWarning() {
 	c.t.Helper()
-	conn := connect(c.t, c.members[0].process)
-	for k := range keys {
-		value := fmt.Sprint("value", k)
-		conn.expectServed(c.t, fmt.Sprintf("set stays%d 0 0 %d\r\n%s\r\n", k, len(value), value), "STORED")
-	}
-}
-
-// One node is killed and restarted, another is paused, and a fourth joins. Operations stay
-// linearizable and no data is lost.
-func TestClusterUnderFaults(t *testing.T) {
-	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
-	c.writeKeys(100)
-	step := testenv.ByTier(time.Second, 2*time.Second)
-	c.checkLinearizable(6*step, c.endpoints(), func() {
-		pause(step)
-		c.members[1].kill(t)
-		pause(step)
-		c.startNode(1, "")
-		pause(step)
-		c.members[2].sendSignal(t, syscall.SIGSTOP)
-		pause(2 * time.Second) // long enough for the others to declare it dead
-		c.members[2].sendSignal(t, syscall.SIGCONT)
-	})
-	c.awaitStable(3)
-	c.checkLinearizable(testenv.ByTier(0, 8*time.Second), c.endpoints(), func() {
-		pause(time.Second)
-		c.growTo(4)
-	})
-	c.checkKeys(100)
-}
-
-// From one second after a node is killed, no request to the other nodes fails.
-func TestNoRequestFailsAfterFailover(t *testing.T) {
-	requireIdleMachine(t)
-	c := &cluster{t: t, useDefaultTimeout: true}
-	c.growTo(3)
-	mustSucceed(t, "requests after the failover", func() error {
-		c.members[0].kill(t)
-		pause(time.Second)
-		r := c.checkLinearizable(4*time.Second, c.endpoints()[1:], func() {})
-		if r.NotApplied+r.InDoubt > 0 {
-			return fmt.Errorf("%d not applied and %d in doubt; last error: %w", r.NotApplied, r.InDoubt, r.LastErr)
-		}
-		return nil
-	})
-}
-
-// Acknowledged writes survive when all nodes are killed and restart at new addresses.
-func TestAllNodesRestartAtNewAddresses(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
-	c.writeKeys(200)
 	for _, m := range c.members {
-		m.kill(t)
+		for line := range strings.Lines(m.output.String()) {
+			if strings.Contains(line, "a node is slow") {
+				c.t.Errorf("%s logged %s", m.name, line)
+				break
+			}
+		}
 	}
-	for i, m := range c.members {
-		m.peer, m.process = "", nil
-		c.startNode(i, c.members[0].peer)
-	}
-	c.awaitStable(3)
-	c.checkKeys(200)
 }
-
-// pause lets faults and load continue for a duration. To wait for a condition, use eventually.
-func pause(d time.Duration) { time.Sleep(d) }

@@ -16,18 +16,36 @@ type cgroup struct {
 	isV2 bool
 }
 
-// newCgroup must be called before the test starts the processes.
+// newCgroup creates a cgroup with a controller, "cpu" or "memory". It is removed when the test ends, so
+// the test must create it before it starts the processes.
 func newCgroup(t *testing.T, controller string) cgroup {
-	g, parent := cgroup{t: t}, "/sys/fs/cgroup"
+	parent := "/sys/fs/cgroup"
 	_, err := os.Stat(filepath.Join(parent, "cgroup.controllers"))
-	if g.isV2 = err == nil; !g.isV2 {
+	isV2 := err == nil
+	if !isV2 {
 		parent = filepath.Join(parent, controller)
 	}
-	if g.dir, err = os.MkdirTemp(parent, "unkai-e2e-"); err != nil {
+	dir, err := os.MkdirTemp(parent, "unkai-e2e-")
+	if err != nil {
 		testenv.SkipOrFailInCI(t, "creating a cgroup needs root: %v", err)
 	}
-	t.Cleanup(func() { eventually(t, "the cgroup is empty", func() error { return os.Remove(g.dir) }) })
+	g := cgroup{t: t, dir: dir, isV2: isV2}
+	t.Cleanup(g.remove)
 	return g
+}
+
+// newChild creates a cgroup within g. It is removed when the test ends.
+func (g cgroup) newChild(name string) cgroup {
+	g.dir = filepath.Join(g.dir, name)
+	if err := os.Mkdir(g.dir, 0o700); err != nil {
+		g.t.Fatal(err)
+	}
+	g.t.Cleanup(g.remove)
+	return g
+}
+
+func (g cgroup) remove() {
+	eventually(g.t, "the cgroup is empty", func() error { return os.Remove(g.dir) })
 }
 
 func (g cgroup) set(v1, v2 string, value int) {
@@ -47,4 +65,11 @@ func (g cgroup) limitMemory(bytes int) { g.set("memory.limit_in_bytes", "memory.
 // commandPrefix returns a command that executes its arguments in the cgroup.
 func (g cgroup) commandPrefix() []string {
 	return []string{"sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, g.dir}
+}
+
+// newSmallMember returns a member whose process will have 256 MiB.
+func newSmallMember(t *testing.T) *member {
+	group := newCgroup(t, "memory")
+	group.limitMemory(256 << 20)
+	return &member{dir: t.TempDir(), commandPrefix: group.commandPrefix()}
 }

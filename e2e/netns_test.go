@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -54,20 +53,20 @@ func newNetwork(t testing.TB, hosts int) *network {
 	if err := runWithInput(nil, "ip", "netns", "add", n.name); err != nil {
 		testenv.SkipOrFailInCI(t, "creating network namespaces: %v", err)
 	}
-	n.mustRun(t, "ip", "-n", n.name, "link", "add", "switch", "type", "bridge")
-	n.mustRun(t, "ip", "-n", n.name, "link", "set", "switch", "up")
-	n.mustRun(t, "ip", "link", "add", n.name, "type", "veth", "peer", "name", "clients", "netns", n.name)
-	n.mustRun(t, "ip", "-n", n.name, "link", "set", "clients", "master", "switch", "up")
-	n.mustRun(t, "ip", "addr", "add", n.hostIP(hosts)+"/24", "dev", n.name)
-	n.mustRun(t, "ip", "link", "set", n.name, "up")
+	mustRunProgram(t, "ip", "-n", n.name, "link", "add", "switch", "type", "bridge")
+	mustRunProgram(t, "ip", "-n", n.name, "link", "set", "switch", "up")
+	mustRunProgram(t, "ip", "link", "add", n.name, "type", "veth", "peer", "name", "clients", "netns", n.name)
+	mustRunProgram(t, "ip", "-n", n.name, "link", "set", "clients", "master", "switch", "up")
+	mustRunProgram(t, "ip", "addr", "add", n.hostIP(hosts)+"/24", "dev", n.name)
+	mustRunProgram(t, "ip", "link", "set", n.name, "up")
 	for i := range hosts {
 		host, port := n.hostName(i), fmt.Sprint("host", i)
-		n.mustRun(t, "ip", "netns", "add", host)
-		n.mustRun(t, "ip", "-n", n.name, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", host)
-		n.mustRun(t, "ip", "-n", n.name, "link", "set", port, "master", "switch", "up")
-		n.mustRun(t, "ip", "-n", host, "link", "set", "lo", "up")
-		n.mustRun(t, "ip", "-n", host, "addr", "add", n.hostIP(i)+"/24", "dev", "eth0")
-		n.mustRun(t, "ip", "-n", host, "link", "set", "eth0", "up")
+		mustRunProgram(t, "ip", "netns", "add", host)
+		mustRunProgram(t, "ip", "-n", n.name, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", host)
+		mustRunProgram(t, "ip", "-n", n.name, "link", "set", port, "master", "switch", "up")
+		mustRunProgram(t, "ip", "-n", host, "link", "set", "lo", "up")
+		mustRunProgram(t, "ip", "-n", host, "addr", "add", n.hostIP(i)+"/24", "dev", "eth0")
+		mustRunProgram(t, "ip", "-n", host, "link", "set", "eth0", "up")
 	}
 	return n
 }
@@ -93,7 +92,7 @@ func (n *network) claimSlot(t testing.TB) {
 func (n *network) tearDown(t testing.TB) {
 	t.Helper()
 	if _, err := net.InterfaceByName(n.name); err == nil {
-		n.mustRun(t, "ip", "link", "delete", n.name)
+		mustRunProgram(t, "ip", "link", "delete", n.name)
 	}
 	names := []string{n.name}
 	for i := range n.hosts {
@@ -101,7 +100,7 @@ func (n *network) tearDown(t testing.TB) {
 	}
 	for _, name := range names {
 		if _, err := os.Stat(filepath.Join("/run/netns", name)); err == nil {
-			n.mustRun(t, "ip", "netns", "delete", name)
+			mustRunProgram(t, "ip", "netns", "delete", name)
 		}
 	}
 }
@@ -159,20 +158,4 @@ func (n *network) setPartition(t testing.TB, links ...link) {
 			t.Fatalf("blocking links %v: %v", links, err)
 		}
 	}
-}
-
-func (n *network) mustRun(t testing.TB, command ...string) {
-	t.Helper()
-	if err := runWithInput(nil, command...); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func runWithInput(input []byte, command ...string) error {
-	c := exec.Command(command[0], command[1:]...)
-	c.Stdin = bytes.NewReader(input)
-	if out, err := c.CombinedOutput(); err != nil {
-		return fmt.Errorf("%q: %w: %s", command, err, bytes.TrimSpace(out))
-	}
-	return nil
 }

@@ -1,0 +1,34 @@
+package e2e
+
+import (
+	"fmt"
+	"os/exec"
+	"testing"
+
+	"unkai/internal/test/testenv"
+)
+
+// The recipes in docs/CACHES.md clear the cache and log no user out.
+func TestFrameworksClearOnlyTheirCache(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	c := newCacheCluster(t, 3)
+	c.awaitReady(c.members[1])
+	for _, f := range []struct{ script, program, flag, probe, packages string }{
+		{"django_cache.py", "/usr/bin/python3", "-c", "import django, pymemcache", "python3-django python3-pymemcache"},
+		{"rails_cache.rb", "ruby", "-e", "gem 'railties'; gem 'dalli'", "ruby-railties ruby-dalli"},
+	} {
+		t.Run(f.script, func(t *testing.T) {
+			if err := exec.Command(f.program, f.flag, f.probe).Run(); err != nil {
+				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: %s)", f.packages)
+			}
+			mustSucceed(t, f.script, func() error {
+				out, err := exec.Command(f.program, "testdata/clients/"+f.script, repoPath("docs/CACHES.md"), c.members[1].addr).CombinedOutput()
+				if err != nil {
+					err = fmt.Errorf("%w: %s", err, out)
+				}
+				return err
+			})
+		})
+	}
+}

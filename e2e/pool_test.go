@@ -1,0 +1,112 @@
+package e2e
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// pooledClients behave like a connection pool. Before each request they check whether the server
+// has closed the connection, and if so they connect to another node.
+type pooledClients struct {
+	t            testing.TB
+	quit         chan struct{}
+	wg           sync.WaitGroup
+	sent, failed atomic.Int64
+	// allowInDoubt accepts "in doubt" replies and counts them in inDoubt. Nodes of the first
+	// release cause them, because they drop forwarded requests when they stop.
+	allowInDoubt bool
+	inDoubt      atomic.Int64
+}
+
+// maxSendDelay is the allowed time between checking a connection and sending a request. A node that
+// closes a connection waits slightly longer than this for a request in flight.
+const maxSendDelay = 75 * time.Millisecond
+
+const clientsPerNode = 4
+
+// startPooledClients starts clientsPerNode clients for each node.
+func startPooledClients(c *cluster, allowInDoubt bool) *pooledClients {
+	pool := &pooledClients{t: c.t, quit: make(chan struct{}), allowInDoubt: allowInDoubt}
+	addrs := c.endpoints()
+	for i := range clientsPerNode * len(addrs) {
+		pool.wg.Go(func() {
+			for to := i; !pool.isStopped(); to++ {
+				if nc, err := net.DialTimeout("tcp", addrs[to%len(addrs)], waitTimeout); err == nil {
+					pool.sendRequests(nc, i)
+					_ = nc.Close()
+				}
+			}
+		})
+	}
+	c.t.Cleanup(pool.stop)
+	return pool
+}
+
+func (pool *pooledClients) isStopped() bool {
+	select {
+	case <-pool.quit:
+		return true
+	default:
+		return false
+	}
+}
+
+func (pool *pooledClients) stop() {
+	if !pool.isStopped() {
+		close(pool.quit)
+	}
+	pool.wg.Wait()
+}
+
+// sendRequests sends requests until the connection is closed or the clients are stopped.
+func (pool *pooledClients) sendRequests(nc net.Conn, i int) {
+	r := bufio.NewReader(nc)
+	for k := 0; !pool.isStopped(); k++ {
+		// Check twice, because the first deadline may expire while this process is stalled.
+		var checkedAt time.Time
+		for _, d := range []time.Duration{time.Duration(20+i%20) * time.Millisecond, time.Millisecond} {
+			checkedAt = time.Now()
+			_ = nc.SetReadDeadline(checkedAt.Add(d))
+			if _, err := r.Peek(1); !errors.Is(err, os.ErrDeadlineExceeded) {
+				return
+			}
+		}
+		startTime := time.Now()
+		_ = nc.SetDeadline(startTime.Add(waitTimeout))
+		request, want := fmt.Sprintf("set visitor%d-%d 0 0 1\r\nx\r\n", i, k), "STORED\r\n"
+		if k%2 == 1 {
+			request, want = "get nothing\r\n", "END\r\n"
+		}
+		_, err := nc.Write([]byte(request))
+		late := time.Since(checkedAt) > maxSendDelay
+		line := ""
+		if err == nil {
+			line, err = r.ReadString('\n')
+		}
+		pool.sent.Add(1)
+		if err == nil && line == want {
+			continue
+		}
+		if err != nil && late {
+			return
+		}
+		if pool.allowInDoubt && strings.HasPrefix(line, "SERVER_ERROR in doubt") {
+			pool.inDoubt.Add(1)
+			continue
+		}
+		if pool.failed.Add(1) == 1 {
+			pool.t.Errorf("%q: got %q, %v", request, line, err)
+		}
+		if err != nil {
+			return
+		}
+	}
+}
