@@ -10,24 +10,24 @@ import (
 
 func TestHTTPAdminEndpoints(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
-		connect(t, p).expectReply(t, "set k 0 0 1\r\nx\r\nget k\r\n", "STORED\nVALUE k 0 1\nx\nEND")
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
+		Connect(t, p).ExpectReply(t, "set k 0 0 1\r\nx\r\nget k\r\n", "STORED\nVALUE k 0 1\nx\nEND")
 		for _, path := range []string{"/healthz", "/readyz"} {
-			if code, body := p.httpGet(t, path); code != http.StatusOK {
+			if code, body := p.HTTPGet(t, path); code != http.StatusOK {
 				t.Errorf("%s: %d %s", path, code, body)
 			}
 		}
-		code, body := p.httpGet(t, "/v1/status")
+		code, body := p.HTTPGet(t, "/v1/status")
 		var status map[string]any
 		if err := json.Unmarshal([]byte(body), &status); code != http.StatusOK || err != nil || len(status) == 0 {
 			t.Errorf("/v1/status: %d %v\n%s", code, err, body)
 		}
-		code, body = p.httpGet(t, "/metrics")
+		code, body = p.HTTPGet(t, "/metrics")
 		if code != http.StatusOK || !strings.Contains(body, "# TYPE unkai_") || !strings.Contains(body, "go_goroutines") {
 			t.Errorf("/metrics: %d\n%.2000s", code, body)
 		}
-		if code, _ := p.httpGet(t, "/nonsense"); code != http.StatusNotFound {
+		if code, _ := p.HTTPGet(t, "/nonsense"); code != http.StatusNotFound {
 			t.Errorf("/nonsense: %d", code)
 		}
 	})
@@ -36,16 +36,16 @@ func TestHTTPAdminEndpoints(t *testing.T) {
 // The stats command reports the counters that memcached monitoring tools read.
 func TestStats(t *testing.T) {
 	t.Parallel()
-	forEachServer(t, func(t *testing.T, p *process) {
-		conn := connect(t, p)
-		conn.mustRequest(t, "set a 0 0 1\r\n1\r\nset b 0 0 1\r\nx\r\nget a\r\nget none\r\nincr a 1\r\nincr none 1\r\ndecr a 1\r\ndelete b\r\ndelete none\r\ntouch a 0\r\ncas a 0 0 1 1\r\nx\r\n")
+	ForEachServer(t, func(t *testing.T, p *Process) {
+		conn := Connect(t, p)
+		conn.MustRequest(t, "set a 0 0 1\r\n1\r\nset b 0 0 1\r\nx\r\nget a\r\nget none\r\nincr a 1\r\nincr none 1\r\ndecr a 1\r\ndelete b\r\ndelete none\r\ntouch a 0\r\ncas a 0 0 1 1\r\nx\r\n")
 		for name, want := range map[string]string{
 			"pid": fmt.Sprint(p.Cmd.Process.Pid), "pointer_size": "64", "curr_items": "1",
 			"cmd_set": "3", "get_hits": "1", "incr_hits": "1", "incr_misses": "1", "decr_hits": "1", "decr_misses": "0",
 			"delete_hits": "1", "delete_misses": "1", "touch_hits": "1", "touch_misses": "0", "cas_badval": "1", "cas_hits": "0",
 			"evictions": "0",
 		} {
-			if got := conn.readStat(t, name); got != want {
+			if got := conn.ReadStat(t, name); got != want {
 				t.Errorf("%s is %s, want %s", name, got, want)
 			}
 		}
@@ -54,26 +54,26 @@ func TestStats(t *testing.T) {
 			"cmd_get", "cmd_flush", "cmd_touch", "get_misses", "cas_misses", "bytes_read", "bytes_written", "limit_maxbytes", "threads",
 			"total_items", "bytes",
 		} {
-			if conn.readStat(t, name) == "" {
+			if conn.ReadStat(t, name) == "" {
 				t.Errorf("%s is empty", name)
 			}
 		}
-		if p.httpAddr == "" {
+		if p.HTTPAddr == "" {
 			return // The remaining checks apply only to unkai
 		}
 		for _, name := range []string{
 			"kai_node", "kai_quorum", "kai_buckets", "kai_vnodes", "kai_store", "kai_curr_nodes", "kai_unreconciled",
 		} {
-			if conn.readStat(t, name) == "" {
+			if conn.ReadStat(t, name) == "" {
 				t.Errorf("%s is empty", name)
 			}
 		}
-		conn.expectReply(t, "stats reset\r\n", "RESET")
-		if got := conn.readStat(t, "incr_hits"); got != "0" {
+		conn.ExpectReply(t, "stats reset\r\n", "RESET")
+		if got := conn.ReadStat(t, "incr_hits"); got != "0" {
 			t.Errorf("incr_hits is %s after a reset", got)
 		}
 		for _, request := range []string{"stats settings\r\n", "stats items\r\n", "stats slabs\r\n"} {
-			for line := range strings.Lines(conn.mustRequest(t, request)) {
+			for line := range strings.Lines(conn.MustRequest(t, request)) {
 				if line = strings.TrimSpace(line); line != "END" && len(strings.Fields(line)) < 3 || line != "END" && !strings.HasPrefix(line, "STAT ") {
 					t.Errorf("%q: unexpected reply line %q", request, line)
 				}
@@ -85,16 +85,16 @@ func TestStats(t *testing.T) {
 // --max-value lowers or raises the value size limit.
 func TestMaxValue(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
+	ForEachStore(t, func(t *testing.T, store string) {
 		for _, limit := range []int{100_000, 4 << 20} {
-			p := newServerConfig(t, store, "--max-value", fmt.Sprint(limit)).start(t)
-			conn := connect(t, p)
+			p := NewServerConfig(t, store, "--max-value", fmt.Sprint(limit)).Start(t)
+			conn := Connect(t, p)
 			fits := strings.Repeat("f", limit)
-			conn.expectReply(t, fmt.Sprintf("set k 3 0 %d\r\n%s\r\n", limit, fits), "STORED")
-			conn.expectReply(t, "get k\r\n", fmt.Sprintf("VALUE k 3 %d\n%s\nEND", limit, fits))
-			conn.expectReply(t, fmt.Sprintf("set l 0 0 %d\r\n%sx\r\n", limit+1, fits), "SERVER_ERROR object too large for cache")
-			conn.expectReply(t, fmt.Sprintf("ms l %d\r\n%sx\r\n", limit+1, fits), "SERVER_ERROR object too large for cache")
-			conn.expectReply(t, "get l\r\n", "END")
+			conn.ExpectReply(t, fmt.Sprintf("set k 3 0 %d\r\n%s\r\n", limit, fits), "STORED")
+			conn.ExpectReply(t, "get k\r\n", fmt.Sprintf("VALUE k 3 %d\n%s\nEND", limit, fits))
+			conn.ExpectReply(t, fmt.Sprintf("set l 0 0 %d\r\n%sx\r\n", limit+1, fits), "SERVER_ERROR object too large for cache")
+			conn.ExpectReply(t, fmt.Sprintf("ms l %d\r\n%sx\r\n", limit+1, fits), "SERVER_ERROR object too large for cache")
+			conn.ExpectReply(t, "get l\r\n", "END")
 		}
 	})
 }

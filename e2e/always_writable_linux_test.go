@@ -16,10 +16,10 @@ import (
 
 // newCartClient returns a function that runs the manual's shopping cart example. Given a number of
 // carts and some articles, it adds the articles; without articles it prints the carts.
-func newCartClient(t *testing.T) (do func(m *member, args ...string) (string, error)) {
+func newCartClient(t *testing.T) (do func(m *Member, args ...string) (string, error)) {
 	t.Helper()
 	testenv.RequireProgram(t, "python3", "python3")
-	manual, err := os.ReadFile(repoPath("docs/reference/HTTP.md"))
+	manual, err := os.ReadFile(RepoPath("docs/reference/HTTP.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,8 +41,8 @@ for number in range(int(sys.argv[2])):
 	if err := os.WriteFile(script, []byte(code), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return func(m *member, args ...string) (string, error) {
-		url := "http://" + m.httpAddr + "/v1/keys/cart:"
+	return func(m *Member, args ...string) (string, error) {
+		url := "http://" + m.HTTPAddr + "/v1/keys/cart:"
 		out, err := exec.Command("python3", append([]string{script, url}, args...)...).CombinedOutput()
 		if err != nil {
 			err = fmt.Errorf("%w: %s", err, out)
@@ -59,37 +59,37 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 	t.Parallel()
 	const keys, increments = 10, 500
 	cart := newCartClient(t)
-	addToCarts := func(m *member, article string) {
+	addToCarts := func(m *Member, article string) {
 		t.Helper()
-		mustSucceed(t, article+" is in all carts", func() error {
+		MustSucceed(t, article+" is in all carts", func() error {
 			_, err := cart(m, fmt.Sprint(keys), article)
 			return err
 		})
 	}
-	p := &netnsCluster{cluster: &cluster{t: t}, network: newNetwork(t, numHosts)}
-	p.network.startNodes(p.cluster)
-	for _, prefix := range []string{"cart:", "hits:", markerKey} {
-		p.changeCluster(p.members[0], "namespace", "set", prefix, "--r", "1", "--w", "1", "--yes")
+	p := &netnsCluster{Cluster: &Cluster{T: t}, network: NewNetwork(t, numHosts)}
+	p.network.StartNodes(p.Cluster)
+	for _, prefix := range []string{"cart:", "hits:", MarkerKey} {
+		p.ChangeCluster(p.Members[0], "namespace", "set", prefix, "--r", "1", "--w", "1", "--yes")
 	}
-	p.awaitReady(p.members[1])
-	conn := connect(t, p.members[1].process)
+	p.AwaitReady(p.Members[1])
+	conn := Connect(t, p.Members[1].Process)
 	for i := range keys {
-		conn.expectServed(t, fmt.Sprintf("set hits:%d 0 0 1\r\n0\r\n", i), "STORED")
-		conn.expectServed(t, fmt.Sprintf("set hits:gone%d 0 0 3\r\nold\r\n", i), "STORED")
+		conn.ExpectServed(t, fmt.Sprintf("set hits:%d 0 0 1\r\n0\r\n", i), "STORED")
+		conn.ExpectServed(t, fmt.Sprintf("set hits:gone%d 0 0 3\r\nold\r\n", i), "STORED")
 	}
-	addToCarts(p.members[2], "bread")
+	addToCarts(p.Members[2], "bread")
 
-	p.network.setPartition(t, linksBetween([]int{0}, []int{1, 2, 3, 4})...)
+	p.network.SetPartition(t, LinksBetween([]int{0}, []int{1, 2, 3, 4})...)
 	var hits [keys]incrCounts
-	for side, m := range []*member{p.members[0], p.members[3]} {
-		conn := connect(t, m.process)
-		awaitUnreachable(p.cluster, m, []int{4, 1}[side])
+	for side, m := range []*Member{p.Members[0], p.Members[3]} {
+		conn := Connect(t, m.Process)
+		awaitUnreachable(p.Cluster, m, []int{4, 1}[side])
 		addToCarts(m, []string{"apples", "pears"}[side])
 		for i := range keys {
 			send := func(request string) (got string) {
 				t.Helper()
-				mustSucceed(t, fmt.Sprint(request, " on side ", side), func() (err error) {
-					got, err = conn.tryRequest(fmt.Sprintf("%s%d\r\n", request, i))
+				MustSucceed(t, fmt.Sprint(request, " on side ", side), func() (err error) {
+					got, err = conn.TryRequest(fmt.Sprintf("%s%d\r\n", request, i))
 					return err
 				})
 				return got
@@ -101,26 +101,26 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 				continue // The key has no replica on this side
 			}
 			for range increments / 100 {
-				for _, reply := range strings.Split(conn.mustRequest(t, strings.Repeat(fmt.Sprintf("incr hits:%d 1\r\n", i), 100)), "\n") {
+				for _, reply := range strings.Split(conn.MustRequest(t, strings.Repeat(fmt.Sprintf("incr hits:%d 1\r\n", i), 100)), "\n") {
 					hits[i].recordReply(reply)
 				}
 			}
 		}
 	}
 
-	p.network.setPartition(t)
-	var conns []*rawConn
-	for _, m := range p.members {
-		p.awaitReady(m)
-		conns = append(conns, connect(t, m.process))
+	p.network.SetPartition(t)
+	var conns []*Conn
+	for _, m := range p.Members {
+		p.AwaitReady(m)
+		conns = append(conns, Connect(t, m.Process))
 	}
-	eventually(t, "all nodes have the writes of both sides", func() error {
+	Eventually(t, "all nodes have the writes of both sides", func() error {
 		var replies [keys]string
 		for n, conn := range conns {
 			for i := range keys {
 				var got string
-				mustSucceed(t, fmt.Sprintf("node %d reads the counters", n+1), func() (err error) {
-					got, err = conn.tryRequest(fmt.Sprintf("get hits:%d\r\nget hits:gone%d\r\n", i, i))
+				MustSucceed(t, fmt.Sprintf("node %d reads the counters", n+1), func() (err error) {
+					got, err = conn.TryRequest(fmt.Sprintf("get hits:%d\r\nget hits:gone%d\r\n", i, i))
 					return err
 				})
 				if n > 0 && got != replies[i] {
@@ -133,10 +133,10 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 		}
 		return nil
 	})
-	for n, m := range p.members {
-		eventually(t, fmt.Sprintf("node %d has all carts", n+1), func() error {
+	for n, m := range p.Members {
+		Eventually(t, fmt.Sprintf("node %d has all carts", n+1), func() error {
 			var got string
-			mustSucceed(t, fmt.Sprintf("node %d reads the carts", n+1), func() (err error) {
+			MustSucceed(t, fmt.Sprintf("node %d reads the carts", n+1), func() (err error) {
 				got, err = cart(m, fmt.Sprint(keys))
 				return err
 			})
@@ -170,12 +170,12 @@ func (c *incrCounts) isConsistentWith(got string, i int) bool {
 }
 
 // awaitUnreachable waits until a node has detected that it cannot reach n others.
-func awaitUnreachable(c *cluster, node *member, n int) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("%s cannot reach %d nodes", node.name, n), func() error {
+func awaitUnreachable(c *Cluster, node *Member, n int) {
+	c.T.Helper()
+	Eventually(c.T, fmt.Sprintf("%s cannot reach %d nodes", node.Name, n), func() error {
 		var s api.Status
-		if err := node.getJSON("/v1/status", &s); err != nil || s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != n {
-			return fmt.Errorf("%w: %+v", cmp.Or(err, errNotYet), s.FaultTolerance)
+		if err := node.GetJSON("/v1/status", &s); err != nil || s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != n {
+			return fmt.Errorf("%w: %+v", cmp.Or(err, ErrNotYet), s.FaultTolerance)
 		}
 		return nil
 	})

@@ -15,18 +15,18 @@ const (
 // Concurrent increments are neither lost nor applied twice.
 func TestIncrementsAreExact(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
-		conn := connect(t, p)
-		conn.expectReply(t, "set n 0 0 1\r\n0\r\n", "STORED")
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
+		conn := Connect(t, p)
+		conn.ExpectReply(t, "set n 0 0 1\r\n0\r\n", "STORED")
 		results := make(chan string, numConns*opsPerConn)
-		runConcurrently(t, p, numConns, func(i int, conn *rawConn) error {
+		RunConcurrently(t, p, numConns, func(i int, conn *Conn) error {
 			for j := range opsPerConn {
 				request := "incr n 1\r\n"
 				if (i+j)%2 == 0 {
 					request = "ma n v\r\n"
 				}
-				r, err := conn.requestOne("%s", request)
+				r, err := conn.RequestOne("%s", request)
 				if err != nil {
 					return err
 				}
@@ -45,21 +45,21 @@ func TestIncrementsAreExact(t *testing.T) {
 			}
 			seen[r] = true
 		}
-		conn.expectReply(t, "get n\r\n", fmt.Sprintf("VALUE n 0 %d\n%d\nEND", len(strconv.Itoa(numConns*opsPerConn)), numConns*opsPerConn))
+		conn.ExpectReply(t, "get n\r\n", fmt.Sprintf("VALUE n 0 %d\n%d\nEND", len(strconv.Itoa(numConns*opsPerConn)), numConns*opsPerConn))
 	})
 }
 
 // Concurrent read and cas loops on one key lose no update.
 func TestCASLoopIsExact(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
-		conn := connect(t, p)
-		conn.expectReply(t, "set n 0 0 1\r\n0\r\n", "STORED")
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
+		conn := Connect(t, p)
+		conn.ExpectReply(t, "set n 0 0 1\r\n0\r\n", "STORED")
 		const rounds = 10
-		runConcurrently(t, p, numConns, func(_ int, conn *rawConn) error {
+		RunConcurrently(t, p, numConns, func(_ int, conn *Conn) error {
 			for done := 0; done < rounds; {
-				r, err := conn.requestOne("mg n v c\r\n")
+				r, err := conn.RequestOne("mg n v c\r\n")
 				if err != nil {
 					return err
 				}
@@ -70,38 +70,38 @@ func TestCASLoopIsExact(t *testing.T) {
 					return err
 				}
 				next := strconv.Itoa(n + 1)
-				r, err = conn.requestOne("cas n 0 0 %d %s\r\n%s\r\n", len(next), unique, next)
+				r, err = conn.RequestOne("cas n 0 0 %d %s\r\n%s\r\n", len(next), unique, next)
 				switch {
 				case err != nil:
 					return err
 				case r == "STORED":
 					done++
 				case r != "EXISTS":
-					return unexpectedReply(r)
+					return UnexpectedReply(r)
 				}
 			}
 			return nil
 		})
-		conn.expectReply(t, "mg n v\r\n", fmt.Sprintf("VA 3\n%d", numConns*rounds))
+		conn.ExpectReply(t, "mg n v\r\n", fmt.Sprintf("VA 3\n%d", numConns*rounds))
 	})
 }
 
 // An uncontended cas never returns EXISTS, however busy the server is.
 func TestUncontendedCASSucceeds(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
-		runConcurrently(t, p, numConns, func(i int, conn *rawConn) error {
-			r, err := conn.requestOne("ms k%d 1 c\r\n0\r\n", i)
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
+		RunConcurrently(t, p, numConns, func(i int, conn *Conn) error {
+			r, err := conn.RequestOne("ms k%d 1 c\r\n0\r\n", i)
 			for range opsPerConn {
 				if err != nil {
 					return err
 				}
 				unique, ok := strings.CutPrefix(r, "HD c")
 				if !ok {
-					return unexpectedReply(r)
+					return UnexpectedReply(r)
 				}
-				r, err = conn.requestOne("ms k%d 1 C%s c\r\n1\r\n", i, unique)
+				r, err = conn.RequestOne("ms k%d 1 C%s c\r\n1\r\n", i, unique)
 			}
 			return err
 		})
@@ -112,8 +112,8 @@ func TestUncontendedCASSucceeds(t *testing.T) {
 // item.
 func TestRacingCommandsHaveOneWinner(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
 		for _, race := range []struct{ name, prepare, request, win, lose string }{
 			{"add", "", "add KEY 0 0 1\r\nx\r\n", "STORED", "NOT_STORED"},
 			{"ms E", "", "ms KEY 1 ME\r\nx\r\n", "HD", "NS"},
@@ -124,22 +124,22 @@ func TestRacingCommandsHaveOneWinner(t *testing.T) {
 		} {
 			t.Run(race.name, func(t *testing.T) {
 				const rounds = 10
-				conn := connect(t, p)
+				conn := Connect(t, p)
 				key := func(round int) string { return fmt.Sprintf("%s-%d", strings.ReplaceAll(race.name, " ", "-"), round) }
 				for round := range rounds {
-					conn.mustRequest(t, strings.ReplaceAll(race.prepare, "KEY", key(round)))
+					conn.MustRequest(t, strings.ReplaceAll(race.prepare, "KEY", key(round)))
 				}
 				wins := make(chan int, numConns*rounds)
-				runConcurrently(t, p, numConns, func(_ int, conn *rawConn) error {
+				RunConcurrently(t, p, numConns, func(_ int, conn *Conn) error {
 					for round := range rounds {
-						r, err := conn.requestOne("%s", strings.ReplaceAll(race.request, "KEY", key(round)))
+						r, err := conn.RequestOne("%s", strings.ReplaceAll(race.request, "KEY", key(round)))
 						switch {
 						case err != nil:
 							return err
 						case r == race.win:
 							wins <- round
 						case r != race.lose:
-							return unexpectedReply(r)
+							return UnexpectedReply(r)
 						}
 					}
 					return nil
@@ -162,40 +162,40 @@ func TestRacingCommandsHaveOneWinner(t *testing.T) {
 // Different commands on one key are serialized: every appended or prepended token appears once.
 func TestMixedCommandsAreAtomic(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
-		conn := connect(t, p)
-		conn.expectReply(t, "set k 5 0 1\r\n|\r\n", "STORED")
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
+		conn := Connect(t, p)
+		conn.ExpectReply(t, "set k 5 0 1\r\n|\r\n", "STORED")
 		const writers, each = 16, 20
-		runConcurrently(t, p, writers, func(i int, conn *rawConn) error {
+		RunConcurrently(t, p, writers, func(i int, conn *Conn) error {
 			for j := range each {
 				token := fmt.Sprintf("%d.%d;", i, j)
 				var r string
 				var err error
 				switch (i + j) % 4 {
 				case 0:
-					r, err = conn.requestOne("append k 0 0 %d\r\n%s\r\n", len(token), token)
+					r, err = conn.RequestOne("append k 0 0 %d\r\n%s\r\n", len(token), token)
 				case 1:
-					r, err = conn.requestOne("prepend k 0 0 %d\r\n%s\r\n", len(token), token)
+					r, err = conn.RequestOne("prepend k 0 0 %d\r\n%s\r\n", len(token), token)
 				case 2:
-					r, err = conn.requestOne("ms k %d MA\r\n%s\r\n", len(token), token)
+					r, err = conn.RequestOne("ms k %d MA\r\n%s\r\n", len(token), token)
 				default:
-					r, err = conn.requestOne("touch k 1000\r\nms k %d MP q\r\n%s\r\n", len(token), token)
+					r, err = conn.RequestOne("touch k 1000\r\nms k %d MP q\r\n%s\r\n", len(token), token)
 				}
 				if err != nil {
 					return err
 				}
 				if r != "STORED" && r != "HD" && r != "TOUCHED" {
-					return unexpectedReply(r)
+					return UnexpectedReply(r)
 				}
 			}
 			return nil
 		})
-		replies, err := conn.roundTrip([]byte("get k\r\n"))
-		if err != nil || len(replies) != 2 || !strings.HasPrefix(replies[0].line, "VALUE k 5 ") {
+		replies, err := conn.RoundTrip([]byte("get k\r\n"))
+		if err != nil || len(replies) != 2 || !strings.HasPrefix(replies[0].Line, "VALUE k 5 ") {
 			t.Fatalf("get k: got %v, %v", replies, err)
 		}
-		tokens := strings.Split(strings.Replace(strings.TrimSuffix(string(replies[0].value), "\r\n"), "|", "", 1), ";")
+		tokens := strings.Split(strings.Replace(strings.TrimSuffix(string(replies[0].Value), "\r\n"), "|", "", 1), ";")
 		seen := map[string]int{}
 		for _, token := range tokens {
 			if token != "" {

@@ -18,10 +18,10 @@ func TestLibrariesAuthenticate(t *testing.T) {
 	if err := os.WriteFile(password, []byte("word\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := newServerConfig(t, "memory").start(t)
+	p := NewServerConfig(t, "memory").Start(t)
 	for _, command := range []string{"add ops --can operate", "add app --prefix app: --password-file " + password, "require --yes"} {
 		args := append([]string{"user"}, strings.Fields(command)...)
-		if out, err := exec.Command(binaryPath(t), append(args, "--http", p.httpAddr)...).CombinedOutput(); err != nil {
+		if out, err := exec.Command(BinaryPath(t), append(args, "--http", p.HTTPAddr)...).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", command, err, out)
 		}
 	}
@@ -34,13 +34,13 @@ func TestLibrariesAuthenticate(t *testing.T) {
 	} {
 		t.Run(l.name, func(t *testing.T) {
 			if l.name != "PHP" && l.name != "memjs" { // the others start slowly, or back off after an error
-				requireFullTier(t)
+				RequireFullTier(t)
 			}
 			for _, login := range []struct{ password, prefix, want string }{
 				{"word", "app:" + l.name + ":", "..."}, {"word", "other:", "EEE"}, {"wrong", "app:" + l.name + ":", "EEE"},
 			} {
 				t.Setenv("APP_PASSWORD", login.password)
-				app := l.start(t, t, login.prefix, []string{p.addr})
+				app := l.start(t, t, login.prefix, []string{p.Addr})
 				for _, op := range []string{"set", "get"} {
 					if results, err := app.runOp(op, 0, 3); err != nil || results != login.want {
 						t.Errorf("%s of %s with the password %s: %q, %v; want %q", op, login.prefix, login.password, results, err, login.want)

@@ -11,11 +11,11 @@ import (
 )
 
 // awaitAutoReplace waits until an automatic job of the given kind has removed the dead node.
-func awaitAutoReplace(c *cluster, kind, dead string) {
-	c.t.Helper()
-	node := c.members[0]
-	eventually(c.t, "the dead node is replaced", func() error {
-		j, err := c.listJobs(node)
+func awaitAutoReplace(c *Cluster, kind, dead string) {
+	c.T.Helper()
+	node := c.Members[0]
+	Eventually(c.T, "the dead node is replaced", func() error {
+		j, err := c.ListJobs(node)
 		if err != nil {
 			return err
 		}
@@ -24,50 +24,50 @@ func awaitAutoReplace(c *cluster, kind, dead string) {
 				return nil
 			}
 		}
-		out, _ := c.runCLI(node, "status") // Fails while some keys lack a quorum
+		out, _ := c.RunCLI(node, "status") // Fails while some keys lack a quorum
 		return fmt.Errorf("%+v\n%s", j, out)
 	})
-	c.awaitStable(len(c.members))
+	c.AwaitStable(len(c.Members))
 }
 
 // A node is killed permanently under load. A new node replaces it, because fewer than N nodes
 // remain. In the full tier, the cluster then grows and its leader is killed. A new leader detaches
 // the dead node and redistributes its buckets.
 func TestDeadNodesAreReplacedAutomatically(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
-	c.writeKeys(300)
-	c.changeCluster(c.members[0], "auto-replace", "30s")
-	victim := c.members[2]
-	dead := c.awaitStatus(victim).Node
-	c.checkLinearizable(8*time.Second, c.endpoints()[:2], func() {
-		pause(time.Second)
-		victim.kill(t)
-		c.members[2] = &member{dir: filepath.Join(t.TempDir(), "data")}
-		c.startNode(2, c.members[0].peer)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
+	c.WriteKeys(300)
+	c.ChangeCluster(c.Members[0], "auto-replace", "30s")
+	victim := c.Members[2]
+	dead := c.AwaitStatus(victim).Node
+	c.CheckLinearizable(8*time.Second, c.Endpoints()[:2], func() {
+		Pause(time.Second)
+		victim.Kill(t)
+		c.Members[2] = &Member{Dir: filepath.Join(t.TempDir(), "data")}
+		c.StartNode(2, c.Members[0].Peer)
 	})
 	awaitAutoReplace(c, "replace", dead)
-	c.checkKeys(300)
+	c.CheckKeys(300)
 	if !testenv.IsThorough() {
 		return
 	}
-	c.growTo(4)
-	eventually(t, "a manager is the leader", func() error {
-		for i, m := range c.members {
-			if s := c.awaitStatus(m); s.Manager != nil && s.Manager.IsLeader {
+	c.GrowTo(4)
+	Eventually(t, "a manager is the leader", func() error {
+		for i, m := range c.Members {
+			if s := c.AwaitStatus(m); s.Manager != nil && s.Manager.IsLeader {
 				victim, dead = m, s.Node
-				c.members = append(c.members[:i:i], c.members[i+1:]...)
+				c.Members = append(c.Members[:i:i], c.Members[i+1:]...)
 				return nil
 			}
 		}
 		return fmt.Errorf("no leader")
 	})
-	c.checkLinearizable(8*time.Second, c.endpoints(), func() {
-		pause(time.Second)
-		victim.kill(t)
+	c.CheckLinearizable(8*time.Second, c.Endpoints(), func() {
+		Pause(time.Second)
+		victim.Kill(t)
 	})
 	awaitAutoReplace(c, "detach", dead)
-	c.checkKeys(300)
+	c.CheckKeys(300)
 }

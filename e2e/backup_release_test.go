@@ -12,14 +12,14 @@ import (
 // Backups of the previous release restore and can be updated. That release refuses the new format,
 // and its nodes work as source and target for everything but password hashes.
 func TestBackupsOfEarlierRelease(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	forEachRelease(t, lastLevel3Release, func(t *testing.T, old string) {
-		current := binaryPath(t)
-		start := func(program string) *process {
-			s := newServerConfig(t, "memory", "--buckets", "16")
-			s.program = program
-			return s.start(t)
+	ForEachRelease(t, LastLevel3Release, func(t *testing.T, old string) {
+		current := BinaryPath(t)
+		start := func(program string) *Process {
+			s := NewServerConfig(t, "memory", "--buckets", "16")
+			s.Program = program
+			return s.Start(t)
 		}
 		expectContains := func(text, want string) {
 			t.Helper()
@@ -28,21 +28,21 @@ func TestBackupsOfEarlierRelease(t *testing.T) {
 			}
 		}
 		source, dir, stream := start(old), filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "stream")
-		restoreAndCheck := func(program, from string) *process {
+		restoreAndCheck := func(program, from string) *Process {
 			t.Helper()
 			target := start(program)
-			runProgram(t, 0, current, "restore", from, "--endpoint", target.addr)
-			connect(t, target).expectReply(t, "mg a v\r\nmg b v\r\nmg c v\r\n", "VA 1\n2\nEN\nVA 1\n3")
+			RunProgram(t, 0, current, "restore", from, "--endpoint", target.Addr)
+			Connect(t, target).ExpectReply(t, "mg a v\r\nmg b v\r\nmg c v\r\n", "VA 1\n2\nEN\nVA 1\n3")
 			return target
 		}
-		conn := connect(t, source)
-		conn.expectReply(t, "set a 0 0 1\r\n1\r\nset b 0 0 1\r\n1\r\nset c 0 0 1\r\n3\r\n", "STORED\nSTORED\nSTORED")
-		runProgram(t, 0, old, "backup", dir, "--http", source.httpAddr)
-		conn.expectReply(t, "set a 0 0 1\r\n2\r\ndelete b\r\n", "STORED\nDELETED")
-		runProgram(t, 0, old, "backup", dir, "--http", source.httpAddr)
+		conn := Connect(t, source)
+		conn.ExpectReply(t, "set a 0 0 1\r\n1\r\nset b 0 0 1\r\n1\r\nset c 0 0 1\r\n3\r\n", "STORED\nSTORED\nSTORED")
+		RunProgram(t, 0, old, "backup", dir, "--http", source.HTTPAddr)
+		conn.ExpectReply(t, "set a 0 0 1\r\n2\r\ndelete b\r\n", "STORED\nDELETED")
+		RunProgram(t, 0, old, "backup", dir, "--http", source.HTTPAddr)
 		saveStream := func(program string) {
 			t.Helper()
-			data, err := exec.Command(program, "backup", "-", "--http", source.httpAddr).Output()
+			data, err := exec.Command(program, "backup", "-", "--http", source.HTTPAddr).Output()
 			if err := errors.Join(err, os.WriteFile(stream, data, 0o600)); err != nil {
 				t.Fatal(err)
 			}
@@ -55,24 +55,24 @@ func TestBackupsOfEarlierRelease(t *testing.T) {
 		if err != nil || len(parts) != 1 || os.Truncate(parts[0], 0) != nil {
 			t.Fatal(parts, err)
 		}
-		expectContains(runProgram(t, 1, current, "restore", dir, "--dry-run"), filepath.Base(parts[0])+": empty")
-		runProgram(t, 0, old, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes", "--http", source.httpAddr)
-		runProgram(t, 0, current, "backup", dir, "--http", source.httpAddr)
-		expectContains(runProgram(t, 0, old, "namespace", "list", "--http", restoreAndCheck(old, dir).httpAddr), "cart:")
+		expectContains(RunProgram(t, 1, current, "restore", dir, "--dry-run"), filepath.Base(parts[0])+": empty")
+		RunProgram(t, 0, old, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes", "--http", source.HTTPAddr)
+		RunProgram(t, 0, current, "backup", dir, "--http", source.HTTPAddr)
+		expectContains(RunProgram(t, 0, old, "namespace", "list", "--http", restoreAndCheck(old, dir).HTTPAddr), "cart:")
 
-		expectContains(runProgram(t, 1, old, "restore", dir, "--dry-run"), "newer release")
-		expectContains(runProgram(t, 1, old, "backup", dir, "--http", source.httpAddr), "newer release")
+		expectContains(RunProgram(t, 1, old, "restore", dir, "--dry-run"), "newer release")
+		expectContains(RunProgram(t, 1, old, "backup", dir, "--http", source.HTTPAddr), "newer release")
 		saveStream(current)
-		expectContains(runProgram(t, 1, "sh", "-c", `"$0" restore - --dry-run <"$1"`, old, stream), "newer release")
+		expectContains(RunProgram(t, 1, "sh", "-c", `"$0" restore - --dry-run <"$1"`, old, stream), "newer release")
 
-		runProgram(t, 0, old, "user", "add", "ops", "--can", "operate", "--http", source.httpAddr)
-		expectContains(runProgram(t, 1, current, "backup", dir, "--http", source.httpAddr), "lacks the password hashes of these users: ops")
+		RunProgram(t, 0, old, "user", "add", "ops", "--can", "operate", "--http", source.HTTPAddr)
+		expectContains(RunProgram(t, 1, current, "backup", dir, "--http", source.HTTPAddr), "lacks the password hashes of these users: ops")
 		target := start("")
-		expectContains(runProgram(t, 1, current, "restore", dir, "--endpoint", target.addr), `cannot restore user "ops"`)
+		expectContains(RunProgram(t, 1, current, "restore", dir, "--endpoint", target.Addr), `cannot restore user "ops"`)
 
-		runProgram(t, 0, current, "user", "add", "ops", "--can", "operate", "--http", target.httpAddr)
+		RunProgram(t, 0, current, "user", "add", "ops", "--can", "operate", "--http", target.HTTPAddr)
 		dir = filepath.Join(t.TempDir(), "backup")
-		runProgram(t, 0, current, "backup", dir, "--http", target.httpAddr)
-		expectContains(runProgram(t, 1, current, "restore", dir, "--endpoint", start(old).addr), "runs an older release")
+		RunProgram(t, 0, current, "backup", dir, "--http", target.HTTPAddr)
+		expectContains(RunProgram(t, 1, current, "restore", dir, "--endpoint", start(old).Addr), "runs an older release")
 	})
 }

@@ -20,10 +20,10 @@ type bystander struct {
 }
 
 // startBystander starts a client that expects a correct reply to every request.
-func startBystander(t *testing.T, p *process) *bystander {
+func startBystander(t *testing.T, p *Process) *bystander {
 	t.Helper()
 	b := &bystander{make(chan struct{}), make(chan error, 1)}
-	conn := connect(t, p)
+	conn := Connect(t, p)
 	go func() {
 		for i := 0; ; i++ {
 			select {
@@ -32,13 +32,13 @@ func startBystander(t *testing.T, p *process) *bystander {
 				return
 			default:
 			}
-			r, err := conn.requestOne("set bystander 0 0 8\r\n%08d\r\n", i)
+			r, err := conn.RequestOne("set bystander 0 0 8\r\n%08d\r\n", i)
 			if err == nil && r != "STORED" {
-				err = unexpectedReply(r)
+				err = UnexpectedReply(r)
 			}
 			if err == nil {
-				if r, err = conn.requestOne("mg bystander v\r\n"); err == nil && r != fmt.Sprintf("VA 8\n%08d", i) {
-					err = unexpectedReply(r)
+				if r, err = conn.RequestOne("mg bystander v\r\n"); err == nil && r != fmt.Sprintf("VA 8\n%08d", i) {
+					err = UnexpectedReply(r)
 				}
 			}
 			if err != nil {
@@ -69,13 +69,13 @@ func maxResidentBytes() int64 {
 }
 
 // checkHealthy checks that the server still serves requests and uses bounded memory.
-func checkHealthy(t *testing.T, p *process) {
+func checkHealthy(t *testing.T, p *Process) {
 	t.Helper()
 	if p.HasExited() {
 		t.Fatalf("the server exited: %v", p.Cmd.ProcessState)
 	}
-	connect(t, p).expectReply(t, "set fine 0 0 1\r\nx\r\nget fine\r\n", "STORED\nVALUE fine 0 1\nx\nEND")
-	if rss := p.residentBytes(t); rss > maxResidentBytes() {
+	Connect(t, p).ExpectReply(t, "set fine 0 0 1\r\nx\r\nget fine\r\n", "STORED\nVALUE fine 0 1\nx\nEND")
+	if rss := p.ResidentBytes(t); rss > maxResidentBytes() {
 		t.Errorf("%d MB resident", rss>>20)
 	}
 }
@@ -83,12 +83,12 @@ func checkHealthy(t *testing.T, p *process) {
 // The server tolerates requests that are truncated at any byte.
 func TestTruncatedRequests(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
 		b := startBystander(t, p)
 		requests := "set half 0 0 10\r\n0123456789\r\nget half other\r\nms half 3 c\r\nabc\r\nmg half v k\r\nincr half 1\r\n"
 		for n := range len(requests) {
-			conn, err := dial(p)
+			conn, err := Dial(p)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -105,10 +105,10 @@ func TestTruncatedRequests(t *testing.T) {
 // The server tolerates random bytes mixed with protocol tokens.
 func TestGarbageInput(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
 		b := startBystander(t, p)
-		r := newRand(testSeed(t), 0)
+		r := NewRand(Seed(t), 0)
 		words := []string{"get", "set", "ms", "mg", "ma", "md", "k", "0", "1", "-1", "99999999999999999999", "noreply", "\r\n", "\n", "\x00", "\x80\x05\x00", strings.Repeat("x", 300), "T", "Oa", "b", "stats", "cas", "gat"}
 		for range 200 {
 			var junk bytes.Buffer
@@ -122,7 +122,7 @@ func TestGarbageInput(t *testing.T) {
 					junk.WriteByte(" \r\n "[r.IntN(4)])
 				}
 			}
-			conn, err := dial(p)
+			conn, err := Dial(p)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -138,20 +138,20 @@ func TestGarbageInput(t *testing.T) {
 // The server allocates memory for the bytes it receives, not for the length a client declares.
 func TestDeclaredLengthIsNotAllocated(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
 		b := startBystander(t, p)
-		before := p.residentBytes(t)
+		before := p.ResidentBytes(t)
 		const claims = 300
 		for i := range claims {
-			conn := connect(t, p)
+			conn := Connect(t, p)
 			length := []int{1 << 20, 2147483647, 64 << 20, 1_000_000_000}[i%4]
 			if _, err := fmt.Fprintf(conn, "set claim%d 0 0 %d\r\nabc", i, length); err != nil {
 				t.Fatal(err)
 			}
 		}
 		checkHealthy(t, p)
-		if grown := p.residentBytes(t) - before; grown > claims<<20 {
+		if grown := p.ResidentBytes(t) - before; grown > claims<<20 {
 			t.Errorf("%d incomplete requests used %d MB", claims, grown>>20)
 		}
 		b.stopAndCheck(t)
@@ -161,13 +161,13 @@ func TestDeclaredLengthIsNotAllocated(t *testing.T) {
 // The server closes a connection that sends an unterminated line beyond its length limit.
 func TestUnterminatedLines(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
 		b := startBystander(t, p)
 		for _, prefix := range []string{"", "get ", "get k ", "mg k ", "set k 0 0 ", "stats "} {
 			t.Run(prefix, func(t *testing.T) {
-				conn := connect(t, p)
-				if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+				conn := Connect(t, p)
+				if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 					t.Fatal(err)
 				}
 				if _, err := conn.Write([]byte(prefix)); err != nil {
@@ -176,7 +176,7 @@ func TestUnterminatedLines(t *testing.T) {
 				chunk := bytes.Repeat([]byte("x"), 64<<10)
 				for sent := 0; sent < 64<<20; sent += len(chunk) {
 					if _, err := conn.Write(chunk); err != nil {
-						if !isConnClosed(err) {
+						if !IsConnClosed(err) {
 							t.Fatal(err)
 						}
 						return
@@ -195,18 +195,18 @@ func TestUnterminatedLines(t *testing.T) {
 func TestSlowReaders(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
-		conn := connect(t, p)
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
+		conn := Connect(t, p)
 		value := strings.Repeat("v", 1_000_000)
 		var keys strings.Builder
 		for i := range 20 {
-			conn.expectReply(t, fmt.Sprintf("set big%d 0 0 %d\r\n%s\r\n", i, len(value), value), "STORED")
+			conn.ExpectReply(t, fmt.Sprintf("set big%d 0 0 %d\r\n%s\r\n", i, len(value), value), "STORED")
 			fmt.Fprintf(&keys, " big%d", i)
 		}
 		for range 50 {
-			slow := connect(t, p)
-			if err := slow.SetWriteDeadline(time.Now().Add(waitTimeout)); err != nil {
+			slow := Connect(t, p)
+			if err := slow.SetWriteDeadline(time.Now().Add(WaitTimeout)); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := fmt.Fprintf(slow, "get%s\r\nget%s\r\n", keys.String(), keys.String()); err != nil {
@@ -216,19 +216,19 @@ func TestSlowReaders(t *testing.T) {
 		// The slow clients requested 2 GB. Other clients are still served.
 		b := startBystander(t, p)
 		for i := range 500 {
-			conn.expectReply(t, fmt.Sprintf("set small%d 0 0 1\r\nx\r\nget small%d\r\n", i, i), fmt.Sprintf("STORED\nVALUE small%d 0 1\nx\nEND", i))
+			conn.ExpectReply(t, fmt.Sprintf("set small%d 0 0 1\r\nx\r\nget small%d\r\n", i, i), fmt.Sprintf("STORED\nVALUE small%d 0 1\nx\nEND", i))
 		}
 		b.stopAndCheck(t)
 		checkHealthy(t, p)
 		// A client that does read receives all values.
-		reader := connect(t, p)
+		reader := Connect(t, p)
 		if _, err := fmt.Fprintf(reader, "get%s\r\n", keys.String()); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 21 {
-			reply, err := reader.readReply()
-			if err != nil || i < 20 && len(reply.value) != len(value)+2 || i == 20 && reply.line != "END" {
-				t.Fatalf("value %d: %.40q %d, %v", i, reply.line, len(reply.value), err)
+			reply, err := reader.ReadReply()
+			if err != nil || i < 20 && len(reply.Value) != len(value)+2 || i == 20 && reply.Line != "END" {
+				t.Fatalf("value %d: %.40q %d, %v", i, reply.Line, len(reply.Value), err)
 			}
 		}
 	})
@@ -237,27 +237,27 @@ func TestSlowReaders(t *testing.T) {
 // Connections beyond the limit are rejected until other connections close.
 func TestTooManyConnections(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
+	ForEachStore(t, func(t *testing.T, store string) {
 		const limit = 50
-		p := newServerConfig(t, store, "--max-connections", fmt.Sprint(limit)).start(t)
-		var accepted []*rawConn
+		p := NewServerConfig(t, store, "--max-connections", fmt.Sprint(limit)).Start(t)
+		var accepted []*Conn
 		rejected := 0
 		for i := range 3 * limit {
-			conn, err := dial(p)
+			conn, err := Dial(p)
 			if err != nil {
 				rejected++
 				continue
 			}
 			defer conn.Close()
-			if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+			if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := conn.Write([]byte("mn\r\n")); err == nil {
-				if reply, err := conn.readReply(); err == nil && reply.line == "MN" {
+				if reply, err := conn.ReadReply(); err == nil && reply.Line == "MN" {
 					accepted = append(accepted, conn)
 					continue
-				} else if err == nil && !strings.HasPrefix(reply.line, "ERROR") && !strings.HasPrefix(reply.line, "SERVER_ERROR") {
-					t.Errorf("connection %d was rejected with %q", i, reply.line)
+				} else if err == nil && !strings.HasPrefix(reply.Line, "ERROR") && !strings.HasPrefix(reply.Line, "SERVER_ERROR") {
+					t.Errorf("connection %d was rejected with %q", i, reply.Line)
 				}
 			}
 			if rejected++; rejected > 5 {
@@ -270,20 +270,20 @@ func TestTooManyConnections(t *testing.T) {
 		for _, conn := range accepted {
 			conn.Close()
 		}
-		eventually(t, "the server accepts connections again", p.checkServing)
+		Eventually(t, "the server accepts connections again", p.CheckServing)
 	})
 }
 
 // Many clients connect and disconnect concurrently, with or without sending a request.
 func TestConnectionChurn(t *testing.T) {
 	t.Parallel()
-	p := newServerConfig(t, "memory").start(t)
+	p := NewServerConfig(t, "memory").Start(t)
 	b := startBystander(t, p)
 	errs := make(chan error, 16)
 	for i := range cap(errs) {
 		go func() {
 			for j := range 100 {
-				conn, err := dial(p)
+				conn, err := Dial(p)
 				if err != nil {
 					errs <- err
 					return
@@ -306,9 +306,9 @@ func TestConnectionChurn(t *testing.T) {
 	}
 	b.stopAndCheck(t)
 	checkHealthy(t, p)
-	conn := connect(t, p)
-	eventually(t, "the connections are closed", func() error {
-		if n := conn.readStat(t, "curr_connections"); n != "1" && n != "2" && n != "3" && n != "4" {
+	conn := Connect(t, p)
+	Eventually(t, "the connections are closed", func() error {
+		if n := conn.ReadStat(t, "curr_connections"); n != "1" && n != "2" && n != "3" && n != "4" {
 			return fmt.Errorf("curr_connections is %s", n)
 		}
 		return nil
@@ -318,9 +318,9 @@ func TestConnectionChurn(t *testing.T) {
 // quit closes the connection after the replies to all earlier requests.
 func TestQuitSendsPendingReplies(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
-		conn := connect(t, p)
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
+		conn := Connect(t, p)
 		if _, err := conn.Write([]byte("set k 0 0 1\r\nx\r\nget k\r\nquit\r\nget k\r\n")); err != nil {
 			t.Fatal(err)
 		}

@@ -16,36 +16,36 @@ const binaryQuit, binaryFlush, binaryNoop, binaryVersion, binaryStat = 0x07, 0x0
 // binaryCommand is a generated request. Its CAS unique is filled in when it is sent, because each
 // server assigns different ones.
 type binaryCommand struct {
-	packet
+	Packet
 	casAge int // Use the key's CAS unique that is this many before the newest; -1 for none
 }
 
 func (g generator) genBinaryCommand() binaryCommand {
 	c := binaryCommand{casAge: -1}
 	number := g.IntN(len(keyNames))
-	c.key = strconv.Itoa(number)
-	c.opaque = g.Uint32()
-	quiet := func(loud, quiet byte) { c.op = pickOne(g, loud, quiet) }
+	c.Key = strconv.Itoa(number)
+	c.Opaque = g.Uint32()
+	quiet := func(loud, quiet byte) { c.Op = pickOne(g, loud, quiet) }
 	expiry := pickOne[uint32](g, 0, 0, 0, 1000, 5000, 2592001, 4000000000, 1<<32-2, 1<<32-1)
 	switch n := g.IntN(100); {
 	case n < 25:
-		c.op = pickOne[byte](g, 0x00, 0x09, 0x0c, 0x0d)
+		c.Op = pickOne[byte](g, 0x00, 0x09, 0x0c, 0x0d)
 	case n < 35:
-		c.op, c.extras = pickOne[byte](g, 0x1c, 0x1d, 0x1e, 0x23, 0x24), encodeExtras(expiry)
+		c.Op, c.Extras = pickOne[byte](g, 0x1c, 0x1d, 0x1e, 0x23, 0x24), EncodeExtras(expiry)
 	case n < 65:
-		c.op, c.value = pickOne[byte](g, 0x01, 0x01, 0x11, 0x11, 0x02, 0x12, 0x03, 0x13), g.genValue()
-		c.extras = encodeExtras(pickOne[uint32](g, 0, 1, 1<<32-1), expiry)
+		c.Op, c.Value = pickOne[byte](g, 0x01, 0x01, 0x11, 0x11, 0x02, 0x12, 0x03, 0x13), g.genValue()
+		c.Extras = EncodeExtras(pickOne[uint32](g, 0, 1, 1<<32-1), expiry)
 	case n < 73:
-		c.op, c.value = pickOne[byte](g, 0x0e, 0x0f, 0x19, 0x1a), g.genValue()
+		c.Op, c.Value = pickOne[byte](g, 0x0e, 0x0f, 0x19, 0x1a), g.genValue()
 	case n < 80:
 		quiet(0x04, 0x14)
 	case n < 95:
-		c.op = pickOne[byte](g, 0x05, 0x06, 0x15, 0x16)
-		c.extras = encodeExtras(0, pickOne[uint32](g, 0, 1, 9, 1000), pickOne[uint32](g, 0, 0, 7), g.Uint32(), expiry)
+		c.Op = pickOne[byte](g, 0x05, 0x06, 0x15, 0x16)
+		c.Extras = EncodeExtras(0, pickOne[uint32](g, 0, 1, 9, 1000), pickOne[uint32](g, 0, 0, 7), g.Uint32(), expiry)
 	default:
-		c.packet = pickOne(g, packet{op: binaryNoop}, packet{op: binaryVersion}, packet{op: 0x1b}, packet{op: 0x20}, packet{op: 0x21, key: "PLAIN", value: "\x00u\x00p"},
-			packet{op: 0x22, key: "PLAIN"}, packet{op: 0x50}, packet{op: binaryStat, key: "sizes"}, packet{op: binaryStat, key: "no"}, packet{op: binaryStat, key: "reset"},
-			packet{op: binaryFlush}, packet{op: 0x18, extras: encodeExtras(0)})
+		c.Packet = pickOne(g, Packet{Op: binaryNoop}, Packet{Op: binaryVersion}, Packet{Op: 0x1b}, Packet{Op: 0x20}, Packet{Op: 0x21, Key: "PLAIN", Value: "\x00u\x00p"},
+			Packet{Op: 0x22, Key: "PLAIN"}, Packet{Op: 0x50}, Packet{Op: binaryStat, Key: "sizes"}, Packet{Op: binaryStat, Key: "no"}, Packet{Op: binaryStat, Key: "reset"},
+			Packet{Op: binaryFlush}, Packet{Op: 0x18, Extras: EncodeExtras(0)})
 		return c
 	}
 	if g.oneIn(5) {
@@ -56,7 +56,7 @@ func (g generator) genBinaryCommand() binaryCommand {
 
 // binarySession is a connection to one of the two servers being compared.
 type binarySession struct {
-	*rawConn
+	*Conn
 	*casTable
 }
 
@@ -66,23 +66,23 @@ func (s *binarySession) sendBatch(t *testing.T, prefix string, batch []binaryCom
 	var b []byte
 	keys := map[uint32]string{}
 	for i, c := range batch {
-		p := c.packet
-		if number, err := strconv.Atoi(p.key); err == nil {
-			p.key = keyName(prefix, number)
+		p := c.Packet
+		if number, err := strconv.Atoi(p.Key); err == nil {
+			p.Key = keyName(prefix, number)
 		}
 		if c.casAge >= 0 {
 			var known bool
-			if p.cas, known = s.uniqueByID(s.recentID(p.key, c.casAge)); !known {
-				p.cas = 1<<64 - 1
+			if p.CAS, known = s.uniqueByID(s.recentID(p.Key, c.casAge)); !known {
+				p.CAS = 1<<64 - 1
 			}
 		}
-		p.opaque = p.opaque&^0xffff | uint32(i)
-		keys[p.opaque] = p.key
-		b = p.appendTo(b)
+		p.Opaque = p.Opaque&^0xffff | uint32(i)
+		keys[p.Opaque] = p.Key
+		b = p.AppendTo(b)
 	}
-	end := packet{op: binaryNoop, opaque: 0xffff}
-	b = end.appendTo(b)
-	if err := s.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	end := Packet{Op: binaryNoop, Opaque: 0xffff}
+	b = end.AppendTo(b)
+	if err := s.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	sent := make(chan error, 1)
@@ -92,18 +92,18 @@ func (s *binarySession) sendBatch(t *testing.T, prefix string, batch []binaryCom
 	}()
 	var replies []string
 	for {
-		p, err := readPacket(s.r)
+		p, err := ReadPacket(s.Reader)
 		if err != nil {
-			t.Fatalf("%s, after %d replies: %v", s.server.name, len(replies), err)
+			t.Fatalf("%s, after %d replies: %v", s.Server.Name, len(replies), err)
 		}
-		if p.op == end.op && p.opaque == end.opaque {
+		if p.Op == end.Op && p.Opaque == end.Opaque {
 			break
 		}
-		if p.op == binaryVersion {
-			p.value = "its version"
+		if p.Op == binaryVersion {
+			p.Value = "its version"
 		}
-		replies = append(replies, fmt.Sprintf("to %d (%#x): status %#x, cas %s, extras %x, key %q, value %.300q of %d bytes", p.opaque&0xffff, p.op, p.status,
-			s.placeholderFor(keys[p.opaque], strconv.FormatUint(p.cas, 10)), p.extras, p.key, p.value, len(p.value)))
+		replies = append(replies, fmt.Sprintf("to %d (%#x): status %#x, cas %s, extras %x, key %q, value %.300q of %d bytes", p.Opaque&0xffff, p.Op, p.Status,
+			s.placeholderFor(keys[p.Opaque], strconv.FormatUint(p.CAS, 10)), p.Extras, p.Key, p.Value, len(p.Value)))
 	}
 	if err := <-sent; err != nil {
 		t.Fatal(err)
@@ -127,18 +127,18 @@ func firstDifference(a, b []string) int {
 // opcode.
 func TestGeneratedBinary(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		reference, subject := startMemcached(t), newServerConfig(t, store, "--sync", "interval").start(t)
-		first := testSeed(t)
+	ForEachStore(t, func(t *testing.T, store string) {
+		reference, subject := StartMemcached(t), NewServerConfig(t, store, "--sync", "interval").Start(t)
+		first := Seed(t)
 		for sequence := 0; sequence*sequenceLength < generatedCommands()/4; sequence++ {
-			g, prefix := generator{newRand(first, sequence)}, fmt.Sprintf("%d:", sequence)
-			a, b := &binarySession{connect(t, reference), newCASTable()}, &binarySession{connect(t, subject), newCASTable()}
+			g, prefix := generator{NewRand(first, sequence)}, fmt.Sprintf("%d:", sequence)
+			a, b := &binarySession{Connect(t, reference), newCASTable()}, &binarySession{Connect(t, subject), newCASTable()}
 			for done := 0; done < sequenceLength; {
 				batch := []binaryCommand{g.genBinaryCommand()}
 				for len(batch) < 1+g.IntN(60) {
 					// Arithmetic starts a new batch, as in generator.genSequence.
 					c := g.genBinaryCommand()
-					if c.op&^0x10 == 0x05 || c.op&^0x10 == 0x06 {
+					if c.Op&^0x10 == 0x05 || c.Op&^0x10 == 0x06 {
 						break
 					}
 					batch = append(batch, c)
@@ -158,12 +158,12 @@ func TestGeneratedBinary(t *testing.T) {
 // For malformed requests, unkai and memcached send the same bytes before they close the connection.
 func TestMalformedBinaryRequests(t *testing.T) {
 	t.Parallel()
-	reference := startMemcached(t)
-	subject := newServerConfig(t, "memory").start(t)
-	send := func(p *process, request []byte) string {
-		conn := connect(t, p)
+	reference := StartMemcached(t)
+	subject := NewServerConfig(t, "memory").Start(t)
+	send := func(p *Process, request []byte) string {
+		conn := Connect(t, p)
 		defer conn.Close()
-		if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := conn.Write(request); err != nil {
@@ -175,38 +175,38 @@ func TestMalformedBinaryRequests(t *testing.T) {
 		}
 		got, err := io.ReadAll(conn)
 		if err != nil {
-			t.Fatalf("%s: request %q: got %q, %v", p.name, request, got, err)
+			t.Fatalf("%s: request %q: got %q, %v", p.Name, request, got, err)
 		}
 		return string(got)
 	}
-	noop := packet{op: binaryNoop}.appendTo(nil)
-	patch := func(p packet, offset int, to ...byte) []byte {
-		b := p.appendTo(nil)
+	noop := Packet{Op: binaryNoop}.AppendTo(nil)
+	patch := func(p Packet, offset int, to ...byte) []byte {
+		b := p.AppendTo(nil)
 		copy(b[offset:], to)
 		return b
 	}
-	set := packet{op: 0x01, extras: encodeExtras(0, 0), key: "key", value: "value"}
+	set := Packet{Op: 0x01, Extras: EncodeExtras(0, 0), Key: "key", Value: "value"}
 	requests := [][]byte{
 		patch(set, 0, 0x81), patch(set, 0, 'g', 'e', 't'), []byte("get key\r\n                       "),
 		patch(set, 2, 0, 20), patch(set, 2, 0, 0), patch(set, 4, 20), patch(set, 4, 7), patch(set, 8, 0, 0, 0, 3),
-		packet{op: binaryQuit}.appendTo(nil), packet{op: 0x17}.appendTo(nil), packet{op: 0x21, value: "x"}.appendTo(nil),
-		packet{op: 0x00, key: strings.Repeat("k", 251)}.appendTo(nil), packet{op: 0x50, key: strings.Repeat("k", 251)}.appendTo(nil),
+		Packet{Op: binaryQuit}.AppendTo(nil), Packet{Op: 0x17}.AppendTo(nil), Packet{Op: 0x21, Value: "x"}.AppendTo(nil),
+		Packet{Op: 0x00, Key: strings.Repeat("k", 251)}.AppendTo(nil), Packet{Op: 0x50, Key: strings.Repeat("k", 251)}.AppendTo(nil),
 	}
 	// Try each opcode with missing or extra fields. Skip the cases in which memcached consumes a
 	// different number of bytes (see docs/reference/PROTOCOL.md), because it would wait for more.
 	for op := range byte(0x25) {
-		for _, p := range []packet{{}, {key: "k"}, {extras: "abc", key: "k"}, {extras: "abc"}, {value: "v"}} {
-			p.op = op
+		for _, p := range []Packet{{}, {Key: "k"}, {Extras: "abc", Key: "k"}, {Extras: "abc"}, {Value: "v"}} {
+			p.Op = op
 			unknown, serverSpecific := op == 0x1b || op == 0x1f, op == binaryStat || op == binaryVersion
-			if unknown && p.key+p.extras != "" || serverSpecific && p.key+p.extras == "" {
+			if unknown && p.Key+p.Extras != "" || serverSpecific && p.Key+p.Extras == "" {
 				continue
 			}
-			requests = append(requests, p.appendTo(nil))
+			requests = append(requests, p.AppendTo(nil))
 		}
 	}
 	for _, r := range requests {
 		// A malformed request closes the connection. After a valid one, quit closes it.
-		request := slices.Concat(noop, r, packet{op: binaryQuit, opaque: 7}.appendTo(nil))
+		request := slices.Concat(noop, r, Packet{Op: binaryQuit, Opaque: 7}.AppendTo(nil))
 		if want, got := send(reference, request), send(subject, request); want != got {
 			t.Errorf("%q\nwant %q\n got %q", r, want, got)
 		}

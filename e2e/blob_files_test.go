@@ -12,39 +12,39 @@ import (
 // them. After the upgrade is finished, it starts to write them without a restart.
 func TestBlobFilesWaitForUpgrade(t *testing.T) {
 	t.Parallel()
-	forEachRelease(t, lastLevel3Release, func(t *testing.T, old string) {
+	ForEachRelease(t, LastLevel3Release, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)
 		values := map[string]string{}
-		setValue := func(conn *rawConn) {
+		setValue := func(conn *Conn) {
 			key, value := fmt.Sprint("large", len(values)), strings.Repeat(rand.Text(), 8000)
-			conn.expectReply(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value), "STORED")
+			conn.ExpectReply(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value), "STORED")
 			values[key] = value
 		}
 		checkValues := func() {
-			conn := connect(t, m.process)
+			conn := Connect(t, m.Process)
 			for key, value := range values {
-				conn.expectReply(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
+				conn.ExpectReply(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
 			}
 		}
 		restart := func(program string) {
-			c.switchBinary(0, program)
+			c.SwitchBinary(0, program)
 			checkValues()
 		}
 		listBlobFiles := func() []string {
-			files, err := filepath.Glob(filepath.Join(m.dir, "store", "*.blob"))
+			files, err := filepath.Glob(filepath.Join(m.Dir, "store", "*.blob"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			return files
 		}
 		for _, program := range []string{"", "", old, ""} { // Each start flushes the previous writes
-			setValue(connect(t, m.process))
+			setValue(Connect(t, m.Process))
 			if restart(program); len(listBlobFiles()) > 0 {
 				t.Fatalf("found %v before the upgrade was finished", listBlobFiles())
 			}
 		}
-		c.changeCluster(m, "upgrade", "finish", "--yes")
-		for conn := connect(t, m.process); len(listBlobFiles()) == 0; setValue(conn) {
+		c.ChangeCluster(m, "upgrade", "finish", "--yes")
+		for conn := Connect(t, m.Process); len(listBlobFiles()) == 0; setValue(conn) {
 			if len(values) > 1000 {
 				t.Fatal("found no blob file after writing several memtables")
 			}

@@ -13,31 +13,31 @@ import (
 // Three hosts with the same configuration file bootstrap one cluster.
 func TestBootstrapFromSharedConfig(t *testing.T) {
 	t.Parallel()
-	n := newNetwork(t, 3)
+	n := NewNetwork(t, 3)
 	var join []string
 	for i := range 3 {
-		join = append(join, fmt.Sprintf("%q", n.hostIP(i)+":11011"))
+		join = append(join, fmt.Sprintf("%q", n.HostIP(i)+":11011"))
 	}
 	file := filepath.Join(t.TempDir(), "unkai.toml")
 	text := fmt.Sprintf("listen = \":11211\"\npeer = \":11011\"\nhttp = \":11080\"\ncache = \"16MiB\"\njoin = [%s]\nexpect = 3\n", strings.Join(join, ", "))
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	var nodes []*process
+	var nodes []*Process
 	for i := range 3 {
-		command := append(n.execPrefix(i), binaryPath(t), "serve", "--config", file, "--data", filepath.Join(t.TempDir(), "data"), longTimeoutFlag)
-		p := startProcess(t, fmt.Sprint("node ", i+1), command[0], command[1:]...)
-		p.addr = n.hostIP(i) + ":11211"
+		command := append(n.ExecPrefix(i), BinaryPath(t), "serve", "--config", file, "--data", filepath.Join(t.TempDir(), "data"), LongTimeoutFlag)
+		p := StartProcess(t, fmt.Sprint("node ", i+1), command[0], command[1:]...)
+		p.Addr = n.HostIP(i) + ":11211"
 		nodes = append(nodes, p)
 	}
 	// "nodes --wait" returns once the cluster has formed. The node learns slightly later that all
 	// its peers are serving.
-	eventually(t, "three nodes form a cluster that tolerates one failure", func() error {
-		out, err := exec.CommandContext(t.Context(), binaryPath(t), "nodes", "--wait", "3", "--json", "--http", n.hostIP(0)+":11080").Output()
+	Eventually(t, "three nodes form a cluster that tolerates one failure", func() error {
+		out, err := exec.CommandContext(t.Context(), BinaryPath(t), "nodes", "--wait", "3", "--json", "--http", n.HostIP(0)+":11080").Output()
 		if err != nil {
 			return err
 		}
-		var l nodeList
+		var l NodeList
 		if err := json.Unmarshal(out, &l); err != nil {
 			return err
 		}
@@ -47,8 +47,8 @@ func TestBootstrapFromSharedConfig(t *testing.T) {
 		return nil
 	})
 	for i, p := range nodes {
-		if got, err := connect(t, p).tryRequest(fmt.Sprintf("set k%d 0 0 1\r\n1\r\n", i)); err != nil || got != "STORED" {
-			t.Errorf("%s: %s, %v", p.name, got, err)
+		if got, err := Connect(t, p).TryRequest(fmt.Sprintf("set k%d 0 0 1\r\n1\r\n", i)); err != nil || got != "STORED" {
+			t.Errorf("%s: %s, %v", p.Name, got, err)
 		}
 	}
 }

@@ -19,7 +19,7 @@ var buildBinary = sync.OnceValues(func() (string, error) {
 	if err := statSources(); err != nil {
 		return "", err
 	}
-	path := filepath.Join(scratchDir, "unkai")
+	path := filepath.Join(ScratchDir, "unkai")
 	// Unlike go build, go run keeps the executable in the build cache, so only the first package links it.
 	// With -exec cp, it copies the executable instead of running it. Profile-guided optimization would
 	// compile every dependency again.
@@ -34,8 +34,8 @@ var buildBinary = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// binaryPath returns the path of the unkai binary under test.
-func binaryPath(t testing.TB) string {
+// BinaryPath returns the path of the unkai binary under test.
+func BinaryPath(t testing.TB) string {
 	t.Helper()
 	path, err := buildBinary()
 	if err != nil {
@@ -48,7 +48,7 @@ func binaryPath(t testing.TB) string {
 // results. go test tracks the files that the test accesses, but not those that the go command reads.
 func statSources() error {
 	for _, dir := range []string{"client", "cmd", "embed", "internal", "go.mod"} {
-		err := filepath.WalkDir(repoPath(dir), func(path string, _ fs.DirEntry, err error) error {
+		err := filepath.WalkDir(RepoPath(dir), func(path string, _ fs.DirEntry, err error) error {
 			if err == nil {
 				_, err = os.Stat(path)
 			}

@@ -18,59 +18,59 @@ import (
 func TestFlushPrefix(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := newCacheCluster(t, 1)
-	node, backup := c.members[0], filepath.Join(t.TempDir(), "backup")
-	c.storeKeys(node, "cache:1 old:1 session:1 shop:cache:1 shop:cart:1")
-	c.mustRunCLI(node, "backup", backup)
+	c := NewCacheCluster(t, 1)
+	node, backup := c.Members[0], filepath.Join(t.TempDir(), "backup")
+	c.StoreKeys(node, "cache:1 old:1 session:1 shop:cache:1 shop:cart:1")
+	c.MustRunCLI(node, "backup", backup)
 
-	connect(t, c.startGateway(node.peer).process).expectServed(t, "flush_all\r\n", "CLIENT_ERROR flush_all not allowed")
-	shop := c.startGateway(node.peer, "--prefix", "shop:", "--flush-prefix", "cache:")
-	connect(t, shop.process).expectServed(t, "flush_all\r\n", "OK")
-	c.expectListing(node, "cache:1 old:1 session:1 shop:cart:1")
-	wholeShop := c.startGateway(node.peer, "--prefix", "shop:", "--flush-prefix", "shop:")
-	connect(t, wholeShop.process).expectServed(t, "flush_all 1\r\n", "OK")
-	eventually(t, "the delayed flush takes effect", func() error {
-		if count := strings.TrimSpace(c.mustRunCLI(node, "keys", "shop:", "--count")); count != "0" {
+	Connect(t, c.StartGateway(node.Peer).Process).ExpectServed(t, "flush_all\r\n", "CLIENT_ERROR flush_all not allowed")
+	shop := c.StartGateway(node.Peer, "--prefix", "shop:", "--flush-prefix", "cache:")
+	Connect(t, shop.Process).ExpectServed(t, "flush_all\r\n", "OK")
+	c.ExpectListing(node, "cache:1 old:1 session:1 shop:cart:1")
+	wholeShop := c.StartGateway(node.Peer, "--prefix", "shop:", "--flush-prefix", "shop:")
+	Connect(t, wholeShop.Process).ExpectServed(t, "flush_all 1\r\n", "OK")
+	Eventually(t, "the delayed flush takes effect", func() error {
+		if count := strings.TrimSpace(c.MustRunCLI(node, "keys", "shop:", "--count")); count != "0" {
 			return errors.New(count + " keys remain")
 		}
 		return nil
 	})
 
-	c.mustRunCLI(node, "delete", "--prefix", "old:", "--yes")
-	connect(t, node.process).expectReply(t, "flush_all\r\n", "OK")
-	c.storeKeys(node, "cache:2")
-	c.mustRunCLI(node, "backup", backup)
-	c.mustRunCLI(node, "namespace", "remove", "cache:")
-	c.expectListing(node, "cache:2 session:1")
-	restored := &member{process: newServerConfig(t, "memory", "--buckets", "16").start(t)}
-	c.mustRunCLI(restored, "restore", backup, "--endpoint", restored.addr)
-	c.expectListing(restored, "cache:2 session:1")
+	c.MustRunCLI(node, "delete", "--prefix", "old:", "--yes")
+	Connect(t, node.Process).ExpectReply(t, "flush_all\r\n", "OK")
+	c.StoreKeys(node, "cache:2")
+	c.MustRunCLI(node, "backup", backup)
+	c.MustRunCLI(node, "namespace", "remove", "cache:")
+	c.ExpectListing(node, "cache:2 session:1")
+	restored := &Member{Process: NewServerConfig(t, "memory", "--buckets", "16").Start(t)}
+	c.MustRunCLI(restored, "restore", backup, "--endpoint", restored.Addr)
+	c.ExpectListing(restored, "cache:2 session:1")
 
-	connect(t, node.process).expectReply(t, "flush_all\r\n", "OK")
-	node.kill(t)
-	if out := runProgram(t, 0, binaryPath(t), "export", "--data", node.dir); strings.Count(out, `"key"`) != 1 {
+	Connect(t, node.Process).ExpectReply(t, "flush_all\r\n", "OK")
+	node.Kill(t)
+	if out := RunProgram(t, 0, BinaryPath(t), "export", "--data", node.Dir); strings.Count(out, `"key"`) != 1 {
 		t.Errorf("the offline export is %s", out)
 	}
-	c.startNode(0, "")
-	c.expectListing(node, "session:1")
+	c.StartNode(0, "")
+	c.ExpectListing(node, "session:1")
 }
 
 func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 	t.Parallel()
-	c := newCacheCluster(t, 1)
-	node, dir := c.members[0], t.TempDir()
+	c := NewCacheCluster(t, 1)
+	node, dir := c.Members[0], t.TempDir()
 	for name, text := range map[string]string{"password": "word\n", "login": "app:word\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for user, prefix := range map[string]string{"app": "cache:", "part": "cache:a"} {
-		c.mustRunCLI(node, "user", "add", user, "--can", "write", "--prefix", prefix, "--password-file", filepath.Join(dir, "password"))
+		c.MustRunCLI(node, "user", "add", user, "--can", "write", "--prefix", prefix, "--password-file", filepath.Join(dir, "password"))
 	}
-	c.storeKeys(node, "cache:a1 cache:a2 cache:b1 cart")
+	c.StoreKeys(node, "cache:a1 cache:a2 cache:b1 cart")
 	deleteAsApp := func(exitCode int, args ...string) string {
 		t.Helper()
-		return runProgram(t, exitCode, binaryPath(t), append([]string{"delete", "--http", node.httpAddr, "--login", filepath.Join(dir, "login")}, args...)...)
+		return RunProgram(t, exitCode, BinaryPath(t), append([]string{"delete", "--http", node.HTTPAddr, "--login", filepath.Join(dir, "login")}, args...)...)
 	}
 	deleteAsApp(2, "--prefix", "", "--yes")
 	deleteAsApp(2, "--prefix", "cache:") // There is no terminal for the confirmation.
@@ -78,20 +78,20 @@ func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 	if out := deleteAsApp(0, "--prefix", "cache:a", "--yes"); !strings.Contains(out, "deleted 2 keys") {
 		t.Errorf("got %s", out)
 	}
-	node.awaitLog(t, `"action":"delete prefix","target":"cache:a"`)
-	c.expectListing(node, "cache:b1 cart")
+	node.AwaitLog(t, `"action":"delete prefix","target":"cache:a"`)
+	c.ExpectListing(node, "cache:b1 cart")
 
-	c.mustRunCLI(node, "user", "add", "ops", "--can", "operate")
-	c.mustRunCLI(node, "user", "require", "--yes")
+	c.MustRunCLI(node, "user", "add", "ops", "--can", "operate")
+	c.MustRunCLI(node, "user", "require", "--yes")
 	for request, want := range map[string]string{
 		"set any 0 0 9\r\npart word\r\nflush_all\r\n":                   "user part may not write all keys that start with cache:\r\n",
 		"set any 0 0 8\r\napp word\r\nflush_all\r\ndelete cache:b1\r\n": "OK\r\nNOT_FOUND\r\n",
 	} {
-		conn := connect(t, node.process)
+		conn := Connect(t, node.Process)
 		if _, err := io.WriteString(conn, request+"quit\r\n"); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := io.ReadAll(conn.r); !strings.HasSuffix(string(got), want) {
+		if got, err := io.ReadAll(conn.Reader); !strings.HasSuffix(string(got), want) {
 			t.Errorf("%q: got %q, %v", request, got, err)
 		}
 	}
@@ -107,14 +107,14 @@ func cacheSetRequest(n int) string {
 
 // measureHitRate reads keys with Zipf 0.99 popularity and stores those that miss. It returns the
 // percentage of hits after a warm-up.
-func measureHitRate(t *testing.T, p *process, keys int) float64 {
+func measureHitRate(t *testing.T, p *Process, keys int) float64 {
 	const batches, batchSize = 4000, 25
 	cumulative, total := make([]float64, keys), 0.0
 	for i := range cumulative {
 		total += math.Pow(float64(i+1), -0.99)
 		cumulative[i] = total
 	}
-	conn, r, hits := connect(t, p), newRand(1, 0), 0
+	conn, r, hits := Connect(t, p), NewRand(1, 0), 0
 	for batch := range batches {
 		var gets, sets strings.Builder
 		var picked [batchSize]int
@@ -122,14 +122,14 @@ func measureHitRate(t *testing.T, p *process, keys int) float64 {
 			picked[i], _ = slices.BinarySearch(cumulative, r.Float64()*total)
 			fmt.Fprintf(&gets, "mg cache:%07d\r\n", picked[i])
 		}
-		for i, reply := range strings.Split(conn.mustRequest(t, gets.String()), "\n") {
+		for i, reply := range strings.Split(conn.MustRequest(t, gets.String()), "\n") {
 			if !strings.HasPrefix(reply, "HD") {
 				sets.WriteString(cacheSetRequest(picked[i]))
 			} else if batch >= batches/2 {
 				hits++
 			}
 		}
-		if replies := conn.mustRequest(t, sets.String()); strings.Contains(replies, "ERROR") {
+		if replies := conn.MustRequest(t, sets.String()); strings.Contains(replies, "ERROR") {
 			t.Errorf("a set failed: %s", replies)
 		}
 	}
@@ -138,11 +138,11 @@ func measureHitRate(t *testing.T, p *process, keys int) float64 {
 
 // With room for a tenth of the keys, the hit rate is close to that of memcached's segmented LRU.
 func TestCacheHitRate(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	const keys = 35_400 // memcached fits 3,540 items into 4 MiB.
-	reference := startMemcached(t, "-m", "4", "-o", "lru_maintainer")
+	reference := StartMemcached(t, "-m", "4", "-o", "lru_maintainer")
 	want := measureHitRate(t, reference, keys)
-	items, err := strconv.Atoi(connect(t, reference).readStat(t, "curr_items"))
+	items, err := strconv.Atoi(Connect(t, reference).ReadStat(t, "curr_items"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,16 +151,16 @@ func TestCacheHitRate(t *testing.T) {
 		useGateway    bool
 	}{{"disk", "2", false}, {"memory", "2", true}, {"disk", "1", true}} {
 		t.Run(fmt.Sprintf("%+v", setup), func(t *testing.T) {
-			c := &cluster{t: t, flags: []string{"--store", setup.store}}
-			c.growTo(3)
-			entry := c.members[0]
-			c.changeCluster(entry, "namespace", "set", "cache:", "--evict", "--max-bytes", fmt.Sprint(items*cachedItemBytes),
+			c := &Cluster{T: t, Flags: []string{"--store", setup.store}}
+			c.GrowTo(3)
+			entry := c.Members[0]
+			c.ChangeCluster(entry, "namespace", "set", "cache:", "--evict", "--max-bytes", fmt.Sprint(items*cachedItemBytes),
 				"--r", setup.quorum, "--w", setup.quorum, "--yes")
 			if setup.useGateway {
-				entry = c.startGateway(entry.peer)
+				entry = c.StartGateway(entry.Peer)
 			}
-			got := measureHitRate(t, entry.process, keys)
-			kept := strings.Count(c.mustRunCLI(entry, "keys"), "\n")
+			got := measureHitRate(t, entry.Process, keys)
+			kept := strings.Count(c.MustRunCLI(entry, "keys"), "\n")
 			t.Logf("%.1f %% hits with %d items; memcached has %.1f %% with %d", got, kept, want, items)
 			if got < want-5 || kept > items {
 				t.Error("the hit rate is too low, or the cache is too large")

@@ -7,27 +7,27 @@ import (
 )
 
 // cartCluster is a cluster in which "cart:" is always-writable.
-type cartCluster struct{ *cluster }
+type cartCluster struct{ *Cluster }
 
 // newCartCluster starts each node in its own network namespace.
-func newCartCluster(t *testing.T, nodes int) (cartCluster, *network) {
-	c, network := &cluster{t: t, useDefaultTimeout: true, flags: []string{"--buckets", "64"}}, newNetwork(t, nodes)
-	network.startNodes(c)
-	c.changeCluster(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
-	c.awaitReady(c.members[nodes-1])
+func newCartCluster(t *testing.T, nodes int) (cartCluster, *Network) {
+	c, network := &Cluster{T: t, UseDefaultTimeout: true, Flags: []string{"--buckets", "64"}}, NewNetwork(t, nodes)
+	network.StartNodes(c)
+	c.ChangeCluster(c.Members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
+	c.AwaitReady(c.Members[nodes-1])
 	return cartCluster{c}, network
 }
 
-func (c cartCluster) clientOf(m *member) *memcache.Client {
-	client := memcache.New(m.addr)
-	client.Timeout = waitTimeout
-	c.t.Cleanup(func() { _ = client.Close() })
+func (c cartCluster) clientOf(m *Member) *memcache.Client {
+	client := memcache.New(m.Addr)
+	client.Timeout = WaitTimeout
+	c.T.Cleanup(func() { _ = client.Close() })
 	return client
 }
 
 func (c cartCluster) check(err error) {
-	c.t.Helper()
+	c.T.Helper()
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 }

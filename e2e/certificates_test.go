@@ -14,13 +14,13 @@ openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway
   openssl x509 -req -CA ca.crt -CAkey ca.key -CAcreateserial -out gateway.crt \
   -extfile <(echo subjectAltName=DNS:gateway.unkai-node)`
 
-// createCertificates runs the openssl commands of docs/TLS.md and returns the directory with
+// CreateCertificates runs the openssl commands of docs/TLS.md and returns the directory with
 // the CA and certificates.
-func createCertificates(t *testing.T) (dir string) {
+func CreateCertificates(t *testing.T) (dir string) {
 	t.Helper()
 	bash := testenv.RequireProgram(t, "bash", "bash")
 	testenv.RequireProgram(t, "openssl", "openssl")
-	page, err := os.ReadFile(repoPath("docs/TLS.md"))
+	page, err := os.ReadFile(RepoPath("docs/TLS.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,11 +13,11 @@ import (
 // sections are the releases that the compatibility tests use.
 func TestChangelogListsReleases(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile(repoPath("CHANGELOG.md"))
+	text, err := os.ReadFile(RepoPath("CHANGELOG.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.Command(binaryPath(t), "version").Output()
+	out, err := exec.Command(BinaryPath(t), "version").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestChangelogListsReleases(t *testing.T) {
 		}
 		listed = append(listed, h[2])
 	}
-	for _, commit := range releases {
+	for _, commit := range Releases {
 		tested = append(tested, commit[:7])
 	}
 	if !slices.Equal(listed, tested) {

@@ -10,29 +10,29 @@ import (
 	"unkai/e2e/internal/acked"
 )
 
-// checkedClient sends one request at a time to a node, and reports each outcome to the key's
+// CheckedClient sends one request at a time to a node, and reports each outcome to the key's
 // checker. It connects on demand, so the node may be down or restart. An error only means that a
 // request has failed; the key's Violation method reports an impossible read.
-type checkedClient struct {
-	server *process
-	conn   *rawConn // Nil while disconnected
+type CheckedClient struct {
+	server *Process
+	conn   *Conn // Nil while disconnected
 }
 
-// newCheckedClient returns a client of the memcached port at addr.
-func newCheckedClient(addr string) *checkedClient {
-	return &checkedClient{server: &process{addr: addr}}
+// NewCheckedClient returns a client of the memcached port at addr.
+func NewCheckedClient(addr string) *CheckedClient {
+	return &CheckedClient{server: &Process{Addr: addr}}
 }
 
-// disconnect closes the connection, if there is one.
-func (c *checkedClient) disconnect() {
+// Disconnect closes the connection, if there is one.
+func (c *CheckedClient) Disconnect() {
 	if c.conn != nil {
 		c.conn.Close()
 		c.conn = nil
 	}
 }
 
-// set stores a new value, which ends with padding.
-func (c *checkedClient) set(k *acked.Key, padding []byte) error {
+// Set stores a new value, which ends with padding.
+func (c *CheckedClient) Set(k *acked.Key, padding []byte) error {
 	if err := c.connect(); err != nil {
 		return err
 	}
@@ -40,16 +40,16 @@ func (c *checkedClient) set(k *acked.Key, padding []byte) error {
 	return c.write(w, fmt.Sprintf("ms %s %d\r\n%s\r\n", k.Name(), len(value), value), "HD")
 }
 
-// delete deletes the key.
-func (c *checkedClient) delete(k *acked.Key) error {
+// Delete deletes the key.
+func (c *CheckedClient) Delete(k *acked.Key) error {
 	if err := c.connect(); err != nil {
 		return err
 	}
 	return c.write(k.StartDelete(), "md "+k.Name()+"\r\n", "HD", "NF")
 }
 
-// get reads the key and checks the result.
-func (c *checkedClient) get(k *acked.Key) error {
+// Get reads the key and checks the result.
+func (c *CheckedClient) Get(k *acked.Key) error {
 	if err := c.connect(); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (c *checkedClient) get(k *acked.Key) error {
 }
 
 // write sends a write, and records whether it is acknowledged by one of acks, rejected or in doubt.
-func (c *checkedClient) write(w *acked.Write, request string, acks ...string) error {
+func (c *CheckedClient) write(w *acked.Write, request string, acks ...string) error {
 	reply, err := c.send(request)
 	switch {
 	case err != nil:
@@ -81,25 +81,25 @@ func (c *checkedClient) write(w *acked.Write, request string, acks ...string) er
 	return fmt.Errorf("%v: %s", w, reply)
 }
 
-func (c *checkedClient) connect() (err error) {
+func (c *CheckedClient) connect() (err error) {
 	if c.conn == nil {
-		c.conn, err = dial(c.server)
+		c.conn, err = Dial(c.server)
 	}
 	return err
 }
 
 // send returns the reply to a request. It appends no marker, whose key the node may be unable to read.
-func (c *checkedClient) send(request string) (string, error) {
-	err := c.conn.SetDeadline(time.Now().Add(waitTimeout))
+func (c *CheckedClient) send(request string) (string, error) {
+	err := c.conn.SetDeadline(time.Now().Add(WaitTimeout))
 	if err == nil {
 		_, err = c.conn.Write([]byte(request))
 	}
-	var reply textReply
+	var reply Reply
 	if err == nil {
-		reply, err = c.conn.readReply()
+		reply, err = c.conn.ReadReply()
 	}
 	if err != nil {
-		c.disconnect()
+		c.Disconnect()
 	}
 	return reply.String(), err
 }
@@ -122,20 +122,20 @@ func checkGet(k *acked.Key, send func(request string) (string, error)) error {
 	return err
 }
 
-// checkThroughAllNodes fails the test if an earlier read of a key was impossible. It then reads and checks
+// CheckThroughAllNodes fails the test if an earlier read of a key was impossible. It then reads and checks
 // every key through every node. The load must be stopped.
-func checkThroughAllNodes(c *cluster, keys []*acked.Key) {
-	c.t.Helper()
+func CheckThroughAllNodes(c *Cluster, keys []*acked.Key) {
+	c.T.Helper()
 	for _, k := range keys {
 		if err := k.Violation(); err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 	}
-	for i, m := range c.members {
-		c.awaitReady(m)
-		conn := connect(c.t, m.process)
+	for i, m := range c.Members {
+		c.AwaitReady(m)
+		conn := Connect(c.T, m.Process)
 		for _, k := range keys {
-			mustSucceed(c.t, fmt.Sprintf("read %s at node %d", k.Name(), i+1), func() error { return checkGet(k, conn.tryRequest) })
+			MustSucceed(c.T, fmt.Sprintf("read %s at node %d", k.Name(), i+1), func() error { return checkGet(k, conn.TryRequest) })
 		}
 	}
 }

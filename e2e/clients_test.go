@@ -16,11 +16,11 @@ import (
 )
 
 // runWithEachProtocol runs a client with the text protocol and with the binary protocol.
-func runWithEachProtocol(t *testing.T, p *process, program string, args ...string) {
-	host, port := p.hostPort(t)
+func runWithEachProtocol(t *testing.T, p *Process, program string, args ...string) {
+	host, port := p.HostPort(t)
 	for _, protocol := range []string{"text", "binary"} {
 		t.Run(protocol, func(t *testing.T) {
-			runClient(t, p, program, append(slices.Clone(args), host, port, protocol)...)
+			RunClient(t, p, program, append(slices.Clone(args), host, port, protocol)...)
 		})
 	}
 }
@@ -32,9 +32,9 @@ func TestClientPython(t *testing.T) {
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
-	forEachServer(t, func(t *testing.T, p *process) {
-		host, port := p.hostPort(t)
-		runClient(t, p, python, "testdata/clients/client.py", host, port)
+	ForEachServer(t, func(t *testing.T, p *Process) {
+		host, port := p.HostPort(t)
+		RunClient(t, p, python, "testdata/clients/client.py", host, port)
 	})
 }
 
@@ -58,7 +58,7 @@ func requireBmemcached(t testing.TB, python string) {
 func TestClientPylibmc(t *testing.T) {
 	t.Parallel()
 	python := requirePylibmc(t)
-	forEachServer(t, func(t *testing.T, p *process) {
+	ForEachServer(t, func(t *testing.T, p *Process) {
 		runWithEachProtocol(t, p, python, "testdata/clients/client_pylibmc.py")
 	})
 }
@@ -76,7 +76,7 @@ func requirePHP(t testing.TB) string {
 func TestClientPHP(t *testing.T) {
 	t.Parallel()
 	program := requirePHP(t)
-	forEachServer(t, func(t *testing.T, p *process) {
+	ForEachServer(t, func(t *testing.T, p *Process) {
 		runWithEachProtocol(t, p, program, "testdata/clients/client.php")
 	})
 }
@@ -94,9 +94,9 @@ func requireDalli(t testing.TB) string {
 func TestClientDalli(t *testing.T) {
 	t.Parallel()
 	program := requireDalli(t)
-	forEachServer(t, func(t *testing.T, p *process) {
-		host, port := p.hostPort(t)
-		runClient(t, p, program, "testdata/clients/client.rb", host, port)
+	ForEachServer(t, func(t *testing.T, p *Process) {
+		host, port := p.HostPort(t)
+		RunClient(t, p, program, "testdata/clients/client.rb", host, port)
 	})
 }
 
@@ -104,7 +104,7 @@ func TestClientDalli(t *testing.T) {
 func requireMemjs(t testing.TB) string {
 	t.Helper()
 	program := testenv.RequireProgram(t, "node", "nodejs")
-	useGlobalNodeModules(t)
+	UseGlobalNodeModules(t)
 	if err := exec.Command(program, "-e", "require('memjs')").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "memjs is missing (npm install -g memjs)")
 	}
@@ -114,9 +114,9 @@ func requireMemjs(t testing.TB) string {
 func TestClientMemjs(t *testing.T) {
 	t.Parallel()
 	program := requireMemjs(t)
-	forEachServer(t, func(t *testing.T, p *process) {
-		host, port := p.hostPort(t)
-		runClient(t, p, program, "testdata/clients/client.js", host, port)
+	ForEachServer(t, func(t *testing.T, p *Process) {
+		host, port := p.HostPort(t)
+		RunClient(t, p, program, "testdata/clients/client.js", host, port)
 	})
 }
 
@@ -124,9 +124,9 @@ func TestClientBmemcached(t *testing.T) {
 	t.Parallel()
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	requireBmemcached(t, python)
-	forEachServer(t, func(t *testing.T, p *process) {
-		host, port := p.hostPort(t)
-		runClient(t, p, python, "testdata/clients/client_bmemcached.py", host, port)
+	ForEachServer(t, func(t *testing.T, p *Process) {
+		host, port := p.HostPort(t)
+		RunClient(t, p, python, "testdata/clients/client_bmemcached.py", host, port)
 	})
 }
 
@@ -138,9 +138,9 @@ func TestClientPerl(t *testing.T) {
 			if err := exec.Command(perl, "-M"+class, "-e", "1").Run(); err != nil {
 				testenv.SkipOrFailInCI(t, "%s is missing (Debian: libcache-memcached-perl, libcache-memcached-fast-perl)", class)
 			}
-			forEachServer(t, func(t *testing.T, p *process) {
-				host, port := p.hostPort(t)
-				runClient(t, p, perl, "testdata/clients/client.pl", host, port, class)
+			ForEachServer(t, func(t *testing.T, p *Process) {
+				host, port := p.HostPort(t)
+				RunClient(t, p, perl, "testdata/clients/client.pl", host, port, class)
 			})
 		})
 	}
@@ -156,7 +156,7 @@ func TestClientC(t *testing.T) {
 	} else if err != nil {
 		t.Fatalf("compiling the client: %v\n%s", err, out)
 	}
-	forEachServer(t, func(t *testing.T, p *process) {
+	ForEachServer(t, func(t *testing.T, p *Process) {
 		runWithEachProtocol(t, p, program)
 	})
 }
@@ -165,8 +165,8 @@ func TestClientC(t *testing.T) {
 func TestClientMemccapable(t *testing.T) {
 	t.Parallel()
 	program := testenv.RequireProgram(t, "memccapable", "libmemcached-tools")
-	forEachServer(t, func(t *testing.T, p *process) {
-		host, port := p.hostPort(t)
+	ForEachServer(t, func(t *testing.T, p *Process) {
+		host, port := p.HostPort(t)
 		out, err := exec.Command(program, "-h", host, "-p", port, "-t", "30").CombinedOutput()
 		if err != nil || !bytes.Contains(out, []byte("All tests passed")) || bytes.Contains(out, []byte("[FAIL]")) {
 			t.Errorf("memccapable: %v\n%s", err, out)
@@ -178,7 +178,7 @@ func TestClientMemccapable(t *testing.T) {
 func TestClientTools(t *testing.T) {
 	t.Parallel()
 	testenv.RequireProgram(t, "memccat", "libmemcached-tools")
-	forEachServer(t, func(t *testing.T, p *process) {
+	ForEachServer(t, func(t *testing.T, p *Process) {
 		file := filepath.Join(t.TempDir(), "tool")
 		if err := os.WriteFile(file, []byte("its value"), 0o600); err != nil {
 			t.Fatal(err)
@@ -191,7 +191,7 @@ func TestClientTools(t *testing.T) {
 			{"memcexist", "tool", "", false}, {"memcstat", "", "get_hits: 1", false}, {"memcrm", "tool", "", false}, {"memcexist", "tool", "", true},
 			{"memcflush", "", "", false},
 		} {
-			args := []string{"--binary", "--servers=" + p.addr}
+			args := []string{"--binary", "--servers=" + p.Addr}
 			if c.arg != "" {
 				args = append(args, c.arg)
 			}
@@ -205,9 +205,9 @@ func TestClientTools(t *testing.T) {
 
 func TestClientGo(t *testing.T) {
 	t.Parallel()
-	forEachServer(t, func(t *testing.T, p *process) {
-		c := memcache.New(p.addr)
-		c.Timeout = waitTimeout
+	ForEachServer(t, func(t *testing.T, p *Process) {
+		c := memcache.New(p.Addr)
+		c.Timeout = WaitTimeout
 		t.Cleanup(func() {
 			if err := c.Close(); err != nil {
 				t.Error(err)
@@ -287,9 +287,9 @@ func TestClientGo(t *testing.T) {
 		check("delete again", c.Delete("k"), memcache.ErrCacheMiss)
 
 		check("set", c.Set(&memcache.Item{Key: "short", Value: []byte("x"), Expiration: 1}), nil)
-		eventually(t, "a value with a TTL of one second expires", func() error {
+		Eventually(t, "a value with a TTL of one second expires", func() error {
 			if _, err := c.Get("short"); !errors.Is(err, memcache.ErrCacheMiss) {
-				return errors.Join(errNotYet, err)
+				return errors.Join(ErrNotYet, err)
 			}
 			return nil
 		})

@@ -15,78 +15,78 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// member is one node of a cluster of real processes.
-type member struct {
-	*process
-	dir, peer     string
-	program       string   // Empty for the binary under test
-	manualAttach  bool     // Run with --attach manual
-	commandPrefix []string // Runs the node in a network namespace, if set
+// Member is one node of a cluster of real processes.
+type Member struct {
+	*Process
+	Dir, Peer     string
+	Program       string   // Empty for the binary under test
+	ManualAttach  bool     // Run with --attach manual
+	CommandPrefix []string // Runs the node in a network namespace, if set
 }
 
-// cluster is a group of node processes.
-type cluster struct {
-	t                 testing.TB
-	members           []*member
-	useDefaultTimeout bool     // In every tier; see timeoutFlags
-	flags             []string // For every node
+// Cluster is a group of node processes.
+type Cluster struct {
+	T                 testing.TB
+	Members           []*Member
+	UseDefaultTimeout bool     // In every tier; see TimeoutFlags
+	Flags             []string // For every node
 }
 
-// growTo starts nodes until there are n, and waits until all are attached.
-func (c *cluster) growTo(n int) {
-	c.t.Helper()
-	for i := len(c.members); i < n; i++ {
-		c.members = append(c.members, &member{dir: filepath.Join(c.t.TempDir(), "data")})
-		c.startNode(i, c.members[0].peer)
+// GrowTo starts nodes until there are n, and waits until all are attached.
+func (c *Cluster) GrowTo(n int) {
+	c.T.Helper()
+	for i := len(c.Members); i < n; i++ {
+		c.Members = append(c.Members, &Member{Dir: filepath.Join(c.T.TempDir(), "data")})
+		c.StartNode(i, c.Members[0].Peer)
 	}
-	c.awaitStable(n)
+	c.AwaitStable(n)
 }
 
-// startNode starts the process of node i. It reuses the node's addresses, if it has any.
-func (c *cluster) startNode(i int, join string) {
-	c.t.Helper()
-	c.launchNode(i, join)
-	c.members[i].awaitLog(c.t, `"msg":"serving"`) // It accepts clients once enough other nodes are up
+// StartNode starts the process of node i. It reuses the node's addresses, if it has any.
+func (c *Cluster) StartNode(i int, join string) {
+	c.T.Helper()
+	c.LaunchNode(i, join)
+	c.Members[i].AwaitLog(c.T, `"msg":"serving"`) // It accepts clients once enough other nodes are up
 }
 
-// launchNode is like startNode, but does not wait.
-func (c *cluster) launchNode(i int, join string, flags ...string) {
-	c.t.Helper()
-	m := c.members[i]
-	addr, httpAddr := freeAddr(c.t), freeAddr(c.t)
-	if m.process != nil {
-		addr, httpAddr = m.addr, m.httpAddr
+// LaunchNode is like StartNode, but does not wait.
+func (c *Cluster) LaunchNode(i int, join string, flags ...string) {
+	c.T.Helper()
+	m := c.Members[i]
+	addr, httpAddr := FreeAddr(c.T), FreeAddr(c.T)
+	if m.Process != nil {
+		addr, httpAddr = m.Addr, m.HTTPAddr
 	}
-	if m.peer == "" {
-		m.peer = freeAddr(c.t)
+	if m.Peer == "" {
+		m.Peer = FreeAddr(c.T)
 	}
-	program := m.program
+	program := m.Program
 	if program == "" {
-		program = binaryPath(c.t)
+		program = BinaryPath(c.T)
 	}
-	args := []string{"serve", "--data", m.dir, "--listen", addr, "--peer", m.peer, "--http", httpAddr, "--cache", "16MiB", "--log-level", "debug"}
-	if join != "" && join != m.peer {
+	args := []string{"serve", "--data", m.Dir, "--listen", addr, "--peer", m.Peer, "--http", httpAddr, "--cache", "16MiB", "--log-level", "debug"}
+	if join != "" && join != m.Peer {
 		args = append(args, "--join", join)
 	}
-	if m.manualAttach {
+	if m.ManualAttach {
 		args = append(args, "--attach", "manual")
 	}
-	command := append(slices.Clone(m.commandPrefix), program)
-	m.process = startProcess(c.t, fmt.Sprint("node ", i+1), command[0], slices.Concat(command[1:], args, c.timeoutFlags(), c.flags, flags)...)
-	m.addr, m.httpAddr = addr, httpAddr
+	command := append(slices.Clone(m.CommandPrefix), program)
+	m.Process = StartProcess(c.T, fmt.Sprint("node ", i+1), command[0], slices.Concat(command[1:], args, c.TimeoutFlags(), c.Flags, flags)...)
+	m.Addr, m.HTTPAddr = addr, httpAddr
 }
 
-// timeoutFlags returns no flag in the full tier. The other tiers share the machine, and the race detector
+// TimeoutFlags returns no flag in the full tier. The other tiers share the machine, and the race detector
 // slows the servers down, so requests then get more time.
-func (c *cluster) timeoutFlags() []string {
-	if c.useDefaultTimeout || testenv.IsThorough() {
+func (c *Cluster) TimeoutFlags() []string {
+	if c.UseDefaultTimeout || testenv.IsThorough() {
 		return nil
 	}
-	return []string{longTimeoutFlag}
+	return []string{LongTimeoutFlag}
 }
 
-// nodeList holds the fields of /v1/nodes that the tests use.
-type nodeList struct {
+// NodeList holds the fields of /v1/nodes that the tests use.
+type NodeList struct {
 	Epoch          int `json:"epoch"`
 	Migrating      int `json:"moving"`
 	FaultTolerance int `json:"survives"`
@@ -96,12 +96,12 @@ type nodeList struct {
 	} `json:"nodes"`
 }
 
-func (m *member) listNodes() (l nodeList, err error) { return l, m.getJSON("/v1/nodes", &l) }
+func (m *Member) ListNodes() (l NodeList, err error) { return l, m.GetJSON("/v1/nodes", &l) }
 
-// getJSON decodes the response of one of the node's HTTP endpoints.
-func (m *member) getJSON(path string, into any) error {
-	client := http.Client{Timeout: waitTimeout}
-	resp, err := client.Get("http://" + m.httpAddr + path)
+// GetJSON decodes the response of one of the node's HTTP endpoints.
+func (m *Member) GetJSON(path string, into any) error {
+	client := http.Client{Timeout: WaitTimeout}
+	resp, err := client.Get("http://" + m.HTTPAddr + path)
 	if err != nil {
 		return err
 	}
@@ -119,14 +119,14 @@ func (m *member) getJSON(path string, into any) error {
 	return json.Unmarshal(b, into)
 }
 
-// awaitStable waits until all nodes are at the same epoch, see n attached nodes and no migration,
+// AwaitStable waits until all nodes are at the same epoch, see n attached nodes and no migration,
 // and report full fault tolerance.
-func (c *cluster) awaitStable(n int) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("%d nodes are attached", n), func() error {
+func (c *Cluster) AwaitStable(n int) {
+	c.T.Helper()
+	Eventually(c.T, fmt.Sprintf("%d nodes are attached", n), func() error {
 		epoch := 0
-		for i, m := range c.members {
-			l, err := m.listNodes()
+		for i, m := range c.Members {
+			l, err := m.ListNodes()
 			if err != nil {
 				return err
 			}
@@ -147,75 +147,75 @@ func (c *cluster) awaitStable(n int) {
 	})
 }
 
-func (c *cluster) endpoints() (out []string) {
-	for _, m := range c.members {
-		out = append(out, m.addr)
+func (c *Cluster) Endpoints() (out []string) {
+	for _, m := range c.Members {
+		out = append(out, m.Addr)
 	}
 	return out
 }
 
-func newCacheCluster(t *testing.T, nodes int) *cluster {
-	c := &cluster{t: t, flags: []string{"--buckets", "16", "--flush-prefix", "cache:", "--disable-flush-all"}}
-	c.growTo(nodes)
-	c.mustRunCLI(c.members[0], "namespace", "set", "cache:", "--max-bytes", "10GB", "--evict")
+func NewCacheCluster(t *testing.T, nodes int) *Cluster {
+	c := &Cluster{T: t, Flags: []string{"--buckets", "16", "--flush-prefix", "cache:", "--disable-flush-all"}}
+	c.GrowTo(nodes)
+	c.MustRunCLI(c.Members[0], "namespace", "set", "cache:", "--max-bytes", "10GB", "--evict")
 	return c
 }
 
-// startGateway starts a gateway with the given seed addresses and flags, and waits until it serves.
-func (c *cluster) startGateway(join string, args ...string) *member {
-	c.t.Helper()
-	m := &member{}
-	addr, httpAddr := freeAddr(c.t), freeAddr(c.t)
-	m.process = startProcess(c.t, "gateway", binaryPath(c.t), slices.Concat([]string{"gateway", "--join", join, "--listen", addr, "--http", httpAddr}, c.timeoutFlags(), args)...)
-	m.addr, m.httpAddr = addr, httpAddr
-	m.awaitServing(c.t)
+// StartGateway starts a gateway with the given seed addresses and flags, and waits until it serves.
+func (c *Cluster) StartGateway(join string, args ...string) *Member {
+	c.T.Helper()
+	m := &Member{}
+	addr, httpAddr := FreeAddr(c.T), FreeAddr(c.T)
+	m.Process = StartProcess(c.T, "gateway", BinaryPath(c.T), slices.Concat([]string{"gateway", "--join", join, "--listen", addr, "--http", httpAddr}, c.TimeoutFlags(), args)...)
+	m.Addr, m.HTTPAddr = addr, httpAddr
+	m.AwaitServing(c.T)
 	return m
 }
 
-// killLastNode returns when the other nodes have noticed, so that no later write is in doubt.
-func (c *cluster) killLastNode() {
-	last := len(c.members) - 1
-	c.members[last].kill(c.t)
-	for _, m := range c.members[:last] {
-		eventually(c.t, "the killed node is unreachable", func() error {
-			if s := c.awaitStatus(m); s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != 1 {
-				return errNotYet
+// KillLastNode returns when the other nodes have noticed, so that no later write is in doubt.
+func (c *Cluster) KillLastNode() {
+	last := len(c.Members) - 1
+	c.Members[last].Kill(c.T)
+	for _, m := range c.Members[:last] {
+		Eventually(c.T, "the killed node is unreachable", func() error {
+			if s := c.AwaitStatus(m); s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != 1 {
+				return ErrNotYet
 			}
 			return nil
 		})
 	}
 }
 
-// switchBinary stops node i gracefully and starts it with another binary.
-func (c *cluster) switchBinary(i int, program string) {
-	c.t.Helper()
-	c.members[i].stopGracefully(c.t)
-	c.members[i].program = program
-	c.startNode(i, "")
+// SwitchBinary stops node i gracefully and starts it with another binary.
+func (c *Cluster) SwitchBinary(i int, program string) {
+	c.T.Helper()
+	c.Members[i].StopGracefully(c.T)
+	c.Members[i].Program = program
+	c.StartNode(i, "")
 }
 
-// awaitLog waits until the node's output contains text.
-func (m *member) awaitLog(t testing.TB, text string) {
+// AwaitLog waits until the node's output contains text.
+func (m *Member) AwaitLog(t testing.TB, text string) {
 	t.Helper()
-	eventually(t, m.name+" logs "+strconv.Quote(text), func() error {
+	Eventually(t, m.Name+" logs "+strconv.Quote(text), func() error {
 		exited := m.HasExited()
-		if strings.Contains(m.output.String(), text) {
+		if strings.Contains(m.Output.String(), text) {
 			return nil
 		}
 		if exited {
-			t.Fatalf("%s exited with %v:\n%s", m.name, m.Cmd.ProcessState, m.output.tail())
+			t.Fatalf("%s exited with %v:\n%s", m.Name, m.Cmd.ProcessState, m.Output.Tail())
 		}
-		return errNotYet
+		return ErrNotYet
 	})
 }
 
-// expectNoSlowWarning checks the logs of the members' current processes.
-func (c *cluster) expectNoSlowWarning() {
-	c.t.Helper()
-	for _, m := range c.members {
-		for line := range strings.Lines(m.output.String()) {
+// ExpectNoSlowWarning checks the logs of the members' current processes.
+func (c *Cluster) ExpectNoSlowWarning() {
+	c.T.Helper()
+	for _, m := range c.Members {
+		for line := range strings.Lines(m.Output.String()) {
 			if strings.Contains(line, "a node is slow") {
-				c.t.Errorf("%s logged %s", m.name, line)
+				c.T.Errorf("%s logged %s", m.Name, line)
 				break
 			}
 		}

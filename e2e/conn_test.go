@@ -14,44 +14,44 @@ import (
 	"time"
 )
 
-// rawConn is a client connection that sends requests byte for byte, without a client library.
-type rawConn struct {
+// Conn is a client connection that sends requests byte for byte, without a client library.
+type Conn struct {
 	net.Conn
-	server      *process
-	r           *bufio.Reader
-	markersSent int
+	Server      *Process
+	Reader      *bufio.Reader
+	MarkersSent int
 	lastMarker  int // Number of the last marker whose reply was read
 }
 
-// connect waits until the server accepts a connection. The connection is closed when the test ends.
-func connect(t testing.TB, p *process) (conn *rawConn) {
+// Connect waits until the server accepts a connection. The connection is closed when the test ends.
+func Connect(t testing.TB, p *Process) (conn *Conn) {
 	t.Helper()
-	eventually(t, p.name+" accepts a connection", func() (err error) {
+	Eventually(t, p.Name+" accepts a connection", func() (err error) {
 		if p.Process != nil && p.HasExited() { // Some tests know only the address
-			t.Fatalf("%s has exited", p.name)
+			t.Fatalf("%s has exited", p.Name)
 		}
-		conn, err = dial(p)
+		conn, err = Dial(p)
 		return err
 	})
 	t.Cleanup(func() { conn.Close() })
 	return conn
 }
 
-func dial(p *process) (*rawConn, error) {
-	c, err := net.DialTimeout("tcp", p.addr, waitTimeout)
+func Dial(p *Process) (*Conn, error) {
+	c, err := net.DialTimeout("tcp", p.Addr, WaitTimeout)
 	if err != nil {
 		return nil, err
 	}
-	return &rawConn{Conn: c, server: p, r: bufio.NewReaderSize(c, 64<<10)}, nil
+	return &Conn{Conn: c, Server: p, Reader: bufio.NewReaderSize(c, 64<<10)}, nil
 }
 
-// tryRequest sends a request and returns its replies, or an error for a SERVER_ERROR. A node
-// reports a failed read by closing the connection, so tryRequest reconnects for the next call.
-func (conn *rawConn) tryRequest(request string) (string, error) {
-	replies, err := conn.roundTrip([]byte(request))
+// TryRequest sends a request and returns its replies, or an error for a SERVER_ERROR. A node
+// reports a failed read by closing the connection, so TryRequest reconnects for the next call.
+func (conn *Conn) TryRequest(request string) (string, error) {
+	replies, err := conn.RoundTrip([]byte(request))
 	if err != nil {
 		conn.Close()
-		if newConn, err := dial(conn.server); err == nil {
+		if newConn, err := Dial(conn.Server); err == nil {
 			*conn = *newConn
 		}
 		return "", fmt.Errorf("%.80q: got %v, then %w", request, replies, err)
@@ -64,7 +64,7 @@ func (conn *rawConn) tryRequest(request string) (string, error) {
 }
 
 // joinReplies returns the replies separated by newlines, without CR LF.
-func joinReplies(replies []textReply) string {
+func joinReplies(replies []Reply) string {
 	lines := make([]string, 0, len(replies))
 	for _, reply := range replies {
 		lines = append(lines, reply.String())
@@ -72,30 +72,30 @@ func joinReplies(replies []textReply) string {
 	return strings.Join(lines, "\n")
 }
 
-// textReply is one reply line of the text protocol and the value that follows it.
-type textReply struct {
-	line  string
-	value []byte // Includes the trailing CR LF; nil if the reply has no value
+// Reply is one reply line of the text protocol and the value that follows it.
+type Reply struct {
+	Line  string
+	Value []byte // Includes the trailing CR LF; nil if the reply has no value
 }
 
-func (reply textReply) String() string {
-	if reply.value == nil {
-		return reply.line
+func (reply Reply) String() string {
+	if reply.Value == nil {
+		return reply.Line
 	}
-	return reply.line + "\n" + strings.TrimSuffix(string(reply.value), "\r\n")
+	return reply.Line + "\n" + strings.TrimSuffix(string(reply.Value), "\r\n")
 }
 
-// readReply reads the next reply. It strips only CR LF, so a wrong line ending fails comparisons.
-func (conn *rawConn) readReply() (textReply, error) {
-	line, err := conn.r.ReadString('\n')
+// ReadReply reads the next reply. It strips only CR LF, so a wrong line ending fails comparisons.
+func (conn *Conn) ReadReply() (Reply, error) {
+	line, err := conn.Reader.ReadString('\n')
 	if err != nil {
-		return textReply{line: line}, err
+		return Reply{Line: line}, err
 	}
-	reply := textReply{line: strings.TrimSuffix(line, "\r\n")}
-	if n, ok := parseValueLength(reply.line); ok {
-		reply.value = make([]byte, n+2)
-		if _, err := io.ReadFull(conn.r, reply.value); err != nil {
-			return reply, fmt.Errorf("in the value of %q: %w", reply.line, err)
+	reply := Reply{Line: strings.TrimSuffix(line, "\r\n")}
+	if n, ok := parseValueLength(reply.Line); ok {
+		reply.Value = make([]byte, n+2)
+		if _, err := io.ReadFull(conn.Reader, reply.Value); err != nil {
+			return reply, fmt.Errorf("in the value of %q: %w", reply.Line, err)
 		}
 	}
 	return reply, nil
@@ -117,20 +117,20 @@ func parseValueLength(line string) (int, bool) {
 	return n, err == nil && n >= 0 && n <= 64<<20
 }
 
-// markerKey is the key of marker requests. A marker has a unique reply, which shows where the
+// MarkerKey is the key of marker requests. A marker has a unique reply, which shows where the
 // replies to the preceding requests end.
-const markerKey = "~mark"
+const MarkerKey = "~mark"
 
-func (conn *rawConn) appendMarker(b []byte) []byte {
-	conn.markersSent++
-	b = append(b, "mg "+markerKey+" Omark"...)
-	b = strconv.AppendInt(b, int64(conn.markersSent), 10)
+func (conn *Conn) AppendMarker(b []byte) []byte {
+	conn.MarkersSent++
+	b = append(b, "mg "+MarkerKey+" Omark"...)
+	b = strconv.AppendInt(b, int64(conn.MarkersSent), 10)
 	return append(b, '\r', '\n')
 }
 
 // parseMarker returns the marker number in a reply, or 0 if it is not a marker's reply.
-func parseMarker(reply textReply) int {
-	rest, ok := strings.CutPrefix(reply.line, "EN Omark")
+func parseMarker(reply Reply) int {
+	rest, ok := strings.CutPrefix(reply.Line, "EN Omark")
 	if !ok {
 		return 0
 	}
@@ -141,13 +141,13 @@ func parseMarker(reply textReply) int {
 	return n
 }
 
-// readToMarker returns the replies that precede the reply to marker n or a later marker.
-func (conn *rawConn) readToMarker(n int) ([]textReply, error) {
-	var replies []textReply
+// ReadToMarker returns the replies that precede the reply to marker n or a later marker.
+func (conn *Conn) ReadToMarker(n int) ([]Reply, error) {
+	var replies []Reply
 	for conn.lastMarker < n {
-		reply, err := conn.readReply()
+		reply, err := conn.ReadReply()
 		if err != nil {
-			if reply.line != "" {
+			if reply.Line != "" {
 				replies = append(replies, reply)
 			}
 			return replies, err
@@ -161,46 +161,46 @@ func (conn *rawConn) readToMarker(n int) ([]textReply, error) {
 	return replies, nil
 }
 
-// roundTrip sends a request and returns all replies to it. It appends two markers, because the
+// RoundTrip sends a request and returns all replies to it. It appends two markers, because the
 // server consumes the first as data if the request is truncated.
-func (conn *rawConn) roundTrip(request []byte) ([]textReply, error) {
-	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+func (conn *Conn) RoundTrip(request []byte) ([]Reply, error) {
+	if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 		return nil, err
 	}
-	b := conn.appendMarker(bytes.Clone(request))
-	b = conn.appendMarker(b)
+	b := conn.AppendMarker(bytes.Clone(request))
+	b = conn.AppendMarker(b)
 	// The server may close the connection before it has read everything. Read its replies anyway.
 	_, writeErr := conn.Write(b)
-	replies, err := conn.readToMarker(conn.markersSent)
+	replies, err := conn.ReadToMarker(conn.MarkersSent)
 	if err == nil {
 		err = writeErr
 	}
 	return replies, err
 }
 
-// mustRequest sends a request and returns its joined replies. A connection error fails the test.
-func (conn *rawConn) mustRequest(t testing.TB, request string) string {
+// MustRequest sends a request and returns its joined replies. A connection error fails the test.
+func (conn *Conn) MustRequest(t testing.TB, request string) string {
 	t.Helper()
-	replies, err := conn.roundTrip([]byte(request))
+	replies, err := conn.RoundTrip([]byte(request))
 	if err != nil {
 		t.Fatalf("%.80q: got %v, then %v", request, replies, err)
 	}
 	return joinReplies(replies)
 }
 
-// expectReply sends a request and fails the test unless the joined replies equal want.
-func (conn *rawConn) expectReply(t testing.TB, request, want string) {
+// ExpectReply sends a request and fails the test unless the joined replies equal want.
+func (conn *Conn) ExpectReply(t testing.TB, request, want string) {
 	t.Helper()
-	if got := conn.mustRequest(t, request); got != want {
+	if got := conn.MustRequest(t, request); got != want {
 		t.Fatalf("%.80q: got %.200q, want %.200q", request, got, want)
 	}
 }
 
-// expectServed is like expectReply, for a request that needs other processes. See mustSucceed.
-func (conn *rawConn) expectServed(t testing.TB, request, want string) {
+// ExpectServed is like ExpectReply, for a request that needs other processes. See MustSucceed.
+func (conn *Conn) ExpectServed(t testing.TB, request, want string) {
 	t.Helper()
-	mustSucceed(t, fmt.Sprintf("%.80q", request), func() error {
-		got, err := conn.tryRequest(request)
+	MustSucceed(t, fmt.Sprintf("%.80q", request), func() error {
+		got, err := conn.TryRequest(request)
 		if err != nil {
 			return err
 		}
@@ -211,10 +211,10 @@ func (conn *rawConn) expectServed(t testing.TB, request, want string) {
 	})
 }
 
-// readStat returns one value from the stats command.
-func (conn *rawConn) readStat(t testing.TB, name string) string {
+// ReadStat returns one value from the stats command.
+func (conn *Conn) ReadStat(t testing.TB, name string) string {
 	t.Helper()
-	for line := range strings.Lines(conn.mustRequest(t, "stats\r\n")) {
+	for line := range strings.Lines(conn.MustRequest(t, "stats\r\n")) {
 		if rest, ok := strings.CutPrefix(line, "STAT "+name+" "); ok {
 			return strings.TrimSpace(rest)
 		}
@@ -223,9 +223,9 @@ func (conn *rawConn) readStat(t testing.TB, name string) string {
 	return ""
 }
 
-// requestOne sends a request that must have exactly one reply, and returns that reply.
-func (conn *rawConn) requestOne(format string, args ...any) (string, error) {
-	replies, err := conn.roundTrip(fmt.Appendf(nil, format, args...))
+// RequestOne sends a request that must have exactly one reply, and returns that reply.
+func (conn *Conn) RequestOne(format string, args ...any) (string, error) {
+	replies, err := conn.RoundTrip(fmt.Appendf(nil, format, args...))
 	if err != nil {
 		return "", err
 	}
@@ -235,19 +235,19 @@ func (conn *rawConn) requestOne(format string, args ...any) (string, error) {
 	return replies[0].String(), nil
 }
 
-func unexpectedReply(reply string) error { return fmt.Errorf("unexpected reply %q", reply) }
+func UnexpectedReply(reply string) error { return fmt.Errorf("unexpected reply %q", reply) }
 
-// isConnClosed reports whether an error means that either side has closed the connection.
-func isConnClosed(err error) bool {
+// IsConnClosed reports whether an error means that either side has closed the connection.
+func IsConnClosed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// runConcurrently runs work on n connections concurrently and waits for all of them.
-func runConcurrently(t *testing.T, p *process, n int, work func(i int, conn *rawConn) error) {
+// RunConcurrently runs work on n connections concurrently and waits for all of them.
+func RunConcurrently(t *testing.T, p *Process, n int, work func(i int, conn *Conn) error) {
 	t.Helper()
-	conns := make([]*rawConn, n)
+	conns := make([]*Conn, n)
 	for i := range conns {
-		conns[i] = connect(t, p)
+		conns[i] = Connect(t, p)
 	}
 	errs := make(chan error, n)
 	for i, conn := range conns {

@@ -15,7 +15,7 @@ const corruptionKeys = 600
 // they restore the affected keys from other replicas. The operator then empties the store, and the
 // node rejoins and copies all its data.
 func TestDiskCorrupted(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
 	// Only large values are stored in blob files.
 	t.Run("SSTable", func(t *testing.T) { testCorruptFile(t, ".sst", 400) })
@@ -24,29 +24,29 @@ func TestDiskCorrupted(t *testing.T) {
 
 func testCorruptFile(t *testing.T, ext string, valueLen int) {
 	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
 	value := func(i int) string {
-		r := newRand(1, i)
+		r := NewRand(1, i)
 		b := make([]byte, valueLen)
 		for j := range b {
 			b[j] = 0x80 | byte(r.Uint32()) // Compresses poorly and contains no CR or LF
 		}
 		return string(b)
 	}
-	conn := connect(t, c.members[0].process)
+	conn := Connect(t, c.Members[0].Process)
 	for i := range corruptionKeys {
-		conn.expectReply(t, fmt.Sprintf("set whole%d 0 0 %d\r\n%s\r\n", i, valueLen, value(i)), "STORED")
+		conn.ExpectReply(t, fmt.Sprintf("set whole%d 0 0 %d\r\n%s\r\n", i, valueLen, value(i)), "STORED")
 	}
 	// readAll reads every key through one node.
-	readAll := func(m *member) {
+	readAll := func(m *Member) {
 		t.Helper()
-		c.awaitReady(m)
-		conn := connect(t, m.process)
+		c.AwaitReady(m)
+		conn := Connect(t, m.Process)
 		for i := range corruptionKeys {
 			want := fmt.Sprintf("VALUE whole%d 0 %d\n%s\nEND", i, valueLen, value(i))
-			mustSucceed(t, fmt.Sprintf("get whole%d", i), func() error {
-				got, err := conn.tryRequest(fmt.Sprintf("get whole%d\r\n", i))
+			MustSucceed(t, fmt.Sprintf("get whole%d", i), func() error {
+				got, err := conn.TryRequest(fmt.Sprintf("get whole%d\r\n", i))
 				if err == nil && got != want {
 					t.Fatalf("whole%d: unexpected reply %.100q", i, got)
 				}
@@ -55,18 +55,18 @@ func testCorruptFile(t *testing.T, ext string, valueLen int) {
 		}
 	}
 	load := newRandomLoad(c)
-	victim := c.members[1]
+	victim := c.Members[1]
 	runWithFaults(c, load, func() {
-		victim.stopGracefully(t)
-		c.startNode(1, "") // Restarting flushes the WAL to an SSTable
-		victim.stopGracefully(t)
-		victim.corruptLargestFile(t, ext, int64(corruptionKeys*valueLen/2))
-		c.startNode(1, "")
-		for _, m := range c.members {
+		victim.StopGracefully(t)
+		c.StartNode(1, "") // Restarting flushes the WAL to an SSTable
+		victim.StopGracefully(t)
+		victim.CorruptLargestFile(t, ext, int64(corruptionKeys*valueLen/2))
+		c.StartNode(1, "")
+		for _, m := range c.Members {
 			readAll(m)
 		}
-		eventually(t, "the node reports that it restored the corrupt keys", func() error {
-			s, err := c.readStatus(victim)
+		Eventually(t, "the node reports that it restored the corrupt keys", func() error {
+			s, err := c.ReadStatus(victim)
 			if err != nil {
 				return err
 			}
@@ -76,25 +76,25 @@ func testCorruptFile(t *testing.T, ext string, valueLen int) {
 			return nil
 		})
 		// The running clients keep finding keys in the corrupt block, so the count can rise again.
-		eventually(t, "the text of the status reports the restored keys", func() error {
-			if out := c.mustRunCLI(victim, "status"); !strings.Contains(out, "CORRUPT") || !strings.Contains(out, ", 0 keys remaining") {
+		Eventually(t, "the text of the status reports the restored keys", func() error {
+			if out := c.MustRunCLI(victim, "status"); !strings.Contains(out, "CORRUPT") || !strings.Contains(out, ", 0 keys remaining") {
 				return errors.New(out)
 			}
 			return nil
 		})
 		if ext == ".sst" { // A corrupt table remains, so the node asks the operator to remove it
-			victim.awaitLog(t, "found a corrupt block")
-			victim.awaitLog(t, "if the block remains")
+			victim.AwaitLog(t, "found a corrupt block")
+			victim.AwaitLog(t, "if the block remains")
 		}
-		victim.stopGracefully(t)
-		if err := os.RemoveAll(filepath.Join(victim.dir, "store")); err != nil {
+		victim.StopGracefully(t)
+		if err := os.RemoveAll(filepath.Join(victim.Dir, "store")); err != nil {
 			t.Fatal(err)
 		}
-		c.startNode(1, "")
-		victim.awaitLog(t, "this node rejoins empty and copies its data from the other nodes")
-		c.awaitStable(3)
+		c.StartNode(1, "")
+		victim.AwaitLog(t, "this node rejoins empty and copies its data from the other nodes")
+		c.AwaitStable(3)
 	})
-	for _, m := range c.members {
+	for _, m := range c.Members {
 		readAll(m)
 	}
 }

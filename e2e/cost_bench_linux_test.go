@@ -70,7 +70,7 @@ func setCostKey(c *memcache.Client, i int) error {
 func BenchmarkCostPerOperation(b *testing.B) {
 	for _, size := range []int{3, 8, 16, 32} {
 		b.Run(fmt.Sprint("nodes=", size), func(b *testing.B) {
-			clusters := []*costCluster{startCostCluster(b, "", binaryPath(b), size)}
+			clusters := []*costCluster{startCostCluster(b, "", BinaryPath(b), size)}
 			if baseline := os.Getenv("UNKAI_E2E_BASELINE"); baseline != "" {
 				clusters = append(clusters, startCostCluster(b, "baseline-", baseline, size))
 			}
@@ -164,39 +164,39 @@ func forEachClient(b *testing.B, clients []*memcache.Client, n int, run func(c *
 // costCluster is a filled cluster with one gateway.
 type costCluster struct {
 	prefix                      string // of its metrics
-	servers                     []*member
+	servers                     []*Member
 	nodeClients, gatewayClients []*memcache.Client
 	idle                        serverUsage // during one costWindow
 }
 
 func startCostCluster(b *testing.B, prefix, program string, size int) *costCluster {
-	nodes, peers := &cluster{t: b}, make([]string, size)
+	nodes, peers := &Cluster{T: b}, make([]string, size)
 	for i := range peers {
-		peers[i] = freeAddr(b)
+		peers[i] = FreeAddr(b)
 	}
-	start := func(name string, args ...string) *member {
-		addr, httpAddr := freeAddr(b), freeAddr(b)
-		args = append(args, "--join", strings.Join(peers, ","), "--listen", addr, "--http", httpAddr, longTimeoutFlag)
-		m := &member{process: startProcess(b, name, program, args...)}
-		m.addr, m.httpAddr = addr, httpAddr
+	start := func(name string, args ...string) *Member {
+		addr, httpAddr := FreeAddr(b), FreeAddr(b)
+		args = append(args, "--join", strings.Join(peers, ","), "--listen", addr, "--http", httpAddr, LongTimeoutFlag)
+		m := &Member{Process: StartProcess(b, name, program, args...)}
+		m.Addr, m.HTTPAddr = addr, httpAddr
 		return m
 	}
 	for i, peer := range peers {
-		nodes.members = append(nodes.members, start(fmt.Sprint("node ", i+1),
+		nodes.Members = append(nodes.Members, start(fmt.Sprint("node ", i+1),
 			"serve", "--data", filepath.Join(b.TempDir(), "data"), "--store", "memory", "--peer", peer, "--expect", fmt.Sprint(size)))
 	}
-	nodes.awaitStable(size)
+	nodes.AwaitStable(size)
 	gateway := start("gateway", "gateway")
-	gateway.awaitServing(b)
-	c := &costCluster{prefix: prefix, servers: append(slices.Clone(nodes.members), gateway)}
-	newClient := func(m *member) *memcache.Client {
-		client := memcache.New(m.addr)
-		client.Timeout = waitTimeout
+	gateway.AwaitServing(b)
+	c := &costCluster{prefix: prefix, servers: append(slices.Clone(nodes.Members), gateway)}
+	newClient := func(m *Member) *memcache.Client {
+		client := memcache.New(m.Addr)
+		client.Timeout = WaitTimeout
 		b.Cleanup(func() { _ = client.Close() })
 		return client
 	}
 	for i := range costConnections / size * size {
-		c.nodeClients, c.gatewayClients = append(c.nodeClients, newClient(nodes.members[i%size])), append(c.gatewayClients, newClient(gateway))
+		c.nodeClients, c.gatewayClients = append(c.nodeClients, newClient(nodes.Members[i%size])), append(c.gatewayClients, newClient(gateway))
 	}
 	forEachClient(b, c.gatewayClients, costKeys, setCostKey)
 	return c
@@ -221,7 +221,7 @@ func (c *costCluster) measureUsage(b *testing.B, run func()) (used serverUsage) 
 func (c *costCluster) countRequests(b *testing.B) (n int64) {
 	for _, m := range c.servers {
 		var status api.Status
-		if err := m.getJSON("/v1/status", &status); err != nil {
+		if err := m.GetJSON("/v1/status", &status); err != nil {
 			b.Fatal(err)
 		}
 		for _, link := range status.Links {

@@ -21,29 +21,29 @@ func crashRounds() int {
 // reappears.
 func TestKillUnderLoad(t *testing.T) {
 	t.Parallel()
-	s := newServerConfig(t, "disk", "--sync", "always")
-	seed := testSeed(t)
-	r := newRand(seed, -1)
-	p := s.start(t)
-	l := newPipelines(t, p)
+	s := NewServerConfig(t, "disk", "--sync", "always")
+	seed := Seed(t)
+	r := NewRand(seed, -1)
+	p := s.Start(t)
+	l := NewPipelines(t, p)
 	for round := range crashRounds() {
-		l.runUntil(t, p, seed+uint64(round), int64(50+r.IntN(4000)), func() { p.kill(t) })
+		l.RunUntil(t, p, seed+uint64(round), int64(50+r.IntN(4000)), func() { p.Kill(t) })
 		if r.IntN(3) == 0 {
 			// Kill the server again at a random time during startup.
-			p = s.startAsync(t)
+			p = s.StartAsync(t)
 			select {
 			case <-p.Exited:
 			case <-time.After(time.Duration(r.IntN(100)) * time.Millisecond):
 			}
-			p.kill(t)
+			p.Kill(t)
 		}
-		p = s.start(t)
-		l.checkServer(t, p)
+		p = s.Start(t)
+		l.CheckServer(t, p)
 		if t.Failed() {
 			t.Fatalf("in round %d of seed %d", round, seed)
 		}
 	}
-	t.Logf("%d rounds, %d replies, seed %d", crashRounds(), l.countReplies(), seed)
+	t.Logf("%d rounds, %d replies, seed %d", crashRounds(), l.CountReplies(), seed)
 }
 
 // On SIGTERM or SIGINT under load, the server finishes the requests it accepted, truncates no
@@ -52,22 +52,22 @@ func TestStopUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []os.Signal{syscall.SIGTERM, os.Interrupt} {
 		t.Run(signal.String(), func(t *testing.T) {
-			forEachStore(t, func(t *testing.T, store string) {
-				s := newServerConfig(t, store)
-				seed := testSeed(t)
-				p := s.start(t)
-				l := newPipelines(t, p)
-				l.graceful = true
+			ForEachStore(t, func(t *testing.T, store string) {
+				s := NewServerConfig(t, store)
+				seed := Seed(t)
+				p := s.Start(t)
+				l := NewPipelines(t, p)
+				l.Graceful = true
 				for round := range 2 {
-					l.runUntil(t, p, seed+uint64(round), 1000, func() { p.sendSignal(t, signal) })
-					if code := p.awaitExit(t); code != 0 {
+					l.RunUntil(t, p, seed+uint64(round), 1000, func() { p.SendSignal(t, signal) })
+					if code := p.AwaitExit(t); code != 0 {
 						t.Fatalf("exit code %d", code)
 					}
 					if store == "memory" {
 						return // The memory store loses its data on restart
 					}
-					p = s.start(t)
-					if l.checkServer(t, p); t.Failed() {
+					p = s.Start(t)
+					if l.CheckServer(t, p); t.Failed() {
 						return
 					}
 				}
@@ -81,17 +81,17 @@ func TestStopWithIdleConnections(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []os.Signal{syscall.SIGTERM, os.Interrupt} {
 		t.Run(signal.String(), func(t *testing.T) {
-			forEachStore(t, func(t *testing.T, store string) {
-				p := newServerConfig(t, store).start(t)
-				conn := connect(t, p)
-				conn.expectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
+			ForEachStore(t, func(t *testing.T, store string) {
+				p := NewServerConfig(t, store).Start(t)
+				conn := Connect(t, p)
+				conn.ExpectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
 				// A partial request does not delay it either.
-				half := connect(t, p)
+				half := Connect(t, p)
 				if _, err := half.Write([]byte("set k 0 0 10\r\nabc")); err != nil {
 					t.Fatal(err)
 				}
-				p.sendSignal(t, signal)
-				if code := p.awaitExit(t); code != 0 {
+				p.SendSignal(t, signal)
+				if code := p.AwaitExit(t); code != 0 {
 					t.Fatalf("exit code %d", code)
 				}
 			})
@@ -102,25 +102,25 @@ func TestStopWithIdleConnections(t *testing.T) {
 // A graceful restart preserves all data, including CAS uniques.
 func TestRestartPreservesItems(t *testing.T) {
 	t.Parallel()
-	s := newServerConfig(t, "disk")
-	p := s.start(t)
-	conn := connect(t, p)
-	conn.expectReply(t, "set k 7 0 1\r\nx\r\nset t 0 1000 1\r\ny\r\nset gone 0 0 1\r\nz\r\ndelete gone\r\nms s 1 T500\r\ns\r\nmd s I\r\nmg s\r\n",
+	s := NewServerConfig(t, "disk")
+	p := s.Start(t)
+	conn := Connect(t, p)
+	conn.ExpectReply(t, "set k 7 0 1\r\nx\r\nset t 0 1000 1\r\ny\r\nset gone 0 0 1\r\nz\r\ndelete gone\r\nms s 1 T500\r\ns\r\nmd s I\r\nmg s\r\n",
 		"STORED\nSTORED\nSTORED\nDELETED\nHD\nHD\nHD X W")
 	startTime := time.Now()
 	requests := []string{"gets k t gone s\r\n", "mg t t f\r\n", "mg s t f\r\n"}
 	var before []string
 	for _, request := range requests {
-		before = append(before, conn.mustRequest(t, request))
+		before = append(before, conn.MustRequest(t, request))
 	}
-	p.sendSignal(t, syscall.SIGTERM)
-	if code := p.awaitExit(t); code != 0 {
+	p.SendSignal(t, syscall.SIGTERM)
+	if code := p.AwaitExit(t); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
-	p = s.start(t)
-	conn = connect(t, p)
+	p = s.Start(t)
+	conn = Connect(t, p)
 	for i, request := range requests {
-		if after := conn.mustRequest(t, request); !isSameReply(before[i], after, time.Since(startTime)) {
+		if after := conn.MustRequest(t, request); !IsSameReply(before[i], after, time.Since(startTime)) {
 			t.Errorf("%q: got %q before the restart and %q after it", request, before[i], after)
 		}
 	}
@@ -129,12 +129,12 @@ func TestRestartPreservesItems(t *testing.T) {
 // Keys removed by flush_all do not reappear after a crash.
 func TestFlushIsDurable(t *testing.T) {
 	t.Parallel()
-	s := newServerConfig(t, "disk")
-	p := s.start(t)
-	conn := connect(t, p)
-	conn.expectReply(t, "set a 0 0 1\r\nx\r\nset b 0 0 1\r\ny\r\nflush_all\r\nset b 0 0 1\r\nz\r\n", "STORED\nSTORED\nOK\nSTORED")
-	p.kill(t)
-	p = s.start(t)
-	conn = connect(t, p)
-	conn.expectReply(t, "get a b\r\n", "VALUE b 0 1\nz\nEND")
+	s := NewServerConfig(t, "disk")
+	p := s.Start(t)
+	conn := Connect(t, p)
+	conn.ExpectReply(t, "set a 0 0 1\r\nx\r\nset b 0 0 1\r\ny\r\nflush_all\r\nset b 0 0 1\r\nz\r\n", "STORED\nSTORED\nOK\nSTORED")
+	p.Kill(t)
+	p = s.Start(t)
+	conn = Connect(t, p)
+	conn.ExpectReply(t, "get a b\r\n", "VALUE b 0 1\nz\nEND")
 }

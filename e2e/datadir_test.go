@@ -16,35 +16,35 @@ import (
 // Only one process at a time can use a data directory.
 func TestDataDirIsLocked(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		first := newServerConfig(t, store)
-		p := first.start(t)
-		conn := connect(t, p)
-		conn.expectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
-		second := newServerConfig(t, store)
-		second.dir = first.dir
-		expectStartFailure(t, second)
-		conn.expectReply(t, "get k\r\n", "VALUE k 0 1\nx\nEND")
+	ForEachStore(t, func(t *testing.T, store string) {
+		first := NewServerConfig(t, store)
+		p := first.Start(t)
+		conn := Connect(t, p)
+		conn.ExpectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
+		second := NewServerConfig(t, store)
+		second.Dir = first.Dir
+		ExpectStartFailure(t, second)
+		conn.ExpectReply(t, "get k\r\n", "VALUE k 0 1\nx\nEND")
 		// A killed process leaves no lock behind.
-		p.kill(t)
-		connect(t, first.start(t)).expectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
+		p.Kill(t)
+		Connect(t, first.Start(t)).ExpectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
 	})
 }
 
 // A node does not start in, or modify, a directory that holds unrelated files.
 func TestDataDirWithUnrelatedFiles(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		s := newServerConfig(t, store)
-		userFile := filepath.Join(s.dir, "thesis.txt")
-		if err := os.MkdirAll(s.dir, 0o755); err != nil {
+	ForEachStore(t, func(t *testing.T, store string) {
+		s := NewServerConfig(t, store)
+		userFile := filepath.Join(s.Dir, "thesis.txt")
+		if err := os.MkdirAll(s.Dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.WriteFile(userFile, []byte("years of work"), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		expectStartFailure(t, s)
-		files, err := os.ReadDir(s.dir)
+		ExpectStartFailure(t, s)
+		files, err := os.ReadDir(s.Dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,23 +56,23 @@ func TestDataDirWithUnrelatedFiles(t *testing.T) {
 
 func TestDataDirIsAFile(t *testing.T) {
 	t.Parallel()
-	s := newServerConfig(t, "disk")
-	if err := os.WriteFile(s.dir, []byte("x"), 0o644); err != nil {
+	s := NewServerConfig(t, "disk")
+	if err := os.WriteFile(s.Dir, []byte("x"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	expectStartFailure(t, s)
+	ExpectStartFailure(t, s)
 }
 
 // If its port is in use, a node exits at startup with an error that names the address.
 func TestPortInUse(t *testing.T) {
 	t.Parallel()
-	first := newServerConfig(t, "memory")
-	first.start(t)
-	second := newServerConfig(t, "memory")
-	second.addr = first.addr
-	p := second.startAsync(t)
-	if code := p.awaitExit(t); code <= 0 || !strings.Contains(p.output.String(), first.addr) {
-		t.Errorf("exit code %d:\n%s", code, p.output)
+	first := NewServerConfig(t, "memory")
+	first.Start(t)
+	second := NewServerConfig(t, "memory")
+	second.Addr = first.Addr
+	p := second.StartAsync(t)
+	if code := p.AwaitExit(t); code <= 0 || !strings.Contains(p.Output.String(), first.Addr) {
+		t.Errorf("exit code %d:\n%s", code, p.Output)
 	}
 }
 
@@ -81,18 +81,18 @@ func TestPortInUse(t *testing.T) {
 func TestDiskFull(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	disk := mountDisk(t, 256<<20)
-	s := newServerConfig(t, "disk")
-	s.dir = filepath.Join(disk, "data")
-	p := s.start(t)
-	t.Cleanup(func() { p.kill(t) }) // Runs before the disk is unmounted
-	conn := connect(t, p)
+	disk := MountDisk(t, 256<<20)
+	s := NewServerConfig(t, "disk")
+	s.Dir = filepath.Join(disk, "data")
+	p := s.Start(t)
+	t.Cleanup(func() { p.Kill(t) }) // Runs before the disk is unmounted
+	conn := Connect(t, p)
 	value := make([]byte, 960_000)
 	for i := range value {
 		value[i] = 0x80 | byte(rand.Uint32()) // Compresses poorly and contains no CR or LF
 	}
 	set := func(i int) string {
-		return conn.mustRequest(t, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(value), value))
+		return conn.MustRequest(t, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(value), value))
 	}
 	stored := 0
 	for ; stored < 20_000; stored++ {
@@ -109,16 +109,16 @@ func TestDiskFull(t *testing.T) {
 	// Reads and deletes work while the disk is full.
 	expectValue := func(i int) {
 		t.Helper()
-		conn.expectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
+		conn.ExpectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
 	}
 	for i := 0; i < stored; i += max(1, stored/20) {
 		expectValue(i)
 	}
 	kept := stored / 10
 	for i := kept; i < stored; i++ {
-		conn.expectReply(t, fmt.Sprintf("delete k%d\r\n", i), "DELETED")
+		conn.ExpectReply(t, fmt.Sprintf("delete k%d\r\n", i), "DELETED")
 	}
-	eventually(t, "the disk has free space again", func() error {
+	Eventually(t, "the disk has free space again", func() error {
 		if reply := set(kept); reply != "STORED" {
 			return errors.New(reply)
 		}
@@ -128,106 +128,106 @@ func TestDiskFull(t *testing.T) {
 		expectValue(i)
 	}
 	// After a crash, no write is lost and no deleted key reappears.
-	p.kill(t)
-	p = s.start(t)
-	conn = connect(t, p)
+	p.Kill(t)
+	p = s.Start(t)
+	conn = Connect(t, p)
 	for i := range kept + 1 {
 		expectValue(i)
 	}
-	conn.expectReply(t, fmt.Sprintf("get k%d k%d\r\n", kept+1, stored-1), "END")
+	conn.ExpectReply(t, fmt.Sprintf("get k%d k%d\r\n", kept+1, stored-1), "END")
 }
 
 // Another program fills most of the disk and later frees it. During that time the node rejects only
 // writes that need more space.
 func TestDiskFilledByOtherProgram(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	disk := mountDisk(t, 1<<30)
-	s := newServerConfig(t, "disk")
-	s.dir = filepath.Join(disk, "data")
-	p := s.start(t)
-	t.Cleanup(func() { p.kill(t) })
-	conn := connect(t, p)
-	conn.expectReply(t, "set before 0 0 1\r\nx\r\nset gone 0 0 1\r\nx\r\n", "STORED\nSTORED")
+	disk := MountDisk(t, 1<<30)
+	s := NewServerConfig(t, "disk")
+	s.Dir = filepath.Join(disk, "data")
+	p := s.Start(t)
+	t.Cleanup(func() { p.Kill(t) })
+	conn := Connect(t, p)
+	conn.ExpectReply(t, "set before 0 0 1\r\nx\r\nset gone 0 0 1\r\nx\r\n", "STORED\nSTORED")
 	fillerPath := filepath.Join(disk, "others")
-	fillDisk(t, disk, fillerPath, 40<<20)
+	FillDisk(t, disk, fillerPath, 40<<20)
 	value := strings.Repeat("v", 10_000)
 	during := 0 // Use a new key each time, because overwriting a value needs no more space
-	eventually(t, "rejects writes that need more space", func() error {
+	Eventually(t, "rejects writes that need more space", func() error {
 		during++
-		reply := conn.mustRequest(t, fmt.Sprintf("set during%d 0 0 10000\r\n%s\r\n", during, value))
+		reply := conn.MustRequest(t, fmt.Sprintf("set during%d 0 0 10000\r\n%s\r\n", during, value))
 		if strings.HasPrefix(reply, "SERVER_ERROR ") {
 			return nil
 		}
 		return errors.New(reply)
 	})
-	conn.expectReply(t, "get before\r\ndelete gone\r\nget gone\r\n", "VALUE before 0 1\nx\nEND\nDELETED\nEND")
-	if code, body := p.httpGet(t, "/healthz"); code != http.StatusOK {
+	conn.ExpectReply(t, "get before\r\ndelete gone\r\nget gone\r\n", "VALUE before 0 1\nx\nEND\nDELETED\nEND")
+	if code, body := p.HTTPGet(t, "/healthz"); code != http.StatusOK {
 		t.Errorf("/healthz: %d %s", code, body)
 	}
 	if err := os.Remove(fillerPath); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "new keys are accepted again", func() error {
-		if reply := conn.mustRequest(t, "set after 0 0 10000\r\n"+value+"\r\n"); reply != "STORED" {
+	Eventually(t, "new keys are accepted again", func() error {
+		if reply := conn.MustRequest(t, "set after 0 0 10000\r\n"+value+"\r\n"); reply != "STORED" {
 			return errors.New(reply)
 		}
 		return nil
 	})
-	conn.expectReply(t, "get before gone\r\n", "VALUE before 0 1\nx\nEND")
+	conn.ExpectReply(t, "get before gone\r\n", "VALUE before 0 1\nx\nEND")
 }
 
 // The disk suddenly has no free space at all. The server either rejects writes or exits with an
 // error. Every acknowledged write is present once space is free.
 func TestDiskSuddenlyFull(t *testing.T) {
 	t.Parallel()
-	disk := mountDisk(t, 1<<30)
-	s := newServerConfig(t, "disk")
-	s.dir = filepath.Join(disk, "data")
-	p := s.start(t)
-	t.Cleanup(func() { p.kill(t) })
+	disk := MountDisk(t, 1<<30)
+	s := NewServerConfig(t, "disk")
+	s.Dir = filepath.Join(disk, "data")
+	p := s.Start(t)
+	t.Cleanup(func() { p.Kill(t) })
 	fillerPath := filepath.Join(disk, "others")
-	conn := connect(t, p)
+	conn := Connect(t, p)
 	value := strings.Repeat("v", 10_000)
-	fillDisk(t, disk, fillerPath, 0)
+	FillDisk(t, disk, fillerPath, 0)
 	stored := 0
 	for rejected := 0; rejected < 10; {
-		replies, err := conn.roundTrip(fmt.Appendf(nil, "set k%d 0 0 %d\r\n%s\r\n", stored, len(value), value))
+		replies, err := conn.RoundTrip(fmt.Appendf(nil, "set k%d 0 0 %d\r\n%s\r\n", stored, len(value), value))
 		if err != nil {
-			if code := p.awaitExit(t); code <= 0 || !strings.Contains(p.output.String(), "no space left on device") {
+			if code := p.AwaitExit(t); code <= 0 || !strings.Contains(p.Output.String(), "no space left on device") {
 				t.Fatalf("the connection failed with %v and the server exited with code %d", err, code)
 			}
 			break
 		}
 		switch {
-		case replies[0].line == "STORED":
+		case replies[0].Line == "STORED":
 			stored++
-		case strings.HasPrefix(replies[0].line, "SERVER_ERROR "):
+		case strings.HasPrefix(replies[0].Line, "SERVER_ERROR "):
 			rejected++
 		default:
 			t.Fatalf("unexpected reply with a full disk: %q", replies)
 		}
 	}
-	p.kill(t)
+	p.Kill(t)
 	if err := os.Remove(fillerPath); err != nil {
 		t.Fatal(err)
 	}
-	p = s.start(t)
-	conn = connect(t, p)
+	p = s.Start(t)
+	conn = Connect(t, p)
 	for i := range stored {
-		conn.expectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
+		conn.ExpectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
 	}
-	conn.expectReply(t, "set fine 0 0 1\r\nx\r\n", "STORED")
+	conn.ExpectReply(t, "set fine 0 0 1\r\nx\r\n", "STORED")
 }
 
 // At its limit, the memory store rejects new values and evicts nothing. Deletes free space again.
 func TestMemoryFull(t *testing.T) {
 	t.Parallel()
-	p := newServerConfig(t, "memory", "--memory", "64MB").start(t)
-	conn := connect(t, p)
+	p := NewServerConfig(t, "memory", "--memory", "64MB").Start(t)
+	conn := Connect(t, p)
 	value := strings.Repeat("0123456789", 10_000)
 	key := func(i int) string { return fmt.Sprintf("k%d", i) }
-	set := func(i int) string { return conn.mustRequest(t, "set "+key(i)+" 0 0 100000\r\n"+value+"\r\n") }
+	set := func(i int) string { return conn.MustRequest(t, "set "+key(i)+" 0 0 100000\r\n"+value+"\r\n") }
 	stored := 0
 	for ; stored < 2000; stored++ {
 		if reply := set(stored); reply == "SERVER_ERROR out of memory storing object" {
@@ -242,21 +242,21 @@ func TestMemoryFull(t *testing.T) {
 	if stored < 400 {
 		t.Errorf("only %d values of 100 kB fit into 64 MB", stored)
 	}
-	conn.expectReply(t, "ms "+key(stored)+" 100000\r\n"+value+"\r\n", "SERVER_ERROR out of memory storing object")
+	conn.ExpectReply(t, "ms "+key(stored)+" 100000\r\n"+value+"\r\n", "SERVER_ERROR out of memory storing object")
 	for i := range stored {
-		conn.expectReply(t, "get "+key(i)+"\r\n", "VALUE "+key(i)+" 0 100000\n"+value+"\nEND")
+		conn.ExpectReply(t, "get "+key(i)+"\r\n", "VALUE "+key(i)+" 0 100000\n"+value+"\nEND")
 	}
 	for i := range stored / 2 {
-		conn.expectReply(t, "delete "+key(i)+"\r\n", "DELETED")
+		conn.ExpectReply(t, "delete "+key(i)+"\r\n", "DELETED")
 	}
-	eventually(t, "memory is free again", func() error {
+	Eventually(t, "memory is free again", func() error {
 		if reply := set(0); reply != "STORED" {
 			return errors.New(reply)
 		}
 		return nil
 	})
-	conn.expectReply(t, "get "+key(stored-1)+"\r\n", "VALUE "+key(stored-1)+" 0 100000\n"+value+"\nEND")
-	if rss := p.residentBytes(t); rss > 512<<20 {
+	conn.ExpectReply(t, "get "+key(stored-1)+"\r\n", "VALUE "+key(stored-1)+" 0 100000\n"+value+"\nEND")
+	if rss := p.ResidentBytes(t); rss > 512<<20 {
 		t.Errorf("%d MB resident with a limit of 64 MB for data", rss>>20)
 	}
 }

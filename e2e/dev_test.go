@@ -17,38 +17,38 @@ import (
 // "quit".
 func TestDevCluster(t *testing.T) {
 	t.Parallel()
-	program := binaryPath(t)
+	program := BinaryPath(t)
 	in, stdin := io.Pipe()
 	cmd := exec.Command(program, "dev", "--nodes", "3", "--redis", "--store", "memory", "--data", filepath.Join(t.TempDir(), "new"))
 	cmd.Stdin = in
-	p := startCommand(t, "unkai dev", cmd)
+	p := StartCommand(t, "unkai dev", cmd)
 	t.Cleanup(func() {
 		_ = p.Cmd.Process.Signal(syscall.SIGTERM) // The process may have exited
 		_ = stdin.Close()                         // Wait waits for its input to be copied
-		p.awaitExit(t)
+		p.AwaitExit(t)
 	})
 	awaitOutput := func(what string) {
 		t.Helper()
-		eventually(t, "unkai dev prints "+what, func() error {
-			if strings.Contains(p.output.String(), what) {
+		Eventually(t, "unkai dev prints "+what, func() error {
+			if strings.Contains(p.Output.String(), what) {
 				return nil
 			}
 			if p.HasExited() {
-				t.Fatalf("unkai dev exited:\n%s", p.output.tail())
+				t.Fatalf("unkai dev exited:\n%s", p.Output.Tail())
 			}
-			return fmt.Errorf("so far:\n%s", p.output.tail())
+			return fmt.Errorf("so far:\n%s", p.Output.Tail())
 		})
 	}
 	awaitOutput("ready: 3 nodes")
 	awaitOutput("unkai verify --endpoints") // Printed after the endpoints
-	redistest.Dial(t, regexp.MustCompile(`redis +(\S+)`).FindStringSubmatch(p.output.String())[1]).Want("PING", "+PONG")
-	addrs := regexp.MustCompile(`clients (\S+)`).FindAllStringSubmatch(p.output.String(), -1)
+	redistest.Dial(t, regexp.MustCompile(`redis +(\S+)`).FindStringSubmatch(p.Output.String())[1]).Want("PING", "+PONG")
+	addrs := regexp.MustCompile(`clients (\S+)`).FindAllStringSubmatch(p.Output.String(), -1)
 	if len(addrs) != 3 {
-		t.Fatalf("%d endpoints:\n%s", len(addrs), p.output.tail())
+		t.Fatalf("%d endpoints:\n%s", len(addrs), p.Output.Tail())
 	}
-	connectTo := func(i int) *rawConn { return connect(t, &process{name: fmt.Sprint("node ", i+1), addr: addrs[i][1]}) }
-	connectTo(0).expectReply(t, "set k 0 0 1\r\nv\r\n", "STORED")
-	connectTo(2).expectReply(t, "get k\r\n", "VALUE k 0 1\nv\nEND")
+	connectTo := func(i int) *Conn { return Connect(t, &Process{Name: fmt.Sprint("node ", i+1), Addr: addrs[i][1]}) }
+	connectTo(0).ExpectReply(t, "set k 0 0 1\r\nv\r\n", "STORED")
+	connectTo(2).ExpectReply(t, "get k\r\n", "VALUE k 0 1\nv\nEND")
 	for _, c := range []struct{ command, want string }{
 		{"nonsense\n", "commands: status, kill N"}, {"kill 9\n", `invalid node number "9"`}, {"kill 1\n", "kill node 1: done"},
 	} {
@@ -58,8 +58,8 @@ func TestDevCluster(t *testing.T) {
 		awaitOutput(c.want)
 	}
 	conn := connectTo(2)
-	mustSucceed(t, "read the key after a kill", func() error {
-		got, err := conn.tryRequest("get k\r\n")
+	MustSucceed(t, "read the key after a kill", func() error {
+		got, err := conn.TryRequest("get k\r\n")
 		if err == nil && got != "VALUE k 0 1\nv\nEND" {
 			err = fmt.Errorf("%q", got)
 		}
@@ -74,12 +74,12 @@ func TestDevCluster(t *testing.T) {
 		awaitOutput(c.want)
 	}
 	// Node 1 lost its in-memory data, so it takes a while to become a replica again.
-	eventually(t, "all three are attached again", func() error {
+	Eventually(t, "all three are attached again", func() error {
 		if _, err := io.WriteString(stdin, "status\n"); err != nil {
 			return err
 		}
-		if !strings.Contains(p.output.String(), "N:R:W 3:2:2") {
-			return fmt.Errorf("so far:\n%s", p.output.tail())
+		if !strings.Contains(p.Output.String(), "N:R:W 3:2:2") {
+			return fmt.Errorf("so far:\n%s", p.Output.Tail())
 		}
 		return nil
 	})
@@ -89,7 +89,7 @@ func TestDevCluster(t *testing.T) {
 	if err := stdin.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if code := p.awaitExit(t); code != 0 {
+	if code := p.AwaitExit(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
 }

@@ -19,22 +19,22 @@ const disasterKeys = 200
 
 // disasterCluster is a cluster whose keys a third-party client writes and checks.
 type disasterCluster struct {
-	*cluster
+	*Cluster
 	t *testing.T
 }
 
 func newDisasterCluster(t *testing.T, nodes int, flags ...string) disasterCluster {
 	t.Parallel()
-	c := disasterCluster{&cluster{t: t, flags: append([]string{"--buckets", "64"}, flags...)}, t}
-	c.growTo(nodes)
-	c.setAll(c.members[0], "old")
-	c.runWhenReady(c.members[0], "repair")
+	c := disasterCluster{&Cluster{T: t, Flags: append([]string{"--buckets", "64"}, flags...)}, t}
+	c.GrowTo(nodes)
+	c.setAll(c.Members[0], "old")
+	c.RunWhenReady(c.Members[0], "repair")
 	return c
 }
 
-func (c disasterCluster) clientOf(m *member) *memcache.Client {
-	client := memcache.New(m.addr)
-	client.Timeout = waitTimeout
+func (c disasterCluster) clientOf(m *Member) *memcache.Client {
+	client := memcache.New(m.Addr)
+	client.Timeout = WaitTimeout
 	c.t.Cleanup(func() { _ = client.Close() })
 	return client
 }
@@ -44,23 +44,23 @@ func disasterKey(i int) string { return fmt.Sprint("key", i) }
 // disasterValue is large enough for a blob file.
 func disasterValue(version string) []byte { return []byte(version + strings.Repeat(" ", 1000)) }
 
-func (c disasterCluster) setAll(m *member, version string) {
-	c.awaitReady(m)
+func (c disasterCluster) setAll(m *Member, version string) {
+	c.AwaitReady(m)
 	client := c.clientOf(m)
 	for i := range disasterKeys {
-		mustSucceed(c.t, "a set", func() error {
+		MustSucceed(c.t, "a set", func() error {
 			return client.Set(&memcache.Item{Key: disasterKey(i), Value: disasterValue(version)})
 		})
 	}
 }
 
 // countVersions reads each key once. A miss has the version "".
-func (c disasterCluster) countVersions(m *member) map[string]int {
+func (c disasterCluster) countVersions(m *Member) map[string]int {
 	c.t.Helper()
-	c.awaitReady(m)
+	c.AwaitReady(m)
 	client, counts := c.clientOf(m), map[string]int{}
 	for i := range disasterKeys {
-		mustSucceed(c.t, "a get", func() error {
+		MustSucceed(c.t, "a get", func() error {
 			item, err := client.Get(disasterKey(i))
 			if errors.Is(err, memcache.ErrCacheMiss) {
 				item, err = new(memcache.Item), nil
@@ -77,7 +77,7 @@ func (c disasterCluster) countVersions(m *member) map[string]int {
 // getItem reads a key that must exist.
 func (c disasterCluster) getItem(client *memcache.Client, key string) (item *memcache.Item) {
 	c.t.Helper()
-	mustSucceed(c.t, "a get", func() (err error) {
+	MustSucceed(c.t, "a get", func() (err error) {
 		if item, err = client.Get(key); errors.Is(err, memcache.ErrCacheMiss) {
 			c.t.Fatalf("%s is missing", key)
 		}
@@ -89,7 +89,7 @@ func (c disasterCluster) getItem(client *memcache.Client, key string) (item *mem
 // compareAndSwap sends a cas that the server must store or reject.
 func (c disasterCluster) compareAndSwap(client *memcache.Client, item *memcache.Item) (err error) {
 	c.t.Helper()
-	mustSucceed(c.t, "a cas", func() error {
+	MustSucceed(c.t, "a cas", func() error {
 		if err = client.CompareAndSwap(item); err != nil && strings.Contains(err.Error(), "SERVER_ERROR") {
 			return err
 		}
@@ -98,14 +98,14 @@ func (c disasterCluster) compareAndSwap(client *memcache.Client, item *memcache.
 	return err
 }
 
-func (c disasterCluster) expectAll(m *member, version string) {
+func (c disasterCluster) expectAll(m *Member, version string) {
 	c.t.Helper()
 	if got := c.countVersions(m); got[version] != disasterKeys {
 		c.t.Fatalf("the keys have the versions %v, want only %q", got, version)
 	}
 }
 
-func (c disasterCluster) expectErrors(m *member) {
+func (c disasterCluster) expectErrors(m *Member) {
 	c.t.Helper()
 	if _, err := c.clientOf(m).Get(disasterKey(0)); err == nil || errors.Is(err, memcache.ErrCacheMiss) {
 		c.t.Fatalf("a get returned %v, want a failure", err)
@@ -114,13 +114,13 @@ func (c disasterCluster) expectErrors(m *member) {
 
 func (c disasterCluster) stopNodes(indexes ...int) {
 	for _, i := range indexes {
-		c.members[i].stopGracefully(c.t)
+		c.Members[i].StopGracefully(c.t)
 	}
 }
 
 func (c disasterCluster) launchNodes(indexes ...int) {
 	for _, i := range indexes {
-		c.launchNode(i, "")
+		c.LaunchNode(i, "")
 	}
 }
 
@@ -128,21 +128,21 @@ func (c disasterCluster) launchNodes(indexes ...int) {
 func (c disasterCluster) awaitWaiting(indexes ...int) {
 	c.t.Helper()
 	for _, i := range indexes {
-		c.members[i].awaitLog(c.t, "keeps its damaged store")
-		c.awaitExitCode(1, c.members[i], "status")
-		c.expectErrors(c.members[i])
+		c.Members[i].AwaitLog(c.t, "keeps its damaged store")
+		c.AwaitExitCode(1, c.Members[i], "status")
+		c.expectErrors(c.Members[i])
 	}
 }
 
 // runRecover waits until a plan is possible, and then runs the recovery once.
-func (c disasterCluster) runRecover(m *member, args ...string) (result api.RecoveryPlan) {
+func (c disasterCluster) runRecover(m *Member, args ...string) (result api.RecoveryPlan) {
 	c.t.Helper()
 	args = append([]string{"recover", "--json"}, args...)
-	c.awaitExitCode(0, m, append(args, "--dry-run")...)
+	c.AwaitExitCode(0, m, append(args, "--dry-run")...)
 	var out string
 	var err error
-	mustSucceed(c.t, "unkai recover", func() error {
-		out, err = c.runCLI(m, append(args, "--yes")...)
+	MustSucceed(c.t, "unkai recover", func() error {
+		out, err = c.RunCLI(m, append(args, "--yes")...)
 		// With this code, a stalled survivor did not respond and nothing has changed.
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 3 {
 			return errors.New(out)
@@ -163,14 +163,14 @@ func (c disasterCluster) runRecover(m *member, args ...string) (result api.Recov
 func (c disasterCluster) loseNodes(indexes ...int) string {
 	var peers []string
 	for _, i := range indexes {
-		c.members[i].kill(c.t)
-		peers = append(peers, c.members[i].peer)
+		c.Members[i].Kill(c.t)
+		peers = append(peers, c.Members[i].Peer)
 	}
 	return "--lost=" + strings.Join(peers, ",")
 }
 
 func (c disasterCluster) newestWAL(i int) string {
-	logs, err := filepath.Glob(filepath.Join(c.members[i].dir, "store", "*.log"))
+	logs, err := filepath.Glob(filepath.Join(c.Members[i].Dir, "store", "*.log"))
 	if err != nil || len(logs) == 0 {
 		c.t.Fatalf("no WAL: %v", err)
 	}
@@ -178,8 +178,8 @@ func (c disasterCluster) newestWAL(i int) string {
 }
 
 func (c disasterCluster) moveStores(from, to string) {
-	for _, m := range c.members {
-		c.check(os.Rename(filepath.Join(m.dir, from), filepath.Join(m.dir, to)))
+	for _, m := range c.Members {
+		c.check(os.Rename(filepath.Join(m.Dir, from), filepath.Join(m.Dir, to)))
 	}
 }
 
@@ -192,10 +192,10 @@ func (c disasterCluster) check(err error) {
 
 // awaitRejection waits until a command exits with code 3 for a given reason. A stalled survivor can
 // cause another reason first.
-func (c disasterCluster) awaitRejection(reason string, m *member, args ...string) {
+func (c disasterCluster) awaitRejection(reason string, m *Member, args ...string) {
 	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("unkai %v prints %q", args, reason), func() error {
-		if out := c.awaitExitCode(3, m, args...); !strings.Contains(strings.Join(strings.Fields(out), " "), reason) {
+	Eventually(c.t, fmt.Sprintf("unkai %v prints %q", args, reason), func() error {
+		if out := c.AwaitExitCode(3, m, args...); !strings.Contains(strings.Join(strings.Fields(out), " "), reason) {
 			return errors.New(out)
 		}
 		return nil
@@ -203,10 +203,10 @@ func (c disasterCluster) awaitRejection(reason string, m *member, args ...string
 }
 
 // awaitStatusText waits until unkai status prints a phrase, with any exit code.
-func (c disasterCluster) awaitStatusText(m *member, phrase string) (out string) {
+func (c disasterCluster) awaitStatusText(m *Member, phrase string) (out string) {
 	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("the status contains %q", phrase), func() error {
-		if out, _ = c.runCLI(m, "status"); !strings.Contains(out, phrase) {
+	Eventually(c.t, fmt.Sprintf("the status contains %q", phrase), func() error {
+		if out, _ = c.RunCLI(m, "status"); !strings.Contains(out, phrase) {
 			return errors.New(out)
 		}
 		return nil
@@ -217,25 +217,25 @@ func (c disasterCluster) awaitStatusText(m *member, phrase string) (out string) 
 // launchEmpty starts a new node at the addresses of node i, which must be stopped.
 func (c disasterCluster) launchEmpty(i int, flags ...string) {
 	var peers []string
-	for _, m := range c.members {
-		peers = append(peers, m.peer)
+	for _, m := range c.Members {
+		peers = append(peers, m.Peer)
 	}
-	c.members[i].dir = filepath.Join(c.t.TempDir(), "data")
-	c.launchNode(i, strings.Join(peers, ","), flags...)
+	c.Members[i].Dir = filepath.Join(c.t.TempDir(), "data")
+	c.LaunchNode(i, strings.Join(peers, ","), flags...)
 }
 
 func (c disasterCluster) launchRestored() {
-	for i := range c.members {
-		c.launchNode(i, "", "--restored")
+	for i := range c.Members {
+		c.LaunchNode(i, "", "--restored")
 	}
-	c.awaitStable(len(c.members))
+	c.AwaitStable(len(c.Members))
 }
 
 // swapStore replaces the store of a stopped node, and returns where the old one is. from may be empty.
 func (c disasterCluster) swapStore(i int, from string) string {
-	parent, err := os.MkdirTemp(filepath.Dir(c.members[i].dir), "") // On the same disk
+	parent, err := os.MkdirTemp(filepath.Dir(c.Members[i].Dir), "") // On the same disk
 	c.check(err)
-	path, old := filepath.Join(c.members[i].dir, "store"), filepath.Join(parent, "old")
+	path, old := filepath.Join(c.Members[i].Dir, "store"), filepath.Join(parent, "old")
 	c.check(os.MkdirAll(path, 0o700))
 	c.check(os.Rename(path, old))
 	if from != "" {

@@ -36,38 +36,38 @@ type drill struct {
 
 func newDrill(t *testing.T) *drill {
 	t.Parallel()
-	d := &drill{disk: mountDisk(t, 256<<20), backup: t.TempDir(), absentStores: map[int]string{}}
-	d.disasterCluster = disasterCluster{&cluster{t: t, flags: []string{"--buckets", "16"}}, t}
+	d := &drill{disk: MountDisk(t, 256<<20), backup: t.TempDir(), absentStores: map[int]string{}}
+	d.disasterCluster = disasterCluster{&Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}
 	for i, parent := range []string{t.TempDir(), t.TempDir(), d.disk} {
-		d.members = append(d.members, &member{dir: filepath.Join(parent, "data")})
-		d.startNode(i, d.members[0].peer)
-		d.ids = append(d.ids, d.nodeID(d.members[i]))
+		d.Members = append(d.Members, &Member{Dir: filepath.Join(parent, "data")})
+		d.StartNode(i, d.Members[0].Peer)
+		d.ids = append(d.ids, d.NodeID(d.Members[i]))
 	}
-	d.awaitStable(3)
-	d.setAll(d.members[0], "old")
-	d.runWhenReady(d.members[0], "backup", d.backup)
-	d.check(d.clientOf(d.members[0]).Set(&memcache.Item{Key: unsavedKey, Value: []byte("value")}))
-	d.runWhenReady(d.members[0], "repair")
+	d.AwaitStable(3)
+	d.setAll(d.Members[0], "old")
+	d.RunWhenReady(d.Members[0], "backup", d.backup)
+	d.check(d.clientOf(d.Members[0]).Set(&memcache.Item{Key: unsavedKey, Value: []byte("value")}))
+	d.RunWhenReady(d.Members[0], "repair")
 	return d
 }
 
 // writeAndBackUp replaces the backup with one that has the newest versions, but not unsavedKey.
 func (d *drill) writeAndBackUp() {
-	client := d.clientOf(d.members[0])
-	d.setAll(d.members[0], "new")
+	client := d.clientOf(d.Members[0])
+	d.setAll(d.Members[0], "new")
 	d.check(client.Delete(unsavedKey))
-	d.runWhenReady(d.members[0], "backup", d.backup)
+	d.RunWhenReady(d.Members[0], "backup", d.backup)
 	d.check(client.Set(&memcache.Item{Key: unsavedKey, Value: []byte("value")}))
-	if !d.members[2].HasExited() {
-		d.runWhenReady(d.members[0], "repair")
+	if !d.Members[2].HasExited() {
+		d.RunWhenReady(d.Members[0], "repair")
 	}
 }
 
 // writeWithoutBackup leaves the newest versions only in the stores.
 func (d *drill) writeWithoutBackup() {
 	d.hasOldBackup = true
-	d.setAll(d.members[0], "new")
-	d.runWhenReady(d.members[0], "repair")
+	d.setAll(d.Members[0], "new")
+	d.RunWhenReady(d.Members[0], "repair")
 }
 
 func (d *drill) destroyNodes(indexes ...int) {
@@ -76,7 +76,7 @@ func (d *drill) destroyNodes(indexes ...int) {
 }
 
 func (d *drill) removeManifest(i int) {
-	paths, err := filepath.Glob(filepath.Join(d.members[i].dir, "store", "MANIFEST-*"))
+	paths, err := filepath.Glob(filepath.Join(d.Members[i].Dir, "store", "MANIFEST-*"))
 	for _, path := range paths {
 		err = errors.Join(err, os.Remove(path))
 	}
@@ -85,7 +85,7 @@ func (d *drill) removeManifest(i int) {
 
 func (d *drill) fillDisk() {
 	d.freeDisk()
-	fillDisk(d.t, d.disk, filepath.Join(d.disk, "filler"), 8<<20)
+	FillDisk(d.t, d.disk, filepath.Join(d.disk, "filler"), 8<<20)
 }
 
 func (d *drill) freeDisk() { d.check(os.RemoveAll(filepath.Join(d.disk, "filler"))) }
@@ -107,7 +107,7 @@ var disasters = []struct {
 	{"stores missing", func(d *drill) {
 		d.writeAndBackUp()
 		d.stopNodes(0, 1, 2)
-		for i := range d.members {
+		for i := range d.Members {
 			d.absentStores[i] = d.swapStore(i, "")
 		}
 		d.lostStores = true
@@ -125,13 +125,13 @@ var disasters = []struct {
 		d.writeWithoutBackup()
 		d.destroyNodes(0, 1)
 		d.stopNodes(2)
-		d.launchNode(2, "", "--restored")
+		d.LaunchNode(2, "", "--restored")
 	}},
 }
 
 // launchReplacement starts an empty node in place of a lost one, if any is left.
 func (d *drill) launchReplacement() {
-	if i := slices.IndexFunc(d.lost, func(i int) bool { return d.members[i].HasExited() }); i >= 0 {
+	if i := slices.IndexFunc(d.lost, func(i int) bool { return d.Members[i].HasExited() }); i >= 0 {
 		d.launchEmpty(d.lost[i])
 	}
 }
@@ -141,12 +141,12 @@ var advisedCommand = regexp.MustCompile(`(?m)^    unkai (.*)$`)
 // followAdvice does only what the status and the advised commands print, until the cluster is healthy.
 // Like an operator, it knows where the backup is, when it was taken, and which machines are lost.
 func (d *drill) followAdvice() {
-	eventually(d.t, "the advice leads to a healthy cluster", func() (err error) {
-		for i, m := range d.members {
+	Eventually(d.t, "the advice leads to a healthy cluster", func() (err error) {
+		for i, m := range d.Members {
 			if m.HasExited() && !slices.Contains(d.lost, i) {
-				d.t.Fatalf("%s has exited", m.name)
+				d.t.Fatalf("%s has exited", m.Name)
 			}
-			out, _ := d.runCLI(m, "status")
+			out, _ := d.RunCLI(m, "status")
 			if strings.Count(out, "next step") > 1 {
 				d.t.Fatalf("the status has several next steps:\n%s", out)
 			}
@@ -182,7 +182,7 @@ func (d *drill) followOutput(out string) {
 	switch out = d.runCommand(args...); {
 	case !strings.Contains(out, "if the backup was taken after"):
 	case d.hasOldBackup:
-		d.runCommand("recover", "--acknowledge", "--http", d.members[2].httpAddr)
+		d.runCommand("recover", "--acknowledge", "--http", d.Members[2].HTTPAddr)
 	default:
 		d.runCommand(append(args, "--overwrite")...)
 	}
@@ -199,10 +199,10 @@ func (d *drill) areAllLost(args []string) bool {
 
 // runCommand returns a command's output on one line. It frees disk space when the command asks for it.
 func (d *drill) runCommand(args ...string) (out string) {
-	p := startProcess(d.t, "unkai "+args[0], binaryPath(d.t), args...)
-	eventually(d.t, fmt.Sprint(args, " ends"), func() error {
+	p := StartProcess(d.t, "unkai "+args[0], BinaryPath(d.t), args...)
+	Eventually(d.t, fmt.Sprint(args, " ends"), func() error {
 		hasExited := p.HasExited()
-		if out = strings.Join(strings.Fields(p.output.String()), " "); strings.Contains(out, "free disk space") {
+		if out = strings.Join(strings.Fields(p.Output.String()), " "); strings.Contains(out, "free disk space") {
 			d.freeDisk()
 		}
 		if !hasExited {
@@ -217,46 +217,46 @@ func (d *drill) runCommand(args ...string) (out string) {
 // checkData checks that the cluster has all that the stores and the backup held. A key that the operator
 // has given up must still be in the files.
 func (d *drill) checkData() {
-	if d.gaveUpBackup && d.countVersions(d.members[0])["new"] != disasterKeys {
-		d.expectCLI(0, "stored", d.members[0], "restore", d.backup, "--overwrite")
+	if d.gaveUpBackup && d.countVersions(d.Members[0])["new"] != disasterKeys {
+		d.ExpectCLI(0, "stored", d.Members[0], "restore", d.backup, "--overwrite")
 	}
-	d.expectAll(d.members[0], "new")
-	if _, err := d.clientOf(d.members[0]).Get(unsavedKey); err == nil || !d.lostStores {
+	d.expectAll(d.Members[0], "new")
+	if _, err := d.clientOf(d.Members[0]).Get(unsavedKey); err == nil || !d.lostStores {
 		d.check(err)
 		return
 	}
-	for i, m := range d.members {
-		paths := d.awaitStatus(m).KeptStores
+	for i, m := range d.Members {
+		paths := d.AwaitStatus(m).KeptStores
 		if path, isAbsent := d.absentStores[i]; isAbsent {
 			paths = []string{path}
 		}
 		hasKey := func(path string) bool {
-			out, err := exec.Command(binaryPath(d.t), "export", unsavedKey, "--data", path).Output()
+			out, err := exec.Command(BinaryPath(d.t), "export", unsavedKey, "--data", path).Output()
 			return err == nil && len(out) > 0
 		}
 		if !slices.ContainsFunc(paths, hasKey) {
-			d.t.Errorf("%s has erased its store; it keeps %v", m.name, paths)
+			d.t.Errorf("%s has erased its store; it keeps %v", m.Name, paths)
 		}
 	}
 }
 
 // makeMistake takes one random step at a random node, whatever the state of the cluster.
 func (d *drill) makeMistake(rng *rand.Rand) {
-	i := rng.IntN(len(d.members))
-	if d.members[i].HasExited() {
+	i := rng.IntN(len(d.Members))
+	if d.Members[i].HasExited() {
 		i = 2
 	}
-	m := d.members[i]
-	eventually(d.t, m.name+" responds", func() error { return m.getJSON("/v1/status", new(struct{})) })
-	run := func(args ...string) string { return d.runCommand(append(args, "--http", m.httpAddr)...) }
+	m := d.Members[i]
+	Eventually(d.t, m.Name+" responds", func() error { return m.GetJSON("/v1/status", new(struct{})) })
+	run := func(args ...string) string { return d.runCommand(append(args, "--http", m.HTTPAddr)...) }
 	restart := func(flags ...string) {
-		d.t.Logf("restarting %s with the flags %v", m.name, flags)
-		m.kill(d.t)
+		d.t.Logf("restarting %s with the flags %v", m.Name, flags)
+		m.Kill(d.t)
 		if path, isAbsent := d.absentStores[i]; isAbsent && len(flags) == 0 {
 			d.swapStore(i, path)
 			delete(d.absentStores, i)
 		}
-		d.launchNode(i, d.members[2].peer, flags...)
+		d.LaunchNode(i, d.Members[2].Peer, flags...)
 	}
 	var lost, quoted []string
 	for _, i := range d.lost {
@@ -265,8 +265,8 @@ func (d *drill) makeMistake(rng *rand.Rand) {
 	startRecovery := func() {
 		// The node may reject the request, or restart before it responds.
 		body := `{"lost":[` + strings.Join(quoted, ",") + `]}`
-		if resp, err := http.Post("http://"+m.httpAddr+"/v1/recover", "application/json", strings.NewReader(body)); err == nil {
-			d.t.Logf("starting a recovery at %s: %s", m.name, resp.Status)
+		if resp, err := http.Post("http://"+m.HTTPAddr+"/v1/recover", "application/json", strings.NewReader(body)); err == nil {
+			d.t.Logf("starting a recovery at %s: %s", m.Name, resp.Status)
 			resp.Body.Close()
 		}
 	}
@@ -309,13 +309,13 @@ func TestDisasterAdviceIsEnough(t *testing.T) {
 
 // No sequence of an operator's mistakes destroys an only copy, or leaves the cluster without a way forward.
 func TestDisasterOperatorMistakes(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	seed := testSeed(t)
+	seed := Seed(t)
 	for run := range testenv.ByTier(1, 3) * len(disasters) {
 		disaster := disasters[run%len(disasters)]
 		t.Run(disaster.name, func(t *testing.T) {
-			d, rng := newDrill(t), newRand(seed, run)
+			d, rng := newDrill(t), NewRand(seed, run)
 			disaster.inject(d)
 			for range 10 {
 				d.makeMistake(rng)

@@ -12,91 +12,91 @@ import (
 func TestDisasterRunsOutOfSpace(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	start := func(t *testing.T) (*drill, *process) {
+	start := func(t *testing.T) (*drill, *Process) {
 		d := newDrill(t)
 		d.destroyNodes(0)
 		d.fillDisk()
 		d.removeManifest(2)
-		var command *process
-		eventually(t, "the recovery starts", func() error {
+		var command *Process
+		Eventually(t, "the recovery starts", func() error {
 			if command == nil || command.HasExited() { // The lost node may have seemed reachable
-				command = startProcess(t, "unkai recover", binaryPath(t), "recover", "--yes", "--lost", d.ids[0], "--http", d.members[1].httpAddr)
+				command = StartProcess(t, "unkai recover", BinaryPath(t), "recover", "--yes", "--lost", d.ids[0], "--http", d.Members[1].HTTPAddr)
 			}
-			if !strings.Contains(d.members[1].output.String(), "suspending this node") {
-				return errNotYet
+			if !strings.Contains(d.Members[1].Output.String(), "suspending this node") {
+				return ErrNotYet
 			}
 			return nil
 		})
-		d.awaitStatusText(d.members[1], "unkai recover --cancel")
+		d.awaitStatusText(d.Members[1], "unkai recover --cancel")
 		return d, command
 	}
 	t.Run("continue", func(t *testing.T) {
 		d, command := start(t)
 		d.loseNodes(2)
 		d.launchNodes(2)
-		d.awaitStatusText(d.members[2], "more free disk space")
+		d.awaitStatusText(d.Members[2], "more free disk space")
 		d.freeDisk()
-		command.awaitExit(t)
-		d.expectAll(d.members[2], "old")
+		command.AwaitExit(t)
+		d.expectAll(d.Members[2], "old")
 	})
 	t.Run("cancel", func(t *testing.T) {
 		d, command := start(t)
-		d.mustRunCLI(d.members[1], "recover", "--cancel")
-		if code := command.awaitExit(t); code != 1 {
+		d.MustRunCLI(d.Members[1], "recover", "--cancel")
+		if code := command.AwaitExit(t); code != 1 {
 			t.Errorf("the cancelled command exited with %d", code)
 		}
 		d.awaitWaiting(2)
-		d.awaitStatusText(d.members[1], "DAMAGED")
-		d.awaitRejection("more free disk space", d.members[1], "recover", "--yes", "--lost", d.ids[0])
+		d.awaitStatusText(d.Members[1], "DAMAGED")
+		d.awaitRejection("more free disk space", d.Members[1], "recover", "--yes", "--lost", d.ids[0])
 		d.freeDisk()
 		d.launchNodes(0) // It was not fenced
-		d.awaitStable(3)
-		d.expectAll(d.members[0], "old")
+		d.AwaitStable(3)
+		d.expectAll(d.Members[0], "old")
 	})
 	t.Run("a store is lost during the wait", func(t *testing.T) {
-		requireFullTier(t)
+		RequireFullTier(t)
 		d, _ := start(t)
-		d.awaitStatusText(d.members[1], "to read its store")
+		d.awaitStatusText(d.Members[1], "to read its store")
 		d.loseNodes(1)
 		d.swapStore(1, "")
 		d.launchNodes(1)
 		d.freeDisk()
 		d.followAdvice()
-		d.expectAll(d.members[1], "old")
+		d.expectAll(d.Members[1], "old")
 	})
 }
 
 func TestDisasterPartitionIsNoLoss(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c, network := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "16"}}, t}, newNetwork(t, 3)
-	network.startNodes(c.cluster)
-	network.setPartition(t, linksBetween([]int{2}, []int{0, 1})...)
-	c.awaitStatusText(c.members[2], "2 of 3 nodes are down")
-	c.awaitRejection("appears to be running", c.members[2], "recover", "--dry-run", "--lost", c.members[0].peer+","+c.members[1].peer)
-	c.awaitStatusText(c.members[2], "so it is not lost")
+	c, network := disasterCluster{&Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}, NewNetwork(t, 3)
+	network.StartNodes(c.Cluster)
+	network.SetPartition(t, LinksBetween([]int{2}, []int{0, 1})...)
+	c.awaitStatusText(c.Members[2], "2 of 3 nodes are down")
+	c.awaitRejection("appears to be running", c.Members[2], "recover", "--dry-run", "--lost", c.Members[0].Peer+","+c.Members[1].Peer)
+	c.awaitStatusText(c.Members[2], "so it is not lost")
 }
 
 // A corrupt block that only a scan has found is reported, and the plan checks the space for the rebuild.
 func TestDisasterCorruptBlockOnSmallDisk(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	d := &drill{disk: mountDisk(t, 256<<20), disasterCluster: disasterCluster{&cluster{t: t}, t}}
-	m := &member{dir: filepath.Join(d.disk, "data")}
-	d.members = []*member{m}
-	d.startNode(0, "")
-	d.writeKeys(10_000)
+	d := &drill{disk: MountDisk(t, 256<<20), disasterCluster: disasterCluster{&Cluster{T: t}, t}}
+	m := &Member{Dir: filepath.Join(d.disk, "data")}
+	d.Members = []*Member{m}
+	d.StartNode(0, "")
+	d.WriteKeys(10_000)
 	d.stopNodes(0)
-	d.startNode(0, "") // Flushes the WAL
+	d.StartNode(0, "") // Flushes the WAL
 	d.stopNodes(0)
-	m.corruptLargestFile(t, ".sst", 100<<10)
+	m.CorruptLargestFile(t, ".sst", 100<<10)
 	d.fillDisk()
-	d.startNode(0, "")
-	d.expectCLI(1, "incomplete", m, "export")
-	d.expectCLI(4, "unkai recover", m, "status")
+	d.StartNode(0, "")
+	d.ExpectCLI(1, "incomplete", m, "export")
+	d.ExpectCLI(4, "unkai recover", m, "status")
 	d.awaitRejection("more free disk space", m, "recover", "--dry-run")
 	d.freeDisk()
 	d.runRecover(m)
-	d.expectCLI(0, "acknowledged", m, "recover", "--acknowledge")
-	d.expectCLI(0, "stays", m, "export")
+	d.ExpectCLI(0, "acknowledged", m, "recover", "--acknowledge")
+	d.ExpectCLI(0, "stays", m, "export")
 }

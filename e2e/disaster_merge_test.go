@@ -16,25 +16,25 @@ import (
 
 // recoverFromStaleNode runs write while the last of three nodes is down, takes a backup, and loses the
 // other nodes. The survivor restarts with flags.
-func (c disasterCluster) recoverFromStaleNode(write func(), flags ...string) (survivor *member, backup string) {
-	survivor, backup = c.members[2], c.t.TempDir()
+func (c disasterCluster) recoverFromStaleNode(write func(), flags ...string) (survivor *Member, backup string) {
+	survivor, backup = c.Members[2], c.t.TempDir()
 	c.stopNodes(2)
 	write()
-	c.runWhenReady(c.members[0], "backup", backup)
+	c.RunWhenReady(c.Members[0], "backup", backup)
 	lost := c.loseNodes(0, 1)
-	c.launchNode(2, "", flags...)
+	c.LaunchNode(2, "", flags...)
 	c.runRecover(survivor, lost)
-	c.awaitReady(survivor)
+	c.AwaitReady(survivor)
 	return survivor, backup
 }
 
 func TestDisasterMergeRespectsRedisTasks(t *testing.T) {
-	requireFullTier(t)
-	c, addr := newDisasterCluster(t, 3), freeAddr(t)
+	RequireFullTier(t)
+	c, addr := newDisasterCluster(t, 3), FreeAddr(t)
 	survivor, backup := c.recoverFromStaleNode(func() {
-		c.setAll(c.members[0], "new")
+		c.setAll(c.Members[0], "new")
 		for key := range strings.FieldsSeq("a b c d e kept") {
-			c.mustRunCLI(c.members[0], "set", key, "v")
+			c.MustRunCLI(c.Members[0], "set", key, "v")
 		}
 	}, "--redis", addr)
 	client := redistest.Dial(t, addr)
@@ -50,23 +50,23 @@ func TestDisasterMergeRespectsRedisTasks(t *testing.T) {
 	} {
 		client.Want(request, want)
 	}
-	c.expectCLI(1, "left 5 of the keys deleted", survivor, "restore", backup, "--merge")
+	c.ExpectCLI(1, "left 5 of the keys deleted", survivor, "restore", backup, "--merge")
 	client.Want("MGET a b c d e kept", `*[ $nil $nil $nil $nil $nil $"v" ]`)
 	c.expectAll(survivor, "new")
 }
 
 // Each key is deleted before, during or after its merge, so none may remain.
 func TestDisasterMergeWithConcurrentDeletes(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	c := newDisasterCluster(t, 3)
-	c.runWhenReady(c.members[0], "namespace", "set", "cart:", "--r=1", "--w=2", "--yes")
+	c.RunWhenReady(c.Members[0], "namespace", "set", "cart:", "--r=1", "--w=2", "--yes")
 	var keys []string
 	for i := range 1000 {
 		keys = append(keys, fmt.Sprint("cart:", i), fmt.Sprint("session:", i))
 	}
 	survivor, backup := c.recoverFromStaleNode(func() {
-		c.setAll(c.members[0], "new")
-		client := c.clientOf(c.members[0])
+		c.setAll(c.Members[0], "new")
+		client := c.clientOf(c.Members[0])
 		for _, key := range keys {
 			c.check(client.Set(&memcache.Item{Key: key}))
 		}
@@ -80,7 +80,7 @@ func TestDisasterMergeWithConcurrentDeletes(t *testing.T) {
 			}
 		}
 	})
-	out, err := c.runCLI(survivor, "restore", backup, "--merge")
+	out, err := c.RunCLI(survivor, "restore", backup, "--merge")
 	if deletes.Wait(); err != nil && !strings.Contains(out, "of the keys deleted") {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -91,56 +91,56 @@ func TestDisasterMergeWithConcurrentDeletes(t *testing.T) {
 }
 
 func TestDisasterRetainedItemsDoNotBlockExpiry(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	const (
 		retained = 16 * 1300 // More in each bucket than one round of the sweeper handles
 		ttl      = 30
 	)
 	c := newDisasterCluster(t, 3, "--buckets", "16")
-	store := func(m *member, prefix string, count, ttl int) {
-		conn := connect(t, m.process)
+	store := func(m *Member, prefix string, count, ttl int) {
+		conn := Connect(t, m.Process)
 		for batch := range count / 100 {
 			var request strings.Builder
 			for i := range 100 {
 				fmt.Fprintf(&request, "set %s%d.%d 0 %d 0 noreply\r\n\r\n", prefix, batch, i, ttl)
 			}
-			conn.expectReply(t, request.String(), "")
+			conn.ExpectReply(t, request.String(), "")
 		}
 	}
-	store(c.members[2], "retained", retained, ttl)
+	store(c.Members[2], "retained", retained, ttl)
 	c.stopNodes(2)
 	lost := c.loseNodes(0, 1)
-	pause(ttl * time.Second) // The items expire while no sweeper runs
-	survivor := c.members[2]
+	Pause(ttl * time.Second) // The items expire while no sweeper runs
+	survivor := c.Members[2]
 	c.launchNodes(2)
 	c.runRecover(survivor, lost)
-	c.awaitReady(survivor)
-	conn := connect(t, survivor.process)
+	c.AwaitReady(survivor)
+	conn := Connect(t, survivor.Process)
 	awaitItems := func(want string) {
-		eventually(t, want+" items remain", func() error {
-			if got := conn.readStat(t, "curr_items"); got != want {
+		Eventually(t, want+" items remain", func() error {
+			if got := conn.ReadStat(t, "curr_items"); got != want {
 				return fmt.Errorf("%s items", got)
 			}
 			return nil
 		})
 	}
-	before := conn.readStat(t, "curr_items")
+	before := conn.ReadStat(t, "curr_items")
 	if n, err := strconv.Atoi(before); err != nil || n < retained {
 		t.Fatalf("only %s items have outlasted the recovery", before)
 	}
 	store(survivor, "new", 200, 1)
 	awaitItems(before)
-	c.mustRunCLI(survivor, "recover", "--acknowledge")
+	c.MustRunCLI(survivor, "recover", "--acknowledge")
 	awaitItems(fmt.Sprint(disasterKeys))
 }
 
 func TestHashTagsMergeAfterLoss(t *testing.T) {
-	requireFullTier(t)
-	c, addr := newDisasterCluster(t, 3), freeAddr(t)
-	c.runWhenReady(c.members[0], "namespace", "set", "g:", "--hash-tags")
+	RequireFullTier(t)
+	c, addr := newDisasterCluster(t, 3), FreeAddr(t)
+	c.RunWhenReady(c.Members[0], "namespace", "set", "g:", "--hash-tags")
 	set := func(value string, keys string) {
 		for key := range strings.FieldsSeq(keys) {
-			c.mustRunCLI(c.members[0], "set", key, value)
+			c.MustRunCLI(c.Members[0], "set", key, value)
 		}
 	}
 	set("old", "g:{stale}a g:{stale}b")
@@ -149,6 +149,6 @@ func TestHashTagsMergeAfterLoss(t *testing.T) {
 	}, "--redis", addr)
 	client := redistest.Dial(t, addr)
 	client.Want("SET g:{stale}b client; SET g:{deleted}b client; DEL g:{deleted}a", ":0")
-	c.expectCLI(1, "left 1 of the keys deleted", survivor, "restore", backup, "--merge")
+	c.ExpectCLI(1, "left 1 of the keys deleted", survivor, "restore", backup, "--merge")
 	client.Want("MGET g:{stale}a g:{stale}b g:{stale}c g:{lost}a g:{lost}b g:{deleted}a", `*[ $"new" $"client" $"new" $"new" $"new" $nil ]`)
 }

@@ -23,12 +23,12 @@ func TestDisasterStoresMissing(t *testing.T) {
 	c.launchNodes(0, 1, 2)
 	c.awaitWaiting(0, 1, 2)
 	c.stopNodes(0, 1, 2)
-	for i := range c.members {
-		c.launchNode(i, "", "--restored")
+	for i := range c.Members {
+		c.LaunchNode(i, "", "--restored")
 	}
-	for _, m := range c.members {
-		eventually(t, "the restore stops", func() error {
-			if out, err := c.runCLI(m, "status", "--json"); !strings.Contains(out, "no snapshot holds 64") {
+	for _, m := range c.Members {
+		Eventually(t, "the restore stops", func() error {
+			if out, err := c.RunCLI(m, "status", "--json"); !strings.Contains(out, "no snapshot holds 64") {
 				return errors.Join(err, errors.New(out))
 			}
 			return nil
@@ -37,7 +37,7 @@ func TestDisasterStoresMissing(t *testing.T) {
 	c.stopNodes(0, 1, 2)
 	c.moveStores("../away", "store")
 	c.launchNodes(0, 1, 2)
-	c.expectAll(c.members[1], "old")
+	c.expectAll(c.Members[1], "old")
 }
 
 // A clean-up of *.log files deletes no other data, and the operator can accept what is left.
@@ -49,17 +49,17 @@ func TestDisasterLogsDeleted(t *testing.T) {
 			c := newDisasterCluster(t, len(all))
 			c.stopNodes(all...)
 			c.launchNodes(all...)
-			c.awaitStable(len(all))
+			c.AwaitStable(len(all))
 			c.stopNodes(all...)
 			for _, i := range all {
 				c.check(os.Remove(c.newestWAL(i)))
 			}
 			c.launchNodes(all...)
 			c.awaitWaiting(all...)
-			if result := c.runRecover(c.members[0]); len(result.Suspect) != 64 {
+			if result := c.runRecover(c.Members[0]); len(result.Suspect) != 64 {
 				t.Errorf("the result is %+v, want 64 suspect buckets", result)
 			}
-			c.expectAll(c.members[0], "old")
+			c.expectAll(c.Members[0], "old")
 		})
 	}
 }
@@ -69,16 +69,16 @@ func TestDisasterWALTruncated(t *testing.T) {
 	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(2)
-	c.setAll(c.members[0], "new")
-	c.members[1].kill(t)
+	c.setAll(c.Members[0], "new")
+	c.Members[1].Kill(t)
 	c.stopNodes(0)
 	c.check(os.Truncate(c.newestWAL(1), 1000))
 	c.launchNodes(1, 2)
 	c.awaitWaiting(1)
-	c.expectErrors(c.members[2])
+	c.expectErrors(c.Members[2])
 	c.launchNodes(0)
-	c.expectAll(c.members[2], "new")
-	c.awaitStable(3)
+	c.expectAll(c.Members[2], "new")
+	c.AwaitStable(3)
 }
 
 // A copy that can reach the original neither writes to it nor stops it, and gets its own identity.
@@ -86,25 +86,25 @@ func TestDisasterStagingCopy(t *testing.T) {
 	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1, 2)
-	staging := disasterCluster{&cluster{t: t, flags: c.flags}, t}
-	for _, m := range c.members {
-		staging.members = append(staging.members, &member{dir: copyDir(t, m.dir), peer: freeAddr(t)})
+	staging := disasterCluster{&Cluster{T: t, Flags: c.Flags}, t}
+	for _, m := range c.Members {
+		staging.Members = append(staging.Members, &Member{Dir: CopyDir(t, m.Dir), Peer: FreeAddr(t)})
 	}
 	c.launchNodes(0, 1)
-	gateway := c.startGateway(c.members[0].peer)
-	for i := range staging.members {
-		staging.launchNode(i, staging.members[0].peer+","+c.members[0].peer, "--restored")
+	gateway := c.StartGateway(c.Members[0].Peer)
+	for i := range staging.Members {
+		staging.LaunchNode(i, staging.Members[0].Peer+","+c.Members[0].Peer, "--restored")
 	}
-	staging.awaitStable(3)
-	staging.expectAll(staging.members[2], "old")
-	staging.setAll(staging.members[2], "staging")
-	staging.runRecover(staging.members[1], "--new-identity")
-	staging.expectAll(staging.members[0], "staging")
+	staging.AwaitStable(3)
+	staging.expectAll(staging.Members[2], "old")
+	staging.setAll(staging.Members[2], "staging")
+	staging.runRecover(staging.Members[1], "--new-identity")
+	staging.expectAll(staging.Members[0], "staging")
 	c.launchNodes(2)
-	c.awaitStable(3)
+	c.AwaitStable(3)
 	c.expectAll(gateway, "old")
 	var original, copied api.NodeList
-	c.check(errors.Join(c.members[0].getJSON("/v1/nodes", &original), staging.members[0].getJSON("/v1/nodes", &copied)))
+	c.check(errors.Join(c.Members[0].GetJSON("/v1/nodes", &original), staging.Members[0].GetJSON("/v1/nodes", &copied)))
 	if original.Cluster == copied.Cluster {
 		t.Errorf("both clusters have the ID %s", copied.Cluster)
 	}
@@ -113,34 +113,34 @@ func TestDisasterStagingCopy(t *testing.T) {
 // The newest snapshot wins, also for keys whose tombstones it has purged, and also if it starts
 // after the others have begun to serve.
 func TestDisasterMismatchedSnapshots(t *testing.T) {
-	requireFullTier(t) // It waits for a purge. internal/node has the same test in virtual time.
+	RequireFullTier(t) // It waits for a purge. internal/node has the same test in virtual time.
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1)
-	old := []string{copyDir(t, c.members[0].dir), copyDir(t, c.members[1].dir)}
+	old := []string{CopyDir(t, c.Members[0].Dir), CopyDir(t, c.Members[1].Dir)}
 	c.launchNodes(0, 1)
-	c.awaitStable(3)
-	c.setAll(c.members[2], "new")
+	c.AwaitStable(3)
+	c.setAll(c.Members[2], "new")
 	for i := range disasterKeys / 2 {
-		c.check(c.clientOf(c.members[2]).Delete(disasterKey(i)))
+		c.check(c.clientOf(c.Members[2]).Delete(disasterKey(i)))
 	}
-	eventually(t, "the tombstones are purged", func() error {
-		if s := c.awaitStatus(c.members[2]).Store; s.Tombstones > 0 || s.Items != disasterKeys/2 {
+	Eventually(t, "the tombstones are purged", func() error {
+		if s := c.AwaitStatus(c.Members[2]).Store; s.Tombstones > 0 || s.Items != disasterKeys/2 {
 			return fmt.Errorf("%d items, %d tombstones", s.Items, s.Tombstones)
 		}
 		return nil
 	})
 	c.stopNodes(0, 1, 2)
 	for i, dir := range old {
-		c.members[i].dir = dir
-		c.launchNode(i, "", "--restored")
+		c.Members[i].Dir = dir
+		c.LaunchNode(i, "", "--restored")
 	}
-	c.expectAll(c.members[0], "old")
-	c.launchNode(2, "", "--restored")
-	c.awaitStable(3)
-	if got := c.countVersions(c.members[0]); got[""] != disasterKeys/2 || got["new"] != disasterKeys/2 {
+	c.expectAll(c.Members[0], "old")
+	c.LaunchNode(2, "", "--restored")
+	c.AwaitStable(3)
+	if got := c.countVersions(c.Members[0]); got[""] != disasterKeys/2 || got["new"] != disasterKeys/2 {
 		t.Errorf("the keys have the versions %v", got)
 	}
-	if c.awaitStatus(c.members[0]).DataLoss == nil {
+	if c.AwaitStatus(c.Members[0]).DataLoss == nil {
 		t.Error("no bucket is suspect")
 	}
 }
@@ -148,21 +148,21 @@ func TestDisasterMismatchedSnapshots(t *testing.T) {
 // The survivor of two nodes has every write.
 func TestDisasterOnlyManagerLost(t *testing.T) {
 	c := newDisasterCluster(t, 2)
-	if result := c.runRecover(c.members[1], c.loseNodes(0)); result.Exact != 64 {
+	if result := c.runRecover(c.Members[1], c.loseNodes(0)); result.Exact != 64 {
 		t.Errorf("the result is %+v, want 64 exact buckets", result)
 	}
-	c.expectAll(c.members[1], "old")
+	c.expectAll(c.Members[1], "old")
 }
 
 func TestDisasterMajorityLost(t *testing.T) {
 	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
-	survivor, gateway := c.members[2], c.startGateway(c.members[0].peer)
+	survivor, gateway := c.Members[2], c.StartGateway(c.Members[0].Peer)
 	c.expectAll(gateway, "old")
 	before := c.getItem(c.clientOf(gateway), disasterKey(0))
-	c.awaitExitCode(3, survivor, "recover", "--yes", "--lost", c.members[0].peer)
+	c.AwaitExitCode(3, survivor, "recover", "--yes", "--lost", c.Members[0].Peer)
 	lost := c.loseNodes(0, 1)
-	c.awaitExitCode(3, survivor, "recover", "--yes", "--lost", c.members[0].peer)
+	c.AwaitExitCode(3, survivor, "recover", "--yes", "--lost", c.Members[0].Peer)
 	if result := c.runRecover(survivor, lost); len(result.Suspect) != 64 {
 		t.Errorf("the result is %+v, want 64 suspect buckets", result)
 	}
@@ -177,37 +177,37 @@ func TestDisasterMajorityLost(t *testing.T) {
 	c.check(c.compareAndSwap(client, c.getItem(client, disasterKey(0))))
 
 	c.launchNodes(0, 1)
-	for _, m := range c.members[:2] {
-		if code := m.awaitExit(t); code != 6 || !strings.Contains(m.output.String(), "is fenced") {
+	for _, m := range c.Members[:2] {
+		if code := m.AwaitExit(t); code != 6 || !strings.Contains(m.Output.String(), "is fenced") {
 			t.Errorf("a lost node exited with %d", code)
 		}
 	}
-	if out := c.runWhenReady(survivor, "keys", "--suspect"); strings.Count(out, "key") < disasterKeys {
+	if out := c.RunWhenReady(survivor, "keys", "--suspect"); strings.Count(out, "key") < disasterKeys {
 		t.Errorf("the suspect keys are %q", out)
 	}
-	c.runWhenReady(survivor, "recover", "--acknowledge")
-	if loss := c.awaitStatus(survivor).DataLoss; loss != nil {
+	c.RunWhenReady(survivor, "recover", "--acknowledge")
+	if loss := c.AwaitStatus(survivor).DataLoss; loss != nil {
 		t.Errorf("after the acknowledgment, the status has %+v", loss)
 	}
-	c.members = c.members[2:]
-	c.growTo(3)
-	c.expectAll(c.members[2], "old")
+	c.Members = c.Members[2:]
+	c.GrowTo(3)
+	c.expectAll(c.Members[2], "old")
 }
 
 // A backup fills the buckets that have lost all replicas, and changes no other key.
 func TestDisasterBucketsLost(t *testing.T) {
 	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 5)
-	survivor, backup := c.members[4], t.TempDir()
-	c.runWhenReady(survivor, "backup", backup)
+	survivor, backup := c.Members[4], t.TempDir()
+	c.RunWhenReady(survivor, "backup", backup)
 	c.setAll(survivor, "new")
-	c.runWhenReady(survivor, "repair")
+	c.RunWhenReady(survivor, "repair")
 	result := c.runRecover(survivor, c.loseNodes(0, 1, 2, 3))
 	got := c.countVersions(survivor)
 	if len(result.Lost) == 0 || got[""] == 0 || got[""]+got["new"] != disasterKeys {
 		t.Fatalf("%d buckets are lost, and the keys have the versions %v", len(result.Lost), got)
 	}
-	c.runWhenReady(survivor, "restore", backup, "--lost-buckets")
+	c.RunWhenReady(survivor, "restore", backup, "--lost-buckets")
 	if filled := c.countVersions(survivor); filled["old"] != got[""] || filled["new"] != got["new"] {
 		t.Errorf("the restore changed the versions from %v to %v", got, filled)
 	}
@@ -216,30 +216,30 @@ func TestDisasterBucketsLost(t *testing.T) {
 // A recovery requires the operate permission, also on a node that does not serve, and is audited.
 func TestDisasterWithUsersAndTLS(t *testing.T) {
 	testenv.SkipIfShort(t)
-	dir := createCertificates(t)
+	dir := CreateCertificates(t)
 	path := func(name string) string { return filepath.Join(dir, name) }
 	c := newDisasterCluster(t, 3, "--tls-cert", path("node.crt"), "--tls-key", path("node.key"), "--tls-ca", path("ca.crt"), "--tls-optional", "listen,http")
-	m := c.members[0]
+	m := c.Members[0]
 	c.check(os.WriteFile(path("password"), []byte("word\n"), 0o600))
 	for user, can := range map[string]string{"ops": "operate", "app": "read"} {
 		c.check(os.WriteFile(path(user), []byte(user+":word\n"), 0o600))
-		c.runWhenReady(m, "user", "add", user, "--can", can, "--password-file", path("password"))
+		c.RunWhenReady(m, "user", "add", user, "--can", can, "--password-file", path("password"))
 	}
-	c.runWhenReady(m, "user", "require", "--yes")
+	c.RunWhenReady(m, "user", "require", "--yes")
 	lost := c.loseNodes(2)
 	c.stopNodes(0)
 	c.check(os.Remove(c.newestWAL(0)))
 	c.launchNodes(0)
-	m.awaitLog(t, "keeps its damaged store")
+	m.AwaitLog(t, "keeps its damaged store")
 	for want, login := range map[string][]string{"authentication": nil, "403": {"--login", path("app")}} {
-		if out, err := c.runCLI(m, append([]string{"recover", "--yes", lost}, login...)...); err == nil || !strings.Contains(out, want) {
+		if out, err := c.RunCLI(m, append([]string{"recover", "--yes", lost}, login...)...); err == nil || !strings.Contains(out, want) {
 			t.Fatalf("got %v, want %q: %s", err, want, out)
 		}
 	}
 	c.runRecover(m, lost, "--tls-ca", path("ca.crt"), "--login", path("ops"))
-	m.awaitLog(t, `"action":"recover"`)
-	eventually(t, "the node is ready", func() error { return m.getJSON("/readyz", nil) })
-	if out := c.mustRunCLI(m, "get", disasterKey(0), "--login", path("app")); !strings.HasPrefix(out, "old") {
+	m.AwaitLog(t, `"action":"recover"`)
+	Eventually(t, "the node is ready", func() error { return m.GetJSON("/readyz", nil) })
+	if out := c.MustRunCLI(m, "get", disasterKey(0), "--login", path("app")); !strings.HasPrefix(out, "old") {
 		t.Errorf("the key is %.20q", out)
 	}
 }
@@ -248,25 +248,25 @@ func TestDisasterWithUsersAndTLS(t *testing.T) {
 func TestClearedKeysDoNotReturn(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := disasterCluster{newCacheCluster(t, 3), t}
-	first, last := c.members[0], c.members[2]
-	c.changeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
-	c.storeKeys(last, "cache:1 cart:1 cart:2 session:1 user:1")
-	last.kill(t)
+	c := disasterCluster{NewCacheCluster(t, 3), t}
+	first, last := c.Members[0], c.Members[2]
+	c.ChangeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
+	c.StoreKeys(last, "cache:1 cart:1 cart:2 session:1 user:1")
+	last.Kill(t)
 	c.awaitStatusText(first, "1 of 3 nodes")
-	c.expectCLI(2, "warning: unreachable or lagging nodes", first, "delete", "--prefix", "cart:")
-	if out := c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes", "--json"); !strings.Contains(out, `"unreachable"`) {
+	c.ExpectCLI(2, "warning: unreachable or lagging nodes", first, "delete", "--prefix", "cart:")
+	if out := c.MustRunCLI(first, "delete", "--prefix", "cart:", "--yes", "--json"); !strings.Contains(out, `"unreachable"`) {
 		t.Errorf("no warning in the result: %s", out)
 	}
-	first.awaitLog(t, " unreachable=")
-	c.mustRunCLI(first, "delete", "--prefix", "user:", "--yes")
-	connect(t, first.process).expectServed(t, "flush_all\r\n", "OK")
-	c.startNode(2, "")
-	c.awaitReady(last)
-	connect(t, last.process).expectServed(t, "get cache:1 user:1\r\n", "END")
-	connect(t, last.process).expectServed(t, "get cart:1 cart:2\r\n", "END")
-	c.runWhenReady(first, "repair")
+	first.AwaitLog(t, " unreachable=")
+	c.MustRunCLI(first, "delete", "--prefix", "user:", "--yes")
+	Connect(t, first.Process).ExpectServed(t, "flush_all\r\n", "OK")
+	c.StartNode(2, "")
+	c.AwaitReady(last)
+	Connect(t, last.Process).ExpectServed(t, "get cache:1 user:1\r\n", "END")
+	Connect(t, last.Process).ExpectServed(t, "get cart:1 cart:2\r\n", "END")
+	c.RunWhenReady(first, "repair")
 	c.runRecover(last, c.loseNodes(0, 1))
-	c.awaitReady(last)
-	c.expectListing(last, "session:1")
+	c.AwaitReady(last)
+	c.ExpectListing(last, "session:1")
 }

@@ -9,28 +9,28 @@ import (
 
 // Two of three disks are full. Sets fail, and the keys can still be read, touched and deleted.
 func TestDiskFullAtQuorum(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	disks := []string{t.TempDir(), mountDisk(t, 64<<20), mountDisk(t, 64<<20)}
-	c := &cluster{t: t}
+	disks := []string{t.TempDir(), MountDisk(t, 64<<20), MountDisk(t, 64<<20)}
+	c := &Cluster{T: t}
 	for i, disk := range disks {
-		c.members = append(c.members, &member{dir: filepath.Join(disk, "data")})
-		c.startNode(i, c.members[0].peer)
+		c.Members = append(c.Members, &Member{Dir: filepath.Join(disk, "data")})
+		c.StartNode(i, c.Members[0].Peer)
 	}
-	c.awaitStable(3)
+	c.AwaitStable(3)
 	const keys = 12
-	conn := connect(t, c.members[0].process)
+	conn := Connect(t, c.Members[0].Process)
 	for i := range keys {
-		conn.expectServed(t, fmt.Sprintf("set k%d 0 0 3\r\nold\r\n", i), "STORED")
+		conn.ExpectServed(t, fmt.Sprintf("set k%d 0 0 3\r\nold\r\n", i), "STORED")
 	}
 	for _, disk := range disks[1:] {
-		fillDisk(t, disk, filepath.Join(disk, "others"), 0)
+		FillDisk(t, disk, filepath.Join(disk, "others"), 0)
 	}
-	awaitDiskFull(c, c.members[0], true)
+	awaitDiskFull(c, c.Members[0], true)
 	for i := range keys {
 		key, value := fmt.Sprint("k", i), "3\nold"
-		conn := connect(t, c.members[i%3].process)
-		switch reply := conn.mustRequest(t, "set "+key+" 0 0 6\r\nlonger\r\n"); {
+		conn := Connect(t, c.Members[i%3].Process)
+		switch reply := conn.MustRequest(t, "set "+key+" 0 0 6\r\nlonger\r\n"); {
 		case reply == "STORED": // The coordinator does not know yet that the disks are full
 			value = "6\nlonger"
 		case strings.Contains(reply, "in doubt"):
@@ -38,8 +38,8 @@ func TestDiskFullAtQuorum(t *testing.T) {
 			deleteKey(c, conn, key)
 			continue
 		}
-		conn.expectServed(t, "get "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
-		conn.expectServed(t, "gat 9000 "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
+		conn.ExpectServed(t, "get "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
+		conn.ExpectServed(t, "gat 9000 "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
 		deleteKey(c, conn, key)
 	}
 }

@@ -20,10 +20,10 @@ const (
 )
 
 // awaitDiskFull waits until a node's status reports that its store is full, or is not.
-func awaitDiskFull(c *cluster, m *member, full bool) {
-	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("the store of %s is full: %v", m.name, full), func() error {
-		out, err := c.runCLI(m, "status")
+func awaitDiskFull(c *Cluster, m *Member, full bool) {
+	c.T.Helper()
+	Eventually(c.T, fmt.Sprintf("the store of %s is full: %v", m.Name, full), func() error {
+		out, err := c.RunCLI(m, "status")
 		if err == nil && strings.Contains(out, "FULL") != full {
 			err = errors.New(out)
 		}
@@ -32,29 +32,29 @@ func awaitDiskFull(c *cluster, m *member, full bool) {
 }
 
 // deleteKey deletes an existing key, and checks that it is absent.
-func deleteKey(c *cluster, conn *rawConn, key string) {
-	c.t.Helper()
-	conn.expectServed(c.t, "delete "+key+"\r\n", "DELETED")
-	conn.expectServed(c.t, "get "+key+"\r\n", "END")
+func deleteKey(c *Cluster, conn *Conn, key string) {
+	c.T.Helper()
+	conn.ExpectServed(c.T, "delete "+key+"\r\n", "DELETED")
+	conn.ExpectServed(c.T, "get "+key+"\r\n", "END")
 }
 
 // Another program fills a small disk completely, and takes any space that becomes free. The node
 // still serves reads and deletes, and restarts after SIGTERM and SIGKILL. It accepts new values as
 // soon as the program frees the space.
 func TestDiskFullToLastByte(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	for _, megabytes := range []int{30, 200} {
 		t.Run(fmt.Sprint(megabytes, " MB"), func(t *testing.T) {
 			t.Parallel()
-			disk := mountDisk(t, 256<<20)
-			s := newServerConfig(t, "disk")
-			s.dir = filepath.Join(disk, "data")
-			p := s.start(t)
-			t.Cleanup(func() { p.kill(t) })
-			conn := connect(t, p)
+			disk := MountDisk(t, 256<<20)
+			s := NewServerConfig(t, "disk")
+			s.Dir = filepath.Join(disk, "data")
+			p := s.Start(t)
+			t.Cleanup(func() { p.Kill(t) })
+			conn := Connect(t, p)
 			value := incompressibleValue(10_000)
 			set := func(key string) string {
-				return conn.mustRequest(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value))
+				return conn.MustRequest(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value))
 			}
 			stored := 0
 			for ; stored < megabytes*100; stored++ {
@@ -72,29 +72,29 @@ func TestDiskFullToLastByte(t *testing.T) {
 			checkReadsAndDeletes := func() {
 				t.Helper()
 				for range 4 {
-					fillDisk(t, disk, fillerPath, 0)
+					FillDisk(t, disk, fillerPath, 0)
 					for range stored / 20 {
-						conn.expectReply(t, fmt.Sprintf("delete k%d\r\n", deleted), "DELETED")
+						conn.ExpectReply(t, fmt.Sprintf("delete k%d\r\n", deleted), "DELETED")
 						deleted++
 					}
-					conn.expectReply(t, fmt.Sprintf("get k%d k%d\r\n", deleted-1, deleted), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", deleted, len(value), value))
+					conn.ExpectReply(t, fmt.Sprintf("get k%d k%d\r\n", deleted-1, deleted), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", deleted, len(value), value))
 				}
 			}
 			checkReadsAndDeletes()
 			for _, signal := range []os.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-				fillDisk(t, disk, fillerPath, 0)
-				p.sendSignal(t, signal)
-				if code := p.awaitExit(t); signal == syscall.SIGTERM && code != 0 {
-					t.Fatalf("exit code %d after SIGTERM:\n%s", code, p.output.tail())
+				FillDisk(t, disk, fillerPath, 0)
+				p.SendSignal(t, signal)
+				if code := p.AwaitExit(t); signal == syscall.SIGTERM && code != 0 {
+					t.Fatalf("exit code %d after SIGTERM:\n%s", code, p.Output.Tail())
 				}
-				fillDisk(t, disk, fillerPath, 0)
-				p = s.start(t)
-				conn = connect(t, p)
+				FillDisk(t, disk, fillerPath, 0)
+				p = s.Start(t)
+				conn = Connect(t, p)
 				checkReadsAndDeletes()
 			}
 			attempts := 0
-			eventually(t, "the node rejects a new key", func() error {
-				fillDisk(t, disk, fillerPath, 0) // The deletes may still be freeing space
+			Eventually(t, "the node rejects a new key", func() error {
+				FillDisk(t, disk, fillerPath, 0) // The deletes may still be freeing space
 				attempts++
 				if reply := set(fmt.Sprint("during", attempts)); !strings.Contains(reply, "store is full") {
 					return errors.New(reply)
@@ -104,14 +104,14 @@ func TestDiskFullToLastByte(t *testing.T) {
 			if err := os.Remove(fillerPath); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the node notices the free space", func() error {
+			Eventually(t, "the node notices the free space", func() error {
 				if reply := set("after"); reply != "STORED" {
 					return errors.New(reply)
 				}
 				return nil
 			})
 			for i := deleted; i < stored; i++ {
-				conn.expectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
+				conn.ExpectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
 			}
 		})
 	}
@@ -119,17 +119,17 @@ func TestDiskFullToLastByte(t *testing.T) {
 
 // flush_all frees the space of a full disk.
 func TestFlushFreesDiskSpace(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	disk := mountDisk(t, 256<<20)
-	s := newServerConfig(t, "disk")
-	s.dir = filepath.Join(disk, "data")
-	p := s.start(t)
-	t.Cleanup(func() { p.kill(t) })
-	conn := connect(t, p)
+	disk := MountDisk(t, 256<<20)
+	s := NewServerConfig(t, "disk")
+	s.Dir = filepath.Join(disk, "data")
+	p := s.Start(t)
+	t.Cleanup(func() { p.Kill(t) })
+	conn := Connect(t, p)
 	value := incompressibleValue(1_000_000)
 	set := func(i int) error {
-		if reply := conn.mustRequest(t, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(value), value)); reply != "STORED" {
+		if reply := conn.MustRequest(t, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(value), value)); reply != "STORED" {
 			if !reportsFullStore(reply) {
 				t.Fatalf("set k%d: %s", i, reply)
 			}
@@ -144,9 +144,9 @@ func TestFlushFreesDiskSpace(t *testing.T) {
 	if stored < 120 {
 		t.Errorf("only %d values of 1 MB fit", stored)
 	}
-	conn.expectReply(t, "flush_all\r\n", "OK")
+	conn.ExpectReply(t, "flush_all\r\n", "OK")
 	for i := range 120 {
-		eventually(t, "the disk has free space", func() error { return set(i) })
+		Eventually(t, "the disk has free space", func() error { return set(i) })
 	}
 }
 
@@ -167,34 +167,34 @@ func incompressibleValue(n int) []byte {
 // rejects new values, but applies reads and deletes. Once space is free, it catches up
 // automatically.
 func TestDiskFullAtOneNode(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	disk := mountDisk(t, fullDiskSize)
+	disk := MountDisk(t, fullDiskSize)
 	fillerPath := filepath.Join(disk, "others")
-	c := &cluster{t: t}
-	c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data")}, &member{dir: filepath.Join(disk, "data")})
-	c.startNode(0, "")
-	c.startNode(1, c.members[0].peer)
-	c.growTo(3)
-	c.writeKeys(100)
+	c := &Cluster{T: t}
+	c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data")}, &Member{Dir: filepath.Join(disk, "data")})
+	c.StartNode(0, "")
+	c.StartNode(1, c.Members[0].Peer)
+	c.GrowTo(3)
+	c.WriteKeys(100)
 	load := newRandomLoad(c)
 	value := strings.Repeat("v", 10_000)
 	wantSuffix := fmt.Sprintf(" 0 %d\n%s\nEND", len(value), value)
 	runWithFaults(c, load, func() {
-		fillDisk(t, disk, fillerPath, 0)
-		awaitDiskFull(c, c.members[1], true)
+		FillDisk(t, disk, fillerPath, 0)
+		awaitDiskFull(c, c.Members[1], true)
 		load.awaitAcks(2000)
 		for i := range 60 {
-			conn := connect(t, c.members[i%3].process)
-			conn.expectServed(t, fmt.Sprintf("set late%d 0 0 %d\r\n%s\r\n", i, len(value), value), "STORED")
+			conn := Connect(t, c.Members[i%3].Process)
+			conn.ExpectServed(t, fmt.Sprintf("set late%d 0 0 %d\r\n%s\r\n", i, len(value), value), "STORED")
 		}
 		// The full node rejected the values, but it still serves reads and deletes.
-		conn := connect(t, c.members[1].process)
+		conn := Connect(t, c.Members[1].Process)
 		for i := range 60 {
 			key := fmt.Sprint("late", i)
-			conn.expectServed(t, "get "+key+"\r\n", "VALUE "+key+wantSuffix)
-			mustSucceed(t, "unkai explain "+key, func() error {
-				out := c.mustRunCLI(c.members[1], "explain", key)
+			conn.ExpectServed(t, "get "+key+"\r\n", "VALUE "+key+wantSuffix)
+			MustSucceed(t, "unkai explain "+key, func() error {
+				out := c.MustRunCLI(c.Members[1], "explain", key)
 				switch n := strings.Count(out, "an item"); {
 				case n > 2:
 					t.Fatalf("the full node stored a value of %d bytes:\n%s", len(value), out)
@@ -207,23 +207,23 @@ func TestDiskFullAtOneNode(t *testing.T) {
 		for i := range 50 {
 			deleteKey(c, conn, fmt.Sprint("stays", i))
 		}
-		eventually(t, "unkai nodes reports the full node", func() error {
-			out, err := c.runCLI(c.members[0], "nodes")
+		Eventually(t, "unkai nodes reports the full node", func() error {
+			out, err := c.RunCLI(c.Members[0], "nodes")
 			if err != nil || strings.Count(out, "FULL") != 1 {
-				return fmt.Errorf("%w: %s", cmp.Or(err, errNotYet), out)
+				return fmt.Errorf("%w: %s", cmp.Or(err, ErrNotYet), out)
 			}
 			return nil
 		})
 		if err := os.Remove(fillerPath); err != nil {
 			t.Fatal(err)
 		}
-		awaitDiskFull(c, c.members[1], false)
+		awaitDiskFull(c, c.Members[1], false)
 	})
 	for i := range 60 {
-		eventually(t, "all replicas have the key", func() error {
-			out, err := c.runCLI(c.members[0], "explain", fmt.Sprint("late", i))
+		Eventually(t, "all replicas have the key", func() error {
+			out, err := c.RunCLI(c.Members[0], "explain", fmt.Sprint("late", i))
 			if err != nil || strings.Count(out, "an item") != 3 || strings.Contains(out, "DIFFERS") {
-				return fmt.Errorf("%w: %s", cmp.Or(err, errNotYet), out)
+				return fmt.Errorf("%w: %s", cmp.Or(err, ErrNotYet), out)
 			}
 			return nil
 		})
@@ -233,24 +233,24 @@ func TestDiskFullAtOneNode(t *testing.T) {
 // When all disks are full, writes that need space fail with a clear error. No stored data is lost,
 // and deletes free space.
 func TestDiskFullAtAllNodes(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	c := &cluster{t: t}
+	c := &Cluster{T: t}
 	for i := range 3 {
-		disk := mountDisk(t, fullDiskSize)
-		fillDisk(t, disk, filepath.Join(disk, "others"), fullDiskReserve*5/4+80<<20)
-		c.members = append(c.members, &member{dir: filepath.Join(disk, "data")})
-		c.startNode(i, c.members[0].peer)
+		disk := MountDisk(t, fullDiskSize)
+		FillDisk(t, disk, filepath.Join(disk, "others"), fullDiskReserve*5/4+80<<20)
+		c.Members = append(c.Members, &Member{Dir: filepath.Join(disk, "data")})
+		c.StartNode(i, c.Members[0].Peer)
 	}
-	c.awaitStable(3)
+	c.AwaitStable(3)
 	load := newRandomLoad(c)
 	value := incompressibleValue(240_000)
 	runWithFaults(c, load, func() {
-		conn := connect(t, c.members[0].process)
-		c.awaitReady(c.members[0])
+		conn := Connect(t, c.Members[0].Process)
+		c.AwaitReady(c.Members[0])
 		set := func(i int) (reply string) {
-			mustSucceed(t, "the value is stored or the disks are full", func() error {
-				reply = conn.mustRequest(t, fmt.Sprintf("set big%d 0 0 %d\r\n%s\r\n", i, len(value), value))
+			MustSucceed(t, "the value is stored or the disks are full", func() error {
+				reply = conn.MustRequest(t, fmt.Sprintf("set big%d 0 0 %d\r\n%s\r\n", i, len(value), value))
 				if reply == "STORED" || reportsFullStore(reply) {
 					return nil
 				}
@@ -268,12 +268,12 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 			break
 		}
 		for i := range stored {
-			conn.expectServed(t, fmt.Sprintf("get big%d\r\n", i), fmt.Sprintf("VALUE big%d 0 %d\n%s\nEND", i, len(value), value))
+			conn.ExpectServed(t, fmt.Sprintf("get big%d\r\n", i), fmt.Sprintf("VALUE big%d 0 %d\n%s\nEND", i, len(value), value))
 		}
 		for i := 0; i < stored; i++ {
 			deleteKey(c, conn, fmt.Sprint("big", i))
 		}
-		eventually(t, "the disks have free space again", func() error {
+		Eventually(t, "the disks have free space again", func() error {
 			for i := range 3 {
 				if reply := set(i); reply != "STORED" {
 					return errors.New(reply)
@@ -281,7 +281,7 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 			}
 			return nil
 		})
-		for _, m := range c.members {
+		for _, m := range c.Members {
 			awaitDiskFull(c, m, false)
 		}
 	})

@@ -15,10 +15,10 @@ import (
 // runWithFaults runs injectFaults under two workloads: that of the linearizability checker, and load. It then
 // checks that all replicas are equal, and that the remaining nodes have every acknowledged write
 // and no deleted key.
-func runWithFaults(c *cluster, load *randomLoad, injectFaults func()) {
-	c.t.Helper()
-	s := testSeed(c.t)
-	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
+func runWithFaults(c *Cluster, load *randomLoad, injectFaults func()) {
+	c.T.Helper()
+	s := Seed(c.T)
+	ctx, cancel := context.WithTimeout(c.T.Context(), WaitTimeout)
 	defer cancel()
 	type result struct {
 		verify.Report
@@ -27,7 +27,7 @@ func runWithFaults(c *cluster, load *randomLoad, injectFaults func()) {
 	done := make(chan result, 1)
 	go func() {
 		r, err := verify.Run(ctx, verify.Config{
-			Endpoints: c.endpoints(), Duration: waitTimeout, Clients: 6, Prefix: newKeyPrefix(), Seed: s, Timeout: waitTimeout,
+			Endpoints: c.Endpoints(), Duration: WaitTimeout, Clients: 6, Prefix: NewKeyPrefix(), Seed: s, Timeout: WaitTimeout,
 		})
 		done <- result{r, err}
 	}()
@@ -39,58 +39,58 @@ func runWithFaults(c *cluster, load *randomLoad, injectFaults func()) {
 	cancel()
 	r := <-done
 	if r.error != nil {
-		c.t.Fatal(r.error)
+		c.T.Fatal(r.error)
 	}
-	c.t.Logf("%+v, and %d operations of the random load", r.Counts, load.succeeded.Load())
+	c.T.Logf("%+v, and %d operations of the random load", r.Counts, load.succeeded.Load())
 	if !r.Result.Linearizable {
-		c.t.Errorf("the history is not linearizable (check timed out: %v)", r.Result.TimedOut)
+		c.T.Errorf("the history is not linearizable (check timed out: %v)", r.Result.TimedOut)
 	}
-	c.awaitReplicasEqual()
-	checkThroughAllNodes(c, slices.Concat(load.keys...))
+	c.AwaitReplicasEqual()
+	CheckThroughAllNodes(c, slices.Concat(load.keys...))
 }
 
 // A node loses its disk and restarts with the same flags. It joins with a new ID, waits, and logs
 // that the old node must be replaced or detached. Either command restores full replication.
 func TestDiskWiped(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
 	for _, method := range []string{"replace", "detach"} {
 		t.Run(method, func(t *testing.T) {
 			t.Parallel()
-			c := &cluster{t: t}
-			c.growTo(3)
+			c := &Cluster{T: t}
+			c.GrowTo(3)
 			load := newRandomLoad(c)
 			runWithFaults(c, load, func() {
-				victim := c.members[1]
-				oldID := c.nodeID(victim)
-				victim.kill(t)
-				if err := os.RemoveAll(victim.dir); err != nil {
+				victim := c.Members[1]
+				oldID := c.NodeID(victim)
+				victim.Kill(t)
+				if err := os.RemoveAll(victim.Dir); err != nil {
 					t.Fatal(err)
 				}
-				c.startNode(1, c.members[0].peer)
-				newID := c.nodeID(victim)
+				c.StartNode(1, c.Members[0].Peer)
+				newID := c.NodeID(victim)
 				if newID == oldID {
 					t.Fatalf("node %s kept its ID after losing its disk", oldID)
 				}
 				load.awaitAcks(200)
-				victim.awaitLog(t, "new empty node has the address of an existing member")
+				victim.AwaitLog(t, "new empty node has the address of an existing member")
 				replace := fmt.Sprintf("unkai replace %s %s", oldID, newID)
-				victim.awaitLog(t, replace)
-				c.awaitCLIOutput(c.members[0], replace, "nodes")
-				eventually(t, "the leader logs what it is waiting for", func() error {
-					for _, m := range c.members {
-						if strings.Contains(m.output.String(), "restart, detach or replace that node") {
+				victim.AwaitLog(t, replace)
+				c.AwaitCLIOutput(c.Members[0], replace, "nodes")
+				Eventually(t, "the leader logs what it is waiting for", func() error {
+					for _, m := range c.Members {
+						if strings.Contains(m.Output.String(), "restart, detach or replace that node") {
 							return nil
 						}
 					}
-					return errNotYet
+					return ErrNotYet
 				})
 				command := []string{"replace", oldID, newID, "--yes", "--wait"}
 				if method == "detach" {
 					command = []string{"detach", oldID, "--yes", "--wait"}
 				}
-				c.runWhenReady(c.members[2], command...)
-				c.awaitStable(3)
+				c.RunWhenReady(c.Members[2], command...)
+				c.AwaitStable(3)
 			})
 		})
 	}
@@ -99,38 +99,38 @@ func TestDiskWiped(t *testing.T) {
 // One node's data directory, and then another node's store, is restored from an older copy. Both
 // nodes detect it and start new incarnations. No client reads stale data.
 func TestDiskRestored(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
 	load := newRandomLoad(c)
 	runWithFaults(c, load, func() {
-		second, third := c.members[1], c.members[2]
-		second.stopGracefully(t)
-		dirCopy := copyDir(t, second.dir)
-		c.startNode(1, "")
-		third.stopGracefully(t)
-		store := copyDir(t, filepath.Join(third.dir, "store"))
-		c.startNode(2, "")
+		second, third := c.Members[1], c.Members[2]
+		second.StopGracefully(t)
+		dirCopy := CopyDir(t, second.Dir)
+		c.StartNode(1, "")
+		third.StopGracefully(t)
+		store := CopyDir(t, filepath.Join(third.Dir, "store"))
+		c.StartNode(2, "")
 		load.awaitAcks(4000)
 		awaitMarkUpdate(c, second, third)
 		load.awaitAcks(500)
 
 		before := readIncarnation(c, second)
-		second.kill(t)
+		second.Kill(t)
 		load.awaitAcks(200)
-		restoreDir(t, dirCopy, second.dir)
-		c.startNode(1, "")
-		second.awaitLog(t, `"reason":"the data directory is an older copy"`)
-		c.awaitStable(3)
+		restoreDir(t, dirCopy, second.Dir)
+		c.StartNode(1, "")
+		second.AwaitLog(t, `"reason":"the data directory is an older copy"`)
+		c.AwaitStable(3)
 		expectNewIncarnation(c, second, before)
 
 		before = readIncarnation(c, third)
-		third.kill(t)
-		restoreDir(t, store, filepath.Join(third.dir, "store"))
-		c.startNode(2, "")
-		third.awaitLog(t, "the store is empty or an older copy: this node rejoins empty")
-		c.awaitStable(3)
+		third.Kill(t)
+		restoreDir(t, store, filepath.Join(third.Dir, "store"))
+		c.StartNode(2, "")
+		third.AwaitLog(t, "the store is empty or an older copy: this node rejoins empty")
+		c.AwaitStable(3)
 		expectNewIncarnation(c, third, before)
 	})
 }
@@ -138,30 +138,30 @@ func TestDiskRestored(t *testing.T) {
 // A data directory is restored from an older copy while all nodes are stopped. That node starts
 // first, so no peer can tell it that it is stale. Once its peers are up, it rejoins empty.
 func TestDiskRestoredWhilePeersAreDown(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
 	load := newRandomLoad(c)
-	second := c.members[1]
+	second := c.Members[1]
 	runWithFaults(c, load, func() {
-		second.stopGracefully(t)
-		old := copyDir(t, second.dir)
-		c.startNode(1, "")
+		second.StopGracefully(t)
+		old := CopyDir(t, second.Dir)
+		c.StartNode(1, "")
 		load.awaitAcks(2000)
-		awaitMarkUpdate(c, c.members[0]) // This also persists what the node knows about its peers
+		awaitMarkUpdate(c, c.Members[0]) // This also persists what the node knows about its peers
 		before := readIncarnation(c, second)
-		for _, m := range c.members {
-			m.kill(t)
+		for _, m := range c.Members {
+			m.Kill(t)
 		}
-		restoreDir(t, old, second.dir)
-		c.startNode(1, "")
-		second.awaitLog(t, "waiting for another node to confirm that the data directory is current")
+		restoreDir(t, old, second.Dir)
+		c.StartNode(1, "")
+		second.AwaitLog(t, "waiting for another node to confirm that the data directory is current")
 		awaitMarkUpdate(c, second) // This write must not hide that the directory is stale
-		c.startNode(0, "")
-		c.startNode(2, "")
-		second.awaitLog(t, `"reason":"the data directory is an older copy"`)
-		c.awaitStable(3)
+		c.StartNode(0, "")
+		c.StartNode(2, "")
+		second.AwaitLog(t, `"reason":"the data directory is an older copy"`)
+		c.AwaitStable(3)
 		expectNewIncarnation(c, second, before)
 	})
 }
@@ -177,33 +177,33 @@ func restoreDir(t *testing.T, from, dir string) {
 	}
 }
 
-func readIncarnation(c *cluster, m *member) uint32 {
-	c.t.Helper()
-	return c.awaitStatus(m).Incarnation
+func readIncarnation(c *Cluster, m *Member) uint32 {
+	c.T.Helper()
+	return c.AwaitStatus(m).Incarnation
 }
 
-func expectNewIncarnation(c *cluster, m *member, before uint32) {
-	c.t.Helper()
+func expectNewIncarnation(c *Cluster, m *Member, before uint32) {
+	c.T.Helper()
 	if current := readIncarnation(c, m); current <= before {
-		c.t.Errorf("%s has incarnation %d, want more than %d", m.name, current, before)
+		c.T.Errorf("%s has incarnation %d, want more than %d", m.Name, current, before)
 	}
 }
 
 // awaitMarkUpdate waits until each node rewrites its "mark" file, which happens every ten seconds.
-func awaitMarkUpdate(c *cluster, nodes ...*member) {
-	c.t.Helper()
+func awaitMarkUpdate(c *Cluster, nodes ...*Member) {
+	c.T.Helper()
 	for _, m := range nodes {
 		read := func() string {
-			b, err := os.ReadFile(filepath.Join(m.dir, "mark"))
+			b, err := os.ReadFile(filepath.Join(m.Dir, "mark"))
 			if err != nil {
-				c.t.Fatal(err)
+				c.T.Fatal(err)
 			}
 			return string(b)
 		}
 		first := read()
-		eventually(c.t, m.name+" updates its mark file", func() error {
+		Eventually(c.T, m.Name+" updates its mark file", func() error {
 			if read() == first {
-				return errNotYet
+				return ErrNotYet
 			}
 			return nil
 		})

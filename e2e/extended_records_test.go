@@ -10,30 +10,30 @@ import (
 // has written. Afterwards, touches split those records and keep their values.
 func TestExtendedRecordsWaitForUpgrade(t *testing.T) {
 	t.Parallel()
-	forEachRelease(t, lastLevel4Release, func(t *testing.T, old string) {
+	ForEachRelease(t, LastLevel4Release, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)
 		values, ttl := map[string]string{}, 10_000
 		writeAndRestart := func(program string) {
-			conn := connect(t, m.process)
+			conn := Connect(t, m.Process)
 			for _, repeats := range []int{1, 1000} {
 				key := fmt.Sprint("key", len(values))
 				values[key] = strings.Repeat(key, repeats)
-				conn.expectReply(t, fmt.Sprintf("set %s 0 %d %d\r\n%s\r\n", key, ttl, len(values[key]), values[key]), "STORED")
+				conn.ExpectReply(t, fmt.Sprintf("set %s 0 %d %d\r\n%s\r\n", key, ttl, len(values[key]), values[key]), "STORED")
 			}
 			ttl += 1000
 			for key := range values {
-				conn.expectReply(t, fmt.Sprintf("touch %s %d\r\n", key, ttl), "TOUCHED")
+				conn.ExpectReply(t, fmt.Sprintf("touch %s %d\r\n", key, ttl), "TOUCHED")
 			}
-			c.switchBinary(0, program)
-			conn = connect(t, m.process)
+			c.SwitchBinary(0, program)
+			conn = Connect(t, m.Process)
 			for key, value := range values {
-				conn.expectReply(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
+				conn.ExpectReply(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
 			}
 		}
 		for _, program := range []string{"", old, ""} {
 			writeAndRestart(program)
 		}
-		c.changeCluster(m, "upgrade", "finish", "--yes")
+		c.ChangeCluster(m, "upgrade", "finish", "--yes")
 		writeAndRestart("")
 		writeAndRestart("")
 	})

@@ -13,37 +13,37 @@ import (
 // linearizable and no data is lost.
 func TestClusterUnderFaults(t *testing.T) {
 	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
-	c.writeKeys(100)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
+	c.WriteKeys(100)
 	step := testenv.ByTier(time.Second, 2*time.Second)
-	c.checkLinearizable(6*step, c.endpoints(), func() {
-		pause(step)
-		c.members[1].kill(t)
-		pause(step)
-		c.startNode(1, "")
-		pause(step)
-		c.members[2].sendSignal(t, syscall.SIGSTOP)
-		pause(2 * time.Second) // long enough for the others to declare it dead
-		c.members[2].sendSignal(t, syscall.SIGCONT)
+	c.CheckLinearizable(6*step, c.Endpoints(), func() {
+		Pause(step)
+		c.Members[1].Kill(t)
+		Pause(step)
+		c.StartNode(1, "")
+		Pause(step)
+		c.Members[2].SendSignal(t, syscall.SIGSTOP)
+		Pause(2 * time.Second) // long enough for the others to declare it dead
+		c.Members[2].SendSignal(t, syscall.SIGCONT)
 	})
-	c.awaitStable(3)
-	c.checkLinearizable(testenv.ByTier(0, 8*time.Second), c.endpoints(), func() {
-		pause(time.Second)
-		c.growTo(4)
+	c.AwaitStable(3)
+	c.CheckLinearizable(testenv.ByTier(0, 8*time.Second), c.Endpoints(), func() {
+		Pause(time.Second)
+		c.GrowTo(4)
 	})
-	c.checkKeys(100)
+	c.CheckKeys(100)
 }
 
 // From one second after a node is killed, no request to the other nodes fails.
 func TestNoRequestFailsAfterFailover(t *testing.T) {
-	requireIdleMachine(t)
-	c := &cluster{t: t, useDefaultTimeout: true}
-	c.growTo(3)
-	mustSucceed(t, "requests after the failover", func() error {
-		c.members[0].kill(t)
-		pause(time.Second)
-		r := c.checkLinearizable(4*time.Second, c.endpoints()[1:], func() {})
+	RequireIdleMachine(t)
+	c := &Cluster{T: t, UseDefaultTimeout: true}
+	c.GrowTo(3)
+	MustSucceed(t, "requests after the failover", func() error {
+		c.Members[0].Kill(t)
+		Pause(time.Second)
+		r := c.CheckLinearizable(4*time.Second, c.Endpoints()[1:], func() {})
 		if r.NotApplied+r.InDoubt > 0 {
 			return fmt.Errorf("%d not applied and %d in doubt; last error: %w", r.NotApplied, r.InDoubt, r.LastErr)
 		}
@@ -55,16 +55,16 @@ func TestNoRequestFailsAfterFailover(t *testing.T) {
 func TestAllNodesRestartAtNewAddresses(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
-	c.writeKeys(200)
-	for _, m := range c.members {
-		m.kill(t)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
+	c.WriteKeys(200)
+	for _, m := range c.Members {
+		m.Kill(t)
 	}
-	for i, m := range c.members {
-		m.peer, m.process = "", nil
-		c.startNode(i, c.members[0].peer)
+	for i, m := range c.Members {
+		m.Peer, m.Process = "", nil
+		c.StartNode(i, c.Members[0].Peer)
 	}
-	c.awaitStable(3)
-	c.checkKeys(200)
+	c.AwaitStable(3)
+	c.CheckKeys(200)
 }

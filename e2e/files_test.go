@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// repoPath returns the absolute path of a file in the repository, such as "docs/TLS.md".
-func repoPath(name string) string { return filepath.Join(repoRoot(), name) }
+// RepoPath returns the absolute path of a file in the repository, such as "docs/TLS.md".
+func RepoPath(name string) string { return filepath.Join(repoRoot(), name) }
 
 // repoRoot returns the nearest directory with a go.mod. go test runs in the directory of the package.
 var repoRoot = sync.OnceValue(func() string {
@@ -25,9 +25,9 @@ var repoRoot = sync.OnceValue(func() string {
 	panic("run the e2e tests in the directory of their package, as go test does")
 })
 
-// lockDir waits for an exclusive lock on a directory. The lock excludes both other processes and other
+// LockDir waits for an exclusive lock on a directory. The lock excludes both other processes and other
 // goroutines. The kernel releases it if the process exits.
-func lockDir(dir string) (unlock func(), err error) {
+func LockDir(dir string) (unlock func(), err error) {
 	f, err := os.Open(dir)
 	if err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func lockDir(dir string) (unlock func(), err error) {
 	return unlock, nil
 }
 
-func writeTempConfig(t *testing.T, name, text string) string {
+func WriteTempConfig(t *testing.T, name, text string) string {
 	path := filepath.Join(t.TempDir(), name)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -48,8 +48,8 @@ func writeTempConfig(t *testing.T, name, text string) string {
 	return path
 }
 
-// copyDir copies a directory of a stopped node and returns the path of the copy.
-func copyDir(t *testing.T, dir string) string {
+// CopyDir copies a directory of a stopped node and returns the path of the copy.
+func CopyDir(t *testing.T, dir string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "copy")
 	if err := os.CopyFS(to, os.DirFS(dir)); err != nil {
@@ -58,12 +58,12 @@ func copyDir(t *testing.T, dir string) string {
 	return to
 }
 
-// corruptLargestFile flips two bits in a stopped node's largest store file with the given extension.
-func (m *member) corruptLargestFile(t *testing.T, ext string, minSize int64) {
+// CorruptLargestFile flips two bits in a stopped node's largest store file with the given extension.
+func (m *Member) CorruptLargestFile(t *testing.T, ext string, minSize int64) {
 	t.Helper()
 	var largest string
 	var size int64
-	err := filepath.WalkDir(filepath.Join(m.dir, "store"), func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(filepath.Join(m.Dir, "store"), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ext {
 			return err
 		}

@@ -12,8 +12,8 @@ import (
 func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := newCacheCluster(t, 3)
-	c.awaitReady(c.members[1])
+	c := NewCacheCluster(t, 3)
+	c.AwaitReady(c.Members[1])
 	for _, f := range []struct{ script, program, flag, probe, packages string }{
 		{"django_cache.py", "/usr/bin/python3", "-c", "import django, pymemcache", "python3-django python3-pymemcache"},
 		{"rails_cache.rb", "ruby", "-e", "gem 'railties'; gem 'dalli'", "ruby-railties ruby-dalli"},
@@ -22,8 +22,8 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 			if err := exec.Command(f.program, f.flag, f.probe).Run(); err != nil {
 				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: %s)", f.packages)
 			}
-			mustSucceed(t, f.script, func() error {
-				out, err := exec.Command(f.program, "testdata/clients/"+f.script, repoPath("docs/CACHES.md"), c.members[1].addr).CombinedOutput()
+			MustSucceed(t, f.script, func() error {
+				out, err := exec.Command(f.program, "testdata/clients/"+f.script, RepoPath("docs/CACHES.md"), c.Members[1].Addr).CombinedOutput()
 				if err != nil {
 					err = fmt.Errorf("%w: %s", err, out)
 				}

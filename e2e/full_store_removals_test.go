@@ -18,27 +18,27 @@ func TestFullStoreServesRemovals(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint("memory, ", nodes, " nodes"), func(t *testing.T) {
 			t.Parallel()
-			c, addr := &cluster{t: t}, ""
+			c, addr := &Cluster{T: t}, ""
 			for i := range nodes {
-				addr = freeAddr(t)
-				c.flags = []string{"--store", "memory", "--memory", "32MiB", "--redis", addr}
-				c.growTo(i + 1)
+				addr = FreeAddr(t)
+				c.Flags = []string{"--store", "memory", "--memory", "32MiB", "--redis", addr}
+				c.GrowTo(i + 1)
 			}
-			checkRemovals(t, c.members[0].process, redistest.Dial(t, addr), func() {})
+			checkRemovals(t, c.Members[0].Process, redistest.Dial(t, addr), func() {})
 		})
 	}
 	t.Run("disk", func(t *testing.T) {
-		requireFullTier(t)
+		RequireFullTier(t)
 		t.Parallel()
-		disk, addr := mountDisk(t, 128<<20), freeAddr(t)
-		s := newServerConfig(t, "disk", "--redis", addr)
-		s.dir = filepath.Join(disk, "data")
-		node := s.start(t)
-		t.Cleanup(func() { node.kill(t) })
+		disk, addr := MountDisk(t, 128<<20), FreeAddr(t)
+		s := NewServerConfig(t, "disk", "--redis", addr)
+		s.Dir = filepath.Join(disk, "data")
+		node := s.Start(t)
+		t.Cleanup(func() { node.Kill(t) })
 		client := redistest.Dial(t, addr)
 		checkRemovals(t, node, client, func() {
-			eventually(t, "the node rejects all values", func() error {
-				fillDisk(t, disk, filepath.Join(disk, "others"), 0)
+			Eventually(t, "the node rejects all values", func() error {
+				FillDisk(t, disk, filepath.Join(disk, "others"), 0)
 				if reply := client.Do("SET", "plain", "v"); !strings.Contains(reply, "store is full") {
 					return errors.New(reply)
 				}
@@ -49,8 +49,8 @@ func TestFullStoreServesRemovals(t *testing.T) {
 }
 
 // checkRemovals stores groups and collections, calls takeSpace, fills the remaining space, and then removes data.
-func checkRemovals(t *testing.T, node *process, client *redistest.Client, takeSpace func()) {
-	runUnkaiWithInput(t, "", "namespace", "set", "t:", "--hash-tags", "--http", node.httpAddr)
+func checkRemovals(t *testing.T, node *Process, client *redistest.Client, takeSpace func()) {
+	RunUnkaiWithInput(t, "", "namespace", "set", "t:", "--hash-tags", "--http", node.HTTPAddr)
 	small, large := strings.Repeat("s", 20_000), strings.Repeat("l", 300_000)
 	for _, request := range []string{
 		"SET plain v",
@@ -61,7 +61,7 @@ func checkRemovals(t *testing.T, node *process, client *redistest.Client, takeSp
 		"ZADD zset 1 a 2 L",
 	} {
 		request = strings.ReplaceAll(request, " L", " "+large)
-		eventually(t, "the data is stored", func() error { return sendRedisRequest(t, client, request, "") })
+		Eventually(t, "the data is stored", func() error { return SendRedisRequest(t, client, request, "") })
 	}
 	tags := 0
 	addGroup := func() bool {
@@ -93,13 +93,13 @@ func checkRemovals(t *testing.T, node *process, client *redistest.Client, takeSp
 		}
 		client.Want(step[0], step[1])
 	}
-	eventually(t, "a read removes the expired member", func() error {
+	Eventually(t, "a read removes the expired member", func() error {
 		if reply := client.Do("EXISTS", "t:{large}a", "t:{large}c"); reply != ":1" {
 			return errors.New(reply)
 		}
 		return nil
 	})
 	client.Want("KEYS t:{3}*", `*[ $"t:{3}a" ]`)
-	runUnkaiWithInput(t, "", "delete", "--prefix", "t:", "--yes", "--http", node.httpAddr)
+	RunUnkaiWithInput(t, "", "delete", "--prefix", "t:", "--yes", "--http", node.HTTPAddr)
 	client.Want("KEYS t:*", "*[ ]")
 }

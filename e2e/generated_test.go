@@ -295,8 +295,8 @@ func (g generator) genInvalidCommand(name string) string {
 
 // textSession is a connection to one of the two servers being compared.
 type textSession struct {
-	process *process
-	conn    *rawConn
+	process *Process
+	conn    *Conn
 	uniques *casTable
 }
 
@@ -304,22 +304,22 @@ type textSession struct {
 func (s *textSession) sendBatch(prefix string, batch []command) ([][]string, error) {
 	replies := make([][]string, len(batch))
 	if s.conn == nil {
-		conn, err := dial(s.process)
+		conn, err := Dial(s.process)
 		if err != nil {
 			return replies, err
 		}
 		s.conn = conn
 	}
 	conn := s.conn
-	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 		return replies, err
 	}
 	var request []byte
-	first := conn.markersSent + 1
+	first := conn.MarkersSent + 1
 	for _, c := range batch {
-		request = conn.appendMarker(append(request, c.expandText(prefix, s.uniques)...))
+		request = conn.AppendMarker(append(request, c.expandText(prefix, s.uniques)...))
 	}
-	request = conn.appendMarker(request)
+	request = conn.AppendMarker(request)
 	// Write concurrently, because a server may stop reading until its replies are read.
 	sent := make(chan error, 1)
 	go func() {
@@ -328,8 +328,8 @@ func (s *textSession) sendBatch(prefix string, batch []command) ([][]string, err
 	}()
 	var err error
 	for i, c := range batch {
-		var received []textReply
-		if received, err = conn.readToMarker(first + i); err != nil {
+		var received []Reply
+		if received, err = conn.ReadToMarker(first + i); err != nil {
 			break
 		}
 		for _, reply := range received {
@@ -337,7 +337,7 @@ func (s *textSession) sendBatch(prefix string, batch []command) ([][]string, err
 		}
 	}
 	if err == nil {
-		_, err = conn.readToMarker(conn.markersSent)
+		_, err = conn.ReadToMarker(conn.MarkersSent)
 	}
 	if err != nil {
 		conn.Close()
@@ -391,7 +391,7 @@ func (d *differ) runSequence(commands []command) *mismatch {
 // shrinkSequence removes the commands that are not needed to reproduce a mismatch.
 func (d *differ) shrinkSequence(commands []command, m *mismatch) ([]command, *mismatch) {
 	commands = commands[:m.index+1]
-	deadline := time.Now().Add(waitTimeout)
+	deadline := time.Now().Add(WaitTimeout)
 	try := func(candidate []command) bool {
 		if time.Now().After(deadline) || len(candidate) == 0 {
 			return false
@@ -438,7 +438,7 @@ func (d *differ) formatMismatch(commands []command, m *mismatch) string {
 		name string
 		got  []string
 		err  error
-	}{{d.reference.process.name, m.want, m.referenceErr}, {d.subject.process.name, m.got, m.subjectErr}} {
+	}{{d.reference.process.Name, m.want, m.referenceErr}, {d.subject.process.Name, m.got, m.subjectErr}} {
 		fmt.Fprintf(&b, "%s: < %s", side.name, strings.Join(side.got, "\n     < "))
 		if side.err != nil {
 			fmt.Fprintf(&b, " {%v}", side.err)
@@ -453,7 +453,7 @@ const sequenceLength = 1000
 
 // countMismatches runs n generated commands on both servers. It shrinks and logs each mismatch, and
 // stops after five.
-func countMismatches(t *testing.T, reference, subject *process, seed uint64, n int) int {
+func countMismatches(t *testing.T, reference, subject *Process, seed uint64, n int) int {
 	d := &differ{reference: textSession{process: reference}, subject: textSession{process: subject}}
 	defer func() {
 		for _, s := range []textSession{d.reference, d.subject} {
@@ -464,7 +464,7 @@ func countMismatches(t *testing.T, reference, subject *process, seed uint64, n i
 	}()
 	found := 0
 	for sequence := 0; sequence*sequenceLength < n && found < 5; sequence++ {
-		commands := generator{newRand(seed, sequence)}.genSequence(sequenceLength)
+		commands := generator{NewRand(seed, sequence)}.genSequence(sequenceLength)
 		if m := d.runSequence(commands); m != nil {
 			found++
 			shrunk, m := d.shrinkSequence(commands, m)
@@ -496,9 +496,9 @@ func TestGenerated(t *testing.T) {
 	} {
 		t.Run(run.name, func(t *testing.T) {
 			t.Parallel()
-			reference := startMemcached(t)
-			subject := newServerConfig(t, run.store, run.options...).start(t)
-			if n := countMismatches(t, reference, subject, testSeed(t), generatedCommands()/run.divisor); n > 0 {
+			reference := StartMemcached(t)
+			subject := NewServerConfig(t, run.store, run.options...).Start(t)
+			if n := countMismatches(t, reference, subject, Seed(t), generatedCommands()/run.divisor); n > 0 {
 				t.Errorf("%d mismatches", n)
 			}
 		})
@@ -509,10 +509,10 @@ func TestGenerated(t *testing.T) {
 func TestGeneratedHasNoFalsePositives(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	reference, subject := startMemcached(t), startMemcached(t)
+	reference, subject := StartMemcached(t), StartMemcached(t)
 	// Make the servers' CAS uniques differ.
-	connect(t, subject).expectReply(t, "set x 0 0 1\r\nx\r\nset x 0 0 1\r\nx\r\n", "STORED\nSTORED")
-	if n := countMismatches(t, reference, subject, testSeed(t), generatedCommands()/4); n > 0 {
+	Connect(t, subject).ExpectReply(t, "set x 0 0 1\r\nx\r\nset x 0 0 1\r\nx\r\n", "STORED\nSTORED")
+	if n := countMismatches(t, reference, subject, Seed(t), generatedCommands()/4); n > 0 {
 		t.Errorf("%d mismatches", n)
 	}
 }
@@ -521,9 +521,9 @@ func TestGeneratedHasNoFalsePositives(t *testing.T) {
 // commands.
 func TestGeneratedFindsADifference(t *testing.T) {
 	t.Parallel()
-	reference, subject := startMemcached(t), startMemcached(t, "-C")
+	reference, subject := StartMemcached(t), StartMemcached(t, "-C")
 	d := &differ{reference: textSession{process: reference}, subject: textSession{process: subject}}
-	commands := generator{newRand(testSeed(t), 0)}.genSequence(sequenceLength)
+	commands := generator{NewRand(Seed(t), 0)}.genSequence(sequenceLength)
 	m := d.runSequence(commands)
 	if m == nil {
 		t.Fatal("found no mismatch")

@@ -19,14 +19,14 @@ import (
 // iteration is one turn of each: run it with -benchtime 5x.
 func BenchmarkGoClient(b *testing.B) {
 	const keyCount, opsPerTurn = 1000, 1000
-	c := &cluster{t: b}
-	c.growTo(5)
-	native, err := client.Dial(b.Context(), c.endpoints(), client.Options{})
+	c := &Cluster{T: b}
+	c.GrowTo(5)
+	native, err := client.Dial(b.Context(), c.Endpoints(), client.Options{})
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer func() { _ = native.Close() }()
-	generic := memcache.New(c.endpoints()...)
+	generic := memcache.New(c.Endpoints()...)
 	generic.Timeout, generic.MaxIdleConns = 10*time.Second, 64
 	defer func() { _ = generic.Close() }()
 
@@ -96,11 +96,11 @@ func measureLatencies(b *testing.B, goroutines, count int, keys []string, op fun
 }
 
 // sumServerCPU returns the CPU time that all nodes have used, in seconds.
-func sumServerCPU(b *testing.B, c *cluster) (total float64) {
-	for _, m := range c.members {
-		conn := connect(b, m.process)
+func sumServerCPU(b *testing.B, c *Cluster) (total float64) {
+	for _, m := range c.Members {
+		conn := Connect(b, m.Process)
 		for _, name := range []string{"rusage_user", "rusage_system"} {
-			seconds, err := strconv.ParseFloat(conn.readStat(b, name), 64)
+			seconds, err := strconv.ParseFloat(conn.ReadStat(b, name), 64)
 			if err != nil {
 				b.Fatal(err)
 			}

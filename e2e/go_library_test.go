@@ -17,7 +17,7 @@ func TestGoManual(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	bash := testenv.RequireProgram(t, "bash", "bash")
-	page, err := os.ReadFile(repoPath("docs/GO.md"))
+	page, err := os.ReadFile(RepoPath("docs/GO.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestGoManual(t *testing.T) {
 		t.Helper()
 		cmd := exec.Command(bash, "-e", "-c", script)
 		// The first run downloads a few go.mod files that building the tests does not need.
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "UNKAI_SRC="+repoPath("."), "GOWORK=off")
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "UNKAI_SRC="+RepoPath("."), "GOWORK=off")
 		var stderr strings.Builder
 		cmd.Stderr = &stderr
 		out, err := cmd.Output()
@@ -40,7 +40,7 @@ func TestGoManual(t *testing.T) {
 		}
 		return strings.TrimSpace(string(out))
 	}
-	binaryPath(t)
+	BinaryPath(t)
 	dir = run(firstBlock("sh") + "pwd")
 	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(firstBlock("go")), 0o600); err != nil {
 		t.Fatal(err)
@@ -51,12 +51,12 @@ func TestGoManual(t *testing.T) {
 		}
 	}
 
-	cfg := newServerConfig(t, "disk")
-	cfg.dir = filepath.Join(dir, "data")
-	server := cfg.start(t)
-	connect(t, server).expectReply(t, "incr runs 10\r\n", "12")
-	server.sendSignal(t, syscall.SIGTERM)
-	server.awaitExit(t)
+	cfg := NewServerConfig(t, "disk")
+	cfg.Dir = filepath.Join(dir, "data")
+	server := cfg.Start(t)
+	Connect(t, server).ExpectReply(t, "incr runs 10\r\n", "12")
+	server.SendSignal(t, syscall.SIGTERM)
+	server.AwaitExit(t)
 	if got := run("./hello"); got != "run 13" {
 		t.Errorf("after unkai serve, the program printed %q", got)
 	}

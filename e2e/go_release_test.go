@@ -12,13 +12,13 @@ import (
 )
 
 // firstGoRelease is the first release with the packages client and embed.
-var firstGoRelease = releases[4:5]
+var firstGoRelease = Releases[4:5]
 
 // One program builds with the packages of either version, and runs against the servers of both.
 func TestGoProgramOfEarlierRelease(t *testing.T) {
 	t.Parallel()
-	requireFullTier(t)
-	forEachRelease(t, firstGoRelease, func(t *testing.T, old string) {
+	RequireFullTier(t)
+	ForEachRelease(t, firstGoRelease, func(t *testing.T, old string) {
 		const password = "a long enough password"
 		dir := t.TempDir()
 		run := func(workDir, program string, args ...string) {
@@ -29,7 +29,7 @@ func TestGoProgramOfEarlierRelease(t *testing.T) {
 				t.Fatalf("%s: %v\n%s", cmd, err, out)
 			}
 		}
-		run(repoPath("."), "git", "archive", "-o", dir+"/sources.tar", firstGoRelease[0])
+		run(RepoPath("."), "git", "archive", "-o", dir+"/sources.tar", firstGoRelease[0])
 		run(dir, "tar", "-x", "-f", "sources.tar")
 		run(".", "cp", "-R", "testdata/goapi", dir)
 		run(dir, "go", "build", "-buildvcs=false", "-o", "old", "./goapi")
@@ -39,11 +39,11 @@ func TestGoProgramOfEarlierRelease(t *testing.T) {
 		}
 		for _, server := range []string{old, ""} {
 			c, m := startSingleNode(t, server)
-			c.changeCluster(m, "index", "add", "user:", "age", "--wait")
-			c.changeCluster(m, "user", "add", "app", "--can", "read,write", "--prefix", "user:", "--password-file", dir+"/password")
+			c.ChangeCluster(m, "index", "add", "user:", "age", "--wait")
+			c.ChangeCluster(m, "user", "add", "app", "--can", "read,write", "--prefix", "user:", "--password-file", dir+"/password")
 			data := t.TempDir()
-			run(dir, "./old", data, m.addr, password)
-			run(dir, "./new", data, m.addr, password)
+			run(dir, "./old", data, m.Addr, password)
+			run(dir, "./new", data, m.Addr, password)
 		}
 	})
 }
@@ -51,11 +51,11 @@ func TestGoProgramOfEarlierRelease(t *testing.T) {
 // A node forwards the write of Update to coordinators that do not know Op.DetectTouch.
 func TestGoUpdateInMixedCluster(t *testing.T) {
 	t.Parallel()
-	requireFullTier(t)
-	forEachRelease(t, firstGoRelease, func(t *testing.T, old string) {
+	RequireFullTier(t)
+	ForEachRelease(t, firstGoRelease, func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
-		c.growTo(2)
-		db, err := client.Dial(t.Context(), []string{c.members[1].addr}, client.Options{DisableRouting: true})
+		c.GrowTo(2)
+		db, err := client.Dial(t.Context(), []string{c.Members[1].Addr}, client.Options{DisableRouting: true})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,12 +14,12 @@ import (
 
 // Each library has its default settings, so it may resend requests. Its counter must equal its number of results.
 func TestLibrariesRepeatNothingInGracefulStops(t *testing.T) {
-	requireFullTier(t)
-	useGlobalNodeModules(t)
+	RequireFullTier(t)
+	UseGlobalNodeModules(t)
 	node := []string{testenv.RequireProgram(t, "node", "nodejs"), "testdata/stops/count.js"}
 	php := []string{testenv.RequireProgram(t, "php", "php-cli"), "testdata/stops/count.php"}
 	goCounter := filepath.Join(t.TempDir(), "counter")
-	mustRunProgram(t, "go", "build", "-C", "testdata/redis/go", "-o", goCounter, "./stops")
+	MustRunProgram(t, "go", "build", "-C", "testdata/redis/go", "-o", goCounter, "./stops")
 	commands := map[string][]string{
 		"go-redis":         {goCounter},
 		"redis-py":         {requireCurrentPython(t), "testdata/stops/count.py"},
@@ -37,30 +37,30 @@ func TestLibrariesRepeatNothingInGracefulStops(t *testing.T) {
 }
 
 func countThroughStops(t *testing.T, key string, command []string) {
-	addr := freeAddr(t)
-	config := newServerConfig(t, "disk", "--redis", addr)
-	server := config.start(t)
+	addr := FreeAddr(t)
+	config := NewServerConfig(t, "disk", "--redis", addr)
+	server := config.Start(t)
 	host, port, _ := strings.Cut(addr, ":")
 	var results bytes.Buffer
 	cmd := exec.Command(command[0], append(command[1:len(command):len(command)], host, port, key)...)
 	cmd.Stdout = &results
-	counter := startCommand(t, key, cmd)
+	counter := StartCommand(t, key, cmd)
 	for range 30 {
-		before := queryOnce(t, addr, "GET", key)
-		eventually(t, "the counter rises", func() error {
-			if queryOnce(t, addr, "GET", key) == before {
-				return fmt.Errorf("it is %s: %s", before, counter.output)
+		before := QueryOnce(t, addr, "GET", key)
+		Eventually(t, "the counter rises", func() error {
+			if QueryOnce(t, addr, "GET", key) == before {
+				return fmt.Errorf("it is %s: %s", before, counter.Output)
 			}
 			return nil
 		})
-		server.stopGracefully(t)
-		server = config.start(t)
+		server.StopGracefully(t)
+		server = config.Start(t)
 	}
 	client := redistest.Dial(t, addr)
 	client.Want("SET stop 1", "+OK")
-	eventually(t, "the program exits", func() error {
+	Eventually(t, "the program exits", func() error {
 		if !counter.HasExited() {
-			return errNotYet
+			return ErrNotYet
 		}
 		return nil
 	})

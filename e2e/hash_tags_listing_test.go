@@ -14,8 +14,8 @@ import (
 func TestHashTagsPagesKeepTheirLimit(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	node, client := startNodeWithRedisClient(t)
-	runUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.httpAddr)
+	node, client := StartNodeWithRedisClient(t)
+	RunUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.HTTPAddr)
 	var want []string
 	for tag, size := range []int{1, 3, 5, 10, 62} {
 		request := []string{"MSET"}
@@ -32,7 +32,7 @@ func TestHashTagsPagesKeepTheirLimit(t *testing.T) {
 	for _, last := range []string{"", "-ffffffffffffffff"} {
 		var got []string
 		for cursor := "0000000000000000"; cursor != "" && len(got) <= len(want); {
-			code, body := node.httpGet(t, "/v1/keys?prefix=k%7B&limit=5&after="+cursor+last)
+			code, body := node.HTTPGet(t, "/v1/keys?prefix=k%7B&limit=5&after="+cursor+last)
 			var page api.KeyPage
 			if err := json.Unmarshal([]byte(body), &page); err != nil || code != http.StatusOK || len(page.Keys) > 5 {
 				t.Fatalf("after %s: status %d, %d keys, error %v", cursor, code, len(page.Keys), err)

@@ -20,12 +20,12 @@ import (
 const transferScript = "EVAL return({redis.call('decrby',KEYS[1],ARGV[1]),redis.call('incrby',KEYS[2],ARGV[1])}) 2 "
 
 // expectListed checks the keys that 'unkai keys' prints, in any order.
-func expectListed(c *cluster, node *member, prefix string, want ...string) {
-	c.t.Helper()
-	got := strings.Fields(runUnkaiWithInput(c.t.(*testing.T), "", "keys", prefix, "--http", node.httpAddr))
+func expectListed(c *Cluster, node *Member, prefix string, want ...string) {
+	c.T.Helper()
+	got := strings.Fields(RunUnkaiWithInput(c.T.(*testing.T), "", "keys", prefix, "--http", node.HTTPAddr))
 	slices.Sort(got)
 	if !slices.Equal(got, want) {
-		c.t.Errorf("keys with the prefix %q: got %q, want %q", prefix, got, want)
+		c.T.Errorf("keys with the prefix %q: got %q, want %q", prefix, got, want)
 	}
 }
 
@@ -33,18 +33,18 @@ func TestHashTagsInCluster(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, addrs := startRedisCluster(t, "--max-value", "64KiB")
-	first := c.members[0]
-	gatewayAddr := freeAddr(t)
-	gateway := c.startGateway(first.peer, "--redis", gatewayAddr, "--prefix", "g:")
-	gateway.awaitLog(t, `"msg":"serving"`)
-	client, viaGateway, memcached := redistest.Dial(t, addrs[1]), redistest.Dial(t, gatewayAddr), connect(t, c.members[2].process)
+	first := c.Members[0]
+	gatewayAddr := FreeAddr(t)
+	gateway := c.StartGateway(first.Peer, "--redis", gatewayAddr, "--prefix", "g:")
+	gateway.AwaitLog(t, `"msg":"serving"`)
+	client, viaGateway, memcached := redistest.Dial(t, addrs[1]), redistest.Dial(t, gatewayAddr), Connect(t, c.Members[2].Process)
 
 	expectRedisReply(t, client, "SET g:{t}a old", "+OK")
 	client.Want(transferScript+"g:{u}a g:{u}b 1", "-CROSSSLOT...")
-	c.expectRejection(first, "at least 1 keys", "namespace", "set", "g:", "--hash-tags")
+	c.ExpectRejection(first, "at least 1 keys", "namespace", "set", "g:", "--hash-tags")
 	expectRedisReply(t, client, "DEL g:{t}a", ":1")
-	c.mustRunCLI(first, "namespace", "set", "g:", "--hash-tags")
-	eventually(t, "the gateway knows the setting", func() error {
+	c.MustRunCLI(first, "namespace", "set", "g:", "--hash-tags")
+	Eventually(t, "the gateway knows the setting", func() error {
 		if got := viaGateway.Send(transferScript + "t {t}b 0")[0]; got[0] != '*' {
 			return fmt.Errorf("got %s", got)
 		}
@@ -72,54 +72,54 @@ func TestHashTagsInCluster(t *testing.T) {
 	viaGateway.Want("MGET {t}a {t}b t", `*[ $"-100" $"100" $"0" ]`)
 
 	// The members are ordinary keys to the other protocols and the tools.
-	memcached.expectReply(t, "incr g:{t}b 1\r\n", "101")
-	memcached.expectReply(t, "add g:{t}a 0 0 1\r\nx\r\n", "NOT_STORED")
-	memcached.expectReply(t, "set g:x{t} 0 0 1\r\nx\r\n", "STORED")
-	memcached.expectReply(t, "touch g:x{t} 9000\r\n", "TOUCHED")
+	memcached.ExpectReply(t, "incr g:{t}b 1\r\n", "101")
+	memcached.ExpectReply(t, "add g:{t}a 0 0 1\r\nx\r\n", "NOT_STORED")
+	memcached.ExpectReply(t, "set g:x{t} 0 0 1\r\nx\r\n", "STORED")
+	memcached.ExpectReply(t, "touch g:x{t} 9000\r\n", "TOUCHED")
 	client.Want("TTL g:{t}a", ":-1")
-	if got := c.mustRunCLI(first, "get", "g:{t}b"); strings.TrimSpace(got) != "101" {
+	if got := c.MustRunCLI(first, "get", "g:{t}b"); strings.TrimSpace(got) != "101" {
 		t.Errorf("unkai get printed %q", got)
 	}
-	if code, body := first.httpGet(t, "/v1/keys/g:%20%7Bt%7D"); code != http.StatusNotFound {
+	if code, body := first.HTTPGet(t, "/v1/keys/g:%20%7Bt%7D"); code != http.StatusNotFound {
 		t.Errorf("the group's name is a key: %d %q", code, body)
 	}
-	c.awaitCLIOutput(first, `in the group "g: {t}"`, "locate", "g:{t}b")
-	c.awaitCLIOutput(first, "3 bytes", "explain", "g:{t}b")
+	c.AwaitCLIOutput(first, `in the group "g: {t}"`, "locate", "g:{t}b")
+	c.AwaitCLIOutput(first, "3 bytes", "explain", "g:{t}b")
 	expectListed(c, first, "g", "g:t", "g:x{t}", "g:{t}a", "g:{t}b")
 	expectListed(c, first, "g:{t}", "g:{t}a", "g:{t}b")
 	viaGateway.Want("KEYS x*", `*[ $"x{t}" ]`)
 	client.Want("DBSIZE", ":4")
 
 	// A longer namespace needs only its own keys to be absent.
-	c.expectRejection(first, "at least 1 keys", "namespace", "set", "g:x", "--max-ttl", "1h")
-	c.mustRunCLI(first, "delete", "--prefix", "g:x", "--yes")
-	c.mustRunCLI(first, "namespace", "set", "g:x", "--max-ttl", "1h", "--hash-tags")
+	c.ExpectRejection(first, "at least 1 keys", "namespace", "set", "g:x", "--max-ttl", "1h")
+	c.MustRunCLI(first, "delete", "--prefix", "g:x", "--yes")
+	c.MustRunCLI(first, "namespace", "set", "g:x", "--max-ttl", "1h", "--hash-tags")
 	client.Want("MSET g:x{t}1 1 g:x{t}2 2", "+OK")
 	client.Want("TTL g:x{t}2", ":3...")
 	client.Want("MSET g:x{t}1 1 g:{t}a 2", "-CROSSSLOT...")
-	c.expectRejection(first, "an index cannot cover", "index", "add", "g:", "user")
+	c.ExpectRejection(first, "an index cannot cover", "index", "add", "g:", "user")
 
 	// A group warns before it is full, and then rejects growth.
 	client.Want("SETRANGE g:{t}large 55000 x", ":55001")
-	c.awaitCLIOutput(first, "the keys of one hash tag", "nodes")
+	c.AwaitCLIOutput(first, "the keys of one hash tag", "nodes")
 	value := strings.Repeat("v", 20_000)
 	client.Want("SET g:{t}more "+value, "-UNSUPPORTED ERR not applied: the keys with this hash tag...")
-	memcached.expectReply(t, "set g:{t}more 0 0 20000\r\n"+value+"\r\n",
+	memcached.ExpectReply(t, "set g:{t}more 0 0 20000\r\n"+value+"\r\n",
 		"SERVER_ERROR not applied: the keys with this hash tag would exceed --max-value together")
-	c.expectRejection(first, "would exceed --max-value together", "set", "g:{t}more", value)
+	c.ExpectRejection(first, "would exceed --max-value together", "set", "g:{t}more", value)
 
 	expectRedisReply(t, viaGateway, "FLUSHDB", "+OK")
 	client.Want("DBSIZE", ":0")
-	c.mustRunCLI(first, "namespace", "remove", "g:x")
-	c.mustRunCLI(first, "namespace", "set", "g:", "--hash-tags=false")
+	c.MustRunCLI(first, "namespace", "remove", "g:x")
+	c.MustRunCLI(first, "namespace", "set", "g:", "--hash-tags=false")
 	client.Want("SET g:{t}a plain; KEYS *", `*[ $"g:{t}a" ]`)
 }
 
 func TestHashTagsListingAndFlushes(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	node, client := startNodeWithRedisClient(t, "--flush-prefix", "@redis:1:cache:")
-	runUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.httpAddr)
+	node, client := StartNodeWithRedisClient(t, "--flush-prefix", "@redis:1:cache:")
+	RunUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.HTTPAddr)
 	want := map[string]bool{}
 	client.Want("SET other:{0} 1; SELECT 1", "+OK")
 	for tag := range 150 {
@@ -153,16 +153,16 @@ func TestHashTagsListingAndFlushes(t *testing.T) {
 func TestHashTagsWithNamespaceLimits(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	node, client := startNodeWithRedisClient(t)
+	node, client := StartNodeWithRedisClient(t)
 	for _, args := range [][]string{{"full:"}, {"cache:", "--evict"}} {
-		runUnkaiWithInput(t, "", slices.Concat([]string{"namespace", "set", "--hash-tags", "--max-bytes", "200KB", "--http", node.httpAddr}, args)...)
+		RunUnkaiWithInput(t, "", slices.Concat([]string{"namespace", "set", "--hash-tags", "--max-bytes", "200KB", "--http", node.HTTPAddr}, args)...)
 	}
 	value := strings.Repeat("v", 1000)
 	write := func(prefix string, tag int) string {
 		return client.Do("MSET", fmt.Sprintf("%s{%d}a", prefix, tag), value, fmt.Sprintf("%s{%d}b", prefix, tag), value)
 	}
 	tags := 0
-	eventually(t, "the namespace is full", func() error {
+	Eventually(t, "the namespace is full", func() error {
 		for range 100 {
 			tags++
 			if reply := write("full:", tags); reply != "+OK" {
@@ -177,7 +177,7 @@ func TestHashTagsWithNamespaceLimits(t *testing.T) {
 
 	// Eviction removes whole groups.
 	for tag := range 300 {
-		eventually(t, "the cache has space", func() error {
+		Eventually(t, "the cache has space", func() error {
 			if reply := write("cache:", tag); reply != "+OK" {
 				return errors.New(reply)
 			}
@@ -198,16 +198,16 @@ func TestHashTagsChangeLosesNoWrite(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, addrs := startRedisCluster(t)
-	first, gatewayAddr := c.members[0], freeAddr(t)
-	c.startGateway(first.peer, "--redis", gatewayAddr).awaitLog(t, `"msg":"serving"`)
+	first, gatewayAddr := c.Members[0], FreeAddr(t)
+	c.StartGateway(first.Peer, "--redis", gatewayAddr).AwaitLog(t, `"msg":"serving"`)
 	writer, reader := redistest.Dial(t, gatewayAddr), redistest.Dial(t, addrs[2])
-	c.mustRunCLI(first, "namespace", "set", "outer:", "--hash-tags")
+	c.MustRunCLI(first, "namespace", "set", "outer:", "--hash-tags")
 	expectRedisReply(t, reader, "SET outer:{t} stays", "+OK")
 	for i := range 12 {
 		prefix := fmt.Sprintf([]string{"new%d:", "outer:%d:"}[i%2], i)
 		var change sync.WaitGroup
-		change.Go(func() { _, _ = c.runCLI(first, "namespace", "set", prefix, "--hash-tags") }) // The write can make it fail
-		pause(time.Duration(i) * 20 * time.Millisecond)
+		change.Go(func() { _, _ = c.RunCLI(first, "namespace", "set", prefix, "--hash-tags") }) // The write can make it fail
+		Pause(time.Duration(i) * 20 * time.Millisecond)
 		reply := writer.Do("SET", prefix+"{t}", "v")
 		change.Wait()
 		want := map[bool]string{true: `$"v"`, false: "$nil"}[reply == "+OK"]
@@ -223,9 +223,9 @@ func TestHashTagsImportFromRedis(t *testing.T) {
 	t.Parallel()
 	source := testenv.StartRedis(t)
 	redistest.Dial(t, source).Want("SELECT 1; HSET name rate 5; SET {name}:value 3 EX 9000; ZADD {name}:permits 1 a", ":1")
-	node, client := startNodeWithRedisClient(t)
-	runUnkaiWithInput(t, "", "namespace", "set", "@redis:1:", "--hash-tags", "--http", node.httpAddr)
-	runUnkaiWithInput(t, "", "import", "redis", source, "--endpoint", node.addr)
+	node, client := StartNodeWithRedisClient(t)
+	RunUnkaiWithInput(t, "", "namespace", "set", "@redis:1:", "--hash-tags", "--http", node.HTTPAddr)
+	RunUnkaiWithInput(t, "", "import", "redis", source, "--endpoint", node.Addr)
 	client.Want("SELECT 1; MULTI; HGET name rate; TTL name; DECR {name}:value; ZCARD {name}:permits; EXEC", `*[ $"5" :-1 :2 :1 ]`)
 	client.Want("PERSIST {name}:value", ":1")
 }
@@ -233,29 +233,29 @@ func TestHashTagsImportFromRedis(t *testing.T) {
 func TestHashTagsInBackups(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	addr := freeAddr(t)
-	c := &cluster{t: t, flags: []string{"--redis", addr, "--buckets", "16"}}
-	c.growTo(1)
-	source, client := c.members[0], redistest.Dial(t, addr)
+	addr := FreeAddr(t)
+	c := &Cluster{T: t, Flags: []string{"--redis", addr, "--buckets", "16"}}
+	c.GrowTo(1)
+	source, client := c.Members[0], redistest.Dial(t, addr)
 	expectRedisReply(t, client, "SET g:{t}a old", "+OK")
 	client.Want("DEL g:{t}a", ":1")
-	c.mustRunCLI(source, "namespace", "set", "g:", "--hash-tags")
+	c.MustRunCLI(source, "namespace", "set", "g:", "--hash-tags")
 	// The other keys make the changes few enough for the journal of an incremental backup.
 	for i := range 2 {
 		var sets strings.Builder
 		for j := range 1000 {
 			fmt.Fprintf(&sets, "set k%d.%d 0 0 0 noreply\r\n\r\n", i, j)
 		}
-		connect(t, source.process).expectReply(t, sets.String(), "")
+		Connect(t, source.Process).ExpectReply(t, sets.String(), "")
 	}
 	client.Want("MSET g:{t}a 1 g:{t}deleted 1; SET g:{gone} 1; RPUSH g:x{t} m; EXPIREAT g:x{t} 4000000000", ":1")
 	dir := filepath.Join(t.TempDir(), "backup")
-	c.mustRunCLI(source, "backup", dir)
+	c.MustRunCLI(source, "backup", dir)
 	client.Want("INCR g:{t}a; DEL g:{t}deleted g:{gone}", ":2")
-	c.mustRunCLI(source, "backup", dir)
-	online := runUnkaiWithInput(t, "", "export", "g:", "--http", source.httpAddr)
-	source.stopGracefully(t)
-	offline := runUnkaiWithInput(t, "", "export", "g:{", "--data", source.dir)
+	c.MustRunCLI(source, "backup", dir)
+	online := RunUnkaiWithInput(t, "", "export", "g:", "--http", source.HTTPAddr)
+	source.StopGracefully(t)
+	offline := RunUnkaiWithInput(t, "", "export", "g:{", "--data", source.Dir)
 
 	for _, test := range []struct {
 		input   string
@@ -268,43 +268,43 @@ func TestHashTagsInBackups(t *testing.T) {
 		{online, []string{"import", "json", "-"}, `*[ $"m" ]`, "-CROSSSLOT..."},
 		{offline, []string{"import", "json", "-"}, "*[ ]", "-CROSSSLOT..."},
 	} {
-		target, client := startNodeWithRedisClient(t)
-		command := slices.Concat(test.command, []string{"--endpoint", target.addr})
+		target, client := StartNodeWithRedisClient(t)
+		command := slices.Concat(test.command, []string{"--endpoint", target.Addr})
 		if command[0] == "restore" {
-			command = append(command, "--http", target.httpAddr)
+			command = append(command, "--http", target.HTTPAddr)
 		}
-		runUnkaiWithInput(t, test.input, command...)
+		RunUnkaiWithInput(t, test.input, command...)
 		client.Want("MGET g:{t}a g:{t}deleted g:{gone}", `*[ $"2" $nil $nil ]`)
 		client.Want("LRANGE g:x{t} 0 -1", test.list)
 		if test.list != "*[ ]" {
 			client.Want("EXPIRETIME g:x{t}", ":4000000000")
 		}
 		client.Want("MSET g:{t}a 1 g:{t}b 1", test.mset)
-		target.stopGracefully(t)
+		target.StopGracefully(t)
 	}
 }
 
 func TestLibrariesForHashTags(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
 	run := func(t *testing.T, program, file string) {
 		t.Run("redis", func(t *testing.T) {
-			p := &process{name: "redis", addr: testenv.StartRedis(t)}
-			host, port := p.hostPort(t)
-			runClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
+			p := &Process{Name: "redis", Addr: testenv.StartRedis(t)}
+			host, port := p.HostPort(t)
+			RunClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
 		})
 		t.Run("unkai", func(t *testing.T) {
 			c, addrs := startRedisCluster(t)
-			c.mustRunCLI(c.members[0], "namespace", "set", "@redis:1:", "--hash-tags")
-			p := &process{name: "unkai", addr: addrs[1]}
-			host, port := p.hostPort(t)
-			runClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
+			c.MustRunCLI(c.Members[0], "namespace", "set", "@redis:1:", "--hash-tags")
+			p := &Process{Name: "unkai", Addr: addrs[1]}
+			host, port := p.HostPort(t)
+			RunClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
 		})
 	}
 	t.Run("limits", func(t *testing.T) { run(t, requireCurrentPython(t), "hash_tags.py") })
 	t.Run("NestJS", func(t *testing.T) {
 		program := testenv.RequireProgram(t, "node", "nodejs")
-		useGlobalNodeModules(t)
+		UseGlobalNodeModules(t)
 		if out, err := exec.Command(program, "-e", "require.resolve('@nest-lab/throttler-storage-redis')").CombinedOutput(); err != nil {
 			testenv.SkipOrFailInCI(t, "a library is missing (.ci/run full tools): %s", out)
 		}

@@ -13,15 +13,15 @@ import (
 )
 
 func TestDamagedHintStore(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	const (
 		nodes = 5
 		last  = nodes - 1
 		keys  = 1000
 	)
 	c, network := newCartCluster(t, nodes)
-	first, damaged := c.members[0], c.members[last]
-	dir := filepath.Join(damaged.dir, "hints")
+	first, damaged := c.Members[0], c.Members[last]
+	dir := filepath.Join(damaged.Dir, "hints")
 	listFiles := func(pattern string) []string {
 		files, err := filepath.Glob(filepath.Join(dir, pattern))
 		if err != nil || len(files) == 0 {
@@ -44,17 +44,17 @@ func TestDamagedHintStore(t *testing.T) {
 		}
 	}
 	writeHints := func(prefix string) {
-		network.setPartition(t, linksBetween([]int{last}, []int{0, 1, 2, 3})...)
-		c.awaitExitCode(4, damaged, "status")
+		network.SetPartition(t, LinksBetween([]int{last}, []int{0, 1, 2, 3})...)
+		c.AwaitExitCode(4, damaged, "status")
 		client := c.clientOf(damaged)
 		for i := range keys {
 			c.check(client.Set(&memcache.Item{Key: fmt.Sprint(prefix, i), Value: []byte(strings.Repeat(rand.Text(), 200))}))
 		}
 	}
 	awaitKeys := func(prefix string, want int) {
-		network.setPartition(t)
-		eventually(t, "the hints arrive", func() error {
-			out, err := c.runCLI(first, "keys", prefix)
+		network.SetPartition(t)
+		Eventually(t, "the hints arrive", func() error {
+			out, err := c.RunCLI(first, "keys", prefix)
 			if got := strings.Count(out, prefix); err == nil && got < want {
 				return fmt.Errorf("%d of %d keys", got, want)
 			}
@@ -62,16 +62,16 @@ func TestDamagedHintStore(t *testing.T) {
 		})
 	}
 	restart := func(damage func()) {
-		damaged.kill(t)
+		damaged.Kill(t)
 		damage()
-		network.setPartition(t)
-		c.startNode(last, "")
-		c.awaitStable(nodes)
+		network.SetPartition(t)
+		c.StartNode(last, "")
+		c.AwaitStable(nodes)
 	}
 	awaitReports := func(want int) {
-		eventually(t, fmt.Sprint(want, " nodes report lost hints"), func() error {
-			out, err := c.runCLI(first, "status")
-			_, metrics := first.httpGet(t, "/metrics")
+		Eventually(t, fmt.Sprint(want, " nodes report lost hints"), func() error {
+			out, err := c.RunCLI(first, "status")
+			_, metrics := first.HTTPGet(t, "/metrics")
 			if strings.Count(out, "DATA LOSS") != want || !strings.Contains(metrics, fmt.Sprint("\nunkai_nodes_lost_hints ", want)) {
 				return fmt.Errorf("the status is %s", out)
 			}
@@ -82,17 +82,17 @@ func TestDamagedHintStore(t *testing.T) {
 		awaitReports(1)
 		restart(func() {})
 		awaitReports(1)
-		c.expectCLI(0, "the lost hints of 1 node", first, "recover", "--acknowledge")
+		c.ExpectCLI(0, "the lost hints of 1 node", first, "recover", "--acknowledge")
 		awaitReports(0)
 	}
 
 	t.Log("an SSTable is damaged while the node runs")
 	writeHints("cart:a")
-	damaged.kill(t)
-	c.launchNode(last, "") // It writes an SSTable, but cannot hand it off, so few blocks are cached
-	eventually(t, "both stores are open", func() error {
-		if strings.Count(damaged.output.String(), "opened the store") < 2 {
-			return errNotYet
+	damaged.Kill(t)
+	c.LaunchNode(last, "") // It writes an SSTable, but cannot hand it off, so few blocks are cached
+	Eventually(t, "both stores are open", func() error {
+		if strings.Count(damaged.Output.String(), "opened the store") < 2 {
+			return ErrNotYet
 		}
 		return nil
 	})
@@ -100,8 +100,8 @@ func TestDamagedHintStore(t *testing.T) {
 		t.Fatalf("a node with an unconfirmed data directory returned %v", err)
 	}
 	flipBits()
-	network.setPartition(t)
-	damaged.awaitLog(t, "salvaged the readable records")
+	network.SetPartition(t)
+	damaged.AwaitLog(t, "salvaged the readable records")
 	awaitKeys("cart:a", keys*9/10)
 	acknowledge()
 

@@ -22,9 +22,9 @@ const certLifetime = 365 * 24 * time.Hour
 
 // faultyHosts is three nodes on their own hosts, with TLS between them. The faults affect the last node.
 type faultyHosts struct {
-	*cluster
+	*Cluster
 	test    *testing.T
-	network *network
+	network *Network
 	ca      *certtest.CA
 	tlsDir  string
 	disk    string // Of the last node
@@ -32,22 +32,22 @@ type faultyHosts struct {
 
 func startFaultyHosts(t *testing.T) *faultyHosts {
 	h := &faultyHosts{
-		cluster: &cluster{t: t},
+		Cluster: &Cluster{T: t},
 		test:    t,
-		network: newNetwork(t, 3),
+		network: NewNetwork(t, 3),
 		ca:      certtest.NewCA(t),
 		tlsDir:  t.TempDir(),
-		disk:    mountDisk(t, 256<<20),
+		disk:    MountDisk(t, 256<<20),
 	}
 	for i, dir := range []string{t.TempDir(), t.TempDir(), h.disk} {
-		m := h.network.newMember(t, i)
-		m.dir = filepath.Join(dir, "data")
-		h.members = append(h.members, m)
+		m := h.network.NewMember(t, i)
+		m.Dir = filepath.Join(dir, "data")
+		h.Members = append(h.Members, m)
 		h.ca.WriteRoot(h.caFile(i), certLifetime)
 		h.ca.WriteLeaf(h.certFile(i), "unkai-node", certLifetime)
 		h.startHost(i)
 	}
-	h.awaitStable(3)
+	h.AwaitStable(3)
 	return h
 }
 
@@ -60,8 +60,8 @@ func (h *faultyHosts) tlsFlags(i int) []string {
 }
 
 func (h *faultyHosts) startHost(i int) {
-	h.launchNode(i, h.members[0].peer, h.tlsFlags(i)...)
-	h.members[i].awaitLog(h.t, `"msg":"serving"`)
+	h.LaunchNode(i, h.Members[0].Peer, h.tlsFlags(i)...)
+	h.Members[i].AwaitLog(h.T, `"msg":"serving"`)
 }
 
 // useUpInodes makes each new file on the last node's disk fail with ENOSPC.
@@ -69,28 +69,28 @@ func (h *faultyHosts) useUpInodes() (heal func()) {
 	setInodes := func(n uint64) error {
 		return syscall.Mount("", h.disk, "", syscall.MS_REMOUNT, fmt.Sprint("nr_inodes=", n))
 	}
-	eventually(h.t, "no inode is free", func() error {
+	Eventually(h.T, "no inode is free", func() error {
 		var fs syscall.Statfs_t
 		if err := syscall.Statfs(h.disk, &fs); err != nil || fs.Ffree == 0 {
 			return err
 		}
-		return errors.Join(setInodes(fs.Files-fs.Ffree), errNotYet)
+		return errors.Join(setInodes(fs.Files-fs.Ffree), ErrNotYet)
 	})
 	return func() {
 		if err := setInodes(1 << 16); err != nil {
-			h.t.Fatal(err)
+			h.T.Fatal(err)
 		}
 	}
 }
 
 // checkRequests fails the test if a write or read through one of the nodes fails.
-func (h *faultyHosts) checkRequests(nodes ...*member) {
-	h.t.Helper()
+func (h *faultyHosts) checkRequests(nodes ...*Member) {
+	h.T.Helper()
 	for _, m := range nodes {
-		conn := connect(h.t, m.process)
+		conn := Connect(h.T, m.Process)
 		for i := range 100 {
-			conn.expectReply(h.t, fmt.Sprintf("set k%d 0 0 1\r\nv\r\n", i), "STORED")
-			conn.expectReply(h.t, fmt.Sprintf("mg k%d\r\n", i), "HD")
+			conn.ExpectReply(h.T, fmt.Sprintf("set k%d 0 0 1\r\nv\r\n", i), "STORED")
+			conn.ExpectReply(h.T, fmt.Sprintf("mg k%d\r\n", i), "HD")
 		}
 	}
 }
@@ -98,36 +98,36 @@ func (h *faultyHosts) checkRequests(nodes ...*member) {
 // restartIfSafe restarts the second node if the first one's status allows it. No request may then fail.
 func (h *faultyHosts) restartIfSafe() error {
 	var s api.Status
-	if err := h.members[0].getJSON("/v1/status?confirm", &s); err != nil {
+	if err := h.Members[0].GetJSON("/v1/status?confirm", &s); err != nil {
 		return err
 	}
 	if !s.FaultTolerance.RestartSafe {
 		return fmt.Errorf("a restart is not safe: %v", s.FaultTolerance.Describe())
 	}
-	h.members[1].stopGracefully(h.t)
-	h.checkRequests(h.members[0], h.members[2])
+	h.Members[1].StopGracefully(h.T)
+	h.checkRequests(h.Members[0], h.Members[2])
 	h.startHost(1)
 	return nil
 }
 
 // expectUnsafeOnceKnown waits until one node knows of a fault. The first node must then call a restart
 // unsafe, although no heartbeat may have reached it.
-func (h *faultyHosts) expectUnsafeOnceKnown(finder *member) {
-	h.t.Helper()
-	eventually(h.t, finder.name+" finds the fault", func() error {
+func (h *faultyHosts) expectUnsafeOnceKnown(finder *Member) {
+	h.T.Helper()
+	Eventually(h.T, finder.Name+" finds the fault", func() error {
 		var s api.Status
-		if err := finder.getJSON("/v1/status", &s); err != nil {
+		if err := finder.GetJSON("/v1/status", &s); err != nil {
 			return err
 		}
 		if s.FaultTolerance != nil && s.FaultTolerance.RestartSafe {
-			return errNotYet
+			return ErrNotYet
 		}
 		return nil
 	})
-	if out, _ := h.runCLI(h.members[0], "status", "--json"); !restartUnsafe.MatchString(out) {
-		h.t.Errorf("a restart is safe, although %s has found the fault", finder.name)
+	if out, _ := h.RunCLI(h.Members[0], "status", "--json"); !restartUnsafe.MatchString(out) {
+		h.T.Errorf("a restart is safe, although %s has found the fault", finder.Name)
 	}
-	runProgram(h.test, 3, binaryPath(h.t), "status", "--restart-safe", "--http", h.members[0].httpAddr)
+	RunProgram(h.test, 3, BinaryPath(h.T), "status", "--restart-safe", "--http", h.Members[0].HTTPAddr)
 }
 
 var restartUnsafe = regexp.MustCompile(`"restart_safe": ?false`)
@@ -141,20 +141,20 @@ type hostFault struct {
 
 var missedFlush = hostFault{"no free inode, then a flush", func(h *faultyHosts) func() {
 	heal := h.useUpInodes()
-	connect(h.t, h.members[0].process).expectReply(h.t, "flush_all\r\n", "OK")
+	Connect(h.T, h.Members[0].Process).ExpectReply(h.T, "flush_all\r\n", "OK")
 	if h.restartIfSafe() == nil {
-		h.t.Error("a restart is safe right after the flush")
+		h.T.Error("a restart is safe right after the flush")
 	}
-	if code, text := h.members[2].httpGet(h.t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "no space left") {
-		h.t.Errorf("/readyz: %d %s", code, text)
+	if code, text := h.Members[2].HTTPGet(h.T, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "no space left") {
+		h.T.Errorf("/readyz: %d %s", code, text)
 	}
-	h.checkRequests(h.members[:2]...)
+	h.checkRequests(h.Members[:2]...)
 	return heal
 }, 2, "it cannot follow the topology"}
 
 var cutLink = hostFault{"one link is cut", func(h *faultyHosts) func() {
-	h.network.setPartition(h.t, linksBetween([]int{1}, []int{2})...)
-	return func() { h.network.setPartition(h.t) }
+	h.network.SetPartition(h.T, LinksBetween([]int{1}, []int{2})...)
+	return func() { h.network.SetPartition(h.T) }
 }, 2, "it cannot reach node"}
 
 var otherHostFaults = []hostFault{
@@ -169,27 +169,27 @@ var otherHostFaults = []hostFault{
 	}, 2, "expired on"},
 	{"a firewall rejects new connections", func(h *faultyHosts) func() {
 		rule := strings.Fields("iptables -A INPUT -p tcp --dport 21011 --syn -j DROP")
-		mustRunProgram(h.t, append(h.network.execPrefix(2), rule...)...)
-		return func() { h.network.setPartition(h.t) }
+		MustRunProgram(h.T, append(h.network.ExecPrefix(2), rule...)...)
+		return func() { h.network.SetPartition(h.T) }
 	}, 1, "it accepts no new connection"},
 	{"the process is paused", func(h *faultyHosts) func() {
-		h.members[2].sendSignal(h.t, syscall.SIGSTOP)
-		return func() { h.members[2].sendSignal(h.t, syscall.SIGCONT) }
+		h.Members[2].SendSignal(h.T, syscall.SIGSTOP)
+		return func() { h.Members[2].SendSignal(h.T, syscall.SIGCONT) }
 	}, 1, "1 of 3 nodes is down"},
 	{"a copy of the data directory runs", func(h *faultyHosts) func() {
-		original, ip := h.members[2], h.network.hostIP(2)
-		original.stopGracefully(h.t)
-		duplicate := &member{dir: copyDir(h.test, original.dir), peer: ip + ":21012", commandPrefix: original.commandPrefix}
-		duplicate.process = &process{addr: ip + ":21212", httpAddr: ip + ":21081"}
-		h.members[2] = duplicate
+		original, ip := h.Members[2], h.network.HostIP(2)
+		original.StopGracefully(h.T)
+		duplicate := &Member{Dir: CopyDir(h.test, original.Dir), Peer: ip + ":21012", CommandPrefix: original.CommandPrefix}
+		duplicate.Process = &Process{Addr: ip + ":21212", HTTPAddr: ip + ":21081"}
+		h.Members[2] = duplicate
 		h.startHost(2)
-		h.awaitStable(3)
-		h.members[2] = original
-		h.launchNode(2, h.members[0].peer, h.tlsFlags(2)...)
-		h.awaitCLIOutput(h.members[0], fmt.Sprintf("the one at %s serves, and the one at %s is rejected", duplicate.peer, original.peer), "status")
+		h.AwaitStable(3)
+		h.Members[2] = original
+		h.LaunchNode(2, h.Members[0].Peer, h.tlsFlags(2)...)
+		h.AwaitCLIOutput(h.Members[0], fmt.Sprintf("the one at %s serves, and the one at %s is rejected", duplicate.Peer, original.Peer), "status")
 		return func() {
-			original.kill(h.t)
-			h.members[2] = duplicate
+			original.Kill(h.T)
+			h.Members[2] = duplicate
 		}
 	}, 1, "two processes use its ID"},
 }
@@ -198,17 +198,17 @@ func testHostFaults(t *testing.T, faults ...hostFault) {
 	h := startFaultyHosts(t)
 	for _, fault := range faults {
 		t.Log(fault.name)
-		h.awaitCLIOutput(h.members[0], "healthy: 3 nodes, tolerates 1 node failure", "status")
+		h.AwaitCLIOutput(h.Members[0], "healthy: 3 nodes, tolerates 1 node failure", "status")
 		heal := fault.inject(h)
-		h.expectUnsafeOnceKnown(h.members[fault.finder])
-		h.awaitCLIOutput(h.members[0], fault.want, "status")
-		out := h.mustRunCLI(h.members[0], "status")
+		h.expectUnsafeOnceKnown(h.Members[fault.finder])
+		h.AwaitCLIOutput(h.Members[0], fault.want, "status")
+		out := h.MustRunCLI(h.Members[0], "status")
 		t.Log(out)
 		if strings.Contains(out, "healthy") || h.restartIfSafe() == nil {
 			t.Errorf("%s: the cluster is healthy, or a restart is safe", fault.name)
 		}
 		heal()
-		eventually(t, "a restart is safe", h.restartIfSafe)
+		Eventually(t, "a restart is safe", h.restartIfSafe)
 	}
 }
 
@@ -226,7 +226,7 @@ func TestRestartIsUnsafeOnceALinkIsCut(t *testing.T) {
 // Each fault of one node reaches the status of another. Whenever that status calls a restart safe,
 // stopping a node fails no request.
 func TestRestartSafeUnderHostFaults(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	testHostFaults(t, otherHostFaults...)
 }
 
@@ -234,25 +234,25 @@ func TestRestartSafeUnderHostFaults(t *testing.T) {
 func TestLoopbackHostNameIsReported(t *testing.T) {
 	t.Parallel()
 	unshare := testenv.RequireProgram(t, "unshare", "util-linux")
-	n := newNetwork(t, 2)
-	c := &cluster{t: t}
+	n := NewNetwork(t, 2)
+	c := &Cluster{T: t}
 	for i := range 2 {
 		hosts := filepath.Join(t.TempDir(), "hosts")
-		if err := os.WriteFile(hosts, fmt.Appendf(nil, "127.0.1.1 db%d\n%s db%d\n", i, n.hostIP(1-i), 1-i), 0o600); err != nil {
+		if err := os.WriteFile(hosts, fmt.Appendf(nil, "127.0.1.1 db%d\n%s db%d\n", i, n.HostIP(1-i), 1-i), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		prefix := slices.Concat(n.execPrefix(i), []string{unshare, "-m", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, hosts})
-		m := &member{dir: filepath.Join(t.TempDir(), "data"), peer: fmt.Sprintf("db%d:21011", i), commandPrefix: prefix}
-		m.process = &process{addr: n.hostIP(i) + ":21211", httpAddr: n.hostIP(i) + ":21080"}
-		c.members = append(c.members, m)
-		c.launchNode(i, "db0:21011", "--redis", fmt.Sprintf("db%d:26379", i))
+		prefix := slices.Concat(n.ExecPrefix(i), []string{unshare, "-m", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, hosts})
+		m := &Member{Dir: filepath.Join(t.TempDir(), "data"), Peer: fmt.Sprintf("db%d:21011", i), CommandPrefix: prefix}
+		m.Process = &Process{Addr: n.HostIP(i) + ":21211", HTTPAddr: n.HostIP(i) + ":21080"}
+		c.Members = append(c.Members, m)
+		c.LaunchNode(i, "db0:21011", "--redis", fmt.Sprintf("db%d:26379", i))
 	}
-	for i, m := range c.members {
+	for i, m := range c.Members {
 		want := fmt.Sprintf("--peer db%d:21011 resolves to the loopback address 127.0.1.1; --redis db%d:26379 resolves to", i, i)
-		m.awaitLog(t, want)
-		eventually(t, "the status names the cause", func() error {
-			if out, err := c.runCLI(m, "status"); !strings.Contains(out, want) {
-				return fmt.Errorf("%w: %s", errors.Join(err, errNotYet), out)
+		m.AwaitLog(t, want)
+		Eventually(t, "the status names the cause", func() error {
+			if out, err := c.RunCLI(m, "status"); !strings.Contains(out, want) {
+				return fmt.Errorf("%w: %s", errors.Join(err, ErrNotYet), out)
 			}
 			return nil
 		})

@@ -11,12 +11,12 @@ import (
 
 // The test runs the two commands that the error message prints.
 func TestImportRedisDumpRecipe(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	valkey := requireCondaProgram(t, "valkey-server")
-	dir, local := t.TempDir(), freeAddr(t)
+	valkey := RequireCondaProgram(t, "valkey-server")
+	dir, local := t.TempDir(), FreeAddr(t)
 	redistest.Dial(t, testenv.StartRedis(t, "--dir", dir)).Want("SET k v EX 9000; HSET h f 1; SAVE", "+OK")
-	node, client := startNodeWithRedisClient(t)
+	node, client := StartNodeWithRedisClient(t)
 	_, port, _ := net.SplitHostPort(local)
 	sh := startShell(t, dir)
 	message := sh.runCommand(t, "unkai import redis dump.rdb 2>&1")
@@ -25,14 +25,14 @@ func TestImportRedisDumpRecipe(t *testing.T) {
 		t.Fatalf("the message has no recipe:\n%s", message)
 	}
 	sh.runCommand(t, recipe[1])
-	eventually(t, "Valkey has loaded the file", func() error {
-		if queryOnce(t, local, "DBSIZE") != ":2" {
-			return errNotYet
+	Eventually(t, "Valkey has loaded the file", func() error {
+		if QueryOnce(t, local, "DBSIZE") != ":2" {
+			return ErrNotYet
 		}
 		return nil
 	})
 	command, _, _ := strings.Cut(recipe[2], "\n")
-	t.Log(sh.runCommand(t, command+" --endpoints "+node.addr+" 2>&1"))
+	t.Log(sh.runCommand(t, command+" --endpoints "+node.Addr+" 2>&1"))
 	client.Want("HGET h f", `$"1"`)
 	client.Want("PERSIST k", ":1")
 }

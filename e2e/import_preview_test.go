@@ -9,11 +9,11 @@ import (
 func TestImportPreviewSkipsInvalidLine(t *testing.T) {
 	t.Parallel()
 	const first, last = `{"key":"a","value":"1"}`, `{"key":"b","value":"2"}`
-	file := writeTempConfig(t, "keys.jsonl", first+"\nnot JSON\n"+last+"\n")
-	node := newServerConfig(t, "memory").start(t)
-	imported := runProgram(t, 1, binaryPath(t), "import", "json", file, "--endpoint", node.addr)
-	connect(t, node).expectReply(t, "get a b\r\n", "VALUE a 0 1\n1\nVALUE b 0 1\n2\nEND")
-	printed := runProgram(t, 1, binaryPath(t), "import", "json", file, "--print")
+	file := WriteTempConfig(t, "keys.jsonl", first+"\nnot JSON\n"+last+"\n")
+	node := NewServerConfig(t, "memory").Start(t)
+	imported := RunProgram(t, 1, BinaryPath(t), "import", "json", file, "--endpoint", node.Addr)
+	Connect(t, node).ExpectReply(t, "get a b\r\n", "VALUE a 0 1\n1\nVALUE b 0 1\n2\nEND")
+	printed := RunProgram(t, 1, BinaryPath(t), "import", "json", file, "--print")
 	if !strings.Contains(printed, first) || !strings.Contains(printed, last) {
 		t.Errorf("the preview lacks a valid line: %s", printed)
 	}

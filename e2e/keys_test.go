@@ -6,43 +6,43 @@ import (
 	"strings"
 )
 
-func (c *cluster) writeKeys(keys int) {
-	c.t.Helper()
-	conn := connect(c.t, c.members[0].process)
+func (c *Cluster) WriteKeys(keys int) {
+	c.T.Helper()
+	conn := Connect(c.T, c.Members[0].Process)
 	for k := range keys {
 		value := fmt.Sprint("value", k)
-		conn.expectServed(c.t, fmt.Sprintf("set stays%d 0 0 %d\r\n%s\r\n", k, len(value), value), "STORED")
+		conn.ExpectServed(c.T, fmt.Sprintf("set stays%d 0 0 %d\r\n%s\r\n", k, len(value), value), "STORED")
 	}
 }
 
-// checkKeys checks that every node returns the keys that writeKeys stored.
-func (c *cluster) checkKeys(keys int) {
-	c.t.Helper()
-	for i, m := range c.members {
-		c.awaitReady(m)
-		conn := connect(c.t, m.process)
+// CheckKeys checks that every node returns the keys that WriteKeys stored.
+func (c *Cluster) CheckKeys(keys int) {
+	c.T.Helper()
+	for i, m := range c.Members {
+		c.AwaitReady(m)
+		conn := Connect(c.T, m.Process)
 		for k := range keys {
 			value := fmt.Sprint("value", k)
-			conn.expectServed(c.t, fmt.Sprintf("get stays%d\r\n", k), fmt.Sprintf("VALUE stays%d 0 %d\n%s\nEND", k, len(value), value))
+			conn.ExpectServed(c.T, fmt.Sprintf("get stays%d\r\n", k), fmt.Sprintf("VALUE stays%d 0 %d\n%s\nEND", k, len(value), value))
 		}
-		if c.t.Failed() {
-			c.t.Fatalf("read through node %d", i+1)
+		if c.T.Failed() {
+			c.T.Fatalf("read through node %d", i+1)
 		}
 	}
 }
 
-func (c *cluster) storeKeys(m *member, keys string) {
-	c.t.Helper()
-	c.awaitReady(m)
-	conn := connect(c.t, m.process)
+func (c *Cluster) StoreKeys(m *Member, keys string) {
+	c.T.Helper()
+	c.AwaitReady(m)
+	conn := Connect(c.T, m.Process)
 	for key := range strings.FieldsSeq(keys) {
-		conn.expectServed(c.t, "set "+key+" 0 0 1\r\n1\r\n", "STORED")
+		conn.ExpectServed(c.T, "set "+key+" 0 0 1\r\n1\r\n", "STORED")
 	}
 }
 
-func (c *cluster) expectListing(m *member, want string) {
-	c.t.Helper()
-	if got := strings.Join(slices.Sorted(strings.FieldsSeq(c.mustRunCLI(m, "keys"))), " "); got != want {
-		c.t.Fatalf("the keys are %q, want %q", got, want)
+func (c *Cluster) ExpectListing(m *Member, want string) {
+	c.T.Helper()
+	if got := strings.Join(slices.Sorted(strings.FieldsSeq(c.MustRunCLI(m, "keys"))), " "); got != want {
+		c.T.Fatalf("the keys are %q, want %q", got, want)
 	}
 }

@@ -45,15 +45,15 @@ func TestLargeCluster(t *testing.T) {
 	if size > maxConcurrentStarts {
 		t.Setenv("GOMAXPROCS", "1") // as unkai dev does
 	}
-	c := &largeCluster{cluster: &cluster{t: t}}
-	binaryPath(t) // Builds it before the measurement
-	defer c.expectNoSlowWarning()
+	c := &largeCluster{Cluster: &Cluster{T: t}}
+	BinaryPath(t) // Builds it before the measurement
+	defer c.ExpectNoSlowWarning()
 	startTime := time.Now()
 	for i := range size {
-		c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), peer: freeAddr(t)})
+		c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Peer: FreeAddr(t)})
 		c.startAsync(i)
 		if i >= maxConcurrentStarts {
-			c.members[i-maxConcurrentStarts].awaitLog(t, `"msg":"serving"`)
+			c.Members[i-maxConcurrentStarts].AwaitLog(t, `"msg":"serving"`)
 		}
 	}
 	c.pollUntil("all are attached", func() error { return c.checkAttached(size) })
@@ -61,13 +61,13 @@ func TestLargeCluster(t *testing.T) {
 	if time.Since(startTime) > largeClusterStepTimeout {
 		t.Errorf("the nodes needed more than %v", largeClusterStepTimeout)
 	}
-	conn := connect(t, c.members[1%size].process)
+	conn := Connect(t, c.Members[1%size].Process)
 	for i := range largeClusterKeys {
-		conn.expectReply(t, fmt.Sprintf("set crowd%d 0 0 1\r\nv\r\n", i), "STORED")
+		conn.ExpectReply(t, fmt.Sprintf("set crowd%d 0 0 1\r\nv\r\n", i), "STORED")
 	}
-	pause(warmupDuration)
+	Pause(warmupDuration)
 	before := c.measureUsage()
-	pause(measureDuration)
+	Pause(measureDuration)
 	used := c.measureUsage().rateSince(before)
 	t.Logf("idle, per node and second: %.2f ms of CPU, %.0f context switches, %.0f reads and writes, %.1f kB written",
 		used.cpu*1e3, used.switches, used.syscalls, used.bytes/1e3)
@@ -86,26 +86,26 @@ func TestLargeCluster(t *testing.T) {
 	ids := map[string]bool{}
 	for _, i := range dead {
 		var s api.Status
-		if err := c.members[i].getJSON("/v1/status", &s); err != nil {
+		if err := c.Members[i].GetJSON("/v1/status", &s); err != nil {
 			t.Fatal(err)
 		}
 		ids[s.Node] = true
 	}
 	startTime = time.Now()
 	for _, i := range dead {
-		if err := c.members[i].Cmd.Process.Kill(); err != nil {
+		if err := c.Members[i].Cmd.Process.Kill(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	c.pollUntil("all other nodes detect the failures", func() error { return c.checkLiveness(ids, false) })
 	t.Logf("%d killed: detected by all other nodes after %.1f s", len(dead), time.Since(startTime).Seconds())
 	for i := range largeClusterKeys {
-		conn.expectReply(t, fmt.Sprintf("mg crowd%d\r\n", i), "HD")
+		conn.ExpectReply(t, fmt.Sprintf("mg crowd%d\r\n", i), "HD")
 	}
 
 	startTime = time.Now()
 	for _, i := range dead {
-		c.members[i].awaitExit(t)
+		c.Members[i].AwaitExit(t)
 		c.startAsync(i)
 	}
 	c.pollUntil("all other nodes detect the restarts", func() error { return c.checkLiveness(ids, true) })
@@ -115,42 +115,42 @@ func TestLargeCluster(t *testing.T) {
 	t.Logf("all replicas are equal after %.1f s", time.Since(startTime).Seconds())
 
 	startTime = time.Now()
-	c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), peer: freeAddr(t)})
+	c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Peer: FreeAddr(t)})
 	c.startAsync(size)
 	c.pollUntil("one more is attached", func() error { return c.checkAttached(size + 1) })
 	t.Logf("one new node: attached after %.1f s", time.Since(startTime).Seconds())
-	c.awaitNoJob(c.members[0])
+	c.AwaitNoJob(c.Members[0])
 	startTime = time.Now()
-	c.mustRunCLI(c.members[0], "detach", c.members[size].peer, "--yes", "--wait")
+	c.MustRunCLI(c.Members[0], "detach", c.Members[size].Peer, "--yes", "--wait")
 	t.Logf("detached again after %.1f s", time.Since(startTime).Seconds())
 }
 
-type largeCluster struct{ *cluster }
+type largeCluster struct{ *Cluster }
 
 // startAsync starts node i with the first four nodes as seeds, and does not wait for it to serve.
 func (c *largeCluster) startAsync(i int) {
-	m := c.members[i]
-	args := []string{"serve", "--data", m.dir, "--store", "memory", "--peer", m.peer, "--zone", fmt.Sprint("z", i%largeClusterZones)}
+	m := c.Members[i]
+	args := []string{"serve", "--data", m.Dir, "--store", "memory", "--peer", m.Peer, "--zone", fmt.Sprint("z", i%largeClusterZones)}
 	addr, httpAddr := "", ""
-	if m.process != nil {
-		addr, httpAddr = m.addr, m.httpAddr
+	if m.Process != nil {
+		addr, httpAddr = m.Addr, m.HTTPAddr
 	} else {
-		addr, httpAddr = freeAddr(c.t), freeAddr(c.t)
+		addr, httpAddr = FreeAddr(c.T), FreeAddr(c.T)
 	}
-	for _, o := range c.members[:min(len(c.members), 4)] {
+	for _, o := range c.Members[:min(len(c.Members), 4)] {
 		if o != m {
-			args = append(args, "--join", o.peer)
+			args = append(args, "--join", o.Peer)
 		}
 	}
 	child.WithBatchScheduling(func() { // as unkai dev does
-		m.process = startProcess(c.t, fmt.Sprint("node ", i+1), binaryPath(c.t), append(args, "--listen", addr, "--http", httpAddr)...)
+		m.Process = StartProcess(c.T, fmt.Sprint("node ", i+1), BinaryPath(c.T), append(args, "--listen", addr, "--http", httpAddr)...)
 	})
-	m.addr, m.httpAddr = addr, httpAddr
+	m.Addr, m.HTTPAddr = addr, httpAddr
 }
 
 // pollUntil polls check until it returns nil. A slow check is polled less often.
 func (c *largeCluster) pollUntil(what string, check func() error) {
-	c.t.Helper()
+	c.T.Helper()
 	for until := time.Now().Add(largeClusterStepTimeout); ; {
 		startTime := time.Now()
 		err := check()
@@ -158,22 +158,22 @@ func (c *largeCluster) pollUntil(what string, check func() error) {
 			return
 		}
 		if time.Now().After(until) {
-			c.t.Fatalf("waiting until %s: %v", what, err)
+			c.T.Fatalf("waiting until %s: %v", what, err)
 		}
-		pause(max(500*time.Millisecond, 2*time.Since(startTime)))
+		Pause(max(500*time.Millisecond, 2*time.Since(startTime)))
 	}
 }
 
 // checkAttached returns an error unless n nodes are attached and no bucket is migrating.
 func (c *largeCluster) checkAttached(n int) error {
 	var s api.Status // Unlike the list of nodes, it needs no request to every node
-	if err := c.members[0].getJSON("/v1/status", &s); err != nil {
+	if err := c.Members[0].GetJSON("/v1/status", &s); err != nil {
 		return err
 	}
 	if s.Job != nil || len(s.Forecasts) > 0 {
 		return fmt.Errorf("%d nodes wait for a job, and the running job is %+v", len(s.Forecasts), s.Job)
 	}
-	l, err := c.members[0].listNodes()
+	l, err := c.Members[0].ListNodes()
 	if err != nil {
 		return err
 	}
@@ -191,12 +191,12 @@ func (c *largeCluster) checkAttached(n int) error {
 
 // checkLiveness returns an error unless every running node reports the given liveness for ids.
 func (c *largeCluster) checkLiveness(ids map[string]bool, alive bool) error {
-	for i, m := range c.members {
+	for i, m := range c.Members {
 		if m.HasExited() {
 			continue
 		}
 		var s api.Status
-		if err := m.getJSON("/v1/status", &s); err != nil {
+		if err := m.GetJSON("/v1/status", &s); err != nil {
 			return err
 		}
 		for _, l := range s.Links {
@@ -210,8 +210,8 @@ func (c *largeCluster) checkLiveness(ids map[string]bool, alive bool) error {
 
 // checkReplicasEqual runs a repair and returns an error if any bucket differed.
 func (c *largeCluster) checkReplicasEqual() error {
-	m := c.members[0]
-	resp, err := http.Post("http://"+m.httpAddr+"/v1/repair", "application/json", strings.NewReader("{}"))
+	m := c.Members[0]
+	resp, err := http.Post("http://"+m.HTTPAddr+"/v1/repair", "application/json", strings.NewReader("{}"))
 	if err != nil {
 		return err
 	}
@@ -220,8 +220,8 @@ func (c *largeCluster) checkReplicasEqual() error {
 	if err := json.NewDecoder(resp.Body).Decode(&r); err != nil {
 		return err
 	}
-	for until := time.Now().Add(time.Minute); r.Running && time.Now().Before(until); pause(200 * time.Millisecond) {
-		if err := m.getJSON("/v1/repair?id="+r.ID, &r); err != nil {
+	for until := time.Now().Add(time.Minute); r.Running && time.Now().Before(until); Pause(200 * time.Millisecond) {
+		if err := m.GetJSON("/v1/repair?id="+r.ID, &r); err != nil {
 			return err
 		}
 	}
@@ -239,21 +239,21 @@ type resourceUsage struct {
 }
 
 func (c *largeCluster) measureUsage() (u resourceUsage) {
-	c.t.Helper()
+	c.T.Helper()
 	u.at = time.Now()
-	n := float64(len(c.members))
-	for _, m := range c.members {
+	n := float64(len(c.Members))
+	for _, m := range c.Members {
 		dir := fmt.Sprintf("/proc/%d/", m.Cmd.Process.Pid)
 		read := func(file, name string) float64 {
 			value, err := m.ReadProcField(file, name)
 			if err != nil {
-				c.t.Fatal(err)
+				c.T.Fatal(err)
 			}
 			return float64(value)
 		}
 		tasks, err := filepath.Glob(dir + "task/*")
 		if err != nil || len(tasks) == 0 {
-			c.t.Fatalf("%s has exited: %v", m.name, err)
+			c.T.Fatalf("%s has exited: %v", m.Name, err)
 		}
 		for _, task := range tasks {
 			text, err := os.ReadFile(task + "/schedstat")
@@ -263,7 +263,7 @@ func (c *largeCluster) measureUsage() (u resourceUsage) {
 			ran, _, _ := strings.Cut(string(text), " ")
 			ns, err := strconv.ParseFloat(ran, 64)
 			if err != nil {
-				c.t.Fatal(err)
+				c.T.Fatal(err)
 			}
 			u.cpu += ns / 1e9 / n
 			status := strings.TrimPrefix(task, dir) + "/status"

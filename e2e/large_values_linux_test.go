@@ -11,19 +11,19 @@ import (
 
 // A node with a full cache serves values of 16 MiB within its memory limit, or warns at its start.
 func TestLargeValuesWithinMemoryLimit(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	const warning = "the settings need more memory"
 	for limit, fits := range map[int]bool{256 << 20: false, 320 << 20: true} {
 		t.Run(fmt.Sprint(limit>>20, "MiB"), func(t *testing.T) {
-			group := newCgroup(t, "memory")
-			group.limitMemory(limit)
-			m := &member{dir: filepath.Join(t.TempDir(), "data")}
-			addr := freeAddr(t)
-			args := append(group.commandPrefix(), binaryPath(t), "serve", "--data", m.dir, "--listen", addr, "--peer", freeAddr(t), "--http", "off", "--max-value", "16MiB", longTimeoutFlag)
-			m.process = startProcess(t, "unkai", args[0], args[1:]...)
-			m.addr = addr
-			m.awaitServing(t)
-			if hasWarned := strings.Contains(m.output.String(), warning); hasWarned == fits {
+			group := NewCgroup(t, "memory")
+			group.LimitMemory(limit)
+			m := &Member{Dir: filepath.Join(t.TempDir(), "data")}
+			addr := FreeAddr(t)
+			args := append(group.CommandPrefix(), BinaryPath(t), "serve", "--data", m.Dir, "--listen", addr, "--peer", FreeAddr(t), "--http", "off", "--max-value", "16MiB", LongTimeoutFlag)
+			m.Process = StartProcess(t, "unkai", args[0], args[1:]...)
+			m.Addr = addr
+			m.AwaitServing(t)
+			if hasWarned := strings.Contains(m.Output.String(), warning); hasWarned == fits {
 				t.Errorf("the node has warned: %t", hasWarned)
 			}
 			if !fits {
@@ -31,14 +31,14 @@ func TestLargeValuesWithinMemoryLimit(t *testing.T) {
 			}
 			value := make([]byte, 16<<20)
 			_, _ = rand.NewChaCha8([32]byte{}).Read(value) // It never fails
-			conn := connect(t, m.process)
+			conn := Connect(t, m.Process)
 			for i := range limit / 3 / 10_000 {
-				conn.expectReply(t, fmt.Sprintf("set small%d 0 0 10000\r\n%s\r\n", i, value[i:i+10_000]), "STORED")
+				conn.ExpectReply(t, fmt.Sprintf("set small%d 0 0 10000\r\n%s\r\n", i, value[i:i+10_000]), "STORED")
 			}
 			var stored atomic.Int64
-			runConcurrently(t, m.process, 8, func(i int, conn *rawConn) error {
+			RunConcurrently(t, m.Process, 8, func(i int, conn *Conn) error {
 				for range 4 {
-					replies, err := conn.roundTrip(fmt.Appendf(nil, "set large%d 0 0 %d\r\n%s\r\nget large%d\r\n", i, len(value), value, i))
+					replies, err := conn.RoundTrip(fmt.Appendf(nil, "set large%d 0 0 %d\r\n%s\r\nget large%d\r\n", i, len(value), value, i))
 					if err != nil {
 						return err
 					}

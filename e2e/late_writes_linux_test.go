@@ -11,29 +11,29 @@ import (
 // A prefix is deleted while a node is partitioned. That node's earlier writes disappear, and its later
 // ones survive, also across its crash.
 func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	const nodes = 3
 	c, network := newCartCluster(t, nodes)
-	first, isolated := c.members[0], c.members[2]
-	storeKeys := func(keys string) { // A rawConn also reads a strong key, which the isolated node cannot
+	first, isolated := c.Members[0], c.Members[2]
+	storeKeys := func(keys string) { // A Conn also reads a strong key, which the isolated node cannot
 		for key := range strings.FieldsSeq(keys) {
-			c.mustRunCLI(isolated, "set", key, "1")
+			c.MustRunCLI(isolated, "set", key, "1")
 		}
 	}
 	storeKeys("cart:1 cart:2 cart:replicated")
-	network.setPartition(t, linksBetween([]int{2}, []int{0, 1})...)
+	network.SetPartition(t, LinksBetween([]int{2}, []int{0, 1})...)
 	storeKeys("cart:3 cart:unreplicated")
-	c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes")
+	c.MustRunCLI(first, "delete", "--prefix", "cart:", "--yes")
 	const later = "cart:1 cart:2 cart:3 cart:4"
 	storeKeys(later)
-	isolated.kill(t)
-	network.setPartition(t)
-	c.startNode(2, "")
-	c.awaitStable(nodes)
-	c.awaitReplicasEqual()
-	c.expectListing(first, later)
-	eventually(t, "only the later writes use space", func() error {
-		if items := connect(t, isolated.process).readStat(t, "curr_items"); items != "4" {
+	isolated.Kill(t)
+	network.SetPartition(t)
+	c.StartNode(2, "")
+	c.AwaitStable(nodes)
+	c.AwaitReplicasEqual()
+	c.ExpectListing(first, later)
+	Eventually(t, "only the later writes use space", func() error {
+		if items := Connect(t, isolated.Process).ReadStat(t, "curr_items"); items != "4" {
 			return fmt.Errorf("%s items", items)
 		}
 		return nil
@@ -41,9 +41,9 @@ func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
 }
 
 func TestLateIncrementsAddToRecreatedCounter(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	c, network := newCartCluster(t, 3)
-	majority, isolated := c.clientOf(c.members[0]), c.clientOf(c.members[2])
+	majority, isolated := c.clientOf(c.Members[0]), c.clientOf(c.Members[2])
 	increment := func(client *memcache.Client, key string, delta, want uint64) {
 		t.Helper()
 		if got, err := client.Increment(key, delta); err != nil || got != want {
@@ -57,10 +57,10 @@ func TestLateIncrementsAddToRecreatedCounter(t *testing.T) {
 		c.check(majority.Set(&memcache.Item{Key: key, Value: []byte("0")}))
 		increment(majority, key, 100, 100)
 	}
-	c.awaitReplicasEqual()
-	network.setPartition(t, linksBetween([]int{2}, []int{0, 1})...)
-	c.mustRunCLI(c.members[0], "delete", "--prefix", "cart:0:", "--yes")
-	c.awaitExitCode(4, c.members[2], "status")
+	c.AwaitReplicasEqual()
+	network.SetPartition(t, LinksBetween([]int{2}, []int{0, 1})...)
+	c.MustRunCLI(c.Members[0], "delete", "--prefix", "cart:0:", "--yes")
+	c.AwaitExitCode(4, c.Members[2], "status")
 	for i, key := range keys {
 		if i%2 == 1 {
 			c.check(majority.Delete(key))
@@ -68,9 +68,9 @@ func TestLateIncrementsAddToRecreatedCounter(t *testing.T) {
 		c.check(majority.Set(&memcache.Item{Key: key, Value: []byte("1")}))
 		increment(isolated, key, 50, 150)
 	}
-	network.setPartition(t)
-	c.awaitStable(3)
-	c.awaitReplicasEqual()
+	network.SetPartition(t)
+	c.AwaitStable(3)
+	c.AwaitReplicasEqual()
 	for _, key := range keys {
 		increment(majority, key, 1, 52)
 	}

@@ -12,20 +12,20 @@ import (
 // maxOpLatency limits the latency of one operation in the full tier, excluding machine stalls.
 const maxOpLatency = 8 * time.Second
 
-// latencyMonitor tracks the slowest operation, excluding machine stalls. Faults may slow an
+// LatencyMonitor tracks the slowest operation, excluding machine stalls. Faults may slow an
 // operation, but it must not hang.
-type latencyMonitor struct {
+type LatencyMonitor struct {
 	mu         sync.Mutex
 	maxLatency time.Duration
 	slowestOp  string
 }
 
-// recordOp records an operation that has just finished.
-func (s *latencyMonitor) recordOp(op string, startTime time.Time) {
+// RecordOp records an operation that has just finished.
+func (s *LatencyMonitor) RecordOp(op string, startTime time.Time) {
 	now := time.Now()
 	latency := now.Sub(startTime)
 	if latency > slowThreshold { // Look up stalls only for slow operations
-		latency -= stallTime(startTime, now)
+		latency -= StallTime(startTime, now)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -34,7 +34,7 @@ func (s *latencyMonitor) recordOp(op string, startTime time.Time) {
 	}
 }
 
-func (s *latencyMonitor) checkMaxLatency(t testing.TB) {
+func (s *LatencyMonitor) CheckMaxLatency(t testing.TB) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,16 +46,16 @@ func (s *latencyMonitor) checkMaxLatency(t testing.TB) {
 
 // startLatencyProbes writes and reads through each endpoint until done is closed. The returned
 // function waits for the probes and checks their maximum latency.
-func (c *cluster) startLatencyProbes(endpoints []string, done <-chan struct{}) (check func()) {
-	var s latencyMonitor
+func (c *Cluster) startLatencyProbes(endpoints []string, done <-chan struct{}) (check func()) {
+	var s LatencyMonitor
 	var wg sync.WaitGroup
 	for i, endpoint := range endpoints {
 		wg.Go(func() {
-			server := &process{addr: endpoint}
-			var conn *rawConn
+			server := &Process{Addr: endpoint}
+			var conn *Conn
 			for n := 0; ; n++ {
 				if conn == nil {
-					conn, _ = dial(server) // The node may be down
+					conn, _ = Dial(server) // The node may be down
 				}
 				if conn != nil && !conn.probeLatency(&s, fmt.Sprintf("pulse%d-%d", i+1, n/2%200), n%2 == 0) {
 					conn.Close()
@@ -73,26 +73,26 @@ func (c *cluster) startLatencyProbes(endpoints []string, done <-chan struct{}) (
 		})
 	}
 	return func() {
-		c.t.Helper()
+		c.T.Helper()
 		wg.Wait()
-		s.checkMaxLatency(c.t)
+		s.CheckMaxLatency(c.T)
 	}
 }
 
 // probeLatency times one operation and reports whether it received any reply.
-func (conn *rawConn) probeLatency(s *latencyMonitor, key string, write bool) bool {
+func (conn *Conn) probeLatency(s *LatencyMonitor, key string, write bool) bool {
 	request := "mg " + key + "\r\n"
 	if write {
 		request = "ms " + key + " 1\r\nx\r\n"
 	}
 	startTime := time.Now()
-	err := conn.SetDeadline(startTime.Add(waitTimeout))
+	err := conn.SetDeadline(startTime.Add(WaitTimeout))
 	if err == nil {
 		_, err = conn.Write([]byte(request))
 	}
 	if err == nil {
-		_, err = conn.readReply()
+		_, err = conn.ReadReply()
 	}
-	s.recordOp(fmt.Sprintf("%q at %v", request, conn.RemoteAddr()), startTime)
+	s.RecordOp(fmt.Sprintf("%q at %v", request, conn.RemoteAddr()), startTime)
 	return err == nil
 }

@@ -14,16 +14,16 @@ import (
 func TestExporter(t *testing.T) {
 	t.Parallel()
 	program := testenv.RequireProgram(t, "memcached_exporter", "none; .ci/run tools installs it")
-	forEachServer(t, func(t *testing.T, p *process) {
-		connect(t, p).expectReply(t, "flush_all\r\nset k 0 0 1\r\nx\r\nset l 0 0 1\r\nx\r\nget k\r\ndelete l\r\n", "OK\nSTORED\nSTORED\nVALUE k 0 1\nx\nEND\nDELETED")
-		addr := freeAddr(t)
-		e := startProcess(t, "the exporter", program, "--memcached.address="+p.addr, "--web.listen-address="+addr)
+	ForEachServer(t, func(t *testing.T, p *Process) {
+		Connect(t, p).ExpectReply(t, "flush_all\r\nset k 0 0 1\r\nx\r\nset l 0 0 1\r\nx\r\nget k\r\ndelete l\r\n", "OK\nSTORED\nSTORED\nVALUE k 0 1\nx\nEND\nDELETED")
+		addr := FreeAddr(t)
+		e := StartProcess(t, "the exporter", program, "--memcached.address="+p.Addr, "--web.listen-address="+addr)
 		var page string
-		eventually(t, "the exporter responds", func() error {
+		Eventually(t, "the exporter responds", func() error {
 			if e.HasExited() {
-				t.Fatalf("the exporter exited:\n%s", e.output)
+				t.Fatalf("the exporter exited:\n%s", e.Output)
 			}
-			client := http.Client{Timeout: waitTimeout}
+			client := http.Client{Timeout: WaitTimeout}
 			resp, err := client.Get("http://" + addr + "/metrics")
 			if err != nil {
 				return err
@@ -45,7 +45,7 @@ func TestExporter(t *testing.T) {
 			`max_connections 1024`,
 		} {
 			if !strings.Contains(page, "\nmemcached_"+want+"\n") {
-				t.Errorf("there is no memcached_%s in\n%.2000s\n%s", want, page, e.output)
+				t.Errorf("there is no memcached_%s in\n%.2000s\n%s", want, page, e.Output)
 			}
 		}
 	})

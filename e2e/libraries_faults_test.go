@@ -17,7 +17,7 @@ const (
 // faultScenario injects a fault into the second of two servers that the applications use. Each
 // server has all existing keys while it is up.
 type faultScenario struct {
-	servers     [2]*process
+	servers     [2]*Process
 	injectFault func()             // Runs while the applications read
 	mustRecover func(library) bool // Whether a library must read all values correctly at the end
 }
@@ -62,24 +62,24 @@ func summarizeResults(results string) string {
 
 // run stores the existing keys on the preloaded servers, injects the fault while all applications
 // read, and checks their results.
-func (s *faultScenario) run(t *testing.T, preloaded ...*process) {
+func (s *faultScenario) run(t *testing.T, preloaded ...*Process) {
 	var apps []*scenarioApp
 	for i, l := range libraries {
 		t.Run(l.name, func(skipT *testing.T) {
 			c := &scenarioApp{library: l, prefix: fmt.Sprintf("app%d-", i)}
-			c.application = l.start(t, skipT, c.prefix, []string{s.servers[0].addr, s.servers[1].addr})
+			c.application = l.start(t, skipT, c.prefix, []string{s.servers[0].Addr, s.servers[1].Addr})
 			apps = append(apps, c)
 		})
 	}
 	for _, p := range preloaded {
-		conn := connect(t, p)
+		conn := Connect(t, p)
 		for _, c := range apps {
 			var sets strings.Builder
 			for i := range numExistingKeys {
 				key := fmt.Sprint(c.prefix, i)
 				fmt.Fprintf(&sets, "set %s 0 0 %d\r\n%s\r\n", key, len(valueOf(key)), valueOf(key))
 			}
-			conn.expectServed(t, sets.String(), strings.TrimSuffix(strings.Repeat("STORED\n", numExistingKeys), "\n"))
+			conn.ExpectServed(t, sets.String(), strings.TrimSuffix(strings.Repeat("STORED\n", numExistingKeys), "\n"))
 		}
 	}
 	read := func() {
@@ -130,12 +130,12 @@ func (s *faultScenario) checkNoSilentLoss(t *testing.T, c *scenarioApp) {
 	}
 	stored := map[string]bool{}
 	for _, p := range s.servers {
-		conn, err := dial(p)
+		conn, err := Dial(p)
 		for i := 0; i < numAddedKeys && err == nil; i++ { // The server may be down
-			var replies []textReply
-			replies, err = conn.roundTrip(fmt.Appendf(nil, "get %s%d\r\n", c.prefix, numExistingKeys+i))
+			var replies []Reply
+			replies, err = conn.RoundTrip(fmt.Appendf(nil, "get %s%d\r\n", c.prefix, numExistingKeys+i))
 			for _, reply := range replies {
-				stored[string(bytes.TrimSuffix(reply.value, []byte("\r\n")))] = true
+				stored[string(bytes.TrimSuffix(reply.Value, []byte("\r\n")))] = true
 			}
 		}
 		if conn != nil {
@@ -161,37 +161,37 @@ func (s *faultScenario) checkNoSilentLoss(t *testing.T, c *scenarioApp) {
 
 // One of two independent nodes is killed, stopped or out of memory.
 func TestLibrariesWithTwoNodes(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	for _, f := range []struct {
 		name        string
-		injectFault func(t *testing.T, p *process)
+		injectFault func(t *testing.T, p *Process)
 		mustRecover func(library) bool
 	}{
-		{"killed", func(t *testing.T, p *process) { p.kill(t) }, hasFailover},
-		{"stopped", func(t *testing.T, p *process) {
-			p.sendSignal(t, syscall.SIGTERM)
-			p.awaitExit(t)
+		{"killed", func(t *testing.T, p *Process) { p.Kill(t) }, hasFailover},
+		{"stopped", func(t *testing.T, p *Process) {
+			p.SendSignal(t, syscall.SIGTERM)
+			p.AwaitExit(t)
 		}, hasFailover},
 		{"full", fillMemory, allLibraries},
 	} {
 		t.Run(f.name, func(t *testing.T) {
-			a, b := newServerConfig(t, "memory").start(t), newServerConfig(t, "memory", "--memory", "64MiB").start(t)
-			s := faultScenario{[2]*process{a, b}, func() { f.injectFault(t, b) }, f.mustRecover}
+			a, b := NewServerConfig(t, "memory").Start(t), NewServerConfig(t, "memory", "--memory", "64MiB").Start(t)
+			s := faultScenario{[2]*Process{a, b}, func() { f.injectFault(t, b) }, f.mustRecover}
 			s.run(t, a, b)
 		})
 	}
 }
 
 // fillMemory stores values until even small ones are rejected.
-func fillMemory(t *testing.T, p *process) {
-	conn := connect(t, p)
+func fillMemory(t *testing.T, p *Process) {
+	conn := Connect(t, p)
 	for i, size := 0, 1<<20; size > 64; i++ {
-		switch got := conn.mustRequest(t, fmt.Sprintf("set filler%d 0 0 %d\r\n%s\r\n", i, size, strings.Repeat("x", size))); got {
+		switch got := conn.MustRequest(t, fmt.Sprintf("set filler%d 0 0 %d\r\n%s\r\n", i, size, strings.Repeat("x", size))); got {
 		case "STORED":
 		case "SERVER_ERROR out of memory storing object":
 			size /= 2
 		default:
-			t.Fatalf("filling %s: %s", p.name, got)
+			t.Fatalf("filling %s: %s", p.Name, got)
 		}
 	}
 }
@@ -199,48 +199,48 @@ func fillMemory(t *testing.T, p *process) {
 // One of two nodes is waiting to join a cluster that does not exist. Its request timeout is short,
 // so the test would notice if the node replied to clients before it is ready.
 func TestLibrariesWithStartingNode(t *testing.T) {
-	requireFullTier(t)
-	a := newServerConfig(t, "memory").start(t)
-	b := newServerConfig(t, "memory", "--request-timeout", "100ms", "--join", freeAddr(t)).startAsync(t)
-	eventually(t, "the node reports its status", func() error {
-		return (&member{process: b}).getJSON("/v1/status", new(struct{}))
+	RequireFullTier(t)
+	a := NewServerConfig(t, "memory").Start(t)
+	b := NewServerConfig(t, "memory", "--request-timeout", "100ms", "--join", FreeAddr(t)).StartAsync(t)
+	Eventually(t, "the node reports its status", func() error {
+		return (&Member{Process: b}).GetJSON("/v1/status", new(struct{}))
 	})
-	s := faultScenario{[2]*process{a, b}, func() {}, hasFailover}
+	s := faultScenario{[2]*Process{a, b}, func() {}, hasFailover}
 	s.run(t, a)
 }
 
 // A node joins a cluster, restarts and is killed, and then the cluster loses its quorum.
 func TestLibrariesWithACluster(t *testing.T) {
-	requireFullTier(t)
-	c := &cluster{t: t}
-	c.growTo(3)
-	c.members = append(c.members, &member{
-		process: &process{addr: freeAddr(t), httpAddr: freeAddr(t)}, dir: filepath.Join(t.TempDir(), "data"),
+	RequireFullTier(t)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
+	c.Members = append(c.Members, &Member{
+		Process: &Process{Addr: FreeAddr(t), HTTPAddr: FreeAddr(t)}, Dir: filepath.Join(t.TempDir(), "data"),
 	})
 	for _, f := range []struct {
 		name        string
-		injectFault func(last *member)
+		injectFault func(last *Member)
 		mustRecover func(library) bool
 	}{
-		{"joining", func(*member) {
-			c.startNode(3, c.members[0].peer)
-			c.awaitStable(4)
+		{"joining", func(*Member) {
+			c.StartNode(3, c.Members[0].Peer)
+			c.AwaitStable(4)
 		}, hasFailover},
-		{"restarted", func(last *member) {
-			last.sendSignal(t, syscall.SIGTERM)
-			last.awaitExit(t)
-			c.startNode(3, "")
+		{"restarted", func(last *Member) {
+			last.SendSignal(t, syscall.SIGTERM)
+			last.AwaitExit(t)
+			c.StartNode(3, "")
 		}, hasFailover},
-		{"killed", func(last *member) { last.kill(t) }, hasFailover},
-		{"without a quorum", func(*member) {
-			c.members[1].kill(t)
-			c.members[2].kill(t)
+		{"killed", func(last *Member) { last.Kill(t) }, hasFailover},
+		{"without a quorum", func(*Member) {
+			c.Members[1].Kill(t)
+			c.Members[2].Kill(t)
 		}, noLibraries},
 	} {
 		t.Run(f.name, func(t *testing.T) {
-			last := c.members[3]
-			s := faultScenario{[2]*process{c.members[0].process, last.process}, func() { f.injectFault(last) }, f.mustRecover}
-			s.run(t, c.members[0].process)
+			last := c.Members[3]
+			s := faultScenario{[2]*Process{c.Members[0].Process, last.Process}, func() { f.injectFault(last) }, f.mustRecover}
+			s.run(t, c.Members[0].Process)
 		})
 	}
 }

@@ -101,7 +101,7 @@ func startMemjs(t *testing.T, skipT testing.TB, prefix string, servers []string)
 // scriptApp is an application in a subprocess. It reads one operation per line and prints one line
 // of result codes.
 type scriptApp struct {
-	p   *process
+	p   *Process
 	in  io.Writer
 	out *bufio.Reader
 }
@@ -115,7 +115,7 @@ func startScript(t testing.TB, program string, args ...string) *scriptApp {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := startCommand(t, strings.Join(args[:2], " "), cmd)
+	p := StartCommand(t, strings.Join(args[:2], " "), cmd)
 	go func() {
 		<-p.Exited
 		_ = stdout.Close() // Never fails
@@ -125,14 +125,14 @@ func startScript(t testing.TB, program string, args ...string) *scriptApp {
 }
 
 func (s *scriptApp) runOp(op string, first, end int) (string, error) {
-	watchdog := time.AfterFunc(waitTimeout, func() { _ = s.p.Cmd.Process.Kill() }) // The process may have exited
+	watchdog := time.AfterFunc(WaitTimeout, func() { _ = s.p.Cmd.Process.Kill() }) // The process may have exited
 	defer watchdog.Stop()
 	if _, err := fmt.Fprintln(s.in, op, first, end); err != nil {
-		return "", fmt.Errorf("%w:\n%s", err, s.p.output)
+		return "", fmt.Errorf("%w:\n%s", err, s.p.Output)
 	}
 	results, err := s.out.ReadString('\n')
 	if err != nil {
-		return "", fmt.Errorf("%w:\n%s", err, s.p.output)
+		return "", fmt.Errorf("%w:\n%s", err, s.p.Output)
 	}
 	return strings.TrimSpace(results), nil
 }
@@ -165,7 +165,7 @@ func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &nginx{addr: freeAddr(t), prefix: prefix}
+	n := &nginx{addr: FreeAddr(t), prefix: prefix}
 	var listed strings.Builder
 	for _, s := range servers {
 		fmt.Fprintf(&listed, "server %s;", s)
@@ -175,10 +175,10 @@ func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string)
 	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := startProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
-	eventually(t, "nginx listens", func() error {
+	p := StartProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	Eventually(t, "nginx listens", func() error {
 		if p.HasExited() {
-			t.Fatalf("nginx exited:\n%s", p.output)
+			t.Fatalf("nginx exited:\n%s", p.Output)
 		}
 		c, err := net.Dial("tcp", n.addr)
 		if err != nil {
@@ -186,7 +186,7 @@ func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string)
 		}
 		return c.Close()
 	})
-	n.Timeout = waitTimeout
+	n.Timeout = WaitTimeout
 	t.Cleanup(n.CloseIdleConnections)
 	return n
 }
@@ -219,7 +219,7 @@ type gomemcache struct {
 
 func startGomemcache(t *testing.T, _ testing.TB, prefix string, servers []string) application {
 	c := memcache.New(servers...)
-	c.Timeout = waitTimeout
+	c.Timeout = WaitTimeout
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -262,14 +262,14 @@ func (c *gomemcache) runOp(op string, first, end int) (string, error) {
 // it ignores everything before MN.
 type dalli struct {
 	prefix string
-	nodes  []*process
-	conns  []*rawConn // An entry is nil while disconnected
+	nodes  []*Process
+	conns  []*Conn // An entry is nil while disconnected
 }
 
 func startDalli(t *testing.T, _ testing.TB, prefix string, servers []string) application {
-	d := &dalli{prefix: prefix, conns: make([]*rawConn, len(servers))}
+	d := &dalli{prefix: prefix, conns: make([]*Conn, len(servers))}
 	for _, s := range servers {
-		d.nodes = append(d.nodes, &process{addr: s})
+		d.nodes = append(d.nodes, &Process{Addr: s})
 	}
 	t.Cleanup(func() {
 		for _, conn := range d.conns {
@@ -324,12 +324,12 @@ func (d *dalli) runOp(op string, first, end int) (string, error) {
 // caller closes the connection.
 func (d *dalli) runOnServer(n int, op string, keys []string, codes map[string]byte) (err error) {
 	if d.conns[n] == nil {
-		if d.conns[n], err = dial(d.nodes[n]); err != nil {
+		if d.conns[n], err = Dial(d.nodes[n]); err != nil {
 			return err
 		}
 	}
 	conn := d.conns[n]
-	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 		return err
 	}
 	var b strings.Builder
@@ -350,27 +350,27 @@ func (d *dalli) runOnServer(n int, op string, keys []string, codes map[string]by
 		return err
 	}
 	for {
-		reply, err := conn.readReply()
+		reply, err := conn.ReadReply()
 		if err != nil {
 			return err
 		}
 		key := keys[0]
-		if _, k, ok := strings.Cut(reply.line, " k"); ok {
+		if _, k, ok := strings.Cut(reply.Line, " k"); ok {
 			key = k
 		}
 		switch {
-		case op == "set" && reply.line == "MN":
+		case op == "set" && reply.Line == "MN":
 			for _, key := range keys {
 				codes[key] = '.'
 			}
 			return nil
 		case op == "set":
-		case reply.value != nil:
-			codes[key] = resultCode(key, bytes.TrimSuffix(reply.value, []byte("\r\n")))
-		case op == "get" && reply.line != "EN":
+		case reply.Value != nil:
+			codes[key] = resultCode(key, bytes.TrimSuffix(reply.Value, []byte("\r\n")))
+		case op == "get" && reply.Line != "EN":
 			codes[key] = 'E' // the connection stays open
 		}
-		if op == "get" || op == "multi" && reply.value == nil {
+		if op == "get" || op == "multi" && reply.Value == nil {
 			return nil
 		}
 	}

@@ -12,24 +12,24 @@ import (
 
 var keyPrefixCount atomic.Int64
 
-// newKeyPrefix returns an unused key prefix, so that a history starts with absent keys.
-func newKeyPrefix() string { return fmt.Sprint("v", keyPrefixCount.Add(1), "-") }
+// NewKeyPrefix returns an unused key prefix, so that a history starts with absent keys.
+func NewKeyPrefix() string { return fmt.Sprint("v", keyPrefixCount.Add(1), "-") }
 
-// checkLinearizable runs injectFaults while clients send requests to the endpoints. It fails the
+// CheckLinearizable runs injectFaults while clients send requests to the endpoints. It fails the
 // test if the history is not linearizable or an operation hangs. With a duration of 0, the clients
 // run until injectFaults returns.
-func (c *cluster) checkLinearizable(duration time.Duration, endpoints []string, injectFaults func()) verify.Report {
-	c.t.Helper()
-	s := testSeed(c.t)
+func (c *Cluster) CheckLinearizable(duration time.Duration, endpoints []string, injectFaults func()) verify.Report {
+	c.T.Helper()
+	s := Seed(c.T)
 	done := make(chan struct{})
 	var r verify.Report
 	var err error
-	ctx, cancel := context.WithCancel(c.t.Context())
+	ctx, cancel := context.WithCancel(c.T.Context())
 	defer cancel()
 	go func() {
 		defer close(done)
 		r, err = verify.Run(ctx, verify.Config{
-			Endpoints: endpoints, Duration: cmp.Or(duration, time.Hour), Clients: 12, Prefix: newKeyPrefix(), Seed: s, Timeout: waitTimeout,
+			Endpoints: endpoints, Duration: cmp.Or(duration, time.Hour), Clients: 12, Prefix: NewKeyPrefix(), Seed: s, Timeout: WaitTimeout,
 		})
 	}()
 	checkLatency := c.startLatencyProbes(endpoints, done)
@@ -40,11 +40,11 @@ func (c *cluster) checkLinearizable(duration time.Duration, endpoints []string, 
 	<-done
 	checkLatency()
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
-	c.t.Logf("%+v", r.Counts)
+	c.T.Logf("%+v", r.Counts)
 	if !r.Result.Linearizable {
-		c.t.Errorf("the history is not linearizable (check timed out: %v)", r.Result.TimedOut)
+		c.T.Errorf("the history is not linearizable (check timed out: %v)", r.Result.TimedOut)
 	}
 	return r
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // runLockout runs scenarios of testdata/clients/lockout.py, which uses redis-py and pymemcache.
-func runLockout(t *testing.T, p *process, redisAddr string, scenarios ...string) {
+func runLockout(t *testing.T, p *Process, redisAddr string, scenarios ...string) {
 	t.Helper()
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pymemcache, redis").Run(); err != nil {
@@ -19,65 +19,65 @@ func runLockout(t *testing.T, p *process, redisAddr string, scenarios ...string)
 	}
 	for _, scenario := range scenarios {
 		t.Run(scenario, func(t *testing.T) {
-			out, err := exec.CommandContext(t.Context(), python, "testdata/clients/lockout.py", scenario, p.addr, redisAddr).CombinedOutput()
-			if t.Logf("%s: %s", p.name, out); err != nil {
+			out, err := exec.CommandContext(t.Context(), python, "testdata/clients/lockout.py", scenario, p.Addr, redisAddr).CombinedOutput()
+			if t.Logf("%s: %s", p.Name, out); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 }
 
-func mustFetchStatus(t *testing.T, m *member) (s api.Status) {
+func mustFetchStatus(t *testing.T, m *Member) (s api.Status) {
 	t.Helper()
-	if err := m.getJSON("/v1/status", &s); err != nil {
+	if err := m.GetJSON("/v1/status", &s); err != nil {
 		t.Fatal(err)
 	}
 	return s
 }
 
 func TestClientLimitIsReported(t *testing.T) {
-	redisAddr := freeAddr(t)
-	p := newServerConfig(t, "memory", "--redis", redisAddr).start(t)
+	redisAddr := FreeAddr(t)
+	p := NewServerConfig(t, "memory", "--redis", redisAddr).Start(t)
 	runLockout(t, p, redisAddr, "long_pipeline", "too_many_clients")
-	if s := mustFetchStatus(t, &member{process: p}); !strings.Contains(strings.Join(s.Warnings, ""), "--max-connections") {
+	if s := mustFetchStatus(t, &Member{Process: p}); !strings.Contains(strings.Join(s.Warnings, ""), "--max-connections") {
 		t.Errorf("the warnings are %q", s.Warnings)
 	}
 }
 
 func TestClientPipelinesOfMillionRequests(t *testing.T) {
-	requireFullTier(t)
-	c, redisAddr := &cluster{t: t}, freeAddr(t)
-	c.growTo(3)
-	runLockout(t, c.startGateway(c.members[0].peer, "--redis", redisAddr).process, redisAddr, "longest_pipelines")
+	RequireFullTier(t)
+	c, redisAddr := &Cluster{T: t}, FreeAddr(t)
+	c.GrowTo(3)
+	runLockout(t, c.StartGateway(c.Members[0].Peer, "--redis", redisAddr).Process, redisAddr, "longest_pipelines")
 }
 
 func TestClientLoadsOnSlowDisks(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	tracer := []string{
 		testenv.RequireProgram(t, "strace", "strace"), "--daemonize", "--follow-forks", "--seccomp-bpf", "--output", os.DevNull,
 		"--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_exit=100ms",
 	}
-	c := &cluster{t: t, useDefaultTimeout: true}
-	redisAddrs := []string{freeAddr(t), freeAddr(t), freeAddr(t), freeAddr(t)}
+	c := &Cluster{T: t, UseDefaultTimeout: true}
+	redisAddrs := []string{FreeAddr(t), FreeAddr(t), FreeAddr(t), FreeAddr(t)}
 	for i := range 3 {
-		c.members = append(c.members, &member{dir: t.TempDir(), commandPrefix: tracer})
-		c.launchNode(i, c.members[0].peer, "--redis", redisAddrs[i], "--buckets", "16")
-		c.members[i].awaitLog(t, `"msg":"serving"`)
+		c.Members = append(c.Members, &Member{Dir: t.TempDir(), CommandPrefix: tracer})
+		c.LaunchNode(i, c.Members[0].Peer, "--redis", redisAddrs[i], "--buckets", "16")
+		c.Members[i].AwaitLog(t, `"msg":"serving"`)
 	}
-	c.awaitStable(3)
-	gateway := c.startGateway(c.members[0].peer, "--redis", redisAddrs[3])
-	runLockout(t, c.members[0].process, redisAddrs[0], "many_writers", "impatient_pipelines")
-	runLockout(t, gateway.process, redisAddrs[3], "many_writers", "impatient_pipelines")
+	c.AwaitStable(3)
+	gateway := c.StartGateway(c.Members[0].Peer, "--redis", redisAddrs[3])
+	runLockout(t, c.Members[0].Process, redisAddrs[0], "many_writers", "impatient_pipelines")
+	runLockout(t, gateway.Process, redisAddrs[3], "many_writers", "impatient_pipelines")
 }
 
 func TestClientShortagesAtSmallGateway(t *testing.T) {
-	requireFullTier(t)
-	c, redisAddr := &cluster{t: t, useDefaultTimeout: true}, freeAddr(t)
-	c.growTo(3)
-	gateway := newSmallMember(t)
+	RequireFullTier(t)
+	c, redisAddr := &Cluster{T: t, UseDefaultTimeout: true}, FreeAddr(t)
+	c.GrowTo(3)
+	gateway := NewSmallMember(t)
 	launchGatewayAs(c, gateway, redisAddr)
-	runLockout(t, gateway.process, redisAddr, "simultaneous_touches", "stalled_readers", "stalled_writers", "excessive_pipeline")
-	gateway.awaitLog(t, `"msg":"evicted a client connection","client":"127.0.0.1:`)
+	runLockout(t, gateway.Process, redisAddr, "simultaneous_touches", "stalled_readers", "stalled_writers", "excessive_pipeline")
+	gateway.AwaitLog(t, `"msg":"evicted a client connection","client":"127.0.0.1:`)
 	if evicted := mustFetchStatus(t, gateway).Clients.Evicted; evicted["stalled"] == 0 || evicted["pipeline"] != 1 {
 		t.Errorf("the evictions are %v", evicted)
 	}

@@ -15,15 +15,15 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// scratchDir exists while the tests of this process run.
-var scratchDir string
+// ScratchDir exists while the tests of this process run.
+var ScratchDir string
 
-func TestMain(m *testing.M) { runMain(m) }
+func TestMain(m *testing.M) { Main(m) }
 
-// runMain runs the tests of a package. It first waits until no other e2e package of this checkout runs.
+// Main runs the tests of a package. It first waits until no other e2e package of this checkout runs.
 // Several packages together therefore load the machine no more than one does, and a test that does not
 // call t.Parallel runs alone. That wait counts towards the time that go test prints for the package.
-func runMain(m *testing.M) {
+func Main(m *testing.M) {
 	if err := runTests(m); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
@@ -39,7 +39,7 @@ func runTests(m *testing.M) error {
 	flag.Parse()
 
 	notice := time.AfterFunc(10*time.Second, func() { fmt.Fprintln(os.Stderr, "waiting for the tests of another e2e package to end") })
-	unlock, err := lockDir(repoPath("e2e"))
+	unlock, err := LockDir(RepoPath("e2e"))
 	notice.Stop()
 	if err != nil {
 		return err
@@ -49,11 +49,11 @@ func runTests(m *testing.M) error {
 	if stalls, err = testenv.WatchStalls(); err != nil {
 		return fmt.Errorf("starting the stall detector: %w", err)
 	}
-	if scratchDir, err = os.MkdirTemp("", "unkai-e2e-"); err != nil {
+	if ScratchDir, err = os.MkdirTemp("", "unkai-e2e-"); err != nil {
 		return fmt.Errorf("creating the scratch directory: %w", err)
 	}
 	m.Run()
-	if err := os.RemoveAll(scratchDir); err != nil {
+	if err := os.RemoveAll(ScratchDir); err != nil {
 		fmt.Fprintln(os.Stderr, "removing the scratch directory:", err)
 	}
 	return nil

@@ -12,18 +12,18 @@ import (
 func TestMemoryLimitOfHiddenParentCgroup(t *testing.T) {
 	t.Parallel()
 	unshare := testenv.RequireProgram(t, "unshare", "util-linux")
-	parent := newCgroup(t, "memory")
-	if parent.isV2 {
+	parent := NewCgroup(t, "memory")
+	if parent.IsV2 {
 		t.Skip("only cgroup v1 reveals the limit of a hidden parent")
 	}
-	parent.limitMemory(512 << 20)
-	container := parent.newChild("container")
-	hideParent := []string{unshare, "--mount", "sh", "-c", `mount --bind "$0" /sys/fs/cgroup/memory && exec "$@"`, container.dir}
-	m := &member{dir: t.TempDir(), commandPrefix: slices.Concat(container.commandPrefix(), hideParent)}
-	c := &cluster{t: t, members: []*member{m}}
-	c.startNode(0, "")
+	parent.LimitMemory(512 << 20)
+	container := parent.NewChild("container")
+	hideParent := []string{unshare, "--mount", "sh", "-c", `mount --bind "$0" /sys/fs/cgroup/memory && exec "$@"`, container.Dir}
+	m := &Member{Dir: t.TempDir(), CommandPrefix: slices.Concat(container.CommandPrefix(), hideParent)}
+	c := &Cluster{T: t, Members: []*Member{m}}
+	c.StartNode(0, "")
 	const want = `"msg":"detected a cgroup memory limit","limit":"512MiB"`
-	if !strings.Contains(m.output.String(), want) {
+	if !strings.Contains(m.Output.String(), want) {
 		t.Errorf("the log lacks %s", want)
 	}
 }

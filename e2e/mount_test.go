@@ -10,20 +10,20 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// mountLoopDisk returns a new file system that can be frozen.
-func mountLoopDisk(t *testing.T) string {
+// MountLoopDisk returns a new file system that can be frozen.
+func MountLoopDisk(t *testing.T) string {
 	if os.Getuid() != 0 {
 		testenv.SkipOrFailInCI(t, "mounting a disk needs root")
 	}
 	dir, image := t.TempDir(), filepath.Join(t.TempDir(), "image")
-	mustRunProgram(t, "mkfs.ext4", "-q", image, "8G")
-	mustRunProgram(t, "mount", "-o", "loop", image, dir)
-	t.Cleanup(func() { mustRunProgram(t, "umount", "--lazy", dir) })
+	MustRunProgram(t, "mkfs.ext4", "-q", image, "8G")
+	MustRunProgram(t, "mount", "-o", "loop", image, dir)
+	t.Cleanup(func() { MustRunProgram(t, "umount", "--lazy", dir) })
 	return dir
 }
 
-// fillDisk appends to the file at path until at most left bytes are free.
-func fillDisk(t *testing.T, disk, path string, left int64) {
+// FillDisk appends to the file at path until at most left bytes are free.
+func FillDisk(t *testing.T, disk, path string, left int64) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {

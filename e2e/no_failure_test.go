@@ -26,30 +26,30 @@ const (
 
 // redisProcess is a node or gateway that can start again with the same command line.
 type redisProcess struct {
-	*member
+	*Member
 	redisAddr string
 	args      []string
 }
 
 func newRedisProcess(t *testing.T, args ...string) *redisProcess {
-	p := &redisProcess{member: new(member), redisAddr: freeAddr(t)}
-	p.args = slices.Concat(args, []string{"--redis", p.redisAddr, "--listen", freeAddr(t), "--http", freeAddr(t)})
+	p := &redisProcess{Member: new(Member), redisAddr: FreeAddr(t)}
+	p.args = slices.Concat(args, []string{"--redis", p.redisAddr, "--listen", FreeAddr(t), "--http", FreeAddr(t)})
 	p.start(t)
 	return p
 }
 
 func (p *redisProcess) start(t *testing.T) {
-	p.process = startProcess(t, p.args[0]+" at "+p.redisAddr, binaryPath(t), p.args...)
-	p.httpAddr = p.args[len(p.args)-1]
+	p.Process = StartProcess(t, p.args[0]+" at "+p.redisAddr, BinaryPath(t), p.args...)
+	p.HTTPAddr = p.args[len(p.args)-1]
 }
 
 func (p *redisProcess) awaitReadiness(t *testing.T) {
-	eventually(t, "the process is ready", func() error { return p.getJSON("/readyz", nil) })
+	Eventually(t, "the process is ready", func() error { return p.GetJSON("/readyz", nil) })
 }
 
 // startDefaultCluster starts three nodes and a gateway at once. It returns as soon as the nodes report ready.
 func startDefaultCluster(t *testing.T) (nodes []*redisProcess, gateway *redisProcess) {
-	peers := []string{freeAddr(t), freeAddr(t), freeAddr(t)}
+	peers := []string{FreeAddr(t), FreeAddr(t), FreeAddr(t)}
 	join := strings.Join(peers, ",")
 	for _, peer := range peers {
 		dir := filepath.Join(t.TempDir(), "data")
@@ -91,7 +91,7 @@ func (l *busyLoad) runClient(c *redistest.Client, number int) {
 		}
 		return true
 	}
-	r := newRand(1, number)
+	r := NewRand(1, number)
 	for i, ok := 0, true; ok && !l.isStopped.Load(); i++ {
 		shared, unique := fmt.Sprint(r.IntN(500)), fmt.Sprint(number, ".", i)
 		switch number % 4 {
@@ -109,9 +109,9 @@ func (l *busyLoad) runClient(c *redistest.Client, number int) {
 
 func (l *busyLoad) awaitRequests(n int64) {
 	want := l.requests.Load() + n
-	eventually(l.t, "the clients make progress", func() error {
+	Eventually(l.t, "the clients make progress", func() error {
 		if l.requests.Load() < want && !l.t.Failed() {
-			return errNotYet
+			return ErrNotYet
 		}
 		return nil
 	})
@@ -124,17 +124,17 @@ func (l *busyLoad) stop() {
 }
 
 func TestHealthyClusterFailsNoRequest(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	nodes, gateway := startDefaultCluster(t)
 	load := &busyLoad{t: t}
 	defer load.stop()
 	load.addClients(gateway, busyClients)
-	duration := time.Duration(envInt("UNKAI_E2E_HEALTHY_SECONDS", testenv.ByTier[int64](15, 600))) * time.Second
+	duration := time.Duration(EnvInt("UNKAI_E2E_HEALTHY_SECONDS", testenv.ByTier[int64](15, 600))) * time.Second
 	for start := time.Now(); time.Since(start) < duration && !t.Failed(); {
 		load.awaitRequests(1000)
 	}
 	for _, p := range append(nodes, gateway) {
-		_, log, _ := strings.Cut(p.output.String(), `"msg":"serving"`) // Before that, it waited for the others
+		_, log, _ := strings.Cut(p.Output.String(), `"msg":"serving"`) // Before that, it waited for the others
 		for line := range strings.Lines(log) {
 			if strings.Contains(line, `"level":"WARN"`) || strings.Contains(line, `"level":"ERROR"`) {
 				t.Errorf("%s logged %s", p.args[0], line)
@@ -144,15 +144,15 @@ func TestHealthyClusterFailsNoRequest(t *testing.T) {
 }
 
 func TestGracefulRestartsFailNoRequest(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	nodes, gateway := startDefaultCluster(t)
 	load := &busyLoad{t: t}
 	defer load.stop()
 	load.addClients(gateway, busyClients)
-	for i := 0; i < int(envInt("UNKAI_E2E_RESTARTS", testenv.ByTier[int64](3, 100))) && !t.Failed(); i++ {
+	for i := 0; i < int(EnvInt("UNKAI_E2E_RESTARTS", testenv.ByTier[int64](3, 100))) && !t.Failed(); i++ {
 		p := nodes[i%len(nodes)]
 		p.awaitRestartSafe(t)
-		p.stopGracefully(t)
+		p.StopGracefully(t)
 		load.awaitRequests(int64(i % 4 * 500))
 		p.start(t)
 		p.awaitReadiness(t)
@@ -162,18 +162,18 @@ func TestGracefulRestartsFailNoRequest(t *testing.T) {
 }
 
 func (p *redisProcess) awaitRestartSafe(t *testing.T) {
-	eventually(t, "a restart is safe", func() error {
+	Eventually(t, "a restart is safe", func() error {
 		var status api.Status
-		if err := p.getJSON("/v1/status", &status); err != nil || status.FaultTolerance.RestartSafe {
+		if err := p.GetJSON("/v1/status", &status); err != nil || status.FaultTolerance.RestartSafe {
 			return err
 		}
-		return errNotYet
+		return ErrNotYet
 	})
 }
 
 func TestNewClustersFailNoRequest(t *testing.T) {
-	requireFullTier(t)
-	for i := range envInt("UNKAI_E2E_CLUSTERS", testenv.ByTier[int64](2, 50)) {
+	RequireFullTier(t)
+	for i := range EnvInt("UNKAI_E2E_CLUSTERS", testenv.ByTier[int64](2, 50)) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			nodes, gateway := startDefaultCluster(t)
 			load := &busyLoad{t: t}

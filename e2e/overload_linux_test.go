@@ -46,7 +46,7 @@ func (b burst) send(addrs ...string) (failed int, sample error) {
 }
 
 func (b burst) exchange(conn net.Conn, client int) error {
-	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 		return err
 	}
 	request := b.request(client)
@@ -98,46 +98,46 @@ func readBurst(command string, clients, depth, keys, size int) burst {
 }
 
 // launchGatewayAs starts a gateway as the process of m, and waits until it is ready.
-func launchGatewayAs(c *cluster, m *member, redisAddr string) {
-	addr, httpAddr := freeAddr(c.t), freeAddr(c.t)
-	m.process = startProcess(c.t, "gateway", "sh", append(m.commandPrefix[1:], binaryPath(c.t), "gateway",
-		"--join", c.members[0].peer, "--listen", addr, "--http", httpAddr, "--redis", redisAddr)...)
-	m.addr, m.httpAddr = addr, httpAddr
-	m.awaitServing(c.t)
-	c.awaitReady(m)
+func launchGatewayAs(c *Cluster, m *Member, redisAddr string) {
+	addr, httpAddr := FreeAddr(c.T), FreeAddr(c.T)
+	m.Process = StartProcess(c.T, "gateway", "sh", append(m.CommandPrefix[1:], BinaryPath(c.T), "gateway",
+		"--join", c.Members[0].Peer, "--listen", addr, "--http", httpAddr, "--redis", redisAddr)...)
+	m.Addr, m.HTTPAddr = addr, httpAddr
+	m.AwaitServing(c.T)
+	c.AwaitReady(m)
 }
 
 // No burst kills a node or gateway that has 256 MiB, or fails a client.
 func TestBurstsWithinMemoryLimit(t *testing.T) {
-	requireFullTier(t)
-	c := &cluster{t: t, useDefaultTimeout: true}
-	redisAddrs := []string{freeAddr(t), freeAddr(t), freeAddr(t), freeAddr(t)}
+	RequireFullTier(t)
+	c := &Cluster{T: t, UseDefaultTimeout: true}
+	redisAddrs := []string{FreeAddr(t), FreeAddr(t), FreeAddr(t), FreeAddr(t)}
 	for i := range 3 {
-		c.members = append(c.members, newSmallMember(t))
-		c.launchNode(i, c.members[0].peer, "--redis", redisAddrs[i], "--cache", "68MiB")
-		c.members[i].awaitLog(t, `"msg":"serving"`)
+		c.Members = append(c.Members, NewSmallMember(t))
+		c.LaunchNode(i, c.Members[0].Peer, "--redis", redisAddrs[i], "--cache", "68MiB")
+		c.Members[i].AwaitLog(t, `"msg":"serving"`)
 	}
-	c.awaitStable(3)
-	gateway := newSmallMember(t)
-	c.members = append(c.members, gateway)
+	c.AwaitStable(3)
+	gateway := NewSmallMember(t)
+	c.Members = append(c.Members, gateway)
 	launchGatewayAs(c, gateway, redisAddrs[3])
 	send := func(b burst, at int) {
-		addr, start := c.members[at].addr, time.Now()
+		addr, start := c.Members[at].Addr, time.Now()
 		if b.isRedis {
 			addr = redisAddrs[at]
 		}
 		failed, err := b.send(addr)
-		t.Logf("%s, %s: %d of %d clients failed in %v: %v", c.members[at].name, b.name, failed, b.clients, time.Since(start).Round(time.Millisecond), err)
+		t.Logf("%s, %s: %d of %d clients failed in %v: %v", c.Members[at].Name, b.name, failed, b.clients, time.Since(start).Round(time.Millisecond), err)
 		if err != nil {
 			t.Fail()
 		}
 	}
 	checkAlive := func() {
 		var peaks []int64
-		for _, m := range c.members {
+		for _, m := range c.Members {
 			peak, err := m.ReadProcField("status", "VmHWM")
 			if err != nil {
-				t.Fatalf("%s was killed: %v", m.name, err)
+				t.Fatalf("%s was killed: %v", m.Name, err)
 			}
 			peaks = append(peaks, peak>>10)
 		}
@@ -145,9 +145,9 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	}
 	const large, medium = 1_000_000, 16_000
 	const alwaysWritable = large - 1000 // Keys are named after their size
-	c.mustRunCLI(c.members[0], "namespace", "set", fmt.Sprintf("k%d.", alwaysWritable), "--r", "1", "--w", "2", "--yes")
-	for _, m := range c.members {
-		c.awaitReady(m)
+	c.MustRunCLI(c.Members[0], "namespace", "set", fmt.Sprintf("k%d.", alwaysWritable), "--r", "1", "--w", "2", "--yes")
+	for _, m := range c.Members {
+		c.AwaitReady(m)
 	}
 	for _, b := range []burst{
 		setBurst(300, 1, large),
@@ -167,7 +167,7 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	}
 	// At a new gateway, each request holds some values while it waits for the others.
 	for _, clients := range []int{118, 400} {
-		gateway.kill(t)
+		gateway.Kill(t)
 		launchGatewayAs(c, gateway, redisAddrs[3])
 		send(readBurst("gat 0", 100, 4, burstKeys, medium), 3) // The limit on the work grows
 		send(readBurst("gat 0", clients, 4, burstKeys, large), 3)
@@ -186,8 +186,8 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	// The node with its own clients falls behind, while the others acknowledge the gateway's writes.
 	wait.ForEach([]burst{setBurst(250, 17, 100_000), setBurst(224, 1, large)}, func(i int, b burst) { send(b, 2+i) })
 	checkAlive()
-	r := newRand(testSeed(t), 0)
-	for end := time.Now().Add(time.Duration(envInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {
+	r := NewRand(Seed(t), 0)
+	for end := time.Now().Add(time.Duration(EnvInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {
 		var running sync.WaitGroup
 		for range 2 {
 			size, clients := []int{medium, 100_000, large, alwaysWritable}[r.IntN(4)], 1+r.IntN(500)
@@ -203,19 +203,19 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 }
 
 func TestDeepPipelinesWaitTheirTurn(t *testing.T) {
-	requireFullTier(t)
-	group := newCgroup(t, "cpu")
-	c := &cluster{t: t, useDefaultTimeout: true}
+	RequireFullTier(t)
+	group := NewCgroup(t, "cpu")
+	c := &Cluster{T: t, UseDefaultTimeout: true}
 	for i := range 3 {
-		c.members = append(c.members, &member{dir: t.TempDir(), commandPrefix: group.commandPrefix()})
-		c.startNode(i, c.members[0].peer)
+		c.Members = append(c.Members, &Member{Dir: t.TempDir(), CommandPrefix: group.CommandPrefix()})
+		c.StartNode(i, c.Members[0].Peer)
 	}
-	c.awaitStable(3)
-	group.limitCPU(0.2)
-	defer group.limitCPU(2)
+	c.AwaitStable(3)
+	group.LimitCPU(0.2)
+	defer group.LimitCPU(2)
 	for _, b := range []burst{setBurst(3, 128, 1000), setBurst(150, 128, 1000), setBurst(3, 128, 1000)} {
 		start := time.Now()
-		if failed, err := b.send(c.endpoints()...); failed > 0 {
+		if failed, err := b.send(c.Endpoints()...); failed > 0 {
 			t.Errorf("%d of %d clients failed: %v", failed, b.clients, err)
 		}
 		t.Logf("%d clients: %.0f sets/s", b.clients, float64(b.clients*b.replies)/time.Since(start).Seconds())

@@ -30,19 +30,19 @@ const (
 // partition describes which links of a network are blocked.
 type partition struct {
 	name     string
-	blocked  []link
+	blocked  []Link
 	flapping bool // The links are repeatedly blocked and restored
 }
 
 func (p *netnsCluster) partitionsToTest() []partition {
 	return []partition{
-		{name: "isolated", blocked: linksBetween([]int{0}, []int{1, 2, 3, 4})},
-		{name: "halves", blocked: linksBetween([]int{0, 1}, []int{2, 3, 4})},
+		{name: "isolated", blocked: LinksBetween([]int{0}, []int{1, 2, 3, 4})},
+		{name: "halves", blocked: LinksBetween([]int{0, 1}, []int{2, 3, 4})},
 		p.worstBridge(),
-		{name: "link", blocked: linksBetween([]int{1}, []int{2})},
-		{name: "deaf", blocked: linksFrom([]int{0, 1, 2, 4}, []int{3})},
-		{name: "mute", blocked: linksFrom([]int{4}, []int{0, 1, 2, 3})},
-		{name: "flapping", blocked: linksBetween([]int{2}, []int{0, 1, 3, 4}), flapping: true},
+		{name: "link", blocked: LinksBetween([]int{1}, []int{2})},
+		{name: "deaf", blocked: LinksFrom([]int{0, 1, 2, 4}, []int{3})},
+		{name: "mute", blocked: LinksFrom([]int{4}, []int{0, 1, 2, 3})},
+		{name: "flapping", blocked: LinksBetween([]int{2}, []int{0, 1, 3, 4}), flapping: true},
 	}
 }
 
@@ -56,7 +56,7 @@ func (p *netnsCluster) worstBridge() (worst partition) {
 			rest := slices.DeleteFunc([]int{0, 1, 2, 3, 4}, func(n int) bool { return n == middle })
 			pair := []int{rest[0], rest[i]}
 			others := slices.DeleteFunc(rest, func(n int) bool { return slices.Contains(pair, n) })
-			s := partition{name: "bridge", blocked: linksBetween(pair, others)}
+			s := partition{name: "bridge", blocked: LinksBetween(pair, others)}
 			n := 0
 			for _, prober := range p.probers {
 				if prober.node == middle && s.mustServe(prober) && s.countReachable(prober.replicas[0], prober.replicas) < quorumSize {
@@ -68,13 +68,13 @@ func (p *netnsCluster) worstBridge() (worst partition) {
 			}
 		}
 	}
-	p.t.Logf("of the keys at the bridge, %d have a coordinator that can reach no other replica", maxKeys)
+	p.T.Logf("of the keys at the bridge, %d have a coordinator that can reach no other replica", maxKeys)
 	return worst
 }
 
 // isConnected reports whether packets pass between two nodes in both directions.
 func (s partition) isConnected(a, b int) bool {
-	isBlocked := slices.Contains(s.blocked, link{from: a, to: b}) || slices.Contains(s.blocked, link{from: b, to: a})
+	isBlocked := slices.Contains(s.blocked, Link{From: a, To: b}) || slices.Contains(s.blocked, Link{From: b, To: a})
 	return a == b || !isBlocked
 }
 
@@ -115,8 +115,8 @@ func (s partition) mustNotServe(prober *keyProber) bool {
 
 // netnsCluster is a cluster on a network that can be partitioned, and its probers.
 type netnsCluster struct {
-	*cluster
-	network *network
+	*Cluster
+	network *Network
 	probers []*keyProber
 }
 
@@ -124,9 +124,9 @@ type netnsCluster struct {
 // node serves a key exactly when it can reach a quorum, and no request exceeds the request timeout.
 // After the partition heals, every node serves every acknowledged write.
 func TestPartitions(t *testing.T) {
-	requireIdleMachine(t)
-	p := &netnsCluster{cluster: &cluster{t: t, useDefaultTimeout: true}, network: newNetwork(t, numHosts)}
-	p.network.startNodes(p.cluster)
+	RequireIdleMachine(t)
+	p := &netnsCluster{Cluster: &Cluster{T: t, UseDefaultTimeout: true}, network: NewNetwork(t, numHosts)}
+	p.network.StartNodes(p.Cluster)
 	p.createProbers()
 	for _, s := range p.partitionsToTest() {
 		t.Run(s.name, func(t *testing.T) {
@@ -140,20 +140,20 @@ func TestPartitions(t *testing.T) {
 
 // forSubtest returns the same cluster, bound to a subtest.
 func (p *netnsCluster) forSubtest(t *testing.T) *netnsCluster {
-	return &netnsCluster{&cluster{t: t, members: p.members, useDefaultTimeout: true}, p.network, p.probers}
+	return &netnsCluster{&Cluster{T: t, Members: p.Members, UseDefaultTimeout: true}, p.network, p.probers}
 }
 
 // createProbers creates one prober for each combination of node and replica order that it finds
 // among 1000 keys.
 func (p *netnsCluster) createProbers() {
-	p.t.Helper()
+	p.T.Helper()
 	indexByID := map[string]int{}
-	for i, m := range p.members {
+	for i, m := range p.Members {
 		var status struct {
 			Node string `json:"node"`
 		}
-		if err := m.getJSON("/v1/status", &status); err != nil {
-			p.t.Fatal(err)
+		if err := m.GetJSON("/v1/status", &status); err != nil {
+			p.T.Fatal(err)
 		}
 		indexByID[status.Node] = i
 	}
@@ -163,23 +163,23 @@ func (p *netnsCluster) createProbers() {
 			Replicas []string `json:"replicas"`
 		}
 		key := fmt.Sprint("asked-", i)
-		if err := p.members[0].getJSON("/v1/locate?key="+key, &ip); err != nil {
-			p.t.Fatal(err)
+		if err := p.Members[0].GetJSON("/v1/locate?key="+key, &ip); err != nil {
+			p.T.Fatal(err)
 		}
 		var replicas []int
 		for _, id := range ip.Replicas {
 			replicas = append(replicas, indexByID[id])
 		}
 		if len(replicas) != 3 {
-			p.t.Fatalf("%s has the replicas %v", key, ip.Replicas)
+			p.T.Fatalf("%s has the replicas %v", key, ip.Replicas)
 		}
 		node := i % numHosts
 		if kind := fmt.Sprint(node, replicas); !got[kind] {
 			got[kind] = true
-			p.probers = append(p.probers, &keyProber{node: node, key: acked.NewKey(key), replicas: replicas, client: newCheckedClient(p.members[node].addr)})
+			p.probers = append(p.probers, &keyProber{node: node, key: acked.NewKey(key), replicas: replicas, client: NewCheckedClient(p.Members[node].Addr)})
 		}
 	}
-	p.t.Logf("probing %d keys", len(p.probers))
+	p.T.Logf("probing %d keys", len(p.probers))
 }
 
 // probeDuring runs all probers until injectFaults returns.
@@ -198,16 +198,16 @@ func (p *netnsCluster) probeDuring(injectFaults func()) {
 func (p *netnsCluster) testPartition(s partition) {
 	var blockedAt, healedAt, end time.Time
 	p.probeDuring(func() {
-		p.checkLinearizable(partitionDuration+2*time.Second, p.endpoints(), func() {
-			pause(500 * time.Millisecond)
+		p.CheckLinearizable(partitionDuration+2*time.Second, p.Endpoints(), func() {
+			Pause(500 * time.Millisecond)
 			if s.flapping {
 				blockedAt, healedAt = p.flapPartition(s)
 			} else {
-				p.network.setPartition(p.t, s.blocked...)
+				p.network.SetPartition(p.T, s.blocked...)
 				blockedAt = time.Now()
-				pause(partitionDuration)
+				Pause(partitionDuration)
 				healedAt = p.holdPartition(s, blockedAt)
-				p.network.setPartition(p.t)
+				p.network.SetPartition(p.T)
 			}
 		})
 		p.awaitRecovery(healedAt)
@@ -223,13 +223,13 @@ func (p *netnsCluster) testPartition(s partition) {
 
 // flapPartition applies and heals a partition repeatedly, at random intervals.
 func (p *netnsCluster) flapPartition(s partition) (blockedAt, until time.Time) {
-	r := newRand(testSeed(p.t), 0)
+	r := NewRand(Seed(p.T), 0)
 	blockedAt = time.Now()
 	for {
-		p.network.setPartition(p.t, s.blocked...)
-		pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
-		p.network.setPartition(p.t)
-		pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
+		p.network.SetPartition(p.T, s.blocked...)
+		Pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
+		p.network.SetPartition(p.T)
+		Pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
 		if until = time.Now(); until.Sub(blockedAt) >= partitionDuration && p.hasLastedEnough(s, blockedAt, until) {
 			return blockedAt, until
 		}
@@ -242,14 +242,14 @@ func (p *netnsCluster) holdPartition(s partition, blockedAt time.Time) (until ti
 		if until = time.Now(); p.hasLastedEnough(s, blockedAt, until) {
 			return until
 		}
-		pause(probeInterval)
+		Pause(probeInterval)
 	}
 }
 
 // hasLastedEnough reports whether every node serves the keys that it can, or has had enough time to
 // do so.
 func (p *netnsCluster) hasLastedEnough(s partition, blockedAt, until time.Time) bool {
-	if until.Sub(blockedAt) > partitionDuration+maxPartitionExtension+stallTime(blockedAt, until) {
+	if until.Sub(blockedAt) > partitionDuration+maxPartitionExtension+StallTime(blockedAt, until) {
 		return true
 	}
 	for node := range numHosts {
@@ -263,14 +263,14 @@ func (p *netnsCluster) hasLastedEnough(s partition, blockedAt, until time.Time) 
 // checkNoSplitBrain fails the test if a node served a key without a quorum. This applies from the
 // start of the partition, however busy the machine is.
 func (p *netnsCluster) checkNoSplitBrain(s partition, blockedAt, healedAt time.Time) {
-	p.t.Helper()
+	p.T.Helper()
 	for _, prober := range p.probers {
 		if !s.mustNotServe(prober) {
 			continue
 		}
 		within := slices.DeleteFunc(prober.resultsBetween(blockedAt, healedAt), func(r probeResult) bool { return r.start.Add(r.latency).After(healedAt) })
 		if wrote, read := findSuccesses(within); wrote || read {
-			p.t.Errorf("node %d served %s (replicas %v) without a quorum", prober.node+1, prober.key.Name(), nodeNumbers(prober.replicas))
+			p.T.Errorf("node %d served %s (replicas %v) without a quorum", prober.node+1, prober.key.Name(), nodeNumbers(prober.replicas))
 		}
 	}
 }
@@ -278,8 +278,8 @@ func (p *netnsCluster) checkNoSplitBrain(s partition, blockedAt, healedAt time.T
 // awaitRecovery waits until every prober has completed a write and a read that started after the
 // given time.
 func (p *netnsCluster) awaitRecovery(after time.Time) {
-	p.t.Helper()
-	eventually(p.t, "every node serves every key", func() error {
+	p.T.Helper()
+	Eventually(p.T, "every node serves every key", func() error {
 		for _, prober := range p.probers {
 			results := prober.resultsBetween(after, time.Now())
 			if wrote, read := findSuccesses(results); !wrote || !read {
@@ -288,7 +288,7 @@ func (p *netnsCluster) awaitRecovery(after time.Time) {
 		}
 		return nil
 	})
-	p.t.Logf("every node served every key %v after the fault ended", time.Since(after).Round(time.Millisecond))
+	p.T.Logf("every node served every key %v after the fault ended", time.Since(after).Round(time.Millisecond))
 }
 
 // findSuccesses reports whether any write and any read succeeded.
@@ -366,24 +366,24 @@ func (p *netnsCluster) collectStats(s partition, node int, from, until time.Time
 
 // checkAvailability checks that a node served the keys for which it could reach a quorum.
 func (p *netnsCluster) checkAvailability(s partition, node int, from, until time.Time) {
-	p.t.Helper()
+	p.T.Helper()
 	withQuorum, withoutQuorum, unserved := p.collectStats(s, node, from, until)
-	p.t.Logf("node %d: with a quorum %v; without %v", node+1, &withQuorum, &withoutQuorum)
+	p.T.Logf("node %d: with a quorum %v; without %v", node+1, &withQuorum, &withoutQuorum)
 	if len(unserved) > 0 {
-		p.t.Errorf("node %d did not serve keys with replicas %s, although it can reach a quorum (%v)", node+1, strings.Join(unserved, " "), withQuorum.failure)
+		p.T.Errorf("node %d did not serve keys with replicas %s, although it can reach a quorum (%v)", node+1, strings.Join(unserved, " "), withQuorum.failure)
 	}
 	if !withQuorum.isAvailable() {
-		p.t.Errorf("node %d completed only %d of %d operations on keys that have a quorum (%v)", node+1, withQuorum.succeeded, withQuorum.sent, withQuorum.failure)
+		p.T.Errorf("node %d completed only %d of %d operations on keys that have a quorum (%v)", node+1, withQuorum.succeeded, withQuorum.sent, withQuorum.failure)
 	}
 }
 
 // checkResponseTimes reports operations that exceeded maxResponseTime.
 func (p *netnsCluster) checkResponseTimes(from, until time.Time) {
-	p.t.Helper()
+	p.T.Helper()
 	for _, prober := range p.probers {
 		for _, r := range prober.resultsBetween(from, until) {
-			if stalled := stallTime(r.start, r.start.Add(r.latency)); r.latency > maxResponseTime+stalled {
-				p.t.Errorf("node %d took %v to respond for %s (replicas %v): %v; the machine stalled for %v", prober.node+1, r.latency, prober.key.Name(), nodeNumbers(prober.replicas), r.err, stalled)
+			if stalled := StallTime(r.start, r.start.Add(r.latency)); r.latency > maxResponseTime+stalled {
+				p.T.Errorf("node %d took %v to respond for %s (replicas %v): %v; the machine stalled for %v", prober.node+1, r.latency, prober.key.Name(), nodeNumbers(prober.replicas), r.err, stalled)
 			}
 		}
 	}
@@ -391,31 +391,31 @@ func (p *netnsCluster) checkResponseTimes(from, until time.Time) {
 
 // checkAllKeys reads every prober's key through every node. The probers must be stopped.
 func (p *netnsCluster) checkAllKeys() {
-	p.t.Helper()
+	p.T.Helper()
 	var keys []*acked.Key
 	for _, prober := range p.probers {
 		keys = append(keys, prober.key)
 	}
-	checkThroughAllNodes(p.cluster, keys)
+	CheckThroughAllNodes(p.Cluster, keys)
 }
 
 // testFullRestart kills all nodes at the same time under load, and restarts them.
 func (p *netnsCluster) testFullRestart() {
 	var restartedAt time.Time
 	p.probeDuring(func() {
-		p.checkLinearizable(5*time.Second, p.endpoints(), func() {
-			pause(time.Second)
-			for _, m := range p.members {
-				m.sendSignal(p.t, syscall.SIGKILL)
+		p.CheckLinearizable(5*time.Second, p.Endpoints(), func() {
+			Pause(time.Second)
+			for _, m := range p.Members {
+				m.SendSignal(p.T, syscall.SIGKILL)
 			}
-			for i, m := range p.members {
-				m.awaitExit(p.t)
-				p.startNode(i, "")
+			for i, m := range p.Members {
+				m.AwaitExit(p.T)
+				p.StartNode(i, "")
 			}
 			restartedAt = time.Now()
 		})
 		p.awaitRecovery(restartedAt)
 	})
-	p.awaitStable(numHosts)
+	p.AwaitStable(numHosts)
 	p.checkAllKeys()
 }

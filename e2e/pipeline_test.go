@@ -23,7 +23,7 @@ import (
 // Each writer has its own keys, and all writers share the counters. Watchers read the writers' keys,
 // so that the checker also detects the loss of a write that was visible but not acknowledged.
 type pipelines struct {
-	graceful bool // The server will shut down gracefully, so it must truncate no reply
+	Graceful bool // The server will shut down gracefully, so it must truncate no reply
 
 	keys     [][]*watchedKey // Indexed by writer
 	counters []*sharedCounter
@@ -50,8 +50,8 @@ const (
 	numCounters   = 3
 )
 
-// newPipelines creates the load and initializes its counters on the server.
-func newPipelines(t testing.TB, p *process) *pipelines {
+// NewPipelines creates the load and initializes its counters on the server.
+func NewPipelines(t testing.TB, p *Process) *pipelines {
 	t.Helper()
 	l := new(pipelines)
 	for i := range numWriters {
@@ -61,33 +61,33 @@ func newPipelines(t testing.TB, p *process) *pipelines {
 		}
 		l.keys = append(l.keys, keys)
 	}
-	conn := connect(t, p)
+	conn := Connect(t, p)
 	for i := range numCounters {
 		c := &sharedCounter{key: fmt.Sprintf("counter-%d", i)}
 		l.counters = append(l.counters, c)
-		conn.expectReply(t, "set "+c.key+" 0 0 1\r\n0\r\n", "STORED")
+		conn.ExpectReply(t, "set "+c.key+" 0 0 1\r\n0\r\n", "STORED")
 	}
 	return l
 }
 
-// countReplies returns the number of replies that the writers have received in all runs.
-func (l *pipelines) countReplies() int64 { return l.replies.Load() }
+// CountReplies returns the number of replies that the writers have received in all runs.
+func (l *pipelines) CountReplies() int64 { return l.replies.Load() }
 
-// runUntil runs the load until the server has sent numReplies more replies. It then calls
+// RunUntil runs the load until the server has sent numReplies more replies. It then calls
 // stop, and returns when all clients have disconnected.
-func (l *pipelines) runUntil(t testing.TB, p *process, seed uint64, numReplies int64, stop func()) {
+func (l *pipelines) RunUntil(t testing.TB, p *Process, seed uint64, numReplies int64, stop func()) {
 	t.Helper()
 	target := l.replies.Load() + numReplies
 	done := make(chan error, 1)
 	go func() { done <- l.run(p, seed) }()
-	eventually(t, "the server has sent enough replies", func() error {
+	Eventually(t, "the server has sent enough replies", func() error {
 		select {
 		case err := <-done:
 			t.Fatalf("the load ended early: %v", err)
 		default:
 		}
 		if l.replies.Load() < target {
-			return errNotYet
+			return ErrNotYet
 		}
 		return nil
 	})
@@ -97,17 +97,17 @@ func (l *pipelines) runUntil(t testing.TB, p *process, seed uint64, numReplies i
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(2 * waitTimeout):
+	case <-time.After(2 * WaitTimeout):
 		t.Fatal("clients are still waiting for a stopped server")
 	}
 }
 
 // run runs writers and watchers until the server closes the connections or one of them gets a
 // wrong reply. It returns the wrong replies as an error.
-func (l *pipelines) run(p *process, seed uint64) error {
-	var conns []*rawConn
+func (l *pipelines) run(p *Process, seed uint64) error {
+	var conns []*Conn
 	for range numWriters + numWatchers {
-		conn, err := dial(p)
+		conn, err := Dial(p)
 		if err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func (l *pipelines) run(p *process, seed uint64) error {
 	errs := make(chan error, len(conns))
 	for i, conn := range conns {
 		go func() {
-			r := newRand(seed, i)
+			r := NewRand(seed, i)
 			if i < numWriters {
 				errs <- l.runWriter(conn, r, l.keys[i])
 			} else {
@@ -140,9 +140,9 @@ func (l *pipelines) run(p *process, seed uint64) error {
 // isExpectedEnd reports whether the end of the server explains a client's error.
 func (l *pipelines) isExpectedEnd(err error) bool {
 	if errors.Is(err, errTruncatedReply) {
-		return !l.graceful
+		return !l.Graceful
 	}
-	return isConnClosed(err)
+	return IsConnClosed(err)
 }
 
 // errTruncatedReply reports that a connection closed in the middle of a reply. Only a killed server
@@ -150,16 +150,16 @@ func (l *pipelines) isExpectedEnd(err error) bool {
 var errTruncatedReply = errors.New("truncated reply")
 
 // classifyReadError returns errTruncatedReply if the connection closed within a reply, else err.
-func classifyReadError(reply textReply, err error) error {
-	closedAfterStart := reply.line != "" && isConnClosed(err)
+func classifyReadError(reply Reply, err error) error {
+	closedAfterStart := reply.Line != "" && IsConnClosed(err)
 	if closedAfterStart || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w after %.80q", errTruncatedReply, reply.line)
+		return fmt.Errorf("%w after %.80q", errTruncatedReply, reply.Line)
 	}
 	return err
 }
 
 // runWriter pipelines batches of writes and records which are acknowledged.
-func (l *pipelines) runWriter(conn *rawConn, r *rand.Rand, keys []*watchedKey) error {
+func (l *pipelines) runWriter(conn *Conn, r *rand.Rand, keys []*watchedKey) error {
 	for {
 		var batch []byte
 		var handlers []replyHandler // One per request, in order
@@ -168,17 +168,17 @@ func (l *pipelines) runWriter(conn *rawConn, r *rand.Rand, keys []*watchedKey) e
 			batch = append(batch, request...)
 			handlers = append(handlers, handler)
 		}
-		if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 			return err
 		}
 		// Even if the write fails, read the replies that have already arrived.
 		_, writeErr := conn.Write(batch)
 		for _, handle := range handlers {
-			reply, err := conn.readReply()
+			reply, err := conn.ReadReply()
 			if err != nil {
 				return classifyReadError(reply, err)
 			}
-			if err := handle(reply.line); err != nil {
+			if err := handle(reply.Line); err != nil {
 				return err
 			}
 			l.replies.Add(1)
@@ -242,11 +242,11 @@ func (k *watchedKey) expectAck(w *acked.Write, acks ...string) replyHandler {
 }
 
 // runWatcher reads random keys and checks the values that it finds.
-func (l *pipelines) runWatcher(conn *rawConn, r *rand.Rand) error {
+func (l *pipelines) runWatcher(conn *Conn, r *rand.Rand) error {
 	for {
 		keys := l.keys[r.IntN(len(l.keys))]
 		k := keys[r.IntN(len(keys))]
-		if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 			return err
 		}
 		read := k.StartRead()
@@ -254,11 +254,11 @@ func (l *pipelines) runWatcher(conn *rawConn, r *rand.Rand) error {
 			return err
 		}
 		for {
-			reply, err := conn.readReply()
+			reply, err := conn.ReadReply()
 			if err != nil {
 				return classifyReadError(reply, err)
 			}
-			if reply.line == "END" {
+			if reply.Line == "END" {
 				break
 			}
 			if err := k.checkValue(read, reply); err != nil {
@@ -269,12 +269,12 @@ func (l *pipelines) runWatcher(conn *rawConn, r *rand.Rand) error {
 }
 
 // checkValue checks one VALUE reply to gets. No two writes may have the same CAS unique.
-func (k *watchedKey) checkValue(read acked.Read, reply textReply) error {
-	fields := strings.Fields(reply.line)
+func (k *watchedKey) checkValue(read acked.Read, reply Reply) error {
+	fields := strings.Fields(reply.Line)
 	if len(fields) != 5 || fields[1] != k.Name() {
-		return fmt.Errorf("gets %s: unexpected reply %q", k.Name(), reply.line)
+		return fmt.Errorf("gets %s: unexpected reply %q", k.Name(), reply.Line)
 	}
-	w, err := read.CheckValue(bytes.TrimSuffix(reply.value, []byte("\r\n")))
+	w, err := read.CheckValue(bytes.TrimSuffix(reply.Value, []byte("\r\n")))
 	if err != nil {
 		return err
 	}
@@ -288,11 +288,11 @@ func (k *watchedKey) checkValue(read acked.Read, reply textReply) error {
 	return nil
 }
 
-// checkServer checks all keys, the counters and the item count of a restarted server.
-func (l *pipelines) checkServer(t testing.TB, p *process) {
+// CheckServer checks all keys, the counters and the item count of a restarted server.
+func (l *pipelines) CheckServer(t testing.TB, p *Process) {
 	t.Helper()
 	const maxReported = 10
-	conn := connect(t, p)
+	conn := Connect(t, p)
 	items, numWrong := 0, 0
 	for _, k := range slices.Concat(l.keys...) {
 		found, err := k.checkAfterRestart(conn)
@@ -310,7 +310,7 @@ func (l *pipelines) checkServer(t testing.TB, p *process) {
 		t.Errorf("%d keys are wrong", numWrong)
 	}
 	for _, c := range l.counters {
-		_, value, _ := strings.Cut(conn.mustRequest(t, "get "+c.key+"\r\n"), "\n")
+		_, value, _ := strings.Cut(conn.MustRequest(t, "get "+c.key+"\r\n"), "\n")
 		value, _, _ = strings.Cut(value, "\n")
 		n, err := strconv.ParseInt(strings.TrimSpace(value), 10, 64)
 		if err != nil {
@@ -322,22 +322,22 @@ func (l *pipelines) checkServer(t testing.TB, p *process) {
 			t.Errorf("%s: %v", c.key, err)
 		}
 	}
-	if got := conn.readStat(t, "curr_items"); got != strconv.Itoa(items) {
+	if got := conn.ReadStat(t, "curr_items"); got != strconv.Itoa(items) {
 		t.Errorf("curr_items is %s, want %d", got, items)
 	}
 }
 
 // checkAfterRestart reads and checks the key. The result decides the writes that were in flight.
-func (k *watchedKey) checkAfterRestart(conn *rawConn) (found bool, err error) {
+func (k *watchedKey) checkAfterRestart(conn *Conn) (found bool, err error) {
 	defer k.RejectInFlight()
 	read := k.StartRead()
-	replies, err := conn.roundTrip([]byte("gets " + k.Name() + "\r\n"))
+	replies, err := conn.RoundTrip([]byte("gets " + k.Name() + "\r\n"))
 	switch {
 	case err != nil:
 		return false, err
 	case len(replies) == 2:
 		return true, k.checkValue(read, replies[0])
-	case len(replies) == 1 && replies[0].line == "END":
+	case len(replies) == 1 && replies[0].Line == "END":
 		return false, read.CheckMiss()
 	}
 	return false, fmt.Errorf("gets %s: unexpected reply %.80q", k.Name(), replies)

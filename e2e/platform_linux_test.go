@@ -12,8 +12,8 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// mountDisk mounts a tmpfs of size bytes and returns its path.
-func mountDisk(t *testing.T, size int) string {
+// MountDisk mounts a tmpfs of size bytes and returns its path.
+func MountDisk(t *testing.T, size int) string {
 	t.Helper()
 	if os.Getuid() != 0 {
 		testenv.SkipOrFailInCI(t, "mounting a small disk needs root")

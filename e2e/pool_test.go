@@ -13,44 +13,44 @@ import (
 	"time"
 )
 
-// pooledClients behave like a connection pool. Before each request they check whether the server
+// PooledClients behave like a connection pool. Before each request they check whether the server
 // has closed the connection, and if so they connect to another node.
-type pooledClients struct {
+type PooledClients struct {
 	t            testing.TB
 	quit         chan struct{}
 	wg           sync.WaitGroup
-	sent, failed atomic.Int64
-	// allowInDoubt accepts "in doubt" replies and counts them in inDoubt. Nodes of the first
+	Sent, Failed atomic.Int64
+	// allowInDoubt accepts "in doubt" replies and counts them in InDoubt. Nodes of the first
 	// release cause them, because they drop forwarded requests when they stop.
 	allowInDoubt bool
-	inDoubt      atomic.Int64
+	InDoubt      atomic.Int64
 }
 
 // maxSendDelay is the allowed time between checking a connection and sending a request. A node that
 // closes a connection waits slightly longer than this for a request in flight.
 const maxSendDelay = 75 * time.Millisecond
 
-const clientsPerNode = 4
+const ClientsPerNode = 4
 
-// startPooledClients starts clientsPerNode clients for each node.
-func startPooledClients(c *cluster, allowInDoubt bool) *pooledClients {
-	pool := &pooledClients{t: c.t, quit: make(chan struct{}), allowInDoubt: allowInDoubt}
-	addrs := c.endpoints()
-	for i := range clientsPerNode * len(addrs) {
+// StartPooledClients starts ClientsPerNode clients for each node.
+func StartPooledClients(c *Cluster, allowInDoubt bool) *PooledClients {
+	pool := &PooledClients{t: c.T, quit: make(chan struct{}), allowInDoubt: allowInDoubt}
+	addrs := c.Endpoints()
+	for i := range ClientsPerNode * len(addrs) {
 		pool.wg.Go(func() {
 			for to := i; !pool.isStopped(); to++ {
-				if nc, err := net.DialTimeout("tcp", addrs[to%len(addrs)], waitTimeout); err == nil {
+				if nc, err := net.DialTimeout("tcp", addrs[to%len(addrs)], WaitTimeout); err == nil {
 					pool.sendRequests(nc, i)
 					_ = nc.Close()
 				}
 			}
 		})
 	}
-	c.t.Cleanup(pool.stop)
+	c.T.Cleanup(pool.Stop)
 	return pool
 }
 
-func (pool *pooledClients) isStopped() bool {
+func (pool *PooledClients) isStopped() bool {
 	select {
 	case <-pool.quit:
 		return true
@@ -59,7 +59,7 @@ func (pool *pooledClients) isStopped() bool {
 	}
 }
 
-func (pool *pooledClients) stop() {
+func (pool *PooledClients) Stop() {
 	if !pool.isStopped() {
 		close(pool.quit)
 	}
@@ -67,7 +67,7 @@ func (pool *pooledClients) stop() {
 }
 
 // sendRequests sends requests until the connection is closed or the clients are stopped.
-func (pool *pooledClients) sendRequests(nc net.Conn, i int) {
+func (pool *PooledClients) sendRequests(nc net.Conn, i int) {
 	r := bufio.NewReader(nc)
 	for k := 0; !pool.isStopped(); k++ {
 		// Check twice, because the first deadline may expire while this process is stalled.
@@ -80,7 +80,7 @@ func (pool *pooledClients) sendRequests(nc net.Conn, i int) {
 			}
 		}
 		startTime := time.Now()
-		_ = nc.SetDeadline(startTime.Add(waitTimeout))
+		_ = nc.SetDeadline(startTime.Add(WaitTimeout))
 		request, want := fmt.Sprintf("set visitor%d-%d 0 0 1\r\nx\r\n", i, k), "STORED\r\n"
 		if k%2 == 1 {
 			request, want = "get nothing\r\n", "END\r\n"
@@ -91,7 +91,7 @@ func (pool *pooledClients) sendRequests(nc net.Conn, i int) {
 		if err == nil {
 			line, err = r.ReadString('\n')
 		}
-		pool.sent.Add(1)
+		pool.Sent.Add(1)
 		if err == nil && line == want {
 			continue
 		}
@@ -99,10 +99,10 @@ func (pool *pooledClients) sendRequests(nc net.Conn, i int) {
 			return
 		}
 		if pool.allowInDoubt && strings.HasPrefix(line, "SERVER_ERROR in doubt") {
-			pool.inDoubt.Add(1)
+			pool.InDoubt.Add(1)
 			continue
 		}
-		if pool.failed.Add(1) == 1 {
+		if pool.Failed.Add(1) == 1 {
 			pool.t.Errorf("%q: got %q, %v", request, line, err)
 		}
 		if err != nil {

@@ -14,9 +14,9 @@ var (
 	portsTaken = map[int]bool{}
 )
 
-// freeAddr returns an unused loopback address. The port is below the kernel's ephemeral range, so
+// FreeAddr returns an unused loopback address. The port is below the kernel's ephemeral range, so
 // it stays free until the server binds it, and across a restart.
-func freeAddr(t testing.TB) string {
+func FreeAddr(t testing.TB) string {
 	t.Helper()
 	portsMu.Lock()
 	defer portsMu.Unlock()

@@ -23,21 +23,21 @@ const closingBatchSize = 3 << 20
 type heldWAL struct {
 	path   string
 	number uint32
-	tracer *process
+	tracer *Process
 }
 
-func holdNewestWAL(t *testing.T, m *member) heldWAL {
-	paths, err := filepath.Glob(filepath.Join(m.dir, "store", "*.log"))
+func holdNewestWAL(t *testing.T, m *Member) heldWAL {
+	paths, err := filepath.Glob(filepath.Join(m.Dir, "store", "*.log"))
 	if err != nil || len(paths) == 0 {
-		t.Fatalf("%s has no WAL: %v", m.name, err)
+		t.Fatalf("%s has no WAL: %v", m.Name, err)
 	}
 	path := paths[len(paths)-1]
 	number, _ := pebblefmt.ParseWALName(filepath.Base(path))
-	tracer := &member{process: startProcess(t, "strace", testenv.RequireProgram(t, "strace", "strace"),
+	tracer := &Member{Process: StartProcess(t, "strace", testenv.RequireProgram(t, "strace", "strace"),
 		"--attach", strconv.Itoa(m.Cmd.Process.Pid), "--follow-forks", "--output", os.DevNull,
 		"--trace-path", path, "--trace=close", "--inject=close:delay_enter=3600s")}
-	tracer.awaitLog(t, "attached")
-	return heldWAL{path, uint32(number), tracer.process}
+	tracer.AwaitLog(t, "attached")
+	return heldWAL{path, uint32(number), tracer.Process}
 }
 
 func (w heldWAL) read(t *testing.T) pebblefmt.Log {
@@ -49,9 +49,9 @@ func (w heldWAL) read(t *testing.T) pebblefmt.Log {
 }
 
 func (w heldWAL) awaitTrailer(t *testing.T) {
-	eventually(t, w.path+" has a trailer", func() error {
+	Eventually(t, w.path+" has a trailer", func() error {
 		if !w.read(t).FindEnd().Closed {
-			return errNotYet
+			return ErrNotYet
 		}
 		return nil
 	})
@@ -81,24 +81,24 @@ func TestPowerLossKeepsTrailerAndLosesPage(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	const smallKeys, largeKeys, largeSize = 50, 4, 900_000
-	c := &cluster{t: t, flags: []string{"--max-value", "4MiB", "--buckets", "16"}}
+	c := &Cluster{T: t, Flags: []string{"--max-value", "4MiB", "--buckets", "16"}}
 	for i := range 3 {
-		c.members = append(c.members, newSmallMember(t))
-		c.startNode(i, c.members[0].peer)
+		c.Members = append(c.Members, NewSmallMember(t))
+		c.StartNode(i, c.Members[0].Peer)
 	}
-	c.awaitStable(3)
+	c.AwaitStable(3)
 	random := make([]byte, closingBatchSize)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random) // It never fails
 	largeValue := func(i int) []byte { return random[i : i+largeSize] }
-	conn := connect(t, c.members[0].process)
+	conn := Connect(t, c.Members[0].Process)
 	for i := range largeKeys {
-		conn.expectServed(t, fmt.Sprintf("set large%d 0 0 %d\r\n%s\r\n", i, largeSize, largeValue(i)), "STORED")
+		conn.ExpectServed(t, fmt.Sprintf("set large%d 0 0 %d\r\n%s\r\n", i, largeSize, largeValue(i)), "STORED")
 	}
-	c.writeKeys(smallKeys)
-	c.mustRunCLI(c.members[0], "repair") // No earlier write may still be in flight
+	c.WriteKeys(smallKeys)
+	c.MustRunCLI(c.Members[0], "repair") // No earlier write may still be in flight
 
 	var wals []heldWAL
-	for _, m := range c.members {
+	for _, m := range c.Members {
 		wals = append(wals, holdNewestWAL(t, m))
 	}
 	if _, err := fmt.Fprintf(conn, "set unacknowledged 0 0 %d\r\n%s\r\n", len(random), random); err != nil {
@@ -107,36 +107,36 @@ func TestPowerLossKeepsTrailerAndLosesPage(t *testing.T) {
 	for _, wal := range wals {
 		wal.awaitTrailer(t)
 	}
-	for i, m := range c.members {
-		m.sendSignal(t, os.Kill)
-		wals[i].tracer.kill(t) // It would keep the node from exiting
-		m.awaitExit(t)
+	for i, m := range c.Members {
+		m.SendSignal(t, os.Kill)
+		wals[i].tracer.Kill(t) // It would keep the node from exiting
+		m.AwaitExit(t)
 	}
-	if reply, _ := conn.r.ReadString('\n'); strings.HasPrefix(reply, "STORED") { // Usually the connection is closed
+	if reply, _ := conn.Reader.ReadString('\n'); strings.HasPrefix(reply, "STORED") { // Usually the connection is closed
 		t.Fatal("the last write was acknowledged")
 	}
 
 	for i, wal := range wals {
 		wal.losePageOfLastBatch(t)
-		c.launchNode(i, "")
+		c.LaunchNode(i, "")
 	}
-	for _, m := range c.members {
-		eventually(t, m.name+" is ready", func() error {
+	for _, m := range c.Members {
+		Eventually(t, m.Name+" is ready", func() error {
 			var s api.Status
-			if err := m.getJSON("/v1/status", &s); err != nil || s.Ready {
+			if err := m.GetJSON("/v1/status", &s); err != nil || s.Ready {
 				return err
 			}
 			if s.Damage != "" {
-				t.Fatalf("%s reports damage: %s", m.name, s.Damage)
+				t.Fatalf("%s reports damage: %s", m.Name, s.Damage)
 			}
-			return errNotYet
+			return ErrNotYet
 		})
 	}
-	c.awaitStable(3)
-	c.checkKeys(smallKeys)
-	conn = connect(t, c.members[0].process)
+	c.AwaitStable(3)
+	c.CheckKeys(smallKeys)
+	conn = Connect(t, c.Members[0].Process)
 	for i := range largeKeys {
-		conn.expectServed(t, fmt.Sprintf("mg large%d v\r\n", i), fmt.Sprintf("VA %d\n%s", largeSize, largeValue(i)))
+		conn.ExpectServed(t, fmt.Sprintf("mg large%d v\r\n", i), fmt.Sprintf("VA %d\n%s", largeSize, largeValue(i)))
 	}
-	conn.expectServed(t, "mg unacknowledged\r\n", "EN")
+	conn.ExpectServed(t, "mg unacknowledged\r\n", "EN")
 }

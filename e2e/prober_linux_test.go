@@ -13,7 +13,7 @@ type keyProber struct {
 	node     int
 	key      *acked.Key
 	replicas []int // The key's replicas, coordinator first
-	client   *checkedClient
+	client   *CheckedClient
 
 	mu      sync.Mutex
 	results []probeResult
@@ -32,14 +32,14 @@ const probeInterval = 200 * time.Millisecond
 
 // run sends operations until stop is closed.
 func (prober *keyProber) run(stop <-chan struct{}) {
-	defer prober.client.disconnect()
+	defer prober.client.Disconnect()
 	for i := 0; ; i++ {
 		begun := time.Now()
 		var err error
 		if i%2 == 0 {
-			err = prober.client.set(prober.key, nil)
+			err = prober.client.Set(prober.key, nil)
 		} else {
-			err = prober.client.get(prober.key)
+			err = prober.client.Get(prober.key)
 		}
 		prober.mu.Lock()
 		prober.results = append(prober.results, probeResult{begun, time.Since(begun), i%2 == 0, err})

@@ -18,25 +18,25 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// process is a server under test.
-type process struct {
-	name     string
-	addr     string // Address of the memcached protocol
-	httpAddr string // Empty for memcached
+// Process is a server under test.
+type Process struct {
+	Name     string
+	Addr     string // Address of the memcached protocol
+	HTTPAddr string // Empty for memcached
 
 	*child.Process
-	output *outputBuffer
+	Output *OutputBuffer
 }
 
-// outputBuffer keeps the beginning and the end of a process's output.
-type outputBuffer struct {
+// OutputBuffer keeps the beginning and the end of a process's output.
+type OutputBuffer struct {
 	mu          sync.Mutex
 	first, last []byte
 }
 
 const retainedOutputBytes = 1 << 20 // Minimum retained at each end
 
-func (o *outputBuffer) Write(p []byte) (int, error) {
+func (o *OutputBuffer) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if len(o.first) < retainedOutputBytes {
@@ -50,15 +50,15 @@ func (o *outputBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (o *outputBuffer) String() string {
+func (o *OutputBuffer) String() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return string(o.first) + string(o.last)
 }
 
-// tail returns the last lines of the output. It omits debug logs, which would bury the test's own
+// Tail returns the last lines of the output. It omits debug logs, which would bury the test's own
 // messages.
-func (o *outputBuffer) tail() string {
+func (o *OutputBuffer) Tail() string {
 	var lines []string
 	for line := range strings.Lines(o.String()) {
 		if !strings.Contains(line, `"level":"DEBUG"`) {
@@ -68,20 +68,20 @@ func (o *outputBuffer) tail() string {
 	return strings.Join(lines[max(0, len(lines)-6):], "")
 }
 
-// startProcess starts a server and does not wait for it to serve.
-func startProcess(t testing.TB, name, program string, args ...string) *process {
+// StartProcess starts a server and does not wait for it to serve.
+func StartProcess(t testing.TB, name, program string, args ...string) *Process {
 	t.Helper()
-	return startCommand(t, name, exec.Command(program, args...))
+	return StartCommand(t, name, exec.Command(program, args...))
 }
 
-// startCommand starts cmd, and kills it when the test ends. It captures the standard error, and the
+// StartCommand starts cmd, and kills it when the test ends. It captures the standard error, and the
 // standard output unless cmd redirects it.
-func startCommand(t testing.TB, name string, cmd *exec.Cmd) *process {
+func StartCommand(t testing.TB, name string, cmd *exec.Cmd) *Process {
 	t.Helper()
-	p := &process{name: name, output: new(outputBuffer)}
-	cmd.Stderr = p.output
+	p := &Process{Name: name, Output: new(OutputBuffer)}
+	cmd.Stderr = p.Output
 	if cmd.Stdout == nil {
-		cmd.Stdout = p.output
+		cmd.Stdout = p.Output
 	}
 	var err error
 	if p.Process, err = child.Start(cmd); err != nil {
@@ -89,66 +89,66 @@ func startCommand(t testing.TB, name string, cmd *exec.Cmd) *process {
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("%s printed:\n%s", name, p.output.tail())
+			t.Logf("%s printed:\n%s", name, p.Output.Tail())
 		}
-		p.kill(t)
+		p.Kill(t)
 	})
 	return p
 }
 
-// kill sends SIGKILL and waits for the process to exit.
-func (p *process) kill(t testing.TB) {
+// Kill sends SIGKILL and waits for the process to exit.
+func (p *Process) Kill(t testing.TB) {
 	t.Helper()
 	if err := p.Signal(syscall.SIGKILL); err != nil {
-		t.Errorf("killing %s: %v", p.name, err)
+		t.Errorf("killing %s: %v", p.Name, err)
 	}
-	p.awaitExit(t)
+	p.AwaitExit(t)
 }
 
-// stopGracefully sends SIGTERM and waits for the process to exit with code 0.
-func (p *process) stopGracefully(t testing.TB) {
+// StopGracefully sends SIGTERM and waits for the process to exit with code 0.
+func (p *Process) StopGracefully(t testing.TB) {
 	t.Helper()
-	p.sendSignal(t, syscall.SIGTERM)
-	if code := p.awaitExit(t); code != 0 {
-		t.Fatalf("%s exited with code %d", p.name, code)
+	p.SendSignal(t, syscall.SIGTERM)
+	if code := p.AwaitExit(t); code != 0 {
+		t.Fatalf("%s exited with code %d", p.Name, code)
 	}
 }
 
-func (p *process) sendSignal(t testing.TB, s os.Signal) {
+func (p *Process) SendSignal(t testing.TB, s os.Signal) {
 	t.Helper()
 	if err := p.Cmd.Process.Signal(s); err != nil {
-		t.Fatalf("sending %v to %s: %v", s, p.name, err)
+		t.Fatalf("sending %v to %s: %v", s, p.Name, err)
 	}
 }
 
-// awaitExit waits for the process to exit and returns its exit code, or -1 if a signal ended it.
-func (p *process) awaitExit(t testing.TB) int {
+// AwaitExit waits for the process to exit and returns its exit code, or -1 if a signal ended it.
+func (p *Process) AwaitExit(t testing.TB) int {
 	t.Helper()
 	select {
 	case <-p.Exited:
-	case <-time.After(waitTimeout):
-		t.Fatalf("%s is still running after %v", p.name, waitTimeout)
+	case <-time.After(WaitTimeout):
+		t.Fatalf("%s is still running after %v", p.Name, WaitTimeout)
 	}
 	return p.Cmd.ProcessState.ExitCode()
 }
 
 // HasExited is false for a server that the test knows only by its address.
-func (p *process) HasExited() bool { return p.Process != nil && p.Process.HasExited() }
+func (p *Process) HasExited() bool { return p.Process != nil && p.Process.HasExited() }
 
-// awaitServing waits until the server responds to a request.
-func (p *process) awaitServing(t testing.TB) {
+// AwaitServing waits until the server responds to a request.
+func (p *Process) AwaitServing(t testing.TB) {
 	t.Helper()
-	eventually(t, p.name+" serves", func() error {
+	Eventually(t, p.Name+" serves", func() error {
 		if p.HasExited() {
-			t.Fatalf("%s exited with %v:\n%s", p.name, p.Cmd.ProcessState, p.output.tail())
+			t.Fatalf("%s exited with %v:\n%s", p.Name, p.Cmd.ProcessState, p.Output.Tail())
 		}
-		return p.checkServing()
+		return p.CheckServing()
 	})
 }
 
-// checkServing opens a connection and sends a request that succeeds only once the server is ready.
-func (p *process) checkServing() error {
-	c, err := net.DialTimeout("tcp", p.addr, time.Second)
+// CheckServing opens a connection and sends a request that succeeds only once the server is ready.
+func (p *Process) CheckServing() error {
+	c, err := net.DialTimeout("tcp", p.Addr, time.Second)
 	if err != nil {
 		return err
 	}
@@ -170,8 +170,8 @@ func (p *process) checkServing() error {
 	return nil
 }
 
-// residentBytes returns the resident set size (RSS) of the process.
-func (p *process) residentBytes(t testing.TB) int64 {
+// ResidentBytes returns the resident set size (RSS) of the process.
+func (p *Process) ResidentBytes(t testing.TB) int64 {
 	t.Helper()
 	kb, err := p.ReadProcField("status", "VmRSS")
 	if err != nil {
@@ -180,19 +180,19 @@ func (p *process) residentBytes(t testing.TB) int64 {
 	return kb << 10
 }
 
-func (p *process) hostPort(t *testing.T) (host, port string) {
+func (p *Process) HostPort(t *testing.T) (host, port string) {
 	t.Helper()
-	host, port, err := net.SplitHostPort(p.addr)
+	host, port, err := net.SplitHostPort(p.Addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return host, port
 }
 
-// httpGet sends a GET request to the HTTP port and returns the status code and body.
-func (p *process) httpGet(t testing.TB, path string) (int, string) {
+// HTTPGet sends a GET request to the HTTP port and returns the status code and body.
+func (p *Process) HTTPGet(t testing.TB, path string) (int, string) {
 	t.Helper()
-	resp, err := http.Get("http://" + p.httpAddr + path)
+	resp, err := http.Get("http://" + p.HTTPAddr + path)
 	if err != nil {
 		t.Fatal(err)
 	}

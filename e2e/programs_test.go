@@ -14,8 +14,8 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// runProgram runs a command, checks its exit code, and returns its output on one line.
-func runProgram(t *testing.T, code int, program string, args ...string) string {
+// RunProgram runs a command, checks its exit code, and returns its output on one line.
+func RunProgram(t *testing.T, code int, program string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(program, args...)
 	out, err := cmd.CombinedOutput()
@@ -25,25 +25,25 @@ func runProgram(t *testing.T, code int, program string, args ...string) string {
 	return strings.Join(strings.Fields(string(out)), " ")
 }
 
-func mustRunProgram(t testing.TB, args ...string) {
+func MustRunProgram(t testing.TB, args ...string) {
 	t.Helper()
 	if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
 		t.Fatalf("%q: %v: %s", args, err, out)
 	}
 }
 
-// runClient runs a client program, which must print "ok" last.
-func runClient(t *testing.T, p *process, program string, args ...string) {
+// RunClient runs a client program, which must print "ok" last.
+func RunClient(t *testing.T, p *Process, program string, args ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*WaitTimeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, program, args...).CombinedOutput()
 	if err != nil || !strings.HasSuffix(strings.TrimSpace(string(out)), "ok") {
-		t.Errorf("against %s: %v\n%s", p.name, err, out)
+		t.Errorf("against %s: %v\n%s", p.Name, err, out)
 	}
 }
 
-func useGlobalNodeModules(t testing.TB) {
+func UseGlobalNodeModules(t testing.TB) {
 	t.Helper()
 	if global, err := exec.Command(testenv.RequireProgram(t, "npm", "npm"), "root", "-g").Output(); err == nil {
 		// Never unset the variable, because parallel tests share the environment.
@@ -53,8 +53,8 @@ func useGlobalNodeModules(t testing.TB) {
 	}
 }
 
-// requireCondaProgram returns the path of a program that Debian lacks, or skips the test.
-func requireCondaProgram(t *testing.T, name string) string {
+// RequireCondaProgram returns the path of a program that Debian lacks, or skips the test.
+func RequireCondaProgram(t *testing.T, name string) string {
 	env := os.Getenv("UNKAI_APPS_ENV")
 	if env == "" {
 		t.Skip("UNKAI_APPS_ENV is not set; .ci/run full sets it if micromamba is installed")
@@ -62,7 +62,7 @@ func requireCondaProgram(t *testing.T, name string) string {
 	return filepath.Join(env, "bin", name)
 }
 
-func runWithInput(input []byte, command ...string) error {
+func RunWithInput(input []byte, command ...string) error {
 	c := exec.Command(command[0], command[1:]...)
 	c.Stdin = bytes.NewReader(input)
 	if out, err := c.CombinedOutput(); err != nil {

@@ -32,7 +32,7 @@ type sessionWrite struct {
 	acknowledged bool
 }
 
-func (s *sessionLog) assignUser(conn *rawConn, k, user int) {
+func (s *sessionLog) assignUser(conn *Conn, k, user int) {
 	key, value := fmt.Sprint("s:", k), fmt.Sprintf(`{"user":"u%d"}`, user)
 	request := fmt.Sprintf("delete %s\r\n", key)
 	if user >= 0 {
@@ -41,7 +41,7 @@ func (s *sessionLog) assignUser(conn *rawConn, k, user int) {
 	s.mu.Lock()
 	s.writes = append(s.writes, sessionWrite{key: key, user: user})
 	s.mu.Unlock()
-	if _, err := conn.tryRequest(request); err == nil {
+	if _, err := conn.TryRequest(request); err == nil {
 		s.mu.Lock()
 		s.writes[len(s.writes)-1].acknowledged = true
 		s.mu.Unlock()
@@ -57,9 +57,9 @@ func (s *sessionLog) startedWrites() []sessionWrite {
 
 // checkQuery queries the keys of a user. It fails the test if the result is wrong, and returns an
 // error if the query fails.
-func (s *sessionLog) checkQuery(t *testing.T, at *member, user int) error {
+func (s *sessionLog) checkQuery(t *testing.T, at *Member, user int) error {
 	before := s.startedWrites()
-	out, err := exec.Command(binaryPath(t), "find", "s:", fmt.Sprint("user=u", user), "--json", "--http", at.httpAddr).Output()
+	out, err := exec.Command(BinaryPath(t), "find", "s:", fmt.Sprint("user=u", user), "--json", "--http", at.HTTPAddr).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return fmt.Errorf("%w: %s", err, exit.Stderr)
 	} else if err != nil {
@@ -99,12 +99,12 @@ func (s *sessionLog) checkQuery(t *testing.T, at *member, user int) error {
 // An index is built while a client writes, and a node is killed while another client queries.
 // Queries find every acknowledged write, and no deleted or overwritten value.
 func TestQueriesUnderFaults(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
 	var s sessionLog
-	conn := connect(t, c.members[0].process)
+	conn := Connect(t, c.Members[0].Process)
 	for k := range sessionKeys {
 		s.assignUser(conn, k, k%sessionUsers)
 	}
@@ -117,15 +117,15 @@ func TestQueriesUnderFaults(t *testing.T) {
 			s.assignUser(conn, i*7%sessionKeys, i%(sessionUsers+1)-1)
 		}
 	})
-	if out, err := c.runCLI(c.members[1], "index", "add", "s:", "user", "--wait"); err != nil {
+	if out, err := c.RunCLI(c.Members[1], "index", "add", "s:", "user", "--wait"); err != nil {
 		t.Fatalf("index add: %v\n%s", err, out)
 	}
-	c.awaitReady(c.members[0])
+	c.AwaitReady(c.Members[0])
 	var queries atomic.Int64
 	var isKilled atomic.Bool
 	clients.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
-			if err := s.checkQuery(t, c.members[i%2], i%sessionUsers); err == nil {
+			if err := s.checkQuery(t, c.Members[i%2], i%sessionUsers); err == nil {
 				queries.Add(1)
 			} else if isKilled.Load() {
 				t.Logf("a query failed after the kill: %v", err)
@@ -137,7 +137,7 @@ func TestQueriesUnderFaults(t *testing.T) {
 	awaitMore := func(what string, count *atomic.Int64, n int64) {
 		for range n { // Each step gets its own timeout
 			previous := count.Load()
-			eventually(t, what, func() error {
+			Eventually(t, what, func() error {
 				if count.Load() == previous {
 					return fmt.Errorf("the count is still %d", previous)
 				}
@@ -148,14 +148,14 @@ func TestQueriesUnderFaults(t *testing.T) {
 	awaitMore("another write is acknowledged", &s.acknowledged, 50)
 	awaitMore("another query succeeds", &queries, 2*sessionUsers)
 	isKilled.Store(true)
-	c.members[2].kill(t)
+	c.Members[2].Kill(t)
 	awaitMore("another write is acknowledged after the kill", &s.acknowledged, 50)
 	awaitMore("another query succeeds after the kill", &queries, 2*sessionUsers)
 	stop()
 	clients.Wait()
-	c.awaitReady(c.members[0])
+	c.AwaitReady(c.Members[0])
 	for user := range sessionUsers {
-		mustSucceed(t, "query", func() error { return s.checkQuery(t, c.members[user%2], user) })
+		MustSucceed(t, "query", func() error { return s.checkQuery(t, c.Members[user%2], user) })
 	}
 	t.Logf("%d queries during %d writes", queries.Load(), s.acknowledged.Load())
 }
@@ -165,21 +165,21 @@ func TestQueriesUnderFaults(t *testing.T) {
 func TestListContinuesOnAnotherNode(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := &cluster{t: t}
-	c.growTo(3)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
 	const keys = 200
-	c.writeKeys(keys)
-	listed, victim := map[string]bool{}, c.members[2]
+	c.WriteKeys(keys)
+	listed, victim := map[string]bool{}, c.Members[2]
 	for n, after := 0, ""; ; n++ {
 		if len(listed) >= keys/2 && !victim.HasExited() {
-			c.killLastNode()
+			c.KillLastNode()
 		}
 		node := victim
 		if victim.HasExited() {
-			node = c.members[n%2]
+			node = c.Members[n%2]
 		}
 		var page api.KeyPage
-		mustSucceed(t, "read the next page", func() error { return node.getJSON("/v1/keys?prefix=stays&limit=17"+after, &page) })
+		MustSucceed(t, "read the next page", func() error { return node.GetJSON("/v1/keys?prefix=stays&limit=17"+after, &page) })
 		for _, k := range page.Keys {
 			if listed[k.Key] {
 				t.Fatalf("%s is listed twice", k.Key)

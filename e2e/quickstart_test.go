@@ -26,7 +26,7 @@ func TestQuickStart(t *testing.T) {
 	if err := exec.Command("/usr/bin/python3", "-c", "import redis").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "the Debian package python3-redis is missing: %v", err)
 	}
-	text, err := os.ReadFile(repoPath("docs/QUICKSTART.md"))
+	text, err := os.ReadFile(RepoPath("docs/QUICKSTART.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestQuickStart(t *testing.T) {
 		check := func() error { return step.checkOutput(sh.runCommand(t, step.command)) }
 		// Status reports lag behind the cluster. Every other command gets one attempt.
 		if strings.HasPrefix(step.command, "unkai status") || strings.HasPrefix(step.command, "unkai nodes") {
-			eventually(t, "the status matches the page", check)
+			Eventually(t, "the status matches the page", check)
 		} else if err := check(); err != nil {
 			t.Fatal(err)
 		}
@@ -65,7 +65,7 @@ func mapToFreePorts(t *testing.T, page string) *strings.Replacer {
 	shown = slices.Compact(shown)
 	free := make([]string, len(shown))
 	for i := range free {
-		free[i] = freeAddr(t)
+		free[i] = FreeAddr(t)
 	}
 	slices.Sort(free)
 	var pairs []string
@@ -128,7 +128,7 @@ type shell struct {
 // startShell starts Bash in dir, with the binary under test as "unkai".
 func startShell(t *testing.T, dir string, env ...string) *shell {
 	t.Helper()
-	program, err := filepath.Abs(binaryPath(t))
+	program, err := filepath.Abs(BinaryPath(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -167,7 +167,7 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 // reports killed jobs there at unpredictable times.
 func (s *shell) runCommand(t *testing.T, command string) string {
 	t.Helper()
-	if err := s.output.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
+	if err := s.output.SetReadDeadline(time.Now().Add(WaitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := fmt.Fprintf(s.input, "%s\nprintf '\\0'\n", command); err != nil {

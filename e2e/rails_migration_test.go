@@ -15,9 +15,9 @@ func TestRailsSessionMigration(t *testing.T) {
 	if err := exec.Command(ruby, "-e", "require 'action_dispatch'").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "Rails' sessions are missing (Debian: ruby-actionpack)")
 	}
-	source, target := startMemcached(t), newServerConfig(t, "memory").start(t)
-	connect(t, source).expectReply(t, "lru_crawler enable\r\n", "OK")
-	out, err := exec.Command(ruby, "testdata/clients/rails_migration.rb", repoPath("docs/MIGRATION.md"), binaryPath(t), source.addr, target.addr).CombinedOutput()
+	source, target := StartMemcached(t), NewServerConfig(t, "memory").Start(t)
+	Connect(t, source).ExpectReply(t, "lru_crawler enable\r\n", "OK")
+	out, err := exec.Command(ruby, "testdata/clients/rails_migration.rb", RepoPath("docs/MIGRATION.md"), BinaryPath(t), source.Addr, target.Addr).CombinedOutput()
 	if want := "old 1\nmoving 2\nmoving 3\nmoved 4\nidle 2\nout 1\n"; err != nil || string(out) != want {
 		t.Errorf("%v\n%s", err, out)
 	}

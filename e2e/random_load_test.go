@@ -14,10 +14,10 @@ import (
 // randomLoad sets, deletes and reads random keys through all nodes of a cluster. Each key belongs to
 // one worker, and package acked checks every read.
 type randomLoad struct {
-	cluster   *cluster
+	cluster   *Cluster
 	keys      [][]*acked.Key // Indexed by worker
 	succeeded atomic.Int64   // Operations
-	latency   latencyMonitor
+	latency   LatencyMonitor
 
 	mu        sync.Mutex
 	violation error // An impossible read
@@ -29,7 +29,7 @@ const (
 	keysPerWorker = 60
 )
 
-func newRandomLoad(c *cluster) *randomLoad {
+func newRandomLoad(c *Cluster) *randomLoad {
 	l := &randomLoad{cluster: c}
 	for i := range numWorkers {
 		var keys []*acked.Key
@@ -43,12 +43,12 @@ func newRandomLoad(c *cluster) *randomLoad {
 
 // runDuring runs the load against the cluster's current nodes until f returns.
 func (l *randomLoad) runDuring(seed uint64, f func()) {
-	t, addrs := l.cluster.t, l.cluster.endpoints()
+	t, addrs := l.cluster.T, l.cluster.Endpoints()
 	t.Helper()
 	stop := make(chan struct{})
 	var workers sync.WaitGroup
 	for i, keys := range l.keys {
-		workers.Go(func() { l.runWorker(newRand(seed, i), addrs, keys, stop) })
+		workers.Go(func() { l.runWorker(NewRand(seed, i), addrs, keys, stop) })
 	}
 	defer func() {
 		close(stop)
@@ -56,20 +56,20 @@ func (l *randomLoad) runDuring(seed uint64, f func()) {
 		if l.violation != nil {
 			t.Fatal(l.violation)
 		}
-		l.latency.checkMaxLatency(t)
+		l.latency.CheckMaxLatency(t)
 	}()
 	f()
 }
 
 // awaitAcks waits until n more operations have succeeded.
 func (l *randomLoad) awaitAcks(n int64) {
-	l.cluster.t.Helper()
+	l.cluster.T.Helper()
 	target := l.succeeded.Load() + n
-	eventually(l.cluster.t, "operations are acknowledged", func() error {
+	Eventually(l.cluster.T, "operations are acknowledged", func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.violation != nil {
-			l.cluster.t.Fatal(l.violation)
+			l.cluster.T.Fatal(l.violation)
 		}
 		if got := l.succeeded.Load(); got < target {
 			return fmt.Errorf("%d are missing; last error: %w", target-got, l.lastErr)
@@ -80,10 +80,10 @@ func (l *randomLoad) awaitAcks(n int64) {
 
 // runWorker sends operations on keys to random nodes until stop is closed.
 func (l *randomLoad) runWorker(r *rand.Rand, addrs []string, keys []*acked.Key, stop <-chan struct{}) {
-	var clients []*checkedClient
+	var clients []*CheckedClient
 	for _, addr := range addrs {
-		client := newCheckedClient(addr)
-		defer client.disconnect()
+		client := NewCheckedClient(addr)
+		defer client.Disconnect()
 		clients = append(clients, client)
 	}
 	for {
@@ -95,24 +95,24 @@ func (l *randomLoad) runWorker(r *rand.Rand, addrs []string, keys []*acked.Key, 
 		client, key := clients[r.IntN(len(clients))], keys[r.IntN(len(keys))]
 		startTime := time.Now()
 		err := sendRandomOp(r, client, key)
-		l.latency.recordOp(key.Name(), startTime)
+		l.latency.RecordOp(key.Name(), startTime)
 		if err == nil {
 			l.succeeded.Add(1)
 			continue
 		}
 		l.recordFailure(key, err)
-		pause(5 * time.Millisecond) // Back off while a node is down
+		Pause(5 * time.Millisecond) // Back off while a node is down
 	}
 }
 
-func sendRandomOp(r *rand.Rand, client *checkedClient, key *acked.Key) error {
+func sendRandomOp(r *rand.Rand, client *CheckedClient, key *acked.Key) error {
 	switch r.IntN(6) {
 	case 0, 1, 2:
-		return client.set(key, bytes.Repeat([]byte("x"), r.IntN(400)))
+		return client.Set(key, bytes.Repeat([]byte("x"), r.IntN(400)))
 	case 3, 4:
-		return client.delete(key)
+		return client.Delete(key)
 	default:
-		return client.get(key)
+		return client.Get(key)
 	}
 }
 

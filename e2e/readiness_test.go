@@ -24,36 +24,36 @@ const (
 
 var stalls *testenv.Stalls
 
-// stallTime returns how much of an interval is explained by stalls of the machine.
-func stallTime(from, until time.Time) time.Duration {
+// StallTime returns how much of an interval is explained by stalls of the machine.
+func StallTime(from, until time.Time) time.Duration {
 	return stalls.Between(from.Add(-stallAftermath), until)
 }
 
-// mustSucceed runs a request once, in a cluster that is ready. Any error fails the test.
-func mustSucceed(t testing.TB, what string, request func() error) {
+// MustSucceed runs a request once, in a cluster that is ready. Any error fails the test.
+func MustSucceed(t testing.TB, what string, request func() error) {
 	t.Helper()
 	start := time.Now()
 	if err := request(); err != nil {
-		t.Fatalf("%s: %v (the machine stalled for %v)", what, err, stallTime(start, time.Now()).Round(time.Millisecond))
+		t.Fatalf("%s: %v (the machine stalled for %v)", what, err, StallTime(start, time.Now()).Round(time.Millisecond))
 	}
 }
 
-// awaitReady waits until a node or gateway can serve every key. The nodes that serve must all reach
+// AwaitReady waits until a node or gateway can serve every key. The nodes that serve must all reach
 // each other, and have the same topology.
-func (c *cluster) awaitReady(entry *member) {
-	c.t.Helper()
-	eventually(c.t, entry.name+" is ready", func() error {
+func (c *Cluster) AwaitReady(entry *Member) {
+	c.T.Helper()
+	Eventually(c.T, entry.Name+" is ready", func() error {
 		var own api.Status
-		if err := entry.getJSON("/v1/status", &own); err != nil || !own.Ready {
+		if err := entry.GetJSON("/v1/status", &own); err != nil || !own.Ready {
 			return errors.Join(err, errors.New(own.State))
 		}
-		if err := entry.getJSON("/readyz", nil); err != nil && strings.Contains(err.Error(), "refusing new clients") {
+		if err := entry.GetJSON("/readyz", nil); err != nil && strings.Contains(err.Error(), "refusing new clients") {
 			return err
 		}
 		var nodes []api.Status
-		for _, m := range c.members {
+		for _, m := range c.Members {
 			var s api.Status
-			if m.process != nil && !m.HasExited() && m.getJSON("/v1/status", &s) == nil && s.Ready {
+			if m.Process != nil && !m.HasExited() && m.GetJSON("/v1/status", &s) == nil && s.Ready {
 				nodes = append(nodes, s)
 			}
 		}
@@ -82,19 +82,19 @@ func checkConnected(s *api.Status, nodes []api.Status) error {
 	return nil
 }
 
-// runWhenReady waits until a node is ready, and then runs a command once.
-func (c *cluster) runWhenReady(node *member, args ...string) string {
-	c.t.Helper()
-	c.awaitReady(node)
-	return c.mustRunCLI(node, args...)
+// RunWhenReady waits until a node is ready, and then runs a command once.
+func (c *Cluster) RunWhenReady(node *Member, args ...string) string {
+	c.T.Helper()
+	c.AwaitReady(node)
+	return c.MustRunCLI(node, args...)
 }
 
-// awaitNoJob waits until no job is running. A job still drops buckets after its last migration.
-func (c *cluster) awaitNoJob(node *member) {
-	c.t.Helper()
-	c.awaitReady(node) // A node lists the jobs of its own topology
-	eventually(c.t, "no job is running", func() error {
-		jobs, err := c.listJobs(node)
+// AwaitNoJob waits until no job is running. A job still drops buckets after its last migration.
+func (c *Cluster) AwaitNoJob(node *Member) {
+	c.T.Helper()
+	c.AwaitReady(node) // A node lists the jobs of its own topology
+	Eventually(c.T, "no job is running", func() error {
+		jobs, err := c.ListJobs(node)
 		if err == nil && jobs.Running != nil {
 			return fmt.Errorf("running job: %+v", jobs.Running)
 		}
@@ -102,9 +102,9 @@ func (c *cluster) awaitNoJob(node *member) {
 	})
 }
 
-// changeCluster waits until the cluster accepts changes, and then runs a command once.
-func (c *cluster) changeCluster(node *member, args ...string) string {
-	c.t.Helper()
-	c.awaitNoJob(node)
-	return c.runWhenReady(node, args...)
+// ChangeCluster waits until the cluster accepts changes, and then runs a command once.
+func (c *Cluster) ChangeCluster(node *Member, args ...string) string {
+	c.T.Helper()
+	c.AwaitNoJob(node)
+	return c.RunWhenReady(node, args...)
 }

@@ -16,10 +16,10 @@ import (
 // Each program sends pipelines and transactions with its libraries' default settings. A write to a full
 // namespace fails in each position. The other commands increment one new counter each.
 func TestLibrariesRepeatNoSuccessfulWrite(t *testing.T) {
-	requireFullTier(t)
-	useGlobalNodeModules(t)
+	RequireFullTier(t)
+	UseGlobalNodeModules(t)
 	c, addrs := startRedisCluster(t, "--redis-non-atomic")
-	c.mustRunCLI(c.members[0], "namespace", "set", "full:", "--max-bytes", "10KB", "--yes")
+	c.MustRunCLI(c.Members[0], "namespace", "set", "full:", "--max-bytes", "10KB", "--yes")
 	check := func(t *testing.T, program string, args ...string) {
 		client := redistest.Dial(t, addrs[0])
 		client.Want("FLUSHALL", "+OK")
@@ -45,7 +45,7 @@ func TestLibrariesRepeatNoSuccessfulWrite(t *testing.T) {
 }
 
 func TestRedisSeveralKeysWithConflicts(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	_, addrs := startRedisCluster(t, "--redis-non-atomic")
 	// renameDuring renames a hash while another client repeats a request.
 	renameDuring := func(t *testing.T, request string, check func(*redistest.Client)) {
@@ -85,9 +85,9 @@ func TestRedisSeveralKeysWithConflicts(t *testing.T) {
 }
 
 func TestRedisTagSurvivesEviction(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	c, addrs := startRedisCluster(t)
-	c.mustRunCLI(c.members[0], "namespace", "set", "cache:", "--max-bytes", "2MB", "--evict", "--yes")
+	c.MustRunCLI(c.Members[0], "namespace", "set", "cache:", "--max-bytes", "2MB", "--evict", "--yes")
 	client := redistest.Dial(t, addrs[0])
 	client.Want("SET cache:unused v; ZADD cache:tag 0 entry", ":1")
 	for i := range 2000 {

@@ -27,13 +27,13 @@ func requireCurrentPython(t *testing.T) string {
 
 // The caches use databases in a cache namespace. Locks and limiters use other databases.
 func TestLibrariesForRedisSurviveFailover(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Run("php", func(t *testing.T) {
 		runThroughFailover(t, testenv.RequireProgram(t, "php", "php-cli"), "libraries.php", 1, 3)
 	})
 	t.Run("python", func(t *testing.T) { runThroughFailover(t, requireCurrentPython(t), "failover.py", 5) })
 	t.Run("node", func(t *testing.T) {
-		useGlobalNodeModules(t)
+		UseGlobalNodeModules(t)
 		runThroughFailover(t, testenv.RequireProgram(t, "node", "nodejs"), "libraries.js", 4)
 	})
 }
@@ -42,9 +42,9 @@ func TestLibrariesForRedisSurviveFailover(t *testing.T) {
 func runThroughFailover(t *testing.T, program, file string, cacheDatabases ...int) {
 	c, addrs := startRedisCluster(t)
 	for _, db := range cacheDatabases {
-		c.mustRunCLI(c.members[0], "namespace", "set", fmt.Sprintf("@redis:%d:", db), "--max-bytes", "1GB", "--evict", "--yes")
+		c.MustRunCLI(c.Members[0], "namespace", "set", fmt.Sprintf("@redis:%d:", db), "--max-bytes", "1GB", "--evict", "--yes")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*WaitTimeout)
 	defer cancel()
 	host, port, _ := strings.Cut(addrs[0], ":")
 	cmd := exec.CommandContext(ctx, program, filepath.Join("testdata/redis", file), host, port, "failover")
@@ -56,7 +56,7 @@ func runThroughFailover(t *testing.T, program, file string, cacheDatabases ...in
 	}
 	output := bufio.NewReader(pipe)
 	first, _ := output.ReadString('\n') // The whole output is checked below
-	c.killLastNode()
+	c.KillLastNode()
 	inputErr = input.Close()
 	rest, outputErr := io.ReadAll(output)
 	if err := errors.Join(inputErr, outputErr, cmd.Wait()); err != nil || first+string(rest) != "midway\nok\n" {
@@ -67,7 +67,7 @@ func runThroughFailover(t *testing.T, program, file string, cacheDatabases ...in
 // Debian has neither Spring Session nor a Laravel that keeps tags in sorted sets, so this test replays
 // the commands of a login and of a tagged cache.
 func TestLibrariesForRedisReplayed(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	c, addrs := startRedisCluster(t, "--redis-non-atomic")
 	client := redistest.Dial(t, addrs[0])
 	replay := func(steps [][2]string) {
@@ -83,7 +83,7 @@ func TestLibrariesForRedisReplayed(t *testing.T) {
 		{"PEXPIREAT $old 4000000000000", ":1"},
 		{"ZADD $tag 4000000000 page -1 forever 5 stale", ":3"},
 	})
-	c.killLastNode()
+	c.KillLastNode()
 	replay([][2]string{
 		{"EXISTS $old", ":1"},
 		{"RENAME $old $new", "+OK"},
@@ -99,12 +99,12 @@ func TestLibrariesForRedisReplayed(t *testing.T) {
 }
 
 func TestStatusOfEveryNodeWarnsAboutLargeCollection(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
 	c, addrs := startRedisCluster(t)
-	c.awaitReady(c.members[0])
+	c.AwaitReady(c.Members[0])
 	redistest.Dial(t, addrs[0]).Want("HSET h f "+strings.Repeat("v", 900<<10), ":1")
-	for _, m := range c.members {
-		c.awaitCLIOutput(m, "87% of --max-value", "status")
+	for _, m := range c.Members {
+		c.AwaitCLIOutput(m, "87% of --max-value", "status")
 	}
 }

@@ -9,14 +9,14 @@ import (
 	"unkai/internal/test/redistest"
 )
 
-func startNodeWithRedisClient(t *testing.T, flags ...string) (*process, *redistest.Client) {
-	addr := freeAddr(t)
-	node := newServerConfig(t, "disk", append(flags, "--redis", addr)...).start(t)
+func StartNodeWithRedisClient(t *testing.T, flags ...string) (*Process, *redistest.Client) {
+	addr := FreeAddr(t)
+	node := NewServerConfig(t, "disk", append(flags, "--redis", addr)...).Start(t)
 	return node, redistest.Dial(t, addr)
 }
 
-// sendRedisRequest returns an error if the request fails. Any other reply must start with want.
-func sendRedisRequest(t *testing.T, c *redistest.Client, request, want string) error {
+// SendRedisRequest returns an error if the request fails. Any other reply must start with want.
+func SendRedisRequest(t *testing.T, c *redistest.Client, request, want string) error {
 	t.Helper()
 	got := c.Do(strings.Fields(request)...)
 	if strings.Contains(got, "ERR in doubt") || strings.Contains(got, "ERR not applied") {
@@ -28,8 +28,8 @@ func sendRedisRequest(t *testing.T, c *redistest.Client, request, want string) e
 	return nil
 }
 
-// queryOnce sends a request on a new connection. A failure starts with an exclamation mark.
-func queryOnce(t *testing.T, addr string, args ...string) string {
+// QueryOnce sends a request on a new connection. A failure starts with an exclamation mark.
+func QueryOnce(t *testing.T, addr string, args ...string) string {
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
 		return "!" + err.Error()
@@ -38,9 +38,9 @@ func queryOnce(t *testing.T, addr string, args ...string) string {
 	return redistest.New(t, conn).Do(args...)
 }
 
-func awaitMasterAt(t *testing.T, sentinel, want string) {
-	eventually(t, "the master is "+want, func() error {
-		if info := queryOnce(t, sentinel, "INFO"); !strings.Contains(info, "status=ok,address="+want+",") {
+func AwaitMasterAt(t *testing.T, sentinel, want string) {
+	Eventually(t, "the master is "+want, func() error {
+		if info := QueryOnce(t, sentinel, "INFO"); !strings.Contains(info, "status=ok,address="+want+",") {
 			return errors.New(info)
 		}
 		return nil

@@ -29,7 +29,7 @@ func (c *mixedClient) send(request string) (replies []string, ok bool) {
 		port = "11211"
 	}
 	if c.conns[port] == nil {
-		if conn, err := net.DialTimeout("tcp", net.JoinHostPort(c.host, port), waitTimeout); err == nil {
+		if conn, err := net.DialTimeout("tcp", net.JoinHostPort(c.host, port), WaitTimeout); err == nil {
 			c.conns[port] = redistest.New(c.t, conn)
 		}
 	}
@@ -40,24 +40,24 @@ func (c *mixedClient) send(request string) (replies []string, ok bool) {
 		conn.Close()
 		delete(c.conns, port)
 	}
-	pause(5 * time.Millisecond)
+	Pause(5 * time.Millisecond)
 	return replies, false
 }
 
-func startPartitionableRedisCluster(t *testing.T, nodes int) (*cluster, *network) {
-	network := newNetwork(t, nodes)
-	c := &cluster{t: t, useDefaultTimeout: true, flags: []string{"--redis", ":6379"}}
+func startPartitionableRedisCluster(t *testing.T, nodes int) (*Cluster, *Network) {
+	network := NewNetwork(t, nodes)
+	c := &Cluster{T: t, UseDefaultTimeout: true, Flags: []string{"--redis", ":6379"}}
 	for i := range nodes {
-		ip := network.hostIP(i)
-		c.members = append(c.members, &member{
-			process:       &process{addr: ip + ":11211", httpAddr: ip + ":11080"},
-			dir:           filepath.Join(t.TempDir(), "data"),
-			peer:          ip + ":11011",
-			commandPrefix: network.execPrefix(i),
+		ip := network.HostIP(i)
+		c.Members = append(c.Members, &Member{
+			Process:       &Process{Addr: ip + ":11211", HTTPAddr: ip + ":11080"},
+			Dir:           filepath.Join(t.TempDir(), "data"),
+			Peer:          ip + ":11011",
+			CommandPrefix: network.ExecPrefix(i),
 		})
-		c.startNode(i, c.members[0].peer)
+		c.StartNode(i, c.Members[0].Peer)
 	}
-	c.awaitStable(nodes)
+	c.AwaitStable(nodes)
 	return c, network
 }
 
@@ -74,9 +74,9 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 		clients.Wait()
 	}
 	defer stop()
-	seed := testSeed(t)
+	seed := Seed(t)
 	for i := range nodes * clientsPerNode {
-		client, r := &mixedClient{t, network.hostIP(i % nodes), map[string]*redistest.Client{}}, newRand(seed, i)
+		client, r := &mixedClient{t, network.HostIP(i % nodes), map[string]*redistest.Client{}}, NewRand(seed, i)
 		clients.Go(func() {
 			for !stopped.Load() {
 				op := checktest.NewMixedOp(r, history.PickKey(0))
@@ -89,7 +89,7 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 	awaitProgress := func() {
 		want, _ := history.Counts()
 		want += opsPerStep
-		eventually(t, "clients make progress", func() error {
+		Eventually(t, "clients make progress", func() error {
 			if n, _ := history.Counts(); n < want {
 				return fmt.Errorf("%d of %d operations", n, want)
 			}
@@ -99,15 +99,15 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 	for round := range testenv.ByTier(1, 9) {
 		a, b, other := round%nodes, (round+1)%nodes, (round+2)%nodes
 		awaitProgress()
-		network.setPartition(t, linksBetween([]int{a}, []int{b, other}[round%2:])...)
+		network.SetPartition(t, LinksBetween([]int{a}, []int{b, other}[round%2:])...)
 		awaitProgress()
-		network.setPartition(t)
-		c.awaitStable(nodes)
+		network.SetPartition(t)
+		c.AwaitStable(nodes)
 		awaitProgress()
-		c.members[b].kill(t)
+		c.Members[b].Kill(t)
 		awaitProgress()
-		c.startNode(b, "")
-		c.awaitStable(nodes)
+		c.StartNode(b, "")
+		c.AwaitStable(nodes)
 	}
 	stop()
 	completed, inDoubt := history.Counts()
@@ -124,7 +124,7 @@ const slidingWindow = "redis.call('zremrangebyscore',KEYS[1],'-inf','('..ARGV[1]
 	"redis.call('zadd',KEYS[1],ARGV[1],ARGV[2]);return(redis.call('zcard',KEYS[1]))"
 
 func TestSlidingWindowNeverAdmitsTooMany(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	const nodes, clientsPerNode, limit = 3, 4, 100
 	c, network := startPartitionableRedisCluster(t, nodes)
 	var mu sync.Mutex
@@ -135,7 +135,7 @@ func TestSlidingWindowNeverAdmitsTooMany(t *testing.T) {
 	defer clients.Wait()
 	defer stopped.Store(true)
 	for i := range nodes * clientsPerNode {
-		client := &mixedClient{t, network.hostIP(i % nodes), map[string]*redistest.Client{}}
+		client := &mixedClient{t, network.HostIP(i % nodes), map[string]*redistest.Client{}}
 		clients.Go(func() {
 			for !stopped.Load() {
 				now := window.Load()
@@ -158,21 +158,21 @@ func TestSlidingWindowNeverAdmitsTooMany(t *testing.T) {
 	}
 	awaitWindows := func() {
 		want := window.Load() + 10
-		eventually(t, "the clients fill ten windows", func() error {
+		Eventually(t, "the clients fill ten windows", func() error {
 			if window.Load() < want {
-				return errNotYet
+				return ErrNotYet
 			}
 			return nil
 		})
 	}
 	for a := range nodes {
-		network.setPartition(t, linksBetween([]int{a}, []int{(a + 1) % nodes, (a + 2) % nodes}[a%2:])...)
+		network.SetPartition(t, LinksBetween([]int{a}, []int{(a + 1) % nodes, (a + 2) % nodes}[a%2:])...)
 		awaitWindows()
-		network.setPartition(t)
-		c.awaitStable(nodes)
+		network.SetPartition(t)
+		c.AwaitStable(nodes)
 		awaitWindows()
 	}
-	c.members[0].kill(t)
+	c.Members[0].Kill(t)
 	awaitWindows()
 	t.Logf("%d requests filled %d windows", requests.Load(), window.Load())
 }

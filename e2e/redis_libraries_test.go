@@ -13,12 +13,12 @@ import (
 )
 
 // forRedisAndUnkai runs a test on the Redis port, and on Redis to validate the test itself.
-func forRedisAndUnkai(t *testing.T, flags []string, test func(t *testing.T, p *process)) {
-	t.Run("redis", func(t *testing.T) { test(t, &process{name: "redis", addr: testenv.StartRedis(t)}) })
+func forRedisAndUnkai(t *testing.T, flags []string, test func(t *testing.T, p *Process)) {
+	t.Run("redis", func(t *testing.T) { test(t, &Process{Name: "redis", Addr: testenv.StartRedis(t)}) })
 	t.Run("unkai", func(t *testing.T) {
-		addr := freeAddr(t)
-		newServerConfig(t, "disk", append([]string{"--redis", addr}, flags...)...).start(t)
-		test(t, &process{name: "unkai", addr: addr})
+		addr := FreeAddr(t)
+		NewServerConfig(t, "disk", append([]string{"--redis", addr}, flags...)...).Start(t)
+		test(t, &Process{Name: "unkai", Addr: addr})
 	})
 }
 
@@ -27,16 +27,16 @@ func runRedisLibraries(t *testing.T, command []string, uses ...string) {
 	for _, use := range uses {
 		t.Run(use, func(t *testing.T) {
 			flags := []string{fmt.Sprint("--redis-non-atomic=", use == "caches")}
-			forRedisAndUnkai(t, flags, func(t *testing.T, p *process) {
-				host, port := p.hostPort(t)
-				runClient(t, p, command[0], slices.Concat(command[1:], []string{host, port, use})...)
+			forRedisAndUnkai(t, flags, func(t *testing.T, p *Process) {
+				host, port := p.HostPort(t)
+				RunClient(t, p, command[0], slices.Concat(command[1:], []string{host, port, use})...)
 			})
 		})
 	}
 }
 
 func TestLibrariesForRedis(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
 	for _, language := range []struct {
 		program       string
@@ -52,7 +52,7 @@ func TestLibrariesForRedis(t *testing.T) {
 		t.Run(language.file, func(t *testing.T) {
 			program := testenv.RequireProgram(t, language.program, language.debianPackage)
 			if language.program == "node" {
-				useGlobalNodeModules(t)
+				UseGlobalNodeModules(t)
 			}
 			file := filepath.Join("testdata/redis", language.file)
 			// Without a use, the program only loads its libraries and connects.
@@ -73,10 +73,10 @@ func TestLibrariesForRedis(t *testing.T) {
 }
 
 func TestRedisCommandLineTools(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	forRedisAndUnkai(t, nil, func(t *testing.T, p *process) {
-		host, port := p.hostPort(t)
+	forRedisAndUnkai(t, nil, func(t *testing.T, p *Process) {
+		host, port := p.HostPort(t)
 		for _, test := range []struct {
 			command string
 			input   string
@@ -100,21 +100,21 @@ func TestRedisCommandLineTools(t *testing.T) {
 }
 
 func TestExporterForRedis(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
 	program := testenv.RequireProgram(t, "prometheus-redis-exporter", "prometheus-redis-exporter")
-	forRedisAndUnkai(t, nil, func(t *testing.T, p *process) {
-		addr := freeAddr(t)
-		exporter := startProcess(t, "exporter", program, "-redis.addr", p.addr, "-web.listen-address", addr)
-		exporter.httpAddr = addr
-		eventually(t, "the exporter listens", func() error {
+	forRedisAndUnkai(t, nil, func(t *testing.T, p *Process) {
+		addr := FreeAddr(t)
+		exporter := StartProcess(t, "exporter", program, "-redis.addr", p.Addr, "-web.listen-address", addr)
+		exporter.HTTPAddr = addr
+		Eventually(t, "the exporter listens", func() error {
 			conn, err := net.Dial("tcp", addr)
 			if err == nil {
 				conn.Close()
 			}
 			return err
 		})
-		_, metrics := exporter.httpGet(t, "/metrics")
+		_, metrics := exporter.HTTPGet(t, "/metrics")
 		for _, want := range []string{
 			"up 1", `exporter_last_scrape_error{err=""} 0`, "connected_clients ", "commands_processed_total ",
 			"keyspace_hits_total ", "memory_used_bytes ", "uptime_in_seconds ", `db_keys{db="db0"} `,
@@ -123,8 +123,8 @@ func TestExporterForRedis(t *testing.T) {
 				t.Errorf("the metrics lack redis_%s", want)
 			}
 		}
-		exporter.kill(t) // Its output is complete only after it exits.
-		for line := range strings.Lines(exporter.output.String()) {
+		exporter.Kill(t) // Its output is complete only after it exits.
+		for line := range strings.Lines(exporter.Output.String()) {
 			if strings.Contains(line, "level=error") && !strings.Contains(line, "ONCE ONLY: cmd LATENCY") {
 				t.Error(line)
 			}

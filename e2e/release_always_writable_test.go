@@ -12,36 +12,36 @@ import (
 // After the upgrade, this version reads both formats.
 func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 	t.Parallel()
-	requireFullTier(t)
-	forEachRelease(t, lastLevel3Release, func(t *testing.T, old string) {
-		c := &cluster{t: t}
+	RequireFullTier(t)
+	ForEachRelease(t, LastLevel3Release, func(t *testing.T, old string) {
+		c := &Cluster{T: t}
 		for i := range 3 {
-			c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), program: old})
-			c.startNode(i, c.members[0].peer)
+			c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
+			c.StartNode(i, c.Members[0].Peer)
 		}
-		c.awaitStable(3)
-		c.changeCluster(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
+		c.AwaitStable(3)
+		c.ChangeCluster(c.Members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
 		const keys = 60
 		write := func(round string) {
-			c.awaitReady(c.members[0])
+			c.AwaitReady(c.Members[0])
 			for k := range keys {
-				conn := connect(t, c.members[k%3].process)
-				conn.expectServed(t, fmt.Sprintf("set cart:%s%d 0 0 1\r\nv\r\n", round, k), "STORED")
+				conn := Connect(t, c.Members[k%3].Process)
+				conn.ExpectServed(t, fmt.Sprintf("set cart:%s%d 0 0 1\r\nv\r\n", round, k), "STORED")
 			}
 		}
 		read := func(rounds ...string) {
-			c.awaitReplicasEqual()
-			for _, m := range c.members {
-				conn := connect(t, m.process)
+			c.AwaitReplicasEqual()
+			for _, m := range c.Members {
+				conn := Connect(t, m.Process)
 				for _, round := range rounds {
 					for k := range keys {
-						conn.expectServed(t, fmt.Sprintf("mg cart:%s%d s\r\n", round, k), "HD s1")
+						conn.ExpectServed(t, fmt.Sprintf("mg cart:%s%d s\r\n", round, k), "HD s1")
 					}
 				}
 			}
 		}
 		restartAll := func(program string) {
-			for i := range c.members {
+			for i := range c.Members {
 				restartNode(c, i, program, syscall.SIGTERM)
 			}
 		}
@@ -52,7 +52,7 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 		restartAll(old)
 		read("old", "mixed")
 		restartAll("")
-		c.changeCluster(c.members[0], "upgrade", "finish", "--yes")
+		c.ChangeCluster(c.Members[0], "upgrade", "finish", "--yes")
 		write("new")
 		read("old", "mixed", "new")
 	})
@@ -61,26 +61,26 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 // A counter that this version starts has an entry for its start time. The last release adds to it.
 func TestCountersAcrossReleases(t *testing.T) {
 	t.Parallel()
-	requireFullTier(t)
-	forEachRelease(t, releases[5:], func(t *testing.T, old string) {
-		c := &cluster{t: t}
+	RequireFullTier(t)
+	ForEachRelease(t, Releases[5:], func(t *testing.T, old string) {
+		c := &Cluster{T: t}
 		for i := range 3 {
-			c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), program: old})
-			c.startNode(i, c.members[0].peer)
+			c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
+			c.StartNode(i, c.Members[0].Peer)
 		}
-		c.awaitStable(3)
-		c.changeCluster(c.members[0], "namespace", "set", "hits:", "--r", "1", "--w", "2", "--yes")
+		c.AwaitStable(3)
+		c.ChangeCluster(c.Members[0], "namespace", "set", "hits:", "--r", "1", "--w", "2", "--yes")
 		const keys = 20
 		sendToAllKeys := func(program, format, want string) {
-			for i := range c.members {
+			for i := range c.Members {
 				restartNode(c, i, program, syscall.SIGTERM)
 			}
-			c.awaitReady(c.members[0])
-			conn := connect(t, c.members[0].process)
+			c.AwaitReady(c.Members[0])
+			conn := Connect(t, c.Members[0].Process)
 			for k := range keys {
-				conn.expectReply(t, fmt.Sprintf(format, k), want)
+				conn.ExpectReply(t, fmt.Sprintf(format, k), want)
 			}
-			c.awaitReplicasEqual()
+			c.AwaitReplicasEqual()
 		}
 		sendToAllKeys("", "add hits:%d 0 0 1\r\n0\r\n", "STORED")
 		sendToAllKeys(old, "incr hits:%d 5\r\n", "5")

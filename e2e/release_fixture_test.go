@@ -14,9 +14,9 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// releases lists the commits of earlier releases, oldest first. This version opens their data
+// Releases lists the commits of earlier releases, oldest first. This version opens their data
 // directories and works in one cluster with their nodes. CHANGELOG.md has the same list.
-var releases = []string{
+var Releases = []string{
 	"a458ef85b74aec073ffdeb4b8fd0154e4c40601d", // 0.1.0
 	"a6586b81ff2b5209ce6e5ea69e5df7c21812c148", // 0.2.0
 	"2b6d454068fc1b213bd6856da7d45f8e85be0efc", // 0.2.0
@@ -28,40 +28,40 @@ var releases = []string{
 }
 
 var (
-	// releasesWithoutTerms cannot store index terms that a client supplies.
-	releasesWithoutTerms = releases[:2]
-	// releasesWithoutCheckpoints neither write nor remove store/CHECKPOINT.
-	releasesWithoutCheckpoints = releases[:4]
-	// lastLevel3Release lacks blob files, attempt IDs and backup format 3.
-	lastLevel3Release = releases[3:4]
-	// lastLevel4Release cannot read extended records.
-	lastLevel4Release = releases[4:5]
-	// lastLevel6Release lacks Redis collections and backup format 4.
-	lastLevel6Release = releases[5:6]
-	// lastLevel7Release lacks Sentinel discovery.
-	lastLevel7Release = releases[6:7]
-	// lastLevel8Release lacks hash tags.
-	lastLevel8Release = releases[7:8]
-	// mixedClusterReleases are tested in one cluster with nodes of this version.
-	mixedClusterReleases = []string{releases[0], releases[len(releases)-1]}
+	// ReleasesWithoutTerms cannot store index terms that a client supplies.
+	ReleasesWithoutTerms = Releases[:2]
+	// ReleasesWithoutCheckpoints neither write nor remove store/CHECKPOINT.
+	ReleasesWithoutCheckpoints = Releases[:4]
+	// LastLevel3Release lacks blob files, attempt IDs and backup format 3.
+	LastLevel3Release = Releases[3:4]
+	// LastLevel4Release cannot read extended records.
+	LastLevel4Release = Releases[4:5]
+	// LastLevel6Release lacks Redis collections and backup format 4.
+	LastLevel6Release = Releases[5:6]
+	// LastLevel7Release lacks Sentinel discovery.
+	LastLevel7Release = Releases[6:7]
+	// LastLevel8Release lacks hash tags.
+	LastLevel8Release = Releases[7:8]
+	// MixedClusterReleases are tested in one cluster with nodes of this version.
+	MixedClusterReleases = []string{Releases[0], Releases[len(Releases)-1]}
 )
 
 // lastReleaseLevel is the feature level of the last release.
 const lastReleaseLevel = 8
 
-// hasLowerFeatureLevel reports whether an upgrade from a release's binary must be finished.
-func hasLowerFeatureLevel(program string) bool {
-	return lastReleaseLevel < topology.MaxFeatureLevel || !strings.Contains(program, releases[len(releases)-1])
+// HasLowerFeatureLevel reports whether an upgrade from a release's binary must be finished.
+func HasLowerFeatureLevel(program string) bool {
+	return lastReleaseLevel < topology.MaxFeatureLevel || !strings.Contains(program, Releases[len(Releases)-1])
 }
 
-// forEachRelease runs a test with the binary of each release. Outside the full tier, it uses only
+// ForEachRelease runs a test with the binary of each release. Outside the full tier, it uses only
 // the last one. With -short it builds none.
-func forEachRelease(t *testing.T, releases []string, test func(t *testing.T, old string)) {
+func ForEachRelease(t *testing.T, releases []string, test func(t *testing.T, old string)) {
 	testenv.SkipIfShort(t)
 	for i, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {
 			if i < len(releases)-1 {
-				requireFullTier(t)
+				RequireFullTier(t)
 			}
 			old, err := findRelease(commit)
 			if errors.Is(err, errNoHistory) {
@@ -83,13 +83,13 @@ func findRelease(commit string) (string, error) {
 	userCache, err := os.UserCacheDir()
 	cache := filepath.Join(userCache, "unkai-e2e")
 	if err != nil || os.MkdirAll(cache, 0o755) != nil {
-		cache = scratchDir
+		cache = ScratchDir
 	}
 	program := filepath.Join(cache, fmt.Sprintf("unkai-%s-%s-%s", commit, runtime.GOOS, runtime.GOARCH))
 	if _, err := os.Stat(program); err == nil {
 		return program, nil
 	}
-	unlock, err := lockDir(cache)
+	unlock, err := LockDir(cache)
 	if err != nil {
 		return "", err
 	}
@@ -102,12 +102,12 @@ func findRelease(commit string) (string, error) {
 
 // buildRelease builds the binary of a commit at the path program.
 func buildRelease(commit, program string) error {
-	dir, err := os.MkdirTemp(scratchDir, commit)
+	dir, err := os.MkdirTemp(ScratchDir, commit)
 	if err != nil {
 		return err
 	}
 	sources := dir + ".tar"
-	if out, err := exec.Command("git", "-C", repoPath("."), "archive", "-o", sources, commit).CombinedOutput(); err != nil {
+	if out, err := exec.Command("git", "-C", RepoPath("."), "archive", "-o", sources, commit).CombinedOutput(); err != nil {
 		return fmt.Errorf("%w (git archive %s: %w: %s)", errNoHistory, commit, err, out)
 	}
 	if out, err := exec.Command("tar", "-x", "-f", sources, "-C", dir).CombinedOutput(); err != nil {

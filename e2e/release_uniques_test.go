@@ -9,18 +9,18 @@ import (
 
 // The CAS uniques of hot keys only rise, through an upgrade, a rollback and a finished upgrade.
 func TestUniquesRiseAcrossReleases(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
-	forEachRelease(t, releases[5:], func(t *testing.T, old string) {
+	ForEachRelease(t, Releases[5:], func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
-		c.growTo(3)
+		c.GrowTo(3)
 		var last [8]uint64
 		incrementKeys := func() {
-			conn := connect(t, c.members[0].process)
+			conn := Connect(t, c.Members[0].Process)
 			for i := range 20 * len(last) {
 				key := i % len(last)
-				mustSucceed(t, "an increment", func() error {
-					reply, err := conn.tryRequest(fmt.Sprintf("ma k%d N0 c\r\n", key))
+				MustSucceed(t, "an increment", func() error {
+					reply, err := conn.TryRequest(fmt.Sprintf("ma k%d N0 c\r\n", key))
 					if err != nil {
 						return err
 					}
@@ -34,12 +34,12 @@ func TestUniquesRiseAcrossReleases(t *testing.T) {
 			}
 		}
 		for _, program := range []string{old, "", old, ""} {
-			for i := range c.members {
+			for i := range c.Members {
 				restartNode(c, i, program, syscall.SIGKILL)
 				incrementKeys()
 			}
 		}
-		c.changeCluster(c.members[0], "upgrade", "finish", "--yes")
+		c.ChangeCluster(c.Members[0], "upgrade", "finish", "--yes")
 		incrementKeys()
 		restartNode(c, 1, "", syscall.SIGKILL)
 		incrementKeys()

@@ -10,10 +10,10 @@ import (
 // clockSlack is the allowed difference between two servers' clocks, in seconds.
 const clockSlack = 2
 
-// isSameReply compares canonical lines. TTLs (t, exp) and ages (l, la) may differ by clockSlack
+// IsSameReply compares canonical lines. TTLs (t, exp) and ages (l, la) may differ by clockSlack
 // plus the elapsed time, because a busy machine may stall between two requests. All other fields
 // must match exactly.
-func isSameReply(a, b string, elapsed time.Duration) bool {
+func IsSameReply(a, b string, elapsed time.Duration) bool {
 	if a == b {
 		return true
 	}

@@ -16,8 +16,8 @@ import (
 // startWriters starts clients that continuously pipeline sets to addrs. awaitReplies waits for n
 // more replies. stop waits for the outstanding replies and returns the first ten failures; any
 // reply other than STORED is a failure.
-func startWriters(c *cluster, addrs []string) (awaitReplies func(n int64), stop func() []string) {
-	c.t.Helper()
+func startWriters(c *Cluster, addrs []string) (awaitReplies func(n int64), stop func() []string) {
+	c.T.Helper()
 	var wg sync.WaitGroup
 	var quit atomic.Bool
 	var replies atomic.Int64
@@ -31,9 +31,9 @@ func startWriters(c *cluster, addrs []string) (awaitReplies func(n int64), stop 
 		}
 	}
 	for i := range 8 * len(addrs) {
-		nc, err := net.DialTimeout("tcp", addrs[i%len(addrs)], waitTimeout)
+		nc, err := net.DialTimeout("tcp", addrs[i%len(addrs)], WaitTimeout)
 		if err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 		wg.Go(func() {
 			defer func() { _ = nc.Close() }()
@@ -44,7 +44,7 @@ func startWriters(c *cluster, addrs []string) (awaitReplies func(n int64), stop 
 				for k := range batchSize {
 					fmt.Fprintf(&request, "set writer%d-%d 0 0 1\r\nx\r\n", i, round%8*batchSize+k)
 				}
-				_ = nc.SetDeadline(time.Now().Add(waitTimeout))
+				_ = nc.SetDeadline(time.Now().Add(WaitTimeout))
 				_, err := nc.Write([]byte(request.String()))
 				for range batchSize {
 					line := ""
@@ -64,7 +64,7 @@ func startWriters(c *cluster, addrs []string) (awaitReplies func(n int64), stop 
 	}
 	awaitReplies = func(n int64) {
 		n += replies.Load()
-		eventually(c.t, "the writers receive more replies", func() error {
+		Eventually(c.T, "the writers receive more replies", func() error {
 			if got := replies.Load(); got < n {
 				return fmt.Errorf("%d of %d", got, n)
 			}
@@ -81,21 +81,21 @@ func startWriters(c *cluster, addrs []string) (awaitReplies func(n int64), stop 
 // Nodes are stopped one at a time, as in a rolling upgrade, while clients write through the other
 // nodes. No request fails or is in doubt.
 func TestShutdownFailsNoRequestAtOtherNodes(t *testing.T) {
-	requireIdleMachine(t)
-	c := &cluster{t: t}
-	c.growTo(4)
+	RequireIdleMachine(t)
+	c := &Cluster{T: t}
+	c.GrowTo(4)
 	for _, i := range []int{3, 0} {
-		awaitReplies, stop := startWriters(c, slices.Delete(c.endpoints(), i, i+1))
+		awaitReplies, stop := startWriters(c, slices.Delete(c.Endpoints(), i, i+1))
 		awaitReplies(1000)
-		c.members[i].sendSignal(t, syscall.SIGTERM)
-		if code := c.members[i].awaitExit(t); code != 0 {
+		c.Members[i].SendSignal(t, syscall.SIGTERM)
+		if code := c.Members[i].AwaitExit(t); code != 0 {
 			t.Errorf("exit code %d, want 0", code)
 		}
 		awaitReplies(1000)
 		if failures := stop(); len(failures) > 0 {
 			t.Errorf("node %d was stopped: %q", i+1, failures)
 		}
-		c.startNode(i, "")
-		c.awaitStable(4)
+		c.StartNode(i, "")
+		c.AwaitStable(4)
 	}
 }

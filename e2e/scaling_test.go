@@ -14,30 +14,30 @@ import (
 
 // runJobWithKill starts a job and kills victim when only some buckets have migrated. It then
 // restarts victim and waits for the job to finish.
-func runJobWithKill(c *cluster, node, victim *member, args ...string) {
-	c.t.Helper()
+func runJobWithKill(c *Cluster, node, victim *Member, args ...string) {
+	c.T.Helper()
 	job := startJob(c, node, args...)
-	eventually(c.t, "the job has migrated a bucket", func() error {
-		j, err := c.listJobs(node)
+	Eventually(c.T, "the job has migrated a bucket", func() error {
+		j, err := c.ListJobs(node)
 		if err == nil && (j.Running == nil || j.Running.Migrated.Buckets == 0) {
 			err = fmt.Errorf("running job: %+v", j.Running)
 		}
 		for _, e := range j.Ended {
 			if e.ID == job.ID {
-				c.t.Fatalf("the job ended too early: %+v", e)
+				c.T.Fatalf("the job ended too early: %+v", e)
 			}
 		}
 		return err
 	})
-	victim.kill(c.t)
-	pause(time.Second)
-	for i, m := range c.members {
+	victim.Kill(c.T)
+	Pause(time.Second)
+	for i, m := range c.Members {
 		if m == victim {
-			c.startNode(i, "")
+			c.StartNode(i, "")
 		}
 	}
-	eventually(c.t, "the job ends", func() error {
-		j, err := c.listJobs(node)
+	Eventually(c.T, "the job ends", func() error {
+		j, err := c.ListJobs(node)
 		if err != nil {
 			return err
 		}
@@ -46,7 +46,7 @@ func runJobWithKill(c *cluster, node, victim *member, args ...string) {
 				continue
 			}
 			if e.State != api.JobDone || e.Migrated.Replicas != e.Planned.Replicas {
-				c.t.Errorf("%+v", e)
+				c.T.Errorf("%+v", e)
 			}
 			return nil
 		}
@@ -55,11 +55,11 @@ func runJobWithKill(c *cluster, node, victim *member, args ...string) {
 }
 
 // checkBalanced checks that each of n nodes has an equal share of the replicas, within 5%.
-func checkBalanced(c *cluster, n int) {
-	c.t.Helper()
-	l, err := c.members[0].listNodes()
+func checkBalanced(c *Cluster, n int) {
+	c.T.Helper()
+	l, err := c.Members[0].ListNodes()
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	total := 0
 	for _, node := range l.Nodes {
@@ -67,7 +67,7 @@ func checkBalanced(c *cluster, n int) {
 	}
 	for i, node := range l.Nodes {
 		if share := float64(node.Replicas) * float64(n) / float64(total); share < 0.95 || share > 1.05 {
-			c.t.Errorf("of %d nodes, number %d has %.3f of its share", n, i+1, share)
+			c.T.Errorf("of %d nodes, number %d has %.3f of its share", n, i+1, share)
 		}
 	}
 }
@@ -76,58 +76,58 @@ func checkBalanced(c *cluster, n int) {
 // nodes. A node is killed during each migration. Operations stay linearizable, no data is lost, and
 // the replicas are balanced after each step.
 func TestGrowAndShrinkUnderKills(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	t.Parallel()
 	maxNodes, duration := 6, 8*time.Second
 	if !testenv.IsThorough() {
 		maxNodes, duration = 4, 6*time.Second
 	}
-	c := &cluster{t: t}
-	c.growTo(3)
-	c.writeKeys(600)
-	first := c.members[0]
-	c.changeCluster(first, "job", "throttle", "3k")
+	c := &Cluster{T: t}
+	c.GrowTo(3)
+	c.WriteKeys(600)
+	first := c.Members[0]
+	c.ChangeCluster(first, "job", "throttle", "3k")
 	for i := 3; i < maxNodes; i++ {
-		c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), manualAttach: true})
-		c.startNode(i, first.peer)
+		c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true})
+		c.StartNode(i, first.Peer)
 	}
-	m := c.members
+	m := c.Members
 	attach := []string{"attach"}
 	for _, joiner := range m[3:] {
-		attach = append(attach, joiner.peer)
+		attach = append(attach, joiner.Peer)
 	}
-	c.checkLinearizable(duration, c.endpoints(), func() { runJobWithKill(c, first, first, attach...) }) // Kill the node that received the command
-	c.awaitStable(maxNodes)
+	c.CheckLinearizable(duration, c.Endpoints(), func() { runJobWithKill(c, first, first, attach...) }) // Kill the node that received the command
+	c.AwaitStable(maxNodes)
 	checkBalanced(c, maxNodes)
-	for _, victim := range []*member{m[maxNodes-1], m[2], m[1]}[:maxNodes-3] { // Kill both leaving and remaining nodes
-		n := len(c.members)
-		leaver := c.members[n-1]
+	for _, victim := range []*Member{m[maxNodes-1], m[2], m[1]}[:maxNodes-3] { // Kill both leaving and remaining nodes
+		n := len(c.Members)
+		leaver := c.Members[n-1]
 		// The leaving node stays up until its clients have finished.
-		c.checkLinearizable(duration, c.endpoints(), func() { runJobWithKill(c, first, victim, "detach", leaver.peer) })
+		c.CheckLinearizable(duration, c.Endpoints(), func() { runJobWithKill(c, first, victim, "detach", leaver.Peer) })
 		// The job may finish while the leaving node is down. That node then learns of its removal
 		// when it restarts.
-		code, out := leaver.awaitExit(t), leaver.output.String()
+		code, out := leaver.AwaitExit(t), leaver.Output.String()
 		drained := code == 0 && strings.Contains(out, "was drained and removed from the cluster")
 		late := leaver == victim && code == 6 && strings.Contains(out, "the node was removed from the cluster; to rejoin")
 		if !drained && !late {
 			t.Errorf("node %d exited with code %d", n, code)
 		}
-		c.members = c.members[:n-1]
-		c.awaitStable(n - 1)
+		c.Members = c.Members[:n-1]
+		c.AwaitStable(n - 1)
 		checkBalanced(c, n-1)
 	}
-	c.checkKeys(600)
-	if out := c.mustRunCLI(first, "jobs"); strings.Count(out, "done") < maxNodes-2 {
+	c.CheckKeys(600)
+	if out := c.MustRunCLI(first, "jobs"); strings.Count(out, "done") < maxNodes-2 {
 		t.Error(out)
 	}
 }
 
 // startJob waits until the cluster accepts changes, and then runs a command that starts a job.
-func startJob(c *cluster, node *member, args ...string) (job api.Job) {
-	c.t.Helper()
-	out := c.changeCluster(node, append(args, "--yes", "--json")...)
+func startJob(c *Cluster, node *Member, args ...string) (job api.Job) {
+	c.T.Helper()
+	out := c.ChangeCluster(node, append(args, "--yes", "--json")...)
 	if err := json.Unmarshal([]byte(out), &job); err != nil {
-		c.t.Fatalf("%v: %s", err, out)
+		c.T.Fatalf("%v: %s", err, out)
 	}
 	return job
 }

@@ -14,9 +14,9 @@ func TestPipelinedScriptsStayWithinMaxBytes(t *testing.T) {
 	t.Parallel()
 	const maxBytes, valueSize, scripts = 1 << 20, 10_000, 400
 	c, addrs := startRedisCluster(t, "--buckets", "16")
-	c.mustRunCLI(c.members[0], "repair") // It builds the Merkle trees, without which a node cannot measure a namespace
-	c.mustRunCLI(c.members[0], "namespace", "set", "c:", "--max-bytes", "1MiB", "--yes")
-	c.awaitStable(3)
+	c.MustRunCLI(c.Members[0], "repair") // It builds the Merkle trees, without which a node cannot measure a namespace
+	c.MustRunCLI(c.Members[0], "namespace", "set", "c:", "--max-bytes", "1MiB", "--yes")
+	c.AwaitStable(3)
 	source := fmt.Sprintf("return redis.call('set', KEYS[1], string.rep('x', %d))", valueSize)
 	var pipeline [][]string
 	for i := range scripts {
@@ -40,8 +40,8 @@ func TestPipelinedScriptsStayWithinMaxBytes(t *testing.T) {
 
 func TestScriptsFollowLua51(t *testing.T) {
 	t.Parallel()
-	forRedisAndUnkai(t, nil, func(t *testing.T, p *process) {
-		c := redistest.Dial(t, p.addr)
+	forRedisAndUnkai(t, nil, func(t *testing.T, p *Process) {
+		c := redistest.Dial(t, p.Addr)
 		for source, want := range map[string]string{
 			"return {string.find('f(x)', ')')}":                     "*[ :4 :4 ]",
 			"--[=== x\nreturn 1":                                    ":1",

@@ -10,60 +10,60 @@ import (
 
 // sentinelHosts is three hosts with a Redis port at 6379 and a Sentinel port at 26379.
 type sentinelHosts struct {
-	*network
+	*Network
 	t         *testing.T
-	processes [3][]*process
-	launch    func(host int) []*process
+	processes [3][]*Process
+	launch    func(host int) []*Process
 	// awaitReplicas waits until any host may fail.
 	awaitReplicas func()
 }
 
-func startUnkaiHosts(t *testing.T) (*sentinelHosts, *cluster) {
-	h := &sentinelHosts{network: newNetwork(t, 3), t: t}
-	c := &cluster{t: t, useDefaultTimeout: true, flags: []string{"--redis", ":6379", "--sentinel", ":26379", "--metrics", ":11090"}}
+func startUnkaiHosts(t *testing.T) (*sentinelHosts, *Cluster) {
+	h := &sentinelHosts{Network: NewNetwork(t, 3), t: t}
+	c := &Cluster{T: t, UseDefaultTimeout: true, Flags: []string{"--redis", ":6379", "--sentinel", ":26379", "--metrics", ":11090"}}
 	for i, ip := range h.listAddrs("") {
-		c.members = append(c.members, &member{
-			process:       &process{addr: ip + ":11211", httpAddr: ip + ":11080"},
-			dir:           filepath.Join(t.TempDir(), "data"),
-			peer:          ip + ":11011",
-			commandPrefix: h.execPrefix(i),
+		c.Members = append(c.Members, &Member{
+			Process:       &Process{Addr: ip + ":11211", HTTPAddr: ip + ":11080"},
+			Dir:           filepath.Join(t.TempDir(), "data"),
+			Peer:          ip + ":11011",
+			CommandPrefix: h.ExecPrefix(i),
 		})
 	}
-	h.launch = func(i int) []*process {
-		c.startNode(i, c.members[0].peer)
-		return []*process{c.members[i].process}
+	h.launch = func(i int) []*Process {
+		c.StartNode(i, c.Members[0].Peer)
+		return []*Process{c.Members[i].Process}
 	}
-	h.awaitReplicas = func() { c.awaitStable(3) }
+	h.awaitReplicas = func() { c.AwaitStable(3) }
 	h.startHosts(0, 1, 2)
 	return h, c
 }
 
 // startValkeyHosts detects a failure after one second. The default is 30 seconds.
 func startValkeyHosts(t *testing.T) *sentinelHosts {
-	program := requireCondaProgram(t, "valkey-server")
-	h := &sentinelHosts{network: newNetwork(t, 3), t: t}
+	program := RequireCondaProgram(t, "valkey-server")
+	h := &sentinelHosts{Network: NewNetwork(t, 3), t: t}
 	var arguments [3][][]string
 	for i, ip := range h.listAddrs("") {
 		shared := fmt.Sprintf("bind %s\nprotected-mode no\ndir %s\n", ip, t.TempDir())
 		server := shared + "appendonly yes\nappendfsync always\nrepl-diskless-sync-delay 0\n"
 		if i > 0 {
-			server += "replicaof " + h.hostIP(0) + " 6379\n"
+			server += "replicaof " + h.HostIP(0) + " 6379\n"
 		}
-		sentinel := shared + "sentinel monitor mymaster " + h.hostIP(0) + " 6379 2\n" +
+		sentinel := shared + "sentinel monitor mymaster " + h.HostIP(0) + " 6379 2\n" +
 			"sentinel down-after-milliseconds mymaster 1000\nsentinel failover-timeout mymaster 3000\n"
-		arguments[i] = [][]string{{program, writeTempConfig(t, "server.conf", server)}, {program, writeTempConfig(t, "sentinel.conf", sentinel), "--sentinel"}}
+		arguments[i] = [][]string{{program, WriteTempConfig(t, "server.conf", server)}, {program, WriteTempConfig(t, "sentinel.conf", sentinel), "--sentinel"}}
 	}
-	h.launch = func(i int) (started []*process) {
+	h.launch = func(i int) (started []*Process) {
 		for _, args := range arguments[i] {
-			command := append(h.execPrefix(i), args...)
-			started = append(started, startProcess(t, fmt.Sprint("valkey ", i+1), command[0], command[1:]...))
+			command := append(h.ExecPrefix(i), args...)
+			started = append(started, StartProcess(t, fmt.Sprint("valkey ", i+1), command[0], command[1:]...))
 		}
 		return started
 	}
 	h.awaitReplicas = func() {
-		eventually(t, "each sentinel knows two replicas and two sentinels", func() error {
+		Eventually(t, "each sentinel knows two replicas and two sentinels", func() error {
 			for _, addr := range h.listAddrs(":26379") {
-				state := queryOnce(t, addr, "SENTINEL", "REPLICAS", "mymaster") + queryOnce(t, addr, "SENTINEL", "SENTINELS", "mymaster")
+				state := QueryOnce(t, addr, "SENTINEL", "REPLICAS", "mymaster") + QueryOnce(t, addr, "SENTINEL", "SENTINELS", "mymaster")
 				for _, want := range []string{`"master-link-status" $"ok"`, `"flags" $"slave"`, `"flags" $"sentinel`} {
 					if strings.Count(state, want) != 2 {
 						return fmt.Errorf("%s reports %s", addr, state)
@@ -78,7 +78,7 @@ func startValkeyHosts(t *testing.T) *sentinelHosts {
 }
 
 func (h *sentinelHosts) listAddrs(port string) []string {
-	return []string{h.hostIP(0) + port, h.hostIP(1) + port, h.hostIP(2) + port}
+	return []string{h.HostIP(0) + port, h.HostIP(1) + port, h.HostIP(2) + port}
 }
 
 func (h *sentinelHosts) startHosts(hosts ...int) {
@@ -91,10 +91,10 @@ func (h *sentinelHosts) startHosts(hosts ...int) {
 
 // awaitMaster returns the host that all sentinels name.
 func (h *sentinelHosts) awaitMaster() (master int) {
-	eventually(h.t, "the sentinels agree", func() error {
+	Eventually(h.t, "the sentinels agree", func() error {
 		var replies []string
 		for _, addr := range h.listAddrs(":26379") {
-			replies = append(replies, queryOnce(h.t, addr, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"))
+			replies = append(replies, QueryOnce(h.t, addr, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"))
 		}
 		master = slices.IndexFunc(h.listAddrs(""), func(ip string) bool { return replies[0] == fmt.Sprintf(`*[ $%q $"6379" ]`, ip) })
 		if master < 0 || slices.Min(replies) != slices.Max(replies) {
@@ -108,7 +108,7 @@ func (h *sentinelHosts) awaitMaster() (master int) {
 // killHost, like the other faults, calls during while the fault lasts and then repairs it.
 func (h *sentinelHosts) killHost(i int, during func()) {
 	for _, p := range h.processes[i] {
-		p.kill(h.t)
+		p.Kill(h.t)
 	}
 	during()
 	h.startHosts(i)
@@ -118,7 +118,7 @@ func (h *sentinelHosts) killHost(i int, during func()) {
 func (h *sentinelHosts) restartAll(last int, during func()) {
 	for _, i := range []int{(last + 1) % 3, (last + 2) % 3, last} {
 		for _, p := range h.processes[i] {
-			p.stopGracefully(h.t)
+			p.StopGracefully(h.t)
 		}
 		during()
 		h.startHosts(i)
@@ -128,8 +128,8 @@ func (h *sentinelHosts) restartAll(last int, during func()) {
 // isolateHost cuts a host off from the others. Clients still reach it.
 func (h *sentinelHosts) isolateHost(i int, during func()) {
 	others := []int{(i + 1) % 3, (i + 2) % 3}
-	h.setPartition(h.t, linksBetween([]int{i}, others)...)
+	h.SetPartition(h.t, LinksBetween([]int{i}, others)...)
 	during()
-	h.setPartition(h.t)
+	h.SetPartition(h.t)
 	h.startHosts()
 }

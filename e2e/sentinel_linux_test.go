@@ -18,7 +18,7 @@ import (
 
 // keyWriter is a client program that prints each acknowledged key, and logs each error.
 type keyWriter struct {
-	*process
+	*Process
 	mu      sync.Mutex
 	partial []byte
 	acks    []keyAck
@@ -34,7 +34,7 @@ func startKeyWriter(t *testing.T, h *sentinelHosts, command []string) *keyWriter
 	w := new(keyWriter)
 	cmd := exec.Command(command[0], slices.Concat(command[1:], h.listAddrs(""))...)
 	cmd.Stdout = w
-	w.process = startCommand(t, command[len(command)-1], cmd)
+	w.Process = StartCommand(t, command[len(command)-1], cmd)
 	return w
 }
 
@@ -58,12 +58,12 @@ func (w *keyWriter) listAcksSince(start time.Time) []keyAck {
 func awaitNewAcks(t *testing.T, writers []*keyWriter) {
 	start := time.Now()
 	for _, w := range writers {
-		eventually(t, w.name+" writes", func() error {
+		Eventually(t, w.Name+" writes", func() error {
 			if w.HasExited() {
-				t.Fatalf("%s exited:\n%s", w.name, w.output)
+				t.Fatalf("%s exited:\n%s", w.Name, w.Output)
 			}
 			if len(w.listAcksSince(start)) < 10 {
-				return errNotYet
+				return ErrNotYet
 			}
 			return nil
 		})
@@ -113,7 +113,7 @@ func measureFailovers(t *testing.T, h *sentinelHosts, commands [][]string) (resu
 		awaitNewAcks(t, writers)
 		master := redistest.Dial(t, h.listAddrs(":6379")[h.awaitMaster()])
 		for i, w := range writers {
-			r := failoverResult{name: fault.name + ", " + w.name, errors: strings.Count(w.output.String(), "\n") - logged[i]}
+			r := failoverResult{name: fault.name + ", " + w.Name, errors: strings.Count(w.Output.String(), "\n") - logged[i]}
 			logged[i] += r.errors
 			r.checkAcks(master, start, w.listAcksSince(start))
 			results = append(results, r)
@@ -123,12 +123,12 @@ func measureFailovers(t *testing.T, h *sentinelHosts, commands [][]string) (resu
 }
 
 func TestLibrariesFollowSentinel(t *testing.T) {
-	requireFullTier(t)
-	requireCondaProgram(t, "valkey-server")
-	useGlobalNodeModules(t)
+	RequireFullTier(t)
+	RequireCondaProgram(t, "valkey-server")
+	UseGlobalNodeModules(t)
 	node := testenv.RequireProgram(t, "node", "nodejs")
 	goWriter := filepath.Join(t.TempDir(), "writer")
-	mustRunProgram(t, "go", "build", "-C", "testdata/redis/go", "-o", goWriter, "./sentinel")
+	MustRunProgram(t, "go", "build", "-C", "testdata/redis/go", "-o", goWriter, "./sentinel")
 	commands := [][]string{
 		{requireCurrentPython(t), "testdata/sentinel/writer.py", "redis-py"},
 		{node, "testdata/sentinel/writer.js", "ioredis"},
@@ -166,15 +166,15 @@ func TestLibrariesFollowSentinel(t *testing.T) {
 // node-redis holds all commands while it queries the sentinels, and always tries the first one first. With
 // the manual's settings, it continues although that host neither responds nor refuses connections.
 func TestNodeRedisLeavesUnresponsiveHost(t *testing.T) {
-	requireFullTier(t)
-	useGlobalNodeModules(t)
+	RequireFullTier(t)
+	UseGlobalNodeModules(t)
 	command := []string{testenv.RequireProgram(t, "node", "nodejs"), "testdata/sentinel/writer.js", "node-redis"}
 	for name, inject := range map[string]func(h *sentinelHosts){
 		"unreachable": func(h *sentinelHosts) {
-			fromClients := link{from: h.hosts, to: 0}
-			h.setPartition(h.t, append(linksBetween([]int{0}, []int{1, 2}), fromClients)...)
+			fromClients := Link{From: h.Hosts, To: 0}
+			h.SetPartition(h.t, append(LinksBetween([]int{0}, []int{1, 2}), fromClients)...)
 		},
-		"paused": func(h *sentinelHosts) { h.processes[0][0].sendSignal(h.t, syscall.SIGSTOP) },
+		"paused": func(h *sentinelHosts) { h.processes[0][0].SendSignal(h.t, syscall.SIGSTOP) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, _ := startUnkaiHosts(t)
@@ -185,7 +185,7 @@ func TestNodeRedisLeavesUnresponsiveHost(t *testing.T) {
 			for range 20 { // Enough writes to span several seconds after the failover
 				awaitNewAcks(t, writers)
 			}
-			r := failoverResult{errors: strings.Count(writers[0].output.String(), "\n")}
+			r := failoverResult{errors: strings.Count(writers[0].Output.String(), "\n")}
 			r.checkAcks(redistest.Dial(t, h.listAddrs(":6379")[1]), start, writers[0].listAcksSince(start))
 			t.Logf("pause (s), lost, errors: %v", r)
 			if r.lost > 0 {
@@ -196,25 +196,25 @@ func TestNodeRedisLeavesUnresponsiveHost(t *testing.T) {
 }
 
 func TestSentinelsLeaveMasterWithHungDisk(t *testing.T) {
-	requireFullTier(t)
-	disk := mountLoopDisk(t)
-	c := &cluster{t: t, members: []*member{{dir: filepath.Join(disk, "data")}}}
-	data := []string{freeAddr(t), freeAddr(t)}
-	sentinels := []string{freeAddr(t), freeAddr(t)}
-	c.flags = []string{"--redis", data[0], "--sentinel", sentinels[0]}
-	c.startNode(0, "")
-	c.flags = nil
-	c.growTo(2)
-	c.flags = []string{"--redis", data[1], "--sentinel", sentinels[1]}
-	c.growTo(3)
-	awaitMasterAt(t, sentinels[1], data[0])
+	RequireFullTier(t)
+	disk := MountLoopDisk(t)
+	c := &Cluster{T: t, Members: []*Member{{Dir: filepath.Join(disk, "data")}}}
+	data := []string{FreeAddr(t), FreeAddr(t)}
+	sentinels := []string{FreeAddr(t), FreeAddr(t)}
+	c.Flags = []string{"--redis", data[0], "--sentinel", sentinels[0]}
+	c.StartNode(0, "")
+	c.Flags = nil
+	c.GrowTo(2)
+	c.Flags = []string{"--redis", data[1], "--sentinel", sentinels[1]}
+	c.GrowTo(3)
+	AwaitMasterAt(t, sentinels[1], data[0])
 	client := redistest.Dial(t, data[0])
-	mustRunProgram(t, "fsfreeze", "--freeze", disk)
-	defer mustRunProgram(t, "fsfreeze", "--unfreeze", disk)
+	MustRunProgram(t, "fsfreeze", "--freeze", disk)
+	defer MustRunProgram(t, "fsfreeze", "--unfreeze", disk)
 	if got := client.Receive(); got != "!EOF" {
 		t.Errorf("a client of the slow master got %s, want EOF", got)
 	}
 	for _, sentinel := range sentinels {
-		awaitMasterAt(t, sentinel, data[1])
+		AwaitMasterAt(t, sentinel, data[1])
 	}
 }

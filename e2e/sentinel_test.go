@@ -15,16 +15,16 @@ import (
 func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	dir, data, sentinel := createCertificates(t), freeAddr(t), freeAddr(t)
-	node := newServerConfig(t, "memory", "--redis", data, "--sentinel", sentinel, "--sentinel-name", "shop", "--advertise-redis", "db1.example:7000",
-		"--tls-cert", filepath.Join(dir, "node.crt"), "--tls-key", filepath.Join(dir, "node.key"), "--tls-optional", "http").startAsync(t)
+	dir, data, sentinel := CreateCertificates(t), FreeAddr(t), FreeAddr(t)
+	node := NewServerConfig(t, "memory", "--redis", data, "--sentinel", sentinel, "--sentinel-name", "shop", "--advertise-redis", "db1.example:7000",
+		"--tls-cert", filepath.Join(dir, "node.crt"), "--tls-key", filepath.Join(dir, "node.key"), "--tls-optional", "http").StartAsync(t)
 	roots := x509.NewCertPool()
 	if ca, err := os.ReadFile(filepath.Join(dir, "ca.crt")); err != nil || !roots.AppendCertsFromPEM(ca) {
 		t.Fatal("failed to load the CA:", err)
 	}
 	dial := func(addr string) *redistest.Client {
 		var conn net.Conn
-		eventually(t, addr+" accepts clients", func() (err error) {
+		Eventually(t, addr+" accepts clients", func() (err error) {
 			conn, err = tls.Dial("tcp", addr, &tls.Config{RootCAs: roots})
 			return err
 		})
@@ -32,13 +32,13 @@ func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
 	}
 	dial(sentinel)
 	const password = "a-long-enough-password"
-	runProgram(t, 0, binaryPath(t), "user", "add", "ops", "--can", "operate", "--password-file", writeTempConfig(t, "password", password), "--http", node.httpAddr)
-	runProgram(t, 0, binaryPath(t), "user", "require", "--yes", "--http", node.httpAddr)
+	RunProgram(t, 0, BinaryPath(t), "user", "add", "ops", "--can", "operate", "--password-file", WriteTempConfig(t, "password", password), "--http", node.HTTPAddr)
+	RunProgram(t, 0, BinaryPath(t), "user", "require", "--yes", "--http", node.HTTPAddr)
 	dial(data).Want("GET k", "-NOAUTH...")
 	c := dial(sentinel)
 	c.Want("HELLO 2", `*[ $"server"...`)
 	c.Want("SENTINEL get-master-addr-by-name shop", `*[ $"db1.example" $"7000" ]`)
 	c.Want("AUTH ops wrong", "-WRONGPASS...")
 	c.Want("AUTH ops "+password, "+OK")
-	node.stopGracefully(t)
+	node.StopGracefully(t)
 }

@@ -13,22 +13,22 @@ import (
 // A member ignores a new --zone or --weight. Its log and its status name the commands that apply them.
 func TestIgnoredZoneAndWeightAreReported(t *testing.T) {
 	t.Parallel()
-	c := &cluster{t: t, flags: []string{"--buckets", "16"}}
-	c.growTo(1)
-	m := c.members[0]
-	id := c.nodeID(m)
-	m.stopGracefully(t)
-	c.flags = append(c.flags, "--zone", "rack7", "--weight", "3")
-	c.startNode(0, "")
-	c.awaitStable(1)
-	readStatus := func() string { return runProgram(t, 0, binaryPath(t), "status", "--http", m.httpAddr) }
+	c := &Cluster{T: t, Flags: []string{"--buckets", "16"}}
+	c.GrowTo(1)
+	m := c.Members[0]
+	id := c.NodeID(m)
+	m.StopGracefully(t)
+	c.Flags = append(c.Flags, "--zone", "rack7", "--weight", "3")
+	c.StartNode(0, "")
+	c.AwaitStable(1)
+	readStatus := func() string { return RunProgram(t, 0, BinaryPath(t), "status", "--http", m.HTTPAddr) }
 	for _, command := range []string{"rezone " + id + " rack7", "weigh " + id + " 3"} {
 		advice := "unkai " + command
 		if status := readStatus(); !strings.Contains(status, advice) {
 			t.Fatalf("the status does not name %q: %s", advice, status)
 		}
-		m.awaitLog(t, advice)
-		c.mustRunCLI(m, append(strings.Fields(command), "--yes", "--wait")...)
+		m.AwaitLog(t, advice)
+		c.MustRunCLI(m, append(strings.Fields(command), "--yes", "--wait")...)
 	}
 	if status := readStatus(); strings.Contains(status, "is ignored") {
 		t.Errorf("a warning remains after the commands: %s", status)
@@ -48,20 +48,20 @@ func TestGatewayReportsWrongPeerName(t *testing.T) {
 		ca.WriteLeaf(cert, name, lifetime)
 		return []string{"--tls-cert", cert, "--tls-ca", caFile, "--tls-optional", "listen,http"}
 	}
-	peer := freeAddr(t)
-	newServerConfig(t, "memory", append(tlsFlags("unkai-node"), "--peer", peer)...).start(t)
+	peer := FreeAddr(t)
+	NewServerConfig(t, "memory", append(tlsFlags("unkai-node"), "--peer", peer)...).Start(t)
 
-	httpAddr := freeAddr(t)
-	args := []string{"gateway", "--join", peer, "--listen", freeAddr(t), "--http", httpAddr}
-	gateway := &member{process: startProcess(t, "gateway", binaryPath(t), append(args, tlsFlags("gateway.unkai-node")...)...)}
-	gateway.httpAddr = httpAddr
-	gateway.awaitLog(t, cause)
+	httpAddr := FreeAddr(t)
+	args := []string{"gateway", "--join", peer, "--listen", FreeAddr(t), "--http", httpAddr}
+	gateway := &Member{Process: StartProcess(t, "gateway", BinaryPath(t), append(args, tlsFlags("gateway.unkai-node")...)...)}
+	gateway.HTTPAddr = httpAddr
+	gateway.AwaitLog(t, cause)
 
-	if code, text := gateway.httpGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, cause) {
+	if code, text := gateway.HTTPGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, cause) {
 		t.Errorf("/readyz: %d %s", code, text)
 	}
 	for _, command := range []string{"status", "health"} {
-		if out := runProgram(t, 1, binaryPath(t), command, "--http", httpAddr); !strings.Contains(out, cause) {
+		if out := RunProgram(t, 1, BinaryPath(t), command, "--http", httpAddr); !strings.Contains(out, cause) {
 			t.Errorf("unkai %s does not give the cause: %s", command, out)
 		}
 	}

@@ -15,8 +15,8 @@ import (
 
 // flappingCluster is five nodes with the always-writable prefix "w:". The link of the last one flaps.
 type flappingCluster struct {
-	*cluster
-	network *network
+	*Cluster
+	network *Network
 }
 
 const flappingNode = 4
@@ -24,21 +24,21 @@ const flappingNode = 4
 var largeValueFlags = []string{"--max-value", "4MiB", "--buckets", "16"}
 
 func startFlappingCluster(t *testing.T) *flappingCluster {
-	c := &flappingCluster{&cluster{t: t, flags: largeValueFlags}, newNetwork(t, flappingNode+1)}
-	c.network.startNodes(c.cluster)
-	c.mustRunCLI(c.members[0], "namespace", "set", "w:", "--r", "1", "--w", "1", "--yes")
-	c.awaitStable(len(c.members))
+	c := &flappingCluster{&Cluster{T: t, Flags: largeValueFlags}, NewNetwork(t, flappingNode+1)}
+	c.network.StartNodes(c.Cluster)
+	c.MustRunCLI(c.Members[0], "namespace", "set", "w:", "--r", "1", "--w", "1", "--yes")
+	c.AwaitStable(len(c.Members))
 	return c
 }
 
 // findForeignKey returns a key of which the flapping node is no replica.
 func (c *flappingCluster) findForeignKey(prefix string) (key string, replicas []string) {
-	id := c.nodeID(c.members[flappingNode])
+	id := c.NodeID(c.Members[flappingNode])
 	for i := 0; ; i++ {
 		var location struct{ Replicas []string }
 		key = fmt.Sprint(prefix, i)
-		if err := c.members[0].getJSON("/v1/locate?key="+key, &location); err != nil {
-			c.t.Fatal(err)
+		if err := c.Members[0].GetJSON("/v1/locate?key="+key, &location); err != nil {
+			c.T.Fatal(err)
 		}
 		if !slices.Contains(location.Replicas, id) {
 			return key, location.Replicas
@@ -47,61 +47,61 @@ func (c *flappingCluster) findForeignKey(prefix string) (key string, replicas []
 }
 
 // duringPartition isolates the flapping node while f runs, and then waits until it has few hints left.
-func (c *flappingCluster) duringPartition(hintsLeft int64, f func(isolated *rawConn)) {
-	c.network.setPartition(c.t, linksBetween([]int{0, 1, 2, 3}, []int{flappingNode})...)
+func (c *flappingCluster) duringPartition(hintsLeft int64, f func(isolated *Conn)) {
+	c.network.SetPartition(c.T, LinksBetween([]int{0, 1, 2, 3}, []int{flappingNode})...)
 	c.awaitFlappingNode(func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == flappingNode })
-	f(connect(c.t, c.members[flappingNode].process))
-	c.network.setPartition(c.t)
+	f(Connect(c.T, c.Members[flappingNode].Process))
+	c.network.SetPartition(c.T)
 	c.awaitFlappingNode(func(s *api.Status) bool {
 		return len(s.FaultTolerance.Unreachable) == 0 && s.Eventual.Hints <= hintsLeft
 	})
 }
 
 func (c *flappingCluster) awaitFlappingNode(isDone func(*api.Status) bool) {
-	c.t.Helper()
-	eventually(c.t, "the flapping node has the expected status", func() error {
+	c.T.Helper()
+	Eventually(c.T, "the flapping node has the expected status", func() error {
 		var s api.Status
-		if err := c.members[flappingNode].getJSON("/v1/status", &s); err != nil || isDone(&s) {
+		if err := c.Members[flappingNode].GetJSON("/v1/status", &s); err != nil || isDone(&s) {
 			return err
 		}
 		return fmt.Errorf("%+v, %+v", s.FaultTolerance, s.Eventual)
 	})
 }
 
-// expectLine is expectReply without the read of a strong key, which would fail at an isolated node.
-func expectLine(t *testing.T, conn *rawConn, request, want string) {
+// expectLine is ExpectReply without the read of a strong key, which would fail at an isolated node.
+func expectLine(t *testing.T, conn *Conn, request, want string) {
 	t.Helper()
-	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.WriteString(conn, request); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := conn.r.ReadString('\n'); strings.TrimSpace(got) != want {
+	if got, err := conn.Reader.ReadString('\n'); strings.TrimSpace(got) != want {
 		t.Fatalf("%.40q: got %q, %v; want %q", request, got, err, want)
 	}
 }
 
-func countValues(c *cluster, key string) int {
-	c.t.Helper()
+func countValues(c *Cluster, key string) int {
+	c.T.Helper()
 	var item struct{ Siblings []json.RawMessage }
-	out, err := c.runCLI(c.members[0], "get", key, "--json")
+	out, err := c.RunCLI(c.Members[0], "get", key, "--json")
 	if err != nil || json.Unmarshal([]byte(out), &item) != nil {
-		c.t.Fatalf("get %s: %v: %.200s", key, err, out)
+		c.T.Fatalf("get %s: %v: %.200s", key, err, out)
 	}
 	return 1 + len(item.Siblings)
 }
 
 // Writes behind a flapping link leave records that can be read, repaired, moved, backed up and restored.
 func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	c := startFlappingCluster(t)
-	first := c.members[0]
+	first := c.Members[0]
 	overwritten, _ := c.findForeignKey("w:set")
 	crowded, replicas := c.findForeignKey("w:add")
 	added, _ := c.findForeignKey("w:counter")
 	vivified, _ := c.findForeignKey("w:limiter")
-	count := func(conn *rawConn) {
+	count := func(conn *Conn) {
 		expectLine(t, conn, "add "+added+" 0 0 1\r\n1\r\n", "STORED")
 		expectLine(t, conn, "incr "+added+" 5\r\n", "6")
 		expectLine(t, conn, "ma "+vivified+" N0 J1\r\n", "HD")
@@ -110,41 +110,41 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 	const fitting = 4 // Siblings of 4 MiB
 	for i := range 18 {
 		value := fmt.Sprintf("%d\r\n%s\r\n", 4<<20, strings.Repeat(string(rune('a'+i)), 4<<20))
-		c.duringPartition(min(int64(i/fitting), 1), func(isolated *rawConn) {
+		c.duringPartition(min(int64(i/fitting), 1), func(isolated *Conn) {
 			expectLine(t, isolated, "set "+overwritten+" 0 0 "+value, "STORED")
 			if i <= fitting {
 				expectLine(t, isolated, "add "+crowded+" 0 0 "+value, "STORED")
 			}
 			if i == 0 {
 				count(isolated)
-				count(connect(t, first.process))
+				count(Connect(t, first.Process))
 			}
 		})
 	}
-	conn := connect(t, first.process)
+	conn := Connect(t, first.Process)
 	expectLine(t, conn, "incr "+added+" 0\r\n", "11")
 	expectLine(t, conn, "incr "+vivified+" 0\r\n", "12")
-	if n := countValues(c.cluster, overwritten); n != 1 {
+	if n := countValues(c.Cluster, overwritten); n != 1 {
 		t.Errorf("successive sets have left %d values", n)
 	}
 	// The key has one more sibling if its replicas have accepted different hints and then merged them.
-	c.awaitCLIOutput(first, " siblings of ", "status")
-	c.awaitCLIOutput(first, fmt.Sprintf("the key is %q", crowded), "status")
-	t.Log(c.mustRunCLI(first, "status"))
-	c.mustRunCLI(first, "repair")
+	c.AwaitCLIOutput(first, " siblings of ", "status")
+	c.AwaitCLIOutput(first, fmt.Sprintf("the key is %q", crowded), "status")
+	t.Log(c.MustRunCLI(first, "status"))
+	c.MustRunCLI(first, "repair")
 
 	backup := filepath.Join(t.TempDir(), "backup")
-	c.mustRunCLI(first, "backup", backup)
-	restored := &cluster{t: t, flags: largeValueFlags}
-	restored.growTo(3)
-	restored.mustRunCLI(restored.members[0], "restore", backup)
+	c.MustRunCLI(first, "backup", backup)
+	restored := &Cluster{T: t, Flags: largeValueFlags}
+	restored.GrowTo(3)
+	restored.MustRunCLI(restored.Members[0], "restore", backup)
 	if n := countValues(restored, crowded); n < fitting {
 		t.Errorf("the restored key has %d values", n)
 	}
 
-	leaving := replicas[slices.IndexFunc(replicas, func(id string) bool { return id != c.nodeID(first) })]
-	c.mustRunCLI(first, "detach", leaving, "--yes")
-	if n := countValues(c.cluster, crowded); n < fitting {
+	leaving := replicas[slices.IndexFunc(replicas, func(id string) bool { return id != c.NodeID(first) })]
+	c.MustRunCLI(first, "detach", leaving, "--yes")
+	if n := countValues(c.Cluster, crowded); n < fitting {
 		t.Errorf("after the detach, the key has %d values", n)
 	}
 	expectLine(t, conn, "set "+crowded+" 0 0 1\r\nv\r\n", "STORED")

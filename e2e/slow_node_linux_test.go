@@ -29,18 +29,18 @@ type requestLog struct {
 }
 
 // startMixedLoad has 16 clients send gets and 20 % sets to the members in turn. Four more share a Go client.
-func startMixedLoad(t testing.TB, members ...*member) *requestLog {
+func startMixedLoad(t testing.TB, members ...*Member) *requestLog {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	l := &requestLog{failed: map[time.Time]error{}, stop: func() { cancel(); running.Wait() }}
-	goClient, err := client.Dial(ctx, []string{members[0].addr}, client.Options{})
+	goClient, err := client.Dial(ctx, []string{members[0].Addr}, client.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = goClient.Close() })
 	for i := range 20 {
-		plain := memcache.New(members[i%len(members)].addr)
-		plain.Timeout = waitTimeout
+		plain := memcache.New(members[i%len(members)].Addr)
+		plain.Timeout = WaitTimeout
 		running.Go(func() {
 			for wait.Sleep(ctx, 2*time.Millisecond) == nil {
 				var err error
@@ -78,11 +78,11 @@ func (l *requestLog) expectNoFailureSince(t testing.TB, since time.Time) {
 	}
 }
 
-func awaitSlowNode(c *cluster, observer *member, cause string, mustStall bool) (ft *api.FaultTolerance) {
-	c.t.Helper()
-	eventually(c.t, "a slow "+cause+" is reported", func() error {
+func awaitSlowNode(c *Cluster, observer *Member, cause string, mustStall bool) (ft *api.FaultTolerance) {
+	c.T.Helper()
+	Eventually(c.T, "a slow "+cause+" is reported", func() error {
 		var s api.Status
-		if err := observer.getJSON("/v1/status", &s); err != nil {
+		if err := observer.GetJSON("/v1/status", &s); err != nil {
 			return err
 		}
 		if ft = s.FaultTolerance; len(ft.Slow) != 1 || ft.Slow[0].Cause != cause || mustStall && !ft.Slow[0].Stalled {
@@ -95,157 +95,157 @@ func awaitSlowNode(c *cluster, observer *member, cause string, mustStall bool) (
 
 // The node that serves all clients waits for its own work, which is no fault.
 func TestBusyNodeIsNotSlow(t *testing.T) {
-	requireIdleMachine(t)
-	c := &cluster{t: t}
-	c.growTo(3)
+	RequireIdleMachine(t)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
 	for _, load := range []string{"--connections 800 --reads 50", "--connections 16 --pipeline 500 --reads 0"} {
-		c.runWhenReady(c.members[0], strings.Fields("bench --yes --keep --preload=false --duration 15s "+load)...)
+		c.RunWhenReady(c.Members[0], strings.Fields("bench --yes --keep --preload=false --duration 15s "+load)...)
 	}
-	c.expectNoSlowWarning()
+	c.ExpectNoSlowWarning()
 }
 
 // All nodes serve their clients while one disk hangs, and the operator can see and replace that node.
 func TestHungDisk(t *testing.T) {
-	requireFullTier(t)
-	disk := mountLoopDisk(t)
-	c := &cluster{t: t, useDefaultTimeout: true, members: []*member{{dir: filepath.Join(disk, "data")}}}
-	c.startNode(0, "")
-	c.growTo(3)
-	hung, healthy := c.members[0], c.members[1]
-	clients := append(slices.Clone(c.members), c.startGateway(healthy.peer))
+	RequireFullTier(t)
+	disk := MountLoopDisk(t)
+	c := &Cluster{T: t, UseDefaultTimeout: true, Members: []*Member{{Dir: filepath.Join(disk, "data")}}}
+	c.StartNode(0, "")
+	c.GrowTo(3)
+	hung, healthy := c.Members[0], c.Members[1]
+	clients := append(slices.Clone(c.Members), c.StartGateway(healthy.Peer))
 	load := startMixedLoad(t, clients...)
 	defer load.stop()
-	c.writeKeys(200)
-	mustRunProgram(t, "fsfreeze", "--freeze", disk)
-	defer mustRunProgram(t, "fsfreeze", "--unfreeze", disk)
+	c.WriteKeys(200)
+	MustRunProgram(t, "fsfreeze", "--freeze", disk)
+	defer MustRunProgram(t, "fsfreeze", "--unfreeze", disk)
 	noticedAt := time.Now().Add(time.Second)
-	c.checkLinearizable(0, c.endpoints(), func() {
-		for _, m := range c.members {
+	c.CheckLinearizable(0, c.Endpoints(), func() {
+		for _, m := range c.Members {
 			if ft := awaitSlowNode(c, m, "disk", true); ft.RestartSafe {
-				t.Errorf("%s calls a restart safe", m.name)
+				t.Errorf("%s calls a restart safe", m.Name)
 			}
 		}
 	})
 	// A write that races with a flush is in doubt while one replica does not respond.
-	pause(3 * time.Second)
+	Pause(3 * time.Second)
 	load.stop()
 	load.expectNoFailureSince(t, noticedAt)
 	for _, m := range clients {
-		connect(t, m.process).expectReply(t, "flush_all\r\nget stays1\r\n", "OK\nEND")
+		Connect(t, m.Process).ExpectReply(t, "flush_all\r\nget stays1\r\n", "OK\nEND")
 	}
 	load = startMixedLoad(t, clients...)
 	defer load.stop()
-	c.writeKeys(200)
-	pause(10 * time.Second) // The node tries to save its address book
-	if code, text := hung.httpGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "disk") {
+	c.WriteKeys(200)
+	Pause(10 * time.Second) // The node tries to save its address book
+	if code, text := hung.HTTPGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "disk") {
 		t.Errorf("/readyz: %d %s", code, text)
 	}
-	if _, text := hung.httpGet(t, "/metrics"); !strings.Contains(text, `unkai_node_slow{cause="disk"`) {
+	if _, text := hung.HTTPGet(t, "/metrics"); !strings.Contains(text, `unkai_node_slow{cause="disk"`) {
 		t.Error("the metrics do not name the slow disk")
 	}
 	for _, command := range []string{"status", "nodes"} {
-		out, _ := c.runCLI(healthy, command) // The exit code reports the problem
+		out, _ := c.RunCLI(healthy, command) // The exit code reports the problem
 		if t.Log(out); !strings.Contains(out, "is slow (disk)") {
 			t.Errorf("%s does not name the slow disk", command)
 		}
 	}
-	c.mustRunCLI(healthy, "backup", filepath.Join(t.TempDir(), "backup"))
+	c.MustRunCLI(healthy, "backup", filepath.Join(t.TempDir(), "backup"))
 	load.stop()
 	load.expectNoFailureSince(t, noticedAt)
 
 	// The hung node cannot learn of this user, so a backup must read the settings elsewhere.
-	c.mustRunCLI(healthy, "user", "add", "app", "--can", "read", "--save", filepath.Join(t.TempDir(), "login"))
-	if out := c.mustRunCLI(hung, "backup", filepath.Join(t.TempDir(), "backup")); !strings.Contains(out, "1 user") {
+	c.MustRunCLI(healthy, "user", "add", "app", "--can", "read", "--save", filepath.Join(t.TempDir(), "login"))
+	if out := c.MustRunCLI(hung, "backup", filepath.Join(t.TempDir(), "backup")); !strings.Contains(out, "1 user") {
 		t.Errorf("a backup through the hung node lacks the user: %s", out)
 	}
 
-	c.members = append(c.members, &member{dir: t.TempDir(), manualAttach: true})
-	c.startNode(3, healthy.peer)
-	c.mustRunCLI(healthy, "replace", hung.peer, c.members[3].peer, "--yes")
-	c.members = c.members[1:]
-	c.awaitStable(3)
-	c.checkKeys(200)
+	c.Members = append(c.Members, &Member{Dir: t.TempDir(), ManualAttach: true})
+	c.StartNode(3, healthy.Peer)
+	c.MustRunCLI(healthy, "replace", hung.Peer, c.Members[3].Peer, "--yes")
+	c.Members = c.Members[1:]
+	c.AwaitStable(3)
+	c.CheckKeys(200)
 }
 
 // A disk can hang between the fsync of a commit and the update of the file "synced".
 func TestHungSyncedFileDoesNotPauseNode(t *testing.T) {
-	requireIdleMachine(t)
-	disk := mountLoopDisk(t)
-	c := &cluster{t: t}
-	c.growTo(3)
-	hung := c.members[2]
-	hung.stopGracefully(t)
-	mustRunProgram(t, "mv", filepath.Join(hung.dir, "synced"), disk)
-	mustRunProgram(t, "ln", "-s", filepath.Join(disk, "synced"), hung.dir)
-	c.startNode(2, "")
-	c.awaitStable(3)
-	mustRunProgram(t, "fsfreeze", "--freeze", disk)
-	defer mustRunProgram(t, "fsfreeze", "--unfreeze", disk)
-	for _, m := range c.members {
+	RequireIdleMachine(t)
+	disk := MountLoopDisk(t)
+	c := &Cluster{T: t}
+	c.GrowTo(3)
+	hung := c.Members[2]
+	hung.StopGracefully(t)
+	MustRunProgram(t, "mv", filepath.Join(hung.Dir, "synced"), disk)
+	MustRunProgram(t, "ln", "-s", filepath.Join(disk, "synced"), hung.Dir)
+	c.StartNode(2, "")
+	c.AwaitStable(3)
+	MustRunProgram(t, "fsfreeze", "--freeze", disk)
+	defer MustRunProgram(t, "fsfreeze", "--unfreeze", disk)
+	for _, m := range c.Members {
 		awaitSlowNode(c, m, "disk", true)
 	}
-	if failed, err := setBurst(100, 5, 100_000).send(hung.addr); failed > 0 { // The burst causes garbage collections
+	if failed, err := setBurst(100, 5, 100_000).send(hung.Addr); failed > 0 { // The burst causes garbage collections
 		t.Errorf("%d clients of the hung node failed: %v", failed, err)
 	}
 }
 
 func TestStarvedNode(t *testing.T) {
-	requireFullTier(t)
-	group := newCgroup(t, "cpu")
-	c := &cluster{t: t, useDefaultTimeout: true, members: []*member{{dir: t.TempDir(), commandPrefix: group.commandPrefix()}}}
-	c.startNode(0, "")
-	c.growTo(3)
-	load := startMixedLoad(t, c.members[1], c.members[2], c.startGateway(c.members[1].peer))
+	RequireFullTier(t)
+	group := NewCgroup(t, "cpu")
+	c := &Cluster{T: t, UseDefaultTimeout: true, Members: []*Member{{Dir: t.TempDir(), CommandPrefix: group.CommandPrefix()}}}
+	c.StartNode(0, "")
+	c.GrowTo(3)
+	load := startMixedLoad(t, c.Members[1], c.Members[2], c.StartGateway(c.Members[1].Peer))
 	defer load.stop()
-	c.writeKeys(200)
-	group.limitCPU(0.01)
+	c.WriteKeys(200)
+	group.LimitCPU(0.01)
 	noticedAt := time.Now().Add(time.Second)
-	c.checkLinearizable(5*time.Second, c.endpoints()[1:], func() { awaitSlowNode(c, c.members[1], "cpu", false) })
-	group.limitCPU(2)
-	c.awaitCLIOutput(c.members[1], "healthy", "status")
-	pause(2 * time.Second)
+	c.CheckLinearizable(5*time.Second, c.Endpoints()[1:], func() { awaitSlowNode(c, c.Members[1], "cpu", false) })
+	group.LimitCPU(2)
+	c.AwaitCLIOutput(c.Members[1], "healthy", "status")
+	Pause(2 * time.Second)
 	load.stop()
 	load.expectNoFailureSince(t, noticedAt)
 }
 
 func TestRestartedNodeTakesKeysBack(t *testing.T) {
-	requireFullTier(t)
-	c := &cluster{t: t, useDefaultTimeout: true}
-	c.growTo(3)
-	load := startMixedLoad(t, c.startGateway(c.members[0].peer))
+	RequireFullTier(t)
+	c := &Cluster{T: t, UseDefaultTimeout: true}
+	c.GrowTo(3)
+	load := startMixedLoad(t, c.StartGateway(c.Members[0].Peer))
 	defer load.stop()
 	for round := range 12 {
-		c.members[round%3].kill(t)
-		pause(time.Second)
+		c.Members[round%3].Kill(t)
+		Pause(time.Second)
 		restartedAt := time.Now()
-		c.startNode(round%3, "")
-		pause(2 * time.Second)
+		c.StartNode(round%3, "")
+		Pause(2 * time.Second)
 		load.expectNoFailureSince(t, restartedAt)
 	}
 }
 
 func TestNodeWithBlockedLogReconnects(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	pipe := filepath.Join(t.TempDir(), "stderr")
-	mustRunProgram(t, "mkfifo", pipe)
+	MustRunProgram(t, "mkfifo", pipe)
 	fd, err := syscall.Open(pipe, syscall.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &cluster{t: t}
-	c.growTo(2)
-	blocked := &member{dir: t.TempDir(), commandPrefix: []string{"sh", "-c", `exec "$@" 2>"$0"`, pipe}}
-	c.members = append(c.members, blocked)
+	c := &Cluster{T: t}
+	c.GrowTo(2)
+	blocked := &Member{Dir: t.TempDir(), CommandPrefix: []string{"sh", "-c", `exec "$@" 2>"$0"`, pipe}}
+	c.Members = append(c.Members, blocked)
 	t.Cleanup(func() { _ = syscall.Close(fd) })
-	c.launchNode(2, c.members[0].peer)
-	c.awaitStable(3)
+	c.LaunchNode(2, c.Members[0].Peer)
+	c.AwaitStable(3)
 	for err == nil {
 		_, err = syscall.Write(fd, []byte{0})
 	}
-	c.members[0].kill(t)
-	c.startNode(0, "")
-	c.awaitCLIOutput(blocked, "healthy", "status")
-	c.members[1].kill(t)
-	c.awaitCLIOutput(blocked, "all keys are available", "status")
-	connect(t, blocked.process).expectReply(t, "set k 0 0 1\r\nv\r\n", "STORED")
+	c.Members[0].Kill(t)
+	c.StartNode(0, "")
+	c.AwaitCLIOutput(blocked, "healthy", "status")
+	c.Members[1].Kill(t)
+	c.AwaitCLIOutput(blocked, "all keys are available", "status")
+	Connect(t, blocked.Process).ExpectReply(t, "set k 0 0 1\r\nv\r\n", "STORED")
 }

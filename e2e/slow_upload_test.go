@@ -10,13 +10,13 @@ import (
 
 // At --max-connections, a new client does not evict one that uploads a value at 50 kB/s.
 func TestSteadyUploadKeepsItsConnection(t *testing.T) {
-	requireIdleMachine(t)
+	RequireIdleMachine(t)
 	const size, piece, slowPieces = 900_000, 5000, 40
-	node := newServerConfig(t, "memory", "--max-connections", "1").start(t)
-	var uploader *rawConn
-	eventually(t, "the only slot is free", func() error {
-		uploader = connect(t, node)
-		_, err := uploader.roundTrip(nil)
+	node := NewServerConfig(t, "memory", "--max-connections", "1").Start(t)
+	var uploader *Conn
+	Eventually(t, "the only slot is free", func() error {
+		uploader = Connect(t, node)
+		_, err := uploader.RoundTrip(nil)
 		return err
 	})
 	send := func(text string) {
@@ -27,10 +27,10 @@ func TestSteadyUploadKeepsItsConnection(t *testing.T) {
 	send(fmt.Sprintf("set k 0 0 %d\r\n", size))
 	for range slowPieces {
 		send(strings.Repeat("v", piece))
-		if node.checkServing() == nil {
+		if node.CheckServing() == nil {
 			t.Fatal("a new client has taken the slot")
 		}
-		pause(100 * time.Millisecond)
+		Pause(100 * time.Millisecond)
 	}
-	uploader.expectReply(t, strings.Repeat("v", size-slowPieces*piece)+"\r\n", "STORED")
+	uploader.ExpectReply(t, strings.Repeat("v", size-slowPieces*piece)+"\r\n", "STORED")
 }

@@ -11,7 +11,7 @@ import (
 
 // The disks of exited test processes are unmounted, and those of running ones are not.
 func TestStaleDisksAreUnmounted(t *testing.T) {
-	liveDisk := mountDisk(t, 1<<20)
+	liveDisk := MountDisk(t, 1<<20)
 	exited := exec.Command("true")
 	if err := exited.Run(); err != nil {
 		t.Fatal(err)

@@ -25,15 +25,15 @@ type steadyLoad struct {
 	maxLatencyMs                 atomic.Int64 // Since the last reset
 }
 
-func startSteadyLoad(c *cluster, g *member) *steadyLoad {
+func startSteadyLoad(c *Cluster, g *Member) *steadyLoad {
 	s := new(steadyLoad)
-	python, php := testenv.RequireProgram(c.t, "/usr/bin/python3", "python3"), requirePHP(c.t)
+	python, php := testenv.RequireProgram(c.T, "/usr/bin/python3", "python3"), requirePHP(c.T)
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
-		testenv.SkipOrFailInCI(c.t, "pymemcache is missing (Debian: python3-pymemcache)")
+		testenv.SkipOrFailInCI(c.T, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
 	for i := range 5 {
-		s.apps = append(s.apps, startScript(c.t, python, "testdata/clients/steady.py", fmt.Sprint("python", i, "-"), g.addr),
-			startScript(c.t, php, "testdata/clients/steady.php", fmt.Sprint("php", i, "-"), g.addr))
+		s.apps = append(s.apps, startScript(c.T, python, "testdata/clients/steady.py", fmt.Sprint("python", i, "-"), g.Addr),
+			startScript(c.T, php, "testdata/clients/steady.php", fmt.Sprint("php", i, "-"), g.Addr))
 	}
 	for _, app := range s.apps {
 		s.wg.Go(func() {
@@ -46,7 +46,7 @@ func startSteadyLoad(c *cluster, g *member) *steadyLoad {
 					_, err = fmt.Sscan(reply, &results, &latencyMs)
 				}
 				if err != nil {
-					c.t.Errorf("%s: %v", app.p.name, err)
+					c.T.Errorf("%s: %v", app.p.Name, err)
 					return
 				}
 				s.done.Add(int64(len(results)))
@@ -69,23 +69,23 @@ var everyNode = flag.Bool("every-node", false, "apply each fault to every node, 
 // machine stalls.
 func TestApplicationsSurviveNodeFaults(t *testing.T) {
 	if !*everyNode {
-		requireIdleMachine(t)
+		RequireIdleMachine(t)
 	}
-	c := &cluster{t: t, useDefaultTimeout: *everyNode}
-	c.growTo(5)
-	s := startSteadyLoad(c, c.startGateway(c.members[0].peer))
+	c := &Cluster{T: t, UseDefaultTimeout: *everyNode}
+	c.GrowTo(5)
+	s := startSteadyLoad(c, c.StartGateway(c.Members[0].Peer))
 	runPhase := func(phase string, injectFaults func()) {
 		done, inDoubt, failed := s.done.Load(), s.inDoubt.Load(), s.failed.Load()
 		s.maxLatencyMs.Store(0)
 		injectFaults()
-		pause(1500 * time.Millisecond) // The applications report once per second
+		Pause(1500 * time.Millisecond) // The applications report once per second
 		t.Logf("%s: %d operations, %d in doubt, %d failed, the longest took %d ms", phase,
 			s.done.Load()-done, s.inDoubt.Load()-inDoubt, s.failed.Load()-failed, s.maxLatencyMs.Load())
 		if n := s.inDoubt.Load() - inDoubt; n > 2*int64(len(s.apps)) {
 			t.Errorf("%s: %d changes are in doubt", phase, n)
 		}
 	}
-	eventually(t, "the applications have started", func() error {
+	Eventually(t, "the applications have started", func() error {
 		if s.done.Load() == 0 {
 			return errors.New("no operations yet")
 		}
@@ -93,34 +93,34 @@ func TestApplicationsSurviveNodeFaults(t *testing.T) {
 	})
 	rounds := 1
 	if *everyNode {
-		rounds = len(c.members)
+		rounds = len(c.Members)
 	}
 	for n := range rounds {
 		killed, paused, restarted := n, (n+1)%5, (n+2)%5
 		runPhase("a node is killed", func() {
-			c.members[killed].kill(t)
-			c.startNode(killed, c.members[paused].peer)
-			c.awaitStable(5)
+			c.Members[killed].Kill(t)
+			c.StartNode(killed, c.Members[paused].Peer)
+			c.AwaitStable(5)
 		})
 		runPhase("a node is paused", func() {
-			c.members[paused].sendSignal(t, syscall.SIGSTOP)
-			pause(3 * time.Second)
-			c.members[paused].sendSignal(t, syscall.SIGCONT)
-			c.awaitStable(5)
+			c.Members[paused].SendSignal(t, syscall.SIGSTOP)
+			Pause(3 * time.Second)
+			c.Members[paused].SendSignal(t, syscall.SIGCONT)
+			c.AwaitStable(5)
 		})
 		runPhase("a node is restarted", func() {
-			c.members[restarted].sendSignal(t, syscall.SIGTERM)
-			c.members[restarted].awaitExit(t)
-			c.startNode(restarted, c.members[paused].peer)
-			c.awaitStable(5)
+			c.Members[restarted].SendSignal(t, syscall.SIGTERM)
+			c.Members[restarted].AwaitExit(t)
+			c.StartNode(restarted, c.Members[paused].Peer)
+			c.AwaitStable(5)
 		})
 	}
 	for range rounds {
-		runPhase("a node joins", func() { c.growTo(6) })
+		runPhase("a node joins", func() { c.GrowTo(6) })
 		runPhase("a node leaves", func() {
-			c.changeCluster(c.members[1], "detach", c.members[0].peer, "--yes", "--wait")
-			c.members = c.members[1:]
-			c.awaitStable(5)
+			c.ChangeCluster(c.Members[1], "detach", c.Members[0].Peer, "--yes", "--wait")
+			c.Members = c.Members[1:]
+			c.AwaitStable(5)
 		})
 	}
 	s.stop.Store(true)
@@ -129,7 +129,7 @@ func TestApplicationsSurviveNodeFaults(t *testing.T) {
 	if s.failed.Load() > 0 || s.wrong.Load() > 0 {
 		t.Errorf("%d operations failed, and %d reads returned a wrong value", s.failed.Load(), s.wrong.Load())
 		for _, app := range s.apps {
-			t.Logf("%s: %s", app.p.name, app.p.output)
+			t.Logf("%s: %s", app.p.Name, app.p.Output)
 		}
 	}
 }

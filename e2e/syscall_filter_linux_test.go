@@ -11,25 +11,25 @@ import (
 
 // systemd kills a process that makes a system call outside the filter of its unit.
 func TestBusyNodeRunsUnderSystemCallFilter(t *testing.T) {
-	requireFullTier(t)
+	RequireFullTier(t)
 	testenv.RequireProgram(t, "systemd-analyze", "systemd")
 	const filter = "testdata/syscall_filter.py"
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
-	m := &member{dir: t.TempDir(), commandPrefix: []string{python, filter}}
-	c := &cluster{t: t, members: []*member{m}}
-	c.startNode(0, "")
-	addr, httpAddr := freeAddr(t), freeAddr(t)
-	gateway := startProcess(t, "gateway", python, filter, binaryPath(t), "gateway", "--join", m.peer, "--listen", addr, "--http", httpAddr, longTimeoutFlag)
-	gateway.addr, gateway.httpAddr = addr, httpAddr
-	gateway.awaitServing(t)
-	connect(t, gateway).expectReply(t, "get key\r\n", "END")
-	conn := connect(t, m.process)
+	m := &Member{Dir: t.TempDir(), CommandPrefix: []string{python, filter}}
+	c := &Cluster{T: t, Members: []*Member{m}}
+	c.StartNode(0, "")
+	addr, httpAddr := FreeAddr(t), FreeAddr(t)
+	gateway := StartProcess(t, "gateway", python, filter, BinaryPath(t), "gateway", "--join", m.Peer, "--listen", addr, "--http", httpAddr, LongTimeoutFlag)
+	gateway.Addr, gateway.HTTPAddr = addr, httpAddr
+	gateway.AwaitServing(t)
+	Connect(t, gateway).ExpectReply(t, "get key\r\n", "END")
+	conn := Connect(t, m.Process)
 	for start := time.Now(); time.Since(start) < 10*time.Second; {
-		conn.expectReply(t, "set key 0 0 0 noreply\r\n\r\n"+strings.Repeat("mg absent q\r\n", 10000), "")
+		conn.ExpectReply(t, "set key 0 0 0 noreply\r\n\r\n"+strings.Repeat("mg absent q\r\n", 10000), "")
 	}
-	if out, err := exec.Command(python, filter, binaryPath(t), "backup", t.TempDir(), "--http", m.httpAddr).CombinedOutput(); err != nil {
+	if out, err := exec.Command(python, filter, BinaryPath(t), "backup", t.TempDir(), "--http", m.HTTPAddr).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
-	gateway.stopGracefully(t)
-	m.stopGracefully(t)
+	gateway.StopGracefully(t)
+	m.StopGracefully(t)
 }

@@ -11,19 +11,19 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// requireFullTier skips a test outside the full tier, because it is slow or only checks timing.
-func requireFullTier(t testing.TB) {
+// RequireFullTier skips a test outside the full tier, because it is slow or only checks timing.
+func RequireFullTier(t testing.TB) {
 	t.Helper()
 	if !testenv.IsFull() {
 		t.Skipf("full tier only: UNKAI_FULL=1 %s", goTestCommand(t))
 	}
 }
 
-// requireIdleMachine restricts a test to the full tier without the race detector, because a slow machine
+// RequireIdleMachine restricts a test to the full tier without the race detector, because a slow machine
 // could fail its requests. The test must not call t.Parallel.
-func requireIdleMachine(t testing.TB) {
+func RequireIdleMachine(t testing.TB) {
 	t.Helper()
-	requireFullTier(t)
+	RequireFullTier(t)
 	if testing.Short() {
 		t.Skip("needs the machine's full speed; omit -short")
 	}
@@ -35,8 +35,8 @@ func goTestCommand(t testing.TB) string {
 	return fmt.Sprintf("go test .%s -run '^%s$'", strings.TrimPrefix(dir, repoRoot()), t.Name())
 }
 
-// envInt returns the number in an environment variable, or fallback if the variable is empty.
-func envInt(name string, fallback int64) int64 {
+// EnvInt returns the number in an environment variable, or fallback if the variable is empty.
+func EnvInt(name string, fallback int64) int64 {
 	s := os.Getenv(name)
 	if s == "" {
 		return fallback
@@ -49,10 +49,10 @@ func envInt(name string, fallback int64) int64 {
 }
 
 // seedSetting seeds all random choices of a run. The value 0 picks a random seed.
-var seedSetting = envInt("UNKAI_E2E_SEED", 1)
+var seedSetting = EnvInt("UNKAI_E2E_SEED", 1)
 
-// testSeed returns the test's random seed. If the test fails, it logs the command to replay it.
-func testSeed(t testing.TB) uint64 {
+// Seed returns the test's random seed. If the test fails, it logs the command to replay it.
+func Seed(t testing.TB) uint64 {
 	s := uint64(seedSetting)
 	if s == 0 {
 		s = uint64(rand.Uint32()) + 1
@@ -69,7 +69,7 @@ func testSeed(t testing.TB) uint64 {
 	return s
 }
 
-// newRand returns an independent random stream for one actor of a test.
-func newRand(seed uint64, actor int) *rand.Rand {
+// NewRand returns an independent random stream for one actor of a test.
+func NewRand(seed uint64, actor int) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, uint64(actor)))
 }

@@ -12,36 +12,36 @@ import (
 // Client libraries, curl, the CLI and a gateway connect to a node over TLS. Plaintext is rejected.
 func TestTLS(t *testing.T) {
 	t.Parallel()
-	dir := createCertificates(t)
+	dir := CreateCertificates(t)
 	path := func(name string) string { return filepath.Join(dir, name) }
-	ca, peer := path("ca.crt"), freeAddr(t)
-	node := newServerConfig(t, "memory", "--peer", peer, "--tls-cert", path("node.crt"), "--tls-key", path("node.key"), "--tls-ca", ca).startAsync(t)
+	ca, peer := path("ca.crt"), FreeAddr(t)
+	node := NewServerConfig(t, "memory", "--peer", peer, "--tls-cert", path("node.crt"), "--tls-key", path("node.key"), "--tls-ca", ca).StartAsync(t)
 	run := func(program string, args ...string) (string, error) {
 		out, err := exec.Command(program, args...).CombinedOutput()
 		return string(out), err
 	}
-	eventually(t, "the node serves", func() error {
-		_, err := run(binaryPath(t), "status", "--http", node.httpAddr, "--tls-ca", ca)
+	Eventually(t, "the node serves", func() error {
+		_, err := run(BinaryPath(t), "status", "--http", node.HTTPAddr, "--tls-ca", ca)
 		return err
 	})
-	if out, err := run(binaryPath(t), "status", "--http", node.httpAddr); err == nil || !strings.Contains(out, "--tls-ca FILE") {
+	if out, err := run(BinaryPath(t), "status", "--http", node.HTTPAddr); err == nil || !strings.Contains(out, "--tls-ca FILE") {
 		t.Errorf("without TLS: %v, %s", err, out)
 	}
-	if err := node.checkServing(); err == nil {
+	if err := node.CheckServing(); err == nil {
 		t.Error("a client without TLS was served")
 	}
-	gateway := (&cluster{t: t}).startGateway(peer, "--tls-cert", path("gateway.crt"), "--tls-key", path("gateway.key"), "--tls-ca", ca)
-	connect(t, gateway.process).expectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
-	if out, err := run(testenv.RequireProgram(t, "curl", "curl"), "-sS", "--cacert", ca, "https://"+node.httpAddr+"/v1/keys/k"); err != nil || out != "1" {
+	gateway := (&Cluster{T: t}).StartGateway(peer, "--tls-cert", path("gateway.crt"), "--tls-key", path("gateway.key"), "--tls-ca", ca)
+	Connect(t, gateway.Process).ExpectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
+	if out, err := run(testenv.RequireProgram(t, "curl", "curl"), "-sS", "--cacert", ca, "https://"+node.HTTPAddr+"/v1/keys/k"); err != nil || out != "1" {
 		t.Errorf("curl: %v, %s", err, out)
 	}
-	if out, err := run(binaryPath(t), "bench", "--endpoint", node.addr, "--tls-ca", ca, "--connections", "4", "--keys", "100", "--operations", "1000", "--verify"); err != nil {
+	if out, err := run(BinaryPath(t), "bench", "--endpoint", node.Addr, "--tls-ca", ca, "--connections", "4", "--keys", "100", "--operations", "1000", "--verify"); err != nil {
 		t.Errorf("bench: %v, %s", err, out)
 	}
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
-	host, port := node.hostPort(t)
-	runClient(t, node, python, "testdata/clients/client.py", host, port, ca)
+	host, port := node.HostPort(t)
+	RunClient(t, node, python, "testdata/clients/client.py", host, port, ca)
 }

@@ -22,9 +22,9 @@ import (
 func TestLibmemcachedListsAllKeys(t *testing.T) {
 	t.Parallel()
 	php, memcdump := requirePHP(t), testenv.RequireProgram(t, "memcdump", "libmemcached-tools")
-	node := newServerConfig(t, "memory").start(t)
-	client := memcache.New(node.addr)
-	client.Timeout = waitTimeout
+	node := NewServerConfig(t, "memory").Start(t)
+	client := memcache.New(node.Addr)
+	client.Timeout = WaitTimeout
 	defer func() { _ = client.Close() }()
 	var want []string
 	for i := range 300 {
@@ -33,9 +33,9 @@ func TestLibmemcachedListsAllKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	host, port, _ := net.SplitHostPort(node.addr)
+	host, port, _ := net.SplitHostPort(node.Addr)
 	script := fmt.Sprintf(`$m = new Memcached(); $m->setOption(Memcached::OPT_POLL_TIMEOUT, 60000); $m->addServer(%q, %s); echo implode("\n", $m->getAllKeys());`, host, port)
-	for _, command := range [][]string{{php, "-r", script}, {memcdump, "--servers=" + node.addr}} {
+	for _, command := range [][]string{{php, "-r", script}, {memcdump, "--servers=" + node.Addr}} {
 		out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).Output()
 		if got := slices.Sorted(strings.FieldsSeq(string(out))); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s lists %d of %d keys: %v", command[0], len(got), len(want), err)
@@ -56,15 +56,15 @@ http {
 func TestConditionalWriteBehindNginx(t *testing.T) {
 	t.Parallel()
 	program := testenv.RequireProgram(t, "/usr/sbin/nginx", "nginx")
-	node := newServerConfig(t, "memory", "--http-hosts", "store").start(t)
-	dir, addr := t.TempDir(), freeAddr(t)
-	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), fmt.Appendf(nil, compressingNginx, node.httpAddr, addr), 0o600); err != nil {
+	node := NewServerConfig(t, "memory", "--http-hosts", "store").Start(t)
+	dir, addr := t.TempDir(), FreeAddr(t)
+	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), fmt.Appendf(nil, compressingNginx, node.HTTPAddr, addr), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	nginx := startProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
-	nginx.addr = addr
-	connect(t, nginx) // Waits until it listens
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: waitTimeout}
+	nginx := StartProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	nginx.Addr = addr
+	Connect(t, nginx) // Waits until it listens
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: WaitTimeout}
 	send := func(method, ifMatch string, want int) (http.Header, error) {
 		var body io.Reader
 		if method == http.MethodPut {
@@ -87,7 +87,7 @@ func TestConditionalWriteBehindNginx(t *testing.T) {
 		}
 		return w.Header, nil
 	}
-	mustSucceed(t, "write through nginx", func() error {
+	MustSucceed(t, "write through nginx", func() error {
 		_, err := send(http.MethodPut, "", http.StatusNoContent)
 		return err
 	})
@@ -104,8 +104,8 @@ func TestConditionalWriteBehindNginx(t *testing.T) {
 
 func TestBenchLeavesOnlyApplicationKeys(t *testing.T) {
 	t.Parallel()
-	node := newServerConfig(t, "memory").start(t)
-	c, err := net.Dial("tcp", node.addr)
+	node := NewServerConfig(t, "memory").Start(t)
+	c, err := net.Dial("tcp", node.Addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func TestBenchLeavesOnlyApplicationKeys(t *testing.T) {
 		}
 	}
 	expect("set key:07 0 0 4\r\nmine\r\n", "STORED")
-	if out, err := exec.Command(binaryPath(t), "bench", "--endpoint", node.addr, "--prefix", "key:", "--connections", "4", "--keys", "100", "--operations", "500", "--timeout", "1m").CombinedOutput(); err != nil {
+	if out, err := exec.Command(BinaryPath(t), "bench", "--endpoint", node.Addr, "--prefix", "key:", "--connections", "4", "--keys", "100", "--operations", "500", "--timeout", "1m").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	expect("mg key:07 v\r\nlru_crawler mgdump all\r\n", "VA 4", "mine", "mg key:07", "EN")

@@ -91,10 +91,10 @@ func writeTranscript(t testing.TB, path string, steps []transcriptStep, end []st
 }
 
 // playTranscript sends each request and passes the canonical reply to onReply.
-func playTranscript(t testing.TB, p *process, steps []transcriptStep, onReply func(s *transcriptStep, got []string)) {
+func playTranscript(t testing.TB, p *Process, steps []transcriptStep, onReply func(s *transcriptStep, got []string)) {
 	t.Helper()
-	conn := connect(t, p)
-	conn.expectReply(t, "flush_all\r\n", "OK")
+	conn := Connect(t, p)
+	conn.ExpectReply(t, "flush_all\r\n", "OK")
 	n := newCASTable()
 	for i := range steps {
 		s := &steps[i]
@@ -107,7 +107,7 @@ func playTranscript(t testing.TB, p *process, steps []transcriptStep, onReply fu
 				request.WriteString(n.unescapeText(t, line) + "\r\n")
 			}
 		}
-		replies, err := conn.roundTrip([]byte(request.String()))
+		replies, err := conn.RoundTrip([]byte(request.String()))
 		var got []string
 		for _, reply := range replies {
 			got = append(got, n.canonicalize(requestKey(request.String()), reply)...)
@@ -116,10 +116,10 @@ func playTranscript(t testing.TB, p *process, steps []transcriptStep, onReply fu
 		case err == nil:
 		case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 			got = append(got, closedMarker)
-			conn = connect(t, p)
+			conn = Connect(t, p)
 		default:
 			got = append(got, fmt.Sprintf("{%v}", err))
-			conn = connect(t, p)
+			conn = Connect(t, p)
 		}
 		onReply(s, got)
 	}
@@ -144,7 +144,7 @@ func findTranscripts(t testing.TB, pattern string) []string {
 }
 
 // checkTranscripts plays the transcripts that match pattern and reports each reply that differs.
-func checkTranscripts(t *testing.T, p *process, pattern string) {
+func checkTranscripts(t *testing.T, p *Process, pattern string) {
 	for _, path := range findTranscripts(t, pattern) {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			steps, _ := readTranscript(t, path)
@@ -161,7 +161,7 @@ func checkTranscripts(t *testing.T, p *process, pattern string) {
 
 // The transcripts match a real memcached. With -update, the test records them again.
 func TestTranscriptsMatchMemcached(t *testing.T) {
-	p := startMemcached(t)
+	p := StartMemcached(t)
 	if *update {
 		for _, path := range findTranscripts(t, "testdata/*.txt") {
 			steps, end := readTranscript(t, path)
@@ -174,8 +174,8 @@ func TestTranscriptsMatchMemcached(t *testing.T) {
 
 func TestTranscripts(t *testing.T) {
 	t.Parallel()
-	forEachStore(t, func(t *testing.T, store string) {
-		p := newServerConfig(t, store).start(t)
+	ForEachStore(t, func(t *testing.T, store string) {
+		p := NewServerConfig(t, store).Start(t)
 		checkTranscripts(t, p, "testdata/*.txt")
 		checkTranscripts(t, p, "testdata/newer/*.txt")
 		checkTranscripts(t, p, "testdata/differs/*.txt")

@@ -12,32 +12,32 @@ import (
 // unkai verify confirms the guarantees of always-writable keys after several network partitions
 // with writes on both sides.
 func TestVerifyNamespaceAcrossPartitions(t *testing.T) {
-	requireFullTier(t)
-	p := &netnsCluster{cluster: &cluster{t: t}, network: newNetwork(t, numHosts)}
-	p.network.startNodes(p.cluster)
+	RequireFullTier(t)
+	p := &netnsCluster{Cluster: &Cluster{T: t}, network: NewNetwork(t, numHosts)}
+	p.network.StartNodes(p.Cluster)
 	var httpAddrs []string
-	for _, m := range p.members {
-		httpAddrs = append(httpAddrs, m.httpAddr)
+	for _, m := range p.Members {
+		httpAddrs = append(httpAddrs, m.HTTPAddr)
 	}
-	p.changeCluster(p.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
-	verify := exec.CommandContext(t.Context(), binaryPath(t), "verify", "--namespace", "cart:", "--duration", "10m",
-		"--http", strings.Join(httpAddrs, ","), "--endpoints", strings.Join(p.endpoints(), ","))
+	p.ChangeCluster(p.Members[0], "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
+	verify := exec.CommandContext(t.Context(), BinaryPath(t), "verify", "--namespace", "cart:", "--duration", "10m",
+		"--http", strings.Join(httpAddrs, ","), "--endpoints", strings.Join(p.Endpoints(), ","))
 	var out strings.Builder
 	verify.Stdout, verify.Stderr = &out, &out
 	if err := verify.Start(); err != nil {
 		t.Fatal(err)
 	}
-	partitions := [][]link{
-		linksBetween([]int{0}, []int{1, 2, 3, 4}), linksBetween([]int{0, 1}, []int{2, 3, 4}), linksBetween([]int{2}, []int{0, 1, 3, 4}),
+	partitions := [][]Link{
+		LinksBetween([]int{0}, []int{1, 2, 3, 4}), LinksBetween([]int{0, 1}, []int{2, 3, 4}), LinksBetween([]int{2}, []int{0, 1, 3, 4}),
 	}
 	for round := 0; round < len(partitions) || p.countSiblingReads() == 0; round++ {
 		if round == 20 {
 			t.Fatal("no read returned siblings")
 		}
-		p.network.setPartition(t, partitions[round%len(partitions)]...)
-		pause(4 * time.Second)
-		p.network.setPartition(t)
-		pause(time.Second)
+		p.network.SetPartition(t, partitions[round%len(partitions)]...)
+		Pause(4 * time.Second)
+		p.network.SetPartition(t)
+		Pause(time.Second)
 	}
 	if err := verify.Process.Signal(os.Interrupt); err != nil { // SIGINT makes it check the history so far
 		t.Error(err)
@@ -50,13 +50,13 @@ func TestVerifyNamespaceAcrossPartitions(t *testing.T) {
 // countSiblingReads returns how many reads found siblings. It uses /metrics, which a node serves
 // even while it closes client connections during a partition.
 func (p *netnsCluster) countSiblingReads() (reads float64) {
-	for _, m := range p.members {
-		_, body := m.httpGet(p.t, "/metrics")
+	for _, m := range p.Members {
+		_, body := m.HTTPGet(p.T, "/metrics")
 		_, rest, _ := strings.Cut(body, `unkai_namespace_conflicts_total{namespace="cart:"} `)
 		text, _, _ := strings.Cut(rest, "\n")
 		n, err := strconv.ParseFloat(text, 64)
 		if err != nil {
-			p.t.Fatalf("%s: %v", m.httpAddr, err)
+			p.T.Fatalf("%s: %v", m.HTTPAddr, err)
 		}
 		reads += n
 	}

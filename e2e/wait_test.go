@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// waitTimeout limits every wait for an expected event. It is long because CI machines are slow, and
+// WaitTimeout limits every wait for an expected event. It is long because CI machines are slow, and
 // only a failing test reaches it.
-const waitTimeout = 5 * time.Minute
+const WaitTimeout = 5 * time.Minute
 
-// errNotYet reports that a polled condition does not hold yet.
-var errNotYet = errors.New("not yet")
+// ErrNotYet reports that a polled condition does not hold yet.
+var ErrNotYet = errors.New("not yet")
 
-// eventually polls try until it returns nil, and fails the test after waitTimeout.
-func eventually(t testing.TB, what string, try func() error) {
+// Eventually polls try until it returns nil, and fails the test after WaitTimeout.
+func Eventually(t testing.TB, what string, try func() error) {
 	t.Helper()
 	startTime := time.Now()
 	for {
@@ -23,7 +23,7 @@ func eventually(t testing.TB, what string, try func() error) {
 			return
 		}
 		waited := time.Since(startTime)
-		if waited > waitTimeout {
+		if waited > WaitTimeout {
 			t.Fatalf("waiting until %s: %v", what, err)
 		}
 		// Back off, so that polling does not take the CPU from the servers.
@@ -31,5 +31,5 @@ func eventually(t testing.TB, what string, try func() error) {
 	}
 }
 
-// pause lets faults and load continue for a duration. To wait for a condition, use eventually.
-func pause(d time.Duration) { time.Sleep(d) }
+// Pause lets faults and load continue for a duration. To wait for a condition, use Eventually.
+func Pause(d time.Duration) { time.Sleep(d) }

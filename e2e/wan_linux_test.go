@@ -33,7 +33,7 @@ func (d zoneDistances) nearest(zone int) time.Duration {
 // wan is a network whose hosts are distant zones. The test process delays the IP packets between
 // them, which needs TUN devices but not netem. Clients reach every zone without a delay.
 type wan struct {
-	*network
+	*Network
 	devices [numZones]*os.File
 	cut     [numZones]atomic.Bool // Silently drops the packets to and from a zone
 	bytes   atomic.Int64          // In IP packets between zones
@@ -49,7 +49,7 @@ const wanQueueLen = 1 << 14
 
 func newWAN(t testing.TB, distances zoneDistances) *wan {
 	t.Helper()
-	w := &wan{network: newNetwork(t, numZones)}
+	w := &wan{Network: NewNetwork(t, numZones)}
 	var relays sync.WaitGroup
 	t.Cleanup(relays.Wait) // Runs after the devices are closed
 	for zone := range numZones {
@@ -60,7 +60,7 @@ func newWAN(t testing.TB, distances zoneDistances) *wan {
 		delays := map[[4]byte]time.Duration{}
 		for to := range numZones {
 			if to != from {
-				ip, queue := [4]byte(net.ParseIP(w.hostIP(to)).To4()), make(chan delayedPacket, wanQueueLen)
+				ip, queue := [4]byte(net.ParseIP(w.HostIP(to)).To4()), make(chan delayedPacket, wanQueueLen)
 				queues[ip], delays[ip] = queue, distances[from][to]/2
 				relays.Go(func() { w.deliverPackets(t, from, to, queue) })
 			}
@@ -77,7 +77,7 @@ func (w *wan) openDevice(t testing.TB, zone int) *os.File {
 	if err != nil {
 		testenv.SkipOrFailInCI(t, "opening /dev/net/tun: %v", err)
 	}
-	name, host := fmt.Sprintf("unkai-wan%d-%d", w.slot, zone), w.hostName(zone)
+	name, host := fmt.Sprintf("unkai-wan%d-%d", w.Slot, zone), w.HostName(zone)
 	req, err := unix.NewIfreq(name)
 	if err == nil {
 		req.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
@@ -92,11 +92,11 @@ func (w *wan) openDevice(t testing.TB, zone int) *os.File {
 	if err != nil {
 		t.Fatalf("creating %s: %v", name, err)
 	}
-	mustRunProgram(t, "ip", "link", "set", name, "netns", host)
-	mustRunProgram(t, "ip", "-n", host, "link", "set", name, "txqueuelen", fmt.Sprint(wanQueueLen), "up")
+	MustRunProgram(t, "ip", "link", "set", name, "netns", host)
+	MustRunProgram(t, "ip", "-n", host, "link", "set", name, "txqueuelen", fmt.Sprint(wanQueueLen), "up")
 	for to := range numZones {
 		if to != zone { // CUBIC is the usual default, and unlike BBR it restarts slowly after a pause
-			mustRunProgram(t, "ip", "-n", host, "route", "add", w.hostIP(to), "dev", name, "src", w.hostIP(zone), "congctl", "cubic")
+			MustRunProgram(t, "ip", "-n", host, "route", "add", w.HostIP(to), "dev", name, "src", w.HostIP(zone), "congctl", "cubic")
 		}
 	}
 	return device

@@ -22,7 +22,7 @@ func zoneName(zone int) string { return string(rune('a' + zone)) }
 // zonedCluster has two nodes and one gateway in each zone of a wan. The nodes use the memory store,
 // so that disks add no latency.
 type zonedCluster struct {
-	cluster
+	Cluster
 	wan       *wan
 	distances zoneDistances
 	// clients holds a client of a node in each zone, followed by a client of each gateway.
@@ -39,7 +39,7 @@ type zoneClient struct {
 func startZonedCluster(t *testing.T, distances zoneDistances) *zonedCluster {
 	t.Helper()
 	const nodes = 2 * numZones
-	c := &zonedCluster{cluster: cluster{t: t}, wan: newWAN(t, distances), distances: distances}
+	c := &zonedCluster{Cluster: Cluster{T: t}, wan: newWAN(t, distances), distances: distances}
 	var peers []string
 	for i := range nodes {
 		peers = append(peers, c.address(i, 0))
@@ -48,18 +48,18 @@ func startZonedCluster(t *testing.T, distances zoneDistances) *zonedCluster {
 	for range nodes {
 		c.startZonedNode("--join", join, "--expect", fmt.Sprint(nodes))
 	}
-	for _, m := range c.members {
-		m.awaitServing(t)
+	for _, m := range c.Members {
+		m.AwaitServing(t)
 	}
-	c.awaitStable(nodes)
-	servers := slices.Clone(c.members[:numZones])
+	c.AwaitStable(nodes)
+	servers := slices.Clone(c.Members[:numZones])
 	for zone := range numZones {
 		const firstGateway = 4 * numZones
 		servers = append(servers, c.startInZone(firstGateway+zone, "gateway", "--join", join))
 	}
 	for i, m := range servers {
-		m.awaitServing(t)
-		client := &zoneClient{Client: memcache.New(m.addr), addr: m.addr, zone: i % numZones}
+		m.AwaitServing(t)
+		client := &zoneClient{Client: memcache.New(m.Addr), addr: m.Addr, zone: i % numZones}
 		client.Timeout, client.MaxIdleConns = zoneClientTimeout, 100
 		t.Cleanup(func() { _ = client.Close() }) // Only closes idle connections
 		c.clients = append(c.clients, client)
@@ -69,40 +69,40 @@ func startZonedCluster(t *testing.T, distances zoneDistances) *zonedCluster {
 
 // address returns a port of process i, which is in zone i % numZones.
 func (c *zonedCluster) address(i, port int) string {
-	return fmt.Sprintf("%s:%d", c.wan.hostIP(i%numZones), 7000+10*i+port)
+	return fmt.Sprintf("%s:%d", c.wan.HostIP(i%numZones), 7000+10*i+port)
 }
 
-func (c *zonedCluster) startInZone(i int, args ...string) *member {
-	m := &member{peer: c.address(i, 0)}
+func (c *zonedCluster) startInZone(i int, args ...string) *Member {
+	m := &Member{Peer: c.address(i, 0)}
 	addr, httpAddr := c.address(i, 1), c.address(i, 2)
-	command := slices.Concat(c.wan.execPrefix(i%numZones), []string{binaryPath(c.t)}, args, []string{"--listen", addr, "--http", httpAddr})
-	m.process = startProcess(c.t, fmt.Sprintf("%s at %s", args[0], addr), command[0], command[1:]...)
-	m.addr, m.httpAddr = addr, httpAddr
+	command := slices.Concat(c.wan.ExecPrefix(i%numZones), []string{BinaryPath(c.T)}, args, []string{"--listen", addr, "--http", httpAddr})
+	m.Process = StartProcess(c.T, fmt.Sprintf("%s at %s", args[0], addr), command[0], command[1:]...)
+	m.Addr, m.HTTPAddr = addr, httpAddr
 	return m
 }
 
 // startZonedNode starts the next node and does not wait for it to serve.
-func (c *zonedCluster) startZonedNode(args ...string) *member {
-	i := len(c.members)
-	m := c.startInZone(i, append([]string{"serve", "--store", "memory", "--data", c.t.TempDir(), "--zone", zoneName(i % numZones), "--peer", c.address(i, 0)}, args...)...)
-	c.members = append(c.members, m)
+func (c *zonedCluster) startZonedNode(args ...string) *Member {
+	i := len(c.Members)
+	m := c.startInZone(i, append([]string{"serve", "--store", "memory", "--data", c.T.TempDir(), "--zone", zoneName(i % numZones), "--peer", c.address(i, 0)}, args...)...)
+	c.Members = append(c.Members, m)
 	return m
 }
 
 // timeCommand runs a command against the first node, from within its zone.
 func (c *zonedCluster) timeCommand(args ...string) time.Duration {
-	c.t.Helper()
+	c.T.Helper()
 	start := time.Now()
-	mustRunProgram(c.t, slices.Concat(c.wan.execPrefix(0), []string{binaryPath(c.t)}, args, []string{"--yes", "--http", c.members[0].httpAddr})...)
+	MustRunProgram(c.T, slices.Concat(c.wan.ExecPrefix(0), []string{BinaryPath(c.T)}, args, []string{"--yes", "--http", c.Members[0].HTTPAddr})...)
 	return time.Since(start)
 }
 
 // createNamespace reports false if the binary is too old to know the last flag.
 func (c *zonedCluster) createNamespace(prefix string, flags ...string) bool {
-	c.t.Helper()
-	help, err := exec.Command(binaryPath(c.t), "namespace", "set", "--help").Output()
+	c.T.Helper()
+	help, err := exec.Command(BinaryPath(c.T), "namespace", "set", "--help").Output()
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	if name, _, _ := strings.Cut(flags[len(flags)-1], "="); !bytes.Contains(help, []byte(name+" ")) {
 		return false
@@ -117,7 +117,7 @@ func (c *zonedCluster) forEachClient(f func(*zoneClient) error) {
 	for _, client := range c.clients {
 		wg.Go(func() {
 			if err := f(client); err != nil {
-				c.t.Errorf("client of %s: %v", client.addr, err)
+				c.T.Errorf("client of %s: %v", client.addr, err)
 			}
 		})
 	}
