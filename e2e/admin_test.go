@@ -6,13 +6,15 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
 )
 
 func TestHTTPAdminEndpoints(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
-		Connect(t, p).ExpectReply(t, "set k 0 0 1\r\nx\r\nget k\r\n", "STORED\nVALUE k 0 1\nx\nEND")
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
+		harness.Connect(t, p).ExpectReply(t, "set k 0 0 1\r\nx\r\nget k\r\n", "STORED\nVALUE k 0 1\nx\nEND")
 		for _, path := range []string{"/healthz", "/readyz"} {
 			if code, body := p.HTTPGet(t, path); code != http.StatusOK {
 				t.Errorf("%s: %d %s", path, code, body)
@@ -36,8 +38,8 @@ func TestHTTPAdminEndpoints(t *testing.T) {
 // The stats command reports the counters that memcached monitoring tools read.
 func TestStats(t *testing.T) {
 	t.Parallel()
-	ForEachServer(t, func(t *testing.T, p *Process) {
-		conn := Connect(t, p)
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
+		conn := harness.Connect(t, p)
 		conn.MustRequest(t, "set a 0 0 1\r\n1\r\nset b 0 0 1\r\nx\r\nget a\r\nget none\r\nincr a 1\r\nincr none 1\r\ndecr a 1\r\ndelete b\r\ndelete none\r\ntouch a 0\r\ncas a 0 0 1 1\r\nx\r\n")
 		for name, want := range map[string]string{
 			"pid": fmt.Sprint(p.Cmd.Process.Pid), "pointer_size": "64", "curr_items": "1",
@@ -85,10 +87,10 @@ func TestStats(t *testing.T) {
 // --max-value lowers or raises the value size limit.
 func TestMaxValue(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
+	harness.ForEachStore(t, func(t *testing.T, store string) {
 		for _, limit := range []int{100_000, 4 << 20} {
-			p := NewServerConfig(t, store, "--max-value", fmt.Sprint(limit)).Start(t)
-			conn := Connect(t, p)
+			p := harness.NewServerConfig(t, store, "--max-value", fmt.Sprint(limit)).Start(t)
+			conn := harness.Connect(t, p)
 			fits := strings.Repeat("f", limit)
 			conn.ExpectReply(t, fmt.Sprintf("set k 3 0 %d\r\n%s\r\n", limit, fits), "STORED")
 			conn.ExpectReply(t, "get k\r\n", fmt.Sprintf("VALUE k 3 %d\n%s\nEND", limit, fits))

@@ -10,16 +10,18 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
 
 // newCartClient returns a function that runs the manual's shopping cart example. Given a number of
 // carts and some articles, it adds the articles; without articles it prints the carts.
-func newCartClient(t *testing.T) (do func(m *Member, args ...string) (string, error)) {
+func newCartClient(t *testing.T) (do func(m *harness.Member, args ...string) (string, error)) {
 	t.Helper()
 	testenv.RequireProgram(t, "python3", "python3")
-	manual, err := os.ReadFile(RepoPath("docs/reference/HTTP.md"))
+	manual, err := os.ReadFile(harness.RepoPath("docs/reference/HTTP.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +43,7 @@ for number in range(int(sys.argv[2])):
 	if err := os.WriteFile(script, []byte(code), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return func(m *Member, args ...string) (string, error) {
+	return func(m *harness.Member, args ...string) (string, error) {
 		url := "http://" + m.HTTPAddr + "/v1/keys/cart:"
 		out, err := exec.Command("python3", append([]string{script, url}, args...)...).CombinedOutput()
 		if err != nil {
@@ -59,36 +61,36 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 	t.Parallel()
 	const keys, increments = 10, 500
 	cart := newCartClient(t)
-	addToCarts := func(m *Member, article string) {
+	addToCarts := func(m *harness.Member, article string) {
 		t.Helper()
-		MustSucceed(t, article+" is in all carts", func() error {
+		harness.MustSucceed(t, article+" is in all carts", func() error {
 			_, err := cart(m, fmt.Sprint(keys), article)
 			return err
 		})
 	}
-	p := &netnsCluster{Cluster: &Cluster{T: t}, network: NewNetwork(t, numHosts)}
+	p := &netnsCluster{Cluster: &harness.Cluster{T: t}, network: netns.New(t, numHosts)}
 	p.network.StartNodes(p.Cluster)
-	for _, prefix := range []string{"cart:", "hits:", MarkerKey} {
+	for _, prefix := range []string{"cart:", "hits:", harness.MarkerKey} {
 		p.ChangeCluster(p.Members[0], "namespace", "set", prefix, "--r", "1", "--w", "1", "--yes")
 	}
 	p.AwaitReady(p.Members[1])
-	conn := Connect(t, p.Members[1].Process)
+	conn := harness.Connect(t, p.Members[1].Process)
 	for i := range keys {
 		conn.ExpectServed(t, fmt.Sprintf("set hits:%d 0 0 1\r\n0\r\n", i), "STORED")
 		conn.ExpectServed(t, fmt.Sprintf("set hits:gone%d 0 0 3\r\nold\r\n", i), "STORED")
 	}
 	addToCarts(p.Members[2], "bread")
 
-	p.network.SetPartition(t, LinksBetween([]int{0}, []int{1, 2, 3, 4})...)
+	p.network.SetPartition(t, netns.LinksBetween([]int{0}, []int{1, 2, 3, 4})...)
 	var hits [keys]incrCounts
-	for side, m := range []*Member{p.Members[0], p.Members[3]} {
-		conn := Connect(t, m.Process)
+	for side, m := range []*harness.Member{p.Members[0], p.Members[3]} {
+		conn := harness.Connect(t, m.Process)
 		awaitUnreachable(p.Cluster, m, []int{4, 1}[side])
 		addToCarts(m, []string{"apples", "pears"}[side])
 		for i := range keys {
 			send := func(request string) (got string) {
 				t.Helper()
-				MustSucceed(t, fmt.Sprint(request, " on side ", side), func() (err error) {
+				harness.MustSucceed(t, fmt.Sprint(request, " on side ", side), func() (err error) {
 					got, err = conn.TryRequest(fmt.Sprintf("%s%d\r\n", request, i))
 					return err
 				})
@@ -109,17 +111,17 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 	}
 
 	p.network.SetPartition(t)
-	var conns []*Conn
+	var conns []*harness.Conn
 	for _, m := range p.Members {
 		p.AwaitReady(m)
-		conns = append(conns, Connect(t, m.Process))
+		conns = append(conns, harness.Connect(t, m.Process))
 	}
-	Eventually(t, "all nodes have the writes of both sides", func() error {
+	harness.Eventually(t, "all nodes have the writes of both sides", func() error {
 		var replies [keys]string
 		for n, conn := range conns {
 			for i := range keys {
 				var got string
-				MustSucceed(t, fmt.Sprintf("node %d reads the counters", n+1), func() (err error) {
+				harness.MustSucceed(t, fmt.Sprintf("node %d reads the counters", n+1), func() (err error) {
 					got, err = conn.TryRequest(fmt.Sprintf("get hits:%d\r\nget hits:gone%d\r\n", i, i))
 					return err
 				})
@@ -134,9 +136,9 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 		return nil
 	})
 	for n, m := range p.Members {
-		Eventually(t, fmt.Sprintf("node %d has all carts", n+1), func() error {
+		harness.Eventually(t, fmt.Sprintf("node %d has all carts", n+1), func() error {
 			var got string
-			MustSucceed(t, fmt.Sprintf("node %d reads the carts", n+1), func() (err error) {
+			harness.MustSucceed(t, fmt.Sprintf("node %d reads the carts", n+1), func() (err error) {
 				got, err = cart(m, fmt.Sprint(keys))
 				return err
 			})
@@ -170,12 +172,12 @@ func (c *incrCounts) isConsistentWith(got string, i int) bool {
 }
 
 // awaitUnreachable waits until a node has detected that it cannot reach n others.
-func awaitUnreachable(c *Cluster, node *Member, n int) {
+func awaitUnreachable(c *harness.Cluster, node *harness.Member, n int) {
 	c.T.Helper()
-	Eventually(c.T, fmt.Sprintf("%s cannot reach %d nodes", node.Name, n), func() error {
+	harness.Eventually(c.T, fmt.Sprintf("%s cannot reach %d nodes", node.Name, n), func() error {
 		var s api.Status
 		if err := node.GetJSON("/v1/status", &s); err != nil || s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != n {
-			return fmt.Errorf("%w: %+v", cmp.Or(err, ErrNotYet), s.FaultTolerance)
+			return fmt.Errorf("%w: %+v", cmp.Or(err, harness.ErrNotYet), s.FaultTolerance)
 		}
 		return nil
 	})

@@ -15,21 +15,22 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/base/wait"
 	"unkai/internal/test/testenv"
 )
 
 // startHAProxy runs the shipped configuration with the test's addresses, and returns its own address.
 func startHAProxy(t *testing.T, h *sentinelHosts) string {
-	config, err := os.ReadFile(RepoPath("packaging/haproxy.cfg"))
+	config, err := os.ReadFile(harness.RepoPath("packaging/haproxy.cfg"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := FreeAddr(t)
+	addr := harness.FreeAddr(t)
 	addresses := strings.NewReplacer("127.0.0.1:6379", addr, "10.0.0.1", h.HostIP(0), "10.0.0.2", h.HostIP(1), "10.0.0.3", h.HostIP(2))
-	StartProcess(t, "haproxy", testenv.RequireProgram(t, "haproxy", "haproxy"), "-db", "-f", WriteTempConfig(t, "haproxy.cfg", addresses.Replace(string(config))))
-	Eventually(t, "HAProxy serves", func() error {
-		if reply := QueryOnce(t, addr, "PING"); reply != "+PONG" {
+	harness.StartProcess(t, "haproxy", testenv.RequireProgram(t, "haproxy", "haproxy"), "-db", "-f", harness.WriteTempConfig(t, "haproxy.cfg", addresses.Replace(string(config))))
+	harness.Eventually(t, "HAProxy serves", func() error {
+		if reply := harness.QueryOnce(t, addr, "PING"); reply != "+PONG" {
 			return fmt.Errorf("PING: %s", reply)
 		}
 		return nil
@@ -53,20 +54,20 @@ func checkPage(client *http.Client, address string, want int) error {
 // logInToOAuth2Proxy starts oauth2-proxy and logs in with a password, so that it contacts no provider. The
 // result returns an error if the user is no longer logged in.
 func logInToOAuth2Proxy(t *testing.T, name string, redisFlags ...string) (checkLogin func() error) {
-	addr := FreeAddr(t)
+	addr := harness.FreeAddr(t)
 	site := "http://" + addr
 	digest := sha1.Sum([]byte("secret"))
-	StartProcess(t, "oauth2-proxy with "+name, RequireCondaProgram(t, "oauth2-proxy"), append(redisFlags,
+	harness.StartProcess(t, "oauth2-proxy with "+name, harness.RequireCondaProgram(t, "oauth2-proxy"), append(redisFlags,
 		"--session-store-type=redis", "--http-address="+addr, "--upstream=static://200", "--request-logging=false",
-		"--htpasswd-file="+WriteTempConfig(t, "htpasswd", "user:{SHA}"+base64.StdEncoding.EncodeToString(digest[:])),
+		"--htpasswd-file="+harness.WriteTempConfig(t, "htpasswd", "user:{SHA}"+base64.StdEncoding.EncodeToString(digest[:])),
 		"--provider=github", "--client-id=unused", "--client-secret=unused", "--login-url="+site, "--redeem-url="+site, "--validate-url="+site,
 		"--cookie-secret=0123456789abcdef0123456789abcdef", "--cookie-secure=false")...)
 	jar, err := cookiejar.New(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	browser := &http.Client{Jar: jar, Timeout: WaitTimeout}
-	Eventually(t, "oauth2-proxy requires a login", func() error { return checkPage(browser, site, http.StatusForbidden) })
+	browser := &http.Client{Jar: jar, Timeout: harness.WaitTimeout}
+	harness.Eventually(t, "oauth2-proxy requires a login", func() error { return checkPage(browser, site, http.StatusForbidden) })
 	response, err := browser.PostForm(site+"/oauth2/sign_in", url.Values{"username": {"user"}, "password": {"secret"}})
 	if err != nil {
 		t.Fatal(err)
@@ -77,10 +78,10 @@ func logInToOAuth2Proxy(t *testing.T, name string, redisFlags ...string) (checkL
 
 // oauth2-proxy deletes its cookie after one failed read of the session.
 func TestApplicationKeepsLogin(t *testing.T) {
-	RequireFullTier(t)
-	RequireCondaProgram(t, "oauth2-proxy")
+	harness.RequireFullTier(t)
+	harness.RequireCondaProgram(t, "oauth2-proxy")
 	h, c := startUnkaiHosts(t)
-	gateway := FreeAddr(t)
+	gateway := harness.FreeAddr(t)
 	c.StartGateway(c.Members[0].Peer, "--redis", gateway)
 	done := make(chan struct{})
 	var users sync.WaitGroup
@@ -110,9 +111,9 @@ func TestApplicationKeepsLogin(t *testing.T) {
 	awaitPages := func() {
 		for _, pages := range counts {
 			want := pages.Load() + 40
-			Eventually(t, "the user loads pages", func() error {
+			harness.Eventually(t, "the user loads pages", func() error {
 				if pages.Load() < want && !t.Failed() {
-					return ErrNotYet
+					return harness.ErrNotYet
 				}
 				return nil
 			})
@@ -128,15 +129,15 @@ func TestApplicationKeepsLogin(t *testing.T) {
 
 // The always-writable namespace keeps the node's port open, so only HAProxy's check can remove the node.
 func TestApplicationLeavesCutOffNodeThroughHAProxy(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	h, c := startUnkaiHosts(t)
 	c.MustRunCLI(c.Members[0], "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
 	addr := startHAProxy(t, h)
 	h.isolateHost(0, func() {
 		start := time.Now()
-		Eventually(t, "no new connection reaches the cut-off node", func() error {
+		harness.Eventually(t, "no new connection reaches the cut-off node", func() error {
 			for range 10 {
-				if reply := QueryOnce(t, addr, "GET", "k"); reply != "$nil" {
+				if reply := harness.QueryOnce(t, addr, "GET", "k"); reply != "$nil" {
 					return fmt.Errorf("GET: %s", reply)
 				}
 			}
@@ -165,17 +166,17 @@ redis.endpoints = [%q]
 
 // Two Traefik processes on different nodes share one token bucket, while the third node fails.
 func TestApplicationLimitsRate(t *testing.T) {
-	RequireFullTier(t)
-	program := RequireCondaProgram(t, "traefik")
+	harness.RequireFullTier(t)
+	program := harness.RequireCondaProgram(t, "traefik")
 	c, nodes := startRedisCluster(t)
-	client := &http.Client{Timeout: WaitTimeout}
+	client := &http.Client{Timeout: harness.WaitTimeout}
 	var sites []string
 	for _, node := range nodes[:2] {
-		addr := FreeAddr(t)
+		addr := harness.FreeAddr(t)
 		routes := strings.ReplaceAll(fmt.Sprintf(traefikRoutes, node), "'", "`")
-		StartProcess(t, "traefik", program, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false", "--ping.manualRouting",
-			"--entryPoints.web.address="+addr, "--providers.file.filename="+WriteTempConfig(t, "routes.toml", routes))
-		Eventually(t, "Traefik serves", func() error { return checkPage(client, "http://"+addr+"/open", http.StatusOK) })
+		harness.StartProcess(t, "traefik", program, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false", "--ping.manualRouting",
+			"--entryPoints.web.address="+addr, "--providers.file.filename="+harness.WriteTempConfig(t, "routes.toml", routes))
+		harness.Eventually(t, "Traefik serves", func() error { return checkPage(client, "http://"+addr+"/open", http.StatusOK) })
 		sites = append(sites, "http://"+addr+"/limited")
 	}
 	for i := range 20 {

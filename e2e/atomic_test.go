@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
 )
 
 const (
@@ -15,12 +17,12 @@ const (
 // Concurrent increments are neither lost nor applied twice.
 func TestIncrementsAreExact(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
-		conn := Connect(t, p)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
+		conn := harness.Connect(t, p)
 		conn.ExpectReply(t, "set n 0 0 1\r\n0\r\n", "STORED")
 		results := make(chan string, numConns*opsPerConn)
-		RunConcurrently(t, p, numConns, func(i int, conn *Conn) error {
+		harness.RunConcurrently(t, p, numConns, func(i int, conn *harness.Conn) error {
 			for j := range opsPerConn {
 				request := "incr n 1\r\n"
 				if (i+j)%2 == 0 {
@@ -52,12 +54,12 @@ func TestIncrementsAreExact(t *testing.T) {
 // Concurrent read and cas loops on one key lose no update.
 func TestCASLoopIsExact(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
-		conn := Connect(t, p)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
+		conn := harness.Connect(t, p)
 		conn.ExpectReply(t, "set n 0 0 1\r\n0\r\n", "STORED")
 		const rounds = 10
-		RunConcurrently(t, p, numConns, func(_ int, conn *Conn) error {
+		harness.RunConcurrently(t, p, numConns, func(_ int, conn *harness.Conn) error {
 			for done := 0; done < rounds; {
 				r, err := conn.RequestOne("mg n v c\r\n")
 				if err != nil {
@@ -77,7 +79,7 @@ func TestCASLoopIsExact(t *testing.T) {
 				case r == "STORED":
 					done++
 				case r != "EXISTS":
-					return UnexpectedReply(r)
+					return harness.UnexpectedReply(r)
 				}
 			}
 			return nil
@@ -89,9 +91,9 @@ func TestCASLoopIsExact(t *testing.T) {
 // An uncontended cas never returns EXISTS, however busy the server is.
 func TestUncontendedCASSucceeds(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
-		RunConcurrently(t, p, numConns, func(i int, conn *Conn) error {
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
+		harness.RunConcurrently(t, p, numConns, func(i int, conn *harness.Conn) error {
 			r, err := conn.RequestOne("ms k%d 1 c\r\n0\r\n", i)
 			for range opsPerConn {
 				if err != nil {
@@ -99,7 +101,7 @@ func TestUncontendedCASSucceeds(t *testing.T) {
 				}
 				unique, ok := strings.CutPrefix(r, "HD c")
 				if !ok {
-					return UnexpectedReply(r)
+					return harness.UnexpectedReply(r)
 				}
 				r, err = conn.RequestOne("ms k%d 1 C%s c\r\n1\r\n", i, unique)
 			}
@@ -112,8 +114,8 @@ func TestUncontendedCASSucceeds(t *testing.T) {
 // item.
 func TestRacingCommandsHaveOneWinner(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
 		for _, race := range []struct{ name, prepare, request, win, lose string }{
 			{"add", "", "add KEY 0 0 1\r\nx\r\n", "STORED", "NOT_STORED"},
 			{"ms E", "", "ms KEY 1 ME\r\nx\r\n", "HD", "NS"},
@@ -124,13 +126,13 @@ func TestRacingCommandsHaveOneWinner(t *testing.T) {
 		} {
 			t.Run(race.name, func(t *testing.T) {
 				const rounds = 10
-				conn := Connect(t, p)
+				conn := harness.Connect(t, p)
 				key := func(round int) string { return fmt.Sprintf("%s-%d", strings.ReplaceAll(race.name, " ", "-"), round) }
 				for round := range rounds {
 					conn.MustRequest(t, strings.ReplaceAll(race.prepare, "KEY", key(round)))
 				}
 				wins := make(chan int, numConns*rounds)
-				RunConcurrently(t, p, numConns, func(_ int, conn *Conn) error {
+				harness.RunConcurrently(t, p, numConns, func(_ int, conn *harness.Conn) error {
 					for round := range rounds {
 						r, err := conn.RequestOne("%s", strings.ReplaceAll(race.request, "KEY", key(round)))
 						switch {
@@ -139,7 +141,7 @@ func TestRacingCommandsHaveOneWinner(t *testing.T) {
 						case r == race.win:
 							wins <- round
 						case r != race.lose:
-							return UnexpectedReply(r)
+							return harness.UnexpectedReply(r)
 						}
 					}
 					return nil
@@ -162,12 +164,12 @@ func TestRacingCommandsHaveOneWinner(t *testing.T) {
 // Different commands on one key are serialized: every appended or prepended token appears once.
 func TestMixedCommandsAreAtomic(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
-		conn := Connect(t, p)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
+		conn := harness.Connect(t, p)
 		conn.ExpectReply(t, "set k 5 0 1\r\n|\r\n", "STORED")
 		const writers, each = 16, 20
-		RunConcurrently(t, p, writers, func(i int, conn *Conn) error {
+		harness.RunConcurrently(t, p, writers, func(i int, conn *harness.Conn) error {
 			for j := range each {
 				token := fmt.Sprintf("%d.%d;", i, j)
 				var r string
@@ -186,7 +188,7 @@ func TestMixedCommandsAreAtomic(t *testing.T) {
 					return err
 				}
 				if r != "STORED" && r != "HD" && r != "TOUCHED" {
-					return UnexpectedReply(r)
+					return harness.UnexpectedReply(r)
 				}
 			}
 			return nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -18,10 +19,10 @@ func TestLibrariesAuthenticate(t *testing.T) {
 	if err := os.WriteFile(password, []byte("word\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := NewServerConfig(t, "memory").Start(t)
+	p := harness.NewServerConfig(t, "memory").Start(t)
 	for _, command := range []string{"add ops --can operate", "add app --prefix app: --password-file " + password, "require --yes"} {
 		args := append([]string{"user"}, strings.Fields(command)...)
-		if out, err := exec.Command(BinaryPath(t), append(args, "--http", p.HTTPAddr)...).CombinedOutput(); err != nil {
+		if out, err := exec.Command(harness.BinaryPath(t), append(args, "--http", p.HTTPAddr)...).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", command, err, out)
 		}
 	}
@@ -34,7 +35,7 @@ func TestLibrariesAuthenticate(t *testing.T) {
 	} {
 		t.Run(l.name, func(t *testing.T) {
 			if l.name != "PHP" && l.name != "memjs" { // the others start slowly, or back off after an error
-				RequireFullTier(t)
+				harness.RequireFullTier(t)
 			}
 			for _, login := range []struct{ password, prefix, want string }{
 				{"word", "app:" + l.name + ":", "..."}, {"word", "other:", "EEE"}, {"wrong", "app:" + l.name + ":", "EEE"},

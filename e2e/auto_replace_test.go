@@ -6,15 +6,16 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
 
 // awaitAutoReplace waits until an automatic job of the given kind has removed the dead node.
-func awaitAutoReplace(c *Cluster, kind, dead string) {
+func awaitAutoReplace(c *harness.Cluster, kind, dead string) {
 	c.T.Helper()
 	node := c.Members[0]
-	Eventually(c.T, "the dead node is replaced", func() error {
+	harness.Eventually(c.T, "the dead node is replaced", func() error {
 		j, err := c.ListJobs(node)
 		if err != nil {
 			return err
@@ -34,18 +35,18 @@ func awaitAutoReplace(c *Cluster, kind, dead string) {
 // remain. In the full tier, the cluster then grows and its leader is killed. A new leader detaches
 // the dead node and redistributes its buckets.
 func TestDeadNodesAreReplacedAutomatically(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	c.WriteKeys(300)
 	c.ChangeCluster(c.Members[0], "auto-replace", "30s")
 	victim := c.Members[2]
 	dead := c.AwaitStatus(victim).Node
 	c.CheckLinearizable(8*time.Second, c.Endpoints()[:2], func() {
-		Pause(time.Second)
+		harness.Pause(time.Second)
 		victim.Kill(t)
-		c.Members[2] = &Member{Dir: filepath.Join(t.TempDir(), "data")}
+		c.Members[2] = &harness.Member{Dir: filepath.Join(t.TempDir(), "data")}
 		c.StartNode(2, c.Members[0].Peer)
 	})
 	awaitAutoReplace(c, "replace", dead)
@@ -54,7 +55,7 @@ func TestDeadNodesAreReplacedAutomatically(t *testing.T) {
 		return
 	}
 	c.GrowTo(4)
-	Eventually(t, "a manager is the leader", func() error {
+	harness.Eventually(t, "a manager is the leader", func() error {
 		for i, m := range c.Members {
 			if s := c.AwaitStatus(m); s.Manager != nil && s.Manager.IsLeader {
 				victim, dead = m, s.Node
@@ -65,7 +66,7 @@ func TestDeadNodesAreReplacedAutomatically(t *testing.T) {
 		return fmt.Errorf("no leader")
 	})
 	c.CheckLinearizable(8*time.Second, c.Endpoints(), func() {
-		Pause(time.Second)
+		harness.Pause(time.Second)
 		victim.Kill(t)
 	})
 	awaitAutoReplace(c, "detach", dead)

@@ -9,14 +9,16 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"unkai/e2e/internal/harness"
 )
 
 // A backup runs while a client writes, and the node that serves the backup is killed midway.
 // Restoring the backup into a two-node cluster yields every key written before the backup.
 func TestBackupUnderFaults(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	const keys = 300
 	c.WriteKeys(keys)
@@ -25,7 +27,7 @@ func TestBackupUnderFaults(t *testing.T) {
 	defer writer.Wait()
 	defer sync.OnceFunc(func() { close(stop) })()
 	writer.Go(func() {
-		conn, err := Dial(c.Members[0].Process)
+		conn, err := harness.Dial(c.Members[0].Process)
 		for i := 0; err == nil; i++ {
 			select {
 			case <-stop:
@@ -36,8 +38,8 @@ func TestBackupUnderFaults(t *testing.T) {
 		}
 	})
 	dir := filepath.Join(t.TempDir(), "backup")
-	b := StartProcess(t, "backup", BinaryPath(t), "backup", dir, "--http", c.Members[1].HTTPAddr, "--throttle", "200KiB")
-	Eventually(t, "the backup has written some parts", func() error {
+	b := harness.StartProcess(t, "backup", harness.BinaryPath(t), "backup", dir, "--http", c.Members[1].HTTPAddr, "--throttle", "200KiB")
+	harness.Eventually(t, "the backup has written some parts", func() error {
 		if files, err := filepath.Glob(filepath.Join(dir, "part-*")); err != nil || len(files) < 10 {
 			return errors.Join(err, errors.New("not yet"))
 		}
@@ -47,9 +49,9 @@ func TestBackupUnderFaults(t *testing.T) {
 	if code := b.AwaitExit(t); code != 0 {
 		t.Fatalf("backup: exit code %d", code)
 	}
-	target := &Cluster{T: t}
+	target := &harness.Cluster{T: t}
 	target.GrowTo(2)
-	out, err := exec.Command(BinaryPath(t), "restore", dir, "--endpoint", strings.Join(target.Endpoints(), ",")).CombinedOutput()
+	out, err := exec.Command(harness.BinaryPath(t), "restore", dir, "--endpoint", strings.Join(target.Endpoints(), ",")).CombinedOutput()
 	if err != nil {
 		t.Fatalf("restore: %v\n%s", err, out)
 	}
@@ -60,23 +62,23 @@ func TestBackupUnderFaults(t *testing.T) {
 // memcached text protocol cannot express.
 func TestBackupAndImportKeepSiblingsAndBinaryKeys(t *testing.T) {
 	t.Parallel()
-	source := NewServerConfig(t, "memory", "--r", "1", "--w", "1").Start(t)
-	Connect(t, source).ExpectReply(t, "ms cart 26 V\r\n3 5 0\r\none\r\n2 6 1800\r\ntw\r\n\r\n", "HD V2")
+	source := harness.NewServerConfig(t, "memory", "--r", "1", "--w", "1").Start(t)
+	harness.Connect(t, source).ExpectReply(t, "ms cart 26 V\r\n3 5 0\r\none\r\n2 6 1800\r\ntw\r\n\r\n", "HD V2")
 	longKey := strings.Repeat("a ", 125)
-	reference := StartMemcached(t)
-	Connect(t, reference).ExpectReply(t, "lru_crawler enable\r\n", "OK")
-	for i, p := range []*Process{source, reference} {
-		conn := Connect(t, p)
-		if _, err := conn.Write(Packet{Op: 1, Extras: EncodeExtras(7, 0), Key: longKey[i:], Value: "v"}.AppendTo(nil)); err != nil {
+	reference := harness.StartMemcached(t)
+	harness.Connect(t, reference).ExpectReply(t, "lru_crawler enable\r\n", "OK")
+	for i, p := range []*harness.Process{source, reference} {
+		conn := harness.Connect(t, p)
+		if _, err := conn.Write(harness.Packet{Op: 1, Extras: harness.EncodeExtras(7, 0), Key: longKey[i:], Value: "v"}.AppendTo(nil)); err != nil {
 			t.Fatal(err)
 		}
-		if reply, err := ReadPacket(conn); err != nil || reply.Status != 0 {
+		if reply, err := harness.ReadPacket(conn); err != nil || reply.Status != 0 {
 			t.Fatalf("%s: %+v, %v", p.Name, reply, err)
 		}
 	}
 	run := func(in io.Reader, args ...string) string {
 		t.Helper()
-		c := exec.Command(BinaryPath(t), args...)
+		c := exec.Command(harness.BinaryPath(t), args...)
 		c.Stdin = in
 		var stderr strings.Builder
 		c.Stderr = &stderr
@@ -94,7 +96,7 @@ func TestBackupAndImportKeepSiblingsAndBinaryKeys(t *testing.T) {
 		in   io.Reader
 		args []string
 	}{{"restore", nil, []string{dir}}, {"import", strings.NewReader(lines), []string{"json", "-"}}} {
-		target := NewServerConfig(t, "memory", "--r", "1", "--w", "1").Start(t)
+		target := harness.NewServerConfig(t, "memory", "--r", "1", "--w", "1").Start(t)
 		run(method.in, append(append([]string{method.name}, method.args...), "--endpoint", target.Addr)...)
 		run(nil, "import", "memcached", reference.Addr, "--endpoint", target.Addr)
 		code, body := target.HTTPGet(t, "/v1/keys/cart")

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -20,10 +21,10 @@ type bystander struct {
 }
 
 // startBystander starts a client that expects a correct reply to every request.
-func startBystander(t *testing.T, p *Process) *bystander {
+func startBystander(t *testing.T, p *harness.Process) *bystander {
 	t.Helper()
 	b := &bystander{make(chan struct{}), make(chan error, 1)}
-	conn := Connect(t, p)
+	conn := harness.Connect(t, p)
 	go func() {
 		for i := 0; ; i++ {
 			select {
@@ -34,11 +35,11 @@ func startBystander(t *testing.T, p *Process) *bystander {
 			}
 			r, err := conn.RequestOne("set bystander 0 0 8\r\n%08d\r\n", i)
 			if err == nil && r != "STORED" {
-				err = UnexpectedReply(r)
+				err = harness.UnexpectedReply(r)
 			}
 			if err == nil {
 				if r, err = conn.RequestOne("mg bystander v\r\n"); err == nil && r != fmt.Sprintf("VA 8\n%08d", i) {
-					err = UnexpectedReply(r)
+					err = harness.UnexpectedReply(r)
 				}
 			}
 			if err != nil {
@@ -69,12 +70,12 @@ func maxResidentBytes() int64 {
 }
 
 // checkHealthy checks that the server still serves requests and uses bounded memory.
-func checkHealthy(t *testing.T, p *Process) {
+func checkHealthy(t *testing.T, p *harness.Process) {
 	t.Helper()
 	if p.HasExited() {
 		t.Fatalf("the server exited: %v", p.Cmd.ProcessState)
 	}
-	Connect(t, p).ExpectReply(t, "set fine 0 0 1\r\nx\r\nget fine\r\n", "STORED\nVALUE fine 0 1\nx\nEND")
+	harness.Connect(t, p).ExpectReply(t, "set fine 0 0 1\r\nx\r\nget fine\r\n", "STORED\nVALUE fine 0 1\nx\nEND")
 	if rss := p.ResidentBytes(t); rss > maxResidentBytes() {
 		t.Errorf("%d MB resident", rss>>20)
 	}
@@ -83,12 +84,12 @@ func checkHealthy(t *testing.T, p *Process) {
 // The server tolerates requests that are truncated at any byte.
 func TestTruncatedRequests(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
 		b := startBystander(t, p)
 		requests := "set half 0 0 10\r\n0123456789\r\nget half other\r\nms half 3 c\r\nabc\r\nmg half v k\r\nincr half 1\r\n"
 		for n := range len(requests) {
-			conn, err := Dial(p)
+			conn, err := harness.Dial(p)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -105,10 +106,10 @@ func TestTruncatedRequests(t *testing.T) {
 // The server tolerates random bytes mixed with protocol tokens.
 func TestGarbageInput(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
 		b := startBystander(t, p)
-		r := NewRand(Seed(t), 0)
+		r := harness.NewRand(harness.Seed(t), 0)
 		words := []string{"get", "set", "ms", "mg", "ma", "md", "k", "0", "1", "-1", "99999999999999999999", "noreply", "\r\n", "\n", "\x00", "\x80\x05\x00", strings.Repeat("x", 300), "T", "Oa", "b", "stats", "cas", "gat"}
 		for range 200 {
 			var junk bytes.Buffer
@@ -122,7 +123,7 @@ func TestGarbageInput(t *testing.T) {
 					junk.WriteByte(" \r\n "[r.IntN(4)])
 				}
 			}
-			conn, err := Dial(p)
+			conn, err := harness.Dial(p)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -138,13 +139,13 @@ func TestGarbageInput(t *testing.T) {
 // The server allocates memory for the bytes it receives, not for the length a client declares.
 func TestDeclaredLengthIsNotAllocated(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
 		b := startBystander(t, p)
 		before := p.ResidentBytes(t)
 		const claims = 300
 		for i := range claims {
-			conn := Connect(t, p)
+			conn := harness.Connect(t, p)
 			length := []int{1 << 20, 2147483647, 64 << 20, 1_000_000_000}[i%4]
 			if _, err := fmt.Fprintf(conn, "set claim%d 0 0 %d\r\nabc", i, length); err != nil {
 				t.Fatal(err)
@@ -161,13 +162,13 @@ func TestDeclaredLengthIsNotAllocated(t *testing.T) {
 // The server closes a connection that sends an unterminated line beyond its length limit.
 func TestUnterminatedLines(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
 		b := startBystander(t, p)
 		for _, prefix := range []string{"", "get ", "get k ", "mg k ", "set k 0 0 ", "stats "} {
 			t.Run(prefix, func(t *testing.T) {
-				conn := Connect(t, p)
-				if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
+				conn := harness.Connect(t, p)
+				if err := conn.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 					t.Fatal(err)
 				}
 				if _, err := conn.Write([]byte(prefix)); err != nil {
@@ -176,7 +177,7 @@ func TestUnterminatedLines(t *testing.T) {
 				chunk := bytes.Repeat([]byte("x"), 64<<10)
 				for sent := 0; sent < 64<<20; sent += len(chunk) {
 					if _, err := conn.Write(chunk); err != nil {
-						if !IsConnClosed(err) {
+						if !harness.IsConnClosed(err) {
 							t.Fatal(err)
 						}
 						return
@@ -195,9 +196,9 @@ func TestUnterminatedLines(t *testing.T) {
 func TestSlowReaders(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
-		conn := Connect(t, p)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
+		conn := harness.Connect(t, p)
 		value := strings.Repeat("v", 1_000_000)
 		var keys strings.Builder
 		for i := range 20 {
@@ -205,8 +206,8 @@ func TestSlowReaders(t *testing.T) {
 			fmt.Fprintf(&keys, " big%d", i)
 		}
 		for range 50 {
-			slow := Connect(t, p)
-			if err := slow.SetWriteDeadline(time.Now().Add(WaitTimeout)); err != nil {
+			slow := harness.Connect(t, p)
+			if err := slow.SetWriteDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := fmt.Fprintf(slow, "get%s\r\nget%s\r\n", keys.String(), keys.String()); err != nil {
@@ -221,7 +222,7 @@ func TestSlowReaders(t *testing.T) {
 		b.stopAndCheck(t)
 		checkHealthy(t, p)
 		// A client that does read receives all values.
-		reader := Connect(t, p)
+		reader := harness.Connect(t, p)
 		if _, err := fmt.Fprintf(reader, "get%s\r\n", keys.String()); err != nil {
 			t.Fatal(err)
 		}
@@ -237,19 +238,19 @@ func TestSlowReaders(t *testing.T) {
 // Connections beyond the limit are rejected until other connections close.
 func TestTooManyConnections(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
+	harness.ForEachStore(t, func(t *testing.T, store string) {
 		const limit = 50
-		p := NewServerConfig(t, store, "--max-connections", fmt.Sprint(limit)).Start(t)
-		var accepted []*Conn
+		p := harness.NewServerConfig(t, store, "--max-connections", fmt.Sprint(limit)).Start(t)
+		var accepted []*harness.Conn
 		rejected := 0
 		for i := range 3 * limit {
-			conn, err := Dial(p)
+			conn, err := harness.Dial(p)
 			if err != nil {
 				rejected++
 				continue
 			}
 			defer conn.Close()
-			if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
+			if err := conn.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := conn.Write([]byte("mn\r\n")); err == nil {
@@ -270,20 +271,20 @@ func TestTooManyConnections(t *testing.T) {
 		for _, conn := range accepted {
 			conn.Close()
 		}
-		Eventually(t, "the server accepts connections again", p.CheckServing)
+		harness.Eventually(t, "the server accepts connections again", p.CheckServing)
 	})
 }
 
 // Many clients connect and disconnect concurrently, with or without sending a request.
 func TestConnectionChurn(t *testing.T) {
 	t.Parallel()
-	p := NewServerConfig(t, "memory").Start(t)
+	p := harness.NewServerConfig(t, "memory").Start(t)
 	b := startBystander(t, p)
 	errs := make(chan error, 16)
 	for i := range cap(errs) {
 		go func() {
 			for j := range 100 {
-				conn, err := Dial(p)
+				conn, err := harness.Dial(p)
 				if err != nil {
 					errs <- err
 					return
@@ -306,8 +307,8 @@ func TestConnectionChurn(t *testing.T) {
 	}
 	b.stopAndCheck(t)
 	checkHealthy(t, p)
-	conn := Connect(t, p)
-	Eventually(t, "the connections are closed", func() error {
+	conn := harness.Connect(t, p)
+	harness.Eventually(t, "the connections are closed", func() error {
 		if n := conn.ReadStat(t, "curr_connections"); n != "1" && n != "2" && n != "3" && n != "4" {
 			return fmt.Errorf("curr_connections is %s", n)
 		}
@@ -318,9 +319,9 @@ func TestConnectionChurn(t *testing.T) {
 // quit closes the connection after the replies to all earlier requests.
 func TestQuitSendsPendingReplies(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
-		conn := Connect(t, p)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
+		conn := harness.Connect(t, p)
 		if _, err := conn.Write([]byte("set k 0 0 1\r\nx\r\nget k\r\nquit\r\nget k\r\n")); err != nil {
 			t.Fatal(err)
 		}

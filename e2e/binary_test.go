@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/e2e/internal/harness"
 )
 
 const binaryQuit, binaryFlush, binaryNoop, binaryVersion, binaryStat = 0x07, 0x08, 0x0a, 0x0b, 0x10
@@ -16,7 +18,7 @@ const binaryQuit, binaryFlush, binaryNoop, binaryVersion, binaryStat = 0x07, 0x0
 // binaryCommand is a generated request. Its CAS unique is filled in when it is sent, because each
 // server assigns different ones.
 type binaryCommand struct {
-	Packet
+	harness.Packet
 	casAge int // Use the key's CAS unique that is this many before the newest; -1 for none
 }
 
@@ -31,21 +33,21 @@ func (g generator) genBinaryCommand() binaryCommand {
 	case n < 25:
 		c.Op = pickOne[byte](g, 0x00, 0x09, 0x0c, 0x0d)
 	case n < 35:
-		c.Op, c.Extras = pickOne[byte](g, 0x1c, 0x1d, 0x1e, 0x23, 0x24), EncodeExtras(expiry)
+		c.Op, c.Extras = pickOne[byte](g, 0x1c, 0x1d, 0x1e, 0x23, 0x24), harness.EncodeExtras(expiry)
 	case n < 65:
 		c.Op, c.Value = pickOne[byte](g, 0x01, 0x01, 0x11, 0x11, 0x02, 0x12, 0x03, 0x13), g.genValue()
-		c.Extras = EncodeExtras(pickOne[uint32](g, 0, 1, 1<<32-1), expiry)
+		c.Extras = harness.EncodeExtras(pickOne[uint32](g, 0, 1, 1<<32-1), expiry)
 	case n < 73:
 		c.Op, c.Value = pickOne[byte](g, 0x0e, 0x0f, 0x19, 0x1a), g.genValue()
 	case n < 80:
 		quiet(0x04, 0x14)
 	case n < 95:
 		c.Op = pickOne[byte](g, 0x05, 0x06, 0x15, 0x16)
-		c.Extras = EncodeExtras(0, pickOne[uint32](g, 0, 1, 9, 1000), pickOne[uint32](g, 0, 0, 7), g.Uint32(), expiry)
+		c.Extras = harness.EncodeExtras(0, pickOne[uint32](g, 0, 1, 9, 1000), pickOne[uint32](g, 0, 0, 7), g.Uint32(), expiry)
 	default:
-		c.Packet = pickOne(g, Packet{Op: binaryNoop}, Packet{Op: binaryVersion}, Packet{Op: 0x1b}, Packet{Op: 0x20}, Packet{Op: 0x21, Key: "PLAIN", Value: "\x00u\x00p"},
-			Packet{Op: 0x22, Key: "PLAIN"}, Packet{Op: 0x50}, Packet{Op: binaryStat, Key: "sizes"}, Packet{Op: binaryStat, Key: "no"}, Packet{Op: binaryStat, Key: "reset"},
-			Packet{Op: binaryFlush}, Packet{Op: 0x18, Extras: EncodeExtras(0)})
+		c.Packet = pickOne(g, harness.Packet{Op: binaryNoop}, harness.Packet{Op: binaryVersion}, harness.Packet{Op: 0x1b}, harness.Packet{Op: 0x20}, harness.Packet{Op: 0x21, Key: "PLAIN", Value: "\x00u\x00p"},
+			harness.Packet{Op: 0x22, Key: "PLAIN"}, harness.Packet{Op: 0x50}, harness.Packet{Op: binaryStat, Key: "sizes"}, harness.Packet{Op: binaryStat, Key: "no"}, harness.Packet{Op: binaryStat, Key: "reset"},
+			harness.Packet{Op: binaryFlush}, harness.Packet{Op: 0x18, Extras: harness.EncodeExtras(0)})
 		return c
 	}
 	if g.oneIn(5) {
@@ -56,7 +58,7 @@ func (g generator) genBinaryCommand() binaryCommand {
 
 // binarySession is a connection to one of the two servers being compared.
 type binarySession struct {
-	*Conn
+	*harness.Conn
 	*casTable
 }
 
@@ -80,9 +82,9 @@ func (s *binarySession) sendBatch(t *testing.T, prefix string, batch []binaryCom
 		keys[p.Opaque] = p.Key
 		b = p.AppendTo(b)
 	}
-	end := Packet{Op: binaryNoop, Opaque: 0xffff}
+	end := harness.Packet{Op: binaryNoop, Opaque: 0xffff}
 	b = end.AppendTo(b)
-	if err := s.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
+	if err := s.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	sent := make(chan error, 1)
@@ -92,7 +94,7 @@ func (s *binarySession) sendBatch(t *testing.T, prefix string, batch []binaryCom
 	}()
 	var replies []string
 	for {
-		p, err := ReadPacket(s.Reader)
+		p, err := harness.ReadPacket(s.Reader)
 		if err != nil {
 			t.Fatalf("%s, after %d replies: %v", s.Server.Name, len(replies), err)
 		}
@@ -127,12 +129,12 @@ func firstDifference(a, b []string) int {
 // opcode.
 func TestGeneratedBinary(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		reference, subject := StartMemcached(t), NewServerConfig(t, store, "--sync", "interval").Start(t)
-		first := Seed(t)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		reference, subject := harness.StartMemcached(t), harness.NewServerConfig(t, store, "--sync", "interval").Start(t)
+		first := harness.Seed(t)
 		for sequence := 0; sequence*sequenceLength < generatedCommands()/4; sequence++ {
-			g, prefix := generator{NewRand(first, sequence)}, fmt.Sprintf("%d:", sequence)
-			a, b := &binarySession{Connect(t, reference), newCASTable()}, &binarySession{Connect(t, subject), newCASTable()}
+			g, prefix := generator{harness.NewRand(first, sequence)}, fmt.Sprintf("%d:", sequence)
+			a, b := &binarySession{harness.Connect(t, reference), newCASTable()}, &binarySession{harness.Connect(t, subject), newCASTable()}
 			for done := 0; done < sequenceLength; {
 				batch := []binaryCommand{g.genBinaryCommand()}
 				for len(batch) < 1+g.IntN(60) {
@@ -158,12 +160,12 @@ func TestGeneratedBinary(t *testing.T) {
 // For malformed requests, unkai and memcached send the same bytes before they close the connection.
 func TestMalformedBinaryRequests(t *testing.T) {
 	t.Parallel()
-	reference := StartMemcached(t)
-	subject := NewServerConfig(t, "memory").Start(t)
-	send := func(p *Process, request []byte) string {
-		conn := Connect(t, p)
+	reference := harness.StartMemcached(t)
+	subject := harness.NewServerConfig(t, "memory").Start(t)
+	send := func(p *harness.Process, request []byte) string {
+		conn := harness.Connect(t, p)
 		defer conn.Close()
-		if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := conn.Write(request); err != nil {
@@ -179,23 +181,23 @@ func TestMalformedBinaryRequests(t *testing.T) {
 		}
 		return string(got)
 	}
-	noop := Packet{Op: binaryNoop}.AppendTo(nil)
-	patch := func(p Packet, offset int, to ...byte) []byte {
+	noop := harness.Packet{Op: binaryNoop}.AppendTo(nil)
+	patch := func(p harness.Packet, offset int, to ...byte) []byte {
 		b := p.AppendTo(nil)
 		copy(b[offset:], to)
 		return b
 	}
-	set := Packet{Op: 0x01, Extras: EncodeExtras(0, 0), Key: "key", Value: "value"}
+	set := harness.Packet{Op: 0x01, Extras: harness.EncodeExtras(0, 0), Key: "key", Value: "value"}
 	requests := [][]byte{
 		patch(set, 0, 0x81), patch(set, 0, 'g', 'e', 't'), []byte("get key\r\n                       "),
 		patch(set, 2, 0, 20), patch(set, 2, 0, 0), patch(set, 4, 20), patch(set, 4, 7), patch(set, 8, 0, 0, 0, 3),
-		Packet{Op: binaryQuit}.AppendTo(nil), Packet{Op: 0x17}.AppendTo(nil), Packet{Op: 0x21, Value: "x"}.AppendTo(nil),
-		Packet{Op: 0x00, Key: strings.Repeat("k", 251)}.AppendTo(nil), Packet{Op: 0x50, Key: strings.Repeat("k", 251)}.AppendTo(nil),
+		harness.Packet{Op: binaryQuit}.AppendTo(nil), harness.Packet{Op: 0x17}.AppendTo(nil), harness.Packet{Op: 0x21, Value: "x"}.AppendTo(nil),
+		harness.Packet{Op: 0x00, Key: strings.Repeat("k", 251)}.AppendTo(nil), harness.Packet{Op: 0x50, Key: strings.Repeat("k", 251)}.AppendTo(nil),
 	}
 	// Try each opcode with missing or extra fields. Skip the cases in which memcached consumes a
 	// different number of bytes (see docs/reference/PROTOCOL.md), because it would wait for more.
 	for op := range byte(0x25) {
-		for _, p := range []Packet{{}, {Key: "k"}, {Extras: "abc", Key: "k"}, {Extras: "abc"}, {Value: "v"}} {
+		for _, p := range []harness.Packet{{}, {Key: "k"}, {Extras: "abc", Key: "k"}, {Extras: "abc"}, {Value: "v"}} {
 			p.Op = op
 			unknown, serverSpecific := op == 0x1b || op == 0x1f, op == binaryStat || op == binaryVersion
 			if unknown && p.Key+p.Extras != "" || serverSpecific && p.Key+p.Extras == "" {
@@ -206,7 +208,7 @@ func TestMalformedBinaryRequests(t *testing.T) {
 	}
 	for _, r := range requests {
 		// A malformed request closes the connection. After a valid one, quit closes it.
-		request := slices.Concat(noop, r, Packet{Op: binaryQuit, Opaque: 7}.AppendTo(nil))
+		request := slices.Concat(noop, r, harness.Packet{Op: binaryQuit, Opaque: 7}.AppendTo(nil))
 		if want, got := send(reference, request), send(subject, request); want != got {
 			t.Errorf("%q\nwant %q\n got %q", r, want, got)
 		}

@@ -6,22 +6,25 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // A node writes no blob file while it can be rolled back, because earlier releases cannot handle
 // them. After the upgrade is finished, it starts to write them without a restart.
 func TestBlobFilesWaitForUpgrade(t *testing.T) {
 	t.Parallel()
-	ForEachRelease(t, LastLevel3Release, func(t *testing.T, old string) {
+	release.ForEach(t, release.LastLevel3, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)
 		values := map[string]string{}
-		setValue := func(conn *Conn) {
+		setValue := func(conn *harness.Conn) {
 			key, value := fmt.Sprint("large", len(values)), strings.Repeat(rand.Text(), 8000)
 			conn.ExpectReply(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value), "STORED")
 			values[key] = value
 		}
 		checkValues := func() {
-			conn := Connect(t, m.Process)
+			conn := harness.Connect(t, m.Process)
 			for key, value := range values {
 				conn.ExpectReply(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
 			}
@@ -38,13 +41,13 @@ func TestBlobFilesWaitForUpgrade(t *testing.T) {
 			return files
 		}
 		for _, program := range []string{"", "", old, ""} { // Each start flushes the previous writes
-			setValue(Connect(t, m.Process))
+			setValue(harness.Connect(t, m.Process))
 			if restart(program); len(listBlobFiles()) > 0 {
 				t.Fatalf("found %v before the upgrade was finished", listBlobFiles())
 			}
 		}
 		c.ChangeCluster(m, "upgrade", "finish", "--yes")
-		for conn := Connect(t, m.Process); len(listBlobFiles()) == 0; setValue(conn) {
+		for conn := harness.Connect(t, m.Process); len(listBlobFiles()) == 0; setValue(conn) {
 			if len(values) > 1000 {
 				t.Fatal("found no blob file after writing several memtables")
 			}

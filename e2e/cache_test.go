@@ -12,24 +12,25 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
 func TestFlushPrefix(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := NewCacheCluster(t, 1)
+	c := harness.NewCacheCluster(t, 1)
 	node, backup := c.Members[0], filepath.Join(t.TempDir(), "backup")
 	c.StoreKeys(node, "cache:1 old:1 session:1 shop:cache:1 shop:cart:1")
 	c.MustRunCLI(node, "backup", backup)
 
-	Connect(t, c.StartGateway(node.Peer).Process).ExpectServed(t, "flush_all\r\n", "CLIENT_ERROR flush_all not allowed")
+	harness.Connect(t, c.StartGateway(node.Peer).Process).ExpectServed(t, "flush_all\r\n", "CLIENT_ERROR flush_all not allowed")
 	shop := c.StartGateway(node.Peer, "--prefix", "shop:", "--flush-prefix", "cache:")
-	Connect(t, shop.Process).ExpectServed(t, "flush_all\r\n", "OK")
+	harness.Connect(t, shop.Process).ExpectServed(t, "flush_all\r\n", "OK")
 	c.ExpectListing(node, "cache:1 old:1 session:1 shop:cart:1")
 	wholeShop := c.StartGateway(node.Peer, "--prefix", "shop:", "--flush-prefix", "shop:")
-	Connect(t, wholeShop.Process).ExpectServed(t, "flush_all 1\r\n", "OK")
-	Eventually(t, "the delayed flush takes effect", func() error {
+	harness.Connect(t, wholeShop.Process).ExpectServed(t, "flush_all 1\r\n", "OK")
+	harness.Eventually(t, "the delayed flush takes effect", func() error {
 		if count := strings.TrimSpace(c.MustRunCLI(node, "keys", "shop:", "--count")); count != "0" {
 			return errors.New(count + " keys remain")
 		}
@@ -37,18 +38,18 @@ func TestFlushPrefix(t *testing.T) {
 	})
 
 	c.MustRunCLI(node, "delete", "--prefix", "old:", "--yes")
-	Connect(t, node.Process).ExpectReply(t, "flush_all\r\n", "OK")
+	harness.Connect(t, node.Process).ExpectReply(t, "flush_all\r\n", "OK")
 	c.StoreKeys(node, "cache:2")
 	c.MustRunCLI(node, "backup", backup)
 	c.MustRunCLI(node, "namespace", "remove", "cache:")
 	c.ExpectListing(node, "cache:2 session:1")
-	restored := &Member{Process: NewServerConfig(t, "memory", "--buckets", "16").Start(t)}
+	restored := &harness.Member{Process: harness.NewServerConfig(t, "memory", "--buckets", "16").Start(t)}
 	c.MustRunCLI(restored, "restore", backup, "--endpoint", restored.Addr)
 	c.ExpectListing(restored, "cache:2 session:1")
 
-	Connect(t, node.Process).ExpectReply(t, "flush_all\r\n", "OK")
+	harness.Connect(t, node.Process).ExpectReply(t, "flush_all\r\n", "OK")
 	node.Kill(t)
-	if out := RunProgram(t, 0, BinaryPath(t), "export", "--data", node.Dir); strings.Count(out, `"key"`) != 1 {
+	if out := harness.RunProgram(t, 0, harness.BinaryPath(t), "export", "--data", node.Dir); strings.Count(out, `"key"`) != 1 {
 		t.Errorf("the offline export is %s", out)
 	}
 	c.StartNode(0, "")
@@ -57,7 +58,7 @@ func TestFlushPrefix(t *testing.T) {
 
 func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 	t.Parallel()
-	c := NewCacheCluster(t, 1)
+	c := harness.NewCacheCluster(t, 1)
 	node, dir := c.Members[0], t.TempDir()
 	for name, text := range map[string]string{"password": "word\n", "login": "app:word\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
@@ -70,7 +71,7 @@ func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 	c.StoreKeys(node, "cache:a1 cache:a2 cache:b1 cart")
 	deleteAsApp := func(exitCode int, args ...string) string {
 		t.Helper()
-		return RunProgram(t, exitCode, BinaryPath(t), append([]string{"delete", "--http", node.HTTPAddr, "--login", filepath.Join(dir, "login")}, args...)...)
+		return harness.RunProgram(t, exitCode, harness.BinaryPath(t), append([]string{"delete", "--http", node.HTTPAddr, "--login", filepath.Join(dir, "login")}, args...)...)
 	}
 	deleteAsApp(2, "--prefix", "", "--yes")
 	deleteAsApp(2, "--prefix", "cache:") // There is no terminal for the confirmation.
@@ -87,7 +88,7 @@ func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 		"set any 0 0 9\r\npart word\r\nflush_all\r\n":                   "user part may not write all keys that start with cache:\r\n",
 		"set any 0 0 8\r\napp word\r\nflush_all\r\ndelete cache:b1\r\n": "OK\r\nNOT_FOUND\r\n",
 	} {
-		conn := Connect(t, node.Process)
+		conn := harness.Connect(t, node.Process)
 		if _, err := io.WriteString(conn, request+"quit\r\n"); err != nil {
 			t.Fatal(err)
 		}
@@ -107,14 +108,14 @@ func cacheSetRequest(n int) string {
 
 // measureHitRate reads keys with Zipf 0.99 popularity and stores those that miss. It returns the
 // percentage of hits after a warm-up.
-func measureHitRate(t *testing.T, p *Process, keys int) float64 {
+func measureHitRate(t *testing.T, p *harness.Process, keys int) float64 {
 	const batches, batchSize = 4000, 25
 	cumulative, total := make([]float64, keys), 0.0
 	for i := range cumulative {
 		total += math.Pow(float64(i+1), -0.99)
 		cumulative[i] = total
 	}
-	conn, r, hits := Connect(t, p), NewRand(1, 0), 0
+	conn, r, hits := harness.Connect(t, p), harness.NewRand(1, 0), 0
 	for batch := range batches {
 		var gets, sets strings.Builder
 		var picked [batchSize]int
@@ -138,11 +139,11 @@ func measureHitRate(t *testing.T, p *Process, keys int) float64 {
 
 // With room for a tenth of the keys, the hit rate is close to that of memcached's segmented LRU.
 func TestCacheHitRate(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	const keys = 35_400 // memcached fits 3,540 items into 4 MiB.
-	reference := StartMemcached(t, "-m", "4", "-o", "lru_maintainer")
+	reference := harness.StartMemcached(t, "-m", "4", "-o", "lru_maintainer")
 	want := measureHitRate(t, reference, keys)
-	items, err := strconv.Atoi(Connect(t, reference).ReadStat(t, "curr_items"))
+	items, err := strconv.Atoi(harness.Connect(t, reference).ReadStat(t, "curr_items"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,7 +152,7 @@ func TestCacheHitRate(t *testing.T) {
 		useGateway    bool
 	}{{"disk", "2", false}, {"memory", "2", true}, {"disk", "1", true}} {
 		t.Run(fmt.Sprintf("%+v", setup), func(t *testing.T) {
-			c := &Cluster{T: t, Flags: []string{"--store", setup.store}}
+			c := &harness.Cluster{T: t, Flags: []string{"--store", setup.store}}
 			c.GrowTo(3)
 			entry := c.Members[0]
 			c.ChangeCluster(entry, "namespace", "set", "cache:", "--evict", "--max-bytes", fmt.Sprint(items*cachedItemBytes),

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/e2e/internal/harness"
 )
 
 // Two servers assign different CAS uniques to the same item. Before replies are compared, each
@@ -65,7 +67,7 @@ func (n *casTable) recentID(key string, back int) int {
 
 // canonicalize returns a reply in a form that is comparable between servers: the reply line, and a
 // second line for the value, if any. key is the key of the request.
-func (n *casTable) canonicalize(key string, u Reply) []string {
+func (n *casTable) canonicalize(key string, u harness.Reply) []string {
 	f := strings.Split(u.Line, " ")
 	switch f[0] {
 	case "VALUE":
@@ -221,7 +223,7 @@ func repliesMatch(request string, theirs, subject []string, elapsed time.Duratio
 	if len(theirs) == len(subject) {
 		equal := true
 		for i := range theirs {
-			equal = equal && IsSameReply(theirs[i], subject[i], elapsed)
+			equal = equal && harness.IsSameReply(theirs[i], subject[i], elapsed)
 		}
 		if equal {
 			return true
@@ -247,13 +249,13 @@ func TestEscapingRoundTrips(t *testing.T) {
 
 func TestCASUniquesAreComparedByPlaceholder(t *testing.T) {
 	a, b := newCASTable(), newCASTable()
-	first := a.canonicalize("k", Reply{Line: "VALUE k 0 1 17", Value: []byte("x\r\n")})
-	second := b.canonicalize("k", Reply{Line: "VALUE k 0 1 4711", Value: []byte("x\r\n")})
+	first := a.canonicalize("k", harness.Reply{Line: "VALUE k 0 1 17", Value: []byte("x\r\n")})
+	second := b.canonicalize("k", harness.Reply{Line: "VALUE k 0 1 4711", Value: []byte("x\r\n")})
 	if !repliesMatch("gets k", first, second, 0) {
 		t.Errorf("%q and %q differ", first, second)
 	}
-	again := a.canonicalize("k", Reply{Line: "HD c17"})
-	other := b.canonicalize("k", Reply{Line: "HD c4712"})
+	again := a.canonicalize("k", harness.Reply{Line: "HD c17"})
+	other := b.canonicalize("k", harness.Reply{Line: "HD c4712"})
 	if repliesMatch("mg k c", again, other, 0) {
 		t.Errorf("%q and %q agree, although only the second unique changed", again, other)
 	}

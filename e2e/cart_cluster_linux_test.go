@@ -4,23 +4,26 @@ import (
 	"testing"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 )
 
 // cartCluster is a cluster in which "cart:" is always-writable.
-type cartCluster struct{ *Cluster }
+type cartCluster struct{ *harness.Cluster }
 
 // newCartCluster starts each node in its own network namespace.
-func newCartCluster(t *testing.T, nodes int) (cartCluster, *Network) {
-	c, network := &Cluster{T: t, UseDefaultTimeout: true, Flags: []string{"--buckets", "64"}}, NewNetwork(t, nodes)
+func newCartCluster(t *testing.T, nodes int) (cartCluster, *netns.Network) {
+	c, network := &harness.Cluster{T: t, UseDefaultTimeout: true, Flags: []string{"--buckets", "64"}}, netns.New(t, nodes)
 	network.StartNodes(c)
 	c.ChangeCluster(c.Members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
 	c.AwaitReady(c.Members[nodes-1])
 	return cartCluster{c}, network
 }
 
-func (c cartCluster) clientOf(m *Member) *memcache.Client {
+func (c cartCluster) clientOf(m *harness.Member) *memcache.Client {
 	client := memcache.New(m.Addr)
-	client.Timeout = WaitTimeout
+	client.Timeout = harness.WaitTimeout
 	c.T.Cleanup(func() { _ = client.Close() })
 	return client
 }

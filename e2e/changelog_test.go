@@ -7,17 +7,20 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // The changelog begins with the version of the binary, which no earlier release has. Its other
 // sections are the releases that the compatibility tests use.
 func TestChangelogListsReleases(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile(RepoPath("CHANGELOG.md"))
+	text, err := os.ReadFile(harness.RepoPath("CHANGELOG.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.Command(BinaryPath(t), "version").Output()
+	out, err := exec.Command(harness.BinaryPath(t), "version").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +35,7 @@ func TestChangelogListsReleases(t *testing.T) {
 		}
 		listed = append(listed, h[2])
 	}
-	for _, commit := range Releases {
+	for _, commit := range release.All {
 		tested = append(tested, commit[:7])
 	}
 	if !slices.Equal(listed, tested) {

@@ -6,14 +6,17 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // An earlier release ignores the checkpoint of a graceful shutdown, and changes the store. This
 // version must not use that checkpoint afterwards.
 func TestEarlierReleaseInvalidatesCheckpoint(t *testing.T) {
 	t.Parallel()
-	ForEachRelease(t, ReleasesWithoutCheckpoints, func(t *testing.T, old string) {
-		s := NewServerConfig(t, "disk")
+	release.ForEach(t, release.WithoutCheckpoints, func(t *testing.T, old string) {
+		s := harness.NewServerConfig(t, "disk")
 		for round, program := range []string{old, "", "", old, ""} {
 			s.Program = program
 			p := s.Start(t)

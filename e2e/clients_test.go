@@ -12,15 +12,16 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
 // runWithEachProtocol runs a client with the text protocol and with the binary protocol.
-func runWithEachProtocol(t *testing.T, p *Process, program string, args ...string) {
+func runWithEachProtocol(t *testing.T, p *harness.Process, program string, args ...string) {
 	host, port := p.HostPort(t)
 	for _, protocol := range []string{"text", "binary"} {
 		t.Run(protocol, func(t *testing.T) {
-			RunClient(t, p, program, append(slices.Clone(args), host, port, protocol)...)
+			harness.RunClient(t, p, program, append(slices.Clone(args), host, port, protocol)...)
 		})
 	}
 }
@@ -32,9 +33,9 @@ func TestClientPython(t *testing.T) {
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
-		RunClient(t, p, python, "testdata/clients/client.py", host, port)
+		harness.RunClient(t, p, python, "testdata/clients/client.py", host, port)
 	})
 }
 
@@ -58,7 +59,7 @@ func requireBmemcached(t testing.TB, python string) {
 func TestClientPylibmc(t *testing.T) {
 	t.Parallel()
 	python := requirePylibmc(t)
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		runWithEachProtocol(t, p, python, "testdata/clients/client_pylibmc.py")
 	})
 }
@@ -76,7 +77,7 @@ func requirePHP(t testing.TB) string {
 func TestClientPHP(t *testing.T) {
 	t.Parallel()
 	program := requirePHP(t)
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		runWithEachProtocol(t, p, program, "testdata/clients/client.php")
 	})
 }
@@ -94,9 +95,9 @@ func requireDalli(t testing.TB) string {
 func TestClientDalli(t *testing.T) {
 	t.Parallel()
 	program := requireDalli(t)
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
-		RunClient(t, p, program, "testdata/clients/client.rb", host, port)
+		harness.RunClient(t, p, program, "testdata/clients/client.rb", host, port)
 	})
 }
 
@@ -104,7 +105,7 @@ func TestClientDalli(t *testing.T) {
 func requireMemjs(t testing.TB) string {
 	t.Helper()
 	program := testenv.RequireProgram(t, "node", "nodejs")
-	UseGlobalNodeModules(t)
+	harness.UseGlobalNodeModules(t)
 	if err := exec.Command(program, "-e", "require('memjs')").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "memjs is missing (npm install -g memjs)")
 	}
@@ -114,9 +115,9 @@ func requireMemjs(t testing.TB) string {
 func TestClientMemjs(t *testing.T) {
 	t.Parallel()
 	program := requireMemjs(t)
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
-		RunClient(t, p, program, "testdata/clients/client.js", host, port)
+		harness.RunClient(t, p, program, "testdata/clients/client.js", host, port)
 	})
 }
 
@@ -124,9 +125,9 @@ func TestClientBmemcached(t *testing.T) {
 	t.Parallel()
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	requireBmemcached(t, python)
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
-		RunClient(t, p, python, "testdata/clients/client_bmemcached.py", host, port)
+		harness.RunClient(t, p, python, "testdata/clients/client_bmemcached.py", host, port)
 	})
 }
 
@@ -138,9 +139,9 @@ func TestClientPerl(t *testing.T) {
 			if err := exec.Command(perl, "-M"+class, "-e", "1").Run(); err != nil {
 				testenv.SkipOrFailInCI(t, "%s is missing (Debian: libcache-memcached-perl, libcache-memcached-fast-perl)", class)
 			}
-			ForEachServer(t, func(t *testing.T, p *Process) {
+			harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 				host, port := p.HostPort(t)
-				RunClient(t, p, perl, "testdata/clients/client.pl", host, port, class)
+				harness.RunClient(t, p, perl, "testdata/clients/client.pl", host, port, class)
 			})
 		})
 	}
@@ -156,7 +157,7 @@ func TestClientC(t *testing.T) {
 	} else if err != nil {
 		t.Fatalf("compiling the client: %v\n%s", err, out)
 	}
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		runWithEachProtocol(t, p, program)
 	})
 }
@@ -165,7 +166,7 @@ func TestClientC(t *testing.T) {
 func TestClientMemccapable(t *testing.T) {
 	t.Parallel()
 	program := testenv.RequireProgram(t, "memccapable", "libmemcached-tools")
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
 		out, err := exec.Command(program, "-h", host, "-p", port, "-t", "30").CombinedOutput()
 		if err != nil || !bytes.Contains(out, []byte("All tests passed")) || bytes.Contains(out, []byte("[FAIL]")) {
@@ -178,7 +179,7 @@ func TestClientMemccapable(t *testing.T) {
 func TestClientTools(t *testing.T) {
 	t.Parallel()
 	testenv.RequireProgram(t, "memccat", "libmemcached-tools")
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		file := filepath.Join(t.TempDir(), "tool")
 		if err := os.WriteFile(file, []byte("its value"), 0o600); err != nil {
 			t.Fatal(err)
@@ -205,9 +206,9 @@ func TestClientTools(t *testing.T) {
 
 func TestClientGo(t *testing.T) {
 	t.Parallel()
-	ForEachServer(t, func(t *testing.T, p *Process) {
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		c := memcache.New(p.Addr)
-		c.Timeout = WaitTimeout
+		c.Timeout = harness.WaitTimeout
 		t.Cleanup(func() {
 			if err := c.Close(); err != nil {
 				t.Error(err)
@@ -287,9 +288,9 @@ func TestClientGo(t *testing.T) {
 		check("delete again", c.Delete("k"), memcache.ErrCacheMiss)
 
 		check("set", c.Set(&memcache.Item{Key: "short", Value: []byte("x"), Expiration: 1}), nil)
-		Eventually(t, "a value with a TTL of one second expires", func() error {
+		harness.Eventually(t, "a value with a TTL of one second expires", func() error {
 			if _, err := c.Get("short"); !errors.Is(err, memcache.ErrCacheMiss) {
-				return errors.Join(ErrNotYet, err)
+				return errors.Join(harness.ErrNotYet, err)
 			}
 			return nil
 		})

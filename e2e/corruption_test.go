@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
 )
 
 const corruptionKeys = 600
@@ -15,7 +17,7 @@ const corruptionKeys = 600
 // they restore the affected keys from other replicas. The operator then empties the store, and the
 // node rejoins and copies all its data.
 func TestDiskCorrupted(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
 	// Only large values are stored in blob files.
 	t.Run("SSTable", func(t *testing.T) { testCorruptFile(t, ".sst", 400) })
@@ -24,28 +26,28 @@ func TestDiskCorrupted(t *testing.T) {
 
 func testCorruptFile(t *testing.T, ext string, valueLen int) {
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	value := func(i int) string {
-		r := NewRand(1, i)
+		r := harness.NewRand(1, i)
 		b := make([]byte, valueLen)
 		for j := range b {
 			b[j] = 0x80 | byte(r.Uint32()) // Compresses poorly and contains no CR or LF
 		}
 		return string(b)
 	}
-	conn := Connect(t, c.Members[0].Process)
+	conn := harness.Connect(t, c.Members[0].Process)
 	for i := range corruptionKeys {
 		conn.ExpectReply(t, fmt.Sprintf("set whole%d 0 0 %d\r\n%s\r\n", i, valueLen, value(i)), "STORED")
 	}
 	// readAll reads every key through one node.
-	readAll := func(m *Member) {
+	readAll := func(m *harness.Member) {
 		t.Helper()
 		c.AwaitReady(m)
-		conn := Connect(t, m.Process)
+		conn := harness.Connect(t, m.Process)
 		for i := range corruptionKeys {
 			want := fmt.Sprintf("VALUE whole%d 0 %d\n%s\nEND", i, valueLen, value(i))
-			MustSucceed(t, fmt.Sprintf("get whole%d", i), func() error {
+			harness.MustSucceed(t, fmt.Sprintf("get whole%d", i), func() error {
 				got, err := conn.TryRequest(fmt.Sprintf("get whole%d\r\n", i))
 				if err == nil && got != want {
 					t.Fatalf("whole%d: unexpected reply %.100q", i, got)
@@ -65,7 +67,7 @@ func testCorruptFile(t *testing.T, ext string, valueLen int) {
 		for _, m := range c.Members {
 			readAll(m)
 		}
-		Eventually(t, "the node reports that it restored the corrupt keys", func() error {
+		harness.Eventually(t, "the node reports that it restored the corrupt keys", func() error {
 			s, err := c.ReadStatus(victim)
 			if err != nil {
 				return err
@@ -76,7 +78,7 @@ func testCorruptFile(t *testing.T, ext string, valueLen int) {
 			return nil
 		})
 		// The running clients keep finding keys in the corrupt block, so the count can rise again.
-		Eventually(t, "the text of the status reports the restored keys", func() error {
+		harness.Eventually(t, "the text of the status reports the restored keys", func() error {
 			if out := c.MustRunCLI(victim, "status"); !strings.Contains(out, "CORRUPT") || !strings.Contains(out, ", 0 keys remaining") {
 				return errors.New(out)
 			}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 )
 
@@ -70,7 +71,7 @@ func setCostKey(c *memcache.Client, i int) error {
 func BenchmarkCostPerOperation(b *testing.B) {
 	for _, size := range []int{3, 8, 16, 32} {
 		b.Run(fmt.Sprint("nodes=", size), func(b *testing.B) {
-			clusters := []*costCluster{startCostCluster(b, "", BinaryPath(b), size)}
+			clusters := []*costCluster{startCostCluster(b, "", harness.BinaryPath(b), size)}
 			if baseline := os.Getenv("UNKAI_E2E_BASELINE"); baseline != "" {
 				clusters = append(clusters, startCostCluster(b, "baseline-", baseline, size))
 			}
@@ -164,20 +165,20 @@ func forEachClient(b *testing.B, clients []*memcache.Client, n int, run func(c *
 // costCluster is a filled cluster with one gateway.
 type costCluster struct {
 	prefix                      string // of its metrics
-	servers                     []*Member
+	servers                     []*harness.Member
 	nodeClients, gatewayClients []*memcache.Client
 	idle                        serverUsage // during one costWindow
 }
 
 func startCostCluster(b *testing.B, prefix, program string, size int) *costCluster {
-	nodes, peers := &Cluster{T: b}, make([]string, size)
+	nodes, peers := &harness.Cluster{T: b}, make([]string, size)
 	for i := range peers {
-		peers[i] = FreeAddr(b)
+		peers[i] = harness.FreeAddr(b)
 	}
-	start := func(name string, args ...string) *Member {
-		addr, httpAddr := FreeAddr(b), FreeAddr(b)
-		args = append(args, "--join", strings.Join(peers, ","), "--listen", addr, "--http", httpAddr, LongTimeoutFlag)
-		m := &Member{Process: StartProcess(b, name, program, args...)}
+	start := func(name string, args ...string) *harness.Member {
+		addr, httpAddr := harness.FreeAddr(b), harness.FreeAddr(b)
+		args = append(args, "--join", strings.Join(peers, ","), "--listen", addr, "--http", httpAddr, harness.LongTimeoutFlag)
+		m := &harness.Member{Process: harness.StartProcess(b, name, program, args...)}
 		m.Addr, m.HTTPAddr = addr, httpAddr
 		return m
 	}
@@ -189,9 +190,9 @@ func startCostCluster(b *testing.B, prefix, program string, size int) *costClust
 	gateway := start("gateway", "gateway")
 	gateway.AwaitServing(b)
 	c := &costCluster{prefix: prefix, servers: append(slices.Clone(nodes.Members), gateway)}
-	newClient := func(m *Member) *memcache.Client {
+	newClient := func(m *harness.Member) *memcache.Client {
 		client := memcache.New(m.Addr)
-		client.Timeout = WaitTimeout
+		client.Timeout = harness.WaitTimeout
 		b.Cleanup(func() { _ = client.Close() })
 		return client
 	}

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/workload"
 	"unkai/internal/test/testenv"
 )
 
@@ -21,11 +23,11 @@ func crashRounds() int {
 // reappears.
 func TestKillUnderLoad(t *testing.T) {
 	t.Parallel()
-	s := NewServerConfig(t, "disk", "--sync", "always")
-	seed := Seed(t)
-	r := NewRand(seed, -1)
+	s := harness.NewServerConfig(t, "disk", "--sync", "always")
+	seed := harness.Seed(t)
+	r := harness.NewRand(seed, -1)
 	p := s.Start(t)
-	l := NewPipelines(t, p)
+	l := workload.NewPipelines(t, p)
 	for round := range crashRounds() {
 		l.RunUntil(t, p, seed+uint64(round), int64(50+r.IntN(4000)), func() { p.Kill(t) })
 		if r.IntN(3) == 0 {
@@ -52,11 +54,11 @@ func TestStopUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []os.Signal{syscall.SIGTERM, os.Interrupt} {
 		t.Run(signal.String(), func(t *testing.T) {
-			ForEachStore(t, func(t *testing.T, store string) {
-				s := NewServerConfig(t, store)
-				seed := Seed(t)
+			harness.ForEachStore(t, func(t *testing.T, store string) {
+				s := harness.NewServerConfig(t, store)
+				seed := harness.Seed(t)
 				p := s.Start(t)
-				l := NewPipelines(t, p)
+				l := workload.NewPipelines(t, p)
 				l.Graceful = true
 				for round := range 2 {
 					l.RunUntil(t, p, seed+uint64(round), 1000, func() { p.SendSignal(t, signal) })
@@ -81,12 +83,12 @@ func TestStopWithIdleConnections(t *testing.T) {
 	t.Parallel()
 	for _, signal := range []os.Signal{syscall.SIGTERM, os.Interrupt} {
 		t.Run(signal.String(), func(t *testing.T) {
-			ForEachStore(t, func(t *testing.T, store string) {
-				p := NewServerConfig(t, store).Start(t)
-				conn := Connect(t, p)
+			harness.ForEachStore(t, func(t *testing.T, store string) {
+				p := harness.NewServerConfig(t, store).Start(t)
+				conn := harness.Connect(t, p)
 				conn.ExpectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
 				// A partial request does not delay it either.
-				half := Connect(t, p)
+				half := harness.Connect(t, p)
 				if _, err := half.Write([]byte("set k 0 0 10\r\nabc")); err != nil {
 					t.Fatal(err)
 				}
@@ -102,9 +104,9 @@ func TestStopWithIdleConnections(t *testing.T) {
 // A graceful restart preserves all data, including CAS uniques.
 func TestRestartPreservesItems(t *testing.T) {
 	t.Parallel()
-	s := NewServerConfig(t, "disk")
+	s := harness.NewServerConfig(t, "disk")
 	p := s.Start(t)
-	conn := Connect(t, p)
+	conn := harness.Connect(t, p)
 	conn.ExpectReply(t, "set k 7 0 1\r\nx\r\nset t 0 1000 1\r\ny\r\nset gone 0 0 1\r\nz\r\ndelete gone\r\nms s 1 T500\r\ns\r\nmd s I\r\nmg s\r\n",
 		"STORED\nSTORED\nSTORED\nDELETED\nHD\nHD\nHD X W")
 	startTime := time.Now()
@@ -118,9 +120,9 @@ func TestRestartPreservesItems(t *testing.T) {
 		t.Fatalf("exit code %d", code)
 	}
 	p = s.Start(t)
-	conn = Connect(t, p)
+	conn = harness.Connect(t, p)
 	for i, request := range requests {
-		if after := conn.MustRequest(t, request); !IsSameReply(before[i], after, time.Since(startTime)) {
+		if after := conn.MustRequest(t, request); !harness.IsSameReply(before[i], after, time.Since(startTime)) {
 			t.Errorf("%q: got %q before the restart and %q after it", request, before[i], after)
 		}
 	}
@@ -129,12 +131,12 @@ func TestRestartPreservesItems(t *testing.T) {
 // Keys removed by flush_all do not reappear after a crash.
 func TestFlushIsDurable(t *testing.T) {
 	t.Parallel()
-	s := NewServerConfig(t, "disk")
+	s := harness.NewServerConfig(t, "disk")
 	p := s.Start(t)
-	conn := Connect(t, p)
+	conn := harness.Connect(t, p)
 	conn.ExpectReply(t, "set a 0 0 1\r\nx\r\nset b 0 0 1\r\ny\r\nflush_all\r\nset b 0 0 1\r\nz\r\n", "STORED\nSTORED\nOK\nSTORED")
 	p.Kill(t)
 	p = s.Start(t)
-	conn = Connect(t, p)
+	conn = harness.Connect(t, p)
 	conn.ExpectReply(t, "get a b\r\n", "VALUE b 0 1\nz\nEND")
 }

@@ -10,32 +10,34 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
 	"unkai/internal/test/testenv"
 )
 
 // Only one process at a time can use a data directory.
 func TestDataDirIsLocked(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		first := NewServerConfig(t, store)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		first := harness.NewServerConfig(t, store)
 		p := first.Start(t)
-		conn := Connect(t, p)
+		conn := harness.Connect(t, p)
 		conn.ExpectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
-		second := NewServerConfig(t, store)
+		second := harness.NewServerConfig(t, store)
 		second.Dir = first.Dir
-		ExpectStartFailure(t, second)
+		harness.ExpectStartFailure(t, second)
 		conn.ExpectReply(t, "get k\r\n", "VALUE k 0 1\nx\nEND")
 		// A killed process leaves no lock behind.
 		p.Kill(t)
-		Connect(t, first.Start(t)).ExpectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
+		harness.Connect(t, first.Start(t)).ExpectReply(t, "set k 0 0 1\r\nx\r\n", "STORED")
 	})
 }
 
 // A node does not start in, or modify, a directory that holds unrelated files.
 func TestDataDirWithUnrelatedFiles(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		s := NewServerConfig(t, store)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		s := harness.NewServerConfig(t, store)
 		userFile := filepath.Join(s.Dir, "thesis.txt")
 		if err := os.MkdirAll(s.Dir, 0o755); err != nil {
 			t.Fatal(err)
@@ -43,7 +45,7 @@ func TestDataDirWithUnrelatedFiles(t *testing.T) {
 		if err := os.WriteFile(userFile, []byte("years of work"), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		ExpectStartFailure(t, s)
+		harness.ExpectStartFailure(t, s)
 		files, err := os.ReadDir(s.Dir)
 		if err != nil {
 			t.Fatal(err)
@@ -56,19 +58,19 @@ func TestDataDirWithUnrelatedFiles(t *testing.T) {
 
 func TestDataDirIsAFile(t *testing.T) {
 	t.Parallel()
-	s := NewServerConfig(t, "disk")
+	s := harness.NewServerConfig(t, "disk")
 	if err := os.WriteFile(s.Dir, []byte("x"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	ExpectStartFailure(t, s)
+	harness.ExpectStartFailure(t, s)
 }
 
 // If its port is in use, a node exits at startup with an error that names the address.
 func TestPortInUse(t *testing.T) {
 	t.Parallel()
-	first := NewServerConfig(t, "memory")
+	first := harness.NewServerConfig(t, "memory")
 	first.Start(t)
-	second := NewServerConfig(t, "memory")
+	second := harness.NewServerConfig(t, "memory")
 	second.Addr = first.Addr
 	p := second.StartAsync(t)
 	if code := p.AwaitExit(t); code <= 0 || !strings.Contains(p.Output.String(), first.Addr) {
@@ -81,12 +83,12 @@ func TestPortInUse(t *testing.T) {
 func TestDiskFull(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	disk := MountDisk(t, 256<<20)
-	s := NewServerConfig(t, "disk")
+	disk := mount.Tmpfs(t, 256<<20)
+	s := harness.NewServerConfig(t, "disk")
 	s.Dir = filepath.Join(disk, "data")
 	p := s.Start(t)
 	t.Cleanup(func() { p.Kill(t) }) // Runs before the disk is unmounted
-	conn := Connect(t, p)
+	conn := harness.Connect(t, p)
 	value := make([]byte, 960_000)
 	for i := range value {
 		value[i] = 0x80 | byte(rand.Uint32()) // Compresses poorly and contains no CR or LF
@@ -118,7 +120,7 @@ func TestDiskFull(t *testing.T) {
 	for i := kept; i < stored; i++ {
 		conn.ExpectReply(t, fmt.Sprintf("delete k%d\r\n", i), "DELETED")
 	}
-	Eventually(t, "the disk has free space again", func() error {
+	harness.Eventually(t, "the disk has free space again", func() error {
 		if reply := set(kept); reply != "STORED" {
 			return errors.New(reply)
 		}
@@ -130,7 +132,7 @@ func TestDiskFull(t *testing.T) {
 	// After a crash, no write is lost and no deleted key reappears.
 	p.Kill(t)
 	p = s.Start(t)
-	conn = Connect(t, p)
+	conn = harness.Connect(t, p)
 	for i := range kept + 1 {
 		expectValue(i)
 	}
@@ -140,20 +142,20 @@ func TestDiskFull(t *testing.T) {
 // Another program fills most of the disk and later frees it. During that time the node rejects only
 // writes that need more space.
 func TestDiskFilledByOtherProgram(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	disk := MountDisk(t, 1<<30)
-	s := NewServerConfig(t, "disk")
+	disk := mount.Tmpfs(t, 1<<30)
+	s := harness.NewServerConfig(t, "disk")
 	s.Dir = filepath.Join(disk, "data")
 	p := s.Start(t)
 	t.Cleanup(func() { p.Kill(t) })
-	conn := Connect(t, p)
+	conn := harness.Connect(t, p)
 	conn.ExpectReply(t, "set before 0 0 1\r\nx\r\nset gone 0 0 1\r\nx\r\n", "STORED\nSTORED")
 	fillerPath := filepath.Join(disk, "others")
-	FillDisk(t, disk, fillerPath, 40<<20)
+	mount.Fill(t, disk, fillerPath, 40<<20)
 	value := strings.Repeat("v", 10_000)
 	during := 0 // Use a new key each time, because overwriting a value needs no more space
-	Eventually(t, "rejects writes that need more space", func() error {
+	harness.Eventually(t, "rejects writes that need more space", func() error {
 		during++
 		reply := conn.MustRequest(t, fmt.Sprintf("set during%d 0 0 10000\r\n%s\r\n", during, value))
 		if strings.HasPrefix(reply, "SERVER_ERROR ") {
@@ -168,7 +170,7 @@ func TestDiskFilledByOtherProgram(t *testing.T) {
 	if err := os.Remove(fillerPath); err != nil {
 		t.Fatal(err)
 	}
-	Eventually(t, "new keys are accepted again", func() error {
+	harness.Eventually(t, "new keys are accepted again", func() error {
 		if reply := conn.MustRequest(t, "set after 0 0 10000\r\n"+value+"\r\n"); reply != "STORED" {
 			return errors.New(reply)
 		}
@@ -181,15 +183,15 @@ func TestDiskFilledByOtherProgram(t *testing.T) {
 // error. Every acknowledged write is present once space is free.
 func TestDiskSuddenlyFull(t *testing.T) {
 	t.Parallel()
-	disk := MountDisk(t, 1<<30)
-	s := NewServerConfig(t, "disk")
+	disk := mount.Tmpfs(t, 1<<30)
+	s := harness.NewServerConfig(t, "disk")
 	s.Dir = filepath.Join(disk, "data")
 	p := s.Start(t)
 	t.Cleanup(func() { p.Kill(t) })
 	fillerPath := filepath.Join(disk, "others")
-	conn := Connect(t, p)
+	conn := harness.Connect(t, p)
 	value := strings.Repeat("v", 10_000)
-	FillDisk(t, disk, fillerPath, 0)
+	mount.Fill(t, disk, fillerPath, 0)
 	stored := 0
 	for rejected := 0; rejected < 10; {
 		replies, err := conn.RoundTrip(fmt.Appendf(nil, "set k%d 0 0 %d\r\n%s\r\n", stored, len(value), value))
@@ -213,7 +215,7 @@ func TestDiskSuddenlyFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	p = s.Start(t)
-	conn = Connect(t, p)
+	conn = harness.Connect(t, p)
 	for i := range stored {
 		conn.ExpectReply(t, fmt.Sprintf("get k%d\r\n", i), fmt.Sprintf("VALUE k%d 0 %d\n%s\nEND", i, len(value), value))
 	}
@@ -223,8 +225,8 @@ func TestDiskSuddenlyFull(t *testing.T) {
 // At its limit, the memory store rejects new values and evicts nothing. Deletes free space again.
 func TestMemoryFull(t *testing.T) {
 	t.Parallel()
-	p := NewServerConfig(t, "memory", "--memory", "64MB").Start(t)
-	conn := Connect(t, p)
+	p := harness.NewServerConfig(t, "memory", "--memory", "64MB").Start(t)
+	conn := harness.Connect(t, p)
 	value := strings.Repeat("0123456789", 10_000)
 	key := func(i int) string { return fmt.Sprintf("k%d", i) }
 	set := func(i int) string { return conn.MustRequest(t, "set "+key(i)+" 0 0 100000\r\n"+value+"\r\n") }
@@ -249,7 +251,7 @@ func TestMemoryFull(t *testing.T) {
 	for i := range stored / 2 {
 		conn.ExpectReply(t, "delete "+key(i)+"\r\n", "DELETED")
 	}
-	Eventually(t, "memory is free again", func() error {
+	harness.Eventually(t, "memory is free again", func() error {
 		if reply := set(0); reply != "STORED" {
 			return errors.New(reply)
 		}

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 )
 
@@ -17,11 +18,11 @@ import (
 // "quit".
 func TestDevCluster(t *testing.T) {
 	t.Parallel()
-	program := BinaryPath(t)
+	program := harness.BinaryPath(t)
 	in, stdin := io.Pipe()
 	cmd := exec.Command(program, "dev", "--nodes", "3", "--redis", "--store", "memory", "--data", filepath.Join(t.TempDir(), "new"))
 	cmd.Stdin = in
-	p := StartCommand(t, "unkai dev", cmd)
+	p := harness.StartCommand(t, "unkai dev", cmd)
 	t.Cleanup(func() {
 		_ = p.Cmd.Process.Signal(syscall.SIGTERM) // The process may have exited
 		_ = stdin.Close()                         // Wait waits for its input to be copied
@@ -29,7 +30,7 @@ func TestDevCluster(t *testing.T) {
 	})
 	awaitOutput := func(what string) {
 		t.Helper()
-		Eventually(t, "unkai dev prints "+what, func() error {
+		harness.Eventually(t, "unkai dev prints "+what, func() error {
 			if strings.Contains(p.Output.String(), what) {
 				return nil
 			}
@@ -46,7 +47,9 @@ func TestDevCluster(t *testing.T) {
 	if len(addrs) != 3 {
 		t.Fatalf("%d endpoints:\n%s", len(addrs), p.Output.Tail())
 	}
-	connectTo := func(i int) *Conn { return Connect(t, &Process{Name: fmt.Sprint("node ", i+1), Addr: addrs[i][1]}) }
+	connectTo := func(i int) *harness.Conn {
+		return harness.Connect(t, &harness.Process{Name: fmt.Sprint("node ", i+1), Addr: addrs[i][1]})
+	}
 	connectTo(0).ExpectReply(t, "set k 0 0 1\r\nv\r\n", "STORED")
 	connectTo(2).ExpectReply(t, "get k\r\n", "VALUE k 0 1\nv\nEND")
 	for _, c := range []struct{ command, want string }{
@@ -58,7 +61,7 @@ func TestDevCluster(t *testing.T) {
 		awaitOutput(c.want)
 	}
 	conn := connectTo(2)
-	MustSucceed(t, "read the key after a kill", func() error {
+	harness.MustSucceed(t, "read the key after a kill", func() error {
 		got, err := conn.TryRequest("get k\r\n")
 		if err == nil && got != "VALUE k 0 1\nv\nEND" {
 			err = fmt.Errorf("%q", got)
@@ -74,7 +77,7 @@ func TestDevCluster(t *testing.T) {
 		awaitOutput(c.want)
 	}
 	// Node 1 lost its in-memory data, so it takes a while to become a replica again.
-	Eventually(t, "all three are attached again", func() error {
+	harness.Eventually(t, "all three are attached again", func() error {
 		if _, err := io.WriteString(stdin, "status\n"); err != nil {
 			return err
 		}

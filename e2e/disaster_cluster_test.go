@@ -12,6 +12,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 )
 
@@ -19,22 +20,22 @@ const disasterKeys = 200
 
 // disasterCluster is a cluster whose keys a third-party client writes and checks.
 type disasterCluster struct {
-	*Cluster
+	*harness.Cluster
 	t *testing.T
 }
 
 func newDisasterCluster(t *testing.T, nodes int, flags ...string) disasterCluster {
 	t.Parallel()
-	c := disasterCluster{&Cluster{T: t, Flags: append([]string{"--buckets", "64"}, flags...)}, t}
+	c := disasterCluster{&harness.Cluster{T: t, Flags: append([]string{"--buckets", "64"}, flags...)}, t}
 	c.GrowTo(nodes)
 	c.setAll(c.Members[0], "old")
 	c.RunWhenReady(c.Members[0], "repair")
 	return c
 }
 
-func (c disasterCluster) clientOf(m *Member) *memcache.Client {
+func (c disasterCluster) clientOf(m *harness.Member) *memcache.Client {
 	client := memcache.New(m.Addr)
-	client.Timeout = WaitTimeout
+	client.Timeout = harness.WaitTimeout
 	c.t.Cleanup(func() { _ = client.Close() })
 	return client
 }
@@ -44,23 +45,23 @@ func disasterKey(i int) string { return fmt.Sprint("key", i) }
 // disasterValue is large enough for a blob file.
 func disasterValue(version string) []byte { return []byte(version + strings.Repeat(" ", 1000)) }
 
-func (c disasterCluster) setAll(m *Member, version string) {
+func (c disasterCluster) setAll(m *harness.Member, version string) {
 	c.AwaitReady(m)
 	client := c.clientOf(m)
 	for i := range disasterKeys {
-		MustSucceed(c.t, "a set", func() error {
+		harness.MustSucceed(c.t, "a set", func() error {
 			return client.Set(&memcache.Item{Key: disasterKey(i), Value: disasterValue(version)})
 		})
 	}
 }
 
 // countVersions reads each key once. A miss has the version "".
-func (c disasterCluster) countVersions(m *Member) map[string]int {
+func (c disasterCluster) countVersions(m *harness.Member) map[string]int {
 	c.t.Helper()
 	c.AwaitReady(m)
 	client, counts := c.clientOf(m), map[string]int{}
 	for i := range disasterKeys {
-		MustSucceed(c.t, "a get", func() error {
+		harness.MustSucceed(c.t, "a get", func() error {
 			item, err := client.Get(disasterKey(i))
 			if errors.Is(err, memcache.ErrCacheMiss) {
 				item, err = new(memcache.Item), nil
@@ -77,7 +78,7 @@ func (c disasterCluster) countVersions(m *Member) map[string]int {
 // getItem reads a key that must exist.
 func (c disasterCluster) getItem(client *memcache.Client, key string) (item *memcache.Item) {
 	c.t.Helper()
-	MustSucceed(c.t, "a get", func() (err error) {
+	harness.MustSucceed(c.t, "a get", func() (err error) {
 		if item, err = client.Get(key); errors.Is(err, memcache.ErrCacheMiss) {
 			c.t.Fatalf("%s is missing", key)
 		}
@@ -89,7 +90,7 @@ func (c disasterCluster) getItem(client *memcache.Client, key string) (item *mem
 // compareAndSwap sends a cas that the server must store or reject.
 func (c disasterCluster) compareAndSwap(client *memcache.Client, item *memcache.Item) (err error) {
 	c.t.Helper()
-	MustSucceed(c.t, "a cas", func() error {
+	harness.MustSucceed(c.t, "a cas", func() error {
 		if err = client.CompareAndSwap(item); err != nil && strings.Contains(err.Error(), "SERVER_ERROR") {
 			return err
 		}
@@ -98,14 +99,14 @@ func (c disasterCluster) compareAndSwap(client *memcache.Client, item *memcache.
 	return err
 }
 
-func (c disasterCluster) expectAll(m *Member, version string) {
+func (c disasterCluster) expectAll(m *harness.Member, version string) {
 	c.t.Helper()
 	if got := c.countVersions(m); got[version] != disasterKeys {
 		c.t.Fatalf("the keys have the versions %v, want only %q", got, version)
 	}
 }
 
-func (c disasterCluster) expectErrors(m *Member) {
+func (c disasterCluster) expectErrors(m *harness.Member) {
 	c.t.Helper()
 	if _, err := c.clientOf(m).Get(disasterKey(0)); err == nil || errors.Is(err, memcache.ErrCacheMiss) {
 		c.t.Fatalf("a get returned %v, want a failure", err)
@@ -135,13 +136,13 @@ func (c disasterCluster) awaitWaiting(indexes ...int) {
 }
 
 // runRecover waits until a plan is possible, and then runs the recovery once.
-func (c disasterCluster) runRecover(m *Member, args ...string) (result api.RecoveryPlan) {
+func (c disasterCluster) runRecover(m *harness.Member, args ...string) (result api.RecoveryPlan) {
 	c.t.Helper()
 	args = append([]string{"recover", "--json"}, args...)
 	c.AwaitExitCode(0, m, append(args, "--dry-run")...)
 	var out string
 	var err error
-	MustSucceed(c.t, "unkai recover", func() error {
+	harness.MustSucceed(c.t, "unkai recover", func() error {
 		out, err = c.RunCLI(m, append(args, "--yes")...)
 		// With this code, a stalled survivor did not respond and nothing has changed.
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 3 {
@@ -192,9 +193,9 @@ func (c disasterCluster) check(err error) {
 
 // awaitRejection waits until a command exits with code 3 for a given reason. A stalled survivor can
 // cause another reason first.
-func (c disasterCluster) awaitRejection(reason string, m *Member, args ...string) {
+func (c disasterCluster) awaitRejection(reason string, m *harness.Member, args ...string) {
 	c.t.Helper()
-	Eventually(c.t, fmt.Sprintf("unkai %v prints %q", args, reason), func() error {
+	harness.Eventually(c.t, fmt.Sprintf("unkai %v prints %q", args, reason), func() error {
 		if out := c.AwaitExitCode(3, m, args...); !strings.Contains(strings.Join(strings.Fields(out), " "), reason) {
 			return errors.New(out)
 		}
@@ -203,9 +204,9 @@ func (c disasterCluster) awaitRejection(reason string, m *Member, args ...string
 }
 
 // awaitStatusText waits until unkai status prints a phrase, with any exit code.
-func (c disasterCluster) awaitStatusText(m *Member, phrase string) (out string) {
+func (c disasterCluster) awaitStatusText(m *harness.Member, phrase string) (out string) {
 	c.t.Helper()
-	Eventually(c.t, fmt.Sprintf("the status contains %q", phrase), func() error {
+	harness.Eventually(c.t, fmt.Sprintf("the status contains %q", phrase), func() error {
 		if out, _ = c.RunCLI(m, "status"); !strings.Contains(out, phrase) {
 			return errors.New(out)
 		}

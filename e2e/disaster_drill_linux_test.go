@@ -15,6 +15,8 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
 	"unkai/internal/test/testenv"
 )
 
@@ -36,10 +38,10 @@ type drill struct {
 
 func newDrill(t *testing.T) *drill {
 	t.Parallel()
-	d := &drill{disk: MountDisk(t, 256<<20), backup: t.TempDir(), absentStores: map[int]string{}}
-	d.disasterCluster = disasterCluster{&Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}
+	d := &drill{disk: mount.Tmpfs(t, 256<<20), backup: t.TempDir(), absentStores: map[int]string{}}
+	d.disasterCluster = disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}
 	for i, parent := range []string{t.TempDir(), t.TempDir(), d.disk} {
-		d.Members = append(d.Members, &Member{Dir: filepath.Join(parent, "data")})
+		d.Members = append(d.Members, &harness.Member{Dir: filepath.Join(parent, "data")})
 		d.StartNode(i, d.Members[0].Peer)
 		d.ids = append(d.ids, d.NodeID(d.Members[i]))
 	}
@@ -85,7 +87,7 @@ func (d *drill) removeManifest(i int) {
 
 func (d *drill) fillDisk() {
 	d.freeDisk()
-	FillDisk(d.t, d.disk, filepath.Join(d.disk, "filler"), 8<<20)
+	mount.Fill(d.t, d.disk, filepath.Join(d.disk, "filler"), 8<<20)
 }
 
 func (d *drill) freeDisk() { d.check(os.RemoveAll(filepath.Join(d.disk, "filler"))) }
@@ -141,7 +143,7 @@ var advisedCommand = regexp.MustCompile(`(?m)^    unkai (.*)$`)
 // followAdvice does only what the status and the advised commands print, until the cluster is healthy.
 // Like an operator, it knows where the backup is, when it was taken, and which machines are lost.
 func (d *drill) followAdvice() {
-	Eventually(d.t, "the advice leads to a healthy cluster", func() (err error) {
+	harness.Eventually(d.t, "the advice leads to a healthy cluster", func() (err error) {
 		for i, m := range d.Members {
 			if m.HasExited() && !slices.Contains(d.lost, i) {
 				d.t.Fatalf("%s has exited", m.Name)
@@ -199,8 +201,8 @@ func (d *drill) areAllLost(args []string) bool {
 
 // runCommand returns a command's output on one line. It frees disk space when the command asks for it.
 func (d *drill) runCommand(args ...string) (out string) {
-	p := StartProcess(d.t, "unkai "+args[0], BinaryPath(d.t), args...)
-	Eventually(d.t, fmt.Sprint(args, " ends"), func() error {
+	p := harness.StartProcess(d.t, "unkai "+args[0], harness.BinaryPath(d.t), args...)
+	harness.Eventually(d.t, fmt.Sprint(args, " ends"), func() error {
 		hasExited := p.HasExited()
 		if out = strings.Join(strings.Fields(p.Output.String()), " "); strings.Contains(out, "free disk space") {
 			d.freeDisk()
@@ -231,7 +233,7 @@ func (d *drill) checkData() {
 			paths = []string{path}
 		}
 		hasKey := func(path string) bool {
-			out, err := exec.Command(BinaryPath(d.t), "export", unsavedKey, "--data", path).Output()
+			out, err := exec.Command(harness.BinaryPath(d.t), "export", unsavedKey, "--data", path).Output()
 			return err == nil && len(out) > 0
 		}
 		if !slices.ContainsFunc(paths, hasKey) {
@@ -247,7 +249,7 @@ func (d *drill) makeMistake(rng *rand.Rand) {
 		i = 2
 	}
 	m := d.Members[i]
-	Eventually(d.t, m.Name+" responds", func() error { return m.GetJSON("/v1/status", new(struct{})) })
+	harness.Eventually(d.t, m.Name+" responds", func() error { return m.GetJSON("/v1/status", new(struct{})) })
 	run := func(args ...string) string { return d.runCommand(append(args, "--http", m.HTTPAddr)...) }
 	restart := func(flags ...string) {
 		d.t.Logf("restarting %s with the flags %v", m.Name, flags)
@@ -309,13 +311,13 @@ func TestDisasterAdviceIsEnough(t *testing.T) {
 
 // No sequence of an operator's mistakes destroys an only copy, or leaves the cluster without a way forward.
 func TestDisasterOperatorMistakes(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	seed := Seed(t)
+	seed := harness.Seed(t)
 	for run := range testenv.ByTier(1, 3) * len(disasters) {
 		disaster := disasters[run%len(disasters)]
 		t.Run(disaster.name, func(t *testing.T) {
-			d, rng := newDrill(t), NewRand(seed, run)
+			d, rng := newDrill(t), harness.NewRand(seed, run)
 			disaster.inject(d)
 			for range 10 {
 				d.makeMistake(rng)

@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
+	"unkai/e2e/internal/netns"
 	"unkai/internal/test/testenv"
 )
 
@@ -12,18 +15,18 @@ import (
 func TestDisasterRunsOutOfSpace(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	start := func(t *testing.T) (*drill, *Process) {
+	start := func(t *testing.T) (*drill, *harness.Process) {
 		d := newDrill(t)
 		d.destroyNodes(0)
 		d.fillDisk()
 		d.removeManifest(2)
-		var command *Process
-		Eventually(t, "the recovery starts", func() error {
+		var command *harness.Process
+		harness.Eventually(t, "the recovery starts", func() error {
 			if command == nil || command.HasExited() { // The lost node may have seemed reachable
-				command = StartProcess(t, "unkai recover", BinaryPath(t), "recover", "--yes", "--lost", d.ids[0], "--http", d.Members[1].HTTPAddr)
+				command = harness.StartProcess(t, "unkai recover", harness.BinaryPath(t), "recover", "--yes", "--lost", d.ids[0], "--http", d.Members[1].HTTPAddr)
 			}
 			if !strings.Contains(d.Members[1].Output.String(), "suspending this node") {
-				return ErrNotYet
+				return harness.ErrNotYet
 			}
 			return nil
 		})
@@ -54,7 +57,7 @@ func TestDisasterRunsOutOfSpace(t *testing.T) {
 		d.expectAll(d.Members[0], "old")
 	})
 	t.Run("a store is lost during the wait", func(t *testing.T) {
-		RequireFullTier(t)
+		harness.RequireFullTier(t)
 		d, _ := start(t)
 		d.awaitStatusText(d.Members[1], "to read its store")
 		d.loseNodes(1)
@@ -69,9 +72,9 @@ func TestDisasterRunsOutOfSpace(t *testing.T) {
 func TestDisasterPartitionIsNoLoss(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c, network := disasterCluster{&Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}, NewNetwork(t, 3)
+	c, network := disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}, netns.New(t, 3)
 	network.StartNodes(c.Cluster)
-	network.SetPartition(t, LinksBetween([]int{2}, []int{0, 1})...)
+	network.SetPartition(t, netns.LinksBetween([]int{2}, []int{0, 1})...)
 	c.awaitStatusText(c.Members[2], "2 of 3 nodes are down")
 	c.awaitRejection("appears to be running", c.Members[2], "recover", "--dry-run", "--lost", c.Members[0].Peer+","+c.Members[1].Peer)
 	c.awaitStatusText(c.Members[2], "so it is not lost")
@@ -79,11 +82,11 @@ func TestDisasterPartitionIsNoLoss(t *testing.T) {
 
 // A corrupt block that only a scan has found is reported, and the plan checks the space for the rebuild.
 func TestDisasterCorruptBlockOnSmallDisk(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	d := &drill{disk: MountDisk(t, 256<<20), disasterCluster: disasterCluster{&Cluster{T: t}, t}}
-	m := &Member{Dir: filepath.Join(d.disk, "data")}
-	d.Members = []*Member{m}
+	d := &drill{disk: mount.Tmpfs(t, 256<<20), disasterCluster: disasterCluster{&harness.Cluster{T: t}, t}}
+	m := &harness.Member{Dir: filepath.Join(d.disk, "data")}
+	d.Members = []*harness.Member{m}
 	d.StartNode(0, "")
 	d.WriteKeys(10_000)
 	d.stopNodes(0)

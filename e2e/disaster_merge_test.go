@@ -11,12 +11,13 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 )
 
 // recoverFromStaleNode runs write while the last of three nodes is down, takes a backup, and loses the
 // other nodes. The survivor restarts with flags.
-func (c disasterCluster) recoverFromStaleNode(write func(), flags ...string) (survivor *Member, backup string) {
+func (c disasterCluster) recoverFromStaleNode(write func(), flags ...string) (survivor *harness.Member, backup string) {
 	survivor, backup = c.Members[2], c.t.TempDir()
 	c.stopNodes(2)
 	write()
@@ -29,8 +30,8 @@ func (c disasterCluster) recoverFromStaleNode(write func(), flags ...string) (su
 }
 
 func TestDisasterMergeRespectsRedisTasks(t *testing.T) {
-	RequireFullTier(t)
-	c, addr := newDisasterCluster(t, 3), FreeAddr(t)
+	harness.RequireFullTier(t)
+	c, addr := newDisasterCluster(t, 3), harness.FreeAddr(t)
 	survivor, backup := c.recoverFromStaleNode(func() {
 		c.setAll(c.Members[0], "new")
 		for key := range strings.FieldsSeq("a b c d e kept") {
@@ -57,7 +58,7 @@ func TestDisasterMergeRespectsRedisTasks(t *testing.T) {
 
 // Each key is deleted before, during or after its merge, so none may remain.
 func TestDisasterMergeWithConcurrentDeletes(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	c := newDisasterCluster(t, 3)
 	c.RunWhenReady(c.Members[0], "namespace", "set", "cart:", "--r=1", "--w=2", "--yes")
 	var keys []string
@@ -91,14 +92,14 @@ func TestDisasterMergeWithConcurrentDeletes(t *testing.T) {
 }
 
 func TestDisasterRetainedItemsDoNotBlockExpiry(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	const (
 		retained = 16 * 1300 // More in each bucket than one round of the sweeper handles
 		ttl      = 30
 	)
 	c := newDisasterCluster(t, 3, "--buckets", "16")
-	store := func(m *Member, prefix string, count, ttl int) {
-		conn := Connect(t, m.Process)
+	store := func(m *harness.Member, prefix string, count, ttl int) {
+		conn := harness.Connect(t, m.Process)
 		for batch := range count / 100 {
 			var request strings.Builder
 			for i := range 100 {
@@ -110,14 +111,14 @@ func TestDisasterRetainedItemsDoNotBlockExpiry(t *testing.T) {
 	store(c.Members[2], "retained", retained, ttl)
 	c.stopNodes(2)
 	lost := c.loseNodes(0, 1)
-	Pause(ttl * time.Second) // The items expire while no sweeper runs
+	harness.Pause(ttl * time.Second) // The items expire while no sweeper runs
 	survivor := c.Members[2]
 	c.launchNodes(2)
 	c.runRecover(survivor, lost)
 	c.AwaitReady(survivor)
-	conn := Connect(t, survivor.Process)
+	conn := harness.Connect(t, survivor.Process)
 	awaitItems := func(want string) {
-		Eventually(t, want+" items remain", func() error {
+		harness.Eventually(t, want+" items remain", func() error {
 			if got := conn.ReadStat(t, "curr_items"); got != want {
 				return fmt.Errorf("%s items", got)
 			}
@@ -135,8 +136,8 @@ func TestDisasterRetainedItemsDoNotBlockExpiry(t *testing.T) {
 }
 
 func TestHashTagsMergeAfterLoss(t *testing.T) {
-	RequireFullTier(t)
-	c, addr := newDisasterCluster(t, 3), FreeAddr(t)
+	harness.RequireFullTier(t)
+	c, addr := newDisasterCluster(t, 3), harness.FreeAddr(t)
 	c.RunWhenReady(c.Members[0], "namespace", "set", "g:", "--hash-tags")
 	set := func(value string, keys string) {
 		for key := range strings.FieldsSeq(keys) {

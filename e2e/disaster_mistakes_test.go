@@ -11,20 +11,21 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
 var keptStorePattern = regexp.MustCompile(`'unkai (export --data \S+)'`)
 
 // expectKept reads the files that a node has kept, with the command that its status gives.
-func (c disasterCluster) expectKept(m *Member, version string) {
+func (c disasterCluster) expectKept(m *harness.Member, version string) {
 	c.t.Helper()
 	status, _ := c.RunCLI(m, "status")
 	commands := keptStorePattern.FindAllStringSubmatch(status, -1)
 	if len(commands) == 0 {
 		c.t.Fatalf("the status names no kept files:\n%s", status)
 	}
-	out, err := exec.Command(BinaryPath(c.t), strings.Fields(commands[len(commands)-1][1])...).Output()
+	out, err := exec.Command(harness.BinaryPath(c.t), strings.Fields(commands[len(commands)-1][1])...).Output()
 	if n := strings.Count(string(out), `"value":"`+version); err != nil || n != disasterKeys {
 		c.t.Fatalf("the kept files have %d keys with the version %q; error %v", n, version, err)
 	}
@@ -57,7 +58,7 @@ func TestDisasterUnexpectedStoresAreKept(t *testing.T) {
 	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(2)
-	snapshot := CopyDir(t, c.Members[2].Dir)
+	snapshot := harness.CopyDir(t, c.Members[2].Dir)
 	c.StartNode(2, "")
 	c.AwaitStable(3)
 	c.setAll(c.Members[2], "new")
@@ -67,13 +68,13 @@ func TestDisasterUnexpectedStoresAreKept(t *testing.T) {
 	c.AwaitStable(3)
 	c.expectKept(c.Members[2], "old")
 
-	other := disasterCluster{&Cluster{T: t, Flags: c.Flags}, t}
+	other := disasterCluster{&harness.Cluster{T: t, Flags: c.Flags}, t}
 	other.GrowTo(1)
 	other.setAll(other.Members[0], "other")
 	other.stopNodes(0)
 	foreign := other.swapStore(0, "")
 	c.stopNodes(1)
-	c.swapStore(1, CopyDir(t, foreign))
+	c.swapStore(1, harness.CopyDir(t, foreign))
 	c.StartNode(1, "")
 	c.AwaitStable(3)
 	c.expectKept(c.Members[1], "other")
@@ -125,7 +126,7 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	survivor, early, late := c.Members[2], t.TempDir(), t.TempDir()
-	set := func(m *Member, value string, keys ...string) {
+	set := func(m *harness.Member, value string, keys ...string) {
 		c.AwaitReady(m)
 		client := c.clientOf(m)
 		for _, key := range keys {
@@ -156,7 +157,7 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 	c.runRecover(survivor, lost)
 	c.expectAll(survivor, "old")
 	set(survivor, "fourth", all[2:4]...)
-	conn := Connect(t, survivor.Process)
+	conn := harness.Connect(t, survivor.Process)
 	conn.ExpectReply(t, "touch stale 9000\r\ndelete deleted\r\ndelete cart:deleted\r\n", "TOUCHED\nNOT_FOUND\nNOT_FOUND")
 
 	c.ExpectCLI(1, "use --merge", survivor, "restore", late, "--lost-buckets")
@@ -187,7 +188,7 @@ func TestDisasterGatewayFollowsSecondRestore(t *testing.T) {
 			for range 2 {
 				c.stopNodes(all...)
 				for i, m := range c.Members {
-					m.Dir = CopyDir(t, snapshots[i])
+					m.Dir = harness.CopyDir(t, snapshots[i])
 				}
 				c.launchRestored()
 				c.expectAll(gateway, "old")
@@ -227,7 +228,7 @@ func TestDisasterSingleNodeFromRunningCopy(t *testing.T) {
 	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 1)
 	c.stopNodes(0)
-	older := CopyDir(t, filepath.Join(c.Members[0].Dir, "store"))
+	older := harness.CopyDir(t, filepath.Join(c.Members[0].Dir, "store"))
 	c.launchNodes(0)
 	c.setAll(c.Members[0], "new")
 	c.loseNodes(0)

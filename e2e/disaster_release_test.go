@@ -5,15 +5,18 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
 	start := func(t *testing.T, old string) disasterCluster {
-		c := disasterCluster{&Cluster{T: t, Flags: []string{"--buckets", "64"}}, t}
+		c := disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "64"}}, t}
 		for i := range 3 {
-			c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
+			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
 			c.StartNode(i, c.Members[0].Peer)
 		}
 		c.AwaitStable(3)
@@ -22,7 +25,7 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 		c.SwitchBinary(2, "")
 		return c
 	}
-	ForEachRelease(t, LastLevel4Release, func(t *testing.T, old string) {
+	release.ForEach(t, release.LastLevel4, func(t *testing.T, old string) {
 		c := start(t, old)
 		lost := c.loseNodes(0, 1)
 		c.AwaitCLIOutput(c.Members[2], "does not exit when it returns", "recover", lost, "--dry-run")
@@ -30,7 +33,7 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 		c.ExpectCLI(0, "releases before 0.4.0 cannot run", c.Members[2], "upgrade")
 	})
 	// Survivors of both releases recover together, and the older one can read the backups.
-	ForEachRelease(t, Releases[5:], func(t *testing.T, old string) {
+	release.ForEach(t, release.All[5:], func(t *testing.T, old string) {
 		c, backup := start(t, old), t.TempDir()
 		c.RunWhenReady(c.Members[2], "backup", backup)
 		c.check(exec.Command(old, "restore", backup, "--dry-run").Run())
@@ -50,9 +53,9 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 }
 
 func TestEarlierReleaseRecognizesNewerBackup(t *testing.T) {
-	RequireFullTier(t)
-	ForEachRelease(t, LastLevel6Release, func(t *testing.T, old string) {
-		c, backup := disasterCluster{&Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}, t.TempDir()
+	harness.RequireFullTier(t)
+	release.ForEach(t, release.LastLevel6, func(t *testing.T, old string) {
+		c, backup := disasterCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}, t}, t.TempDir()
 		c.GrowTo(1)
 		c.setAll(c.Members[0], "old")
 		c.RunWhenReady(c.Members[0], "backup", backup)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
@@ -27,7 +28,7 @@ func TestDisasterStoresMissing(t *testing.T) {
 		c.LaunchNode(i, "", "--restored")
 	}
 	for _, m := range c.Members {
-		Eventually(t, "the restore stops", func() error {
+		harness.Eventually(t, "the restore stops", func() error {
 			if out, err := c.RunCLI(m, "status", "--json"); !strings.Contains(out, "no snapshot holds 64") {
 				return errors.Join(err, errors.New(out))
 			}
@@ -86,9 +87,9 @@ func TestDisasterStagingCopy(t *testing.T) {
 	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1, 2)
-	staging := disasterCluster{&Cluster{T: t, Flags: c.Flags}, t}
+	staging := disasterCluster{&harness.Cluster{T: t, Flags: c.Flags}, t}
 	for _, m := range c.Members {
-		staging.Members = append(staging.Members, &Member{Dir: CopyDir(t, m.Dir), Peer: FreeAddr(t)})
+		staging.Members = append(staging.Members, &harness.Member{Dir: harness.CopyDir(t, m.Dir), Peer: harness.FreeAddr(t)})
 	}
 	c.launchNodes(0, 1)
 	gateway := c.StartGateway(c.Members[0].Peer)
@@ -113,17 +114,17 @@ func TestDisasterStagingCopy(t *testing.T) {
 // The newest snapshot wins, also for keys whose tombstones it has purged, and also if it starts
 // after the others have begun to serve.
 func TestDisasterMismatchedSnapshots(t *testing.T) {
-	RequireFullTier(t) // It waits for a purge. internal/node has the same test in virtual time.
+	harness.RequireFullTier(t) // It waits for a purge. internal/node has the same test in virtual time.
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1)
-	old := []string{CopyDir(t, c.Members[0].Dir), CopyDir(t, c.Members[1].Dir)}
+	old := []string{harness.CopyDir(t, c.Members[0].Dir), harness.CopyDir(t, c.Members[1].Dir)}
 	c.launchNodes(0, 1)
 	c.AwaitStable(3)
 	c.setAll(c.Members[2], "new")
 	for i := range disasterKeys / 2 {
 		c.check(c.clientOf(c.Members[2]).Delete(disasterKey(i)))
 	}
-	Eventually(t, "the tombstones are purged", func() error {
+	harness.Eventually(t, "the tombstones are purged", func() error {
 		if s := c.AwaitStatus(c.Members[2]).Store; s.Tombstones > 0 || s.Items != disasterKeys/2 {
 			return fmt.Errorf("%d items, %d tombstones", s.Items, s.Tombstones)
 		}
@@ -216,7 +217,7 @@ func TestDisasterBucketsLost(t *testing.T) {
 // A recovery requires the operate permission, also on a node that does not serve, and is audited.
 func TestDisasterWithUsersAndTLS(t *testing.T) {
 	testenv.SkipIfShort(t)
-	dir := CreateCertificates(t)
+	dir := harness.CreateCertificates(t)
 	path := func(name string) string { return filepath.Join(dir, name) }
 	c := newDisasterCluster(t, 3, "--tls-cert", path("node.crt"), "--tls-key", path("node.key"), "--tls-ca", path("ca.crt"), "--tls-optional", "listen,http")
 	m := c.Members[0]
@@ -238,7 +239,7 @@ func TestDisasterWithUsersAndTLS(t *testing.T) {
 	}
 	c.runRecover(m, lost, "--tls-ca", path("ca.crt"), "--login", path("ops"))
 	m.AwaitLog(t, `"action":"recover"`)
-	Eventually(t, "the node is ready", func() error { return m.GetJSON("/readyz", nil) })
+	harness.Eventually(t, "the node is ready", func() error { return m.GetJSON("/readyz", nil) })
 	if out := c.MustRunCLI(m, "get", disasterKey(0), "--login", path("app")); !strings.HasPrefix(out, "old") {
 		t.Errorf("the key is %.20q", out)
 	}
@@ -248,7 +249,7 @@ func TestDisasterWithUsersAndTLS(t *testing.T) {
 func TestClearedKeysDoNotReturn(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := disasterCluster{NewCacheCluster(t, 3), t}
+	c := disasterCluster{harness.NewCacheCluster(t, 3), t}
 	first, last := c.Members[0], c.Members[2]
 	c.ChangeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
 	c.StoreKeys(last, "cache:1 cart:1 cart:2 session:1 user:1")
@@ -260,11 +261,11 @@ func TestClearedKeysDoNotReturn(t *testing.T) {
 	}
 	first.AwaitLog(t, " unreachable=")
 	c.MustRunCLI(first, "delete", "--prefix", "user:", "--yes")
-	Connect(t, first.Process).ExpectServed(t, "flush_all\r\n", "OK")
+	harness.Connect(t, first.Process).ExpectServed(t, "flush_all\r\n", "OK")
 	c.StartNode(2, "")
 	c.AwaitReady(last)
-	Connect(t, last.Process).ExpectServed(t, "get cache:1 user:1\r\n", "END")
-	Connect(t, last.Process).ExpectServed(t, "get cart:1 cart:2\r\n", "END")
+	harness.Connect(t, last.Process).ExpectServed(t, "get cache:1 user:1\r\n", "END")
+	harness.Connect(t, last.Process).ExpectServed(t, "get cart:1 cart:2\r\n", "END")
 	c.RunWhenReady(first, "repair")
 	c.runRecover(last, c.loseNodes(0, 1))
 	c.AwaitReady(last)

@@ -5,31 +5,34 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
 )
 
 // Two of three disks are full. Sets fail, and the keys can still be read, touched and deleted.
 func TestDiskFullAtQuorum(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	disks := []string{t.TempDir(), MountDisk(t, 64<<20), MountDisk(t, 64<<20)}
-	c := &Cluster{T: t}
+	disks := []string{t.TempDir(), mount.Tmpfs(t, 64<<20), mount.Tmpfs(t, 64<<20)}
+	c := &harness.Cluster{T: t}
 	for i, disk := range disks {
-		c.Members = append(c.Members, &Member{Dir: filepath.Join(disk, "data")})
+		c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(disk, "data")})
 		c.StartNode(i, c.Members[0].Peer)
 	}
 	c.AwaitStable(3)
 	const keys = 12
-	conn := Connect(t, c.Members[0].Process)
+	conn := harness.Connect(t, c.Members[0].Process)
 	for i := range keys {
 		conn.ExpectServed(t, fmt.Sprintf("set k%d 0 0 3\r\nold\r\n", i), "STORED")
 	}
 	for _, disk := range disks[1:] {
-		FillDisk(t, disk, filepath.Join(disk, "others"), 0)
+		mount.Fill(t, disk, filepath.Join(disk, "others"), 0)
 	}
 	awaitDiskFull(c, c.Members[0], true)
 	for i := range keys {
 		key, value := fmt.Sprint("k", i), "3\nold"
-		conn := Connect(t, c.Members[i%3].Process)
+		conn := harness.Connect(t, c.Members[i%3].Process)
 		switch reply := conn.MustRequest(t, "set "+key+" 0 0 6\r\nlonger\r\n"); {
 		case reply == "STORED": // The coordinator does not know yet that the disks are full
 			value = "6\nlonger"

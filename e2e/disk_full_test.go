@@ -10,6 +10,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
 )
 
 const (
@@ -20,9 +23,9 @@ const (
 )
 
 // awaitDiskFull waits until a node's status reports that its store is full, or is not.
-func awaitDiskFull(c *Cluster, m *Member, full bool) {
+func awaitDiskFull(c *harness.Cluster, m *harness.Member, full bool) {
 	c.T.Helper()
-	Eventually(c.T, fmt.Sprintf("the store of %s is full: %v", m.Name, full), func() error {
+	harness.Eventually(c.T, fmt.Sprintf("the store of %s is full: %v", m.Name, full), func() error {
 		out, err := c.RunCLI(m, "status")
 		if err == nil && strings.Contains(out, "FULL") != full {
 			err = errors.New(out)
@@ -32,7 +35,7 @@ func awaitDiskFull(c *Cluster, m *Member, full bool) {
 }
 
 // deleteKey deletes an existing key, and checks that it is absent.
-func deleteKey(c *Cluster, conn *Conn, key string) {
+func deleteKey(c *harness.Cluster, conn *harness.Conn, key string) {
 	c.T.Helper()
 	conn.ExpectServed(c.T, "delete "+key+"\r\n", "DELETED")
 	conn.ExpectServed(c.T, "get "+key+"\r\n", "END")
@@ -42,16 +45,16 @@ func deleteKey(c *Cluster, conn *Conn, key string) {
 // still serves reads and deletes, and restarts after SIGTERM and SIGKILL. It accepts new values as
 // soon as the program frees the space.
 func TestDiskFullToLastByte(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	for _, megabytes := range []int{30, 200} {
 		t.Run(fmt.Sprint(megabytes, " MB"), func(t *testing.T) {
 			t.Parallel()
-			disk := MountDisk(t, 256<<20)
-			s := NewServerConfig(t, "disk")
+			disk := mount.Tmpfs(t, 256<<20)
+			s := harness.NewServerConfig(t, "disk")
 			s.Dir = filepath.Join(disk, "data")
 			p := s.Start(t)
 			t.Cleanup(func() { p.Kill(t) })
-			conn := Connect(t, p)
+			conn := harness.Connect(t, p)
 			value := incompressibleValue(10_000)
 			set := func(key string) string {
 				return conn.MustRequest(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value))
@@ -72,7 +75,7 @@ func TestDiskFullToLastByte(t *testing.T) {
 			checkReadsAndDeletes := func() {
 				t.Helper()
 				for range 4 {
-					FillDisk(t, disk, fillerPath, 0)
+					mount.Fill(t, disk, fillerPath, 0)
 					for range stored / 20 {
 						conn.ExpectReply(t, fmt.Sprintf("delete k%d\r\n", deleted), "DELETED")
 						deleted++
@@ -82,19 +85,19 @@ func TestDiskFullToLastByte(t *testing.T) {
 			}
 			checkReadsAndDeletes()
 			for _, signal := range []os.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-				FillDisk(t, disk, fillerPath, 0)
+				mount.Fill(t, disk, fillerPath, 0)
 				p.SendSignal(t, signal)
 				if code := p.AwaitExit(t); signal == syscall.SIGTERM && code != 0 {
 					t.Fatalf("exit code %d after SIGTERM:\n%s", code, p.Output.Tail())
 				}
-				FillDisk(t, disk, fillerPath, 0)
+				mount.Fill(t, disk, fillerPath, 0)
 				p = s.Start(t)
-				conn = Connect(t, p)
+				conn = harness.Connect(t, p)
 				checkReadsAndDeletes()
 			}
 			attempts := 0
-			Eventually(t, "the node rejects a new key", func() error {
-				FillDisk(t, disk, fillerPath, 0) // The deletes may still be freeing space
+			harness.Eventually(t, "the node rejects a new key", func() error {
+				mount.Fill(t, disk, fillerPath, 0) // The deletes may still be freeing space
 				attempts++
 				if reply := set(fmt.Sprint("during", attempts)); !strings.Contains(reply, "store is full") {
 					return errors.New(reply)
@@ -104,7 +107,7 @@ func TestDiskFullToLastByte(t *testing.T) {
 			if err := os.Remove(fillerPath); err != nil {
 				t.Fatal(err)
 			}
-			Eventually(t, "the node notices the free space", func() error {
+			harness.Eventually(t, "the node notices the free space", func() error {
 				if reply := set("after"); reply != "STORED" {
 					return errors.New(reply)
 				}
@@ -119,14 +122,14 @@ func TestDiskFullToLastByte(t *testing.T) {
 
 // flush_all frees the space of a full disk.
 func TestFlushFreesDiskSpace(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	disk := MountDisk(t, 256<<20)
-	s := NewServerConfig(t, "disk")
+	disk := mount.Tmpfs(t, 256<<20)
+	s := harness.NewServerConfig(t, "disk")
 	s.Dir = filepath.Join(disk, "data")
 	p := s.Start(t)
 	t.Cleanup(func() { p.Kill(t) })
-	conn := Connect(t, p)
+	conn := harness.Connect(t, p)
 	value := incompressibleValue(1_000_000)
 	set := func(i int) error {
 		if reply := conn.MustRequest(t, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(value), value)); reply != "STORED" {
@@ -146,7 +149,7 @@ func TestFlushFreesDiskSpace(t *testing.T) {
 	}
 	conn.ExpectReply(t, "flush_all\r\n", "OK")
 	for i := range 120 {
-		Eventually(t, "the disk has free space", func() error { return set(i) })
+		harness.Eventually(t, "the disk has free space", func() error { return set(i) })
 	}
 }
 
@@ -167,12 +170,12 @@ func incompressibleValue(n int) []byte {
 // rejects new values, but applies reads and deletes. Once space is free, it catches up
 // automatically.
 func TestDiskFullAtOneNode(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	disk := MountDisk(t, fullDiskSize)
+	disk := mount.Tmpfs(t, fullDiskSize)
 	fillerPath := filepath.Join(disk, "others")
-	c := &Cluster{T: t}
-	c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data")}, &Member{Dir: filepath.Join(disk, "data")})
+	c := &harness.Cluster{T: t}
+	c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data")}, &harness.Member{Dir: filepath.Join(disk, "data")})
 	c.StartNode(0, "")
 	c.StartNode(1, c.Members[0].Peer)
 	c.GrowTo(3)
@@ -181,19 +184,19 @@ func TestDiskFullAtOneNode(t *testing.T) {
 	value := strings.Repeat("v", 10_000)
 	wantSuffix := fmt.Sprintf(" 0 %d\n%s\nEND", len(value), value)
 	runWithFaults(c, load, func() {
-		FillDisk(t, disk, fillerPath, 0)
+		mount.Fill(t, disk, fillerPath, 0)
 		awaitDiskFull(c, c.Members[1], true)
 		load.awaitAcks(2000)
 		for i := range 60 {
-			conn := Connect(t, c.Members[i%3].Process)
+			conn := harness.Connect(t, c.Members[i%3].Process)
 			conn.ExpectServed(t, fmt.Sprintf("set late%d 0 0 %d\r\n%s\r\n", i, len(value), value), "STORED")
 		}
 		// The full node rejected the values, but it still serves reads and deletes.
-		conn := Connect(t, c.Members[1].Process)
+		conn := harness.Connect(t, c.Members[1].Process)
 		for i := range 60 {
 			key := fmt.Sprint("late", i)
 			conn.ExpectServed(t, "get "+key+"\r\n", "VALUE "+key+wantSuffix)
-			MustSucceed(t, "unkai explain "+key, func() error {
+			harness.MustSucceed(t, "unkai explain "+key, func() error {
 				out := c.MustRunCLI(c.Members[1], "explain", key)
 				switch n := strings.Count(out, "an item"); {
 				case n > 2:
@@ -207,10 +210,10 @@ func TestDiskFullAtOneNode(t *testing.T) {
 		for i := range 50 {
 			deleteKey(c, conn, fmt.Sprint("stays", i))
 		}
-		Eventually(t, "unkai nodes reports the full node", func() error {
+		harness.Eventually(t, "unkai nodes reports the full node", func() error {
 			out, err := c.RunCLI(c.Members[0], "nodes")
 			if err != nil || strings.Count(out, "FULL") != 1 {
-				return fmt.Errorf("%w: %s", cmp.Or(err, ErrNotYet), out)
+				return fmt.Errorf("%w: %s", cmp.Or(err, harness.ErrNotYet), out)
 			}
 			return nil
 		})
@@ -220,10 +223,10 @@ func TestDiskFullAtOneNode(t *testing.T) {
 		awaitDiskFull(c, c.Members[1], false)
 	})
 	for i := range 60 {
-		Eventually(t, "all replicas have the key", func() error {
+		harness.Eventually(t, "all replicas have the key", func() error {
 			out, err := c.RunCLI(c.Members[0], "explain", fmt.Sprint("late", i))
 			if err != nil || strings.Count(out, "an item") != 3 || strings.Contains(out, "DIFFERS") {
-				return fmt.Errorf("%w: %s", cmp.Or(err, ErrNotYet), out)
+				return fmt.Errorf("%w: %s", cmp.Or(err, harness.ErrNotYet), out)
 			}
 			return nil
 		})
@@ -233,23 +236,23 @@ func TestDiskFullAtOneNode(t *testing.T) {
 // When all disks are full, writes that need space fail with a clear error. No stored data is lost,
 // and deletes free space.
 func TestDiskFullAtAllNodes(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	for i := range 3 {
-		disk := MountDisk(t, fullDiskSize)
-		FillDisk(t, disk, filepath.Join(disk, "others"), fullDiskReserve*5/4+80<<20)
-		c.Members = append(c.Members, &Member{Dir: filepath.Join(disk, "data")})
+		disk := mount.Tmpfs(t, fullDiskSize)
+		mount.Fill(t, disk, filepath.Join(disk, "others"), fullDiskReserve*5/4+80<<20)
+		c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(disk, "data")})
 		c.StartNode(i, c.Members[0].Peer)
 	}
 	c.AwaitStable(3)
 	load := newRandomLoad(c)
 	value := incompressibleValue(240_000)
 	runWithFaults(c, load, func() {
-		conn := Connect(t, c.Members[0].Process)
+		conn := harness.Connect(t, c.Members[0].Process)
 		c.AwaitReady(c.Members[0])
 		set := func(i int) (reply string) {
-			MustSucceed(t, "the value is stored or the disks are full", func() error {
+			harness.MustSucceed(t, "the value is stored or the disks are full", func() error {
 				reply = conn.MustRequest(t, fmt.Sprintf("set big%d 0 0 %d\r\n%s\r\n", i, len(value), value))
 				if reply == "STORED" || reportsFullStore(reply) {
 					return nil
@@ -273,7 +276,7 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 		for i := 0; i < stored; i++ {
 			deleteKey(c, conn, fmt.Sprint("big", i))
 		}
-		Eventually(t, "the disks have free space again", func() error {
+		harness.Eventually(t, "the disks have free space again", func() error {
 			for i := range 3 {
 				if reply := set(i); reply != "STORED" {
 					return errors.New(reply)

@@ -9,16 +9,18 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/workload"
 	"unkai/internal/tools/verify"
 )
 
 // runWithFaults runs injectFaults under two workloads: that of the linearizability checker, and load. It then
 // checks that all replicas are equal, and that the remaining nodes have every acknowledged write
 // and no deleted key.
-func runWithFaults(c *Cluster, load *randomLoad, injectFaults func()) {
+func runWithFaults(c *harness.Cluster, load *randomLoad, injectFaults func()) {
 	c.T.Helper()
-	s := Seed(c.T)
-	ctx, cancel := context.WithTimeout(c.T.Context(), WaitTimeout)
+	s := harness.Seed(c.T)
+	ctx, cancel := context.WithTimeout(c.T.Context(), harness.WaitTimeout)
 	defer cancel()
 	type result struct {
 		verify.Report
@@ -27,7 +29,7 @@ func runWithFaults(c *Cluster, load *randomLoad, injectFaults func()) {
 	done := make(chan result, 1)
 	go func() {
 		r, err := verify.Run(ctx, verify.Config{
-			Endpoints: c.Endpoints(), Duration: WaitTimeout, Clients: 6, Prefix: NewKeyPrefix(), Seed: s, Timeout: WaitTimeout,
+			Endpoints: c.Endpoints(), Duration: harness.WaitTimeout, Clients: 6, Prefix: harness.NewKeyPrefix(), Seed: s, Timeout: harness.WaitTimeout,
 		})
 		done <- result{r, err}
 	}()
@@ -46,18 +48,18 @@ func runWithFaults(c *Cluster, load *randomLoad, injectFaults func()) {
 		c.T.Errorf("the history is not linearizable (check timed out: %v)", r.Result.TimedOut)
 	}
 	c.AwaitReplicasEqual()
-	CheckThroughAllNodes(c, slices.Concat(load.keys...))
+	workload.CheckThroughAllNodes(c, slices.Concat(load.keys...))
 }
 
 // A node loses its disk and restarts with the same flags. It joins with a new ID, waits, and logs
 // that the old node must be replaced or detached. Either command restores full replication.
 func TestDiskWiped(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
 	for _, method := range []string{"replace", "detach"} {
 		t.Run(method, func(t *testing.T) {
 			t.Parallel()
-			c := &Cluster{T: t}
+			c := &harness.Cluster{T: t}
 			c.GrowTo(3)
 			load := newRandomLoad(c)
 			runWithFaults(c, load, func() {
@@ -77,13 +79,13 @@ func TestDiskWiped(t *testing.T) {
 				replace := fmt.Sprintf("unkai replace %s %s", oldID, newID)
 				victim.AwaitLog(t, replace)
 				c.AwaitCLIOutput(c.Members[0], replace, "nodes")
-				Eventually(t, "the leader logs what it is waiting for", func() error {
+				harness.Eventually(t, "the leader logs what it is waiting for", func() error {
 					for _, m := range c.Members {
 						if strings.Contains(m.Output.String(), "restart, detach or replace that node") {
 							return nil
 						}
 					}
-					return ErrNotYet
+					return harness.ErrNotYet
 				})
 				command := []string{"replace", oldID, newID, "--yes", "--wait"}
 				if method == "detach" {
@@ -99,18 +101,18 @@ func TestDiskWiped(t *testing.T) {
 // One node's data directory, and then another node's store, is restored from an older copy. Both
 // nodes detect it and start new incarnations. No client reads stale data.
 func TestDiskRestored(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	load := newRandomLoad(c)
 	runWithFaults(c, load, func() {
 		second, third := c.Members[1], c.Members[2]
 		second.StopGracefully(t)
-		dirCopy := CopyDir(t, second.Dir)
+		dirCopy := harness.CopyDir(t, second.Dir)
 		c.StartNode(1, "")
 		third.StopGracefully(t)
-		store := CopyDir(t, filepath.Join(third.Dir, "store"))
+		store := harness.CopyDir(t, filepath.Join(third.Dir, "store"))
 		c.StartNode(2, "")
 		load.awaitAcks(4000)
 		awaitMarkUpdate(c, second, third)
@@ -138,15 +140,15 @@ func TestDiskRestored(t *testing.T) {
 // A data directory is restored from an older copy while all nodes are stopped. That node starts
 // first, so no peer can tell it that it is stale. Once its peers are up, it rejoins empty.
 func TestDiskRestoredWhilePeersAreDown(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	load := newRandomLoad(c)
 	second := c.Members[1]
 	runWithFaults(c, load, func() {
 		second.StopGracefully(t)
-		old := CopyDir(t, second.Dir)
+		old := harness.CopyDir(t, second.Dir)
 		c.StartNode(1, "")
 		load.awaitAcks(2000)
 		awaitMarkUpdate(c, c.Members[0]) // This also persists what the node knows about its peers
@@ -177,12 +179,12 @@ func restoreDir(t *testing.T, from, dir string) {
 	}
 }
 
-func readIncarnation(c *Cluster, m *Member) uint32 {
+func readIncarnation(c *harness.Cluster, m *harness.Member) uint32 {
 	c.T.Helper()
 	return c.AwaitStatus(m).Incarnation
 }
 
-func expectNewIncarnation(c *Cluster, m *Member, before uint32) {
+func expectNewIncarnation(c *harness.Cluster, m *harness.Member, before uint32) {
 	c.T.Helper()
 	if current := readIncarnation(c, m); current <= before {
 		c.T.Errorf("%s has incarnation %d, want more than %d", m.Name, current, before)
@@ -190,7 +192,7 @@ func expectNewIncarnation(c *Cluster, m *Member, before uint32) {
 }
 
 // awaitMarkUpdate waits until each node rewrites its "mark" file, which happens every ten seconds.
-func awaitMarkUpdate(c *Cluster, nodes ...*Member) {
+func awaitMarkUpdate(c *harness.Cluster, nodes ...*harness.Member) {
 	c.T.Helper()
 	for _, m := range nodes {
 		read := func() string {
@@ -201,9 +203,9 @@ func awaitMarkUpdate(c *Cluster, nodes ...*Member) {
 			return string(b)
 		}
 		first := read()
-		Eventually(c.T, m.Name+" updates its mark file", func() error {
+		harness.Eventually(c.T, m.Name+" updates its mark file", func() error {
 			if read() == first {
-				return ErrNotYet
+				return harness.ErrNotYet
 			}
 			return nil
 		})

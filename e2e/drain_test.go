@@ -8,12 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/workload"
 	"unkai/internal/api"
 )
 
 // startDrainJob starts a job that removes a node, and returns the job's ID once the job is waiting
 // for that node's clients to disconnect.
-func startDrainJob(c *Cluster, at *Member, args ...string) (id int) {
+func startDrainJob(c *harness.Cluster, at *harness.Member, args ...string) (id int) {
 	c.T.Helper()
 	c.AwaitCLIOutput(at, "clients are connected to node", append([]string{"plan"}, args...)...)
 	id = startJob(c, at, args...).ID
@@ -21,9 +23,9 @@ func startDrainJob(c *Cluster, at *Member, args ...string) (id int) {
 	return id
 }
 
-func awaitJobDone(c *Cluster, at *Member, id int) {
+func awaitJobDone(c *harness.Cluster, at *harness.Member, id int) {
 	c.T.Helper()
-	Eventually(c.T, "the job ends", func() error {
+	harness.Eventually(c.T, "the job ends", func() error {
 		j, err := c.ListJobs(at)
 		if err != nil {
 			return err
@@ -41,15 +43,15 @@ func awaitJobDone(c *Cluster, at *Member, id int) {
 // connections are closed, and no operation fails. The test stops the first as soon as it is
 // drained. The second exits automatically, although its clients stay connected.
 func TestDrainFailsNoRequest(t *testing.T) {
-	RequireIdleMachine(t)
-	c := &Cluster{T: t}
+	harness.RequireIdleMachine(t)
+	c := &harness.Cluster{T: t}
 	c.GrowTo(4)
 	c.WriteKeys(200)
-	replacement := &Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true}
+	replacement := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true}
 	c.Members = append(c.Members, replacement)
 	c.StartNode(4, c.Members[0].Peer)
 	m := c.Members
-	pool := StartPooledClients(c, false)
+	pool := workload.StartPooledClients(c, false)
 
 	id := startDrainJob(c, m[0], "replace", m[3].Peer, replacement.Peer)
 	c.AwaitCLIOutput(m[1], "drained, but still has ", "nodes")
@@ -58,13 +60,13 @@ func TestDrainFailsNoRequest(t *testing.T) {
 		t.Errorf("exit code %d, want 0", code)
 	}
 	awaitJobDone(c, m[0], id)
-	c.Members = []*Member{m[0], m[1], m[2], replacement}
+	c.Members = []*harness.Member{m[0], m[1], m[2], replacement}
 	c.AwaitStable(4)
 
 	id = startDrainJob(c, m[0], "detach", m[2].Peer)
 	select {
 	case <-m[2].Exited: // Takes a minute
-	case <-time.After(time.Minute + WaitTimeout):
+	case <-time.After(time.Minute + harness.WaitTimeout):
 		t.Fatal("the drained node did not exit")
 	}
 	if code := m[2].AwaitExit(t); code != 0 || !strings.Contains(m[2].Output.String(), "was drained and removed from the cluster") {
@@ -76,13 +78,13 @@ func TestDrainFailsNoRequest(t *testing.T) {
 		t.Errorf("%d operations of %d failed", n, pool.Sent.Load())
 	}
 	t.Logf("%d operations", pool.Sent.Load())
-	c.Members = []*Member{m[0], m[1], replacement}
+	c.Members = []*harness.Member{m[0], m[1], replacement}
 	c.AwaitStable(3)
 	c.CheckKeys(200)
 
-	c.Members = []*Member{m[2]}
-	program := BinaryPath(t)
-	restarted := StartProcess(t, "the drained node", program, "serve", "--data", m[2].Dir, "--listen", FreeAddr(t), "--peer", m[2].Peer, "--http", "off", "--cache", "16MiB")
+	c.Members = []*harness.Member{m[2]}
+	program := harness.BinaryPath(t)
+	restarted := harness.StartProcess(t, "the drained node", program, "serve", "--data", m[2].Dir, "--listen", harness.FreeAddr(t), "--peer", m[2].Peer, "--http", "off", "--cache", "16MiB")
 	if code := restarted.AwaitExit(t); code != 6 {
 		t.Errorf("exit code %d after a restart, want 6: %s", code, restarted.Output.Tail())
 	}

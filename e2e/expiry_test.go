@@ -3,18 +3,21 @@ package e2e
 import (
 	"fmt"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // An earlier release does not maintain the due index. This version must still remove the keys that
 // the earlier release wrote, although no client reads them.
 func TestKeysOfEarlierReleaseExpire(t *testing.T) {
 	t.Parallel()
-	ForEachRelease(t, Releases, func(t *testing.T, old string) {
-		s := NewServerConfig(t, "disk", "--buckets", "16")
+	release.ForEach(t, release.All, func(t *testing.T, old string) {
+		s := harness.NewServerConfig(t, "disk", "--buckets", "16")
 		for round := range 2 { // The second round follows a rollback
 			s.Program = old
 			p := s.Start(t)
-			conn := Connect(t, p)
+			conn := harness.Connect(t, p)
 			conn.ExpectReply(t, fmt.Sprintf("set permanent%d 0 0 1\r\nx\r\n", round), "STORED")
 			for i := range 20 {
 				conn.ExpectReply(t, fmt.Sprintf("set key%d 0 1 1\r\nx\r\n", i), "STORED")
@@ -22,8 +25,8 @@ func TestKeysOfEarlierReleaseExpire(t *testing.T) {
 			p.Kill(t)
 			s.Program = ""
 			p = s.Start(t)
-			conn = Connect(t, p)
-			Eventually(t, "the keys expire", func() error {
+			conn = harness.Connect(t, p)
+			harness.Eventually(t, "the keys expire", func() error {
 				if items := conn.ReadStat(t, "curr_items"); items != fmt.Sprint(round+1) {
 					return fmt.Errorf("the store has %s items", items)
 				}

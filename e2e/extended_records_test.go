@@ -4,17 +4,20 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // Until the upgrade is finished, the earlier release reads large values and extended TTLs that this one
 // has written. Afterwards, touches split those records and keep their values.
 func TestExtendedRecordsWaitForUpgrade(t *testing.T) {
 	t.Parallel()
-	ForEachRelease(t, LastLevel4Release, func(t *testing.T, old string) {
+	release.ForEach(t, release.LastLevel4, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)
 		values, ttl := map[string]string{}, 10_000
 		writeAndRestart := func(program string) {
-			conn := Connect(t, m.Process)
+			conn := harness.Connect(t, m.Process)
 			for _, repeats := range []int{1, 1000} {
 				key := fmt.Sprint("key", len(values))
 				values[key] = strings.Repeat(key, repeats)
@@ -25,7 +28,7 @@ func TestExtendedRecordsWaitForUpgrade(t *testing.T) {
 				conn.ExpectReply(t, fmt.Sprintf("touch %s %d\r\n", key, ttl), "TOUCHED")
 			}
 			c.SwitchBinary(0, program)
-			conn = Connect(t, m.Process)
+			conn = harness.Connect(t, m.Process)
 			for key, value := range values {
 				conn.ExpectReply(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
 			}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -13,23 +14,23 @@ import (
 // linearizable and no data is lost.
 func TestClusterUnderFaults(t *testing.T) {
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	c.WriteKeys(100)
 	step := testenv.ByTier(time.Second, 2*time.Second)
 	c.CheckLinearizable(6*step, c.Endpoints(), func() {
-		Pause(step)
+		harness.Pause(step)
 		c.Members[1].Kill(t)
-		Pause(step)
+		harness.Pause(step)
 		c.StartNode(1, "")
-		Pause(step)
+		harness.Pause(step)
 		c.Members[2].SendSignal(t, syscall.SIGSTOP)
-		Pause(2 * time.Second) // long enough for the others to declare it dead
+		harness.Pause(2 * time.Second) // long enough for the others to declare it dead
 		c.Members[2].SendSignal(t, syscall.SIGCONT)
 	})
 	c.AwaitStable(3)
 	c.CheckLinearizable(testenv.ByTier(0, 8*time.Second), c.Endpoints(), func() {
-		Pause(time.Second)
+		harness.Pause(time.Second)
 		c.GrowTo(4)
 	})
 	c.CheckKeys(100)
@@ -37,12 +38,12 @@ func TestClusterUnderFaults(t *testing.T) {
 
 // From one second after a node is killed, no request to the other nodes fails.
 func TestNoRequestFailsAfterFailover(t *testing.T) {
-	RequireIdleMachine(t)
-	c := &Cluster{T: t, UseDefaultTimeout: true}
+	harness.RequireIdleMachine(t)
+	c := &harness.Cluster{T: t, UseDefaultTimeout: true}
 	c.GrowTo(3)
-	MustSucceed(t, "requests after the failover", func() error {
+	harness.MustSucceed(t, "requests after the failover", func() error {
 		c.Members[0].Kill(t)
-		Pause(time.Second)
+		harness.Pause(time.Second)
 		r := c.CheckLinearizable(4*time.Second, c.Endpoints()[1:], func() {})
 		if r.NotApplied+r.InDoubt > 0 {
 			return fmt.Errorf("%d not applied and %d in doubt; last error: %w", r.NotApplied, r.InDoubt, r.LastErr)
@@ -55,7 +56,7 @@ func TestNoRequestFailsAfterFailover(t *testing.T) {
 func TestAllNodesRestartAtNewAddresses(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	c.WriteKeys(200)
 	for _, m := range c.Members {

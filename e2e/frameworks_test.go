@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -12,7 +13,7 @@ import (
 func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := NewCacheCluster(t, 3)
+	c := harness.NewCacheCluster(t, 3)
 	c.AwaitReady(c.Members[1])
 	for _, f := range []struct{ script, program, flag, probe, packages string }{
 		{"django_cache.py", "/usr/bin/python3", "-c", "import django, pymemcache", "python3-django python3-pymemcache"},
@@ -22,8 +23,8 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 			if err := exec.Command(f.program, f.flag, f.probe).Run(); err != nil {
 				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: %s)", f.packages)
 			}
-			MustSucceed(t, f.script, func() error {
-				out, err := exec.Command(f.program, "testdata/clients/"+f.script, RepoPath("docs/CACHES.md"), c.Members[1].Addr).CombinedOutput()
+			harness.MustSucceed(t, f.script, func() error {
+				out, err := exec.Command(f.program, "testdata/clients/"+f.script, harness.RepoPath("docs/CACHES.md"), c.Members[1].Addr).CombinedOutput()
 				if err != nil {
 					err = fmt.Errorf("%w: %s", err, out)
 				}

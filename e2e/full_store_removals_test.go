@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
@@ -18,9 +20,9 @@ func TestFullStoreServesRemovals(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint("memory, ", nodes, " nodes"), func(t *testing.T) {
 			t.Parallel()
-			c, addr := &Cluster{T: t}, ""
+			c, addr := &harness.Cluster{T: t}, ""
 			for i := range nodes {
-				addr = FreeAddr(t)
+				addr = harness.FreeAddr(t)
 				c.Flags = []string{"--store", "memory", "--memory", "32MiB", "--redis", addr}
 				c.GrowTo(i + 1)
 			}
@@ -28,17 +30,17 @@ func TestFullStoreServesRemovals(t *testing.T) {
 		})
 	}
 	t.Run("disk", func(t *testing.T) {
-		RequireFullTier(t)
+		harness.RequireFullTier(t)
 		t.Parallel()
-		disk, addr := MountDisk(t, 128<<20), FreeAddr(t)
-		s := NewServerConfig(t, "disk", "--redis", addr)
+		disk, addr := mount.Tmpfs(t, 128<<20), harness.FreeAddr(t)
+		s := harness.NewServerConfig(t, "disk", "--redis", addr)
 		s.Dir = filepath.Join(disk, "data")
 		node := s.Start(t)
 		t.Cleanup(func() { node.Kill(t) })
 		client := redistest.Dial(t, addr)
 		checkRemovals(t, node, client, func() {
-			Eventually(t, "the node rejects all values", func() error {
-				FillDisk(t, disk, filepath.Join(disk, "others"), 0)
+			harness.Eventually(t, "the node rejects all values", func() error {
+				mount.Fill(t, disk, filepath.Join(disk, "others"), 0)
 				if reply := client.Do("SET", "plain", "v"); !strings.Contains(reply, "store is full") {
 					return errors.New(reply)
 				}
@@ -49,8 +51,8 @@ func TestFullStoreServesRemovals(t *testing.T) {
 }
 
 // checkRemovals stores groups and collections, calls takeSpace, fills the remaining space, and then removes data.
-func checkRemovals(t *testing.T, node *Process, client *redistest.Client, takeSpace func()) {
-	RunUnkaiWithInput(t, "", "namespace", "set", "t:", "--hash-tags", "--http", node.HTTPAddr)
+func checkRemovals(t *testing.T, node *harness.Process, client *redistest.Client, takeSpace func()) {
+	harness.RunUnkaiWithInput(t, "", "namespace", "set", "t:", "--hash-tags", "--http", node.HTTPAddr)
 	small, large := strings.Repeat("s", 20_000), strings.Repeat("l", 300_000)
 	for _, request := range []string{
 		"SET plain v",
@@ -61,7 +63,7 @@ func checkRemovals(t *testing.T, node *Process, client *redistest.Client, takeSp
 		"ZADD zset 1 a 2 L",
 	} {
 		request = strings.ReplaceAll(request, " L", " "+large)
-		Eventually(t, "the data is stored", func() error { return SendRedisRequest(t, client, request, "") })
+		harness.Eventually(t, "the data is stored", func() error { return harness.SendRedisRequest(t, client, request, "") })
 	}
 	tags := 0
 	addGroup := func() bool {
@@ -93,13 +95,13 @@ func checkRemovals(t *testing.T, node *Process, client *redistest.Client, takeSp
 		}
 		client.Want(step[0], step[1])
 	}
-	Eventually(t, "a read removes the expired member", func() error {
+	harness.Eventually(t, "a read removes the expired member", func() error {
 		if reply := client.Do("EXISTS", "t:{large}a", "t:{large}c"); reply != ":1" {
 			return errors.New(reply)
 		}
 		return nil
 	})
 	client.Want("KEYS t:{3}*", `*[ $"t:{3}a" ]`)
-	RunUnkaiWithInput(t, "", "delete", "--prefix", "t:", "--yes", "--http", node.HTTPAddr)
+	harness.RunUnkaiWithInput(t, "", "delete", "--prefix", "t:", "--yes", "--http", node.HTTPAddr)
 	client.Want("KEYS t:*", "*[ ]")
 }

@@ -9,13 +9,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/e2e/internal/harness"
 )
 
 // A gateway hides node restarts, joins and removals from its clients. Only requests in flight at a
 // killed node may be in doubt.
 func TestGatewayHidesNodeChanges(t *testing.T) {
-	RequireIdleMachine(t)
-	c := &Cluster{T: t}
+	harness.RequireIdleMachine(t)
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	g := c.StartGateway(c.Members[1].Peer)
 	endpoints := []string{g.Addr}
@@ -53,40 +55,40 @@ func TestGatewayKeyAndPrefix(t *testing.T) {
 	if err := os.WriteFile(secret, []byte("a secret of sixteen bytes or more\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c := &Cluster{T: t}
-	out, err := exec.Command(BinaryPath(t), "gateway", "key", "--peer-key", secret).CombinedOutput()
+	c := &harness.Cluster{T: t}
+	out, err := exec.Command(harness.BinaryPath(t), "gateway", "key", "--peer-key", secret).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	if err := os.WriteFile(key, out, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	peer := FreeAddr(t)
-	node := NewServerConfig(t, "memory", "--peer-key", secret, "--peer", peer).Start(t)
+	peer := harness.FreeAddr(t)
+	node := harness.NewServerConfig(t, "memory", "--peer-key", secret, "--peer", peer).Start(t)
 	shop, other := c.StartGateway(peer, "--key", key, "--prefix", "shop:"), c.StartGateway(peer, "--key", key)
-	Connect(t, shop.Process).ExpectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
-	Connect(t, other.Process).ExpectServed(t, "get k shop:k\r\n", "VALUE shop:k 0 1\n1\nEND")
-	Connect(t, node).ExpectServed(t, "get shop:k\r\n", "VALUE shop:k 0 1\n1\nEND")
-	conn := Connect(t, shop.Process)
+	harness.Connect(t, shop.Process).ExpectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
+	harness.Connect(t, other.Process).ExpectServed(t, "get k shop:k\r\n", "VALUE shop:k 0 1\n1\nEND")
+	harness.Connect(t, node).ExpectServed(t, "get shop:k\r\n", "VALUE shop:k 0 1\n1\nEND")
+	conn := harness.Connect(t, shop.Process)
 	conn.ExpectServed(t, "mg k v k\r\n", "VA 1 kk\n1")
 	conn.ExpectServed(t, "get "+strings.Repeat("x", 246)+"\r\n", "CLIENT_ERROR bad command line format")
-	binary := Connect(t, shop.Process)
-	request := Packet{Op: 0x0c, Key: "k"}.AppendTo(nil) // GetK, whose reply includes the key
-	if _, err := binary.Write(Packet{Op: 0x1d, Extras: EncodeExtras(0), Key: strings.Repeat("x", 246)}.AppendTo(request)); err != nil {
+	binary := harness.Connect(t, shop.Process)
+	request := harness.Packet{Op: 0x0c, Key: "k"}.AppendTo(nil) // GetK, whose reply includes the key
+	if _, err := binary.Write(harness.Packet{Op: 0x1d, Extras: harness.EncodeExtras(0), Key: strings.Repeat("x", 246)}.AppendTo(request)); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []Packet{{Op: 0x0c, Extras: EncodeExtras(0), Key: "k", Value: "1"}, {Op: 0x1d, Status: 4, Value: "Invalid arguments"}} {
-		got, err := ReadPacket(binary.Reader)
+	for _, want := range []harness.Packet{{Op: 0x0c, Extras: harness.EncodeExtras(0), Key: "k", Value: "1"}, {Op: 0x1d, Status: 4, Value: "Invalid arguments"}} {
+		got, err := harness.ReadPacket(binary.Reader)
 		if got.CAS = 0; got != want || err != nil {
 			t.Errorf("%+v and %v, want %+v", got, err, want)
 		}
 	}
-	checkGatewayAuth(t, c, &Member{Process: node}, shop)
+	checkGatewayAuth(t, c, &harness.Member{Process: node}, shop)
 }
 
 // checkGatewayAuth checks that a gateway with the prefix "shop:" requires authentication, and
 // applies permissions to keys that include the prefix.
-func checkGatewayAuth(t *testing.T, c *Cluster, node, shop *Member) {
+func checkGatewayAuth(t *testing.T, c *harness.Cluster, node, shop *harness.Member) {
 	t.Helper()
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("word\n"), 0o600); err != nil {
@@ -104,8 +106,8 @@ func checkGatewayAuth(t *testing.T, c *Cluster, node, shop *Member) {
 			"STORED\r\nSTORED\r\nSERVER_ERROR not applied: user app may not write this key\r\n",
 		},
 	} {
-		Eventually(t, "the gateway enforces permissions", func() error {
-			conn, err := Dial(shop.Process)
+		harness.Eventually(t, "the gateway enforces permissions", func() error {
+			conn, err := harness.Dial(shop.Process)
 			if err != nil {
 				return err
 			}

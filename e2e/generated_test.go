@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -295,8 +296,8 @@ func (g generator) genInvalidCommand(name string) string {
 
 // textSession is a connection to one of the two servers being compared.
 type textSession struct {
-	process *Process
-	conn    *Conn
+	process *harness.Process
+	conn    *harness.Conn
 	uniques *casTable
 }
 
@@ -304,14 +305,14 @@ type textSession struct {
 func (s *textSession) sendBatch(prefix string, batch []command) ([][]string, error) {
 	replies := make([][]string, len(batch))
 	if s.conn == nil {
-		conn, err := Dial(s.process)
+		conn, err := harness.Dial(s.process)
 		if err != nil {
 			return replies, err
 		}
 		s.conn = conn
 	}
 	conn := s.conn
-	if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		return replies, err
 	}
 	var request []byte
@@ -328,7 +329,7 @@ func (s *textSession) sendBatch(prefix string, batch []command) ([][]string, err
 	}()
 	var err error
 	for i, c := range batch {
-		var received []Reply
+		var received []harness.Reply
 		if received, err = conn.ReadToMarker(first + i); err != nil {
 			break
 		}
@@ -391,7 +392,7 @@ func (d *differ) runSequence(commands []command) *mismatch {
 // shrinkSequence removes the commands that are not needed to reproduce a mismatch.
 func (d *differ) shrinkSequence(commands []command, m *mismatch) ([]command, *mismatch) {
 	commands = commands[:m.index+1]
-	deadline := time.Now().Add(WaitTimeout)
+	deadline := time.Now().Add(harness.WaitTimeout)
 	try := func(candidate []command) bool {
 		if time.Now().After(deadline) || len(candidate) == 0 {
 			return false
@@ -453,7 +454,7 @@ const sequenceLength = 1000
 
 // countMismatches runs n generated commands on both servers. It shrinks and logs each mismatch, and
 // stops after five.
-func countMismatches(t *testing.T, reference, subject *Process, seed uint64, n int) int {
+func countMismatches(t *testing.T, reference, subject *harness.Process, seed uint64, n int) int {
 	d := &differ{reference: textSession{process: reference}, subject: textSession{process: subject}}
 	defer func() {
 		for _, s := range []textSession{d.reference, d.subject} {
@@ -464,7 +465,7 @@ func countMismatches(t *testing.T, reference, subject *Process, seed uint64, n i
 	}()
 	found := 0
 	for sequence := 0; sequence*sequenceLength < n && found < 5; sequence++ {
-		commands := generator{NewRand(seed, sequence)}.genSequence(sequenceLength)
+		commands := generator{harness.NewRand(seed, sequence)}.genSequence(sequenceLength)
 		if m := d.runSequence(commands); m != nil {
 			found++
 			shrunk, m := d.shrinkSequence(commands, m)
@@ -496,9 +497,9 @@ func TestGenerated(t *testing.T) {
 	} {
 		t.Run(run.name, func(t *testing.T) {
 			t.Parallel()
-			reference := StartMemcached(t)
-			subject := NewServerConfig(t, run.store, run.options...).Start(t)
-			if n := countMismatches(t, reference, subject, Seed(t), generatedCommands()/run.divisor); n > 0 {
+			reference := harness.StartMemcached(t)
+			subject := harness.NewServerConfig(t, run.store, run.options...).Start(t)
+			if n := countMismatches(t, reference, subject, harness.Seed(t), generatedCommands()/run.divisor); n > 0 {
 				t.Errorf("%d mismatches", n)
 			}
 		})
@@ -509,10 +510,10 @@ func TestGenerated(t *testing.T) {
 func TestGeneratedHasNoFalsePositives(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	reference, subject := StartMemcached(t), StartMemcached(t)
+	reference, subject := harness.StartMemcached(t), harness.StartMemcached(t)
 	// Make the servers' CAS uniques differ.
-	Connect(t, subject).ExpectReply(t, "set x 0 0 1\r\nx\r\nset x 0 0 1\r\nx\r\n", "STORED\nSTORED")
-	if n := countMismatches(t, reference, subject, Seed(t), generatedCommands()/4); n > 0 {
+	harness.Connect(t, subject).ExpectReply(t, "set x 0 0 1\r\nx\r\nset x 0 0 1\r\nx\r\n", "STORED\nSTORED")
+	if n := countMismatches(t, reference, subject, harness.Seed(t), generatedCommands()/4); n > 0 {
 		t.Errorf("%d mismatches", n)
 	}
 }
@@ -521,9 +522,9 @@ func TestGeneratedHasNoFalsePositives(t *testing.T) {
 // commands.
 func TestGeneratedFindsADifference(t *testing.T) {
 	t.Parallel()
-	reference, subject := StartMemcached(t), StartMemcached(t, "-C")
+	reference, subject := harness.StartMemcached(t), harness.StartMemcached(t, "-C")
 	d := &differ{reference: textSession{process: reference}, subject: textSession{process: subject}}
-	commands := generator{NewRand(Seed(t), 0)}.genSequence(sequenceLength)
+	commands := generator{harness.NewRand(harness.Seed(t), 0)}.genSequence(sequenceLength)
 	m := d.runSequence(commands)
 	if m == nil {
 		t.Fatal("found no mismatch")

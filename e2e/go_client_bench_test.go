@@ -12,6 +12,7 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"unkai/client"
+	"unkai/e2e/internal/harness"
 )
 
 // BenchmarkGoClient compares package client with gomemcache on five nodes. Both get all addresses.
@@ -19,7 +20,7 @@ import (
 // iteration is one turn of each: run it with -benchtime 5x.
 func BenchmarkGoClient(b *testing.B) {
 	const keyCount, opsPerTurn = 1000, 1000
-	c := &Cluster{T: b}
+	c := &harness.Cluster{T: b}
 	c.GrowTo(5)
 	native, err := client.Dial(b.Context(), c.Endpoints(), client.Options{})
 	if err != nil {
@@ -96,9 +97,9 @@ func measureLatencies(b *testing.B, goroutines, count int, keys []string, op fun
 }
 
 // sumServerCPU returns the CPU time that all nodes have used, in seconds.
-func sumServerCPU(b *testing.B, c *Cluster) (total float64) {
+func sumServerCPU(b *testing.B, c *harness.Cluster) (total float64) {
 	for _, m := range c.Members {
-		conn := Connect(b, m.Process)
+		conn := harness.Connect(b, m.Process)
 		for _, name := range []string{"rusage_user", "rusage_system"} {
 			seconds, err := strconv.ParseFloat(conn.ReadStat(b, name), 64)
 			if err != nil {

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -17,7 +18,7 @@ func TestGoManual(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	bash := testenv.RequireProgram(t, "bash", "bash")
-	page, err := os.ReadFile(RepoPath("docs/GO.md"))
+	page, err := os.ReadFile(harness.RepoPath("docs/GO.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +32,7 @@ func TestGoManual(t *testing.T) {
 		t.Helper()
 		cmd := exec.Command(bash, "-e", "-c", script)
 		// The first run downloads a few go.mod files that building the tests does not need.
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "UNKAI_SRC="+RepoPath("."), "GOWORK=off")
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "UNKAI_SRC="+harness.RepoPath("."), "GOWORK=off")
 		var stderr strings.Builder
 		cmd.Stderr = &stderr
 		out, err := cmd.Output()
@@ -40,7 +41,7 @@ func TestGoManual(t *testing.T) {
 		}
 		return strings.TrimSpace(string(out))
 	}
-	BinaryPath(t)
+	harness.BinaryPath(t)
 	dir = run(firstBlock("sh") + "pwd")
 	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(firstBlock("go")), 0o600); err != nil {
 		t.Fatal(err)
@@ -51,10 +52,10 @@ func TestGoManual(t *testing.T) {
 		}
 	}
 
-	cfg := NewServerConfig(t, "disk")
+	cfg := harness.NewServerConfig(t, "disk")
 	cfg.Dir = filepath.Join(dir, "data")
 	server := cfg.Start(t)
-	Connect(t, server).ExpectReply(t, "incr runs 10\r\n", "12")
+	harness.Connect(t, server).ExpectReply(t, "incr runs 10\r\n", "12")
 	server.SendSignal(t, syscall.SIGTERM)
 	server.AwaitExit(t)
 	if got := run("./hello"); got != "run 13" {

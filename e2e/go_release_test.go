@@ -9,16 +9,18 @@ import (
 	"time"
 
 	"unkai/client"
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // firstGoRelease is the first release with the packages client and embed.
-var firstGoRelease = Releases[4:5]
+var firstGoRelease = release.All[4:5]
 
 // One program builds with the packages of either version, and runs against the servers of both.
 func TestGoProgramOfEarlierRelease(t *testing.T) {
 	t.Parallel()
-	RequireFullTier(t)
-	ForEachRelease(t, firstGoRelease, func(t *testing.T, old string) {
+	harness.RequireFullTier(t)
+	release.ForEach(t, firstGoRelease, func(t *testing.T, old string) {
 		const password = "a long enough password"
 		dir := t.TempDir()
 		run := func(workDir, program string, args ...string) {
@@ -29,7 +31,7 @@ func TestGoProgramOfEarlierRelease(t *testing.T) {
 				t.Fatalf("%s: %v\n%s", cmd, err, out)
 			}
 		}
-		run(RepoPath("."), "git", "archive", "-o", dir+"/sources.tar", firstGoRelease[0])
+		run(harness.RepoPath("."), "git", "archive", "-o", dir+"/sources.tar", firstGoRelease[0])
 		run(dir, "tar", "-x", "-f", "sources.tar")
 		run(".", "cp", "-R", "testdata/goapi", dir)
 		run(dir, "go", "build", "-buildvcs=false", "-o", "old", "./goapi")
@@ -51,8 +53,8 @@ func TestGoProgramOfEarlierRelease(t *testing.T) {
 // A node forwards the write of Update to coordinators that do not know Op.DetectTouch.
 func TestGoUpdateInMixedCluster(t *testing.T) {
 	t.Parallel()
-	RequireFullTier(t)
-	ForEachRelease(t, firstGoRelease, func(t *testing.T, old string) {
+	harness.RequireFullTier(t)
+	release.ForEach(t, firstGoRelease, func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		c.GrowTo(2)
 		db, err := client.Dial(t.Context(), []string{c.Members[1].Addr}, client.Options{DisableRouting: true})

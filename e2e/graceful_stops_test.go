@@ -8,18 +8,19 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
 
 // Each library has its default settings, so it may resend requests. Its counter must equal its number of results.
 func TestLibrariesRepeatNothingInGracefulStops(t *testing.T) {
-	RequireFullTier(t)
-	UseGlobalNodeModules(t)
+	harness.RequireFullTier(t)
+	harness.UseGlobalNodeModules(t)
 	node := []string{testenv.RequireProgram(t, "node", "nodejs"), "testdata/stops/count.js"}
 	php := []string{testenv.RequireProgram(t, "php", "php-cli"), "testdata/stops/count.php"}
 	goCounter := filepath.Join(t.TempDir(), "counter")
-	MustRunProgram(t, "go", "build", "-C", "testdata/redis/go", "-o", goCounter, "./stops")
+	harness.MustRunProgram(t, "go", "build", "-C", "testdata/redis/go", "-o", goCounter, "./stops")
 	commands := map[string][]string{
 		"go-redis":         {goCounter},
 		"redis-py":         {requireCurrentPython(t), "testdata/stops/count.py"},
@@ -37,18 +38,18 @@ func TestLibrariesRepeatNothingInGracefulStops(t *testing.T) {
 }
 
 func countThroughStops(t *testing.T, key string, command []string) {
-	addr := FreeAddr(t)
-	config := NewServerConfig(t, "disk", "--redis", addr)
+	addr := harness.FreeAddr(t)
+	config := harness.NewServerConfig(t, "disk", "--redis", addr)
 	server := config.Start(t)
 	host, port, _ := strings.Cut(addr, ":")
 	var results bytes.Buffer
 	cmd := exec.Command(command[0], append(command[1:len(command):len(command)], host, port, key)...)
 	cmd.Stdout = &results
-	counter := StartCommand(t, key, cmd)
+	counter := harness.StartCommand(t, key, cmd)
 	for range 30 {
-		before := QueryOnce(t, addr, "GET", key)
-		Eventually(t, "the counter rises", func() error {
-			if QueryOnce(t, addr, "GET", key) == before {
+		before := harness.QueryOnce(t, addr, "GET", key)
+		harness.Eventually(t, "the counter rises", func() error {
+			if harness.QueryOnce(t, addr, "GET", key) == before {
 				return fmt.Errorf("it is %s: %s", before, counter.Output)
 			}
 			return nil
@@ -58,9 +59,9 @@ func countThroughStops(t *testing.T, key string, command []string) {
 	}
 	client := redistest.Dial(t, addr)
 	client.Want("SET stop 1", "+OK")
-	Eventually(t, "the program exits", func() error {
+	harness.Eventually(t, "the program exits", func() error {
 		if !counter.HasExited() {
-			return ErrNotYet
+			return harness.ErrNotYet
 		}
 		return nil
 	})

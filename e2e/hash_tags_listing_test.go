@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
@@ -14,8 +15,8 @@ import (
 func TestHashTagsPagesKeepTheirLimit(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	node, client := StartNodeWithRedisClient(t)
-	RunUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.HTTPAddr)
+	node, client := harness.StartNodeWithRedisClient(t)
+	harness.RunUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.HTTPAddr)
 	var want []string
 	for tag, size := range []int{1, 3, 5, 10, 62} {
 		request := []string{"MSET"}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
@@ -20,9 +21,9 @@ import (
 const transferScript = "EVAL return({redis.call('decrby',KEYS[1],ARGV[1]),redis.call('incrby',KEYS[2],ARGV[1])}) 2 "
 
 // expectListed checks the keys that 'unkai keys' prints, in any order.
-func expectListed(c *Cluster, node *Member, prefix string, want ...string) {
+func expectListed(c *harness.Cluster, node *harness.Member, prefix string, want ...string) {
 	c.T.Helper()
-	got := strings.Fields(RunUnkaiWithInput(c.T.(*testing.T), "", "keys", prefix, "--http", node.HTTPAddr))
+	got := strings.Fields(harness.RunUnkaiWithInput(c.T.(*testing.T), "", "keys", prefix, "--http", node.HTTPAddr))
 	slices.Sort(got)
 	if !slices.Equal(got, want) {
 		c.T.Errorf("keys with the prefix %q: got %q, want %q", prefix, got, want)
@@ -34,17 +35,17 @@ func TestHashTagsInCluster(t *testing.T) {
 	t.Parallel()
 	c, addrs := startRedisCluster(t, "--max-value", "64KiB")
 	first := c.Members[0]
-	gatewayAddr := FreeAddr(t)
+	gatewayAddr := harness.FreeAddr(t)
 	gateway := c.StartGateway(first.Peer, "--redis", gatewayAddr, "--prefix", "g:")
 	gateway.AwaitLog(t, `"msg":"serving"`)
-	client, viaGateway, memcached := redistest.Dial(t, addrs[1]), redistest.Dial(t, gatewayAddr), Connect(t, c.Members[2].Process)
+	client, viaGateway, memcached := redistest.Dial(t, addrs[1]), redistest.Dial(t, gatewayAddr), harness.Connect(t, c.Members[2].Process)
 
 	expectRedisReply(t, client, "SET g:{t}a old", "+OK")
 	client.Want(transferScript+"g:{u}a g:{u}b 1", "-CROSSSLOT...")
 	c.ExpectRejection(first, "at least 1 keys", "namespace", "set", "g:", "--hash-tags")
 	expectRedisReply(t, client, "DEL g:{t}a", ":1")
 	c.MustRunCLI(first, "namespace", "set", "g:", "--hash-tags")
-	Eventually(t, "the gateway knows the setting", func() error {
+	harness.Eventually(t, "the gateway knows the setting", func() error {
 		if got := viaGateway.Send(transferScript + "t {t}b 0")[0]; got[0] != '*' {
 			return fmt.Errorf("got %s", got)
 		}
@@ -118,8 +119,8 @@ func TestHashTagsInCluster(t *testing.T) {
 func TestHashTagsListingAndFlushes(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	node, client := StartNodeWithRedisClient(t, "--flush-prefix", "@redis:1:cache:")
-	RunUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.HTTPAddr)
+	node, client := harness.StartNodeWithRedisClient(t, "--flush-prefix", "@redis:1:cache:")
+	harness.RunUnkaiWithInput(t, "", "namespace", "set", "", "--hash-tags", "--http", node.HTTPAddr)
 	want := map[string]bool{}
 	client.Want("SET other:{0} 1; SELECT 1", "+OK")
 	for tag := range 150 {
@@ -153,16 +154,16 @@ func TestHashTagsListingAndFlushes(t *testing.T) {
 func TestHashTagsWithNamespaceLimits(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	node, client := StartNodeWithRedisClient(t)
+	node, client := harness.StartNodeWithRedisClient(t)
 	for _, args := range [][]string{{"full:"}, {"cache:", "--evict"}} {
-		RunUnkaiWithInput(t, "", slices.Concat([]string{"namespace", "set", "--hash-tags", "--max-bytes", "200KB", "--http", node.HTTPAddr}, args)...)
+		harness.RunUnkaiWithInput(t, "", slices.Concat([]string{"namespace", "set", "--hash-tags", "--max-bytes", "200KB", "--http", node.HTTPAddr}, args)...)
 	}
 	value := strings.Repeat("v", 1000)
 	write := func(prefix string, tag int) string {
 		return client.Do("MSET", fmt.Sprintf("%s{%d}a", prefix, tag), value, fmt.Sprintf("%s{%d}b", prefix, tag), value)
 	}
 	tags := 0
-	Eventually(t, "the namespace is full", func() error {
+	harness.Eventually(t, "the namespace is full", func() error {
 		for range 100 {
 			tags++
 			if reply := write("full:", tags); reply != "+OK" {
@@ -177,7 +178,7 @@ func TestHashTagsWithNamespaceLimits(t *testing.T) {
 
 	// Eviction removes whole groups.
 	for tag := range 300 {
-		Eventually(t, "the cache has space", func() error {
+		harness.Eventually(t, "the cache has space", func() error {
 			if reply := write("cache:", tag); reply != "+OK" {
 				return errors.New(reply)
 			}
@@ -198,7 +199,7 @@ func TestHashTagsChangeLosesNoWrite(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, addrs := startRedisCluster(t)
-	first, gatewayAddr := c.Members[0], FreeAddr(t)
+	first, gatewayAddr := c.Members[0], harness.FreeAddr(t)
 	c.StartGateway(first.Peer, "--redis", gatewayAddr).AwaitLog(t, `"msg":"serving"`)
 	writer, reader := redistest.Dial(t, gatewayAddr), redistest.Dial(t, addrs[2])
 	c.MustRunCLI(first, "namespace", "set", "outer:", "--hash-tags")
@@ -207,7 +208,7 @@ func TestHashTagsChangeLosesNoWrite(t *testing.T) {
 		prefix := fmt.Sprintf([]string{"new%d:", "outer:%d:"}[i%2], i)
 		var change sync.WaitGroup
 		change.Go(func() { _, _ = c.RunCLI(first, "namespace", "set", prefix, "--hash-tags") }) // The write can make it fail
-		Pause(time.Duration(i) * 20 * time.Millisecond)
+		harness.Pause(time.Duration(i) * 20 * time.Millisecond)
 		reply := writer.Do("SET", prefix+"{t}", "v")
 		change.Wait()
 		want := map[bool]string{true: `$"v"`, false: "$nil"}[reply == "+OK"]
@@ -223,9 +224,9 @@ func TestHashTagsImportFromRedis(t *testing.T) {
 	t.Parallel()
 	source := testenv.StartRedis(t)
 	redistest.Dial(t, source).Want("SELECT 1; HSET name rate 5; SET {name}:value 3 EX 9000; ZADD {name}:permits 1 a", ":1")
-	node, client := StartNodeWithRedisClient(t)
-	RunUnkaiWithInput(t, "", "namespace", "set", "@redis:1:", "--hash-tags", "--http", node.HTTPAddr)
-	RunUnkaiWithInput(t, "", "import", "redis", source, "--endpoint", node.Addr)
+	node, client := harness.StartNodeWithRedisClient(t)
+	harness.RunUnkaiWithInput(t, "", "namespace", "set", "@redis:1:", "--hash-tags", "--http", node.HTTPAddr)
+	harness.RunUnkaiWithInput(t, "", "import", "redis", source, "--endpoint", node.Addr)
 	client.Want("SELECT 1; MULTI; HGET name rate; TTL name; DECR {name}:value; ZCARD {name}:permits; EXEC", `*[ $"5" :-1 :2 :1 ]`)
 	client.Want("PERSIST {name}:value", ":1")
 }
@@ -233,8 +234,8 @@ func TestHashTagsImportFromRedis(t *testing.T) {
 func TestHashTagsInBackups(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	addr := FreeAddr(t)
-	c := &Cluster{T: t, Flags: []string{"--redis", addr, "--buckets", "16"}}
+	addr := harness.FreeAddr(t)
+	c := &harness.Cluster{T: t, Flags: []string{"--redis", addr, "--buckets", "16"}}
 	c.GrowTo(1)
 	source, client := c.Members[0], redistest.Dial(t, addr)
 	expectRedisReply(t, client, "SET g:{t}a old", "+OK")
@@ -246,16 +247,16 @@ func TestHashTagsInBackups(t *testing.T) {
 		for j := range 1000 {
 			fmt.Fprintf(&sets, "set k%d.%d 0 0 0 noreply\r\n\r\n", i, j)
 		}
-		Connect(t, source.Process).ExpectReply(t, sets.String(), "")
+		harness.Connect(t, source.Process).ExpectReply(t, sets.String(), "")
 	}
 	client.Want("MSET g:{t}a 1 g:{t}deleted 1; SET g:{gone} 1; RPUSH g:x{t} m; EXPIREAT g:x{t} 4000000000", ":1")
 	dir := filepath.Join(t.TempDir(), "backup")
 	c.MustRunCLI(source, "backup", dir)
 	client.Want("INCR g:{t}a; DEL g:{t}deleted g:{gone}", ":2")
 	c.MustRunCLI(source, "backup", dir)
-	online := RunUnkaiWithInput(t, "", "export", "g:", "--http", source.HTTPAddr)
+	online := harness.RunUnkaiWithInput(t, "", "export", "g:", "--http", source.HTTPAddr)
 	source.StopGracefully(t)
-	offline := RunUnkaiWithInput(t, "", "export", "g:{", "--data", source.Dir)
+	offline := harness.RunUnkaiWithInput(t, "", "export", "g:{", "--data", source.Dir)
 
 	for _, test := range []struct {
 		input   string
@@ -268,12 +269,12 @@ func TestHashTagsInBackups(t *testing.T) {
 		{online, []string{"import", "json", "-"}, `*[ $"m" ]`, "-CROSSSLOT..."},
 		{offline, []string{"import", "json", "-"}, "*[ ]", "-CROSSSLOT..."},
 	} {
-		target, client := StartNodeWithRedisClient(t)
+		target, client := harness.StartNodeWithRedisClient(t)
 		command := slices.Concat(test.command, []string{"--endpoint", target.Addr})
 		if command[0] == "restore" {
 			command = append(command, "--http", target.HTTPAddr)
 		}
-		RunUnkaiWithInput(t, test.input, command...)
+		harness.RunUnkaiWithInput(t, test.input, command...)
 		client.Want("MGET g:{t}a g:{t}deleted g:{gone}", `*[ $"2" $nil $nil ]`)
 		client.Want("LRANGE g:x{t} 0 -1", test.list)
 		if test.list != "*[ ]" {
@@ -285,26 +286,26 @@ func TestHashTagsInBackups(t *testing.T) {
 }
 
 func TestLibrariesForHashTags(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
 	run := func(t *testing.T, program, file string) {
 		t.Run("redis", func(t *testing.T) {
-			p := &Process{Name: "redis", Addr: testenv.StartRedis(t)}
+			p := &harness.Process{Name: "redis", Addr: testenv.StartRedis(t)}
 			host, port := p.HostPort(t)
-			RunClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
+			harness.RunClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
 		})
 		t.Run("unkai", func(t *testing.T) {
 			c, addrs := startRedisCluster(t)
 			c.MustRunCLI(c.Members[0], "namespace", "set", "@redis:1:", "--hash-tags")
-			p := &Process{Name: "unkai", Addr: addrs[1]}
+			p := &harness.Process{Name: "unkai", Addr: addrs[1]}
 			host, port := p.HostPort(t)
-			RunClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
+			harness.RunClient(t, p, program, filepath.Join("testdata/redis", file), host, port)
 		})
 	}
 	t.Run("limits", func(t *testing.T) { run(t, requireCurrentPython(t), "hash_tags.py") })
 	t.Run("NestJS", func(t *testing.T) {
 		program := testenv.RequireProgram(t, "node", "nodejs")
-		UseGlobalNodeModules(t)
+		harness.UseGlobalNodeModules(t)
 		if out, err := exec.Command(program, "-e", "require.resolve('@nest-lab/throttler-storage-redis')").CombinedOutput(); err != nil {
 			testenv.SkipOrFailInCI(t, "a library is missing (.ci/run full tools): %s", out)
 		}

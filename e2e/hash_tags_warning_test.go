@@ -5,14 +5,15 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
 func TestHashTagsWarningLeadsToTheGroup(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	node, client := StartNodeWithRedisClient(t, "--max-value", "64KiB")
-	RunUnkaiWithInput(t, "", "namespace", "set", "cart:", "--hash-tags", "--http", node.HTTPAddr)
+	node, client := harness.StartNodeWithRedisClient(t, "--max-value", "64KiB")
+	harness.RunUnkaiWithInput(t, "", "namespace", "set", "cart:", "--hash-tags", "--http", node.HTTPAddr)
 	client.Want("SET cart:{other} v; SETRANGE cart:{joe} 55000 x", ":55001")
 	_, status := node.HTTPGet(t, "/v1/status")
 	path := regexp.MustCompile(`/v1/keys\?after=[-0-9a-f]+`).FindString(status)

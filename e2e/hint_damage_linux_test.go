@@ -10,10 +10,13 @@ import (
 	"testing"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 )
 
 func TestDamagedHintStore(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	const (
 		nodes = 5
 		last  = nodes - 1
@@ -44,7 +47,7 @@ func TestDamagedHintStore(t *testing.T) {
 		}
 	}
 	writeHints := func(prefix string) {
-		network.SetPartition(t, LinksBetween([]int{last}, []int{0, 1, 2, 3})...)
+		network.SetPartition(t, netns.LinksBetween([]int{last}, []int{0, 1, 2, 3})...)
 		c.AwaitExitCode(4, damaged, "status")
 		client := c.clientOf(damaged)
 		for i := range keys {
@@ -53,7 +56,7 @@ func TestDamagedHintStore(t *testing.T) {
 	}
 	awaitKeys := func(prefix string, want int) {
 		network.SetPartition(t)
-		Eventually(t, "the hints arrive", func() error {
+		harness.Eventually(t, "the hints arrive", func() error {
 			out, err := c.RunCLI(first, "keys", prefix)
 			if got := strings.Count(out, prefix); err == nil && got < want {
 				return fmt.Errorf("%d of %d keys", got, want)
@@ -69,7 +72,7 @@ func TestDamagedHintStore(t *testing.T) {
 		c.AwaitStable(nodes)
 	}
 	awaitReports := func(want int) {
-		Eventually(t, fmt.Sprint(want, " nodes report lost hints"), func() error {
+		harness.Eventually(t, fmt.Sprint(want, " nodes report lost hints"), func() error {
 			out, err := c.RunCLI(first, "status")
 			_, metrics := first.HTTPGet(t, "/metrics")
 			if strings.Count(out, "DATA LOSS") != want || !strings.Contains(metrics, fmt.Sprint("\nunkai_nodes_lost_hints ", want)) {
@@ -90,9 +93,9 @@ func TestDamagedHintStore(t *testing.T) {
 	writeHints("cart:a")
 	damaged.Kill(t)
 	c.LaunchNode(last, "") // It writes an SSTable, but cannot hand it off, so few blocks are cached
-	Eventually(t, "both stores are open", func() error {
+	harness.Eventually(t, "both stores are open", func() error {
 		if strings.Count(damaged.Output.String(), "opened the store") < 2 {
-			return ErrNotYet
+			return harness.ErrNotYet
 		}
 		return nil
 	})

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -13,17 +14,17 @@ import (
 func TestKeysWithCurl(t *testing.T) {
 	t.Parallel()
 	testenv.RequireProgram(t, "curl", "curl")
-	manual, err := os.ReadFile(RepoPath("docs/reference/HTTP.md"))
+	manual, err := os.ReadFile(harness.RepoPath("docs/reference/HTTP.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, script, _ := strings.Cut(string(manual), "```sh\n")
 	script, _, _ = strings.Cut(script, "```")
-	peer := FreeAddr(t)
-	node := NewServerConfig(t, "memory", "--peer", peer).Start(t)
-	gateway := (&Cluster{T: t}).StartGateway(peer, "--prefix", "shop:")
-	for _, p := range []*Process{node, gateway.Process} {
-		conn := Connect(t, p)
+	peer := harness.FreeAddr(t)
+	node := harness.NewServerConfig(t, "memory", "--peer", peer).Start(t)
+	gateway := (&harness.Cluster{T: t}).StartGateway(peer, "--prefix", "shop:")
+	for _, p := range []*harness.Process{node, gateway.Process} {
+		conn := harness.Connect(t, p)
 		conn.ExpectReply(t, "set cart:7 0 0 3\r\nold\r\n", "STORED")
 		command := exec.Command("sh", "-euc", strings.ReplaceAll(script, "127.0.0.1:11080", p.HTTPAddr))
 		var stderr strings.Builder
@@ -38,5 +39,5 @@ func TestKeysWithCurl(t *testing.T) {
 	if out, err := exec.Command("curl", "-sS", "-X", "PUT", "-d", "x", "http://"+gateway.HTTPAddr+"/v1/keys/a%2fb").CombinedOutput(); err != nil || len(out) > 0 {
 		t.Errorf("%v: %s", err, out)
 	}
-	Connect(t, node).ExpectReply(t, "get shop:a/b\r\n", "VALUE shop:a/b 0 1\nx\nEND")
+	harness.Connect(t, node).ExpectReply(t, "get shop:a/b\r\n", "VALUE shop:a/b 0 1\nx\nEND")
 }

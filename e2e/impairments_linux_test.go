@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
+	"unkai/e2e/internal/netns"
 	"unkai/internal/api"
 	"unkai/internal/test/certtest"
 	"unkai/internal/test/testenv"
@@ -22,9 +25,9 @@ const certLifetime = 365 * 24 * time.Hour
 
 // faultyHosts is three nodes on their own hosts, with TLS between them. The faults affect the last node.
 type faultyHosts struct {
-	*Cluster
+	*harness.Cluster
 	test    *testing.T
-	network *Network
+	network *netns.Network
 	ca      *certtest.CA
 	tlsDir  string
 	disk    string // Of the last node
@@ -32,12 +35,12 @@ type faultyHosts struct {
 
 func startFaultyHosts(t *testing.T) *faultyHosts {
 	h := &faultyHosts{
-		Cluster: &Cluster{T: t},
+		Cluster: &harness.Cluster{T: t},
 		test:    t,
-		network: NewNetwork(t, 3),
+		network: netns.New(t, 3),
 		ca:      certtest.NewCA(t),
 		tlsDir:  t.TempDir(),
-		disk:    MountDisk(t, 256<<20),
+		disk:    mount.Tmpfs(t, 256<<20),
 	}
 	for i, dir := range []string{t.TempDir(), t.TempDir(), h.disk} {
 		m := h.network.NewMember(t, i)
@@ -69,12 +72,12 @@ func (h *faultyHosts) useUpInodes() (heal func()) {
 	setInodes := func(n uint64) error {
 		return syscall.Mount("", h.disk, "", syscall.MS_REMOUNT, fmt.Sprint("nr_inodes=", n))
 	}
-	Eventually(h.T, "no inode is free", func() error {
+	harness.Eventually(h.T, "no inode is free", func() error {
 		var fs syscall.Statfs_t
 		if err := syscall.Statfs(h.disk, &fs); err != nil || fs.Ffree == 0 {
 			return err
 		}
-		return errors.Join(setInodes(fs.Files-fs.Ffree), ErrNotYet)
+		return errors.Join(setInodes(fs.Files-fs.Ffree), harness.ErrNotYet)
 	})
 	return func() {
 		if err := setInodes(1 << 16); err != nil {
@@ -84,10 +87,10 @@ func (h *faultyHosts) useUpInodes() (heal func()) {
 }
 
 // checkRequests fails the test if a write or read through one of the nodes fails.
-func (h *faultyHosts) checkRequests(nodes ...*Member) {
+func (h *faultyHosts) checkRequests(nodes ...*harness.Member) {
 	h.T.Helper()
 	for _, m := range nodes {
-		conn := Connect(h.T, m.Process)
+		conn := harness.Connect(h.T, m.Process)
 		for i := range 100 {
 			conn.ExpectReply(h.T, fmt.Sprintf("set k%d 0 0 1\r\nv\r\n", i), "STORED")
 			conn.ExpectReply(h.T, fmt.Sprintf("mg k%d\r\n", i), "HD")
@@ -112,22 +115,22 @@ func (h *faultyHosts) restartIfSafe() error {
 
 // expectUnsafeOnceKnown waits until one node knows of a fault. The first node must then call a restart
 // unsafe, although no heartbeat may have reached it.
-func (h *faultyHosts) expectUnsafeOnceKnown(finder *Member) {
+func (h *faultyHosts) expectUnsafeOnceKnown(finder *harness.Member) {
 	h.T.Helper()
-	Eventually(h.T, finder.Name+" finds the fault", func() error {
+	harness.Eventually(h.T, finder.Name+" finds the fault", func() error {
 		var s api.Status
 		if err := finder.GetJSON("/v1/status", &s); err != nil {
 			return err
 		}
 		if s.FaultTolerance != nil && s.FaultTolerance.RestartSafe {
-			return ErrNotYet
+			return harness.ErrNotYet
 		}
 		return nil
 	})
 	if out, _ := h.RunCLI(h.Members[0], "status", "--json"); !restartUnsafe.MatchString(out) {
 		h.T.Errorf("a restart is safe, although %s has found the fault", finder.Name)
 	}
-	RunProgram(h.test, 3, BinaryPath(h.T), "status", "--restart-safe", "--http", h.Members[0].HTTPAddr)
+	harness.RunProgram(h.test, 3, harness.BinaryPath(h.T), "status", "--restart-safe", "--http", h.Members[0].HTTPAddr)
 }
 
 var restartUnsafe = regexp.MustCompile(`"restart_safe": ?false`)
@@ -141,7 +144,7 @@ type hostFault struct {
 
 var missedFlush = hostFault{"no free inode, then a flush", func(h *faultyHosts) func() {
 	heal := h.useUpInodes()
-	Connect(h.T, h.Members[0].Process).ExpectReply(h.T, "flush_all\r\n", "OK")
+	harness.Connect(h.T, h.Members[0].Process).ExpectReply(h.T, "flush_all\r\n", "OK")
 	if h.restartIfSafe() == nil {
 		h.T.Error("a restart is safe right after the flush")
 	}
@@ -153,7 +156,7 @@ var missedFlush = hostFault{"no free inode, then a flush", func(h *faultyHosts) 
 }, 2, "it cannot follow the topology"}
 
 var cutLink = hostFault{"one link is cut", func(h *faultyHosts) func() {
-	h.network.SetPartition(h.T, LinksBetween([]int{1}, []int{2})...)
+	h.network.SetPartition(h.T, netns.LinksBetween([]int{1}, []int{2})...)
 	return func() { h.network.SetPartition(h.T) }
 }, 2, "it cannot reach node"}
 
@@ -169,7 +172,7 @@ var otherHostFaults = []hostFault{
 	}, 2, "expired on"},
 	{"a firewall rejects new connections", func(h *faultyHosts) func() {
 		rule := strings.Fields("iptables -A INPUT -p tcp --dport 21011 --syn -j DROP")
-		MustRunProgram(h.T, append(h.network.ExecPrefix(2), rule...)...)
+		harness.MustRunProgram(h.T, append(h.network.ExecPrefix(2), rule...)...)
 		return func() { h.network.SetPartition(h.T) }
 	}, 1, "it accepts no new connection"},
 	{"the process is paused", func(h *faultyHosts) func() {
@@ -179,8 +182,8 @@ var otherHostFaults = []hostFault{
 	{"a copy of the data directory runs", func(h *faultyHosts) func() {
 		original, ip := h.Members[2], h.network.HostIP(2)
 		original.StopGracefully(h.T)
-		duplicate := &Member{Dir: CopyDir(h.test, original.Dir), Peer: ip + ":21012", CommandPrefix: original.CommandPrefix}
-		duplicate.Process = &Process{Addr: ip + ":21212", HTTPAddr: ip + ":21081"}
+		duplicate := &harness.Member{Dir: harness.CopyDir(h.test, original.Dir), Peer: ip + ":21012", CommandPrefix: original.CommandPrefix}
+		duplicate.Process = &harness.Process{Addr: ip + ":21212", HTTPAddr: ip + ":21081"}
 		h.Members[2] = duplicate
 		h.startHost(2)
 		h.AwaitStable(3)
@@ -208,7 +211,7 @@ func testHostFaults(t *testing.T, faults ...hostFault) {
 			t.Errorf("%s: the cluster is healthy, or a restart is safe", fault.name)
 		}
 		heal()
-		Eventually(t, "a restart is safe", h.restartIfSafe)
+		harness.Eventually(t, "a restart is safe", h.restartIfSafe)
 	}
 }
 
@@ -226,7 +229,7 @@ func TestRestartIsUnsafeOnceALinkIsCut(t *testing.T) {
 // Each fault of one node reaches the status of another. Whenever that status calls a restart safe,
 // stopping a node fails no request.
 func TestRestartSafeUnderHostFaults(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	testHostFaults(t, otherHostFaults...)
 }
 
@@ -234,25 +237,25 @@ func TestRestartSafeUnderHostFaults(t *testing.T) {
 func TestLoopbackHostNameIsReported(t *testing.T) {
 	t.Parallel()
 	unshare := testenv.RequireProgram(t, "unshare", "util-linux")
-	n := NewNetwork(t, 2)
-	c := &Cluster{T: t}
+	n := netns.New(t, 2)
+	c := &harness.Cluster{T: t}
 	for i := range 2 {
 		hosts := filepath.Join(t.TempDir(), "hosts")
 		if err := os.WriteFile(hosts, fmt.Appendf(nil, "127.0.1.1 db%d\n%s db%d\n", i, n.HostIP(1-i), 1-i), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		prefix := slices.Concat(n.ExecPrefix(i), []string{unshare, "-m", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, hosts})
-		m := &Member{Dir: filepath.Join(t.TempDir(), "data"), Peer: fmt.Sprintf("db%d:21011", i), CommandPrefix: prefix}
-		m.Process = &Process{Addr: n.HostIP(i) + ":21211", HTTPAddr: n.HostIP(i) + ":21080"}
+		m := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Peer: fmt.Sprintf("db%d:21011", i), CommandPrefix: prefix}
+		m.Process = &harness.Process{Addr: n.HostIP(i) + ":21211", HTTPAddr: n.HostIP(i) + ":21080"}
 		c.Members = append(c.Members, m)
 		c.LaunchNode(i, "db0:21011", "--redis", fmt.Sprintf("db%d:26379", i))
 	}
 	for i, m := range c.Members {
 		want := fmt.Sprintf("--peer db%d:21011 resolves to the loopback address 127.0.1.1; --redis db%d:26379 resolves to", i, i)
 		m.AwaitLog(t, want)
-		Eventually(t, "the status names the cause", func() error {
+		harness.Eventually(t, "the status names the cause", func() error {
 			if out, err := c.RunCLI(m, "status"); !strings.Contains(out, want) {
-				return fmt.Errorf("%w: %s", errors.Join(err, ErrNotYet), out)
+				return fmt.Errorf("%w: %s", errors.Join(err, harness.ErrNotYet), out)
 			}
 			return nil
 		})

@@ -5,18 +5,19 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
 
 // The test runs the two commands that the error message prints.
 func TestImportRedisDumpRecipe(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	valkey := RequireCondaProgram(t, "valkey-server")
-	dir, local := t.TempDir(), FreeAddr(t)
+	valkey := harness.RequireCondaProgram(t, "valkey-server")
+	dir, local := t.TempDir(), harness.FreeAddr(t)
 	redistest.Dial(t, testenv.StartRedis(t, "--dir", dir)).Want("SET k v EX 9000; HSET h f 1; SAVE", "+OK")
-	node, client := StartNodeWithRedisClient(t)
+	node, client := harness.StartNodeWithRedisClient(t)
 	_, port, _ := net.SplitHostPort(local)
 	sh := startShell(t, dir)
 	message := sh.runCommand(t, "unkai import redis dump.rdb 2>&1")
@@ -25,9 +26,9 @@ func TestImportRedisDumpRecipe(t *testing.T) {
 		t.Fatalf("the message has no recipe:\n%s", message)
 	}
 	sh.runCommand(t, recipe[1])
-	Eventually(t, "Valkey has loaded the file", func() error {
-		if QueryOnce(t, local, "DBSIZE") != ":2" {
-			return ErrNotYet
+	harness.Eventually(t, "Valkey has loaded the file", func() error {
+		if harness.QueryOnce(t, local, "DBSIZE") != ":2" {
+			return harness.ErrNotYet
 		}
 		return nil
 	})

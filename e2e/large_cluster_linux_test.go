@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/base/child"
 	"unkai/internal/test/testenv"
@@ -45,12 +46,12 @@ func TestLargeCluster(t *testing.T) {
 	if size > maxConcurrentStarts {
 		t.Setenv("GOMAXPROCS", "1") // as unkai dev does
 	}
-	c := &largeCluster{Cluster: &Cluster{T: t}}
-	BinaryPath(t) // Builds it before the measurement
+	c := &largeCluster{Cluster: &harness.Cluster{T: t}}
+	harness.BinaryPath(t) // Builds it before the measurement
 	defer c.ExpectNoSlowWarning()
 	startTime := time.Now()
 	for i := range size {
-		c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Peer: FreeAddr(t)})
+		c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Peer: harness.FreeAddr(t)})
 		c.startAsync(i)
 		if i >= maxConcurrentStarts {
 			c.Members[i-maxConcurrentStarts].AwaitLog(t, `"msg":"serving"`)
@@ -61,13 +62,13 @@ func TestLargeCluster(t *testing.T) {
 	if time.Since(startTime) > largeClusterStepTimeout {
 		t.Errorf("the nodes needed more than %v", largeClusterStepTimeout)
 	}
-	conn := Connect(t, c.Members[1%size].Process)
+	conn := harness.Connect(t, c.Members[1%size].Process)
 	for i := range largeClusterKeys {
 		conn.ExpectReply(t, fmt.Sprintf("set crowd%d 0 0 1\r\nv\r\n", i), "STORED")
 	}
-	Pause(warmupDuration)
+	harness.Pause(warmupDuration)
 	before := c.measureUsage()
-	Pause(measureDuration)
+	harness.Pause(measureDuration)
 	used := c.measureUsage().rateSince(before)
 	t.Logf("idle, per node and second: %.2f ms of CPU, %.0f context switches, %.0f reads and writes, %.1f kB written",
 		used.cpu*1e3, used.switches, used.syscalls, used.bytes/1e3)
@@ -115,7 +116,7 @@ func TestLargeCluster(t *testing.T) {
 	t.Logf("all replicas are equal after %.1f s", time.Since(startTime).Seconds())
 
 	startTime = time.Now()
-	c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Peer: FreeAddr(t)})
+	c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Peer: harness.FreeAddr(t)})
 	c.startAsync(size)
 	c.pollUntil("one more is attached", func() error { return c.checkAttached(size + 1) })
 	t.Logf("one new node: attached after %.1f s", time.Since(startTime).Seconds())
@@ -125,7 +126,7 @@ func TestLargeCluster(t *testing.T) {
 	t.Logf("detached again after %.1f s", time.Since(startTime).Seconds())
 }
 
-type largeCluster struct{ *Cluster }
+type largeCluster struct{ *harness.Cluster }
 
 // startAsync starts node i with the first four nodes as seeds, and does not wait for it to serve.
 func (c *largeCluster) startAsync(i int) {
@@ -135,7 +136,7 @@ func (c *largeCluster) startAsync(i int) {
 	if m.Process != nil {
 		addr, httpAddr = m.Addr, m.HTTPAddr
 	} else {
-		addr, httpAddr = FreeAddr(c.T), FreeAddr(c.T)
+		addr, httpAddr = harness.FreeAddr(c.T), harness.FreeAddr(c.T)
 	}
 	for _, o := range c.Members[:min(len(c.Members), 4)] {
 		if o != m {
@@ -143,7 +144,7 @@ func (c *largeCluster) startAsync(i int) {
 		}
 	}
 	child.WithBatchScheduling(func() { // as unkai dev does
-		m.Process = StartProcess(c.T, fmt.Sprint("node ", i+1), BinaryPath(c.T), append(args, "--listen", addr, "--http", httpAddr)...)
+		m.Process = harness.StartProcess(c.T, fmt.Sprint("node ", i+1), harness.BinaryPath(c.T), append(args, "--listen", addr, "--http", httpAddr)...)
 	})
 	m.Addr, m.HTTPAddr = addr, httpAddr
 }
@@ -160,7 +161,7 @@ func (c *largeCluster) pollUntil(what string, check func() error) {
 		if time.Now().After(until) {
 			c.T.Fatalf("waiting until %s: %v", what, err)
 		}
-		Pause(max(500*time.Millisecond, 2*time.Since(startTime)))
+		harness.Pause(max(500*time.Millisecond, 2*time.Since(startTime)))
 	}
 }
 
@@ -220,7 +221,7 @@ func (c *largeCluster) checkReplicasEqual() error {
 	if err := json.NewDecoder(resp.Body).Decode(&r); err != nil {
 		return err
 	}
-	for until := time.Now().Add(time.Minute); r.Running && time.Now().Before(until); Pause(200 * time.Millisecond) {
+	for until := time.Now().Add(time.Minute); r.Running && time.Now().Before(until); harness.Pause(200 * time.Millisecond) {
 		if err := m.GetJSON("/v1/repair?id="+r.ID, &r); err != nil {
 			return err
 		}

@@ -7,20 +7,23 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"unkai/e2e/internal/cgroup"
+	"unkai/e2e/internal/harness"
 )
 
 // A node with a full cache serves values of 16 MiB within its memory limit, or warns at its start.
 func TestLargeValuesWithinMemoryLimit(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	const warning = "the settings need more memory"
 	for limit, fits := range map[int]bool{256 << 20: false, 320 << 20: true} {
 		t.Run(fmt.Sprint(limit>>20, "MiB"), func(t *testing.T) {
-			group := NewCgroup(t, "memory")
+			group := cgroup.New(t, "memory")
 			group.LimitMemory(limit)
-			m := &Member{Dir: filepath.Join(t.TempDir(), "data")}
-			addr := FreeAddr(t)
-			args := append(group.CommandPrefix(), BinaryPath(t), "serve", "--data", m.Dir, "--listen", addr, "--peer", FreeAddr(t), "--http", "off", "--max-value", "16MiB", LongTimeoutFlag)
-			m.Process = StartProcess(t, "unkai", args[0], args[1:]...)
+			m := &harness.Member{Dir: filepath.Join(t.TempDir(), "data")}
+			addr := harness.FreeAddr(t)
+			args := append(group.CommandPrefix(), harness.BinaryPath(t), "serve", "--data", m.Dir, "--listen", addr, "--peer", harness.FreeAddr(t), "--http", "off", "--max-value", "16MiB", harness.LongTimeoutFlag)
+			m.Process = harness.StartProcess(t, "unkai", args[0], args[1:]...)
 			m.Addr = addr
 			m.AwaitServing(t)
 			if hasWarned := strings.Contains(m.Output.String(), warning); hasWarned == fits {
@@ -31,12 +34,12 @@ func TestLargeValuesWithinMemoryLimit(t *testing.T) {
 			}
 			value := make([]byte, 16<<20)
 			_, _ = rand.NewChaCha8([32]byte{}).Read(value) // It never fails
-			conn := Connect(t, m.Process)
+			conn := harness.Connect(t, m.Process)
 			for i := range limit / 3 / 10_000 {
 				conn.ExpectReply(t, fmt.Sprintf("set small%d 0 0 10000\r\n%s\r\n", i, value[i:i+10_000]), "STORED")
 			}
 			var stored atomic.Int64
-			RunConcurrently(t, m.Process, 8, func(i int, conn *Conn) error {
+			harness.RunConcurrently(t, m.Process, 8, func(i int, conn *harness.Conn) error {
 				for range 4 {
 					replies, err := conn.RoundTrip(fmt.Appendf(nil, "set large%d 0 0 %d\r\n%s\r\nget large%d\r\n", i, len(value), value, i))
 					if err != nil {

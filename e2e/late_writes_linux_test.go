@@ -6,12 +6,15 @@ import (
 	"testing"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 )
 
 // A prefix is deleted while a node is partitioned. That node's earlier writes disappear, and its later
 // ones survive, also across its crash.
 func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	const nodes = 3
 	c, network := newCartCluster(t, nodes)
 	first, isolated := c.Members[0], c.Members[2]
@@ -21,7 +24,7 @@ func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
 		}
 	}
 	storeKeys("cart:1 cart:2 cart:replicated")
-	network.SetPartition(t, LinksBetween([]int{2}, []int{0, 1})...)
+	network.SetPartition(t, netns.LinksBetween([]int{2}, []int{0, 1})...)
 	storeKeys("cart:3 cart:unreplicated")
 	c.MustRunCLI(first, "delete", "--prefix", "cart:", "--yes")
 	const later = "cart:1 cart:2 cart:3 cart:4"
@@ -32,8 +35,8 @@ func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
 	c.AwaitStable(nodes)
 	c.AwaitReplicasEqual()
 	c.ExpectListing(first, later)
-	Eventually(t, "only the later writes use space", func() error {
-		if items := Connect(t, isolated.Process).ReadStat(t, "curr_items"); items != "4" {
+	harness.Eventually(t, "only the later writes use space", func() error {
+		if items := harness.Connect(t, isolated.Process).ReadStat(t, "curr_items"); items != "4" {
 			return fmt.Errorf("%s items", items)
 		}
 		return nil
@@ -41,7 +44,7 @@ func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
 }
 
 func TestLateIncrementsAddToRecreatedCounter(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	c, network := newCartCluster(t, 3)
 	majority, isolated := c.clientOf(c.Members[0]), c.clientOf(c.Members[2])
 	increment := func(client *memcache.Client, key string, delta, want uint64) {
@@ -58,7 +61,7 @@ func TestLateIncrementsAddToRecreatedCounter(t *testing.T) {
 		increment(majority, key, 100, 100)
 	}
 	c.AwaitReplicasEqual()
-	network.SetPartition(t, LinksBetween([]int{2}, []int{0, 1})...)
+	network.SetPartition(t, netns.LinksBetween([]int{2}, []int{0, 1})...)
 	c.MustRunCLI(c.Members[0], "delete", "--prefix", "cart:0:", "--yes")
 	c.AwaitExitCode(4, c.Members[2], "status")
 	for i, key := range keys {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -14,16 +15,16 @@ import (
 func TestExporter(t *testing.T) {
 	t.Parallel()
 	program := testenv.RequireProgram(t, "memcached_exporter", "none; .ci/run tools installs it")
-	ForEachServer(t, func(t *testing.T, p *Process) {
-		Connect(t, p).ExpectReply(t, "flush_all\r\nset k 0 0 1\r\nx\r\nset l 0 0 1\r\nx\r\nget k\r\ndelete l\r\n", "OK\nSTORED\nSTORED\nVALUE k 0 1\nx\nEND\nDELETED")
-		addr := FreeAddr(t)
-		e := StartProcess(t, "the exporter", program, "--memcached.address="+p.Addr, "--web.listen-address="+addr)
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
+		harness.Connect(t, p).ExpectReply(t, "flush_all\r\nset k 0 0 1\r\nx\r\nset l 0 0 1\r\nx\r\nget k\r\ndelete l\r\n", "OK\nSTORED\nSTORED\nVALUE k 0 1\nx\nEND\nDELETED")
+		addr := harness.FreeAddr(t)
+		e := harness.StartProcess(t, "the exporter", program, "--memcached.address="+p.Addr, "--web.listen-address="+addr)
 		var page string
-		Eventually(t, "the exporter responds", func() error {
+		harness.Eventually(t, "the exporter responds", func() error {
 			if e.HasExited() {
 				t.Fatalf("the exporter exited:\n%s", e.Output)
 			}
-			client := http.Client{Timeout: WaitTimeout}
+			client := http.Client{Timeout: harness.WaitTimeout}
 			resp, err := client.Get("http://" + addr + "/metrics")
 			if err != nil {
 				return err

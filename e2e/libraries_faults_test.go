@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/e2e/internal/harness"
 )
 
 const (
@@ -17,7 +19,7 @@ const (
 // faultScenario injects a fault into the second of two servers that the applications use. Each
 // server has all existing keys while it is up.
 type faultScenario struct {
-	servers     [2]*Process
+	servers     [2]*harness.Process
 	injectFault func()             // Runs while the applications read
 	mustRecover func(library) bool // Whether a library must read all values correctly at the end
 }
@@ -62,7 +64,7 @@ func summarizeResults(results string) string {
 
 // run stores the existing keys on the preloaded servers, injects the fault while all applications
 // read, and checks their results.
-func (s *faultScenario) run(t *testing.T, preloaded ...*Process) {
+func (s *faultScenario) run(t *testing.T, preloaded ...*harness.Process) {
 	var apps []*scenarioApp
 	for i, l := range libraries {
 		t.Run(l.name, func(skipT *testing.T) {
@@ -72,7 +74,7 @@ func (s *faultScenario) run(t *testing.T, preloaded ...*Process) {
 		})
 	}
 	for _, p := range preloaded {
-		conn := Connect(t, p)
+		conn := harness.Connect(t, p)
 		for _, c := range apps {
 			var sets strings.Builder
 			for i := range numExistingKeys {
@@ -130,9 +132,9 @@ func (s *faultScenario) checkNoSilentLoss(t *testing.T, c *scenarioApp) {
 	}
 	stored := map[string]bool{}
 	for _, p := range s.servers {
-		conn, err := Dial(p)
+		conn, err := harness.Dial(p)
 		for i := 0; i < numAddedKeys && err == nil; i++ { // The server may be down
-			var replies []Reply
+			var replies []harness.Reply
 			replies, err = conn.RoundTrip(fmt.Appendf(nil, "get %s%d\r\n", c.prefix, numExistingKeys+i))
 			for _, reply := range replies {
 				stored[string(bytes.TrimSuffix(reply.Value, []byte("\r\n")))] = true
@@ -161,30 +163,30 @@ func (s *faultScenario) checkNoSilentLoss(t *testing.T, c *scenarioApp) {
 
 // One of two independent nodes is killed, stopped or out of memory.
 func TestLibrariesWithTwoNodes(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	for _, f := range []struct {
 		name        string
-		injectFault func(t *testing.T, p *Process)
+		injectFault func(t *testing.T, p *harness.Process)
 		mustRecover func(library) bool
 	}{
-		{"killed", func(t *testing.T, p *Process) { p.Kill(t) }, hasFailover},
-		{"stopped", func(t *testing.T, p *Process) {
+		{"killed", func(t *testing.T, p *harness.Process) { p.Kill(t) }, hasFailover},
+		{"stopped", func(t *testing.T, p *harness.Process) {
 			p.SendSignal(t, syscall.SIGTERM)
 			p.AwaitExit(t)
 		}, hasFailover},
 		{"full", fillMemory, allLibraries},
 	} {
 		t.Run(f.name, func(t *testing.T) {
-			a, b := NewServerConfig(t, "memory").Start(t), NewServerConfig(t, "memory", "--memory", "64MiB").Start(t)
-			s := faultScenario{[2]*Process{a, b}, func() { f.injectFault(t, b) }, f.mustRecover}
+			a, b := harness.NewServerConfig(t, "memory").Start(t), harness.NewServerConfig(t, "memory", "--memory", "64MiB").Start(t)
+			s := faultScenario{[2]*harness.Process{a, b}, func() { f.injectFault(t, b) }, f.mustRecover}
 			s.run(t, a, b)
 		})
 	}
 }
 
 // fillMemory stores values until even small ones are rejected.
-func fillMemory(t *testing.T, p *Process) {
-	conn := Connect(t, p)
+func fillMemory(t *testing.T, p *harness.Process) {
+	conn := harness.Connect(t, p)
 	for i, size := 0, 1<<20; size > 64; i++ {
 		switch got := conn.MustRequest(t, fmt.Sprintf("set filler%d 0 0 %d\r\n%s\r\n", i, size, strings.Repeat("x", size))); got {
 		case "STORED":
@@ -199,47 +201,47 @@ func fillMemory(t *testing.T, p *Process) {
 // One of two nodes is waiting to join a cluster that does not exist. Its request timeout is short,
 // so the test would notice if the node replied to clients before it is ready.
 func TestLibrariesWithStartingNode(t *testing.T) {
-	RequireFullTier(t)
-	a := NewServerConfig(t, "memory").Start(t)
-	b := NewServerConfig(t, "memory", "--request-timeout", "100ms", "--join", FreeAddr(t)).StartAsync(t)
-	Eventually(t, "the node reports its status", func() error {
-		return (&Member{Process: b}).GetJSON("/v1/status", new(struct{}))
+	harness.RequireFullTier(t)
+	a := harness.NewServerConfig(t, "memory").Start(t)
+	b := harness.NewServerConfig(t, "memory", "--request-timeout", "100ms", "--join", harness.FreeAddr(t)).StartAsync(t)
+	harness.Eventually(t, "the node reports its status", func() error {
+		return (&harness.Member{Process: b}).GetJSON("/v1/status", new(struct{}))
 	})
-	s := faultScenario{[2]*Process{a, b}, func() {}, hasFailover}
+	s := faultScenario{[2]*harness.Process{a, b}, func() {}, hasFailover}
 	s.run(t, a)
 }
 
 // A node joins a cluster, restarts and is killed, and then the cluster loses its quorum.
 func TestLibrariesWithACluster(t *testing.T) {
-	RequireFullTier(t)
-	c := &Cluster{T: t}
+	harness.RequireFullTier(t)
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
-	c.Members = append(c.Members, &Member{
-		Process: &Process{Addr: FreeAddr(t), HTTPAddr: FreeAddr(t)}, Dir: filepath.Join(t.TempDir(), "data"),
+	c.Members = append(c.Members, &harness.Member{
+		Process: &harness.Process{Addr: harness.FreeAddr(t), HTTPAddr: harness.FreeAddr(t)}, Dir: filepath.Join(t.TempDir(), "data"),
 	})
 	for _, f := range []struct {
 		name        string
-		injectFault func(last *Member)
+		injectFault func(last *harness.Member)
 		mustRecover func(library) bool
 	}{
-		{"joining", func(*Member) {
+		{"joining", func(*harness.Member) {
 			c.StartNode(3, c.Members[0].Peer)
 			c.AwaitStable(4)
 		}, hasFailover},
-		{"restarted", func(last *Member) {
+		{"restarted", func(last *harness.Member) {
 			last.SendSignal(t, syscall.SIGTERM)
 			last.AwaitExit(t)
 			c.StartNode(3, "")
 		}, hasFailover},
-		{"killed", func(last *Member) { last.Kill(t) }, hasFailover},
-		{"without a quorum", func(*Member) {
+		{"killed", func(last *harness.Member) { last.Kill(t) }, hasFailover},
+		{"without a quorum", func(*harness.Member) {
 			c.Members[1].Kill(t)
 			c.Members[2].Kill(t)
 		}, noLibraries},
 	} {
 		t.Run(f.name, func(t *testing.T) {
 			last := c.Members[3]
-			s := faultScenario{[2]*Process{c.Members[0].Process, last.Process}, func() { f.injectFault(last) }, f.mustRecover}
+			s := faultScenario{[2]*harness.Process{c.Members[0].Process, last.Process}, func() { f.injectFault(last) }, f.mustRecover}
 			s.run(t, c.Members[0].Process)
 		})
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -101,7 +102,7 @@ func startMemjs(t *testing.T, skipT testing.TB, prefix string, servers []string)
 // scriptApp is an application in a subprocess. It reads one operation per line and prints one line
 // of result codes.
 type scriptApp struct {
-	p   *Process
+	p   *harness.Process
 	in  io.Writer
 	out *bufio.Reader
 }
@@ -115,7 +116,7 @@ func startScript(t testing.TB, program string, args ...string) *scriptApp {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := StartCommand(t, strings.Join(args[:2], " "), cmd)
+	p := harness.StartCommand(t, strings.Join(args[:2], " "), cmd)
 	go func() {
 		<-p.Exited
 		_ = stdout.Close() // Never fails
@@ -125,7 +126,7 @@ func startScript(t testing.TB, program string, args ...string) *scriptApp {
 }
 
 func (s *scriptApp) runOp(op string, first, end int) (string, error) {
-	watchdog := time.AfterFunc(WaitTimeout, func() { _ = s.p.Cmd.Process.Kill() }) // The process may have exited
+	watchdog := time.AfterFunc(harness.WaitTimeout, func() { _ = s.p.Cmd.Process.Kill() }) // The process may have exited
 	defer watchdog.Stop()
 	if _, err := fmt.Fprintln(s.in, op, first, end); err != nil {
 		return "", fmt.Errorf("%w:\n%s", err, s.p.Output)
@@ -165,7 +166,7 @@ func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &nginx{addr: FreeAddr(t), prefix: prefix}
+	n := &nginx{addr: harness.FreeAddr(t), prefix: prefix}
 	var listed strings.Builder
 	for _, s := range servers {
 		fmt.Fprintf(&listed, "server %s;", s)
@@ -175,8 +176,8 @@ func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string)
 	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := StartProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
-	Eventually(t, "nginx listens", func() error {
+	p := harness.StartProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	harness.Eventually(t, "nginx listens", func() error {
 		if p.HasExited() {
 			t.Fatalf("nginx exited:\n%s", p.Output)
 		}
@@ -186,7 +187,7 @@ func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string)
 		}
 		return c.Close()
 	})
-	n.Timeout = WaitTimeout
+	n.Timeout = harness.WaitTimeout
 	t.Cleanup(n.CloseIdleConnections)
 	return n
 }
@@ -219,7 +220,7 @@ type gomemcache struct {
 
 func startGomemcache(t *testing.T, _ testing.TB, prefix string, servers []string) application {
 	c := memcache.New(servers...)
-	c.Timeout = WaitTimeout
+	c.Timeout = harness.WaitTimeout
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -262,14 +263,14 @@ func (c *gomemcache) runOp(op string, first, end int) (string, error) {
 // it ignores everything before MN.
 type dalli struct {
 	prefix string
-	nodes  []*Process
-	conns  []*Conn // An entry is nil while disconnected
+	nodes  []*harness.Process
+	conns  []*harness.Conn // An entry is nil while disconnected
 }
 
 func startDalli(t *testing.T, _ testing.TB, prefix string, servers []string) application {
-	d := &dalli{prefix: prefix, conns: make([]*Conn, len(servers))}
+	d := &dalli{prefix: prefix, conns: make([]*harness.Conn, len(servers))}
 	for _, s := range servers {
-		d.nodes = append(d.nodes, &Process{Addr: s})
+		d.nodes = append(d.nodes, &harness.Process{Addr: s})
 	}
 	t.Cleanup(func() {
 		for _, conn := range d.conns {
@@ -324,12 +325,12 @@ func (d *dalli) runOp(op string, first, end int) (string, error) {
 // caller closes the connection.
 func (d *dalli) runOnServer(n int, op string, keys []string, codes map[string]byte) (err error) {
 	if d.conns[n] == nil {
-		if d.conns[n], err = Dial(d.nodes[n]); err != nil {
+		if d.conns[n], err = harness.Dial(d.nodes[n]); err != nil {
 			return err
 		}
 	}
 	conn := d.conns[n]
-	if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		return err
 	}
 	var b strings.Builder

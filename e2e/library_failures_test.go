@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/e2e/internal/harness"
 	itemcommand "unkai/internal/core/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
@@ -98,7 +99,7 @@ func (s *faultyStore) serve(t *testing.T) (addrs []string) {
 		Settings: redis.Settings{NonAtomic: true, Scripts: script.NewEngine()},
 		Self:     1,
 		Topology: func() *topology.View { return &top.View },
-		Timeout:  WaitTimeout,
+		Timeout:  harness.WaitTimeout,
 	})
 	for _, protocol := range []func(*frontend.Conn) frontend.Protocol{redisServer.NewConn, memcache.New(front)} {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -116,7 +117,7 @@ func (s *faultyStore) serve(t *testing.T) (addrs []string) {
 func runLibraryCalls(t *testing.T, program, addrs []string) (names, outcomes []string) {
 	host, redisPort, _ := strings.Cut(addrs[0], ":")
 	_, memcachedPort, _ := strings.Cut(addrs[1], ":")
-	ctx, cancel := context.WithTimeout(t.Context(), 2*WaitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*harness.WaitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program[0], slices.Concat(program[1:], []string{host, redisPort, memcachedPort})...)
 	cmd.Stderr = t.Output()
@@ -135,9 +136,9 @@ func runLibraryCalls(t *testing.T, program, addrs []string) (names, outcomes []s
 // The tables in testdata/failures record what an application sees. The manual lists the libraries that
 // hide a failure.
 func TestLibrariesReportFailures(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	UseGlobalNodeModules(t)
+	harness.UseGlobalNodeModules(t)
 	for name, program := range map[string][]string{
 		"go":     {"go", "run", "-C", "testdata/redis/go", "./calls"},
 		"node":   {"node", "testdata/failures/calls.js"},

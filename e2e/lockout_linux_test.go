@@ -6,12 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/cgroup"
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
 
 // runLockout runs scenarios of testdata/clients/lockout.py, which uses redis-py and pymemcache.
-func runLockout(t *testing.T, p *Process, redisAddr string, scenarios ...string) {
+func runLockout(t *testing.T, p *harness.Process, redisAddr string, scenarios ...string) {
 	t.Helper()
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pymemcache, redis").Run(); err != nil {
@@ -27,7 +29,7 @@ func runLockout(t *testing.T, p *Process, redisAddr string, scenarios ...string)
 	}
 }
 
-func mustFetchStatus(t *testing.T, m *Member) (s api.Status) {
+func mustFetchStatus(t *testing.T, m *harness.Member) (s api.Status) {
 	t.Helper()
 	if err := m.GetJSON("/v1/status", &s); err != nil {
 		t.Fatal(err)
@@ -36,31 +38,31 @@ func mustFetchStatus(t *testing.T, m *Member) (s api.Status) {
 }
 
 func TestClientLimitIsReported(t *testing.T) {
-	redisAddr := FreeAddr(t)
-	p := NewServerConfig(t, "memory", "--redis", redisAddr).Start(t)
+	redisAddr := harness.FreeAddr(t)
+	p := harness.NewServerConfig(t, "memory", "--redis", redisAddr).Start(t)
 	runLockout(t, p, redisAddr, "long_pipeline", "too_many_clients")
-	if s := mustFetchStatus(t, &Member{Process: p}); !strings.Contains(strings.Join(s.Warnings, ""), "--max-connections") {
+	if s := mustFetchStatus(t, &harness.Member{Process: p}); !strings.Contains(strings.Join(s.Warnings, ""), "--max-connections") {
 		t.Errorf("the warnings are %q", s.Warnings)
 	}
 }
 
 func TestClientPipelinesOfMillionRequests(t *testing.T) {
-	RequireFullTier(t)
-	c, redisAddr := &Cluster{T: t}, FreeAddr(t)
+	harness.RequireFullTier(t)
+	c, redisAddr := &harness.Cluster{T: t}, harness.FreeAddr(t)
 	c.GrowTo(3)
 	runLockout(t, c.StartGateway(c.Members[0].Peer, "--redis", redisAddr).Process, redisAddr, "longest_pipelines")
 }
 
 func TestClientLoadsOnSlowDisks(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	tracer := []string{
 		testenv.RequireProgram(t, "strace", "strace"), "--daemonize", "--follow-forks", "--seccomp-bpf", "--output", os.DevNull,
 		"--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_exit=100ms",
 	}
-	c := &Cluster{T: t, UseDefaultTimeout: true}
-	redisAddrs := []string{FreeAddr(t), FreeAddr(t), FreeAddr(t), FreeAddr(t)}
+	c := &harness.Cluster{T: t, UseDefaultTimeout: true}
+	redisAddrs := []string{harness.FreeAddr(t), harness.FreeAddr(t), harness.FreeAddr(t), harness.FreeAddr(t)}
 	for i := range 3 {
-		c.Members = append(c.Members, &Member{Dir: t.TempDir(), CommandPrefix: tracer})
+		c.Members = append(c.Members, &harness.Member{Dir: t.TempDir(), CommandPrefix: tracer})
 		c.LaunchNode(i, c.Members[0].Peer, "--redis", redisAddrs[i], "--buckets", "16")
 		c.Members[i].AwaitLog(t, `"msg":"serving"`)
 	}
@@ -71,10 +73,10 @@ func TestClientLoadsOnSlowDisks(t *testing.T) {
 }
 
 func TestClientShortagesAtSmallGateway(t *testing.T) {
-	RequireFullTier(t)
-	c, redisAddr := &Cluster{T: t, UseDefaultTimeout: true}, FreeAddr(t)
+	harness.RequireFullTier(t)
+	c, redisAddr := &harness.Cluster{T: t, UseDefaultTimeout: true}, harness.FreeAddr(t)
 	c.GrowTo(3)
-	gateway := NewSmallMember(t)
+	gateway := cgroup.NewSmallMember(t)
 	launchGatewayAs(c, gateway, redisAddr)
 	runLockout(t, gateway.Process, redisAddr, "simultaneous_touches", "stalled_readers", "stalled_writers", "excessive_pipeline")
 	gateway.AwaitLog(t, `"msg":"evicted a client connection","client":"127.0.0.1:`)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
@@ -26,30 +27,30 @@ const (
 
 // redisProcess is a node or gateway that can start again with the same command line.
 type redisProcess struct {
-	*Member
+	*harness.Member
 	redisAddr string
 	args      []string
 }
 
 func newRedisProcess(t *testing.T, args ...string) *redisProcess {
-	p := &redisProcess{Member: new(Member), redisAddr: FreeAddr(t)}
-	p.args = slices.Concat(args, []string{"--redis", p.redisAddr, "--listen", FreeAddr(t), "--http", FreeAddr(t)})
+	p := &redisProcess{Member: new(harness.Member), redisAddr: harness.FreeAddr(t)}
+	p.args = slices.Concat(args, []string{"--redis", p.redisAddr, "--listen", harness.FreeAddr(t), "--http", harness.FreeAddr(t)})
 	p.start(t)
 	return p
 }
 
 func (p *redisProcess) start(t *testing.T) {
-	p.Process = StartProcess(t, p.args[0]+" at "+p.redisAddr, BinaryPath(t), p.args...)
+	p.Process = harness.StartProcess(t, p.args[0]+" at "+p.redisAddr, harness.BinaryPath(t), p.args...)
 	p.HTTPAddr = p.args[len(p.args)-1]
 }
 
 func (p *redisProcess) awaitReadiness(t *testing.T) {
-	Eventually(t, "the process is ready", func() error { return p.GetJSON("/readyz", nil) })
+	harness.Eventually(t, "the process is ready", func() error { return p.GetJSON("/readyz", nil) })
 }
 
 // startDefaultCluster starts three nodes and a gateway at once. It returns as soon as the nodes report ready.
 func startDefaultCluster(t *testing.T) (nodes []*redisProcess, gateway *redisProcess) {
-	peers := []string{FreeAddr(t), FreeAddr(t), FreeAddr(t)}
+	peers := []string{harness.FreeAddr(t), harness.FreeAddr(t), harness.FreeAddr(t)}
 	join := strings.Join(peers, ",")
 	for _, peer := range peers {
 		dir := filepath.Join(t.TempDir(), "data")
@@ -91,7 +92,7 @@ func (l *busyLoad) runClient(c *redistest.Client, number int) {
 		}
 		return true
 	}
-	r := NewRand(1, number)
+	r := harness.NewRand(1, number)
 	for i, ok := 0, true; ok && !l.isStopped.Load(); i++ {
 		shared, unique := fmt.Sprint(r.IntN(500)), fmt.Sprint(number, ".", i)
 		switch number % 4 {
@@ -109,9 +110,9 @@ func (l *busyLoad) runClient(c *redistest.Client, number int) {
 
 func (l *busyLoad) awaitRequests(n int64) {
 	want := l.requests.Load() + n
-	Eventually(l.t, "the clients make progress", func() error {
+	harness.Eventually(l.t, "the clients make progress", func() error {
 		if l.requests.Load() < want && !l.t.Failed() {
-			return ErrNotYet
+			return harness.ErrNotYet
 		}
 		return nil
 	})
@@ -124,12 +125,12 @@ func (l *busyLoad) stop() {
 }
 
 func TestHealthyClusterFailsNoRequest(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	nodes, gateway := startDefaultCluster(t)
 	load := &busyLoad{t: t}
 	defer load.stop()
 	load.addClients(gateway, busyClients)
-	duration := time.Duration(EnvInt("UNKAI_E2E_HEALTHY_SECONDS", testenv.ByTier[int64](15, 600))) * time.Second
+	duration := time.Duration(harness.EnvInt("UNKAI_E2E_HEALTHY_SECONDS", testenv.ByTier[int64](15, 600))) * time.Second
 	for start := time.Now(); time.Since(start) < duration && !t.Failed(); {
 		load.awaitRequests(1000)
 	}
@@ -144,12 +145,12 @@ func TestHealthyClusterFailsNoRequest(t *testing.T) {
 }
 
 func TestGracefulRestartsFailNoRequest(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	nodes, gateway := startDefaultCluster(t)
 	load := &busyLoad{t: t}
 	defer load.stop()
 	load.addClients(gateway, busyClients)
-	for i := 0; i < int(EnvInt("UNKAI_E2E_RESTARTS", testenv.ByTier[int64](3, 100))) && !t.Failed(); i++ {
+	for i := 0; i < int(harness.EnvInt("UNKAI_E2E_RESTARTS", testenv.ByTier[int64](3, 100))) && !t.Failed(); i++ {
 		p := nodes[i%len(nodes)]
 		p.awaitRestartSafe(t)
 		p.StopGracefully(t)
@@ -162,18 +163,18 @@ func TestGracefulRestartsFailNoRequest(t *testing.T) {
 }
 
 func (p *redisProcess) awaitRestartSafe(t *testing.T) {
-	Eventually(t, "a restart is safe", func() error {
+	harness.Eventually(t, "a restart is safe", func() error {
 		var status api.Status
 		if err := p.GetJSON("/v1/status", &status); err != nil || status.FaultTolerance.RestartSafe {
 			return err
 		}
-		return ErrNotYet
+		return harness.ErrNotYet
 	})
 }
 
 func TestNewClustersFailNoRequest(t *testing.T) {
-	RequireFullTier(t)
-	for i := range EnvInt("UNKAI_E2E_CLUSTERS", testenv.ByTier[int64](2, 50)) {
+	harness.RequireFullTier(t)
+	for i := range harness.EnvInt("UNKAI_E2E_CLUSTERS", testenv.ByTier[int64](2, 50)) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			nodes, gateway := startDefaultCluster(t)
 			load := &busyLoad{t: t}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/cgroup"
+	"unkai/e2e/internal/harness"
 	"unkai/internal/base/wait"
 )
 
@@ -46,7 +48,7 @@ func (b burst) send(addrs ...string) (failed int, sample error) {
 }
 
 func (b burst) exchange(conn net.Conn, client int) error {
-	if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		return err
 	}
 	request := b.request(client)
@@ -98,9 +100,9 @@ func readBurst(command string, clients, depth, keys, size int) burst {
 }
 
 // launchGatewayAs starts a gateway as the process of m, and waits until it is ready.
-func launchGatewayAs(c *Cluster, m *Member, redisAddr string) {
-	addr, httpAddr := FreeAddr(c.T), FreeAddr(c.T)
-	m.Process = StartProcess(c.T, "gateway", "sh", append(m.CommandPrefix[1:], BinaryPath(c.T), "gateway",
+func launchGatewayAs(c *harness.Cluster, m *harness.Member, redisAddr string) {
+	addr, httpAddr := harness.FreeAddr(c.T), harness.FreeAddr(c.T)
+	m.Process = harness.StartProcess(c.T, "gateway", "sh", append(m.CommandPrefix[1:], harness.BinaryPath(c.T), "gateway",
 		"--join", c.Members[0].Peer, "--listen", addr, "--http", httpAddr, "--redis", redisAddr)...)
 	m.Addr, m.HTTPAddr = addr, httpAddr
 	m.AwaitServing(c.T)
@@ -109,16 +111,16 @@ func launchGatewayAs(c *Cluster, m *Member, redisAddr string) {
 
 // No burst kills a node or gateway that has 256 MiB, or fails a client.
 func TestBurstsWithinMemoryLimit(t *testing.T) {
-	RequireFullTier(t)
-	c := &Cluster{T: t, UseDefaultTimeout: true}
-	redisAddrs := []string{FreeAddr(t), FreeAddr(t), FreeAddr(t), FreeAddr(t)}
+	harness.RequireFullTier(t)
+	c := &harness.Cluster{T: t, UseDefaultTimeout: true}
+	redisAddrs := []string{harness.FreeAddr(t), harness.FreeAddr(t), harness.FreeAddr(t), harness.FreeAddr(t)}
 	for i := range 3 {
-		c.Members = append(c.Members, NewSmallMember(t))
+		c.Members = append(c.Members, cgroup.NewSmallMember(t))
 		c.LaunchNode(i, c.Members[0].Peer, "--redis", redisAddrs[i], "--cache", "68MiB")
 		c.Members[i].AwaitLog(t, `"msg":"serving"`)
 	}
 	c.AwaitStable(3)
-	gateway := NewSmallMember(t)
+	gateway := cgroup.NewSmallMember(t)
 	c.Members = append(c.Members, gateway)
 	launchGatewayAs(c, gateway, redisAddrs[3])
 	send := func(b burst, at int) {
@@ -186,8 +188,8 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	// The node with its own clients falls behind, while the others acknowledge the gateway's writes.
 	wait.ForEach([]burst{setBurst(250, 17, 100_000), setBurst(224, 1, large)}, func(i int, b burst) { send(b, 2+i) })
 	checkAlive()
-	r := NewRand(Seed(t), 0)
-	for end := time.Now().Add(time.Duration(EnvInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {
+	r := harness.NewRand(harness.Seed(t), 0)
+	for end := time.Now().Add(time.Duration(harness.EnvInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {
 		var running sync.WaitGroup
 		for range 2 {
 			size, clients := []int{medium, 100_000, large, alwaysWritable}[r.IntN(4)], 1+r.IntN(500)
@@ -203,11 +205,11 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 }
 
 func TestDeepPipelinesWaitTheirTurn(t *testing.T) {
-	RequireFullTier(t)
-	group := NewCgroup(t, "cpu")
-	c := &Cluster{T: t, UseDefaultTimeout: true}
+	harness.RequireFullTier(t)
+	group := cgroup.New(t, "cpu")
+	c := &harness.Cluster{T: t, UseDefaultTimeout: true}
 	for i := range 3 {
-		c.Members = append(c.Members, &Member{Dir: t.TempDir(), CommandPrefix: group.CommandPrefix()})
+		c.Members = append(c.Members, &harness.Member{Dir: t.TempDir(), CommandPrefix: group.CommandPrefix()})
 		c.StartNode(i, c.Members[0].Peer)
 	}
 	c.AwaitStable(3)

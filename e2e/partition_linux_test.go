@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"unkai/e2e/internal/acked"
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
+	"unkai/e2e/internal/workload"
 )
 
 const (
@@ -30,19 +33,19 @@ const (
 // partition describes which links of a network are blocked.
 type partition struct {
 	name     string
-	blocked  []Link
+	blocked  []netns.Link
 	flapping bool // The links are repeatedly blocked and restored
 }
 
 func (p *netnsCluster) partitionsToTest() []partition {
 	return []partition{
-		{name: "isolated", blocked: LinksBetween([]int{0}, []int{1, 2, 3, 4})},
-		{name: "halves", blocked: LinksBetween([]int{0, 1}, []int{2, 3, 4})},
+		{name: "isolated", blocked: netns.LinksBetween([]int{0}, []int{1, 2, 3, 4})},
+		{name: "halves", blocked: netns.LinksBetween([]int{0, 1}, []int{2, 3, 4})},
 		p.worstBridge(),
-		{name: "link", blocked: LinksBetween([]int{1}, []int{2})},
-		{name: "deaf", blocked: LinksFrom([]int{0, 1, 2, 4}, []int{3})},
-		{name: "mute", blocked: LinksFrom([]int{4}, []int{0, 1, 2, 3})},
-		{name: "flapping", blocked: LinksBetween([]int{2}, []int{0, 1, 3, 4}), flapping: true},
+		{name: "link", blocked: netns.LinksBetween([]int{1}, []int{2})},
+		{name: "deaf", blocked: netns.LinksFrom([]int{0, 1, 2, 4}, []int{3})},
+		{name: "mute", blocked: netns.LinksFrom([]int{4}, []int{0, 1, 2, 3})},
+		{name: "flapping", blocked: netns.LinksBetween([]int{2}, []int{0, 1, 3, 4}), flapping: true},
 	}
 }
 
@@ -56,7 +59,7 @@ func (p *netnsCluster) worstBridge() (worst partition) {
 			rest := slices.DeleteFunc([]int{0, 1, 2, 3, 4}, func(n int) bool { return n == middle })
 			pair := []int{rest[0], rest[i]}
 			others := slices.DeleteFunc(rest, func(n int) bool { return slices.Contains(pair, n) })
-			s := partition{name: "bridge", blocked: LinksBetween(pair, others)}
+			s := partition{name: "bridge", blocked: netns.LinksBetween(pair, others)}
 			n := 0
 			for _, prober := range p.probers {
 				if prober.node == middle && s.mustServe(prober) && s.countReachable(prober.replicas[0], prober.replicas) < quorumSize {
@@ -74,7 +77,7 @@ func (p *netnsCluster) worstBridge() (worst partition) {
 
 // isConnected reports whether packets pass between two nodes in both directions.
 func (s partition) isConnected(a, b int) bool {
-	isBlocked := slices.Contains(s.blocked, Link{From: a, To: b}) || slices.Contains(s.blocked, Link{From: b, To: a})
+	isBlocked := slices.Contains(s.blocked, netns.Link{From: a, To: b}) || slices.Contains(s.blocked, netns.Link{From: b, To: a})
 	return a == b || !isBlocked
 }
 
@@ -115,8 +118,8 @@ func (s partition) mustNotServe(prober *keyProber) bool {
 
 // netnsCluster is a cluster on a network that can be partitioned, and its probers.
 type netnsCluster struct {
-	*Cluster
-	network *Network
+	*harness.Cluster
+	network *netns.Network
 	probers []*keyProber
 }
 
@@ -124,8 +127,8 @@ type netnsCluster struct {
 // node serves a key exactly when it can reach a quorum, and no request exceeds the request timeout.
 // After the partition heals, every node serves every acknowledged write.
 func TestPartitions(t *testing.T) {
-	RequireIdleMachine(t)
-	p := &netnsCluster{Cluster: &Cluster{T: t, UseDefaultTimeout: true}, network: NewNetwork(t, numHosts)}
+	harness.RequireIdleMachine(t)
+	p := &netnsCluster{Cluster: &harness.Cluster{T: t, UseDefaultTimeout: true}, network: netns.New(t, numHosts)}
 	p.network.StartNodes(p.Cluster)
 	p.createProbers()
 	for _, s := range p.partitionsToTest() {
@@ -140,7 +143,7 @@ func TestPartitions(t *testing.T) {
 
 // forSubtest returns the same cluster, bound to a subtest.
 func (p *netnsCluster) forSubtest(t *testing.T) *netnsCluster {
-	return &netnsCluster{&Cluster{T: t, Members: p.Members, UseDefaultTimeout: true}, p.network, p.probers}
+	return &netnsCluster{&harness.Cluster{T: t, Members: p.Members, UseDefaultTimeout: true}, p.network, p.probers}
 }
 
 // createProbers creates one prober for each combination of node and replica order that it finds
@@ -176,7 +179,7 @@ func (p *netnsCluster) createProbers() {
 		node := i % numHosts
 		if kind := fmt.Sprint(node, replicas); !got[kind] {
 			got[kind] = true
-			p.probers = append(p.probers, &keyProber{node: node, key: acked.NewKey(key), replicas: replicas, client: NewCheckedClient(p.Members[node].Addr)})
+			p.probers = append(p.probers, &keyProber{node: node, key: acked.NewKey(key), replicas: replicas, client: workload.NewClient(p.Members[node].Addr)})
 		}
 	}
 	p.T.Logf("probing %d keys", len(p.probers))
@@ -199,13 +202,13 @@ func (p *netnsCluster) testPartition(s partition) {
 	var blockedAt, healedAt, end time.Time
 	p.probeDuring(func() {
 		p.CheckLinearizable(partitionDuration+2*time.Second, p.Endpoints(), func() {
-			Pause(500 * time.Millisecond)
+			harness.Pause(500 * time.Millisecond)
 			if s.flapping {
 				blockedAt, healedAt = p.flapPartition(s)
 			} else {
 				p.network.SetPartition(p.T, s.blocked...)
 				blockedAt = time.Now()
-				Pause(partitionDuration)
+				harness.Pause(partitionDuration)
 				healedAt = p.holdPartition(s, blockedAt)
 				p.network.SetPartition(p.T)
 			}
@@ -223,13 +226,13 @@ func (p *netnsCluster) testPartition(s partition) {
 
 // flapPartition applies and heals a partition repeatedly, at random intervals.
 func (p *netnsCluster) flapPartition(s partition) (blockedAt, until time.Time) {
-	r := NewRand(Seed(p.T), 0)
+	r := harness.NewRand(harness.Seed(p.T), 0)
 	blockedAt = time.Now()
 	for {
 		p.network.SetPartition(p.T, s.blocked...)
-		Pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
+		harness.Pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
 		p.network.SetPartition(p.T)
-		Pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
+		harness.Pause(time.Duration(r.Int64N(int64(900 * time.Millisecond))))
 		if until = time.Now(); until.Sub(blockedAt) >= partitionDuration && p.hasLastedEnough(s, blockedAt, until) {
 			return blockedAt, until
 		}
@@ -242,14 +245,14 @@ func (p *netnsCluster) holdPartition(s partition, blockedAt time.Time) (until ti
 		if until = time.Now(); p.hasLastedEnough(s, blockedAt, until) {
 			return until
 		}
-		Pause(probeInterval)
+		harness.Pause(probeInterval)
 	}
 }
 
 // hasLastedEnough reports whether every node serves the keys that it can, or has had enough time to
 // do so.
 func (p *netnsCluster) hasLastedEnough(s partition, blockedAt, until time.Time) bool {
-	if until.Sub(blockedAt) > partitionDuration+maxPartitionExtension+StallTime(blockedAt, until) {
+	if until.Sub(blockedAt) > partitionDuration+maxPartitionExtension+harness.StallTime(blockedAt, until) {
 		return true
 	}
 	for node := range numHosts {
@@ -279,7 +282,7 @@ func (p *netnsCluster) checkNoSplitBrain(s partition, blockedAt, healedAt time.T
 // given time.
 func (p *netnsCluster) awaitRecovery(after time.Time) {
 	p.T.Helper()
-	Eventually(p.T, "every node serves every key", func() error {
+	harness.Eventually(p.T, "every node serves every key", func() error {
 		for _, prober := range p.probers {
 			results := prober.resultsBetween(after, time.Now())
 			if wrote, read := findSuccesses(results); !wrote || !read {
@@ -382,7 +385,7 @@ func (p *netnsCluster) checkResponseTimes(from, until time.Time) {
 	p.T.Helper()
 	for _, prober := range p.probers {
 		for _, r := range prober.resultsBetween(from, until) {
-			if stalled := StallTime(r.start, r.start.Add(r.latency)); r.latency > maxResponseTime+stalled {
+			if stalled := harness.StallTime(r.start, r.start.Add(r.latency)); r.latency > maxResponseTime+stalled {
 				p.T.Errorf("node %d took %v to respond for %s (replicas %v): %v; the machine stalled for %v", prober.node+1, r.latency, prober.key.Name(), nodeNumbers(prober.replicas), r.err, stalled)
 			}
 		}
@@ -396,7 +399,7 @@ func (p *netnsCluster) checkAllKeys() {
 	for _, prober := range p.probers {
 		keys = append(keys, prober.key)
 	}
-	CheckThroughAllNodes(p.Cluster, keys)
+	workload.CheckThroughAllNodes(p.Cluster, keys)
 }
 
 // testFullRestart kills all nodes at the same time under load, and restarts them.
@@ -404,7 +407,7 @@ func (p *netnsCluster) testFullRestart() {
 	var restartedAt time.Time
 	p.probeDuring(func() {
 		p.CheckLinearizable(5*time.Second, p.Endpoints(), func() {
-			Pause(time.Second)
+			harness.Pause(time.Second)
 			for _, m := range p.Members {
 				m.SendSignal(p.T, syscall.SIGKILL)
 			}

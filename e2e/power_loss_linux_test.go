@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/cgroup"
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/test/testenv"
@@ -23,17 +25,17 @@ const closingBatchSize = 3 << 20
 type heldWAL struct {
 	path   string
 	number uint32
-	tracer *Process
+	tracer *harness.Process
 }
 
-func holdNewestWAL(t *testing.T, m *Member) heldWAL {
+func holdNewestWAL(t *testing.T, m *harness.Member) heldWAL {
 	paths, err := filepath.Glob(filepath.Join(m.Dir, "store", "*.log"))
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("%s has no WAL: %v", m.Name, err)
 	}
 	path := paths[len(paths)-1]
 	number, _ := pebblefmt.ParseWALName(filepath.Base(path))
-	tracer := &Member{Process: StartProcess(t, "strace", testenv.RequireProgram(t, "strace", "strace"),
+	tracer := &harness.Member{Process: harness.StartProcess(t, "strace", testenv.RequireProgram(t, "strace", "strace"),
 		"--attach", strconv.Itoa(m.Cmd.Process.Pid), "--follow-forks", "--output", os.DevNull,
 		"--trace-path", path, "--trace=close", "--inject=close:delay_enter=3600s")}
 	tracer.AwaitLog(t, "attached")
@@ -49,9 +51,9 @@ func (w heldWAL) read(t *testing.T) pebblefmt.Log {
 }
 
 func (w heldWAL) awaitTrailer(t *testing.T) {
-	Eventually(t, w.path+" has a trailer", func() error {
+	harness.Eventually(t, w.path+" has a trailer", func() error {
 		if !w.read(t).FindEnd().Closed {
-			return ErrNotYet
+			return harness.ErrNotYet
 		}
 		return nil
 	})
@@ -81,16 +83,16 @@ func TestPowerLossKeepsTrailerAndLosesPage(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	const smallKeys, largeKeys, largeSize = 50, 4, 900_000
-	c := &Cluster{T: t, Flags: []string{"--max-value", "4MiB", "--buckets", "16"}}
+	c := &harness.Cluster{T: t, Flags: []string{"--max-value", "4MiB", "--buckets", "16"}}
 	for i := range 3 {
-		c.Members = append(c.Members, NewSmallMember(t))
+		c.Members = append(c.Members, cgroup.NewSmallMember(t))
 		c.StartNode(i, c.Members[0].Peer)
 	}
 	c.AwaitStable(3)
 	random := make([]byte, closingBatchSize)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random) // It never fails
 	largeValue := func(i int) []byte { return random[i : i+largeSize] }
-	conn := Connect(t, c.Members[0].Process)
+	conn := harness.Connect(t, c.Members[0].Process)
 	for i := range largeKeys {
 		conn.ExpectServed(t, fmt.Sprintf("set large%d 0 0 %d\r\n%s\r\n", i, largeSize, largeValue(i)), "STORED")
 	}
@@ -121,7 +123,7 @@ func TestPowerLossKeepsTrailerAndLosesPage(t *testing.T) {
 		c.LaunchNode(i, "")
 	}
 	for _, m := range c.Members {
-		Eventually(t, m.Name+" is ready", func() error {
+		harness.Eventually(t, m.Name+" is ready", func() error {
 			var s api.Status
 			if err := m.GetJSON("/v1/status", &s); err != nil || s.Ready {
 				return err
@@ -129,12 +131,12 @@ func TestPowerLossKeepsTrailerAndLosesPage(t *testing.T) {
 			if s.Damage != "" {
 				t.Fatalf("%s reports damage: %s", m.Name, s.Damage)
 			}
-			return ErrNotYet
+			return harness.ErrNotYet
 		})
 	}
 	c.AwaitStable(3)
 	c.CheckKeys(smallKeys)
-	conn = Connect(t, c.Members[0].Process)
+	conn = harness.Connect(t, c.Members[0].Process)
 	for i := range largeKeys {
 		conn.ExpectServed(t, fmt.Sprintf("mg large%d v\r\n", i), fmt.Sprintf("VA %d\n%s", largeSize, largeValue(i)))
 	}

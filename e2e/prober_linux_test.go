@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"unkai/e2e/internal/acked"
+	"unkai/e2e/internal/workload"
 )
 
 // keyProber alternately writes and reads one key through one node, and records when each operation
@@ -13,7 +14,7 @@ type keyProber struct {
 	node     int
 	key      *acked.Key
 	replicas []int // The key's replicas, coordinator first
-	client   *CheckedClient
+	client   *workload.Client
 
 	mu      sync.Mutex
 	results []probeResult

@@ -19,6 +19,8 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 	"unkai/internal/test/testenv"
 )
 
@@ -26,7 +28,7 @@ import (
 // scripts in testdata/hosts stand in for SSH, systemd and the package build.
 type site struct {
 	dir     string // $HOSTS in those scripts
-	network *Network
+	network *netns.Network
 	env     []string
 }
 
@@ -117,7 +119,7 @@ func (s *site) awaitCertificate(t *testing.T, file, address string) {
 // readShellBlocks returns the sh blocks of the section of a page that starts with heading.
 func readShellBlocks(t *testing.T, page, heading string) (blocks []string) {
 	t.Helper()
-	text, err := os.ReadFile(RepoPath("docs/" + page))
+	text, err := os.ReadFile(harness.RepoPath("docs/" + page))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +140,7 @@ func newSite(t *testing.T) *site {
 	for program, pkg := range map[string]string{"prometheus": "prometheus", "redis-cli": "redis-tools", "openssl": "openssl", "curl": "curl", "dpkg-deb": "dpkg", "nsenter": "util-linux"} {
 		testenv.RequireProgram(t, program, pkg)
 	}
-	s := &site{network: NewNetwork(t, len(siteHosts))}
+	s := &site{network: netns.New(t, len(siteHosts))}
 	// The user unkai must reach the binary, which rules out t.TempDir.
 	var err error
 	s.dir, err = os.MkdirTemp("/tmp", "unkai-site")
@@ -154,14 +156,14 @@ func newSite(t *testing.T) *site {
 			t.Error(err)
 		}
 	})
-	s.env = []string{"HOSTS=" + s.dir, "SOURCE=" + RepoPath("."), "HOME=" + s.dir + "/home", "PATH=" + s.dir + "/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+	s.env = []string{"HOSTS=" + s.dir, "SOURCE=" + harness.RepoPath("."), "HOME=" + s.dir + "/home", "PATH=" + s.dir + "/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	hosts := "127.0.0.1 localhost\n"
 	for _, name := range siteHosts {
 		hosts += s.ipOf(name) + " " + name + "\n"
 	}
 	const prepare = `cp -r testdata/hosts "$0/bin"; cp "$1" "$0/unkai"; cd "$0"; chmod 755 . unkai; cat >hosts
 		mkdir -p home/packaging; mv bin/build home/packaging`
-	if err := RunWithInput([]byte(hosts), "sh", "-ec", prepare, s.dir, BinaryPath(t)); err != nil {
+	if err := harness.RunWithInput([]byte(hosts), "sh", "-ec", prepare, s.dir, harness.BinaryPath(t)); err != nil {
 		t.Fatal(err)
 	}
 	for i, name := range siteHosts {
@@ -207,7 +209,7 @@ func (s *site) command(ctx context.Context, script string) *exec.Cmd {
 
 // try returns the standard output of a script, which must succeed and print want.
 func (s *site) try(ctx context.Context, script, want string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 3*WaitTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 3*harness.WaitTimeout)
 	defer cancel()
 	var stderr bytes.Buffer
 	cmd := s.command(ctx, script)
@@ -239,7 +241,7 @@ func (s *site) run(t *testing.T, script string) string {
 
 func (s *site) await(t *testing.T, script, want string) {
 	t.Helper()
-	Eventually(t, "the output has "+want, func() error {
+	harness.Eventually(t, "the output has "+want, func() error {
 		_, err := s.try(t.Context(), script, want)
 		return err
 	})
@@ -287,8 +289,8 @@ func (s *site) runUnderLoad(t *testing.T, name, redis string, step func(*testing
 func (s *site) awaitTargets(t *testing.T, want ...string) {
 	t.Helper()
 	slices.Sort(want)
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: WaitTimeout}
-	Eventually(t, "Prometheus scrapes "+strings.Join(want, ", "), func() error {
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: harness.WaitTimeout}
+	harness.Eventually(t, "Prometheus scrapes "+strings.Join(want, ", "), func() error {
 		resp, err := client.Get("http://" + s.ipOf("mon") + ":9090/api/v1/targets")
 		if err != nil {
 			return err

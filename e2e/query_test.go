@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
@@ -32,7 +33,7 @@ type sessionWrite struct {
 	acknowledged bool
 }
 
-func (s *sessionLog) assignUser(conn *Conn, k, user int) {
+func (s *sessionLog) assignUser(conn *harness.Conn, k, user int) {
 	key, value := fmt.Sprint("s:", k), fmt.Sprintf(`{"user":"u%d"}`, user)
 	request := fmt.Sprintf("delete %s\r\n", key)
 	if user >= 0 {
@@ -57,9 +58,9 @@ func (s *sessionLog) startedWrites() []sessionWrite {
 
 // checkQuery queries the keys of a user. It fails the test if the result is wrong, and returns an
 // error if the query fails.
-func (s *sessionLog) checkQuery(t *testing.T, at *Member, user int) error {
+func (s *sessionLog) checkQuery(t *testing.T, at *harness.Member, user int) error {
 	before := s.startedWrites()
-	out, err := exec.Command(BinaryPath(t), "find", "s:", fmt.Sprint("user=u", user), "--json", "--http", at.HTTPAddr).Output()
+	out, err := exec.Command(harness.BinaryPath(t), "find", "s:", fmt.Sprint("user=u", user), "--json", "--http", at.HTTPAddr).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return fmt.Errorf("%w: %s", err, exit.Stderr)
 	} else if err != nil {
@@ -99,12 +100,12 @@ func (s *sessionLog) checkQuery(t *testing.T, at *Member, user int) error {
 // An index is built while a client writes, and a node is killed while another client queries.
 // Queries find every acknowledged write, and no deleted or overwritten value.
 func TestQueriesUnderFaults(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	var s sessionLog
-	conn := Connect(t, c.Members[0].Process)
+	conn := harness.Connect(t, c.Members[0].Process)
 	for k := range sessionKeys {
 		s.assignUser(conn, k, k%sessionUsers)
 	}
@@ -137,7 +138,7 @@ func TestQueriesUnderFaults(t *testing.T) {
 	awaitMore := func(what string, count *atomic.Int64, n int64) {
 		for range n { // Each step gets its own timeout
 			previous := count.Load()
-			Eventually(t, what, func() error {
+			harness.Eventually(t, what, func() error {
 				if count.Load() == previous {
 					return fmt.Errorf("the count is still %d", previous)
 				}
@@ -155,7 +156,7 @@ func TestQueriesUnderFaults(t *testing.T) {
 	clients.Wait()
 	c.AwaitReady(c.Members[0])
 	for user := range sessionUsers {
-		MustSucceed(t, "query", func() error { return s.checkQuery(t, c.Members[user%2], user) })
+		harness.MustSucceed(t, "query", func() error { return s.checkQuery(t, c.Members[user%2], user) })
 	}
 	t.Logf("%d queries during %d writes", queries.Load(), s.acknowledged.Load())
 }
@@ -165,7 +166,7 @@ func TestQueriesUnderFaults(t *testing.T) {
 func TestListContinuesOnAnotherNode(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	const keys = 200
 	c.WriteKeys(keys)
@@ -179,7 +180,7 @@ func TestListContinuesOnAnotherNode(t *testing.T) {
 			node = c.Members[n%2]
 		}
 		var page api.KeyPage
-		MustSucceed(t, "read the next page", func() error { return node.GetJSON("/v1/keys?prefix=stays&limit=17"+after, &page) })
+		harness.MustSucceed(t, "read the next page", func() error { return node.GetJSON("/v1/keys?prefix=stays&limit=17"+after, &page) })
 		for _, k := range page.Keys {
 			if listed[k.Key] {
 				t.Fatalf("%s is listed twice", k.Key)

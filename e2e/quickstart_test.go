@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -26,7 +27,7 @@ func TestQuickStart(t *testing.T) {
 	if err := exec.Command("/usr/bin/python3", "-c", "import redis").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "the Debian package python3-redis is missing: %v", err)
 	}
-	text, err := os.ReadFile(RepoPath("docs/QUICKSTART.md"))
+	text, err := os.ReadFile(harness.RepoPath("docs/QUICKSTART.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +48,7 @@ func TestQuickStart(t *testing.T) {
 		check := func() error { return step.checkOutput(sh.runCommand(t, step.command)) }
 		// Status reports lag behind the cluster. Every other command gets one attempt.
 		if strings.HasPrefix(step.command, "unkai status") || strings.HasPrefix(step.command, "unkai nodes") {
-			Eventually(t, "the status matches the page", check)
+			harness.Eventually(t, "the status matches the page", check)
 		} else if err := check(); err != nil {
 			t.Fatal(err)
 		}
@@ -65,7 +66,7 @@ func mapToFreePorts(t *testing.T, page string) *strings.Replacer {
 	shown = slices.Compact(shown)
 	free := make([]string, len(shown))
 	for i := range free {
-		free[i] = FreeAddr(t)
+		free[i] = harness.FreeAddr(t)
 	}
 	slices.Sort(free)
 	var pairs []string
@@ -128,7 +129,7 @@ type shell struct {
 // startShell starts Bash in dir, with the binary under test as "unkai".
 func startShell(t *testing.T, dir string, env ...string) *shell {
 	t.Helper()
-	program, err := filepath.Abs(BinaryPath(t))
+	program, err := filepath.Abs(harness.BinaryPath(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -167,7 +168,7 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 // reports killed jobs there at unpredictable times.
 func (s *shell) runCommand(t *testing.T, command string) string {
 	t.Helper()
-	if err := s.output.SetReadDeadline(time.Now().Add(WaitTimeout)); err != nil {
+	if err := s.output.SetReadDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := fmt.Fprintf(s.input, "%s\nprintf '\\0'\n", command); err != nil {

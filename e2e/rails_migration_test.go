@@ -4,6 +4,7 @@ import (
 	"os/exec"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -15,9 +16,9 @@ func TestRailsSessionMigration(t *testing.T) {
 	if err := exec.Command(ruby, "-e", "require 'action_dispatch'").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "Rails' sessions are missing (Debian: ruby-actionpack)")
 	}
-	source, target := StartMemcached(t), NewServerConfig(t, "memory").Start(t)
-	Connect(t, source).ExpectReply(t, "lru_crawler enable\r\n", "OK")
-	out, err := exec.Command(ruby, "testdata/clients/rails_migration.rb", RepoPath("docs/MIGRATION.md"), BinaryPath(t), source.Addr, target.Addr).CombinedOutput()
+	source, target := harness.StartMemcached(t), harness.NewServerConfig(t, "memory").Start(t)
+	harness.Connect(t, source).ExpectReply(t, "lru_crawler enable\r\n", "OK")
+	out, err := exec.Command(ruby, "testdata/clients/rails_migration.rb", harness.RepoPath("docs/MIGRATION.md"), harness.BinaryPath(t), source.Addr, target.Addr).CombinedOutput()
 	if want := "old 1\nmoving 2\nmoving 3\nmoved 4\nidle 2\nout 1\n"; err != nil || string(out) != want {
 		t.Errorf("%v\n%s", err, out)
 	}

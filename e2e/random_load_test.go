@@ -9,15 +9,17 @@ import (
 	"time"
 
 	"unkai/e2e/internal/acked"
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/workload"
 )
 
 // randomLoad sets, deletes and reads random keys through all nodes of a cluster. Each key belongs to
 // one worker, and package acked checks every read.
 type randomLoad struct {
-	cluster   *Cluster
+	cluster   *harness.Cluster
 	keys      [][]*acked.Key // Indexed by worker
 	succeeded atomic.Int64   // Operations
-	latency   LatencyMonitor
+	latency   harness.LatencyMonitor
 
 	mu        sync.Mutex
 	violation error // An impossible read
@@ -29,7 +31,7 @@ const (
 	keysPerWorker = 60
 )
 
-func newRandomLoad(c *Cluster) *randomLoad {
+func newRandomLoad(c *harness.Cluster) *randomLoad {
 	l := &randomLoad{cluster: c}
 	for i := range numWorkers {
 		var keys []*acked.Key
@@ -48,7 +50,7 @@ func (l *randomLoad) runDuring(seed uint64, f func()) {
 	stop := make(chan struct{})
 	var workers sync.WaitGroup
 	for i, keys := range l.keys {
-		workers.Go(func() { l.runWorker(NewRand(seed, i), addrs, keys, stop) })
+		workers.Go(func() { l.runWorker(harness.NewRand(seed, i), addrs, keys, stop) })
 	}
 	defer func() {
 		close(stop)
@@ -65,7 +67,7 @@ func (l *randomLoad) runDuring(seed uint64, f func()) {
 func (l *randomLoad) awaitAcks(n int64) {
 	l.cluster.T.Helper()
 	target := l.succeeded.Load() + n
-	Eventually(l.cluster.T, "operations are acknowledged", func() error {
+	harness.Eventually(l.cluster.T, "operations are acknowledged", func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.violation != nil {
@@ -80,9 +82,9 @@ func (l *randomLoad) awaitAcks(n int64) {
 
 // runWorker sends operations on keys to random nodes until stop is closed.
 func (l *randomLoad) runWorker(r *rand.Rand, addrs []string, keys []*acked.Key, stop <-chan struct{}) {
-	var clients []*CheckedClient
+	var clients []*workload.Client
 	for _, addr := range addrs {
-		client := NewCheckedClient(addr)
+		client := workload.NewClient(addr)
 		defer client.Disconnect()
 		clients = append(clients, client)
 	}
@@ -101,11 +103,11 @@ func (l *randomLoad) runWorker(r *rand.Rand, addrs []string, keys []*acked.Key, 
 			continue
 		}
 		l.recordFailure(key, err)
-		Pause(5 * time.Millisecond) // Back off while a node is down
+		harness.Pause(5 * time.Millisecond) // Back off while a node is down
 	}
 }
 
-func sendRandomOp(r *rand.Rand, client *CheckedClient, key *acked.Key) error {
+func sendRandomOp(r *rand.Rand, client *workload.Client, key *acked.Key) error {
 	switch r.IntN(6) {
 	case 0, 1, 2:
 		return client.Set(key, bytes.Repeat([]byte("x"), r.IntN(400)))

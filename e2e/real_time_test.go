@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -12,8 +13,8 @@ import (
 func TestItemsExpireInRealTime(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	ForEachServer(t, func(t *testing.T, p *Process) {
-		conn := Connect(t, p)
+	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
+		conn := harness.Connect(t, p)
 		startTime := time.Now()
 		conn.ExpectReply(t, "set k 0 2 1\r\nx\r\n", "STORED")
 		conn.ExpectReply(t, fmt.Sprintf("set date 0 %d 1\r\nx\r\n", time.Now().Unix()+3), "STORED")
@@ -22,7 +23,7 @@ func TestItemsExpireInRealTime(t *testing.T) {
 		conn.ExpectReply(t, "mg viv N2 v\r\n", "VA 0 W\n")
 		conn.ExpectReply(t, "set counter 0 5 1\r\n5\r\nincr counter 1\r\nappend counter 0 0 1\r\n0\r\n", "STORED\n6\nSTORED")
 		unexpired := map[string]bool{"k": true, "date": true, "now": true, "viv": true, "counter": true}
-		for ; len(unexpired) > 0; Pause(20 * time.Millisecond) {
+		for ; len(unexpired) > 0; harness.Pause(20 * time.Millisecond) {
 			for key := range unexpired {
 				found := conn.MustRequest(t, "mg "+key+"\r\n") != "EN"
 				elapsed := time.Since(startTime)
@@ -32,7 +33,7 @@ func TestItemsExpireInRealTime(t *testing.T) {
 				switch {
 				case !found && key != "now" && elapsed < 900*time.Millisecond:
 					t.Fatalf("%s expired after only %v", key, elapsed)
-				case found && elapsed > WaitTimeout:
+				case found && elapsed > harness.WaitTimeout:
 					t.Fatalf("%s still exists after %v", key, elapsed)
 				}
 			}

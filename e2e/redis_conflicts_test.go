@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
@@ -16,8 +17,8 @@ import (
 // Each program sends pipelines and transactions with its libraries' default settings. A write to a full
 // namespace fails in each position. The other commands increment one new counter each.
 func TestLibrariesRepeatNoSuccessfulWrite(t *testing.T) {
-	RequireFullTier(t)
-	UseGlobalNodeModules(t)
+	harness.RequireFullTier(t)
+	harness.UseGlobalNodeModules(t)
 	c, addrs := startRedisCluster(t, "--redis-non-atomic")
 	c.MustRunCLI(c.Members[0], "namespace", "set", "full:", "--max-bytes", "10KB", "--yes")
 	check := func(t *testing.T, program string, args ...string) {
@@ -45,7 +46,7 @@ func TestLibrariesRepeatNoSuccessfulWrite(t *testing.T) {
 }
 
 func TestRedisSeveralKeysWithConflicts(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	_, addrs := startRedisCluster(t, "--redis-non-atomic")
 	// renameDuring renames a hash while another client repeats a request.
 	renameDuring := func(t *testing.T, request string, check func(*redistest.Client)) {
@@ -85,7 +86,7 @@ func TestRedisSeveralKeysWithConflicts(t *testing.T) {
 }
 
 func TestRedisTagSurvivesEviction(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	c, addrs := startRedisCluster(t)
 	c.MustRunCLI(c.Members[0], "namespace", "set", "cache:", "--max-bytes", "2MB", "--evict", "--yes")
 	client := redistest.Dial(t, addrs[0])

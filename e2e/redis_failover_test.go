@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
@@ -27,13 +28,13 @@ func requireCurrentPython(t *testing.T) string {
 
 // The caches use databases in a cache namespace. Locks and limiters use other databases.
 func TestLibrariesForRedisSurviveFailover(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Run("php", func(t *testing.T) {
 		runThroughFailover(t, testenv.RequireProgram(t, "php", "php-cli"), "libraries.php", 1, 3)
 	})
 	t.Run("python", func(t *testing.T) { runThroughFailover(t, requireCurrentPython(t), "failover.py", 5) })
 	t.Run("node", func(t *testing.T) {
-		UseGlobalNodeModules(t)
+		harness.UseGlobalNodeModules(t)
 		runThroughFailover(t, testenv.RequireProgram(t, "node", "nodejs"), "libraries.js", 4)
 	})
 }
@@ -44,7 +45,7 @@ func runThroughFailover(t *testing.T, program, file string, cacheDatabases ...in
 	for _, db := range cacheDatabases {
 		c.MustRunCLI(c.Members[0], "namespace", "set", fmt.Sprintf("@redis:%d:", db), "--max-bytes", "1GB", "--evict", "--yes")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*WaitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*harness.WaitTimeout)
 	defer cancel()
 	host, port, _ := strings.Cut(addrs[0], ":")
 	cmd := exec.CommandContext(ctx, program, filepath.Join("testdata/redis", file), host, port, "failover")
@@ -67,7 +68,7 @@ func runThroughFailover(t *testing.T, program, file string, cacheDatabases ...in
 // Debian has neither Spring Session nor a Laravel that keeps tags in sorted sets, so this test replays
 // the commands of a login and of a tagged cache.
 func TestLibrariesForRedisReplayed(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	c, addrs := startRedisCluster(t, "--redis-non-atomic")
 	client := redistest.Dial(t, addrs[0])
 	replay := func(steps [][2]string) {
@@ -99,7 +100,7 @@ func TestLibrariesForRedisReplayed(t *testing.T) {
 }
 
 func TestStatusOfEveryNodeWarnsAboutLargeCollection(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
 	c, addrs := startRedisCluster(t)
 	c.AwaitReady(c.Members[0])

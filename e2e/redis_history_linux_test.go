@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 	"unkai/internal/tools/check/checktest"
@@ -29,7 +31,7 @@ func (c *mixedClient) send(request string) (replies []string, ok bool) {
 		port = "11211"
 	}
 	if c.conns[port] == nil {
-		if conn, err := net.DialTimeout("tcp", net.JoinHostPort(c.host, port), WaitTimeout); err == nil {
+		if conn, err := net.DialTimeout("tcp", net.JoinHostPort(c.host, port), harness.WaitTimeout); err == nil {
 			c.conns[port] = redistest.New(c.t, conn)
 		}
 	}
@@ -40,17 +42,17 @@ func (c *mixedClient) send(request string) (replies []string, ok bool) {
 		conn.Close()
 		delete(c.conns, port)
 	}
-	Pause(5 * time.Millisecond)
+	harness.Pause(5 * time.Millisecond)
 	return replies, false
 }
 
-func startPartitionableRedisCluster(t *testing.T, nodes int) (*Cluster, *Network) {
-	network := NewNetwork(t, nodes)
-	c := &Cluster{T: t, UseDefaultTimeout: true, Flags: []string{"--redis", ":6379"}}
+func startPartitionableRedisCluster(t *testing.T, nodes int) (*harness.Cluster, *netns.Network) {
+	network := netns.New(t, nodes)
+	c := &harness.Cluster{T: t, UseDefaultTimeout: true, Flags: []string{"--redis", ":6379"}}
 	for i := range nodes {
 		ip := network.HostIP(i)
-		c.Members = append(c.Members, &Member{
-			Process:       &Process{Addr: ip + ":11211", HTTPAddr: ip + ":11080"},
+		c.Members = append(c.Members, &harness.Member{
+			Process:       &harness.Process{Addr: ip + ":11211", HTTPAddr: ip + ":11080"},
 			Dir:           filepath.Join(t.TempDir(), "data"),
 			Peer:          ip + ":11011",
 			CommandPrefix: network.ExecPrefix(i),
@@ -74,9 +76,9 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 		clients.Wait()
 	}
 	defer stop()
-	seed := Seed(t)
+	seed := harness.Seed(t)
 	for i := range nodes * clientsPerNode {
-		client, r := &mixedClient{t, network.HostIP(i % nodes), map[string]*redistest.Client{}}, NewRand(seed, i)
+		client, r := &mixedClient{t, network.HostIP(i % nodes), map[string]*redistest.Client{}}, harness.NewRand(seed, i)
 		clients.Go(func() {
 			for !stopped.Load() {
 				op := checktest.NewMixedOp(r, history.PickKey(0))
@@ -89,7 +91,7 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 	awaitProgress := func() {
 		want, _ := history.Counts()
 		want += opsPerStep
-		Eventually(t, "clients make progress", func() error {
+		harness.Eventually(t, "clients make progress", func() error {
 			if n, _ := history.Counts(); n < want {
 				return fmt.Errorf("%d of %d operations", n, want)
 			}
@@ -99,7 +101,7 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 	for round := range testenv.ByTier(1, 9) {
 		a, b, other := round%nodes, (round+1)%nodes, (round+2)%nodes
 		awaitProgress()
-		network.SetPartition(t, LinksBetween([]int{a}, []int{b, other}[round%2:])...)
+		network.SetPartition(t, netns.LinksBetween([]int{a}, []int{b, other}[round%2:])...)
 		awaitProgress()
 		network.SetPartition(t)
 		c.AwaitStable(nodes)
@@ -124,7 +126,7 @@ const slidingWindow = "redis.call('zremrangebyscore',KEYS[1],'-inf','('..ARGV[1]
 	"redis.call('zadd',KEYS[1],ARGV[1],ARGV[2]);return(redis.call('zcard',KEYS[1]))"
 
 func TestSlidingWindowNeverAdmitsTooMany(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	const nodes, clientsPerNode, limit = 3, 4, 100
 	c, network := startPartitionableRedisCluster(t, nodes)
 	var mu sync.Mutex
@@ -158,15 +160,15 @@ func TestSlidingWindowNeverAdmitsTooMany(t *testing.T) {
 	}
 	awaitWindows := func() {
 		want := window.Load() + 10
-		Eventually(t, "the clients fill ten windows", func() error {
+		harness.Eventually(t, "the clients fill ten windows", func() error {
 			if window.Load() < want {
-				return ErrNotYet
+				return harness.ErrNotYet
 			}
 			return nil
 		})
 	}
 	for a := range nodes {
-		network.SetPartition(t, LinksBetween([]int{a}, []int{(a + 1) % nodes, (a + 2) % nodes}[a%2:])...)
+		network.SetPartition(t, netns.LinksBetween([]int{a}, []int{(a + 1) % nodes, (a + 2) % nodes}[a%2:])...)
 		awaitWindows()
 		network.SetPartition(t)
 		c.AwaitStable(nodes)

@@ -9,16 +9,17 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
 // forRedisAndUnkai runs a test on the Redis port, and on Redis to validate the test itself.
-func forRedisAndUnkai(t *testing.T, flags []string, test func(t *testing.T, p *Process)) {
-	t.Run("redis", func(t *testing.T) { test(t, &Process{Name: "redis", Addr: testenv.StartRedis(t)}) })
+func forRedisAndUnkai(t *testing.T, flags []string, test func(t *testing.T, p *harness.Process)) {
+	t.Run("redis", func(t *testing.T) { test(t, &harness.Process{Name: "redis", Addr: testenv.StartRedis(t)}) })
 	t.Run("unkai", func(t *testing.T) {
-		addr := FreeAddr(t)
-		NewServerConfig(t, "disk", append([]string{"--redis", addr}, flags...)...).Start(t)
-		test(t, &Process{Name: "unkai", Addr: addr})
+		addr := harness.FreeAddr(t)
+		harness.NewServerConfig(t, "disk", append([]string{"--redis", addr}, flags...)...).Start(t)
+		test(t, &harness.Process{Name: "unkai", Addr: addr})
 	})
 }
 
@@ -27,16 +28,16 @@ func runRedisLibraries(t *testing.T, command []string, uses ...string) {
 	for _, use := range uses {
 		t.Run(use, func(t *testing.T) {
 			flags := []string{fmt.Sprint("--redis-non-atomic=", use == "caches")}
-			forRedisAndUnkai(t, flags, func(t *testing.T, p *Process) {
+			forRedisAndUnkai(t, flags, func(t *testing.T, p *harness.Process) {
 				host, port := p.HostPort(t)
-				RunClient(t, p, command[0], slices.Concat(command[1:], []string{host, port, use})...)
+				harness.RunClient(t, p, command[0], slices.Concat(command[1:], []string{host, port, use})...)
 			})
 		})
 	}
 }
 
 func TestLibrariesForRedis(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
 	for _, language := range []struct {
 		program       string
@@ -52,7 +53,7 @@ func TestLibrariesForRedis(t *testing.T) {
 		t.Run(language.file, func(t *testing.T) {
 			program := testenv.RequireProgram(t, language.program, language.debianPackage)
 			if language.program == "node" {
-				UseGlobalNodeModules(t)
+				harness.UseGlobalNodeModules(t)
 			}
 			file := filepath.Join("testdata/redis", language.file)
 			// Without a use, the program only loads its libraries and connects.
@@ -73,9 +74,9 @@ func TestLibrariesForRedis(t *testing.T) {
 }
 
 func TestRedisCommandLineTools(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	forRedisAndUnkai(t, nil, func(t *testing.T, p *Process) {
+	forRedisAndUnkai(t, nil, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
 		for _, test := range []struct {
 			command string
@@ -100,14 +101,14 @@ func TestRedisCommandLineTools(t *testing.T) {
 }
 
 func TestExporterForRedis(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
 	program := testenv.RequireProgram(t, "prometheus-redis-exporter", "prometheus-redis-exporter")
-	forRedisAndUnkai(t, nil, func(t *testing.T, p *Process) {
-		addr := FreeAddr(t)
-		exporter := StartProcess(t, "exporter", program, "-redis.addr", p.Addr, "-web.listen-address", addr)
+	forRedisAndUnkai(t, nil, func(t *testing.T, p *harness.Process) {
+		addr := harness.FreeAddr(t)
+		exporter := harness.StartProcess(t, "exporter", program, "-redis.addr", p.Addr, "-web.listen-address", addr)
 		exporter.HTTPAddr = addr
-		Eventually(t, "the exporter listens", func() error {
+		harness.Eventually(t, "the exporter listens", func() error {
 			conn, err := net.Dial("tcp", addr)
 			if err == nil {
 				conn.Close()

@@ -9,30 +9,31 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
 
 func expectRedisReply(t *testing.T, c *redistest.Client, request, want string) {
 	t.Helper()
-	MustSucceed(t, fmt.Sprintf("%.80q", request), func() error { return SendRedisRequest(t, c, request, want) })
+	harness.MustSucceed(t, fmt.Sprintf("%.80q", request), func() error { return harness.SendRedisRequest(t, c, request, want) })
 }
 
 func TestRedisDataSurvivesBackupAndExport(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	source, c := StartNodeWithRedisClient(t)
+	source, c := harness.StartNodeWithRedisClient(t)
 	key := strings.Repeat("long\xff\n", 100)
 	c.Want("SELECT 2; HSET "+key+" a 1 b \xfe", ":2")
 	c.Want("PEXPIREAT "+key+" 4000000000000", ":1")
 	c.Want("GETEX "+key+" PERSIST", "-WRONGTYPE...")
 	c.Want("RPUSH l b \xfe; SADD s a; ZADD z 1.5 a; GETEX z EX 9; TTL z", ":-1")
 	dir := filepath.Join(t.TempDir(), "backup")
-	RunUnkaiWithInput(t, "", "backup", dir, "--http", source.HTTPAddr)
-	lines := RunUnkaiWithInput(t, "", "export", "--http", source.HTTPAddr)
+	harness.RunUnkaiWithInput(t, "", "backup", dir, "--http", source.HTTPAddr)
+	lines := harness.RunUnkaiWithInput(t, "", "export", "--http", source.HTTPAddr)
 	for _, command := range [][]string{{"restore", dir}, {"import", "json", "-"}} {
-		target, c := StartNodeWithRedisClient(t)
-		RunUnkaiWithInput(t, lines, append(command, "--endpoint", target.Addr)...)
+		target, c := harness.StartNodeWithRedisClient(t)
+		harness.RunUnkaiWithInput(t, lines, append(command, "--endpoint", target.Addr)...)
 		c.Want("FLUSHDB; SELECT 2; HGETALL "+key, `*[ $"a" $"1" $"b" $"\xfe" ]`)
 		c.Want("EXPIRETIME "+key, ":4000000000")
 		c.Want("TYPE "+key, "+hash")
@@ -46,7 +47,7 @@ func TestRedisDataSurvivesBackupAndExport(t *testing.T) {
 
 func TestRedisRefusesConditionsOnAlwaysWritableKeys(t *testing.T) {
 	t.Parallel()
-	_, c := StartNodeWithRedisClient(t, "--r", "1", "--w", "1")
+	_, c := harness.StartNodeWithRedisClient(t, "--r", "1", "--w", "1")
 	c.Want("SET k 1 EX 500; EXPIREAT k 4000000000; EVAL return(redis.call('expiretime','k')) 1 k", ":4000000000")
 	c.Want("PERSIST k", ":1")
 	for _, request := range []string{"SET lock 1 NX", "INCR k", "HSET h f v", "WATCH k", "EVAL redis.call('del','k') 1 k"} {
@@ -60,9 +61,9 @@ func TestRedisRefusesConditionsOnAlwaysWritableKeys(t *testing.T) {
 func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	dir, peer, addr := CreateCertificates(t), FreeAddr(t), FreeAddr(t)
-	node, direct := StartNodeWithRedisClient(t, "--peer", peer)
-	gateway := (&Cluster{T: t}).StartGateway(peer, "--redis", addr, "--prefix", "shop:",
+	dir, peer, addr := harness.CreateCertificates(t), harness.FreeAddr(t), harness.FreeAddr(t)
+	node, direct := harness.StartNodeWithRedisClient(t, "--peer", peer)
+	gateway := (&harness.Cluster{T: t}).StartGateway(peer, "--redis", addr, "--prefix", "shop:",
 		"--tls-cert", filepath.Join(dir, "node.crt"), "--tls-key", filepath.Join(dir, "node.key"))
 	gateway.AwaitLog(t, `"msg":"serving"`)
 	roots := x509.NewCertPool()
@@ -73,7 +74,7 @@ func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	Connect(t, gateway.Process).ExpectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
+	harness.Connect(t, gateway.Process).ExpectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
 	c, long := redistest.New(t, conn), strings.Repeat("x", 248)
 	expectRedisReply(t, c, "SET "+long+" v", "+OK")
 	expectRedisReply(t, c, "INCR k", ":2")
@@ -90,11 +91,11 @@ func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
 
 func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 	t.Parallel()
-	peer, addr := FreeAddr(t), FreeAddr(t)
-	_, direct := StartNodeWithRedisClient(t, "--peer", peer, "--disable-flush-all")
-	gateway := (&Cluster{T: t}).StartGateway(peer, "--redis", addr)
+	peer, addr := harness.FreeAddr(t), harness.FreeAddr(t)
+	_, direct := harness.StartNodeWithRedisClient(t, "--peer", peer, "--disable-flush-all")
+	gateway := (&harness.Cluster{T: t}).StartGateway(peer, "--redis", addr)
 	gateway.AwaitLog(t, `"msg":"serving"`)
-	Connect(t, gateway.Process).ExpectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
+	harness.Connect(t, gateway.Process).ExpectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
 	const disabled = "-ERR FLUSHDB and FLUSHALL are disabled"
 	c := redistest.Dial(t, addr)
 	expectRedisReply(t, c, "FLUSHALL", disabled)
@@ -108,8 +109,8 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 func TestRedisDatabaseAsCache(t *testing.T) {
 	t.Parallel()
 	for _, quorum := range []string{"2", "1"} {
-		node, c := StartNodeWithRedisClient(t, "--flush-prefix", "@redis:1:", "--disable-flush-all")
-		RunUnkaiWithInput(t, "", "namespace", "set", "@redis:1:", "--max-bytes", "10GB", "--evict", "--r", quorum, "--w", quorum, "--yes", "--http", node.HTTPAddr)
+		node, c := harness.StartNodeWithRedisClient(t, "--flush-prefix", "@redis:1:", "--disable-flush-all")
+		harness.RunUnkaiWithInput(t, "", "namespace", "set", "@redis:1:", "--max-bytes", "10GB", "--evict", "--r", quorum, "--w", quorum, "--yes", "--http", node.HTTPAddr)
 		c.Want("SET session v; SELECT 1; MULTI; GET a; MSET a 1 b 2; EXPIRE a 900; GET a; DEL b; EXEC", `*[ $nil +OK :1 $"1" :1 ]`)
 		c.Want("FLUSHDB", "+OK")
 		c.Want("EXISTS a b", ":0")
@@ -121,7 +122,7 @@ func TestRedisDatabaseAsCache(t *testing.T) {
 func TestEmptyRedisDatabaseNeedsNoScanOfTheStore(t *testing.T) {
 	t.Parallel()
 	const keys = 2000
-	node, c := StartNodeWithRedisClient(t, "--redis-non-atomic")
+	node, c := harness.StartNodeWithRedisClient(t, "--redis-non-atomic")
 	request := []string{"MSET"}
 	for i := range keys {
 		request = append(request, fmt.Sprint("k", i), "v")
@@ -142,12 +143,12 @@ func TestEmptyRedisDatabaseNeedsNoScanOfTheStore(t *testing.T) {
 
 func TestOperatorSeesRefusedRedisCommands(t *testing.T) {
 	t.Parallel()
-	node, c := StartNodeWithRedisClient(t)
+	node, c := harness.StartNodeWithRedisClient(t)
 	c.Want("PUBLISH a b; MSET a 1 b 2", "-CROSSSLOT...")
-	(&Member{Process: node}).AwaitLog(t, `"command":"publish"`)
-	(&Member{Process: node}).AwaitLog(t, `"command":"mset"`)
+	(&harness.Member{Process: node}).AwaitLog(t, `"command":"publish"`)
+	(&harness.Member{Process: node}).AwaitLog(t, `"command":"mset"`)
 	_, metrics := node.HTTPGet(t, "/metrics")
-	status := RunUnkaiWithInput(t, "", "status", "--http", node.HTTPAddr)
+	status := harness.RunUnkaiWithInput(t, "", "status", "--http", node.HTTPAddr)
 	for want, text := range map[string]string{
 		`unkai_redis_refusals_total{command="mset",reason="crossslot"} 1`: metrics,
 		"Redis PUBLISH (unknown_command), 1 time":                         status,
@@ -160,10 +161,10 @@ func TestOperatorSeesRefusedRedisCommands(t *testing.T) {
 }
 
 // startRedisCluster returns three nodes and the addresses of their Redis ports.
-func startRedisCluster(t *testing.T, flags ...string) (c *Cluster, addrs []string) {
-	c = &Cluster{T: t}
+func startRedisCluster(t *testing.T, flags ...string) (c *harness.Cluster, addrs []string) {
+	c = &harness.Cluster{T: t}
 	for i := range 3 {
-		addrs = append(addrs, FreeAddr(t))
+		addrs = append(addrs, harness.FreeAddr(t))
 		c.Flags = append([]string{"--redis", addrs[i]}, flags...)
 		c.GrowTo(i + 1)
 	}

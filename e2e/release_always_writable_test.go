@@ -5,6 +5,9 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // Until the upgrade is finished, this version writes always-writable keys in the record format of
@@ -12,11 +15,11 @@ import (
 // After the upgrade, this version reads both formats.
 func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 	t.Parallel()
-	RequireFullTier(t)
-	ForEachRelease(t, LastLevel3Release, func(t *testing.T, old string) {
-		c := &Cluster{T: t}
+	harness.RequireFullTier(t)
+	release.ForEach(t, release.LastLevel3, func(t *testing.T, old string) {
+		c := &harness.Cluster{T: t}
 		for i := range 3 {
-			c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
+			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
 			c.StartNode(i, c.Members[0].Peer)
 		}
 		c.AwaitStable(3)
@@ -25,14 +28,14 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 		write := func(round string) {
 			c.AwaitReady(c.Members[0])
 			for k := range keys {
-				conn := Connect(t, c.Members[k%3].Process)
+				conn := harness.Connect(t, c.Members[k%3].Process)
 				conn.ExpectServed(t, fmt.Sprintf("set cart:%s%d 0 0 1\r\nv\r\n", round, k), "STORED")
 			}
 		}
 		read := func(rounds ...string) {
 			c.AwaitReplicasEqual()
 			for _, m := range c.Members {
-				conn := Connect(t, m.Process)
+				conn := harness.Connect(t, m.Process)
 				for _, round := range rounds {
 					for k := range keys {
 						conn.ExpectServed(t, fmt.Sprintf("mg cart:%s%d s\r\n", round, k), "HD s1")
@@ -61,11 +64,11 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 // A counter that this version starts has an entry for its start time. The last release adds to it.
 func TestCountersAcrossReleases(t *testing.T) {
 	t.Parallel()
-	RequireFullTier(t)
-	ForEachRelease(t, Releases[5:], func(t *testing.T, old string) {
-		c := &Cluster{T: t}
+	harness.RequireFullTier(t)
+	release.ForEach(t, release.All[5:], func(t *testing.T, old string) {
+		c := &harness.Cluster{T: t}
 		for i := range 3 {
-			c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
+			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
 			c.StartNode(i, c.Members[0].Peer)
 		}
 		c.AwaitStable(3)
@@ -76,7 +79,7 @@ func TestCountersAcrossReleases(t *testing.T) {
 				restartNode(c, i, program, syscall.SIGTERM)
 			}
 			c.AwaitReady(c.Members[0])
-			conn := Connect(t, c.Members[0].Process)
+			conn := harness.Connect(t, c.Members[0].Process)
 			for k := range keys {
 				conn.ExpectReply(t, fmt.Sprintf(format, k), want)
 			}

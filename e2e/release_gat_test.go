@@ -4,19 +4,22 @@ import (
 	"fmt"
 	"syscall"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // A gat returns its value whichever releases its router and its coordinator run.
 func TestGatAcrossReleases(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	ForEachRelease(t, Releases[5:], func(t *testing.T, old string) {
+	release.ForEach(t, release.All[5:], func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		c.GrowTo(3)
 		restartNode(c, 0, "", syscall.SIGTERM)
 		restartNode(c, 1, "", syscall.SIGTERM)
 		for _, m := range c.Members {
-			conn := Connect(t, m.Process)
+			conn := harness.Connect(t, m.Process)
 			for i := range 30 {
 				key := fmt.Sprintf("k%02d", i)
 				conn.ExpectReply(t, "set "+key+" 0 0 3\r\n"+key+"\r\n", "STORED")

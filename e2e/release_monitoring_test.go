@@ -8,26 +8,29 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // An unfinished upgrade is visible, and the new reports tolerate processes of the last release.
 func TestReportsDuringUpgrade(t *testing.T) {
 	t.Parallel()
-	ForEachRelease(t, Releases[len(Releases)-1:], func(t *testing.T, old string) {
-		if !HasLowerFeatureLevel(old) {
+	release.ForEach(t, release.All[len(release.All)-1:], func(t *testing.T, old string) {
+		if !release.HasLowerFeatureLevel(old) {
 			t.Skip("an upgrade from this release needs no finishing")
 		}
-		c := &Cluster{T: t}
+		c := &harness.Cluster{T: t}
 		for i := range 2 {
-			c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
+			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
 			c.StartNode(i, c.Members[0].Peer)
 		}
 		c.AwaitStable(2)
 		c.SwitchBinary(0, "")
 		c.AwaitStable(2)
 		first := c.Members[0]
-		args := []string{"gateway", "--join", first.Peer, "--listen", FreeAddr(t), "--http", "off"}
-		oldGateway := StartProcess(t, "old gateway", old, slices.Concat(args, c.TimeoutFlags())...)
+		args := []string{"gateway", "--join", first.Peer, "--listen", harness.FreeAddr(t), "--http", "off"}
+		oldGateway := harness.StartProcess(t, "old gateway", old, slices.Concat(args, c.TimeoutFlags())...)
 		c.StartGateway(c.Members[1].Peer)
 
 		c.AwaitCLIOutput(first, "the upgrade is not finished", "status")
@@ -53,7 +56,7 @@ func TestReportsDuringUpgrade(t *testing.T) {
 		oldGateway.AwaitExit(t)
 		c.SwitchBinary(1, "")
 		c.AwaitStable(2)
-		Eventually(t, "the nodes have recounted their gateways", func() error { // They do so at each heartbeat
+		harness.Eventually(t, "the nodes have recounted their gateways", func() error { // They do so at each heartbeat
 			out, err := c.RunCLI(first, "upgrade")
 			if err == nil && strings.Contains(out, "gateways of an earlier release") {
 				err = errors.New(out)

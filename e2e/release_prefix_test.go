@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 	"unkai/internal/test/testenv"
 )
 
@@ -12,10 +14,10 @@ import (
 func TestFlushPrefixWithEarlierRelease(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	ForEachRelease(t, Releases[4:5], func(t *testing.T, old string) {
+	release.ForEach(t, release.All[4:5], func(t *testing.T, old string) {
 		c, node := startSingleNode(t, old)
 		c.StoreKeys(node, "cache:1 session:1")
-		conn := Connect(t, c.StartGateway(node.Peer, "--flush-prefix", "cache:").Process)
+		conn := harness.Connect(t, c.StartGateway(node.Peer, "--flush-prefix", "cache:").Process)
 		conn.ExpectServed(t, "flush_all\r\n", "OK")
 		if got := conn.MustRequest(t, "flush_all 5\r\n"); !strings.Contains(got, "not applied") {
 			t.Errorf("a delayed flush got %s", got)
@@ -28,7 +30,7 @@ func TestFlushPrefixWithEarlierRelease(t *testing.T) {
 func TestDeletePrefixBesideEarlierRelease(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	ForEachRelease(t, Releases[4:5], func(t *testing.T, old string) {
+	release.ForEach(t, release.All[4:5], func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		c.GrowTo(4)
 		node := c.Members[3]

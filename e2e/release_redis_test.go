@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
@@ -21,9 +23,9 @@ import (
 func TestRedisBesideEarlierRelease(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	ForEachRelease(t, []string{LastLevel4Release[0], Releases[len(Releases)-1]}, func(t *testing.T, old string) {
+	release.ForEach(t, []string{release.LastLevel4[0], release.All[len(release.All)-1]}, func(t *testing.T, old string) {
 		c, first := startSingleNode(t, old)
-		addrs := []string{FreeAddr(t), FreeAddr(t)}
+		addrs := []string{harness.FreeAddr(t), harness.FreeAddr(t)}
 		for i, addr := range addrs {
 			c.Flags = []string{"--redis", addr}
 			c.GrowTo(2 + i)
@@ -37,15 +39,15 @@ func TestRedisBesideEarlierRelease(t *testing.T) {
 			clients.Go(func() {
 				for i := 0; i < keys*increments && errs[n] == nil; i++ {
 					key := fmt.Sprint("k", i/increments)
-					errs[n] = errors.Join(SendRedisRequest(t, client, "INCR "+key, ":"), SendRedisRequest(t, client, "EXPIRE "+key+" 9000", ":1"))
+					errs[n] = errors.Join(harness.SendRedisRequest(t, client, "INCR "+key, ":"), harness.SendRedisRequest(t, client, "EXPIRE "+key+" 9000", ":1"))
 				}
 			})
 		}
-		MustSucceed(t, "an increment", func() error {
+		harness.MustSucceed(t, "an increment", func() error {
 			clients.Wait()
 			return errors.Join(errs...)
 		})
-		conn := Connect(t, first.Process)
+		conn := harness.Connect(t, first.Process)
 		for i := range keys {
 			conn.ExpectServed(t, fmt.Sprintf("incr k%d 0\r\n", i), strconv.Itoa(2*increments))
 		}
@@ -56,9 +58,9 @@ func TestRedisBesideEarlierRelease(t *testing.T) {
 func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	ForEachRelease(t, LastLevel6Release, func(t *testing.T, old string) {
+	release.ForEach(t, release.LastLevel6, func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
-		addr := FreeAddr(t)
+		addr := harness.FreeAddr(t)
 		c.Flags = []string{"--redis", addr}
 		c.GrowTo(2)
 		c.Members[1].AwaitServing(t)
@@ -66,7 +68,7 @@ func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
 		client.Want("ZADD z 1 a", "-UNSUPPORTED ERR lists, sets and sorted sets need...")
 		line := fmt.Sprintf(`{"key":"l","value":"\u0001a","flags":%d}`, rediskey.ListFlags)
 		for _, m := range c.Members {
-			cmd := exec.Command(BinaryPath(t), "import", "json", "-", "--endpoint", m.Addr)
+			cmd := exec.Command(harness.BinaryPath(t), "import", "json", "-", "--endpoint", m.Addr)
 			cmd.Stdin = strings.NewReader(line)
 			if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "sorted sets") {
 				t.Errorf("the import was not refused: %v\n%s", err, out)
@@ -78,28 +80,28 @@ func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
 		c.SwitchBinary(0, "")
 		c.AwaitStable(2)
 		c.MustRunCLI(c.Members[1], "upgrade", "finish", "--yes")
-		RunUnkaiWithInput(t, line, "import", "json", "-", "--endpoint", c.Members[1].Addr)
+		harness.RunUnkaiWithInput(t, line, "import", "json", "-", "--endpoint", c.Members[1].Addr)
 		client.Want("RPUSH l b; LRANGE l 0 -1", `*[ $"a" $"b" ]`)
 	})
 }
 
 // The earlier release rejects the offers of the Sentinel port.
 func TestSentinelBesideEarlierRelease(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	ForEachRelease(t, LastLevel7Release, func(t *testing.T, old string) {
+	release.ForEach(t, release.LastLevel7, func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
-		data, sentinel := FreeAddr(t), FreeAddr(t)
+		data, sentinel := harness.FreeAddr(t), harness.FreeAddr(t)
 		c.Flags = []string{"--redis", data, "--sentinel", sentinel}
 		c.GrowTo(2)
-		AwaitMasterAt(t, sentinel, data)
+		harness.AwaitMasterAt(t, sentinel, data)
 	})
 }
 
 // No process of 0.6.0 runs in a cluster that has groups, and its tools see ordinary keys.
 func TestHashTagsExcludeLastRelease(t *testing.T) {
 	t.Parallel()
-	ForEachRelease(t, LastLevel8Release, func(t *testing.T, old string) {
+	release.ForEach(t, release.LastLevel8, func(t *testing.T, old string) {
 		c, node := startSingleNode(t, old)
 		enable := []string{"namespace", "set", "g:", "--hash-tags"}
 		c.ExpectRejection(node, "release 0.6.0 does not support --hash-tags", enable...)
@@ -108,13 +110,13 @@ func TestHashTagsExcludeLastRelease(t *testing.T) {
 		c.ExpectRejection(node, "release 0.6.0 does not support --hash-tags", enable...)
 
 		// The gateway misses the end of the upgrade, and keeps its connection and its topology.
-		gatewayAddr := FreeAddr(t)
-		gateway := StartProcess(t, "old gateway", old, "gateway", "--join", node.Peer, "--listen", gatewayAddr, "--http", "off")
+		gatewayAddr := harness.FreeAddr(t)
+		gateway := harness.StartProcess(t, "old gateway", old, "gateway", "--join", node.Peer, "--listen", gatewayAddr, "--http", "off")
 		gateway.Addr = gatewayAddr
 		gateway.AwaitServing(t)
-		Connect(t, gateway).ExpectServed(t, "set k 0 0 1\r\nv\r\n", "STORED")
+		harness.Connect(t, gateway).ExpectServed(t, "set k 0 0 1\r\nv\r\n", "STORED")
 		gateway.SendSignal(t, syscall.SIGSTOP)
-		Eventually(t, "the upgrade is finished", func() error {
+		harness.Eventually(t, "the upgrade is finished", func() error {
 			if out, err := c.RunCLI(node, "upgrade", "finish", "--yes"); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
@@ -124,7 +126,7 @@ func TestHashTagsExcludeLastRelease(t *testing.T) {
 		c.MustRunCLI(node, "set", "g:{t}a", "member")
 		gateway.SendSignal(t, syscall.SIGCONT)
 		for _, request := range []string{"mg g:{t}a v\r\n", "set g:{t}a 0 0 1\r\nx\r\n"} {
-			conn, err := Dial(gateway)
+			conn, err := harness.Dial(gateway)
 			if err != nil { // It has stopped
 				continue
 			}
@@ -132,7 +134,7 @@ func TestHashTagsExcludeLastRelease(t *testing.T) {
 				t.Errorf("the old gateway replied to %q with %q", request, reply)
 			}
 		}
-		Connect(t, node.Process).ExpectReply(t, "mg g:{t}a s\r\n", "HD s6")
+		harness.Connect(t, node.Process).ExpectReply(t, "mg g:{t}a s\r\n", "HD s6")
 
 		dir := filepath.Join(t.TempDir(), "backup")
 		c.MustRunCLI(node, "backup", dir, "--prefix", "g:")
@@ -140,7 +142,7 @@ func TestHashTagsExcludeLastRelease(t *testing.T) {
 		if out, err := exec.Command(old, "restore", dir, "--endpoint", target.Addr, "--http", target.HTTPAddr).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
-		Connect(t, target.Process).ExpectReply(t, "mg g:{t}a s\r\n", "HD s6")
+		harness.Connect(t, target.Process).ExpectReply(t, "mg g:{t}a s\r\n", "HD s6")
 
 		node.StopGracefully(t)
 		if out, err := exec.Command(old, "export", "--data", node.Dir).CombinedOutput(); strings.Contains(string(out), "g: {t}") {

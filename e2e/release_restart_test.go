@@ -3,15 +3,18 @@ package e2e
 import (
 	"path/filepath"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // Nodes of the last release cannot confirm that a restart is safe. They must not block a rolling upgrade.
 func TestRestartIsSafeBesideEarlierRelease(t *testing.T) {
 	t.Parallel()
-	ForEachRelease(t, Releases[len(Releases)-1:], func(t *testing.T, old string) {
-		c := &Cluster{T: t, Flags: []string{"--buckets", "16"}}
+	release.ForEach(t, release.All[len(release.All)-1:], func(t *testing.T, old string) {
+		c := &harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}
 		for i := range 3 {
-			c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
+			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
 			c.StartNode(i, c.Members[0].Peer)
 		}
 		c.AwaitStable(3)

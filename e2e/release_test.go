@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
+	"unkai/e2e/internal/workload"
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
@@ -20,11 +23,11 @@ import (
 // graceful shutdowns. No acknowledged write is lost and no deleted key reappears.
 func TestDirectoryOfEarlierRelease(t *testing.T) {
 	t.Parallel()
-	ForEachRelease(t, Releases, func(t *testing.T, old string) {
-		s, seed := NewServerConfig(t, "disk"), Seed(t)
+	release.ForEach(t, release.All, func(t *testing.T, old string) {
+		s, seed := harness.NewServerConfig(t, "disk"), harness.Seed(t)
 		s.Program = old
 		p := s.Start(t)
-		l := NewPipelines(t, p)
+		l := workload.NewPipelines(t, p)
 		for round := range 4 {
 			l.Graceful = round%4 > 1
 			l.RunUntil(t, p, seed+uint64(round), 2000, func() {
@@ -52,15 +55,15 @@ func TestDirectoryOfEarlierRelease(t *testing.T) {
 
 // A node keeps its identity, settings and data across upgrades and rollbacks.
 func TestNodeOfEarlierRelease(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	ForEachRelease(t, Releases, func(t *testing.T, old string) {
-		ForEachStore(t, func(t *testing.T, store string) {
-			s := NewServerConfig(t, store, "--buckets", "64", "--zone", "rack 7", "--weight", "3", "--auto-replace", "30m", "--n", "5", "--r", "3", "--w", "3")
+	release.ForEach(t, release.All, func(t *testing.T, old string) {
+		harness.ForEachStore(t, func(t *testing.T, store string) {
+			s := harness.NewServerConfig(t, store, "--buckets", "64", "--zone", "rack 7", "--weight", "3", "--auto-replace", "30m", "--n", "5", "--r", "3", "--w", "3")
 			s.Program = old
 			p := s.Start(t)
 			s.Options = nil
-			conn := Connect(t, p)
+			conn := harness.Connect(t, p)
 			conn.ExpectReply(t, "set flushed 0 0 1\r\nx\r\nflush_all\r\nset flags 4294967295 0 1\r\nx\r\nset empty 0 0 0\r\n\r\nset expires 1 3000 1\r\ny\r\nset gone 0 0 1\r\nz\r\ndelete gone\r\n"+
 				"ms stale 1 T500\r\ns\r\nmd stale I\r\nmg stale\r\nset n 0 0 2\r\n10\r\ndecr n 1\r\n",
 				"STORED\nOK\nSTORED\nSTORED\nSTORED\nSTORED\nDELETED\nHD\nHD\nHD X W\nSTORED\n9")
@@ -77,12 +80,12 @@ func TestNodeOfEarlierRelease(t *testing.T) {
 				if got := readIdentity(t, p); got != before {
 					t.Errorf("%q is\n%s\nand was\n%s", program, got, before)
 				}
-				conn = Connect(t, p)
+				conn = harness.Connect(t, p)
 				for i, request := range requests {
 					if store == "memory" {
 						break // The memory store loses its data on restart
 					}
-					if got := conn.MustRequest(t, request); !IsSameReply(stored[i], got, time.Since(startTime)) {
+					if got := conn.MustRequest(t, request); !harness.IsSameReply(stored[i], got, time.Since(startTime)) {
 						t.Errorf("%q: %q returned %q before the restart and %q after it", program, request, stored[i], got)
 					}
 				}
@@ -97,10 +100,10 @@ func TestNodeOfEarlierRelease(t *testing.T) {
 }
 
 // readIdentity returns the ID and settings of a standalone node, which must never change.
-func readIdentity(t *testing.T, p *Process) string {
+func readIdentity(t *testing.T, p *harness.Process) string {
 	t.Helper()
 	var list api.NodeList
-	m := Member{Process: p}
+	m := harness.Member{Process: p}
 	if err := m.GetJSON("/v1/nodes", &list); err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +112,7 @@ func readIdentity(t *testing.T, p *Process) string {
 }
 
 // writeAndGetUnique writes a key and returns its CAS unique.
-func writeAndGetUnique(t *testing.T, conn *Conn) (unique uint64) {
+func writeAndGetUnique(t *testing.T, conn *harness.Conn) (unique uint64) {
 	t.Helper()
 	reply := conn.MustRequest(t, "ms unique 1 c\r\nx\r\n")
 	if _, err := fmt.Sscanf(reply, "HD c%d", &unique); err != nil {
@@ -125,10 +128,10 @@ func TestRollingUpgrade(t *testing.T) {
 	if !testenv.IsThorough() {
 		t.Parallel()
 	}
-	ForEachRelease(t, MixedClusterReleases, func(t *testing.T, old string) {
-		c := &Cluster{T: t}
-		add := func() *Member {
-			m := &Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old}
+	release.ForEach(t, release.ForMixedClusters, func(t *testing.T, old string) {
+		c := &harness.Cluster{T: t}
+		add := func() *harness.Member {
+			m := &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old}
 			c.Members = append(c.Members, m)
 			c.StartNode(len(c.Members)-1, c.Members[0].Peer)
 			return m
@@ -144,7 +147,7 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		c.CheckLinearizable(0, c.Endpoints(), func() {
 			restartNode(c, 0, "", syscall.SIGTERM)
-			if HasLowerFeatureLevel(old) {
+			if release.HasLowerFeatureLevel(old) {
 				out, err := c.RunCLI(c.Members[0], "upgrade", "finish", "--yes")
 				if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != 3 {
 					t.Errorf("finished too early: %v: %s", err, out)
@@ -173,11 +176,11 @@ func TestRollingUpgrade(t *testing.T) {
 
 // startUpgradeClients starts pooled clients for three graceful restarts. No request may fail, but earlier
 // releases leave some in doubt.
-func startUpgradeClients(c *Cluster) (stop func()) {
-	pool := StartPooledClients(c, true)
+func startUpgradeClients(c *harness.Cluster) (stop func()) {
+	pool := workload.StartPooledClients(c, true)
 	return func() {
 		pool.Stop()
-		if got, limit := pool.InDoubt.Load(), int64(ClientsPerNode*3*len(c.Members)); got > limit {
+		if got, limit := pool.InDoubt.Load(), int64(workload.ClientsPerNode*3*len(c.Members)); got > limit {
 			c.T.Errorf("%d operations were in doubt; want at most %d, one per client and shutdown", got, limit)
 		}
 	}
@@ -186,17 +189,17 @@ func startUpgradeClients(c *Cluster) (stop func()) {
 // Nodes of two releases create one cluster, at a level that both support.
 func TestBootstrapWithEarlierRelease(t *testing.T) {
 	t.Parallel()
-	RequireFullTier(t)
-	ForEachRelease(t, Releases[1:], func(t *testing.T, old string) { // The first release lacks --expect
-		c := &Cluster{T: t}
-		oldPeer, newPeer := FreeAddr(t), FreeAddr(t)
+	harness.RequireFullTier(t)
+	release.ForEach(t, release.All[1:], func(t *testing.T, old string) { // The first release lacks --expect
+		c := &harness.Cluster{T: t}
+		oldPeer, newPeer := harness.FreeAddr(t), harness.FreeAddr(t)
 		for _, node := range []struct{ program, peer, join string }{
 			{old, oldPeer, newPeer}, // A node that does not list itself only votes, so the new node proposes
 			{"", newPeer, oldPeer + "," + newPeer},
 		} {
-			s := NewServerConfig(t, "disk", "--peer", node.peer, "--join", node.join, "--expect", "2")
+			s := harness.NewServerConfig(t, "disk", "--peer", node.peer, "--join", node.join, "--expect", "2")
 			s.Program = node.program
-			c.Members = append(c.Members, &Member{Process: s.StartAsync(t), Dir: s.Dir, Peer: node.peer, Program: node.program})
+			c.Members = append(c.Members, &harness.Member{Process: s.StartAsync(t), Dir: s.Dir, Peer: node.peer, Program: node.program})
 		}
 		for _, m := range c.Members {
 			m.AwaitLog(t, `"msg":"serving"`)
@@ -214,10 +217,10 @@ func TestBootstrapWithEarlierRelease(t *testing.T) {
 // rejects a new node of that release and logs why.
 func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 	t.Parallel()
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	testenv.RequireProgram(t, "curl", "curl")
-	ForEachRelease(t, Releases, func(t *testing.T, old string) {
-		if !HasLowerFeatureLevel(old) {
+	release.ForEach(t, release.All, func(t *testing.T, old string) {
+		if !release.HasLowerFeatureLevel(old) {
 			t.Skip("this version has added no feature level")
 		}
 		c, m := startSingleNode(t, old)
@@ -230,18 +233,18 @@ func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 				t.Errorf("PUT with index terms: got status %s, want %s: %v", out, code, err)
 			}
 		}
-		if slices.ContainsFunc(ReleasesWithoutTerms, func(commit string) bool { return strings.Contains(old, commit) }) {
+		if slices.ContainsFunc(release.WithoutTerms, func(commit string) bool { return strings.Contains(old, commit) }) {
 			expectTermsStatus("501")
 		}
 		c.ChangeCluster(m, "upgrade", "finish", "--yes")
 		expectTermsStatus("204")
-		oldNode := ServerConfig{Program: old, Store: "disk", Dir: filepath.Join(t.TempDir(), "data"), Addr: FreeAddr(t), HTTPAddr: FreeAddr(t), Options: []string{"--join", m.Peer}}
+		oldNode := harness.ServerConfig{Program: old, Store: "disk", Dir: filepath.Join(t.TempDir(), "data"), Addr: harness.FreeAddr(t), HTTPAddr: harness.FreeAddr(t), Options: []string{"--join", m.Peer}}
 		p := oldNode.StartAsync(t)
 		m.AwaitLog(t, "it runs an earlier release, and this cluster can no longer roll back")
 		p.Kill(t)
 		m.StopGracefully(t)
 		oldNode.Dir = m.Dir
-		if out := ExpectStartFailure(t, oldNode); !strings.Contains(out, "written by a newer version") {
+		if out := harness.ExpectStartFailure(t, oldNode); !strings.Contains(out, "written by a newer version") {
 			t.Error(out)
 		}
 		c.StartNode(0, "")
@@ -251,9 +254,9 @@ func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 
 // This version can query keys that an earlier release indexed, and vice versa.
 func TestIndexesOfEarlierRelease(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	ForEachRelease(t, Releases[2:], func(t *testing.T, old string) {
+	release.ForEach(t, release.All[2:], func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)
 		c.ChangeCluster(m, "index", "add", "s:", "user", "--wait")
 		put := func(key, value, terms string) {
@@ -298,16 +301,16 @@ func TestIndexesOfEarlierRelease(t *testing.T) {
 }
 
 // startSingleNode starts a cluster of one node that runs the given binary.
-func startSingleNode(t *testing.T, program string) (*Cluster, *Member) {
+func startSingleNode(t *testing.T, program string) (*harness.Cluster, *harness.Member) {
 	t.Helper()
-	c := &Cluster{T: t, Members: []*Member{{Dir: filepath.Join(t.TempDir(), "data"), Program: program}}}
+	c := &harness.Cluster{T: t, Members: []*harness.Member{{Dir: filepath.Join(t.TempDir(), "data"), Program: program}}}
 	c.StartNode(0, "")
 	return c, c.Members[0]
 }
 
 // restartNode stops node i with a signal and starts it with another binary. It waits until it is
 // safe to restart the next node.
-func restartNode(c *Cluster, i int, program string, signal syscall.Signal) {
+func restartNode(c *harness.Cluster, i int, program string, signal syscall.Signal) {
 	c.T.Helper()
 	m := c.Members[i]
 	m.SendSignal(c.T, signal)
@@ -316,7 +319,7 @@ func restartNode(c *Cluster, i int, program string, signal syscall.Signal) {
 	}
 	m.Program = program
 	c.StartNode(i, "")
-	Eventually(c.T, "another node may be restarted", func() error {
+	harness.Eventually(c.T, "another node may be restarted", func() error {
 		for _, m := range c.Members {
 			if s := c.AwaitStatus(m); s.FaultTolerance == nil || !s.FaultTolerance.RestartSafe {
 				return fmt.Errorf("%+v", s.FaultTolerance)

@@ -5,21 +5,24 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/release"
 )
 
 // The CAS uniques of hot keys only rise, through an upgrade, a rollback and a finished upgrade.
 func TestUniquesRiseAcrossReleases(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
-	ForEachRelease(t, Releases[5:], func(t *testing.T, old string) {
+	release.ForEach(t, release.All[5:], func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		c.GrowTo(3)
 		var last [8]uint64
 		incrementKeys := func() {
-			conn := Connect(t, c.Members[0].Process)
+			conn := harness.Connect(t, c.Members[0].Process)
 			for i := range 20 * len(last) {
 				key := i % len(last)
-				MustSucceed(t, "an increment", func() error {
+				harness.MustSucceed(t, "an increment", func() error {
 					reply, err := conn.TryRequest(fmt.Sprintf("ma k%d N0 c\r\n", key))
 					if err != nil {
 						return err

@@ -11,12 +11,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"unkai/e2e/internal/harness"
 )
 
 // startWriters starts clients that continuously pipeline sets to addrs. awaitReplies waits for n
 // more replies. stop waits for the outstanding replies and returns the first ten failures; any
 // reply other than STORED is a failure.
-func startWriters(c *Cluster, addrs []string) (awaitReplies func(n int64), stop func() []string) {
+func startWriters(c *harness.Cluster, addrs []string) (awaitReplies func(n int64), stop func() []string) {
 	c.T.Helper()
 	var wg sync.WaitGroup
 	var quit atomic.Bool
@@ -31,7 +33,7 @@ func startWriters(c *Cluster, addrs []string) (awaitReplies func(n int64), stop 
 		}
 	}
 	for i := range 8 * len(addrs) {
-		nc, err := net.DialTimeout("tcp", addrs[i%len(addrs)], WaitTimeout)
+		nc, err := net.DialTimeout("tcp", addrs[i%len(addrs)], harness.WaitTimeout)
 		if err != nil {
 			c.T.Fatal(err)
 		}
@@ -44,7 +46,7 @@ func startWriters(c *Cluster, addrs []string) (awaitReplies func(n int64), stop 
 				for k := range batchSize {
 					fmt.Fprintf(&request, "set writer%d-%d 0 0 1\r\nx\r\n", i, round%8*batchSize+k)
 				}
-				_ = nc.SetDeadline(time.Now().Add(WaitTimeout))
+				_ = nc.SetDeadline(time.Now().Add(harness.WaitTimeout))
 				_, err := nc.Write([]byte(request.String()))
 				for range batchSize {
 					line := ""
@@ -64,7 +66,7 @@ func startWriters(c *Cluster, addrs []string) (awaitReplies func(n int64), stop 
 	}
 	awaitReplies = func(n int64) {
 		n += replies.Load()
-		Eventually(c.T, "the writers receive more replies", func() error {
+		harness.Eventually(c.T, "the writers receive more replies", func() error {
 			if got := replies.Load(); got < n {
 				return fmt.Errorf("%d of %d", got, n)
 			}
@@ -81,8 +83,8 @@ func startWriters(c *Cluster, addrs []string) (awaitReplies func(n int64), stop 
 // Nodes are stopped one at a time, as in a rolling upgrade, while clients write through the other
 // nodes. No request fails or is in doubt.
 func TestShutdownFailsNoRequestAtOtherNodes(t *testing.T) {
-	RequireIdleMachine(t)
-	c := &Cluster{T: t}
+	harness.RequireIdleMachine(t)
+	c := &harness.Cluster{T: t}
 	c.GrowTo(4)
 	for _, i := range []int{3, 0} {
 		awaitReplies, stop := startWriters(c, slices.Delete(c.Endpoints(), i, i+1))

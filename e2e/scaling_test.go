@@ -8,16 +8,17 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
 )
 
 // runJobWithKill starts a job and kills victim when only some buckets have migrated. It then
 // restarts victim and waits for the job to finish.
-func runJobWithKill(c *Cluster, node, victim *Member, args ...string) {
+func runJobWithKill(c *harness.Cluster, node, victim *harness.Member, args ...string) {
 	c.T.Helper()
 	job := startJob(c, node, args...)
-	Eventually(c.T, "the job has migrated a bucket", func() error {
+	harness.Eventually(c.T, "the job has migrated a bucket", func() error {
 		j, err := c.ListJobs(node)
 		if err == nil && (j.Running == nil || j.Running.Migrated.Buckets == 0) {
 			err = fmt.Errorf("running job: %+v", j.Running)
@@ -30,13 +31,13 @@ func runJobWithKill(c *Cluster, node, victim *Member, args ...string) {
 		return err
 	})
 	victim.Kill(c.T)
-	Pause(time.Second)
+	harness.Pause(time.Second)
 	for i, m := range c.Members {
 		if m == victim {
 			c.StartNode(i, "")
 		}
 	}
-	Eventually(c.T, "the job ends", func() error {
+	harness.Eventually(c.T, "the job ends", func() error {
 		j, err := c.ListJobs(node)
 		if err != nil {
 			return err
@@ -55,7 +56,7 @@ func runJobWithKill(c *Cluster, node, victim *Member, args ...string) {
 }
 
 // checkBalanced checks that each of n nodes has an equal share of the replicas, within 5%.
-func checkBalanced(c *Cluster, n int) {
+func checkBalanced(c *harness.Cluster, n int) {
 	c.T.Helper()
 	l, err := c.Members[0].ListNodes()
 	if err != nil {
@@ -76,19 +77,19 @@ func checkBalanced(c *Cluster, n int) {
 // nodes. A node is killed during each migration. Operations stay linearizable, no data is lost, and
 // the replicas are balanced after each step.
 func TestGrowAndShrinkUnderKills(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	t.Parallel()
 	maxNodes, duration := 6, 8*time.Second
 	if !testenv.IsThorough() {
 		maxNodes, duration = 4, 6*time.Second
 	}
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	c.WriteKeys(600)
 	first := c.Members[0]
 	c.ChangeCluster(first, "job", "throttle", "3k")
 	for i := 3; i < maxNodes; i++ {
-		c.Members = append(c.Members, &Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true})
+		c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), ManualAttach: true})
 		c.StartNode(i, first.Peer)
 	}
 	m := c.Members
@@ -99,7 +100,7 @@ func TestGrowAndShrinkUnderKills(t *testing.T) {
 	c.CheckLinearizable(duration, c.Endpoints(), func() { runJobWithKill(c, first, first, attach...) }) // Kill the node that received the command
 	c.AwaitStable(maxNodes)
 	checkBalanced(c, maxNodes)
-	for _, victim := range []*Member{m[maxNodes-1], m[2], m[1]}[:maxNodes-3] { // Kill both leaving and remaining nodes
+	for _, victim := range []*harness.Member{m[maxNodes-1], m[2], m[1]}[:maxNodes-3] { // Kill both leaving and remaining nodes
 		n := len(c.Members)
 		leaver := c.Members[n-1]
 		// The leaving node stays up until its clients have finished.
@@ -123,7 +124,7 @@ func TestGrowAndShrinkUnderKills(t *testing.T) {
 }
 
 // startJob waits until the cluster accepts changes, and then runs a command that starts a job.
-func startJob(c *Cluster, node *Member, args ...string) (job api.Job) {
+func startJob(c *harness.Cluster, node *harness.Member, args ...string) (job api.Job) {
 	c.T.Helper()
 	out := c.ChangeCluster(node, append(args, "--yes", "--json")...)
 	if err := json.Unmarshal([]byte(out), &job); err != nil {

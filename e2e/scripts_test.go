@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 )
 
@@ -40,7 +41,7 @@ func TestPipelinedScriptsStayWithinMaxBytes(t *testing.T) {
 
 func TestScriptsFollowLua51(t *testing.T) {
 	t.Parallel()
-	forRedisAndUnkai(t, nil, func(t *testing.T, p *Process) {
+	forRedisAndUnkai(t, nil, func(t *testing.T, p *harness.Process) {
 		c := redistest.Dial(t, p.Addr)
 		for source, want := range map[string]string{
 			"return {string.find('f(x)', ')')}":                     "*[ :4 :4 ]",

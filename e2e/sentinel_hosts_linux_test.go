@@ -6,32 +6,35 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 )
 
 // sentinelHosts is three hosts with a Redis port at 6379 and a Sentinel port at 26379.
 type sentinelHosts struct {
-	*Network
+	*netns.Network
 	t         *testing.T
-	processes [3][]*Process
-	launch    func(host int) []*Process
+	processes [3][]*harness.Process
+	launch    func(host int) []*harness.Process
 	// awaitReplicas waits until any host may fail.
 	awaitReplicas func()
 }
 
-func startUnkaiHosts(t *testing.T) (*sentinelHosts, *Cluster) {
-	h := &sentinelHosts{Network: NewNetwork(t, 3), t: t}
-	c := &Cluster{T: t, UseDefaultTimeout: true, Flags: []string{"--redis", ":6379", "--sentinel", ":26379", "--metrics", ":11090"}}
+func startUnkaiHosts(t *testing.T) (*sentinelHosts, *harness.Cluster) {
+	h := &sentinelHosts{Network: netns.New(t, 3), t: t}
+	c := &harness.Cluster{T: t, UseDefaultTimeout: true, Flags: []string{"--redis", ":6379", "--sentinel", ":26379", "--metrics", ":11090"}}
 	for i, ip := range h.listAddrs("") {
-		c.Members = append(c.Members, &Member{
-			Process:       &Process{Addr: ip + ":11211", HTTPAddr: ip + ":11080"},
+		c.Members = append(c.Members, &harness.Member{
+			Process:       &harness.Process{Addr: ip + ":11211", HTTPAddr: ip + ":11080"},
 			Dir:           filepath.Join(t.TempDir(), "data"),
 			Peer:          ip + ":11011",
 			CommandPrefix: h.ExecPrefix(i),
 		})
 	}
-	h.launch = func(i int) []*Process {
+	h.launch = func(i int) []*harness.Process {
 		c.StartNode(i, c.Members[0].Peer)
-		return []*Process{c.Members[i].Process}
+		return []*harness.Process{c.Members[i].Process}
 	}
 	h.awaitReplicas = func() { c.AwaitStable(3) }
 	h.startHosts(0, 1, 2)
@@ -40,8 +43,8 @@ func startUnkaiHosts(t *testing.T) (*sentinelHosts, *Cluster) {
 
 // startValkeyHosts detects a failure after one second. The default is 30 seconds.
 func startValkeyHosts(t *testing.T) *sentinelHosts {
-	program := RequireCondaProgram(t, "valkey-server")
-	h := &sentinelHosts{Network: NewNetwork(t, 3), t: t}
+	program := harness.RequireCondaProgram(t, "valkey-server")
+	h := &sentinelHosts{Network: netns.New(t, 3), t: t}
 	var arguments [3][][]string
 	for i, ip := range h.listAddrs("") {
 		shared := fmt.Sprintf("bind %s\nprotected-mode no\ndir %s\n", ip, t.TempDir())
@@ -51,19 +54,19 @@ func startValkeyHosts(t *testing.T) *sentinelHosts {
 		}
 		sentinel := shared + "sentinel monitor mymaster " + h.HostIP(0) + " 6379 2\n" +
 			"sentinel down-after-milliseconds mymaster 1000\nsentinel failover-timeout mymaster 3000\n"
-		arguments[i] = [][]string{{program, WriteTempConfig(t, "server.conf", server)}, {program, WriteTempConfig(t, "sentinel.conf", sentinel), "--sentinel"}}
+		arguments[i] = [][]string{{program, harness.WriteTempConfig(t, "server.conf", server)}, {program, harness.WriteTempConfig(t, "sentinel.conf", sentinel), "--sentinel"}}
 	}
-	h.launch = func(i int) (started []*Process) {
+	h.launch = func(i int) (started []*harness.Process) {
 		for _, args := range arguments[i] {
 			command := append(h.ExecPrefix(i), args...)
-			started = append(started, StartProcess(t, fmt.Sprint("valkey ", i+1), command[0], command[1:]...))
+			started = append(started, harness.StartProcess(t, fmt.Sprint("valkey ", i+1), command[0], command[1:]...))
 		}
 		return started
 	}
 	h.awaitReplicas = func() {
-		Eventually(t, "each sentinel knows two replicas and two sentinels", func() error {
+		harness.Eventually(t, "each sentinel knows two replicas and two sentinels", func() error {
 			for _, addr := range h.listAddrs(":26379") {
-				state := QueryOnce(t, addr, "SENTINEL", "REPLICAS", "mymaster") + QueryOnce(t, addr, "SENTINEL", "SENTINELS", "mymaster")
+				state := harness.QueryOnce(t, addr, "SENTINEL", "REPLICAS", "mymaster") + harness.QueryOnce(t, addr, "SENTINEL", "SENTINELS", "mymaster")
 				for _, want := range []string{`"master-link-status" $"ok"`, `"flags" $"slave"`, `"flags" $"sentinel`} {
 					if strings.Count(state, want) != 2 {
 						return fmt.Errorf("%s reports %s", addr, state)
@@ -91,10 +94,10 @@ func (h *sentinelHosts) startHosts(hosts ...int) {
 
 // awaitMaster returns the host that all sentinels name.
 func (h *sentinelHosts) awaitMaster() (master int) {
-	Eventually(h.t, "the sentinels agree", func() error {
+	harness.Eventually(h.t, "the sentinels agree", func() error {
 		var replies []string
 		for _, addr := range h.listAddrs(":26379") {
-			replies = append(replies, QueryOnce(h.t, addr, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"))
+			replies = append(replies, harness.QueryOnce(h.t, addr, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"))
 		}
 		master = slices.IndexFunc(h.listAddrs(""), func(ip string) bool { return replies[0] == fmt.Sprintf(`*[ $%q $"6379" ]`, ip) })
 		if master < 0 || slices.Min(replies) != slices.Max(replies) {
@@ -128,7 +131,7 @@ func (h *sentinelHosts) restartAll(last int, during func()) {
 // isolateHost cuts a host off from the others. Clients still reach it.
 func (h *sentinelHosts) isolateHost(i int, during func()) {
 	others := []int{(i + 1) % 3, (i + 2) % 3}
-	h.SetPartition(h.t, LinksBetween([]int{i}, others)...)
+	h.SetPartition(h.t, netns.LinksBetween([]int{i}, others)...)
 	during()
 	h.SetPartition(h.t)
 	h.startHosts()

@@ -12,13 +12,16 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
+	"unkai/e2e/internal/netns"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
 
 // keyWriter is a client program that prints each acknowledged key, and logs each error.
 type keyWriter struct {
-	*Process
+	*harness.Process
 	mu      sync.Mutex
 	partial []byte
 	acks    []keyAck
@@ -34,7 +37,7 @@ func startKeyWriter(t *testing.T, h *sentinelHosts, command []string) *keyWriter
 	w := new(keyWriter)
 	cmd := exec.Command(command[0], slices.Concat(command[1:], h.listAddrs(""))...)
 	cmd.Stdout = w
-	w.Process = StartCommand(t, command[len(command)-1], cmd)
+	w.Process = harness.StartCommand(t, command[len(command)-1], cmd)
 	return w
 }
 
@@ -58,12 +61,12 @@ func (w *keyWriter) listAcksSince(start time.Time) []keyAck {
 func awaitNewAcks(t *testing.T, writers []*keyWriter) {
 	start := time.Now()
 	for _, w := range writers {
-		Eventually(t, w.Name+" writes", func() error {
+		harness.Eventually(t, w.Name+" writes", func() error {
 			if w.HasExited() {
 				t.Fatalf("%s exited:\n%s", w.Name, w.Output)
 			}
 			if len(w.listAcksSince(start)) < 10 {
-				return ErrNotYet
+				return harness.ErrNotYet
 			}
 			return nil
 		})
@@ -123,12 +126,12 @@ func measureFailovers(t *testing.T, h *sentinelHosts, commands [][]string) (resu
 }
 
 func TestLibrariesFollowSentinel(t *testing.T) {
-	RequireFullTier(t)
-	RequireCondaProgram(t, "valkey-server")
-	UseGlobalNodeModules(t)
+	harness.RequireFullTier(t)
+	harness.RequireCondaProgram(t, "valkey-server")
+	harness.UseGlobalNodeModules(t)
 	node := testenv.RequireProgram(t, "node", "nodejs")
 	goWriter := filepath.Join(t.TempDir(), "writer")
-	MustRunProgram(t, "go", "build", "-C", "testdata/redis/go", "-o", goWriter, "./sentinel")
+	harness.MustRunProgram(t, "go", "build", "-C", "testdata/redis/go", "-o", goWriter, "./sentinel")
 	commands := [][]string{
 		{requireCurrentPython(t), "testdata/sentinel/writer.py", "redis-py"},
 		{node, "testdata/sentinel/writer.js", "ioredis"},
@@ -166,13 +169,13 @@ func TestLibrariesFollowSentinel(t *testing.T) {
 // node-redis holds all commands while it queries the sentinels, and always tries the first one first. With
 // the manual's settings, it continues although that host neither responds nor refuses connections.
 func TestNodeRedisLeavesUnresponsiveHost(t *testing.T) {
-	RequireFullTier(t)
-	UseGlobalNodeModules(t)
+	harness.RequireFullTier(t)
+	harness.UseGlobalNodeModules(t)
 	command := []string{testenv.RequireProgram(t, "node", "nodejs"), "testdata/sentinel/writer.js", "node-redis"}
 	for name, inject := range map[string]func(h *sentinelHosts){
 		"unreachable": func(h *sentinelHosts) {
-			fromClients := Link{From: h.Hosts, To: 0}
-			h.SetPartition(h.t, append(LinksBetween([]int{0}, []int{1, 2}), fromClients)...)
+			fromClients := netns.Link{From: h.Hosts, To: 0}
+			h.SetPartition(h.t, append(netns.LinksBetween([]int{0}, []int{1, 2}), fromClients)...)
 		},
 		"paused": func(h *sentinelHosts) { h.processes[0][0].SendSignal(h.t, syscall.SIGSTOP) },
 	} {
@@ -196,25 +199,25 @@ func TestNodeRedisLeavesUnresponsiveHost(t *testing.T) {
 }
 
 func TestSentinelsLeaveMasterWithHungDisk(t *testing.T) {
-	RequireFullTier(t)
-	disk := MountLoopDisk(t)
-	c := &Cluster{T: t, Members: []*Member{{Dir: filepath.Join(disk, "data")}}}
-	data := []string{FreeAddr(t), FreeAddr(t)}
-	sentinels := []string{FreeAddr(t), FreeAddr(t)}
+	harness.RequireFullTier(t)
+	disk := mount.Freezable(t)
+	c := &harness.Cluster{T: t, Members: []*harness.Member{{Dir: filepath.Join(disk, "data")}}}
+	data := []string{harness.FreeAddr(t), harness.FreeAddr(t)}
+	sentinels := []string{harness.FreeAddr(t), harness.FreeAddr(t)}
 	c.Flags = []string{"--redis", data[0], "--sentinel", sentinels[0]}
 	c.StartNode(0, "")
 	c.Flags = nil
 	c.GrowTo(2)
 	c.Flags = []string{"--redis", data[1], "--sentinel", sentinels[1]}
 	c.GrowTo(3)
-	AwaitMasterAt(t, sentinels[1], data[0])
+	harness.AwaitMasterAt(t, sentinels[1], data[0])
 	client := redistest.Dial(t, data[0])
-	MustRunProgram(t, "fsfreeze", "--freeze", disk)
-	defer MustRunProgram(t, "fsfreeze", "--unfreeze", disk)
+	harness.MustRunProgram(t, "fsfreeze", "--freeze", disk)
+	defer harness.MustRunProgram(t, "fsfreeze", "--unfreeze", disk)
 	if got := client.Receive(); got != "!EOF" {
 		t.Errorf("a client of the slow master got %s, want EOF", got)
 	}
 	for _, sentinel := range sentinels {
-		AwaitMasterAt(t, sentinel, data[1])
+		harness.AwaitMasterAt(t, sentinel, data[1])
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
@@ -15,8 +16,8 @@ import (
 func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	dir, data, sentinel := CreateCertificates(t), FreeAddr(t), FreeAddr(t)
-	node := NewServerConfig(t, "memory", "--redis", data, "--sentinel", sentinel, "--sentinel-name", "shop", "--advertise-redis", "db1.example:7000",
+	dir, data, sentinel := harness.CreateCertificates(t), harness.FreeAddr(t), harness.FreeAddr(t)
+	node := harness.NewServerConfig(t, "memory", "--redis", data, "--sentinel", sentinel, "--sentinel-name", "shop", "--advertise-redis", "db1.example:7000",
 		"--tls-cert", filepath.Join(dir, "node.crt"), "--tls-key", filepath.Join(dir, "node.key"), "--tls-optional", "http").StartAsync(t)
 	roots := x509.NewCertPool()
 	if ca, err := os.ReadFile(filepath.Join(dir, "ca.crt")); err != nil || !roots.AppendCertsFromPEM(ca) {
@@ -24,7 +25,7 @@ func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
 	}
 	dial := func(addr string) *redistest.Client {
 		var conn net.Conn
-		Eventually(t, addr+" accepts clients", func() (err error) {
+		harness.Eventually(t, addr+" accepts clients", func() (err error) {
 			conn, err = tls.Dial("tcp", addr, &tls.Config{RootCAs: roots})
 			return err
 		})
@@ -32,8 +33,8 @@ func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
 	}
 	dial(sentinel)
 	const password = "a-long-enough-password"
-	RunProgram(t, 0, BinaryPath(t), "user", "add", "ops", "--can", "operate", "--password-file", WriteTempConfig(t, "password", password), "--http", node.HTTPAddr)
-	RunProgram(t, 0, BinaryPath(t), "user", "require", "--yes", "--http", node.HTTPAddr)
+	harness.RunProgram(t, 0, harness.BinaryPath(t), "user", "add", "ops", "--can", "operate", "--password-file", harness.WriteTempConfig(t, "password", password), "--http", node.HTTPAddr)
+	harness.RunProgram(t, 0, harness.BinaryPath(t), "user", "require", "--yes", "--http", node.HTTPAddr)
 	dial(data).Want("GET k", "-NOAUTH...")
 	c := dial(sentinel)
 	c.Want("HELLO 2", `*[ $"server"...`)

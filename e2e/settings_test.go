@@ -7,13 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/certtest"
 )
 
 // A member ignores a new --zone or --weight. Its log and its status name the commands that apply them.
 func TestIgnoredZoneAndWeightAreReported(t *testing.T) {
 	t.Parallel()
-	c := &Cluster{T: t, Flags: []string{"--buckets", "16"}}
+	c := &harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}
 	c.GrowTo(1)
 	m := c.Members[0]
 	id := c.NodeID(m)
@@ -21,7 +22,7 @@ func TestIgnoredZoneAndWeightAreReported(t *testing.T) {
 	c.Flags = append(c.Flags, "--zone", "rack7", "--weight", "3")
 	c.StartNode(0, "")
 	c.AwaitStable(1)
-	readStatus := func() string { return RunProgram(t, 0, BinaryPath(t), "status", "--http", m.HTTPAddr) }
+	readStatus := func() string { return harness.RunProgram(t, 0, harness.BinaryPath(t), "status", "--http", m.HTTPAddr) }
 	for _, command := range []string{"rezone " + id + " rack7", "weigh " + id + " 3"} {
 		advice := "unkai " + command
 		if status := readStatus(); !strings.Contains(status, advice) {
@@ -48,12 +49,12 @@ func TestGatewayReportsWrongPeerName(t *testing.T) {
 		ca.WriteLeaf(cert, name, lifetime)
 		return []string{"--tls-cert", cert, "--tls-ca", caFile, "--tls-optional", "listen,http"}
 	}
-	peer := FreeAddr(t)
-	NewServerConfig(t, "memory", append(tlsFlags("unkai-node"), "--peer", peer)...).Start(t)
+	peer := harness.FreeAddr(t)
+	harness.NewServerConfig(t, "memory", append(tlsFlags("unkai-node"), "--peer", peer)...).Start(t)
 
-	httpAddr := FreeAddr(t)
-	args := []string{"gateway", "--join", peer, "--listen", FreeAddr(t), "--http", httpAddr}
-	gateway := &Member{Process: StartProcess(t, "gateway", BinaryPath(t), append(args, tlsFlags("gateway.unkai-node")...)...)}
+	httpAddr := harness.FreeAddr(t)
+	args := []string{"gateway", "--join", peer, "--listen", harness.FreeAddr(t), "--http", httpAddr}
+	gateway := &harness.Member{Process: harness.StartProcess(t, "gateway", harness.BinaryPath(t), append(args, tlsFlags("gateway.unkai-node")...)...)}
 	gateway.HTTPAddr = httpAddr
 	gateway.AwaitLog(t, cause)
 
@@ -61,7 +62,7 @@ func TestGatewayReportsWrongPeerName(t *testing.T) {
 		t.Errorf("/readyz: %d %s", code, text)
 	}
 	for _, command := range []string{"status", "health"} {
-		if out := RunProgram(t, 1, BinaryPath(t), command, "--http", httpAddr); !strings.Contains(out, cause) {
+		if out := harness.RunProgram(t, 1, harness.BinaryPath(t), command, "--http", httpAddr); !strings.Contains(out, cause) {
 			t.Errorf("unkai %s does not give the cause: %s", command, out)
 		}
 	}

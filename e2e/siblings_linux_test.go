@@ -10,13 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 	"unkai/internal/api"
 )
 
 // flappingCluster is five nodes with the always-writable prefix "w:". The link of the last one flaps.
 type flappingCluster struct {
-	*Cluster
-	network *Network
+	*harness.Cluster
+	network *netns.Network
 }
 
 const flappingNode = 4
@@ -24,7 +26,7 @@ const flappingNode = 4
 var largeValueFlags = []string{"--max-value", "4MiB", "--buckets", "16"}
 
 func startFlappingCluster(t *testing.T) *flappingCluster {
-	c := &flappingCluster{&Cluster{T: t, Flags: largeValueFlags}, NewNetwork(t, flappingNode+1)}
+	c := &flappingCluster{&harness.Cluster{T: t, Flags: largeValueFlags}, netns.New(t, flappingNode+1)}
 	c.network.StartNodes(c.Cluster)
 	c.MustRunCLI(c.Members[0], "namespace", "set", "w:", "--r", "1", "--w", "1", "--yes")
 	c.AwaitStable(len(c.Members))
@@ -47,10 +49,10 @@ func (c *flappingCluster) findForeignKey(prefix string) (key string, replicas []
 }
 
 // duringPartition isolates the flapping node while f runs, and then waits until it has few hints left.
-func (c *flappingCluster) duringPartition(hintsLeft int64, f func(isolated *Conn)) {
-	c.network.SetPartition(c.T, LinksBetween([]int{0, 1, 2, 3}, []int{flappingNode})...)
+func (c *flappingCluster) duringPartition(hintsLeft int64, f func(isolated *harness.Conn)) {
+	c.network.SetPartition(c.T, netns.LinksBetween([]int{0, 1, 2, 3}, []int{flappingNode})...)
 	c.awaitFlappingNode(func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == flappingNode })
-	f(Connect(c.T, c.Members[flappingNode].Process))
+	f(harness.Connect(c.T, c.Members[flappingNode].Process))
 	c.network.SetPartition(c.T)
 	c.awaitFlappingNode(func(s *api.Status) bool {
 		return len(s.FaultTolerance.Unreachable) == 0 && s.Eventual.Hints <= hintsLeft
@@ -59,7 +61,7 @@ func (c *flappingCluster) duringPartition(hintsLeft int64, f func(isolated *Conn
 
 func (c *flappingCluster) awaitFlappingNode(isDone func(*api.Status) bool) {
 	c.T.Helper()
-	Eventually(c.T, "the flapping node has the expected status", func() error {
+	harness.Eventually(c.T, "the flapping node has the expected status", func() error {
 		var s api.Status
 		if err := c.Members[flappingNode].GetJSON("/v1/status", &s); err != nil || isDone(&s) {
 			return err
@@ -69,9 +71,9 @@ func (c *flappingCluster) awaitFlappingNode(isDone func(*api.Status) bool) {
 }
 
 // expectLine is ExpectReply without the read of a strong key, which would fail at an isolated node.
-func expectLine(t *testing.T, conn *Conn, request, want string) {
+func expectLine(t *testing.T, conn *harness.Conn, request, want string) {
 	t.Helper()
-	if err := conn.SetDeadline(time.Now().Add(WaitTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.WriteString(conn, request); err != nil {
@@ -82,7 +84,7 @@ func expectLine(t *testing.T, conn *Conn, request, want string) {
 	}
 }
 
-func countValues(c *Cluster, key string) int {
+func countValues(c *harness.Cluster, key string) int {
 	c.T.Helper()
 	var item struct{ Siblings []json.RawMessage }
 	out, err := c.RunCLI(c.Members[0], "get", key, "--json")
@@ -94,14 +96,14 @@ func countValues(c *Cluster, key string) int {
 
 // Writes behind a flapping link leave records that can be read, repaired, moved, backed up and restored.
 func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	c := startFlappingCluster(t)
 	first := c.Members[0]
 	overwritten, _ := c.findForeignKey("w:set")
 	crowded, replicas := c.findForeignKey("w:add")
 	added, _ := c.findForeignKey("w:counter")
 	vivified, _ := c.findForeignKey("w:limiter")
-	count := func(conn *Conn) {
+	count := func(conn *harness.Conn) {
 		expectLine(t, conn, "add "+added+" 0 0 1\r\n1\r\n", "STORED")
 		expectLine(t, conn, "incr "+added+" 5\r\n", "6")
 		expectLine(t, conn, "ma "+vivified+" N0 J1\r\n", "HD")
@@ -110,18 +112,18 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 	const fitting = 4 // Siblings of 4 MiB
 	for i := range 18 {
 		value := fmt.Sprintf("%d\r\n%s\r\n", 4<<20, strings.Repeat(string(rune('a'+i)), 4<<20))
-		c.duringPartition(min(int64(i/fitting), 1), func(isolated *Conn) {
+		c.duringPartition(min(int64(i/fitting), 1), func(isolated *harness.Conn) {
 			expectLine(t, isolated, "set "+overwritten+" 0 0 "+value, "STORED")
 			if i <= fitting {
 				expectLine(t, isolated, "add "+crowded+" 0 0 "+value, "STORED")
 			}
 			if i == 0 {
 				count(isolated)
-				count(Connect(t, first.Process))
+				count(harness.Connect(t, first.Process))
 			}
 		})
 	}
-	conn := Connect(t, first.Process)
+	conn := harness.Connect(t, first.Process)
 	expectLine(t, conn, "incr "+added+" 0\r\n", "11")
 	expectLine(t, conn, "incr "+vivified+" 0\r\n", "12")
 	if n := countValues(c.Cluster, overwritten); n != 1 {
@@ -135,7 +137,7 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 
 	backup := filepath.Join(t.TempDir(), "backup")
 	c.MustRunCLI(first, "backup", backup)
-	restored := &Cluster{T: t, Flags: largeValueFlags}
+	restored := &harness.Cluster{T: t, Flags: largeValueFlags}
 	restored.GrowTo(3)
 	restored.MustRunCLI(restored.Members[0], "restore", backup)
 	if n := countValues(restored, crowded); n < fitting {

@@ -17,6 +17,9 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"unkai/client"
+	"unkai/e2e/internal/cgroup"
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 )
@@ -29,7 +32,7 @@ type requestLog struct {
 }
 
 // startMixedLoad has 16 clients send gets and 20 % sets to the members in turn. Four more share a Go client.
-func startMixedLoad(t testing.TB, members ...*Member) *requestLog {
+func startMixedLoad(t testing.TB, members ...*harness.Member) *requestLog {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	l := &requestLog{failed: map[time.Time]error{}, stop: func() { cancel(); running.Wait() }}
@@ -40,7 +43,7 @@ func startMixedLoad(t testing.TB, members ...*Member) *requestLog {
 	t.Cleanup(func() { _ = goClient.Close() })
 	for i := range 20 {
 		plain := memcache.New(members[i%len(members)].Addr)
-		plain.Timeout = WaitTimeout
+		plain.Timeout = harness.WaitTimeout
 		running.Go(func() {
 			for wait.Sleep(ctx, 2*time.Millisecond) == nil {
 				var err error
@@ -78,9 +81,9 @@ func (l *requestLog) expectNoFailureSince(t testing.TB, since time.Time) {
 	}
 }
 
-func awaitSlowNode(c *Cluster, observer *Member, cause string, mustStall bool) (ft *api.FaultTolerance) {
+func awaitSlowNode(c *harness.Cluster, observer *harness.Member, cause string, mustStall bool) (ft *api.FaultTolerance) {
 	c.T.Helper()
-	Eventually(c.T, "a slow "+cause+" is reported", func() error {
+	harness.Eventually(c.T, "a slow "+cause+" is reported", func() error {
 		var s api.Status
 		if err := observer.GetJSON("/v1/status", &s); err != nil {
 			return err
@@ -95,8 +98,8 @@ func awaitSlowNode(c *Cluster, observer *Member, cause string, mustStall bool) (
 
 // The node that serves all clients waits for its own work, which is no fault.
 func TestBusyNodeIsNotSlow(t *testing.T) {
-	RequireIdleMachine(t)
-	c := &Cluster{T: t}
+	harness.RequireIdleMachine(t)
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	for _, load := range []string{"--connections 800 --reads 50", "--connections 16 --pipeline 500 --reads 0"} {
 		c.RunWhenReady(c.Members[0], strings.Fields("bench --yes --keep --preload=false --duration 15s "+load)...)
@@ -106,9 +109,9 @@ func TestBusyNodeIsNotSlow(t *testing.T) {
 
 // All nodes serve their clients while one disk hangs, and the operator can see and replace that node.
 func TestHungDisk(t *testing.T) {
-	RequireFullTier(t)
-	disk := MountLoopDisk(t)
-	c := &Cluster{T: t, UseDefaultTimeout: true, Members: []*Member{{Dir: filepath.Join(disk, "data")}}}
+	harness.RequireFullTier(t)
+	disk := mount.Freezable(t)
+	c := &harness.Cluster{T: t, UseDefaultTimeout: true, Members: []*harness.Member{{Dir: filepath.Join(disk, "data")}}}
 	c.StartNode(0, "")
 	c.GrowTo(3)
 	hung, healthy := c.Members[0], c.Members[1]
@@ -116,8 +119,8 @@ func TestHungDisk(t *testing.T) {
 	load := startMixedLoad(t, clients...)
 	defer load.stop()
 	c.WriteKeys(200)
-	MustRunProgram(t, "fsfreeze", "--freeze", disk)
-	defer MustRunProgram(t, "fsfreeze", "--unfreeze", disk)
+	harness.MustRunProgram(t, "fsfreeze", "--freeze", disk)
+	defer harness.MustRunProgram(t, "fsfreeze", "--unfreeze", disk)
 	noticedAt := time.Now().Add(time.Second)
 	c.CheckLinearizable(0, c.Endpoints(), func() {
 		for _, m := range c.Members {
@@ -127,16 +130,16 @@ func TestHungDisk(t *testing.T) {
 		}
 	})
 	// A write that races with a flush is in doubt while one replica does not respond.
-	Pause(3 * time.Second)
+	harness.Pause(3 * time.Second)
 	load.stop()
 	load.expectNoFailureSince(t, noticedAt)
 	for _, m := range clients {
-		Connect(t, m.Process).ExpectReply(t, "flush_all\r\nget stays1\r\n", "OK\nEND")
+		harness.Connect(t, m.Process).ExpectReply(t, "flush_all\r\nget stays1\r\n", "OK\nEND")
 	}
 	load = startMixedLoad(t, clients...)
 	defer load.stop()
 	c.WriteKeys(200)
-	Pause(10 * time.Second) // The node tries to save its address book
+	harness.Pause(10 * time.Second) // The node tries to save its address book
 	if code, text := hung.HTTPGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "disk") {
 		t.Errorf("/readyz: %d %s", code, text)
 	}
@@ -159,7 +162,7 @@ func TestHungDisk(t *testing.T) {
 		t.Errorf("a backup through the hung node lacks the user: %s", out)
 	}
 
-	c.Members = append(c.Members, &Member{Dir: t.TempDir(), ManualAttach: true})
+	c.Members = append(c.Members, &harness.Member{Dir: t.TempDir(), ManualAttach: true})
 	c.StartNode(3, healthy.Peer)
 	c.MustRunCLI(healthy, "replace", hung.Peer, c.Members[3].Peer, "--yes")
 	c.Members = c.Members[1:]
@@ -169,18 +172,18 @@ func TestHungDisk(t *testing.T) {
 
 // A disk can hang between the fsync of a commit and the update of the file "synced".
 func TestHungSyncedFileDoesNotPauseNode(t *testing.T) {
-	RequireIdleMachine(t)
-	disk := MountLoopDisk(t)
-	c := &Cluster{T: t}
+	harness.RequireIdleMachine(t)
+	disk := mount.Freezable(t)
+	c := &harness.Cluster{T: t}
 	c.GrowTo(3)
 	hung := c.Members[2]
 	hung.StopGracefully(t)
-	MustRunProgram(t, "mv", filepath.Join(hung.Dir, "synced"), disk)
-	MustRunProgram(t, "ln", "-s", filepath.Join(disk, "synced"), hung.Dir)
+	harness.MustRunProgram(t, "mv", filepath.Join(hung.Dir, "synced"), disk)
+	harness.MustRunProgram(t, "ln", "-s", filepath.Join(disk, "synced"), hung.Dir)
 	c.StartNode(2, "")
 	c.AwaitStable(3)
-	MustRunProgram(t, "fsfreeze", "--freeze", disk)
-	defer MustRunProgram(t, "fsfreeze", "--unfreeze", disk)
+	harness.MustRunProgram(t, "fsfreeze", "--freeze", disk)
+	defer harness.MustRunProgram(t, "fsfreeze", "--unfreeze", disk)
 	for _, m := range c.Members {
 		awaitSlowNode(c, m, "disk", true)
 	}
@@ -190,9 +193,9 @@ func TestHungSyncedFileDoesNotPauseNode(t *testing.T) {
 }
 
 func TestStarvedNode(t *testing.T) {
-	RequireFullTier(t)
-	group := NewCgroup(t, "cpu")
-	c := &Cluster{T: t, UseDefaultTimeout: true, Members: []*Member{{Dir: t.TempDir(), CommandPrefix: group.CommandPrefix()}}}
+	harness.RequireFullTier(t)
+	group := cgroup.New(t, "cpu")
+	c := &harness.Cluster{T: t, UseDefaultTimeout: true, Members: []*harness.Member{{Dir: t.TempDir(), CommandPrefix: group.CommandPrefix()}}}
 	c.StartNode(0, "")
 	c.GrowTo(3)
 	load := startMixedLoad(t, c.Members[1], c.Members[2], c.StartGateway(c.Members[1].Peer))
@@ -203,38 +206,38 @@ func TestStarvedNode(t *testing.T) {
 	c.CheckLinearizable(5*time.Second, c.Endpoints()[1:], func() { awaitSlowNode(c, c.Members[1], "cpu", false) })
 	group.LimitCPU(2)
 	c.AwaitCLIOutput(c.Members[1], "healthy", "status")
-	Pause(2 * time.Second)
+	harness.Pause(2 * time.Second)
 	load.stop()
 	load.expectNoFailureSince(t, noticedAt)
 }
 
 func TestRestartedNodeTakesKeysBack(t *testing.T) {
-	RequireFullTier(t)
-	c := &Cluster{T: t, UseDefaultTimeout: true}
+	harness.RequireFullTier(t)
+	c := &harness.Cluster{T: t, UseDefaultTimeout: true}
 	c.GrowTo(3)
 	load := startMixedLoad(t, c.StartGateway(c.Members[0].Peer))
 	defer load.stop()
 	for round := range 12 {
 		c.Members[round%3].Kill(t)
-		Pause(time.Second)
+		harness.Pause(time.Second)
 		restartedAt := time.Now()
 		c.StartNode(round%3, "")
-		Pause(2 * time.Second)
+		harness.Pause(2 * time.Second)
 		load.expectNoFailureSince(t, restartedAt)
 	}
 }
 
 func TestNodeWithBlockedLogReconnects(t *testing.T) {
-	RequireFullTier(t)
+	harness.RequireFullTier(t)
 	pipe := filepath.Join(t.TempDir(), "stderr")
-	MustRunProgram(t, "mkfifo", pipe)
+	harness.MustRunProgram(t, "mkfifo", pipe)
 	fd, err := syscall.Open(pipe, syscall.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &Cluster{T: t}
+	c := &harness.Cluster{T: t}
 	c.GrowTo(2)
-	blocked := &Member{Dir: t.TempDir(), CommandPrefix: []string{"sh", "-c", `exec "$@" 2>"$0"`, pipe}}
+	blocked := &harness.Member{Dir: t.TempDir(), CommandPrefix: []string{"sh", "-c", `exec "$@" 2>"$0"`, pipe}}
 	c.Members = append(c.Members, blocked)
 	t.Cleanup(func() { _ = syscall.Close(fd) })
 	c.LaunchNode(2, c.Members[0].Peer)
@@ -247,5 +250,5 @@ func TestNodeWithBlockedLogReconnects(t *testing.T) {
 	c.AwaitCLIOutput(blocked, "healthy", "status")
 	c.Members[1].Kill(t)
 	c.AwaitCLIOutput(blocked, "all keys are available", "status")
-	Connect(t, blocked.Process).ExpectReply(t, "set k 0 0 1\r\nv\r\n", "STORED")
+	harness.Connect(t, blocked.Process).ExpectReply(t, "set k 0 0 1\r\nv\r\n", "STORED")
 }

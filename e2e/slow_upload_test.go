@@ -6,16 +6,18 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/e2e/internal/harness"
 )
 
 // At --max-connections, a new client does not evict one that uploads a value at 50 kB/s.
 func TestSteadyUploadKeepsItsConnection(t *testing.T) {
-	RequireIdleMachine(t)
+	harness.RequireIdleMachine(t)
 	const size, piece, slowPieces = 900_000, 5000, 40
-	node := NewServerConfig(t, "memory", "--max-connections", "1").Start(t)
-	var uploader *Conn
-	Eventually(t, "the only slot is free", func() error {
-		uploader = Connect(t, node)
+	node := harness.NewServerConfig(t, "memory", "--max-connections", "1").Start(t)
+	var uploader *harness.Conn
+	harness.Eventually(t, "the only slot is free", func() error {
+		uploader = harness.Connect(t, node)
 		_, err := uploader.RoundTrip(nil)
 		return err
 	})
@@ -30,7 +32,7 @@ func TestSteadyUploadKeepsItsConnection(t *testing.T) {
 		if node.CheckServing() == nil {
 			t.Fatal("a new client has taken the slot")
 		}
-		Pause(100 * time.Millisecond)
+		harness.Pause(100 * time.Millisecond)
 	}
 	uploader.ExpectReply(t, strings.Repeat("v", size-slowPieces*piece)+"\r\n", "STORED")
 }

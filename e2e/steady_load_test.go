@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -25,7 +26,7 @@ type steadyLoad struct {
 	maxLatencyMs                 atomic.Int64 // Since the last reset
 }
 
-func startSteadyLoad(c *Cluster, g *Member) *steadyLoad {
+func startSteadyLoad(c *harness.Cluster, g *harness.Member) *steadyLoad {
 	s := new(steadyLoad)
 	python, php := testenv.RequireProgram(c.T, "/usr/bin/python3", "python3"), requirePHP(c.T)
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
@@ -69,23 +70,23 @@ var everyNode = flag.Bool("every-node", false, "apply each fault to every node, 
 // machine stalls.
 func TestApplicationsSurviveNodeFaults(t *testing.T) {
 	if !*everyNode {
-		RequireIdleMachine(t)
+		harness.RequireIdleMachine(t)
 	}
-	c := &Cluster{T: t, UseDefaultTimeout: *everyNode}
+	c := &harness.Cluster{T: t, UseDefaultTimeout: *everyNode}
 	c.GrowTo(5)
 	s := startSteadyLoad(c, c.StartGateway(c.Members[0].Peer))
 	runPhase := func(phase string, injectFaults func()) {
 		done, inDoubt, failed := s.done.Load(), s.inDoubt.Load(), s.failed.Load()
 		s.maxLatencyMs.Store(0)
 		injectFaults()
-		Pause(1500 * time.Millisecond) // The applications report once per second
+		harness.Pause(1500 * time.Millisecond) // The applications report once per second
 		t.Logf("%s: %d operations, %d in doubt, %d failed, the longest took %d ms", phase,
 			s.done.Load()-done, s.inDoubt.Load()-inDoubt, s.failed.Load()-failed, s.maxLatencyMs.Load())
 		if n := s.inDoubt.Load() - inDoubt; n > 2*int64(len(s.apps)) {
 			t.Errorf("%s: %d changes are in doubt", phase, n)
 		}
 	}
-	Eventually(t, "the applications have started", func() error {
+	harness.Eventually(t, "the applications have started", func() error {
 		if s.done.Load() == 0 {
 			return errors.New("no operations yet")
 		}
@@ -104,7 +105,7 @@ func TestApplicationsSurviveNodeFaults(t *testing.T) {
 		})
 		runPhase("a node is paused", func() {
 			c.Members[paused].SendSignal(t, syscall.SIGSTOP)
-			Pause(3 * time.Second)
+			harness.Pause(3 * time.Second)
 			c.Members[paused].SendSignal(t, syscall.SIGCONT)
 			c.AwaitStable(5)
 		})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"unkai/e2e/internal/harness"
 	"unkai/internal/test/testenv"
 )
 
@@ -22,9 +23,9 @@ import (
 func TestLibmemcachedListsAllKeys(t *testing.T) {
 	t.Parallel()
 	php, memcdump := requirePHP(t), testenv.RequireProgram(t, "memcdump", "libmemcached-tools")
-	node := NewServerConfig(t, "memory").Start(t)
+	node := harness.NewServerConfig(t, "memory").Start(t)
 	client := memcache.New(node.Addr)
-	client.Timeout = WaitTimeout
+	client.Timeout = harness.WaitTimeout
 	defer func() { _ = client.Close() }()
 	var want []string
 	for i := range 300 {
@@ -56,15 +57,15 @@ http {
 func TestConditionalWriteBehindNginx(t *testing.T) {
 	t.Parallel()
 	program := testenv.RequireProgram(t, "/usr/sbin/nginx", "nginx")
-	node := NewServerConfig(t, "memory", "--http-hosts", "store").Start(t)
-	dir, addr := t.TempDir(), FreeAddr(t)
+	node := harness.NewServerConfig(t, "memory", "--http-hosts", "store").Start(t)
+	dir, addr := t.TempDir(), harness.FreeAddr(t)
 	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), fmt.Appendf(nil, compressingNginx, node.HTTPAddr, addr), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	nginx := StartProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	nginx := harness.StartProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
 	nginx.Addr = addr
-	Connect(t, nginx) // Waits until it listens
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: WaitTimeout}
+	harness.Connect(t, nginx) // Waits until it listens
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: harness.WaitTimeout}
 	send := func(method, ifMatch string, want int) (http.Header, error) {
 		var body io.Reader
 		if method == http.MethodPut {
@@ -87,7 +88,7 @@ func TestConditionalWriteBehindNginx(t *testing.T) {
 		}
 		return w.Header, nil
 	}
-	MustSucceed(t, "write through nginx", func() error {
+	harness.MustSucceed(t, "write through nginx", func() error {
 		_, err := send(http.MethodPut, "", http.StatusNoContent)
 		return err
 	})
@@ -104,7 +105,7 @@ func TestConditionalWriteBehindNginx(t *testing.T) {
 
 func TestBenchLeavesOnlyApplicationKeys(t *testing.T) {
 	t.Parallel()
-	node := NewServerConfig(t, "memory").Start(t)
+	node := harness.NewServerConfig(t, "memory").Start(t)
 	c, err := net.Dial("tcp", node.Addr)
 	if err != nil {
 		t.Fatal(err)
@@ -123,7 +124,7 @@ func TestBenchLeavesOnlyApplicationKeys(t *testing.T) {
 		}
 	}
 	expect("set key:07 0 0 4\r\nmine\r\n", "STORED")
-	if out, err := exec.Command(BinaryPath(t), "bench", "--endpoint", node.Addr, "--prefix", "key:", "--connections", "4", "--keys", "100", "--operations", "500", "--timeout", "1m").CombinedOutput(); err != nil {
+	if out, err := exec.Command(harness.BinaryPath(t), "bench", "--endpoint", node.Addr, "--prefix", "key:", "--connections", "4", "--keys", "100", "--operations", "500", "--timeout", "1m").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	expect("mg key:07 v\r\nlru_crawler mgdump all\r\n", "VA 4", "mine", "mg key:07", "EN")

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"unkai/e2e/internal/harness"
 )
 
 // A transcript is a session recorded from a real memcached:
@@ -91,9 +93,9 @@ func writeTranscript(t testing.TB, path string, steps []transcriptStep, end []st
 }
 
 // playTranscript sends each request and passes the canonical reply to onReply.
-func playTranscript(t testing.TB, p *Process, steps []transcriptStep, onReply func(s *transcriptStep, got []string)) {
+func playTranscript(t testing.TB, p *harness.Process, steps []transcriptStep, onReply func(s *transcriptStep, got []string)) {
 	t.Helper()
-	conn := Connect(t, p)
+	conn := harness.Connect(t, p)
 	conn.ExpectReply(t, "flush_all\r\n", "OK")
 	n := newCASTable()
 	for i := range steps {
@@ -116,10 +118,10 @@ func playTranscript(t testing.TB, p *Process, steps []transcriptStep, onReply fu
 		case err == nil:
 		case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 			got = append(got, closedMarker)
-			conn = Connect(t, p)
+			conn = harness.Connect(t, p)
 		default:
 			got = append(got, fmt.Sprintf("{%v}", err))
-			conn = Connect(t, p)
+			conn = harness.Connect(t, p)
 		}
 		onReply(s, got)
 	}
@@ -144,7 +146,7 @@ func findTranscripts(t testing.TB, pattern string) []string {
 }
 
 // checkTranscripts plays the transcripts that match pattern and reports each reply that differs.
-func checkTranscripts(t *testing.T, p *Process, pattern string) {
+func checkTranscripts(t *testing.T, p *harness.Process, pattern string) {
 	for _, path := range findTranscripts(t, pattern) {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			steps, _ := readTranscript(t, path)
@@ -161,7 +163,7 @@ func checkTranscripts(t *testing.T, p *Process, pattern string) {
 
 // The transcripts match a real memcached. With -update, the test records them again.
 func TestTranscriptsMatchMemcached(t *testing.T) {
-	p := StartMemcached(t)
+	p := harness.StartMemcached(t)
 	if *update {
 		for _, path := range findTranscripts(t, "testdata/*.txt") {
 			steps, end := readTranscript(t, path)
@@ -174,8 +176,8 @@ func TestTranscriptsMatchMemcached(t *testing.T) {
 
 func TestTranscripts(t *testing.T) {
 	t.Parallel()
-	ForEachStore(t, func(t *testing.T, store string) {
-		p := NewServerConfig(t, store).Start(t)
+	harness.ForEachStore(t, func(t *testing.T, store string) {
+		p := harness.NewServerConfig(t, store).Start(t)
 		checkTranscripts(t, p, "testdata/*.txt")
 		checkTranscripts(t, p, "testdata/newer/*.txt")
 		checkTranscripts(t, p, "testdata/differs/*.txt")

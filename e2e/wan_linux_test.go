@@ -13,6 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/netns"
 	"unkai/internal/test/testenv"
 )
 
@@ -33,7 +35,7 @@ func (d zoneDistances) nearest(zone int) time.Duration {
 // wan is a network whose hosts are distant zones. The test process delays the IP packets between
 // them, which needs TUN devices but not netem. Clients reach every zone without a delay.
 type wan struct {
-	*Network
+	*netns.Network
 	devices [numZones]*os.File
 	cut     [numZones]atomic.Bool // Silently drops the packets to and from a zone
 	bytes   atomic.Int64          // In IP packets between zones
@@ -49,7 +51,7 @@ const wanQueueLen = 1 << 14
 
 func newWAN(t testing.TB, distances zoneDistances) *wan {
 	t.Helper()
-	w := &wan{Network: NewNetwork(t, numZones)}
+	w := &wan{Network: netns.New(t, numZones)}
 	var relays sync.WaitGroup
 	t.Cleanup(relays.Wait) // Runs after the devices are closed
 	for zone := range numZones {
@@ -92,11 +94,11 @@ func (w *wan) openDevice(t testing.TB, zone int) *os.File {
 	if err != nil {
 		t.Fatalf("creating %s: %v", name, err)
 	}
-	MustRunProgram(t, "ip", "link", "set", name, "netns", host)
-	MustRunProgram(t, "ip", "-n", host, "link", "set", name, "txqueuelen", fmt.Sprint(wanQueueLen), "up")
+	harness.MustRunProgram(t, "ip", "link", "set", name, "netns", host)
+	harness.MustRunProgram(t, "ip", "-n", host, "link", "set", name, "txqueuelen", fmt.Sprint(wanQueueLen), "up")
 	for to := range numZones {
 		if to != zone { // CUBIC is the usual default, and unlike BBR it restarts slowly after a pause
-			MustRunProgram(t, "ip", "-n", host, "route", "add", w.HostIP(to), "dev", name, "src", w.HostIP(zone), "congctl", "cubic")
+			harness.MustRunProgram(t, "ip", "-n", host, "route", "add", w.HostIP(to), "dev", name, "src", w.HostIP(zone), "congctl", "cubic")
 		}
 	}
 	return device

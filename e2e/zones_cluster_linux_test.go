@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/e2e/internal/harness"
 )
 
 const zoneClientTimeout = 30 * time.Second
@@ -22,7 +24,7 @@ func zoneName(zone int) string { return string(rune('a' + zone)) }
 // zonedCluster has two nodes and one gateway in each zone of a wan. The nodes use the memory store,
 // so that disks add no latency.
 type zonedCluster struct {
-	Cluster
+	harness.Cluster
 	wan       *wan
 	distances zoneDistances
 	// clients holds a client of a node in each zone, followed by a client of each gateway.
@@ -39,7 +41,7 @@ type zoneClient struct {
 func startZonedCluster(t *testing.T, distances zoneDistances) *zonedCluster {
 	t.Helper()
 	const nodes = 2 * numZones
-	c := &zonedCluster{Cluster: Cluster{T: t}, wan: newWAN(t, distances), distances: distances}
+	c := &zonedCluster{Cluster: harness.Cluster{T: t}, wan: newWAN(t, distances), distances: distances}
 	var peers []string
 	for i := range nodes {
 		peers = append(peers, c.address(i, 0))
@@ -72,17 +74,17 @@ func (c *zonedCluster) address(i, port int) string {
 	return fmt.Sprintf("%s:%d", c.wan.HostIP(i%numZones), 7000+10*i+port)
 }
 
-func (c *zonedCluster) startInZone(i int, args ...string) *Member {
-	m := &Member{Peer: c.address(i, 0)}
+func (c *zonedCluster) startInZone(i int, args ...string) *harness.Member {
+	m := &harness.Member{Peer: c.address(i, 0)}
 	addr, httpAddr := c.address(i, 1), c.address(i, 2)
-	command := slices.Concat(c.wan.ExecPrefix(i%numZones), []string{BinaryPath(c.T)}, args, []string{"--listen", addr, "--http", httpAddr})
-	m.Process = StartProcess(c.T, fmt.Sprintf("%s at %s", args[0], addr), command[0], command[1:]...)
+	command := slices.Concat(c.wan.ExecPrefix(i%numZones), []string{harness.BinaryPath(c.T)}, args, []string{"--listen", addr, "--http", httpAddr})
+	m.Process = harness.StartProcess(c.T, fmt.Sprintf("%s at %s", args[0], addr), command[0], command[1:]...)
 	m.Addr, m.HTTPAddr = addr, httpAddr
 	return m
 }
 
 // startZonedNode starts the next node and does not wait for it to serve.
-func (c *zonedCluster) startZonedNode(args ...string) *Member {
+func (c *zonedCluster) startZonedNode(args ...string) *harness.Member {
 	i := len(c.Members)
 	m := c.startInZone(i, append([]string{"serve", "--store", "memory", "--data", c.T.TempDir(), "--zone", zoneName(i % numZones), "--peer", c.address(i, 0)}, args...)...)
 	c.Members = append(c.Members, m)
@@ -93,14 +95,14 @@ func (c *zonedCluster) startZonedNode(args ...string) *Member {
 func (c *zonedCluster) timeCommand(args ...string) time.Duration {
 	c.T.Helper()
 	start := time.Now()
-	MustRunProgram(c.T, slices.Concat(c.wan.ExecPrefix(0), []string{BinaryPath(c.T)}, args, []string{"--yes", "--http", c.Members[0].HTTPAddr})...)
+	harness.MustRunProgram(c.T, slices.Concat(c.wan.ExecPrefix(0), []string{harness.BinaryPath(c.T)}, args, []string{"--yes", "--http", c.Members[0].HTTPAddr})...)
 	return time.Since(start)
 }
 
 // createNamespace reports false if the binary is too old to know the last flag.
 func (c *zonedCluster) createNamespace(prefix string, flags ...string) bool {
 	c.T.Helper()
-	help, err := exec.Command(BinaryPath(c.T), "namespace", "set", "--help").Output()
+	help, err := exec.Command(harness.BinaryPath(c.T), "namespace", "set", "--help").Output()
 	if err != nil {
 		c.T.Fatal(err)
 	}

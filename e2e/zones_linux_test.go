@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"unkai/e2e/internal/harness"
 )
 
 var (
@@ -150,11 +152,11 @@ func (r *zonesReport) measureLatency(t *testing.T) {
 	for zone := range numZones {
 		supported["home-*:"] = c.createNamespace("home-"+zoneName(zone)+":", "--home="+zoneName(zone))
 	}
-	Pause(settleTime)
+	harness.Pause(settleTime)
 	for prefix := range supported {
 		c.loadKeys(prefix, smallValue)
 	}
-	Pause(settleTime)
+	harness.Pause(settleTime)
 	roundTrips := func(n float64) func(int) float64 {
 		return func(i int) float64 { return n * millis(c.distances.nearest(c.clients[i].zone)) }
 	}
@@ -197,13 +199,13 @@ func (r *zonesReport) measureBytes(t *testing.T) {
 	const rate, duration = 200, time.Second
 	c := startZonedCluster(t, regionalDistances)
 	c.loadKeys("strong:", pageValue)
-	Pause(2 * settleTime)
+	harness.Pause(2 * settleTime)
 	countBytes := func(during func()) (bytes, seconds float64) {
 		before, start := c.wan.bytes.Load(), time.Now()
 		during()
 		return float64(c.wan.bytes.Load() - before), time.Since(start).Seconds()
 	}
-	idleBytes, idleSeconds := countBytes(func() { Pause(settleTime) })
+	idleBytes, idleSeconds := countBytes(func() { harness.Pause(settleTime) })
 	r.startTable("IP bytes between zones", clientColumns...)
 	var gross, net []float64
 	for i := range c.clients {
@@ -226,7 +228,7 @@ var consistencyModes = []string{"strong", "always"}
 func (r *zonesReport) measureFarLinks(t *testing.T) {
 	c := startZonedCluster(t, continentalDistances)
 	c.createNamespace("always:", "--r=1", "--w=1")
-	Pause(settleTime)
+	harness.Pause(settleTime)
 	r.startTable("Round trips of 250 ms; latency in ms", clientColumns...)
 	for _, w := range []struct {
 		name string
@@ -264,12 +266,12 @@ func (r *zonesReport) measureCopies(t *testing.T) {
 				})
 			}
 			loaders.Wait()
-			Pause(settleTime)
+			harness.Pause(settleTime)
 			dir := t.TempDir()
 			backup[i], update[i] = c.timeCommand("backup", dir), c.timeCommand("backup", dir)
 			added := c.startZonedNode("--join", c.Members[0].Peer, "--attach", "manual")
 			added.AwaitServing(t)
-			Pause(settleTime)
+			harness.Pause(settleTime)
 			attach[i] = c.timeCommand("attach", added.Peer, "--wait")
 		})
 		if !ok {
@@ -289,12 +291,12 @@ func (r *zonesReport) measureCut(t *testing.T) {
 	const rate, slow, secondRun = 30, 300 * time.Millisecond, 20 * time.Second
 	c := startZonedCluster(t, regionalDistances)
 	c.createNamespace("always:", "--r=1", "--w=1")
-	Pause(settleTime)
+	harness.Pause(settleTime)
 	for _, mode := range consistencyModes {
 		c.loadKeys(mode+":", smallValue)
 		c.loadKeys(mode+":counter:", 1)
 	}
-	Pause(settleTime)
+	harness.Pause(settleTime)
 	clients := slices.DeleteFunc(slices.Clone(c.clients), func(c *zoneClient) bool { return c.zone == 0 })
 	for run, duration := range []time.Duration{*zonesCut, secondRun} {
 		var wg sync.WaitGroup
@@ -318,9 +320,9 @@ func (r *zonesReport) measureCut(t *testing.T) {
 		// The cut ends before the run does, so the run includes the recovery, and the second cut
 		// follows within seconds.
 		before, after := duration/10, min(duration/3, 10*time.Second)
-		Pause(before)
+		harness.Pause(before)
 		c.wan.cut[0].Store(true)
-		Pause(duration - before - after)
+		harness.Pause(duration - before - after)
 		c.wan.cut[0].Store(false)
 		wg.Wait()
 		r.startTable(fmt.Sprintf("%s silent cut of zone a, in a run of %v", []string{"First", "Second"}[run], duration), consistencyModes...)
