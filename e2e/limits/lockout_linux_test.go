@@ -1,4 +1,4 @@
-package e2e
+package limits
 
 import (
 	"os"
@@ -12,7 +12,7 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// runLockout runs scenarios of testdata/clients/lockout.py, which uses redis-py and pymemcache.
+// runLockout runs scenarios of testdata/lockout.py, which uses redis-py and pymemcache.
 func runLockout(t *testing.T, p *harness.Process, redisAddr string, scenarios ...string) {
 	t.Helper()
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
@@ -21,7 +21,7 @@ func runLockout(t *testing.T, p *harness.Process, redisAddr string, scenarios ..
 	}
 	for _, scenario := range scenarios {
 		t.Run(scenario, func(t *testing.T) {
-			out, err := exec.CommandContext(t.Context(), python, "testdata/clients/lockout.py", scenario, p.Addr, redisAddr).CombinedOutput()
+			out, err := exec.CommandContext(t.Context(), python, "testdata/lockout.py", scenario, p.Addr, redisAddr).CombinedOutput()
 			if t.Logf("%s: %s", p.Name, out); err != nil {
 				t.Error(err)
 			}
