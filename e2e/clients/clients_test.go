@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"bytes"
@@ -35,7 +35,7 @@ func TestClientPython(t *testing.T) {
 	}
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
-		harness.RunClient(t, p, python, "testdata/clients/client.py", host, port)
+		harness.RunClient(t, p, python, "testdata/client.py", host, port)
 	})
 }
 
@@ -60,7 +60,7 @@ func TestClientPylibmc(t *testing.T) {
 	t.Parallel()
 	python := requirePylibmc(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
-		runWithEachProtocol(t, p, python, "testdata/clients/client_pylibmc.py")
+		runWithEachProtocol(t, p, python, "testdata/client_pylibmc.py")
 	})
 }
 
@@ -78,7 +78,7 @@ func TestClientPHP(t *testing.T) {
 	t.Parallel()
 	program := requirePHP(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
-		runWithEachProtocol(t, p, program, "testdata/clients/client.php")
+		runWithEachProtocol(t, p, program, "testdata/client.php")
 	})
 }
 
@@ -97,7 +97,7 @@ func TestClientDalli(t *testing.T) {
 	program := requireDalli(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
-		harness.RunClient(t, p, program, "testdata/clients/client.rb", host, port)
+		harness.RunClient(t, p, program, "testdata/client.rb", host, port)
 	})
 }
 
@@ -117,7 +117,7 @@ func TestClientMemjs(t *testing.T) {
 	program := requireMemjs(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
-		harness.RunClient(t, p, program, "testdata/clients/client.js", host, port)
+		harness.RunClient(t, p, program, "testdata/client.js", host, port)
 	})
 }
 
@@ -127,7 +127,7 @@ func TestClientBmemcached(t *testing.T) {
 	requireBmemcached(t, python)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 		host, port := p.HostPort(t)
-		harness.RunClient(t, p, python, "testdata/clients/client_bmemcached.py", host, port)
+		harness.RunClient(t, p, python, "testdata/client_bmemcached.py", host, port)
 	})
 }
 
@@ -141,7 +141,7 @@ func TestClientPerl(t *testing.T) {
 			}
 			harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
 				host, port := p.HostPort(t)
-				harness.RunClient(t, p, perl, "testdata/clients/client.pl", host, port, class)
+				harness.RunClient(t, p, perl, "testdata/client.pl", host, port, class)
 			})
 		})
 	}
@@ -151,7 +151,7 @@ func TestClientC(t *testing.T) {
 	t.Parallel()
 	gcc := testenv.RequireProgram(t, "gcc", "gcc libc6-dev")
 	program := filepath.Join(t.TempDir(), "client")
-	out, err := exec.Command(gcc, "-Wall", "-o", program, "testdata/clients/client.c", "-lmemcached").CombinedOutput()
+	out, err := exec.Command(gcc, "-Wall", "-o", program, "testdata/client.c", "-lmemcached").CombinedOutput()
 	if bytes.Contains(out, []byte("libmemcached/memcached.h: No such file")) {
 		testenv.SkipOrFailInCI(t, "libmemcached is missing (Debian: libmemcached-dev)")
 	} else if err != nil {

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"fmt"
@@ -24,7 +24,7 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: %s)", f.packages)
 			}
 			harness.MustSucceed(t, f.script, func() error {
-				out, err := exec.Command(f.program, "testdata/clients/"+f.script, harness.RepoPath("docs/CACHES.md"), c.Members[1].Addr).CombinedOutput()
+				out, err := exec.Command(f.program, "testdata/"+f.script, harness.RepoPath("docs/CACHES.md"), c.Members[1].Addr).CombinedOutput()
 				if err != nil {
 					err = fmt.Errorf("%w: %s", err, out)
 				}

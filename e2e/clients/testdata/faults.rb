@@ -1,4 +1,4 @@
-# Runs the operations of e2e/libraries_test.go with Dalli, a Ruby client.
+# Runs the operations of e2e/clients/libraries_test.go with Dalli, a Ruby client.
 require 'logger'
 require 'dalli'
 

@@ -1,4 +1,4 @@
-"""Runs the operations of e2e/libraries_test.go with pylibmc (libmemcached) or bmemcached."""
+"""Runs the operations of e2e/clients/libraries_test.go with pylibmc (libmemcached) or bmemcached."""
 import os
 import sys
 

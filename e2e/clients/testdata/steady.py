@@ -1,4 +1,4 @@
-# Sends a steady load with pymemcache; see e2e/steady_load_test.go.
+# Sends a steady load with pymemcache; see e2e/clients/steady_load_test.go.
 import sys
 import time
 

@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"bufio"
@@ -75,7 +75,7 @@ var libraries = []library{
 
 func phpApp(setting string) func(*testing.T, testing.TB, string, []string) application {
 	return func(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
-		return startScript(t, requirePHP(skipT), append([]string{"testdata/clients/faults.php", setting, prefix}, servers...)...)
+		return startScript(t, requirePHP(skipT), append([]string{"testdata/faults.php", setting, prefix}, servers...)...)
 	}
 }
 
@@ -85,18 +85,18 @@ func pylibmcApp(setting string) func(*testing.T, testing.TB, string, []string) a
 		if setting == "bmemcached" {
 			requireBmemcached(skipT, python)
 		}
-		return startScript(t, python, append([]string{"testdata/clients/faults.py", setting, prefix}, servers...)...)
+		return startScript(t, python, append([]string{"testdata/faults.py", setting, prefix}, servers...)...)
 	}
 }
 
 func dalli3App(setting string) func(*testing.T, testing.TB, string, []string) application {
 	return func(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
-		return startScript(t, requireDalli(skipT), append([]string{"testdata/clients/faults.rb", setting, prefix}, servers...)...)
+		return startScript(t, requireDalli(skipT), append([]string{"testdata/faults.rb", setting, prefix}, servers...)...)
 	}
 }
 
 func startMemjs(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
-	return startScript(t, requireMemjs(skipT), append([]string{"testdata/clients/faults.js", prefix}, servers...)...)
+	return startScript(t, requireMemjs(skipT), append([]string{"testdata/faults.js", prefix}, servers...)...)
 }
 
 // scriptApp is an application in a subprocess. It reads one operation per line and prints one line
@@ -162,7 +162,7 @@ type nginx struct {
 
 func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
 	program := testenv.RequireProgram(skipT, "/usr/sbin/nginx", "nginx")
-	conf, err := os.ReadFile("testdata/clients/nginx.conf")
+	conf, err := os.ReadFile("testdata/nginx.conf")
 	if err != nil {
 		t.Fatal(err)
 	}

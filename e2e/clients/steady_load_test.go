@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"errors"
@@ -33,8 +33,8 @@ func startSteadyLoad(c *harness.Cluster, g *harness.Member) *steadyLoad {
 		testenv.SkipOrFailInCI(c.T, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
 	for i := range 5 {
-		s.apps = append(s.apps, startScript(c.T, python, "testdata/clients/steady.py", fmt.Sprint("python", i, "-"), g.Addr),
-			startScript(c.T, php, "testdata/clients/steady.php", fmt.Sprint("php", i, "-"), g.Addr))
+		s.apps = append(s.apps, startScript(c.T, python, "testdata/steady.py", fmt.Sprint("python", i, "-"), g.Addr),
+			startScript(c.T, php, "testdata/steady.php", fmt.Sprint("php", i, "-"), g.Addr))
 	}
 	for _, app := range s.apps {
 		s.wg.Go(func() {

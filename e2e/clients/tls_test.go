@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"os/exec"
@@ -44,5 +44,5 @@ func TestTLS(t *testing.T) {
 		testenv.SkipOrFailInCI(t, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
 	host, port := node.HostPort(t)
-	harness.RunClient(t, node, python, "testdata/clients/client.py", host, port, ca)
+	harness.RunClient(t, node, python, "testdata/client.py", host, port, ca)
 }

@@ -1,5 +1,5 @@
 <?php
-// Sends a steady load with PHP's memcached extension; see e2e/steady_load_test.go.
+// Sends a steady load with PHP's memcached extension; see e2e/clients/steady_load_test.go.
 [, $prefix, $server] = $argv;
 [$host, $port] = explode(':', $server);
 $m = new Memcached();

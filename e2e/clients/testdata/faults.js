@@ -1,4 +1,4 @@
-// Runs the operations of e2e/libraries_test.go with memjs, a Node.js client.
+// Runs the operations of e2e/clients/libraries_test.go with memjs, a Node.js client.
 const readline = require('readline');
 const memjs = require('memjs');
 

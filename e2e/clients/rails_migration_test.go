@@ -1,4 +1,4 @@
-package e2e
+package clients
 
 import (
 	"os/exec"
@@ -18,7 +18,7 @@ func TestRailsSessionMigration(t *testing.T) {
 	}
 	source, target := harness.StartMemcached(t), harness.NewServerConfig(t, "memory").Start(t)
 	harness.Connect(t, source).ExpectReply(t, "lru_crawler enable\r\n", "OK")
-	out, err := exec.Command(ruby, "testdata/clients/rails_migration.rb", harness.RepoPath("docs/MIGRATION.md"), harness.BinaryPath(t), source.Addr, target.Addr).CombinedOutput()
+	out, err := exec.Command(ruby, "testdata/rails_migration.rb", harness.RepoPath("docs/MIGRATION.md"), harness.BinaryPath(t), source.Addr, target.Addr).CombinedOutput()
 	if want := "old 1\nmoving 2\nmoving 3\nmoved 4\nidle 2\nout 1\n"; err != nil || string(out) != want {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -1,5 +1,5 @@
 <?php
-// Runs the operations of e2e/libraries_test.go with PHP's memcached extension (libmemcached).
+// Runs the operations of e2e/clients/libraries_test.go with PHP's memcached extension (libmemcached).
 [, $setting, $prefix] = $argv;
 $m = new Memcached();
 foreach (array_slice($argv, 3) as $server) {
