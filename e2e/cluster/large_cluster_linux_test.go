@@ -1,4 +1,4 @@
-package e2e
+package cluster
 
 import (
 	"cmp"
@@ -41,7 +41,7 @@ const (
 func TestLargeCluster(t *testing.T) {
 	size := cmp.Or(*largeClusterSize, testenv.ByTier(0, 112))
 	if size == 0 {
-		t.Skip("full tier only, or: go test ./e2e -run LargeCluster -crowd 64 -v")
+		t.Skip("full tier only, or: go test ./e2e/cluster -run LargeCluster -crowd 64 -v")
 	}
 	if size > maxConcurrentStarts {
 		t.Setenv("GOMAXPROCS", "1") // as unkai dev does

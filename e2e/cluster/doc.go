@@ -1,0 +1,4 @@
+// Package cluster tests clusters whose nodes start, join, leave, restart or are killed. It also tests the
+// features that span nodes: gateways, queries, cache namespaces and "unkai dev". Tests that partition the
+// network are in package network.
+package cluster
