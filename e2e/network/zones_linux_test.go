@@ -1,4 +1,4 @@
-package e2e
+package network
 
 import (
 	"encoding/json"
@@ -39,7 +39,7 @@ const maxSleepers = numZones*(numZones-1) + 2
 // TestZones is a benchmark of six nodes and three gateways in three distant zones. It prints its
 // results and fails if one misses its target. Each part starts its own cluster.
 //
-//	UNKAI_E2E_BINARY=/path/to/unkai go test ./e2e -run 'TestZones/(latency|far)' -zones -v -timeout 30m
+//	UNKAI_E2E_BINARY=/path/to/unkai go test ./e2e/network -run 'TestZones/(latency|far)' -zones -v -timeout 30m
 func TestZones(t *testing.T) {
 	if !*measureZones {
 		t.Skip("a benchmark; run it with -zones")
