@@ -1,5 +1,4 @@
-// Package e2e tests the unkai binary as a black box.
-package e2e
+package manual
 
 import (
 	"testing"
