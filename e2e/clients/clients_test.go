@@ -27,6 +27,7 @@ func runWithEachProtocol(t *testing.T, p *harness.Process, program string, args 
 }
 
 func TestClientPython(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	// Only Debian's interpreter sees Debian's Python packages.
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
@@ -57,6 +58,7 @@ func requireBmemcached(t testing.TB, python string) {
 }
 
 func TestClientPylibmc(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	python := requirePylibmc(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -75,6 +77,7 @@ func requirePHP(t testing.TB) string {
 }
 
 func TestClientPHP(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := requirePHP(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -93,6 +96,7 @@ func requireDalli(t testing.TB) string {
 }
 
 func TestClientDalli(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := requireDalli(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -113,6 +117,7 @@ func requireMemjs(t testing.TB) string {
 }
 
 func TestClientMemjs(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := requireMemjs(t)
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -122,6 +127,7 @@ func TestClientMemjs(t *testing.T) {
 }
 
 func TestClientBmemcached(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	requireBmemcached(t, python)
@@ -132,6 +138,7 @@ func TestClientBmemcached(t *testing.T) {
 }
 
 func TestClientPerl(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	perl := testenv.RequireProgram(t, "perl", "perl")
 	for _, class := range []string{"Cache::Memcached", "Cache::Memcached::Fast"} {
@@ -148,6 +155,7 @@ func TestClientPerl(t *testing.T) {
 }
 
 func TestClientC(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	gcc := testenv.RequireProgram(t, "gcc", "gcc libc6-dev")
 	program := filepath.Join(t.TempDir(), "client")
@@ -164,6 +172,7 @@ func TestClientC(t *testing.T) {
 
 // memccapable is libmemcached's conformance test for servers.
 func TestClientMemccapable(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	program := testenv.RequireProgram(t, "memccapable", "libmemcached-tools")
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {
@@ -177,6 +186,7 @@ func TestClientMemccapable(t *testing.T) {
 
 // The command-line tools of libmemcached work over the binary protocol.
 func TestClientTools(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	testenv.RequireProgram(t, "memccat", "libmemcached-tools")
 	harness.ForEachServer(t, func(t *testing.T, p *harness.Process) {

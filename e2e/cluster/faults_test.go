@@ -13,6 +13,7 @@ import (
 // One node is killed and restarted, another is paused, and a fourth joins. Operations stay
 // linearizable and no data is lost.
 func TestClusterUnderFaults(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := &harness.Cluster{T: t}
 	c.GrowTo(3)

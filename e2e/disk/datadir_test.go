@@ -182,6 +182,7 @@ func TestDiskFilledByOtherProgram(t *testing.T) {
 // The disk suddenly has no free space at all. The server either rejects writes or exits with an
 // error. Every acknowledged write is present once space is free.
 func TestDiskSuddenlyFull(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	disk := mount.Tmpfs(t, 1<<30)
 	s := harness.NewServerConfig(t, "disk")
@@ -224,6 +225,7 @@ func TestDiskSuddenlyFull(t *testing.T) {
 
 // At its limit, the memory store rejects new values and evicts nothing. Deletes free space again.
 func TestMemoryFull(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	p := harness.NewServerConfig(t, "memory", "--memory", "64MB").Start(t)
 	conn := harness.Connect(t, p)

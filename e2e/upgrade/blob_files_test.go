@@ -9,11 +9,13 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
+	"unkai/internal/test/testenv"
 )
 
 // A node writes no blob file while it can be rolled back, because earlier releases cannot handle
 // them. After the upgrade is finished, it starts to write them without a restart.
 func TestBlobFilesWaitForUpgrade(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.LastLevel3, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)

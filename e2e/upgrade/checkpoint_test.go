@@ -9,11 +9,13 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
+	"unkai/internal/test/testenv"
 )
 
 // An earlier release ignores the checkpoint of a graceful shutdown, and changes the store. This
 // version must not use that checkpoint afterwards.
 func TestEarlierReleaseInvalidatesCheckpoint(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.WithoutCheckpoints, func(t *testing.T, old string) {
 		s := harness.NewServerConfig(t, "disk")

@@ -6,11 +6,13 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
+	"unkai/internal/test/testenv"
 )
 
 // An earlier release does not maintain the due index. This version must still remove the keys that
 // the earlier release wrote, although no client reads them.
 func TestKeysOfEarlierReleaseExpire(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.All, func(t *testing.T, old string) {
 		s := harness.NewServerConfig(t, "disk", "--buckets", "16")

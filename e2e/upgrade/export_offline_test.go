@@ -7,10 +7,12 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
+	"unkai/internal/test/testenv"
 )
 
 // Each release and this version take turns on one directory, and are killed after a write.
 func TestOfflineExportAcrossRollback(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.ForMixedClusters, func(t *testing.T, old string) {
 		s := harness.NewServerConfig(t, "disk", "--buckets", "16")

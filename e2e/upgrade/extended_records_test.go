@@ -7,11 +7,13 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
+	"unkai/internal/test/testenv"
 )
 
 // Until the upgrade is finished, the earlier release reads large values and extended TTLs that this one
 // has written. Afterwards, touches split those records and keep their values.
 func TestExtendedRecordsWaitForUpgrade(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.LastLevel4, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)

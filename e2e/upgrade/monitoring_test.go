@@ -11,10 +11,12 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
+	"unkai/internal/test/testenv"
 )
 
 // An unfinished upgrade is visible, and the new reports tolerate processes of the last release.
 func TestReportsDuringUpgrade(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.All[len(release.All)-1:], func(t *testing.T, old string) {
 		if !release.HasLowerFeatureLevel(old) {

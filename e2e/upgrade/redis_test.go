@@ -100,6 +100,7 @@ func TestSentinelBesideEarlierRelease(t *testing.T) {
 
 // No process of 0.6.0 runs in a cluster that has groups, and its tools see ordinary keys.
 func TestHashTagsExcludeLastRelease(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.LastLevel8, func(t *testing.T, old string) {
 		c, node := startSingleNode(t, old)

@@ -22,6 +22,7 @@ import (
 // An earlier release and this version take turns on one data directory, after kills and after
 // graceful shutdowns. No acknowledged write is lost and no deleted key reappears.
 func TestDirectoryOfEarlierRelease(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.All, func(t *testing.T, old string) {
 		s, seed := harness.NewServerConfig(t, "disk"), harness.Seed(t)
@@ -125,6 +126,7 @@ func writeAndGetUnique(t *testing.T, conn *harness.Conn) (unique uint64) {
 // versions are mixed. Operations stay linearizable and no data is lost. The upgrade uses graceful
 // shutdowns, and the rollback kills the nodes. The full tier adds pooled clients, which need an idle machine.
 func TestRollingUpgrade(t *testing.T) {
+	testenv.SkipIfShort(t)
 	if !testenv.IsThorough() {
 		t.Parallel()
 	}

@@ -6,10 +6,12 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
+	"unkai/internal/test/testenv"
 )
 
 // Nodes of the last release cannot confirm that a restart is safe. They must not block a rolling upgrade.
 func TestRestartIsSafeBesideEarlierRelease(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	release.ForEach(t, release.All[len(release.All)-1:], func(t *testing.T, old string) {
 		c := &harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}
