@@ -114,7 +114,7 @@ func TestDisasterStagingCopy(t *testing.T) {
 // The newest snapshot wins, also for keys whose tombstones it has purged, and also if it starts
 // after the others have begun to serve.
 func TestDisasterMismatchedSnapshots(t *testing.T) {
-	harness.RequireFullTier(t) // It waits for a purge. internal/node has the same test in virtual time.
+	harness.RequireFullTier(t) // It waits for a purge. internal/test/integration has the same test in virtual time.
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1)
 	old := []string{harness.CopyDir(t, c.Members[0].Dir), harness.CopyDir(t, c.Members[1].Dir)}
