@@ -57,6 +57,7 @@ func TestFlushPrefix(t *testing.T) {
 }
 
 func TestClearingNeedsOnlyWritePermission(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := harness.NewCacheCluster(t, 1)
 	node, dir := c.Members[0], t.TempDir()

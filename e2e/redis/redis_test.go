@@ -107,6 +107,7 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 
 // This is the recipe in docs/CACHES.md, for strong and for always-writable keys.
 func TestRedisDatabaseAsCache(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, quorum := range []string{"2", "1"} {
 		node, c := harness.StartNodeWithRedisClient(t, "--flush-prefix", "@redis:1:", "--disable-flush-all")

@@ -7,11 +7,13 @@ import (
 
 	"unkai/e2e/internal/harness"
 	"unkai/internal/test/redistest"
+	"unkai/internal/test/testenv"
 )
 
 // A script's size is known only when it runs. The scripts of a pipeline still exceed --max-bytes by no
 // more than sets do.
 func TestPipelinedScriptsStayWithinMaxBytes(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	const maxBytes, valueSize, scripts = 1 << 20, 10_000, 400
 	c, addrs := startRedisCluster(t, "--buckets", "16")
