@@ -230,6 +230,10 @@ func (c disasterCluster) launchRestored() {
 		c.LaunchNode(i, "", "--restored")
 	}
 	c.AwaitStable(len(c.Members))
+	// A node reports the topology before it has opened its store, and a gateway is ready by then.
+	for _, m := range c.Members {
+		c.AwaitReady(m)
+	}
 }
 
 // swapStore replaces the store of a stopped node, and returns where the old one is. from may be empty.
