@@ -156,7 +156,19 @@ var missedFlush = hostFault{"no free inode, then a flush", func(h *faultyHosts) 
 }, 2, "it cannot follow the topology"}
 
 var cutLink = hostFault{"one link is cut", func(h *faultyHosts) func() {
+	otherEnd := h.NodeID(h.Members[1])
 	h.network.SetPartition(h.T, netns.LinksBetween([]int{1}, []int{2})...)
+	// A brief stall also makes a restart unsafe, so wait for this fault in particular.
+	harness.Eventually(h.T, "the last node finds the cut", func() error {
+		var s api.Status
+		if err := h.Members[2].GetJSON("/v1/status", &s); err != nil {
+			return err
+		}
+		if s.FaultTolerance == nil || !slices.Contains(s.FaultTolerance.Unreachable, otherEnd) {
+			return harness.ErrNotYet
+		}
+		return nil
+	})
 	return func() { h.network.SetPartition(h.T) }
 }, 2, "it cannot reach node"}
 
