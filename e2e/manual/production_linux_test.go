@@ -166,6 +166,11 @@ func newSite(t *testing.T) *site {
 	if err := harness.RunWithInput([]byte(hosts), "sh", "-ec", prepare, s.dir, harness.BinaryPath(t)); err != nil {
 		t.Fatal(err)
 	}
+	if !testenv.IsThorough() { // As Cluster.TimeoutFlags does for other tests, which share the machine
+		if err := os.WriteFile(s.dir+"/service.env", []byte("UNKAI_REQUEST_TIMEOUT=10s\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
 	for i, name := range siteHosts {
 		s.boot(t, i, name)
 	}
