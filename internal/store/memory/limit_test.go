@@ -183,7 +183,7 @@ func TestTouchesLeaveMemoryForDeletes(t *testing.T) {
 	}
 }
 
-// A tombstone fits in the slot of its record. If it took a smaller slot from the reserve instead,
+// A tombstone fits in the slot of its record. If it took a smaller slot above the limit instead,
 // scattered deletes would free no page and leave none for the touch of a long value.
 func TestScatteredDeletesLeaveTheReserve(t *testing.T) {
 	const limit, longSize = 32 << 20, 200_000

@@ -24,6 +24,7 @@ type allocPriority uint8
 const (
 	priorityGrow      allocPriority = iota // may not use the reserve
 	priorityRepair                         // may use half of the reserve; see store.Write.UseReserve
+	priorityMove                           // may reach the limit, for a record that could also stay in its slot
 	priorityRewrite                        // may exceed the limit, because it frees a record that is no shorter
 	priorityDelete                         // may use half a reserve more than a rewrite, up to 17/16 of the limit
 	priorityUnlimited                      // has no limit, for deletes that must not fail
@@ -54,6 +55,8 @@ func (p *pagePool) pageLimit(prio allocPriority) int64 {
 		return pages + pages/16
 	case prio == priorityRewrite: // A pin delays the release of old records, so rewrites can reach this limit
 		return pages + pages/16 - reserve/2
+	case prio == priorityMove:
+		return pages
 	case prio == priorityRepair:
 		return pages - reserve/2
 	}

@@ -163,8 +163,8 @@ func (s *shard) checkPrecondition(w *store.Write, ref *recordRef, status lookupS
 // that the old slot is large enough, is not fragmented, and is not in a pinned partition.
 func (s *shard) relocateRecord(p *partition, tag uint32, ref recordRef, l layout, w *store.Write, accessed uint32, prio allocPriority, canOverwrite bool) (bool, error) {
 	if canOverwrite {
-		// The move is optional, so it leaves the reserve to the writes that need a new slot.
-		prio = min(prio, priorityRepair)
+		// The move is optional, so it leaves the pages above the limit to writes that need a new slot.
+		prio = min(prio, priorityMove)
 	}
 	loc, ok := s.allocSlot(l.size, prio, !canOverwrite)
 	if !ok && canOverwrite {
