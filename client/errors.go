@@ -31,6 +31,8 @@ var (
 	ErrOtherCluster = netclient.ErrOtherCluster
 )
 
+// errNotNumber and errTooLarge report a problem with the value, and not a failure to run the call. Like
+// ErrConflict, they do not match ErrNotApplied.
 var (
 	errClosed    = fmt.Errorf("%w: the client is closed", ErrNotApplied)
 	errNotNumber = errors.New("the value is not an unsigned decimal number")
@@ -56,10 +58,11 @@ func resultError(kind unkai.Kind, res *unkai.Result) error {
 	if cause == nil {
 		cause = errors.New("the backend returned no result")
 	}
-	if errors.Is(cause, hashtag.ErrTooLarge) { // Like errTooLarge, because a retry cannot succeed
+	// The keys with one hash tag share the maximum value size. As with errTooLarge, a retry cannot succeed.
+	if errors.Is(cause, hashtag.ErrTooLarge) {
 		return hashtag.ErrTooLarge
 	}
-	if res.Status == unkai.Failed || kind == unkai.Get {
+	if res.Status == unkai.Failed || kind == unkai.Get { // Failed guarantees that the operation had no effect
 		return wrapNotApplied(cause)
 	}
 	return fmt.Errorf("%w: %w", ErrInDoubt, cause)
