@@ -23,6 +23,7 @@ func newCompletionCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root, out := cmd.Root(), cmd.OutOrStdout()
 			var err error
+			// Args admits only these three shells. The argument true adds descriptions to the completions.
 			switch args[0] {
 			case "bash":
 				err = root.GenBashCompletionV2(out, true)
