@@ -47,7 +47,8 @@ var (
 	writeCounts = []string{"cmd_set", "cmd_touch", "delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses"}
 )
 
-// nodeRates falls back to a node's history if its HTTP address is unreachable.
+// nodeRates falls back to a node's history if its HTTP address is unreachable. The history holds the
+// last hour of every node, and comes from the node that top polls.
 func nodeRates(prev, cur *Sample, m *api.Node) rates {
 	if m.Alive && cur.statuses[m.ID] == nil {
 		return cur.historyRates(m.ID)
@@ -79,6 +80,8 @@ func ratesOf(prev, cur *Sample, id string) rates {
 }
 
 // columnTitles lists the node table's columns by importance. A narrow terminal drops the last ones.
+// READS/S and WRITES/S count the requests of a node's own clients. SERVED/S counts the operations that it
+// runs for the clients of any node or gateway.
 var columnTitles = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "SERVED/S", "P99", "USED", "BUCKETS", "RTT", "CLIENTS", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
 
 const (
@@ -112,7 +115,7 @@ func newNodeRow(m *api.Node, cur *Sample, r rates, name string) nodeRow {
 	p99 := cur.nodeP99(m)
 	addCell(p99 > 0, render.Duration(p99), p99)
 	addCell(m.Alive && m.Limit > 0, render.SpaceUsed(m), float64(m.Used)/float64(max(1, m.Limit)))
-	addCell(true, render.NodeBuckets(m), float64(m.Present))
+	addCell(true, render.NodeBuckets(m), float64(m.Present)) // Sorts by the buckets of which it is a current replica
 	rtt, _ := render.LinkStats(m.Link)
 	addCell(m.Alive && rtt != "-", rtt, roundTrip(m.Link))
 	addCell(m.Alive, strconv.FormatInt(m.Connections, 10), float64(m.Connections))
@@ -135,7 +138,7 @@ func (s *Sample) nodeP99(m *api.Node) (seconds float64) {
 	if !m.Alive || h == nil || len(h.ReadP99) == 0 || len(h.WriteP99) == 0 {
 		return 0
 	}
-	return float64(max(h.ReadP99[len(h.ReadP99)-1], h.WriteP99[len(h.WriteP99)-1])) / 1e6
+	return float64(max(h.ReadP99[len(h.ReadP99)-1], h.WriteP99[len(h.WriteP99)-1])) / 1e6 // From microseconds
 }
 
 func maxP99(l *api.Latencies) float64 {
@@ -330,6 +333,7 @@ func formatNodeDetails(cur *Sample, id string, names render.Names) string {
 		text += names.ReplaceIDs(note) + "\n"
 	}
 	if s := cur.statuses[id]; s != nil {
+		// The verbose status for a terminal, from its "state" row on. The text above replaces the earlier rows.
 		_, details, _ := strings.Cut(render.Status(s, names, true, true), "\nstate ")
 		return text + "\nstate " + details
 	}
