@@ -40,7 +40,8 @@ func (v *view) pickNode(key []byte, hash uint64, tried []*node) *node {
 }
 
 // pickInNamespace implements pickNode. A key in a local namespace goes to a configured address,
-// because only those indicate the client's zone.
+// because only those indicate the client's zone. ns.Home is the zone whose replicas are preferred as
+// coordinators.
 func (v *view) pickInNamespace(ns routes.Namespace, hash uint64, tried []*node) *node {
 	if v.table != nil {
 		i := v.table.PickCoordinator(v.space.Bucket(hash), ns.Home, func(i int) bool {
@@ -55,6 +56,7 @@ func (v *view) pickInNamespace(ns routes.Namespace, hash uint64, tried []*node) 
 		}
 	}
 	// Any node forwards requests. Relax the requirements step by step, and prefer the seeds in each step.
+	// The hash selects the first node to try, so that keys spread over the nodes and each keeps its node.
 	for _, accept := range []func(*node) bool{
 		func(n *node) bool { return !slices.Contains(tried, n) && n.isUp() },
 		func(n *node) bool { return !slices.Contains(tried, n) && !n.isDiscovered },
@@ -78,12 +80,16 @@ func (v *view) pickAnyNode(tried []*node) *node {
 
 // refreshRoutes fetches the routing table from source, and adopts it if it has changed. Only one
 // call may run at a time.
+//
+// A table's Version is a digest of its contents, with which the server detects an unchanged table. Its
+// Epoch is that of the topology, and shows whether the source is behind.
 func (c *Client) refreshRoutes(ctx context.Context, source *node) error {
 	old, version := c.view.Load(), uint64(0)
 	if old.table != nil {
 		version = old.table.Version
 	}
 	var table *routes.Table
+	// The control lane has its own connection. "routes" is one of Unkai's extensions of the memcached protocol.
 	err := source.runCommand(ctx, controlLane, &request{
 		command: fmt.Sprintf("routes %d\r\n", version), isExtension: true,
 		readReply: func(r *replyReader) (err error) {
@@ -100,7 +106,8 @@ func (c *Client) refreshRoutes(ctx context.Context, source *node) error {
 	return nil
 }
 
-// readRoutes returns nil if the table is unchanged, or if the server is a gateway.
+// readRoutes reads the reply "VA LENGTH" and the table that follows it. It returns nil if the table is
+// unchanged ("HD"), or if the server is a gateway ("EN").
 func (r *replyReader) readRoutes() (*routes.Table, error) {
 	line, err := r.readLine()
 	if err != nil || string(line) == "HD" || string(line) == "EN" {
@@ -108,7 +115,7 @@ func (r *replyReader) readRoutes() (*routes.Table, error) {
 	}
 	var p numberParser
 	code, rest := cutToken(line)
-	size := p.parseUint(rest, 31)
+	size := p.parseUint(rest, 31) // At most 31 bits
 	if string(code) != "VA" || p.failed {
 		return nil, unexpectedReplyError(line)
 	}
@@ -145,7 +152,7 @@ func (c *Client) buildView(old *view, table *routes.Table, source *node) *view {
 		if j >= 0 {
 			v.members[i] = old.nodes[j]
 		} else {
-			v.members[i] = c.newNode(addr, true)
+			v.members[i] = c.newNode(addr, true) // A discovered node
 		}
 		if !slices.Contains(v.nodes, v.members[i]) {
 			v.nodes = append(v.nodes, v.members[i])
