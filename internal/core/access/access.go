@@ -55,7 +55,8 @@ next:
 // MarshalText implements encoding.TextMarshaler.
 func (perm Permission) MarshalText() ([]byte, error) { return []byte(perm.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler.
+// UnmarshalText implements encoding.TextUnmarshaler. It rejects the empty set. Only the grants of users
+// are encoded, and a user has at least one permission.
 func (perm *Permission) UnmarshalText(text []byte) (err error) {
 	*perm, err = ParsePermissions(strings.Split(string(text), ","))
 	return err
@@ -108,7 +109,8 @@ func (g *Grant) AllowsKey(perm Permission, key []byte) bool {
 }
 
 // ReadablePrefixes narrows a prefix to the prefixes that may be read. An empty result means all keys, and
-// false means none. A nil Grant is unrestricted.
+// false means none. A nil Grant is unrestricted, which is how the servers represent a client without
+// restrictions. They check for nil before they call the other methods.
 func (g *Grant) ReadablePrefixes(prefix []byte) (prefixes [][]byte, ok bool) {
 	if g == nil || g.AllowsKey(Read, prefix) {
 		if len(prefix) > 0 {
@@ -133,6 +135,7 @@ func (g *Grant) AllowsOp(op *unkai.Op) bool { return g.AllowsKey(RequiredPermiss
 func RequiredPermissions(op *unkai.Op) Permission {
 	switch op.Kind {
 	case unkai.Get:
+		// Such a get sets the expiration time, creates a missing item, or marks the item as being recached.
 		if op.Retouch || op.Vivify || op.Recache != 0 {
 			return Read | Write
 		}
