@@ -1,4 +1,5 @@
-// Package rediskey maps Redis databases, keys and types to Unkai's keys and items.
+// Package rediskey maps Redis databases, keys and types to Unkai's keys and items. key.go maps the
+// keys, and type.go the types.
 //
 // The mapping is a storage format: data directories and backups depend on it.
 package rediskey
@@ -45,8 +46,9 @@ func Prefix(db int) string { return prefixes[db] }
 // If prefix and key together exceed unkai.MaxKeyLen, a digest of both replaces their end.
 func Encode(db int, key []byte) ([]byte, error) { return EncodeUnder("", db, key) }
 
-// EncodeUnder is Encode for a gateway that adds outer to the result. outer counts toward the length
-// and the digest, so a client without the gateway can address the same record.
+// EncodeUnder is Encode for a gateway, which is a proxy that may prepend outer to every stored key. The
+// result does not include outer. outer counts toward the length and the digest, so a client without the
+// gateway can address the same record.
 func EncodeUnder(outer string, db int, key []byte) ([]byte, error) {
 	switch {
 	case db < 0 || db >= Databases:
@@ -70,6 +72,7 @@ func EncodeUnder(outer string, db int, key []byte) ([]byte, error) {
 }
 
 // Shorten returns key if it fits into unkai.MaxKeyLen. Otherwise a digest replaces its end.
+// Package hashtag uses it for the names of groups.
 func Shorten(key []byte) []byte {
 	if len(key) <= unkai.MaxKeyLen {
 		return key
