@@ -25,7 +25,9 @@ const (
 	// full load.
 	relapseTime Millis = 30_000
 
-	// stallDelay is the delay at which the requests of coordinators time out by default.
+	// stallDelay is the delay from which a slow node is stalled. A coordinator's call to a replica times
+	// out after half of the request timeout, which is this delay by default. A node also remains stalled
+	// for this long after the last evidence.
 	stallDelay Millis = 1000
 
 	// maxStep limits the time that one step counts, so that a pause of the observer is no evidence.
@@ -39,7 +41,7 @@ const noReference Millis = -1
 
 // gauge accumulates the evidence that one disk or peer is slow.
 type gauge struct {
-	peak        Millis // The highest recent delay
+	peak        Millis // The highest recent delay; the Detector maintains it as a reference for other gauges
 	outlierTime Millis // For how long the delay has been an outlier
 	stallTime   Millis // For how long it has been stallDelay or more
 	score       Millis // Rises while the delay is an outlier, up to maxScore
@@ -60,7 +62,7 @@ type sample struct {
 	isStale   bool   // Earlier steps have counted this measurement
 }
 
-// update applies one step's measurement.
+// update applies one step's measurement. requestTimeout is the configured timeout of a client's operation.
 func (g *gauge) update(elapsed, requestTimeout Millis, s sample) {
 	step := min(elapsed, maxStep)
 	if s.isStale {
@@ -88,7 +90,10 @@ func (g *gauge) update(elapsed, requestTimeout Millis, s sample) {
 			g.score = maxScore
 		}
 	}
-	// A delay beyond the request timeout needs no comparison. It fails requests even if all nodes share it.
+	// A long hang needs no comparison, because it fails requests even if all nodes share it. stallTime
+	// starts when the hang has lasted for stallDelay. The first condition therefore holds once the hang has
+	// lasted for requestTimeout, and for at least twice stallDelay. The second means that calls to replicas
+	// time out.
 	failsRequests := g.stallTime >= max(requestTimeout-stallDelay, stallDelay) && s.delay >= requestTimeout/2
 	if failsRequests || (g.isSlow && g.stallTime > 0) {
 		g.stallLeft = stallDelay
@@ -105,6 +110,7 @@ func extendIf(holds bool, duration, step Millis) Millis {
 // hasEvidence reports whether the gauge needs frequent measurements.
 func (g *gauge) hasEvidence() bool { return g.score+g.outlierTime+g.stallTime+g.stallLeft > 0 }
 
+// verdict returns the zero Verdict for a healthy node. cause is the resource to blame: disk, CPU or link.
 func (g *gauge) verdict(cause Cause) Verdict {
 	if !g.isSlow && g.stallLeft == 0 {
 		return Verdict{}
