@@ -16,6 +16,10 @@
 //
 //   - The epoch is a topology's version number. Each bucket also has an epoch of its own (Route.Epoch).
 //   - N is the replication factor, R the read quorum and W the write quorum.
+//   - A topology is sealed once Seal has run. It must not change afterwards.
+//   - The managers are the few nodes that vote on the next topology.
+//   - A node starts a new incarnation when it loses its data. The first incarnation is 1.
+//   - A node is recognised if it has joined but has no buckets, and attached once it is to hold its share.
 //   - A seat is the proposer ID of one incarnation of a node (see unkai.Seat). Replica sets refer to nodes
 //     by seat. A seat is active while a member has it. It is retired when that node is removed or loses
 //     its data, and then counts as a replica that is permanently down.

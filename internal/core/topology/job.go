@@ -27,6 +27,10 @@ type JobTable struct {
 // StartJob queues the buckets that must migrate, and AdvanceMigrations takes them through their steps
 // (migration.go). Once no bucket migrates, AdvanceJob queues the deferred buckets, which could not start
 // earlier, or moves the job to the history.
+//
+// Replica sets refer to a node by its seat. A node that loses its data starts a new incarnation, and gets
+// a new seat without buckets. Its retired seat stays in the replica sets until a job replaces it there.
+// The package comment defines the other terms.
 type Job struct {
 	ID int `json:"id"`
 	Change
@@ -56,7 +60,8 @@ type Job struct {
 
 	PrevNodes    []Node `json:"before,omitempty"` // The affected nodes before the job, for CancelJob
 	PrevReplicas int    `json:"former,omitempty"` // The earlier replication factor, if the job changes it
-	// RetiredSeats are the seats that the replacement node has lost since a replace job started.
+	// RetiredSeats are the earlier seats of the replacement node, if it has lost its data during a replace
+	// job. They may already have received buckets, which must migrate again.
 	RetiredSeats []unkai.Seat `json:"passed,omitempty"`
 }
 
@@ -85,7 +90,8 @@ var (
 )
 
 // StartJob starts a job for c and queues the buckets that must migrate. size returns a bucket's
-// estimated size in bytes, and is nil if sizes are unknown. See Apply for dead.
+// estimated size in bytes, and is nil if sizes are unknown. dead lists the nodes that the caller
+// believes to be down.
 func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, dead ...unkai.NodeID) (Topology, error) {
 	supersedes := t.Job != nil && c.GiveUpLost && t.Job.Outcome == JobCancelled // The cancelled job might never finish otherwise.
 	if j := t.Job; j != nil && !supersedes {
@@ -98,6 +104,8 @@ func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, 
 	if supersedes {
 		next.finishJob(now)
 	}
+	// For Apply, GiveUpLost also lets buckets continue without their lost replicas. For the running job,
+	// both flags mean only that the old nodes have no writes to hand off. DiskLost is not encoded.
 	c.GiveUpLost = c.GiveUpLost || c.DiskLost
 	c.DiskLost = false
 	next.LastJobID++
@@ -167,7 +175,7 @@ func (t *Topology) ResumeJob(now int64) (Topology, error) {
 
 // AdvanceJob takes the next step of a job that has no migrating buckets: it either queues the
 // deferred buckets or finishes the job. It returns false if there is no job or the job must keep
-// waiting. See Apply for dead.
+// waiting. size and dead are as for StartJob.
 func (t *Topology) AdvanceJob(size func(unkai.Bucket) int64, now int64, dead ...unkai.NodeID) (Topology, bool) {
 	j := t.Job
 	if j == nil || t.CountMigrating() > 0 {
@@ -190,14 +198,16 @@ func (t *Topology) retryDeferred(size func(unkai.Bucket) int64, dead []unkai.Nod
 	next := t.cloneNext()
 	reattached := next.reattachNodes(dead)
 	if t.Job.Kind == KindReplace {
+		// Nodes[0] is the old node, and Nodes[1] is its replacement.
 		to, _ := next.Node(t.Job.Nodes[1])
 		for _, from := range append(slices.Clone(t.Job.RetiredSeats), t.Job.PrevNodes[0].Seat) { // The old node may have a new seat by now.
 			next.reassignBuckets(from, to.Seat)
 		}
 	} else {
-		next.fullNodes = t.Job.FullNodes
+		next.fullNodes = t.Job.FullNodes // The placement avoids these nodes, which are out of space
 		next.migrateToPlacement()
 	}
+	// The managers, which vote on topologies, are chosen again because the attached nodes have changed.
 	if reattached && next.reelectManagers(t.Managers, dead) != nil {
 		next.Managers = slices.Clone(t.Managers) // The new managers could not decide the next topology.
 	}
@@ -211,7 +221,7 @@ func (t *Topology) retryDeferred(size func(unkai.Bucket) int64, dead []unkai.Nod
 }
 
 // CountDeferred returns how many buckets the running job will queue after its current migrations
-// finish. See Apply for dead.
+// finish. dead is as for StartJob.
 func (t *Topology) CountDeferred(dead ...unkai.NodeID) (n int) {
 	if t.Job == nil || t.Job.Outcome != JobRunning || !t.Job.HasDeferred {
 		return 0
@@ -226,9 +236,13 @@ func (t *Topology) CountDeferred(dead ...unkai.NodeID) (n int) {
 	return n + future.deferredBuckets
 }
 
-// reattachNodes attaches the nodes that started a new incarnation during the job and that had, or
-// were to receive, buckets. Otherwise their buckets would move to other nodes and then back. It
-// reports whether it attached any node.
+// reattachNodes attaches the nodes that have lost their data, and reports whether there were any.
+// Otherwise their buckets would move to other nodes and then back.
+//
+// A new incarnation returns an attached node to the state Recognised, in which it gets no buckets. A replace
+// job reattaches only its replacement node. Any other job reattaches each live node that is past its first
+// incarnation, unless ManualAttach reserves that for the operator. StartNewIncarnation clears
+// ManualAttach for a node that was attached.
 func (t *Topology) reattachNodes(dead []unkai.NodeID) (reattached bool) {
 	for i := range t.Nodes {
 		n := &t.Nodes[i]
@@ -281,6 +295,9 @@ func (j *Job) withSizeFallback(size func(unkai.Bucket) int64) func(unkai.Bucket)
 	}
 }
 
+// addPlannedSize adds every migration to the job's plan. A change puts the target of each migration into
+// ReplicaSet.Joining. Call addPlannedSize before queueMigrations moves the targets to ReplicaSet.Queued,
+// where they wait without affecting quorums.
 func (t *Topology) addPlannedSize(size func(unkai.Bucket) int64) {
 	for b := range t.ReplicaSets {
 		if s := &t.ReplicaSets[b]; len(s.Joining) > 0 {

@@ -7,20 +7,24 @@ import (
 )
 
 // View is the read-only part of a sealed Topology that the data path uses. It locates keys and decides
-// which records are visible.
+// which records are visible: a flush hides older records without deleting them (FlushTable.IsFlushed).
+//
+// A topology is sealed once Seal has validated it and computed its routes. It never changes afterwards.
+// The package comment defines the other terms.
 type View struct {
-	Epoch     unkai.Epoch `json:"epoch"`
+	Epoch     unkai.Epoch `json:"epoch"`   // The topology's version, from 1 on
 	ClusterID uint64      `json:"cluster"` // Also the seed of the key hash
 	Buckets   int         `json:"buckets"`
-	Recovery  Recovery    `json:"recovery,omitzero"`
-	DataLoss  DataLoss    `json:"data_loss,omitzero"`
-	NodeTable
-	NamespaceTable
-	FlushTable
-	Features
+	Recovery  Recovery    `json:"recovery,omitzero"`  // The last recovery from a permanently lost quorum, if any
+	DataLoss  DataLoss    `json:"data_loss,omitzero"` // The buckets in which an operator has accepted a loss
+
+	NodeTable      // The members
+	NamespaceTable // The settings of key prefixes
+	FlushTable     // The past and the scheduled flushes
+	Features       // The formats that all nodes understand
 
 	routes []*Route // Indexed by bucket; set by Seal
-	digest uint64   // Set by Seal
+	digest uint64   // A checksum of the entire topology, with which nodes compare their copies; set by Seal
 }
 
 // Space returns the cluster's hash space.
@@ -38,7 +42,9 @@ type Place struct {
 // operation and topology, and keeps the result in op.Placement.
 func (v *View) Locate(op *unkai.Op) Place { return v.LocateKey(op.Key, &op.Placement) }
 
-// LocateKey is Locate for a caller that outlives the operation.
+// LocateKey is Locate for a caller that has no operation, or that keeps the result for longer than one.
+// cache must be zero, or come from an earlier call with the same key. No view has epoch 0, so a zero
+// cache is never used.
 func (v *View) LocateKey(key []byte, cache *unkai.Placement) (p Place) {
 	if cache.Epoch != v.Epoch {
 		*cache = v.lookUpKey(key)
@@ -59,5 +65,5 @@ func (v *View) lookUpKey(key []byte) unkai.Placement {
 }
 
 // IsLocal reports whether the key is served in the zone of each client. Such a key has one coordinator
-// per zone, and its home zone has no effect.
+// per zone. Any other key has a single coordinator, preferably in the home zone of its namespace.
 func (p Place) IsLocal() bool { return p.Namespace != nil && p.Namespace.Local }
