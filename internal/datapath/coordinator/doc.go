@@ -4,6 +4,8 @@
 //
 // # Terms
 //
+//   - A round is one CASPaxos round on one key. It reads the key, applies operations, and replicates the result.
+//   - A batch is the operations of one call to Do.
 //   - A task is one operation of a batch (queue.go).
 //   - A worker is the goroutine that runs a batch (worker.go).
 //   - A driver runs the rounds of one key, one at a time. Each round serves all tasks that were queued when it

@@ -11,12 +11,17 @@ const (
 // roundDelay is the group commit of a hot key. The next round waits for the writers that the last one has
 // served. They would otherwise split into groups that alternate, each with its own messages and fsyncs.
 // The store's commit delay cannot prevent that, because it sees one write per round.
+//
+// A round is one CASPaxos round, which serves the key's queued operations, called tasks. A driver runs the
+// rounds of one key. It has no goroutine: a worker, which is the goroutine of one batch of operations,
+// leads it. See the package comment. The lock of the key's stripe guards roundDelay.
 type roundDelay struct {
 	awaited int         // Tasks that have yet to arrive; 0 if the round does not wait
 	timer   *time.Timer // Nil while the last round still completes its tasks
 }
 
-// countArrival reports whether a new task ends the delay before its timer.
+// countArrival reports whether a new task ends the delay before its timer. The task's worker must then
+// lead the driver. The caller holds the stripe's lock.
 func (d *roundDelay) countArrival() bool {
 	if d.awaited == 0 {
 		return false
@@ -26,6 +31,7 @@ func (d *roundDelay) countArrival() bool {
 }
 
 // countWriters returns the number of tasks that have changed the item. Adjacent tasks of one batch count once.
+// Each batch has its own worker.
 func (d *driver) countWriters() (n int) {
 	var last *worker
 	for t := d.serving; t != nil; t = t.next {
@@ -44,7 +50,7 @@ func (d *driver) planDelay() time.Duration {
 	if writers < minWritersForDelay {
 		return 0
 	}
-	took := Uptime() - d.appliedAt
+	took := Uptime() - d.appliedAt // Since the round applied its tasks, just before its accept phase
 	if took < minRoundTime {
 		return 0
 	}
@@ -55,8 +61,12 @@ func (d *driver) planDelay() time.Duration {
 	return min(2*took, maxRoundDelay)
 }
 
-// tryDelayRound takes d from w, unless the awaited writers have already returned. The last of them leads
-// d, or else the timer passes it on.
+// tryDelayRound ends w's leadership of d and starts the delay. It returns false, and changes nothing, if
+// the awaited writers have already returned.
+//
+// Exactly one of two events ends the delay. If the last awaited task arrives and stops the timer, its
+// worker leads the next round (joinRound). Otherwise the timer calls passDriver, which gives d to the worker
+// of the first queued task, or removes d if there is none.
 func (c *Coordinator) tryDelayRound(w *worker, d *driver, delay time.Duration) bool {
 	s := c.stripeFor(d.hash)
 	s.Lock()
@@ -64,8 +74,10 @@ func (c *Coordinator) tryDelayRound(w *worker, d *driver, delay time.Duration) b
 	if d.delay.awaited == 0 {
 		return false
 	}
+	// driversLed counts the drivers that a worker leads, and passDriver decrements it. A placeholder takes
+	// over w's count, because w may run another batch in the meantime.
 	w.driversLed--
-	placeholder := &worker{driversLed: 1} // w may run another batch in the meantime
+	placeholder := &worker{driversLed: 1}
 	d.leader = placeholder
 	d.delay.timer = time.AfterFunc(delay, func() { c.passDriver(placeholder, d) })
 	return true
