@@ -28,7 +28,7 @@ func (a access) merge(o access) access {
 	return access{idle: min(a.idle, o.idle), reads: min(a.reads+min(o.reads, maxReads), maxReads)}
 }
 
-// age returns the idle time in ticks. It is at least 1, so that a discount always has an effect.
+// age returns the idle time in ticks. It is at least 1, so that the reads always affect discountedAge.
 func (a access) age() float64 { return float64(a.idle) + 1 }
 
 // discountedAge makes a key age more slowly the more often it has been read.
@@ -41,6 +41,7 @@ type accessEntry uint64
 const tagBits = 28
 
 // tagOf returns the tag of a key, which stands for the key in the table and in AccessMethod.
+// That is the RPC with which an evicting node fetches the accesses that other replicas have seen.
 func tagOf(hash uint64) uint32 { return uint32(hash) & (1<<tagBits - 1) }
 
 func newAccessEntry(tag, now uint32, reads uint8) accessEntry {
