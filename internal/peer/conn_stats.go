@@ -10,9 +10,9 @@ import (
 // ConnStats describes this node's outbound connections to one other node.
 type ConnStats struct {
 	Node        unkai.NodeID
-	Up          bool
-	InFlight    int // Calls waiting for a response
-	QueuedBytes int // Bytes waiting to be written
+	Up          bool // Connected, or presumed reachable; see Transport.IsAlive
+	InFlight    int  // Calls waiting for a response
+	QueuedBytes int  // Bytes waiting to be written
 	Calls       int64
 	Rejected    int64 // Calls not sent because of a full queue or no connection
 	Timeouts    int64
@@ -32,7 +32,7 @@ type remoteCounters struct {
 
 // ConnStats returns the statistics for all known nodes, sorted by ID.
 func (t *Transport) ConnStats() []ConnStats {
-	peers := *t.peers.Load()
+	peers := *t.peers.Load() // The map is copy-on-write
 	out := make([]ConnStats, 0, len(peers))
 	for _, r := range peers {
 		out = append(out, r.connStats())
@@ -58,7 +58,7 @@ func (r *remote) connStats() ConnStats {
 	c.Lost = s.Lost
 	c.BytesIn = s.BytesIn
 	c.BytesOut = s.BytesOut
-	c.Rejected = s.Busy + r.unreachableCalls.Load()
+	c.Rejected = s.Busy + r.unreachableCalls.Load() // Busy counts the calls that met a full queue
 	return c
 }
 
@@ -68,6 +68,8 @@ func (r *remote) trackConn(o *outbound) {
 	r.counters.live = append(r.counters.live, o)
 }
 
+// untrackConn moves a closed connection's statistics to the totals. It holds r.mu for both steps, so
+// connStats counts the connection exactly once. addStatsTo takes o.mu, which follows r.mu in the lock order.
 func (r *remote) untrackConn(o *outbound) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

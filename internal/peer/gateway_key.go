@@ -32,6 +32,11 @@ func NewGatewayKeyVerifier(secret []byte) (func(tls.ConnectionState) bool, error
 }
 
 // DeriveGatewayKey returns the gateway key for a cluster with the given secret.
+//
+// The gateways' key pair does not depend on the text encoding of the secret's file: normalizeSecret
+// converts UTF-16 to UTF-8, and removes a byte order mark. The nodes' key pair does depend on it,
+// because a node presents the key that earlier releases derive from the file's bytes (SharedKeyTLS).
+// A gateway therefore accepts only the nodes whose file has the same encoding as secret.
 func DeriveGatewayKey(secret []byte) (string, error) {
 	gateway, err := deriveKey(gatewayKeyPurpose, normalizeSecret(secret))
 	if err != nil {
@@ -49,7 +54,7 @@ var errInvalidGatewayKey = errors.New("not a valid gateway key: create one with 
 
 // GatewayTLS returns the TLS configuration for a gateway with the given gateway key.
 func GatewayTLS(credential []byte) (*tls.Config, error) {
-	words := bytes.Fields(normalizeSecret(credential))
+	words := bytes.Fields(normalizeSecret(credential)) // The file may be UTF-16, or have a byte order mark
 	if len(words) != 3 || string(words[0]) != gatewayKeyTag {
 		return nil, errInvalidGatewayKey
 	}
@@ -57,7 +62,7 @@ func GatewayTLS(credential []byte) (*tls.Config, error) {
 	for i := range keys {
 		var err error
 		keys[i], err = base64.StdEncoding.DecodeString(string(words[i+1]))
-		if err != nil || len(keys[i]) != ed25519.SeedSize {
+		if err != nil || len(keys[i]) != ed25519.SeedSize { // A public key has the same size, 32 bytes
 			return nil, fmt.Errorf("%w (the file is corrupt)", errInvalidGatewayKey)
 		}
 	}
