@@ -2,7 +2,8 @@
 // respond late, and passes the measurements to core/slowness.
 //
 // A step is one run of the detector. Its findings are the nodes that are not healthy. Requests avoid a
-// slow node. A stalled node is a slow one that cannot acknowledge writes in time.
+// slow node. A stalled node is a slow one that cannot acknowledge writes in time. Package slowness
+// defines the other terms, such as probe, report and neighbor.
 //
 // The results affect only the choice among replicas, never a quorum. Reading them takes no lock.
 // Run is one goroutine, and a second one writes the disk probes. Monitor.mu guards the detector, and
@@ -63,16 +64,16 @@ type Monitor struct {
 	samplers   atomic.Pointer[map[unkai.NodeID]*sampler] // Copy-on-write
 	hasSamples atomic.Bool                               // A sampler has been in use since the last step
 	lateAfter  atomic.Int64                              // The latency from which a sampled request is late
-	view       atomic.Pointer[view]
+	view       atomic.Pointer[view]                      // The latest findings, and the nodes that requests avoid
 
 	diskLatency atomic.Int64 // In milliseconds
 	lacksCPU    atomic.Bool
-	disruptions atomic.Uint32
+	disruptions atomic.Uint32 // Rises when requests change the nodes that they avoid; see Disruptions
 
 	mu        sync.Mutex
 	detector  *slowness.Detector
-	top       *topology.Placement // Of the last step; only Run writes it
-	isServing func(unkai.NodeID) bool
+	top       *topology.Placement     // Of the last step; only Run writes it
+	isServing func(unkai.NodeID) bool // Set without mu before the first step; the detector calls it only later
 }
 
 // New returns a Monitor that responds to probes. Call it before the network starts.
@@ -135,10 +136,13 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 		}
 		wokenAt := m.now()
 		runtime.Gosched() // A timer's goroutine skips the run queue, in which requests wait
+		// These three let the detector tell a local lack of CPU time from a slow peer.
 		in.Lag = max(wokenAt-due, 0).Milliseconds()
 		in.QueueTime = (m.now() - wokenAt).Milliseconds()
 		in.CPUTime = 0
-		if m.now() > wokenAt { // In virtual time, work takes no time and reports must be deterministic
+		// In the virtual time of a simulation, the clock stops while goroutines run. The real CPU time
+		// is then left out, so that the reports to peers are deterministic.
+		if m.now() > wokenAt {
 			in.CPUTime = readCPUTime() - cpuTime
 			cpuTime += in.CPUTime
 		}
@@ -179,13 +183,14 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	m.top = top
 	plan := m.detector.Step(*in)
 	findings := m.detector.Findings()
-	isAvoided := m.detector.IsAvoided()
-	absentees := m.detector.Absentees()
+	isAvoided := m.detector.IsAvoided() // Some node routes around this one
+	absentees := m.detector.Absentees() // Disconnected nodes that count as slow if they return now
 	m.lacksCPU.Store(m.detector.LacksCPU())
 	m.diskLatency.Store(m.detector.EstimateDiskLatency())
 	m.mu.Unlock()
 
-	// A forwarded operation takes up to three round trips.
+	// plan.Distance is the longest normal round trip to a measured peer, in milliseconds. A forwarded
+	// operation takes up to three round trips: to the coordinator, and for its two Paxos phases.
 	m.lateAfter.Store(int64(time.Millisecond) * (slowness.MinDelay + 3*plan.Distance))
 	hasChanged := m.publish(top, findings, absentees)
 	if hasChanged || isAvoided {
@@ -221,11 +226,13 @@ func (m *Monitor) measure(src Sources, top *topology.Placement, in *slowness.Inp
 // describePeer returns the state of a member. m.mu must be held.
 func (m *Monitor) describePeer(id unkai.NodeID) slowness.Peer {
 	p := slowness.Peer{
-		BootID:    m.network.BootID(id),
+		BootID:    m.network.BootID(id), // Identifies the peer's process; 0 if it is unreachable
 		RoundTrip: -1,
 		SameZone:  m.top.ZoneOf(id) == m.top.ZoneOf(m.self),
 		Inactive:  m.isServing != nil && !m.isServing(id),
 	}
+	// The detector excuses the round trip as normal delay. The route between zones can change, so the
+	// current round trip applies there. Within a zone, any delay above the minimum is a fault.
 	roundTrip := m.network.RoundTrip
 	if p.SameZone {
 		roundTrip = m.network.MinRoundTrip
