@@ -18,8 +18,8 @@ import (
 // compares them with those of its previous run, and lists only the slices that differ.
 type Digests struct {
 	Hashes store.HashRange // The bucket's hash range
-	// FenceEpoch is the epoch of the last flush or consistency mode change. Digests with different
-	// fence epochs are not comparable.
+	// FenceEpoch is the epoch of the last flush (flush_all, or that of a prefix) or consistency mode
+	// change. Digests with different fence epochs are not comparable.
 	FenceEpoch unkai.Epoch
 	// Values are the digests of equal slices, in hash order. Their number is a power of two. A
 	// digest is random where the replicas differ. Values is empty if a replica has not built its
@@ -29,13 +29,17 @@ type Digests struct {
 
 // fetchDigests returns a bucket's digests for at most 2^level slices, or fewer if it has few keys.
 // Call it before listing the keys, so that ChangedSince finds the changes made during the listing.
-// It also returns the call, which records the replicas that responded. Those replicas
-// start a change journal for backup c.
+// It also returns the call, which records the replicas that responded.
+//
+// Those replicas start a change journal for backup c, which lists the keys that change from now on. The
+// digests tell the next run which slices have changed. The journal lets it fetch only the changed keys
+// of those slices (changes.go).
 func (l *Lister) fetchDigests(ctx context.Context, b unkai.Bucket, level int, c BackupID) (out Digests, p *quorumCall, err error) {
 	level = min(max(level, 0), merkle.MaxDepth)
 	err = withRetries(ctx, func(ctx context.Context) error {
+		// The request covers all prefixes, and is the same for every replica because none returns values.
 		p = l.newQuorumCall(bucketrpc.MsgKeyDigests, b, nil, func(bool) []byte { return appendBackupID([]byte{byte(level)}, c) })
-		if err := p.collectResponses(ctx, false); err != nil {
+		if err := p.collectResponses(ctx, false); err != nil { // Calls only as many replicas as a listing needs
 			return err
 		}
 		out, err = p.mergeDigests()
@@ -45,7 +49,8 @@ func (l *Lister) fetchDigests(ctx context.Context, b unkai.Bucket, level int, c 
 }
 
 // mergeDigests combines the responses to MsgKeyDigests at the coarsest level among them. Each has a
-// list of digests, and then the byte 1 if the replica has a change journal.
+// list of 8-byte digests, and then the byte 1 if the replica's journal has all changes since the
+// backup's previous run. It ignores the members that do not serve reads, such as a migration's targets.
 func (p *quorumCall) mergeDigests() (Digests, error) {
 	space := p.top.Space()
 	out := Digests{
@@ -125,6 +130,8 @@ func (d *Digests) sliceIndex(hash uint64) int {
 	return int((hash - d.Hashes.First) / d.sliceWidth(len(d.Values)))
 }
 
+// handleKeyDigests serves MsgKeyDigests at a replica. The digests may include writes that are not yet
+// durable, and that a crash could undo. It therefore waits for those writes before it responds.
 func (l *Lister) handleKeyDigests(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
 	level, c := int(in.U8()), readBackupID(in)
 	if err := in.Finish(); err != nil || level > merkle.MaxDepth {

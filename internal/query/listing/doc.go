@@ -7,6 +7,8 @@
 //   - A page is one response to the client. The Lister builds it from responses of replicas.
 //   - A response covers a hash if it omits no key from the first requested hash up to that one.
 //   - A key is uncertain if the replicas' records do not decide its value. The Lister then reads it.
+//   - A read is an ordinary get of one key through its coordinator, as a client would send it.
+//   - A group is the one record that holds all keys with the same hash tag. Those keys are its members.
 //   - A candidate is a key that may match a query, according to one node.
 //   - A slice is one of the equal parts of a bucket's hash range. Each slice has a digest.
 //   - A change journal is a replica's list of the keys that changed since a backup's last run.

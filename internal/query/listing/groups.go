@@ -11,16 +11,21 @@ import (
 
 // In a namespace with hash tags, a record holds a group of keys (package hashtag). A listing treats that record
 // like any other until it knows its value, and then returns the members in its place. They all have the
-// record's hash, so they are on the same page. Replicas always send the value of a group.
+// record's hash, so they are on the same page. A replica sends the value of each record that is a group
+// in its own topology, even if the listing needs no values.
 
 // predatesGroups reports whether a record remains from before its namespace got hash tags. It is not a key: a
-// client that uses its name reaches a member of some group.
+// client that uses its name reaches a member of some group. IsGrouped tests for a namespace with hash tags,
+// and IsGroupName also tests the form of the record's key.
 func predatesGroups(top *topology.View, record []byte) bool {
 	return top.IsGrouped(record) && !top.IsGroupName(record)
 }
 
-// isSettledGroup reports whether a replica's item shows the members of a group without a read. As with other
-// keys, only a read makes an expiration final.
+// isSettledGroup reports whether the listing may take a group's members from a replica's item. Otherwise the
+// Lister reads the group through its coordinator, as a client would.
+//
+// A group with a member that appears expired needs that read. The clocks of nodes differ, so another node
+// could still return a member that this one has omitted. The read makes the expiration final for all nodes.
 func isSettledGroup(top *topology.View, it *item, now int64) bool {
 	if !it.hasValue {
 		return false
@@ -39,7 +44,7 @@ func readWholeGroup(top *topology.View, op *unkai.Op) {
 }
 
 // expandGroups replaces each group among keys with its members that match the query's prefixes. It retains a
-// group without an item, which is one that could not be read.
+// group without an item, which is one that could not be read. ListReadable returns it as an unreadable key.
 func expandGroups(top *topology.View, query *unkai.List, keys []unkai.Listed) ([]unkai.Listed, error) {
 	isGroup := func(k unkai.Listed) bool { return k.Item.Exists() && top.IsGroupName(k.Key) }
 	if !top.HasHashTags() || !slices.ContainsFunc(keys, isGroup) {
@@ -59,6 +64,8 @@ func expandGroups(top *topology.View, query *unkai.List, keys []unkai.Listed) ([
 			if !hasAnyPrefix(m.Key, query.Prefixes) || isExcepted(m.Key, query.Except) {
 				continue
 			}
+			// A stored value may start with index terms. Size excludes them. The item keeps them for queries and
+			// backups, and StripTerms removes them for clients.
 			_, value := terms.SplitRawValue(m.Item.Value)
 			if !query.Values {
 				m.Item.Value = nil
