@@ -4,6 +4,7 @@
 // evaluator and library, because they must keep these invariants:
 //
 //   - An operation charges its time and memory to the run's meter, in proportion to its operands.
+//     A charge that exceeds a limit ends the run.
 //   - A run has its own machine. Runs share only compiled code and read-only library tables.
 //   - The caller's function behind redis.call is a script's only access to the outside.
 //

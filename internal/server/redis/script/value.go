@@ -19,7 +19,7 @@ type (
 // function is a Lua closure or a library function.
 type function struct {
 	name    string // For errors about arguments
-	nesting int    // Depth of the body's syntax, which determines its use of the Go stack
+	nesting int    // Depth of the body's syntax, which determines the Go stack that a call is charged for
 	body    functionBody
 }
 
@@ -41,7 +41,8 @@ func typeOf(v value) string {
 
 func isTrue(v value) bool { return v != nil && v != boolean(false) }
 
-// toNumber converts a number or a numeric string.
+// toNumber converts a number or a numeric string. Like the other conversions, it charges its work to the
+// run's limits. A charge that exceeds a limit panics, which ends the run (see the package comment).
 func (m *machine) toNumber(v value) (number, bool) {
 	if s, ok := v.(text); ok {
 		m.chargeInstructions(len(s))
@@ -60,13 +61,14 @@ func (m *machine) toNumber(v value) (number, bool) {
 func (m *machine) toText(v value) (text, bool) {
 	if n, ok := v.(number); ok {
 		m.chargeInstructions(slowInstructions)
-		return text(n.format(14)), true
+		return text(n.format(14)), true // Lua's format is %.14g
 	}
 	s, ok := v.(text)
 	return s, ok
 }
 
-// chargeMagnitude charges for an exact decimal conversion, which is slow for extreme exponents.
+// chargeMagnitude charges for an exact decimal conversion, which is slow for extreme exponents. The
+// charge is a few instructions for an integer, and about 2,000 at the limits of a float64.
 func (m *machine) chargeMagnitude(n number) {
 	_, exponent := math.Frexp(float64(n))
 	m.chargeInstructions(exponent * exponent / 512)
@@ -84,7 +86,8 @@ func (m *machine) copyToBytes(s text) []byte {
 
 const whitespace = " \t\n\v\f\r"
 
-// parseNumber accepts the syntax of C's strtod.
+// parseNumber accepts the syntax of C's strtod. Unlike strtod, strconv.ParseFloat rejects a sign before
+// "nan", can accept underscores, and requires an exponent in a hexadecimal number.
 func parseNumber(s string) (number, bool) {
 	s = strings.Trim(string(text(s).beforeNUL()), whitespace)
 	if unsigned, isNegative := cutSign(s); strings.EqualFold(unsigned, "nan") {
