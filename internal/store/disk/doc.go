@@ -13,6 +13,7 @@
 //   - A commit group is the set of writes that share one Pebble batch and one fsync.
 //   - An eager write is one without store.Write.LazySync. A client waits for it.
 //   - A shard is one of 64 parts of the key space, with its own lock, write buffers and cache.
+//   - A write buffer holds pending writes. Each shard has one for queued writes and one for those in flight.
 //   - The memory tier is everything in front of Pebble: the shards and the runs.
 //   - A run is a sorted batch of new records from WriteNew, which bypasses the shards' buffers.
 //   - A stored record is the encoding that Pebble and the memory tier hold.
@@ -22,6 +23,8 @@
 //     forms the store's position, which reveals an outdated store. See position.go.
 //   - The reserve is the free disk space below which the store is full. The ballast is a set of
 //     files that holds a part of the reserve. Pressure measures how little of it is left.
+//   - A space sample is a reading of the free space and of Pebble's metrics. spaceMonitor takes one
+//     every 250 ms, and more often during fast writes.
 //   - Garbage is the space of replaced and deleted values. A rewrite pass compacts all keys to free
 //     it, and a blob file rewrite drops the unreferenced values of one file. See garbage.go.
 //   - A record or block is corrupt if it cannot be read. A store is damaged if it may lack a synced

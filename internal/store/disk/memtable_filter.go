@@ -12,33 +12,43 @@ import (
 // new key.
 //
 // The filter stores the sequence number of the last batch that wrote a record, in a slot chosen by
-// hash. A record is pending in its shard until its batch is in the filter, so no lookup needs the
-// entry earlier.
+// hash. A collision only causes an unnecessary search.
+//
+// The committer updates the filter just after Pebble has applied a batch. A read cannot miss a write
+// in between, because it checks the pending writes in memory first (see the package comment), and a
+// write stays pending until the filter has it. A read in between can still see a record that a range
+// deletion has removed. That deletion's DropBucket has not returned yet, and later invalidates the cache.
 type memTableFilter struct {
 	slots []atomic.Uint64 // The length is a power of two
-	// lastWide is the sequence number of the last batch that may have changed any record. It is 0 until
-	// markEmpty or the first batch, which then stands for the WAL that Open replayed.
+	// lastWide is the sequence number of the last wide batch. A wide batch, such as one with a range
+	// deletion, counts as a write to every slot. Zero means that the memtables may hold writes with
+	// unknown sequence numbers: those of the WAL that Open replayed, or of a large batch (addStaged).
+	// No lookup then skips the memtables, and the next batch is wide.
 	lastWide atomic.Uint64
 	flushed  atomic.Uint64 // All batches up to this sequence number are in SSTables
 
 	// Only the committer uses these fields.
 	staged     []uint32 // Slots of the batch being committed
-	stagedWide bool     // That batch may change any record
+	stagedWide bool     // That batch is wide
 }
 
 // memTableBytesPerSlot gives a memtable of the smallest records more slots than records.
 const memTableBytesPerSlot = 64
 
+// init allocates the slots. Their number is memTableBytes/memTableBytesPerSlot, rounded down to a
+// power of two.
 func (f *memTableFilter) init(memTableBytes uint64) {
 	f.slots = make([]atomic.Uint64, 1<<bits.Len64(memTableBytes/memTableBytesPerSlot/2))
 }
 
 // markEmpty records that the memtables hold no record. Call it before the first batch.
+// It stores 1, which is below Pebble's first sequence number.
 func (f *memTableFilter) markEmpty() {
 	f.lastWide.Store(1)
 	f.flushed.CompareAndSwap(0, 1)
 }
 
+// slotOf mixes the hash, because the caller's hash may be weak. It passes bucket 0 for every record.
 func (f *memTableFilter) slotOf(hash uint64) uint32 {
 	return uint32(mixHash(0, hash)>>32) & uint32(len(f.slots)-1)
 }

@@ -22,9 +22,15 @@ var defaultSizes = sizes{
 // minDiskForDefaults is the smallest disk that uses the default memtable size.
 const minDiskForDefaults = 4 << 30
 
-// sizesForCapacity scales the sizes down for a smaller disk. A compaction rewrites the base level or
-// about eleven SSTables, and its output must fit into the reserve, which is 1% of the disk. On a very
-// small disk, the WAL and the flushes would otherwise use most of the space.
+// sizesForCapacity scales the sizes down for a smaller disk, for two reasons.
+//
+// A compaction's output must fit into the reserve, which is the free space below which the store counts
+// as full. From 1 GiB on, the reserve is 1% of the disk or minReserve (256 MiB), whichever is larger. A
+// compaction rewrites the base level, or one SSTable and about ten that it overlaps in the next level.
+//
+// Below minDiskForDefaults, the WAL and the flushes would use most of the space. The SSTables then start
+// from smaller sizes, and all sizes halve with the capacity. Compactions therefore also fit below 1 GiB,
+// where the reserve is a quarter of the disk (defaultReserve).
 func sizesForCapacity(capacity uint64) sizes {
 	s := defaultSizes
 	reserve := max(int64(capacity/100), minReserve)
@@ -35,7 +41,7 @@ func sizesForCapacity(capacity uint64) sizes {
 		s.baseTable = 4 << 20
 		s.maxTable = 8 << 20
 	}
-	minMemTable := s.memTable >> 7
+	minMemTable := s.memTable >> 7 // 256 KiB, which a disk below 64 MiB gets
 	for ; capacity < minDiskForDefaults && s.memTable > minMemTable; capacity *= 2 {
 		s.memTable /= 2
 		s.flushedTable /= 2
@@ -48,8 +54,11 @@ func sizesForCapacity(capacity uint64) sizes {
 }
 
 // targetFileSize returns the size of SSTables in L0 for 0, and in the nth level in use below it. The
-// size doubles with each level. It doubles twice for the fourth, which a store gets at about 28 GB,
-// to leave more blob references for each SSTable.
+// size doubles with each level, and twice for the fourth.
+//
+// Each level is ten times as large as the one above it, so by default a store gets the fourth at about
+// 28 GB. Larger SSTables keep their number low in such a store. That matters because all SSTables share
+// one memory budget for their references to blob files (blobDepthFor).
 func (s sizes) targetFileSize(n int) int64 {
 	if n == 0 {
 		return s.flushedTable
@@ -65,8 +74,10 @@ func sizesForDir(fs vfs.FS, dir string) sizes {
 	return sizesForCapacity(d.TotalBytes)
 }
 
-// retainShiftFor returns how many times to halve the write buffers that are kept between commit
-// groups. Together they then use at most as much memory as five memtables of the given size.
+// retainShiftFor returns how many times to halve the limits on the memory that is kept for reuse after
+// a commit. That memory is the Pebble batch (maxRetainedBatch) and each shard's two buffers of pending
+// writes (maxRetainedBytes). The limits add up to less than five default memtables, and halve with the
+// memtable's size.
 func retainShiftFor(memTableBytes int64) (shift uint8) {
 	for memTableBytes > 0 && defaultSizes.memTable>>shift > uint64(memTableBytes) {
 		shift++

@@ -16,8 +16,9 @@ const (
 	maxPacingDelay      = 250 * time.Millisecond // Of one commit, whatever its size
 )
 
-// compactionBacklog describes how far compactions are behind. Each space sample updates debt and
-// sublevels.
+// compactionBacklog describes how far compactions are behind. reclaimer.samplePebble updates debt
+// and sublevels from Pebble's metrics, with each space sample (see the package comment). Only sublevels
+// controls the pacing. Engine.Stats reports all four fields.
 type compactionBacklog struct {
 	debt      atomic.Int64 // Bytes that compactions must rewrite to catch up
 	sublevels atomic.Int64 // Of level 0
