@@ -17,7 +17,8 @@ import (
 type Manifest struct {
 	// MinUnflushedWAL is the number of the first WAL that Pebble replays.
 	MinUnflushedWAL uint64
-	// LastSeqNum is the last sequence number at the time of the last edit. It may be unflushed.
+	// LastSeqNum is the last sequence number at the time of the last edit that records one. It may be
+	// unflushed.
 	LastSeqNum uint64
 	// Tables holds the current SSTables by table number.
 	Tables map[uint64]Table
@@ -42,6 +43,7 @@ type Table struct {
 type Blob struct{ File uint64 }
 
 // ParseManifest applies the readable edits of a manifest. It returns them even with an error.
+// It skips corrupt records without an error. Use Log.FindEnd to detect them.
 func ParseManifest(data []byte) (*Manifest, error) {
 	m := &Manifest{Tables: map[uint64]Table{}, Blobs: map[uint64]Blob{}, Sizes: map[uint64]int64{}}
 	err := io.ErrUnexpectedEOF
@@ -50,8 +52,10 @@ func ParseManifest(data []byte) (*Manifest, error) {
 			break
 		}
 	}
+	// The first edit of a manifest lists all files, and omits LastSeqNum. Pebble writes a second edit at
+	// once, which has it. A table above LastSeqNum thus shows that the manifest ends too early.
 	for _, t := range m.Tables {
-		if t.MaxSeqNum > m.LastSeqNum { // Only the second edit of a manifest sets LastSeqNum
+		if t.MaxSeqNum > m.LastSeqNum {
 			return m, io.ErrUnexpectedEOF
 		}
 	}
@@ -87,14 +91,14 @@ var editFields = map[uint64]string{
 	tagMinUnflushedWAL: "n",
 	3:                  "n", // Next file number
 	tagLastSeqNum:      "n",
-	tagDeletedTable:    "nn",
-	9:                  "n", // Previous WAL
+	tagDeletedTable:    "nn", // Level and number
+	9:                  "n",  // Previous WAL
 	tagNewPlainTable:   "nnnssnn",
 	tagNewTable:        "nnnssnn",
-	tagNewBackingFile:  "nn",
-	106:                "n", // Removed backing file
+	tagNewBackingFile:  "nn", // File number and size
+	106:                "n",  // Removed backing file
 	tagNewBlobFile:     "nnnnn",
-	tagDeletedBlobFile: "nn",
+	tagDeletedBlobFile: "nn", // ID and file number
 }
 
 func (m *Manifest) applyEdit(edit []byte) error {
@@ -106,7 +110,8 @@ func (m *Manifest) applyEdit(edit []byte) error {
 			return fmt.Errorf("unknown tag %d", tag)
 		}
 		// The fields by position. A new table has: level, number, size, smallest and largest key, and
-		// lowest and highest sequence number. A new blob file starts with: ID, file number and size.
+		// lowest and highest sequence number. A new blob file has: ID, file number, size, size of
+		// its values, and creation time.
 		var n [8]uint64
 		var s [8][]byte
 		for i, field := range fields {
@@ -146,6 +151,7 @@ func (m *Manifest) applyEdit(edit []byte) error {
 	return nil
 }
 
+// decodeKey splits off the 8-byte trailer, which holds the sequence number and the kind of the key.
 func decodeKey(b []byte) pebble.InternalKey {
 	n := len(b) - 8
 	if n < 0 {
@@ -190,12 +196,12 @@ func (d *decoder) readAttributes(t *Table) {
 			t.File = d.readVarint()
 			t.IsVirtual = true
 		case attributeBlobReferences:
-			d.readVarint() // Depth
+			d.readVarint() // The blob reference depth, which guides Pebble's compactions
 			for n := d.readVarint(); n > 0 && !d.truncated; n-- {
 				t.BlobIDs = append(t.BlobIDs, d.readVarint())
 				d.readVarint() // Size
 			}
-		default:
+		default: // Each of Pebble's other attributes is one byte string
 			d.readBytes(d.readVarint())
 		}
 	}
