@@ -15,5 +15,5 @@ func reclaimableBytes(f os.FileInfo) int64 {
 		}
 		return int64(s.Blocks) * 512 // stat counts in these units on every file system
 	}
-	return f.Size()
+	return f.Size() // Not a file of the operating system, as in Pebble's in-memory file system
 }
