@@ -16,13 +16,18 @@ import (
 
 // This file holds a property test, which applies random operations to an engine and to maps that model it,
 // and compares the two. durable.go uses the same model across reopens.
+//
+// A record is a replica's Paxos state for one key: an item or a tombstone, the ballot at which it was
+// accepted, and a promise to accept no lower ballot. A ballot has a counter in its upper 48 bits, and the
+// proposer's ID (its seat) in the lower 16. A write names the ballot and the promise that it replaces.
+// The record of an always-writable (eventually consistent) key also has causal metadata.
 
 // model is a reference implementation of an engine.
 type model struct {
 	buckets    [3]contents
-	minBallots [3]unkai.Ballot
-	watermarks [3]unkai.Watermark
-	clock      uint64 // Last ballot counter used
+	minBallots [3]unkai.Ballot    // Per bucket, the highest promise that Purge has removed
+	watermarks [3]unkai.Watermark // Per bucket, a bound on purgeable tombstones; the engine only stores it
+	clock      uint64             // Last ballot counter used
 }
 
 func newModel() *model {
@@ -39,14 +44,14 @@ func (m *model) drawRecord(t *rapid.T) store.Record {
 	b := unkai.MakeBallot(m.clock, unkai.Seat(rapid.IntRange(1, 5).Draw(t, "seat")))
 	r := store.Record{Ballot: b, Promise: b, Epoch: unkai.Epoch(rapid.Uint32().Draw(t, "epoch"))}
 	if rapid.IntRange(0, 3).Draw(t, "promised") == 0 {
-		r.Promise = b + 1<<20
+		r.Promise = b + 1<<20 // A counter that is higher by 16
 	}
 	kind := rapid.IntRange(0, 6).Draw(t, "kind")
-	if kind == 1 {
+	if kind == 1 { // Only a promise. Kind 0 is a tombstone, and the others are items.
 		return store.Record{Promise: b, Epoch: r.Epoch}
 	}
 	if rapid.IntRange(0, 2).Draw(t, "always writable") == 0 {
-		r.Promise = unkai.Ballot(rapid.Uint64().Draw(t, "sum"))
+		r.Promise = unkai.Ballot(rapid.Uint64().Draw(t, "sum")) // Such a record keeps a checksum in this field
 		r.CausalMeta = m.makeBytes(rapid.OneOf(rapid.IntRange(1, 100), rapid.IntRange(1, 100_000)).Draw(t, "causal metadata"))
 	}
 	if kind == 0 {
@@ -63,6 +68,7 @@ func (m *model) drawRecord(t *rapid.T) store.Record {
 	if rapid.Bool().Draw(t, "expires") {
 		r.Item.Expiry = rapid.Int64().Draw(t, "expiry")
 	}
+	// Stale and Won are flags of memcached's meta protocol, which the engine only stores.
 	r.Item.Stale = rapid.Bool().Draw(t, "stale")
 	r.Item.Won = rapid.Bool().Draw(t, "won")
 	n := rapid.OneOf(rapid.IntRange(0, 300), rapid.IntRange(0, 300), rapid.IntRange(0, 200_000)).Draw(t, "length")
@@ -81,6 +87,9 @@ func (m *model) makeBytes(n int) []byte {
 
 // purgeRecord removes an existing record with Purge or PurgeEventual, according to its kind. The
 // other method must fail.
+//
+// Purge raises the bucket's minimum ballot, so that the promise outlives the record. PurgeEventual does
+// not, because a record with causal metadata holds no real promise.
 func (m *model) purgeRecord(t tester, e store.Engine, b int, k []byte) {
 	t.Helper()
 	r, bucket, hash := m.buckets[b][string(k)], unkai.Bucket(b), hashOf(k)
@@ -130,7 +139,7 @@ func (m *model) actions(e store.Engine) map[string]func(*rapid.T) {
 			wrong := rapid.IntRange(0, 11).Draw(t, "wrong")
 			switch wrong {
 			case 0:
-				old.Ballot += 1 << 16
+				old.Ballot += 1 << 16 // The next counter
 			case 1:
 				old.Promise += 1 << 16
 			}

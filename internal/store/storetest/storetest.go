@@ -1,4 +1,7 @@
 // Package storetest is the conformance suite that every store.Engine must pass.
+//
+// Package store defines the terms, such as promise, causal metadata, purge, minimum ballot and watermark.
+// Package unkai defines ballots and seats.
 package storetest
 
 import (
