@@ -12,6 +12,10 @@ import (
 // The files of kumofs do not record whether values start with an expiration time or flags, so the operator
 // must say so in Options. Wrong options would silently corrupt every value. This file checks them against
 // the first records of each file.
+//
+// A stored key is a hash (hashSize bytes) and the client's key. A stored value is a clock that starts with
+// the time of the write (clockSize), unused bytes (metaSize), an optional 4-byte expiration time, optional
+// 2-byte flags, and the client's data.
 
 const (
 	// sampleSize is the number of records per file that are checked before an import.
@@ -51,14 +55,14 @@ type sample struct {
 func checkSample(t *table, opts Options) (warning string, err error) {
 	var s sample
 	for offset := t.firstOffset; s.records < sampleSize; s.records++ {
-		b, _, err := t.nextRecord(offset)
+		b, _, err := t.nextRecord(offset) // Skips corrupt bytes, whose number does not matter here
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err == nil {
 			err = s.addRecord(t, b, opts)
 		}
-		if err != nil && !errors.Is(err, errCorrupt) {
+		if err != nil && !errors.Is(err, errCorrupt) { // Only addRecord returns errCorrupt, so b is valid
 			return "", err
 		}
 		offset = b.offset + b.size
@@ -78,8 +82,8 @@ func checkSample(t *table, opts Options) (warning string, err error) {
 }
 
 // addRecord counts the signs that a record does not match opts, such as text where the expiration
-// time or flags should be. It ignores records that kumofs did not write, and fails only on a read
-// error.
+// time or flags should be. It ignores records that kumofs did not write. It fails on a read
+// error, and returns errCorrupt for a record that it cannot read or decompress.
 func (s *sample) addRecord(t *table, b block, opts Options) error {
 	if b.keyLen <= hashSize || b.keyLen > maxKeyLen {
 		return nil
@@ -92,7 +96,7 @@ func (s *sample) addRecord(t *table, b block, opts Options) error {
 	if !bytes.HasPrefix(key[hashSize:], []byte(opts.Prefix)) {
 		return nil // Written by another gateway, which may have had other options
 	}
-	value, err := t.readValue(&t.scanBuf, b, clockSize+metaSize+8)
+	value, err := t.readValue(&t.scanBuf, b, clockSize+metaSize+8) // 8 covers the time, the flags and some data
 	if err != nil || len(value) < clockSize+metaSize {
 		return err
 	}
