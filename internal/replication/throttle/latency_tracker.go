@@ -16,9 +16,9 @@ const (
 	// latencies.
 	minJobBaseline = 500 * time.Microsecond
 	// minScanBaseline replaces minJobBaseline for backups, key listings and index builds. On a
-	// small node, one page of a scan delays a few clients by milliseconds at any rate. A lower
-	// baseline would keep the scan at minRate without helping them.
-	minScanBaseline = 10 * time.Millisecond
+	// small node, the pages of a scan delay a few clients by 10 to 25 ms at any rate. A lower
+	// baseline would keep the scan near minRate without helping them.
+	minScanBaseline = 25 * time.Millisecond
 	// baselineRefreshInterval is how often a sample taken at minRate joins the baseline. Key
 	// listings may run forever while the load grows. A job ends, so it keeps its baseline.
 	baselineRefreshInterval = 10 * time.Second

@@ -211,10 +211,10 @@ func TestCopyingWithoutAJob(t *testing.T) {
 	p := Pacer{Migrating: func() bool { return false }}
 	withRunningPacer(t, &p, func(t *testing.T) {
 		var latency atomic.Int64
-		latency.Store(int64(12 * time.Millisecond))
+		latency.Store(int64(30 * time.Millisecond))
 		defer startClients(&p, func() time.Duration { return time.Duration(latency.Load()) })()
 		time.Sleep(5 * time.Second)
-		latency.Store(int64(36 * time.Millisecond))
+		latency.Store(int64(90 * time.Millisecond))
 		for range 10 {
 			if err := p.Wait(t.Context(), 2*minRate); err != nil {
 				t.Error(err)
@@ -226,7 +226,7 @@ func TestCopyingWithoutAJob(t *testing.T) {
 	})
 }
 
-// A backup that raises client latency to a few milliseconds keeps its speed.
+// A backup that raises client latency to less than minScanBaseline keeps its speed.
 func TestScanIgnoresLowLatency(t *testing.T) {
 	p := Pacer{Migrating: func() bool { return false }}
 	withRunningPacer(t, &p, func(t *testing.T) {
@@ -234,7 +234,7 @@ func TestScanIgnoresLowLatency(t *testing.T) {
 		latency.Store(int64(time.Millisecond))
 		defer startClients(&p, func() time.Duration { return time.Duration(latency.Load()) })()
 		time.Sleep(5 * time.Second)
-		latency.Store(int64(4 * time.Millisecond))
+		latency.Store(int64(20 * time.Millisecond))
 		for range 10 {
 			if err := p.Wait(t.Context(), 2*minRate); err != nil {
 				t.Error(err)

@@ -240,6 +240,7 @@ func TestBaselineFollowsLoad(t *testing.T) {
 // forever.
 func TestBaselineFollowsLoadAtMinRate(t *testing.T) {
 	sim := newSimulation(t)
+	sim.baseLatency = minScanBaseline
 	sim.run(time.Minute, false)
 	sim.baseLatency, sim.listing = 4*sim.baseLatency, true
 	sim.run(4*time.Minute, true)
