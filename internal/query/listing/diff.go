@@ -146,7 +146,7 @@ func (r *digestScan) scanRanges(ctx context.Context, ranges []store.HashRange, k
 			limit:  maxLimit,
 			bytes:  maxBytes,
 		}
-		var flags byte
+		flags := byte(omitSizes) // The digests need only the versions, so the replica reads no values
 		if r.bytesLeft > 0 {
 			q.bytes = min(r.bytesLeft, maxBytes)
 			flags = wantValues | countValues

@@ -6,7 +6,9 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -214,5 +216,44 @@ func TestEstimateCount(t *testing.T) {
 	}
 	if n, err = c.Nodes[2].Lister.EstimateCount(t.Context(), [][]byte{[]byte("key77")}); err != nil || n != (unkai.Count{Keys: 111}) {
 		t.Errorf("111 keys are counted as %+v, %v", n, err)
+	}
+}
+
+// countingThrottle counts the bytes that scans read, and never blocks.
+type countingThrottle struct{ bytes atomic.Int64 }
+
+func (c *countingThrottle) Wait(_ context.Context, bytes int) error {
+	c.bytes.Add(int64(bytes))
+	return nil
+}
+func (*countingThrottle) RecordResponse(time.Duration, bool) {}
+func (*countingThrottle) Refund(int)                         {}
+
+// The caller lists the keys that exceed the byte limit, so a backup would read their values twice.
+func TestDigestsOfLargeBucketReadNoValues(t *testing.T) {
+	const buckets, keys, valueSize = 16, 100, 10_000
+	c := nodetest.New(t, 1, buckets)
+	node := c.Nodes[0]
+	for i := range keys {
+		c.Accept(t, node, fmt.Sprint("key", i), strings.Repeat("v", valueSize), 1<<20)
+	}
+	c.RebuildTrees(t)
+	var throttle countingThrottle
+	node.Throttle = &throttle
+	diffBucket := func(b unkai.Bucket, prev *listing.Digests) listing.BucketDiff {
+		diff, err := node.Lister.DiffBucket(t.Context(), b, prev, listing.BackupID{}, 0, func() error { return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		return diff
+	}
+	for b := range unkai.Bucket(buckets) {
+		first := diffBucket(b, new(listing.Digests))
+		if second := diffBucket(b, &first.Digests); len(second.ChangedRanges) > 0 {
+			t.Errorf("bucket %d has changed without a write: %v", b, second.ChangedRanges)
+		}
+	}
+	if read := throttle.bytes.Load(); read == 0 || read > keys*valueSize/10 {
+		t.Errorf("the scans have read %d bytes for %d bytes of values", read, keys*valueSize)
 	}
 }
