@@ -115,15 +115,19 @@ func (req *request) OnCallDone(*replica.Call) {
 }
 
 func (req *request) returnToPool() {
+	req.clearForReuse()
+	requestPool.Put(req)
+}
+
+// clearForReuse removes what the request's last use has set, and keeps its buffers.
+func (req *request) clearForReuse() {
 	req.Reset()
 	req.batch = nil
 	req.owner = nil
-	req.args.Record = store.Record{}
-	req.args.Mutate = nil
+	req.args.Reset()
 	if cap(req.Buf) > maxPooledBuffer {
 		req.Buf = nil
 	}
-	requestPool.Put(req)
 }
 
 // Do runs, in order, the operations of b that have no result yet.

@@ -3,6 +3,7 @@ package eventual
 import (
 	"bytes"
 	"fmt"
+	"reflect"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -125,5 +126,15 @@ func testSiblingLimit(t *testing.T, valueSize int) {
 	}
 	if keys := coordinator.cfg.Local.CrowdedKeys(); len(keys) > 0 {
 		t.Errorf("the crowded keys are %+v", keys)
+	}
+}
+
+// A later merge would inherit the arguments of a pooled request, such as the limit for hints.
+func TestPooledRequestKeepsNoArguments(t *testing.T) {
+	req := new(request)
+	req.args = replica.CausalArgs{Reason: replica.MergeHandoff, Relaxed: true, MergesHints: true, ReplaceCorrupt: true}
+	req.clearForReuse()
+	if !reflect.ValueOf(req.args).IsZero() {
+		t.Errorf("the request keeps %+v", req.args)
 	}
 }

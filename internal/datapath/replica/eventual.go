@@ -43,6 +43,9 @@ type CausalArgs struct {
 	metaBuf []byte // Backs Record.CausalMeta
 }
 
+// Reset clears the arguments and results for another call. It keeps the buffer.
+func (a *CausalArgs) Reset() { *a = CausalArgs{metaBuf: a.metaBuf} }
+
 // MergeReason is the cause of a Merge.
 type MergeReason uint8
 
