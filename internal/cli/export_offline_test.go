@@ -8,9 +8,11 @@ import (
 
 	"unkai/internal/backup/offline"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 func TestOfflineExportMatchesOnlineExport(t *testing.T) {
+	testenv.SkipIfShortUnlessRace(t) // startNode would skip only the subtest
 	dir := t.TempDir()
 	var online []string
 	t.Run("running", func(t *testing.T) {
