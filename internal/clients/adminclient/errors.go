@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -71,12 +72,28 @@ func explainRequestError(address string, err error) error {
 		return fmt.Errorf("no node is listening at %s (connection refused): check that it is running and that its --http address is not the default, which is loopback only", address)
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the node at %s did not respond in time: it may be stalled or unreachable; pass another node's address with --http", address)
-	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE),
-		strings.Contains(err.Error(), "malformed HTTP"),
-		strings.Contains(err.Error(), "server closed"), strings.Contains(err.Error(), "readLoopPeek"): // Closed before the request was sent
+	case isNotHTTP(err):
 		return notHTTPError{address, err}
 	}
 	return fmt.Errorf("request to the node at %s failed: %w", address, err)
+}
+
+// isNotHTTP reports whether a request failed because the server hung up or sent something other
+// than HTTP. The error depends on how far net/http had come with the request.
+func isNotHTTP(err error) bool {
+	// net/http closes the connection itself if bytes arrive before it has written the request.
+	for _, closed := range []error{io.EOF, syscall.ECONNRESET, syscall.EPIPE, net.ErrClosed} {
+		if errors.Is(err, closed) {
+			return true
+		}
+	}
+	// net/http does not export these errors.
+	for _, text := range []string{"malformed HTTP", "server closed", "readLoopPeek"} {
+		if strings.Contains(err.Error(), text) {
+			return true
+		}
+	}
+	return false
 }
 
 // explainTLSError explains a failed TLS handshake with a node. It returns nil for other errors.
