@@ -13,10 +13,12 @@ import (
 
 const (
 	// A lane earns one early rejection per grantsPerRejection requests, and saves up to maxRejectionCredit.
+	// A rejection takes CPU time too, so without a limit an overloaded process would serve nothing.
 	grantsPerRejection = 8
 	maxRejectionCredit = 256
 	// While the lane is busy, a paced listener accepts one connection per grantsPerAccept requests,
-	// but at least one per maxAcceptDelay.
+	// but at least one per maxAcceptDelay. New connections would otherwise take the CPU time that requests
+	// need.
 	grantsPerAccept = 64
 	maxAcceptDelay  = 100 * time.Millisecond
 	// Pacing starts at a queue of this length and duration. It must start early, because new connections

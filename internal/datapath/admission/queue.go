@@ -35,6 +35,7 @@ type ticket struct {
 
 const (
 	// trafficPeriod is the time over which a queue counts its arrivals and grants.
+	// The queue uses the last complete period, so a longer one would notice an overload later.
 	trafficPeriod = 250 * time.Millisecond
 	// attempts is how often libraries send a request. The next one of that client is a new request.
 	attempts = 3

@@ -14,9 +14,11 @@ import (
 
 const (
 	// A lane is overloaded for overloadMemory after a rejection, or after a wait of standingWait.
+	// Shedding and pacing shorten the queue, so without this memory the state would flap.
 	overloadMemory = 2 * time.Second
 	standingWait   = 500 * time.Millisecond
 	// maxHosts limits the client hosts that a lane counts, and maxBusiest those that it reports.
+	// Any number of hosts can connect, and each count takes memory.
 	maxHosts   = 1024
 	maxBusiest = 5
 )

@@ -10,6 +10,7 @@ import (
 // round's leader busy for a long time.
 
 // maxApplyTime is how long a round runs programs before it leaves its other tasks to the next round.
+// The tasks that have already run get no result until the round ends.
 const maxApplyTime = 20 * time.Millisecond
 
 // hasLongProgram reports whether a round needs its own goroutine, because it may run for long and its worker has

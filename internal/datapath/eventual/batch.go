@@ -15,7 +15,7 @@ import (
 
 const (
 	// numFallbacks is the number of fallback nodes that a fetch queries for hints, in addition to
-	// the replicas.
+	// the replicas. Each of them adds one request to every fetch.
 	numFallbacks = 2
 	// maxPooledBuffer keeps the pools from retaining the buffers of large values.
 	maxPooledBuffer = 64 << 10
@@ -158,7 +158,8 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 	bt.returnToPool()
 }
 
-// maxConcurrentOps limits the operations of a batch that run concurrently.
+// maxConcurrentOps limits the operations of a batch that run concurrently. Each needs an opState, which
+// the pooled batch retains.
 const maxConcurrentOps = 256
 
 func (bt *batch) returnToPool() {

@@ -22,7 +22,8 @@ const (
 	// handoffInterval is about a second. Like watermarkInterval, it is not a whole number of seconds, so that it
 	// does not keep coinciding with the loops that run every second.
 	handoffInterval = 1013 * time.Millisecond
-	// handoffBatchSize is the number of hints that are delivered concurrently.
+	// handoffBatchSize is the number of hints that are delivered concurrently. Their values are in memory
+	// together.
 	handoffBatchSize = 64
 )
 

@@ -352,7 +352,8 @@ func (o *opState) needsFetchForCAS() bool {
 	return hasMismatch && !o.fetched && !o.isLocal && !o.batch.repairOnly
 }
 
-// maxRetries limits the repetitions of a local update.
+// maxRetries limits the repetitions of a local update. Each new topology can cause one, so the limit ends
+// the loop while the topology keeps changing.
 const maxRetries = 8
 
 // countFetched returns the number of successful fetches.

@@ -11,7 +11,8 @@ import (
 // A replica that is in another epoch, or is starting along with this node, is not down. An operation
 // waits briefly for it before it settles for fewer copies.
 
-// The delay between retries doubles from minRetryDelay to maxRetryDelay.
+// The delay between retries doubles from minRetryDelay to maxRetryDelay. The maximum is well below
+// peerGrace, so that several retries fit into the timeout.
 const (
 	minRetryDelay = time.Millisecond
 	maxRetryDelay = 32 * time.Millisecond

@@ -29,6 +29,7 @@ const (
 	// fall below it.
 	watermarkLagMillis = 5000
 	// promiseTimeout limits how long a node waits for its in-flight writes before it promises.
+	// It is below peer.DefaultCallTimeout, so that the caller still gets the error.
 	promiseTimeout = 2 * time.Second
 )
 

@@ -55,6 +55,7 @@ const (
 	// pollInterval is the time between checks of a condition that sends no notification.
 	pollInterval = 5 * time.Millisecond
 	// Run keeps about maxPrefetches requests in flight, and pauses for prefetchPause after each pass.
+	// A change can affect every bucket, so the limit prevents a burst of requests.
 	maxPrefetches = 256
 	prefetchPause = 100 * time.Millisecond
 )

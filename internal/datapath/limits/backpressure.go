@@ -9,6 +9,7 @@ import (
 )
 
 // headroomSeconds is the shortest time in which cache writes may use up a disk's remaining space.
+// Compactions need time to return the space of evicted keys.
 const headroomSeconds = 8
 
 // backpressure slows down the writes to caches while a disk is nearly full. The space of evicted keys

@@ -6,7 +6,8 @@ import (
 	"unkai/internal/store"
 )
 
-// These are fractions of the store's limit.
+// These are fractions of the store's limit. The space above storeHigh takes the writes that arrive until
+// eviction has returned space.
 const (
 	storeLow   = 0.80 // Eviction aims for this
 	storeHigh  = 0.90 // Eviction starts here

@@ -19,6 +19,7 @@ import (
 
 const (
 	// A cache is evicted from namespaceHigh down to namespaceLow, as fractions of its limit.
+	// Eviction starts below the limit, so that writes rarely wait for it.
 	namespaceHigh, namespaceLow = 0.95, 0.92
 
 	// pollInterval is how often Run reads the counters if a namespace has limits. Polling notices
@@ -26,7 +27,8 @@ const (
 	pollInterval     = 100 * time.Millisecond
 	idlePollInterval = 5 * time.Second
 
-	// maxDeletesPerPass limits the victims of one target in one pass.
+	// maxDeletesPerPass limits the victims of one target in one pass. Other targets wait while their deletes
+	// run.
 	maxDeletesPerPass = 512
 	// tombstoneDelay is how long a pass waits for tombstones that a quorum has stored without this
 	// replica.

@@ -49,6 +49,7 @@ func scopeOf(s *search) samplerScope {
 
 const (
 	// A sample has between minSample and maxSample keys, unless a cycle ends first.
+	// A larger sample ranks the keys better, but the other replicas must look up each of its keys.
 	minSample, maxSample = 64, 4096
 	// One of samplesPerVictim keys of a sample is evicted. If the scan has read over sparseCost
 	// records per key, it is one of sparseSamplesPerVictim.
@@ -59,6 +60,7 @@ const (
 	// maxRankingAge limits how long a ranking is used, because it ignores later reads.
 	maxRankingAge = time.Second
 	// knownRetryInterval is the time between attempts to fit a target's keys in memory.
+	// Each attempt restarts the scan of the store.
 	knownRetryInterval = 10 * time.Minute
 )
 

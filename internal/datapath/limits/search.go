@@ -10,6 +10,7 @@ import (
 )
 
 // maxStepRecords limits the records or index entries that one pass reads for a target.
+// A long search for one target would otherwise delay the others.
 const maxStepRecords = 1 << 14
 
 // search describes the keys that one pass may remove from a target, and where to look for them.

@@ -23,6 +23,7 @@ type BackupID struct {
 
 const (
 	// maxBackups limits the logs of a journal. A further backup displaces the one that ran least recently.
+	// Each log takes memory for every changed key.
 	maxBackups = 4
 	// maxJournalBytes is the approximate memory limit for all journals of a node.
 	maxJournalBytes = 64 << 20

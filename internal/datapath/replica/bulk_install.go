@@ -15,6 +15,7 @@ import (
 )
 
 // maxBulkRecords limits the records that are installed while all their key locks are held.
+// Client writes that share those locks wait until the records are installed.
 const maxBulkRecords = 256
 
 // BulkInstall tracks an InstallAll in progress.

@@ -19,7 +19,8 @@ import (
 // The budget limits the total size of the values in the response. A response omits a value that does
 // not fit, but still reports its size; see Call.IsValueOmitted.
 
-// MaxReadsPerMessage limits the calls of one ReadMany.
+// MaxReadsPerMessage limits the calls of one ReadMany. A replica rejects a longer message, so the limit is
+// part of the wire format.
 const MaxReadsPerMessage = 1024
 
 // TightBudget is the budget below which reads look up their sizes first. Their sender then lacks memory,

@@ -94,7 +94,8 @@ func (r *Remote) sendRequest(msg msgType, c *Call) bool {
 	return c.isDoneOrDefer()
 }
 
-// maxPooledBuffer is the largest buffer that a pool retains, in bytes.
+// maxPooledBuffer is the largest buffer that a pool retains, in bytes. Without a limit, a few large values
+// would leave a large buffer in every pooled call.
 const maxPooledBuffer = 512 << 10
 
 func (out *outboundCall) CallDone(*peer.Call) {

@@ -57,6 +57,7 @@ type Observer interface {
 }
 
 // numKeyLocks is the number of locks that the keys share, by their hashes. lockSet needs a multiple of 64.
+// With fewer locks, more writes of unrelated keys would wait for each other.
 const numKeyLocks = 1024
 
 // keyLock makes reading a record, writing it and updating the Merkle tree atomic. It is padded to a

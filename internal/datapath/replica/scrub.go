@@ -20,6 +20,7 @@ const (
 	// VerifyChunkBytes is how much VerifyBucket reads between two pauses.
 	VerifyChunkBytes = 256 << 10
 	// maxScrubSuspects limits the corrupt keys that one scan collects for CheckRecord.
+	// The scan copies each of them, and a failing disk can corrupt a whole bucket.
 	maxScrubSuspects = 256
 )
 

@@ -98,7 +98,8 @@ type CrowdedKey struct {
 	digest unkai.Ballot // Of the record that was measured
 }
 
-// maxCrowdedKeys limits the keys that CrowdedKeys reports.
+// maxCrowdedKeys limits the keys that CrowdedKeys reports. A few examples suffice for a warning, and each
+// key stays in memory.
 const maxCrowdedKeys = 8
 
 // crowdedKeys holds the first crowded keys that reads and writes have found. The zero value is empty.

@@ -21,6 +21,7 @@ import (
 
 const (
 	// startWindow is how long after a request's timestamp the receiver may start the write.
+	// A longer window delays the retry at another node, and a shorter one fails writes that were only delayed.
 	startWindow = 500 * time.Millisecond
 	// maxExtension limits the extra time for a slow node. It also delays failover.
 	maxExtension = time.Second

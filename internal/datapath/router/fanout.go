@@ -201,7 +201,8 @@ func (f *fanout) markTried(i int, node unkai.NodeID) {
 }
 
 const (
-	// maxPasses limits the retries of a batch that has time left.
+	// maxPasses limits the retries of a batch that has time left. It must stay below 255, because
+	// fanout.retries holds uint8 counts.
 	maxPasses = 32
 	// These bound the exponential backoff while waiting for a newer topology.
 	minTopologyBackoff = time.Millisecond

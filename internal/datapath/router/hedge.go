@@ -23,6 +23,7 @@ import (
 // avoid that node, and these reads would otherwise wait for their timeout.
 
 // slowCheckInterval is how often a waiting read checks whether its node has become slow.
+// A longer interval would delay the hedge by as much.
 const slowCheckInterval = 50 * time.Millisecond
 
 // scheduleHedges sets the conditions under which the group's call is hedged.

@@ -19,7 +19,8 @@ import (
 // the later ones in unkai.Batch.Held. The next call reserves the known sizes and repeats the operations.
 
 const (
-	// window limits the values of one call, apart from the first.
+	// window limits the values of one call, apart from the first. The batch reserves memory for them, which
+	// other clients then cannot use.
 	window = 2 << 20
 	// maxQuota keeps the values of a batch within one message.
 	maxQuota = unkai.MaxValueLen / 2

@@ -134,6 +134,7 @@ func (r *Router) Do(b *unkai.Batch) {
 }
 
 // maxRequeues limits how often an operation that another node has rejected waits in this process again.
+// During a lasting overload, the client then gets the rejection instead of waiting indefinitely.
 const maxRequeues = 2
 
 // admitBatch runs slices of b as the gate admits them, until the first pending operation has a result.

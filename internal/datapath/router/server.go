@@ -37,9 +37,11 @@ type Server struct {
 }
 
 const (
-	// maxWorkers limits the forwarded batches that run concurrently.
+	// maxWorkers limits the forwarded batches that run concurrently. Each has a goroutine, so further batches
+	// are rejected as overload.
 	maxWorkers = 4096
 	// workerIdleTimeout is how long a worker waits for another request before it exits.
+	// Steady traffic then reuses the workers, and a burst does not leave them running.
 	workerIdleTimeout = 10 * time.Second
 	// maxIdleBuffer limits the bytes that an idle worker retains.
 	maxIdleBuffer = 32 << 10

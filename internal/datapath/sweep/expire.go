@@ -23,6 +23,7 @@ const (
 	// lagPerWorker is the age of the backlog that adds one concurrent batch.
 	lagPerWorker = 2 * time.Second
 	// minUrgentDelay is the shortest pause between two cycles in a nearly full store.
+	// Items that expire continuously would otherwise keep the loop busy.
 	minUrgentDelay = 20 * time.Millisecond
 
 	// A node that is not responsible for a bucket checks only a few long overdue entries, to remove

@@ -20,6 +20,7 @@ import (
 // which lists them by the time at which they need a sweep. See docs/decisions/deletes-and-expiration.md.
 
 // blockedProbeBatch is the size of the first batch in a bucket whose last purge was blocked.
+// The purge is probably still blocked, so a full batch would waste reads on every replica.
 const blockedProbeBatch = 16
 
 // Tombstone identifies a record to purge.

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// reclaimTimeout limits how long a rejected write waits for the sweeper.
+	// reclaimTimeout limits how long a rejected write waits for the sweeper. It is well below the default
+	// request timeout, so that the client still gets the result.
 	reclaimTimeout = 500 * time.Millisecond
 	// reclaimPollInterval is how often it retries while only other goroutines remove records.
 	reclaimPollInterval = 2 * time.Millisecond
