@@ -52,6 +52,7 @@ const (
 	// maxAnnouncedAt is the highest accepted timestamp. It leaves room for increments.
 	maxAnnouncedAt = 1 << 53
 	// maxSaveLag is how far a timestamp in the file may lag behind, in milliseconds.
+	// Without the lag, each announcement of an unchanged address would rewrite the file.
 	maxSaveLag = 60_000
 	// maxHostPortLen fits the longest DNS name and a port.
 	maxHostPortLen = 253 + len(":65535")

@@ -318,7 +318,8 @@ type sortedEntry struct {
 	entry   uint32 // Index in the shard's in-flight buffer
 }
 
-// maxRetainedSortEntries limits the sort buffer that is kept between groups.
+// maxRetainedSortEntries limits the sort buffer that is kept between groups. One large group would
+// otherwise hold its memory permanently.
 const maxRetainedSortEntries = 64 << 10
 
 // sortGroup returns the in-flight entries of the shards in mask in key order. Pebble can then

@@ -29,7 +29,8 @@ type compactionBackoff struct {
 }
 
 const (
-	// maxCompactionBackoff is the longest wait before a retry.
+	// maxCompactionBackoff is the longest wait before a retry. The corrupt block may become readable again, so
+	// the retries must not stop.
 	maxCompactionBackoff = 5 * time.Second
 	// backoffResetAfter is the time without a retry after which the failures are discarded.
 	backoffResetAfter = time.Minute

@@ -14,6 +14,7 @@ import (
 )
 
 // convertBatchBytes limits the values that the converter adds to the pending writes at a time.
+// Client writes share the limit on pending writes, and fail when it is reached.
 const convertBatchBytes = 1 << 20
 
 // converter splits the large records that were stored whole, before feature level 6, into a header and

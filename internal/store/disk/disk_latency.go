@@ -12,7 +12,8 @@ const (
 	// minWriteRate is the rate in bytes per second that a healthy disk exceeds. The time that a large
 	// batch takes at this rate is not latency.
 	minWriteRate = 16 << 20
-	// minProbeGap is how long after a commit ProbeDisk does nothing.
+	// minProbeGap is how long after a commit ProbeDisk does nothing. A recent commit has already measured the
+	// disk.
 	minProbeGap = 40 * time.Millisecond
 	// The disk limits the store after minSlowCommits slow commits. A lack of CPU time delays only some.
 	slowCommit     = 10 * time.Millisecond

@@ -32,7 +32,8 @@ type dueState struct {
 var dueStateKey = metaKey("due")
 
 const (
-	dueStateSize     = 8 + 4 + 4
+	dueStateSize = 8 + 4 + 4
+	// Other writes wait for each of these two kinds of batch, so both are limited.
 	dueBackfillBatch = 4 << 10 // Entries per batch
 	staleDueBatch    = 16      // Records that the committer reads between two commit groups
 	// minDueResetInterval limits the rebuilds of an index whose corrupt block cannot be removed.

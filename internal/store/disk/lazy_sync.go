@@ -10,7 +10,7 @@ import (
 // arms a timer instead, and shares the fsync of any write that arrives in the meantime.
 
 // lazySyncDelay is how long a LazySync write may wait to share an fsync with other writes. A
-// Barrier ends the wait.
+// Barrier ends the wait. A longer delay saves more fsyncs, but the write completes later.
 const lazySyncDelay = 5 * time.Millisecond
 
 // lazySyncTimer wakes the committer shortly after the first queued LazySync write.

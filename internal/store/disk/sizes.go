@@ -20,6 +20,7 @@ var defaultSizes = sizes{
 }
 
 // minDiskForDefaults is the smallest disk that uses the default memtable size.
+// On a smaller disk, the WAL and the flushes would use too much of the space.
 const minDiskForDefaults = 4 << 30
 
 // sizesForCapacity scales the sizes down for a smaller disk, for two reasons.

@@ -14,7 +14,7 @@ const (
 	pageSize     = 64 << 10 // the unit in which memory moves between shards and size classes
 	segmentPages = 1024     // pages per mmap call; untouched pages use no physical memory
 	// maxResidentFree is the number of free pages that stay resident. Further ones are released to
-	// the OS.
+	// the OS. Reusing a resident page needs no page fault.
 	maxResidentFree = 1024
 )
 

@@ -18,8 +18,10 @@ import (
 
 const (
 	// scanEntries is roughly how many table entries a scan reads per lock acquisition.
+	// Clients of the shard wait for that lock.
 	scanEntries = 64
-	// scanBytes is roughly how many bytes a scan copies before it yields them.
+	// scanBytes is roughly how many bytes a scan copies before it yields them. It bounds the scan's buffer if
+	// the values are large.
 	scanBytes = 256 << 10
 )
 

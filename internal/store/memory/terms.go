@@ -342,6 +342,7 @@ func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 
 const (
 	// ScanCandidates merges a batch from every shard. The batch size doubles in each round.
+	// A short scan then reads few entries, and a long one rarely locks the shards.
 	minCandidateBatch = 8
 	maxCandidateBatch = 512
 )

@@ -178,6 +178,7 @@ type blobGuess struct {
 }
 
 // searchInterval thins out the searches for a reference that has failed this often.
+// Each search reads from every candidate blob file.
 const searchInterval = 64
 
 // ReadValue calls accept with a version's value, unless it is unreadable. Only the manifest tells

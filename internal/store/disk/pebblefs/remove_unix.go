@@ -7,7 +7,8 @@ import (
 	"syscall"
 )
 
-// removeStep is the space that removeGradually frees at a time.
+// removeStep is the space that removeGradually frees at a time. The WAL's fsyncs can wait for the file
+// system to discard one step.
 const removeStep = 256 << 10
 
 // removeGradually unlinks a file and then frees its space in steps. A file system that discards
