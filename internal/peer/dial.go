@@ -115,6 +115,7 @@ func (t *Transport) clientTLS(addr string) *tls.Config {
 }
 
 // handshakeTimeout is how long a listener waits for the TLS handshake and the hello together.
+// A connection that sends nothing would otherwise hold a goroutine and a socket indefinitely.
 const handshakeTimeout = 2 * time.Second
 
 // scaleTimeout extends d by up to a factor of 4 while this process has scheduling delays. Otherwise

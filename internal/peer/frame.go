@@ -148,7 +148,7 @@ const (
 	maxRetainedBuffer = 512 << 10
 	largeReadBuffer   = 1<<20 + maxReadBuffer // Fits a value of the default maximum size
 	// shrinkAfterReads is the number of consecutive small reads after which the buffer returns to
-	// its minimum.
+	// its minimum. With a much lower number, mixed traffic would reallocate the buffer continually.
 	shrinkAfterReads = 64
 )
 

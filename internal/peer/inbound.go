@@ -7,6 +7,7 @@ import (
 )
 
 // At these limits on unfinished requests, a connection stops reading (backpressure).
+// Each open request holds its body in memory.
 const (
 	maxOpenRequests     = 1024
 	maxOpenRequestBytes = MaxBodyLen

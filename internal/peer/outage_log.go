@@ -17,8 +17,10 @@ type outageLog struct {
 
 const (
 	// outageSummaryInterval is how long after a log line brief outages are only counted.
+	// A flapping link would otherwise flood the log.
 	outageSummaryInterval = time.Minute
 	// maxBriefOutage is how long an outage may last before it gets its own log line.
+	// A lasting outage must not wait for the next summary.
 	maxBriefOutage = 5 * time.Second
 )
 

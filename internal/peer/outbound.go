@@ -11,6 +11,7 @@ import (
 
 const (
 	// maxCalls limits the calls in flight on a connection. Further ones fail with ErrBusy.
+	// Calls to a node that does not respond would otherwise pile up until they time out.
 	maxCalls = 16 << 10
 	// An optional call starts only below these limits, which bound what waits for a slow node.
 	maxCallsForOptional = 64
@@ -231,6 +232,7 @@ func failAll(list *Call, err error) {
 }
 
 // idleTimeoutTicks is the time without calls after which an optional connection closes.
+// A shorter time would make more bulk calls wait for a new handshake.
 const idleTimeoutTicks = int64(30 * time.Second / tick)
 
 // maybeRetire closes the connection if it is optional and idle. If the other node is stopping, it

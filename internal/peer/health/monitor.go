@@ -33,7 +33,8 @@ const (
 	idleInterval   = time.Second
 )
 
-// idleDiskInterval is the time between disk probes without evidence.
+// idleDiskInterval is the time between disk probes without evidence. Each probe writes to the disk, so
+// probes are rare.
 const idleDiskInterval = 5 * time.Second
 
 // Disk is a store whose latency can be measured; see store.DiskMeter.
