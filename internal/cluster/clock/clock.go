@@ -17,6 +17,7 @@ import (
 
 const (
 	// sampleLifetime is how long a measurement of another node counts, in milliseconds.
+	// A node that is down must not keep voting on the time.
 	sampleLifetime = 30_000
 	// beforeAnyTTL is the earliest time while nothing is known. Only items that were stored with
 	// a negative TTL, whose expiration time is 1, have expired by then.

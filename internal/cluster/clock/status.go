@@ -14,8 +14,10 @@ const (
 	// skewLimit is the largest offset that is not reported, in milliseconds.
 	skewLimit = 2 * clocksync.Tolerance
 	// verifyGrace is how many milliseconds the time may be unverified before that is reported.
+	// A starting node first has to measure the other clocks.
 	verifyGrace = 5_000
-	// maxNamed is the number of other nodes that a problem text names.
+	// maxNamed is the number of other nodes that a problem text names. The text then stays short in a large
+	// cluster.
 	maxNamed = 3
 
 	skewHint       = "synchronize the clock, for example with NTP"

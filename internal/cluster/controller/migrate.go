@@ -29,6 +29,7 @@ const (
 	// least ten times what a node needs to apply one (docs/decisions/topology.md).
 	changeGapPerBucket = 3 * time.Microsecond
 	// clientReportTimeout is how long the first wave waits for all nodes to report whether they have clients.
+	// The size of the wave depends on the reports, but a node that is down must not delay the job.
 	clientReportTimeout = 500 * time.Millisecond
 )
 

@@ -166,6 +166,7 @@ func (ctl *Controller) pickSpare(top *topology.Topology, dead unkai.NodeID, load
 }
 
 // spareRefreshInterval is how often the spare is picked again while the candidates stay the same.
+// Each pick requests the loads of the nodes, which is too costly for every poll.
 const spareRefreshInterval = 10 * time.Second
 
 // refreshSpareChoice picks a spare for the forecast while exactly one node is unreachable.

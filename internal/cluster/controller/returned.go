@@ -10,7 +10,7 @@ import (
 )
 
 // returnCheckInterval is how often the leader checks whether any other node reaches a node that is
-// being replaced.
+// being replaced. Each check requests the loads of the nodes, which is too costly for every poll.
 const returnCheckInterval = time.Second
 
 // cancelReplacement cancels an automatic replacement if the dead node has returned. It then returns

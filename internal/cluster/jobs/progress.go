@@ -8,6 +8,7 @@ import (
 
 const (
 	// speedWindow is the period over which a job's speed is measured, in milliseconds.
+	// A job advances in steps, so a much shorter window would make the speed jump.
 	speedWindow = 30_000
 	// minSampleGap is the minimum time between samples, in milliseconds.
 	minSampleGap = 250

@@ -231,4 +231,5 @@ func addUnrepaired(out *api.RepairRun, b unkai.Bucket, reason string) {
 }
 
 // maxExampleBuckets limits the bucket numbers that a report lists for each reason.
+// A node that is down can give the same reason to thousands of buckets.
 const maxExampleBuckets = 8

@@ -12,7 +12,8 @@ import (
 )
 
 // announceFanout is the number of nodes to which one node sends a new topology. In a larger
-// cluster, each recipient forwards it to a group of the remaining nodes.
+// cluster, each recipient forwards it to a group of the remaining nodes. No node then has to send the
+// topology to every member.
 const announceFanout = 16
 
 // announceDecision sends a committed topology to all nodes of it and of base. A node that misses it

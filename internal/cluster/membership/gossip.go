@@ -162,6 +162,7 @@ func (g *gossiper) publishStatus(h *heartbeat) {
 
 const (
 	// addressSaveInterval is the minimum time between two writes of gossiped addresses to the address book.
+	// Many addresses can change together, and each write replaces the whole file.
 	addressSaveInterval = 5 * time.Second
 	// applyRetryDelay is the pause before applyChanges retries the entries and addresses that had to wait.
 	applyRetryDelay = time.Second

@@ -79,6 +79,7 @@ func (e *env) ReportFailedWrite(task string, err error, retry func() error) {
 }
 
 // maxTopologyLag is how long a node may take to install a topology that a peer has reported.
+// Every node lags briefly after each change, which must not count as an impairment.
 const maxTopologyLag = 5 * time.Second
 
 // topologyLag detects that this node does not follow the topology. It does so at once if the node fails to
@@ -164,6 +165,7 @@ func (l *topologyLag) describe() error {
 }
 
 // maxReportedUnreachable limits the unreachable members that a heartbeat lists.
+// The size of a heartbeat then does not grow with the cluster.
 const maxReportedUnreachable = 8
 
 // minBrokenLinkAge is how long a peer must have failed to reach a member that this node reaches. It exceeds the

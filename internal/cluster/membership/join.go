@@ -47,7 +47,8 @@ const (
 	// change. The cost of a change grows with the number of members.
 	batchDelayPerNode = 4 * time.Millisecond
 	maxBatchDelay     = time.Second
-	// joinLogAttempts is the number of failed attempts per log message.
+	// joinLogAttempts is the number of failed attempts per log message. A node can wait for a long time, and
+	// would otherwise log every joinRetryDelay.
 	joinLogAttempts = 20
 	maxWeight       = topology.MaxWeight
 )

@@ -20,6 +20,7 @@ const (
 	// covers the error of the clocks.
 	flushMargin = 200
 	// maxClockSpread limits how much longer a flush waits while the clocks disagree.
+	// The client waits for the flush, and a wrong clock can be off by any amount.
 	maxClockSpread = 1000
 )
 

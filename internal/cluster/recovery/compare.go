@@ -25,6 +25,7 @@ import (
 // not undo a write or delete that followed the loss (see topology.DataLoss).
 
 // maxConcurrentComparisons limits the keys of one request that are read from the replicas at once.
+// Each has a goroutine and holds the replicas' records in memory.
 const maxConcurrentComparisons = 16
 
 // KeyReader reads strong keys with Read, and always-writable keys with Fetch.

@@ -17,7 +17,8 @@ const (
 	// pageBytes is the size at which a page ends. With one more record of the maximum size, it still
 	// fits into a message.
 	pageBytes = 512 << 10
-	// verifyBytes is how much one request reads if it returns no records.
+	// verifyBytes is how much one request reads if it returns no records. It exceeds pageBytes, because the
+	// response need not hold the data.
 	verifyBytes = 16 << 20
 	// recordTimeout limits one request, which reads up to verifyBytes or waits for the fsync of a page.
 	recordTimeout = 20 * time.Second

@@ -19,6 +19,7 @@ const (
 	// gatherInterval is the pause between two surveys of the restored nodes.
 	gatherInterval = 500 * time.Millisecond
 	// gatherDelay is how long restored nodes wait for another one before they continue without it.
+	// Nodes that an operator starts together do not all come up at the same time.
 	gatherDelay = 10 * time.Second
 )
 

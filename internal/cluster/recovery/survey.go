@@ -32,6 +32,7 @@ const (
 
 const (
 	// surveyTimeout limits how long a survey tries to get a report from one address.
+	// Lost nodes never respond, so each round of a survey can take this long.
 	surveyTimeout = 3 * time.Second
 	// startTimeout limits how long a plan waits for the nodes that are starting.
 	startTimeout = 8 * time.Second
@@ -39,6 +40,7 @@ const (
 	// connected to yet.
 	connectInterval = 20 * time.Millisecond
 	// maxSurveyRounds limits how often a survey follows addresses that the responses have revealed.
+	// Each round can take surveyTimeout.
 	maxSurveyRounds = 3
 	// maxContacts bounds the memory of contacts, which forgets all addresses when it is full.
 	maxContacts = 4096

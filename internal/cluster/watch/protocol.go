@@ -73,6 +73,7 @@ type response struct {
 
 const (
 	// A node holds a long poll for up to maxPollWait. The gateway gives up after pollTimeout.
+	// The margin keeps a poll that the node has held to the end from counting as a failure.
 	maxPollWait = 30 * time.Second
 	pollTimeout = maxPollWait + 10*time.Second
 )

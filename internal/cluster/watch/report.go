@@ -13,7 +13,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// reportTimeout limits the wait for a node to acknowledge a report.
+// reportTimeout limits the wait for a node to acknowledge a report. The wait can be short, because the
+// next report makes up for a lost one.
 const reportTimeout = time.Second
 
 // ReportResult is one node's response to a report.

@@ -64,6 +64,7 @@ type Watcher struct {
 }
 
 const (
+	// With a second poll, the gateway still learns of changes while one node hangs.
 	numPollers = 2 // concurrent long polls, each to a different node
 	// A poll loop pauses for minBackoff after a failure, and up to maxBackoff after repeated ones.
 	minBackoff = 100 * time.Millisecond
@@ -74,6 +75,7 @@ const (
 	connectPollInterval = 5 * time.Millisecond
 	discoverTimeout     = 2 * time.Second // for each seed
 	// A warning is logged after warnAfterTries consecutive failures, and then every warnEveryTries.
+	// A brief outage then logs nothing, and a long one does not flood the log.
 	warnAfterTries = 3
 	warnEveryTries = 20
 )
