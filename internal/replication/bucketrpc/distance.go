@@ -17,7 +17,8 @@ import (
 const (
 	// distanceUnit is about what a bucket RPC takes in one data center, including its fsync.
 	distanceUnit = 10 * time.Millisecond
-	// MaxDistanceFactor is the highest result of DistanceFactor.
+	// MaxDistanceFactor is the highest result of DistanceFactor. Callers multiply their requests in flight by
+	// the factor, so it also bounds their memory.
 	MaxDistanceFactor = 8
 	// TCP needs several round trips to open a connection and grow its window to a few megabytes.
 	// maxDistanceDelay keeps a call that times out from passing as merely distant.

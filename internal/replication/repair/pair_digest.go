@@ -17,7 +17,8 @@ import (
 // and nothing changes, they repeat that only every pairDigestTTL, so idle nodes rarely wake each
 // other. If it differs, they compare the roots individually.
 
-// pairDigestTTL is how long a matching digest stays valid if nothing changes.
+// pairDigestTTL is how long a matching digest stays valid if nothing changes. A replica that misses a
+// write unnoticed can lack it for this long.
 const pairDigestTTL = 30 * time.Second
 
 // nodePair tracks the buckets that this node shares with one peer.

@@ -57,7 +57,7 @@ const (
 	// passInterval is the minimum time between the starts of full passes. See passSchedule.
 	passInterval = time.Second
 	// maxSessions limits the concurrent sessions. A pass that catches up with a distant replica
-	// multiplies it by the distance factor for small buckets.
+	// multiplies it by the distance factor for small buckets. Each session holds version lists in memory.
 	maxSessions = 8
 	// maxRate limits the average bytes per second of all sessions together.
 	maxRate = 32 << 20

@@ -50,7 +50,8 @@ const (
 	minRequestDuration = time.Second
 	// restoreTimeout is how long a repair waits for the next corrupt record to be restored.
 	restoreTimeout = minRenewalBackoff + 5*time.Second
-	// maxRequests limits the repairs that a node remembers, running or finished.
+	// maxRequests limits the repairs that a node remembers, running or finished. A report stays in memory
+	// until a newer repair replaces it.
 	maxRequests = 4
 	// maxReasons limits Report.Unrepaired. The last group takes all further reasons.
 	maxReasons = 16

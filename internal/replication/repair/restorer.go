@@ -49,6 +49,7 @@ const (
 	// because the other replicas may be corrupt too.
 	migrationTimeout = time.Minute
 	// maxRestoreTime limits the rounds of one step. The next step continues at the cursor.
+	// A bucket with many corrupt records would otherwise keep the step on an outdated topology.
 	maxRestoreTime = time.Second
 )
 

@@ -14,7 +14,7 @@ const (
 	requestsPerTick = 2
 	maxTicksPerPass = 10
 	// passesAfterEvent is how many passes run without skipping after a change of the topology or
-	// of the reachable peers.
+	// of the reachable peers. Replicas are most likely to differ then.
 	passesAfterEvent = 5
 )
 

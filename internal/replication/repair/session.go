@@ -20,16 +20,19 @@ import (
 
 const (
 	// levelsPerRequest is how many levels of a Merkle tree each MsgDigests request descends.
+	// Each further level saves round trips, but doubles the digests in a response.
 	levelsPerRequest = 4
 	// recheckDelay is the wait before differing leaves are compared again, so that writes in flight
 	// can reach the other replicas.
 	recheckDelay = 50 * time.Millisecond
 	// busyLeafGracePeriod is how long after a bucket's verification its changing leaves are
-	// skipped.
+	// skipped. Their differences are usually writes in flight, but a busy leaf must still be repaired
+	// eventually.
 	busyLeafGracePeriod = 30 * time.Second
 	// approxVersionLen is the typical length of an encoded version.
 	approxVersionLen = 64
-	// targetListBytes is the size of the version lists that a session requests.
+	// targetListBytes is the size of the version lists that a session requests. The size is an estimate, so it
+	// leaves a margin below maxListBytes.
 	targetListBytes = maxListBytes / 4
 )
 

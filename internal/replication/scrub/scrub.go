@@ -48,7 +48,8 @@ const (
 	chunkBytes = replica.VerifyChunkBytes
 	minPause   = time.Second / 32
 	maxPause   = time.Second / 4
-	// saveInterval is the minimum time between two saves of the position.
+	// saveInterval is the minimum time between two saves of the position. Each save writes a file, and a crash
+	// only repeats the work since the last one.
 	saveInterval = time.Minute
 )
 

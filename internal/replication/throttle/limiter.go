@@ -8,6 +8,7 @@ import (
 )
 
 // slowResponseTime is the response time above which a receiver counts as slow.
+// It is well below the timeout of a call, so that the rate falls before messages fail.
 const slowResponseTime = time.Second
 
 // AdaptiveLimiter is the rate limit of one class of copies. Its Pacer adjusts the rate. The zero

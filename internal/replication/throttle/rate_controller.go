@@ -21,8 +21,10 @@ const (
 	// startRate is where slow start begins when a copy meets clients.
 	startRate = 4 << 20
 	// receiverReportTTL is how long a receiver's latency ratio or slow response stays in effect.
+	// It spans several polls of the receivers, so that one lost report does not lift the limit.
 	receiverReportTTL = 3 * time.Second
 	// minLoadBatches is the number of client batches that a sample needs to count as load.
+	// Fewer batches give no usable p99.
 	minLoadBatches = 20
 	// The increase of the rate doubles for each stepDoublingTime of low latency.
 	stepDoublingTime = 2 * time.Second

@@ -26,6 +26,7 @@ func (s *sender) newBatcher() *batcher {
 }
 
 // maxPooledBuffer is the capacity of the largest buffer that is returned to bufferPool.
+// Ordinary messages fit, but one large record does not leave its memory in the pool.
 const maxPooledBuffer = 4 * maxBatchBytes
 
 var bufferPool = sync.Pool{New: func() any { return new([]byte) }}

@@ -25,7 +25,7 @@ const (
 	// the bottleneck.
 	minSavingsDivisor = 4
 	// incompressibleSkip is the number of messages sent uncompressed after one that saved too
-	// little.
+	// little. The next messages probably hold similar values, so compressing them would waste CPU time.
 	incompressibleSkip = 31
 	// maxDecompressedLen allows for a full message plus one record of the maximum size.
 	maxDecompressedLen = unkai.MaxValueLen + 1<<20

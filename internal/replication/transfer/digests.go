@@ -144,6 +144,7 @@ func (m *Migrator) handleLevelDigests(in *wire.Reader, b unkai.Bucket, _ unkai.E
 
 const (
 	// rebuildTimeout limits the rebuild of a Merkle tree for a MsgLevelDigests request.
+	// It is below peer.DefaultCallTimeout, so that the sender still gets the response.
 	rebuildTimeout = 2 * time.Second
 	// rebuildPollInterval is how often ensureTree checks whether a concurrent rebuild has finished.
 	rebuildPollInterval = time.Millisecond
