@@ -84,7 +84,8 @@ type Progress struct {
 }
 
 const (
-	// maxRunning limits the concurrent deletes. Further ones are rejected.
+	// maxRunning limits the concurrent deletes. Further ones are rejected. Any client can start a delete, and
+	// each holds a page of keys in memory.
 	maxRunning = 64
 	// pageKeys is the number of keys that a delete lists at a time, and batchKeys the number that it
 	// deletes in one batch.

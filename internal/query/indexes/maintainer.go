@@ -94,7 +94,8 @@ const (
 	saveInterval = 10 * time.Second
 	// retryInterval is the wait after a failed step.
 	retryInterval = 5 * time.Second
-	// sliceBytes is the approximate size of one scan.
+	// sliceBytes is the approximate size of one scan. The build waits for the throttle only between scans, so
+	// a larger one would delay clients for longer.
 	sliceBytes = 4 << 20
 	// averageWindow is the number of buckets in the moving average of the build time.
 	averageWindow = 16

@@ -28,7 +28,8 @@ type Indexes interface {
 }
 
 const (
-	// maxHashes limits the hashes that one condition yields for a response.
+	// maxHashes limits the hashes that one condition yields for a response. The replica holds the hashes of
+	// all conditions in memory together.
 	maxHashes = 1 << 16
 	// entriesPerKey is the cost of listing one key, in index entries read.
 	entriesPerKey = 8

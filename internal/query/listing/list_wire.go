@@ -43,7 +43,8 @@ const (
 )
 
 const (
-	// maxPrefixes limits the prefixes that a replica accepts in one request.
+	// maxPrefixes limits the prefixes that a replica accepts in one request. The replica compares each scanned
+	// key with all of them.
 	maxPrefixes = 1024
 	// keyOverhead is the approximate size of a listed key, excluding the key and value bytes.
 	keyOverhead = 64

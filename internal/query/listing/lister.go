@@ -60,7 +60,8 @@ const (
 	// pageTimeout ends a page even if it is nearly empty, as it can be for a rare prefix. The
 	// client continues with the next page.
 	pageTimeout = 3 * time.Second
-	// briefPageTimeout replaces pageTimeout if List.Brief is set.
+	// briefPageTimeout replaces pageTimeout if List.Brief is set. The clients of such listings have short
+	// timeouts.
 	briefPageTimeout = 200 * time.Millisecond
 
 	// The default and maximum number of keys in a page, and the same for its bytes.

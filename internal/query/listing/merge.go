@@ -17,6 +17,7 @@ const (
 	// because one of those that responded has probably been down.
 	maxDiffer = 64
 	// readBatchSize is the number of keys read in one batch, and valueBatchSize the same with values.
+	// Values can be large, so their batches are smaller.
 	readBatchSize  = 64
 	valueBatchSize = 8
 )

@@ -17,6 +17,7 @@ import (
 
 const (
 	// maxRead and maxReadBytes limit the number and approximate size of the keys read in one batch.
+	// The values of a batch are in memory together.
 	maxRead      = 256
 	maxReadBytes = 1 << 20
 )
@@ -280,7 +281,8 @@ type broadQueryCache struct {
 }
 
 const (
-	// maxBroadQueries is the size at which the cache is emptied.
+	// maxBroadQueries is the size at which the cache is emptied. Clients choose the queries, so the cache
+	// needs a bound.
 	maxBroadQueries = 64
 	// broadQueryTTL runs from a query's last page. Entries expire because fewer keys may match
 	// later.

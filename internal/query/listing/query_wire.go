@@ -40,7 +40,8 @@ type queryRequest struct {
 	except       []byte // Only without conditions
 }
 
-// maxRanges limits the term ranges that a replica accepts for one condition.
+// maxRanges limits the term ranges that a replica accepts for one condition. Each range needs its own scan
+// of the index.
 const maxRanges = 16
 
 func (q *queryRequest) appendTo(b []byte) []byte {

@@ -36,7 +36,8 @@ type CountRequest struct {
 	Error string `json:"why,omitempty"` // Why the node cannot count now
 }
 
-// MaxCount is the number of keys at which a count stops.
+// MaxCount is the number of keys at which a count stops. A count would otherwise read all keys of a large
+// namespace.
 const MaxCount = 10_000
 
 // Config holds the dependencies of a Counter. All fields are required.
