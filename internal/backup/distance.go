@@ -26,11 +26,12 @@ const (
 	minPartRate = 256 << 10
 
 	// nearTolerance is how much the round trip to a node may exceed the shortest one for the node
-	// to count as near.
+	// to count as near. Nodes in one data center then share the load despite small differences.
 	nearTolerance = 5 * time.Millisecond
 	probeTimeout  = 2 * time.Second // for both probes of one node
 	maxProbes     = 32              // nodes that are probed concurrently
 	// avoidFailedFor is how long other nodes are preferred to one whose request failed.
+	// Each part would otherwise try the failed node again.
 	avoidFailedFor = time.Minute
 )
 

@@ -43,7 +43,8 @@ const (
 	// casFormat adds CAS uniques. It is written from topology.BackupCASLevel.
 	casFormat = 4
 
-	// maxParts limits the parts of a backup; see PartCount.
+	// maxParts limits the parts of a backup; see PartCount. Readers reject a backup with more, so the limit is
+	// part of the format.
 	maxParts = 256
 	// targetFrameSize is the size at which a frame of keys ends. Corruption loses a whole frame.
 	targetFrameSize = 256 << 10

@@ -74,7 +74,7 @@ type GapSink interface {
 	WriteGap(*Gap) error
 }
 
-// maxExampleKeys limits GapGroup.ExampleKeys.
+// maxExampleKeys limits GapGroup.ExampleKeys. A failing disk can make any number of keys unreadable.
 const maxExampleKeys = 10
 
 // GapGroup summarizes gaps of one kind. Commands print it as JSON.

@@ -61,7 +61,7 @@ type KeySample struct {
 	Examples []string
 }
 
-// maxExamples limits KeySample.Examples.
+// maxExamples limits KeySample.Examples. The number of keys has no limit, and the examples stay in memory.
 const maxExamples = 10
 
 func (s *KeySample) add(key []byte) {
