@@ -49,7 +49,8 @@ const (
 	window = 10 * time.Second
 	// targetSamples per window give sufficient accuracy.
 	targetSamples = 2048
-	// minKeySamples is the number of samples below which a key is not reported.
+	// minKeySamples is the number of samples below which a key is not reported. The rate of such a key would
+	// be mostly noise.
 	minKeySamples = 8
 	// maxHotKeys limits the result of Hottest.
 	maxHotKeys = 32

@@ -26,7 +26,8 @@ const (
 	// MinSlowThreshold is the resolution of the timings.
 	MinSlowThreshold     = time.Millisecond
 	defaultSlowThreshold = 100 * time.Millisecond
-	maxSlowOps           = 64
+	// maxSlowOps bounds the memory of the log, because every operation can be slow during an overload.
+	maxSlowOps = 64
 )
 
 // SlowOp describes a slow or failed operation.

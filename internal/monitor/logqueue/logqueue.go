@@ -17,7 +17,8 @@ import (
 const (
 	// maxBytes limits the queued lines. Only audit lines and errors may use the second half.
 	maxBytes = 2 << 20
-	// flushTimeout is how long Flush waits for the queued lines.
+	// flushTimeout is how long Flush waits for the queued lines. A blocked output must not keep the process
+	// from exiting.
 	flushTimeout = 2 * time.Second
 )
 
