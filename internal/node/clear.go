@@ -99,6 +99,7 @@ func (k *keyService) deleteThroughReplica(ctx context.Context, top *topology.Top
 }
 
 // maxDeleteRequests limits the concurrent calls of handleDeleteEverywhere by other nodes.
+// Each has a goroutine that waits for all replicas.
 const maxDeleteRequests = 64
 
 func (k *keyService) handleDeleteEverywhere(_ unkai.NodeID, keys [][]byte) (resp eventual.DeleteResponse, err error) {

@@ -20,7 +20,8 @@ type replacedStores struct {
 	isChecking atomic.Bool              // A goroutine is checking which of them still exist
 }
 
-// replacedCheckTimeout limits how long a status request waits for the disk.
+// replacedCheckTimeout limits how long a status request waits for the disk. The status must also be
+// available while the disk hangs.
 const replacedCheckTimeout = 200 * time.Millisecond
 
 // load finds the replaced stores in the store's directory.

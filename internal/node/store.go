@@ -102,6 +102,7 @@ func (d *localData) openDiskStore(ctx context.Context) error {
 }
 
 // coverageLifetime is how long a node relies on one check of the other replicas.
+// Those replicas can fail after the check, and the node must then keep its damaged store.
 const coverageLifetime = 30 * time.Second
 
 // tryRejoin reports whether the managers have started a new incarnation in time.

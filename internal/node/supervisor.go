@@ -16,6 +16,7 @@ import (
 var ErrRestart = recovery.ErrRestart
 
 // interruptTimeout limits how long an interrupted instance waits for its clients.
+// The node cannot restart until that instance has closed.
 const interruptTimeout = 5 * time.Second
 
 // supervisor runs the instances of a node, one at a time. A node restarts in this way to recover its data

@@ -16,7 +16,7 @@ import (
 
 const (
 	// A report describes the present for reportTTL. It remains the baseline for the gateway's next
-	// report for baselineTTL.
+	// report for baselineTTL. Both span several reports, so that one lost report does not hide a gateway.
 	reportTTL   = 15 * time.Second
 	baselineTTL = time.Minute
 	// Limits for the reports, which come from other processes.

@@ -19,9 +19,11 @@ import (
 )
 
 const (
-	// routesMaxAge is how long clients share one routing table.
+	// routesMaxAge is how long clients share one routing table. Many clients can request it together, and each
+	// table lists all buckets.
 	routesMaxAge = 100 * time.Millisecond
 	// listenTimeout is how long a routing table waits for another node's memcached address.
+	// Requests for a new table wait for that, so a hanging node must not delay them for long.
 	listenTimeout = 500 * time.Millisecond
 	// discoveryOrigin is the Unix time of 2026-01-01. Counting from it keeps the version of "config
 	// get cluster" within the 32 bits that some clients parse.

@@ -91,7 +91,8 @@ const (
 	lastBackupMethod rpc.Method[int64, int64]                    = "last_backup"
 )
 
-// callTimeout is how long a report waits for other nodes.
+// callTimeout is how long a report waits for other nodes. An operator needs the report most while some
+// nodes do not respond.
 const callTimeout = time.Second
 
 // RegisterHandlers serves this node's part of the reports that other nodes build.
