@@ -10,8 +10,10 @@ import (
 
 const (
 	// lingerTime is how long a client has to read the replies that its host has received.
+	// Closing earlier could reset the connection and destroy those replies.
 	lingerTime = 500 * time.Millisecond
 	// closeStepTimeout limits each further step of a close that waits for the client.
+	// A client that neither reads nor sends must not keep its connection open.
 	closeStepTimeout = time.Second
 )
 

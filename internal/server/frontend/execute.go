@@ -3,6 +3,7 @@ package frontend
 import "time"
 
 // MaxReplyDelay is how long finished replies wait for the later requests of their pipeline.
+// A shorter delay needs more writes, and a longer one can make the client give up.
 const MaxReplyDelay = 10 * time.Millisecond
 
 // execState describes the batch that a connection is running, or ran last. A batch is the operations of the

@@ -3,6 +3,7 @@ package frontend
 // To flush is to send a connection's pending replies to its client. It is unrelated to flush_all.
 
 // flushThreshold is the size of pending replies, in bytes, that triggers an early write.
+// A lower threshold needs more system calls, and a higher one more memory for each connection.
 const flushThreshold = 64 << 10
 
 // FlushIfFull calls Flush if the pending replies have reached flushThreshold, or if they exceed a

@@ -14,6 +14,7 @@ const (
 	// --max-connections.
 	manyConns = 1024
 	// A connection is rarely used during the first rareReads reads of each rareInterval.
+	// A busier connection keeps its goroutine, because it would have to grow a new stack for each request.
 	rareReads    = 4
 	rareInterval = 10 * time.Second
 )

@@ -261,6 +261,7 @@ func (s *Server) closeWaitingConns() {
 }
 
 // forceCloseTimeout is how long Shutdown waits for forcibly closed connections to exit.
+// A connection that is blocked in a request must not keep the process from stopping.
 const forceCloseTimeout = time.Second
 
 // beginRequest adds a request without a Conn to s.active, unless the server is shutting down.

@@ -26,6 +26,7 @@ var (
 )
 
 // maxInitialAlloc limits the bytes allocated for a declared length before any data arrives.
+// A client could otherwise take memory by declaring a large value that it never sends.
 const maxInitialAlloc = 1 << 20
 
 // NewSession starts a session. The caller must close it.

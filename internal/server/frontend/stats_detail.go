@@ -16,6 +16,7 @@ const (
 	// PrefixDelimiter ends the prefix of a key, as in memcached.
 	PrefixDelimiter = ":"
 	// maxDetailPrefixes is how many prefixes are counted. Later ones are ignored until stats reset.
+	// Clients choose the prefixes, so their memory needs a bound.
 	maxDetailPrefixes = 4096
 )
 

@@ -14,8 +14,10 @@ import (
 
 const (
 	// nearLimitPercent is the share of the maximum value size from which a collection or group causes a warning.
+	// The warning must come before writes fail at the limit.
 	nearLimitPercent = 75
-	// problemTTL is how long reports show a problem after its last occurrence.
+	// problemTTL is how long reports show a problem after its last occurrence. An operator can then still see
+	// a brief problem after it has ended.
 	problemTTL = time.Hour
 )
 
