@@ -183,6 +183,7 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	c.IsNewKey = msg.isPaxosPhase() && flags&flagNewKey != 0
 	access := r.U32()
 	c.Key = r.Key()
+	c.Access = store.NoAccess
 	c.Accessed = 0
 	c.ValueOf = Version{}
 	if flags&flagValueOf != 0 && msg.isWrite() {

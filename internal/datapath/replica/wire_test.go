@@ -61,6 +61,24 @@ func TestMergeNamesOmittedValue(t *testing.T) {
 	}
 }
 
+// A merge reads the local record with Call.Access, so it must not inherit the time of an earlier get.
+func TestPooledCallForgetsAccessTime(t *testing.T) {
+	get := &Call{Key: []byte("a"), Access: 5}
+	record := store.Record{Ballot: 8, Promise: 9, Item: unkai.Item{CAS: 7}, CausalMeta: []byte{1}}
+	merge := &Call{Key: []byte("b"), Causal: &CausalArgs{Record: record}}
+	pooled := new(Call)
+	if _, err := readRequest(appendRequest(nil, msgRead, get), pooled); err != nil {
+		t.Fatal(err)
+	}
+	pooled.Reset()
+	if _, err := readRequest(appendRequest(nil, msgMerge, merge), pooled); err != nil {
+		t.Fatal(err)
+	}
+	if pooled.Access != store.NoAccess {
+		t.Errorf("the merge has the access time %d", pooled.Access)
+	}
+}
+
 func TestResponseRoundTrip(t *testing.T) {
 	found := store.ReadResult{Fetched: true, LastAccess: 5, ValueLen: 5, Record: store.Record{
 		Ballot: 7, Promise: 8, Epoch: 2, Item: unkai.Item{Value: []byte("value"), Flags: 4, Expiry: 6, CAS: 7, Won: true},
