@@ -15,7 +15,7 @@ const (
 	// During a job, the baseline is at least minJobBaseline, because clients do not notice lower
 	// latencies.
 	minJobBaseline = 500 * time.Microsecond
-	// minScanBaseline replaces minJobBaseline for backups, key listings and index builds. On a
+	// minScanBaseline replaces minJobBaseline outside jobs, such as for backups and listings. On a
 	// small node, the pages of a scan delay a few clients by 10 to 25 ms at any rate. A lower
 	// baseline would keep the scan near minRate without helping them.
 	minScanBaseline = 25 * time.Millisecond
