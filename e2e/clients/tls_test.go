@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -46,4 +47,28 @@ func TestTLS(t *testing.T) {
 	}
 	host, port := node.HostPort(t)
 	harness.RunClient(t, node, python, "testdata/client.py", host, port, ca)
+}
+
+// unkai verify --namespace accepts an https:// address, like the other commands.
+func TestVerifyNamespaceOverHTTPS(t *testing.T) {
+	harness.RequireIdleMachine(t) // The check fails if no operation completes within its duration
+	dir := harness.CreateCertificates(t)
+	ca := filepath.Join(dir, "ca.crt")
+	cert := filepath.Join(dir, "node.crt")
+	key := filepath.Join(dir, "node.key")
+	node := harness.NewServerConfig(t, "memory", "--tls-cert", cert, "--tls-key", key, "--tls-ca", ca).StartAsync(t)
+	run := func(args ...string) error {
+		args = append(args, "--http", "https://"+node.HTTPAddr, "--tls-ca", ca)
+		if out, err := exec.Command(harness.BinaryPath(t), args...).CombinedOutput(); err != nil {
+			return fmt.Errorf("unkai %s: %w: %s", args[0], err, out)
+		}
+		return nil
+	}
+	harness.Eventually(t, "the node serves", func() error { return run("status") })
+	if err := run("namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes"); err != nil {
+		t.Fatal(err)
+	}
+	if err := run("verify", "--namespace", "cart:", "--duration", "2s"); err != nil {
+		t.Error(err)
+	}
 }
