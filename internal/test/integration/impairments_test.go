@@ -17,6 +17,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"unkai/internal/api"
@@ -155,10 +156,7 @@ func (c *faultyCluster) blockFiles(names ...string) (heal func()) {
 			}
 		}
 	}
-	pollUntil(c.t, "no file is being replaced", func() bool {
-		matches, err := filepath.Glob(filepath.Join(c.configs[faultyNode].DataDir, "*.new"))
-		return err == nil && len(matches) == 0
-	})
+	synctest.Wait() // The node has no temporary file now, and stays blocked until this goroutine blocks
 	forEachPath(func(path string) error { return os.Mkdir(path, 0o700) })
 	return func() { forEachPath(os.Remove) }
 }
@@ -259,6 +257,7 @@ var nodeFaults = []nodeFault{
 	{"a copy of the data directory runs", func(c *faultyCluster) func() {
 		cfg := c.configs[faultyNode]
 		cfg.DataDir, cfg.Peer = c.t.TempDir(), "127.0.0.1:4711"
+		synctest.Wait() // Keeps the node from renaming a file during the copy
 		if err := os.CopyFS(cfg.DataDir, os.DirFS(c.configs[faultyNode].DataDir)); err != nil {
 			c.t.Fatal(err)
 		}
