@@ -3,6 +3,7 @@ package redis
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 	"unkai/internal/core/access"
@@ -35,10 +36,12 @@ func inRoundsAndQueues(t *testing.T, test func(t *testing.T, s *testServer), opt
 }
 
 func TestPipelineOnOneGroupIsOneOperation(t *testing.T) {
-	s := newTestServer(t).enablePrograms().enableHashTags("")
-	s.expectOps("SET {t}a 5; "+moveScript+"{t}a {t}b 2; EXPIRE {t}b 9; RENAME {t}b t; MGET {t}a {t}b t", `*[ $"3" $nil $"2" ]`, unkai.Program)
-	s.expectOps("MGET {t}a t", `*[ $"3" $"2" ]`, unkai.Get)
-	s.expectOps("EVAL redis.call('del',KEYS[1])redis.call('del',KEYS[2]) 2 {t}a t", "$nil", unkai.Program)
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t).enablePrograms().enableHashTags("")
+		s.expectOps("SET {t}a 5; "+moveScript+"{t}a {t}b 2; EXPIRE {t}b 9; RENAME {t}b t; MGET {t}a {t}b t", `*[ $"3" $nil $"2" ]`, unkai.Program)
+		s.expectOps("MGET {t}a t", `*[ $"3" $"2" ]`, unkai.Get)
+		s.expectOps("EVAL redis.call('del',KEYS[1])redis.call('del',KEYS[2]) 2 {t}a t", "$nil", unkai.Program)
+	})
 }
 
 func TestOtherGroupsAreRefused(t *testing.T) {

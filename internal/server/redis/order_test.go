@@ -3,6 +3,7 @@ package redis
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 	"unkai/internal/server/frontend"
@@ -54,15 +55,17 @@ func TestPipelineRunsInStages(t *testing.T) {
 		"MULTI; INCR a; EXEC; MULTI; INCR b; EXEC":           "ab AB",
 		"SET a 1; INCR a; EXPIRE a 9; $incr a; GET a":        "a A",
 	} {
-		var recorder batchRecorder
-		s := newTestServer(t, allowNonAtomic, func(shared *frontend.Config, _ *Config) {
-			recorder.Handler = shared.Handler
-			shared.Handler = &recorder
+		synctest.Test(t, func(t *testing.T) { // In real time, maxApplyTime can split a batch
+			var recorder batchRecorder
+			s := newTestServer(t, allowNonAtomic, func(shared *frontend.Config, _ *Config) {
+				recorder.Handler = shared.Handler
+				shared.Handler = &recorder
+			})
+			s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("l"), Value: []byte("1")})
+			s.pipe().Want(scripts.Replace(pipeline), "...")
+			if got := strings.Join(recorder.batches, " "); got != want {
+				t.Errorf("%s: got the batches %q, want %q", pipeline, got, want)
+			}
 		})
-		s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("l"), Value: []byte("1")})
-		s.pipe().Want(scripts.Replace(pipeline), "...")
-		if got := strings.Join(recorder.batches, " "); got != want {
-			t.Errorf("%s: got the batches %q, want %q", pipeline, got, want)
-		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 	"unkai/internal/core/topology"
@@ -31,7 +32,8 @@ func (s *testServer) enablePrograms() *testServer {
 	return s
 }
 
-// expectOps checks the last reply of a pipeline, and the kinds of the operations that it causes.
+// expectOps checks the last reply of a pipeline, and the kinds of the operations that it causes. A pipeline
+// of several procedures needs virtual time, because maxApplyTime can split its operation.
 func (s *testServer) expectOps(pipeline, reply string, want ...unkai.Kind) {
 	s.t.Helper()
 	var got []unkai.Kind
@@ -45,21 +47,25 @@ func (s *testServer) expectOps(pipeline, reply string, want ...unkai.Kind) {
 }
 
 func TestProceduresOfOneKeyAreOneOperation(t *testing.T) {
-	s := newTestServer(t).enablePrograms()
-	s.expectOps("INCR k; EXPIRE k 10; "+incrScript+"; MULTI; INCR k; TTL k; EXEC", "*[ :3 :10 ]", unkai.Program)
-	s.expectOps("EVAL_RO return(redis.call('get',KEYS[1])) 1 k", `$"3"`, unkai.Get)
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t).enablePrograms()
+		s.expectOps("INCR k; EXPIRE k 10; "+incrScript+"; MULTI; INCR k; TTL k; EXEC", "*[ :3 :10 ]", unkai.Program)
+		s.expectOps("EVAL_RO return(redis.call('get',KEYS[1])) 1 k", `$"3"`, unkai.Get)
+	})
 }
 
 func TestNodeWithoutRedisPortRunsNoScript(t *testing.T) {
-	s := newTestServer(t).enablePrograms()
-	s.programs.Listen = ""
-	s.expectOps(incrScript+"; INCR k", ":2", unkai.Program, unkai.Get, unkai.Add)
-	s.expectOps(incrScript, ":3", unkai.Get, unkai.Set)
-	s.expectOps("INCR k", ":4", unkai.Program)
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t).enablePrograms()
+		s.programs.Listen = ""
+		s.expectOps(incrScript+"; INCR k", ":2", unkai.Program, unkai.Get, unkai.Add)
+		s.expectOps(incrScript, ":3", unkai.Get, unkai.Set)
+		s.expectOps("INCR k", ":4", unkai.Program)
 
-	s.programs.Listen = ":0"
-	s.server.Network = peertest.New(peertest.Node{BootID: 2}, 1) // The node has restarted
-	s.expectOps(incrScript, ":5", unkai.Program)
+		s.programs.Listen = ":0"
+		s.server.Network = peertest.New(peertest.Node{BootID: 2}, 1) // The node has restarted
+		s.expectOps(incrScript, ":5", unkai.Program)
+	})
 }
 
 func TestLargeProgramRunsOnceWithItsAllowance(t *testing.T) {
