@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// lingerTime is how long a client has to read the replies that its host has received.
-	// Closing earlier could reset the connection and destroy those replies.
-	lingerTime = 500 * time.Millisecond
+	// defaultLingerTime is the default of Config.LingerTime. Closing at once could reset the connection
+	// and destroy replies that the client has not read.
+	defaultLingerTime = 500 * time.Millisecond
 	// closeStepTimeout limits each further step of a close that waits for the client.
 	// A client that neither reads nor sends must not keep its connection open.
 	closeStepTimeout = time.Second
@@ -107,7 +107,7 @@ func (c *Conn) halfClose() {
 		}
 	}
 	c.stall.stop()
-	c.discardInput(lingerTime)
+	c.discardInput(c.s.cfg.LingerTime)
 }
 
 // discardInput reads and drops input for a duration. It returns false as soon as the client disconnects.

@@ -83,6 +83,9 @@ type Config struct {
 	Memory *account.Account
 	// MaxBufferWait is how long a request waits for that memory. With 0 it is rejected at once.
 	MaxBufferWait time.Duration
+	// LingerTime is how long a closing connection discards input, so that its client can read the replies
+	// that its host has received. 0 means defaultLingerTime.
+	LingerTime time.Duration
 }
 
 // Stat is one line of the reply to the stats command.

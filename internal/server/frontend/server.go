@@ -60,6 +60,7 @@ func New(cfg Config) *Server {
 		cfg.Memory = account.New(0)
 	}
 	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, unkai.MaxKeyLen)
+	cfg.LingerTime = cmp.Or(cfg.LingerTime, defaultLingerTime)
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*Conn]struct{}{}, replyQueues: newReplyQueues()}
 	s.sessions = map[*Session]struct{}{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())

@@ -78,7 +78,7 @@ func TestLaterBatchesDoNotRunAfterFailure(t *testing.T) {
 // Replies before a failure must arrive no matter how much input follows it. Closing a socket with
 // unread input would reset the connection.
 func TestRepliesBeforeAFailureArrive(t *testing.T) {
-	h := startFailingServer(t, nil)
+	h := startFailingServer(t, func(c *frontend.Config) { c.LingerTime = testTimeout }) // Outlasts a stall
 	h.handler.items["big"] = unkai.Item{Value: bytes.Repeat([]byte("b"), 1<<20), CAS: 1}
 	c := h.dial(t)
 	sent := make(chan error, 1)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 	"unkai/internal/test/redistest"
 )
 
@@ -136,7 +137,7 @@ func TestDrainBeginsDuringFirstPipeline(t *testing.T) {
 
 // Netty closes the connection when a write fails, and Lettuce then resends the requests whose replies it has not read.
 func TestDrainDoesNotResetStreamingClient(t *testing.T) {
-	s := newTestServer(t)
+	s := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.LingerTime = time.Minute }) // Outlasts a stall
 	writes := s.delayWrites(0)
 	c := s.dial()
 	c.Want("CLIENT SETINFO lib-name Lettuce", "+OK")
