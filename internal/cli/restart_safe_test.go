@@ -2,9 +2,10 @@ package cli
 
 import (
 	"fmt"
-	"net"
 	"net/http"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 func startRestartNode(t *testing.T, isSafe func(request int) bool, isPeerAlive bool) *fakeNode {
@@ -18,10 +19,6 @@ func startRestartNode(t *testing.T, isSafe func(request int) bool, isPeerAlive b
 }
 
 func TestRestartSafeFailsUnlessKnownToBeSafe(t *testing.T) {
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil || closed.Close() != nil {
-		t.Fatal(err)
-	}
 	always := func(int) bool { return true }
 	for _, c := range []struct {
 		address string
@@ -29,7 +26,7 @@ func TestRestartSafeFailsUnlessKnownToBeSafe(t *testing.T) {
 		want    string
 	}{
 		{startRestartNode(t, always, true).address, exitOK, `"restart_safe": true`},
-		{closed.Addr().String(), exitFailed, "cannot tell"},
+		{testenv.RefusingAddr(t), exitFailed, "cannot tell"},
 		{startRestartNode(t, always, false).address, exitConflict, "does not respond"},
 		{startNode(t).HTTPAddr().String(), exitConflict, `"restart_safe": false`},
 		{serveRoute(t, "/v1/status", http.StatusOK, `{}`), exitFailed, "cannot tell"},
