@@ -277,14 +277,22 @@ func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 func TestOpenLoopReportsUnsentRequests(t *testing.T) {
 	forEachDriver(t, func(t *testing.T, l Workload) {
 		f := newFakeServer()
-		f.onRequest = func(n int) {
-			if n > 100 {
-				time.Sleep(time.Millisecond) // At most 1000 requests per second
-			}
+		f.onRequest = func(int) { time.Sleep(time.Millisecond) } // At most 1000 requests per second
+		l.Rate, l.Operations, l.Duration = 20_000, 0, 300*time.Millisecond
+		l.Connections, l.Endpoints = 2, []string{f.start(t)}
+		run, err := newRunner(t.Context(), &l)
+		if err != nil {
+			t.Fatal(err)
 		}
-		l.Rate, l.Operations, l.Duration, l.Timeout = 20_000, 0, 300*time.Millisecond, 2*time.Second // 2300 of 6000 at most
-		l.Connections = 2
-		r := runWorkload(t, f, l)
+		defer run.close()
+		// A run keeps sending for Timeout after its duration. Timeout must outlast a stall of the machine,
+		// so the test sets an earlier deadline.
+		sched := newSchedule(&l, run.clock())
+		sched.sendDeadline = sched.end
+		if err := run.runPhase(t.Context(), sched); err != nil {
+			t.Fatal(err)
+		}
+		r := run.buildReport(sched, 0)
 		if r.Unsent == 0 || r.Operations+r.Unsent != 6000 || !r.Failed() {
 			t.Fatalf("%d done, %d unsent, want 6000 together: %+v", r.Operations, r.Unsent, r)
 		}

@@ -12,6 +12,9 @@ func TestOpenLoopSchedule(t *testing.T) {
 	if s.firstMeasured != 2000 || s.limit != 5000 || s.dueTime(1000) != 500+int64(time.Second) {
 		t.Errorf("first %d, limit %d, due(1000) %d", s.firstMeasured, s.limit, s.dueTime(1000))
 	}
+	if want := s.end + int64(l.Timeout); s.sendDeadline != want {
+		t.Errorf("the send deadline is %d, want %d", s.sendDeadline, want)
+	}
 	l.Operations = 100
 	if s = newSchedule(&l, 0); s.limit != 2100 {
 		t.Errorf("limit %d, want 2100", s.limit)
