@@ -16,6 +16,7 @@ func forEachDriver(t *testing.T, test func(t *testing.T, l Workload)) {
 		t.Run(name, func(t *testing.T) {
 			l := DefaultWorkload()
 			l.disableEpoll = goroutines
+			l.redialTimeout = time.Minute
 			l.Connections, l.Workers, l.Keys, l.Timeout = 5, 2, 100, time.Minute
 			l.Duration, l.Operations, l.Verify = 0, 2000, true
 			test(t, l)

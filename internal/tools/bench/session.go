@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -190,8 +191,8 @@ func (s *session) recordDisconnect(err error) {
 	stats.publishCounters()
 }
 
-// redialTimeout is short because a redial blocks the worker's other sessions.
-const redialTimeout = 250 * time.Millisecond
+// defaultRedialTimeout is short because a redial blocks the worker's other sessions.
+const defaultRedialTimeout = 250 * time.Millisecond
 
 // redial replaces a connection that the server closed, as it does when a read fails. It returns nil
 // after other errors, if the connection never delivered a reply, or if a redial of the endpoint has
@@ -202,7 +203,8 @@ func (s *session) redial(err error) net.Conn {
 	if !closedByServer || !s.gotReply || s.worker.unreachable[endpoint] {
 		return nil
 	}
-	c, err := s.workload.dial(context.Background(), endpoint, redialTimeout)
+	timeout := cmp.Or(s.workload.redialTimeout, defaultRedialTimeout)
+	c, err := s.workload.dial(context.Background(), endpoint, timeout)
 	if err != nil {
 		if s.worker.unreachable == nil {
 			s.worker.unreachable = map[string]bool{}

@@ -86,6 +86,8 @@ type Workload struct {
 
 	// disableEpoll selects goroutineDriver, for tests.
 	disableEpoll bool
+	// redialTimeout replaces defaultRedialTimeout unless it is 0, for tests.
+	redialTimeout time.Duration
 }
 
 // DefaultWorkload returns ten seconds of the workload for which Unkai has performance targets.
