@@ -148,9 +148,14 @@ var missedFlush = hostFault{"no free inode, then a flush", func(h *faultyHosts) 
 	if h.restartIfSafe() == nil {
 		h.T.Error("a restart is safe right after the flush")
 	}
-	if code, text := h.Members[2].HTTPGet(h.T, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "no space left") {
-		h.T.Errorf("/readyz: %d %s", code, text)
-	}
+	// The flush waits only briefly for a node that no quorum needs.
+	harness.Eventually(h.T, "the last node fails to save the flush", func() error {
+		code, text := h.Members[2].HTTPGet(h.T, "/readyz")
+		if code != http.StatusServiceUnavailable || !strings.Contains(text, "no space left") {
+			return fmt.Errorf("/readyz: %d %s", code, text)
+		}
+		return nil
+	})
 	h.checkRequests(h.Members[:2]...)
 	return heal
 }, 2, "it cannot follow the topology"}
