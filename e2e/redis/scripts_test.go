@@ -6,27 +6,39 @@ import (
 	"testing"
 
 	"unkai/e2e/internal/harness"
+	"unkai/internal/api"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
 
 // A script's size is known only when it runs. The scripts of a pipeline still exceed --max-bytes by no
 // more than sets do.
+//
+// The test uses one node. In a cluster, a replica that lags behind sees too much free space, so the
+// excess depends on timing. Package integration tests a cluster in virtual time.
 func TestPipelinedScriptsStayWithinMaxBytes(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	const maxBytes, valueSize, scripts = 1 << 20, 10_000, 400
-	c, addrs := startRedisCluster(t, "--buckets", "16")
-	c.MustRunCLI(c.Members[0], "repair") // It builds the Merkle trees, without which a node cannot measure a namespace
-	c.MustRunCLI(c.Members[0], "namespace", "set", "c:", "--max-bytes", "1MiB", "--yes")
-	c.AwaitStable(3)
+	node, client := harness.StartNodeWithRedisClient(t, "--buckets", "16")
+	harness.RunUnkaiWithInput(t, "", "namespace", "set", "c:", "--max-bytes", "1MiB", "--yes", "--http", node.HTTPAddr)
+	harness.Eventually(t, "the node has counted the namespace", func() error { // Until then it enforces no limit
+		var list api.NamespaceList
+		if err := (&harness.Member{Process: node}).GetJSON("/v1/namespaces", &list); err != nil {
+			return err
+		}
+		if list.CountAgeSeconds == nil || len(list.Unresponsive) > 0 {
+			return harness.ErrNotYet
+		}
+		return nil
+	})
 	source := fmt.Sprintf("return redis.call('set', KEYS[1], string.rep('x', %d))", valueSize)
 	var pipeline [][]string
 	for i := range scripts {
 		pipeline = append(pipeline, []string{"EVAL", source, "1", fmt.Sprint("c:", i)})
 	}
 	stored := 0
-	for _, reply := range redistest.Dial(t, addrs[0]).Pipeline(pipeline...) {
+	for _, reply := range client.Pipeline(pipeline...) {
 		switch {
 		case reply == "+OK":
 			stored += valueSize
