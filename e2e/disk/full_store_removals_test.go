@@ -66,9 +66,15 @@ func checkRemovals(t *testing.T, node *harness.Process, client *redistest.Client
 		harness.Eventually(t, "the data is stored", func() error { return harness.SendRedisRequest(t, client, request, "") })
 	}
 	tags := 0
+	var keysInDoubt []string
 	addGroup := func() bool {
 		tags++
-		return client.Do("MSET", fmt.Sprintf("t:{%d}a", tags), small, fmt.Sprintf("t:{%d}b", tags), small) == "+OK"
+		a, b := fmt.Sprintf("t:{%d}a", tags), fmt.Sprintf("t:{%d}b", tags)
+		reply := client.Do("MSET", a, small, b, small)
+		if strings.HasPrefix(reply, "-INDOUBT") {
+			keysInDoubt = append(keysInDoubt, a, b)
+		}
+		return reply == "+OK"
 	}
 	for range 20 {
 		addGroup()
@@ -103,5 +109,11 @@ func checkRemovals(t *testing.T, node *harness.Process, client *redistest.Client
 	})
 	client.Want("KEYS t:{3}*", `*[ $"t:{3}a" ]`)
 	harness.RunUnkaiWithInput(t, "", "delete", "--prefix", "t:", "--yes", "--http", node.HTTPAddr)
-	client.Want("KEYS t:*", "*[ ]")
+	remaining := client.Do("KEYS", "t:*")
+	for _, key := range keysInDoubt { // A write in doubt may take effect after the delete
+		remaining = strings.Replace(remaining, fmt.Sprintf("$%q ", key), "", 1)
+	}
+	if remaining != "*[ ]" {
+		t.Errorf("the keys after the delete are %.300s", remaining)
+	}
 }
