@@ -207,10 +207,14 @@ func TestHashTagsChangeLosesNoWrite(t *testing.T) {
 	for i := range 12 {
 		prefix := fmt.Sprintf([]string{"new%d:", "outer:%d:"}[i%2], i)
 		var change sync.WaitGroup
-		change.Go(func() { _, _ = c.RunCLI(first, "namespace", "set", prefix, "--hash-tags") }) // The write can make it fail
+		var changeErr error // The write can make the change fail
+		change.Go(func() { _, changeErr = c.RunCLI(first, "namespace", "set", prefix, "--hash-tags") })
 		harness.Pause(time.Duration(i) * 20 * time.Millisecond)
 		reply := writer.Do("SET", prefix+"{t}", "v")
 		change.Wait()
+		if changeErr != nil { // Only a successful command waits until all nodes know its outcome
+			c.AwaitReady(c.Members[2])
+		}
 		want := map[bool]string{true: `$"v"`, false: "$nil"}[reply == "+OK"]
 		if !strings.HasPrefix(reply, "-INDOUBT") {
 			expectRedisReply(t, reader, "GET "+prefix+"{t}", want)
