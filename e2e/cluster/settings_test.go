@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -58,12 +59,24 @@ func TestGatewayReportsWrongPeerName(t *testing.T) {
 	gateway.HTTPAddr = httpAddr
 	gateway.AwaitLog(t, cause)
 
-	if code, text := gateway.HTTPGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, cause) {
-		t.Errorf("/readyz: %d %s", code, text)
-	}
-	for _, command := range []string{"status", "health"} {
-		if out := harness.RunProgram(t, 1, harness.BinaryPath(t), command, "--http", httpAddr); !strings.Contains(out, cause) {
-			t.Errorf("unkai %s does not give the cause: %s", command, out)
+	// The gateway reports the error of its last attempt, which is a timeout after a stall.
+	harness.Eventually(t, "/readyz gives the cause", func() error {
+		code, text := gateway.HTTPGet(t, "/readyz")
+		if code != http.StatusServiceUnavailable {
+			t.Fatalf("/readyz: %d %s", code, text)
 		}
+		if !strings.Contains(text, cause) {
+			return errors.New(text)
+		}
+		return nil
+	})
+	for _, command := range []string{"status", "health"} {
+		harness.Eventually(t, "unkai "+command+" gives the cause", func() error {
+			out := harness.RunProgram(t, 1, harness.BinaryPath(t), command, "--http", httpAddr)
+			if !strings.Contains(out, cause) {
+				return errors.New(out)
+			}
+			return nil
+		})
 	}
 }
