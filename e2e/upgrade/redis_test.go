@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -112,7 +113,8 @@ func TestHashTagsExcludeLastRelease(t *testing.T) {
 
 		// The gateway misses the end of the upgrade, and keeps its connection and its topology.
 		gatewayAddr := harness.FreeAddr(t)
-		gateway := harness.StartProcess(t, "old gateway", old, "gateway", "--join", node.Peer, "--listen", gatewayAddr, "--http", "off")
+		args := []string{"gateway", "--join", node.Peer, "--listen", gatewayAddr, "--http", "off"}
+		gateway := harness.StartProcess(t, "old gateway", old, slices.Concat(args, c.TimeoutFlags())...)
 		gateway.Addr = gatewayAddr
 		gateway.AwaitServing(t)
 		harness.Connect(t, gateway).ExpectServed(t, "set k 0 0 1\r\nv\r\n", "STORED")
