@@ -80,8 +80,7 @@ func (w heldWAL) losePageOfLastBatch(t *testing.T) {
 // All nodes lose power while they commit a large batch. Each keeps the WAL's trailer, but loses a page of
 // the batch. They start without an operator, and have every acknowledged write.
 func TestPowerLossKeepsTrailerAndLosesPage(t *testing.T) {
-	testenv.SkipIfShort(t)
-	t.Parallel()
+	harness.RequireIdleMachine(t) // A traced node misses the batch if a peer connection times out
 	const smallKeys, largeKeys, largeSize = 50, 4, 900_000
 	c := &harness.Cluster{T: t, Flags: []string{"--max-value", "4MiB", "--buckets", "16"}}
 	for i := range 3 {
