@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/store"
@@ -191,11 +192,11 @@ func (c *cart) converge() []string {
 	return values
 }
 
-// hasConverged reports whether no hint is left, and all replicas have the same live versions.
+// hasConverged reports whether no hint is left, and all replicas have the same live versions. A joining member
+// may lack versions. It also accepts writes, so it must not hold one that the replicas lack.
 func (c *cart) hasConverged() bool {
 	r := c.run
 	route := r.newest.Load().Route(r.bucket)
-	var first []unkai.Ballot
 	for _, n := range r.nodes {
 		p := n.process.Load()
 		hasFormerCopy := !slices.Contains(route.Members, n.id) && p.disk.hasRecord()
@@ -203,23 +204,34 @@ func (c *cart) hasConverged() bool {
 			return false
 		}
 	}
-	for i, id := range route.CurrentReplicas() {
-		stored := r.node(id).process.Load().disk.current().record
-		record, err := store.DecodeCausal(&stored)
-		r.check(err)
-		var live []unkai.Ballot
-		for _, v := range record.Versions {
-			if !v.Tombstone {
-				live = append(live, v.Dot)
-			}
+	replicas := route.CurrentReplicas()
+	first := c.storedRecord(replicas[0])
+	for _, id := range route.Members {
+		record := c.storedRecord(id)
+		if !slices.Contains(replicas, id) {
+			record = causal.Merge(first, record)
 		}
-		if i == 0 {
-			first = live
-		} else if !slices.Equal(first, live) {
+		if !slices.Equal(liveDots(first), liveDots(record)) {
 			return false
 		}
 	}
 	return true
+}
+
+func (c *cart) storedRecord(id unkai.NodeID) causal.Record {
+	stored := c.run.node(id).process.Load().disk.current().record
+	record, err := store.DecodeCausal(&stored)
+	c.run.check(err)
+	return record
+}
+
+func liveDots(record causal.Record) (dots []causal.Dot) {
+	for _, v := range record.Versions {
+		if !v.Tombstone {
+			dots = append(dots, v.Dot)
+		}
+	}
+	return dots
 }
 
 // testTokens checks that a write replaces only what its client has seen. Each client adds a token to the union of the
