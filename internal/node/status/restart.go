@@ -67,5 +67,10 @@ func (s *Reporter) ConfirmRestart(ctx context.Context, ft *api.FaultTolerance) {
 // isUnknownMethod reports whether a node has rejected a call because its release lacks the method.
 func isUnknownMethod(err error) bool {
 	rejection, ok := errors.AsType[*peer.RemoteError](err)
-	return ok && strings.HasSuffix(rejection.Error(), "unknown request")
+	if !ok {
+		return false
+	}
+	text := rejection.Error()
+	isFromFirstReleases := strings.HasSuffix(text, "not understood") // Up to 24ab650
+	return isFromFirstReleases || strings.HasSuffix(text, "unknown request")
 }
