@@ -107,7 +107,8 @@ func TestBusyNodeIsNotSlow(t *testing.T) {
 	c.ExpectNoSlowWarning()
 }
 
-// All nodes serve their clients while one disk hangs, and the operator can see and replace that node.
+// All nodes serve their clients while one disk hangs. After a topology change, the node with that disk stops
+// serving, because it cannot save the topology. The operator can see and replace that node.
 func TestHungDisk(t *testing.T) {
 	harness.RequireFullTier(t)
 	disk := mount.Freezable(t)
@@ -133,18 +134,24 @@ func TestHungDisk(t *testing.T) {
 	harness.Pause(3 * time.Second)
 	load.stop()
 	load.expectNoFailureSince(t, noticedAt)
+	if _, text := hung.HTTPGet(t, "/metrics"); !strings.Contains(text, `unkai_node_slow{cause="disk"`) {
+		t.Error("the metrics do not name the slow disk")
+	}
 	for _, m := range clients {
 		harness.Connect(t, m.Process).ExpectReply(t, "flush_all\r\nget stays1\r\n", "OK\nEND")
 	}
-	load = startMixedLoad(t, clients...)
+	load = startMixedLoad(t, clients[1:]...)
 	defer load.stop()
 	c.WriteKeys(200)
 	harness.Pause(10 * time.Second) // The node tries to save its address book
 	if code, text := hung.HTTPGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "disk") {
 		t.Errorf("/readyz: %d %s", code, text)
 	}
-	if _, text := hung.HTTPGet(t, "/metrics"); !strings.Contains(text, `unkai_node_slow{cause="disk"`) {
-		t.Error("the metrics do not name the slow disk")
+	if _, text := hung.HTTPGet(t, "/metrics"); !strings.Contains(text, `unkai_node_impaired{effect="down"`) {
+		t.Error("the metrics do not report that the node is down")
+	}
+	if hung.CheckServing() == nil {
+		t.Error("the node serves clients with an outdated topology")
 	}
 	for _, command := range []string{"status", "nodes"} {
 		out, _ := c.RunCLI(healthy, command) // The exit code reports the problem
