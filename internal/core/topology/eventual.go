@@ -97,6 +97,15 @@ func (t *NamespaceTable) MinWriteReplicas(p Place) int {
 	return ns.W
 }
 
+// IsDrained reports whether a node is leaving and no route includes it. That holds for all DrainedNodes.
+// It is cheap unless the node is leaving.
+func (v *View) IsDrained(id unkai.NodeID) bool {
+	if n, ok := v.Node(id); !ok || n.State != Leaving {
+		return false
+	}
+	return !slices.ContainsFunc(v.routes, func(r *Route) bool { return slices.Contains(r.Members, id) })
+}
+
 // Fallbacks returns up to limit nodes that accept writes to a bucket's always-writable keys while
 // its replicas are unreachable (a sloppy quorum). It skips nodes for which isUsable is false.
 // Rendezvous hashing makes every node compute the same order.

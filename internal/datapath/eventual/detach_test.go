@@ -1,17 +1,20 @@
 package eventual_test
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/test/nodetest"
 )
 
 // Writes that a partitioned node accepted survive its detach. The node stays a member until it has
-// returned and handed them off.
+// returned and handed them off. It then accepts no more writes.
 func TestDetachedNodeHandsOffItsWrites(t *testing.T) {
 	c := nodetest.New(t, 4, 16)
 	top := *c.Topology.Load()
@@ -84,4 +87,37 @@ func TestDetachedNodeHandsOffItsWrites(t *testing.T) {
 			}
 		}
 	}
+
+	// The leader may remove the node now, and the node need not learn of that.
+	setUnreachable(false, true)
+	b.Results = nil
+	for len(b.Results) < len(b.Ops) {
+		alone.Eventual.Do(&b)
+	}
+	if slices.ContainsFunc(b.Results, func(r unkai.Result) bool { return r.Status != unkai.Failed }) {
+		t.Error("the drained node has accepted a write")
+	}
+	if alone.Eventual.HasHints() {
+		t.Error("the drained node has new hints")
+	}
+
+	// A write that began before the node was drained, or at another node, goes directly to the hint store.
+	key := b.Ops[0].Key
+	hash := b.Ops[0].Placement.Hash
+	bucket := top.Space().Bucket(hash)
+	done := make(doneChan, 1)
+	call := &replica.Call{
+		Epoch: top.ReplicaSets[bucket].Epoch, Bucket: bucket, Hash: hash, Key: key, Done: done,
+		Causal: &replica.CausalArgs{Record: c.StoredRecord(t, others[0], string(key)), Reason: replica.MergeHandoff},
+	}
+	if !alone.Eventual.Hints().Merge(call) {
+		<-done
+	}
+	if !errors.Is(call.Err, replica.ErrDrained) {
+		t.Errorf("the hint store of the drained node returns the status %v and %v", call.Status, call.Err)
+	}
 }
+
+type doneChan chan struct{}
+
+func (d doneChan) OnCallDone(*replica.Call) { d <- struct{}{} }

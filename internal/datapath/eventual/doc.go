@@ -26,6 +26,7 @@
 //
 //   - A dot is reserved durably before it is used, so it never repeats after a restart.
 //   - A node that is not a replica coordinates a key only while no replica is reachable.
+//   - A drained node stores no new writes as hints, because it can be removed without learning of it.
 //   - A hint is deleted only after W replicas have confirmed it.
 //   - A watermark advances only after every node has promised it and repair has then found all
 //     replicas identical. Tombstones below the watermark can be purged.

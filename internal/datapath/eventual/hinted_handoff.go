@@ -144,7 +144,7 @@ func (c *Coordinator) DropCorruptHints() (err error) {
 	return err
 }
 
-// StoreHint stores a record of an always-writable key as a hint for its replicas.
+// StoreHint stores an always-writable record of a bucket that this node drops as a hint for its replicas.
 func (c *Coordinator) StoreHint(b unkai.Bucket, epoch unkai.Epoch, e *store.Entry) error {
 	hints := c.hints.Load()
 	if hints == nil {
@@ -152,7 +152,8 @@ func (c *Coordinator) StoreHint(b unkai.Bucket, epoch unkai.Epoch, e *store.Entr
 	}
 	done := make(callChan, 1)
 	call := &replica.Call{
-		Epoch: epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: done, Causal: &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff},
+		Epoch: epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: done,
+		Causal: &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff, IsFromDroppedBucket: true},
 	}
 	if !hints.Merge(call) {
 		<-done

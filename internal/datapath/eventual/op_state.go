@@ -84,7 +84,7 @@ func (o *opState) startOp(op *unkai.Op, result *unkai.Result) {
 }
 
 // resolveRoute looks up the key's replicas and quorums, and selects the local store. A node that is
-// not a replica fails the operation unless all replicas are unreachable.
+// not a replica fails the operation unless all replicas are unreachable and it can store hints.
 func (o *opState) resolveRoute() {
 	bt, c := o.batch, o.batch.coord
 	place := bt.top.Locate(o.op)
@@ -100,7 +100,7 @@ func (o *opState) resolveRoute() {
 		return
 	}
 	o.localStore = nil
-	if hints := c.hints.Load(); hints != nil {
+	if hints := c.hints.Load(); hints != nil && !bt.top.IsDrained(c.cfg.Self) {
 		o.localStore = hints.Local
 	}
 	if o.localStore == nil || bt.allReplicas || slices.ContainsFunc(o.route.CurrentReplicas(), c.isLivePeer) {
@@ -629,7 +629,9 @@ func (o *opState) sendHints() {
 	if !o.hasLocalWrite() || missing <= 0 {
 		return
 	}
-	for _, id := range o.batch.top.Fallbacks(o.bucket, missing, c.isLivePeer) {
+	top := o.batch.top
+	storesHints := func(id unkai.NodeID) bool { return c.isLivePeer(id) && !top.IsDrained(id) }
+	for _, id := range top.Fallbacks(o.bucket, missing, storesHints) {
 		o.sendMerge(id, replica.MergeHandoff, unkai.Watermark{})
 		c.counters.hinted.Add(1)
 	}

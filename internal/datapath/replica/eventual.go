@@ -30,6 +30,8 @@ type CausalArgs struct {
 	Watermark unkai.Watermark
 	// Relaxed means that enough other replicas have the record, so no client waits for this Merge.
 	Relaxed bool
+	// IsFromDroppedBucket means that this node moves the record from its replica to its hint store.
+	IsFromDroppedBucket bool
 
 	// Mutate returns the new record, or false to keep the stored one. It runs under the key lock
 	// and must not block. If it is nil, Record is merged into the stored record.
@@ -119,9 +121,11 @@ func (r *Local) tryUpdate(c *Call) bool {
 		}
 		r.RecordSiblings(c, &next, &args.Record)
 	}
-	if r.hints != nil && !r.hints.admitHint(c.Bucket) {
-		l.Unlock()
-		return c.completeWith(Failed, fmt.Errorf("store hints: %w", store.ErrFull))
+	if r.hints != nil {
+		if err := r.hints.admitHint(c); err != nil {
+			l.Unlock()
+			return c.completeWith(Failed, fmt.Errorf("store hints: %w", err))
+		}
 	}
 	c.write = store.Write{
 		Record:         args.Record,

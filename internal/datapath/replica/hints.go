@@ -26,6 +26,9 @@ const (
 	hintsAbsent
 )
 
+// ErrDrained means that a node stores no more hints, because it is about to be removed from the cluster.
+var ErrDrained = errors.New("the node is leaving the cluster")
+
 // NewHints returns a hint store that holds up to maxBytes.
 func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View, maxBytes int64) *Hints {
 	h := &Hints{
@@ -37,13 +40,21 @@ func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View,
 	return h
 }
 
-// admitHint reports whether there is space for another hint. The caller must hold the key lock.
-func (h *Hints) admitHint(b unkai.Bucket) bool {
+// admitHint returns an error unless the call may store a hint. The caller must hold the key lock.
+//
+// The leader removes a drained node once it has reported that it has no hints. A later hint would be
+// lost, so a drained node stores only the records of the buckets that it still has to drop.
+func (h *Hints) admitHint(c *Call) error {
 	if h.engine.Stats().Bytes > h.maxBytes {
-		return false
+		return store.ErrFull
 	}
-	h.states[b].Store(hintsPossible)
-	return true
+	// A report reads the topology and then HasHints. This order is the reverse, so either the report
+	// includes the hint, or the call sees that the node is drained.
+	h.states[c.Bucket].Store(hintsPossible)
+	if h.topology().IsDrained(h.self) && !c.Causal.IsFromDroppedBucket {
+		return ErrDrained
+	}
+	return nil
 }
 
 // HasHints reports whether there may be hints for a bucket.
