@@ -178,6 +178,11 @@ func (c *cart) converge() []string {
 		for _, n := range r.nodes {
 			n.process.Load().handOffHints()
 		}
+		for _, id := range c.listJoiningWithNewWrites() { // The migration has stopped, so the test sends these writes
+			if err := r.node(id).process.Load().eventual.EnsureReplicated([][]byte{r.key}); err != nil {
+				r.logf("node %d has not sent its writes: %v", id, err) // The next pass retries
+			}
+		}
 		r.requestRepair()
 		time.Sleep(500 * time.Millisecond)
 	}
@@ -192,8 +197,8 @@ func (c *cart) converge() []string {
 	return values
 }
 
-// hasConverged reports whether no hint is left, and all replicas have the same live versions. A joining member
-// may lack versions. It also accepts writes, so it must not hold one that the replicas lack.
+// hasConverged reports whether no hint is left, and all replicas have the same live versions, which
+// include the writes of joining members.
 func (c *cart) hasConverged() bool {
 	r := c.run
 	route := r.newest.Load().Route(r.bucket)
@@ -206,16 +211,30 @@ func (c *cart) hasConverged() bool {
 	}
 	replicas := route.CurrentReplicas()
 	first := c.storedRecord(replicas[0])
-	for _, id := range route.Members {
-		record := c.storedRecord(id)
-		if !slices.Contains(replicas, id) {
-			record = causal.Merge(first, record)
-		}
-		if !slices.Equal(liveDots(first), liveDots(record)) {
+	for _, id := range replicas {
+		if !slices.Equal(liveDots(first), liveDots(c.storedRecord(id))) {
 			return false
 		}
 	}
-	return true
+	return len(c.listJoiningWithNewWrites()) == 0
+}
+
+// listJoiningWithNewWrites returns the joining members with a write that no replica has. With W = 1, a joining
+// member can acknowledge a write alone. Repair ignores it until it has become a replica.
+func (c *cart) listJoiningWithNewWrites() (ids []unkai.NodeID) {
+	route := c.run.newest.Load().Route(c.run.bucket)
+	replicas := route.CurrentReplicas()
+	var known causal.Record
+	for _, id := range replicas {
+		known = causal.Merge(known, c.storedRecord(id))
+	}
+	for _, id := range route.Members[len(replicas):] {
+		merged := causal.Merge(known, c.storedRecord(id))
+		if !slices.Equal(liveDots(known), liveDots(merged)) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 func (c *cart) storedRecord(id unkai.NodeID) causal.Record {
