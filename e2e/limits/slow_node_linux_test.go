@@ -142,7 +142,7 @@ func TestHungDisk(t *testing.T) {
 	}
 	load = startMixedLoad(t, clients[1:]...)
 	defer load.stop()
-	c.WriteKeys(200)
+	(&harness.Cluster{T: t, Members: c.Members[1:]}).WriteKeys(200)
 	harness.Pause(10 * time.Second) // The node tries to save its address book
 	if code, text := hung.HTTPGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "disk") {
 		t.Errorf("/readyz: %d %s", code, text)
