@@ -97,10 +97,14 @@ func (t *NamespaceTable) MinWriteReplicas(p Place) int {
 	return ns.W
 }
 
-// IsDrained reports whether a node is leaving and no route includes it. That holds for all DrainedNodes.
-// It is cheap unless the node is leaving.
+// IsDrained reports whether a node has been removed, or is leaving and in no route. That holds for all
+// DrainedNodes. It is cheap unless the node is leaving.
 func (v *View) IsDrained(id unkai.NodeID) bool {
-	if n, ok := v.Node(id); !ok || n.State != Leaving {
+	n, isMember := v.Node(id)
+	if !isMember {
+		return true
+	}
+	if n.State != Leaving {
 		return false
 	}
 	return !slices.ContainsFunc(v.routes, func(r *Route) bool { return slices.Contains(r.Members, id) })

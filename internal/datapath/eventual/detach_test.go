@@ -105,17 +105,26 @@ func TestDetachedNodeHandsOffItsWrites(t *testing.T) {
 	key := b.Ops[0].Key
 	hash := b.Ops[0].Placement.Hash
 	bucket := top.Space().Bucket(hash)
-	done := make(doneChan, 1)
-	call := &replica.Call{
-		Epoch: top.ReplicaSets[bucket].Epoch, Bucket: bucket, Hash: hash, Key: key, Done: done,
-		Causal: &replica.CausalArgs{Record: c.StoredRecord(t, others[0], string(key)), Reason: replica.MergeHandoff},
+	checkRejectsHint := func(state string) {
+		done := make(doneChan, 1)
+		call := &replica.Call{
+			Epoch: c.View().Route(bucket).Epoch, Bucket: bucket, Hash: hash, Key: key, Done: done,
+			Causal: &replica.CausalArgs{Record: c.StoredRecord(t, others[0], string(key)), Reason: replica.MergeHandoff},
+		}
+		if !alone.Eventual.Hints().Merge(call) {
+			<-done
+		}
+		if !errors.Is(call.Err, replica.ErrDrained) || alone.Eventual.HasHints() {
+			t.Errorf("the hint store of the %s node returns the status %v and %v, or reports hints", state, call.Status, call.Err)
+		}
 	}
-	if !alone.Eventual.Hints().Merge(call) {
-		<-done
+	checkRejectsHint("drained")
+	next, ok = top.RemoveDrained()
+	if !ok {
+		t.Fatal("the node cannot be removed")
 	}
-	if !errors.Is(call.Err, replica.ErrDrained) {
-		t.Errorf("the hint store of the drained node returns the status %v and %v", call.Status, call.Err)
-	}
+	change(next, nil)
+	checkRejectsHint("removed")
 }
 
 type doneChan chan struct{}

@@ -48,10 +48,14 @@ func (h *Hints) admitHint(c *Call) error {
 	if h.engine.Stats().Bytes > h.maxBytes {
 		return store.ErrFull
 	}
+	isRejected := func() bool { return h.topology().IsDrained(h.self) && !c.Causal.IsFromDroppedBucket }
+	if isRejected() { // Leaves HasHints unchanged, so that rejected calls do not delay the removal
+		return ErrDrained
+	}
 	// A report reads the topology and then HasHints. This order is the reverse, so either the report
 	// includes the hint, or the call sees that the node is drained.
 	h.states[c.Bucket].Store(hintsPossible)
-	if h.topology().IsDrained(h.self) && !c.Causal.IsFromDroppedBucket {
+	if isRejected() {
 		return ErrDrained
 	}
 	return nil
