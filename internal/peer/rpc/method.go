@@ -45,6 +45,7 @@ func (m Method[Req, Resp]) Handle(e *Endpoint, f func(from unkai.NodeID, req Req
 
 // HandleBlocking is Handle for a method whose requests wait for a long time. Up to limit of them
 // run concurrently, and they do not delay the requests of other methods.
+// The endpoint rejects further requests from other nodes at once.
 func (m Method[Req, Resp]) HandleBlocking(e *Endpoint, limit int, f func(from unkai.NodeID, req Req) (Resp, error)) {
 	m.Handle(e, f)
 	e.pools = append(e.pools, pool{method: string(m), prefix: []byte(`{"` + m + `":`), slots: make(chan struct{}, limit)})
