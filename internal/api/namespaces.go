@@ -19,6 +19,7 @@ type NamespaceList struct {
 }
 
 // Namespace describes the keys for which Prefix is the longest matching namespace prefix.
+// Its Mode is strong if R+W > N and W > N/2, and always writable otherwise.
 type Namespace struct {
 	Prefix string `json:"prefix"`
 	R      int    `json:"r"`
