@@ -95,6 +95,7 @@ func compareFingerprints(before, after []fingerprint) KeyCounts {
 
 // updateAndCountPart calls updatePart, and compares the part's keys before and after it. A second
 // pass corrects only the total, so that no key counts twice.
+// Update runs that pass if the first one has read full ranges, whose digests may be older than their keys.
 func (u *Updater) updateAndCountPart(ctx context.Context, part int) (err error) {
 	isFirstPass := !u.verified
 	oldFiles := u.Dir.Manifest.Files[part]

@@ -54,6 +54,7 @@ type Iterator struct {
 	// outdated values and deleted keys.
 	AllowStale bool
 	// OnGap receives the gaps of an incomplete backup. If it is nil, they count as corruption.
+	// A gap is a range of hashes whose keys the backup could not bring up to date.
 	OnGap func(*Gap)
 
 	input       input
