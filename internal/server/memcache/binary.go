@@ -101,6 +101,7 @@ func (o *opcodeSpec) allowsLengths(code byte, extras, key, value int) bool {
 }
 
 // parsePacket parses one binary request. Its results are those of parseRequest.
+// In a cache namespace, a set without a CAS unique deletes the old value if the new one is too large.
 func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 	if data[0] != requestMagic {
 		c.Quit = true // The next request cannot be located; memcached closes too
