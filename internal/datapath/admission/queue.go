@@ -18,6 +18,8 @@ const (
 )
 
 // ticket is a request to run one slice of a batch. Lane.mu guards it while it is in a queue.
+// A slice is the leading part of the batch's pending operations. Its work is measured in units, each of
+// which is one operation or largeValue bytes of large writes.
 type ticket struct {
 	class    class
 	ops      []unkai.Op // Valid while it is queued
@@ -42,6 +44,7 @@ const (
 )
 
 // queue holds the waiting tickets of one class. Lane.mu guards it.
+// A process has two lanes: one for its own clients, and one for the operations that other routers forward.
 //
 // It normally serves the oldest ticket first. If requests keep arriving faster than the lane can serve
 // them, the queue sheds load. It then serves the newest ticket first, and the lane rejects old ones early,
