@@ -10,6 +10,9 @@ import (
 // A dot identifies one change of a key. It consists of a seat, which identifies the proposer of the change,
 // and a counter. Each record has a Context with the dots that it has seen. Merge uses it to distinguish a
 // version that the record has replaced from one that is new to it.
+//
+// A bucket's watermark covers the dots whose seat and counter are both at most its own. Every replica has
+// merged those changes, so a Context need not list them.
 
 // Interval is all dots of one proposer from First to Last, inclusive.
 type Interval struct {
