@@ -13,6 +13,9 @@ import (
 // the old record (replace.go), and checks the write's condition and the free space. It then adds the new
 // record to the shard's write buffer, where reads see it. The committer later writes the buffer to Pebble
 // and runs the callback (commit.go).
+//
+// Terms are a record's entries in the secondary indexes. Its due entry tells the sweeper when to expire or
+// purge it. No client waits for a lazy write, so the committer may delay it to share an fsync.
 
 // Writes fail with ErrBusy at pendingLimit, which is at most maxPendingBytes. That size fits 10,000
 // connections with 16 small writes, or a few kilobytes, each.
