@@ -46,6 +46,7 @@ func (s *Sweeper) runScans(ctx context.Context) {
 
 // backfillAndScan completes a bucket's due index and scans the bucket, as far as either is needed.
 // A full disk has no space for the index, so a scan then expires the bucket's items.
+// BackfillDue requires ascending order, so a bucket waits until the previous one has its index.
 func (s *Sweeper) backfillAndScan(ctx context.Context, b unkai.Bucket) (err error) {
 	if index, ok := s.Schedule.engine.(store.PersistentDueIndex); ok && !index.HasDueIndex(b) {
 		if s.Schedule.engine.Stats().Full {
