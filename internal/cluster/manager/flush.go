@@ -63,6 +63,7 @@ func (m *Manager) commitFlush(ctx context.Context, flush func(*topology.Topology
 	return err
 }
 
+// earliestTime returns a time that has certainly passed, so that no scheduled flush runs early.
 func (m *Manager) earliestTime() int64 {
 	if m.cfg.Earliest != nil {
 		return m.cfg.Earliest()
@@ -105,7 +106,7 @@ func (m *Manager) onFlushDue() {
 		now := m.earliestTime()
 		if next, isDue := t.RunDueFlushes(now); isDue {
 			// No client waits until the nodes have confirmed this flush, so any node may write late.
-			late := causal.LateWrites{After: now, AnySeatFrom: 1} // AddLateWrites raises the epoch.
+			late := causal.LateWrites{After: now, AnySeatFrom: 1} // AnySeatFrom is an epoch, which AddLateWrites raises.
 			if m.cfg.PredictLateWrites != nil {
 				late.Seats = m.cfg.PredictLateWrites(t).Seats
 			}
