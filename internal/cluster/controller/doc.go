@@ -14,7 +14,8 @@
 //  6. It removes drained nodes.
 //  7. It starts a job that attaches new nodes, re-replicates buckets or replaces a dead node.
 //
-// Before step 2 it also replaces managers that have been unreachable for a long time.
+// Before step 2 it also replaces managers that have been unreachable for a long time, and adds
+// missing managers.
 //
 // A node is dead if it has been unreachable for the auto-replace delay. A spare is an empty node that waits to
 // be attached, and can replace a dead one. A receiver is a node that gets new buckets in a job. A wave is the
