@@ -10,7 +10,7 @@ import (
 
 // verification records when a bucket was last found equal on all its current replicas. Such a bucket is
 // verified. Only the replica that leads the bucket compares it, so only that replica keeps the record
-// current.
+// current. The leader is the first current replica that is reachable.
 type verification struct {
 	mu              sync.Mutex // guards the fields below
 	verifiedAt      int64      // Unix milliseconds; 0 if never
@@ -39,7 +39,8 @@ type Stats struct {
 	// this node leads.
 	Unreconciled int64
 	// OldestVerifiedAt is the verification time, in Unix milliseconds, of the least recently
-	// verified bucket that this node leads. It is 0 if none has been compared.
+	// verified bucket that this node leads. A bucket's first comparison under this leader counts
+	// instead if it is later. The time is 0 if no bucket has been compared.
 	OldestVerifiedAt int64
 	OldestBucket     unkai.Bucket // the least recently verified bucket
 }
