@@ -12,7 +12,7 @@ import (
 )
 
 // jsonLibrary is the "cjson" table that Redis offers to scripts. It has cjson's default settings, and
-// refuses the functions that change them.
+// refuses the functions that change them. A refusal ends the script, and pcall cannot catch it.
 var jsonLibrary = newLibrary(map[string]functionBody{
 	"decode":                  jsonDecode,
 	"decode_invalid_numbers":  refuseCall("cjson.decode_invalid_numbers"),
