@@ -24,7 +24,9 @@ const (
 
 	// pollInterval is how often Run reads the counters if a namespace has limits. Polling notices
 	// the writes that other nodes coordinate.
-	pollInterval     = 100 * time.Millisecond
+	pollInterval = 100 * time.Millisecond
+	// idlePollInterval applies while no namespace has a size limit or is a cache. It can be long,
+	// because a new plan with limits wakes Run. It is also the backoff after a failed search.
 	idlePollInterval = 5 * time.Second
 
 	// maxDeletesPerPass limits the victims of one target in one pass. Other targets wait while their deletes
