@@ -76,6 +76,7 @@ func scanElements(elems []resp.Value, width int, args [][]byte) resp.Value {
 // Pattern is a glob with *, ?, [a-z], [^a-z] and backslash escapes.
 type Pattern []byte
 
+// maxPatternLen is in bytes. It bounds the cost of a match, which grows with the length of the pattern.
 const maxPatternLen = 512
 
 // Check returns an error if the pattern is too long.
