@@ -11,6 +11,7 @@ import (
 
 const (
 	// maxLongBatchOps limits the operations in a long batch.
+	// A get of 1,000 small keys then takes one round trip instead of eight.
 	maxLongBatchOps = 1024
 	// connsPerLongBatch is Config.MaxConns divided by the number of concurrent long batches.
 	connsPerLongBatch = 16
