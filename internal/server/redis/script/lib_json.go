@@ -8,6 +8,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -51,6 +52,43 @@ func jsonDecode(m *machine, args arguments) {
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
 		m.fail("invalid JSON: text follows the value")
 	}
+	if hasLoneSurrogate(source) { // The decoder has replaced it, but cjson fails.
+		m.fail("invalid JSON: an escape is half of a UTF-16 surrogate pair")
+	}
+}
+
+// hasLoneSurrogate reports whether valid JSON escapes a UTF-16 surrogate that is not part of a pair.
+func hasLoneSurrogate(source string) bool {
+	for {
+		start := strings.IndexByte(source, '\\')
+		if start < 0 {
+			return false
+		}
+		first := parseCodeUnit(source[start:])
+		if !utf16.IsSurrogate(first) {
+			source = source[start+2:] // The escaped character may be a backslash
+			continue
+		}
+		second := parseCodeUnit(source[start+codeUnitLen:])
+		if utf16.DecodeRune(first, second) == utf8.RuneError {
+			return true
+		}
+		source = source[start+2*codeUnitLen:]
+	}
+}
+
+const codeUnitLen = len(`\uXXXX`)
+
+// parseCodeUnit returns the value of the \uXXXX escape at the start of s, or 0 if there is none.
+func parseCodeUnit(s string) rune {
+	if len(s) < codeUnitLen || !strings.HasPrefix(s, `\u`) {
+		return 0
+	}
+	unit, err := strconv.ParseUint(s[2:codeUnitLen], 16, 16)
+	if err != nil {
+		return 0
+	}
+	return rune(unit)
 }
 
 func (m *machine) readJSONToken(decoder *json.Decoder) json.Token {

@@ -69,6 +69,8 @@ return {{('abc'):gsub('', '-')}, {('abc'):gsub('%w', '%0%1%%', 2)}, {('aab'):gsu
 return cjson.encode({1, 'a/"\n\1\255', true, cjson.null, {}, {a = 0.1}, {[2] = 1}})
 local v = cjson.decode(' {"a":[1,2.5,null,"\\u00e9"],"b":{"c":true}} '); return {v.a, v.b.c, v.a[3] == cjson.null, type(v.a[3])}
 return {(pcall(cjson.decode, '{"a":')), (pcall(cjson.decode, '1 2')), (pcall(cjson.decode, '[1}')), (pcall(cjson.decode, ''))}
+return {(pcall(cjson.decode, [["\ud800"]])), (pcall(cjson.decode, [["\udc00\ud800"]])), (pcall(cjson.decode, [[{"\uD83D\u0041":1}]])), (pcall(cjson.decode, [["\ud83d-\ude00"]]))}
+return {cjson.decode([["\ud83d\uDE00"]]), cjson.decode([["\\ud800"]]), cjson.decode([["\ufffd"]]), (pcall(cjson.decode, [["\ud8]])), (pcall(cjson.decode, [["\]]))}
 return cjson.encode({[100] = 1})
 return cjson.encode(type)
 
