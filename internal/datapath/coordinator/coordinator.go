@@ -91,7 +91,7 @@ func Uptime() time.Duration { return time.Since(processStart) }
 // other task queues for its key's next CASPaxos round (driver.go). A gateway's Coordinator has no local
 // replica, and serves only direct reads.
 type Coordinator struct {
-	stripes        [4096]stripe // First, so that each stripe is within one cache line
+	stripes        [numStripes]stripe // First, so that each stripe is within one cache line
 	cfg            Config
 	space          ring.Space
 	workerPool     sync.Pool
@@ -105,6 +105,9 @@ type Coordinator struct {
 
 	counters counters
 }
+
+// numStripes is large, so that the keys of concurrent operations rarely share a stripe.
+const numStripes = 4 * replica.NumKeyLocks
 
 type counters struct {
 	shared, expired, retried, timeouts, prepared, hedged atomic.Int64

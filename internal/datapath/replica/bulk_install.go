@@ -178,12 +178,12 @@ func (a *BulkInstall) finishEntries(entries []store.Entry) {
 }
 
 // lockSet is a bitmap of key locks.
-type lockSet [numKeyLocks / 64]uint64
+type lockSet [NumKeyLocks / 64]uint64
 
 // lockAll acquires the key locks of entries in ascending order, which prevents deadlock.
 func (r *Local) lockAll(entries []store.Entry) (set lockSet) {
 	for i := range entries {
-		n := entries[i].Hash % numKeyLocks
+		n := entries[i].Hash % NumKeyLocks
 		set[n/64] |= 1 << (n % 64)
 	}
 	for i := range set.indexes() {

@@ -35,7 +35,7 @@
 // Calls run on the caller's goroutine. A call that waits for an fsync or an RPC completes on a
 // goroutine of the store or the network, so a DoneHandler must not block.
 //
-// Keys share numKeyLocks striped locks. Only InstallAll holds several, in ascending order. The
+// Keys share NumKeyLocks striped locks. Only InstallAll holds several, in ascending order. The
 // engine's locks, usageTracker.mu, tree.mu and CorruptSet.mu are acquired under a key lock, never
 // the reverse.
 //

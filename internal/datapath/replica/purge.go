@@ -20,7 +20,7 @@ import (
 // CheckPurge returns whether this replica blocks the purge of another one's tombstone, and why. The state
 // that it has checked may not be durable yet.
 func (r *Local) CheckPurge(b unkai.Bucket, t *sweep.Tombstone) sweep.BlockReason {
-	l := &r.locks[t.Hash%numKeyLocks]
+	l := &r.locks[t.Hash%NumKeyLocks]
 	l.Lock() // A running accept may have passed an earlier minimum ballot
 	f, err := r.engine.Head(b, t.Hash, t.Key)
 	s := registerState(&f, r.DurableMinBallot(b))
@@ -65,7 +65,7 @@ func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purg
 	for i := range requests {
 		switch g, purgeErr := &tombstones[i], requests[i].Err; {
 		case purgeErr == nil:
-			l := &r.locks[g.Hash%numKeyLocks]
+			l := &r.locks[g.Hash%NumKeyLocks]
 			l.Lock() // The write of the purged record may not have updated the tree yet
 			t.applyChange(g.Hash, g.Key, cmp.Or(g.Digest, g.Ballot), 0)
 			l.Unlock()

@@ -33,7 +33,7 @@ type Local struct {
 	engine             store.Engine
 	self               unkai.NodeID
 	topology           func() *topology.View
-	locks              [numKeyLocks]keyLock
+	locks              [NumKeyLocks]keyLock
 	dropping           []atomic.Bool   // Per bucket: Drop is running
 	drainedEpoch       atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
 	promisedWatermarks []atomic.Uint64 // Per bucket, encoded as a ballot
@@ -55,10 +55,6 @@ type Observer interface {
 	// OnWrite reports a new item or tombstone.
 	OnWrite(b unkai.Bucket, hash uint64, key []byte, rec store.Record)
 }
-
-// numKeyLocks is the number of locks that the keys share, by their hashes. lockSet needs a multiple of 64.
-// With fewer locks, more writes of unrelated keys would wait for each other.
-const numKeyLocks = 1024
 
 // keyLock makes reading a record, writing it and updating the Merkle tree atomic. It is padded to a
 // cache line. See the package comment for the lock order.

@@ -81,10 +81,20 @@ func runHistories(t *testing.T, usual int, clusters []*cluster, workload func(*r
 			}
 		})
 		if seed%runsPerCollection == 0 {
-			runtime.GC()
+			collectGarbage()
 		}
 	}
 	return total
+}
+
+// collectGarbage runs a collection from a large stack frame. Go gives new goroutines the average stack size of the
+// last collection. Each message runs in a new goroutine, which then need not grow its stack.
+//
+//go:noinline
+func collectGarbage() {
+	var frame [64 << 10]byte
+	runtime.GC()
+	runtime.KeepAlive(&frame)
 }
 
 func (r *run) execute(workload func(*run)) {
