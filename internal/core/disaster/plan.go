@@ -54,6 +54,7 @@ const (
 	// counterGap covers the ballots of a lost node that no survivor has seen.
 	counterGap = 1 << 34
 	// MaxFenced limits the handshake IDs that a topology lists as replaced.
+	// It must not exceed maxFenced in package peer, which is the most that a handshake carries.
 	MaxFenced = 32
 )
 

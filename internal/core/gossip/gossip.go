@@ -35,6 +35,7 @@ const (
 	// Timeouts are multiplied by maxTimeoutFactor if this member's own step is more than
 	// maxStepDelay late, if nearly all its neighbours are missing, or if it has never had direct
 	// contact with the missing one.
+	// maxStepDelay is below disconnectTimeout and refuteTimeout, so a shorter stall cannot use up either.
 	maxTimeoutFactor = 8
 	maxStepDelay     = 500
 

@@ -13,6 +13,7 @@ import (
 // new value. table.go maps the command names to the run functions.
 
 // maxRepeatedPicks limits a reply whose size does not depend on the collection.
+// Without it, one short request with a negative count could exhaust the memory.
 const maxRepeatedPicks = 1 << 16
 
 var notPositive = resp.Error("ERR value is out of range, must be positive")

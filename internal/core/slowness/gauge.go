@@ -8,6 +8,7 @@ import "slices"
 
 const (
 	// MinDelay is the longest delay that never counts as slow.
+	// Fast nodes can differ by outlierFactor without any effect that clients notice.
 	MinDelay Millis = 20
 	// A delay is an outlier if it also exceeds outlierFactor times that of the other nodes.
 	outlierFactor = 4

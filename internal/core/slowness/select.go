@@ -17,6 +17,7 @@ const (
 	// outvote a majority that is equally late.
 	smallCluster = 7
 	// maxNeighborCandidates limits the search for neighbors that are up and not slow.
+	// It finds numNeighbors even if three quarters of the candidates are unusable.
 	maxNeighborCandidates = 16
 	// maxSuspects keeps the memory and the work of a step independent of the size of the cluster.
 	maxSuspects = 16

@@ -11,6 +11,7 @@ import (
 // scans the TermRanges of a condition, and checks each value with Matches.
 
 // MaxConditions is the maximum number of conditions in a query.
+// It bounds the work of checking one value.
 const MaxConditions = 16
 
 // Condition matches a value if one of the scalars in Field lies in one of the ranges.

@@ -11,6 +11,7 @@ import (
 // which lists all nodes.
 
 // blockSize is the length of the aligned blocks of the base that makePatch looks for.
+// Shorter blocks enlarge the index of the base, and longer ones miss short unchanged runs.
 const blockSize = 16
 
 // makePatch returns a patch that turns base into target.

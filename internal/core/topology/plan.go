@@ -246,6 +246,7 @@ const (
 )
 
 // minSampleBytes is the minimum amount of data from which a rate or ratio is estimated.
+// Fixed overhead would dominate a smaller sample.
 const minSampleBytes = 1 << 20
 
 // LastTransferRate returns the bytes per second of the last unthrottled job that moved enough data

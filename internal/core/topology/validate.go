@@ -132,6 +132,7 @@ func CheckQuorum(n, r, w int) error {
 }
 
 // MaxZoneLen is the maximum length of a zone name in bytes.
+// Zone names are stored and sent with every topology.
 const MaxZoneLen = 64
 
 // CheckZone returns an error if a requested zone name is unsuitable for display in tables. Seal
