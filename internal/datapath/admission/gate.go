@@ -72,6 +72,7 @@ const (
 	// forwardedScale makes the limits of the senders take effect first, where waiting costs least.
 	forwardedScale = 2
 	// smallRequestMemory is how long after a small request the lanes limit bulk writes.
+	// It spans the pauses of an active client, but soon frees a bulk load that runs alone.
 	smallRequestMemory = time.Second
 )
 

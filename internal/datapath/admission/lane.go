@@ -19,6 +19,7 @@ const (
 	// not delay single requests.
 	maxLightOps = 4
 	// checkClientAfter is the wait after which a lane checks that the client is still connected.
+	// Few clients give up sooner, so shorter waits skip the cost of the check.
 	checkClientAfter = 100 * time.Millisecond
 
 	// A bulk slice has minBulkBytes, and bulkBytesPerMilli for each millisecond that the fastest recent
@@ -32,6 +33,7 @@ const (
 	// maxBulkDistance exempts distant keys, because each slice takes a round trip.
 	maxBulkDistance = 3 * time.Millisecond
 	// maxBulkDelay is the longest time for which the bulk limit delays a forwarded batch.
+	// It is a tenth of the default request timeout, which leaves the batch time to run.
 	maxBulkDelay = 200 * time.Millisecond
 )
 

@@ -10,6 +10,7 @@ import (
 
 const (
 	// handedOffBytes limits each of the two generations of handedOffContexts.
+	// A generation then holds about 10,000 short keys. A dropped entry costs only a sibling.
 	handedOffBytes = 2 << 20
 	// maxHandedOffIntervals limits one context. Each handoff can add an interval.
 	maxHandedOffIntervals = 1024

@@ -66,6 +66,7 @@ func (e accessEntry) accessAt(now uint32) access {
 type accessSet [setEntries]atomic.Uint64
 
 const (
+	// A set of eight entries has the size of one cache line.
 	setEntries = 8
 	minSets    = 1 << 10 // 64 KiB
 	maxSets    = 1 << 19 // 32 MiB

@@ -16,6 +16,7 @@ const (
 
 const (
 	// settleTime is how long the store gets to return space before the budget is corrected.
+	// An earlier correction would shrink the budget again for space that is about to be freed.
 	settleTime = 5 * time.Second
 	// The budget grows only if the store has not been above storeTight for stableTime. It is discarded
 	// once the store has been below storeLow for resetTime. Compactions cause brief peaks, and a budget

@@ -26,6 +26,7 @@ const (
 	// Each log takes memory for every changed key.
 	maxBackups = 4
 	// maxJournalBytes is the approximate memory limit for all journals of a node.
+	// It holds about half a million short keys. A backup that loses its log scans the bucket.
 	maxJournalBytes = 64 << 20
 	// changeOverhead is the memory that a change uses in addition to its key, in bytes.
 	changeOverhead = 112

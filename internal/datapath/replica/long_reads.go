@@ -13,8 +13,10 @@ import (
 
 const (
 	// ShortBatchOps is the number of operations that the ordinary timeouts allow for.
+	// It equals frontend.MaxOps, the limit of an ordinary client batch.
 	ShortBatchOps = 128
 	// timeoutPerRead is the allowance for each further read.
+	// It allows for a disk that serves only 250 reads per second.
 	timeoutPerRead = 4 * time.Millisecond
 	// maxBackgroundReads limits these goroutines. Further requests block their connection.
 	maxBackgroundReads = 256

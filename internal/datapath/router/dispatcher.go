@@ -42,6 +42,7 @@ const (
 	// is quick if there are few keys, and other nodes learn of it shortly afterwards.
 	modeChangeTimeout = time.Second
 	// modePollInterval is how often such a write checks for a new topology.
+	// It is short because it adds to the latency of the write.
 	modePollInterval = 5 * time.Millisecond
 )
 

@@ -137,6 +137,7 @@ func (f *fanout) logSlowBatch(first, last int, elapsed time.Duration) {
 }
 
 // maxPooledBuffers limits the total buffer size that a pooled fanout retains, in bytes.
+// One large batch would otherwise pin its memory for as long as small ones reuse the fanout.
 const maxPooledBuffers = 2 << 20
 
 // reset clears the fanout for reuse. All calls have completed, so the groups are reusable too.
@@ -205,6 +206,7 @@ const (
 	// fanout.retries holds uint8 counts.
 	maxPasses = 32
 	// These bound the exponential backoff while waiting for a newer topology.
+	// The maximum is far below the default request timeout, so a request gets many attempts.
 	minTopologyBackoff = time.Millisecond
 	maxTopologyBackoff = 64 * time.Millisecond
 )

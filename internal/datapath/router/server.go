@@ -44,6 +44,7 @@ const (
 	// Steady traffic then reuses the workers, and a burst does not leave them running.
 	workerIdleTimeout = 10 * time.Second
 	// maxIdleBuffer limits the bytes that an idle worker retains.
+	// Each worker would otherwise keep the buffers of its largest request.
 	maxIdleBuffer = 32 << 10
 	// congestionPollInterval is how often a worker checks whether its sender reads again. The transport
 	// closes a connection that stays blocked.

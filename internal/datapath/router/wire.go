@@ -273,6 +273,7 @@ var errorFlags = [...]struct {
 }
 
 // maxErrorText limits the error text in a result, in bytes.
+// Every result of a batch can carry a text, so long texts would inflate the response.
 const maxErrorText = 200
 
 // The outcomes of a program have no numbers of their own in a message. They use the statuses and the field

@@ -21,6 +21,7 @@ const (
 	maxExpirePerBucket = 1024    // Per cycle, so that a large backlog in one bucket delays no other
 	maxExpireBytes     = 4 << 20 // Of the values in one call of Expire, which reads them all
 	// lagPerWorker is the age of the backlog that adds one concurrent batch.
+	// It exceeds sweepPollInterval, so the wait for the next poll alone adds no worker.
 	lagPerWorker = 2 * time.Second
 	// minUrgentDelay is the shortest pause between two cycles in a nearly full store.
 	// Items that expire continuously would otherwise keep the loop busy.
