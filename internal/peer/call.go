@@ -13,6 +13,7 @@ import (
 // for a caller, and LimitedHandler for a handler.
 
 // DefaultCallTimeout is the timeout of CallSync, unless the context ends earlier.
+// It must exceed MaxQueueWait, so that a queued request starts while its caller still waits.
 const DefaultCallTimeout = 5 * time.Second
 
 // doneChan is a Callback that closes the channel.

@@ -32,6 +32,7 @@ const (
 	// MaxBodyLen is the maximum length of a request or response: the largest value plus metadata.
 	MaxBodyLen = unkai.MaxValueLen + 1<<20
 	// LargeBodyLen is the length above which a request uses the bulk connection.
+	// On the ordinary connection, such a request would delay the others by 2 ms or more at 1 Gbit/s.
 	LargeBodyLen = 256 << 10
 )
 

@@ -23,6 +23,7 @@ const (
 	roundTripSamples = 8 // The estimate is the minimum of this many samples
 	initialSamples   = 3 // Taken even if the connection is idle, because a handshake can be slow
 	// A sample above twice the estimate plus this margin suggests that the route has changed.
+	// The margin excludes jitter, which easily doubles a round trip within a data center.
 	routeChangeMargin = 5 * time.Millisecond
 	// While the samples agree with the estimate, probes are this many times less frequent.
 	steadyProbeFactor = 4

@@ -28,6 +28,7 @@ import (
 
 // The times between two steps.
 const (
+	// The first two must not exceed maxStep in package slowness, the most time that one step counts.
 	urgentInterval = 50 * time.Millisecond  // With evidence of a slow node
 	activeInterval = 100 * time.Millisecond // While clients send requests
 	idleInterval   = time.Second

@@ -11,7 +11,8 @@ import (
 
 const (
 	// probeBytes exceeds an Ethernet frame, so that a probe fails on a link that drops large packets.
-	probeBytes   = 1600
+	probeBytes = 1600
+	// probeTimeout exceeds stallDelay in package slowness, so that a probe can measure a stall.
 	probeTimeout = 3 * time.Second
 )
 
