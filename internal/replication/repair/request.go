@@ -57,6 +57,7 @@ const (
 	maxReasons = 16
 	// thoroughAfterTries is the number of comparisons after which leaves that keep changing are
 	// repaired too.
+	// A bucket under constant writes could otherwise keep the repair from finishing.
 	thoroughAfterTries = 3
 )
 

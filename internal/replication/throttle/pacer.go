@@ -43,6 +43,7 @@ const (
 	minInterval   = 100 * time.Millisecond
 	maxInterval   = time.Second
 	// receiverPollInterval is the minimum time between two calls of PollReceivers.
+	// It is well below receiverReportTTL, so that a report is renewed before it expires.
 	receiverPollInterval = 500 * time.Millisecond
 	// backgroundRate is the bytes per second that count as normal load, such as short key listings.
 	backgroundRate = 2 * slowRate

@@ -19,6 +19,7 @@ const (
 	slowRate         = 256 << 10
 	slowRateDuration = 5 * time.Minute
 	// startRate is where slow start begins when a copy meets clients.
+	// It is close to minRate, because the effect of the copy on client latency is not yet known.
 	startRate = 4 << 20
 	// receiverReportTTL is how long a receiver's latency ratio or slow response stays in effect.
 	// It spans several polls of the receivers, so that one lost report does not lift the limit.

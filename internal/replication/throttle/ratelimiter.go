@@ -9,6 +9,7 @@ import (
 )
 
 // ratePollInterval is how often a waiting caller checks whether the rate has changed.
+// A wait that was computed at a low rate would otherwise last long after an increase.
 const ratePollInterval = 100 * time.Millisecond
 
 // RateLimiter limits the combined bytes per second of several goroutines, in arrival order. Unlike

@@ -20,6 +20,7 @@ type compressor struct {
 
 const (
 	// A message shorter than minCompressLen is sent as it is, and does not count as incompressible.
+	// Short messages compress poorly even if the data as a whole compresses well.
 	minCompressLen = 1 << 10
 	// Compression must save 1/minSavingsDivisor of a message, because on a fast network the CPU is
 	// the bottleneck.

@@ -73,6 +73,7 @@ const (
 	maxNodeTransfers = 64
 	// While transfers are running here or on another replica, the interval between passes doubles
 	// from minPollInterval to maxPollInterval.
+	// A short transfer is then noticed quickly, and a long one costs about six passes per second.
 	minPollInterval = 20 * time.Millisecond
 	maxPollInterval = 160 * time.Millisecond
 	// maxRetryInterval caps the backoff after a failure, which starts at minPollInterval.
