@@ -8,6 +8,7 @@ import (
 )
 
 // MaxMetricsConns is the maximum number of open connections to the metrics port.
+// Only monitoring systems use the port, so it needs far fewer than MaxConns.
 const MaxMetricsConns = 32
 
 const metricsRouteList = `unkai

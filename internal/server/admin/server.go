@@ -25,6 +25,7 @@ import (
 )
 
 // MaxConns is the maximum number of open connections.
+// It keeps HTTP clients from using up the file descriptors that the store and the peers need.
 const MaxConns = 512
 
 // Limits of the server.

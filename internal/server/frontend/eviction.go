@@ -16,6 +16,7 @@ import (
 
 const (
 	// A client that holds memory is stalled if it sends less than minProgress bytes in stallTime.
+	// The rate is far below that of a working link, but a trickle of single bytes does not reach it.
 	stallTime   = time.Second
 	minProgress = 4 << 10
 	// silenceTime is how long a stalled client must transfer nothing before it loses its slot. A slow client

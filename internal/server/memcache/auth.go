@@ -14,6 +14,7 @@ import (
 // checks the credentials and the permissions for each operation.
 
 // maxLoginLen is the maximum length of a client's credentials in bytes.
+// It fits any valid username and password, and bounds what is buffered before authentication.
 const maxLoginLen = 1 << 10
 
 // loginState determines whether the parser checks a request for a login.

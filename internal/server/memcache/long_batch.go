@@ -14,6 +14,7 @@ const (
 	// A get of 1,000 small keys then takes one round trip instead of eight.
 	maxLongBatchOps = 1024
 	// connsPerLongBatch is Config.MaxConns divided by the number of concurrent long batches.
+	// Long batches then add less than half to the operations that all connections can hold.
 	connsPerLongBatch = 16
 )
 

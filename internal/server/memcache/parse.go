@@ -74,6 +74,7 @@ func parseInt(b []byte) (int64, bool) {
 
 const (
 	// maxRelativeExpiry is the largest exptime, in seconds, that is a TTL and not a Unix time.
+	// The memcached protocol sets it at 30 days.
 	maxRelativeExpiry = 60 * 60 * 24 * 30
 	// year2100 is the Unix time at which 2100 starts. A larger 32-bit exptime is a negative number
 	// that the client printed as unsigned, as pylibmc does.

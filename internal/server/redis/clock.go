@@ -6,6 +6,7 @@ import (
 )
 
 // maxClockLead is how many microseconds a microClock may be ahead before it steps back.
+// One second hides small corrections of the system clock. Hiding a large one would nearly stop the time.
 const maxClockLead = 1_000_000
 
 // microClock adds microseconds to the cluster time, for TIME. Its results increase, because

@@ -18,6 +18,7 @@ const (
 	// cycleBytes is the size of the values that a cycle prepares before it commits them.
 	cycleBytes = 128 << 10
 	// maxApplyTime is how long a cycle or a program applies a key's procedures before it leaves the rest to the next one.
+	// Slow procedures would otherwise delay the replies of all those before them.
 	maxApplyTime = 20 * time.Millisecond
 )
 

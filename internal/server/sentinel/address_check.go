@@ -19,10 +19,12 @@ import (
 
 const (
 	probeInterval = time.Second
-	probeTimeout  = 700 * time.Millisecond // For one attempt to connect
+	// probeTimeout is below probeInterval, so that an attempt ends before the next one is due.
+	probeTimeout = 700 * time.Millisecond // For one attempt to connect
 	// maxProbers is how many members a node asks. One of two may have lost its own link.
 	maxProbers = 2
 	// maxFailedProbes is the number of consecutive failures at which an address is unreachable.
+	// It exceeds one, so that a single lost packet does not redirect clients.
 	maxFailedProbes = 3
 )
 
