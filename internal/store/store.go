@@ -36,6 +36,7 @@ type Location struct {
 }
 
 // PrefetchSize is the number of records that callers prefetch together.
+// It is roughly the number of cache misses that a CPU can have outstanding.
 const PrefetchSize = 16
 
 // DiskMeter is an Engine that measures its disk.

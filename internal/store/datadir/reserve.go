@@ -20,7 +20,7 @@ func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is
 // releaseReserve shrinks the reserve enough for a file of n bytes. It reports whether it freed any
 // space.
 func releaseReserve(dir string, n int) bool {
-	const blockSize = 4 << 10
+	const blockSize = 4 << 10 // The usual file system block size
 	path := filepath.Join(dir, reserveFile)
 	s, err := os.Stat(path)
 	if err != nil || s.Size() == 0 {

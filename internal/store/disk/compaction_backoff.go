@@ -33,6 +33,7 @@ const (
 	// the retries must not stop.
 	maxCompactionBackoff = 5 * time.Second
 	// backoffResetAfter is the time without a retry after which the failures are discarded.
+	// It is well above maxCompactionBackoff, so that the wait for a retry never resets the backoff.
 	backoffResetAfter = time.Minute
 	// maxFailedTables limits the memory of failedTables, which is emptied beyond this size.
 	maxFailedTables = 8 << 10

@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	maxMemTables    = 4        // Pebble stops writes while this many await a flush
+	maxMemTables = 4 // Pebble stops writes while this many await a flush
+	// A point read loads a whole block, so a block is about one page, as in Pebble's default.
 	blockSize       = 4 << 10  // Of SSTables and blob files
 	indexBlockSize  = 64 << 10 // An SSTable with a larger index gets a two-level index
 	bloomBitsPerKey = 10       // About 1% false positives

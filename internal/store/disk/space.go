@@ -59,9 +59,10 @@ const (
 	// minReserve is the space that flushes and compactions need.
 	minReserve = 256 << 20
 
-	throttleStep     = 50 * time.Millisecond // Delay of a commit group at full pressure
-	maxThrottleSteps = 20                    // Limit on consecutive delays at full pressure
-	rewritePressure  = 50                    // Half of the ballast is left
+	throttleStep = 50 * time.Millisecond // Delay of a commit group at full pressure
+	// The delays add up to one second, which is half of the default request timeout.
+	maxThrottleSteps = 20 // Limit on consecutive delays at full pressure
+	rewritePressure  = 50 // Half of the ballast is left
 )
 
 // admitValue returns ErrFull if a value may not be written. grows means that it needs more space

@@ -28,7 +28,8 @@ type Ballast struct {
 const BallastPrefix = "ballast-"
 
 const (
-	ballastFiles       = 32 // The ballast shrinks in steps of this fraction
+	ballastFiles = 32 // The ballast shrinks in steps of this fraction
+	// maxBallastSize is half of minReserve in package disk. A larger disk gets no more ballast.
 	maxBallastSize     = 128 << 20
 	minBallastFileSize = 16 << 10 // Bounds the number of files
 )
@@ -36,7 +37,7 @@ const (
 // OpenBallast finds the existing ballast files. The ballast is half of the reserve and counts as
 // free space, so it does not reduce the store's capacity.
 func OpenBallast(fs vfs.FS, dir string, reserve uint64) (*Ballast, error) {
-	const block = 4 << 10
+	const block = 4 << 10 // The usual file system block size
 	b := &Ballast{fs: fs, dir: dir}
 	b.fileSize = int64(min(reserve/2, maxBallastSize) / ballastFiles / block * block)
 	b.target = b.fileSize * ballastFiles
@@ -142,7 +143,7 @@ func (b *Ballast) adoptFile(path string) bool {
 
 // reclaimRemainder reserves the space that a write left over from a released file.
 func (b *Ballast) reclaimRemainder() {
-	const block = 4 << 10
+	const block = 4 << 10 // The usual file system block size
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	d, err := b.fs.GetDiskUsage(b.dir)

@@ -12,11 +12,13 @@ import (
 // store, so that all other operations return an error.
 const (
 	// SlowDiskThreshold is the duration from which a write is reported as slow.
+	// It equals the threshold of Pebble's default disk health checks.
 	SlowDiskThreshold = 5 * time.Second
 	// ReadStallTimeout is twice the threshold for a slow write, so that a disk that is merely
 	// overloaded does not stop the store.
 	ReadStallTimeout = 2 * SlowDiskThreshold
 	// StallCheckInterval is the time between two calls of CheckStalledReads.
+	// Stalls are timed by counting checks, so it must be a small fraction of ReadStallTimeout.
 	StallCheckInterval = time.Second
 )
 
