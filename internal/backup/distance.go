@@ -17,7 +17,8 @@ const (
 	// is added again for each concurrencyStep of distance.
 	minConcurrency  = 3
 	concurrencyStep = 5 * time.Millisecond
-	maxConcurrency  = 64
+	// maxConcurrency leaves each part at least 512 KiB of readAheadBytes.
+	maxConcurrency = 64
 	// maxPartsPerNode is the number of parts for which a node keeps keys in memory. That limits the
 	// bytes in flight.
 	maxPartsPerNode = 8
@@ -28,8 +29,9 @@ const (
 	// nearTolerance is how much the round trip to a node may exceed the shortest one for the node
 	// to count as near. Nodes in one data center then share the load despite small differences.
 	nearTolerance = 5 * time.Millisecond
-	probeTimeout  = 2 * time.Second // for both probes of one node
-	maxProbes     = 32              // nodes that are probed concurrently
+	// probeTimeout is short, because an unreachable node delays the start of a backup by this long.
+	probeTimeout = 2 * time.Second // for both probes of one node
+	maxProbes    = 32              // nodes that are probed concurrently
 	// avoidFailedFor is how long other nodes are preferred to one whose request failed.
 	// Each part would otherwise try the failed node again.
 	avoidFailedFor = time.Minute

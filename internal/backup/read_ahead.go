@@ -19,7 +19,8 @@ const (
 	// readAheadBytes is the buffer space that the parts in flight share in WriteParts.
 	// The output is in the order of the parts, so later parts must wait in memory.
 	readAheadBytes = 32 << 20
-	chunkBytes     = 64 << 10 // the unit in which a part's goroutine passes on its output
+	// chunkBytes lets each part queue eight chunks at maxConcurrency.
+	chunkBytes = 64 << 10 // the unit in which a part's goroutine passes on its output
 )
 
 // WriteParts calls writePart for each part, and writes their output to w in the order of the parts.
