@@ -24,7 +24,8 @@ import (
 )
 
 const (
-	// backupRetryTimeout is how long a backup retries without progress.
+	// backupRetryTimeout is how long a backup retries without progress. It allows for the restart of a
+	// node, but ends an unattended backup during a lasting outage.
 	backupRetryTimeout = time.Minute
 	// backupGapTimeout outlasts a failover or a quick restart.
 	backupGapTimeout = 10 * time.Second

@@ -29,6 +29,7 @@ const (
 	// importConnections is the number of connections that store records concurrently.
 	importConnections = 16
 	// importRetryTimeout is how long an import retries without any success.
+	// It lets a long import continue after a failover or the restart of a node.
 	importRetryTimeout     = time.Minute
 	importProgressInterval = 300 * time.Millisecond
 )

@@ -16,7 +16,8 @@ import (
 
 // The time that a command waits for a connection to a node that the cluster cannot reach.
 const (
-	lostNodeTimeout = 3 * time.Second        // Before 'unkai recover' gives the node up
+	lostNodeTimeout = 3 * time.Second // Before 'unkai recover' gives the node up
+	// downNodeTimeout is shorter, because it delays the output and affects only advice.
 	downNodeTimeout = 500 * time.Millisecond // Before a command prints the next step
 )
 

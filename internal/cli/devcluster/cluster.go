@@ -208,6 +208,7 @@ func (l *localCluster) startNode(n *nodeProcess) error {
 
 // Each startup step may take startTimeout plus startTimeoutPerNode for each node.
 const (
+	// The timeout grows with the cluster, because all nodes share one machine.
 	startTimeout        = time.Minute
 	startTimeoutPerNode = time.Second
 )

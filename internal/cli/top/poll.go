@@ -30,6 +30,7 @@ const (
 	// refreshInterval is the delay between later samples. It grows with the cluster.
 	refreshInterval = 2 * time.Second
 	// nodesPerRefreshStep is the number of nodes that add another refreshInterval.
+	// The cost of a sample grows with the cluster, so this keeps the average below 32 nodes per second.
 	nodesPerRefreshStep = 64
 )
 
