@@ -27,6 +27,7 @@ const (
 	// ReadTimeout limits a request that only reads, unless its context has a deadline.
 	ReadTimeout = 5 * time.Second
 	// ChangeTimeout limits a request that changes the cluster, unless its context has a deadline.
+	// It exceeds membership.ChangeTimeout, so that the client receives the node's error.
 	ChangeTimeout = 20 * time.Second
 	// maxResponseSize is in bytes. A plan for many nodes is large.
 	maxResponseSize = 16 << 20

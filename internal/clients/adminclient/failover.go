@@ -9,6 +9,7 @@ import (
 )
 
 // failoverTimeout is how long Retry and Poll keep trying while no node responds.
+// It lets a waiting command outlast a restart of the nodes.
 const failoverTimeout = time.Minute
 
 // PollInterval is the time between two requests of Retry and Poll.

@@ -14,6 +14,7 @@ import (
 )
 
 // selectGracePeriod is how long SelectAddresses waits for the other servers after one is ready.
+// Without it, one stalled server would delay the command by ReadTimeout.
 const selectGracePeriod = time.Second
 
 // SelectAddresses returns the addresses whose servers are ready, in order, or else those that

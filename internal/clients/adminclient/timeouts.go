@@ -6,6 +6,7 @@ import "time"
 const (
 	// NamespaceChangeTimeout allows time for every node to count its keys.
 	NamespaceChangeTimeout = 3 * time.Minute
-	// ListTimeout is for one page of keys.
+	// ListTimeout is for one page of keys. It exceeds the sum of maxWait, pageTimeout and retryTimeout in
+	// package listing.
 	ListTimeout = 20 * time.Second
 )

@@ -43,9 +43,12 @@ type Config struct {
 }
 
 const (
+	// defaultTimeout leaves time for retries after a server's request timeout, which defaults to two
+	// seconds.
 	defaultTimeout = 10 * time.Second
 	defaultConns   = 2
 	// seedGracePeriod is how long Dial waits for the other addresses after one has responded.
+	// It is short, because one stalled address delays Dial by this long.
 	seedGracePeriod = time.Second
 )
 

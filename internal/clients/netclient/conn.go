@@ -18,8 +18,10 @@ import (
 
 const (
 	// maxRequests limits the requests that are queued or in flight on a connection.
+	// Without it, the queue for a stalled server would grow with every call.
 	maxRequests = 1024
 	// maxWriteBytes is the size at which the writer stops adding requests to a write.
+	// Larger writes would save few system calls, and each connection retains its buffer.
 	maxWriteBytes = 256 << 10
 	readBufferLen = 16 << 10
 )

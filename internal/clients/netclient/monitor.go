@@ -22,9 +22,11 @@ const (
 	routesInterval = time.Second
 	// probeTimeout is how long a node may take to answer a ping before requests avoid it.
 	probeTimeout = 600 * time.Millisecond
-	// probeInterval is the minimum time between two probes of a node.
+	// probeInterval is the minimum time between two probes of a node. A longer interval would keep
+	// requests away from a node that has recovered.
 	probeInterval = 500 * time.Millisecond
 	// redialTimeout limits the test of a new connection to an unresponsive node.
+	// It exceeds probeTimeout, because the test includes the handshakes.
 	redialTimeout = 2 * time.Second
 )
 
