@@ -14,6 +14,7 @@ import (
 )
 
 // MaxAutoReplace is the maximum delay before an unreachable node is replaced automatically.
+// The bound keeps the delay far from overflowing a time.Duration.
 const MaxAutoReplace = 365 * 24 * time.Hour
 
 // changeTimeout limits one topology change, so that a request fails while the managers lack a majority.

@@ -11,6 +11,7 @@ const (
 	// A job advances in steps, so a much shorter window would make the speed jump.
 	speedWindow = 30_000
 	// minSampleGap is the minimum time between samples, in milliseconds.
+	// It bounds the samples in speedWindow, however often RecordProgress runs.
 	minSampleGap = 250
 	// maxSamples is enough for a whole window at that gap, and the sample before it.
 	maxSamples = speedWindow/minSampleGap + 2

@@ -17,11 +17,13 @@ import (
 
 const (
 	// flushTimeout limits the attempts to commit one flush while the managers lack a majority.
+	// It must stay below flushTimeout in package watch, so that a gateway receives the result.
 	flushTimeout = 10 * time.Second
 	// maxFlushWaitMillis caps the flush timer, because a distant time would overflow a
 	// time.Duration.
 	maxFlushWaitMillis = 3_600_000
-	flushRetryDelay    = time.Second
+	// flushRetryDelay limits a failing scheduled flush to one logged error per second.
+	flushRetryDelay = time.Second
 )
 
 // Flush invalidates all stored items at the given time, in milliseconds since 1970. A time in the

@@ -30,7 +30,8 @@ const (
 	// bootstrapDelay is how long a node waits before it proposes a new cluster. If all nodes in
 	// --join have lost their disks, the remaining members contact them within this time.
 	bootstrapDelay = 5 * time.Second
-	voteTimeout    = time.Second // for each round of votes
+	// voteTimeout is short, because a round waits for every node, including a stalled one.
+	voteTimeout = time.Second // for each round of votes
 )
 
 // bootstrapRequest is a Paxos prepare or, if it has a topology, an accept. Without a ballot it only

@@ -39,9 +39,10 @@ const (
 	// joinRetryDelay is the pause after a failed attempt to join or rejoin.
 	joinRetryDelay = 500 * time.Millisecond
 	// bootstrapGracePeriod is how long the other nodes of a new cluster may take to start before a
-	// waiting node logs warnings.
+	// waiting node logs warnings. It gives an operator time to start the nodes by hand.
 	bootstrapGracePeriod = 5 * time.Minute
 	// ChangeTimeout limits how long a node tries to commit a topology change.
+	// It must stay below adminclient.ChangeTimeout, so that a command receives the result.
 	ChangeTimeout = 10 * time.Second
 	// A join waits batchDelayPerNode for each member, so that concurrent joins share one topology
 	// change. The cost of a change grows with the number of members.

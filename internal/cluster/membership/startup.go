@@ -24,7 +24,8 @@ import (
 const (
 	// checkTimeout limits how long a starting node waits for peers to check its directory. The node
 	// must continue without a response, because all nodes may be starting.
-	checkTimeout    = time.Second
+	checkTimeout = time.Second
+	// checkRetryDelay allows up to 20 attempts within checkTimeout.
 	checkRetryDelay = 50 * time.Millisecond
 )
 

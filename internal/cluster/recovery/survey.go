@@ -35,6 +35,7 @@ const (
 	// Lost nodes never respond, so each round of a survey can take this long.
 	surveyTimeout = 3 * time.Second
 	// startTimeout limits how long a plan waits for the nodes that are starting.
+	// Together with the last survey, it must fit in the timeout of the operator's request.
 	startTimeout = 8 * time.Second
 	// connectInterval is the pause before a survey calls a discovered node again, which it may not be
 	// connected to yet.

@@ -46,7 +46,8 @@ type listResponse struct {
 const (
 	// listsVersion is the first byte of a listResponse. No JSON response starts with it.
 	listsVersion = 1
-	// listTimeout limits one request, on the gateway and on the node.
+	// listTimeout limits one request, on the gateway and on the node. It exceeds the timeouts in package
+	// listing, so that those end a slow page first.
 	listTimeout = 30 * time.Second
 )
 

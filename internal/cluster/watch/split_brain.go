@@ -13,6 +13,8 @@ import (
 )
 
 const (
+	// probeInterval can be long, because an address of another cluster matters only at the gateway's next
+	// start.
 	probeInterval = 30 * time.Second
 	foreignHint   = "list the nodes of only one cluster in --join and restart the gateway; if the nodes should be one cluster, run 'unkai status' on one of them"
 )

@@ -67,6 +67,7 @@ const (
 	// With a second poll, the gateway still learns of changes while one node hangs.
 	numPollers = 2 // concurrent long polls, each to a different node
 	// A poll loop pauses for minBackoff after a failure, and up to maxBackoff after repeated ones.
+	// A longer pause would keep the gateway on an old topology after the nodes return.
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = 2 * time.Second
 	// The seeds are tried at most once per discoverInterval. In between, a poll loop checks every
