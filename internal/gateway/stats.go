@@ -19,6 +19,7 @@ const (
 	// Libraries use "stats" as a ping, so a paused node must not delay it for long.
 	staleAfter = 200 * time.Millisecond
 	// firstFetchWait replaces staleAfter while there are no previous values.
+	// It is longer, because a timeout then leaves no cluster statistics to report.
 	firstFetchWait = 2 * time.Second
 )
 
