@@ -19,6 +19,7 @@ import (
 const eventsMethod rpc.Method[rpc.Empty, *api.EventList] = "events"
 
 // livenessInterval is how often a node checks which members have gone down or come up.
+// The check can miss an outage that is shorter than this.
 const livenessInterval = time.Second
 
 // EventReporter records node events, and merges the events of all nodes.
