@@ -15,6 +15,7 @@ import (
 )
 
 // stopTimeout limits how long a process waits for its clients after a failure.
+// It exceeds the default request timeout of two seconds, so that requests in flight can finish.
 const stopTimeout = 10 * time.Second
 
 // Config connects a Process to its node or gateway.
