@@ -92,7 +92,8 @@ const (
 	pageKeys  = 2048
 	batchKeys = 256
 	// retryTimeout is long enough for a failover.
-	retryTimeout  = 5 * time.Second
+	retryTimeout = 5 * time.Second
+	// retryInterval is a small part of retryTimeout, so that a delete resumes soon after a failover.
 	retryInterval = 100 * time.Millisecond
 	// probeTimeout leaves time for a flush within the one second for which frameworks wait.
 	probeTimeout = 200 * time.Millisecond

@@ -28,6 +28,7 @@ const (
 	gcBatchSize     = 64 << 10
 	bucketBatchSize = 1024
 	// entriesPerScan is the number of entries read between two waits for the throttle.
+	// Larger scans would reach the disk in longer unthrottled bursts.
 	entriesPerScan = 16 << 10
 	// dropDelay is the time from the drop of a bucket to the removal of its entries. One collection
 	// then covers all the buckets that a job has moved.

@@ -92,7 +92,8 @@ type indexState struct {
 const (
 	// saveInterval is how often a build saves its progress. A crash repeats the work since then.
 	saveInterval = 10 * time.Second
-	// retryInterval is the wait after a failed step.
+	// retryInterval is the wait after a failed step. Each failure logs a warning, so a short wait would
+	// flood the log while the disk fails.
 	retryInterval = 5 * time.Second
 	// sliceBytes is the approximate size of one scan. The build waits for the throttle only between scans, so
 	// a larger one would delay clients for longer.

@@ -49,6 +49,7 @@ const (
 	// maxPages limits the pages built concurrently. Each uses a few MB.
 	maxPages = 4
 	// maxWait is how long a further page waits before it fails with ErrBusy.
+	// Together with pageTimeout and retryTimeout, it must stay below adminclient.ListTimeout.
 	maxWait = 2 * time.Second
 	// maxBuckets limits the buckets listed concurrently. Their responses share the budget of one
 	// page. Distant replicas raise it by the distance factor, up to maxDistantBuckets.
@@ -65,6 +66,7 @@ const (
 	briefPageTimeout = 200 * time.Millisecond
 
 	// The default and maximum number of keys in a page, and the same for its bytes.
+	// A page travels to a gateway in one message, so the maximums must keep it below peer.MaxBodyLen.
 	defaultLimit = 10_000
 	maxLimit     = 100_000
 	defaultBytes = 1 << 20

@@ -20,7 +20,8 @@ import (
 const (
 	// retryTimeout limits the retries for one bucket. It is long enough to detect a dead node and
 	// to propagate a new topology.
-	retryTimeout  = 4 * time.Second
+	retryTimeout = 4 * time.Second
+	// retryInterval is short, because it also sets how soon a waiting page finds a free slot.
 	retryInterval = 20 * time.Millisecond
 )
 

@@ -20,6 +20,7 @@ const (
 	// A listing is sparse if a step finds fewer than sparseKeys keys.
 	sparseKeys = 8
 	// searchTimeout is how long a node searches for one request, and how long it waits for the throttle.
+	// It is far below retryTimeout, so that a search for a rare prefix returns its progress in time.
 	searchTimeout = 100 * time.Millisecond
 	// keysPerClockCheck is the number of keys that a search reads between two checks of its timeout.
 	keysPerClockCheck = 1024
