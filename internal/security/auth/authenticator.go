@@ -27,6 +27,7 @@ const (
 	MaxPasswordLen = 72
 
 	// maxPendingChecks limits the password checks that are running or queued.
+	// Each check runs bcrypt, which is slow by design, so logins in a long queue would time out.
 	maxPendingChecks = 32
 	// maxRejected is how many wrong passwords are cached, so that a client that keeps retrying one
 	// uses no CPU.

@@ -14,7 +14,8 @@ import (
 
 const (
 	// An address may fail failureBurst logins in a row, and then one per refillInterval.
-	failureBurst   = 16
+	failureBurst = 16
+	// refillInterval slows down password guessing, but barely delays a user who has mistyped.
 	refillInterval = time.Second
 	// maxAddresses limits the tracked addresses. Further addresses share the bucket overflowKey.
 	maxAddresses = 4096

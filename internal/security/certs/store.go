@@ -188,6 +188,8 @@ type Status struct {
 }
 
 // expiryWarningPeriod is how long before a certificate expires Status reports that as a problem.
+// A week leaves time to renew it, and does not flag a 90-day certificate that is renewed 30 days
+// early.
 const expiryWarningPeriod = 7 * 24 * time.Hour
 
 // Status describes the current certificate. It returns nil for a nil Store.
