@@ -14,6 +14,7 @@ const (
 	// receiveBufferSize is large enough for the replies to most batches.
 	receiveBufferSize = 256 << 10
 	// pollInterval is how often a driver checks for an interruption or a reply timeout.
+	// It is a small part of drainTimeout, so that an interrupted run ends on time.
 	pollInterval = 50 * time.Millisecond
 )
 

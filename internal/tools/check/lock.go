@@ -31,6 +31,7 @@ type lockedCounter struct {
 	violation   error
 }
 
+// updatesPerCounter retires a counter early, because one failed write makes its value uncertain.
 const updatesPerCounter = 50
 
 func (w *LockWorkload) pickCounter() *lockedCounter {

@@ -30,7 +30,9 @@ type EventualReport struct {
 }
 
 const (
-	numSlots     = 16 // Each slot has one cart and one counter
+	// numSlots is small, so that concurrent clients often write the same key.
+	numSlots = 16 // Each slot has one cart and one counter
+	// pollInterval matches the minimum interval between passes of anti-entropy repair.
 	pollInterval = time.Second
 	// requiredPasses is the number of consecutive checks that must pass. One node may have served
 	// all reads of a check before it received another node's writes.

@@ -21,6 +21,7 @@ const (
 	// sampleSize is the number of records per file that are checked before an import.
 	sampleSize = 1000
 	// minSample is the number of values below which the check draws no conclusion about the options.
+	// A few values could all match a pattern by chance.
 	minSample = 5
 	// maxTTL is the largest number that kumo-gateway converts from a TTL to a time.
 	maxTTL = 30 * 24 * 60 * 60

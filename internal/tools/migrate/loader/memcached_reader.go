@@ -68,6 +68,7 @@ const (
 	// replyTimeout limits the wait for a response.
 	replyTimeout = 30 * time.Second
 	// These control retries while another client is using the LRU crawler.
+	// Together they give the other crawl one minute to finish.
 	busyRetryInterval = 200 * time.Millisecond
 	maxBusyAttempts   = 300
 	// clockPrecision is the precision of memcached's clock, in seconds.

@@ -28,6 +28,8 @@ type worker struct {
 }
 
 const (
+	// The backoff starts low, so that a transient error costs little throughput. Its maximum lets a worker
+	// resume within a second after an outage.
 	minBackoff = 20 * time.Millisecond
 	maxBackoff = time.Second
 	// batchTimeout limits one attempt to store a batch. Each MiB adds a second.
