@@ -29,8 +29,6 @@ type storm struct {
 const (
 	calmFactor  = 0.5
 	calmSeconds = 8
-	// Service is normal from the first second after which every second has this share of the calm load.
-	normalShare = 0.9
 	// A node gets 1.6 ms in each 20 ms. The short period keeps its pauses well below the timeouts.
 	stormCores       = 0.08
 	stormQuotaPeriod = 20 * time.Millisecond
@@ -99,13 +97,16 @@ func (b *storm) runStorm(ctx context.Context, s *system.Server) (stormRun, error
 		return run, errors.New("no request succeeded")
 	}
 	var requests sync.WaitGroup
-	defer requests.Wait()
 	run.Storm = pool.offer(ctx, &requests, b.factor*run.Capacity, b.seconds)
 	run.Timeouts = pool.timeouts.Load()
+	stormEnd := time.Now()
 	run.Calm = pool.offer(ctx, &requests, calmFactor*run.Capacity, calmSeconds)
+	requests.Wait()
+	run.Recovery = max(0, pool.lastFailure.Sub(stormEnd))
 	if b.perSecond && ctx.Err() == nil {
-		log.Printf("%s: %.0f/s, %.0f %%; storm %.0f, calm %.0f; %d timeouts, %d rejections", run.System, run.Capacity, run.percentServed(),
-			run.toPercent(run.Storm), run.toPercent(run.Calm), run.Timeouts, pool.rejections.Load())
+		log.Printf("%s: %.0f/s, %.0f %%; storm %.0f, calm %.0f; %d timeouts, %d rejections; recovered after %.1f s",
+			run.System, run.Capacity, run.percentServed(), run.toPercent(run.Storm), run.toPercent(run.Calm),
+			run.Timeouts, pool.rejections.Load(), run.recoverySeconds())
 	}
 	return run, ctx.Err()
 }
@@ -117,6 +118,8 @@ type stormRun struct {
 	Storm    []float64 // Successes in each second
 	Calm     []float64
 	Timeouts int64 // On open connections, during the storm
+	// Recovery is the time from the end of the storm to the start of the last attempt that failed.
+	Recovery time.Duration
 }
 
 func (r stormRun) toPercent(rates []float64) []float64 {
@@ -136,15 +139,7 @@ func (r stormRun) percentServed() (mean float64) {
 
 func (r stormRun) worstSecond() float64 { return slices.Min(r.steadyPercents()) }
 
-// recoverySeconds returns the time from the end of the storm until service is normal.
-func (r stormRun) recoverySeconds() float64 {
-	for second, rate := range slices.Backward(r.Calm) {
-		if rate < normalShare*calmFactor*r.Capacity {
-			return float64(second + 1)
-		}
-	}
-	return 0
-}
+func (r stormRun) recoverySeconds() float64 { return r.Recovery.Seconds() }
 
 type stormReport struct {
 	harness.Conditions
@@ -169,7 +164,7 @@ func (r *stormReport) Print(m *harness.Markdown) {
 		served := sample.Collect(runs, stormRun.percentServed)
 		worstSecond := slices.Min(sample.Collect(runs, stormRun.worstSecond))
 		recovery := slices.Max(sample.Collect(runs, stormRun.recoverySeconds))
-		m.Row("%s | %s | %.0f | %.0f | %.0f | %.0f",
+		m.Row("%s | %s | %.0f | %.0f | %.0f | %.1f",
 			name, harness.FormatNumber(capacity.Median()), served.Median(), slices.Min(served), worstSecond, recovery)
 	}
 }

@@ -33,6 +33,8 @@ type stormPool struct {
 
 	mu   sync.Mutex
 	idle []*stormConn // The most recently used one is last
+	// lastFailure is the latest start of a request's attempt that has failed.
+	lastFailure time.Time
 }
 
 type stormConn struct {
@@ -147,8 +149,18 @@ func (p *stormPool) offer(ctx context.Context, requests *sync.WaitGroup, rate fl
 
 func (p *stormPool) request() {
 	for range stormAttempts {
+		start := time.Now()
 		if p.attempt() {
 			return
 		}
+		p.recordFailure(start)
+	}
+}
+
+func (p *stormPool) recordFailure(start time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if start.After(p.lastFailure) {
+		p.lastFailure = start
 	}
 }
