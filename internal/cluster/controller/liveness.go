@@ -18,7 +18,7 @@ import (
 const managerTimeout = 5 * time.Minute
 
 // progressTimeout limits a poll's wait for nodes that do not respond.
-// It is short, because one stalled node delays the whole poll by this long.
+// It is short, because one stalled node can delay the whole poll by this long.
 const progressTimeout = time.Second
 
 // maxPollGap is the longest gap between polls after which observations remain valid. A longer gap

@@ -104,7 +104,7 @@ func (s *scalar) compare(o *scalar) int {
 }
 
 // maxHashed is the number of bytes of a long text that are hashed.
-// It bounds the cost of a term. Texts that differ only in later bytes share a term.
+// It bounds the cost of a term. Texts of equal length that differ only in later bytes share a term.
 const maxHashed = 1024
 
 // toTerm returns the index key of s, whose prefix sorts bytewise like the scalars. The kind comes first.

@@ -252,7 +252,7 @@ func (c *Coordinator) phaseRoundTrip(d *driver) time.Duration {
 // state so that simulations are reproducible.
 func (c *Coordinator) retryBackoff(d *driver) time.Duration {
 	const (
-		// The backoff stops doubling at 64 ms, so that many retries fit in the default request timeout.
+		// The exponential part stops doubling at 64 ms, so that many retries fit in the default request timeout.
 		maxDoublings = 6                  // Of the first millisecond
 		goldenRatio  = 0x9e3779b97f4a7c15 // The multiplier of Fibonacci hashing
 	)

@@ -31,7 +31,7 @@ type lockedCounter struct {
 	violation   error
 }
 
-// updatesPerCounter retires a counter early, because one failed write makes its value uncertain.
+// updatesPerCounter limits the updates of one counter, so that the workload reaches other coordinators.
 const updatesPerCounter = 50
 
 func (w *LockWorkload) pickCounter() *lockedCounter {
