@@ -164,7 +164,16 @@ func (r *stormReport) Print(m *harness.Markdown) {
 		served := sample.Collect(runs, stormRun.percentServed)
 		worstSecond := slices.Min(sample.Collect(runs, stormRun.worstSecond))
 		recovery := slices.Max(sample.Collect(runs, stormRun.recoverySeconds))
-		m.Row("%s | %s | %.0f | %.0f | %.0f | %.1f",
-			name, harness.FormatNumber(capacity.Median()), served.Median(), slices.Min(served), worstSecond, recovery)
+		m.Row("%s | %s | %.0f | %.0f | %.0f | %s",
+			name, harness.FormatNumber(capacity.Median()), served.Median(), slices.Min(served), worstSecond, formatRecovery(recovery))
 	}
+}
+
+// formatRecovery gives only a lower bound if attempts still failed in the last second of the load.
+func formatRecovery(seconds float64) string {
+	const longestKnown = calmSeconds - 1
+	if seconds > longestKnown {
+		return fmt.Sprint("over ", longestKnown)
+	}
+	return fmt.Sprintf("%.1f", seconds)
 }
