@@ -86,6 +86,10 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 			clear(r.digests.Values[i:end])
 		}
 	}
+	scansWholeBucket := len(ranges) == 1 && ranges[0] == coarse.Hashes
+	if scansWholeBucket && l.bucketsExceed(byteLimit) {
+		r.bytesLeft = 0 // The caller would read the collected values again
+	}
 	verified := true
 	for chunk := range slices.Chunk(ranges, unkai.MaxOnly) {
 		if err := keepAlive(); err != nil {
@@ -119,6 +123,12 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 		out.Keys, out.HasKeys = r.found.keys, true
 	}
 	return out, nil
+}
+
+// bucketsExceed reports whether this node's data shows that the average bucket is larger than bytes.
+// It underestimates the size if the node stores only some of the buckets.
+func (l *Lister) bucketsExceed(bytes int) bool {
+	return l.Replica.StoreStats().Bytes/int64(l.View().Buckets) > int64(bytes)
 }
 
 // digestScan recomputes the digests of a bucket's slices, and collects their keys.

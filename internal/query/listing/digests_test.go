@@ -241,7 +241,7 @@ func TestDigestsOfLargeBucketReadNoValues(t *testing.T) {
 	var throttle countingThrottle
 	node.Throttle = &throttle
 	diffBucket := func(b unkai.Bucket, prev *listing.Digests) listing.BucketDiff {
-		diff, err := node.Lister.DiffBucket(t.Context(), b, prev, listing.BackupID{}, 0, func() error { return nil })
+		diff, err := node.Lister.DiffBucket(t.Context(), b, prev, listing.BackupID{}, 2*valueSize, func() error { return nil })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -254,6 +254,31 @@ func TestDigestsOfLargeBucketReadNoValues(t *testing.T) {
 		}
 	}
 	if read := throttle.bytes.Load(); read == 0 || read > keys*valueSize/10 {
+		t.Errorf("the scans have read %d bytes for %d bytes of values", read, keys*valueSize)
+	}
+}
+
+// One replica returns the values. The other replicas of the quorum must not read them too.
+func TestListingReadsEachValueOnce(t *testing.T) {
+	const keys, valueSize = 100, 10_000
+	c := nodetest.New(t, 3, 16)
+	var throttle countingThrottle
+	for _, node := range c.Nodes {
+		node.Throttle = &throttle
+		for i := range keys {
+			c.Accept(t, node, fmt.Sprint("key", i), strings.Repeat("v", valueSize), 1<<20)
+		}
+	}
+	page, err := c.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Values: true, Bytes: 10 * keys * valueSize})
+	if err != nil || len(page.Keys) != keys {
+		t.Fatalf("got %d keys and %v, want %d keys", len(page.Keys), err, keys)
+	}
+	for _, k := range page.Keys {
+		if len(k.Item.Value) != valueSize || k.Size != valueSize {
+			t.Errorf("%s has %d bytes and the size %d, want %d", k.Key, len(k.Item.Value), k.Size, valueSize)
+		}
+	}
+	if read := throttle.bytes.Load(); read > keys*valueSize*11/10 {
 		t.Errorf("the scans have read %d bytes for %d bytes of values", read, keys*valueSize)
 	}
 }

@@ -95,8 +95,8 @@ func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error)
 	}
 	s := listScan{listRequest: q, flags: flags}
 	opts := replica.ScanOptions{Purpose: replica.ScanForListing, Ranges: ranges, OnCorrupt: replica.YieldCorrupt}
-	if len(q.prefixes) > 0 || flags&omitSizes != 0 {
-		opts.NeedsValue = s.needsValue
+	if len(q.prefixes) > 0 || s.wantsOnlyVersions() {
+		opts.NeedsValue = s.selectValue
 	}
 	err = l.runScan(&s, func() error { return l.Replica.Scan(b, opts, s.addRecord) })
 	if errors.Is(err, store.ErrCorrupt) { // Other replicas must respond for this bucket
@@ -159,13 +159,25 @@ type listScan struct {
 	read    int    // Bytes read from the store
 	covered uint64 // The response is complete up to this hash
 	last    uint64 // Hash of the previous record
+	// skippedLen is the length of the next record's value if the scan does not read it, and otherwise 0.
+	skippedLen int
 }
 
-// needsValue reports whether addRecord needs the whole record. A value's size excludes its index
+// wantsOnlyVersions reports whether the sender uses neither the values nor their sizes from this replica.
+func (s *listScan) wantsOnlyVersions() bool {
+	hasOtherValueSource := s.flags&(countValues|wantValues) == countValues
+	return hasOtherValueSource || s.flags&omitSizes != 0
+}
+
+// selectValue reports whether addRecord needs the whole of the next record. A value's size excludes its index
 // terms, so it cannot be taken from the header.
-func (s *listScan) needsValue(e *store.HeadEntry) bool {
-	headerSuffices := s.flags&omitSizes != 0 && e.CausalMetaLen == 0 && !s.top.IsGroupName(e.Key)
-	return !headerSuffices && hasAnyPrefix(e.Key, s.prefixes)
+func (s *listScan) selectValue(e *store.HeadEntry) bool {
+	headerSuffices := s.wantsOnlyVersions() && e.CausalMetaLen == 0 && !s.top.IsGroupName(e.Key)
+	if headerSuffices || !hasAnyPrefix(e.Key, s.prefixes) {
+		s.skippedLen = e.ValueLen
+		return false
+	}
+	return true
 }
 
 // addRecord adds a record to the response. If the response is full, it stops the scan at the next
@@ -177,6 +189,8 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 		return false
 	}
 	s.last = e.Hash
+	storedLen := e.Record.Len() + s.skippedLen
+	s.skippedLen = 0
 	s.read += len(e.Key) + e.Record.Len() + store.MaxRecordOverhead
 	if !hasAnyPrefix(e.Key, s.prefixes) {
 		return true
@@ -212,7 +226,7 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 	s.n++
 	s.size += len(e.Key) + keyOverhead
 	if s.flags&countValues != 0 || isGroup {
-		s.size += e.Record.Len()
+		s.size += storedLen // All replicas then end their responses at the same key
 	}
 	return true
 }

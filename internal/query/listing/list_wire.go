@@ -23,7 +23,7 @@ import (
 //	item:   4 client flags   8 expiry   8 CAS unique   1 flags   varint length   value, if requested
 const (
 	wantValues  = 1 << iota // Include the values in the response
-	countValues             // Count the values against the byte limit, even if they are omitted
+	countValues             // Count the values against the byte limit, even if they are omitted. Their lengths may then be 0.
 	omitSizes               // The lengths of the values may be 0. 0.3.0 and earlier ignore this flag.
 )
 
