@@ -221,7 +221,7 @@ func (d *Directory) removeFiles(names []string) (err error) {
 }
 
 // createFile writes a file that gets its name only after it is fsynced. If slots is not nil,
-// createFile holds a slot while it writes, but not during the fsync.
+// createFile holds a slot while it writes, but not during the last fsync.
 func (d *Directory) createFile(name string, slots chan struct{}, write func(io.Writer) error) error {
 	path := d.pathOf(name)
 	f, err := os.OpenFile(path+tempSuffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -231,7 +231,7 @@ func (d *Directory) createFile(name string, slots chan struct{}, write func(io.W
 	if slots != nil {
 		slots <- struct{}{}
 	}
-	w := bufio.NewWriterSize(f, bufferSize)
+	w := bufio.NewWriterSize(NewSyncingWriter(f), bufferSize)
 	err = write(w)
 	if err == nil {
 		err = w.Flush()

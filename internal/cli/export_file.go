@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"github.com/spf13/cobra"
+
+	"unkai/internal/backup"
 )
 
 // newExportFileCommand returns the export command with --output, which redirects it to a file.
@@ -44,7 +46,7 @@ func replaceFileOnSuccess(path string, write func(io.Writer) error) error {
 	if err != nil {
 		return err
 	}
-	if err = errors.Join(write(f), f.Sync(), f.Close()); err == nil {
+	if err = errors.Join(write(backup.NewSyncingWriter(f)), f.Sync(), f.Close()); err == nil {
 		return errors.Join(os.Rename(f.Name(), path), dir.Sync())
 	}
 	if info, statErr := os.Stat(f.Name()); statErr == nil && info.Size() == 0 {
