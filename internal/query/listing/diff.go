@@ -49,8 +49,8 @@ func (d *BucketDiff) AddChangedGroups() {
 // DiffBucket compares a bucket with the digests prev, and returns new digests that are finer than
 // the replicas' Merkle trees. It recomputes the changed slices from one replica's records and
 // copies the rest from prev. If all replicas agree and the records fit in byteLimit, it also
-// returns them as Keys. If a replica's change journal for backup c explains the whole difference,
-// no other records are read.
+// returns them as Keys, unless the whole bucket has changed and the average bucket exceeds byteLimit.
+// If a replica's change journal for backup c explains the whole difference, no other records are read.
 //
 // DiffBucket may take long, and calls keepAlive repeatedly while it runs.
 func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, c BackupID, byteLimit int, keepAlive func() error) (BucketDiff, error) {

@@ -258,8 +258,8 @@ func TestDigestsOfLargeBucketReadNoValues(t *testing.T) {
 	}
 }
 
-// One replica returns the values. The other replicas of the quorum must not read them too.
-func TestListingReadsEachValueOnce(t *testing.T) {
+// One replica returns the values. The other replicas of the quorum must not request them from their stores.
+func TestListingRequestsEachValueOnce(t *testing.T) {
 	const keys, valueSize = 100, 10_000
 	c := nodetest.New(t, 3, 16)
 	var throttle countingThrottle

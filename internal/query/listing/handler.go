@@ -226,7 +226,7 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 	s.n++
 	s.size += len(e.Key) + keyOverhead
 	if s.flags&countValues != 0 || isGroup {
-		s.size += storedLen // All replicas then end their responses at the same key
+		s.size += storedLen // The byte limit then ends all responses at the same key
 	}
 	return true
 }
