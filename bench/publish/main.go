@@ -166,11 +166,12 @@ func (p *publisher) publishSection(ctx context.Context, s section, dir string) e
 
 // newCommand returns the command of s, which keeps its data in dir and writes its charts to charts.
 func (p *publisher) newCommand(ctx context.Context, s section, dir, charts string) *exec.Cmd {
-	script := lastReleasePath.ReplaceAllLiteralString(s.command, `"$2"`)
-	script = strings.NewReplacer("/tmp/unkai", `"$1"`, "../docs/images", `"$3"`).Replace(script)
-	cmd := exec.CommandContext(ctx, "bash", "-e", "-o", "pipefail", "-c", script, s.name, p.newPath, p.oldPath, charts)
+	script := lastReleasePath.ReplaceAllLiteralString(s.command, `"$PUBLISH_OLD"`)
+	script = strings.NewReplacer("/tmp/unkai", `"$PUBLISH_NEW"`, "../docs/images", `"$PUBLISH_CHARTS"`).Replace(script)
+	cmd := exec.CommandContext(ctx, "bash", "-e", "-o", "pipefail", "-c", script, s.name)
 	cmd.Dir = ".."
-	cmd.Env = append(cmd.Environ(), "TMPDIR="+dir)
+	// Unlike positional parameters, environment variables also reach a nested shell.
+	cmd.Env = append(cmd.Environ(), "TMPDIR="+dir, "PUBLISH_NEW="+p.newPath, "PUBLISH_OLD="+p.oldPath, "PUBLISH_CHARTS="+charts)
 	cmd.Stderr = os.Stderr
 	// Neither bash nor go run forwards a signal, and the benchmark needs one to stop its servers.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

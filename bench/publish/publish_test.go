@@ -94,3 +94,13 @@ func TestEveryCommandOnThePageHasResults(t *testing.T) {
 		}
 	}
 }
+
+// The storm's command runs in a nested shell, inside a network namespace.
+func TestNestedShellGetsThePaths(t *testing.T) {
+	p := &publisher{newPath: "new binary", oldPath: "old binary"}
+	s := section{command: "sh -c 'printf %s, /tmp/unkai /tmp/unkai-last ../docs/images'"}
+	out, err := p.newCommand(t.Context(), s, t.TempDir(), "charts").Output()
+	if want := "new binary,old binary,charts,"; err != nil || string(out) != want {
+		t.Errorf("got %q and %v, want %q", out, err, want)
+	}
+}
