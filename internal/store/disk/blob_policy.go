@@ -86,10 +86,21 @@ func needsMigration(c *pebble.CompactionInfo) bool {
 			switch {
 			case len(t.GetBlobReferenceFiles()) > 0:
 				hasSeparated = true
-			case level.Level == bottomLevel && t.Smallest.UserKey[0] <= recordSpace && t.Largest.UserKey[0] >= recordSpace:
+			case level.Level == bottomLevel && mayHoldLargeValues(t):
 				hasInline = true
 			}
 		}
 	}
 	return hasSeparated && hasInline
+}
+
+// minMigratedTableBytes is about one block. A smaller SSTable costs later compactions almost nothing.
+const minMigratedTableBytes = 4 << 10
+
+// mayHoldLargeValues reports whether an SSTable without blob references may have values that are worth a migration.
+// A compaction can leave the header of one split record in an SSTable of its own. That SSTable must not make the next
+// compaction copy all separated values.
+func mayHoldLargeValues(t *pebble.TableInfo) bool {
+	hasRecords := t.Smallest.UserKey[0] <= recordSpace && t.Largest.UserKey[0] >= recordSpace
+	return hasRecords && t.Size >= minMigratedTableBytes
 }

@@ -176,6 +176,16 @@ func TestValuesAreSeparatedOnceAllowed(t *testing.T) {
 	s.expectIntact()
 }
 
+func TestTableWithOneHeaderNeedsNoMigration(t *testing.T) {
+	const oneHeaderBytes = 967
+	key := pebble.InternalKey{UserKey: appendRecordKey(nil, 0, 1, []byte("key"))}
+	for size, want := range map[uint64]bool{oneHeaderBytes: false, 1 << 20: true} {
+		if got := mayHoldLargeValues(&pebble.TableInfo{Size: size, Smallest: key, Largest: key}); got != want {
+			t.Errorf("an SSTable of %d bytes: got %t, want %t", size, got, want)
+		}
+	}
+}
+
 // Compactions do not copy separated values, and UsedBytes includes them after a restart.
 func TestSeparatedValuesAreWrittenOnce(t *testing.T) {
 	testenv.SkipIfShort(t)
