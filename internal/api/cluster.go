@@ -6,6 +6,10 @@ import (
 	"time"
 )
 
+// This file defines the admin API's reports on the members of a cluster and on the replicas of a key. A bucket
+// is a hash partition of the keys. The epoch is the version number of the topology. The managers are the nodes
+// that decide topology changes by Paxos. docs/CONCEPTS.md defines the other terms.
+
 // ClusterInspector reports on the whole cluster. Its methods may send RPCs to other nodes, and
 // return when ctx ends.
 type ClusterInspector interface {
@@ -47,7 +51,8 @@ type NodeList struct {
 	// LiveReplicas is a histogram of buckets by number of live replicas, in ascending order.
 	LiveReplicas []LiveReplicaCount `json:"answering"`
 	Nodes        []Node             `json:"nodes"`
-	// Retired holds the nodes in FaultTolerance.HandoffPending. Nodes does not include them.
+	// Retired holds the nodes in FaultTolerance.HandoffPending. Nodes does not include them. They are down and
+	// their buckets have moved, but they may still hold writes that no other node has.
 	Retired []Node `json:"retired,omitempty"`
 }
 

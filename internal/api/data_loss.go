@@ -8,7 +8,8 @@ import (
 )
 
 // DataLoss lists the buckets that a recovery (unkai recover) could not restore exactly. A cluster reports it
-// until an operator runs unkai recover --acknowledge.
+// until an operator runs unkai recover --acknowledge. A recovery returns the surviving nodes to service after
+// a permanent loss of replicas.
 type DataLoss struct {
 	Suspect []int `json:"suspect_buckets"` // May lack acknowledged writes
 	Lost    []int `json:"lost_buckets"`    // Restarted empty

@@ -18,6 +18,9 @@ import (
 // Keys are hashed into buckets, and several nodes store each bucket. A bucket is available while a read
 // quorum and a write quorum of those replicas are up. Package topology counts the quorums
 // (topology.Health). This file converts the result to JSON, and to the text of 'unkai status'.
+//
+// Strong keys are linearizable, and always-writable keys are eventually consistent. A damaged node cannot use
+// its store, whereas a corrupt node serves but cannot read some records.
 type FaultTolerance struct {
 	// HasEventual reports whether always-writable namespaces exist. If so, Namespaces describes
 	// them, and all other fields apply to strong keys.

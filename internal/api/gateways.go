@@ -6,7 +6,8 @@ import (
 	"unkai/internal/monitor/activity"
 )
 
-// Gateway describes a gateway that is connected to the responding node.
+// Gateway describes a gateway that is connected to the responding node. A gateway is a stateless proxy that
+// routes clients' requests to the nodes. It is not a cluster member.
 type Gateway struct {
 	ID      string `json:"id"`      // Changes when the gateway restarts
 	Address string `json:"address"` // The IP address that it connects from
@@ -52,7 +53,8 @@ type GatewayReport struct {
 	Stopping bool `json:"stopping,omitempty"`
 }
 
-// GatewayMessage is a report, and the data that only nodes may see.
+// GatewayMessage is a report, and the data that only nodes may see. The admin API's list of gateways shows
+// only the report.
 type GatewayMessage struct {
 	GatewayReport
 	// SlowOperations holds the entries of the gateway's slow log since the previous message.

@@ -9,5 +9,6 @@ type Identity struct {
 }
 
 // ClusterHeader is the response header with the cluster's fingerprint in decimal. Responses for
-// single keys and those of releases before 0.4.0 lack it.
+// single keys and those of releases before 0.4.0 lack it. The fingerprint is a hash of the cluster's ID
+// (package clusterid). It lets a client notice that an address leads to another cluster.
 const ClusterHeader = "Unkai-Cluster"

@@ -27,7 +27,8 @@ type ZoneTraffic struct {
 	BytesOut int64  `json:"bytes_out"`
 }
 
-// ManagerStatus describes a node's work as a manager.
+// ManagerStatus describes a node's work as a manager. The managers are the nodes that decide topology changes
+// by Paxos.
 type ManagerStatus struct {
 	IsManager         bool  `json:"manager"`
 	IsLeader          bool  `json:"lead"`       // The leader advances jobs
@@ -37,7 +38,8 @@ type ManagerStatus struct {
 	TopologyChangedAt int64 `json:"since"`      // When the current topology was adopted, in Unix milliseconds
 }
 
-// OperationStats counts operations in flight and operations that left the common path.
+// OperationStats counts operations in flight and operations that left the common path. A key's coordinator is
+// the replica that runs its operations. A round is one run of CASPaxos on a key.
 type OperationStats struct {
 	Running          int64 `json:"running"`
 	Waiting          int64 `json:"waiting,omitempty"` // Batches that await admission

@@ -8,6 +8,11 @@ import (
 	"unkai/internal/base/humanize"
 )
 
+// This file selects the one action that 'unkai status' recommends after a failure. A recovery (unkai recover)
+// returns the survivors to service without the nodes that are permanently lost. It can lose data, so the
+// advice is to start those nodes first. An attached node is one that is assigned data. A Forecast announces
+// that the cluster will attach or replace a node automatically.
+
 // RecoveryAdvice is the part of a Status that guides an operator after a failure. A node sets it even
 // while it does not serve.
 type RecoveryAdvice struct {

@@ -1,6 +1,7 @@
 package api
 
-// RepairRequest is the JSON that starts a repair.
+// RepairRequest is the JSON that starts an anti-entropy repair. The repair compares the replicas of each
+// bucket (a hash partition of the keys), and copies the records that differ.
 type RepairRequest struct {
 	Bucket *int `json:"bucket,omitempty"` // nil means all buckets
 }

@@ -17,9 +17,11 @@ type StoreFaults struct {
 	// Buckets is a bitmap of the buckets with unreadable records. Releases 0.3.0 and earlier report only
 	// CorruptKeys, which may then be in any bucket.
 	Buckets topology.BucketSet `json:"buckets,omitempty"`
-	// BallotWarning is the result of DescribeBallotUsage. It affects no bucket.
+	// BallotWarning reports that the node is running out of Paxos ballots; see DescribeBallotUsage. It affects
+	// no bucket.
 	BallotWarning string `json:"ballot_warning,omitempty"`
-	// HintLoss is the reason of an unacknowledged HintLoss. It affects no bucket.
+	// HintLoss is why the node may have lost the writes that it held for unreachable replicas. It stays set
+	// until an operator acknowledges the loss. It affects no bucket.
 	HintLoss string `json:"hint_loss,omitempty"`
 	// Impairments lists what the node cannot do, and what it has found that a peer cannot do. Only the
 	// node's own entries have EffectDown.

@@ -8,7 +8,8 @@ import (
 )
 
 // UnderReplication describes the buckets that have lost a replica which is not yet replaced. Their
-// fault tolerance is reduced.
+// fault tolerance is reduced. A replica is lost if its data is gone, not if its node is only down. To attach a
+// node is to assign buckets to it.
 type UnderReplication struct {
 	Buckets int `json:"buckets"`
 	// Remedy is the command that restores the replicas, or what the operator should wait for.

@@ -13,7 +13,8 @@ import (
 
 // FindWarnings describes the risks to a cluster that do not affect it yet. These are a zone that the
 // cluster cannot lose, and counters that never restart and are half used. docs/reference/LIMITS.md gives
-// the lifetime of each counter.
+// the lifetime of each counter. A node starts a new incarnation when it joins or has lost its data. Each
+// topology change uses one epoch.
 func FindWarnings(top *topology.View, ft *FaultTolerance) (out []string) {
 	if len(ft.CriticalZones) > 0 && ft.Unavailable == 0 {
 		out = append(out, ft.describeCriticalZones())
