@@ -93,9 +93,10 @@ func compareFingerprints(before, after []fingerprint) KeyCounts {
 	return c
 }
 
-// updateAndCountPart calls updatePart, and compares the part's keys before and after it. A second
-// pass corrects only the total, so that no key counts twice.
-// Update runs that pass if the first one has read full ranges, whose digests may be older than their keys.
+// updateAndCountPart calls updatePart, and compares the part's keys before and after it.
+//
+// Updater.Update may go over all parts twice. The second pass fetches what clients wrote while the first one
+// was reading. It corrects only the total, so that no key counts twice.
 func (u *Updater) updateAndCountPart(ctx context.Context, part int) (err error) {
 	isFirstPass := !u.verified
 	oldFiles := u.Dir.Manifest.Files[part]

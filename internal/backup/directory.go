@@ -187,7 +187,8 @@ func (d *Directory) readHeader(name string) (*Header, error) {
 	return &r.Header, nil
 }
 
-// readDigests returns the digests at the start of a file. It does not read the ranges that follow.
+// readDigests returns the digests at the start of a file. It does not read the ranges that follow. Digests
+// summarize the keys of a part, so that the next run can find what has changed.
 func (d *Directory) readDigests(name string) (out []Digests, err error) {
 	f, err := os.Open(d.pathOf(name))
 	if err != nil {
@@ -263,7 +264,8 @@ func syncDir(path string) error {
 }
 
 // maxChanges is the maximum number of change files of a part.
-// A reader of the part opens all of them.
+// A reader of the part opens all of them. Above the limit, the Updater merges the part's files into one full
+// part.
 const maxChanges = 30
 
 // needsMerge reports whether a part's change files are too many, or half as large as the part.

@@ -10,7 +10,8 @@ import (
 )
 
 // A backup measures the round trip to each node. It prefers the nearest nodes, and reads more parts at
-// a time if the cluster is far away. See docs/decisions/backup-and-import.md.
+// a time if the cluster is far away. See docs/decisions/backup-and-import.md. A part holds the keys of one
+// range of hashes, and any node can serve it.
 
 const (
 	// minConcurrency is the number of parts that are read concurrently within one data center. It
@@ -19,8 +20,8 @@ const (
 	concurrencyStep = 5 * time.Millisecond
 	// maxConcurrency leaves each part at least 512 KiB of readAheadBytes.
 	maxConcurrency = 64
-	// maxPartsPerNode is the number of parts for which a node keeps keys in memory. That limits the
-	// bytes in flight.
+	// maxPartsPerNode matches maxBufferedParts in package source. A node that serves more parts at once stops
+	// buffering their keys, and lists them page by page.
 	maxPartsPerNode = 8
 	// minPartRate is the bytes per second that a rate limit must leave for each part, so that no
 	// connection looks idle.

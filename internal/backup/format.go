@@ -197,7 +197,7 @@ func (w *Writer) WriteProgress(next uint64) error {
 	return w.flushFrame()
 }
 
-// WriteGap marks a range as incomplete.
+// WriteGap marks a range as incomplete. A gap is a range of hashes whose keys the cluster could not supply.
 func (w *Writer) WriteGap(g *Gap) error {
 	if err := w.flushFrame(); err != nil {
 		return err

@@ -17,7 +17,8 @@ const (
 	frameHeader  = 5
 	frameTrailer = 4
 	maxFrame     = 256 << 20 // a greater length counts as corruption
-	// maxScanned is the largest frame that a scan recognizes. It bounds the work for each false match.
+	// maxScanned is the largest frame that a scan recognizes. It bounds the work for each false match. A scan
+	// skips a larger frame as if it were corrupt, unless the frame starts where the scan does.
 	maxScanned = 2 << 20
 )
 

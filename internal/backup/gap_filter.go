@@ -11,7 +11,8 @@ import (
 // after a timeout, and after several nodes have failed.
 
 // maxGapWitnesses is how many nodes must fail to read a range before it is skipped. One node alone
-// may be on the wrong side of a network partition.
+// may be on the wrong side of a network partition. If fewer nodes are reachable, the failure of all of them is
+// enough.
 const maxGapWitnesses = 5
 
 var errUnconfirmedGap = errors.New("another node may be able to read these keys")
@@ -36,7 +37,8 @@ func newGapFilter(s *Source, q *Request, sink Sink) *gapFilter {
 	return f
 }
 
-// dataLossOf returns the suspect and lost buckets of a part.
+// dataLossOf returns the suspect and lost buckets of a part. They result from 'unkai recover'. A suspect
+// bucket may lack acknowledged writes, and a lost bucket has restarted empty.
 func (s *Source) dataLossOf(part int) (gaps []Gap) {
 	hashes := Ranges{partRange(part, s.Parts)}
 	for i := range s.DataLoss {

@@ -33,7 +33,8 @@ type CorruptionError struct {
 
 func (e *CorruptionError) Error() string { return fmt.Sprint("the backup is corrupt: ", e.Problems) }
 
-// maxProblems bounds the memory for an endless stream of garbage.
+// maxProblems bounds the memory for an endless stream of garbage. Above the limit, addProblem drops problems
+// and the iterator continues.
 const maxProblems = 10_000
 
 // Iterator reads the keys of a backup, each once. It continues after corruption.

@@ -13,6 +13,9 @@ import (
 
 // A gap is a range of hashes whose keys the cluster cannot supply. The backup may hold their last
 // copy, so an update copies them from the part's existing files into the new one.
+//
+// A part is one range of hashes of a backup, and a run is one update of all parts. The buckets that 'unkai
+// recover' has left suspect or lost also count as gaps, because they may lack keys.
 
 var (
 	// errHasGaps abandons a file that would replace earlier data with a gap.

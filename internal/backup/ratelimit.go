@@ -34,7 +34,9 @@ func (l *RateLimiter) Wait(n int) {
 	}
 }
 
-// throttledReader throttles a reader, and resets the idle timer on each read.
+// throttledReader throttles a reader, and resets the idle timer on each read. That timer cancels the request
+// if the node sends nothing for idleTimeout. A limited read returns at most 64 KiB, which bounds the wait
+// between two resets.
 type throttledReader struct {
 	r       io.Reader
 	limiter *RateLimiter

@@ -12,8 +12,8 @@ import (
 )
 
 // A stream or an export must write the parts of the cluster's keys in order. Fetching one part at a time
-// would wait for a round trip before each, so this file fetches later parts concurrently into bounded
-// buffers.
+// would wait for a round trip before each, so this file fetches later parts concurrently into bounded buffers.
+// A part holds the keys of one range of hashes. The fetch of a part blocks while its buffer is full.
 
 const (
 	// readAheadBytes is the buffer space that the parts in flight share in WriteParts.

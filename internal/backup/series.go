@@ -16,7 +16,8 @@ import (
 // of it: a directory of hard links, named after the time at which the run ended.
 //
 // A snapshot has its name only while it is whole and durable. Prune deletes only complete snapshots
-// of the same cluster and prefix as "current". A Series ignores entries with other names.
+// of the same cluster and prefix as "current". A Series ignores entries with other names. A backup is whole if
+// its last run has read all keys and settings (Manifest.IsWhole).
 type Series struct {
 	path string
 	lock *os.File

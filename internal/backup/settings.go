@@ -1,6 +1,7 @@
 package backup
 
-// Settings is everything in a backup other than keys.
+// Settings is everything in a backup other than keys. It is the cluster's configuration, which a restore
+// recreates. The backup's manifest stores it as JSON.
 type Settings struct {
 	// N, R and W are the replication factor and the quorums of keys outside of namespaces.
 	N int `json:"n"`

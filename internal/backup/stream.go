@@ -11,7 +11,11 @@ import (
 	"unkai"
 )
 
-// A stream is a whole backup in one file or pipe: a manifest, and then all parts in order.
+// A stream is a whole backup in one file or pipe: a manifest, and then all parts in order. The manifest
+// identifies the backup and holds the cluster's settings. A part holds the keys of one range of hashes, in
+// checksummed frames (format.go). A gap is a range whose keys the cluster could not supply.
+//
+// After corruption, the reader records a problem and continues at the next valid frame.
 
 // manifestPart is the part number of a stream's manifest: a lone header that precedes the parts.
 const manifestPart = -1

@@ -66,8 +66,8 @@ func (u *Updater) Unrepaired() []Problem {
 }
 
 const (
-	// maxSyncing is how many parts may wait for fsync concurrently. That takes about as long as one
-	// fsync.
+	// maxSyncing is how many parts may be in progress in addition to Workers, so that downloads continue while
+	// finished files wait for fsync. Concurrent fsyncs take about as long as one.
 	maxSyncing = 16
 	// checkpointInterval is how often the manifest is saved, and so how much work a crash loses.
 	checkpointInterval = time.Second
