@@ -27,6 +27,7 @@ type nodeDir struct {
 	generation    uint64                 // That the store must have reached
 	announcements map[unkai.NodeID]int64 // The last timestamp of each node in the address book
 
+	// seat is the Paxos proposer ID of the node. It changes when the node loses its data.
 	seat        unkai.Seat
 	seenLaterBy []unkai.NodeID // The nodes whose directories know a later state of this one
 	isRepeat    bool           // An earlier directory is the same state of the node

@@ -13,6 +13,9 @@ import (
 // Export reads the data directories of several stopped nodes, which may disagree about a key. This file
 // selects the value to export, with the rules that a recovery uses (package disaster). It also drops the
 // values that a flush has removed.
+//
+// A strong key is linearizable, so its newest accepted version wins. An always-writable key is eventually
+// consistent, so its versions are merged, and concurrent values remain as siblings.
 
 // keyCopies holds the state of one key in each source, which is one store of one node. Copies, records
 // and causal have one element per source.

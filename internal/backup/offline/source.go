@@ -42,7 +42,8 @@ func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
 	s.isReplica = isNodeStore && !isDuplicate && d.isAssigned(top, b)
 }
 
-// isAssigned reports whether a topology, which may be nil, assigns a bucket to this incarnation of the node.
+// isAssigned reports whether a topology, which may be nil, assigns a bucket to this incarnation of the node. A
+// node that loses its data starts a new incarnation, which has a new seat (Paxos proposer ID).
 func (d *nodeDir) isAssigned(top *topology.Topology, b unkai.Bucket) bool {
 	if top == nil {
 		return false
@@ -63,7 +64,8 @@ func (s *source) findCondition() disaster.Condition {
 	return disaster.Intact
 }
 
-// takeCopy adds the store's state of a key, which must not be after s.next, to copies.
+// takeCopy adds the store's state of a key, which must not be after s.next, to copies. If isWanted is false,
+// it only moves past the key.
 func (s *source) takeCopy(key *store.Entry, isWanted bool, copies *keyCopies) {
 	var record store.Record
 	var versions causal.Record
