@@ -15,6 +15,8 @@ import (
 // This file serves a part of a backup from a damaged cluster. A gap is a range of hashes whose keys the
 // cluster cannot supply. If the request allows gaps, the node reports each one and continues with the next
 // keys. A bucket is suspect or lost if a recovery may have left it without some or all of its keys.
+//
+// A part is the keys of a range of buckets. A group is the keys with one Redis hash tag, which share a hash.
 
 // writePart writes the keys of a part's buckets. If the request allows gaps, it continues after an
 // error with whatever is readable.
