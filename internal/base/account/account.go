@@ -22,7 +22,8 @@ import (
 	"time"
 )
 
-// DefaultSize is the size of an account without a memory limit.
+// DefaultSize is the size of the account in a process without a memory limit. A smaller account makes requests
+// wait sooner. A larger one lets slow clients hold more memory.
 const DefaultSize = 512 << 20
 
 // reclaimInterval is the time between two calls of the function that OnShortage sets.
