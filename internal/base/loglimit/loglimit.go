@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// maxKeys limits the memory of a Limiter. One more key resets it.
+// maxKeys limits the memory of a Limiter. One more key makes it drop all entries. The next event of each key
+// is then logged at once, and the counts of suppressed events are lost.
 const maxKeys = 64
 
 // Limiter allows one log line per key and interval. The zero value is ready for concurrent use.
