@@ -5,7 +5,7 @@ import "time"
 
 const (
 	// Ordinary work pauses pauseFactor times as long as it ran. Urgent work runs pauseFactor times as
-	// long as it pauses.
+	// long as it pauses. Both kinds thus make progress and leave time for client requests.
 	pauseFactor = 4
 	// maxPause keeps one stalled step from delaying ordinary work much longer than urgent work.
 	maxPause = 5 * time.Second
