@@ -45,7 +45,8 @@ func Decode(file []byte) ([]byte, error) {
 	return []byte(string(utf16.Decode(units))), nil
 }
 
-// AllEncodings returns a text in each supported encoding.
+// AllEncodings returns a text in each supported encoding. The order is UTF-8, UTF-8 with a byte-order mark,
+// UTF-16LE and UTF-16BE.
 func AllEncodings(text []byte) [][]byte {
 	files := [][]byte{text, append(bytes.Clone(bomUTF8), text...), bytes.Clone(bomUTF16LE), bytes.Clone(bomUTF16BE)}
 	for _, unit := range utf16.Encode([]rune(string(text))) {
