@@ -71,7 +71,7 @@ func selectAddresses(ctx context.Context, app *app, client adminclient.Client, a
 }
 
 // pinEndpoints keeps all connections of cfg with one cluster. It returns an error if the endpoints
-// already lead to several.
+// already lead to several. An endpoint is the memcached address of a node or gateway.
 func pinEndpoints(ctx context.Context, cfg *netclient.Config, endpoints []string) error {
 	cfg.Cluster = new(netclient.ClusterPin)
 	if len(endpoints) == 1 {

@@ -27,7 +27,8 @@ const (
 	// backupRetryTimeout is how long a backup retries without progress. It allows for the restart of a
 	// node, but ends an unattended backup during a lasting outage.
 	backupRetryTimeout = time.Minute
-	// backupGapTimeout outlasts a failover or a quick restart.
+	// backupGapTimeout is how long a backup waits for unavailable keys. It then skips them and records their
+	// range as a gap (backup.Gap). The timeout outlasts a failover or a quick restart.
 	backupGapTimeout = 10 * time.Second
 )
 

@@ -199,7 +199,7 @@ type jobStarter struct {
 }
 
 // maxStartAttempts limits how often a command with --yes plans and tries to start its job when the
-// topology keeps changing between the two steps.
+// topology keeps changing between the two steps. The command then fails with the conflict.
 const maxStartAttempts = 5
 
 // run starts the job for req. The job carries the epoch of the plan, so the cluster rejects it if the
@@ -261,7 +261,7 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 }
 
 // cleanupTimeout limits how long a command retries while nodes drop the buckets that the previous
-// job moved away.
+// job moved away. A node that is down cannot drop them, so the command then returns the error.
 const cleanupTimeout = 30 * time.Second
 
 // sendAfterCleanup sends req, and repeats it while the cluster reports a pending cleanup.

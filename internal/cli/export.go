@@ -12,6 +12,8 @@ import (
 	"unkai/internal/tools/migrate/records"
 )
 
+// newExportCommand reads the keys as a backup does, in parts that each cover one range of hashes.
+// export_file.go adds --output, and export_offline.go adds --data.
 func newExportCommand(app *app) *cobra.Command {
 	return newAdminCommand(app, 0, &cobra.Command{
 		Use:   "export [PREFIX]",

@@ -19,7 +19,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// keyCommands are the commands whose arguments are arbitrary text.
+// keyCommands are the commands whose arguments are arbitrary text. Such text can look like a flag, so
+// explainFlagError adds dashHelp to their errors.
 var keyCommands = []string{"get", "set", "delete"}
 
 const dashHelp = "Put -- before a key or value that starts with a dash."

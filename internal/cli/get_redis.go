@@ -8,6 +8,9 @@ import (
 	"unkai/internal/core/rediskey"
 )
 
+// Unkai stores a Redis hash or collection (a list, set or sorted set) as one encoded value. This file decodes
+// such a value, so that 'unkai get' can print its members.
+
 // memberOutput is a member of a Redis collection, or a field of a hash.
 type memberOutput struct {
 	Field       *string `json:"field,omitempty"`

@@ -19,7 +19,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// maxHealthResponse is in bytes.
+// maxHealthResponse limits the bytes read from /readyz, because the address may belong to another server. The
+// rest of a longer response is ignored.
 const maxHealthResponse = 4 << 10
 
 func newHealthCommand(app *app) *cobra.Command {

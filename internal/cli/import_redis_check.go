@@ -13,7 +13,9 @@ import (
 	"unkai/internal/tools/migrate/redis"
 )
 
-// printAssessment implements import redis --check.
+// printAssessment implements 'unkai import redis --check', which stores nothing. It reports which commands and
+// sampled keys of a Redis server Unkai would refuse with its default limits. It returns an error unless the
+// server is compatible.
 func printAssessment(app *app, r *redis.Reader, address string, asJSON bool) error {
 	defaults := node.DefaultConfig()
 	a, err := r.Assess(defaults.MaxValue, defaults.MaxConns)

@@ -23,14 +23,16 @@ import (
 
 const (
 	// An import skips up to maxBadLines invalid lines, and prints the first maxReportedLines of them. One
-	// more invalid line stops it.
+	// more invalid line stops it. That many suggest that the file has the wrong format.
 	maxBadLines      = 100
 	maxReportedLines = 10
-	// importConnections is the number of connections that store records concurrently.
+	// importConnections is the number of connections that store records concurrently. They overlap their waits
+	// for replies. More would compete more with the cluster's other clients.
 	importConnections = 16
 	// importRetryTimeout is how long an import retries without any success.
 	// It lets a long import continue after a failover or the restart of a node.
-	importRetryTimeout     = time.Minute
+	importRetryTimeout = time.Minute
+	// importProgressInterval keeps an import from redrawing the progress line for every record.
 	importProgressInterval = 300 * time.Millisecond
 )
 

@@ -36,6 +36,7 @@ func (m memcachedSource) Close() error {
 	return nil
 }
 
+// kumofsSource reads the data files of kumofs, another distributed key-value store.
 type kumofsSource struct{ *kumofs.Reader }
 
 func (k kumofsSource) CountSkipped(summary *importSummary) {

@@ -13,6 +13,9 @@ import (
 	"unkai/internal/clients/adminclient"
 )
 
+// A job migrates buckets (hash partitions of the keys) between nodes, for example to add or remove a node. One
+// job runs at a time. It runs in the cluster, so it continues if the command that waits for it is interrupted.
+
 func newJobsCommand(app *app) *cobra.Command {
 	wait, verbose := false, false
 	cmd := newAdminCommand(app, 0, &cobra.Command{

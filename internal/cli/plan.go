@@ -9,6 +9,9 @@ import (
 	"unkai/internal/cli/render"
 )
 
+// 'unkai plan' has one subcommand for each command that moves data between nodes, such as attach or detach
+// (changeSpecs in change.go). Each takes the same arguments, but only prints the plan.
+
 func newPlanCommand(app *app) *cobra.Command {
 	plan := newGroupCommand(&cobra.Command{
 		Use:   "plan",

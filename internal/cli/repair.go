@@ -67,8 +67,8 @@ func newRepairCommand(app *app) *cobra.Command {
 
 var errUnverified = errors.New("their replicas may differ")
 
-// repairReportTimeout is how long to wait for a live node's report after all other nodes have
-// finished.
+// repairReportTimeout is how long to wait for a live node's report after all other nodes have finished. The
+// command then prints the result without that report, so that a stalled node cannot block it.
 const repairReportTimeout = 10 * time.Second
 
 func startRepair(ctx context.Context, client adminclient.Client, req api.RepairRequest) (*api.RepairRun, error) {

@@ -260,8 +260,9 @@ type restoreSource struct {
 	gaps       backup.GapReport        // the selected ranges that the backup lacks
 }
 
-// recordGap records a gap that affects the restored keys. After a recovery, the data of an earlier
-// run is what the operator asks for.
+// recordGap records a gap that affects the restored keys. A gap is a range of hashes that the backup could not
+// read from its cluster. When the restore fills damaged buckets, recordGap ignores a gap for which the backup
+// has earlier data, because that is the data to restore.
 func (b *restoreSource) recordGap(g *backup.Gap) {
 	switch {
 	case b.selected != nil && (g.HasEarlierData || !b.selected.Contains(g.First)):

@@ -94,7 +94,8 @@ func mentionsOtherNodes(s *api.Status) bool {
 	return hasJobOrForecast || len(s.HintLoss) > 0 || hasSkewedPeers || isUnhealthy
 }
 
-// fetchRedisWarnings returns the warnings of the other nodes, because only a key's coordinator sees its size.
+// fetchRedisWarnings returns the other nodes' warnings, such as a Redis collection near the size limit. Only
+// the node that coordinates a key sees its size.
 func fetchRedisWarnings(ctx context.Context, opts *clientOptions, s *api.Status) (warnings []string) {
 	if !s.Ready || s.Gateway || s.Addresses.Redis == "" || s.Addresses.Redis == off {
 		return nil

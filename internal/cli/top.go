@@ -29,6 +29,8 @@ func newTopCommand(app *app) *cobra.Command {
 	})
 }
 
+// runTop shows the live view on a terminal. Otherwise it prints one snapshot. That takes two polls, because
+// rates are the differences between counters.
 func runTop(ctx context.Context, app *app, client adminclient.Client) error {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()

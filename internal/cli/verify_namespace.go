@@ -15,7 +15,8 @@ import (
 	"unkai/internal/tools/verify"
 )
 
-// convergenceTimeout is how long nodes may take to converge after the run.
+// convergenceTimeout is how long nodes may take to converge after the run. It leaves time for hinted handoff
+// and repair. The check fails if the nodes still differ then.
 const convergenceTimeout = 30 * time.Second
 
 // namespaceVerifySummary is the JSON output of a check of always-writable keys.
@@ -28,7 +29,8 @@ type namespaceVerifySummary struct {
 	Seed       uint64   `json:"seed"`
 }
 
-// verifyNamespace implements 'unkai verify --namespace', which checks always-writable keys.
+// verifyNamespace implements 'unkai verify --namespace', which checks always-writable keys. Those keys are
+// eventually consistent, so the linearizability check for strong keys does not apply.
 func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg verify.Config, prefix string) error {
 	for i, address := range cfg.HTTPAddrs {
 		client := opts.client.At(address)
