@@ -34,9 +34,11 @@ var clusterRoutes = []string{"status", "nodes", "jobs", "upgrade", "namespaces",
 const (
 	// rootFolder contains all files of the archive.
 	rootFolder = "unkai-debug"
-	// maxConcurrent limits the processes that are profiled at once.
+	// maxConcurrent limits the processes that are profiled at once. One node usually relays all their
+	// diagnostics, so this bounds its load. The other processes wait.
 	maxConcurrent = 16
-	// processTimeout exceeds the time for which a node waits for a gateway.
+	// processTimeout exceeds the time for which a node waits for a gateway. The summary can therefore give the
+	// node's error instead of a bare timeout.
 	processTimeout = 25 * time.Second
 )
 
