@@ -21,11 +21,13 @@ import (
 )
 
 const (
-	// MaxNodes is the maximum size of a local cluster.
+	// MaxNodes is the maximum size of a local cluster. Each node is a process on this machine, and the command
+	// rejects a larger size.
 	MaxNodes = 256
-	// maxSeeds limits the --join addresses of a node. maxConcurrentStarts limits the nodes that are
-	// starting at the same time.
-	maxSeeds            = 4
+	// maxSeeds limits the --join addresses of a node. One reachable seed is enough to find the cluster.
+	maxSeeds = 4
+	// maxConcurrentStarts limits the nodes that start at the same time, because they compete for CPUs. The
+	// next node waits until the oldest of them serves.
 	maxConcurrentStarts = 16
 	// masterName is the name that Sentinel clients request.
 	masterName = "mymaster"

@@ -14,6 +14,9 @@ import (
 	"unkai/internal/clients/adminclient"
 )
 
+// 'unkai dev' runs a test cluster with one child process per node (cluster.go). This file executes the
+// commands that its user types to inspect the cluster and to inject failures.
+
 const commandHelp = "commands: status, kill N, pause N, heal N, help, quit\n"
 
 // readLines sends each line of in to lines, and closes it at the end of the input.
