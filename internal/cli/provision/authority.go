@@ -18,7 +18,9 @@ import (
 )
 
 const (
-	caYears          = 10
+	// caYears is long, because an operator must take several steps on every host to change the CA.
+	caYears = 10
+	// certificateYears bounds how long a removed host's certificate stays valid. Each run renews the others.
 	certificateYears = 1
 	// backdating lets a host whose clock is behind accept a new certificate.
 	backdating = 24 * time.Hour
