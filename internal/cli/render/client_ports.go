@@ -9,6 +9,7 @@ import (
 )
 
 // maxPortRows limits the table of client addresses, because any few nodes are enough to connect.
+// A line below the table counts the omitted nodes.
 const maxPortRows = 5
 
 // formatClientPorts returns a table of the addresses at which clients reach the live nodes. Scripts search

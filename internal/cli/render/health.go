@@ -8,6 +8,10 @@ import (
 	"unkai/internal/base/humanize"
 )
 
+// This file summarizes api.FaultTolerance for 'unkai status', 'unkai nodes' and 'unkai top'. A damaged node
+// runs but cannot use its store. A corrupt node has some unreadable records. A bucket is a partition of the
+// key space.
+
 // Headline summarizes a cluster's health. A healthy cluster takes one line. Otherwise each problem
 // gets a line, followed by the availability and the remaining fault tolerance.
 func Headline(s *api.FaultTolerance, names Names) string {

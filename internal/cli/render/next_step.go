@@ -11,6 +11,8 @@ import (
 // its own line, so that it can be copied.
 func NextStep(step *api.NextStep) string { return formatStep(step, nil, true) }
 
+// formatStep shows names instead of node IDs in the step's text, but leaves the IDs in its command.
+// step.GivesUp lists the nodes that the command treats as lost, and supplies the addresses that names lacks.
 func formatStep(step *api.NextStep, names Names, wrap bool) string {
 	if step == nil {
 		return ""
@@ -50,6 +52,7 @@ func formatStatusStep(s *api.Status, names Names, terminal bool) string {
 	return formatStep(step, names, terminal)
 }
 
+// describeReplacedStore advises on the old files that a node kept when it started again with an empty store.
 func describeReplacedStore(path string) string {
 	return "a replaced store on this node may hold keys that the cluster lacks; read them with 'unkai export --data " + path +
 		"', and then delete that directory"

@@ -300,6 +300,7 @@ func formatPurgeBlocker(w *api.PurgeBacklog) string {
 }
 
 // maxUnverifiedSeconds is how long a bucket may go unverified before Status reports a problem.
+// A bucket is verified when anti-entropy repair finds it identical on all replicas.
 const maxUnverifiedSeconds = 60
 
 func formatLastVerified(r *api.RepairStatus) string {
