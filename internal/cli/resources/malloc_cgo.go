@@ -16,4 +16,5 @@ import "C"
 
 // limitMallocOverhead makes glibc return large blocks to the kernel. By default, it keeps Pebble's freed
 // blocks in up to eight arenas per core.
+// Memory.FitNode calls this only under a small cgroup limit, where memory matters more than speed.
 func limitMallocOverhead() { C.limit_malloc() }
