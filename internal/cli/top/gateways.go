@@ -39,6 +39,7 @@ func formatGateways(sum rates, reporting, connected int) (text string) {
 }
 
 // maxGatewayRows limits the table of gateways below that of the nodes.
+// The limit leaves lines for the hot keys. The totals still include the omitted gateways.
 const maxGatewayRows = 5
 
 // gatewayP99 returns the higher p99 latency of a gateway's reads and writes, or 0 if unknown.

@@ -11,6 +11,7 @@ import (
 // This file turns them into the sparklines of the node table. They also supply the rates of a node whose
 // HTTP address is unreachable.
 
+// sparklineWidth is in terminal columns. render.Grid would truncate a wider cell.
 const sparklineWidth = 16
 
 // formatSparkline draws an hour of samples, oldest first, taken seconds apart. Each column shows
