@@ -30,6 +30,7 @@ const (
 	// It exceeds membership.ChangeTimeout, so that the client receives the node's error.
 	ChangeTimeout = 20 * time.Second
 	// maxResponseSize is in bytes. A plan for many nodes is large.
+	// A longer response is an error.
 	maxResponseSize = 16 << 20
 	keysPath        = "/v1/keys/"
 )

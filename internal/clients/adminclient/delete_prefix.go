@@ -14,6 +14,7 @@ import (
 )
 
 // deleteStallTimeout is how long a prefix delete may report no progress.
+// DeletePrefix then cancels the request and fails. The keys that are already deleted stay deleted.
 const deleteStallTimeout = 2 * time.Minute
 
 func deletePrefixPath(prefix string) string { return "/v1/keys?prefix=" + url.QueryEscape(prefix) }
