@@ -46,13 +46,18 @@ const (
 	// defaultTimeout leaves time for retries after a server's request timeout, which defaults to two
 	// seconds.
 	defaultTimeout = 10 * time.Second
-	defaultConns   = 2
+	// defaultConns is small, because each connection pipelines up to maxRequests requests.
+	defaultConns = 2
 	// seedGracePeriod is how long Dial waits for the other addresses after one has responded.
 	// It is short, because one stalled address delays Dial by this long.
 	seedGracePeriod = time.Second
 )
 
 // Client runs operations on a cluster. It is safe for concurrent use.
+//
+// Do groups the operations by node, and retries only reads and the writes that had no effect. A view
+// (routing.go) holds the known nodes and the routing table. A seed is a configured address. A lane (node.go)
+// is a class of requests, such as reads or writes, that has its own connections.
 type Client struct {
 	cfg         Config
 	ctx         context.Context // Ends at Close

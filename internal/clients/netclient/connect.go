@@ -16,6 +16,10 @@ import (
 	"unkai/internal/base/humanize"
 )
 
+// This file dials a server's memcached port and logs in. The server's list of SASL mechanisms carries a
+// fingerprint, which is a digest of its cluster's ID. The client can thus reject another cluster before it
+// sends the password; see ClusterPin.
+
 // The parts of the memcached binary protocol that SASL needs.
 const (
 	saslHeaderLen      = 24

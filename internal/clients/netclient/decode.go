@@ -17,6 +17,7 @@ import (
 
 const (
 	// maxBlockLen limits a data block in a reply: all siblings of a key, or a routing table.
+	// A longer block fails the connection before the client allocates memory for it.
 	maxBlockLen = 4 * unkai.MaxValueLen
 	// maxStatsLines ends the reply of a server that never sends END.
 	maxStatsLines = 10_000
@@ -229,6 +230,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 }
 
 // toRequestedValue returns the raw value if op asks for it, and otherwise the plain value.
+// A raw value (Op.Kept) starts with the explicit index terms, which the writer supplied; see package terms.
 func toRequestedValue(op *unkai.Op, explicit, value []byte) []byte {
 	if op.Kept && (len(explicit) > 0 || terms.HasMagicPrefix(value)) {
 		return append(terms.AppendExplicit(nil, explicit), value...)

@@ -53,6 +53,8 @@ func (s *serverInfo) readsClock(op *unkai.Op) bool {
 }
 
 // writesAllValues reports whether a write uses the V flag, which stores siblings and index terms.
+// Op.Beside holds the siblings, which are further conflicting values of the key. Op.Kept means that Op.Value
+// is a raw value, which may start with index terms; see package terms.
 func writesAllValues(op *unkai.Op) bool {
 	return len(op.Beside) > 0 || (op.Kept && terms.HasMagicPrefix(op.Value))
 }

@@ -13,6 +13,7 @@ import (
 )
 
 // Limits of one page of a listing, which exceed what a server sends.
+// They bound the client's memory if a server is faulty. readPage fails when a page reaches either.
 const (
 	maxPageKeys  = 1 << 20
 	maxPageBytes = maxBlockLen
@@ -20,6 +21,8 @@ const (
 
 // ListPage returns one page of a listing. It supports First, one prefix, Where, Values and Limit.
 // It does not set Listed.Hash.
+// Any node can serve a page, so a retry prefers another node. Listings have their own connections (listLane),
+// so that they do not delay reads and writes.
 func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	limitsHashes := len(q.Only) > 0 || q.Last != 0
 	if len(q.Prefixes) > 1 || limitsHashes || q.Siblings || q.Kept {

@@ -23,6 +23,8 @@ const (
 )
 
 // node is a server address and its connections.
+// The monitor goroutine (monitor.go) reads its flags to decide when to probe (ping) the server. A discovered
+// node comes from the routing table.
 type node struct {
 	client *Client
 	addr   string
