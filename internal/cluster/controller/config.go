@@ -11,6 +11,10 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
+// This file declares what a Controller needs from its node. The managers are the nodes that vote on the
+// topology, and the leader is the first of them that is serving. A poll is one pass of Controller.Run. A load
+// is a node's report of its storage use and connections.
+
 // Managers reads and changes the topology.
 type Managers interface {
 	// Topology returns the newest topology that this node knows.

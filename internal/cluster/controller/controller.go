@@ -227,6 +227,7 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 
 // confirmDeletes records in the topology which former replicas have deleted their bucket copies. It
 // reports whether the topology changed.
+// A seat (unkai.Seat) is the number by which the topology's replica sets refer to a node.
 func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topology) bool {
 	if !ctl.summarizeBuckets(top).pendingDeletes {
 		return false

@@ -15,6 +15,7 @@ import (
 // docs/decisions/jobs.md.
 
 // drainCheckTimeout limits a poll's wait for the report of a drained node.
+// A node that misses it counts as still draining.
 const drainCheckTimeout = 5 * time.Second
 
 // checkDraining reports whether the removal of drained nodes must wait. It must while a reachable

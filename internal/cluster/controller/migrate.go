@@ -21,6 +21,7 @@ const (
 	// migrating bucket cost more (docs/decisions/jobs.md), but each wave costs a topology change.
 	// A job that restores missing replicas starts all buckets at once.
 	waveDivisor = 16
+	// minWaveSize keeps a cluster with few buckets from needing a topology change for each one.
 	minWaveSize = 4
 	// maxWaveWait is how long the next wave waits for half of the current one to finish. Each
 	// topology change costs every node some work and briefly delays client requests.

@@ -9,6 +9,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// The leader of the managers replaces a node that stays unreachable, with a job that copies its buckets to
+// other nodes (replace.go). This file cancels that job if the node turns out to be running. A node's load
+// report lists the members that it cannot reach, which reveals a node that only the leader cannot reach.
+
 // returnCheckInterval is how often the leader checks whether any other node reaches a node that is
 // being replaced. Each check requests the loads of the nodes, which is too costly for every poll.
 const returnCheckInterval = time.Second

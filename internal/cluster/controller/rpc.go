@@ -84,6 +84,7 @@ func (c Client) IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Ep
 // isDraining reports whether a drained node must remain a member; r is nil if it did not respond.
 // If always-writable keys may exist, a node that has not reached the epoch must remain even after
 // the drain timeout, because it does not know yet that it has to hand off its records.
+// A drained node is a leaving node whose buckets have all moved to others.
 func (r *NodeReport) isDraining(e unkai.Epoch, timedOut, mayHaveEventualRecords bool) bool {
 	if r == nil || r.Epoch < uint32(e) {
 		return !timedOut || mayHaveEventualRecords
