@@ -14,6 +14,10 @@ import (
 	"unkai/internal/replication/repair"
 )
 
+// This file declares what an Operator needs from its node to serve administrative requests. The managers are
+// the nodes that vote on the topology. A load is a node's report of its storage use and connections. A drained
+// node is a leaving node whose buckets have all moved to others.
+
 // Managers reads and changes the topology.
 type Managers interface {
 	// Topology returns the newest topology that this node knows, or nil if there is none yet.

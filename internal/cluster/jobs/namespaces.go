@@ -260,6 +260,7 @@ func (o *Operator) cancelModeChange(ctx context.Context, started *topology.Topol
 }
 
 // missedDeleteTimeout is how long checkEmpty waits for replicas to catch up with a delete.
+// Keys that remain after that fail the mode change.
 const missedDeleteTimeout = 5 * time.Second
 
 // checkEmpty returns an error if the namespace has keys. It retries while fewer than N nodes have

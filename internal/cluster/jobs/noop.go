@@ -16,6 +16,8 @@ var errNoOp = errors.New("nothing to do")
 
 // describeNoOp returns a message if c is valid but would move no bucket and change no node.
 // Otherwise it returns "".
+// It finds out by computing the topology that would start the job, without committing it. A job with
+// HasDeferred moves buckets later, so it is not a no-op.
 func describeNoOp(t *topology.Topology, c topology.Change, loads []topology.NodeLoad) string {
 	if c.Kind != topology.KindWeigh && c.Kind != topology.KindRebalance && c.Kind != topology.KindReplicas {
 		return ""

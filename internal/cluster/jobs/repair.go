@@ -97,6 +97,7 @@ func (o *Operator) RepairProgress(ctx context.Context, id string) (api.RepairRun
 }
 
 // repairTimeout limits the wait for one node's report. The repair itself runs in the background.
+// A node that misses the timeout is listed as unresponsive.
 const repairTimeout = time.Second
 
 // repairResult is one node's response. Report is nil if the node does not know the repair.
@@ -182,6 +183,7 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 }
 
 // addBucketOutcome counts bucket b in out as equal or unrepaired, unless it is still pending.
+// It adds an equal bucket to busy if clients wrote to it during every comparison.
 func (o *Operator) addBucketOutcome(top *topology.View, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet) {
 	if i := slices.IndexFunc(results, func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }); i >= 0 {
 		if !results[i].Running {

@@ -14,6 +14,8 @@ import (
 	"unkai/internal/replication/throttle"
 )
 
+// An Operator serves an administrative request on one node, and collects the other nodes' parts with these
+// methods.
 const (
 	repairMethod     rpc.Method[repairMessage, *repairMessage]              = "repair"
 	keyCountMethod   rpc.Method[nsstats.CountRequest, nsstats.CountRequest] = "keys"
