@@ -128,6 +128,8 @@ func (m *Manager) rewritePaxosState() error {
 
 // handleVote handles a prepare or accept request for the next epoch. If the epoch is already
 // decided, it returns the changes that the caller lacks.
+// It returns errGap if this node lacks the topology that the proposal is based on. The caller then repeats the
+// request with the missing changes.
 func (m *Manager) handleVote(req request) (response, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

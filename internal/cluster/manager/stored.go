@@ -13,6 +13,10 @@ import (
 // LoadNewest reads a manager's files and returns the newest topology that may have been chosen. The
 // ballot is not zero if the manager has only accepted that topology. The error wraps fs.ErrNotExist
 // if there is no topology.
+//
+// topologyFile holds the last installed topology, and paxosFile the manager's Paxos vote on the next one.
+// Package recovery reads both without opening a Manager, because lost managers may have chosen the accepted
+// value.
 func LoadNewest(topologyFile, paxosFile File) (*topology.Topology, paxos.Ballot, error) {
 	t, state, err := loadFiles(topologyFile, paxosFile)
 	if err != nil {
