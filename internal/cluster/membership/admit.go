@@ -46,6 +46,8 @@ func (a *admitter) onJoin(from unkai.NodeID, req joinMessage) (*joinMessage, err
 var errNoChange = errors.New("nothing to change")
 
 // admitNode adds the requesting node to the topology, or starts a new incarnation of it.
+// With req.NeedsCoverage, it refuses a new incarnation while too few other replicas of the node's buckets
+// serve.
 func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 	node := req.Node
 	if node.ID == 0 || node.Weight < 1 || node.Weight > maxWeight {

@@ -31,6 +31,7 @@ const (
 	// --join have lost their disks, the remaining members contact them within this time.
 	bootstrapDelay = 5 * time.Second
 	// voteTimeout is short, because a round waits for every node, including a stalled one.
+	// A node that misses it counts as not having voted.
 	voteTimeout = time.Second // for each round of votes
 )
 

@@ -15,6 +15,7 @@ const (
 	announcementAge = 3 * announceRounds * 1000
 	// surveyRounds is the number of heartbeat rounds in which a node of a large cluster measures
 	// the clocks of all members, when it has to.
+	// A round normally takes a second, so the first measurement is still valid when the last is taken.
 	surveyRounds = 16
 )
 
@@ -45,6 +46,8 @@ func (hb *Heartbeater) updateClock() {
 }
 
 // surveyClocks sends heartbeats to this round's part of a large cluster if the clock needs a majority.
+// A node of a large cluster normally measures only its few gossip peers, but a majority of all clocks must
+// agree to verify the time. slots limits the heartbeats in flight, and one that finds no free slot is dropped.
 func (hb *Heartbeater) surveyClocks(ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat) {
 	if !hb.cfg.Clock.NeedsMajority() {
 		return

@@ -71,6 +71,7 @@ func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Mana
 // awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of
 // those that do within the timeout. It does not contact the nodes in skip. A slow node counts as
 // unreachable, except in a retry.
+// A seat (unkai.Seat) is the number by which the topology's replica sets refer to a node.
 func (f *Flusher) awaitEpoch(ctx context.Context, top *topology.View, timeout time.Duration, skip causal.SeatFilter) (seats []unkai.Seat) {
 	h := f.heartbeats.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil

@@ -79,6 +79,7 @@ func (hb *Heartbeater) planHeartbeats(others []unkai.NodeID, round int, toAll bo
 }
 
 // concernsAllPeers reports whether h has changing content that every peer needs.
+// Forecasts are the automatic attaches and replacements that the leader of the managers plans.
 func (h *heartbeat) concernsAllPeers() bool {
 	return len(h.Forecasts) > 0 || h.hasFaults()
 }
@@ -98,6 +99,7 @@ func (h *heartbeat) needsBroadcast() bool {
 func rotatedIndex(k, n, round int) int { return (k + round*peer.MaxConcurrent) % n }
 
 // sentStatus is the urgent part of this node's status, as sent to one process of a peer.
+// A boot ID identifies that process, so a peer that restarts receives the status again.
 type sentStatus struct {
 	peerBootID        uint64
 	serving, stopping bool

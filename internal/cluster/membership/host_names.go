@@ -11,6 +11,10 @@ import (
 	"unkai/internal/base/sliceutil"
 )
 
+// This file finds a host name for a node, which commands show and accept in place of its ID or IP address. The
+// name comes from the node's entry in the address book (addresses.go), or from a --join name that resolves to
+// it.
+
 // seedAddresses holds the addresses of each --join host name that identifies a single machine. The
 // zero value is empty.
 type seedAddresses struct {

@@ -17,10 +17,12 @@ const joinMethod rpc.Method[joinMessage, *joinMessage] = "join"
 
 // maxJoins limits the join requests that wait for a topology change. It exceeds the number of
 // nodes in a large cluster, because all of them may restart together.
+// Further requests are rejected at once, and their nodes retry.
 const maxJoins = 1024
 
 // joinMessage requests membership, or a new incarnation of a member. It is also the response, which
 // holds either a topology that includes the node or the reason for a permanent rejection.
+// A member that has lost its data rejoins as a new, empty incarnation; see incarnation.go.
 type joinMessage struct {
 	Node   topology.Node `json:"node"`
 	Rejoin bool          `json:"reborn,omitempty"`
@@ -47,7 +49,8 @@ const (
 	// A join waits batchDelayPerNode for each member, so that concurrent joins share one topology
 	// change. The cost of a change grows with the number of members.
 	batchDelayPerNode = 4 * time.Millisecond
-	maxBatchDelay     = time.Second
+	// maxBatchDelay caps that wait, which counts against the timeout of the join request.
+	maxBatchDelay = time.Second
 	// joinLogAttempts is the number of failed attempts per log message. A node can wait for a long time, and
 	// would otherwise log every joinRetryDelay.
 	joinLogAttempts = 20

@@ -14,6 +14,10 @@ import (
 // A node that has missed a flush still writes always-writable keys, in the old epoch. The flush
 // therefore names such nodes and a time after which their writes stay. See
 // docs/decisions/clearing-a-prefix.md.
+//
+// A flush (flush_all) is a topology change that hides the records of earlier epochs. The writes that it spares
+// are its late writes (causal.LateWrites). It names nodes by their seats (unkai.Seat), which identify the
+// writers of records.
 
 const (
 	// flushMargin separates that time from the request and from the response, in milliseconds. It

@@ -14,6 +14,7 @@ import (
 )
 
 // probeInterval is short enough to reach a node that is waiting out bootstrapDelay.
+// A node with --expect waits that long for an existing cluster to contact it before it creates a new one.
 const probeInterval = 2 * time.Second
 
 const mergeHint = "to merge the clusters, choose one to keep; save the keys of each other cluster with 'unkai backup DIR', " +

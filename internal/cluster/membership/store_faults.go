@@ -15,6 +15,9 @@ import (
 // Gossip does not carry these reports, because 0.3.0 and earlier would reject the unknown fields.
 // Instead, a node with faults sends heartbeats to all members, and they poll it until the faults are
 // gone. A healthy cluster sends no additional message.
+//
+// The faults (api.StoreFaults) include an unusable store, corrupt records, and tasks that the node cannot do
+// (impairments.go). bootID identifies the process, so a report stops counting when its node restarts.
 type faultReport struct {
 	api.StoreFaults
 	bootID     uint64
@@ -22,6 +25,7 @@ type faultReport struct {
 }
 
 // faultPollTime is how long after its last report an unreachable node is polled.
+// Without the limit, all members would keep polling a node that has failed permanently.
 const faultPollTime = time.Minute
 
 func (t *peerTable) recordFaults(id unkai.NodeID, bootID uint64, f api.StoreFaults) {

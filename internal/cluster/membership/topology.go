@@ -105,6 +105,7 @@ func (s *topologySource) NotifyNewerTopology(from unkai.NodeID) {
 const (
 	// A fetch from another node may start after fetchHedgeDelay, because the first node may have
 	// failed.
+	// followTopology drops a notification that comes earlier or exceeds the limit. A later one starts the fetch.
 	maxConcurrentFetches = 4
 	fetchHedgeDelay      = 50 * time.Millisecond
 )
