@@ -23,6 +23,8 @@ import (
 // After a loss, an operator can merge a backup into the cluster. For each key of the backup, this file
 // decides whether the cluster's value is current, outdated, different, missing or deleted. The merge must
 // not undo a write or delete that followed the loss (see topology.DataLoss).
+// A suspect bucket may lack acknowledged writes, and a lost bucket restarted empty. A recovery can replace the
+// CAS uniques of strong keys, so that a unique from before the loss no longer matches (topology.Recovery).
 
 // maxConcurrentComparisons limits the keys of one request that are read from the replicas at once.
 // Each has a goroutine and holds the replicas' records in memory.
@@ -197,6 +199,7 @@ func hasVisibleItem(top *topology.View, key []byte, r *store.Record, now int64) 
 
 // compareMember is compareStrong for a key that is stored in the group r. A member has no tombstone. An absent
 // one therefore counts as deleted if any member may have been deleted since the loss, and is reported.
+// A group is one record that stores all keys with the same hash tag, which are its members.
 func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now int64) (api.KeyComparison, error) {
 	member := key.Key
 	key.Key = top.GroupOf(member) // The group determines the bucket and the flushes.

@@ -20,6 +20,7 @@ import (
 
 const (
 	// maxConcurrentVerifications limits the buckets that other nodes read for this one at once.
+	// Those nodes also serve clients, and each verification reads a whole bucket.
 	maxConcurrentVerifications = 8
 	// reverifyDelay keeps a waiting node from reading another node's corrupt bucket continuously.
 	reverifyDelay = 10 * time.Second

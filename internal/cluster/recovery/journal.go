@@ -17,6 +17,9 @@ import (
 // A survivor persists four steps: the request that it has accepted, the inventory of its store, the outcome
 // once it has merged its buckets, and the commit. The node restarts during a recovery, and resumes from the
 // last step. The package comment describes the steps.
+//
+// A survivor is a member that takes part in the recovery. Its inventory summarizes each bucket of its store.
+// To salvage a damaged store is to make it usable with the records that are still readable.
 type Journal struct {
 	file datadir.File
 

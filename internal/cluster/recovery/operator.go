@@ -19,6 +19,9 @@ import (
 // The Operator surveys the reachable members, checks the operator's list of lost nodes, and creates a
 // request (disaster.Request). It passes the request to the local Participant, which spreads it to the other
 // survivors.
+//
+// The survivors are the members that respond to the survey (survey.go). The plan that the operator confirms
+// comes from their previews, which describe their stores without reading the records.
 type Operator struct {
 	Participant *Participant
 	// Replica returns a node's replica, or nil if it is unreachable.

@@ -137,6 +137,9 @@ func (p *Participant) HandshakeID() uint64 {
 }
 
 // Lineage implements peer.Config.Lineage.
+// The lineage lists the handshake IDs that recoveries have replaced, from which a dialer learns that it is
+// fenced. A member whose snapshot started too late for a restore is awaited, and may connect with the
+// restore's ID.
 func (p *Participant) Lineage(dialer unkai.NodeID) (l peer.Lineage) {
 	top := p.cfg.Members.KnownTopology()
 	if top == nil || p.isRestoring {

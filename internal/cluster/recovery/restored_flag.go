@@ -2,6 +2,10 @@ package recovery
 
 import "unkai/internal/store/datadir"
 
+// An operator passes --restored to declare that a data directory is a snapshot. The node then merges its store
+// with those of the other restored nodes in a recovery (snapshots.go). A forgotten flag would repeat that at
+// every start.
+
 // restoredRun identifies the files and the address with which a node has served.
 type restoredRun struct {
 	Stamp   string `json:"stamp"` // See datadir.Directory.Stamp; copying the files changes it

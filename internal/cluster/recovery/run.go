@@ -22,10 +22,13 @@ import (
 // those of the others, computes the plan, and merges its share of the buckets. It commits when all
 // survivors have merged. No node leads: the survivors poll each other, and each poll also carries the
 // request.
+// A survivor is a member that the request (disaster.Request) names. An inventory summarizes each bucket of a
+// store. The Journal persists each step, so the recovery resumes after a restart.
 
 const pollMethod rpc.Method[poll, *progress] = "recovery_poll"
 
 // pollInterval is the pause before a survivor asks the others for their progress again.
+// Each step that waits for all survivors can end this much late, and they serve no keys until the last.
 const pollInterval = 200 * time.Millisecond
 
 // poll passes a request to another survivor and asks for its progress.

@@ -17,9 +17,11 @@ import (
 
 const (
 	// gatherInterval is the pause between two surveys of the restored nodes.
+	// A survey (survey.go) collects a report from every reachable member.
 	gatherInterval = 500 * time.Millisecond
 	// gatherDelay is how long restored nodes wait for another one before they continue without it.
 	// Nodes that an operator starts together do not all come up at the same time.
+	// The delay restarts when their number changes. Without a majority of the managers, they keep waiting.
 	gatherDelay = 10 * time.Second
 )
 

@@ -42,12 +42,14 @@ const (
 	connectInterval = 20 * time.Millisecond
 	// maxSurveyRounds limits how often a survey follows addresses that the responses have revealed.
 	// Each round can take surveyTimeout.
+	// Addresses that the last round reveals are not tried.
 	maxSurveyRounds = 3
 	// maxContacts bounds the memory of contacts, which forgets all addresses when it is full.
 	maxContacts = 4096
 )
 
 // report is a node's response to a survey.
+// Its Preview describes the node's topology and the condition of its store, without reading the records.
 type report struct {
 	Preview     disaster.Inventory `json:"preview"`
 	Reason      string             `json:"reason,omitempty"` // Why the store is not intact

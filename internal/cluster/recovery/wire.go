@@ -25,6 +25,7 @@ type message struct {
 	// hash is the first hash of a page in a request, and the last that it covers in a response.
 	hash uint64
 	// minBallot and watermark are the bounds that actionWrite raises.
+	// They stand for the bucket's purged tombstones, of strong and of always-writable keys respectively.
 	minBallot unkai.Ballot
 	watermark unkai.Watermark
 	entries   []byte // See appendEntry

@@ -8,6 +8,7 @@ import (
 
 // maxWrites limits the writes of one writer that wait for an fsync. Concurrent writes share an fsync, but
 // each stays in memory until then.
+// At the limit, start waits for one write to finish.
 const maxWrites = 1024
 
 // writer lets many writes share an fsync, and keeps the first error. A recovery uses it to write records
