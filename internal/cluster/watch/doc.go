@@ -12,7 +12,7 @@
 //
 // # Invariants
 //
-//   - The Watcher's epoch never decreases, and its cluster ID never changes.
+//   - The Watcher's cluster ID changes only after a recovery (recovery.go). Under one ID, its epoch never decreases.
 //   - A flush is retried on another node only if it certainly did not happen.
 //
 // # Goroutines and locks

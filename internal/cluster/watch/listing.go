@@ -18,6 +18,9 @@ import (
 // A gateway has no replica, so it sends key listings, counts, statistics requests and prefix deletes to a
 // node. This file has both sides: Server.handleList runs on the node, and the methods of Watcher run on the
 // gateway.
+//
+// A prefix delete (package bulkdelete) also requests surveys. A survey lists the nodes that are unreachable,
+// may hold writes that no replica has, or have missed the last prefix flush (bulkdelete.Survey).
 
 // Lister lists the keys of the cluster.
 type Lister interface {

@@ -33,6 +33,7 @@ type request struct {
 	Count bool        `json:"count,omitempty"`
 	// Survey and Delete, sent with List.AllReplicas, call the methods of bulkdelete.Replicas. Releases
 	// 0.3.0 and earlier list keys instead.
+	// Both serve a prefix delete: Survey requests the state of all nodes, and Delete removes keys on all replicas.
 	Survey bool     `json:"survey,omitempty"`
 	Delete [][]byte `json:"delete,omitempty"`
 	// NoWait requests an immediate reply, because the gateway needs the time. Releases 0.2.0 and earlier

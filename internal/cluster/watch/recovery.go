@@ -8,13 +8,14 @@ import (
 )
 
 // maxFormerIDs limits Watcher.formerIDs, which grows by one with each recovery.
+// Above the limit, the watcher drops the oldest ID.
 const maxFormerIDs = 64
 
 // OnMismatch follows a recovery of the cluster, which disconnects the nodes that it has fenced.
 //
 // A restore of snapshots replaces the ID in the snapshots, which may be older than the watcher's. Such
-// a node, or a seed, may also belong to a copy of the cluster. Both therefore count only while no
-// member is connected. The watcher never returns to an ID that was replaced.
+// a node, or one at a --join address, may also belong to a copy of the cluster. Both therefore count only
+// while no member is connected. The watcher never returns to an ID that was replaced.
 //
 // The network calls OnMismatch when a node presents another cluster ID in the handshake. A recovery (unkai
 // recover) gives the cluster a new ID, and the node also presents the IDs that it has replaced.

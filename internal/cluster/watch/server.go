@@ -75,6 +75,7 @@ type pendingPoll struct {
 
 const (
 	// maxWaiting limits the pending long polls. A gateway has at most one per node.
+	// The Server rejects further polls, and their gateways retry.
 	maxWaiting = 8192
 	// maxFlushes limits the running flushes, each of which has a goroutine.
 	maxFlushes = 16

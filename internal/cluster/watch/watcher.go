@@ -74,7 +74,7 @@ const (
 	// connectPollInterval whether a node has become connected.
 	discoverInterval    = 500 * time.Millisecond
 	connectPollInterval = 5 * time.Millisecond
-	discoverTimeout     = 2 * time.Second // for each seed
+	discoverTimeout     = 2 * time.Second // for each seed, so that one that hangs cannot block the others
 	// A warning is logged after warnAfterTries consecutive failures, and then every warnEveryTries.
 	// A brief outage then logs nothing, and a long one does not flood the log.
 	warnAfterTries = 3
