@@ -9,6 +9,9 @@ import (
 
 // This file decodes the format that encode.go describes. The store keeps an always-writable record in two
 // parts. The Head holds the value that a plain read returns, and the causal metadata holds the rest.
+//
+// A dot identifies one change by a counter and a seat, which is the ID of its proposer. Record.Seen holds the
+// dots that the record has seen: all that its watermark covers, and intervals above that (context.go).
 
 // Decode rebuilds a record from its head and causal metadata. The record's values alias both. It
 // accepts only the canonical output of Head and AppendCausalMeta, and returns wire.ErrMalformed

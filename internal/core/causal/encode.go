@@ -7,6 +7,10 @@ import (
 	"unkai/internal/core/wire"
 )
 
+// This file encodes the Record of an always-writable key. A dot identifies one change by a counter and a seat,
+// which is the ID of its proposer. The winner is the value that a plain read returns. A late write comes from
+// a node that had missed a flush. record.go defines the other terms.
+
 // Head is the part of a record that the store keeps in the same form as for a strong key. The rest
 // is the causal metadata, which a get need not read.
 type Head struct {

@@ -22,6 +22,8 @@ import "unkai"
 // acknowledged and will never be seen. The same holds for every change made without having seen it.
 
 // WatermarkRounds is the state of the replica that advances the watermark.
+// A bucket's placement epoch rises when its replicas change, but not with a flush
+// (topology.View.PlacementEpoch).
 type WatermarkRounds struct {
 	epoch    unkai.Epoch     // The placement epoch of the last completed round
 	compared unkai.Watermark // The watermark of that round

@@ -10,6 +10,9 @@ import (
 // This file turns the versions of a Record into what clients read. Concurrent writes leave several values,
 // which are siblings. A plain read returns the newest of them, the winner. Counters that add up
 // (counter.go) form a single sibling.
+//
+// A dot identifies one change, and Version.ValueDot is the change that wrote a value. A touch makes a new
+// version of the same value. record.go defines the other terms.
 
 // sibling is one readable value: all versions of a value, or all values of a counter.
 type sibling struct {

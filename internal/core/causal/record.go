@@ -57,6 +57,7 @@ func (v *Version) asTombstone() Version {
 
 // MaxVersions is the maximum number of versions in a record. Callers must reject a merge that
 // exceeds it.
+// The limit bounds the size of a record and the work of a read. Decode rejects a record with more versions.
 const MaxVersions = 4096
 
 // Record is one node's state of a key. A record without versions is equivalent to no record.

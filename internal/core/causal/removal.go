@@ -8,8 +8,9 @@ import (
 	"unkai/internal/core/register"
 )
 
-// This file handles increments that are concurrent with the delete or flush of a number. counter.go defines
-// a counter's origin and entries, and purge.go the watermark.
+// This file handles increments that are concurrent with the delete or flush of a number. A counter's origin
+// identifies the number from which it started. Each entry is the sum that one proposer (seat) has added
+// (counter.go). The watermark covers the changes that all replicas have merged (purge.go).
 
 // Removal describes the counters that deletes and flushes have removed from a key. The tombstone holds it,
 // and then the next number. If a partitioned node has continued such a counter, the increments that the
@@ -21,8 +22,8 @@ type Removal struct {
 	Entries []CounterEntry // Of all origins
 }
 
-// A key that is removed more often before the watermark advances forgets its earlier counters. Their
-// late increments become siblings.
+// maxRemovedOrigins bounds the size of a Removal. A key that is removed more often before the watermark advances
+// drops its earlier counters. Their late increments become siblings (concurrent values) instead of adding up.
 const maxRemovedOrigins = 64
 
 // isNeeded reports whether the watermark has yet to pass the removal, which may be nil.

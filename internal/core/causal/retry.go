@@ -11,6 +11,9 @@ import (
 // node may have applied it, with a dot that no other node knows. A later delete would not cover
 // that dot, and the value would return when the first node does. So the retry records in the
 // context that it cancels the earlier attempts, and Merge turns their values into tombstones.
+//
+// A dot identifies one change of a key, and the context holds the dots that a record has seen (context.go). A
+// watermark covers the dots that all replicas have merged (purge.go).
 
 // Attempt identifies one attempt at a write. Its low byte counts the earlier attempts, and the
 // other bits identify the write.
@@ -36,6 +39,7 @@ type Retry struct {
 
 // maxRetries is how many retries a context keeps until a watermark covers them. Each is a set of
 // this one key that was in flight when a node failed. Beyond the limit the oldest are dropped.
+// The value of an attempt that a dropped retry had canceled can then return.
 const maxRetries = 1024
 
 func compareRetries(a, b Retry) int {
