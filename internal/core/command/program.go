@@ -5,6 +5,7 @@ import "unkai"
 // A program is a sequence of Redis commands and scripts that runs as one atomic operation. An Interpreter
 // runs it on the key's item, and returns its output and at most one ordinary write. The allowance is the
 // size for which the sender has reserved memory.
+// A program whose value or reply exceeds it has no effect. Its result is unkai.NeedsAllowance, with the size needed.
 
 // DefaultAllowance is the size up to which a program's value and output need no reservation by its sender.
 const DefaultAllowance = 16 << 10
