@@ -101,6 +101,8 @@ type Inventory struct {
 }
 
 // Summary describes a node's copy of a bucket.
+// MinBallot and Watermark bound the tombstones that the node may have purged, for strong and always-writable
+// keys respectively. They help to distinguish a deleted key from a missed write (resolve.go).
 type Summary struct {
 	Digest    uint64          `json:"digest,omitempty"` // 0 if there are no records
 	MinBallot unkai.Ballot    `json:"min_ballot,omitempty"`

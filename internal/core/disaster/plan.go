@@ -52,9 +52,11 @@ type Copy struct {
 
 const (
 	// counterGap covers the ballots of a lost node that no survivor has seen.
+	// The survivors skip at least this many ballot counters, so that they do not repeat a CAS unique.
 	counterGap = 1 << 34
 	// MaxFenced limits the handshake IDs that a topology lists as replaced.
 	// It must not exceed maxFenced in package peer, which is the most that a handshake carries.
+	// Above the limit, a recovery drops the oldest IDs.
 	MaxFenced = 32
 )
 
