@@ -21,6 +21,7 @@ import (
 const (
 	// Each member monitors numMonitored live neighbours. It also monitors neighbours whose state is
 	// still unknown, up to maxMonitored in total.
+	// A suspicion needs two accusers, so four monitors still detect a failure if two of them are down too.
 	numMonitored = 4
 	maxMonitored = 8
 
@@ -28,6 +29,7 @@ const (
 	reconnectInterval = 250  // between pings to a disconnected neighbour
 	// A neighbour is missing after silenceTimeout without a message, or disconnectTimeout without a
 	// connection.
+	// Each timeout spans several pings, so that one lost ping causes no accusation.
 	silenceTimeout    = 3 * pingInterval
 	disconnectTimeout = 1000
 	refuteTimeout     = 1000 // a suspect that does not refute in time is declared dead
@@ -48,14 +50,15 @@ const (
 	urgentInterval    = 100
 	broadcastInterval = 1000
 	broadcastRepeats  = 2
-	maxBroadcastSize  = 16_000 // bytes
+	maxBroadcastSize  = 16_000 // bytes; the updates that do not fit wait for a later broadcast
 
 	// fullSyncDelay is how long two tables may differ, with no update pending, before a full sync.
+	// The delay lets broadcasts, which are smaller, remove the difference first.
 	fullSyncDelay = 5000
 	// eagerFullSyncs is the number of initial full syncs that skip the delay. One is not enough,
 	// because the first peer may also have just started.
 	eagerFullSyncs = 3
-	// maxEarlyEntries bounds the memory of Gossip.early.
+	// maxEarlyEntries bounds the memory of Gossip.early. The entries of further unknown nodes are dropped.
 	maxEarlyEntries = 256
 	// deadProbeInterval is the time between pings to a random dead member. After a network
 	// partition, each side considers the other dead.

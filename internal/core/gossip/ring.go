@@ -23,6 +23,7 @@ type Ring []Member
 
 // minArcSize is the lowest average number of members in an arc. The number of arcs is a power of two, and
 // the upper bits of a member's hash select its arc.
+// Smaller arcs would interleave the zones less evenly. In larger ones, a join would change more neighbours.
 const minArcSize = 64
 
 // NewRing sorts members into monitoring order.
