@@ -24,6 +24,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// A group is the keys of a namespace that have the same hash tag. They are its members, and share one record.
+// The layout is the mapping of keys to groups (layout.go). A program is a sequence of Redis commands and
+// scripts that runs as one operation.
+
 // Errors for operations that a change of the setting --hash-tags prevents.
 var (
 	ErrLayoutChanged  = errors.New("--hash-tags has just changed for this key's namespace; try again")
