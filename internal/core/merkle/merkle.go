@@ -14,6 +14,8 @@ import (
 )
 
 // Limits on the depth of a tree. A tree of depth d has 2^d leaves.
+// The leaves take 64 bytes at MinDepth and 8 MiB at MaxDepth. If a bucket outgrows MaxDepth, each leaf covers
+// more records.
 const (
 	MinDepth = 3
 	MaxDepth = 20
