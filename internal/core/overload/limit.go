@@ -8,6 +8,8 @@ package overload
 type Micros = int64
 
 // The range of a Limit. One unit is the work of one small operation.
+// The minimum keeps work flowing at any latency. The maximum bounds the work in flight when a fast node slows
+// down.
 const (
 	MinUnits = 128
 	MaxUnits = 64 << 10
@@ -18,6 +20,9 @@ const (
 const maxQueueing Micros = 200_000
 
 // Limit grows while admitted work is fast, and shrinks while that work queues. Use NewLimit.
+//
+// Package admission has one Limit for each lane. A lane admits either the process's own clients or forwarded
+// requests, and makes the work above its limit wait.
 type Limit struct {
 	scale    int64 // Multiplies MinUnits and maxQueueing
 	units    int64 // The current limit
