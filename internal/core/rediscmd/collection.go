@@ -14,6 +14,7 @@ import (
 
 // maxRepeatedPicks limits a reply whose size does not depend on the collection.
 // Without it, one short request with a negative count could exhaust the memory.
+// A request for more picks gets an error.
 const maxRepeatedPicks = 1 << 16
 
 var notPositive = resp.Error("ERR value is out of range, must be positive")

@@ -13,6 +13,7 @@ import (
 // stored as decimal text. table.go maps the command names to the run functions.
 
 // Redis computes with the long double of x86-64, and prints 17 decimal places.
+// maxFloatLen bounds the cost of parsing. A text of that many bytes or more is not a valid float.
 const (
 	floatPrecision   = 64
 	maxFloatExponent = 16384

@@ -100,6 +100,7 @@ func (p Pattern) Prefix() (prefix []byte) {
 
 // A match can take as many steps as the product of the two lengths. A request may take freeMatchSteps,
 // and matchStepsPerByte for each byte of the texts. A step examines one byte of the pattern.
+// A request that needs more steps fails with ErrTooManySteps.
 const (
 	freeMatchSteps    = 1 << 20
 	matchStepsPerByte = 32

@@ -30,6 +30,10 @@ var (
 )
 
 // Groups is the table of commands. A row without a class is Keyed.
+//
+// Run defines a command's effect on one key. toOp and reply serve a simple request with one unkai.Op, which is
+// cheaper. Merge and runOnKeys serve a request with different keys. Handle serves one that needs the client's
+// connection. command.go describes all fields and classes.
 var Groups = []Group{
 	{"Strings", []*Command{
 		{Name: "get", Arity: 2, Permission: read, Run: runGet, reply: replyValue},
