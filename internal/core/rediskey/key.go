@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// Databases is the number of databases.
+	// Databases is the number of databases, as in Redis's default configuration.
 	Databases = 16
 	// ReservedPrefix starts the stored keys of every database except 0.
 	ReservedPrefix = "@redis:"
