@@ -7,6 +7,7 @@ import "slices"
 // makes the cluster copy a bucket.
 
 // maxMinimizeSteps bounds the work of minimizeMoves, counted in (replica, node) pairs examined.
+// At the limit, the placement is still valid, but may have more moves than necessary.
 const maxMinimizeSteps = 200 << 20
 
 // minimizeMoves undoes unnecessary moves by negative cycle canceling (Klein 1967). In a cycle, each

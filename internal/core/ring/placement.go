@@ -11,6 +11,7 @@ import (
 )
 
 // VirtualNodes is the number of ring positions per unit of node weight.
+// More positions spread the buckets more evenly, but cost memory and sorting time.
 const VirtualNodes = 128
 
 // Node is a storage node as input to placement. Weight must be at least 1.
