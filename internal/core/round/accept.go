@@ -5,6 +5,10 @@ import "unkai/internal/core/quorum"
 // This file holds Paxos phase 2 of a Round. The round proposes its item, and succeeds if a write quorum
 // accepts it. A change that misses the quorum but may be on some replica becomes an attempt (doubt.go).
 // Each method that returns an Action returns the driver's next step.
+//
+// The driver is the caller that performs the I/O of a Round. A Tally counts the responses of the key's
+// replicas, which are its members. The heir of a ballot is the proposer's next ballot, which an accept
+// promises in advance.
 
 // accept starts phase 2.
 //

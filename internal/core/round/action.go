@@ -5,6 +5,10 @@ import (
 	"unkai/internal/core/quorum"
 )
 
+// A Round is the CASPaxos proposer for one key, as a state machine. The driver is the caller that performs the
+// I/O of a Round. A Tally counts the replicas' responses. An attempt is a proposal that changes the key, has
+// missed its quorum, and may be on some replica (doubt.go).
+
 // Action is what the driver of a round must do next. Each comment ends with the event that reports the result.
 type Action uint8
 

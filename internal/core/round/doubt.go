@@ -5,6 +5,10 @@ import (
 	"unkai/internal/core/quorum"
 )
 
+// An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
+// with an attempt is in doubt. The driver is the caller that performs the I/O of a Round. A Tally summarizes
+// the responses of the key's replicas, which are its members (tally.go).
+
 // An attempt may have been chosen without its proposer's knowledge, or another coordinator may have completed it.
 // Before the round proposes anything else, it therefore runs phase 1 and judges its attempts by the promises. An
 // attempt has either

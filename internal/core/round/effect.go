@@ -8,7 +8,8 @@ package round
 type Operations struct {
 	// Count is at most unkai.Stride, because each operation needs a counter for its CAS unique.
 	Count int
-	// Replicates means that the chosen value must also reach the local replica and the joining set.
+	// Replicates means that the chosen value must also reach the local replica and the joining set,
+	// which is the target of the bucket's migration.
 	Replicates bool
 }
 
@@ -31,6 +32,7 @@ type Effect struct {
 	// Grows means that the item needs more space than its base.
 	Grows bool
 	// OnlyRemoves means that the operations have only removed data or changed TTLs, also within a group.
+	// A group is the keys that have the same hash tag and share one record.
 	OnlyRemoves bool
 }
 

@@ -2,8 +2,8 @@ package round
 
 import "unkai"
 
-// Memory is what a proposer remembers of its rounds on a group of keys. It is two counters however many keys the
-// group has, because a counter that is too high costs only a prepare.
+// Memory is what a proposer remembers of its rounds on a set of keys. It is two counters however many keys the
+// set has, because a counter that is too high costs only a prepare.
 //
 // The driver passes it from each round to the next. It keeps a new round from using a ballot again, and
 // tells Round.ownsKey whether the round may skip phase 1.

@@ -4,6 +4,9 @@ package round
 // The newest of them becomes the base, to which the driver applies the operations. The round then proposes
 // the result (accept.go), unless the base is unchanged and needs no write-back. A write-back is an accept
 // of the base itself, for example because it may not be chosen yet.
+//
+// An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
+// with an attempt is in doubt, and uses the promises to learn what became of it (doubt.go).
 
 // prepare starts phase 1 with a new ballot.
 func (r *Round) prepare() Action {

@@ -11,6 +11,10 @@ import (
 // reports the result to the method that the Action's comment names, and repeats this until the action is
 // Finish. This file holds the state and its accessors. The package comment defines the terms and shows the
 // transitions.
+//
+// A round runs CASPaxos for a list of operations. An attempt is a proposal that changes the key, has missed
+// its quorum, and may be on some replica. A round with an attempt is in doubt. A shortcut is a proposal
+// without a separate phase 1 (start.go).
 type Round struct {
 	action Action
 	// purpose tells the actions apart that occur at several places.

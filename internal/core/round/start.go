@@ -8,9 +8,15 @@ import (
 // A round first applies its operations to the local record. That shows whether they change the key, and often
 // yields a proposal that needs no phase 1. There are four such shortcuts, and each has its safety argument below:
 // acceptAlone, ownsKey, canWriteBlindly and canOffer.
+//
+// A ballot is a counter and a seat, which is the proposer's ID. A stride is unkai.Stride counters. The heir of
+// a ballot is one stride higher, and an accept promises it in advance (the piggybacked promise). Coordinators
+// take turns so that they do not outbid each other. A round is in doubt if one of its changes has missed its
+// quorum, but may be on some replica. That change is an attempt (doubt.go).
 
 // MaxValueCounter is the highest ballot counter at which a round stores a value. It leaves a billion strides for
 // reads and deletes.
+// Above it, the round refuses a value with OutOfBallots.
 const MaxValueCounter = register.MaxCounter - 1<<40
 
 // OnView starts a try in a topology that is at least as new as the last one.

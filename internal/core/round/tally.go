@@ -21,6 +21,9 @@ const (
 // A quorum.Mask is a set of members, which are the key's replicas by their index in the route. A member is
 // fenced if it is in another epoch than the request. The fields about attempts supply the proofs in
 // doubt.go.
+//
+// An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. An avoided
+// member is slow. A ballot's seat identifies its proposer.
 type Tally struct {
 	route       *topology.Route
 	phase       phase
