@@ -33,10 +33,12 @@ type Table struct {
 // Namespace holds the routing settings of the keys with a prefix.
 type Namespace struct {
 	Prefix string `json:"prefix"`
-	Home   string `json:"home,omitempty"`
+	// Home is the zone whose replicas are preferred as coordinators, or empty.
+	Home string `json:"home,omitempty"`
 	// Local means that each zone has its own coordinator for a key.
 	Local bool `json:"local,omitempty"`
-	// HashTags means that a key is stored under the name of its group; see RecordOf.
+	// HashTags means that a key is stored under the name of its group; see RecordOf. A group is the keys
+	// with the same hash tag, which share one record.
 	HashTags bool `json:"hash_tags,omitempty"`
 }
 
