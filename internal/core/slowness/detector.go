@@ -8,13 +8,16 @@ import (
 
 // Each node and gateway runs one Detector to find slow nodes. Its caller runs Step periodically, sends the
 // probes of the resulting Plan, and records the responses and the peers' reports. Findings returns the
-// result. report.go defines the terms, such as probe, neighbor, suspect and notice.
+// result. A suspect is a peer that may be slow, and neighbors are the peers with which it is compared. A gauge
+// turns delays into a verdict. A notice is a node's finding about itself, which probes relay. A starved process
+// lacks CPU time. report.go defines the other terms.
 
 const (
 	// minAccusers is the number of peers that must find a node slow before it agrees. One alone may
 	// have the fault itself.
 	minAccusers = 2
 	// maxAccusers is the number of peers that keep measuring a node after it has agreed.
+	// The others rely on its notice, so that a slow node does not get probes from the whole cluster.
 	maxAccusers = 4
 )
 

@@ -12,6 +12,7 @@ import (
 
 const (
 	// maxNotices is half of the largest cluster. If more nodes are slow, none is an outlier.
+	// In a full table, a slow node replaces one that is not slow. Any other new node's notice is dropped.
 	maxNotices = 128
 	// noticeLifetime exceeds the time that the repetitions of a notice need to reach all nodes.
 	noticeLifetime Millis = 5000

@@ -8,6 +8,7 @@ import "unkai"
 
 const (
 	// reportLifetime is how long a peer's report, and a measurement of the peer, remain valid.
+	// It is twice pollInterval, the longest interval between repeated probes.
 	reportLifetime Millis = 2000
 	// maxDisconnect is how long the measurements outlive a connection. A link that drops large packets
 	// breaks each new connection. After a longer time the node is down, not slow.

@@ -12,6 +12,8 @@ import (
 // The more a verdict depends on a peer, the more often the peer is probed.
 
 // The times between two probes of a peer. The nodes of a healthy cluster send no probe.
+// watchInterval follows a suspect or a slow node. relaxedInterval repeats reports and notices before they
+// expire. pollInterval lets an active gateway fetch notices.
 const (
 	everyStep       Millis = 0
 	watchInterval   Millis = 250
@@ -22,6 +24,7 @@ const (
 
 // A process sends at most probeRate probes per second, after a burst of as many. A starved process
 // sends fewer, so that probes do not prolong a CPU shortage.
+// A probe above the limit waits for a later step.
 const (
 	probeRate        = 60
 	starvedProbeRate = 4
