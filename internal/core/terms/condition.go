@@ -171,6 +171,7 @@ func (c *Condition) matchesScalar(value *scalar) bool {
 
 // TermRanges returns the ranges to scan in an index. Every matching value has a term in one of
 // them.
+// The ranges always include OverflowTerm, which marks the values that were too large to index (terms.go).
 func (c *Condition) TermRanges() []Range {
 	out := []Range{{OverflowTerm, OverflowTerm}}
 	for i := range c.ranges {

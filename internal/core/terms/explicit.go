@@ -9,6 +9,9 @@ import (
 	"unicode/utf8"
 )
 
+// An explicit term is a FIELD=VALUE pair that a client supplies with a write. A secondary index on that field
+// can then find the value even if it is not JSON. A raw value is a value as stored, including those terms.
+
 // magicPrefix starts a raw value that has explicit terms, which a client supplies with a write. The
 // terms are stored in front of the value, so storage and replication need not know of them:
 //
@@ -20,6 +23,7 @@ var magicPrefix = [16]byte{0x1c, 0x81, 0xb7, 0xb9, 0x7f, 0x86, 0xdf, 0xa7, 0xaf,
 const headerLen = len(magicPrefix) + 2
 
 // MaxExplicitLen is the maximum length in bytes of a value's explicit terms.
+// The length must fit into the header's two bytes. ParseExplicit rejects longer terms.
 const MaxExplicitLen = 8 << 10
 
 // HasMagicPrefix reports whether value starts like a raw value with explicit terms.

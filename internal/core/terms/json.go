@@ -14,6 +14,7 @@ import (
 // (Condition.Matches).
 
 // MaxDepth is how deeply objects and arrays may be nested. An index cannot read a deeper value.
+// The limit bounds the scanner's recursion.
 const MaxDepth = 1000
 
 // span is the byte range of a scalar in the input.

@@ -17,9 +17,11 @@ const (
 	// MaxTerms is the maximum number of terms that are extracted from one JSON field. A field with
 	// more scalars gets OverflowTerm instead, so every query reads the value. Terms that the client
 	// supplied are kept in both cases.
+	// The limit bounds the index entries of one write.
 	MaxTerms = 64
 	// maxParsedLen is the longest value that is parsed on write. A longer value that starts like
 	// JSON also gets OverflowTerm.
+	// The limit bounds the CPU time of one write.
 	maxParsedLen = 256 << 10
 )
 
@@ -39,6 +41,7 @@ type Path []string
 
 const (
 	// MaxFieldLen is the maximum length of a field name in bytes.
+	// The field of each index is stored and sent with the topology.
 	MaxFieldLen = 200
 	// RootField is the field name that denotes the whole value.
 	RootField = "."
