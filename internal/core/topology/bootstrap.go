@@ -4,6 +4,7 @@ import "unkai"
 
 // Bootstrap returns the first topology of a cluster that starts with several nodes. t must be a
 // single-node cluster without data. The other nodes receive their buckets immediately.
+// A node with ManualAttach only joins, and gets no buckets until an operator attaches it.
 func (t *Topology) Bootstrap(others ...Node) (Topology, error) {
 	next := *t
 	var ids []unkai.NodeID

@@ -12,6 +12,10 @@ import (
 // The leader cancels an automatic one if a node that should receive buckets stays unresponsive, or if the
 // dead node that the job replaces returns. A bucket has switched once its new replicas serve its reads; see
 // ReplicaSet.
+//
+// Before the switch, the new replicas are the joining set. A deferred bucket must start its migration later.
+// An Attached node is to hold buckets, and a Recognised one is a member without any. Replica sets list nodes
+// by seat, which is a proposer ID.
 
 // CancelJob cancels the running job. Buckets that have not switched to their new replicas stay on
 // the old ones. Buckets that have switched stay on the new ones, which hold the writes accepted

@@ -14,6 +14,10 @@ import (
 // states, computes the placement that the buckets should have, and gives each bucket that differs a joining
 // set (see ReplicaSet). StartJob and Plan both call it. migration.go takes the buckets through the
 // remaining steps.
+//
+// An Attached node is to hold buckets, and a Recognised one is a member without any. The managers are the
+// nodes that vote on the next topology. Replica sets list nodes by seat, which is a proposer ID. A seat is
+// retired when its node is removed or loses its data.
 
 // ChangeKind is the type of a Change.
 type ChangeKind string

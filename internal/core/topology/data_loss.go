@@ -11,8 +11,8 @@ import (
 // until an operator acknowledges it.
 //
 // A loss results from a recovery, or from giving up lost replicas. The operator can then merge a backup
-// into the cluster to fill the gaps. Epoch tells the changes that followed the loss, which the merge must
-// keep, from the older data.
+// into the cluster to restore the missing keys. Epoch separates the changes that followed the loss, which the
+// merge must keep, from the older data.
 type DataLoss struct {
 	Suspect BucketSet `json:"suspect,omitempty"` // They may lack acknowledged writes
 	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty

@@ -3,6 +3,7 @@ package topology
 import "fmt"
 
 // Features reports which formats and messages all nodes understand. feature_levels.go lists the levels.
+// A node uses a new format only once the cluster has reached its level. Until then, nodes can be rolled back.
 type Features struct {
 	// RaisedLevel is the feature level, or 0 if it was never raised. Release 0.1.0 lacks this field.
 	// It cannot be a member once the field is set, so it cannot drop it.
@@ -58,4 +59,6 @@ func (f *Features) SupportsDeferredWrites() bool { return f.FeatureLevel() >= Pr
 
 // SupportsVolatilePromises reports whether replicas may keep promises in memory. Releases 0.5.0 and
 // earlier would not restore their ceiling after a rollback, and would treat an offer as a plain accept.
+// The ceiling is a ballot that covers the promises lost in a restart. An offer is an accept that requires the
+// key to have no value.
 func (f *Features) SupportsVolatilePromises() bool { return f.FeatureLevel() >= VolatilePromiseLevel }

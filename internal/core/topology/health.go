@@ -31,6 +31,7 @@ type Health struct {
 	CorruptBuckets int
 	// Managers and ManagersAlive count all managers and live managers. ManagersSpare is how many
 	// more can fail before the topology can no longer change. It is negative if that is already so.
+	// The managers are the nodes that vote on the next topology.
 	Managers, ManagersAlive, ManagersSpare int
 	// ManagerZones are the zones whose failure would take the majority from the live managers.
 	ManagerZones []string
@@ -79,6 +80,8 @@ func (h *Health) CountUnavailable() int {
 }
 
 // quorumGroup is a set of seats and the number of them that must be alive.
+// Replica sets list nodes by seat, which is a proposer ID. A seat is retired when its node is removed or loses
+// its data. It then counts as permanently down.
 type quorumGroup struct {
 	seats    []unkai.Seat
 	required int

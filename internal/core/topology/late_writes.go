@@ -14,6 +14,9 @@ import (
 // requests a flush therefore amends it with the seats that have missed it (causal.LateWrites), and
 // confirms it for the seats that know it (FlushTable.WriteBounds). See
 // docs/decisions/clearing-a-prefix.md.
+//
+// A flush starts a new epoch, and hides the values of earlier ones. A seat is a node's proposer ID, which each
+// of its writes carries. The bounds keep a value that an earlier flush has removed from counting as late.
 
 // KeepsLateWrites reports whether a flush of prefix must spare the later writes of nodes that miss it.
 // Only always-writable keys have such writes.

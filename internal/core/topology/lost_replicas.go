@@ -12,6 +12,9 @@ import (
 // and then counts as a replica that is permanently down. A bucket that has lost its quorum in that way
 // stays unavailable, unless its survivors have all acknowledged writes or an operator gives up the lost
 // replicas.
+//
+// A migration's target set is first queued, and then joining while it receives the data. After the switch it
+// serves reads, and the old set is leaving (ReplicaSet).
 
 // StartNewIncarnation records that nodes have lost their data. Each gets a new incarnation and a
 // new seat without buckets. The old seat counts as a down replica until its buckets have been

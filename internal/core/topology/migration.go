@@ -11,6 +11,10 @@ import (
 // describes them, and ReplicaSet holds their state. This file has the condition for each step, and the
 // changes that take it. The leader collects the nodes' progress, and applies those changes. Replica sets
 // list nodes by seat, and a retired seat belongs to a node that was removed or has lost its data.
+//
+// A queued bucket waits for its copy to start. While it is joining, writes need quorums of the old and the new
+// set. After the switch, the new set serves reads. The release ends writes to the old set, whose former
+// replicas then delete their copies.
 
 // CountMigrating returns the number of buckets that are queued, being copied or not yet released.
 func (p *Placement) CountMigrating() (n int) {

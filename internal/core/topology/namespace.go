@@ -44,8 +44,9 @@ type Namespace struct {
 }
 
 // ModeChange is a pending change of a namespace's consistency mode, or of the groups in which its keys
-// are stored (hash_tags.go). Existing keys cannot change either, so it has two phases. UpdateNamespace or RemoveNamespace starts it, and every member
-// then counts its keys in the namespace. CommitModeChange or CancelModeChange ends it.
+// are stored (hash_tags.go). Existing keys cannot change either, so the namespace must be empty.
+// UpdateNamespace or RemoveNamespace starts the change, and every member then counts its keys in the namespace.
+// CommitModeChange or CancelModeChange ends it.
 type ModeChange struct {
 	R             int  `json:"r"` // R, W and the settings after the change
 	W             int  `json:"w"`

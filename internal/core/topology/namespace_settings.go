@@ -76,6 +76,7 @@ func (t *NamespaceTable) RemovalEnablesEviction(prefix []byte) bool {
 }
 
 // fenceEvictions raises RouteFenceEpoch if keys move from a cache namespace to one that is not.
+// Replicas then reject the evictions of a coordinator that has missed the change.
 func (v *View) fenceEvictions(from, to *Namespace) {
 	if from != nil && from.Evict && (to == nil || !to.Evict) {
 		v.RouteFenceEpoch = v.Epoch

@@ -9,6 +9,10 @@ import (
 )
 
 // NodeTable lists the members and their seats.
+//
+// A seat is the Paxos proposer ID of one incarnation of a node, and is never reused. A node starts a new
+// incarnation when it loses its data. Replica sets list seats, so an emptied node does not count as its former
+// replica.
 type NodeTable struct {
 	Nodes   []Node     `json:"nodes"` // Sorted by ID
 	MaxSeat unkai.Seat `json:"seats"` // The highest seat ever assigned
@@ -17,6 +21,7 @@ type NodeTable struct {
 }
 
 // maxRemoved limits NodeTable.Removed, which is stored and sent with every topology.
+// Above the limit, the oldest IDs are dropped.
 const maxRemoved = 64
 
 // Node is a cluster member in its current incarnation.
@@ -32,6 +37,8 @@ type Node struct {
 }
 
 // MaxWeight is the maximum weight of a node.
+// A node's share of the buckets is proportional to its weight. Each unit adds ring.VirtualNodes positions to
+// the ring.
 const MaxWeight = 1000
 
 // NodeState is a node's membership state.

@@ -49,6 +49,9 @@ func UnreachableNodes(loads []NodeLoad) (ids []unkai.NodeID) {
 }
 
 // Plan is the predicted effect of a Change (a dry run).
+//
+// The joining set of a bucket is the target of its migration (ReplicaSet). Replica sets list nodes by seat,
+// which is a proposer ID.
 type Plan struct {
 	Change
 	Epoch     unkai.Epoch   `json:"-"` // The topology that the plan is based on
@@ -159,6 +162,7 @@ func (p *Plan) countBlockedBuckets(t *Topology, isDead func(unkai.Seat) bool) {
 }
 
 // maxImbalance is the fraction by which a node's replica count may deviate from its ideal.
+// It affects only what UnevenNodes reports, not the placement.
 const maxImbalance = 0.05
 
 // UnevenNodes returns the nodes whose replica count will deviate too far from what their weight

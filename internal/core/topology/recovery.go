@@ -106,6 +106,8 @@ type Survival struct {
 }
 
 // A recovery skips the epochs and seats that the lost managers may have issued.
+// A seat is a node's proposer ID, and is part of each ballot and CAS unique. The gap for seats is smaller,
+// because they have 16 bits and epochs have 32.
 const (
 	epochGap   = 1 << 16
 	maxSeatGap = 256

@@ -121,6 +121,7 @@ func (p *Placement) computeShortfall(c Change, after *Topology) (out Shortfall) 
 
 // failureDomains maps a seat to the ID of its failure domain. Each named zone is one domain, and so
 // is each node without a zone. Zero means that the seat holds no data.
+// Replica sets list nodes by seat, which is a proposer ID.
 type failureDomains []int
 
 func (t *NodeTable) failureDomainsBySeat(hasData func(Node) bool) failureDomains {

@@ -39,6 +39,8 @@ type Placement struct {
 // old and the new set, and reads use only Replicas. At first Replicas is the old set and Joining is
 // the new one. After the copy, Replicas is the new set and Leaving is the old one. Leaving is
 // dropped when so many old replicas know of the switch that the rest cannot serve a read.
+//
+// The lists hold seats. A seat is the proposer ID of a node, which gets a new one if it loses its data.
 type ReplicaSet struct {
 	// Epoch is the epoch in which the set's membership last changed.
 	Epoch    unkai.Epoch  `json:"epoch"`

@@ -74,6 +74,8 @@ func (t *Topology) validate() error {
 
 // validateSets validates the changed replica sets, or all of them if prev is nil. An unchanged set
 // stays valid, because Epoch and MaxSeat only increase.
+// prev describes an earlier topology that has passed validation. Replica sets list nodes by seat, which is a
+// proposer ID.
 func (p *Placement) validateSets(prev *sealState, changed []unkai.Bucket) error {
 	if prev == nil {
 		for b := range p.ReplicaSets {
