@@ -13,6 +13,7 @@ const (
 	// largeValue is the size from which a value's bytes matter. It is also the size of one unit of work.
 	largeValue = 8 << 10
 	// heavyValue is the size from which a single request is heavy.
+	// A heavy request waits in another queue than the small ones, so that it does not hold them up (queue.go).
 	heavyValue = 256 << 10
 )
 

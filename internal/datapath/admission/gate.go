@@ -68,6 +68,7 @@ const (
 	defaultTimeout  = 2 * time.Second
 	defaultMaxValue = 1 << 20
 	// maxWriteBytes keeps the writes of both lanes within the send queue of a peer connection.
+	// Above it, further large writes wait in their lane.
 	maxWriteBytes = 4 << 20
 	// forwardedScale makes the limits of the senders take effect first, where waiting costs least.
 	forwardedScale = 2

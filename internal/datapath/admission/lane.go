@@ -48,6 +48,10 @@ func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTi
 // A slice is the leading part of a batch's pending operations, and its work is measured in units (cost.go).
 // Tickets wait in three queues: light, heavy and bulk (queue.go). docs/decisions/admission.md gives the
 // reasons for the rules and their values.
+//
+// A ticket is a request to run one slice. It is light for a few small operations, and heavy for a long batch or a
+// very large value. It is bulk for pipelined large writes while the process also serves small requests. A batch
+// that waits too long fails with ErrOverloaded (isLate).
 type Lane struct {
 	gate     *Gate
 	inFlight atomic.Uint64 // The total cost of the admitted slices that have not finished
