@@ -14,6 +14,9 @@ import (
 //
 // Each function returns true if the driver can continue at once. It returns false if the driver waits for an event,
 // has ended or has a new leader. The caller must then not touch the driver.
+//
+// A round is one CASPaxos round on one key. Its view is the part of the topology that one try uses (round.View). A
+// tally collects the responses of one phase (round.Tally).
 
 // runDriver advances a key's rounds until one must wait, or w no longer leads them.
 // A driver runs the rounds of one key, and its leader is the worker whose goroutine currently runs it. A

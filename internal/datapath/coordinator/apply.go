@@ -15,6 +15,10 @@ import (
 
 // This file applies a round's tasks to the key's item, with package command. The base is the record from which the
 // round starts, and the resulting item is what the round proposes.
+//
+// A round is one CASPaxos round on one key, and a task is one of the operations that it serves (queue.go). A
+// program runs Redis commands or scripts as one operation. A group is one record that holds the keys with the same
+// hash tag (package hashtag).
 
 // application is the state of one Apply, between two tasks.
 type application struct {

@@ -4,6 +4,10 @@ import "unkai"
 
 // An attempt is a proposal that has missed its quorum, but may still take effect; see round/doubt.go. A later try
 // overwrites the tasks' results, so the driver saves them for each attempt.
+//
+// A driver runs the CASPaxos rounds of one key, and a task is one operation that a round serves (driver.go). An
+// attempt has survived if a later try finds that it is the newest value in a quorum. The tasks must then not
+// be applied a second time.
 
 // savedResults holds the results that a round's tasks return if one of its attempts has survived.
 type savedResults []savedResult

@@ -12,6 +12,11 @@ import (
 )
 
 // This file collects what the node believes about the other nodes. Safety depends on none of it; see round.Beliefs.
+//
+// The beliefs help a CASPaxos round to choose its ballot and the replicas that it waits for. A slow node responds
+// much later than the others, and a stalled one is too slow to acknowledge writes (health.Monitor). A seat is the
+// proposer ID in a ballot. A permit is a replica's consent that this node runs a bucket's rounds (package
+// handover).
 
 func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs {
 	d.sendsValue = d.sendsValue || c.stripeFor(d.hash).takeLaggingKey(d.hash)
@@ -149,6 +154,7 @@ func (c *Coordinator) peerCounter(b unkai.Bucket) uint64 {
 
 // observeRejection keeps later ballots above a replica's ceiling; see register.VolatilePromises. The other replicas
 // form a quorum, so a replica that has restarted would otherwise miss every new key.
+// The ceiling is a ballot that the replica treats as promised for all keys without a value.
 func (c *Coordinator) observeRejection(promised unkai.Ballot) {
 	if register.IsCeiling(promised) && promised.Counter() <= register.MaxSharedCounter {
 		atomicutil.StoreMax(&c.peerCeiling, promised.Counter())

@@ -90,6 +90,9 @@ func Uptime() time.Duration { return time.Since(processStart) }
 // Do turns each operation into a task. A plain read goes directly to the replicas (direct_read.go). Any
 // other task queues for its key's next CASPaxos round (driver.go). A gateway's Coordinator has no local
 // replica, and serves only direct reads.
+//
+// A worker is the goroutine of one batch (worker.go). A driver runs the rounds of one key. A stripe is one slot of
+// the hash table of drivers (stripe.go).
 type Coordinator struct {
 	stripes        [numStripes]stripe // First, so that each stripe is within one cache line
 	cfg            Config

@@ -17,6 +17,9 @@ import (
 // A task is one operation (queue.go). The leader is a worker, which is the goroutine of some batch
 // (worker.go). The worker that queues a key's first task leads its round. After the round, the worker of
 // the next queued task takes over. This file starts and ends rounds, and actions.go runs them.
+//
+// A round is one CASPaxos round. A stripe is the slot of the hash table that holds the driver (stripe.go). A
+// leader detaches if its batch times out, and a new goroutine then finishes the round.
 type driver struct {
 	c    *Coordinator
 	hash uint64
@@ -97,6 +100,7 @@ const (
 const (
 	// maxTasksPerRound limits how long a leader works for other batches. It also leaves each task
 	// its own CAS unique in the stride below the round's ballot.
+	// Further tasks stay queued for the next round.
 	maxTasksPerRound = unkai.Stride
 	// maxPooledBytes keeps the pools from retaining the buffers of large values.
 	maxPooledBytes = 64 << 10

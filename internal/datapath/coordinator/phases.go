@@ -8,8 +8,13 @@ import (
 	"unkai/internal/store"
 )
 
-// This file executes the actions of a round.Round that send messages to the replicas. The results of its functions
-// mean the same as in actions.go.
+// This file executes the actions of a round.Round that send messages to the replicas. As in actions.go, a function
+// returns true if the round can continue at once, and false if it must wait.
+//
+// Prepare and Accept are the two Paxos phases. Confirm only reads the replicas' records. Offer is an Accept on the
+// condition that the replica has no value. CompleteAccept sends an Accept to more replicas, and Await waits for
+// another response. A tally collects the responses of one phase (round.Tally). The driver holds the state of a
+// key's rounds, and its leader is the goroutine that runs it (driver.go).
 
 // startPhase sends the requests of a Confirm, a Prepare, an Offer or an Accept.
 func (c *Coordinator) startPhase(w *worker, d *driver) bool {

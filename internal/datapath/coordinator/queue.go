@@ -13,6 +13,9 @@ import (
 // serves the tasks of many batches, and its leader is the goroutine of only one of them. The others can
 // time out and reuse their memory at any time. A task's state decides whether the leader or the batch may
 // access that memory.
+//
+// A driver runs the CASPaxos rounds of one key (driver.go). Its stripe is the slot of the hash table that holds it
+// (stripe.go). A direct read queries the replicas without a round (direct_read.go).
 
 // task is one operation of a batch. op and result point into the batch, so a leader may access them
 // only in state taskApplying, or in state taskQueued under the stripe's lock.

@@ -18,6 +18,9 @@ import (
 //
 // The leader is the worker that runs the round or the read. A tally is decided when a quorum has responded
 // or can no longer be reached. The slower replicas respond after that, so a call can outlive its round.
+//
+// A phase belongs to a CASPaxos round, and a direct read queries the replicas without a round (direct_read.go). A
+// worker is the goroutine of one batch. It detaches, or stops handling events, if its batch times out.
 type quorumCall struct {
 	c        *Coordinator
 	requests []request // Indexed like the route's members; an entry does not change after its response

@@ -12,6 +12,9 @@ import (
 // A direct read does not queue in its key's round, so the queue cannot order it. A later operation
 // of the same batch on that key therefore waits as the read's follower. Operations on other keys
 // start without delay.
+//
+// A direct read queries the replicas without a CASPaxos round (direct_read.go). A task is one operation, and the
+// worker is the goroutine of its batch.
 
 // hashFilter is a Bloom filter of key hashes. It saves most searches for a repeated key. Each hash sets one
 // of 2,048 bits: its low six bits select the bit, and the next five the word.

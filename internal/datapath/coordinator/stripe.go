@@ -17,6 +17,7 @@ type stripe struct {
 	numDrivers atomic.Int32 // Length of the drivers list; readable without the lock
 	drivers    *driver
 	// memory covers the finished rounds of every key that has no driver.
+	// It keeps a new round from reusing a ballot, and shows whether that round may skip Paxos phase 1.
 	memory round.Memory
 	// laggingKey is the hash of a key whose value a replica lacks. Its next round sends the value.
 	laggingKey atomic.Uint64
@@ -69,6 +70,8 @@ func (s *stripe) takeLaggingKey(hash uint64) bool {
 }
 
 // observePurge records that the local replica agrees to the purge of a key.
+// A purge removes the key's tombstone. A running round must then not conclude from a missing record that the key
+// never had a value.
 func (c *Coordinator) observePurge(hash uint64) {
 	s := c.stripeFor(hash)
 	s.Lock()

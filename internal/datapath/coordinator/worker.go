@@ -19,6 +19,9 @@ import (
 // A task is one operation of the batch. To lead is to run a key's driver, whose round may also serve the
 // tasks of other batches (driver.go). A worker detaches if its batch ends while a round or a read still
 // refers to it. New goroutines then adopt its rounds.
+//
+// A driver runs the CASPaxos rounds of one key. A direct read queries the replicas without a round
+// (direct_read.go).
 type worker struct {
 	c            *Coordinator
 	batch        *unkai.Batch
