@@ -26,6 +26,8 @@ const (
 // Each operation has an opState (op_state.go), which sends requests to the local store and to other nodes.
 // A fetch reads another node's record, and a merge sends it the local one. Responses arrive on other
 // goroutines, which only queue them. The batch's goroutine processes them while it waits (waitUntil).
+//
+// A fallback node is not a replica of the key. It stores a write for an unreachable replica as a hint.
 type batch struct {
 	coord        *Coordinator
 	client       *unkai.Batch
@@ -160,6 +162,7 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 
 // maxConcurrentOps limits the operations of a batch that run concurrently. Each needs an opState, which
 // the pooled batch retains.
+// A longer batch runs in consecutive parts of this size.
 const maxConcurrentOps = 256
 
 func (bt *batch) returnToPool() {

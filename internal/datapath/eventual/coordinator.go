@@ -69,6 +69,10 @@ type Config struct {
 //
 // This file holds its state, starts its background loops and assigns dots. A dot is a ballot that
 // identifies one change of a key. Do is in batch.go, and the package comment lists its steps.
+//
+// A dot consists of a counter and the node's seat, which is its proposer ID. A watermark is a counter below which
+// all replicas have merged all writes to a bucket. A node that has promised one assigns only higher dots
+// (watermark.go).
 type Coordinator struct {
 	cfg        Config
 	batches    sync.Pool

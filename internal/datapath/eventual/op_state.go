@@ -24,6 +24,10 @@ import (
 //  2. applyLocally reads or updates the local record. An update calls mutateRecord under the key lock.
 //  3. replicateWrite and sendHints send the new record to other nodes.
 //  4. setFinalStatus replaces the result if the local store has failed.
+//
+// A fetch reads another node's record, and a merge sends it the local one. A dot identifies one change of a key. A
+// fallback node stores hints for unreachable replicas. A watermark is a counter below which all replicas have
+// merged all writes (watermark.go). A node fences a request by rejecting its topology epoch.
 type opState struct {
 	batch                   *batch
 	op                      *unkai.Op

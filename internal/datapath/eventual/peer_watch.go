@@ -17,6 +17,7 @@ import (
 
 const (
 	// watchInterval is how often WatchPeers checks the other nodes.
+	// It is below pauseThreshold. A longer interval would notice a possible failover later.
 	watchInterval = 50 * time.Millisecond
 	// idleWatchInterval applies while all keys are strong. Wakeups are most of an idle node's CPU time.
 	idleWatchInterval = time.Second
@@ -27,6 +28,7 @@ const (
 	stableAfter = 10 * time.Minute
 	// missedWritesRecovery is how long after its store rejected a write a replica fetches local keys.
 	// Repair retries the write more often than that, so the time restarts while the store is full.
+	// A local key has a coordinator in each zone, which normally trusts its own record.
 	missedWritesRecovery = 15 * time.Second
 )
 

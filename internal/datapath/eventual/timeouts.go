@@ -9,6 +9,9 @@ import (
 )
 
 // This file decides how long an operation waits for the records that it has fetched from other nodes.
+//
+// After the wait, the operation continues with the records that have arrived. A local key belongs to a namespace
+// that has a coordinator in each zone.
 
 const (
 	// peerGrace is how much longer than a round trip an operation waits for another node. Then it

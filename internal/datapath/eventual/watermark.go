@@ -20,6 +20,10 @@ import (
 // replica advances the watermark in rounds: it collects a promise from every node, waits until repair has found the
 // replicas identical, and tells the replicas to store the result. These rounds and promises are not those of
 // Paxos. causal/purge.go has the safety argument.
+//
+// A watermark is a counter below which all replicas have merged all writes to a bucket. Each write has a dot,
+// which consists of a counter and the seat, or proposer ID, of its node. A watermark also records the highest seat
+// that the topology has assigned.
 
 const (
 	// watermarkInterval is how often a bucket's first replica tries to advance its watermark. It is
