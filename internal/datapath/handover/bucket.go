@@ -14,6 +14,9 @@ import (
 // permit from each other reachable replica. It grants a permit when none of its own rounds runs, and none
 // waits with an earlier ticket. A scope is the bucket's keys with one home zone, and has its own permits.
 // The package comment states the invariants.
+//
+// A round is one CASPaxos round, and a turn is its right to prepare and propose (Turn). Competing rounds are safe,
+// but can leave a write in doubt.
 
 // ticket orders the nodes that wait for a turn.
 type ticket struct {

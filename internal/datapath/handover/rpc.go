@@ -16,6 +16,10 @@ import (
 // This file sends and serves the requests for permits. A permit is a replica's consent that the requester
 // runs the rounds of a bucket. The response is the permit itself, so the receiver delays it until its own
 // rounds have ended (bucket.go).
+//
+// A ticket is the logical time that orders competing requests. A scope is the bucket's keys with one home zone
+// (scope.go). A claim holds this node's rounds and permits in one scope. If a request times out, the rounds start
+// without that permit.
 
 // message is a request for a permit. Its fields have these sizes in bytes:
 //

@@ -28,6 +28,9 @@ type Config struct {
 // A turn is a round's right to prepare and propose. It keeps the coordinators of different nodes from
 // competing for a key. A node has the turn while it holds a permit from each other replica of the bucket
 // (bucket.go).
+//
+// A permit is that replica's consent, and lasts until the replica requests one itself. It covers one scope, which
+// is the bucket's keys with one home zone. A round does not wait for the permit of a node that is down or slow.
 type Table struct {
 	cfg      Config
 	buckets  []bucket
@@ -53,6 +56,7 @@ var ErrClosed = errors.New("this node is stopping; use another")
 
 const (
 	// pollInterval is the time between checks of a condition that sends no notification.
+	// It is short because it adds to the time of a handover or a shutdown.
 	pollInterval = 5 * time.Millisecond
 	// Run keeps about maxPrefetches requests in flight, and pauses for prefetchPause after each pass.
 	// A change can affect every bucket, so the limit prevents a burst of requests.
