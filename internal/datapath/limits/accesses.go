@@ -12,6 +12,9 @@ import (
 // A cache is a namespace whose keys may be evicted, least useful first. Each replica records the reads and
 // writes that it sees in its accessTable. Only one replica sees each read, so the evicting node merges the
 // entries of all replicas before it ranks its keys.
+//
+// A tag is the low bits of a key's hash (tagOf). A target is a namespace with a size limit, or the whole store.
+// Writes also update the set of keys from which each target samples its candidates for eviction (keySet).
 
 // AccessMethod returns what a replica has recorded about some cache keys. The request has the 4-byte
 // tag of each key. The response has 4 bytes of idle time and 1 byte of reads for each. Integers are

@@ -15,6 +15,9 @@ const headroomSeconds = 8
 // backpressure slows down the writes to caches while a disk is nearly full. The space of evicted keys
 // returns only after a compaction. Fast writers would fill the disk before then, and it would reject
 // the writes of all namespaces. The zero value has no limit.
+//
+// A cache is a namespace whose keys may be evicted. The limit applies above the fraction storeLow of the disk's
+// limit.
 type backpressure struct {
 	rate atomic.Int64 // Bytes per second; 0 means unlimited
 

@@ -40,6 +40,9 @@ const (
 // uses the size of the data at the time when the most space was in use.
 //
 // docs/decisions/namespace-limits.md lists the rules by which the budget shrinks and grows.
+//
+// A cache is a namespace whose keys may be evicted. Limiter.Run evicts the bytes by which the caches exceed the
+// budget.
 type storeBudget struct {
 	// peakUsed is the most space in use since the store exceeded storeHigh, or 0 if there is no
 	// budget. peakData is the size of the data that is assumed to need that much space.

@@ -16,6 +16,9 @@ import (
 // a namespace with a size limit, or the whole store. In each pass, the loop chooses one batch of victims
 // from each target that lacks space, and deletes them through the router. A node's share of a namespace is
 // the part of its limit that corresponds to the node's buckets.
+//
+// The allowance is the number of bytes that clients may write before they wait for the next pass (writes.go). The
+// due index is the store's list of records by the time at which they expire or can be purged.
 
 const (
 	// A cache is evicted from namespaceHigh down to namespaceLow, as fractions of its limit.

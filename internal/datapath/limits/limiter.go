@@ -42,6 +42,7 @@ type Config struct {
 // A namespace can limit its TTLs and its size, and a cache namespace allows eviction. Wrap applies the
 // limits to the writes that this node coordinates (writes.go). Run frees space in passes (evict.go). Each
 // node enforces its share of a size limit, which is the part that corresponds to its buckets.
+// A write that would exceed the share fails with namespaceFullError, unless a pass frees space in time.
 type Limiter struct {
 	cfg      Config
 	wake     wait.Signal // Starts a pass at once

@@ -19,6 +19,10 @@ import (
 // namespaces, which would make a small cache in a large store expensive. The sampler therefore
 // remembers the keys if they fit in memory. After one cycle it samples those, and scans only slowly
 // for keys that repair or a migration has installed in bulk.
+//
+// A target is a cache namespace or the whole store. A victim is a key that is chosen for eviction. A cycle is one
+// scan of all of this node's buckets. Redis lists, sets and sorted sets without a TTL go last
+// (keyVersion.goesLast).
 type sampler struct {
 	known keySet // The only field that other goroutines use
 

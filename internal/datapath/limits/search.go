@@ -11,6 +11,7 @@ import (
 
 // maxStepRecords limits the records or index entries that one pass reads for a target.
 // A long search for one target would otherwise delay the others.
+// The next pass continues the search. An expiredPicker checks the limit only between buckets.
 const maxStepRecords = 1 << 14
 
 // search describes the keys that one pass may remove from a target, and where to look for them.
@@ -98,6 +99,7 @@ func (s *search) isVisible(key []byte, rec *store.Record) bool {
 }
 
 // expiredPicker finds expired keys in the due index, one bucket after another.
+// The due index is the store's list of records by the time at which they expire or can be purged.
 type expiredPicker struct {
 	nextBucket   int // Index in search.buckets
 	emptyBuckets int // Buckets read since the last pick

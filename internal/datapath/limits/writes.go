@@ -15,12 +15,16 @@ import (
 // space asks Limiter.Run to free some, waits for its next pass, and is retried. A cache is a namespace
 // whose keys may be evicted. The allowance is the number of bytes that clients may write to a nearly full
 // store before they wait for a pass.
+//
+// A pass is one iteration of Limiter.Run. A node's share of a namespace is the part of its size limit that
+// corresponds to the node's buckets.
 
 // Coordinator runs at least one of the operations of a batch that have no result yet.
 type Coordinator interface{ Do(*unkai.Batch) }
 
 // maxWait limits how long a batch waits for space. It is well below the time within which a
 // forwarded write must start.
+// A write that still lacks space then fails with an error that matches store.ErrFull.
 const maxWait = 250 * time.Millisecond
 
 // Wrap returns a coordinator that runs operations on next and enforces the limits.
