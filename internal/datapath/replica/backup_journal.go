@@ -31,6 +31,7 @@ const (
 	// changeOverhead is the memory that a change uses in addition to its key, in bytes.
 	changeOverhead = 112
 	// maxRuns limits the empty or interrupted runs whose changes are retained.
+	// Each can add a changeSet. At the limit, the next run scans the bucket.
 	maxRuns = 16
 	// Tracking stops after minChangedLimit + records/maxChangedDivisor keys have changed. A full
 	// scan is not much more expensive at that point.

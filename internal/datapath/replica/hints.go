@@ -30,6 +30,7 @@ const (
 var ErrDrained = errors.New("the node is leaving the cluster")
 
 // NewHints returns a hint store that holds up to maxBytes.
+// Above that size, it rejects further hints with store.ErrFull.
 func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View, maxBytes int64) *Hints {
 	h := &Hints{
 		Local:    New(engine, self, top),
@@ -44,6 +45,7 @@ func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View,
 //
 // The leader removes a drained node once it has reported that it has no hints. A later hint would be
 // lost, so a drained node stores only the records of the buckets that it still has to drop.
+// A node is drained if it is leaving the cluster and is a replica of no bucket, or has been removed.
 func (h *Hints) admitHint(c *Call) error {
 	if h.engine.Stats().Bytes > h.maxBytes {
 		return store.ErrFull

@@ -6,6 +6,10 @@ import (
 )
 
 // The write path calls these checks only if invariants.Enabled is set.
+//
+// They apply to strong keys, whose replica is a Paxos acceptor. Records with causal metadata belong to
+// always-writable keys, and have no promises. A proposer may use a ballot below its own piggybacked promise
+// (register.State.IsReservedFor).
 
 // checkWrite checks that the caller holds the key lock, and that an acceptor's ballots only rise.
 func checkWrite(c *Call, l *keyLock, old *store.ReadResult, next *store.Record) {

@@ -16,6 +16,10 @@ import (
 
 // This file holds the replica's part of a purge, which removes a tombstone from the store. Package sweep decides
 // what to purge. See docs/decisions/deletes-and-expiration.md.
+//
+// The tombstone of a strong key may be purged only if no replica can return an older value. The purge raises the
+// bucket's minimum ballot, which acts as the promise of keys without a record. Always-writable keys use the
+// bucket's watermark instead, below which all replicas have merged all writes.
 
 // CheckPurge returns whether this replica blocks the purge of another one's tombstone, and why. The state
 // that it has checked may not be durable yet.

@@ -16,6 +16,9 @@ import (
 
 // This file carries a Call between nodes. A Remote sends it, and the Server on the other node runs it on
 // its Local and responds. wire.go defines the messages, and read_many.go the message for many reads.
+//
+// A request normally runs on the goroutine that has received it. It gets its own goroutine while the store is
+// device-bound, which means that many lookups wait for the disk (long_reads.go).
 
 // Remote is a client for the replica on another node; see Remotes. It is safe for concurrent use.
 type Remote struct {

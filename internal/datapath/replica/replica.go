@@ -21,6 +21,9 @@ import (
 // For a strong key, it is the Paxos acceptor: Read, Prepare and Accept apply the rules of package register
 // to the stored record. Each call first passes the epoch fence (admitCall). eventual.go has the calls for
 // always-writable keys, and the package comment lists the steps of a write and the lock order.
+//
+// A purge removes a record from the store, and raises the bucket's minimum ballot. That ballot acts as the promise
+// of every strong key without a record, so a delayed write cannot resurrect a purged key.
 type Local struct {
 	// Observer is optional. It must be set before the first call.
 	Observer Observer
@@ -182,6 +185,7 @@ func (r *Local) Accept(c *Call) bool { return r.retryOnConflict(c, (*Local).tryA
 
 // conflictRetries limits the retries of a write whose old record a sweep purged concurrently. The key lock
 // excludes other writes, so a second conflict is already rare.
+// After the last retry, the call fails with store.ErrConflict.
 const conflictRetries = 8
 
 // retryOnConflict runs change, and repeats it if the stored record changed between its read and its write.

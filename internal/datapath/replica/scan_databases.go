@@ -10,6 +10,9 @@ import (
 // bucket therefore remembers the databases that it lacks. A write removes its database from that set,
 // and a scan of the whole bucket computes the set again. Such a scan is a survey, and a bucket has at most
 // one at a time.
+//
+// A listing of a database skips the buckets that lack it. The set is part of the bucket's tree (tree.go). It may
+// omit a database that is absent, which costs only a scan.
 
 // markPresent records that the bucket may have keys of some databases. The caller must hold t.mu.
 func (t *tree) markPresent(databases rediskey.DatabaseSet) {

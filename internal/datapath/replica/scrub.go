@@ -18,9 +18,11 @@ import (
 
 const (
 	// VerifyChunkBytes is how much VerifyBucket reads between two pauses.
+	// A larger chunk would compete with clients for the disk in longer bursts.
 	VerifyChunkBytes = 256 << 10
 	// maxScrubSuspects limits the corrupt keys that one scan collects for CheckRecord.
 	// The scan copies each of them, and a failing disk can corrupt a whole bucket.
+	// If there are more, VerifyBucket invalidates the Merkle tree, so that its rebuild finds them.
 	maxScrubSuspects = 256
 )
 

@@ -11,6 +11,9 @@ import (
 
 // This file encodes the fields of a Call for Remote and Server (remote.go). Nodes of different releases
 // exchange these messages, so the order of fields and flags is fixed.
+//
+// Read, Prepare and Accept serve strong keys. Merge and Fetch send and read the record of an always-writable key.
+// A watermark (eventual.go) is encoded like a ballot, as a counter and a seat, which is a proposer ID.
 
 // msgType is the first byte of a request. In the formats below, numbers are field sizes in bytes,
 // and integers are little-endian.
@@ -229,6 +232,7 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 }
 
 // maxErrorText limits the error text in a response, in bytes.
+// A longer text is truncated, because each read of a msgReadMany can carry one.
 const maxErrorText = 200
 
 // appendResponse encodes the result of c. Only a successful read, prepare or fetch includes a
