@@ -18,13 +18,16 @@ import (
 
 const (
 	// refreshInterval is how often Run works. The gate expects one tick per second.
+	// The gate is the admission control of this process (admission.Gate).
 	refreshInterval = time.Second
 	// clockRefreshAge is the age at which Run renews an estimate. It exceeds the time after which a
 	// large cluster closes an idle connection, so probes do not keep connections open.
 	clockRefreshAge = time.Minute
 	// maxClockAge is the age at which the allowance for drift takes up half of startWindow.
+	// startWindow is the time within which the receiver must start a write. An older estimate counts as missing.
 	maxClockAge = startWindow / 2 * driftDivisor
 	// maxConcurrentProbes limits the probes per refreshInterval.
+	// It prevents a burst in a large cluster. The remaining nodes wait for a later interval.
 	maxConcurrentProbes = 64
 )
 

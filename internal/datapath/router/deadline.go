@@ -18,6 +18,9 @@ import (
 // replace newer values. So each such request carries a deadline, and the router retries only after
 // that deadline. The deadline is on the receiver's own monotonic clock, which the router estimates
 // from the timestamps in the receiver's responses.
+//
+// A group is the operations of one batch that go to the same node (fanout.go). A receiver rejects a write that has
+// missed its deadline with coordinator.ErrRequestExpired.
 
 const (
 	// startWindow is how long after a request's timestamp the receiver may start the write.

@@ -40,6 +40,7 @@ type Dispatcher struct {
 const (
 	// modeChangeTimeout is how long a write waits for its namespace's mode change to finish. A change
 	// is quick if there are few keys, and other nodes learn of it shortly afterwards.
+	// After this time, the write fails with replica.ErrModeChanging.
 	modeChangeTimeout = time.Second
 	// modePollInterval is how often such a write checks for a new topology.
 	// It is short because it adds to the latency of the write.

@@ -11,6 +11,10 @@ import (
 )
 
 // This file holds the rules of a fanout that apply only to always-writable keys.
+//
+// A fanout sends the operations of one batch to their coordinators, and retries them at other nodes. A group is
+// its request to one node (fanout.go). A fallback node is not a replica of the key, and stores its writes as
+// hints.
 
 // isFullEverywhere reports whether a full replica rejected operation i and next is not a replica.
 // Fallback nodes accept writes only while no replica is reachable.

@@ -23,6 +23,10 @@ import (
 //
 // It works in passes. A pass groups the pending operations by node, sends the groups and waits for all of
 // them. The next pass sends the operations that may be retried to other nodes.
+//
+// A write is in doubt if a node may have applied it (retry.go). An operation is deferred if its value exceeds the
+// memory reserved for it (read_quota.go). A clock probe obtains a node's time, which a write's deadline needs
+// (deadline.go).
 type fanout struct {
 	router        *Router
 	batch         *unkai.Batch
@@ -204,6 +208,7 @@ func (f *fanout) markTried(i int, node unkai.NodeID) {
 const (
 	// maxPasses limits the retries of a batch that has time left. It must stay below 255, because
 	// fanout.retries holds uint8 counts.
+	// After the last pass, an operation fails or stays in doubt.
 	maxPasses = 32
 	// These bound the exponential backoff while waiting for a newer topology.
 	// The maximum is far below the default request timeout, so a request gets many attempts.

@@ -10,6 +10,9 @@ import (
 // This file chooses the node to which the router sends an operation. Routers that agree on the nodes'
 // states choose the same coordinator for a key. A fallback node is not a replica, and stores the writes of
 // an always-writable key as hints.
+//
+// A local key belongs to a namespace that has a coordinator in each zone (zone.go). A slow node is reachable, but
+// responds much later than the others.
 
 // nodeState orders nodes by preference.
 type nodeState uint8

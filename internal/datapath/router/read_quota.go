@@ -17,6 +17,9 @@ import (
 // reserves an allowance and divides it among them (unkai.Op.Quota). An operation whose value does not fit
 // is deferred: it has no effect, and returns the size. The router returns the results before it, and holds
 // the later ones in unkai.Batch.Held. The next call reserves the known sizes and repeats the operations.
+//
+// The allowance is a part of the process's buffer memory (admission.Gate.Allowance). A call is one pass of the
+// batch through admission control; see Router.admitBatch.
 
 const (
 	// window limits the values of one call, apart from the first. The batch reserves memory for them, which

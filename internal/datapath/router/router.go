@@ -27,6 +27,10 @@ type Coordinator interface{ Do(*unkai.Batch) }
 // values, and batch.go routes it.
 //
 // Router implements frontend.Handler. It is safe for concurrent use, but a Batch must not be shared.
+//
+// The gate admits a batch in slices, each of which is a leading part of its pending operations. An operation is
+// deferred if its value exceeds the memory reserved for it. Its result and the later ones are held in
+// unkai.Batch.Held until the router has repeated it.
 type Router struct {
 	cfg         Config
 	classify    func(unkai.NodeID) nodeState // classifyNode, bound once

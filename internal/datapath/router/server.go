@@ -20,6 +20,10 @@ import (
 // Serve must not block its connection, so it passes each request to a worker goroutine. The worker reserves
 // memory for the values, waits for admission, and runs the batch on the local coordinator. A response may
 // cover only the first operations, and the sender then repeats the rest.
+//
+// The gate (package admission) admits a batch in slices, each of which is a leading part of its pending
+// operations. A quota is the memory that the sender has reserved for a value. An operation whose value does not
+// fit is deferred: it has no effect, and returns the size (read_quota.go).
 type Server struct {
 	gate       *admission.Gate
 	local      Coordinator

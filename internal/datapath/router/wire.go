@@ -17,6 +17,9 @@ import (
 
 // This file encodes the requests that a router forwards to a coordinator (peer.MsgOperations), and their
 // responses. Nodes of different releases exchange them, so the order of fields and flags is fixed.
+//
+// A program runs Redis commands or scripts as one operation, and its allowance is the memory reserved for it.
+// Op.Beside holds the siblings that a write stores along with its value. deadline.go explains the timestamps.
 
 // wireVersion is the first byte of a message, followed by operations or results. Most numbers are
 // varints, so an unset field costs one byte.
@@ -212,6 +215,7 @@ func isWellFormed(op *unkai.Op) bool {
 
 // maxOps limits the operations in one request, and so the memory that its decoding takes. It equals the
 // length of a connection's longest batch; see docs/decisions/distance.md.
+// The receiver rejects a longer request as malformed.
 const maxOps = 1024
 
 // readOps appends the operations of a request to b.
