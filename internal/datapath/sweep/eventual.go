@@ -13,6 +13,8 @@ import (
 // The watermark is the point below which all replicas have merged all writes. The pass queues a record for
 // expiration if one of its versions has expired. Otherwise it drops the flushed versions and the tombstones
 // below the watermark, and purges the record if nothing remains.
+//
+// A pass is one sweep of one bucket (sweepPass). To purge a record is to remove it from the store.
 func (w *sweepPass) classifyEventual(e *store.Entry) {
 	stored, err := store.DecodeCausal(&e.Record)
 	if err != nil {
@@ -60,6 +62,7 @@ func eventualTombstone(e *store.Entry) Tombstone {
 }
 
 // countAwaitingWatermark counts the tombstones and retry entries of a record.
+// A retry entry marks a change that retried a write (causal.Retry). Both stay until the watermark covers them.
 func countAwaitingWatermark(r causal.Record) int64 {
 	n := int64(len(r.Seen.Retries))
 	for i := range r.Versions {

@@ -16,6 +16,11 @@ import (
 // This file holds the loop that turns expired items into tombstones. One replica is responsible for each bucket.
 // It finds the due keys in its index, and reads them through their coordinator, which writes the tombstones on all
 // replicas. The other replicas are followers.
+//
+// The index is the store's due index, which lists records by the time at which they need a sweep. An entry is due
+// once that time has passed. It is stale if its record is now due at another time, for example after a touch. An
+// item is hidden if a flush or a change of consistency mode has made it invisible. A cycle is one iteration of the
+// loop over all buckets.
 
 const (
 	maxExpirePerBucket = 1024    // Per cycle, so that a large backlog in one bucket delays no other

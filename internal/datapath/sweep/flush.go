@@ -13,6 +13,8 @@ import (
 // A flush hides the records of earlier epochs, and the sweeper removes them later. Always-writable keys
 // have an exception. A node that missed the flush keeps accepting writes in the old epoch, and those late
 // writes must survive. This file keeps the sweeper from removing them.
+//
+// A pass is one sweep of one bucket (sweepPass). The managers are the nodes that decide on the topology.
 
 // IsFlushed reports whether a flush has made a whole record obsolete. The record of an
 // always-writable key must include its causal metadata.
@@ -33,6 +35,7 @@ func mayHaveLateWrite(flush causal.Flush, rec *store.Record) bool {
 
 // maxAmendmentWait limits how long a pass waits for the amendment of a flush. That is the topology change which
 // records the nodes that have missed the flush.
+// After the wait, the pass refreshes the topology. If that fails, it keeps the record for a later pass.
 const maxAmendmentWait = time.Second
 
 // confirmFlush reports whether the pass may drop the flushed values of a record. A node can learn of a

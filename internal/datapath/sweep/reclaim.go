@@ -14,12 +14,15 @@ const (
 	// request timeout, so that the client still gets the result.
 	reclaimTimeout = 500 * time.Millisecond
 	// reclaimPollInterval is how often it retries while only other goroutines remove records.
+	// It is short because it adds to the latency of the write.
 	reclaimPollInterval = 2 * time.Millisecond
 )
 
 // Reclaim frees space for writes that the full store has rejected. It removes expired, deleted and
 // flushed records in small steps, and calls retry after each step. It returns when retry reports
 // success, nothing is left to remove, or reclaimTimeout has passed.
+// A write that is still rejected then fails. Reclaim runs on the writer's goroutine, alongside the background
+// loops.
 func (s *Sweeper) Reclaim(retry func() (succeeded bool)) {
 	ctx, cancel := context.WithTimeout(context.Background(), reclaimTimeout)
 	defer cancel()

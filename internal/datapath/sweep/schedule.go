@@ -15,6 +15,10 @@ import (
 // The replica reports each write to AddRecord, and the sweeper's loops poll the resulting due times. A due
 // time is a Unix time in milliseconds, store.DueNow or store.NeverDue. Delays use the schedule's own
 // monotonic clock (now).
+//
+// The sweeper has three jobs. It expires items, which turns them into tombstones. It purges tombstones, which
+// removes them from the store. It scans a bucket for the records that a flush or a mode change has hidden. The
+// first two use the store's due index, whose entries list records by due time.
 type Schedule struct {
 	engine   store.Engine
 	topology func() *topology.View
@@ -129,6 +133,7 @@ func (s *Schedule) DelayPurge(b unkai.Bucket) {
 
 // PendingTombstones returns the number of deleted or expired always-writable items that were
 // waiting for a watermark at the bucket's last sweep.
+// A watermark is the point below which all replicas have merged all writes.
 func (s *Schedule) PendingTombstones(b unkai.Bucket) int64 {
 	return s.buckets[b].pendingTombstones.Load()
 }
