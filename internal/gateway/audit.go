@@ -12,6 +12,7 @@ import (
 )
 
 // maxUnreportedEvents limits the audit events that wait to be sent to a node.
+// The queue grows while no node responds, and a client's request must not wait for it.
 const maxUnreportedEvents = 64
 
 // recordAudit logs an audit event, and queues it for the cluster's list of events. The gateway's

@@ -23,6 +23,7 @@ func (u *unprefixed) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, e
 	return u.watcher.ListPage(ctx, q)
 }
 
+// SurveyNodes reports which nodes are unreachable or may hold writes that a delete would miss.
 func (u *unprefixed) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
 	return u.watcher.SurveyNodes(ctx)
 }

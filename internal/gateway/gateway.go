@@ -423,6 +423,7 @@ func systemTime() int64 { return time.Now().UnixMilli() }
 
 // Do implements frontend.Handler. It adds the prefix to the keys of the operations that have no result
 // yet, and restores the client's keys before it returns.
+// A group is the one record that holds all keys with the same hash tag (package hashtag).
 func (gw *Gateway) Do(b *unkai.Batch) {
 	r := gw.router.Load() // Non-nil, because it is set before clients are served.
 	if gw.cfg.Prefix == "" {

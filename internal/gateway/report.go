@@ -95,6 +95,7 @@ func (gw *Gateway) sendReport(ctx context.Context, r *api.GatewayReport) {
 }
 
 // maxDiagnosticsRequests limits the requests that wait. A node reports a timeout for any other.
+// The gateway collects one set of profiles at a time, so a request in a long queue would time out anyway.
 const maxDiagnosticsRequests = 4
 
 // serveDiagnostics responds to the nodes' requests for 'unkai debug' until ctx ends.

@@ -14,6 +14,7 @@ import (
 
 const (
 	// statsTimeout limits one fetch of the cluster's statistics.
+	// Fetches run one at a time, so one that hangs would block all later ones.
 	statsTimeout = 5 * time.Second
 	// staleAfter is how long "stats" waits for a fetch before it reports the previous values.
 	// Libraries use "stats" as a ping, so a paused node must not delay it for long.
