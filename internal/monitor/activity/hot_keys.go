@@ -46,13 +46,16 @@ const (
 	// operations. Space-Saving always finds such a key.
 	maxCounters = 128
 	// window is how often the sketches rotate. A sample is retained for one to two windows.
+	// A longer window would show a new hot key later, and a shorter one would give noisier rates.
 	window = 10 * time.Second
 	// targetSamples per window give sufficient accuracy.
+	// A key at the threshold of 1/maxCounters gets about 16 of them. Each sample takes the lock.
 	targetSamples = 2048
 	// minKeySamples is the number of samples below which a key is not reported. The rate of such a key would
 	// be mostly noise.
 	minKeySamples = 8
 	// maxHotKeys limits the result of Hottest.
+	// Every node sends its list for a report on the cluster. The keys with lower rates are omitted.
 	maxHotKeys = 32
 )
 

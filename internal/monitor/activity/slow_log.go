@@ -24,9 +24,11 @@ type SlowLog struct {
 
 const (
 	// MinSlowThreshold is the resolution of the timings.
-	MinSlowThreshold     = time.Millisecond
+	MinSlowThreshold = time.Millisecond
+	// defaultSlowThreshold is well above the usual latency, so that ordinary operations do not fill the log.
 	defaultSlowThreshold = 100 * time.Millisecond
 	// maxSlowOps bounds the memory of the log, because every operation can be slow during an overload.
+	// In a full log, a new entry replaces the oldest.
 	maxSlowOps = 64
 )
 
@@ -65,6 +67,7 @@ func (s *SlowLog) CustomThreshold() time.Duration { return time.Duration(s.thres
 func (s *SlowLog) SetThreshold(d time.Duration) { s.threshold.Store(int64(d)) }
 
 // Record logs a slow or failed operation and sets res.Noted.
+// That flag keeps the other layers that handle the result from logging it again.
 func (s *SlowLog) Record(op *unkai.Op, res *unkai.Result, duration time.Duration, timings Timings) {
 	res.Noted = true
 	entry := SlowOp{
