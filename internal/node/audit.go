@@ -10,6 +10,8 @@ import (
 )
 
 // flushForGateway runs a flush_all that a gateway has forwarded.
+// A gateway is a proxy that is not a cluster member, so it cannot commit a flush itself. at is the time of the
+// flush in Unix milliseconds, or 0 for an immediate one.
 func (s *clusterServices) flushForGateway(at int64) error {
 	if s.cfg.DisableFlushAll {
 		return watch.ErrFlushDisabled

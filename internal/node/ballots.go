@@ -21,6 +21,7 @@ import (
 
 // lostBallotsGap covers the ballots that this node may have sent to other replicas without storing
 // them: 64 reservations of release 0.4.0.
+// loadBallots skips this many counters when it rebuilds a reservation, so that none of them is used again.
 const lostBallotsGap = 1 << 36
 
 // loadBallots returns a counter above which this node has used no ballot. It rebuilds a reservation

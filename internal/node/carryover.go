@@ -38,6 +38,8 @@ func (c *carryover) openStore(cfg memory.Config) (store.Engine, error) {
 	return c.store, err
 }
 
+// openHints returns the memory store for hints, which are writes that this node holds for unreachable replicas
+// (hints.go).
 func (c *carryover) openHints(cfg memory.Config) (store.Engine, error) {
 	err := openOnce(&c.hints, cfg)
 	return borrowedEngine{c.hints}, err

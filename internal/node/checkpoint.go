@@ -7,6 +7,7 @@ import (
 
 // checkpoint is the state that a graceful shutdown saves, so that the next start need not scan the
 // store. Any problem with it only costs that scan.
+// It is not a copy of the data, and it is valid only while the store is unchanged (store.Checkpointer).
 type checkpoint struct {
 	replica []byte // Merkle trees and usage counters
 	indexes []byte // Keys that may have stale index entries

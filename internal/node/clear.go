@@ -62,6 +62,7 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 }
 
 // DeleteEverywhere implements bulkdelete.Replicas.
+// It deletes always-writable (eventually consistent) keys on all their replicas, and not only on a quorum.
 func (k *keyService) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
 	return k.deleteThroughReplica(ctx, k.cluster.members.Topology(), keys, 0)
 }
@@ -100,6 +101,7 @@ func (k *keyService) deleteThroughReplica(ctx context.Context, top *topology.Top
 
 // maxDeleteRequests limits the concurrent calls of handleDeleteEverywhere by other nodes.
 // Each has a goroutine that waits for all replicas.
+// The node rejects further calls.
 const maxDeleteRequests = 64
 
 func (k *keyService) handleDeleteEverywhere(_ unkai.NodeID, keys [][]byte) (resp eventual.DeleteResponse, err error) {

@@ -168,7 +168,9 @@ func DefaultConfig() Config {
 
 // Lower bounds on settings.
 const (
-	minCache  = 8 << 20
+	// minCache rejects a size that is too small to be useful, such as a number whose unit is missing.
+	minCache = 8 << 20
+	// minMemory must be at least memory.MinLimit.
 	minMemory = 8 << 20
 )
 

@@ -26,6 +26,7 @@ type storeDamage struct {
 }
 
 // coverageInterval is the time between two checks of the other replicas.
+// Each check sends requests to other nodes, and a longer interval would delay this node's return.
 const coverageInterval = 500 * time.Millisecond
 
 // awaitCoverage waits until intact replicas hold every acknowledged write of the damaged store. An

@@ -25,6 +25,7 @@ func (s *clusterServices) isCoordinator(b unkai.Bucket) bool {
 
 // shouldExpire reports whether this node expires the items of a bucket. It follows the cluster's home
 // zone, because a tombstone from another node would cost the coordinator's next write a prepare.
+// The home zone is the zone whose replicas coordinate the keys (topology.NamespaceTable.HomeZone).
 func (s *clusterServices) shouldExpire(b unkai.Bucket) bool {
 	top := s.members.Topology()
 	isUsable := func(id unkai.NodeID) bool { return s.members.IsReachable(id) && !s.health.CanSkip(id) }

@@ -23,6 +23,7 @@ const (
 // node delivers it when that replica returns (hinted handoff). Hints have a store of their own.
 
 // hintLimit returns the maximum size in bytes of the hints that this node stores.
+// Above it, the node rejects new hints, so that a long outage of a peer cannot use up its space.
 func (d *localData) hintLimit() int64 {
 	if d.cfg.Store == StoreMemory && d.cfg.MemoryBytes > 0 {
 		return min(maxHintBytes, d.cfg.MemoryBytes/hintMemoryDivisor)
@@ -71,6 +72,7 @@ func (d *localData) hasHintsOnDisk() bool {
 }
 
 const (
+	// hintCacheBytes is small, because this cache uses memory in addition to --cache.
 	hintCacheBytes = 1 << 20 // The read cache of the hint store
 	// hintRebuildInterval keeps a failing disk from restarting the node continuously.
 	hintRebuildInterval = 10 * time.Minute

@@ -27,6 +27,7 @@ func (k *keyService) servingComponents() *components {
 }
 
 // isReady reports whether the node is running, is not quarantined and follows the topology.
+// A quarantined node waits for a peer to confirm that its data directory is current.
 func (k *keyService) isReady() bool { return k.process.Phase() == "" && k.cluster.members.MayServe() }
 
 // Do executes operations for an in-process client. Each call appends at least one result to b.

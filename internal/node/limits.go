@@ -12,6 +12,7 @@ import (
 
 // newLimiter creates the component that enforces the limits of namespaces, and evicts keys from those
 // that are caches.
+// A namespace is a key prefix with its own settings.
 func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 	return limits.New(limits.Config{
 		Self:           s.id,

@@ -134,6 +134,7 @@ func (s *listenerSwitch) updateListener() error {
 }
 
 // servesStrongKeys reports whether clients of strong keys should use this node. It has no debounce.
+// Strong keys are linearizable and need a quorum, whereas one node can serve always-writable keys.
 func (s *listenerSwitch) servesStrongKeys() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

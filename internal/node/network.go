@@ -110,6 +110,8 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 	})
 }
 
+// openJobs creates the operator of jobs. A job is a change to the cluster that migrates buckets, such as
+// attaching or replacing a node.
 func (n *instance) openJobs() {
 	n.jobs = jobs.New(jobs.Config{
 		Self:           n.id,
@@ -165,6 +167,7 @@ func (n *instance) openStatus() {
 	n.servers.eventReporter = status.NewEventReporter(n.status, n.process.events)
 }
 
+// newWatchServer creates the server through which gateways follow the topology, flush and list keys.
 func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 	return watch.NewServer(watch.ServerConfig{
 		UpdateSince:      n.members.UpdateSince,
@@ -189,6 +192,8 @@ func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 }
 
 // FencedNetwork is a Config.Network that emulates the peer handshake.
+// A disaster recovery changes the cluster ID, so the handshake rejects (fences) the nodes that took no part.
+// The network gets this node's cluster ID from the Participant.
 type FencedNetwork interface {
 	SetParticipant(*recovery.Participant)
 }

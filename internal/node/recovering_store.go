@@ -13,6 +13,7 @@ import (
 )
 
 // spaceRetryDelay is the time between attempts to open or copy a store on a full disk.
+// An attempt may copy much of the store before it fails, and the operator needs time to free space.
 const spaceRetryDelay = 10 * time.Second
 
 // recoveringStore implements recovery.Store. It opens the node's store for a recovery, in which the

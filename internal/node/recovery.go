@@ -20,6 +20,7 @@ import (
 // with 'unkai recover', or by starting nodes on snapshots with --restored.
 
 // openJournal finishes a committed recovery, and rejects a node that a recovery has fenced.
+// The journal persists the progress of a recovery across restarts (recovery.Journal).
 func (n *instance) openJournal() error {
 	journal, installed, err := recovery.OpenJournal(n.data.dir)
 	if err != nil {

@@ -60,6 +60,9 @@ func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 }
 
 // openRepair creates the repairer, the sweeper and the scrubber. It needs the coordinators.
+// The repairer runs anti-entropy repair. The sweeper expires items and purges tombstones. The scrubber reads
+// the store in the background to find corrupt records. A pair digest covers all buckets that two nodes share,
+// so one comparison can show that none of them needs repair.
 func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 	p.Repairer = &repair.Repairer{
 		Gate:            p.Gate,

@@ -15,6 +15,9 @@ var ErrDrained = membership.ErrDrained
 //
 // The order matters. The node finishes its own clients' requests while it still serves its peers. It
 // closes the store only after all users of the store have stopped, and the HTTP server last.
+//
+// An instance is one run of the node's components (instance.go). The checkpoint that close saves spares the
+// next start a scan of the store (checkpoint.go).
 func (n *instance) close(ctx context.Context) error {
 	n.process.setPhase("stopping")
 	if n.process.Err() != nil {

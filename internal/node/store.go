@@ -106,6 +106,8 @@ func (d *localData) openDiskStore(ctx context.Context) error {
 const coverageLifetime = 30 * time.Second
 
 // tryRejoin reports whether the managers have started a new incarnation in time.
+// An incarnation is a node's life with one copy of its data. The managers are the nodes that decide each
+// topology by majority vote.
 func (d *localData) tryRejoin(ctx context.Context) (bool, error) {
 	limited, cancel := context.WithTimeout(ctx, coverageLifetime)
 	defer cancel()
