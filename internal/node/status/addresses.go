@@ -24,6 +24,7 @@ func (c *SelfCheck) countMembers() (counts memberCounts) {
 
 // listAddressWarnings returns LoopbackNames while this node has no peers. Peers on other hosts make it an
 // impairment, and peers on this host show that it is intended.
+// An impairment is something that a running node cannot do. SelfCheck.ListImpairments reports that case.
 func (c *SelfCheck) listAddressWarnings() []string {
 	if c.LoopbackNames == "" || c.countMembers() != (memberCounts{}) {
 		return nil

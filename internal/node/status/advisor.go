@@ -11,6 +11,7 @@ import (
 )
 
 // connectSeconds is how long a starting node may take to reach the others.
+// Until then the Advisor advises waiting, because healthy peers would appear to be down.
 const connectSeconds = 2
 
 // Advisor chooses the operator's next step after a failure. Set all fields. 'unkai status' prints that
@@ -36,6 +37,8 @@ func (a *Advisor) advise(s *api.Status) api.RecoveryAdvice {
 }
 
 // chooseNextStep returns the most urgent step while no recovery runs, or nil if none is needed.
+// A recovery merges the records of the surviving nodes after a disaster. A quarantined node waits for a peer to
+// confirm that its data directory is current.
 func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.NextStep {
 	top := a.Members.KnownTopology()
 	if top == nil {

@@ -69,6 +69,8 @@ func (s *EventReporter) Events(ctx context.Context) (api.EventList, error) {
 	return out, nil
 }
 
+// jobEvents returns the events for a job's start and, if it has ended, its end. A job is a change to the
+// cluster that migrates buckets.
 func (s *EventReporter) jobEvents(j *api.Job) []api.Event {
 	nodes := make([]string, len(j.Nodes))
 	for i, id := range j.Nodes {
@@ -107,6 +109,7 @@ func (s *EventReporter) NodeAddress(id unkai.NodeID) string {
 }
 
 // WatchNodes adds an event whenever a member goes down or comes back, until ctx ends.
+// A boot ID identifies one run of a node's process.
 func (s *EventReporter) WatchNodes(ctx context.Context) {
 	// The boot ID of each member that this node has reached, or 0 while the member is down. A new
 	// boot ID reveals a restart between two checks.

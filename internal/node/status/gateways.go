@@ -20,6 +20,7 @@ const (
 	reportTTL   = 15 * time.Second
 	baselineTTL = time.Minute
 	// Limits for the reports, which come from other processes.
+	// The table ignores further gateways and truncates longer texts, which bounds its memory.
 	maxGateways        = 8192
 	maxReportText      = 255
 	maxGatewayProblems = 4 // In a status

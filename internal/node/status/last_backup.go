@@ -14,6 +14,8 @@ import (
 // time, so it is lost only if all nodes are down at once.
 
 // lastBackupSyncInterval is how often a node exchanges the time with the managers.
+// The managers are the few nodes that decide each topology. The exchange can be rare, because RecordBackup
+// notifies the reachable nodes at once.
 const lastBackupSyncInterval = 30 * time.Second
 
 // RecordBackup records on all reachable nodes that a backup of all keys has just completed.

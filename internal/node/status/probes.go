@@ -11,8 +11,14 @@ import (
 	"unkai/internal/api"
 )
 
+// A probe opens a new connection to a peer, runs the handshake and closes the connection. Open connections
+// outlive certificates and firewall rules, so such a fault would otherwise show only after a restart. The
+// prober reports it as an impairment: something that a running node cannot do. SelfCheck.Run calls step once
+// per second.
+
 const (
 	// probeInterval is the time between probes while they succeed. Otherwise each step probes.
+	// Each probe costs a new connection, including its TLS handshake.
 	probeInterval = 5 * time.Second
 	// minFailedProbes outlasts the time in which the failure detector finds a paused or stopped peer.
 	minFailedProbes = 3

@@ -25,6 +25,7 @@ const (
 
 // maxDiagnostics limits the concurrent calls of diagnosticsMethod. Each collects profiles, which is costly
 // for a node that may already be struggling.
+// The node rejects further calls.
 const maxDiagnostics = 2
 
 // processReport describes a node's process: its version, resource usage and view of outages.

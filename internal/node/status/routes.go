@@ -101,6 +101,8 @@ func listReplicas(top *topology.View) [][]int {
 
 // listNamespaces returns the namespaces whose keys are routed differently than they would be without
 // the namespace.
+// A namespace is a key prefix with its own settings. Its home zone coordinates its keys. With hash tags, all
+// keys with the same tag share one record, which is called a group.
 func listNamespaces(top *topology.View) []routes.Namespace {
 	var table routes.Table
 	for i := range top.Namespaces {

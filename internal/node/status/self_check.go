@@ -103,6 +103,7 @@ func (c *SelfCheck) Run(ctx context.Context) {
 
 // WatchSiblings looks for keys with many siblings until ctx ends. It is separate from Run, because it reads
 // from a disk that may hang.
+// Siblings are the conflicting versions of an always-writable (eventually consistent) key.
 func (c *SelfCheck) WatchSiblings(ctx context.Context, local *replica.Local) {
 	for range wait.Ticks(ctx.Done(), time.Second) {
 		var largest *replica.CrowdedKey

@@ -30,6 +30,7 @@ type metricsAddresses struct {
 }
 
 // NodeTargets implements api.ProcessInspector. It lists nodes that are down too.
+// It omits retired nodes, which were replaced and remain members only to hand off their writes.
 func (s *Reporter) NodeTargets(ctx context.Context) ([]api.TargetGroup, error) {
 	top := s.Members.Topology()
 	if top == nil {
