@@ -61,6 +61,8 @@ func (l lane) isGateway() bool { return l == laneGatewaySmall || l == laneGatewa
 //
 // Later versions may append fields, which readers ignore. The first byte distinguishes this
 // protocol from others on the same port.
+//
+// The lineage lists other IDs of the listener's cluster, whose ID changes in a disaster recovery (lineage.go).
 type hello struct {
 	minVersion, maxVersion uint8
 	lane                   lane

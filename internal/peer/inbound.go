@@ -14,6 +14,8 @@ const (
 )
 
 // errStalled rejects the requests beyond those limits; see Config.IsStalled.
+// A node is stalled while it cannot complete writes. It keeps reading then, because heartbeats and status
+// requests would otherwise wait behind requests that never finish.
 var errStalled = errors.New("this node is not completing its requests; its disk may hang")
 
 // inbound is a connection dialed by another node, which sends its requests over it.

@@ -9,6 +9,7 @@ import (
 )
 
 // summaryCheckTicks is how often monitorConns checks whether a summary of outages is due; see outageLog.
+// The check locks the state of every peer, so it does not run at each tick.
 const summaryCheckTicks = int64(time.Second / tick)
 
 // monitorConns is the Transport's timer goroutine. On each wakeup it expires calls, sends pings and

@@ -23,6 +23,10 @@ const (
 //
 // Each call in flight has a slot. Three events can complete it: its response (handleResponse), its deadline
 // (expireCalls) and the end of the connection (failCalls).
+//
+// A bulk connection carries large calls and transfers, so that they do not delay the others. A node that stops
+// sends a final frame, which means that it has not executed the calls without a response. A probe is an empty
+// request that measures the round trip (round_trip.go). A tick is 10 ms (clock.go).
 type outbound struct {
 	framedConn
 	remote       *remote

@@ -20,6 +20,7 @@ const (
 )
 
 const (
+	// More samples would hide longer stalls, but the estimate would follow a slower route later.
 	roundTripSamples = 8 // The estimate is the minimum of this many samples
 	initialSamples   = 3 // Taken even if the connection is idle, because a handshake can be slow
 	// A sample above twice the estimate plus this margin suggests that the route has changed.
@@ -31,6 +32,7 @@ const (
 	// inflate the first sample.
 	maxRoundTrip = time.Second
 	// The long-term minimum covers the samples of the current and the previous window.
+	// It takes minutes to rise, so it excludes the queueing of a shorter overload.
 	minimumWindow = 2 * time.Minute
 )
 
@@ -94,6 +96,7 @@ func (t *Transport) recordClientCall(kind Kind, now int64) {
 // Gateways and the nodes of a large cluster have many idle connections, so they probe only while
 // they serve clients. They then probe every connected node, because a node that appears too far
 // away receives no calls.
+// A tick is 10 ms. Only the small connection, which carries the ordinary calls, is probed.
 func (o *outbound) maybeProbe(now, interval int64) {
 	if o.bulk || !o.up.Load() || o.probeSentAt.Load() != 0 {
 		return

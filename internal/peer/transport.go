@@ -31,6 +31,7 @@ type Config struct {
 	// cannot connect if they have different nonzero IDs.
 	ClusterID func() uint64
 	// Lineage, if set, returns the lineage to present to a dialer.
+	// A lineage lists other IDs of this cluster, whose ID changes in a disaster recovery.
 	Lineage func(dialer unkai.NodeID) Lineage
 	// OnMismatch, if set, is called when a dialed node has another cluster ID.
 	OnMismatch func(Mismatch)
@@ -74,6 +75,9 @@ type Config struct {
 // It keeps a remote for each known node, which dials and redials that node's outbound connections
 // (remote.go). It accepts the inbound connections on which other nodes send their requests (accept.go). One
 // goroutine runs all timers (monitor.go). The package comment describes the path of a call.
+//
+// A lane is the purpose of a connection: small calls, bulk data or discovery. A boot ID identifies one run of a
+// node's process.
 type Transport struct {
 	cfg              Config
 	serverTLS        *tls.Config // Config.TLS, extended to accept gateways; nil without TLS
@@ -229,6 +233,7 @@ func (t *Transport) SupportsRecovery(id unkai.NodeID) bool {
 }
 
 // SupportsPrograms reports whether a node, when it was last connected, accepted operations with programs.
+// A program is Redis commands or a script that the key's coordinator runs as one operation.
 func (t *Transport) SupportsPrograms(id unkai.NodeID) bool {
 	r := (*t.peers.Load())[id]
 	return r != nil && r.maxVersion.Load() >= programsVersion
