@@ -83,6 +83,9 @@ func (m *Monitor) CanSkip(id unkai.NodeID) bool {
 // publish replaces the view, and reports whether a handover starts. One also starts when an avoided
 // node returns, because that node still coordinates its keys. The absentees count as slow without a
 // finding; see slowness.Detector.Absentees.
+//
+// In a handover, another replica starts to coordinate a node's keys. An absentee is a disconnected node that
+// would be slow if it returned now.
 func (m *Monitor) publish(top *topology.Placement, findings []slowness.Finding, absentees []unkai.NodeID) bool {
 	old := m.view.Load()
 	if len(old.findings)+len(old.members.slow)+len(findings)+len(absentees) == 0 {
@@ -123,6 +126,7 @@ func (m *Monitor) publish(top *topology.Placement, findings []slowness.Finding, 
 }
 
 // isReceiver reports whether a running or queued migration copies buckets to a node.
+// Replica sets refer to a node by its seat, which is its Paxos proposer ID (unkai.Seat).
 func isReceiver(top *topology.Placement, id unkai.NodeID) bool {
 	n, _ := top.Node(id)
 	return slices.ContainsFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool {
