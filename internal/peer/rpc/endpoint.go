@@ -11,6 +11,7 @@ import (
 )
 
 // Endpoint sends and serves the calls of one node.
+// A request is a JSON object whose only key is the name of the method (method.go).
 type Endpoint struct {
 	self     unkai.NodeID
 	network  peer.Network
@@ -20,6 +21,7 @@ type Endpoint struct {
 }
 
 // pool limits the concurrent requests of one blocking method.
+// Such a method waits for a long time, and would otherwise occupy the workers that all methods share.
 type pool struct {
 	method string
 	prefix []byte        // of every request of the method
