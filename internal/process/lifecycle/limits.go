@@ -11,6 +11,7 @@ import (
 )
 
 // The lowest values that --max-value (in bytes) and --request-timeout accept.
+// The peer transport checks its deadlines in steps of 10 ms, so it could not enforce a shorter timeout.
 const (
 	minMaxValue       = 1 << 10
 	minRequestTimeout = 10 * time.Millisecond
@@ -28,6 +29,7 @@ type ClientLimits struct {
 }
 
 // DefaultClientLimits returns the default limits.
+// The value size and the number of connections are memcached's defaults.
 func DefaultClientLimits() ClientLimits {
 	return ClientLimits{MaxValue: 1 << 20, MaxConns: 1024, RequestTimeout: 2 * time.Second}
 }
