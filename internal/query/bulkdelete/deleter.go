@@ -89,6 +89,7 @@ const (
 	maxRunning = 64
 	// pageKeys is the number of keys that a delete lists at a time, and batchKeys the number that it
 	// deletes in one batch.
+	// Larger values would need fewer round trips, but more memory. A delete reports its progress once per page.
 	pageKeys  = 2048
 	batchKeys = 256
 	// retryTimeout is long enough for a failover.
@@ -99,6 +100,7 @@ const (
 	probeTimeout = 200 * time.Millisecond
 	// maxDeleteFlushes keeps deletes, whose prefixes any client can choose, from using up the
 	// topology's entries for --flush-prefix.
+	// Beyond it, a delete that cannot check every replica fails instead of falling back to a flush.
 	maxDeleteFlushes = topology.MaxPrefixFlushes / 4
 )
 
