@@ -17,10 +17,14 @@ import (
 // This file is the garbage collector for stale index entries. A collection takes the dirty set, scans
 // all entries, and looks up the records of the suspects: the entries with a dirty hash or in a
 // dropped bucket. It removes those whose record no longer has the term.
+//
+// An index entry pairs a term, which is an indexed value, with the hash of a key. Writes never remove
+// entries. They add the hash of a record that has lost a term to the dirty set (dirty.go).
 
 const (
 	// gcInterval is how often the Maintainer checks for garbage. It collects once the dirty records
 	// number an eighth of all entries, and at least minDirty.
+	// Each collection scans all entries, so it must find enough garbage to be worth that scan.
 	gcInterval = 10 * time.Second
 	minDirty   = 100
 	// gcBatchSize is the number of suspects checked together. It is large so that several share a

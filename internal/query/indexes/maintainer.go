@@ -56,6 +56,9 @@ type File interface {
 // pairs a term, which is an indexed value, with the hash of a key. The store writes the entries of each new
 // record, through the indexer that the Maintainer installs. The Maintainer backfills those of the existing
 // records, one bucket at a time.
+//
+// Writes never remove entries. A record that has lost a term is dirty until a collection, which is one run of
+// the garbage collector (gc.go), removes its stale entries.
 type Maintainer struct {
 	Config
 	changed  wait.Signal          // Wakes Run
@@ -99,6 +102,7 @@ const (
 	// a larger one would delay clients for longer.
 	sliceBytes = 4 << 20
 	// averageWindow is the number of buckets in the moving average of the build time.
+	// The average estimates the remaining time, which one slow bucket should not change much.
 	averageWindow = 16
 )
 

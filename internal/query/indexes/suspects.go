@@ -11,6 +11,10 @@ import (
 	"unkai/internal/store"
 )
 
+// An entry of a secondary index pairs a term, which is an indexed value, with the hash of a key. The entry is
+// stale if the record no longer has the term. A suspect is an entry that may be stale. The garbage collector
+// (gc.go) looks up the record of each suspect before it removes the entry.
+
 // checksumTable finds the keys that may have stale entries, using one sequential scan of the
 // records and one of the entries. On disk that is many times faster than looking up the record of
 // each entry.
@@ -22,6 +26,7 @@ import (
 type checksumTable []uint16
 
 // maxChecksumSlots limits a checksumTable to 8 MiB.
+// In a larger store more keys share a slot, which adds false suspects.
 const maxChecksumSlots = 1 << 22
 
 func (s checksumTable) slotOf(hash uint64) *uint16 { return &s[hash%uint64(len(s))] }

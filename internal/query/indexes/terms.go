@@ -87,6 +87,8 @@ func (s indexSet) coversKey(key []byte) bool {
 	return false
 }
 
+// appendRecord appends the terms of r. A record with CausalMeta belongs to an always-writable (eventually
+// consistent) key, and may hold several conflicting versions (siblings).
 func (x *index) appendRecord(dst []store.Term, r *store.Record) []store.Term {
 	switch {
 	case len(r.CausalMeta) > 0:
