@@ -20,6 +20,7 @@ import (
 // looks up their keys. These keys are only candidates: the requester reads each one and tests its value.
 
 // Indexes gives access to this node's secondary indexes.
+// An index entry pairs a term, which is an indexed value, with the hash of a key.
 type Indexes interface {
 	// IsBuilt reports whether an index covers all records on this node.
 	IsBuilt(number uint32) bool
@@ -30,12 +31,14 @@ type Indexes interface {
 const (
 	// maxHashes limits the hashes that one condition yields for a response. The replica holds the hashes of
 	// all conditions in memory together.
+	// With more matches, the response covers a shorter hash range, and the requester continues from its end.
 	maxHashes = 1 << 16
 	// entriesPerKey is the cost of listing one key, in index entries read.
 	entriesPerKey = 8
 	// entrySize is the approximate size of an index entry, in bytes.
 	entrySize = 64
 	// lookupBatchSize is the maximum number of hashes that one scan of the store looks up.
+	// lookUpKeys checks lookupTimeout only between scans.
 	lookupBatchSize = 1024
 	// lookupTimeout limits the key lookups for one response, because the caller times out soon
 	// after.

@@ -85,6 +85,7 @@ func (l *Lister) handleChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) 
 }
 
 // ChangedKeys iterates over the keys in a replica's change journal for one bucket.
+// A group is the one record that holds all keys with the same hash tag (groups.go).
 type ChangedKeys struct {
 	bucketListing
 	backup    BackupID
@@ -145,6 +146,8 @@ func (ck *ChangedKeys) fetchPage(ctx context.Context, hashes store.HashRange) er
 }
 
 // applyDeltas adds the journal's digest deltas to earlier digests.
+// A range's digest is the sum of its records' digests, and a delta is the change of one record's digest. If the
+// result equals the current digest, the journal explains all changes in that range.
 func (ck *ChangedKeys) applyDeltas(to *Digests) {
 	for in := wire.NewReader(ck.deltas); in.Len() > 0; {
 		i := to.sliceIndex(in.U64())

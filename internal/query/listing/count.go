@@ -13,6 +13,7 @@ const (
 	// sampleSize keys give an estimate that is accurate to 2%.
 	sampleSize = 10_000
 	// countTimeout is the time after which an estimate uses the sample that it has.
+	// A rare prefix would otherwise need a scan of all keys. A smaller sample widens the reported margin.
 	countTimeout = 4 * time.Second
 )
 

@@ -22,6 +22,7 @@ import (
 const extraDepth = 2
 
 // BucketDiff describes how a bucket has changed since earlier digests were taken.
+// A change journal is a replica's list of the keys that changed since the backup's previous run (changes.go).
 type BucketDiff struct {
 	Digests
 	ChangedRanges []store.HashRange // As returned by Digests.ChangedSince
@@ -35,6 +36,8 @@ type BucketDiff struct {
 
 // AddChangedGroups adds a range for each changed group to ChangedRanges. Call it after ChangedKeys has
 // returned its last page.
+// A group is the one record that holds all keys with the same hash tag. It does not show which of them were
+// deleted, so the backup must replace its whole range.
 func (d *BucketDiff) AddChangedGroups() {
 	if d.ChangedKeys == nil || len(d.ChangedKeys.groups) == 0 {
 		return

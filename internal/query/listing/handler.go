@@ -149,6 +149,8 @@ func (l *Lister) isMember(b unkai.Bucket, e unkai.Epoch) bool {
 }
 
 // listScan builds a replica's response to MsgListKeys or MsgChanges.
+// A group is the one record that holds all keys with the same hash tag (groups.go). A raw value is the index
+// terms that a client supplied, followed by the value (package terms).
 type listScan struct {
 	listRequest
 	top     *topology.View

@@ -9,6 +9,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file encodes the messages with which a node lists the records of one bucket on a replica. A response
+// that reaches a limit ends early. It covers the hashes up to which it omits no record. A raw value is the
+// index terms that a client supplied, followed by the value (package terms).
+
 // A MsgListKeys request, after the kind, the bucket and its epoch (sizes in bytes):
 //
 //	8 first hash   8 last hash   1 flags   4 max records   4 max bytes
@@ -45,6 +49,7 @@ const (
 const (
 	// maxPrefixes limits the prefixes that a replica accepts in one request. The replica compares each scanned
 	// key with all of them.
+	// A request with more is malformed.
 	maxPrefixes = 1024
 	// keyOverhead is the approximate size of a listed key, excluding the key and value bytes.
 	keyOverhead = 64

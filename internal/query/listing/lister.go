@@ -137,6 +137,10 @@ func clampLimit(n, fallback, limit int) int {
 
 // pager builds one page of a listing. It works in steps, each of which lists one or more buckets
 // concurrently.
+//
+// A listing is sparse if a step finds almost no keys. Each node may then search many buckets in one request
+// (sparse.go). The distance factor grows with the round trip to the farthest reachable node
+// (bucketrpc.Client.DistanceFactor).
 type pager struct {
 	*Lister
 	query          unkai.List

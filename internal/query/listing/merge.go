@@ -24,6 +24,10 @@ const (
 
 // bucketListing lists the keys of one bucket. It merges the replicas' responses key by key. A key is
 // certain if their records decide its value. Any other key is read as a client would read it.
+//
+// A strong key is a Paxos register, whose record is chosen once a write quorum has accepted it. An
+// always-writable key is eventually consistent. A group is the one record that holds all keys with the same
+// hash tag (groups.go).
 type bucketListing struct {
 	*quorumCall
 	query *unkai.List

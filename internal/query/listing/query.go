@@ -25,6 +25,10 @@ const (
 // queryPager builds one page of keys whose values match the conditions. Replicas return candidates
 // from their indexes. The pager reads each candidate as a client would, and tests the conditions on
 // the value.
+//
+// A query is broad if so many index entries match that a scan of all keys is cheaper (Lister.entryBudget). A
+// sparse listing uses a queryPager without conditions to find a rare prefix (sparse.go). A group is the one
+// record that holds all keys with the same hash tag (groups.go).
 type queryPager struct {
 	pager
 	where []terms.Condition

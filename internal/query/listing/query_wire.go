@@ -12,6 +12,10 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// This file encodes the messages with which a node queries the secondary indexes of another node. A term is
+// an indexed value in a fixed-size encoding (package terms). A request without conditions searches for keys
+// by prefix alone (sparse.go).
+
 // A MsgQuery request, after the kind (sizes in bytes):
 //
 //	4 topology epoch   8 first hash   8 last hash   4 max keys   4 max bytes
@@ -42,6 +46,7 @@ type queryRequest struct {
 
 // maxRanges limits the term ranges that a replica accepts for one condition. Each range needs its own scan
 // of the index.
+// A request with more is malformed.
 const maxRanges = 16
 
 func (q *queryRequest) appendTo(b []byte) []byte {

@@ -35,6 +35,9 @@ var (
 // quorumCall sends one request to the replicas of a bucket, under one topology. Listings and backups use
 // it. It waits for enough replicas that the responses include every acknowledged write of a strong key.
 // Only one replica returns the values, and the others return their versions.
+//
+// Strong keys are linearizable. Always-writable keys are eventually consistent, so a write may be on only one
+// replica. The members of a bucket are its current replicas, followed by those to which it is migrating.
 type quorumCall struct {
 	*Lister
 	// body encodes the request after the bucket and its epoch. values is true for the replica that

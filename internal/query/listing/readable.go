@@ -27,6 +27,9 @@ type ReadablePage struct {
 // ListReadable lists keys with their raw values and siblings from a range within one bucket. Unlike
 // ListPage, it continues after a key that it cannot read. It fails at once if the bucket lacks a
 // quorum. It may take long, and calls keepAlive repeatedly while it runs.
+//
+// A key is uncertain if the replicas' records do not decide its value, so it needs a read (merge.go). A raw
+// value includes the index terms that a client supplied. Siblings are the conflicting versions of a key.
 func (l *Lister) ListReadable(ctx context.Context, hashes store.HashRange, prefixes [][]byte, keepAlive func() error) (ReadablePage, error) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
