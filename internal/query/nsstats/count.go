@@ -21,6 +21,8 @@ import (
 // A namespace may change its consistency mode only while it is empty. The node that runs such a change
 // (package jobs) therefore has every member count its keys. A count scans the whole store, so it runs in
 // the background and the caller polls it.
+// A namespace is a key prefix with its own settings. A group is the one record that stores all the keys with
+// the same hash tag (package hashtag).
 
 // CountRequest asks a node how many keys of a namespace it stores, including hints. The response
 // has the same type. The caller repeats the request with the same ID until the response is Done.
@@ -107,6 +109,7 @@ func (q *CountRequest) isSame(o *CountRequest) bool {
 const stoppingMessage = "the node is stopping"
 
 // hintsPollInterval is how often a count checks whether the hint store has opened.
+// It also bounds how long a replaced request keeps waiting for that store.
 const hintsPollInterval = 100 * time.Millisecond
 
 func (c *Counter) isCurrent(q *CountRequest) bool {
