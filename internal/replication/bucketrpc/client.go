@@ -72,7 +72,7 @@ type Throttle interface {
 type Counters struct {
 	Installed     atomic.Int64 // records installed locally
 	Sent          atomic.Int64 // records that this node sent and other replicas installed
-	Rounds        atomic.Int64 // keys that needed a round
+	Rounds        atomic.Int64 // keys passed to EnsureReplicated
 	Failed        atomic.Int64 // records that the local replica failed to install
 	BytesSent     atomic.Int64 // in requests
 	BytesReceived atomic.Int64 // in responses
@@ -132,7 +132,7 @@ type InstallResult uint8
 const (
 	AlreadyStored   InstallResult = iota // the replica already had this version or a later one
 	Installed                            // the replica stored the record
-	InstallRejected                      // a higher ballot was promised; the key needs a round
+	InstallRejected                      // a higher ballot was promised; the key needs a CASPaxos round
 	InstallFailed                        // the store failed or the epoch has changed; retry later
 )
 

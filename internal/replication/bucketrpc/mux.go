@@ -26,6 +26,7 @@ type BucketHandler func(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]b
 
 // Fence returns a Handler that reads the bucket and epoch of a request. It calls handle if this node
 // serves them, and responds with StatusFenced otherwise.
+// The epoch is the version of the bucket's route, so the check rejects a sender that assumes other replicas.
 func (c *Client) Fence(serves func(unkai.Bucket, unkai.Epoch) bool, handle BucketHandler) Handler {
 	return func(in *wire.Reader) ([]byte, error) {
 		b, epoch := ReadBucketRef(in)
