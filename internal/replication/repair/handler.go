@@ -81,6 +81,8 @@ func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch)
 }
 
 // handleListVersions returns the versions of the records below some tree nodes, once they are durable.
+// If the list reaches maxListBytes, it responds with StatusTooLarge, so that the caller can request fewer
+// nodes.
 func (r *Repairer) handleListVersions(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	level, nodes := readNodes(in)
 	if err := in.Finish(); err != nil {

@@ -16,6 +16,8 @@ import (
 // Two nodes compare one digest over the Merkle tree roots of all the buckets that they share. While it matches
 // and nothing changes, they repeat that only every pairDigestTTL, so idle nodes rarely wake each
 // other. If it differs, they compare the roots individually.
+// A pass compares the buckets that this node leads with their other replicas (pass.go). A bucket is verified
+// when it is found equal on all its current replicas.
 
 // pairDigestTTL is how long a matching digest stays valid if nothing changes. A replica that misses a
 // write unnoticed can lack it for this long.
@@ -35,6 +37,7 @@ type nodePair struct {
 }
 
 // hasValidMatch reports whether the last match is recent and nothing has changed since.
+// The timestamp is logical: it changes when the replicas must be compared again, as after a failover.
 func (p *nodePair) hasValidMatch(digest, timestamp uint64, now time.Time) bool {
 	isRecent := !p.matchedAt.IsZero() && now.Sub(p.matchedAt) < pairDigestTTL
 	return isRecent && p.matchedDigest == digest && p.timestamp == timestamp

@@ -44,6 +44,8 @@ type comparison struct {
 // runPass compares and repairs the buckets that this node leads, or only those in a requested
 // repair. Unless catchingUp is set, most differences are writes in flight, and examining them faster
 // would only add traffic.
+// An operator starts a requested repair with "unkai repair" (request.go). passSchedule sets catchingUp when
+// replicas are likely to differ, as after a node returns.
 func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) {
 	top := r.View()
 	comparisons := r.startComparisons(top, requestedOnly)

@@ -15,6 +15,7 @@ import (
 
 // This file asks the other replicas whether tombstones may be purged, that is, removed from the store.
 // Purging one too early would let a replica that missed the delete bring the old value back.
+// A sweep is the background work that finds the tombstones to purge (package sweep).
 
 // A replica's response for one tombstone of MsgCanPurge.
 const (

@@ -22,6 +22,8 @@ import (
 // This file repairs the records below the differing leaves of a bucket's Merkle trees. A version that a
 // write quorum holds is chosen, and is copied directly. Any other difference needs a CASPaxos round.
 // The variables w and from are indexes in session.replicas, where 0 is this node.
+// A session is the repair of one bucket (session.go). A bucket's minimum ballot is a replica's Paxos promise
+// for all keys that have no record. Purging a tombstone raises it.
 
 // keyDiff describes how the replicas differ on one key.
 type keyDiff struct {

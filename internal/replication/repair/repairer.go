@@ -32,6 +32,7 @@ type Repairer struct {
 	// OnBucketEqual is called when all reachable replicas of a bucket are equal. The timestamp is
 	// the value of Timestamp when the comparison started, and all is true if every replica took
 	// part. Both functions may be nil.
+	// Timestamp is a logical time. It changes when the replicas must be compared again, as after a failover.
 	OnBucketEqual func(b unkai.Bucket, at unkai.Epoch, timestamp uint64, all bool)
 	Timestamp     func() uint64
 	// NeedsComparison, if not nil, selects buckets that this node compares although it does not lead
@@ -55,11 +56,13 @@ type Repairer struct {
 
 const (
 	// passInterval is the minimum time between the starts of full passes. See passSchedule.
+	// A shorter interval finds a missed write sooner, but sends more requests.
 	passInterval = time.Second
 	// maxSessions limits the concurrent sessions. A pass that catches up with a distant replica
 	// multiplies it by the distance factor for small buckets. Each session holds version lists in memory.
 	maxSessions = 8
 	// maxRate limits the average bytes per second of all sessions together.
+	// It also applies while the adaptive throttle sets no limit. A session above it waits.
 	maxRate = 32 << 20
 	// maxCopyBytes limits the estimated bytes of the records in flight, which allows maxRate at a
 	// round trip of 250 ms. A message counts as at least minCopyBytes.

@@ -13,6 +13,9 @@ import (
 // This file tracks the repairs that an operator requests with "unkai repair". A request does no work
 // itself. It makes the passes run more often, and collects their results until each of its buckets is
 // equal on all replicas or has timed out.
+// A pass compares the buckets that this node leads with their other replicas (pass.go). A bucket's leader is
+// its first reachable current replica. A round is a CASPaxos round on one key, or a merge for an
+// always-writable key.
 
 // Report is one node's progress in a requested repair. It covers the buckets that the node leads.
 type Report struct {
@@ -44,11 +47,13 @@ type UnrepairedBuckets struct {
 
 const (
 	// requestPause is the pause between passes while a requested repair is running.
+	// It is far below passInterval, because an operator is waiting.
 	requestPause = 100 * time.Millisecond
 	// minRequestDuration keeps a repair open in case this node becomes the leader of buckets whose
 	// leader has just gone down.
 	minRequestDuration = time.Second
 	// restoreTimeout is how long a repair waits for the next corrupt record to be restored.
+	// It exceeds the Restorer's shortest wait between two requests for a new epoch.
 	restoreTimeout = minRenewalBackoff + 5*time.Second
 	// maxRequests limits the repairs that a node remembers, running or finished. A report stays in memory
 	// until a newer repair replaces it.
@@ -73,6 +78,7 @@ const (
 )
 
 // reasonTimeout is how long each reason may persist before a bucket is reported as unrepaired.
+// It is long where waiting helps, as for a tree that is being rebuilt, and short for a replica that is down.
 var reasonTimeout = [...]time.Duration{
 	reasonDiffers:     time.Minute,
 	reasonUnreachable: time.Second,

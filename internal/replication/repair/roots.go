@@ -21,6 +21,7 @@ type rootInfo struct {
 // root is the digest at the top of a bucket's Merkle tree, so equal roots mean equal records. This is the
 // first step of a repair pass, and one request to a replica covers all the buckets that it shares with this
 // node.
+// A comparison is the work of one pass on one bucket (pass.go). It is incomplete if a replica takes no part.
 func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 	shared := map[unkai.NodeID][]int{} // by replica, the indexes of its comparisons
 	var order []unkai.NodeID

@@ -11,6 +11,7 @@ import (
 const (
 	// While clients write, a pass sends a request to every peer that shares a bucket with this node.
 	// A node with many peers therefore skips ticks, and sends about requestsPerTick on average.
+	// maxTicksPerPass bounds the time between passes, however many peers there are.
 	requestsPerTick = 2
 	maxTicksPerPass = 10
 	// passesAfterEvent is how many passes run without skipping after a change of the topology or
@@ -24,7 +25,7 @@ const (
 type passSchedule struct {
 	// The state at the previous tick.
 	epoch     unkai.Epoch
-	timestamp uint64
+	timestamp uint64 // Repairer.Timestamp, a logical time that a failover changes
 	reachable []unkai.NodeID
 
 	skippedTicks int         // since the last full pass

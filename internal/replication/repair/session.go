@@ -111,6 +111,7 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comp
 
 // isRecentlyVerified reports whether the bucket was verified, or first compared, within
 // busyLeafGracePeriod.
+// A bucket is verified when it is found equal on all its current replicas.
 func (s *session) isRecentlyVerified() bool {
 	v := &s.verified[s.bucket]
 	v.mu.Lock()

@@ -8,6 +8,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file encodes the messages of anti-entropy repair, which handler.go serves. A tree node belongs to a
+// bucket's Merkle tree. A bucket's minimum ballot is a replica's Paxos promise for all keys that have no
+// record.
+
 // Request formats, with sizes in bytes. A request starts with its kind. All but MsgRoots continue
 // with a bucket and its epoch. A list starts with a 4-byte length.
 //
@@ -42,6 +46,8 @@ const (
 )
 
 // Message size limits. A response may exceed them by one record.
+// They bound the memory for one message. Senders split their requests, and receivers reject more keys or tree
+// nodes as malformed. A version list that reaches its limit is replaced by bucketrpc.StatusTooLarge.
 const (
 	maxListBytes   = 4 << 20  // of a MsgListVersions response
 	maxRecordBytes = 1 << 20  // of the records in a message
@@ -71,7 +77,7 @@ type entry struct {
 	hash     uint64
 	key      []byte
 	record   store.Record
-	fetched  bool
+	fetched  bool // a client has read the item
 	accessed uint32
 }
 
