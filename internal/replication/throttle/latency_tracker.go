@@ -7,10 +7,16 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
+// This file measures how much a background copy slows clients down, so that rateController can adjust its
+// rate. A batch is a group of client operations that run together. A sample holds the measurements of one
+// interval. A job migrates buckets between nodes. minRate is the lowest copy rate while no receiving node is
+// slow.
+
 const (
 	// decayWindow is the period that the p99 covers, so that a short stall has little effect.
 	decayWindow = 4 * time.Second
 	// The baseline needs minSamples samples and uses at most maxSamples.
+	// A median of fewer samples would follow a burst, and one of more would lag behind a change of the load.
 	minSamples, maxSamples = 4, 30
 	// During a job, the baseline is at least minJobBaseline, because clients do not notice lower
 	// latencies.

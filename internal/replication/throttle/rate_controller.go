@@ -7,6 +7,9 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
+// This file computes the rate limit of background copies, such as migration and repair. A receiver is a node
+// to which this node copies records. A batch is a group of client operations that run together.
+
 const (
 	// Latency ratios at which the rate changes. The clients' p99 latency may double, but the rate
 	// decreases earlier because measurements lag.
@@ -28,6 +31,7 @@ const (
 	// Fewer batches give no usable p99.
 	minLoadBatches = 20
 	// The increase of the rate doubles for each stepDoublingTime of low latency.
+	// The rate then recovers quickly from its minimum.
 	stepDoublingTime = 2 * time.Second
 )
 
