@@ -19,6 +19,7 @@ import (
 // This file has the steps of a migration that only always-writable keys need. A hint is a record that a
 // node stores for other nodes, and delivers later. A bucket's watermark stands for the purged tombstones of
 // its always-writable keys.
+// It consists of a ballot counter and a seat, which is a proposer ID; see unkai.Watermark.
 
 // handOffBucket stores hints for the always-writable records of a bucket that is about to be
 // dropped. With W=1 this node may have the only copy of the latest writes. Records whose Merkle

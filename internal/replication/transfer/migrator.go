@@ -25,6 +25,8 @@ import (
 // Migrator copies the local records there (sender.go). The leader of the managers polls TransferredBuckets,
 // and switches reads to the joining set once enough replicas have finished. It polls DroppedBuckets in the
 // same way.
+// The managers are the nodes that agree on the topology. A pass is one iteration of Run (scheduler.go). The
+// preferred sender is the current replica that copies a bucket first, while the others wait.
 type Migrator struct {
 	*bucketrpc.Client
 	// Buckets is the local replica.
@@ -77,8 +79,10 @@ const (
 	minPollInterval = 20 * time.Millisecond
 	maxPollInterval = 160 * time.Millisecond
 	// maxRetryInterval caps the backoff after a failure, which starts at minPollInterval.
+	// A transfer therefore resumes soon after its receiver returns.
 	maxRetryInterval = time.Second
 	// idlePollInterval is the interval between passes when there is no known work.
+	// It can be long, because NotifyChange ends the wait.
 	idlePollInterval = 10 * maxRetryInterval
 	// senderGracePeriod is how long other replicas wait for a preferred sender that cannot send
 	// yet. Usually the sender or a receiver has just not seen the new topology. Without the wait,
@@ -127,6 +131,7 @@ func (m *Migrator) TransferredBuckets() (buckets []unkai.Bucket, bytes []int64) 
 
 // transferBucket sends a bucket's records, minimum ballot and watermark for the migration that
 // started in startEpoch. It returns the size of the local copy.
+// The minimum ballot (min_ballot.go) and the watermark (handoff.go) stand for the purged tombstones.
 func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
 	top := m.Topology()
 	route := top.Route(b)

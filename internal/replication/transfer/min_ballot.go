@@ -15,6 +15,7 @@ import (
 // A bucket's minimum ballot is a replica's Paxos promise for all keys that have no record. Purging a
 // tombstone raises it. A new replica needs it too, or it could accept an old proposal and bring a deleted
 // value back.
+// The joining replicas are those to which the bucket is migrating.
 
 // sendMinBallot raises the bucket's minimum ballot on the joining replicas to the local one. It
 // tries all of them and succeeds if a quorum confirms. It must run after the records are sent: a

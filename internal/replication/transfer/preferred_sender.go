@@ -17,6 +17,8 @@ import (
 // This file keeps the current replicas of a migrating bucket from all sending the same records. The
 // preferred sender goes first. The others wait for it (skipPendingElsewhere), and then compare root
 // digests with the joining replicas (skipUpToDate).
+// The joining set is the replica set to which the bucket migrates. A bucket's minimum ballot is a replica's
+// Paxos promise for all keys that have no record.
 
 // preferredSender returns the current replica that should send a bucket first. It returns false if
 // that is this node or there is none.

@@ -18,6 +18,7 @@ import (
 // afterwards, it runs a CASPaxos round, which stores the value on a quorum of both replica sets.
 
 // newReplicas returns the members of the joining set that are not current replicas.
+// The joining set is the replica set to which the bucket migrates.
 func newReplicas(r *topology.Route) quorum.Mask {
 	return r.Write.Joining.Members &^ r.Write.Current.Members
 }

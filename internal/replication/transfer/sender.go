@@ -41,6 +41,7 @@ const (
 	maxRoundBytes = 1 << 20
 	// maxBatchBytes is the size at which a MsgTransfer request is sent. Each bucket has at most one
 	// request in flight per replica.
+	// A larger request saves round trips and fsyncs, but needs more memory for each bucket that is being sent.
 	maxBatchBytes = 256 << 10
 	// maxComparisons is how many times digests are compared before the keys that differ go through
 	// rounds. Writes that were in flight have arrived by then.
@@ -52,6 +53,8 @@ const (
 // the joining set. That includes every new replica, except for writes that a quorum accepted while
 // it was down or that it rejected in both passes of rounds. Other reachable members get the records
 // if possible.
+// A new replica is a member of the joining set that is not a current replica. The rounds run in two passes,
+// because a new replica may reject a proposal of the first pass.
 func (s *sender) transferRecords(ctx context.Context) error {
 	if err := s.Replica.Trees.EnsureTree(ctx, s.bucket, maxLevel); err != nil {
 		return err
