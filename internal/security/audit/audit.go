@@ -26,6 +26,7 @@ const (
 )
 
 // maxEvents limits the recent events of each class.
+// It bounds the memory of a Log. A new event then replaces the oldest one of its class.
 var maxEvents = [numClasses]int{classChange: 128, classRejected: 64, classState: 64, classRead: 64}
 
 // maxFieldLen limits each string of an event, in bytes. Clients choose most of them.
@@ -72,6 +73,7 @@ func New(logger *slog.Logger, now func() int64) *Log { return &Log{logger: logge
 func (l *Log) Record(e api.Event) { l.RecordIfNew(e) }
 
 // RecordIfNew is Record, and returns false if it omitted e as the repetition of a bulk read.
+// A bulk read is a listing or an export, which sends one request per page; see readFilter.
 func (l *Log) RecordIfNew(e api.Event) bool {
 	if e.IsBulkRead() && !l.reads.admit(&e, l.now()) {
 		return false

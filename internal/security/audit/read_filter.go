@@ -14,9 +14,11 @@ import (
 
 const (
 	// readWindow is how long one event stands for the later pages of a bulk read, in milliseconds.
+	// A shorter window adds more lines for one long read, and a longer one hides more repeated reads.
 	readWindow = 60_000
 	// maxReadTargets limits the prefixes that are logged for one reader in one window. An application
 	// may list another prefix for each of its requests.
+	// Further prefixes are omitted, except for the first read of all keys and the start of an export.
 	maxReadTargets = 10
 	// maxReaders limits the memory of a window. Further readers are logged each time.
 	maxReaders = 4096
