@@ -31,6 +31,7 @@ const (
 	maxPendingChecks = 32
 	// maxRejected is how many wrong passwords are cached, so that a client that keeps retrying one
 	// uses no CPU.
+	// A full cache is cleared.
 	maxRejected = 4096
 )
 

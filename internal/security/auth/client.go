@@ -102,6 +102,7 @@ func (a *Authenticator) IsUser(name string) bool {
 // refreshGrant computes the client's permissions. If its user was removed or has a new password, it
 // has none until it logs in again, because as an anonymous client or by its certificate it could
 // have more.
+// LocalUsername is unrestricted, because its password is in the node's data directory.
 func (c *Client) refreshGrant(top *topology.Topology) {
 	c.top = top
 	c.authenticated = false
