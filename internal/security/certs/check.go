@@ -7,6 +7,8 @@ import (
 )
 
 // CheckNodeCertificate returns an error if a node with the same CAs would reject the certificate.
+// Nodes authenticate each other with mutual TLS. The check verifies this process's own chain against --tls-ca.
+// It does not check the certificate's names.
 func (s *Store) CheckNodeCertificate() error {
 	current := s.current.Load()
 	if err := current.verifyOwnCert(current.cert, x509.ExtKeyUsageAny); err != nil {
