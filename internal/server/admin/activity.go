@@ -62,6 +62,7 @@ func (s *Server) handleSlowLog(w http.ResponseWriter, r *http.Request) {
 }
 
 // redactImpairments returns a copy of ft, which may be nil, without the keys that hide removes.
+// An impairment is something that a running node cannot do (api.Impairment), and it may name a key.
 func redactImpairments(ft *api.FaultTolerance, hide func(key *string, hidden *bool)) *api.FaultTolerance {
 	if ft == nil {
 		return nil

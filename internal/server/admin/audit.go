@@ -17,6 +17,7 @@ import (
 var readOnlyPosts = []string{"POST /v1/plan", "POST /v1/recover/plan", "POST /v1/recover/compare"}
 
 // maxAuditedError is how much of an error response an audit event keeps, in bytes.
+// It bounds the copy of a text that may quote client input. The client still gets the whole response.
 const maxAuditedError = 1 << 10
 
 // withAudit records an audit event for each request to next that may change something, reads many

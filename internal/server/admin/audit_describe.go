@@ -12,6 +12,9 @@ import (
 	"unkai/internal/api"
 )
 
+// withAudit (audit.go) calls describeRequest before the permission check and the handler, so a denied or
+// invalid request is described too. It adds the outcome afterwards.
+
 // describeRequest returns the action, target and parameters of an audited request. It copies only
 // known fields, so no secret can reach the log. An unknown route is described by its pattern.
 func (s *Server) describeRequest(r *http.Request) api.Event {

@@ -23,8 +23,11 @@ const (
 /v1/backup/completed  POST: record a completed backup for the metrics
 `
 	// maxDigestBytes limits the request body, which holds the digests of an earlier backup.
+	// An incremental backup sends them so that the node can skip unchanged keys. The node holds them in memory,
+	// and rejects a larger body as a bad request.
 	maxDigestBytes = 64 << 20
 	// backupStallTimeout is how long a backup transfer may make no progress.
+	// It frees the connection of a client that has stopped, without limiting the duration of a backup.
 	backupStallTimeout = time.Minute
 )
 

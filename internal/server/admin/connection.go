@@ -9,6 +9,11 @@ import (
 	"unkai/internal/security/auth"
 )
 
+// The server authenticates each HTTP request separately. If authentication is optional, an anonymous client
+// has all permissions. The certificate of a removed user counts as anonymous, and so does any user's password
+// once the cluster has no users. This file lets Server.authenticate reject such a request on a connection that
+// the user had used.
+
 // lastUserKey is the context key of the name of the last user that authenticated on a connection.
 type lastUserKey struct{}
 

@@ -15,6 +15,7 @@ import (
 // attach one, and a plan is its preview. newMux checks the permissions, and Config.Operator does the work.
 
 // maxJSONBody limits the body of a request that handleJSON decodes, in bytes.
+// It bounds the memory for one request. A larger body is rejected as a bad request.
 const maxJSONBody = 64 << 10
 
 func (s *Server) handlePlanJob(w http.ResponseWriter, r *http.Request) {

@@ -18,6 +18,7 @@ import (
 const (
 	keysPath = "/v1/keys/"
 	// maxKeyRequests limits concurrent key requests, which leaves connections for operators.
+	// Further requests get status 503.
 	maxKeyRequests = MaxConns - 64
 )
 
@@ -52,6 +53,7 @@ func (s *Server) routeKeys(next http.Handler) http.Handler {
 
 // maxKeepAliveDrain is the largest body that is drained before an error response, which keeps the
 // connection open.
+// The client of a larger body gets the error first, so that it can stop sending, and its connection closes.
 const maxKeepAliveDrain = 64 << 10
 
 // rejectRequest writes an error and drains the request body, because many clients read the response

@@ -20,6 +20,7 @@ const (
 )
 
 // maxTTLSeconds is the largest accepted TTL. It is far beyond any real expiration time.
+// The limit keeps the conversion to milliseconds from overflowing.
 const maxTTLSeconds = 1 << 40
 
 func badRequestf(format string, args ...any) error {

@@ -15,6 +15,7 @@ import (
 
 // maxNamespaceLabels is how many namespaces, in prefix order, get their own label. The others share
 // one label.
+// The limit bounds the number of time series.
 const maxNamespaceLabels = 100
 
 // These labels cannot collide with a prefix, because a namespace's prefix contains no spaces.

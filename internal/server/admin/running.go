@@ -31,6 +31,7 @@ func (s *Server) start(l net.Listener, onError func(error)) *RunningServer {
 }
 
 // drainTimeout is how long Close waits for requests in flight.
+// It is short, so that a backup or a profile does not delay the shutdown. Close then closes their connections.
 const drainTimeout = 2 * time.Second
 
 // Close stops listening and waits up to two seconds for requests in flight.

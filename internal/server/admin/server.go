@@ -26,17 +26,19 @@ import (
 
 // MaxConns is the maximum number of open connections.
 // It keeps HTTP clients from using up the file descriptors that the store and the peers need.
+// At the limit, a new connection replaces an idle one or waits; see limitListener.
 const MaxConns = 512
 
 // Limits of the server.
+// They keep a slow or faulty client from holding memory or one of the MaxConns connections.
 const (
-	maxScrapes     = 4 // Concurrent requests for /metrics
+	maxScrapes     = 4 // Concurrent requests for /metrics; further ones get status 503
 	maxHeaderBytes = 16 << 10
 	headerTimeout  = 5 * time.Second
 	readTimeout    = 10 * time.Second
 	idleTimeout    = 2 * time.Minute // Clients keep idle connections for 90 s and must close first
 	defaultTimeout = 10 * time.Second
-	changeTimeout  = 20 * time.Second
+	changeTimeout  = 20 * time.Second // A change waits for other nodes to agree
 	listTimeout    = 30 * time.Second // A page with values can be large
 	countTimeout   = 3 * time.Minute  // Every node may count all its keys twice
 	pprofTimeout   = 5 * time.Minute  // The client chooses a profile's duration

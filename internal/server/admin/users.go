@@ -10,8 +10,8 @@ import (
 
 func wantsPasswordHashes(r *http.Request) bool { return r.URL.Query().Get("password_hashes") == "1" }
 
-// handleUsers lists the users. It checks the permission itself, because a backup, which also gets the password
-// hashes, needs another one.
+// handleUsers lists the users. It checks the permission itself: the plain list requires the operate
+// permission, and the list with password hashes, which a backup stores, requires the backup permission.
 func (s *Server) handleUsers(w http.ResponseWriter, r *http.Request) {
 	withHashes := wantsPasswordHashes(r)
 	required := access.Operate

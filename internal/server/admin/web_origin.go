@@ -7,6 +7,10 @@ import (
 	"unkai/internal/core/errcode"
 )
 
+// Any web page can make its visitor's browser send requests to this server (CSRF). Routes that expose keys or
+// secrets reject those requests by the headers that browsers add. The status page is the server's own web
+// interface (page.go).
+
 // pageHeader marks the requests of the status page. A link, frame, image or script tag cannot send
 // it, and another origin would need a CORS preflight, which the server never approves.
 const pageHeader = "Unkai-Page"
