@@ -6,6 +6,9 @@ import (
 	"unkai/internal/api"
 )
 
+// The client protocols use these helpers to record key listings and flushes in the audit log. A flush here
+// invalidates all items, as flush_all does.
+
 // Audit records an event with this connection's user and address.
 func (c *Conn) Audit(e api.Event, outcome string) {
 	if c.s.cfg.Audit == nil {

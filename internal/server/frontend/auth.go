@@ -12,6 +12,7 @@ import (
 
 // identity is the part of a Conn that holds its client's user and permissions. It is unused if Config.Guard
 // is nil.
+// Config.Guard is the authenticator. A batch is the operations that a connection runs together.
 type identity struct {
 	Client        auth.Client
 	Grant         *access.Grant // Permissions for the current batch; nil allows everything

@@ -8,6 +8,10 @@ import (
 	"time"
 )
 
+// This file closes a client connection without losing the replies that were already produced. A drain closes a
+// connection so that every request that took effect gets its reply (drain.go). A rejecter produces the error
+// replies to the pipelined requests that will not run (Protocol.NewRejecter).
+
 const (
 	// defaultLingerTime is the default of Config.LingerTime. Closing at once could reset the connection
 	// and destroy replies that the client has not read.

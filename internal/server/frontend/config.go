@@ -22,6 +22,7 @@ type Handler interface {
 
 // CacheChecker is a Handler that knows which keys belong to a cache namespace. For those keys, a set
 // whose value is too large removes the old value, as in memcached.
+// A cache namespace is a key prefix whose keys may be evicted (topology.NamespaceTable.IsEvictable).
 type CacheChecker interface {
 	IsEvictable(key []byte) bool
 }

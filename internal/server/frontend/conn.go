@@ -18,6 +18,9 @@ import (
 // has their main loop.
 //
 // The connection's goroutine owns every field, unless the field's comment says otherwise.
+// A batch is the operations of the buffered requests that run together. A drain closes a connection so that
+// every request that took effect gets its reply (drain.go). It is overdue once its time is up, and no further
+// request then runs. The backlog is the input that was read while a write was blocked (read_ahead.go).
 type Conn struct {
 	ID       int64 // Counts from 1 in the order of acceptance
 	s        *Server

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// A drain closes a connection on purpose: in a shutdown, after a Sentinel demotion, or on a node that is cut
-// off. Every request that took effect gets its reply, and no other request takes effect.
+// A drain closes a connection on purpose: in a shutdown, when Redis Sentinel clients must move to another node,
+// or on a node that a network partition has isolated.
+// Every request that took effect gets its reply, and no other request takes effect.
 //
 // The protocols cannot announce a close, and libraries resend what has no reply. Some resend a whole pipeline,
 // and some continue a transaction on the new connection. A drain therefore ends at the first of these moments:
@@ -23,6 +24,7 @@ const (
 	// even between sites.
 	drainIdleTime = 100 * time.Millisecond
 	// finalReadTimeout limits the last check for input before a draining connection closes.
+	// It is short, because the check only has to find input that has already arrived.
 	finalReadTimeout = 10 * time.Millisecond
 	// pauseTimeout is how long a trickle of input can be one pipeline. redis-rb writes each request separately.
 	pauseTimeout = 500 * time.Millisecond

@@ -73,7 +73,7 @@ func (c *Conn) callHandler(first int) {
 }
 
 // HasEnded reports whether a request may have been skipped, and then sets Quit. No later one may run,
-// because it could release a lock.
+// because it could release a client's lock although a write that the lock protects was skipped.
 func (c *Conn) HasEnded() bool {
 	hasEnded := c.writer.hasFailed || c.isAborted || c.admission.HasLeft
 	if hasEnded {

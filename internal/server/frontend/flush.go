@@ -1,6 +1,8 @@
 package frontend
 
 // To flush is to send a connection's pending replies to its client. It is unrelated to flush_all.
+// The pending replies are Conn.Out and the large values that it references without a copy (Workspace). Memory
+// is scarce while more than half of Config.Memory is in use.
 
 // flushThreshold is the size of pending replies, in bytes, that triggers an early write.
 // A lower threshold needs more system calls, and a higher one more memory for each connection.

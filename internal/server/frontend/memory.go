@@ -9,11 +9,13 @@ import (
 // This file grows and frees a connection's buffers, and charges them to the process's memory account
 // (Config.Memory). Memory is scarce while more than half of the account is in use.
 // See docs/decisions/admission.md.
+// A workspace holds the buffers of a batch, and returns to a pool while its connection waits for input.
 
 const (
 	// SmallBuffer is the size up to which a buffer does not count against the account.
 	SmallBuffer = admission.FreeBytes
 	// maxPooledValues limits the buffer for values that an unused workspace keeps while memory is plentiful.
+	// A larger buffer is freed, because pooled workspaces are not charged to the account.
 	maxPooledValues = 3 << 20
 )
 
@@ -36,6 +38,7 @@ func (c *Conn) updateCharge() {
 }
 
 // Reserve waits for n bytes that the protocol will hold for this connection.
+// It returns false if they are not available within Config.MaxBufferWait.
 func (c *Conn) Reserve(n int) bool {
 	memory := c.admission.Memory
 	if int(memory.Held())+n <= SmallBuffer {

@@ -11,6 +11,7 @@ const (
 	// which stays in the CPU cache.
 	slowBatch = 2 * time.Millisecond
 	// maxGatherBytes limits the input that a connection collects for one batch.
+	// It bounds the growth of the read buffer. Further input waits for a later batch.
 	maxGatherBytes = 1 << 20
 )
 

@@ -11,6 +11,7 @@ const (
 	// readTimeout limits the time to receive a whole request after its first byte. writeTimeout
 	// limits the time for a client to accept one write. Both are extended for large payloads at
 	// minTransferRate bytes per second.
+	// They allow for a slow link, but close the connection of a client that stops during a transfer.
 	readTimeout     = 60 * time.Second
 	writeTimeout    = 60 * time.Second
 	minTransferRate = 64 << 10
@@ -28,6 +29,7 @@ func transferTime(size int) time.Duration {
 
 // reader reads a client's socket and keeps its read deadline. A request has one deadline, no matter how many
 // reads it takes. Between requests there is no deadline.
+// A socket.Receiver uses TCP_INQ to learn whether more input is waiting.
 type reader struct {
 	sock     *clientSocket
 	receiver *socket.Receiver // nil if the kernel or connection type does not support it

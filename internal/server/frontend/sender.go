@@ -18,6 +18,7 @@ func (c *Conn) ExpectsReplies() bool { return !c.HasQuietWrites }
 
 // HasClosed implements unkai.BatchSender. A bulk loader may close its sending side long before its last
 // replies. If it has gone, the next reply reveals that.
+// A half-closed connection therefore counts as closed only if no further input is buffered.
 func (c *Conn) HasClosed() bool {
 	hasMoreInput := !c.in.isEmpty() || c.in.isFull() || !c.ahead.backlog.isEmpty()
 	return c.hasPeerClosed(!hasMoreInput)

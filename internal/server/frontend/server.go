@@ -22,6 +22,7 @@ import (
 // their number and drains them in a shutdown. Each connection has a Protocol, which package memcache, redis
 // or sentinel implements. A slot is one of the Config.MaxConns places for a connection.
 // A Session runs one operation for a client without a Conn, as in HTTP.
+// A drain closes a connection so that every request that took effect gets its reply (drain.go).
 type Server struct {
 	cfg           Config
 	ctx           context.Context // Ends when the shutdown starts

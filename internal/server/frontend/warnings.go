@@ -11,6 +11,8 @@ import (
 
 // This file reports problems of client applications to the operator: connections that were rejected at the
 // limit, Redis collections and groups of keys near the size limit, and refused Redis commands (see refusals.go).
+// A group is the one record that stores all the keys with the same hash tag (package hashtag). Like a
+// collection, it must fit into the maximum value size.
 
 const (
 	// nearLimitPercent is the share of the maximum value size from which a collection or group causes a warning.
