@@ -14,6 +14,8 @@ import (
 )
 
 // Listener accepts connections on every local address of a host name.
+// A process pauses it while it cannot serve, so that clients try another server. A Pacer slows down accepting
+// during an overload (pacing.go).
 type Listener struct {
 	sockets     []*net.TCPListener // One for each address; never empty
 	conns       chan acceptResult  // From the accept loops to Accept
@@ -248,6 +250,7 @@ func (l *Listener) setPaused(paused bool) error {
 }
 
 // maxBacklog is the length of the accept queue. The kernel applies its own limit too.
+// The value is large, so that the kernel's setting normally decides.
 const maxBacklog = 1<<16 - 1
 
 // setSocketPaused makes the kernel refuse or accept connections on a socket. On Linux, a socket

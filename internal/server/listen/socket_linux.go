@@ -10,6 +10,7 @@ import (
 )
 
 // readQueueTime returns how long a new connection has waited in the accept queue, or 0 if that is unknown.
+// The listener treats long waits as a sign of overload (pacing.go).
 func readQueueTime(conn *net.TCPConn) time.Duration {
 	var info *unix.TCPInfo
 	err := controlSocket(conn, func(fd int) (err error) {
