@@ -11,6 +11,7 @@ import (
 const (
 	// maxLine is the maximum length of a request line. maxKeysLine applies to multi-key gets:
 	// memcached has no limit for those, and web frameworks request all their keys in one line.
+	// Both bound the input that is buffered without a newline. A longer line closes the connection.
 	maxLine     = 2048
 	maxKeysLine = 16 << 20
 )
@@ -25,6 +26,8 @@ const (
 )
 
 // conn is the protocol state of a connection. It implements frontend.Protocol.
+// A batch is the operations of the buffered requests that run together. A request is quiet if the client
+// normally expects no reply, as with noreply.
 type conn struct {
 	*frontend.Conn
 	*workspace    // nil while waiting for input

@@ -15,6 +15,7 @@ import (
 // parseLRUCrawler parses the lru_crawler command. For metadump and mgdump it returns a deferred
 // command that lists the keys that the client may read. The other subcommands are accepted and do
 // nothing.
+// A deferred command is a function that runs after the earlier requests have their replies.
 func (c *conn) parseLRUCrawler(rest []byte) func() {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)

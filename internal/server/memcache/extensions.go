@@ -10,13 +10,15 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// A cluster-aware client sends "extensions on" to leave the behavior that exists for the sake of
-// memcached libraries. docs/reference/PROTOCOL.md lists what changes.
+// A cluster-aware client sends "extensions on" to turn off the workarounds for memcached libraries, such as
+// closing the connection after a failed mg. It also gains times in milliseconds, and can read siblings, the
+// conflicting versions of an always-writable key. docs/reference/PROTOCOL.md lists what changes.
 
 // extensionsRevision increases when the extensions gain a feature that clients must detect.
 const extensionsRevision = 3
 
 // parseExtensions returns a deferred command, so that earlier requests are not affected.
+// A deferred command is a function that runs after the earlier requests have their replies.
 func (c *conn) parseExtensions(rest []byte) func() {
 	if string(bytes.Trim(rest, " ")) != "on" {
 		c.addLineReply("CLIENT_ERROR usage: extensions on")
@@ -88,6 +90,7 @@ func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
 
 // visitValues calls visit with the header line, the client-supplied (explicit) index terms and the value of
 // each sibling. siblings.go describes the format.
+// With op.Kept, a value starts with its explicit terms, by which a secondary index finds the key.
 func visitValues(op *unkai.Op, res *unkai.Result, visit func(header, explicit, value []byte)) {
 	var header []byte
 	for i := range 1 + len(res.Siblings) {

@@ -16,10 +16,12 @@ import (
 // docs/reference/PROTOCOL.md describes its request and reply.
 
 // maxListQueryLen limits the data block of the list command, in bytes.
+// The block is buffered as a whole. A longer one is skipped and gets an error reply.
 const maxListQueryLen = 64 << 10
 
 // parseList parses the list command and its data block. complete is false if the block is
 // incomplete.
+// The caller runs deferred, if not nil, after the earlier requests have their replies.
 func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bool) {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)

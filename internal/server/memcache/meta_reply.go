@@ -188,6 +188,7 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 
 // applyMaxTTL caps the expiration time of a T or N flag. The cap is known only if it took effect, in
 // which case the stored expiration time differs from the one that op requested.
+// The cap is the maximum TTL of the key's namespace.
 func applyMaxTTL(op *unkai.Op, res *unkai.Result, expiry int64) int64 {
 	requested, stored := op.Expiry, res.Item.Expiry
 	if res.Created {

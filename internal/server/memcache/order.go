@@ -11,6 +11,7 @@ import (
 // The handler runs the operations of a batch concurrently, and orders only those on one key. A lock
 // needs more: its release must not overtake the writes that it protects. A connection therefore
 // divides its batch into stages, and runs one stage at a time. docs/CONSISTENCY.md states the rule.
+// A lock here is a key that a client creates with add, and releases with delete or cas.
 
 // orderClass is a set of commands, with one bit for each class. Consecutive operations of one class share a
 // stage. A command is conditional if its effect depends on the stored item, as with add, cas and incr.
@@ -85,6 +86,7 @@ func (s *stageSplitter) mayReleaseLock(op *unkai.Op, class orderClass) bool {
 }
 
 // executeStages is frontend.Conn.Execute, one stage at a time.
+// It skips the remaining stages if a graceful close has run out of time (IsOverdue).
 func (c *conn) executeStages(reply func(i int)) bool {
 	ops := c.Batch.Ops
 	// A cluster-aware client shares a connection among callers that each wait for their replies.

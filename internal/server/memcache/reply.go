@@ -137,7 +137,7 @@ func (c *conn) appendGetReply(op *unkai.Op, res *unkai.Result, withCAS bool) {
 		return
 	}
 	c.appendItem(op.Key, &res.Item, withCAS)
-	for i := range res.Siblings { // One VALUE per sibling, as in Kai
+	for i := range res.Siblings { // One VALUE per sibling, as in Unkai's predecessor Kai
 		c.appendItem(op.Key, &res.Siblings[i], withCAS)
 	}
 }
@@ -185,6 +185,7 @@ func (c *conn) appendStatusLine(req *request, s unkai.Status, okText string) {
 }
 
 // maxErrorLen is the maximum length in bytes of an error message that is sent to a client.
+// reportFailure truncates a longer one, so that a chain of errors from replicas stays one short line.
 const maxErrorLen = 200
 
 // reportFailure tells the client that an operation failed. Client libraries treat an error in place

@@ -77,6 +77,7 @@ func startsWithValue(data []byte, length uint64) bool {
 }
 
 // setSiblings makes op store the items from parseSiblings. op.Kind must be set.
+// op.Beside holds the siblings after the first. op.Kept marks the value as raw: it includes its index terms.
 func setSiblings(op *unkai.Op, items []unkai.Item) {
 	op.Value = items[0].Value
 	op.Flags = items[0].Flags

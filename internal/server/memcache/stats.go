@@ -213,7 +213,7 @@ func (s *server) generalStats() []frontend.Stat {
 	for _, name := range frontend.CountNames {
 		add(name, st.Commands[name])
 	}
-	add("bytes_write", st.Commands["bytes_written"]) // Kai's name
+	add("bytes_write", st.Commands["bytes_written"]) // Its name in Unkai's predecessor Kai
 	add("threads", runtime.GOMAXPROCS(0))
 	add("accepting_conns", 1)
 	add("listen_disabled_num", 0)
