@@ -10,6 +10,7 @@ import (
 
 const (
 	// maxArgs limits the arguments of a request, and the keys in a reply to KEYS.
+	// These limits bound the memory of one request. A larger request gets an error reply.
 	maxArgs = 1 << 20
 	// maxRequestLen is how far a request or a transaction may exceed the maximum value size.
 	maxRequestLen = 64 << 20
@@ -22,6 +23,7 @@ const (
 )
 
 // loginLimits apply until a client has authenticated, if it must.
+// They fit AUTH and HELLO, and keep an unknown client from using much memory.
 var loginLimits = resp.Limits{Args: 16, ArgLen: 4 << 10, RequestLen: 8 << 10}
 
 // conn is the protocol state of a connection. It implements frontend.Protocol. Package frontend owns the
@@ -41,6 +43,8 @@ type conn struct {
 }
 
 // workspace holds the state of a batch.
+// Workspaces are pooled, so an idle connection holds none. A step is a request's pending reply (steps.go),
+// and a stage is the steps that run together (order.go).
 type workspace struct {
 	shared     frontend.Workspace
 	exchange   exchange

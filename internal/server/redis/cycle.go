@@ -16,6 +16,7 @@ import (
 
 const (
 	// cycleBytes is the size of the values that a cycle prepares before it commits them.
+	// It bounds the memory of a cycle with many queues.
 	cycleBytes = 128 << 10
 	// maxApplyTime is how long a cycle or a program applies a key's procedures before it leaves the rest to the next one.
 	// Slow procedures would otherwise delay the replies of all those before them.

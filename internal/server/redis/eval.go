@@ -25,6 +25,7 @@ var (
 )
 
 // maxRunningScripts limits the compiled scripts that are in use, and so may outlive their cache entry.
+// A further script waits until one of them ends.
 const maxRunningScripts = 64
 
 // scriptCall is one invocation of a script. It holds the source, because compiled code is up to 200

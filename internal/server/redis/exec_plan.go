@@ -11,6 +11,8 @@ import (
 // execPlan divides a transaction into parts that are each atomic. EXEC builds it from the queued requests.
 // A call is one command or script on one record, and a part holds calls on the same record. planExec
 // accepts several parts only if every key permits non-atomic requests (allowsNonAtomic).
+// A record holds one key, or a group of keys with the same hash tag. A procedure applies calls to one record
+// atomically (procedure.go).
 type execPlan struct {
 	parts     []*execPart          // In the order of their last calls, so that the release of a lock stays last
 	byKey     map[string]*execPart // The parts that can take further calls, by record ID

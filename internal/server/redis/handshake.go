@@ -15,7 +15,8 @@ import (
 
 const (
 	// defaultUser is the user of a client that sends only a password, as in Redis.
-	defaultUser      = "default"
+	defaultUser = "default"
+	// maxClientNameLen bounds the memory that a connection keeps for its name.
 	maxClientNameLen = 1 << 10
 )
 

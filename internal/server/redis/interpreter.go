@@ -77,6 +77,8 @@ func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, wri
 }
 
 // allowance is the budget for the replies of one program. A failed reservation stays counted.
+// The record's value must fit within the same limit. A program that exceeds it has no effect, and the sender
+// repeats it with a larger allowance.
 type allowance struct{ limit, used int }
 
 func (a *allowance) Reserve(bytes int) bool {

@@ -9,6 +9,9 @@ import (
 
 // The account is the process's limit on the memory that clients use (package account). This file counts the
 // requests and replies of Redis clients against it.
+//
+// A procedure is a command, script or transaction that is atomic on one record. A program carries procedures
+// to the record's coordinator (programs.go).
 
 const (
 	// freeBytes is the part of a reservation that does not count against the account, so that
@@ -26,6 +29,7 @@ type budget interface {
 
 // overdraft is the budget for procedures that have started. They cannot wait for memory, because the procedures of
 // other connections wait for them.
+// They may therefore exceed the account's limit; see account.Holder.TryOverdraw.
 type overdraft struct{ *account.Holder }
 
 func (o overdraft) Reserve(bytes int) bool { return o.TryOverdraw(bytes) }

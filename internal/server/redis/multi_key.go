@@ -108,6 +108,7 @@ func (c *conn) collectReplies(m *merger, addStep func(i int)) {
 }
 
 // runMultiKey runs a command with several keys. Unless one group holds them all, it runs key by key.
+// A group is one record for all keys with the same hash tag, so a command on it is atomic.
 func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 	switch group, failure := c.planInGroup(cmd, args); {
 	case failure.IsError():

@@ -17,6 +17,7 @@ import (
 //   - An ECHO of the ID that all connections of the multiplexer share, or a PING if ECHO is turned off.
 
 // handshakeTimeout is how long INFO waits for the rest of the handshake.
+// After a partial handshake, the connection reports a replica and closes, so that the library tries again.
 const handshakeTimeout = time.Second
 
 // fixedRole is the role that a connection reports for the rest of its life.

@@ -12,8 +12,12 @@ import (
 // must follow its acquisition and precede its release. A connection therefore runs its steps in stages,
 // one at a time. The steps of a stage run concurrently and share an fsync. They either use one record, or
 // are all of one kind.
+//
+// A step produces one reply (steps.go). It runs a single operation, or a procedure: a command, script or
+// transaction that is atomic on one record. The locks are those of applications, which take one with SET NX.
 
 // maxReplyDelay is how long the replies of finished stages may wait for later stages to start.
+// Fast stages therefore share one write to the socket.
 const maxReplyDelay = time.Millisecond
 
 // stepKind identifies the steps that may overtake each other. The zero value stands for all reads and

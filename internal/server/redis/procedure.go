@@ -16,6 +16,7 @@ import (
 
 // maxProcedureWork limits the sum of the value's size over the commands of a script or transaction. A
 // command on a hash or collection takes time in proportion to that size.
+// A procedure that exceeds the limit fails with an error.
 const maxProcedureWork = 256 << 20
 
 var (
@@ -60,6 +61,9 @@ type watchedKey struct {
 }
 
 // procedure is a sequence of calls that takes effect on one record atomically. It may run several times.
+// Only its last run takes effect. A record holds one key, or a group of keys with the same hash tag. A
+// procedure either travels to the record's coordinator in a program (programs.go), or waits in a local
+// queue. Each cycle of a queue is one read and one conditional write (cycle.go).
 type procedure struct {
 	key          []byte // The record ID; see record_id.go
 	calls        []call

@@ -23,6 +23,7 @@ const (
 	cursorShift = 64 - 53
 	// A page needs requests to other nodes, so it is larger than Redis's default of 10 keys.
 	minScanCount = 100
+	// maxScanCount bounds the memory of one page. A larger COUNT is lowered to it.
 	maxScanCount = 10_000
 )
 

@@ -14,6 +14,9 @@ import (
 // This file implements MULTI, EXEC, DISCARD and WATCH. MULTI only queues requests in the connection. WATCH
 // reads a key's version and locks nothing. EXEC plans the requests (exec_plan.go), and runs them only if
 // the watched keys still have those versions.
+//
+// All watched keys must be in one record: a single key, or the keys with one hash tag. Only the requests on
+// one record are atomic together.
 
 var (
 	queued      = resp.Status("QUEUED")

@@ -18,9 +18,12 @@ import (
 //
 // A program for a group has further fields: the keyContext of each procedure, the key of each watched version,
 // and the database of each call. Release 0.6.0 gets no such program, because groups need a later feature level.
+//
+// A group is one record that holds all keys with the same hash tag (group.go).
 
 const (
 	// maxProgramBytes is the size at which a program takes no further procedure.
+	// The remaining procedures go into the next program.
 	maxProgramBytes = 64 << 10
 	// maxReplyDepth bounds the recursion of the decoder. It exceeds the 200 levels that a script's reply may have.
 	maxReplyDepth = 256
