@@ -7,6 +7,9 @@ import (
 )
 
 // The limits of one script. The manual lists them.
+//
+// They bound the CPU time and memory of a run, because other commands on the key wait for the script. A
+// script that exceeds one fails with an error that pcall cannot catch. Only maxErrorText truncates instead.
 const (
 	maxSource       = 128 << 10
 	maxTokens       = 16_000
