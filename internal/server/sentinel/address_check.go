@@ -18,6 +18,7 @@ import (
 // they can never do that, so a failure counts only if the same member has succeeded before.
 
 const (
+	// probeInterval trades the time to detect an unreachable address against the connections that probes open.
 	probeInterval = time.Second
 	// probeTimeout is below probeInterval, so that an attempt ends before the next one is due.
 	probeTimeout = 700 * time.Millisecond // For one attempt to connect

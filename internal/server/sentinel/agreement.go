@@ -16,6 +16,10 @@ import (
 // a node is down. A node that is being cut off loses its peers one at a time, and in between it prefers
 // itself as the master. Some libraries follow the announcement of any sentinel, so one vote must not cause
 // a switch.
+//
+// An offer is what a sentinel reports about itself: its addresses, fitness and vote (directory.go). It
+// lapses when that node becomes unreachable. Every node serves every key, so the choice of the master never
+// affects data.
 
 // agreementTimeout is below the time that libraries wait for a sentinel.
 const agreementTimeout = 250 * time.Millisecond

@@ -8,12 +8,15 @@ import (
 
 // A subscriber gets the events of Redis Sentinel, which this file derives from the difference between two
 // views of the Directory. The channel's name is the kind of event; "sdown" means "subjectively down".
+//
+// A view is a snapshot of the nodes with a Sentinel port and of their master (view.go).
 
 const (
 	switchChannel = "+switch-master"
 	downChannel   = "+sdown"
 	upChannel     = "-sdown"
 	// reminderInterval is how often a sentinel repeats its master while another sentinel is down.
+	// It bounds how long a client keeps a wrong address from that sentinel's last message.
 	reminderInterval = time.Second
 )
 

@@ -11,6 +11,8 @@ type view struct {
 }
 
 // member is a sentinel, as its latest offer describes it.
+// An offer is the node's own report of its addresses and fitness (directory.go). It lapses when the node
+// becomes unreachable or restarts.
 type member struct{ offer }
 
 // isUp reports whether the node can be the master.
