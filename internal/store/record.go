@@ -28,6 +28,10 @@ import (
 //
 // The decoder rejects unknown versions and contradictory fields. Such a record is corrupt, never
 // absent.
+//
+// A seat is the proposer ID within a ballot. A write can promise that proposer's next ballot in advance
+// (unkai.Ballot.Heir), which takes only one bit here. Causal metadata orders the versions of an
+// always-writable key.
 const (
 	versionPlain     = 1 // The only version that release 0.1.0 can read
 	versionCausal    = 2

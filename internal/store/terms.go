@@ -58,6 +58,7 @@ func (t *Indexer) IsIndexed(r *Record) bool { return t.MayBeUnindexed == nil || 
 
 // MaxTermDiffLen is the maximum length of a replaced value whose terms are compared with the new
 // value's. The comparison runs under a lock.
+// For a longer value, the engine writes all new terms and reports the key as outdated.
 const MaxTermDiffLen = 4 << 10
 
 // DiffTerms returns the terms of a new record that must be written, and whether entries of the
