@@ -10,6 +10,7 @@ import (
 
 // Check returns an error if Open would reject the contents of a directory. It takes no lock and changes
 // nothing. A missing directory passes, because Open creates it.
+// kind is the node's --store setting.
 func Check(path, kind string) (err error) {
 	defer func() { err = addPermissionHint(path, err) }()
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {

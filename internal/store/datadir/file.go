@@ -43,6 +43,7 @@ func checksumLine(b []byte) string {
 var ErrSaveInDoubt = errors.New("may or may not have been saved")
 
 // Save durably replaces the file. If the disk is full, it uses space from the reserve file.
+// That file exists only to hold space for this purpose (reserve.go).
 func (f File) Save(b []byte) error {
 	dir := filepath.Dir(string(f))
 	b = append(b[:len(b):len(b)], checksumLine(b)...)

@@ -78,6 +78,7 @@ func (s *Stopped) StoreKind() string { return s.dir.identity.Store }
 func (s *Stopped) LoadTopology() ([]byte, error) { return s.dir.TopologyFile().Load() }
 
 // LoadGeneration returns the generation that the store must have reached.
+// The generation is a counter that reveals an older copy of the store; see GenerationFile.
 func (s *Stopped) LoadGeneration() (uint64, error) { return s.dir.GenerationFile().Load() }
 
 // LoadAnnouncements returns the last Address.AnnouncedAt that the node has saved for each node.
@@ -90,6 +91,7 @@ func (s *Stopped) LoadAnnouncements() (map[unkai.NodeID]int64, error) {
 }
 
 // StorePaths returns the store's directory and its synced file.
+// The synced file records the store's last acknowledged commit.
 func (s *Stopped) StorePaths() (dir, synced string) { return s.dir.StorePath(), s.dir.SyncedPath() }
 
 // HintsPaths is like StorePaths for the hints.
