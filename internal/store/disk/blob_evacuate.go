@@ -18,6 +18,7 @@ import (
 
 const (
 	// evacuateBatchBytes limits the values that evacuateBlobFile writes in one batch.
+	// All other writes wait for that batch.
 	evacuateBatchBytes = 1 << 20
 	// maxEvacuations is the number of evacuations that must fail to read a corrupt value before the
 	// next one replaces it with a placeholder. The pauses between them add up to about a minute,

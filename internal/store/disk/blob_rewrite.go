@@ -29,6 +29,9 @@ const (
 //     removes the output and pauses the rewrites.
 //   - After a read error it keeps a reference to the input, and panics when it deletes that file or
 //     closes. blobRewriter verifies the input first, and evacuates a corrupt file instead.
+//
+// A blob file holds large values outside the SSTables. An evacuation writes a file's live values again as
+// ordinary writes, so that Pebble can delete the file (blob_evacuate.go).
 type blobRewriter struct {
 	db          *database
 	pausedUntil atomic.Pointer[time.Time] // No rewrite starts before this time; nil before the first pause

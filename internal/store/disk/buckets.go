@@ -37,6 +37,7 @@ func (t *bucketTable) hasMetadata(b unkai.Bucket) bool {
 
 // A stored watermark is an 8-byte counter and a 2-byte seat, followed by a checksum. A store
 // without always-writable keys has none.
+// A seat is the proposer ID within a ballot; see unkai.Seat.
 const watermarkSize = 8 + 2
 
 // Watermark implements store.Engine.

@@ -23,6 +23,7 @@ const (
 	maxRunEntries = 256
 	// maxRunAttempts limits the attempts for keys whose version counter changed during the lookup.
 	// The cause is usually another key that shares the counter.
+	// WriteNew reports the remaining keys as skipped.
 	maxRunAttempts = 3
 )
 

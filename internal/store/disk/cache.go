@@ -28,6 +28,9 @@ import (
 //	1  key length
 //	1  flags
 //	   key, record
+//
+// A large record consists of a header and a body, which holds the value (split.go). An entry may lack the
+// body.
 type cache struct {
 	memory []byte   // Backs index and ring
 	index  []uint64 // High half: hash tag; low half: offset/8+1; 0 if free

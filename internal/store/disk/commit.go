@@ -29,6 +29,10 @@ const maxRetainedBatch = 16 << 20
 // shard's active buffer. The committer swaps the buffers, which puts the writes in flight, and
 // completes them once the batch is durable. A barrier is a store.Write without a record that only
 // waits for earlier writes. The package comment lists the four delays before a batch is written.
+//
+// A run is a sorted batch of new records that bypasses the shards (sorted_run.go). The due index lists keys
+// by expiration time (due.go). Terms are the entries of secondary indexes. All three share the group's
+// batch.
 type committer struct {
 	storage
 	mem     *memoryTier

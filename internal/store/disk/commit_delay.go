@@ -12,6 +12,7 @@ const (
 	// delay gains nothing.
 	minWritesForDelay = 4
 	// The limits of the two kinds of delay. See commitDelay.
+	// They bound the latency that a delay adds on a slow disk.
 	maxShortDelay = time.Millisecond
 	maxLongDelay  = 5 * time.Millisecond
 	// A long delay fails if the acknowledged writers do not write again before it ends.

@@ -27,6 +27,8 @@ const (
 )
 
 // database is Pebble with its files, settings and event handlers. It reads committed records.
+// It also decides which of Pebble's background errors stop the store. The reclaimer frees space with rewrite
+// passes, which compact all keys (reclaim.go).
 type database struct {
 	*pebble.DB
 	cfg    *Config

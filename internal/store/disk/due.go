@@ -19,6 +19,10 @@ import (
 // It has one entry for each record whose store.DueTime is not NeverDue. The entry is
 // written in the record's batch. Its time is the record's store.Extension.IndexedDue if that is set,
 // and otherwise the due time. See docs/decisions/deletes-and-expiration.md.
+//
+// The sweeper is the background task that expires items and purges tombstones. Entries that are due soon are
+// called recent, and stay in memory (due_recent.go). A backfill rebuilds entries from the records
+// (due_backfill.go).
 
 const (
 	dueKeyPrefixLen = 1 + 2 + 6 + 8 // Key space, bucket, due time and hash

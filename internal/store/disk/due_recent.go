@@ -20,10 +20,12 @@ import (
 
 const (
 	// recentHorizon covers most locks, and rate limiters with a window of a minute.
+	// An entry that is due later gets its own Pebble key.
 	recentHorizon = 2 * time.Minute
 	// recentEntryOverhead is the memory of an entry without its key, in bytes.
 	recentEntryOverhead = 64
-	// recentShare limits the entries to this fraction of a memtable's size.
+	// recentShare divides a memtable's size to give the memory limit of the entries. Beyond the limit, each new
+	// entry gets its own Pebble key.
 	recentShare = 4
 )
 
@@ -31,6 +33,9 @@ const (
 // they would take four of the seven memtable inserts of a short-lived key. A commit group persists all
 // its new entries in one Pebble value, a page, which only Open reads. The page is deleted after the
 // last of its entries.
+//
+// The due index lists keys by the time at which they expire or need a purge. A commit group is the set of
+// writes that share one Pebble batch.
 type recentDue struct {
 	buckets []recentBucket
 

@@ -22,6 +22,9 @@ import (
 //
 // Integers in keys are big-endian, so byte order equals numeric order. The bound of an SSTable can
 // also be the key of a trigger; see pinned.go.
+//
+// A split record keeps its large value in a separate body (split.go). The due index lists keys by the time
+// at which they expire or need a purge (due.go).
 const (
 	metaSpace   = 1
 	recordSpace = 2

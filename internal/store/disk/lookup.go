@@ -11,6 +11,8 @@ import (
 // These functions read one record from Pebble, after the memory tier has missed. A large record is
 // split into a header and a body under two Pebble keys; see split.go. To avoid allocations, the
 // functions build the Pebble key in the result buffer and then overwrite it with the value.
+//
+// The memory tier holds the pending writes and the record cache (shard.go).
 
 // lookup describes a read of one record from Pebble.
 type lookup struct {

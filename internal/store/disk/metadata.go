@@ -20,6 +20,9 @@ import (
 // The metadata keys hold the store's format, position, record counts, minimum ballots and watermarks.
 // Open needs them before Pebble may replay the WAL. It therefore reads them from the SSTables with
 // readFlushedMetadata, and applies the WAL's batches itself.
+//
+// The position identifies the store's last commit (position.go). A bucket's minimum ballot and watermark
+// make it safe to purge its records (buckets.go).
 
 // rawMetadata holds the stored values of the metadata keys.
 type rawMetadata map[string][]byte

@@ -24,6 +24,7 @@ import (
 //
 // Releases up to 0.3.0 do not count commits, but they advance the generation when they start. The
 // generation therefore takes precedence.
+// The generation is a counter that the node stores with Engine.SetGeneration.
 type position struct {
 	generation uint64
 	commit     uint64

@@ -17,6 +17,10 @@ import (
 // The reclaimer frees the space of replaced and deleted values. A rewrite pass compacts all keys, one
 // range per step. Each step runs as a job on its own goroutine, and only one job runs at a time.
 // garbage.go decides how much garbage a store tolerates. See docs/decisions/space-reclaim.md.
+//
+// The reclaimer acts after each space sample, which is spaceMonitor's reading of the free space. The ballast
+// is a set of files that holds space for deletes on a full disk, and pressure rises as it runs out
+// (space.go). An evacuation moves the live values out of a corrupt blob file (blob_evacuate.go).
 
 // flushDeletes flushes the memtable, so that compactions can drop deleted data. A full store
 // rejects most writes, so the memtable would otherwise never fill and the disk would stay full.
@@ -48,9 +52,11 @@ func (r *reclaimer) flushDeletes() {
 const (
 	// A rewrite step selects SSTables of up to idleRewriteBytes in an idle store. Under load it selects
 	// up to baseLevelsPerStep times the size of the base level.
+	// A larger step needs more free space for its output; see rewriteStepLimits.
 	idleRewriteBytes  = 64 << 20
 	baseLevelsPerStep = 4
 	// summarySamples is the number of space samples between two summaries of the SSTables.
+	// A summary visits every SSTable, so it does not run at each sample.
 	summarySamples = 4
 )
 

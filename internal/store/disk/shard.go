@@ -14,6 +14,7 @@ import (
 const shardCount = 64
 
 // memoryTier holds the records in front of Pebble: the pending writes and the cache.
+// Its runs are pending batches of new records that bypass the shards' buffers (sorted_run.go).
 type memoryTier struct {
 	shards        [shardCount]shard
 	cacheIndexes  [shardCount][]uint64 // Each shard's cache.index; Prefetch uses only the addresses

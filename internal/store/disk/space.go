@@ -23,6 +23,9 @@ import (
 //  2. At half of the reserve, it rejects all values. Deletes still work.
 //  3. Below three times Ballast.MinFree, pressure rises and throttleCommit slows the deletes.
 //  4. Below half of Ballast.MinFree, or after a second below all of it, it rejects all writes.
+//
+// A delete frees space only after a compaction. A rewrite pass compacts all keys for that purpose
+// (reclaim.go).
 type spaceMonitor struct {
 	fs           vfs.FS
 	dir          string

@@ -11,11 +11,13 @@ import (
 )
 
 // maxIdleIterators covers the lookups that wait for the device at one time.
+// release closes any further iterator.
 const maxIdleIterators = 64
 
-// tableIterators reuses iterators over the SSTables, which saves 9% of the CPU time of a get from
-// the device, and more in the lookup of a new key. An iterator has a fixed view, so it is reused only until the next flush. It also
-// pins memtables and obsolete files, so each space sample closes the idle ones.
+// tableIterators reuses iterators over the SSTables, which saves 9% of the CPU time of a get from the
+// device, and more in the lookup of a new key. An iterator has a fixed view, so it is reused only until the
+// next flush. It also pins memtables and obsolete files, so the store closes the idle ones whenever it
+// measures its free space.
 type tableIterators struct {
 	view atomic.Uint64 // Incremented by invalidate
 

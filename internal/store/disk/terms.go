@@ -17,6 +17,9 @@ import (
 // termIndex stores the entries of the secondary indexes. An entry is a Pebble key without a value, which
 // consists of a store.Term and the hash of a record's key. Writes only add entries. RemoveTerms removes
 // the stale ones later, and uses termVersions to skip those that were written again.
+//
+// A term is an index number with an indexed value. A candidate is an entry that a scan has found, and its
+// record may no longer have the term.
 type termIndex struct {
 	storage
 	commits      *committer

@@ -14,6 +14,7 @@ const (
 	// valueBuffers covers the five blob files that an iterator keeps open, and one decompression.
 	valueBuffers = 6
 	// maxUncachedBlock limits the compressed size of the blocks whose buffers an idle iterator keeps.
+	// A larger block goes through the block cache.
 	maxUncachedBlock = 32 << 10
 )
 
