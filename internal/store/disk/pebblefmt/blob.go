@@ -76,6 +76,7 @@ type blobFile struct {
 }
 
 // maxCachedBlock limits the memory per blob file, because a Scanner keeps a blobFile for each.
+// A larger block is read again for each of its values.
 const maxCachedBlock = 64 << 10
 
 // openBlobFile reads a file's index. If that is unreadable, it searches for the blocks instead.

@@ -15,6 +15,7 @@ import (
 
 // SSTables and blob files consist of blocks. Each block ends with a trailer of one compression type byte
 // and a 4-byte checksum. Most blocks store their rows by column, in the format of Pebble's package colblk.
+// A Scanner (scanner.go) reads blocks with this file to recover the keys of a damaged store.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -31,6 +32,7 @@ func MaskChecksum(c uint32) uint32 { return (c>>15 | c<<17) + 0xa282ead8 }
 var errCorruptBlock = errors.New("a block is corrupt")
 
 // maxOpenFiles limits the file descriptors of one Scanner.
+// At the limit, openFile first closes an arbitrary file.
 const maxOpenFiles = 128
 
 // fileCache reads the blocks of SSTables and blob files.

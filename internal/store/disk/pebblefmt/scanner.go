@@ -177,8 +177,8 @@ type blobGuess struct {
 	failures int // Values that none of files had
 }
 
-// searchInterval thins out the searches for a reference that has failed this often.
-// Each search reads from every candidate blob file.
+// searchInterval limits the cost of a lost blob file, because each search reads from every candidate file.
+// After this many failures of one reference, ReadValue searches only once per searchInterval failures.
 const searchInterval = 64
 
 // ReadValue calls accept with a version's value, unless it is unreadable. Only the manifest tells
