@@ -128,6 +128,7 @@ func (b *BlobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 
 // blobReadahead is how much is prefetched when blocks are read in order. A bucket scan alternates
 // between all blob files, which defeats Pebble's readahead.
+// A larger value would read more unused bytes when the sequential reads end.
 const blobReadahead = 64 << 10
 
 // blobReader is a blob file opened for reading. It verifies everything that it returns. Pebble

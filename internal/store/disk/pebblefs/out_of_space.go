@@ -10,6 +10,9 @@ import (
 
 // A write that finds the disk full deletes files of the Ballast, which only occupy space, and tries
 // again. The WAL, the manifest and flushes may use all of the ballast. Compactions must leave a part.
+//
+// A critical file is one whose I/O errors Pebble cannot survive, such as a WAL or the manifest; see
+// Guard.isCritical.
 
 // Divisors for Ballast.ReleaseFile. A compaction must leave part of the ballast, because it can be
 // retried and flushes must be able to run first.
@@ -18,10 +21,11 @@ const (
 	keepAll           = 1  // For files outside the store's directory
 
 	// spaceRetryInterval is the pause between the attempts of a write that waits for space.
+	// It bounds how long the write stays blocked after space becomes free.
 	spaceRetryInterval = 20 * time.Millisecond
 
-	// outOfSpacePrealloc is the extra space that a critical file claims after a write ran out of
-	// space.
+	// outOfSpacePrealloc is the extra space that a critical file claims after a write ran out of space. Its next
+	// small writes then succeed even if another process fills the disk again.
 	outOfSpacePrealloc = 128 << 10
 )
 

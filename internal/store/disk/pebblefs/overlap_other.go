@@ -8,10 +8,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// OverlapFS changes nothing on a system that has no non-blocking file reads.
+// OverlapFS passes every call to FS, because this system has no non-blocking file reads. On Linux it lets
+// concurrent reads wait for the device together (overlap_linux.go).
 type OverlapFS struct {
 	vfs.FS
-	DeviceReads *atomic.Int64 // Counts the reads that missed the page cache
+	// DeviceReads is never incremented on this system.
+	DeviceReads *atomic.Int64
 }
 
 func (o OverlapFS) Unwrap() vfs.FS { return o.FS }

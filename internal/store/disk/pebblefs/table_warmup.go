@@ -4,7 +4,8 @@ import "sync/atomic"
 
 const (
 	warmupChunkSize = 128 << 10 // One prefetch loads 32 blocks
-	maxWarmupChunks = 512       // Covers the first 64 MiB of an SSTable
+	// maxWarmupChunks keeps the bit set at 64 bytes. Reads beyond the first 64 MiB of an SSTable prefetch nothing.
+	maxWarmupChunks = 512
 )
 
 // tableWarmup makes the first read in each chunk of an SSTable prefetch the whole chunk. If the

@@ -17,6 +17,7 @@ import (
 //
 // Guard wraps each WAL in a walFile, which implements the sync policy and keeps fsyncs cheap. The set lets
 // the store fsync all open WALs, and measure the disk space that they have preallocated.
+// A group is the data of one group commit, which Pebble writes between two sync calls.
 type WALSet struct {
 	PreallocSize int64 // Bytes that a WAL preallocates at a time
 
