@@ -8,6 +8,9 @@ import (
 	"unkai/internal/store"
 )
 
+// A partition holds the records of a bucket, or of a fraction of one. Its shard provides the lock that guards
+// it, and allocates its memory in pieces called slots (slab.go).
+
 // A partition's primary index uses extendible hashing: a directory of tables, each for the tags
 // with one prefix. A table occupies one slot and uses open addressing with linear probing. The home
 // index increases with the tag, so a scan by tag range is unaffected when a table grows or splits.

@@ -15,13 +15,18 @@ import (
 // partition holds the hash tables of a bucket, or of a fraction of one if there are more shards than
 // buckets. A tag is the part of a key's hash that locates it in those tables. doc.go describes the whole
 // structure.
+//
+// The Engine also stores two values per bucket. The minimum ballot stands in for the Paxos promises of purged
+// records. The watermark bounds the always-writable tombstones that may be purged; see unkai.Watermark.
 
 // MinLimit is the smallest allowed memory limit.
+// It equals one page for each size class of a single shard.
 const MinLimit = 4 << 20
 
 const (
 	maxBuckets = 1 << 16 // the range of unkai.Bucket
-	maxShards  = 256     // each has one lock
+	// Each shard has one lock. More shards reduce contention, but each keeps its own partly used pages.
+	maxShards = 256
 	// A shard needs pages for many size classes, so a lower limit per shard reduces the shard
 	// count.
 	limitPerShard = 16 << 20

@@ -19,6 +19,7 @@ const (
 )
 
 // allocPriority determines how much of the memory limit an allocation may use.
+// An allocation that would exceed its priority's limit fails. The pool never evicts records.
 type allocPriority uint8
 
 const (

@@ -8,6 +8,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file encodes and decodes a store.Record. The ballot and the promise are the key's Paxos state. The next
+// ballot is the one that the same proposer (seat) is promised in advance; see unkai.Ballot.Heir. The due time
+// is when the record next needs garbage collection. Only always-writable keys have causal metadata.
+
 // A slot is a piece of a shard's memory, and a loc is its address (slab.go). Each record has one slot, its
 // header. A long record also has fragments, which are further slots.
 //

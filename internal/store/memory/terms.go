@@ -25,7 +25,9 @@ import (
 // in it.
 
 const (
-	leafSlot    = 8 << 10 // bytes per leaf
+	// leafSlot is the size of a leaf in bytes. A full leaf splits. Larger leaves would take longer to sort and
+	// verify under the lock, and smaller ones would lengthen the list that a split shifts.
+	leafSlot    = 8 << 10
 	leafEntries = leafSlot / int(unsafe.Sizeof(versionedTerm{}))
 )
 

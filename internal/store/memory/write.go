@@ -14,6 +14,10 @@ import (
 // A write overwrites the record's slot if it can, and otherwise allocates a new one. A long payload is
 // split into fragments. The record's terms, which are its keys in the secondary indexes, are inserted under
 // the same lock. doc.go defines the other terms.
+//
+// A slot is a piece of a shard's memory (slab.go). A reader without the lock pins a partition, and its slots
+// must then not be overwritten (pins.go). The reserve is the part of the memory limit that is kept for deletes
+// and repairs (pool.go). A write that gets no memory fails with store.ErrFull.
 
 // Write implements store.Engine. It runs the callback before it returns.
 func (e *Engine) Write(w *store.Write) {
