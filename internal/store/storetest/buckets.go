@@ -13,6 +13,9 @@ import (
 
 // This file holds the conformance tests of the store.Engine methods that scan, snapshot or drop a whole
 // bucket, and of Purge. Run (storetest.go) runs them on each engine. write.go has the helpers.
+//
+// A purge removes a record without leaving a tombstone. It raises the bucket's minimum ballot, which stands in
+// for the Paxos promises of purged records; see store.Engine.Purge.
 
 // contents holds the records of a bucket by key.
 type contents map[string]store.Record

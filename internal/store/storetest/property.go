@@ -11,6 +11,7 @@ import (
 
 // checkProperty runs a property test. Outside the full tier it runs few cases from a fixed seed,
 // unless the -rapid flags say otherwise.
+// The full tier is the long test run that UNKAI_FULL=1 selects.
 func checkProperty(t *testing.T, property func(*rapid.T)) {
 	t.Helper()
 	if !testenv.IsFull() {
