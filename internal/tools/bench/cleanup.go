@@ -25,8 +25,11 @@ const (
 	// maxTTL is the longest relative expiration time of the memcached protocol.
 	maxTTL = 30 * 24 * time.Hour
 
-	cleanupConns    = 16 // per endpoint
-	cleanupAttempts = 3  // per batch
+	// cleanupConns limits the load that the deletes put on one endpoint.
+	cleanupConns = 16
+	// cleanupAttempts lets a batch survive a lost connection. After this many failures, a deleter returns the
+	// error and leaves its remaining keys to expire.
+	cleanupAttempts = 3
 )
 
 // isolateKeys sets a prefix and a TTL that keep benchmark keys apart from application keys on a

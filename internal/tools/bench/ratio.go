@@ -10,6 +10,9 @@ import (
 )
 
 // ComparisonResult is the result of a Comparison. Scripts depend on its JSON keys.
+//
+// A Comparison (compare.go) measures a baseline server and several candidate servers under each scenario,
+// which is a load pattern. A round measures each server once.
 type ComparisonResult struct {
 	Baseline     string        `json:"baseline"`
 	Rounds       int           `json:"rounds"`

@@ -7,6 +7,7 @@ import (
 )
 
 // drainTimeout is how long an interrupted run waits for outstanding replies.
+// It is short, so that a stalled server cannot delay the partial report for long.
 const drainTimeout = time.Second
 
 // schedule decides when one phase sends requests and which of them are measured. Times are

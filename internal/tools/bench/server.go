@@ -16,6 +16,7 @@ import (
 )
 
 // startTimeout is how long a server may take to respond after its start.
+// It can be long, because waitUntilReady returns at once if the process exits.
 const startTimeout = 30 * time.Second
 
 // server is a memcached or Unkai process that a comparison has started.

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// preloadDepth and preloadBytes bound the batches of a preload.
+	// The preload pipelines up to preloadDepth sets to save round trips. preloadBytes lowers that depth for large
+	// values, which bounds the buffer of each session.
 	preloadDepth = 64
 	preloadBytes = 256 << 10
 	// preloadDepthTLS is small because memcached 1.6.18 overlooks TLS input beyond its first read.

@@ -16,8 +16,9 @@ const (
 	MaxPipeline    = 1024
 	MaxKeys        = 1_000_000_000
 	MaxValueLen    = 64 << 20
-	maxPrefix      = 200
-	maxWorkers     = 256
+	// maxPrefix leaves space for a run ID and a key ID within memcached's limit of 250 bytes per key.
+	maxPrefix  = 200
+	maxWorkers = 256
 	// maxInFlight limits the total bytes of values in flight on all connections.
 	maxInFlight = 4 << 30
 )
