@@ -16,10 +16,13 @@ import (
 )
 
 const (
-	hashSize    = 8 // Precedes each key
-	clockSize   = 8 // Precedes each value; a tombstone consists of the clock alone
-	metaSize    = 2 // Follows the clock; unused
-	maxKeyLen   = 1 << 20
+	hashSize  = 8 // Precedes each key
+	clockSize = 8 // Precedes each value; a tombstone consists of the clock alone
+	metaSize  = 2 // Follows the clock; unused
+	// maxKeyLen bounds the memory that a corrupt key length can claim. Read skips a record with a longer key.
+	maxKeyLen = 1 << 20
+	// maxValueLen fits Unkai's largest value and the fields that kumofs puts before it. Read skips a record whose
+	// value reaches this length.
 	maxValueLen = unkai.MaxValueLen + 64
 )
 
