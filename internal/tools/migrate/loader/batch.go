@@ -31,12 +31,15 @@ type request struct {
 
 // The text protocol has no way to write the seconds from gapStart (the year 2100) up to afterGap
 // (February 2106): Unkai reads them as negative 32-bit numbers.
+// The loader extends an expiration time within this gap to afterGap, so that the key does not expire early.
 const (
 	gapStart = 4102444800
 	afterGap = 1 << 32
 )
 
 // addRecord adds a write of as much of a record as the server supports.
+// A raw value is the index terms followed by the client's value. Op.Kept selects raw values, and Op.Beside
+// carries the siblings.
 func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSupport) {
 	req := request{size: len(r.Key) + len(r.Value), expiry: r.Expiry}
 	if len(r.Siblings) > 0 {

@@ -19,7 +19,8 @@ const (
 	magicRequest      = 0x80
 	magicResponse     = 0x81
 	statusKeyNotFound = 1
-	maxPacket         = 1 << 30
+	// maxPacket is memcached's highest item size limit. It bounds the allocation for an invalid response.
+	maxPacket = 1 << 30
 )
 
 // getBinary fetches the next key that the text protocol cannot express.

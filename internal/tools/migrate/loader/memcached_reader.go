@@ -64,8 +64,10 @@ type keyGroup struct {
 }
 
 const (
+	// keysPerRequest is the size of a keyGroup. Larger groups would need fewer writes, but leave more unread
+	// responses at the server.
 	keysPerRequest = 100
-	// replyTimeout limits the wait for a response.
+	// replyTimeout limits the wait for a response, so that a stalled server causes an error instead of a hang.
 	replyTimeout = 30 * time.Second
 	// These control retries while another client is using the LRU crawler.
 	// Together they give the other crawl one minute to finish.

@@ -13,6 +13,10 @@ import (
 )
 
 // serverSupport describes what the server can store with one request.
+//
+// Siblings are the conflicting values of an always-writable key. Explicit index terms are searchable
+// attributes that a client stored in front of a value. The Loader probes the server when the first record has
+// either. It omits what the server cannot store, and reports that in Counts.
 type serverSupport byte
 
 const (
@@ -59,6 +63,7 @@ func (l *Loader) supportFor(r *records.Record) serverSupport {
 
 // lacksCollections reports whether stats come from an Unkai cluster that may have nodes which would treat
 // a Redis collection as a string.
+// The feature level states which features all nodes support. The statistic kai_node identifies Unkai.
 func lacksCollections(stats map[string]string) bool {
 	level, _ := strconv.Atoi(stats["unkai_feature_level"]) // Release 0.4.0 and earlier do not report it
 	return stats["kai_node"] != "" && level < topology.CollectionsLevel

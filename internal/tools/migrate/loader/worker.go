@@ -32,8 +32,10 @@ const (
 	// resume within a second after an outage.
 	minBackoff = 20 * time.Millisecond
 	maxBackoff = time.Second
-	// batchTimeout limits one attempt to store a batch. Each MiB adds a second.
-	batchTimeout    = 30 * time.Second
+	// batchTimeout limits one attempt to store a batch, so that a stalled server leads to a retry. Each MiB adds a
+	// second.
+	batchTimeout = 30 * time.Second
+	// maxBatchTimeout is the client's own timeout. It exceeds the timeout of the largest batch.
 	maxBatchTimeout = batchTimeout + 2*(unkai.MaxValueLen>>20)*time.Second
 )
 
@@ -185,6 +187,7 @@ func (w *worker) countResult(req *request, res *unkai.Result) error {
 }
 
 // confirmAttempts is how often a worker tries to read a key whose write has ended in doubt.
+// If all reads fail, the worker counts the record as rejected, so that the operator checks the key.
 const confirmAttempts = 3
 
 // hasAllValues reads a key, and reports whether it has every value of the record. A write of large siblings
