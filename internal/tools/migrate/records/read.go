@@ -32,6 +32,9 @@ const (
 var utf8BOM = []byte("\xef\xbb\xbf")
 
 // Reader reads JSON Lines as editors and scripts save them: in UTF-8 or UTF-16, with LF, CRLF or CR.
+//
+// The field "siblings" holds the conflicting values of an always-writable key. The field "terms" holds the
+// secondary index terms that a client supplied, which a Record stores in front of the value.
 type Reader struct {
 	r       *bufio.Reader
 	lines   int

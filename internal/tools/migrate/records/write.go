@@ -14,6 +14,9 @@ import (
 const maxExpiry = 253402300799999
 
 // AppendJSON appends a record as one line of JSON.
+//
+// The field "siblings" holds the conflicting values of an always-writable key. The field "terms" holds the
+// secondary index terms that a client supplied, which a Record stores in front of the value.
 func AppendJSON(b []byte, r *Record) []byte {
 	b = appendText(append(b, '{'), "key", r.Key)
 	b = appendItem(append(b, ','), &r.Item)
