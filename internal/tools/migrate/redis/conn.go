@@ -17,9 +17,12 @@ import (
 )
 
 const (
-	dialTimeout   = 10 * time.Second
-	idleTimeout   = time.Minute // For each read and write
-	maxReplyDepth = 2           // SCAN has the deepest reply: an array in an array
+	// dialTimeout makes an unreachable address fail early. It includes the TLS handshake.
+	dialTimeout = 10 * time.Second
+	// idleTimeout limits each read and write, so a large reply may take longer in total. It is long, because one
+	// slow command blocks all clients of a Redis server.
+	idleTimeout   = time.Minute
+	maxReplyDepth = 2 // SCAN has the deepest reply: an array in an array
 )
 
 // ServerError is an error reply.
@@ -33,6 +36,8 @@ var (
 )
 
 // conn is a pipelined RESP2 connection.
+// It reads and discards a reply that exceeds unkai.MaxValueLen bytes or 2*maxFields elements, and returns
+// errTooLarge. An oversized key therefore neither exhausts memory nor ends the import.
 type conn struct {
 	socket    net.Conn
 	stopWatch func() bool // Keeps the end of the context from closing socket

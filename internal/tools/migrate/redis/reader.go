@@ -21,12 +21,14 @@ import (
 )
 
 const (
+	// keysPerPage is the COUNT of each SCAN. A larger page saves round trips, but blocks the source for longer.
 	keysPerPage       = "1000"
 	groupBytes        = 4 << 20 // The estimated size of the values that are requested together
 	assumedFieldBytes = 256     // Redis reports the size of a hash only in fields
 	maxFields         = 1 << 20 // HGETALL of a larger hash would block the source for seconds
-	maxExamples       = 10
-	firstCursor       = "0"
+	// maxExamples keeps the report short. Beyond it, only the first skipped key of each type is listed.
+	maxExamples = 10
+	firstCursor = "0"
 )
 
 // Report describes what a Reader did not return.
