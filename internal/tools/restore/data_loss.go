@@ -13,6 +13,9 @@ import (
 // ReadDataLoss returns the target's suspect and lost buckets, and the number of all its buckets. It
 // fails unless a backup of backupCluster can fill them safely. After a recovery, a suspect bucket may lack
 // writes, and a lost one has restarted empty.
+//
+// The target is the cluster that receives the backup. A recovery is a run of 'unkai recover' after nodes were
+// permanently lost. A bucket is a range of key hashes, and the unit of replication.
 func (t *Target) ReadDataLoss(ctx context.Context, backupCluster string) (loss *api.DataLoss, buckets int, err error) {
 	cluster, err := t.connect(ctx)
 	if err != nil {

@@ -14,11 +14,16 @@ import (
 	"unkai/internal/clients/adminclient"
 )
 
+// This file restores the settings of namespaces. A namespace is a key prefix with its own settings, and a
+// cache is a namespace that evicts keys. Throughout, want holds the settings in the backup, and have those of
+// the target cluster.
+
 // A namespace gets --max-ttl and --max-bytes only after its keys. The first would shorten their lives.
 // The second could reject some, because each node enforces its share, and keys hash to other nodes in
 // this cluster. Until then, --max-bytes has a placeholder of about 1 PiB, by which a repeated restore
 // recognizes the namespaces that an interrupted one created.
 const (
+	// The target had no keys under the prefix, so --max-ttl and eviction cannot remove any of its own.
 	placeholderWasEmpty = 1<<50 + 1
 	placeholderHadKeys  = 1<<50 + 2 // The target had keys of its own under the prefix
 )

@@ -14,8 +14,10 @@ const (
 	// A batch ends before its request exceeds the admin server's limit, or its values use much memory.
 	maxRequestBytes = 48 << 10
 	maxBatchBytes   = 16 << 20
-	keyOverhead     = 80 // JSON bytes
-	maxExampleKeys  = 5
+	// keyOverhead estimates the JSON bytes of an api.BackupKey without its key.
+	keyOverhead = 80
+	// maxExampleKeys keeps the errors of Finish short. Further keys are only counted.
+	maxExampleKeys = 5
 )
 
 // Merger selects the records of a backup that a recovered cluster lacks or has in an older version.

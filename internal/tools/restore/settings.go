@@ -14,6 +14,10 @@ import (
 )
 
 // In this package, want holds the settings in the backup, and have those of the target cluster.
+//
+// A namespace is a key prefix with its own quorums and limits. Its quorums R and W and the replication factor
+// N determine its consistency mode: strong (linearizable) or always writable (eventually consistent). A
+// placeholder marks a namespace whose limits are applied after its keys (limits.go).
 
 // RestoreSettings creates the settings that the target lacks. It returns an error if the keys must
 // not be restored, because they would get another consistency mode or lose their password

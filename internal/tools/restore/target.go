@@ -21,6 +21,9 @@ import (
 )
 
 // Target is the cluster that a backup is restored into. Set its exported fields before use.
+//
+// An endpoint is the memcached address of a node or of a gateway, which is a proxy for the cluster. Keys go to
+// the endpoints, but settings go to a node's HTTP address. Both must belong to the same cluster.
 type Target struct {
 	// Loader configures the connections that store the keys. RestoreSettings may change its credentials.
 	Loader *loader.Config
@@ -178,6 +181,8 @@ func (t *Target) probeAuth(ctx context.Context) (open string, rejected bool) {
 }
 
 // propagationTimeout is how long restore waits for gateways to require authentication, and for indexes.
+// After that time, an endpoint without authentication fails the restore. An unfinished index only causes a
+// note.
 const propagationTimeout = 10 * time.Second
 
 // pollUntil calls done until it returns true, for at most propagationTimeout.
