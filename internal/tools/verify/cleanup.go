@@ -10,6 +10,7 @@ import (
 // the deletes move on to the next address.
 
 // maxCleanupFailures is the number of failed deletes after which cleanup tries the next address.
+// It allows for transient errors, and bounds the time spent on a node that is down.
 const maxCleanupFailures = 3
 
 // deleteKeys deletes keys with remove, and returns those that are left and the last error.
@@ -42,6 +43,7 @@ func (v *verifier) deleteAtEndpoints(keys []string, err error) error {
 }
 
 // deleteTestKeys deletes every key that nextKey may have returned.
+// A slot is a series of test keys. Its next key, or generation, starts after opsPerKey operations (verify.go).
 func (v *verifier) deleteTestKeys() error {
 	var keys []string
 	for slot := range v.slotOps {

@@ -50,6 +50,9 @@ type eventualVerifier struct {
 // RunEventual verifies always-writable keys. It updates shopping carts over HTTP, and increments
 // counters at the memcached endpoints if there are any, until Duration has passed or ctx is done.
 // It then waits for the nodes to converge, checks their values and deletes its keys.
+//
+// An always-writable key is eventually consistent, and can keep concurrent values as siblings. The check
+// requires that no acknowledged write is lost and that no replaced value reappears.
 func RunEventual(ctx context.Context, cfg Config) (report EventualReport, _ error) {
 	if len(cfg.HTTPAddrs) == 0 || cfg.Clients < 1 {
 		return EventualReport{}, errors.New("verify: no HTTP addresses or no clients")

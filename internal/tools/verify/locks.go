@@ -21,6 +21,8 @@ type LockReport struct {
 }
 
 // RunLocks runs a check.LockWorkload until Duration has passed or ctx is done, and deletes its keys.
+// In that workload, clients increment a counter while they hold a lock on another key. They pipeline the
+// requests for both keys, so an update can be lost if the cluster reorders them.
 func RunLocks(ctx context.Context, cfg Config) (LockReport, error) {
 	if len(cfg.Endpoints) == 0 || cfg.Clients < 1 {
 		return LockReport{}, errors.New("verify: no endpoints or no clients")
@@ -47,8 +49,8 @@ func RunLocks(ctx context.Context, cfg Config) (LockReport, error) {
 	return r, nil
 }
 
-// updateUntilFailure runs updates on one connection. It returns the failure, unless ctx ends first.
-// The connection does not use the extensions, which would disable the order under test.
+// updateUntilFailure runs updates on one connection. It returns the failure, unless ctx ends first. It does
+// not send "extensions on", which would let the server reorder pipelined requests for different keys.
 func (v *verifier) updateUntilFailure(ctx context.Context, w *check.LockWorkload, endpoint string) unkai.Result {
 	connectCtx, cancel := context.WithTimeout(context.Background(), v.cfg.Timeout)
 	defer cancel()

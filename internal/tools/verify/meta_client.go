@@ -7,7 +7,8 @@ import (
 	"unkai/internal/clients/netclient"
 )
 
-// metaClient is a client of one endpoint. It never retries, so that the history has every attempt.
+// metaClient sends memcached meta commands to one endpoint. It never retries, because the history that the
+// consistency checker reads must have every attempt.
 type metaClient struct {
 	endpoint string
 	cfg      *Config

@@ -64,7 +64,9 @@ const (
 	// An in-doubt operation may take effect at any later time, or never, which makes it expensive
 	// to check. A key is replaced after about maxInDoubtPerKey of them.
 	maxInDoubtPerKey = 8
-	checkTimeout     = 5 * time.Minute
+	// checkTimeout limits the linearizability check, which can take exponential time. A check that exceeds it sets
+	// Result.TimedOut and proves nothing.
+	checkTimeout = 5 * time.Minute
 )
 
 // verifier holds the state that the clients of a run share.
