@@ -35,8 +35,8 @@ func (l *RateLimiter) Wait(n int) {
 }
 
 // throttledReader throttles a reader, and resets the idle timer on each read. That timer cancels the request
-// if the node sends nothing for idleTimeout. A limited read returns at most 64 KiB, which bounds the wait
-// between two resets.
+// if the node sends nothing for idleTimeout. It does not run during a wait for the limiter. A limited read
+// returns at most 64 KiB, so that the readers take short turns.
 type throttledReader struct {
 	r       io.Reader
 	limiter *RateLimiter
@@ -48,6 +48,7 @@ func (p *throttledReader) Read(b []byte) (int, error) {
 		b = b[:64<<10]
 	}
 	n, err := p.r.Read(b)
+	p.idle.Stop()
 	p.limiter.Wait(n)
 	p.idle.Reset(idleTimeout)
 	return n, err
