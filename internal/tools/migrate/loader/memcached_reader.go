@@ -375,7 +375,7 @@ func (m *MemcachedReader) readGetResponse() (*records.Record, error) {
 	if err != nil {
 		return nil, err
 	}
-	words := strings.Fields(line)
+	words := strings.Split(line, " ") // A key may contain Unicode spaces
 	if line == "END" {
 		m.skipMissingKeys(len(m.current.keys))
 		m.awaitingEnd = false

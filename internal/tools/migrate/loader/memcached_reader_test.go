@@ -40,7 +40,7 @@ func startOldMemcached(t *testing.T, items map[string]string, listed []string) (
 			if err != nil {
 				return
 			}
-			words := strings.Fields(line)
+			words := strings.Split(strings.TrimSuffix(line, "\r\n"), " ")
 			response := "ERROR\r\n"
 			switch {
 			case needsLogin && words[0] == "set":
@@ -121,6 +121,8 @@ func TestOldMemcached(t *testing.T) {
 	items, listed := map[string]string{}, []string{"gone", "a%20b", "a%25b", "gone%20too"}
 	items["a b"] = "has no name in text"
 	items["a%b"] = "x\r\nEND\r\n"
+	items["a\u3000b"] = "has a Unicode space, which does not separate tokens"
+	listed = append(listed, "a%E3%80%80b")
 	for i := range 500 {
 		key := fmt.Sprint("k", i)
 		listed = append(listed, key)
