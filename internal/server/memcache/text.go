@@ -232,12 +232,13 @@ func (c *conn) parseDelete(rest []byte) {
 		c.addLineReply("ERROR")
 		return
 	}
-	quiet := isNoreply(f[n-1])
+	// The first token is the key, even if it is "noreply".
+	quiet := n > 1 && isNoreply(f[n-1])
 	numArgs := 1             // The key
 	if string(f[1]) == "0" { // memcached accepts a time of 0 from old clients
 		numArgs++
 	}
-	if quiet && n > 1 {
+	if quiet {
 		numArgs++
 	}
 	if n != numArgs {
