@@ -44,8 +44,9 @@ const helpText = "↑ ↓ PgUp PgDn  select a node, or scroll a long page\n" +
 	"STATE     nodes that need attention sort first\n" +
 	"READS/S   client reads per second, without those through gateways;\n" +
 	"          likewise WRITES/S and FAILED/S\n" +
-	"P99       p99 latency of the reads or writes that the node coordinates,\n" +
-	"          whichever is higher\n" +
+	"SERVED/S  operations per second for the clients of all nodes and gateways\n" +
+	"P99       highest p99 latency of the reads and writes that the node\n" +
+	"          coordinates or receives from its clients\n" +
 	"USED      percentage of the store's capacity in use\n" +
 	"BUCKETS   buckets stored, +incoming, -outgoing\n" +
 	"FAILED/H  failed operations in the last hour\n" +
