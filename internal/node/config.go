@@ -168,7 +168,7 @@ func DefaultConfig() Config {
 
 // Lower bounds on settings.
 const (
-	// minCache rejects a size that is too small to be useful, such as a number whose unit is missing.
+	// minCache is the lowest value of --cache, in bytes.
 	minCache = 8 << 20
 	// minMemory must be at least memory.MinLimit.
 	minMemory = 8 << 20

@@ -50,7 +50,7 @@ func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
 // of namespaces. It needs the replica. The node has used no ballot counter above minCounter, and reserve
 // persists a higher bound.
 //
-// Strong keys use one CASPaxos round per change, and always-writable keys are eventually consistent. A turn is
+// Strong keys change in CASPaxos rounds, and always-writable keys are eventually consistent. A turn is
 // a node's right to run the rounds of a bucket (package handover).
 func (n *instance) openCoordinators(p *components, minCounter uint64, reserve func(uint64) error) {
 	network := n.members.Network()

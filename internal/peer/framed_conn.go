@@ -16,15 +16,15 @@ import (
 
 // Liveness timeouts are counted in clock ticks, which do not advance while this process is paused.
 // A node that resumes therefore does not declare others dead.
+// heartbeatTicks fits three times into minTimeoutTicks, so one late heartbeat does not close a connection.
 const (
-	// heartbeatTicks fits three times into minTimeoutTicks, so one late heartbeat does not close a connection.
 	tick              = 10 * time.Millisecond
 	heartbeatTicks    = int64(150 * time.Millisecond / tick) // Time without a write before a heartbeat
 	writeTimeoutTicks = int64(5 * time.Second / tick)        // Time that one chunk may block
 )
 
 const (
-	// The first two bound the memory that a slow peer can occupy. At the limit, an outbound connection fails new
+	// The queue limits bound the memory that a slow peer can occupy. At the limit, an outbound connection fails new
 	// calls with ErrBusy, and an inbound one stops reading requests.
 	maxQueuedBytes = 16 << 20  // Per connection; a single frame may be longer
 	minQueuedBytes = 6 << 20   // With little memory

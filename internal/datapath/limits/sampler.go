@@ -20,7 +20,7 @@ import (
 // remembers the keys if they fit in memory. After one cycle it samples those, and scans only slowly
 // for keys that repair or a migration has installed in bulk.
 //
-// A target is a cache namespace or the whole store. A victim is a key that is chosen for eviction. A cycle is one
+// A target is a namespace with a size limit, or the whole store. A victim is a key to evict. A cycle is one
 // scan of all of this node's buckets. Redis lists, sets and sorted sets without a TTL go last
 // (keyVersion.goesLast).
 type sampler struct {

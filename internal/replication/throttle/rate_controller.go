@@ -31,7 +31,6 @@ const (
 	// Fewer batches give no usable p99.
 	minLoadBatches = 20
 	// The increase of the rate doubles for each stepDoublingTime of low latency.
-	// The rate then recovers quickly from its minimum.
 	stepDoublingTime = 2 * time.Second
 )
 

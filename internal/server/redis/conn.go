@@ -10,7 +10,7 @@ import (
 
 const (
 	// maxArgs limits the arguments of a request, and the keys in a reply to KEYS.
-	// These limits bound the memory of one request. A larger request gets an error reply.
+	// It bounds the memory of one request. A larger request gets an error reply.
 	maxArgs = 1 << 20
 	// maxRequestLen is how far a request or a transaction may exceed the maximum value size.
 	maxRequestLen = 64 << 20

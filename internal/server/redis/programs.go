@@ -15,8 +15,8 @@ import (
 // The procedures of one record travel to its coordinator as one operation, a program. The coordinator's round runs
 // it among the key's other operations, so it has no conflicts.
 //
-// A procedure is a command, script or transaction that is atomic on one record. A round is one write of the
-// record to its replicas. A program's allowance is the memory that its value and replies may use. Procedures
+// A procedure is a command, script or transaction that is atomic on one record. A round is one run of
+// CASPaxos on that record. A program's allowance is the memory that its value and replies may use. Procedures
 // that no round can run go to a local queue, which uses a read and a conditional write (queue.go).
 
 // maxProgramBatch limits the encoded programs that a connection holds at a time, in bytes.

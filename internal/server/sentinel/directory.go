@@ -24,7 +24,6 @@ const (
 	// The repetition reaches the nodes that have missed the change.
 	offerInterval = time.Second
 	// callTimeout limits each RPC to another node.
-	// It is below offerInterval, so a node that hangs delays an exchange by less than one interval.
 	callTimeout = 500 * time.Millisecond
 	// witnessInterval is how often a node asks witnesses, while a switch waits for them.
 	// A witness is a member that confirms that the rivals are down. A rival is an unreachable node that would be

@@ -31,8 +31,8 @@ const maxRetainedBatch = 16 << 20
 // waits for earlier writes. The package comment lists the four delays before a batch is written.
 //
 // A run is a sorted batch of new records that bypasses the shards (sorted_run.go). The due index lists keys
-// by expiration time (due.go). Terms are the entries of secondary indexes. All three share the group's
-// batch.
+// by the time at which they expire or need a purge (due.go). A term is an indexed value (terms.go). Runs and
+// the entries of both kinds of index share the group's batch.
 type committer struct {
 	storage
 	mem     *memoryTier

@@ -14,7 +14,7 @@ import (
 
 // A record's due time is when the sweeper must next visit it; see store.DueTime. A tag is the part of
 // a key's hash that orders a partition's hash tables.
-// The sweeper is the background task that purges expired items and tombstones. A partition holds the records
+// The sweeper is the background task that expires items and purges tombstones. A partition holds the records
 // of a bucket, or of a fraction of one.
 
 // dueSummary is a partition's due index. It divides the tags into a power of two of equal ranges

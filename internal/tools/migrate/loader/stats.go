@@ -14,8 +14,7 @@ import (
 // ErrLoginRequired means that a server rejects clients without credentials.
 var ErrLoginRequired = errors.New("the cluster requires authentication: pass --login")
 
-// statsTimeout limits all commands of one RequestStats call together. It is short, because the replies are
-// small and the caller may have other endpoints to try.
+// statsTimeout limits all commands of one RequestStats call together.
 const statsTimeout = 5 * time.Second
 
 // RequestStats returns the merged replies to stats commands, and the server's IP address and port.
