@@ -32,6 +32,7 @@ func (g Group) isImpossible(no Mask) bool { return (g.Members &^ no).Count() < g
 
 // Rule requires a quorum of the current replica set and, during a migration, also of the joining
 // set.
+// After the migration switches to the new set, Joining holds the leaving set in the rule for writes.
 type Rule struct{ Current, Joining Group }
 
 // IsMet reports whether the members in yes satisfy the rule.

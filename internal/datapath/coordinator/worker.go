@@ -22,6 +22,9 @@ import (
 //
 // A driver runs the CASPaxos rounds of one key. A direct read queries the replicas without a round
 // (direct_read.go).
+//
+// A quota is a read's part of the memory reserved for the batch's values. Reads share the sum of their quotas
+// (read_quota.go).
 type worker struct {
 	c            *Coordinator
 	batch        *unkai.Batch

@@ -46,6 +46,9 @@ func (t *tree) endSurvey(found rediskey.DatabaseSet) {
 // ScanDatabases yields a bucket's records in a hash range, without their values. It may skip flushed
 // records and those of other databases. The caller must first call WaitForInFlight, because a write can
 // be acknowledged before its bucket has noticed it.
+//
+// A flush also applies to always-writable keys, but their late writes can survive it. The scan therefore does not
+// skip such a key because of its epoch.
 func (r *Local) ScanDatabases(b unkai.Bucket, hashes store.HashRange, wanted rediskey.DatabaseSet, yield func(e *store.Entry, corrupt bool) bool) error {
 	t := &r.Trees.buckets[b]
 	needsScan, began := t.beginSurvey(wanted)

@@ -33,6 +33,8 @@ var ErrTooLarge = errors.New("the other replica's response is too large")
 
 // CheckResponse takes the results of a Call about one bucket. It returns a reader for the body of
 // the response if the status is StatusOK, and an error otherwise.
+// A replica is not ready if it has another epoch of the bucket, does not hold the bucket, or has not yet built
+// the bucket's Merkle tree.
 func CheckResponse(response []byte, err error) (*wire.Reader, error) {
 	if err != nil {
 		return nil, err

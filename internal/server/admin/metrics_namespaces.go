@@ -45,6 +45,7 @@ var namespaceMetrics = []namespaceMetric{
 }
 
 // eventualMetrics are exported only if the status has statistics for always-writable keys.
+// A node's status has them if any namespace exists, whatever its consistency mode.
 var eventualMetrics = []metric{
 	newGauge("hints", "Hints (writes kept for unreachable replicas) that this node stores.", func(s *api.Status) int64 { return s.Eventual.Hints }),
 	newGauge("hints_bytes", "Size in bytes of the keys and values in the hints that this node stores.", func(s *api.Status) int64 { return s.Eventual.HintBytes }),

@@ -28,6 +28,9 @@ const (
 // conn is the protocol state of a connection. It implements frontend.Protocol.
 // A batch is the operations of the buffered requests that run together. A request is quiet if the client
 // normally expects no reply, as with noreply.
+//
+// A long batch is an enlarged batch of reads from distant replicas (long_batch.go). A batch runs in consecutive
+// stages, which do not order plain sets of different keys (order.go).
 type conn struct {
 	*frontend.Conn
 	*workspace    // nil while waiting for input
