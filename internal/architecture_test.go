@@ -304,17 +304,36 @@ func TestNodeTestsMatchSourceFiles(t *testing.T) {
 	}
 }
 
+// listLinked returns root and all that it imports, directly or indirectly.
+func listLinked(imports map[string][]string, root string) []string {
+	linked := []string{root}
+	for i := 0; i < len(linked); i++ {
+		for _, path := range imports[linked[i]] {
+			if pkg := strings.TrimPrefix(path, module+"/"); !slices.Contains(linked, pkg) {
+				linked = append(linked, pkg)
+			}
+		}
+	}
+	return linked
+}
+
+// The container image is built only from the directories that .dockerignore lists as exceptions.
+func TestImageContextHasAllLinkedPackages(t *testing.T) {
+	imports := readImports(t)
+	patterns := strings.Fields(readText(t, ".dockerignore"))
+	for _, pkg := range listLinked(imports, "cmd/unkai") {
+		_, isInModule := imports[pkg]
+		directory, _, _ := strings.Cut(pkg, "/")
+		if isInModule && !slices.Contains(patterns, "!"+directory) {
+			t.Errorf("the binary links %s: add !%s to .dockerignore", pkg, directory)
+		}
+	}
+}
+
 func TestLibrariesDoNotLinkTheInterpreter(t *testing.T) {
 	imports := readImports(t)
 	for root, want := range map[string]bool{"client": false, "embed": false, "embed/embedtest": false, "cmd/unkai": true} {
-		linked := []string{root}
-		for i := 0; i < len(linked); i++ {
-			for _, path := range imports[linked[i]] {
-				if pkg := strings.TrimPrefix(path, module+"/"); !slices.Contains(linked, pkg) {
-					linked = append(linked, pkg)
-				}
-			}
-		}
+		linked := listLinked(imports, root)
 		if got := slices.Contains(linked, "internal/server/redis/script"); got != want {
 			t.Errorf("%s links the Lua interpreter: got %v, want %v", root, got, want)
 		}
