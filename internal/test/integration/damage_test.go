@@ -158,6 +158,11 @@ func (f *damageFixture) checkRecovery(c *diskCluster) {
 	if n == nil {
 		return
 	}
+	// A node finds a corrupt block only when it reads it. Pebble then tries every single-bit correction, on each
+	// read. Under the race detector, these reads would use up the timeout for the recovery.
+	if plan, err := n.Recoverer().PlanRecovery(c.t.Context(), req); err == nil && !plan.Needed {
+		c.checkNoWrongReads(f.want)
+	}
 	c.await(func() error {
 		plan, err := n.Recoverer().StartRecovery(c.t.Context(), req)
 		if err != nil || plan.Needed {
