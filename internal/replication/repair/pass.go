@@ -131,7 +131,11 @@ func (r *Repairer) startComparisons(top *topology.View, requestedOnly bool) []co
 	for b := range top.Buckets {
 		route := top.Route(unkai.Bucket(b))
 		requested, thorough := r.requests.isRequested(unkai.Bucket(b))
-		if !r.isLeader(route) {
+		leads := r.isLeader(route)
+		if requested {
+			leads = r.leadsRequestedRepair(route)
+		}
+		if !leads {
 			r.verified[b].resetLeadership()
 			if !requestedOnly && r.NeedsComparison != nil && r.NeedsComparison(unkai.Bucket(b)) {
 				if c := r.newComparison(unkai.Bucket(b), route); c.local.Built {

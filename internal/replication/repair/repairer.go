@@ -136,11 +136,22 @@ func (r *Repairer) waitForNextPass(ctx context.Context, worked time.Duration, ti
 	return true
 }
 
-// isLeader reports whether this node is the bucket's first reachable current replica, which
-// compares it.
+// isLeader reports whether this node is the bucket's first current replica that is reachable and not
+// skipped as slow. The leader compares the bucket.
 func (r *Repairer) isLeader(route *topology.Route) bool {
 	for _, id := range route.CurrentReplicas() {
 		if r.IsUsable(id) {
+			return id == r.Self
+		}
+	}
+	return false
+}
+
+// leadsRequestedRepair is like isLeader, but this node does not skip itself as slow. The other replicas may
+// not find it slow, and then no node would compare the bucket. Two nodes may compare it instead, which is safe.
+func (r *Repairer) leadsRequestedRepair(route *topology.Route) bool {
+	for _, id := range route.CurrentReplicas() {
+		if id == r.Self || r.IsUsable(id) {
 			return id == r.Self
 		}
 	}

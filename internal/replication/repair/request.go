@@ -298,7 +298,7 @@ func (r *Repairer) finishRequests() {
 		}
 		req.report.Running = req.recordCorruption(corrupt, r.Replica.Corrupt.RestoredCount())
 		for b := range req.buckets {
-			if req.buckets[b].pending && r.isLeader(top.Route(unkai.Bucket(b))) {
+			if req.buckets[b].pending && r.leadsRequestedRepair(top.Route(unkai.Bucket(b))) {
 				req.report.Running = true
 				break
 			}

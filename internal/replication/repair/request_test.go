@@ -243,3 +243,20 @@ func TestRequestsAreBounded(t *testing.T) {
 		}
 	})
 }
+
+// Nodes can disagree on whether a node is slow. Here, the other nodes leave buckets to a node that has found itself slow.
+func TestRequestedRepairCoversBucketsOfSlowNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 16)
+		slow := c.Nodes[0].Repairer
+		slow.CanSkip = func(id unkai.NodeID) bool { return id == slow.Self }
+		accepted := c.divergeReplicas(t, rand.New(rand.NewPCG(7, 1)), 200)
+		stop := c.startRepairers(t)
+		defer stop()
+		c.startRepair(t, 1, nil)
+		if equal, _ := c.waitForRepair(t, 1); equal.Len() != 16 {
+			t.Fatalf("%d of 16 buckets are equal", equal.Len())
+		}
+		c.checkEqual(t, accepted)
+	})
+}
