@@ -22,9 +22,10 @@ import (
 // Client sends bucket RPCs to other nodes. The components of a node share one Client and its
 // counters. Set the exported fields before use.
 type Client struct {
-	Self      unkai.NodeID
-	Topology  func() *topology.Topology
-	Replica   *replica.Local
+	Self     unkai.NodeID
+	Topology func() *topology.Topology
+	Replica  *replica.Local
+	// Reachable is false for a node that is down, or is stalled and not needed. That includes this node.
 	Reachable func(unkai.NodeID) bool
 	// CanSkip reports whether a node is slow and not needed; see health.Monitor. It may be nil.
 	CanSkip func(unkai.NodeID) bool

@@ -149,9 +149,11 @@ func (r *Repairer) isLeader(route *topology.Route) bool {
 
 // leadsRequestedRepair is like isLeader, but this node does not skip itself as slow. The other replicas may
 // not find it slow, and then no node would compare the bucket. Two nodes may compare it instead, which is safe.
+// A stalled node still skips itself, because it might never finish.
 func (r *Repairer) leadsRequestedRepair(route *topology.Route) bool {
 	for _, id := range route.CurrentReplicas() {
-		if id == r.Self || r.IsUsable(id) {
+		isWorkingSelf := id == r.Self && r.Reachable(id)
+		if isWorkingSelf || r.IsUsable(id) {
 			return id == r.Self
 		}
 	}

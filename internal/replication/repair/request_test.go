@@ -260,3 +260,20 @@ func TestRequestedRepairCoversBucketsOfSlowNode(t *testing.T) {
 		c.checkEqual(t, accepted)
 	})
 }
+
+// A stalled node might never finish a comparison, and the operator would wait for its report.
+func TestStalledNodeLeadsNoRequestedRepair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 16)
+		stalled := c.Nodes[0].Repairer
+		stalled.CanSkip = func(id unkai.NodeID) bool { return id == stalled.Self }
+		stalled.Reachable = func(id unkai.NodeID) bool { return id != stalled.Self }
+		stop := c.startRepairers(t)
+		defer stop()
+		c.startRepair(t, 1, nil)
+		c.waitForRepair(t, 1)
+		if compared := stalled.Stats().Compared; compared != 0 {
+			t.Errorf("the stalled node compared %d buckets", compared)
+		}
+	})
+}
