@@ -87,7 +87,8 @@ func expectLine(t *testing.T, conn *harness.Conn, request, want string) {
 func countValues(c *harness.Cluster, key string) int {
 	c.T.Helper()
 	var item struct{ Siblings []json.RawMessage }
-	out, err := c.RunCLI(c.Members[0], "get", key, "--json")
+	// Under the race detector, 16 MiB of JSON can take longer than the default timeout.
+	out, err := c.RunCLI(c.Members[0], "get", key, "--json", "--timeout", harness.WaitTimeout.String())
 	if err != nil || json.Unmarshal([]byte(out), &item) != nil {
 		c.T.Fatalf("get %s: %v: %.200s", key, err, out)
 	}
