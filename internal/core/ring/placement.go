@@ -132,14 +132,8 @@ func (p *placer) keepOldReplicas(buckets int, old Placement) {
 // additional replica if leaving is -1.
 func (p *placer) canPlace(b, i, leaving int) bool {
 	size, sameZone := 0, 0
-	var seen uint64 // Bitmap of zones; only the first n can matter
-	zones := 0
-	countZone := func(z int) {
-		if z >= 64 || seen&(1<<z) == 0 {
-			zones++
-		}
-		seen |= 1 << min(z, 63)
-	}
+	var buf [8]int        // Avoids an allocation for the usual replication factors
+	otherZones := buf[:0] // The distinct zones of the remaining replicas, except that of i
 	for _, j := range p.sets[b] {
 		if j == i {
 			return false
@@ -150,15 +144,15 @@ func (p *placer) canPlace(b, i, leaving int) bool {
 		size++
 		if p.zone[j] == p.zone[i] {
 			sameZone++
-		} else {
-			countZone(p.zone[j])
+		} else if !slices.Contains(otherZones, p.zone[j]) {
+			otherZones = append(otherZones, p.zone[j])
 		}
 	}
 	if p.nodes[i].Full && !slices.Contains(p.fullHolders[b], i) {
 		return false
 	}
 	left := p.n - size - 1 // Free slots after adding i
-	missing := min(p.zoneCount, p.n) - zones - 1
+	missing := min(p.zoneCount, p.n) - len(otherZones) - 1
 	return left >= 0 && sameZone < p.maxPerZone && missing <= left
 }
 

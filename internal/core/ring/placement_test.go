@@ -112,6 +112,24 @@ func TestSharesAreRoundedPerZone(t *testing.T) {
 	checkPlacement(t, ring.PlaceBuckets(16, 1, nodes, nil), 1, nodes)
 }
 
+// An operator can give each node its own zone, so a large cluster can have hundreds of zones.
+func TestManyZones(t *testing.T) {
+	const buckets, n = 1024, 3
+	for _, zones := range []int{64, 65, 70, 256} {
+		t.Run(fmt.Sprint(zones), func(t *testing.T) {
+			var nodes []ring.Node
+			for i := range zones {
+				nodes = append(nodes, ring.Node{ID: nodeID(i), Weight: 1, Zone: fmt.Sprintf("z%03d", i)})
+			}
+			m := ring.PlaceBuckets(buckets, n, nodes, nil)
+			checkPlacement(t, m, n, nodes)
+			if moves := countMoves(m, ring.PlaceBuckets(buckets, n, nodes, m)); moves != 0 {
+				t.Errorf("with nothing changed %d replicas move", moves)
+			}
+		})
+	}
+}
+
 func TestPlacementInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := drawNodes(t, 1)
