@@ -263,10 +263,11 @@ func parseHex4(b []byte) (r rune, ok bool) {
 	return rune(code[0])<<8 | rune(code[1]), true
 }
 
+// equalsKey reports whether a valid JSON string, with its quotes, decodes to key.
 func equalsKey(quoted []byte, key string) bool {
 	inner := quoted[1 : len(quoted)-1]
 	if string(inner) == key {
-		return true
+		return bytes.IndexByte(inner, '\\') < 0 // An escape decodes to fewer bytes
 	}
 	var buf [64]byte
 	return len(inner) > len(key) && string(unquote(inner, buf[:0])) == key

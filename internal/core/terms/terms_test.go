@@ -355,6 +355,17 @@ func TestInvalidConditions(t *testing.T) {
 	}
 }
 
+// A backslash is an escape in a JSON key, but an ordinary character in a field name.
+func TestFieldNameWithBackslash(t *testing.T) {
+	path := Path{`dir\name`}
+	for _, text := range []string{`{"dir\name":1}`, `{"dir\\name":2}`, `{"dir\u005cname":3}`} {
+		got, want := scannedScalars([]byte(text), path), referenceScalars([]byte(text), path)
+		if !slices.Equal(got, want) {
+			t.Errorf("%s has the values %q, want %q", text, got, want)
+		}
+	}
+}
+
 // .NET and PowerShell write a byte order mark before JSON.
 func TestByteOrderMarkIsSkipped(t *testing.T) {
 	conditions, err := ParseConditions([]string{"user=joe"})
