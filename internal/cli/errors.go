@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/errcode"
 )
 
 // Exit codes. A command that a signal ends exits with exitSignal plus the signal number.
@@ -37,6 +38,12 @@ func (c conflictError) Unwrap() error { return c.error }
 // isUsageError reports whether the command line or the request that it produced is invalid.
 func isUsageError(err error) bool {
 	return errors.As(err, new(usageError)) || errors.As(err, new(adminclient.InvalidError))
+}
+
+// isPermanentError reports whether waiting cannot help.
+func isPermanentError(err error) bool {
+	code := errcode.Of(err)
+	return isUsageError(err) || code == errcode.Unauthenticated || code == errcode.PermissionDenied
 }
 
 // isConflict reports whether the command or a node found that the cluster's state forbids the request.

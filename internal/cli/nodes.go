@@ -68,8 +68,12 @@ func waitForNodes(ctx context.Context, app *app, client adminclient.Client, want
 	start := time.Now()
 	var lastReport time.Duration
 	for want > 0 {
+		n, _, err := client.Nodes(ctx)
+		if isPermanentError(err) {
+			return err
+		}
 		reason := ""
-		if n, _, err := client.Nodes(ctx); err != nil {
+		if err != nil {
 			reason = err.Error()
 		} else if ready := countReadyNodes(&n); ready < want {
 			reason = fmt.Sprintf("%d of %d nodes are up and have their buckets", ready, want)

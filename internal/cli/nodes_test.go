@@ -1,9 +1,16 @@
 package cli
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 )
 
 const nodesJSON = `{"cluster":"c1","epoch":7,"quorum":{"n":3,"r":2,"w":2},"buckets":1024,"moving":12,"survives":1,"nodes":[
@@ -66,5 +73,33 @@ func TestVerboseNodesShowNotes(t *testing.T) {
 		if !regexp.MustCompile(want).MatchString(rows[id]) {
 			t.Errorf("%s: %q, want %q", id, rows[id], want)
 		}
+	}
+}
+
+// The command reads its credentials once, so another attempt would be rejected too.
+func TestNodesWaitEndsAtRejectedLogin(t *testing.T) {
+	const ready = `{"nodes": [{"id": "a", "state": "attached", "alive": true}]}`
+	for _, c := range []struct {
+		status   int
+		code     errcode.Code
+		exitCode int
+	}{
+		{http.StatusUnauthorized, errcode.Unauthenticated, exitFailed},
+		{http.StatusForbidden, errcode.PermissionDenied, exitFailed},
+		{http.StatusServiceUnavailable, errcode.NotReady, exitOK},
+	} {
+		t.Run(string(c.code), func(t *testing.T) {
+			var requests atomic.Int32
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				if requests.Add(1) == 1 {
+					w.Header().Set(api.CodeHeader, string(c.code))
+					http.Error(w, "rejected", c.status)
+					return
+				}
+				_, _ = io.WriteString(w, ready) // The command reports a short response
+			}))
+			defer server.Close()
+			runExpecting(t, c.exitCode, "nodes", "--wait", "1", "--http", server.Listener.Addr().String())
+		})
 	}
 }

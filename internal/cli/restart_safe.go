@@ -15,7 +15,6 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
-	"unkai/internal/core/errcode"
 )
 
 // restartCheck is 'unkai status --restart-safe'. A rolling restart runs it before each node. A restart is
@@ -87,12 +86,6 @@ func (c *restartCheck) waitUntilSafe(ctx context.Context, app *app, opts *client
 		err = checkRestartSafe(ctx, client)
 	}
 	return err
-}
-
-// isPermanentError reports whether waiting cannot help.
-func isPermanentError(err error) bool {
-	code := errcode.Of(err)
-	return isUsageError(err) || code == errcode.Unauthenticated || code == errcode.PermissionDenied
 }
 
 // checkRestartSafe returns nil only if a serving node reports that a restart is safe, and every node
