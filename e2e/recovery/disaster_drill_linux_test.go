@@ -228,7 +228,7 @@ func (d *drill) checkData() {
 		return
 	}
 	for i, m := range d.Members {
-		paths := d.AwaitStatus(m).KeptStores
+		paths := d.AwaitStatus(m).ReplacedStores
 		if path, isAbsent := d.absentStores[i]; isAbsent {
 			paths = []string{path}
 		}

@@ -15,13 +15,13 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-var keptStorePattern = regexp.MustCompile(`'unkai (export --data \S+)'`)
+var replacedStorePattern = regexp.MustCompile(`'unkai (export --data \S+)'`)
 
 // expectKept reads the files that a node has kept, with the command that its status gives.
 func (c disasterCluster) expectKept(m *harness.Member, version string) {
 	c.t.Helper()
 	status, _ := c.RunCLI(m, "status")
-	commands := keptStorePattern.FindAllStringSubmatch(status, -1)
+	commands := replacedStorePattern.FindAllStringSubmatch(status, -1)
 	if len(commands) == 0 {
 		c.t.Fatalf("the status names no kept files:\n%s", status)
 	}

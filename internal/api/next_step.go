@@ -17,9 +17,9 @@ import (
 // while it does not serve.
 type RecoveryAdvice struct {
 	NextStep *NextStep `json:"next_step,omitempty"`
-	// KeptStores lists the directories on this node that hold the files of replaced stores. A node keeps them
+	// ReplacedStores lists the directories on this node that hold the files of replaced stores. A node keeps them
 	// when it starts again with an empty store.
-	KeptStores []string `json:"kept_stores,omitempty"`
+	ReplacedStores []string `json:"kept_stores,omitempty"`
 	// CancelledRecovery is the number of a recovery that was cancelled since the last finished one.
 	CancelledRecovery int `json:"cancelled_recovery,omitempty"`
 }
@@ -76,9 +76,9 @@ type Situation struct {
 	DataLoss  *DataLoss
 	HasJob    bool
 	Forecasts []Forecast
-	// Self is the reporting node, and KeptStores lists its replaced stores.
-	Self       string
-	KeptStores []string
+	// Self is the reporting node, and ReplacedStores lists its replaced stores.
+	Self           string
+	ReplacedStores []string
 	// Spare lists the running nodes that have no buckets.
 	Spare []string
 	// Unattached lists the nodes without buckets that are down.
@@ -114,8 +114,8 @@ func (s *Situation) ChooseNextStep() *NextStep {
 	}
 	if i := slices.IndexFunc(s.Forecasts, func(f Forecast) bool { return f.BlockedReason != "" }); i >= 0 && !s.HasJob {
 		f := &s.Forecasts[i]
-		if f.Node == s.Self && len(s.KeptStores) > 0 {
-			return &NextStep{Text: "move " + strings.Join(s.KeptStores, " and ") + " to another disk, so that this node has space for its replicas"}
+		if f.Node == s.Self && len(s.ReplacedStores) > 0 {
+			return &NextStep{Text: "move " + strings.Join(s.ReplacedStores, " and ") + " to another disk, so that this node has space for its replicas"}
 		}
 		return &NextStep{Text: fmt.Sprintf("fix what keeps node %s from receiving its replicas: %s; its own status lists any kept files", f.Node, f.BlockedReason)}
 	}

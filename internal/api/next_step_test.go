@@ -30,7 +30,7 @@ func TestChooseNextStep(t *testing.T) {
 	if step := blocked.ChooseNextStep(); !strings.Contains(step.Text, "no space") {
 		t.Errorf("a node that cannot be refilled has the step %+v", step)
 	}
-	blocked.KeptStores = []string{"store/damaged-1"}
+	blocked.ReplacedStores = []string{"store/damaged-1"}
 	if step := blocked.ChooseNextStep(); !strings.Contains(step.Text, "move store/damaged-1") {
 		t.Errorf("a node whose kept store blocks its refill has the step %+v", step)
 	}

@@ -60,7 +60,7 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	if d := s.Manager; d != nil && d.IsLeader {
 		w.detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
 	}
-	for _, path := range s.KeptStores {
+	for _, path := range s.ReplacedStores {
 		w.write("KEPT FILES", describeReplacedStore(path))
 	}
 	_ = w.table.Flush() // Writes to memory cannot fail

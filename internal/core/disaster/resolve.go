@@ -20,7 +20,7 @@ type Verdict uint8
 
 // The verdicts, in the order of the evidence for a delete.
 const (
-	Kept            Verdict = iota // No copy suggests a delete
+	NotDeleted      Verdict = iota // No copy suggests a delete
 	MaybeDeleted                   // A complete copy has either missed the version or purged it
 	ProbablyDeleted                // A later copy has seen purges that the snapshots with the key have not
 	Deleted                        // The version was deleted or never acknowledged
@@ -43,7 +43,7 @@ func (b *Bucket) ResolveStrong(versions []register.State) (newest int, _ Verdict
 	}
 	// No tombstone is purged before every replica has it, so an intact holder calls for more evidence.
 	hasIntactHolder := slices.ContainsFunc(holders, func(c *Copy) bool { return c.Condition == Intact })
-	verdict, witnesses := Kept, 0
+	verdict, witnesses := NotDeleted, 0
 	for i := range b.Copies {
 		c := &b.Copies[i]
 		if versions[i].Accepted != 0 {

@@ -33,7 +33,7 @@ func (a *Advisor) advise(s *api.Status) api.RecoveryAdvice {
 	if step != nil {
 		step.GivesUp = a.addAddresses(step.GivesUp)
 	}
-	return api.RecoveryAdvice{NextStep: step, KeptStores: replacedStores, CancelledRecovery: a.Recovery.LastCancelled()}
+	return api.RecoveryAdvice{NextStep: step, ReplacedStores: replacedStores, CancelledRecovery: a.Recovery.LastCancelled()}
 }
 
 // chooseNextStep returns the most urgent step while no recovery runs, or nil if none is needed.
@@ -57,7 +57,7 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 		HasJob:         top.Job != nil,
 		Forecasts:      s.Forecasts,
 		Self:           s.Node,
-		KeptStores:     replacedStores,
+		ReplacedStores: replacedStores,
 	}
 	if !s.Ready || len(s.FaultTolerance.Unreachable) > 0 { // A node that is starting needs no operator.
 		faults := a.Members.StoreFaults()

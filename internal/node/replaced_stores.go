@@ -14,7 +14,7 @@ import (
 )
 
 // replacedStores tracks the files of replaced stores, which only an operator deletes. The zero value is empty.
-// The status lists them as "kept stores".
+// The status lists them under the JSON key kept_stores.
 type replacedStores struct {
 	paths      atomic.Pointer[[]string] // Absolute paths of their directories
 	isChecking atomic.Bool              // A goroutine is checking which of them still exist

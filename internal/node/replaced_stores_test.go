@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-func TestKeptStoresAreListedWhileDiskHangs(t *testing.T) {
+func TestReplacedStoresAreListedWhileDiskHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var replaced replacedStores
 		replaced.paths.Store(&[]string{"damaged-1"})
