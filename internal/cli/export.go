@@ -22,8 +22,9 @@ func newExportCommand(app *app) *cobra.Command {
 'unkai import json' reads this format. The export is not a snapshot: each key
 has a value that it held at some time during the export.
 
-The command requires the operate permission. If buckets are unavailable, it
-prints the keys of all others, names the rest and exits with code 1.`,
+The command requires the backup or operate permission. If buckets are
+unavailable, it prints the keys of all others, names the rest and exits with
+code 1.`,
 		Example: `  unkai export --output keys.jsonl
   unkai export cart: | jq -r .key`,
 		Args: cobra.MaximumNArgs(1),

@@ -27,7 +27,8 @@ func newNodesCommand(app *app) *cobra.Command {
 			"  RTT    round-trip time from the node at --http\n" +
 			"  QUEUE  requests from the node at --http that await a response\n\n" +
 			"--wait 3 waits until three nodes are up and have received their buckets. It\n" +
-			"also waits for the node at --http to start.\n\n" +
+			"also waits for the node at --http to start. It fails at once if that node\n" +
+			"rejects the login.\n\n" +
 			"The exit code is 4 if some keys are unavailable.",
 		Example: `  unkai nodes
   unkai nodes --wait 3
