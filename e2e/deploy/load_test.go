@@ -30,6 +30,7 @@ type load struct {
 }
 
 // ledger records all acknowledged writes. Each key's value is the key itself.
+// A key is written only once, so these tests do not need the model of package acked.
 type ledger struct {
 	mu   sync.Mutex
 	keys []string
