@@ -16,6 +16,10 @@ func (r *Round) Tries() int { return r.tries }
 
 // onQuorumMissed continues after a prepare or an accept that has missed its quorum.
 func (r *Round) onQuorumMissed(t *Tally) Action {
+	if t.needsAvoidedMember() {
+		r.needsSlowReplicas = true
+		return r.retry(t)
+	}
 	hasOtherCause := t.fenced != 0 || t.maxPromised > r.ballot
 	if t.full != 0 && !hasOtherCause {
 		return r.onReplicasFull(t)
@@ -43,7 +47,7 @@ func (r *Round) retry(t *Tally) Action {
 func (r *Round) isRetryFutile(t *Tally) bool {
 	hasConflict := t.fenced != 0 || t.maxPromised >= r.ballot
 	isPartlyAccepted := t.phase == accepting && t.sent&^t.refused != 0
-	return !hasConflict && !isPartlyAccepted && !r.IsInDoubt()
+	return !hasConflict && !isPartlyAccepted && !t.needsAvoidedMember() && !r.IsInDoubt()
 }
 
 func (r *Round) giveUp(t *Tally) Action {

@@ -47,6 +47,8 @@ type Round struct {
 	doubt   doubt
 	// usesReserve means that full replicas have already rejected a request.
 	usesReserve bool
+	// needsSlowReplicas means that a phase has missed its quorum without them, so later phases avoid no member.
+	needsSlowReplicas bool
 }
 
 // purpose is the reason for an Apply, an AcquireTurn or a Confirm.
@@ -143,7 +145,8 @@ func (r *Round) StartTally() Tally {
 		t.phase = accepting
 		t.minReplicas = r.requiredReplicas()
 	}
-	if r.view.MinReplicas == 0 { // Otherwise a write may need the slow replicas
+	mayNeedSlowReplicas := r.needsSlowReplicas || r.view.MinReplicas > 0
+	if !mayNeedSlowReplicas {
 		t.avoided = r.beliefs.Avoided
 	}
 	return t

@@ -163,6 +163,15 @@ func (t *Tally) missing() quorum.Mask {
 	return missing
 }
 
+// needsAvoidedMember reports whether a member that the phase relied on has failed, and the request to an avoided member
+// may have been dropped. The driver drops such a request if the connection is busy. A member can fail although it
+// appears reachable, for example while its node starts.
+func (t *Tally) needsAvoidedMember() bool {
+	hasOtherFailed := (t.failed|t.unknown)&^t.avoided != 0
+	mayBeDropped := t.avoided&t.failed&^t.full != 0
+	return hasOtherFailed && mayBeDropped
+}
+
 func (t *Tally) responded() quorum.Mask { return t.ok | t.refused | t.unknown }
 
 func (t *Tally) pending() quorum.Mask { return t.sent &^ t.responded() }

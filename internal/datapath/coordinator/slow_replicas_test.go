@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
@@ -158,5 +159,57 @@ func TestWriteThatNeedsStalledReplicaIsNotApplied(t *testing.T) {
 			t.Errorf("got %s, want too few replicas", formatResult(res))
 		}
 		time.Sleep(2 * time.Minute) // Let delayed messages arrive
+	})
+}
+
+// refusingReplica fails the requests that refuses selects, without executing them.
+type refusingReplica struct {
+	coordinator.Replica
+	refuses func(*replica.Call) bool
+}
+
+func (r refusingReplica) Read(c *replica.Call) bool    { return r.refuse(c) || r.Replica.Read(c) }
+func (r refusingReplica) Prepare(c *replica.Call) bool { return r.refuse(c) || r.Replica.Prepare(c) }
+func (r refusingReplica) Accept(c *replica.Call) bool  { return r.refuse(c) || r.Replica.Accept(c) }
+
+func (r refusingReplica) refuse(c *replica.Call) bool {
+	if !r.refuses(c) {
+		return false
+	}
+	c.Status = replica.Failed
+	c.Err = errors.New("refused")
+	return true
+}
+
+// During a rolling restart, node 2 is connected but still opens its store, and node 3 is still slow. The connection
+// to node 3 is too busy for optional requests.
+func TestRoundUsesSlowReplicaIfAnotherFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		key := c.keyOfFirstNode()
+		refuses := map[unkai.NodeID]func(*replica.Call) bool{
+			2: func(*replica.Call) bool { return true },
+			3: func(call *replica.Call) bool { return call.Optional },
+		}
+		node := coordinator.New(coordinator.Config{
+			Self:  1,
+			Local: c.locals[0],
+			Remote: func(to unkai.NodeID) coordinator.Replica {
+				return refusingReplica{slowReplica{Local: c.locals[to-1], after: 50 * time.Millisecond}, refuses[to]}
+			},
+			Slow:     func(id unkai.NodeID) bool { return id == 3 },
+			Topology: viewOf(c.tops[0].Load),
+			Now:      c.now.Load,
+			MaxValue: 1 << 20,
+			Timeout:  time.Second,
+		})
+		for _, op := range []unkai.Op{set(key, "1"), incr(key), {Kind: unkai.Touch, Key: []byte(key)}, incr(key)} {
+			if res := runOps(node, op)[0]; res.Status != unkai.OK {
+				t.Errorf("%v: got %s", op.Kind, formatResult(res))
+			}
+		}
+		if got := formatResult(runOps(node, get(key))[0]); got != "ok 3" {
+			t.Errorf("got %s, want each increment once", got)
+		}
 	})
 }
