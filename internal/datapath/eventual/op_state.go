@@ -60,6 +60,10 @@ type opState struct {
 	acked            []unkai.NodeID // Nodes known to have the record
 	pendingPreferred int            // The subset of pendingMerges for which isPreferred is true
 
+	// See slow_replicas.go.
+	dropped           []unkai.NodeID // Slow replicas whose optional merge has failed
+	needsSlowReplicas bool           // No further merge is optional
+
 	// See retry.go.
 	newerEpoch unkai.Epoch    // The highest epoch with which another node has fenced a request
 	retryTo    []unkai.NodeID // Replicas that may accept the merge shortly
@@ -195,6 +199,8 @@ func (o *opState) handleMergeResponse(req *request) {
 		o.sendMerge(req.to, replica.MergeHandoff, unkai.Watermark{})
 	case req.Status == replica.Fenced, o.batch.isStarting && !errors.Is(req.Err, store.ErrFull):
 		o.retryTo = append(o.retryTo, req.to)
+	case req.Status == replica.Failed && req.Optional:
+		o.dropped = append(o.dropped, req.to)
 	}
 }
 
@@ -584,7 +590,7 @@ func (o *opState) sendMerge(id unkai.NodeID, reason replica.MergeReason, waterma
 	req.args.Watermark = watermark
 	isLocalCopyEnough := o.writeQuorum <= 1 && !bt.repairOnly && !bt.allReplicas
 	req.args.Relaxed = reason == replica.MergeWrite && isLocalCopyEnough
-	req.Optional = !bt.repairOnly && o.canAvoid(id, o.writeQuorum)
+	req.Optional = !bt.repairOnly && !o.needsSlowReplicas && o.canAvoid(id, o.writeQuorum)
 	o.pendingMerges++
 	req.isPreferred = o.isPreferred(id)
 	if req.isPreferred {
@@ -626,7 +632,8 @@ func (o *opState) shouldWait() bool {
 // hasLocalWrite reports whether the operation has changed the record, and the local store has not failed.
 func (o *opState) hasLocalWrite() bool { return o.written && o.local != localFailed }
 
-// sendHints sends the record to one fallback node for each copy missing from the write quorum.
+// sendHints sends the record to one fallback node for each copy missing from the write quorum. If there are
+// too few fallback nodes, it also uses the slow replicas.
 func (o *opState) sendHints() {
 	c := o.batch.coord
 	missing := o.writeQuorum - o.countCopies()
@@ -635,9 +642,13 @@ func (o *opState) sendHints() {
 	}
 	top := o.batch.top
 	storesHints := func(id unkai.NodeID) bool { return c.isLivePeer(id) && !top.IsDrained(id) }
-	for _, id := range top.Fallbacks(o.bucket, missing, storesHints) {
+	fallbacks := top.Fallbacks(o.bucket, missing, storesHints)
+	for _, id := range fallbacks {
 		o.sendMerge(id, replica.MergeHandoff, unkai.Watermark{})
 		c.counters.hinted.Add(1)
+	}
+	if len(fallbacks) < missing {
+		o.repeatDroppedMerges()
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/datapath/replica"
 )
 
 // A slow node is reachable, but responds much later than the others (package slowness). Operations do not wait
@@ -34,6 +35,15 @@ func (o *opState) canAvoid(id unkai.NodeID, required int) bool {
 		}
 	}
 	return required <= 0
+}
+
+// repeatDroppedMerges sends the record to the slow replicas whose connections were too busy for an optional merge.
+// The write needs them after all, because a replica that appeared reachable has not confirmed it.
+func (o *opState) repeatDroppedMerges() {
+	o.needsSlowReplicas = true
+	for _, id := range o.dropped {
+		o.sendMerge(id, replica.MergeWrite, unkai.Watermark{})
+	}
 }
 
 // shouldFetchFrom reports whether to read a replica's record. The local record alone may be stale, so
