@@ -197,10 +197,10 @@ func (o *opState) handleMergeResponse(req *request) {
 		// The replica promised a watermark above this write. Resend it as a handoff, which is
 		// safe because this node makes no promise while the operation runs.
 		o.sendMerge(req.to, replica.MergeHandoff, unkai.Watermark{})
-	case req.Status == replica.Fenced, o.batch.isStarting && !errors.Is(req.Err, store.ErrFull):
-		o.retryTo = append(o.retryTo, req.to)
 	case req.Status == replica.Failed && req.Optional:
 		o.dropped = append(o.dropped, req.to)
+	case req.Status == replica.Fenced, o.batch.isStarting && !errors.Is(req.Err, store.ErrFull):
+		o.retryTo = append(o.retryTo, req.to)
 	}
 }
 

@@ -37,8 +37,9 @@ func (o *opState) canAvoid(id unkai.NodeID, required int) bool {
 	return required <= 0
 }
 
-// repeatDroppedMerges sends the record to the slow replicas whose connections were too busy for an optional merge.
-// The write needs them after all, because a replica that appeared reachable has not confirmed it.
+// repeatDroppedMerges sends the record to the slow replicas whose optional merge has failed, usually because
+// their connection was busy. The write needs them after all: a replica that appeared reachable has not
+// confirmed it.
 func (o *opState) repeatDroppedMerges() {
 	o.needsSlowReplicas = true
 	for _, id := range o.dropped {

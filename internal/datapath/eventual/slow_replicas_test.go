@@ -27,15 +27,16 @@ func (p refusingPeer) Merge(c *replica.Call) bool {
 
 // The connection to the slow node 3 is too busy for optional requests. A cluster of three has no fallback nodes.
 func TestWriteUsesSlowReplicaOnlyIfAnotherFails(t *testing.T) {
-	for _, otherFails := range []bool{false, true} {
+	for _, tc := range []struct{ otherFails, isStarting bool }{{false, false}, {true, false}, {true, true}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 3, 1, 2)
 			refuses := map[unkai.NodeID]func(*replica.Call) bool{
-				2: func(*replica.Call) bool { return otherFails },
+				2: func(*replica.Call) bool { return tc.otherFails },
 				3: func(call *replica.Call) bool { return call.Optional },
 			}
 			n := c.nodes[0]
 			n.cfg.Slow = func(id unkai.NodeID) bool { return id == 3 }
+			n.cfg.IsStarting = func() bool { return tc.isStarting }
 			n.cfg.Remote = func(to unkai.NodeID) Peer { return refusingPeer{link{c, n, c.nodes[to-1]}, refuses[to]} }
 
 			b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("key"), Value: []byte("v")}}}
@@ -44,11 +45,11 @@ func TestWriteUsesSlowReplicaOnlyIfAnotherFails(t *testing.T) {
 				t.Fatalf("got %v: %v", res.Status, res.Err)
 			}
 			hasCopy := slices.Contains(c.siblings(t, c.nodes[2], "key"), "v")
-			if hasCopy != otherFails {
-				t.Errorf("node 2 fails: %v; the slow node has the write: %v", otherFails, hasCopy)
+			if hasCopy != tc.otherFails {
+				t.Errorf("%+v: the slow node has the write: %v", tc, hasCopy)
 			}
 			if got := n.counters.underReplicated.Load(); got != 0 {
-				t.Errorf("node 2 fails: %v; %d writes have fewer than W copies", otherFails, got)
+				t.Errorf("%+v: %d writes have fewer than W copies", tc, got)
 			}
 		})
 	}
