@@ -16,10 +16,6 @@ func (r *Round) Tries() int { return r.tries }
 
 // onQuorumMissed continues after a prepare or an accept that has missed its quorum.
 func (r *Round) onQuorumMissed(t *Tally) Action {
-	if t.needsAvoidedMember() {
-		r.needsSlowReplicas = true
-		return r.retry(t)
-	}
 	hasOtherCause := t.fenced != 0 || t.maxPromised > r.ballot
 	if t.full != 0 && !hasOtherCause {
 		return r.onReplicasFull(t)
@@ -31,6 +27,9 @@ func (r *Round) onQuorumMissed(t *Tally) Action {
 func (r *Round) retry(t *Tally) Action {
 	r.cause = NoQuorum
 	r.tries++
+	if t.needsAvoidedMember() {
+		r.needsAvoidedMembers = true
+	}
 	if r.isRetryFutile(t) || r.tries > MaxTries {
 		return r.giveUp(t)
 	}
@@ -43,7 +42,7 @@ func (r *Round) retry(t *Tally) Action {
 }
 
 // isRetryFutile reports whether the replicas were unreachable or full, and the round has nothing to complete.
-// Another node may then do better.
+// Another node may then do better. A replica whose optional request was dropped does not count as unreachable.
 func (r *Round) isRetryFutile(t *Tally) bool {
 	hasConflict := t.fenced != 0 || t.maxPromised >= r.ballot
 	isPartlyAccepted := t.phase == accepting && t.sent&^t.refused != 0

@@ -47,8 +47,8 @@ type Round struct {
 	doubt   doubt
 	// usesReserve means that full replicas have already rejected a request.
 	usesReserve bool
-	// needsSlowReplicas means that a phase has missed its quorum without them, so later phases avoid no member.
-	needsSlowReplicas bool
+	// needsAvoidedMembers means that the other members have missed a quorum, so no further request is optional.
+	needsAvoidedMembers bool
 }
 
 // purpose is the reason for an Apply, an AcquireTurn or a Confirm.
@@ -145,9 +145,11 @@ func (r *Round) StartTally() Tally {
 		t.phase = accepting
 		t.minReplicas = r.requiredReplicas()
 	}
-	mayNeedSlowReplicas := r.needsSlowReplicas || r.view.MinReplicas > 0
-	if !mayNeedSlowReplicas {
+	if r.view.MinReplicas == 0 { // Otherwise a write may need the slow replicas
 		t.avoided = r.beliefs.Avoided
+	}
+	if !r.needsAvoidedMembers {
+		t.optional = t.avoided
 	}
 	return t
 }

@@ -29,6 +29,7 @@ type Tally struct {
 	phase       phase
 	minReplicas int         // See Round.requiredReplicas
 	avoided     quorum.Mask // See Beliefs.Avoided
+	optional    quorum.Mask // A subset of avoided; see IsOptional
 	// firstAttempt, in a prepare, is the ballot of the round's first attempt, or 0.
 	firstAttempt unkai.Ballot
 
@@ -163,12 +164,11 @@ func (t *Tally) missing() quorum.Mask {
 	return missing
 }
 
-// needsAvoidedMember reports whether a member that the phase relied on has failed, and the request to an avoided member
-// may have been dropped. The driver drops such a request if the connection is busy. A member can fail although it
-// appears reachable, for example while its node starts.
+// needsAvoidedMember reports whether a member that the phase relied on has failed, and an optional request may have
+// been dropped. A member can fail although it appears reachable, for example while its node starts.
 func (t *Tally) needsAvoidedMember() bool {
 	hasOtherFailed := (t.failed|t.unknown)&^t.avoided != 0
-	mayBeDropped := t.avoided&t.failed&^t.full != 0
+	mayBeDropped := t.optional&t.failed&^t.full != 0
 	return hasOtherFailed && mayBeDropped
 }
 
@@ -196,8 +196,8 @@ func hasReplicas(route *topology.Route, members quorum.Mask, count int) bool {
 	return (members & route.Write.Current.Members).Count() >= count
 }
 
-// IsAvoided reports whether the phase does not wait for member i.
-func (t *Tally) IsAvoided(i int) bool { return t.avoided.Has(i) }
+// IsOptional reports whether the driver may drop the request to member i if its connection is busy.
+func (t *Tally) IsOptional(i int) bool { return t.optional.Has(i) }
 
 // IsOutbid reports whether a replica has promised a ballot above b.
 func (t *Tally) IsOutbid(b unkai.Ballot) bool { return t.maxPromised > b }

@@ -70,8 +70,8 @@ func (c *Coordinator) liveMembers(route *topology.Route) quorum.Mask {
 }
 
 // avoidedMembers returns the slow members of a route, or none if a quorum needs one of them. An avoided replica
-// serves no read, and no round waits for it. It still receives each write for which its connection has space, and
-// its response counts if it arrives.
+// serves no read, and a round waits for it only if another replica fails. It still receives each write for which
+// its connection has space, and its response counts if it arrives.
 func (c *Coordinator) avoidedMembers(route *topology.Route) quorum.Mask {
 	slow := selectMembers(route, c.isSlow)
 	if slow == 0 {

@@ -104,7 +104,7 @@ func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (isD
 		req := &q.requests[i]
 		req.Done = req
 		req.Buf = req.Buf[:0]
-		req.Optional = q.tally.IsAvoided(i)
+		req.Optional = q.tally.IsOptional(i)
 		fill(req)
 		if q.callReplica(req) && q.onResponse(req) {
 			isDecided = true

@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -181,28 +182,31 @@ func (r refusingReplica) refuse(c *replica.Call) bool {
 	return true
 }
 
-// During a rolling restart, node 2 is connected but still opens its store, and node 3 is still slow. The connection
-// to node 3 is too busy for optional requests.
+// newNodeWithRefusals returns a new coordinator for node 1. Node 2 refuses the selected requests. Node 3 is slow,
+// responds after the delay, and has a connection that is too busy for optional requests.
+func (c *cluster) newNodeWithRefusals(delay time.Duration, node2Refuses func(*replica.Call) bool) *coordinator.Coordinator {
+	replicas := map[unkai.NodeID]coordinator.Replica{
+		2: refusingReplica{slowReplica{Local: c.locals[1], after: time.Millisecond}, node2Refuses},
+		3: refusingReplica{slowReplica{Local: c.locals[2], after: delay}, func(call *replica.Call) bool { return call.Optional }},
+	}
+	return coordinator.New(coordinator.Config{
+		Self:     1,
+		Local:    c.locals[0],
+		Remote:   func(to unkai.NodeID) coordinator.Replica { return replicas[to] },
+		Slow:     func(id unkai.NodeID) bool { return id == 3 },
+		Topology: viewOf(c.tops[0].Load),
+		Now:      c.now.Load,
+		MaxValue: 1 << 20,
+		Timeout:  time.Second,
+	})
+}
+
+// During a rolling restart, node 2 is connected but still opens its store, and node 3 is still slow.
 func TestRoundUsesSlowReplicaIfAnotherFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		key := c.keyOfFirstNode()
-		refuses := map[unkai.NodeID]func(*replica.Call) bool{
-			2: func(*replica.Call) bool { return true },
-			3: func(call *replica.Call) bool { return call.Optional },
-		}
-		node := coordinator.New(coordinator.Config{
-			Self:  1,
-			Local: c.locals[0],
-			Remote: func(to unkai.NodeID) coordinator.Replica {
-				return refusingReplica{slowReplica{Local: c.locals[to-1], after: 50 * time.Millisecond}, refuses[to]}
-			},
-			Slow:     func(id unkai.NodeID) bool { return id == 3 },
-			Topology: viewOf(c.tops[0].Load),
-			Now:      c.now.Load,
-			MaxValue: 1 << 20,
-			Timeout:  time.Second,
-		})
+		node := c.newNodeWithRefusals(50*time.Millisecond, func(*replica.Call) bool { return true })
 		for _, op := range []unkai.Op{set(key, "1"), incr(key), {Kind: unkai.Touch, Key: []byte(key)}, incr(key)} {
 			if res := runOps(node, op)[0]; res.Status != unkai.OK {
 				t.Errorf("%v: got %s", op.Kind, formatResult(res))
@@ -211,5 +215,37 @@ func TestRoundUsesSlowReplicaIfAnotherFails(t *testing.T) {
 		if got := formatResult(runOps(node, get(key))[0]); got != "ok 3" {
 			t.Errorf("got %s, want each increment once", got)
 		}
+	})
+}
+
+// Node 2 fails once and then reports a conflict. Another try with it is faster than the response of node 3.
+func TestConflictAfterFailureDoesNotWaitForSlowReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		key := c.keyOfFirstNode()
+		c.writeWithoutFirstNode(key)
+		var hasFailed atomic.Bool
+		node := c.newNodeWithRefusals(time.Minute, func(call *replica.Call) bool {
+			isWrite := call.Ballot != 0
+			return isWrite && !hasFailed.Swap(true)
+		})
+		if res, took := runTimed(node, incr(key)); res[0].Status != unkai.OK || took > 100*time.Millisecond {
+			t.Errorf("got %s after %v", formatResult(res[0]), took)
+		}
+		time.Sleep(2 * time.Minute) // Let delayed messages arrive
+	})
+}
+
+func TestDeleteUsesReservedSpaceBesideBusySlowReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		key := c.keyOfFirstNode()
+		node := c.newNodeWithRefusals(time.Minute, func(*replica.Call) bool { return false })
+		c.writeWithoutFirstNode(key) // The delete then needs a prepare
+		c.engines[1].setFull(true, true)
+		if res := runOps(node, unkai.Op{Kind: unkai.Delete, Key: []byte(key)})[0]; res.Status != unkai.OK {
+			t.Errorf("delete: got %s", formatResult(res))
+		}
+		time.Sleep(2 * time.Minute) // Let delayed messages arrive
 	})
 }
