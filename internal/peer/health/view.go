@@ -21,7 +21,7 @@ type view struct {
 // lists are sorted.
 type memberStates struct {
 	epoch   unkai.Epoch
-	up      []unkai.NodeID
+	up      []unkai.NodeID // See canRespond
 	slow    []unkai.NodeID
 	stalled []unkai.NodeID // A subset of slow
 }
@@ -115,7 +115,7 @@ func (m *Monitor) publish(top *topology.Placement, findings []slowness.Finding, 
 	slices.Sort(v.members.slow)
 	v.members.slow = slices.Compact(v.members.slow)
 	if len(v.members.slow) > 0 {
-		v.members.up = slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return !m.isUp(id) })
+		v.members.up = slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return !m.canRespond(id) })
 		v.avoidance = old.avoidance
 		if !v.members.equal(&old.members) {
 			v.avoidance = v.members.planAvoidance(top)
@@ -135,6 +135,13 @@ func isReceiver(top *topology.Placement, id unkai.NodeID) bool {
 }
 
 func (m *Monitor) isUp(id unkai.NodeID) bool { return id == m.self || m.network.IsAlive(id) }
+
+// canRespond reports whether a node can be part of a quorum. A node that is starting is connected, but rejects
+// requests. A gateway cannot tell.
+func (m *Monitor) canRespond(id unkai.NodeID) bool {
+	isStarting := id != m.self && m.isServing != nil && !m.isServing(id)
+	return m.isUp(id) && !isStarting
+}
 
 // Disruptions returns a counter that rises when requests start or stop avoiding a node. It keeps rising
 // while any node avoids this one, because that node's writes do not wait for it.
