@@ -52,7 +52,8 @@ type Iterator struct {
 	// Ignored lists leftover files that are not part of the backup.
 	Ignored []string
 	// AllowStale reads a part's older files even if a newer change file is corrupt. They may hold
-	// outdated values and deleted keys.
+	// outdated values and deleted keys. It also reads a file whose start time suggests that it is from
+	// another backup (errWrongTime).
 	AllowStale bool
 	// OnGap receives the gaps of an incomplete backup. If it is nil, they count as corruption.
 	// A gap is a range of hashes whose keys the backup could not bring up to date.
@@ -175,6 +176,7 @@ func (d *Directory) NewIterator() *Iterator {
 		input: &directoryInput{dir: d, part: -1, remaining: m.Files}, parts: m.Parts,
 	}
 	it.corruption.Problems = slices.Clone(d.problems)
+	// From format 3 on, the header of at least one file must match the manifest.
 	if m.Format >= storedFormat && d.countMatches(m, 1) == 0 {
 		it.Settings = nil
 		it.addProblem(manifestName, "no file matches it. If it is from another backup, remove it and "+mirrorName)

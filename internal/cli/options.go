@@ -49,8 +49,8 @@ func newGroupCommand(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.C
 // adminFunc is the body of a command that uses a node's HTTP address.
 type adminFunc func(ctx context.Context, opts *clientOptions, args []string) error
 
-// newAdminCommand adds all client flags to cmd and makes run its body. The timeout limits the whole
-// command; with 0, run sets its own limits.
+// newAdminCommand adds all client flags to cmd and makes run its body. The timeout limits run, but not
+// the selection of an address before it. With 0, run sets its own limits.
 func newAdminCommand(app *app, timeout time.Duration, cmd *cobra.Command, run adminFunc) *cobra.Command {
 	opts := new(clientOptions)
 	cmd.Flags().BoolVar(&opts.json, "json", false, "print JSON")
@@ -85,7 +85,8 @@ func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string,
 }
 
 // memcachedAccess validates the endpoints given for the setting name, and returns the TLS
-// configuration and credentials for their memcached ports.
+// configuration and credentials for their memcached ports. It rejects a data directory's login file if the
+// endpoints differ, because only one node accepts that login.
 func (o *clientOptions) memcachedAccess(name string, endpoints []string) (cfg netclient.Config, err error) {
 	if err := checkAddresses(name, node.DefaultConfig().Listen, endpoints...); err != nil {
 		return cfg, err

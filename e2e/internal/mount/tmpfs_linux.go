@@ -12,7 +12,7 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// Tmpfs mounts a tmpfs of size bytes and returns its path.
+// Tmpfs mounts a tmpfs of size bytes and returns its path. Tests use it as a disk that they can fill.
 func Tmpfs(t *testing.T, size int) string {
 	t.Helper()
 	if os.Getuid() != 0 {

@@ -16,7 +16,7 @@ type Sender struct {
 }
 
 // NewSender returns nil if the platform or connection type is unsupported. A nil Sender is valid
-// and writes nothing.
+// and writes nothing. The supported platforms are linux/amd64 and linux/arm64.
 func NewSender(c net.Conn) *Sender {
 	var plain syscall.Conn
 	switch c := c.(type) {

@@ -10,7 +10,7 @@
 //  3. drawFrame puts the lines on the screen. Snapshot returns them as text instead.
 //
 // A frame never exceeds the terminal's size and never contains a control character, whatever the
-// nodes report.
+// nodes report. Rates are unknown in the first frame, and for a node that restarted between the samples.
 //
 // Poller.Watch uses two goroutines and no locks. One polls, fails over to another node after an
 // error, and sends the results on a channel. The caller's goroutine owns the screen and the view.

@@ -36,7 +36,8 @@ const (
 
 // advanceMigrations commits the next migration step. It switches buckets to their joining sets once
 // enough current replicas have copied them, releases leaving sets once enough of their members know
-// of the switch, and starts queued buckets in their place.
+// of the switch, and starts queued buckets in their place. A switch needs N-W+1 current replicas. A release
+// needs the uninformed members to be too few for a quorum.
 func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topology) {
 	copiedBy := map[unkai.Bucket][]unkai.Seat{}
 	sizes := bucketSizes{}
@@ -92,7 +93,8 @@ func isRebuildJob(top *topology.Topology, unreachable []unkai.NodeID) bool {
 }
 
 // summarizeClients reports whether any node has clients, whether a reachable node has not
-// responded, and which nodes are unreachable.
+// responded, and which nodes are unreachable. The controller also counts a slow node as unreachable if
+// jobs skip it (isUsable).
 func summarizeClients(top *topology.Topology, reports map[unkai.Seat]*TransferProgress, isReachable func(unkai.NodeID) bool) (hasClients, missingReport bool, unreachable []unkai.NodeID) {
 	for _, m := range top.Nodes {
 		switch report, ok := reports[m.Seat]; {

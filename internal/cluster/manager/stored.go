@@ -26,7 +26,7 @@ func LoadNewest(topologyFile, paxosFile File) (*topology.Topology, paxos.Ballot,
 	if state.Accepted == (paxos.Ballot{}) {
 		return t, paxos.Ballot{}, nil
 	}
-	d, err := decodeDecision(t, state.Value)
+	d, err := decodeDecision(t, state.Value) // The value may be a delta from t
 	return d.next, state.Accepted, err
 }
 

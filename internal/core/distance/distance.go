@@ -79,6 +79,7 @@ func PickByHash(candidates quorum.Mask, hash uint64) int {
 // PickSuccessor returns the index of the candidate whose ID follows self, wrapping around, or -1 if
 // there is none. A replica that picks its successor sends to few peers, so its requests share
 // messages. The load is even if all replicas of a bucket choose this way.
+// The candidates must not include self.
 func PickSuccessor(ids []unkai.NodeID, candidates quorum.Mask, self unkai.NodeID) int {
 	next := -1
 	for m := candidates; m != 0; m &= m - 1 {

@@ -121,7 +121,7 @@ func (t *UserTable) checkOperator() error {
 }
 
 // isValidUsername reports whether a user may have the name. A name cannot contain spaces or colons, because
-// they separate it from the password in credentials.
+// they separate it from the password in credentials. A leading @ is reserved for auth.LocalUsername.
 func isValidUsername(name string) bool {
 	if name == "" || len(name) > maxUsernameLen || !utf8.ValidString(name) {
 		return false

@@ -94,6 +94,7 @@ func (s *Server) Serve(req *peer.Request) {
 }
 
 // Drain waits for running requests, or until ctx is done. Later requests are held until Close.
+// If they were rejected at once, a node of release 0.5.0 or earlier would run them without a handover.
 func (s *Server) Drain(ctx context.Context) {
 	s.mu.Lock()
 	if !s.draining {
@@ -171,7 +172,7 @@ func (s *Server) handleRequest(c *admission.Client, req *peer.Request, b *unkai.
 // runSlices runs b as the gate admits it, up to the first slice with a deferred operation. The sender
 // repeats the remaining operations.
 func (s *Server) runSlices(c *admission.Client, req *peer.Request, b *unkai.Batch) {
-	if isBackground(b) {
+	if isBackground(b) { // A node started the batch itself, for example to evict keys
 		s.local.Do(b)
 		return
 	}
@@ -228,7 +229,8 @@ func measureValues(ops []unkai.Op, sizeOf func(key []byte) int) (n, bytes int) {
 			size = min(size, budget)
 			budget -= size
 		}
-		if bytes > 0 && size > 0 && bytes+size > 2*window { // The known sizes and an allowance
+		// The sender reserves one window for values of known size, and one for the others (read_quota.go).
+		if bytes > 0 && size > 0 && bytes+size > 2*window {
 			break
 		}
 		bytes += size
@@ -250,6 +252,7 @@ func (*sender) ExpectsReplies() bool { return true }
 func (*sender) HasClosed() bool      { return false }
 
 // appendResults appends the response to b. The result of an operation with a deadline has a timestamp.
+// The sender uses it to express later deadlines on this node's clock (deadline.go).
 func (s *Server) appendResults(reply []byte, b *unkai.Batch) []byte {
 	reply = append(reply, wireVersion)
 	for i := range b.Results {

@@ -10,8 +10,11 @@ import (
 )
 
 // A replica may purge the tombstone of a strong key only after all other replicas have confirmed that they
-// hold nothing older. This file records why a sweep did not get those confirmations. The status reports the
-// reasons, and the sweeper tries a bucket again sooner once a reason has cleared.
+// hold the same tombstone, or act as if they had purged it (register.State.ConfirmsPurge). A later record is
+// not enough, because it may be derived from the deleted value.
+//
+// This file records why a sweep did not get those confirmations. The status reports the reasons, and the
+// sweeper tries a bucket again sooner once a reason has cleared.
 
 // BlockReason is the reason why a tombstone cannot be purged yet.
 type BlockReason uint8
@@ -96,6 +99,7 @@ func (s *Sweeper) hasClearedBlocker(b unkai.Bucket) bool {
 // isCleared reports whether the cause of a blocker no longer exists.
 func (s *Sweeper) isCleared(b unkai.Bucket, blocker PurgeBlocker) bool {
 	route := s.Schedule.topology().Route(b)
+	// A lost replica is node 0 in both the blocker and the route, until it is replaced.
 	member := slices.Contains(route.Members, blocker.Node)
 	switch blocker.Reason {
 	case BlockedByUnreachable:

@@ -51,6 +51,7 @@ func parseDeleteQuery(r *http.Request) (q deleteQuery, err error) {
 	return q, nil
 }
 
+// isDeleteDryRun lets the audit log recognize a delete request that changes nothing.
 func isDeleteDryRun(r *http.Request) bool {
 	q, err := parseDeleteQuery(r)
 	return r.Pattern == deletePrefixRoute && err == nil && q.dryRun
@@ -101,7 +102,7 @@ func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error
 }
 
 // newDeleteWarning describes the nodes that a delete does not reach. keepsLateWrites means that the cluster
-// keeps what such a node writes to the prefix after the delete.
+// keeps what such a node writes to the prefix after the delete. That requires topology.LateWritesLevel.
 func newDeleteWarning(unreachable []unkai.NodeID, keepsLateWrites bool) (w api.DeleteWarning) {
 	for _, id := range unreachable {
 		w.Unreachable = append(w.Unreachable, id.String())

@@ -79,7 +79,7 @@ func (r *bufferedResponse) Header() http.Header { return r.header }
 func (r *bufferedResponse) WriteHeader(code int) { r.code = code }
 
 // handleDiagnostics serves /v1/debug, from which 'unkai debug' builds a bug report. The parameter id
-// selects another node or a gateway.
+// selects another node or a gateway. The route requires the operate permission (server.go).
 func (s *Server) handleDiagnostics(w http.ResponseWriter, r *http.Request) {
 	if err := rejectWebPages(r); err != nil {
 		s.writeError(w, err)

@@ -34,7 +34,8 @@ func newNamespaceMetric(name, help string, kind prometheus.ValueType, value func
 	return namespaceMetric{prometheus.NewDesc("unkai_namespace_"+name, help, []string{"namespace"}, nil), kind, value}
 }
 
-// namespaceMetrics are exported only if namespaces exist.
+// namespaceMetrics are exported only if namespaces exist. The gauges count a bucket on its first reachable
+// replica, so the next replica reports the keys of a node that is down.
 var namespaceMetrics = []namespaceMetric{
 	newNamespaceMetric("keys", "Keys in the namespace for which this node is the first replica. Sum over all nodes for the cluster's total.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
 	newNamespaceMetric("bytes", "Size in bytes of the namespace's keys and values for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),

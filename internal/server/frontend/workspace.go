@@ -17,7 +17,7 @@ type Workspace struct {
 	writeBufs   [][]byte     // Out interleaved with largeValues, during a write
 	writing     net.Buffers  // The unsent part of writeBufs; a local variable would escape
 	peakValues  int          // The largest length of Batch.Values since the workspace was acquired
-	stripe      uint32       // Index into Server.durations
+	stripe      uint32       // Index into Server.durations, which is striped to reduce contention
 }
 
 // NewWorkspace returns an empty workspace.

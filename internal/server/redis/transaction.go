@@ -17,6 +17,8 @@ import (
 //
 // All watched keys must be in one record: a single key, or the keys with one hash tag. Only the requests on
 // one record are atomic together.
+//
+// steps.go defines steps, stages and procedures.
 
 var (
 	queued      = resp.Status("QUEUED")
@@ -29,7 +31,7 @@ type transaction struct {
 	spoiled  bool // A request was rejected, so EXEC runs none
 	memory   reservation
 
-	isOrdered         bool // A request runs only after the earlier ones have succeeded
+	isOrdered         bool // A request runs only after the earlier ones have succeeded; only for scripts
 	lacksValidRequest bool // Redis would have accepted a rejected request
 }
 

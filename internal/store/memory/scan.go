@@ -87,6 +87,7 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 			var from, to position
 			from.part, from.tag = e.splitHash(r.First)
 			to.part, to.tag = e.splitHash(r.Last)
+			// The high bits of a hash select its bucket. len(e.minBallots) is the bucket count.
 			if skip := 64 - bits.TrailingZeros(uint(len(e.minBallots))); r.First>>skip != r.Last>>skip {
 				from, to = position{}, position{e.partitionsPerBucket - 1, tagMask} // the range extends beyond one bucket
 			}
@@ -109,7 +110,7 @@ func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[s
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
-// PeekHeads implements store.Engine.
+// PeekHeads implements store.Engine. It equals ScanHeads, because this engine has no pending writes to wait for.
 func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }

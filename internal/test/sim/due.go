@@ -10,6 +10,10 @@ import (
 	"unkai/internal/store"
 )
 
+// The due index lists a bucket's keys by the time at which they need garbage collection (store/due.go).
+// An entry becomes stale when a write extends the key's TTL. The simulation sometimes discards the index,
+// to model a rollback to a release without one.
+
 // dueState is the durable state of the due index, apart from its entries.
 type dueState struct {
 	isLost     bool // Only the backfilled buckets have entries

@@ -18,7 +18,8 @@ import (
 )
 
 // In this file, want holds the settings in the backup, and have those of the target cluster. An open
-// cluster is one that does not require authentication.
+// cluster is one that does not require authentication. The limits of namespaces stay pending until the keys
+// are restored (limits.go).
 
 func findUser(s *backup.Settings, name string) *backup.User {
 	if i := slices.IndexFunc(s.Users, func(u backup.User) bool { return u.Name == name }); i >= 0 {
@@ -39,7 +40,7 @@ func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) 
 			if otherHash || !slices.Equal(old.Permissions, u.Permissions) || !slices.Equal(old.Prefixes, u.Prefixes) {
 				t.notef("keeping user %q, whose password or permissions differ from the backup", u.Name)
 			}
-		case u.LacksHash():
+		case u.LacksHash(): // Nodes of release 0.2.0 do not export hashes
 			t.skipped = append(t.skipped, fmt.Errorf("cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'", u.Name))
 		default:
 			req := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
