@@ -88,6 +88,6 @@ func (s *Sample) historyCells(id string) (cells [3]string, sortKeys [3]float64) 
 	return cells, [3]float64{totalFailures, totalOperations, maxLatency}
 }
 
-// historyInterval is the maximum age of the history on screen. It matches activity.SampleSeconds, the
-// interval at which the history gains a sample.
+// historyInterval is the minimum time between two requests for the history. It matches
+// activity.SampleSeconds, the interval at which the history gains a sample.
 const historyInterval = 10 * time.Second

@@ -24,9 +24,9 @@ import (
 const (
 	// DefaultAddress is the HTTP address of a node with default settings.
 	DefaultAddress = "127.0.0.1:11080"
-	// ReadTimeout limits a request that only reads, unless its context has a deadline.
+	// ReadTimeout limits a GET request in fetchOnce, unless its context has a deadline.
 	ReadTimeout = 5 * time.Second
-	// ChangeTimeout limits a request that changes the cluster, unless its context has a deadline.
+	// ChangeTimeout is the same limit for the other methods, whose requests may change the cluster.
 	// It exceeds membership.ChangeTimeout, so that the client receives the node's error.
 	ChangeTimeout = 20 * time.Second
 	// maxResponseSize is in bytes. A plan for many nodes is large.

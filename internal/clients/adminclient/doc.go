@@ -1,9 +1,10 @@
 // Package adminclient is the client of the HTTP API that package admin serves.
 //
-// Client has one typed method per route. Each method returns the decoded response and the raw JSON.
+// Client has one typed method per route. Most methods return the decoded response and the raw JSON.
 // A command prints the raw JSON for --json, so that keys from a newer node reach the user.
 //
-// The deadline of the context limits a request. Without one, ReadTimeout or ChangeTimeout applies.
+// The deadline of the context limits a request. Without one, ReadTimeout or ChangeTimeout applies,
+// except to GetKey, SetKey, DeleteKey, DeletePrefix and OpenBackup.
 // Client never retries. Failover and Poll follow a long operation while nodes fail.
 //
 // Errors tell the operator what to check, and name the flags of the CLI. errcode.Of returns the code

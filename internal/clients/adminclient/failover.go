@@ -8,7 +8,7 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// failoverTimeout is how long Retry and Poll keep trying while no node responds.
+// failoverTimeout is how long Retry and Poll keep trying while every attempt fails.
 // It lets a waiting command outlast a restart of the nodes.
 const failoverTimeout = time.Minute
 
@@ -33,8 +33,8 @@ func NewFailover(ctx context.Context, c Client) *Failover {
 }
 
 // Retry calls request until it succeeds, with another node after each failure. The request must be
-// safe to repeat. Retry returns the last error if no node responds for a minute, and the context's
-// error if the context ends.
+// safe to repeat. Any error counts as a failure, including a node's rejection. Retry returns the last
+// error after a minute of failures, and the context's error if the context ends.
 func (f *Failover) Retry(ctx context.Context, request func(Client) error) error {
 	for start := time.Now(); ; {
 		err := request(f.base.At(f.addresses[f.current]))

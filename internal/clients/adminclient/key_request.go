@@ -23,7 +23,8 @@ import (
 var (
 	ErrKeyNotFound   = errors.New("key not found")
 	ErrCompareFailed = errors.New("comparison failed")
-	// ErrUnavailable is a temporary failure of a read.
+	// ErrUnavailable is a temporary failure of a read. DeletePrefix also returns it, and may then have
+	// deleted some keys.
 	ErrUnavailable = errors.New("unavailable")
 	// ErrNotApplied is a temporary failure of a write, which is safe to retry.
 	ErrNotApplied = errors.New("not applied")

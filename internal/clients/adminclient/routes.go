@@ -118,7 +118,7 @@ func (c Client) StartRecovery(ctx context.Context, req api.RecoveryRequest) (api
 	return post[api.RecoveryPlan](ctx, c, "/v1/recover", req)
 }
 
-// CancelRecovery cancels a recovery that has not begun to merge the stores.
+// CancelRecovery cancels a recovery while a survivor has yet to finish reading its store.
 func (c Client) CancelRecovery(ctx context.Context) ([]byte, error) {
 	_, body, err := post[struct{}](ctx, c, "/v1/recover/cancel", struct{}{})
 	return body, err

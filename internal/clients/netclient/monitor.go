@@ -30,7 +30,7 @@ const (
 	redialTimeout = 2 * time.Second
 )
 
-// pollRoutes refreshes the routing table until the client is closed. It asks a different node each
+// pollRoutes refreshes the routing table until the client is closed. It asks a random node each
 // time, so that a partitioned node cannot keep the table outdated.
 func (c *Client) pollRoutes(delay time.Duration) {
 	for ; c.wakePoller.Wait(c.ctx.Done(), time.After(delay)); delay = routesInterval {

@@ -18,7 +18,7 @@ import (
 // view is an immutable set of nodes, and the routes to them.
 //
 // A key hashes to a bucket, and the routing table names each bucket's replicas. One of them, the
-// coordinator, runs the key's operations. Any node forwards a request to the coordinator, so a correct
+// coordinator, runs the key's writes. Any node accepts a request for any key, so a correct
 // route only saves a hop.
 type view struct {
 	// nodes starts with the numSeeds configured addresses. The discovered nodes follow.
