@@ -49,7 +49,7 @@ type Config struct {
 	Nodes    Nodes
 	// CanSkip reports whether a node is slow and not needed; see health.Monitor. It may be nil.
 	CanSkip func(unkai.NodeID) bool
-	// DrainTimeout is how long a drained node keeps serving clients before it is removed. A drained node
+	// DrainTimeout limits how long the clients of a drained node delay its removal. A drained node
 	// is a leaving node whose buckets have all moved to others.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. The

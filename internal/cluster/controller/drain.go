@@ -11,8 +11,8 @@ import (
 )
 
 // A drained node is a leaving node whose buckets have all moved to others. It stays a member for up to
-// Config.DrainTimeout, because the memcached protocol cannot redirect its clients. See
-// docs/decisions/jobs.md.
+// Config.DrainTimeout, because the memcached protocol cannot redirect its clients. It stays longer while it
+// may have always-writable records to hand off. See docs/decisions/jobs.md.
 
 // drainCheckTimeout limits a poll's wait for the report of a drained node.
 // A node that misses it counts as still draining.
@@ -20,7 +20,8 @@ const drainCheckTimeout = 5 * time.Second
 
 // checkDraining reports whether the removal of drained nodes must wait. It must while a reachable
 // node has clients, has not learned that it is drained, or has always-writable records to hand off.
-// The node remains a member until then, so it follows the topology and forwards requests.
+// After Config.DrainTimeout, only a possible handoff delays the removal.
+// A waiting node remains a member, so it follows the topology and forwards requests.
 // Unreachable drained nodes are returned and are not waited for.
 func (ctl *Controller) checkDraining(ctx context.Context, top *topology.Topology) (unreachable []unkai.NodeID, mustWait bool) {
 	drained := ctl.trackDrained(top)

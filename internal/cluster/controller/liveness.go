@@ -22,7 +22,7 @@ const managerTimeout = 5 * time.Minute
 const progressTimeout = time.Second
 
 // maxPollGap is the longest gap between polls after which observations remain valid. A longer gap
-// means that this node may have stalled. A poll itself can take progressTimeout.
+// means that this node may have stalled. The gap runs from the end of one poll to the start of the next.
 const maxPollGap = 4*pollInterval + progressTimeout
 
 // trackLiveness records since when each node has been unreachable. It runs on every node, so that a

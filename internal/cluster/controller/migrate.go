@@ -29,15 +29,16 @@ const (
 	// changeGapPerBucket times the bucket count is the minimum time between changes. That is at
 	// least ten times what a node needs to apply one (docs/decisions/topology.md).
 	changeGapPerBucket = 3 * time.Microsecond
-	// clientReportTimeout is how long the first wave waits for all nodes to report whether they have clients.
-	// The size of the wave depends on the reports, but a node that is down must not delay the job.
+	// clientReportTimeout is how long the first wave waits for the reachable nodes to report whether they have
+	// clients. The size of the wave depends on the reports. After the timeout, a missing report counts as clients.
 	clientReportTimeout = 500 * time.Millisecond
 )
 
 // advanceMigrations commits the next migration step. It switches buckets to their joining sets once
 // enough current replicas have copied them, releases leaving sets once enough of their members know
-// of the switch, and starts queued buckets in their place. A switch needs N-W+1 current replicas. A release
-// needs the uninformed members to be too few for a quorum.
+// of the switch, and starts queued buckets in their place. A switch needs N-W+1 current replicas, and
+// responses from a quorum of the joining set and from every new replica.
+// A release needs the uninformed members to be too few for a quorum.
 func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topology) {
 	copiedBy := map[unkai.Bucket][]unkai.Seat{}
 	sizes := bucketSizes{}

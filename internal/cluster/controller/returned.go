@@ -9,7 +9,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// The leader of the managers replaces a node that stays unreachable, with a job that copies its buckets to
+// With auto-replace on, the leader replaces a node that stays unreachable, with a job that copies its buckets to
 // other nodes (replace.go). This file cancels that job if the node turns out to be running. A node's load
 // report lists the members that it cannot reach, which reveals a node that only the leader cannot reach.
 

@@ -9,7 +9,7 @@ import (
 type bucketSummary struct {
 	top             *topology.Topology
 	epoch           unkai.Epoch
-	migrating       int
+	migrating       int  // includes queued buckets
 	pendingDeletes  bool // former replicas still have to delete their copies
 	underReplicated bool
 }

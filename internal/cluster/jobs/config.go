@@ -67,7 +67,7 @@ type Config struct {
 	Indexes func() *indexes.Maintainer
 	// NewRepairID generates the ID of a repair run.
 	NewRepairID func() (uint64, error)
-	// DrainTimeout is how long a drained node keeps serving clients before it is removed.
+	// DrainTimeout limits how long the clients of a drained node delay its removal.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced.
 	MinAutoReplace time.Duration
