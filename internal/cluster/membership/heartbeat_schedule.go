@@ -9,8 +9,8 @@ import (
 )
 
 // A node sends heartbeats to only a few peers per round, so their cost does not grow with the
-// cluster. Urgent status changes go to all peers immediately, and everything else spreads from node
-// to node. A round is one pass of Heartbeater.sendHeartbeats, and normally takes a second.
+// cluster. A small cluster sends urgent status changes to all peers in the next round. Everything else
+// spreads from node to node. A round is one pass of Heartbeater.sendHeartbeats, and normally takes a second.
 const (
 	fullHeartbeatsPerRound = 2
 	heartbeatsPerRound     = 4

@@ -47,7 +47,8 @@ const (
 	// It must stay below adminclient.ChangeTimeout, so that a command receives the result.
 	ChangeTimeout = 10 * time.Second
 	// A join waits batchDelayPerNode for each member, so that concurrent joins share one topology
-	// change. The cost of a change grows with the number of members.
+	// change. The cost of a change grows with the number of members. Up to maxSmallCluster members, a
+	// join does not wait.
 	batchDelayPerNode = 4 * time.Millisecond
 	// maxBatchDelay caps that wait, which counts against the timeout of the join request.
 	maxBatchDelay = time.Second

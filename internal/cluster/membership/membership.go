@@ -68,7 +68,7 @@ type Config struct {
 	// OnFailure is called when the node must stop, because it was removed or its directory is
 	// stale.
 	OnFailure func(error)
-	// OnStale is called instead if the node learns that in quarantine. It may then start again.
+	// OnStale is called instead if a quarantined node learns that its directory is stale. It may then start again.
 	OnStale func()
 	// Clock is the cluster time, which heartbeats keep in agreement with the other nodes.
 	Clock *clock.Clock

@@ -16,8 +16,8 @@ var ErrDrained = errors.New("all its data has moved to other nodes")
 
 // drainTracker records whether this node was drained in the newest topology in which it was a member. The
 // zero value has seen no topology. A drained node is a leaving node whose buckets have all moved to others.
-// Its removal is the planned end of a detach, so the node stops with ErrDrained. The removal of any other
-// node is an error.
+// Its removal is the planned end of a detach, so the node stops with ErrDrained. If this node is removed
+// before it has seen itself drained, it stops with topology.ErrRemoved alone.
 type drainTracker struct{ state atomic.Uint64 } // epoch<<1, plus 1 if drained
 
 // recordTopology records a topology that includes the node. Call it before reporting that epoch to

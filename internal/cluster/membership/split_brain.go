@@ -24,7 +24,7 @@ const mergeHint = "to merge the clusters, choose one to keep; save the keys of e
 
 // SplitDetector finds other clusters at the --join addresses. That happens if nodes were first started
 // separately, so that each created a cluster. The clusters share no keys and cannot merge automatically, so
-// the detector only reports them.
+// the detector reports them. While IsOutnumbered holds, the node also fails its readiness check.
 type SplitDetector struct {
 	*env
 	live       *liveness

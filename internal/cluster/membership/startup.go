@@ -34,7 +34,7 @@ const (
 // A directory is stale if it is an older copy, for example a restored snapshot. The node has then lost
 // writes and Paxos promises, so it must rejoin as a new, empty incarnation. Only a peer can detect that: it
 // knows a later announcement of this node's address than the directory does. A node that reaches no peer
-// stays in quarantine, and serves nothing until one responds.
+// stays in quarantine, and serves nothing until one responds. The only member of a cluster does not wait.
 type Starter struct {
 	*env
 	source     *topologySource
@@ -126,7 +126,8 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 	return st.addrs.AnnounceAddress()
 }
 
-// onStaleDirectory stops this node because a peer knows a later state of it.
+// onStaleDirectory stops this node because a peer knows a later state of it. A quarantined node then
+// starts again.
 func (hb *Heartbeater) onStaleDirectory(err error) {
 	if hb.IsQuarantined() {
 		hb.cfg.OnStale()

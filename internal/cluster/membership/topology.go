@@ -30,7 +30,8 @@ type topologySource struct {
 	drained   drainTracker
 }
 
-// Topology returns the newest topology that this node knows, or nil if there is none yet.
+// Topology returns the newest topology that this node knows, or nil if there is none yet. It also returns nil
+// until a node with a stale data directory has rejoined; see KnownTopology.
 func (s *topologySource) Topology() *topology.Topology {
 	if mgr := s.manager.Load(); mgr != nil {
 		return mgr.Topology()
