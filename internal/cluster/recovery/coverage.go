@@ -34,7 +34,8 @@ type Coverage struct {
 	Remotes     *replica.Remotes
 	// ServingFunc returns a function that reports whether a member of the topology is serving.
 	ServingFunc func(*topology.Topology) func(unkai.NodeID) bool
-	// CanVerify reports whether a node's release can be asked to read a bucket.
+	// CanVerify reports whether a node's release can be asked to read a bucket. If it cannot, the copies of
+	// that node count as intact without a verification.
 	CanVerify func(unkai.NodeID) bool
 
 	verified map[bucketCopy]bool      // Whether the last verification succeeded

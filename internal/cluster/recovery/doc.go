@@ -28,7 +28,8 @@
 //  5. It restarts, and OpenJournal installs the new topology.
 //
 // Survivors poll each other with the request, so a recovery resumes when its nodes run. A survivor that
-// has not finished step 2 can cancel the request.
+// has not finished step 2 can cancel the request. That is impossible for a restore, with a memory store, and
+// for a request with which an operator has replaced an unfinished one (disaster.Request.Cancellable).
 //
 // # Invariants
 //
