@@ -23,6 +23,7 @@
 //   - Records have checksums, and hash table entries have a parity bit. A lookup that is affected
 //     by corruption returns store.ErrCorrupt and never reports the key as absent.
 //   - Part of the memory limit is reserved for deletes and repairs, so a full store can shrink.
+//     Deletes and some rewrites may also exceed the limit (pool.go).
 //   - Scans, snapshots and reads of long values copy data without the shard's lock. They pin the
 //     partition first (pins.go), which keeps its slots from being overwritten or reused.
 //

@@ -117,6 +117,7 @@ type LogEnd struct {
 	// Continued is true if the unreadable chunk cannot be a torn write. That is so if a later record
 	// follows, because the store syncs each record before it writes the next. One fsync can cover a record
 	// and the trailer, so a trailer counts only within the chunk's own sector.
+	// If the store skipped its syncs, a power loss can also leave such a hole.
 	Continued bool
 }
 

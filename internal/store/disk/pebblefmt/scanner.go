@@ -182,8 +182,8 @@ type blobGuess struct {
 const searchInterval = 64
 
 // ReadValue calls accept with a version's value, unless it is unreadable. Only the manifest tells
-// which blob file has a value. Without it, ReadValue offers the value at the same place in each file,
-// and accept must report whether that is a value of the key.
+// which blob file has a value. If that lookup fails and ReadUnlisted is set, ReadValue offers the value at
+// the same place in other files. accept must report whether that is a value of the key.
 func (s *Scanner) ReadValue(v *Version, accept func(value []byte) bool) {
 	if v.table == nil {
 		accept(v.value)

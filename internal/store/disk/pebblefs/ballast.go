@@ -94,8 +94,8 @@ func (b *Ballast) Target() int64 { return b.target }
 // Size returns the reserved bytes.
 func (b *Ballast) Size() uint64 { return uint64(b.total.Load()) }
 
-// MinFree returns the free space, including the ballast, below which all writes are rejected. The
-// remainder is for flushes and compactions, which free more space.
+// MinFree returns the free space, including the ballast, that the store keeps for flushes and compactions.
+// The store rejects all writes if free space is below MinFree/2, or stays below MinFree for a second.
 func (b *Ballast) MinFree() uint64 { return uint64(b.target / 4) }
 
 // ReleaseFile removes one ballast file and reports whether it did. If keepDivisor is positive, it

@@ -18,8 +18,8 @@ import (
 // ErrBlobUnreadable means that a blob file is missing, corrupt or cannot be read.
 var ErrBlobUnreadable = errors.New("unreadable blob file")
 
-// ErrBlobCorrupt is the ErrBlobUnreadable of a file that was read without an I/O error, but has the
-// wrong contents.
+// ErrBlobCorrupt is the ErrBlobUnreadable of a file that was read without an I/O error, but has a block with
+// a wrong checksum. A truncated file or an invalid footer is only ErrBlobUnreadable.
 var ErrBlobCorrupt = fmt.Errorf("%w", ErrBlobUnreadable)
 
 // newBlobError hides the type of its cause, so that Pebble cannot classify it as corruption.

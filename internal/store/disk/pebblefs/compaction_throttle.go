@@ -9,7 +9,8 @@ import (
 
 // Flushes and compactions are CPU-bound for tenths of a second, and start at the same time on all
 // replicas, so they would delay every step of a request. They therefore sleep as long as they work,
-// unless background work is behind. This file has the places where they can be made to sleep.
+// unless Guard.Unthrottled is set. The store sets it, for example, when background work is behind or the disk
+// is full. This file has the places where they can be made to sleep.
 
 // ThrottleTables returns a policy that builds the same filters as p, and that throttles the writer of
 // each SSTable. Pebble passes every key to the filter. The file's writes would be too rare, because

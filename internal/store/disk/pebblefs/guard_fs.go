@@ -17,7 +17,7 @@ import (
 // Guard is the file system that Pebble uses.
 //
 // Pebble exits the process if it cannot write its WAL or manifest, and that cannot be intercepted.
-// Guard therefore hides such errors. The first one fails the store. From then on, every operation
+// Guard therefore hides such errors. The first one fails the store. From then on, every change
 // appears to succeed but does not reach the disk. This is safe because a failed store acknowledges
 // nothing, and it lets Pebble close normally. SSTable errors are passed on, because Pebble retries
 // with a new file.

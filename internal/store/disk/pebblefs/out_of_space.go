@@ -45,8 +45,9 @@ func (g *Guard) ballastKeepDivisor(name string, c vfs.DiskWriteCategory) int64 {
 }
 
 // freeSpaceForRetry handles an out-of-space error by releasing ballast, and reports whether to
-// retry the operation. If no ballast is left, an operation on a critical file waits and retries. No
-// data is lost during the wait, and clients see their writes as in doubt.
+// retry the operation. If no ballast is left, an operation on a critical file waits and retries while
+// WaitForSpace is set, which excludes the store's Open and Close. No data is lost during the wait, and
+// clients see their writes as in doubt.
 func (g *Guard) freeSpaceForRetry(name string, keepDivisor int64, err error) bool {
 	switch {
 	case err == nil || !IsDiskFull(err) || g.HasFailed.Load():

@@ -59,7 +59,7 @@ func (p PrivateFS) MkdirAll(dir string, _ os.FileMode) error { return p.FS.Mkdir
 func (p PrivateFS) Unwrap() vfs.FS { return p.FS }
 
 // MakePrivate removes group and world permissions from a store that release 0.2.0 or earlier created.
-// It leaves a directory that holds no store unchanged.
+// It leaves a directory unchanged if that has entries but no manifest.
 func MakePrivate(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
