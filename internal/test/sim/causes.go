@@ -18,6 +18,9 @@ import (
 //   - An in-process client's own node was starting or stopping.
 //
 // Purges, expiry, repair, wrong clocks, graceful restarts, upgrades and jobs explain nothing.
+//
+// The check covers runClient, runCartClient and runPortClient. With Config.PlannedWork, a missing quorum is
+// not a cause.
 
 const (
 	// aftermath is how long a fault counts after its end. Nodes must reconnect, and a request may queue

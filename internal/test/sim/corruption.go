@@ -136,7 +136,7 @@ func (sim *Simulation) newestTopology() (top *topology.Topology) {
 }
 
 // hasRecovered reports whether every lost replica has been restored. Only then may another be lost:
-// an acknowledged write survives at most N-W losses.
+// an acknowledged write may be on only W replicas.
 func (sim *Simulation) hasRecovered() bool {
 	if sim.replicaLost && sim.describeUnsettled() == "" && sim.newestTopology().CountUnderReplicated() == 0 {
 		sim.replicaLost = false

@@ -59,7 +59,6 @@ func (sim *Simulation) restoreOldBackup() bool {
 // tryWipeHost wipes h if the cluster can tolerate the loss, and reports whether it did.
 func (sim *Simulation) tryWipeHost(h *host) bool {
 	stalled := slices.ContainsFunc(sim.hosts, (*host).isStalled)
-	// Peers reject the node while its clock is behind the last time they saw from it.
 	if h.endpoint == nil || sim.cfg.Memory || stalled || !sim.canLoseHost() {
 		return false
 	}

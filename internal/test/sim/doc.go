@@ -12,8 +12,8 @@
 //
 // The caller then checks Result.History for linearizability.
 //
-// Faults stay within the cluster's fault tolerance, unless Config.LoseQuorum is set: a fault that
-// destroys a replica waits until earlier losses have been repaired.
+// Faults stay within the cluster's fault tolerance, unless Config.LoseQuorum or Config.Disaster is set. A
+// fault that destroys a replica occurs only after earlier losses have been repaired.
 //
 // # Goroutines
 //

@@ -53,7 +53,7 @@ func (d *Disk) bucket(b unkai.Bucket) *bucket {
 }
 
 // Engine is a store.Engine on a Disk. Writes are visible immediately and become durable later, in
-// order except for the records of a WriteNew. Crash loses writes that are not yet durable.
+// order except for the records of a WriteNew. Crash may lose writes that are not yet durable.
 type Engine struct {
 	mu                sync.Mutex
 	disk              *Disk

@@ -133,7 +133,8 @@ func (sim *Simulation) retryFault(name string, tries int, do func() bool) {
 	}
 }
 
-// stallHost delays all messages to and from h for a random duration below limit.
+// stallHost delays the messages from h and the requests to it, for a random duration below limit. The node's
+// goroutines keep running.
 func (sim *Simulation) stallHost(h *host, limit time.Duration) {
 	d := sim.randomDuration(limit)
 	h.stalledUntil = time.Now().Add(d)

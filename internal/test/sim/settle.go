@@ -13,8 +13,9 @@ import (
 // settleTimeout is how long a cluster may take to recover after the faults end.
 const settleTimeout = 5 * time.Minute
 
-// awaitSettled waits until all members serve, are attached and agree on a topology with no job or
-// migration.
+// awaitSettled waits until all members serve, are attached and agree on a topology with no job or migration.
+// A node with ManualAttach may stay unattached. While it waits, awaitSettled periodically resumes the running
+// job and removes its throttle.
 func (sim *Simulation) awaitSettled(phase string) {
 	deadline := time.Now().Add(settleTimeout)
 	for try := 0; ; try++ {

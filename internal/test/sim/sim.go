@@ -74,7 +74,7 @@ type Config struct {
 	FeatureLevel int
 	// Removals runs the scenarios of runRemovals before the clients start. It requires EventualW.
 	Removals bool
-	// NoFaults disables the random faults and the operator.
+	// NoFaults disables the random faults and the operator. The message faults of Network still occur.
 	NoFaults bool
 	// Bridge cuts the link between the first two nodes while the clients run. They then cannot take turns,
 	// so they compete for keys at the third node.
@@ -85,7 +85,7 @@ type Config struct {
 	FrequentFaults []string
 	// Network sets the message faults. nil selects a low rate of each.
 	Network *NetworkFaults
-	// LargeCluster runs the failure detection scenario. Unless Memory is set, it requires Zones.
+	// LargeCluster runs the failure detection scenario. It requires Zones.
 	// Connections then detect an unresponsive peer only during a request.
 	LargeCluster bool
 	// LoseQuorum ends the run by wiping more replicas than the cluster tolerates.
@@ -104,7 +104,7 @@ type Config struct {
 // Result is the outcome of a run.
 type Result struct {
 	History *check.History
-	// Trace is a hash of all events in order. Equal seeds give equal traces.
+	// Trace is a hash of all events in order. If Seeded is true, equal seeds always give equal traces.
 	Trace  uint64
 	Events uint64
 	// Numbers of operations by outcome.
@@ -114,8 +114,8 @@ type Result struct {
 	Faults            map[string]int
 	// Actions counts ended jobs, accepted operator actions and other notable events by name.
 	Actions map[string]int
-	// Err joins all failed checks other than linearizability, such as a node that did not start or
-	// a cluster that did not recover.
+	// Err joins all failed checks of the run, such as a node that did not start or a cluster that did not
+	// recover. Run does not check History for linearizability, so the caller must.
 	Err error
 }
 

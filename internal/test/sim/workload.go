@@ -25,10 +25,10 @@ const (
 
 // workload runs the clients of one outage and checks their responses for these properties:
 //
-//   - Every operation gets a result. Only an increment or a compare-and-delete may be in doubt.
+//   - Every operation gets a result. Only an add, an increment or a compare-and-delete may be in doubt.
 //   - On a healthy network a read returns the last write, even with a full disk.
 //   - A value that a client read and deleted never returns.
-//   - A counter is the sum of its acknowledged increments.
+//   - A counter is the sum of its acknowledged increments and any subset of those in doubt.
 //   - Of two writes on different sides of a partition, the later one wins.
 type workload struct {
 	sim    *Simulation
