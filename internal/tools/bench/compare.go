@@ -59,7 +59,8 @@ type Measurement struct {
 	ClientCPU  float64 `json:"client_cpu_us_per_operation"`
 }
 
-// Run runs the comparison. It fails if any request fails, because the ratios would be misleading.
+// Run runs the comparison. It fails if a request of a preload or a measurement fails, because the ratios
+// would be misleading. It ignores failed requests of the warm-up.
 func (c *Comparison) Run(ctx context.Context) (*ComparisonResult, error) {
 	if c.Rounds < 1 || len(c.Scenarios) == 0 || len(c.Candidates) == 0 {
 		return nil, errors.New("compare: at least one round, scenario and server are required")

@@ -51,9 +51,9 @@ type Workload struct {
 	// equally likely.
 	MinValueLen, MaxValueLen int
 
-	// Rate is the total requests per second of an open loop, which does not wait for a slow server.
-	// Latency is then measured from the time a request was due. 0 selects a closed loop, in which a
-	// connection sends as soon as it has its replies.
+	// Rate is the total requests per second of an open loop. Requests become due at that rate, but a
+	// connection still has only one batch in flight. Latency is measured from the time a request was due. 0
+	// selects a closed loop, in which a connection sends as soon as it has its replies.
 	Rate float64
 
 	// Duration and Operations end the measurement, whichever comes first;
@@ -62,7 +62,7 @@ type Workload struct {
 	Operations int64
 	WarmUp     time.Duration // Unmeasured load before the measurement
 	Preload    bool          // Set every key once first, unmeasured
-	Verify     bool          // Check every value that is read
+	Verify     bool          // Check the bytes of every value that is read, but not its length
 	Seed       uint64
 	Timeout    time.Duration // Limits each dial and each wait for a reply
 	// TLS, if not nil, is used for all connections.

@@ -25,7 +25,7 @@ import (
 const (
 	// The target had no keys under the prefix, so --max-ttl and eviction cannot remove any of its own.
 	placeholderWasEmpty = 1<<50 + 1
-	placeholderHadKeys  = 1<<50 + 2 // The target had keys of its own under the prefix
+	placeholderHadKeys  = 1<<50 + 2 // The target may have had keys of its own under the prefix
 )
 
 func isPlaceholder(maxBytes int64) bool {

@@ -22,6 +22,8 @@ import (
 // RestoreSettings creates the settings that the target lacks. It returns an error if the keys must
 // not be restored, because they would get another consistency mode or lose their password
 // protection. Other failures go to t.skipped.
+//
+// If the target is the backed-up cluster, or t.Prefix is set, it restores only namespaces and indexes.
 func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) error {
 	want := selectSettings(from.Settings, string(from.Prefix), t.Prefix)
 	t.placeholders = map[string]int64{}

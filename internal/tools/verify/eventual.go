@@ -20,8 +20,8 @@ import (
 // EventualReport is the result of RunEventual.
 type EventualReport struct {
 	Counts
-	// Diverged describes the nodes that still disagree with the largest group of nodes at the end.
-	// If there are any, their values are not checked further.
+	// Diverged describes the nodes that, in the last poll, did not respond or disagreed with the largest
+	// group of nodes. If there are any, that poll checks no values, and Violations is from an earlier poll.
 	Diverged []string
 	// Violations describes the violated guarantees.
 	Violations []string

@@ -140,7 +140,8 @@ func (l *Loader) readClusterStats(ctx context.Context) error {
 // Clock returns the clock of the cluster.
 func (l *Loader) Clock() ServerClock { return l.clock }
 
-// Add queues a record, which is stored before Close returns. It blocks while the queue is full.
+// Add queues a record, and blocks while the queue is full. It returns an error only if the Loader has failed.
+// A rejected record is not an error; see Counts and Rejections.
 func (l *Loader) Add(r *records.Record) error {
 	switch n := len(r.Key); {
 	case n == 0 || n > unkai.MaxKeyLen:

@@ -95,8 +95,8 @@ func (w *worker) storeBatch(b *batch) error {
 	}
 }
 
-// timeWithoutSuccess returns how long no worker has stored a record. It counts from start at the earliest,
-// which is a duration since the Loader started.
+// timeWithoutSuccess returns how long no worker has received a final response for a record, even a rejection.
+// It counts from start at the earliest, which is a duration since the Loader started.
 func (l *Loader) timeWithoutSuccess(start time.Duration) time.Duration {
 	return time.Since(l.started) - max(start, time.Duration(l.lastSuccess.Load()))
 }
@@ -159,7 +159,7 @@ func (w *worker) countResult(req *request, res *unkai.Result) error {
 		w.l.recordRejection(req.op.Key, "the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
 	case res.Status == unkai.OK && req.hasTooManySiblings:
 		w.l.recordRejection(req.op.Key, "only the newest value is stored, because the siblings exceed the limit of a key: read them with 'unkai export' and merge them")
-	case res.Status == unkai.OK, res.Status == unkai.NotStored && req.inDoubt: // an earlier attempt stored it
+	case res.Status == unkai.OK, res.Status == unkai.NotStored && req.inDoubt: // an earlier attempt may have stored it
 		if req.valueCount > 0 && res.Status == unkai.OK && 1+len(res.Siblings) != req.valueCount {
 			w.l.withoutSiblings.Add(1)
 		}

@@ -40,7 +40,8 @@ type Report struct {
 	Caveats    []string         // Other reasons why the copy is incomplete
 }
 
-// Reader reads every key that exists from its start to its end. Like SCAN, it may return a key twice.
+// Reader reads every key that exists from its start to its end, except those that Report counts. Like SCAN,
+// it may return a key twice. The keys are not a snapshot of one point in time.
 type Reader struct {
 	Report Report
 	// ClockOffset is added to the local time when a TTL becomes an expiration time.

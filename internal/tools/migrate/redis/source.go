@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// AllDatabases is the Database of a Source that selects none.
+// AllDatabases is the Database of a Source that reads every database.
 const AllDatabases = -1
 
 // Source describes a server and how to connect to it.
