@@ -38,7 +38,8 @@ func (c *conn) parseFlushAll(rest []byte) func() {
 	return func() { c.handleFlushAll(&request{quiet: quiet, text: "OK"}, at) }
 }
 
-// handleFlushAll invalidates all items at the given time in Unix milliseconds and replies to req.
+// handleFlushAll invalidates all items at the given time in Unix milliseconds and replies to req. If
+// Config.FlushPrefix is set, it invalidates only the keys with that prefix.
 func (c *conn) handleFlushAll(req *request, at int64) {
 	c.Counts[frontend.CmdFlush]++
 	if c.s.cfg.DisableFlushAll {

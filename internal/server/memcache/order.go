@@ -14,7 +14,8 @@ import (
 // A lock here is a key that a client creates with add, and releases with delete or cas.
 
 // orderClass is a set of commands, with one bit for each class. Consecutive operations of one class share a
-// stage. A command is conditional if its effect depends on the stored item, as with add, cas and incr.
+// stage, unless one may release a lock. A command is conditional if its effect depends on the stored item, as
+// with add, cas and incr.
 type orderClass uint32
 
 const (

@@ -12,7 +12,8 @@ import (
 // A procedure is a command, script or transaction that is atomic on one record. A queue holds the
 // procedures that wait for one record in this process (queue.go). A cycle of a queue reads its key, applies
 // the waiting procedures to a copy of the item, and commits the copy with a write that fails if the key has
-// changed. The cycles of several queues share their batches.
+// changed. The cycles of several queues share their batches. Most procedures that write need no cycle,
+// because they run on the record's coordinator (programs.go).
 
 const (
 	// cycleBytes is the size of the values that a cycle prepares before it commits them.

@@ -24,8 +24,8 @@ var (
 	stopScript        = resp.Error("ERR script limit exceeded")
 )
 
-// maxRunningScripts limits the compiled scripts that are in use, and so may outlive their cache entry.
-// A further script waits until one of them ends.
+// maxRunningScripts limits the compiled scripts that one scriptRunner uses, which may outlive their cache
+// entry. A further script waits until one of them ends.
 const maxRunningScripts = 64
 
 // scriptCall is one invocation of a script. It holds the source, because compiled code is up to 200
@@ -40,7 +40,7 @@ type scriptCall struct {
 	keyTime        int64  // The result of TIME when the script chose keyName, in Unix microseconds
 }
 
-// scriptRunner runs the scripts of a process.
+// scriptRunner runs scripts. The port and the node's Interpreter each have one.
 type scriptRunner struct {
 	scripts Scripts
 	running chan struct{} // A semaphore

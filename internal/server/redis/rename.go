@@ -19,7 +19,8 @@ var (
 )
 
 // HandleRename handles RENAME and RENAMENX with two keys in different records. No write can change two
-// records, so the rename is a copy followed by a delete, and is not atomic.
+// records, so the rename is a copy followed by a delete, and is not atomic. It is rejected unless both keys
+// are strong and allow non-atomic requests.
 func (c *conn) HandleRename(args [][]byte) {
 	cmd := rediscmd.Lookup(args[0])
 	var keys [2][]byte

@@ -16,7 +16,8 @@
 // cannot run it. The queue reads the item, applies the waiting procedures, and commits them with one
 // conditional write (cycle.go).
 //
-// A command with keys in several records runs as one step per key, and its replies are merged.
+// A command with keys in several records runs as one step per key, and its replies are merged. MSET, RENAME
+// and transactions on several records require Settings.NonAtomic or a cache namespace.
 //
 // # Invariants
 //
