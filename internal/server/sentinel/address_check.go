@@ -15,7 +15,9 @@ import (
 
 // Sentinel should not name a master that clients cannot reach. Clients may use another network than peers.
 // A node therefore asks other members to connect to its advertised Redis address. Behind NAT or a firewall
-// they can never do that, so a failure counts only if the same member has succeeded before.
+// they can never do that, so a failure counts only if the same member has succeeded before. Without
+// --advertise-redis, its success with any node's address suffices. A node that fails the check can still be
+// the master as a last resort.
 
 const (
 	// probeInterval trades the time to detect an unreachable address against the connections that probes open.

@@ -32,7 +32,7 @@ type election struct {
 	eligible int          // All known sentinels that can vote, including this one
 	// rivals are the unreachable sentinels that would be a better master than its own vote.
 	rivals []unkai.NodeID
-	// witnessed are the rivals that most members of the cluster have failed to reach.
+	// witnessed are the rivals that at least half of the cluster's members have failed to reach.
 	witnessed []unkai.NodeID
 }
 

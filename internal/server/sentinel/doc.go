@@ -2,9 +2,9 @@
 // between nodes.
 //
 // The nodes with a Sentinel port exchange offers (directory.go). Each votes for the reachable node that has
-// been fit for the longest time, and names it as the master once others agree (agreement.go). The other
-// nodes report the role of a replica (roles.go). Every node serves every key, so a disagreement never
-// affects data.
+// been fit for the longest time, and names it as the master once others agree (agreement.go). A master with a
+// majority keeps its votes among equally fit nodes. The other nodes report the role of a replica (roles.go).
+// Every node serves every key, so a disagreement never affects data.
 //
 // # Terms
 //
