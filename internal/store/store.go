@@ -58,8 +58,8 @@ var (
 	ErrConflict = errors.New("record was changed concurrently")
 	// ErrInvalidRecord means that the record is inconsistent. See Record.Validate.
 	ErrInvalidRecord = errors.New("invalid record")
-	// ErrFull means that the write would grow the store beyond its limit. Reads and tombstones
-	// still work. Other writes resume once space is free.
+	// ErrFull means that the write would grow the store beyond its limit. Reads still work. Tombstones work
+	// until the space reserved for deletes runs low. Other writes resume once space is free.
 	ErrFull = errcode.New(errcode.StoreFull, "store is full")
 	// ErrBusy means that too many writes are waiting to become durable. The write was not applied.
 	ErrBusy = errors.New("store is overloaded")

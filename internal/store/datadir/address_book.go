@@ -52,7 +52,7 @@ const (
 	maxAddresses = 4096
 	// maxAnnouncedAt is the highest accepted timestamp. It leaves room for increments.
 	maxAnnouncedAt = 1 << 53
-	// maxSaveLag is how far a timestamp in the file may lag behind, in milliseconds.
+	// maxSaveLag is how far a peer's timestamp in the file may lag behind, in milliseconds.
 	// Without the lag, each announcement of an unchanged address would rewrite the file.
 	maxSaveLag = 60_000
 	// maxHostPortLen fits the longest DNS name and a port.

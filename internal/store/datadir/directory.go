@@ -1,7 +1,7 @@
 // Package datadir manages a node's data directory: its lock, the node's identity, the peer address
 // book, and the small checksummed files in which other components persist their state.
 //
-// The package starts no goroutines. Directory and AddressBook each have one independent mutex.
+// The package starts no goroutines. Directory has one mutex, which is independent of AddressBook's two.
 package datadir
 
 import (

@@ -15,7 +15,7 @@ import (
 )
 
 // Stopped is the data directory of a stopped node, opened for reading. Any of its files may be
-// missing or corrupt. No node can start on it until Close.
+// missing or corrupt. No node can start on it until Close, unless its lock file is missing.
 type Stopped struct{ dir Directory }
 
 // OpenStopped opens a data directory without changing it. It fails if a node is using it.

@@ -21,8 +21,8 @@ import (
 // and otherwise the due time. See docs/decisions/deletes-and-expiration.md.
 //
 // The sweeper is the background task that expires items and purges tombstones. Entries that are due soon are
-// called recent, and stay in memory (due_recent.go). A backfill rebuilds entries from the records
-// (due_backfill.go).
+// called recent. With Config.WriteDuePages, they stay in memory and are persisted in shared pages
+// (due_recent.go). A backfill rebuilds entries from the records (due_backfill.go).
 
 const (
 	dueKeyPrefixLen = 1 + 2 + 6 + 8 // Key space, bucket, due time and hash

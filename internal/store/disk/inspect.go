@@ -22,7 +22,7 @@ import (
 // consistent with each other. It then compares the store's position with the evidence outside the
 // directory: Config.SyncedFile and Config.MinGeneration. See position.go.
 //
-// A position is a generation, which the node advances at each start, and a commit number.
+// A position is a generation, which the node advances at each start and periodically, and a commit number.
 
 // DamageError means that a store may lack a synced write, or that its files cannot be opened. Open
 // has changed nothing, so it succeeds once the right files are back. Discard and Salvage accept the

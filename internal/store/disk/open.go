@@ -242,7 +242,8 @@ func (e *Engine) finishRecovery(in *inspection) error {
 
 // Generation returns the last number stored by SetGeneration. If it is lower than the caller
 // expects, the store is an older copy or has lost data.
-// The node advances the number at each start, and also records it outside the store.
+// The node advances the number at each start, and periodically while it runs. It also records the number
+// outside the store.
 func (e *Engine) Generation() uint64 { return e.commits.generation.Load() }
 
 // SetGeneration stores a generation number, durably under the sync policy.

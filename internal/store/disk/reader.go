@@ -18,8 +18,9 @@ import (
 
 // Reader reads the records of a closed store once, in the order of bucket, hash and key. It changes
 // no file and takes no lock, and it reads whatever is left of a damaged store.
-// It does not open Pebble, but parses the files with pebblefmt. A Pebble key can have several versions
-// in different files. A split record has two keys, one for its header and one for its body.
+// It reads the records by parsing the files with pebblefmt. Only its check for damage opens Pebble,
+// read-only. A Pebble key can have several versions in different files. A split record has two keys, one for
+// its header and one for its body.
 type Reader struct {
 	scanner *pebblefmt.Scanner
 	damage  *DamageError // Nil if Open would accept the store

@@ -15,10 +15,11 @@ import (
 	"unkai/internal/store"
 )
 
-// Scans read Pebble directly, and not the pending writes or the cache. A large record may be split
-// into a header and a body, which follows under the next Pebble key; see split.go.
+// Scans read Pebble directly, and not the pending writes or the cache. All but PeekHeads first wait until the
+// pending writes are in Pebble. A large record may be split into a header and a body, which follows under the
+// next Pebble key; see split.go.
 
-// Scan implements store.Engine. It yields the records that were durable when it started.
+// Scan implements store.Engine. It sees every write that was applied before it started.
 func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return e.ScanRanges(b, allHashes)
 }

@@ -11,9 +11,10 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
-// A node that replaces its damaged store keeps the old files for the operator, because they may hold the
-// last copy of some data. It moves them into a subdirectory named damaged-N. The synced file is
-// Config.SyncedFile, which records the last commit of the store that the node has used.
+// A node that replaces its store keeps the old files for the operator if they may hold the last copy of some
+// data. It moves them into a subdirectory named damaged-N. It may use Discard instead only if IsLastUsed is
+// true. The synced file is Config.SyncedFile, which records the last commit of the store that the node has
+// used.
 
 // setAsideTemp collects the files until SetAside has moved all of them.
 const setAsideTemp = setAsidePrefix + "new"

@@ -25,7 +25,8 @@ import (
 //  4. Below half of Ballast.MinFree, or after a second below all of it, it rejects all writes.
 //
 // A delete frees space only after a compaction. A rewrite pass compacts all keys for that purpose
-// (reclaim.go).
+// (reclaim.go). In step 3, the monitor also rejects all writes while deletes have outrun that pass
+// (awaitsRewrite). In steps 1 and 2, it still admits writes that may use the reserve (admitReserved).
 type spaceMonitor struct {
 	fs           vfs.FS
 	dir          string
