@@ -27,7 +27,8 @@ const (
 // A fetch reads another node's record, and a merge sends it the local one. Responses arrive on other
 // goroutines, which only queue them. The batch's goroutine processes them while it waits (waitUntil).
 //
-// A fallback node is not a replica of the key. It stores a write for an unreachable replica as a hint.
+// A fallback node is not a replica of the key. It stores a write as a hint if fewer than W replicas confirm it.
+// A write succeeds once the local copy is durable, even with fewer than W copies.
 type batch struct {
 	coord        *Coordinator
 	client       *unkai.Batch

@@ -46,7 +46,7 @@ type Config struct {
 	Topology        func() *topology.View
 	Now             func() int64  // Unix milliseconds
 	MaxValue        int           // Bytes
-	Timeout         time.Duration // Per batch
+	Timeout         time.Duration // The basis for each wait of a batch; it does not limit their sum
 	// WriteTime is the best estimate of the time, which orders siblings. Now is only a lower bound,
 	// and far too low while the clock is not verified. Nil: Now is used.
 	WriteTime func() int64

@@ -16,7 +16,8 @@ import (
 )
 
 // A hint is a record that this node stores for a key's replicas, because they were unreachable when it was
-// written. Hinted handoff merges each hint into the replicas once they are reachable, and then deletes it.
+// written. Hinted handoff merges each hint into the reachable replicas, and deletes it once W of them have
+// confirmed it.
 
 const (
 	// handoffInterval is about a second. Like watermarkInterval, it is not a whole number of seconds, so that it

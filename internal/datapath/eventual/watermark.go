@@ -18,8 +18,9 @@ import (
 
 // A tombstone of an always-writable key can be purged once its bucket's watermark covers it. The bucket's first
 // replica advances the watermark in rounds: it collects a promise from every node, waits until repair has found the
-// replicas identical, and tells the replicas to store the result. These rounds and promises are not those of
-// Paxos. causal/purge.go has the safety argument.
+// replicas identical, and tells the replicas to store the watermark of the previous round. A watermark
+// therefore needs two rounds. These rounds and promises are not those of Paxos. causal/purge.go has the safety
+// argument.
 //
 // A watermark is a counter below which all replicas have merged all writes to a bucket. Each write has a dot,
 // which consists of a counter and the seat, or proposer ID, of its node. A watermark also records the highest seat
@@ -264,7 +265,8 @@ func (s *watermarkState) finishRound() (epoch unkai.Epoch, w unkai.Watermark) {
 	return epoch, w
 }
 
-// setWatermarks makes the replicas store the watermarks of the rounds that are ready.
+// setWatermarks ends the rounds that are ready, and makes the replicas store the watermark of each previous
+// round (causal.WatermarkRounds.Complete).
 func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.View, client WatermarkClient) {
 	type target struct {
 		node      unkai.NodeID
