@@ -19,8 +19,8 @@ const (
 	// An earlier correction would shrink the budget again for space that is about to be freed.
 	settleTime = 5 * time.Second
 	// The budget grows only if the store has not been above storeTight for stableTime. It is discarded
-	// once the store has been below storeLow for resetTime. Compactions cause brief peaks, and a budget
-	// that forgot them sooner would let the disk fill at each one.
+	// once the store has been below storeLow for resetTime, or at once if the store is less than half full.
+	// Compactions cause brief peaks, and a budget that forgot them sooner would let the disk fill at each one.
 	stableTime = time.Minute
 	resetTime  = 10 * time.Minute
 	// evictionStep is the least that is evicted at a time, as a fraction of the capacity.

@@ -29,7 +29,7 @@ const (
 	// the writes that other nodes coordinate.
 	pollInterval = 100 * time.Millisecond
 	// idlePollInterval applies while no namespace has a size limit or is a cache. It can be long,
-	// because a new plan with limits wakes Run. It is also the backoff after a failed search.
+	// because a new plan with limits wakes Run. It is also the backoff after sampler.loadKeys fails.
 	idlePollInterval = 5 * time.Second
 
 	// maxDeletesPerPass limits the victims of one target in one pass. Other targets wait while their deletes

@@ -10,7 +10,8 @@ import (
 
 const (
 	// maxKeySetBytes limits the memory of all of a node's key sets.
-	// It holds about 250,000 keys of 32 bytes. A target whose keys do not fit is sampled by scans.
+	// It holds about 250,000 keys of 32 bytes, and is divided equally among the caches and the store. A target
+	// whose keys do not fit is sampled by scans.
 	maxKeySetBytes = 32 << 20
 	// keySetOverhead is the approximate memory of an entry, without its key.
 	keySetOverhead = 96
