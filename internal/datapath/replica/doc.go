@@ -23,7 +23,8 @@
 //
 // # Invariants
 //
-//   - Read and Fetch wait for the fsync of the record that they return.
+//   - Read and Fetch wait for the fsync of the record that they return, unless the call sets AllowUnsynced or
+//     WantLineage.
 //   - A purge raises the bucket's minimum ballot, which acts as the promise of every strong key
 //     that has no record. A delayed write therefore cannot resurrect a purged key.
 //   - A corrupt record is unknown, not absent. Calls for its key fail until it is replaced.

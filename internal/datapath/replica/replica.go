@@ -37,7 +37,7 @@ type Local struct {
 	self               unkai.NodeID
 	topology           func() *topology.View
 	locks              [NumKeyLocks]keyLock
-	dropping           []atomic.Bool   // Per bucket: Drop is running
+	dropping           []atomic.Bool   // Per bucket: Drop is running, or Checkpoint has run
 	drainedEpoch       atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
 	promisedWatermarks []atomic.Uint64 // Per bucket, encoded as a ballot
 	missedWrites       atomic.Uint32   // See MissedWrites
@@ -176,7 +176,8 @@ func (r *Local) awaitDurable(c *Call, done store.WriteCallback) bool {
 }
 
 // Prepare is Paxos phase 1: it promises c.Ballot and returns the previously accepted record. It
-// reports whether the call has completed; if not, c.Done is notified once the promise is durable.
+// reports whether the call has completed; if not, c.Done is notified once the promise is durable. With
+// c.IsNewKey, the promise may stay in memory (volatile.go).
 func (r *Local) Prepare(c *Call) bool { return r.retryOnConflict(c, (*Local).tryPrepare) }
 
 // Accept is Paxos phase 2: it accepts c.Item at c.Ballot. It reports whether the call has

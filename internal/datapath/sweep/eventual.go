@@ -11,8 +11,8 @@ import (
 // Tombstones below the bucket's watermark need no confirmation from other replicas.
 //
 // The watermark is the point below which all replicas have merged all writes. The pass queues a record for
-// expiration if one of its versions has expired. Otherwise it drops the flushed versions and the tombstones
-// below the watermark, and purges the record if nothing remains.
+// expiration if one of its versions has expired and this node expires the bucket's items. Otherwise it drops
+// the flushed versions and the tombstones below the watermark, and purges the record if nothing remains.
 //
 // A pass is one sweep of one bucket (sweepPass). To purge a record is to remove it from the store.
 func (w *sweepPass) classifyEventual(e *store.Entry) {

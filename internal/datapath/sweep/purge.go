@@ -15,9 +15,10 @@ import (
 )
 
 // This file holds the loop that purges records, which removes them from the store. The tombstone of a
-// strong key is purged only after all other replicas have confirmed that they hold nothing older
-// (Sweeper.CheckPurge). Other garbage needs no confirmation. The loop finds its records in the due index,
-// which lists them by the time at which they need a sweep. See docs/decisions/deletes-and-expiration.md.
+// strong key is purged only after all other replicas have confirmed that they hold that tombstone, or have no
+// value and reject older ballots (Sweeper.CheckPurge). A later record is not enough. Other garbage needs no
+// confirmation. The loop finds its records in the due index, which lists them by the time at which they need a
+// sweep. See docs/decisions/deletes-and-expiration.md.
 //
 // An index entry is stale if its record is now due at another time. A blocker is the reason why a tombstone must
 // stay (blockers.go). The tombstones of always-writable keys wait for the bucket's watermark, below which all

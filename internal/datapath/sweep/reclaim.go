@@ -19,8 +19,8 @@ const (
 )
 
 // Reclaim frees space for writes that the full store has rejected. It removes expired, deleted and
-// flushed records in small steps, and calls retry after each step. It returns when retry reports
-// success, nothing is left to remove, or reclaimTimeout has passed.
+// flushed records in small steps. It calls retry after each step, if a record was removed recently. It returns
+// when retry reports success, nothing is left to remove, or reclaimTimeout has passed.
 // A write that is still rejected then fails. Reclaim runs on the writer's goroutine, alongside the background
 // loops.
 func (s *Sweeper) Reclaim(retry func() (succeeded bool)) {

@@ -15,7 +15,7 @@
 //     when it expires. A tombstone is due at once (store.DueNow).
 //   - An entry of that index is stale if its record is now due at another time.
 //   - To purge a record is to remove it from the store. Another replica covers a tombstone if it has confirmed
-//     that it cannot return an earlier value.
+//     that it holds that tombstone, or has no value and rejects older ballots.
 //   - A record is hidden if a flush or a change of consistency mode has made it invisible.
 //   - A pass is one sweep of one bucket (purge.go). A cycle is one iteration of a loop over all buckets.
 //   - A watermark is the point below which all replicas have merged the writes of always-writable keys.
