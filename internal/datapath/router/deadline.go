@@ -13,11 +13,11 @@ import (
 	"unkai/internal/peer"
 )
 
-// When a node does not respond to a set or delete of an always-writable key, the router retries it
-// at another node. The first node may only be paused. If it applied the write later, it would
-// replace newer values. So each such request carries a deadline, and the router retries only after
-// that deadline. The deadline is on the receiver's own monotonic clock, which the router estimates
-// from the timestamps in the receiver's responses.
+// When a node does not respond to a plain set or delete of an always-writable key (needsDeadline), the router
+// retries it at another node. The first node may only be paused. If it applied the write later, it would
+// replace newer values. So each such request carries a deadline, and the router retries only after that
+// deadline. The deadline is on the receiver's own monotonic clock, which the router estimates from the
+// timestamps in the receiver's responses.
 //
 // A group is the operations of one batch that go to the same node (fanout.go). A receiver rejects a write that has
 // missed its deadline with coordinator.ErrRequestExpired.

@@ -1,8 +1,9 @@
 // Package router sends each operation to the coordinator of its key. The
-// coordinator is the key's first live replica, preferring its home zone (topology.Coordinator). For
-// a local namespace it is the replica in the router's own zone (zone.go). Plain reads of strong keys
-// go directly to the replicas. Server receives the operations that other routers forward, and
-// Dispatcher passes them to the coordinator for the key's consistency mode.
+// coordinator is the key's first live replica that is not slow, preferring its home zone
+// (topology.Coordinator). For a local namespace it is the replica in the router's own zone (zone.go). Plain
+// reads of strong keys go directly to the replicas, unless their batch has a write. Server receives the
+// operations that other routers forward, and Dispatcher passes them to the coordinator for the key's
+// consistency mode.
 //
 // Router.Do takes a batch through these steps:
 //
@@ -20,7 +21,7 @@
 //   - An operation is deferred if its value exceeds its quota, which is its share of the batch's memory.
 //   - A hedge repeats a read at another replica while the first request is still in flight.
 //   - A fallback node is not a replica of an always-writable key, and stores its writes as hints.
-//   - A program is a sequence of Redis commands on one key that runs as one operation.
+//   - A program is a sequence of Redis commands on one record that runs as one operation.
 //
 // # Invariants
 //

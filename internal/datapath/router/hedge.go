@@ -13,7 +13,8 @@ import (
 
 // A read of an always-writable key goes to one coordinator, which may hold the only copy of the last
 // write. If that node is silent, the router repeats the read at the nearest other replica before the
-// failure is detected. That replica fetches the key from all others, including the silent node.
+// failure is detected. That replica fetches the key from all others, including the silent node, unless the
+// namespace is local (zone.go).
 //
 // A late response alone is no reason to hedge, because the node's last write may be just as slow to
 // reach the other replicas. The router hedges while it receives nothing at all from the node, and uses
@@ -23,7 +24,8 @@ import (
 // avoid that node, and these reads would otherwise wait for their timeout.
 //
 // A fanout sends the operations of one batch to their coordinators, and a group is its request to one node
-// (fanout.go). A hedge is a second fanout that repeats the reads of some groups.
+// (fanout.go). A hedge is a second fanout that repeats the reads of some groups. Only a batch without writes is
+// hedged.
 
 // slowCheckInterval is how often a waiting read checks whether its node has become slow.
 // A longer interval would delay the hedge by as much.

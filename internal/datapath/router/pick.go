@@ -8,8 +8,8 @@ import (
 )
 
 // This file chooses the node to which the router sends an operation. Routers that agree on the nodes'
-// states choose the same coordinator for a key. A fallback node is not a replica, and stores the writes of
-// an always-writable key as hints.
+// states choose the same coordinator for a key, unless it is a local key. A fallback node is not a replica, and
+// stores the writes of an always-writable key as hints.
 //
 // A local key belongs to a namespace that has a coordinator in each zone (zone.go). A slow node is reachable, but
 // responds much later than the others.
@@ -35,7 +35,8 @@ func (r *Router) classifyNode(id unkai.NodeID) nodeState {
 
 // pickNode returns the node to send op to, or 0 if all are in tried. It prefers a healthy replica to a
 // slow one. Without a live replica, a strong key goes to one that appears down, and an always-writable
-// key to a fallback node.
+// key to a fallback node. In a read-only batch, a strong key first goes to this node if it is a current
+// replica.
 func (r *Router) pickNode(top *topology.View, op *unkai.Op, tried []unkai.NodeID, readOnly bool, classify func(unkai.NodeID) nodeState) unkai.NodeID {
 	place, worst := top.Locate(op), nodeHealthy // usable accepts states up to worst
 	usable := func(id unkai.NodeID) bool { return !slices.Contains(tried, id) && classify(id) <= worst }

@@ -57,7 +57,8 @@ type Config struct {
 	Network peer.Network
 	// Slow reports whether to prefer other nodes to a node, which may be this one. It may be nil.
 	Slow func(unkai.NodeID) bool
-	// Timeout applies to each batch.
+	// Timeout applies to each fanout, and excludes the wait for admission. Large values, long batches and distant
+	// replicas get more time (fanout.run).
 	Timeout time.Duration
 	// Gate admits the batches. If it is nil, the router creates one.
 	Gate *admission.Gate
