@@ -23,9 +23,10 @@
 //  1. Load the certificates and bind the ports. The memcached listener stays paused.
 //  2. Open the data directory.
 //  3. Create the peer transport and the membership, and start the HTTP server.
-//  4. Join or bootstrap a cluster. A single-node cluster adopts the configured N, R and W.
-//  5. Open the store. A node whose store is lost or outdated rejoins as a new incarnation, once
-//     other replicas cover that store.
+//  4. Join or bootstrap a cluster.
+//  5. Open the store. A node whose store is lost or outdated rejoins as a new incarnation. With a disk store,
+//     it first waits until other replicas cover that store. A single-node cluster adopts the configured N, R
+//     and W once its store is open.
 //  6. Create the components that use the store, start the background tasks and admit peers.
 //  7. Resume the memcached listener once the node can serve keys.
 //

@@ -10,7 +10,8 @@ import (
 // The sweeper finds expired items in the local store. One replica of each bucket expires them, by
 // running a read that replaces the item with a tombstone on all replicas.
 
-// isCoordinator reports whether this node is the first reachable replica of a bucket.
+// isCoordinator reports whether this node is the first reachable replica of a bucket. Only the namespace
+// statistics use it. Expiration uses shouldExpire.
 func (s *clusterServices) isCoordinator(b unkai.Bucket) bool {
 	for _, id := range s.members.Topology().Route(b).Members {
 		if id == s.id {

@@ -14,7 +14,8 @@ import (
 )
 
 // inbound holds the handlers for requests from other nodes and gateways.
-// The handlers are registered before the store is open, and reject requests until admitPeers opens them.
+// The handlers are registered before the store is open, and reject requests until admitPeers opens them. Only
+// handovers opens earlier, in openComponents.
 type inbound struct {
 	replicas   gatedHandler
 	reads      gatedHandler // Reads that gateways send directly to this replica
@@ -88,8 +89,8 @@ func (n *instance) admitPeers(p *components) {
 //  4. Wait briefly for peers to close their connections. Release 0.5.0 and earlier do not know the
 //     transport's final frame, so they would treat a request that crosses the close as lost.
 //
-// Each wait is a fraction of the request timeout, so that the held requests still get
-// their responses in time.
+// A running operation can take until its own timeout. Every other wait is a fraction of the request timeout, so
+// that the held requests still get their responses in time.
 func (n *instance) drainPeers(ctx context.Context) {
 	in := &n.inbound
 	if !in.isOpen.Load() {

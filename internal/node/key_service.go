@@ -30,7 +30,8 @@ func (k *keyService) servingComponents() *components {
 // A quarantined node waits for a peer to confirm that its data directory is current.
 func (k *keyService) isReady() bool { return k.process.Phase() == "" && k.cluster.members.MayServe() }
 
-// Do executes operations for an in-process client. Each call appends at least one result to b.
+// Do executes operations for the client servers and for in-process calls. Each call appends at least one result
+// to b.
 func (k *keyService) Do(b *unkai.Batch) {
 	if err := k.cluster.members.CheckServing(); err != nil {
 		b.Reject(err)
@@ -56,7 +57,8 @@ func (k *keyService) EstimateCount(ctx context.Context, prefixes [][]byte) (unka
 }
 
 // Flush implements flush_all at a time in Unix milliseconds. If at is 0, the flush is immediate,
-// and Flush returns once no node can read an earlier write.
+// and Flush returns once no node can read an earlier write of a strong key. An unreachable node serves its old
+// always-writable keys until it learns of the flush.
 func (k *keyService) Flush(at int64) error {
 	if err := k.cluster.members.CheckServing(); err != nil {
 		return frontend.NotAppliedError{Err: err}

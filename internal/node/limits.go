@@ -32,7 +32,7 @@ func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 // accessTimeout is short, because writers may be waiting for the eviction.
 const accessTimeout = 200 * time.Millisecond
 
-// fetchAccesses asks another node how recently it has read the candidates for an eviction.
+// fetchAccesses asks another node for the last use and the number of reads of each candidate for an eviction.
 func (s *clusterServices) fetchAccesses(id unkai.NodeID, request []byte) ([]byte, error) {
 	if !s.members.IsReachable(id) {
 		return nil, errors.New("the node is unreachable")

@@ -192,8 +192,9 @@ func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 }
 
 // FencedNetwork is a Config.Network that emulates the peer handshake.
-// A disaster recovery changes the cluster ID, so the handshake rejects (fences) the nodes that took no part.
-// The network gets this node's cluster ID from the Participant.
+// A disaster recovery changes the cluster's handshake ID, so the handshake rejects (fences) the nodes that took
+// no part.
+// The network gets this node's handshake ID from the Participant.
 type FencedNetwork interface {
 	SetParticipant(*recovery.Participant)
 }

@@ -38,7 +38,7 @@ func (p *components) runSampler(ctx context.Context, now func() int64, onSample 
 	}
 }
 
-// clientTotals returns the reads, writes and failures of clients since the process started.
+// clientTotals returns the reads, writes and failures of clients since the components were opened.
 func (p *components) clientTotals() (s activity.Sample) {
 	if p.Frontend != nil {
 		s[activity.SampleReads], s[activity.SampleWrites], s[activity.SampleFailures] = stats.CountOperations(p.Frontend)

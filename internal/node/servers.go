@@ -133,7 +133,7 @@ func (n *instance) collectDiagnostics(ctx context.Context) *api.Diagnostics {
 }
 
 // serveClients serves the client ports that are enabled. Their listeners refuse connections until
-// listenerSwitch resumes them.
+// listenerSwitch or switchSentinelPort resumes them.
 func (n *instance) serveClients() {
 	s := &n.servers
 	serve := func(name string, l net.Listener, newProtocol func(*frontend.Conn) frontend.Protocol) {

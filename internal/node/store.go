@@ -18,7 +18,8 @@ import (
 // This file opens the node's store, and decides what happens if the store is damaged, missing or an older
 // copy. The node has then lost Paxos promises, so it must not serve. It waits until other replicas cover
 // the store, which means that they hold every acknowledged write (coverage.go). It then rejoins as a new
-// incarnation with an empty store. See docs/decisions/recovery.md.
+// incarnation with an empty store. A node that has lost a memory store rejoins without that wait. See
+// docs/decisions/recovery.md.
 
 // nodeStore is an instance's open store.
 type nodeStore struct {

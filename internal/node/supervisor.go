@@ -11,8 +11,8 @@ import (
 	"unkai/internal/cluster/recovery"
 )
 
-// ErrRestart means that a recovery needs the node to close and open again. A node does so
-// automatically, and stops with this error only if its Config has a Network.
+// ErrRestart means that the node must close and open again, for example for a recovery or to rebuild its hint
+// store. A node does so automatically, and stops with this error only if its Config has a Network.
 var ErrRestart = recovery.ErrRestart
 
 // interruptTimeout limits how long an interrupted instance waits for its clients.

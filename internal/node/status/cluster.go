@@ -17,8 +17,8 @@ import (
 )
 
 // Nodes implements api.ClusterInspector. It queries all members concurrently, and lists retired
-// nodes separately. Such a node was replaced, but may still have writes to hand off. Nodes fails only if
-// this node has no topology yet.
+// nodes separately. Such a node was replaced or detached while it was down, and may still have writes to hand
+// off. Nodes fails only if this node has no topology yet.
 //
 // The managers are the nodes that decide each topology. A forecast is an automatic action that their leader
 // plans for a node (api.Forecast).

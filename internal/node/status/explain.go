@@ -22,7 +22,8 @@ import (
 // group.
 
 // Locate implements api.ClusterInspector.
-// It returns a key's bucket, replicas and coordinator from the topology alone.
+// It returns a key's bucket, replicas and coordinator without a request to another node. The choice of the
+// coordinator skips unreachable replicas, but unlike the router's, it does not skip slow ones.
 func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	top := s.Members.Topology()
 	if top == nil {

@@ -47,7 +47,7 @@ type SelfCheck struct {
 	Log           *slog.Logger
 
 	probes  probeResults
-	crowded atomic.Pointer[replica.CrowdedKey] // The key with the most siblings, or nil if none has many
+	crowded atomic.Pointer[replica.CrowdedKey] // The crowded key with the most bytes, or nil
 }
 
 // ListImpairments returns what this node cannot do, and what it has found that a peer cannot do.
@@ -101,8 +101,8 @@ func (c *SelfCheck) Run(ctx context.Context) {
 	}
 }
 
-// WatchSiblings looks for keys with many siblings until ctx ends. It is separate from Run, because it reads
-// from a disk that may hang.
+// WatchSiblings looks for crowded keys, which have many or large siblings, until ctx ends. It is separate from
+// Run, because it reads from a disk that may hang.
 // Siblings are the conflicting versions of an always-writable (eventually consistent) key.
 func (c *SelfCheck) WatchSiblings(ctx context.Context, local *replica.Local) {
 	for range wait.Ticks(ctx.Done(), time.Second) {

@@ -30,7 +30,8 @@ type metricsAddresses struct {
 }
 
 // NodeTargets implements api.ProcessInspector. It lists nodes that are down too.
-// It omits retired nodes, which were replaced and remain members only to hand off their writes.
+// It omits retired nodes, which were replaced or detached while they were down. They remain members only to
+// hand off their writes.
 func (s *Reporter) NodeTargets(ctx context.Context) ([]api.TargetGroup, error) {
 	top := s.Members.Topology()
 	if top == nil {
