@@ -133,7 +133,7 @@ func (t *Transport) startInbound(c net.Conn) {
 	})
 }
 
-// rejectLogInterval limits warnings per host and reason. A rejected node retries twice per second.
+// rejectLogInterval limits warnings per host and reason. A rejected node retries once or twice per second.
 const rejectLogInterval = 10 * time.Minute
 
 // isHangUp reports whether a handshake failed only because the other side closed the connection.

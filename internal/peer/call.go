@@ -55,6 +55,7 @@ type queuedRequest struct {
 
 // LimitedHandler is a Handler for requests that may block. It handles them in up to MaxConcurrent
 // goroutines and queues the rest.
+// An error from handle reaches the caller as a rejection (RemoteError), even if handle has had an effect.
 type LimitedHandler struct {
 	handle func(from unkai.NodeID, body []byte) ([]byte, error)
 

@@ -9,8 +9,8 @@ import (
 	"unkai"
 )
 
-// ProbeHandshake opens a new connection to a node and closes it. An open connection says nothing about
-// that, because it outlives certificates, firewall rules and limits on open files.
+// ProbeHandshake opens a new connection to a node and closes it. An open connection does not show that a new
+// one would succeed, because it outlives certificates, firewall rules and limits on open files.
 // laneDiscover tells the listener that no calls will follow the handshake.
 func (t *Transport) ProbeHandshake(ctx context.Context, id unkai.NodeID) error {
 	r := (*t.peers.Load())[id]

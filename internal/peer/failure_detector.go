@@ -29,7 +29,7 @@ type failureDetector struct {
 
 const (
 	minTimeoutTicks = int64(500 * time.Millisecond / tick) // Allows a failover within a second
-	maxTimeoutTicks = int64(2 * time.Second / tick)        // A client waits no longer than this for a reply
+	maxTimeoutTicks = int64(2 * time.Second / tick)        // Equals the default request timeout
 	timeoutFactor   = 3                                    // The timeout is this many times the longest gap
 	windowTicks     = int64(30 * time.Second / tick)       // A gap counts for one to two windows
 )

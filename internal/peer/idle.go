@@ -46,8 +46,8 @@ func (t *Transport) shouldKeepConn(id unkai.NodeID) bool {
 
 // SetPresumedBootID records a node's boot ID as seen by other nodes; 0 means that it is dead. The
 // value applies while this node has no connection of its own. Repeated reports have no effect. A
-// new boot ID triggers an immediate redial of an unreachable node. A dead node is no longer dialed,
-// unless KeepConnected lists it.
+// new boot ID triggers an immediate redial of an unreachable node. A dead node is no longer redialed,
+// unless KeepConnected lists it. A call to it still starts a dial.
 func (t *Transport) SetPresumedBootID(id unkai.NodeID, bootID uint64) {
 	r := (*t.peers.Load())[id]
 	if r == nil {

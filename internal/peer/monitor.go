@@ -134,8 +134,8 @@ func (t *Transport) pingNode(id unkai.NodeID) {
 }
 
 // checkConn closes the connection if the other node is dead or its protocol version is no longer
-// accepted. It also closes one that was opened before this node joined its cluster, which may lead
-// to another cluster. It returns the ticks until the next check.
+// accepted. It also closes one that was opened while neither side had this node's current cluster ID, and
+// so may lead to another cluster. It returns the ticks until the next check.
 func (fc *framedConn) checkConn(ticks, pingAfter int64, cluster uint64, minVersion uint8) (nextCheck int64) {
 	if !fc.up.Load() {
 		return maxSleepTicks

@@ -33,6 +33,7 @@ const (
 	MaxBodyLen = unkai.MaxValueLen + 1<<20
 	// LargeBodyLen is the length above which a request uses the bulk connection.
 	// On the ordinary connection, such a request would delay the others by 2 ms or more at 1 Gbit/s.
+	// A response of any length uses its request's connection.
 	LargeBodyLen = 256 << 10
 )
 
@@ -46,7 +47,8 @@ var (
 	ErrConnLost    = errors.New("lost the connection to that node")
 )
 
-// RemoteError means that the other node rejected the request without executing it.
+// RemoteError means that the other node rejected the request, normally without executing it.
+// See MayHaveExecuted.
 type RemoteError struct{ Text string }
 
 // Error returns the other node's message.
@@ -56,7 +58,8 @@ func (e *RemoteError) Error() string {
 }
 
 // MayHaveExecuted reports whether the other node may have executed a call that ended with err. If
-// it returns false, the call certainly had no effect.
+// it returns false, the call certainly had no effect, provided that the handler rejects only requests that it
+// has not executed. LimitedHandler and package rpc do not ensure that: they send every error as a rejection.
 func MayHaveExecuted(err error) bool {
 	var rejected *RemoteError
 	return !errors.As(err, &rejected) && !errors.Is(err, ErrUnreachable) && !errors.Is(err, ErrBusy) && !errors.Is(err, ErrTooLarge)
@@ -99,8 +102,8 @@ type Network interface {
 	Call(to unkai.NodeID, c *Call)
 	// IsAlive reports whether a node is reachable. A failure normally shows in under a second.
 	IsAlive(unkai.NodeID) bool
-	// BootID identifies the process of a node that this node is connected to, or returns 0 if there
-	// is none. It changes when that node restarts, after which anything the node reported about
+	// BootID identifies the process of a node that is connected or presumed reachable, and is otherwise
+	// 0. It changes when that node restarts, after which anything the node reported about
 	// itself may be stale. For the local node it returns the current boot ID.
 	BootID(unkai.NodeID) uint64
 	// RoundTrip returns the network round trip to another node, without queueing and processing

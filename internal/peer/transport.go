@@ -28,7 +28,7 @@ type Config struct {
 	// Address is where other nodes reach this one. It only identifies the process in messages.
 	Address string
 	// ClusterID returns the ID of this node's cluster, or 0 before it has joined one. Two nodes
-	// cannot connect if they have different nonzero IDs.
+	// cannot connect if they have different nonzero IDs, unless the dialer's is the listener's Lineage.Alias.
 	ClusterID func() uint64
 	// Lineage, if set, returns the lineage to present to a dialer.
 	// A lineage lists other IDs of this cluster, whose ID changes in a disaster recovery.

@@ -1,4 +1,4 @@
-// Package rpc provides typed calls between nodes for everything outside the data path.
+// Package rpc provides typed calls for the control messages between nodes (peer.MsgControl).
 //
 // A request is a JSON object with one key, the name of the method. The response has the same key.
 // Each package declares the methods that it serves.
@@ -53,6 +53,7 @@ func (m Method[Req, Resp]) HandleBlocking(e *Endpoint, limit int, f func(from un
 
 // Call sends a request to a node and waits for the response. If the node is this one, Call runs
 // the handler directly. A response of a pointer type is not nil unless there is an error.
+// A local call ignores ctx. A remote call waits at most peer.DefaultCallTimeout, even if ctx allows more.
 func (m Method[Req, Resp]) Call(ctx context.Context, e *Endpoint, to unkai.NodeID, req Req) (Resp, error) {
 	if to != e.self {
 		return m.CallRemote(ctx, e, to, req)
