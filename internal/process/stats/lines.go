@@ -14,7 +14,8 @@ import (
 // Store holds the values behind "stats", for one node or the whole cluster. The JSON names cross the
 // network between nodes and gateways, which may run different releases.
 type Store struct {
-	// In a cluster these count each key once, not once per replica.
+	// In a cluster these count each key once, not once per replica. They are estimates, which are scaled
+	// from the sums over the nodes that responded.
 	Items      int64 `json:"items"`
 	Tombstones int64 `json:"tombstones"`
 	Bytes      int64 `json:"bytes"`
