@@ -54,6 +54,7 @@ func (d *BucketDiff) AddChangedGroups() {
 // copies the rest from prev. If all replicas agree and the records fit in byteLimit, it also
 // returns them as Keys, unless the whole bucket has changed and the average bucket exceeds byteLimit.
 // If a replica's change journal for backup c explains the whole difference, no other records are read.
+// "All replicas" in this file means those that returned digests, which may be only a quorum.
 //
 // DiffBucket may take long, and calls keepAlive repeatedly while it runs.
 func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, c BackupID, byteLimit int, keepAlive func() error) (BucketDiff, error) {

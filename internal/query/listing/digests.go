@@ -131,7 +131,8 @@ func (d *Digests) sliceIndex(hash uint64) int {
 }
 
 // handleKeyDigests serves MsgKeyDigests at a replica. The digests may include writes that are not yet
-// durable, and that a crash could undo. It therefore waits for those writes before it responds.
+// durable, and that a crash could undo. It therefore waits for those writes before it responds, as far
+// as the sync policy requires.
 func (l *Lister) handleKeyDigests(b unkai.Bucket, in *wire.Reader) ([]byte, error) {
 	level, c := int(in.U8()), readBackupID(in)
 	if err := in.Finish(); err != nil || level > merkle.MaxDepth {

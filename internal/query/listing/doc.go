@@ -7,7 +7,7 @@
 //   - A page is one response to the client. The Lister builds it from responses of replicas.
 //   - A response covers a hash if it omits no key from the first requested hash up to that one.
 //   - A key is uncertain if the replicas' records do not decide its value. The Lister then reads it.
-//   - A read is an ordinary get of one key through its coordinator, as a client would send it.
+//   - A read is an ordinary get of one key through the router, as a client would send it.
 //   - A group is the one record that holds all keys with the same hash tag. Those keys are its members.
 //   - A candidate is a key that may match a query, according to one node.
 //   - A slice is one of the equal parts of a bucket's hash range. Each slice has a digest.
@@ -35,7 +35,7 @@
 //
 //   - A replica returns a bucket's records only if it is a member in the requested epoch, both before
 //     and after the scan.
-//   - A replica returns records and digests only after they are durable.
+//   - A replica returns records and digests only after they are as durable as the sync policy makes a write.
 //
 // # Concurrency
 //

@@ -22,7 +22,7 @@ func predatesGroups(top *topology.View, record []byte) bool {
 }
 
 // isSettledGroup reports whether the listing may take a group's members from a replica's item. Otherwise the
-// Lister reads the group through its coordinator, as a client would.
+// Lister reads the group through the router, as a client would.
 //
 // A group with a member that appears expired needs that read. The clocks of nodes differ, so another node
 // could still return a member that this one has omitted. The read makes the expiration final for all nodes.

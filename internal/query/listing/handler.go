@@ -25,6 +25,7 @@ const (
 	// maxScans limits concurrent scans. Up to maxWaitingScans further requests wait up to maxYield
 	// for their turn. Other requests are rejected, and their senders retry. The sum of both limits is
 	// below peer.MaxConcurrent, because transfers and repair use the same workers.
+	// Queries count against maxScans too, but are rejected without a wait.
 	maxScans        = 48
 	maxWaitingScans = 4
 	// maxScanned is the approximate limit on the bytes read for one response. Matching keys may be

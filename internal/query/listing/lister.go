@@ -77,8 +77,9 @@ const (
 var ErrBusy = errors.New("too many concurrent key listings; try again")
 
 // ListPage returns the next page of a listing or query. Each returned key existed at some time
-// during the call. Within its hash range, the page reflects every write acknowledged before the
-// call.
+// during the call. Within its hash range, the page reflects every write of a strong key that was
+// acknowledged before the call. For always-writable keys, both statements hold only for the replicas that respond:
+// the page misses a write or delete that exists only on an unreachable replica or as a hint.
 func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	where, err := terms.ParseConditions(q.Where)
 	if err != nil {

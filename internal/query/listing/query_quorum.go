@@ -17,8 +17,9 @@ import (
 )
 
 // Each node indexes only the records that it stores, so a query on a secondary index goes to all nodes.
-// Their responses are candidates: keys that may match. The candidates include every acknowledged write once
-// enough replicas of each bucket have responded, which is max(R, W) for strong keys.
+// Their responses are candidates: keys that may match. The candidates include every acknowledged write of a
+// strong key once max(R, W) replicas of each bucket have responded. For always-writable keys, the query waits for
+// all reachable nodes but needs only one replica of each bucket, so it can miss writes.
 
 // candidateSet holds the keys that may match a query, according to the indexes of a quorum of each
 // bucket's replicas.

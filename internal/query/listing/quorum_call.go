@@ -37,7 +37,7 @@ var (
 // Only one replica returns the values, and the others return their versions.
 //
 // Strong keys are linearizable. Always-writable keys are eventually consistent, so a write may be on only one
-// replica. The members of a bucket are its current replicas, followed by those to which it is migrating.
+// replica. The members of a bucket are its current replicas, followed by those to or from which it migrates.
 type quorumCall struct {
 	*Lister
 	// body encodes the request after the bucket and its epoch. values is true for the replica that
