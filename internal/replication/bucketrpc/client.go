@@ -69,7 +69,7 @@ type Throttle interface {
 	RecordResponse(latency time.Duration, rejected bool)
 }
 
-// Counters holds totals since startup.
+// Counters holds totals since startup. They combine repair, migration, listings and backups.
 type Counters struct {
 	Installed     atomic.Int64 // records installed locally
 	Sent          atomic.Int64 // records that this node sent and other replicas installed

@@ -7,7 +7,7 @@ import (
 
 // Kind is the message type, and the first byte of a request. A request about one bucket continues
 // with the 2-byte bucket and its 4-byte epoch (see NewRequest), and its response starts with a
-// Status. Other requests carry a list of buckets and epochs. The package that registers the
+// Status. Other requests, except MsgQuery, carry a list of buckets and epochs. The package that registers the
 // handler of a kind defines its body.
 type Kind uint8
 
@@ -44,7 +44,7 @@ type Status uint8
 const (
 	StatusOK       Status = iota
 	StatusFenced          // the node has another epoch of the bucket, or is not a replica
-	StatusUnknown         // the bucket's Merkle tree is not built yet
+	StatusUnknown         // a Merkle tree, index or change journal is not available, or a scan met corruption
 	StatusTooLarge        // the response would be too large; request less
 )
 

@@ -29,14 +29,16 @@ type Repairer struct {
 	Now func() int64 // Unix time in milliseconds
 	// Gate, if not nil, makes repair yield during an overload.
 	Gate *admission.Gate
-	// OnBucketEqual is called when all reachable replicas of a bucket are equal. The timestamp is
+	// OnBucketEqual is called when the replicas that took part in a comparison are equal. A reachable
+	// replica takes no part if its Merkle tree is not built or it has another epoch. The timestamp is
 	// the value of Timestamp when the comparison started, and all is true if every replica took
 	// part. Both functions may be nil.
 	// Timestamp is a logical time. It changes when the replicas must be compared again, as after a failover.
 	OnBucketEqual func(b unkai.Bucket, at unkai.Epoch, timestamp uint64, all bool)
 	Timestamp     func() uint64
 	// NeedsComparison, if not nil, selects buckets that this node compares although it does not lead
-	// them. Only OnBucketEqual receives the results.
+	// them. It repairs their differences too. OnBucketEqual receives the results, but requested repairs and
+	// the verification times do not.
 	NeedsComparison func(unkai.Bucket) bool
 	// ComparePairDigest calls HandlePairDigest on another node. It returns false for a node that
 	// does not support the call. If it is nil, every pass compares roots.

@@ -91,7 +91,7 @@ type repairRequest struct {
 	report    Report
 	startedAt time.Time
 	buckets   []bucketProgress // by bucket
-	// restored is the last value of Replica.RestoredCount, which changed at restoredAt.
+	// restored is the last value of Replica.Corrupt.RestoredCount, which changed at restoredAt.
 	restored   int64
 	restoredAt time.Time
 }

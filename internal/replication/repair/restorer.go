@@ -30,7 +30,7 @@ type Restorer struct {
 
 	nextRenewal time.Time                          // the earliest time to request a new epoch
 	pause       time.Duration                      // the current backoff between renewals
-	restored    int64                              // Replica.RestoredCount at the last renewal
+	restored    int64                              // Replica.Corrupt.RestoredCount at the last renewal
 	cursor      int                                // index of the next corrupt key to restore
 	migrations  map[unkai.Bucket]observedMigration // as of the last step
 	warned      bool                               // the error about too many corrupt records has been logged

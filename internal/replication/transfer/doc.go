@@ -1,7 +1,7 @@
 // Package transfer copies migrating buckets to their new replicas, and drops the buckets that a
 // node no longer stores. See docs/decisions/bucket-migration.md for the safety argument.
 //
-// Every current replica of a migrating bucket must confirm that each of its records, or a later
+// Every current replica of a migrating bucket tries to confirm that each of its records, or a later
 // version, is durable on a quorum of the joining set. Once enough replicas have confirmed that
 // (Topology.IsCopied), reads switch to the new set. One replica, the preferred sender, goes first:
 // the first live one, or one in the receiver's zone if zones are far apart. The others wait for it

@@ -45,7 +45,7 @@ func (m *Migrator) RegisterHandlers(mux bucketrpc.Mux) {
 	mux[bucketrpc.MsgTransferCompressed] = m.Fence(m.isMemberInEpoch, m.handleTransferCompressed)
 }
 
-// isMemberInEpoch reports whether this node is a current or joining replica of a bucket in an epoch.
+// isMemberInEpoch reports whether this node is a current, joining or leaving replica of a bucket in an epoch.
 func (m *Migrator) isMemberInEpoch(b unkai.Bucket, epoch unkai.Epoch) bool {
 	route := m.Topology().Route(b)
 	return route.Epoch == epoch && slices.Contains(route.Members, m.Self)

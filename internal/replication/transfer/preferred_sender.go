@@ -139,8 +139,8 @@ func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
 
 // skipUpToDate marks as transferred the buckets that need no copying, and returns the rest. A
 // bucket needs none if each member of the joining set that is new or reachable durably has the same
-// root digest as this node and at least its minimum ballot. One request per node covers all
-// buckets.
+// root digest as this node and at least its minimum ballot. One request per node covers many
+// buckets. This path neither compares nor sends the watermark.
 func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []transferTask) (remaining []transferTask) {
 	local := make([]replica.TreeInfo, len(todo))
 	matching := make([]quorum.Mask, len(todo)) // the members that are up to date

@@ -13,8 +13,9 @@ import (
 )
 
 // This file decides when the Migrator sends which bucket. Each pass drops the buckets that this node no
-// longer stores, and starts a goroutine for each migrating bucket that it has yet to send. All current
-// replicas of a bucket must confirm its copy, but the preferred sender goes first (preferred_sender.go).
+// longer stores, and starts a goroutine for each migrating bucket that it has yet to send. Each current
+// replica of a bucket tries to confirm its copy, but the preferred sender goes first (preferred_sender.go).
+// Reads switch once enough of them have confirmed it (topology.Placement.IsCopied).
 
 // Run transfers and drops buckets until the context ends.
 func (m *Migrator) Run(ctx context.Context) {
