@@ -144,7 +144,7 @@ func (l *Log) store(e api.Event) api.Event {
 	return e
 }
 
-// Recent returns the recent events. Within one millisecond and class, older events come first.
+// Recent returns the recent events, grouped by class and oldest first within each. Merge sorts them by time.
 func (l *Log) Recent() []api.Event {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -113,7 +113,7 @@ func (a *Authenticator) digestCredentials(name, hash, password string) (out cred
 // checkPassword verifies a password and returns the stored hash that it matches. The hash is
 // meaningless after an error. Results are cached, and concurrent identical checks share one
 // comparison. It returns ErrTooManyLogins if too many checks are pending or source has failed too
-// often. source identifies the client's address; see rateLimitSource.
+// often, unless the result is cached. source identifies the client's address; see rateLimitSource.
 func (a *Authenticator) checkPassword(source, name, password string) (string, error) {
 	if name == LocalUsername && a.cfg.LocalPassword != "" {
 		if !hmac.Equal([]byte(a.cfg.LocalPassword), []byte(password)) {

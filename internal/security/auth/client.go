@@ -15,6 +15,7 @@ import (
 
 // Client is the authentication state of one connection. It is anonymous until it logs in or presents
 // a user's certificate. One goroutine uses it.
+// An anonymous client is unrestricted unless the topology requires authentication, even if users exist.
 type Client struct {
 	auth        *Authenticator
 	source      string

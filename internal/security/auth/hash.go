@@ -13,7 +13,7 @@ const (
 	maxCost = 14
 )
 
-// ValidateHash returns an error unless hash could be the result of HashPassword.
+// ValidateHash returns an error unless hash has the length and header of a bcrypt hash, up to maxCost.
 // It checks the hashes that come from outside, in a request to add a user or in a file of users.
 func ValidateHash(hash string) error {
 	if cost, err := bcrypt.Cost([]byte(hash)); err != nil || len(hash) != hashLen || cost > maxCost {

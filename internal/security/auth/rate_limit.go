@@ -8,14 +8,14 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Authenticator.checkPassword limits the failed logins of each client address. That slows down the guessing
-// of passwords, and limits the CPU time that one client can spend on bcrypt. Authenticator.mu guards the
-// limiter.
+// Authenticator.checkPassword limits the failed logins of each client address. That limits the CPU time that
+// one client can spend on bcrypt. It slows down guessing only while the user's correct password is not cached,
+// because a cached password is accepted before the limit is checked. Authenticator.mu guards the limiter.
 
 const (
 	// An address may fail failureBurst logins in a row, and then one per refillInterval.
 	failureBurst = 16
-	// refillInterval slows down password guessing, but barely delays a user who has mistyped.
+	// refillInterval barely delays a user who has mistyped.
 	refillInterval = time.Second
 	// maxAddresses limits the tracked addresses. Further addresses share the bucket overflowKey.
 	maxAddresses = 4096

@@ -18,6 +18,5 @@
 //
 // Each Store has one polling goroutine, which publishes the certificates through an atomic pointer.
 // Each Listener has one accept goroutine and one goroutine per handshake. At MaxHandshakes, it
-// aborts the oldest handshake. The only lock is Listener.mu, which guards the list of handshakes
-// and the log rate limit.
+// aborts the oldest handshake. The only lock is Listener.mu, which guards the list of handshakes.
 package certs
