@@ -21,7 +21,7 @@ var readOnlyPosts = []string{"POST /v1/plan", "POST /v1/recover/plan", "POST /v1
 const maxAuditedError = 1 << 10
 
 // withAudit records an audit event for each request to next that may change something, reads many
-// keys or exports password hashes.
+// keys or exports password hashes. Requests for /v1/keys/KEY bypass it (routeKeys), and are never audited.
 func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if s.cfg.Audit == nil || !needsAudit(r) {

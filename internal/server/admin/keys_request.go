@@ -16,7 +16,7 @@ const (
 	flagsHeader   = "Unkai-Flags"   // memcached's client flags
 	maxAgeHeader  = "Unkai-Max-Age" // TTL in seconds
 	termsHeader   = "Unkai-Terms"   // index terms in addition to the fields of its JSON
-	versionHeader = "Unkai-Version" // the ETag, which proxies may rewrite
+	versionHeader = "Unkai-Version" // a copy of the ETag, because proxies may rewrite that
 )
 
 // maxTTLSeconds is the largest accepted TTL. It is far beyond any real expiration time.

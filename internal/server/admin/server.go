@@ -72,9 +72,10 @@ type Config struct {
 	RecordBackup func(context.Context) error
 	// Authenticator checks credentials and permissions. If it is nil, every request is allowed.
 	Authenticator *auth.Authenticator
-	// Audit, if set, is called once for each administrative request, whatever its outcome.
+	// Audit, if set, is called once for each administrative change and bulk read, whatever its outcome.
+	// withAudit selects the requests.
 	Audit func(api.Event)
-	// FormatNode, if set, adds the host name to a node ID in an audit event.
+	// FormatNode, if set, adds the host name to a node ID in an audit event or an error response.
 	FormatNode func(id string) string
 	// Events returns the recent events. If it is nil, /v1/events does not exist.
 	Events func(context.Context) (api.EventList, error)

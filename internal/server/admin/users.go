@@ -12,6 +12,7 @@ func wantsPasswordHashes(r *http.Request) bool { return r.URL.Query().Get("passw
 
 // handleUsers lists the users. It checks the permission itself: the plain list requires the operate
 // permission, and the list with password hashes, which a backup stores, requires the backup permission.
+// The operate permission includes the backup permission.
 func (s *Server) handleUsers(w http.ResponseWriter, r *http.Request) {
 	withHashes := wantsPasswordHashes(r)
 	required := access.Operate

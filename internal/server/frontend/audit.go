@@ -7,7 +7,7 @@ import (
 )
 
 // The client protocols use these helpers to record key listings and flushes in the audit log. A flush here
-// invalidates all items, as flush_all does.
+// invalidates all items or those with a prefix, as flush_all does.
 
 // Audit records an event with this connection's user and address.
 func (c *Conn) Audit(e api.Event, outcome string) {

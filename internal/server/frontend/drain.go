@@ -18,7 +18,8 @@ import (
 //  2. drainTimeout has passed, and the client is not in a transaction.
 //  3. transactionTimeout has passed.
 //
-// In the last two cases the drain is overdue, and the rest of the pipeline gets errors.
+// In the last two cases the drain is overdue, and the rest of the pipeline does not run. It gets errors,
+// unless the library resends only unanswered requests or the client never stops sending (Conn.finishDrain).
 const (
 	// drainIdleTime is how long a client must be idle before its connection closes. It exceeds a round trip,
 	// even between sites.

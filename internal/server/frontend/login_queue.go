@@ -4,6 +4,7 @@ import "container/list"
 
 // loginQueue holds the connections that have not logged in yet, oldest first. At the connection limit, a new
 // client takes the slot of the oldest one. Clients without credentials therefore cannot occupy all slots.
+// A client that authenticates by certificate stays in the queue until its first request.
 type loginQueue struct {
 	order    list.List               // Of *Conn
 	elements map[*Conn]*list.Element // The same connections

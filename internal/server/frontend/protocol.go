@@ -4,6 +4,7 @@ import "io"
 
 // MaxOps limits the operations in a batch, and so the time until replies are written.
 // A batch is the operations that a connection runs together. Further requests wait for the next batch.
+// A batch of reads from a distant data center may be longer; see Config.IsDistant.
 const MaxOps = 128
 
 // Protocol parses the requests of one connection and formats their replies. It reads Conn.Input, runs
