@@ -10,9 +10,9 @@ import (
 
 // Health describes the cluster's availability and fault tolerance for a given set of live nodes.
 //
-// A read needs max(R, W) of a bucket's current replicas: R must respond, and a value is known to be
-// chosen only if W hold it. A write needs W of them, and during a migration also W of the other
-// set. Reading a value written during the migration may need the other set too.
+// A bucket counts as readable with max(R, W) of its current replicas, which a listing needs. A read of
+// one key succeeds once W hold the same version. A write needs W of them, and during a migration also W of
+// the other set. Reading a value written during the migration may need the other set too.
 //
 // These rules apply to strong keys. Health describes always-writable keys only if the cluster has
 // no strong keys.

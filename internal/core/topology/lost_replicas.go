@@ -11,7 +11,7 @@ import (
 // proposer ID of one incarnation of a node. A seat is retired when its node loses its data or is removed,
 // and then counts as a replica that is permanently down. A bucket that has lost its quorum in that way
 // stays unavailable, unless its survivors have all acknowledged writes or an operator gives up the lost
-// replicas.
+// replicas. If all of its seats are retired, the bucket restarts empty on the next replicas that it is assigned.
 //
 // A migration's target set is first queued, and then joining while it receives the data. After the switch it
 // serves reads, and the old set is leaving (ReplicaSet).
@@ -112,8 +112,8 @@ func (p *Placement) hasAllAckedWrites(set []unkai.Seat, isLost func(unkai.Seat) 
 	return survivors > 0 && write-(len(set)-survivors) >= survivorQuorum
 }
 
-// CountLost returns the number of buckets that have permanently lost their quorum. Only
-// Change.GiveUpLost makes them available again.
+// CountLost returns the number of buckets that have permanently lost their quorum, but not all of their
+// replicas. Only Change.GiveUpLost or a recovery makes them available again.
 func (p *Placement) CountLost() (n int) {
 	for b := range p.ReplicaSets {
 		if s := &p.ReplicaSets[b]; p.hasActiveSeat(s.Replicas) && p.isQuorumLost(s.Replicas, p.isRetired) {

@@ -47,7 +47,7 @@ type NodeState uint8
 // The membership states.
 const (
 	Recognised NodeState = iota // Joined, but holds no buckets
-	Attached                    // Holds its share of the buckets
+	Attached                    // Holds buckets, or is to receive them
 	Leaving                     // Being drained before removal
 )
 

@@ -14,8 +14,8 @@ import (
 // docs/decisions/recovery.md.
 //
 // An operator starts a recovery when the cluster has permanently lost a majority of its managers, or a
-// quorum of some buckets. The new ID fences the nodes that did not take part, which can then no longer
-// connect.
+// quorum of some buckets. A restore from snapshots of the data directories is also a recovery. The new ID fences
+// the nodes that did not take part, which can then no longer connect.
 type Recovery struct {
 	// ID is random, and replaces the cluster ID in the peer handshake.
 	ID uint64 `json:"id"`

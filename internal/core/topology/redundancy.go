@@ -9,7 +9,7 @@ import (
 // IsRebuilding reports whether a queued or running migration restores a missing replica of any
 // bucket. See IsRebuildingBucket.
 //
-// Such a copy has priority over the clients' latency, because a second failure could make keys unavailable;
+// Such a copy is paced with a weaker latency goal, because a second failure could make keys unavailable;
 // see docs/decisions/pacing.md.
 func (t *Topology) IsRebuilding(isUp func(unkai.NodeID) bool) bool {
 	isDown := t.seatIsDownFunc(isUp)

@@ -27,6 +27,7 @@ type Route struct {
 	// joining or leaving set. A retired seat appears as 0.
 	Members []unkai.NodeID
 	// Read, Prepare and Write are the quorum rules for reads, Paxos phase 1 and Paxos phase 2.
+	// Read does not decide whether a read may return a value. IsChosen does, with the rule Write.
 	Read, Prepare, Write quorum.Rule
 	// Migrating is true if a second set must also accept writes. Joining is true if that set is the
 	// migration's target rather than its source.

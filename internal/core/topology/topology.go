@@ -36,9 +36,10 @@ type Placement struct {
 }
 
 // ReplicaSet lists the replicas of one bucket. During a migration, writes need quorums of both the
-// old and the new set, and reads use only Replicas. At first Replicas is the old set and Joining is
+// old and the new set, and Replicas serves the reads. At first Replicas is the old set and Joining is
 // the new one. After the copy, Replicas is the new set and Leaving is the old one. Leaving is
-// dropped when so many old replicas know of the switch that the rest cannot serve a read.
+// dropped when so many old replicas know of the switch that the rest cannot serve a read. A read of a value
+// that was written during the migration may need both sets (Route.IsChosen).
 //
 // The lists hold seats. A seat is the proposer ID of a node, which gets a new one if it loses its data.
 type ReplicaSet struct {
