@@ -80,7 +80,8 @@ func (q *queue) recentTraffic(now time.Duration) traffic {
 	return q.previous
 }
 
-// add queues a ticket. A retry continues a request that is already late.
+// add queues a ticket. A retry continues a request that is already late, so it counts as the oldest ticket.
+// It is therefore served last while the queue sheds load.
 func (q *queue) add(t *ticket) {
 	q.recentTraffic(t.queuedAt)
 	q.current.arrivals++

@@ -235,8 +235,8 @@ func (c *Coordinator) retry(d *driver) bool {
 	return false
 }
 
-// isPastDeadline reports whether the round has retried for longer than the request timeout. The
-// first call sets the deadline.
+// isPastDeadline reports whether the round has retried for longer than Config.Timeout plus TimeoutRoundTrips.
+// The first call sets the deadline.
 func (c *Coordinator) isPastDeadline(d *driver) bool {
 	now := time.Now()
 	if d.deadline.IsZero() {

@@ -87,9 +87,9 @@ func Uptime() time.Duration { return time.Since(processStart) }
 // Coordinator runs operations on strong keys. It is safe for concurrent use, but each batch belongs
 // to one goroutine.
 //
-// Do turns each operation into a task. A plain read goes directly to the replicas (direct_read.go). Any
-// other task queues for its key's next CASPaxos round (driver.go). A gateway's Coordinator has no local
-// replica, and serves only direct reads.
+// Do turns each operation into a task. A plain read goes directly to the replicas (direct_read.go), unless
+// its key has a driver. Any other task queues for its key's next CASPaxos round (driver.go). A gateway's
+// Coordinator has no local replica, and serves only direct reads.
 //
 // A worker is the goroutine of one batch (worker.go). A driver runs the rounds of one key. A stripe is one slot of
 // the hash table of drivers (stripe.go).
@@ -170,7 +170,8 @@ func (c *Coordinator) Stats() Stats {
 	}
 }
 
-// Do runs the operations of b that have no result yet, in order.
+// Do runs the operations of b that have no result yet. Those on one key take effect in order, and those on
+// different keys run concurrently.
 func (c *Coordinator) Do(b *unkai.Batch) { c.runBatch(b, nil) }
 
 // EnsureReplicated ensures that the chosen value of each key is stored on a quorum, and during a

@@ -8,8 +8,8 @@
 //   - A batch is the operations of one call to Do.
 //   - A task is one operation of a batch (queue.go).
 //   - A worker is the goroutine that runs a batch (worker.go).
-//   - A driver runs the rounds of one key, one at a time. Each round serves all tasks that were queued when it
-//     started (driver.go, actions.go).
+//   - A driver runs the rounds of one key, one at a time. Each round serves the tasks that were queued when it
+//     started, up to a limit (driver.go, actions.go).
 //   - A leader is the worker that currently runs a driver.
 //   - A quorum call is the messages of one phase, or of one direct read (quorum_call.go).
 //

@@ -131,7 +131,7 @@ func (c *Coordinator) dequeueTasks(d *driver) (needs localReadNeeds) {
 	return needs
 }
 
-// requeueTasks puts the list t, which the leader is applying, back at the head of the queue.
+// requeueTasks puts the tasks from first on, which the leader is applying, back at the head of the queue.
 func (c *Coordinator) requeueTasks(d *driver, first *task) {
 	if first == nil {
 		return

@@ -16,8 +16,9 @@ import (
 // quorumCall sends the requests of one phase or direct read, and records the responses in a tally. It notifies its
 // leader when the tally is decided. It returns to the pool when it has been released and all members have responded.
 //
-// The leader is the worker that runs the round or the read. A tally is decided when a quorum has responded
-// or can no longer be reached. The slower replicas respond after that, so a call can outlive its round.
+// The leader is the worker that runs the round or the read. A tally is decided when a quorum has agreed, or when
+// further waiting cannot help (round.Tally.IsDecided). The slower replicas respond after that, so a call can
+// outlive its round.
 //
 // A phase belongs to a CASPaxos round, and a direct read queries the replicas without a round (direct_read.go). A
 // worker is the goroutine of one batch. It detaches, or stops handling events, if its batch times out.

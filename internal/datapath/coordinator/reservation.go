@@ -12,7 +12,7 @@ import (
 
 // lastCounter is the highest counter of a ballot that this node may send. An accept also promises the
 // ballot one stride later, which must not exceed register.MaxCounter.
-// A stride is the step between the counters of consecutive ballots. Above lastCounter, reserveBallot fails.
+// A stride is unkai.Stride counters. Above lastCounter, reserveBallot fails.
 const lastCounter = register.MaxCounter - unkai.Stride
 
 // reservation persists an upper bound on the ballot counters in use, so that a restarted node never
