@@ -7,7 +7,7 @@ import (
 	"unkai/internal/core/command"
 )
 
-// This file applies a client's operation to the Record of an always-writable key. The node that receives
+// This file applies a client's operation to the Record of an always-writable key. The node that coordinates
 // the operation calls Env.Apply on its own record, and then replicates the result.
 //
 // A record may hold several concurrent values, which are its siblings. The operation sees only one of them,

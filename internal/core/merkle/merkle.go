@@ -34,7 +34,8 @@ func DepthFor(records int64) int {
 }
 
 // RecordDigest returns the digest of a record, given its key's hash and its ballot. The two
-// identify the record, because a key never reuses a ballot.
+// identify the record, because a key never reuses a ballot. For an always-writable key, callers pass
+// causal.Record.Digest as the ballot.
 func RecordDigest(hash uint64, b unkai.Ballot) uint64 {
 	// Spread the ballot, and then apply the SplitMix64 finalizer. Nodes compare the results, so they must not change.
 	h := bits.RotateLeft64(uint64(b)*0x9e3779b97f4a7c15, 32) ^ hash

@@ -1,7 +1,8 @@
 // Package overload adapts a limit on the work in flight to its latency. See docs/decisions/admission.md.
 //
 // The target latency is what the disks and the distance explain, plus maxQueueing. The limit grows with each sample
-// that is well below the target. It shrinks if the mean latency over a window of time exceeds the target.
+// that is well below the target, but only while over half of the limit is in use. It shrinks if the mean latency
+// over a window of time exceeds the target.
 package overload
 
 // Micros is a duration, or a time on a monotonic clock, in microseconds.

@@ -11,7 +11,7 @@ import (
 )
 
 // VirtualNodes is the number of ring positions per unit of node weight.
-// More positions spread the buckets more evenly, but cost memory and sorting time.
+// The ring only orders the candidates for a bucket. Quotas decide how many replicas a node holds (quota.go).
 const VirtualNodes = 128
 
 // Node is a storage node as input to placement. Weight must be at least 1.

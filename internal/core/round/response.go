@@ -27,7 +27,8 @@ type Record struct {
 // Status is what became of a request to one replica.
 type Status uint8
 
-// Every status but OK and Unknown means that the request has no effect.
+// Every status but OK and Unknown means that the request has no effect. A promise in memory counts as durable,
+// because a persisted bound covers it (register.VolatilePromises).
 const (
 	OK           Status = iota // The replica has read its record, or has durably promised or accepted
 	Rejected                   // It has promised a higher ballot, or the request's condition is not met

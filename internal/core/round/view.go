@@ -9,7 +9,7 @@ import (
 )
 
 // This file defines what the driver tells a Round about the cluster at the start of each try
-// (Round.OnView). A View holds the facts of one topology. Beliefs are guesses, which affect only speed.
+// (Round.OnView). A View holds the facts of one topology. Beliefs are guesses, on which safety does not depend.
 
 // Visibility decides what clients see of one key's records under one topology.
 type Visibility struct {
@@ -81,7 +81,8 @@ func (v *View) selfMask() quorum.Mask {
 }
 
 // Beliefs are what a node assumes about the other nodes. They select the cheapest path and the responses to wait for.
-// Safety does not depend on them, so any value is allowed.
+// They can also make a round refuse a write, with NoSpace or TooFewReplicas. Safety does not depend on them, so any
+// value is allowed.
 type Beliefs struct {
 	// ClockCounter and PeerCounter are ballot counters that other coordinators have probably stayed below.
 	// Replicas may have promised PeerCounter for any key.

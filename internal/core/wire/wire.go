@@ -1,5 +1,5 @@
-// Package wire encodes and decodes the fields of binary messages between nodes. Integers are
-// little-endian. Reader checks every length against the input.
+// Package wire encodes and decodes the fields of binary messages between nodes, and of some stored formats.
+// Integers are little-endian. Reader checks every length against the input.
 package wire
 
 import (
