@@ -52,7 +52,8 @@ type Op struct {
 	Key   []byte
 	Value []byte
 
-	// Expiry is the expiration time of the stored item. Get and Delete use it only with Retouch.
+	// Expiry is the expiration time of the stored item. Get, Increment, Decrement and Delete apply it only
+	// with Retouch. A client.Backend also accepts a negative value, which is a TTL.
 	Expiry int64
 
 	// Delta is the operand of Increment and Decrement. With WholeGroup, it can hold a groupcmd.LayoutDigest.

@@ -112,7 +112,7 @@ type Item struct {
 	Value  []byte
 	Flags  uint32
 	Expiry int64  // Expiration time in Unix milliseconds; 0 means never
-	CAS    uint64 // CAS unique, never reused for the same key; 0 if there is no item
+	CAS    uint64 // CAS unique; 0 if there is no item. Only Op.NewCAS can repeat one for the same key
 	Stale  bool   // The value was invalidated (meta protocol)
 	Won    bool   // A client has won the right to recache the item (meta protocol)
 }

@@ -28,7 +28,8 @@ type Backend interface {
 }
 
 // Client reads and writes the keys of a cluster. It is safe for concurrent use, and a program
-// normally needs only one.
+// normally needs only one. Add, CompareAndSwap, Incr and Update are linearizable only for strong keys,
+// which are the default. For an always-writable key, they can succeed on both sides of a network partition.
 type Client struct {
 	backend Backend
 	closed  atomic.Bool

@@ -13,6 +13,7 @@
 //   - ErrNotApplied means that the call failed and had no effect.
 //   - ErrInDoubt means that a write may have taken effect, or may still do so.
 //
-// Any other error reports an invalid argument, and the call had no effect. If a context ends a
-// call, the error also matches the context's error.
+// Any other error reports an invalid argument or an unsuitable value, such as a counter that is not a
+// number. The call then had no effect. If a context ends a call, the error also matches the context's
+// error.
 package client

@@ -29,8 +29,9 @@ const (
 // therefore run several times, but at most one of its results is stored. Update does not retry
 // after ErrInDoubt.
 //
-// A concurrent Touch stays in effect if modify keeps the expiration time. If modify sets Expires to
-// another time, Update starts again. Both require release 0.4.0 or later on all servers.
+// A concurrent Touch stays in effect if modify keeps the expiration time. If modify sets Expires to another
+// time, Update starts again. Both require release 0.4.0 or later on all servers. If modify sets TTL or
+// clears Expires, Update overwrites the Touch.
 func (c *Client) Update(ctx context.Context, key string, modify func(current []Item) (Item, error)) (Item, error) {
 	backoff := wait.Backoff{Min: minUpdateBackoff, Max: maxUpdateBackoff}
 	for {

@@ -55,7 +55,7 @@ type NamespaceLimits struct {
 	// MaxBytes limits the total size of the keys and values.
 	MaxBytes int64
 	// Evict makes the namespace a cache. Its keys, including existing ones, are deleted when the
-	// namespace or the store is full, soonest to expire first.
+	// namespace or the store is full. The least recently and least often used keys are evicted first.
 	Evict bool
 }
 
