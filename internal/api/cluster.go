@@ -62,7 +62,8 @@ type LiveReplicaCount struct {
 	Buckets  int `json:"buckets"`
 }
 
-// Node describes a cluster member. The fields from Listen on are unset if it did not respond.
+// Node describes a cluster member. If it did not respond, Problem gives the reason, and the other fields
+// from Listen on are unset.
 type Node struct {
 	ID   string `json:"id"`
 	Peer string `json:"peer"` // Last known peer address
@@ -77,11 +78,11 @@ type Node struct {
 	Alive       bool   `json:"alive"`
 	Replicas    int    `json:"replicas"` // Present + Joining + Leaving
 	Present     int    `json:"present"`  // Buckets of which it is a current replica
-	Joining     int    `json:"joining"`  // Buckets migrating to it
-	Leaving     int    `json:"leaving"`  // Buckets that have moved away but are not yet dropped
+	Joining     int    `json:"joining"`  // Buckets migrating to it, or queued to do so
+	Leaving     int    `json:"leaving"`  // Buckets that have moved away but still send it writes
 	// IdealReplicas is the number of buckets that corresponds to the node's weight.
 	IdealReplicas      float64 `json:"ideal"`
-	CoordinatedBuckets int     `json:"coordinates"`
+	CoordinatedBuckets int     `json:"coordinates"` // Buckets of which it is the first replica, even if it is down
 
 	// Forecast is the automatic action that the leader has announced for the node.
 	Forecast *Forecast `json:"prospect,omitempty"`
@@ -122,7 +123,8 @@ type ClientAddresses struct {
 // Address returns the node's host name and port, or else its peer address.
 func (n *Node) Address() string { return cmp.Or(n.Name, n.Peer) }
 
-// Location is the JSON of /v1/locate.
+// Location is the JSON of /v1/locate. While the bucket migrates, Joining is its whole future replica set.
+// Coordinator can be a slow node, which requests avoid.
 type Location struct {
 	Key         string   `json:"key"`
 	Group       string   `json:"group,omitempty"` // The record that holds the key, if its namespace has hash tags
@@ -131,7 +133,7 @@ type Location struct {
 	Epoch       uint32   `json:"epoch"` // The bucket's epoch
 	Replicas    []string `json:"replicas"`
 	Joining     []string `json:"joining,omitempty"`
-	Coordinator string   `json:"coordinator"` // The first live replica, preferring the home zone
+	Coordinator string   `json:"coordinator"` // The first reachable replica, preferring the home zone
 }
 
 // Explanation is the JSON of /v1/explain.

@@ -89,9 +89,9 @@ type Situation struct {
 	HasShrunk bool
 }
 
-// ChooseNextStep returns the step for the most urgent problem, or nil if the operator has nothing to do.
-// The cases are in the order of urgency. Package node/status fills in the Situation, and 'unkai status'
-// prints the step.
+// ChooseNextStep returns the step for the most urgent problem, or nil if no case applies. The cases are in
+// the order of urgency. Package node/status fills in the Situation. After nil, that package checks for
+// lesser problems, such as lost hints and slow nodes.
 func (s *Situation) ChooseNextStep() *NextStep {
 	down := s.DownNodes()
 	switch {

@@ -19,7 +19,7 @@ type Recoverer interface {
 	CompareKeys(ctx context.Context, req CompareRequest) (CompareResponse, error)
 	// RecordBackupMerged sets DataLoss.BackupMerged.
 	RecordBackupMerged(ctx context.Context) error
-	// AcknowledgeLoss clears the list of suspect and lost buckets, and returns it.
+	// AcknowledgeLoss clears the reports of suspect buckets, lost buckets and lost hints, and returns them.
 	AcknowledgeLoss(ctx context.Context) (DataLoss, error)
 }
 

@@ -8,7 +8,8 @@
 //   - A job moves buckets between nodes, for example to attach a node.
 //   - A damaged node cannot use its store, and does not serve. A corrupt node serves, but cannot read some
 //     records. An impaired node runs, but cannot do some task.
-//   - A recovery (unkai recover) returns the survivors to service after a majority is permanently lost.
+//   - A recovery (unkai recover) returns the survivors to service after a permanent loss of replicas or
+//     managers.
 //   - A hint is a write to an always-writable key that a node stores for an unreachable replica.
 package api
 
@@ -19,8 +20,8 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
-// Status is the JSON of /v1/status. The fields from Incarnation on are unset unless the node is
-// serving.
+// Status is the JSON of /v1/status. Most fields from Incarnation on are unset unless the process is
+// serving. A node that does not serve may still report FaultTolerance, Warnings and RecoveryAdvice.
 type Status struct {
 	Ready   bool    `json:"ready"`
 	State   string  `json:"state"`             // "serving", or the reason for not serving
@@ -60,7 +61,7 @@ type Status struct {
 	Latencies          *Latencies      `json:"latencies,omitempty"`
 	ClientLatencies    Latencies       `json:"client_latencies,omitzero"` // As seen by this process's own clients
 	FaultTolerance     *FaultTolerance `json:"survival,omitempty"`        // Of the whole cluster
-	// DataLoss describes the whole cluster. It is nil unless a recovery awaits acknowledgment.
+	// DataLoss describes the whole cluster. It is nil unless a loss awaits acknowledgment.
 	DataLoss *DataLoss `json:"data_loss,omitempty"`
 	// HintLoss describes all reachable nodes. An entry stays until an operator acknowledges it.
 	HintLoss []HintLoss `json:"hint_loss,omitempty"`
@@ -109,7 +110,8 @@ type ThrottleStatus struct {
 	CopiedBytes  int64 // since the process started
 }
 
-// Addresses are the listen addresses of a node. An empty address means no listener.
+// Addresses are the listen addresses of a node or gateway. That of a disabled port is "off". A gateway
+// leaves Peer and Sentinel empty.
 type Addresses struct {
 	Listen   string `json:"listen"`
 	Peer     string `json:"peer"`
