@@ -22,7 +22,7 @@
 //  2. Verify each part's files. If they are intact, send their digests to a node and store its response
 //     as a change file. Otherwise download the full part.
 //  3. Merge a part's files once its change files are too many or too large.
-//  4. Mark the manifest complete, and delete the files that it does not list.
+//  4. Unless a part has gaps, mark the manifest complete and delete the files that it does not list.
 //
 // # Invariants
 //

@@ -25,7 +25,7 @@ const (
 	kindHeader     = 'H' // Header as JSON; the first frame
 	kindDigests    = 'S' // Digests of a bucket
 	kindRange      = 'R' // first and last hash, 8 bytes each; the following keys are all keys in that range
-	kindKeys       = 'K' // keys in hash order
+	kindKeys       = 'K' // keys; see WriteRange for their order
 	kindTerms      = 'T' // like K, with index terms before values; the first build of 0.2.0 rejects it
 	kindChanges    = 'C' // individually changed keys; a key without values was deleted
 	kindKeysCAS    = 'V' // like T, with a CAS unique after each key
@@ -159,7 +159,7 @@ func (w *Writer) flushFrame() error {
 	return err
 }
 
-// WriteDigests writes the digests of a bucket. Digests precede all keys.
+// WriteDigests writes the digests of a bucket. Digests precede the ranges and their keys.
 func (w *Writer) WriteDigests(s *Digests) error {
 	if err := w.flushFrame(); err != nil { // a retry at another node sends digests after keys
 		return err
@@ -176,7 +176,8 @@ func (w *Writer) WriteDigests(s *Digests) error {
 	return w.flushFrame()
 }
 
-// WriteRange starts a range. Ranges and keys must be written in hash order.
+// WriteRange starts a range. The keys that follow must lie within it. A node sends keys in hash order, so
+// that a client can resume at a hash. A file that the Updater builds from earlier files is not sorted.
 func (w *Writer) WriteRange(r Range) error {
 	if err := w.flushFrame(); err != nil {
 		return err

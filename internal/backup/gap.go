@@ -26,7 +26,7 @@ type Gap struct {
 type GapCause string
 
 // The causes of gaps. A backup holds the current keys of suspect and lost buckets, but those may be
-// incomplete.
+// incomplete. If a directory already has a version of such a key, an update keeps that version.
 const (
 	GapUnavailable   GapCause = "unavailable"
 	GapUnreadableKey GapCause = "unreadable"

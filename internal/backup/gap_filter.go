@@ -8,7 +8,8 @@ import (
 
 // Source.FetchPart downloads a part, which is one range of hashes of a backup. If the cluster cannot supply
 // some keys, the backup skips them and records a Gap (gap.go). This file makes sure that it does so only
-// after a timeout, and after several nodes have failed.
+// after a timeout, and after several nodes have failed. Once it has skipped keys, later gaps need no
+// timeout. For a single unreadable key, one node's report is enough.
 
 // maxGapWitnesses is how many nodes must fail to read a range before it is skipped. One node alone
 // may be on the wrong side of a network partition. If fewer nodes are reachable, the failure of all of them is

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// Series is a directory of backups. Each run updates the backup "current", and then saves a snapshot
-// of it: a directory of hard links, named after the time at which the run ended.
+// Series is a directory of backups. Each run updates the backup "current", and then saves a snapshot of it
+// if it is whole. A snapshot is a directory of hard links, named after the time at which the run ended.
 //
 // A snapshot has its name only while it is whole and durable. Prune deletes only complete snapshots
 // of the same cluster and prefix as "current". A Series ignores entries with other names. A backup is whole if

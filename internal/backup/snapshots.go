@@ -19,7 +19,8 @@ type Snapshot struct {
 	Manifest Manifest
 }
 
-// ListSnapshots returns the complete snapshots in a directory, oldest first. It omits the damaged ones.
+// ListSnapshots returns the complete snapshots in a directory, oldest first. It omits those that Open
+// rejects or that lack a complete manifest. It does not verify their keys.
 func ListSnapshots(path string) ([]Snapshot, error) {
 	all, _, err := scanSnapshots(path)
 	return all, err

@@ -50,7 +50,8 @@ type Report struct {
 	MaybeDeleted KeySample
 }
 
-// IsComplete reports whether the export covers all buckets and has skipped nothing.
+// IsComplete reports whether the export covers all buckets and has skipped nothing. A complete export can
+// still hold outdated or deleted keys; see MaybeStale and MaybeDeleted.
 func (r *Report) IsComplete() bool {
 	return len(r.Problems)+len(r.Uncovered)+r.Unreadable.Count+r.ProbablyDeleted.Count == 0
 }
