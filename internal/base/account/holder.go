@@ -42,8 +42,9 @@ func (h *Holder) Add(n int) {
 	}
 }
 
-// Acquire waits for n bytes. It fails at once if the holder alone would exceed the account. A client
-// waits beyond the timeout while the earlier waiters are being served.
+// Acquire waits for n bytes. It fails at once if the holder alone would exceed the account. A Client or
+// Shared holder waits beyond the timeout while the earlier waiters are being served. With a timeout of 0 or
+// less, Acquire does not wait, and may take the last free bytes.
 func (h *Holder) Acquire(n int, timeout time.Duration) bool {
 	a, bytes := h.account, int64(n)
 	if n > 0 && h.Held()+bytes > a.size {
@@ -76,7 +77,8 @@ func (h *Holder) Acquire(n int, timeout time.Duration) bool {
 // Rest records that the holder has no request left. Its next one need not leave space for the earlier ones.
 func (h *Holder) Rest() { h.taken = 0 }
 
-// TryAcquire is like Acquire, but neither waits nor overdraws.
+// TryAcquire acquires n bytes without waiting or overdrawing. It leaves as many bytes free as the holder
+// already has, up to a quarter of the account.
 func (h *Holder) TryAcquire(n int) bool {
 	return h.takeIfLeft(int64(n), min(h.Held(), h.account.size/4))
 }

@@ -9,7 +9,8 @@ import (
 )
 
 // This file inspects a socket without reading from it. A server uses it to learn whether a client has gone,
-// and how much output the client has yet to receive.
+// and how much output the client has yet to receive. A TLS connection does not count as a socket, so the
+// caller must pass the underlying connection.
 
 // PeerState describes the other side of a connection.
 type PeerState int

@@ -1,5 +1,5 @@
 // Package textfile reads text files as editors save them: in UTF-8, with or without a byte-order
-// mark, and in UTF-16, which Windows calls Unicode.
+// mark, and in UTF-16, which Windows calls Unicode. UTF-16 requires a byte-order mark.
 package textfile
 
 import (
