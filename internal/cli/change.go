@@ -203,7 +203,7 @@ type jobStarter struct {
 const maxStartAttempts = 5
 
 // run starts the job for req. The job carries the epoch of the plan, so the cluster rejects it if the
-// topology has changed since the operator saw that plan.
+// topology has changed since the operator saw that plan. With --yes, run then plans again.
 func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 	var j api.Job
 	isNoOp := false

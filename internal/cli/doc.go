@@ -12,8 +12,8 @@
 //     They reach a node's HTTP API through package adminclient, which also polls long operations
 //     with failover. Those that use the memcached port find it in endpoints.go.
 //
-// loadSettings fills the flags that are not on the command line from the environment, and then from
-// the configuration file.
+// loadSettings fills the flags that are not on the command line from the environment, and then from the
+// configuration file. A client command takes only its connection settings from that file.
 //
 // Text from a cluster may contain control characters, so the print methods of app escape them.
 // Results go to standard output. Notes, prompts and progress go to standard error.

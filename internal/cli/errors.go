@@ -10,7 +10,8 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-// Exit codes. A command that a signal ends exits with exitSignal plus the signal number.
+// Exit codes. A command that a signal ends normally exits with exitSignal plus the signal number. A server
+// that stops gracefully exits with exitOK.
 const (
 	exitOK         = 0
 	exitFailed     = 1

@@ -61,7 +61,7 @@ func (a *app) showProgress(lines ...string) {
 
 var errDeclined = errors.New("cancelled; nothing was changed")
 
-// confirm prompts for confirmation. Without a terminal it returns a usage error.
+// confirm prompts for confirmation. It returns a usage error unless standard error is a terminal.
 func (a *app) confirm(prompt string) error {
 	if !a.terminal {
 		return usageError{errors.New("cannot ask for confirmation without a terminal; pass --yes")}

@@ -18,7 +18,7 @@ import (
 )
 
 // restartCheck is 'unkai status --restart-safe'. A rolling restart runs it before each node. A restart is
-// safe if any one node can stop without making keys unavailable.
+// safe if any one node can stop without making keys unavailable, and can then return.
 type restartCheck struct {
 	enabled, wait bool
 	timeout       time.Duration
