@@ -33,7 +33,7 @@ type expiration struct {
 	Gets      phase         // Directly after that moment
 	Removal   time.Duration // Until the node counted only the other keys
 	Idle      time.Duration // Until its compactions had ended too
-	CPU       time.Duration // Without the gets
+	CPU       time.Duration // From the end of the gets until Idle
 	DiskBytes int64
 }
 
@@ -223,7 +223,8 @@ func (s sessions) requests(setShare float64) load.Workload {
 	return randomRequests(setShare, func() load.Request { return s.set(2 * rand.IntN(s.countEvenKeys())) })
 }
 
-// fill writes all keys without a pause. Its result includes the CPU time of the compactions that follow.
+// fill writes all keys without a pause. Its result includes the CPU time of the compactions that follow,
+// for up to maxCompactionWait.
 func (s sessions) fill(ctx context.Context, srv *system.Server) (system.Result, error) {
 	const steps = 20
 	var results []system.Result

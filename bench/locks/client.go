@@ -12,7 +12,8 @@ import (
 const clientTimeout = time.Second
 
 // client is one application process. With Valkey it follows the sentinels. With Unkai it moves to the
-// next node after an error. It never resends a command, which could apply an increment twice.
+// next node after an error. It never resends a command, which could apply an increment twice. It sends no
+// WAIT, so Valkey acknowledges a write before a replica has it.
 type client struct {
 	endpoints []*redis.Client
 	failures  int

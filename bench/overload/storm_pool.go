@@ -29,7 +29,7 @@ type stormPool struct {
 
 	successes  atomic.Int64
 	rejections atomic.Int64
-	timeouts   atomic.Int64 // On open connections
+	timeouts   atomic.Int64 // On open connections; includes all other I/O errors
 
 	mu   sync.Mutex
 	idle []*stormConn // The most recently used one is last

@@ -1,5 +1,6 @@
 // Command slow makes each of three nodes slow in turn, and reports the errors and the latency of the
-// other nodes' clients over time. It needs root, and runs in its own network and mount namespaces.
+// other nodes' clients over time. It needs root, and runs in its own network and mount namespaces. Valkey's
+// clients all use its primary, even if that is the slow node.
 package main
 
 import (

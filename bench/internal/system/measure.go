@@ -41,7 +41,8 @@ func Sum(results []Result) (total Result) {
 	return total
 }
 
-// Run runs w on conns clients for d, or until w ends if d is 0. It only counts failed requests.
+// Run runs w on conns clients for d, or until w ends if d is 0. A failed request is counted in the result,
+// and is not an error.
 func (s *Server) Run(ctx context.Context, conns int, w load.Workload, d time.Duration) (r Result, err error) {
 	clients, err := s.Connect(ctx, conns)
 	if err != nil {
@@ -58,8 +59,9 @@ func (s *Server) Run(ctx context.Context, conns int, w load.Workload, d time.Dur
 	return r, err
 }
 
-// Measure is like Run, but fails if a request fails. It then waits for background work such as
-// compactions, and adds their cost to the result.
+// Measure is like Run, but fails if a request fails or a key is missing. With Kind.Evicts, it fails only if
+// no request succeeds. It then waits for background work such as compactions, and adds their cost to the
+// result.
 func (s *Server) Measure(ctx context.Context, conns int, w load.Workload, d time.Duration) (Result, error) {
 	r, err := s.MeasureSteady(ctx, conns, w, d)
 	if err != nil {
@@ -86,7 +88,7 @@ func (s *Server) MeasureSteady(ctx context.Context, conns int, w load.Workload, 
 // IdleCores is the CPU use below which a process counts as idle.
 const IdleCores = 0.05
 
-// WaitUntilIdle waits until the processes use less than IdleCores each for a second, and
+// WaitUntilIdle waits until the processes together use less than IdleCores per node for a second, and
 // returns what they used before that. It fails after 15 minutes.
 func (s *Server) WaitUntilIdle(ctx context.Context) (total Usage, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute)

@@ -14,7 +14,7 @@ import (
 )
 
 // Valkey is a primary with replicas, all with appendfsync always. Its clients use the primary, and
-// wait until one replica has received each write. Sentinels fail over after a second.
+// wait until one replica has received each write. With Config.Failover, sentinels fail over after a second.
 var Valkey = &Kind{
 	Program:    "valkey-server",
 	Install:    "micromamba install -c conda-forge valkey-server",

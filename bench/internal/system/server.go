@@ -25,7 +25,7 @@ type Kind struct {
 	Program string // Name of the executable
 	Package string // If not empty, the program is built from this Go package
 	Install string // A command that installs the program
-	Evicts  bool   // A missing key is not an error
+	Evicts  bool   // Measure tolerates missing keys and failed requests
 
 	sharesConns bool // One client serves many goroutines
 	start       func(context.Context, *Server) error
@@ -129,7 +129,8 @@ func (s *Server) Kill() (err error) {
 	return err
 }
 
-// Connect returns n clients, of which client i uses node i % Nodes. Later calls reuse them.
+// Connect returns n clients, of which client i uses node i % Nodes. Later calls reuse them. The clients of
+// Valkey use its primary instead, and those of UnkaiGateway use the gateway.
 func (s *Server) Connect(ctx context.Context, n int) ([]load.Client, error) {
 	if s.usesGoClient {
 		return slices.Repeat([]load.Client{s.goClient}, n), nil
