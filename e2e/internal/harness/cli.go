@@ -113,7 +113,7 @@ func (c *Cluster) NodeID(m *Member) string {
 	return c.AwaitStatus(m).Node
 }
 
-// AwaitReplicasEqual waits until every node reports a healthy status and a repair finds all
+// AwaitReplicasEqual waits until "unkai status" exits with code 0 on every node, and a repair finds all
 // replicas equal.
 func (c *Cluster) AwaitReplicasEqual() {
 	c.T.Helper()

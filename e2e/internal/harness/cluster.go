@@ -81,8 +81,8 @@ func (c *Cluster) LaunchNode(i int, join string, flags ...string) {
 	m.Addr, m.HTTPAddr = addr, httpAddr
 }
 
-// TimeoutFlags returns the request timeout for a server. In a thorough run it returns no flag. Other runs
-// share the machine or use the race detector, so requests then get more time.
+// TimeoutFlags returns the request timeout for a server. In a thorough run or with UseDefaultTimeout, it
+// returns no flag. Other runs share the machine or use the race detector, so requests then get more time.
 func (c *Cluster) TimeoutFlags() []string {
 	if c.UseDefaultTimeout || testenv.IsThorough() {
 		return nil

@@ -16,8 +16,8 @@ var keyPrefixCount atomic.Int64
 func NewKeyPrefix() string { return fmt.Sprint("v", keyPrefixCount.Add(1), "-") }
 
 // CheckLinearizable runs injectFaults while clients send requests to the endpoints. It fails the
-// test if the history is not linearizable or an operation hangs. With a duration of 0, the clients
-// run until injectFaults returns.
+// test unless the check finds the history linearizable. In a thorough run, it also fails the test if an
+// operation hangs. With a duration of 0, the clients run until injectFaults returns.
 func (c *Cluster) CheckLinearizable(duration time.Duration, endpoints []string, injectFaults func()) verify.Report {
 	c.T.Helper()
 	s := Seed(c.T)

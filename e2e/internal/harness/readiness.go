@@ -72,7 +72,7 @@ func (c *Cluster) RunWhenReady(node *Member, args ...string) string {
 	return c.MustRunCLI(node, args...)
 }
 
-// AwaitNoJob waits until no job is running. A job still drops buckets after its last migration.
+// AwaitNoJob waits until no job is running. A job can still run after its last migration.
 func (c *Cluster) AwaitNoJob(node *Member) {
 	c.T.Helper()
 	c.AwaitReady(node) // A node lists the jobs of its own topology

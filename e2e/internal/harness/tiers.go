@@ -19,8 +19,8 @@ func RequireFullTier(t testing.TB) {
 	}
 }
 
-// RequireIdleMachine restricts a test to the full tier without the race detector, because a slow machine
-// could fail its requests. The test must not call t.Parallel.
+// RequireIdleMachine restricts a test to the full tier without -short, because a slow machine could fail
+// its requests. That tier passes -short when it uses the race detector. The test must not call t.Parallel.
 func RequireIdleMachine(t testing.TB) {
 	t.Helper()
 	RequireFullTier(t)

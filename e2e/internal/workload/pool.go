@@ -29,7 +29,8 @@ type PooledClients struct {
 }
 
 // maxSendDelay is the allowed time between checking a connection and sending a request. A node that
-// closes a connection waits slightly longer than this for a request in flight.
+// closes a connection waits slightly longer than this for a request in flight. After a longer delay, a
+// connection error does not count as a failure.
 const maxSendDelay = 75 * time.Millisecond
 
 // ClientsPerNode is the size of a pool, relative to the cluster.
