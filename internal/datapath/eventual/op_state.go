@@ -63,6 +63,8 @@ type opState struct {
 	// See slow_replicas.go.
 	dropped           []unkai.NodeID // Slow replicas whose optional merge has failed
 	needsSlowReplicas bool           // No further merge is optional
+	mergesSent        bool           // replicateWrite has sent all its merges
+	mergesOverdue     bool           // The wait for the replicas has ended
 
 	// See retry.go.
 	newerEpoch unkai.Epoch    // The highest epoch with which another node has fenced a request
@@ -202,6 +204,7 @@ func (o *opState) handleMergeResponse(req *request) {
 	case req.Status == replica.Fenced, o.batch.isStarting && !errors.Is(req.Err, store.ErrFull):
 		o.retryTo = append(o.retryTo, req.to)
 	}
+	o.repeatDroppedMergesIfNeeded()
 }
 
 func (o *opState) mergeFetched(req *request) {
@@ -579,6 +582,8 @@ func (o *opState) replicateWrite() {
 			o.retryTo = append(o.retryTo, id)
 		}
 	}
+	o.mergesSent = true
+	o.repeatDroppedMergesIfNeeded()
 }
 
 // sendMerge sends the local record to a node.
@@ -632,8 +637,8 @@ func (o *opState) shouldWait() bool {
 // hasLocalWrite reports whether the operation has changed the record, and the local store has not failed.
 func (o *opState) hasLocalWrite() bool { return o.written && o.local != localFailed }
 
-// sendHints sends the record to one fallback node for each copy missing from the write quorum. If there are
-// too few fallback nodes, it also uses the slow replicas.
+// sendHints sends the record to one fallback node for each copy missing from the write quorum. The write
+// no longer relies on its pending merges, so sendHints also repeats the dropped ones.
 func (o *opState) sendHints() {
 	c := o.batch.coord
 	missing := o.writeQuorum - o.countCopies()
@@ -647,9 +652,8 @@ func (o *opState) sendHints() {
 		o.sendMerge(id, replica.MergeHandoff, unkai.Watermark{})
 		c.counters.hinted.Add(1)
 	}
-	if len(fallbacks) < missing {
-		o.repeatDroppedMerges()
-	}
+	o.mergesOverdue = true
+	o.repeatDroppedMergesIfNeeded()
 }
 
 // setFinalStatus turns the result into Failed or InDoubt if the local read or update did not

@@ -37,12 +37,23 @@ func (o *opState) canAvoid(id unkai.NodeID, required int) bool {
 	return required <= 0
 }
 
-// repeatDroppedMerges sends the record to the slow replicas whose optional merge has failed, usually because
-// their connection was busy. The write needs them after all: a replica that appeared reachable has not
-// confirmed it.
-func (o *opState) repeatDroppedMerges() {
+// repeatDroppedMergesIfNeeded repeats the optional merges that have failed, if the write cannot reach W without
+// them. An optional merge usually fails because the connection to the slow replica is busy.
+func (o *opState) repeatDroppedMergesIfNeeded() {
+	if len(o.dropped) == 0 || !o.mergesSent {
+		return
+	}
+	expectedCopies := 1 + len(o.acked) // The local copy may not be durable yet
+	if !o.mergesOverdue {
+		expectedCopies += o.pendingMerges
+	}
+	if expectedCopies >= o.writeQuorum || !o.hasLocalWrite() || o.batch.draining {
+		return
+	}
 	o.needsSlowReplicas = true
-	for _, id := range o.dropped {
+	targets := o.dropped
+	o.dropped = nil
+	for _, id := range targets {
 		o.sendMerge(id, replica.MergeWrite, unkai.Watermark{})
 	}
 }
