@@ -18,15 +18,16 @@ import (
 // Merkle trees. If they differ, it runs a session, which finds and repairs the differing records. A
 // bucket's first reachable replica leads it, and normally only that replica compares it.
 type comparison struct {
-	bucket        unkai.Bucket
-	route         *topology.Route
-	peers         []unkai.NodeID   // the replicas that responded
-	rootsDiffer   bool             // one of peers has another root digest than this node
-	depth         int              // of the shallowest tree
-	maxRecords    int64            // the highest record count of any replica
-	complete      bool             // every replica took part
-	differingKeys int64            // a skipped leaf counts as one key
-	local         replica.TreeInfo // this node's tree at the start
+	bucket          unkai.Bucket
+	route           *topology.Route
+	peers           []unkai.NodeID   // the replicas that responded
+	rootsDiffer     bool             // one of peers has another root digest than this node
+	depth           int              // of the shallowest tree
+	maxRecords      int64            // the highest record count of any replica
+	complete        bool             // every replica took part
+	missedReachable bool             // a reachable replica took no part
+	differingKeys   int64            // a skipped leaf counts as one key
+	local           replica.TreeInfo // this node's tree at the start
 
 	timestamp   uint64 // Repairer.Timestamp at the start
 	follower    bool   // another replica leads the bucket; see Repairer.NeedsComparison
@@ -102,7 +103,7 @@ func (c *comparison) failure() error {
 // recordResult reports a comparison to OnBucketEqual, the requested repairs and the statistics.
 func (r *Repairer) recordResult(c *comparison, equal bool) {
 	r.Retries.Record(retries.Repair, int(c.bucket), c.failure())
-	coversAllRecords := c.local.Built && !c.local.SkippedCorrupt
+	coversAllRecords := c.local.Built && !c.local.SkippedCorrupt && !c.missedReachable
 	foundNoDifference := c.err == nil && (!c.rootsDiffer || c.provedEqual)
 	if r.OnBucketEqual != nil && coversAllRecords && foundNoDifference {
 		r.OnBucketEqual(c.bucket, c.route.Epoch, c.timestamp, c.complete)

@@ -29,8 +29,8 @@ type Repairer struct {
 	Now func() int64 // Unix time in milliseconds
 	// Gate, if not nil, makes repair yield during an overload.
 	Gate *admission.Gate
-	// OnBucketEqual is called when the replicas that took part in a comparison are equal. A reachable
-	// replica takes no part if its Merkle tree is not built or it has another epoch. The timestamp is
+	// OnBucketEqual is called when a comparison finds all reachable replicas equal. It is not called if one
+	// of them takes no part, as during a rebuild of its Merkle tree. The next pass then retries. The timestamp is
 	// the value of Timestamp when the comparison started, and all is true if every replica took
 	// part. Both functions may be nil.
 	// Timestamp is a logical time. It changes when the replicas must be compared again, as after a failover.

@@ -251,6 +251,9 @@ func (c *comparison) unverifiedReason() (reason, string) {
 
 // markIncomplete records why a replica was not compared. Only the first reason is kept.
 func (c *comparison) markIncomplete(cause reason, id unkai.NodeID) {
+	if cause != reasonUnreachable {
+		c.missedReachable = true
+	}
 	if !c.complete {
 		return
 	}

@@ -38,3 +38,33 @@ func TestRepairedBucketIsVerifiedInSamePass(t *testing.T) {
 		}
 	})
 }
+
+func TestOnBucketEqualRequiresAllReachableReplicas(t *testing.T) {
+	for _, tc := range []struct{ isRebuilding, isOtherDown bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3, 16)
+				c.Fill(t, c.Nodes, 200, 1)
+				if tc.isRebuilding {
+					c.Restart(t, 2)
+				}
+				c.Nodes[2].DropsBucketRPCs.Store(!tc.isRebuilding)
+				c.Nodes[1].Unreachable.Store(tc.isOtherDown)
+				leader := c.Nodes[0]
+				reported := 0
+				leader.OnBucketEqual = func(unkai.Bucket, unkai.Epoch, uint64, bool) { reported++ }
+				leader.Pass(t.Context())
+				if reported != 0 {
+					t.Fatalf("%d buckets were reported equal without node 3", reported)
+				}
+
+				c.Nodes[2].DropsBucketRPCs.Store(false)
+				c.RebuildTrees(t)
+				leader.Pass(t.Context())
+				if reported == 0 {
+					t.Error("no bucket was reported equal after node 3 recovered")
+				}
+			})
+		})
+	}
+}

@@ -59,8 +59,7 @@ func (r *Repairer) advanceSchedule(top *topology.View) (due, catchingUp bool) {
 // replica does not count, because its return is an event.
 func (s *passSchedule) recordComparison(c *comparison) {
 	foundWork := c.sent+c.rounds+c.failed > 0
-	missedReachableReplica := !c.complete && c.skipReason != reasonUnreachable
-	if foundWork || c.err != nil || missedReachableReplica {
+	if foundWork || c.err != nil || c.missedReachable {
 		s.unfinished.Store(true)
 	}
 }
