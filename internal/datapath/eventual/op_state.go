@@ -46,6 +46,7 @@ type opState struct {
 	peerRecord     causal.Record // Merge of the fetched records
 	fetchResponses []*request    // Including failures; reset returns them to the pool
 	pendingFetches int           // Fetches without a response
+	replicaFetches int           // Fetches sent to replicas, as opposed to fallback nodes
 
 	// The local read or update.
 	local    localState
@@ -61,6 +62,7 @@ type opState struct {
 	pendingPreferred int            // The subset of pendingMerges for which isPreferred is true
 
 	// See slow_replicas.go.
+	skipped           []unkai.NodeID // Slow replicas that were sent no fetch
 	dropped           []unkai.NodeID // Slow replicas whose optional merge has failed
 	needsSlowReplicas bool           // No further merge is optional
 	mergesSent        bool           // replicateWrite has sent all its merges
@@ -131,8 +133,11 @@ func (bt *batch) fetchFromPeers(o *opState) bool {
 	for _, id := range o.route.Members {
 		if o.shouldFetchFrom(id) {
 			bt.sendFetch(o, id)
+		} else if c.isLivePeer(id) && !bt.repairOnly {
+			o.skipped = append(o.skipped, id)
 		}
 	}
+	o.fetchSkippedIfNeeded() // A fetch can fail before the loop reaches the slow replica
 	if !bt.repairOnly {
 		for _, id := range bt.top.Fallbacks(o.bucket, numFallbacks, c.isFastPeer) {
 			bt.sendFetch(o, id)
@@ -145,6 +150,9 @@ func (bt *batch) sendFetch(o *opState, id unkai.NodeID) {
 	req := bt.newRequest(o, id)
 	req.isFetch = true
 	o.pendingFetches++
+	if slices.Contains(o.route.Members, id) {
+		o.replicaFetches++
+	}
 	bt.countFetches(id, 1)
 	if bt.coord.cfg.Remote(id).Fetch(&req.Call) {
 		bt.finishRequest(req)
@@ -163,6 +171,7 @@ func (o *opState) handleResponse(req *request) bool {
 		o.pendingFetches--
 		o.batch.countFetches(req.to, -1)
 		o.mergeFetched(req)
+		o.fetchSkippedIfNeeded()
 		return false
 	case req.to != 0:
 		o.handleMergeResponse(req)
@@ -423,10 +432,21 @@ func (o *opState) isCoveredByPeers() bool {
 	return intact >= min(others, o.batch.top.CoveringReplicas(o.bucket))
 }
 
-// awaitsFirstReplica reports whether the operation has asked other nodes, and no replica has
-// responded yet.
+// awaitsFirstReplica reports whether a fetch is pending, and no replica has returned its record yet. The wait
+// also ends if all replicas have failed, or if one has a newer topology, which restarts the operation.
 func (o *opState) awaitsFirstReplica() bool {
-	return o.pendingFetches > 0 && !slices.ContainsFunc(o.fetchResponses, func(req *request) bool { return slices.Contains(o.route.Members, req.to) })
+	failed := 0
+	for _, req := range o.fetchResponses {
+		if !slices.Contains(o.route.Members, req.to) {
+			continue
+		}
+		if req.Status == replica.OK || o.newerEpoch != 0 {
+			return false
+		}
+		failed++
+	}
+	haveAllFailed := failed > 0 && failed == o.replicaFetches
+	return o.pendingFetches > 0 && !haveAllFailed
 }
 
 // mutateRecord merges the fetched records into old and applies the operation. It runs under the key
@@ -697,5 +717,5 @@ func (o *opState) reset() {
 	if cap(o.scratch) > maxPooledBuffer {
 		o.scratch = nil
 	}
-	*o = opState{batch: o.batch, mutateFn: o.mutateFn, fetchResponses: o.fetchResponses[:0], acked: o.acked[:0], scratch: o.scratch[:0]}
+	*o = opState{batch: o.batch, mutateFn: o.mutateFn, fetchResponses: o.fetchResponses[:0], acked: o.acked[:0], skipped: o.skipped[:0], scratch: o.scratch[:0]}
 }

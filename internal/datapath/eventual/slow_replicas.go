@@ -58,8 +58,38 @@ func (o *opState) repeatDroppedMergesIfNeeded() {
 	}
 }
 
-// shouldFetchFrom reports whether to read a replica's record. The local record alone may be stale, so
-// two replicas must remain.
+// minReadReplicas returns how many replicas must remain for a fetch to skip a slow one. The local record
+// alone may be stale, so the minimum is two.
+func (o *opState) minReadReplicas() int { return max(o.readQuorum, 2) }
+
+// shouldFetchFrom reports whether to read a replica's record before any fetch has failed.
 func (o *opState) shouldFetchFrom(id unkai.NodeID) bool {
-	return o.batch.coord.isLivePeer(id) && !o.canAvoid(id, max(o.readQuorum, 2))
+	return o.batch.coord.isLivePeer(id) && !o.canAvoid(id, o.minReadReplicas())
+}
+
+// fetchSkippedIfNeeded fetches from the slow replicas if failed fetches leave too few others. It does
+// nothing if a node has reported a newer topology, which restarts the operation.
+func (o *opState) fetchSkippedIfNeeded() {
+	if len(o.skipped) == 0 || o.newerEpoch != 0 || o.batch.draining {
+		return
+	}
+	working := 0
+	for _, id := range o.route.CurrentReplicas() {
+		isFailure := func(req *request) bool { return req.to == id && req.Status != replica.OK }
+		if o.batch.coord.mayCoordinate(id) && !slices.ContainsFunc(o.fetchResponses, isFailure) {
+			working++
+		}
+	}
+	if working < o.minReadReplicas() {
+		o.fetchSkipped()
+	}
+}
+
+// fetchSkipped fetches from the slow replicas that fetchFromPeers has skipped.
+func (o *opState) fetchSkipped() {
+	targets := o.skipped
+	o.skipped = nil
+	for _, id := range targets {
+		o.batch.sendFetch(o, id)
+	}
 }

@@ -85,6 +85,11 @@ func (bt *batch) awaitFirstFetches(states []*opState) {
 		bt.waitUntil(bt.coord.cfg.Timeout, done)
 	}
 	bt.waitForFetches(start, done)
+	for _, o := range states {
+		if o.awaitsFirstReplica() {
+			o.fetchSkipped()
+		}
+	}
 	// If every replica is late, this node is probably the slow one, and its own copy may be stale.
 	// The limit leaves half of the time of a batch for the later steps.
 	bt.waitUntil(bt.coord.cfg.Timeout/2-time.Since(start), func() bool { return !slices.ContainsFunc(states, (*opState).awaitsFirstReplica) })
