@@ -367,7 +367,7 @@ type mismatch struct {
 // runSequence runs commands on fresh keys and returns the first mismatch, or nil.
 func (d *differ) runSequence(commands []command) *mismatch {
 	d.replays++
-	prefix := fmt.Sprintf("%d:", d.replays)
+	prefix := fmt.Sprintf("{%d}", d.replays) // With --hash-tags, the keys of a sequence share a record
 	d.reference.uniques, d.subject.uniques = newCASTable(), newCASTable()
 	startTime := time.Now()
 	for from := 0; from < len(commands); {
@@ -453,8 +453,9 @@ func (d *differ) formatMismatch(commands []command, m *mismatch) string {
 const sequenceLength = 1000
 
 // countMismatches runs n generated commands on both servers. It shrinks and logs each mismatch, and
-// stops after five.
-func countMismatches(t *testing.T, reference, subject *harness.Process, seed uint64, n int) int {
+// stops after five. isOmitted, unless it is nil, selects the commands to leave out.
+func countMismatches(t *testing.T, reference, subject *harness.Process, n int, isOmitted func(command) bool) int {
+	seed := harness.Seed(t)
 	d := &differ{reference: textSession{process: reference}, subject: textSession{process: subject}}
 	defer func() {
 		for _, s := range []textSession{d.reference, d.subject} {
@@ -466,6 +467,9 @@ func countMismatches(t *testing.T, reference, subject *harness.Process, seed uin
 	found := 0
 	for sequence := 0; sequence*sequenceLength < n && found < 5; sequence++ {
 		commands := generator{harness.NewRand(seed, sequence)}.genSequence(sequenceLength)
+		if isOmitted != nil {
+			commands = slices.DeleteFunc(commands, isOmitted)
+		}
 		if m := d.runSequence(commands); m != nil {
 			found++
 			shrunk, m := d.shrinkSequence(commands, m)
@@ -499,7 +503,7 @@ func TestGenerated(t *testing.T) {
 			t.Parallel()
 			reference := harness.StartMemcached(t)
 			subject := harness.NewServerConfig(t, run.store, run.options...).Start(t)
-			if n := countMismatches(t, reference, subject, harness.Seed(t), generatedCommands()/run.divisor); n > 0 {
+			if n := countMismatches(t, reference, subject, generatedCommands()/run.divisor, nil); n > 0 {
 				t.Errorf("%d mismatches", n)
 			}
 		})
@@ -513,7 +517,7 @@ func TestGeneratedHasNoFalsePositives(t *testing.T) {
 	reference, subject := harness.StartMemcached(t), harness.StartMemcached(t)
 	// Make the servers' CAS uniques differ.
 	harness.Connect(t, subject).ExpectReply(t, "set x 0 0 1\r\nx\r\nset x 0 0 1\r\nx\r\n", "STORED\nSTORED")
-	if n := countMismatches(t, reference, subject, harness.Seed(t), generatedCommands()/4); n > 0 {
+	if n := countMismatches(t, reference, subject, generatedCommands()/4, nil); n > 0 {
 		t.Errorf("%d mismatches", n)
 	}
 }

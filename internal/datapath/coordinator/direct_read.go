@@ -103,6 +103,9 @@ func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *repl
 	if t.op.NoValue {
 		t.result.Item.Value = nil // The value aliases the call's buffer, which is reused
 	}
+	if t.follower != nil && t.op.UsesGroup() {
+		t.group = newSharedGroup(groupcmd.Env{Env: env, Topology: read.Topology()}, item, t)
+	}
 	t.result.Flushed = isFlushed
 	t.result.Fetched = found.Fetched
 	t.result.Accessed = found.LastAccess

@@ -43,6 +43,8 @@ type task struct {
 	// batch's next task on the key. See read_order.go.
 	blocksKey bool
 	follower  *task
+	// group is set from the end of a direct read of a group until its followers start.
+	group *sharedGroup
 
 	// Access metadata saved by a direct read that fell back to a round.
 	hasSavedAccess, fetched bool

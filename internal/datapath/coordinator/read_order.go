@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/groupcmd"
 	"unkai/internal/store"
 )
 
@@ -51,35 +52,86 @@ func (w *worker) followPendingRead(t *task) bool {
 	return false
 }
 
-// startFollowers starts the operations that wait for the direct read t, once it has ended.
-// hasResult is false if t continues in a round. An identical read shares t's result, which is
-// linearizable because both reads were received before t started.
-func (w *worker) startFollowers(t *task, hasResult bool) {
+// startFollowers starts the operations that wait for the direct read first, once it has ended.
+// hasResult is false if first continues in a round. A similar read needs no requests of its own, which is
+// linearizable because both reads were received before first started.
+func (w *worker) startFollowers(first *task, hasResult bool) {
+	group := first.group
+	first.group = nil
+	t := first
 	for !t.blocksKey && t.follower != nil && atomic.LoadUint32(&t.follower.state) == taskWaiting {
 		next := t.follower
 		next.blocksKey = false
-		hasResult = hasResult && isSameRead(t.op, next.op)
 		if hasResult {
-			*next.result = *t.result
-			next.state = taskDone
-			if t.result.Status == unkai.OK && !t.op.NoBump {
-				next.result.Fetched = true
-				next.result.Accessed = uint32(store.AccessTimeOf(t.op, w.now))
-			}
-			if size := len(t.result.Item.Value); size > 0 && !next.chargeValue(size) { // Each reply copies it
-				*next.result = DeferredResult(size)
-			}
-			w.onTaskDone(next)
-		} else {
+			hasResult = w.shareRead(t, next, group)
+		}
+		if !hasResult {
 			w.c.startTask(w, next)
 		}
 		t = next
 	}
 }
 
-// isSameRead reports whether b is a plain read that has the same result as the plain read a.
-func isSameRead(a, b *unkai.Op) bool {
+// shareRead completes next from the completed read t, and reports whether it could. group is nil if t has read an
+// ordinary key, or has failed before it found a record. next then gets the same result.
+func (w *worker) shareRead(t, next *task, group *sharedGroup) bool {
+	if !isSimilarRead(t.op, next.op) {
+		return false
+	}
+	if group == nil {
+		*next.result = *t.result
+	} else if !group.serveRead(next) {
+		return false
+	}
+	next.state = taskDone
+	if next.result.Status == unkai.OK && !t.op.NoBump {
+		next.result.Fetched = true
+		next.result.Accessed = uint32(store.AccessTimeOf(t.op, w.now))
+	}
+	if size := len(next.result.Item.Value); size > 0 && !next.chargeValue(size) { // Each reply copies it
+		*next.result = DeferredResult(size)
+	}
+	w.onTaskDone(next)
+	return true
+}
+
+// isSimilarRead reports whether b is a plain read of the same record as the plain read a, with the same options.
+// The two may select different members of a group.
+func isSimilarRead(a, b *unkai.Op) bool {
+	hasSameRecord := bytes.Equal(a.Key, b.Key) && a.UsesGroup() == b.UsesGroup()
 	hasSameOutput := a.NoValue == b.NoValue && a.NoSize == b.NoSize && a.Kept == b.Kept && (a.Quota > 0) == (b.Quota > 0)
 	hasSameEffect := a.Meta == b.Meta && a.NoBump == b.NoBump && a.Compare == b.Compare && a.CAS == b.CAS
-	return command.IsReadOnly(b) && bytes.Equal(a.Key, b.Key) && hasSameOutput && hasSameEffect
+	return command.IsReadOnly(b) && hasSameRecord && hasSameOutput && hasSameEffect
+}
+
+// sharedGroup is the record of a group that a direct read has found. A group holds all keys with one hash tag, so
+// each follower must look up its own key in it.
+type sharedGroup struct {
+	env    groupcmd.Env
+	record unkai.Item    // Its value is valid until the batch ends
+	first  *unkai.Result // Of the direct read; its access metadata describes the whole record
+}
+
+// newSharedGroup retains the record that the direct read t has found.
+func newSharedGroup(env groupcmd.Env, record unkai.Item, t *task) *sharedGroup {
+	if t.op.NoValue {
+		record.Value = bytes.Clone(record.Value) // It aliases the call's buffer, which is reused
+	}
+	return &sharedGroup{env: env, record: record, first: t.result}
+}
+
+// serveRead sets the result of a plain read. It returns false if the read changes the record, and so needs a round.
+func (g *sharedGroup) serveRead(t *task) bool {
+	effect := readFromGroup(g.env, g.record, t)
+	if effect.Changed {
+		*t.result = unkai.Result{}
+		return false
+	}
+	if t.op.NoValue {
+		t.result.Item.Value = nil
+	}
+	t.result.Flushed = g.first.Flushed
+	t.result.Fetched = g.first.Fetched
+	t.result.Accessed = g.first.Accessed
+	return true
 }
