@@ -171,6 +171,17 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 	return s.bytes, err
 }
 
+// transferWatermark replaces transferBucket if another replica has already sent the records. That replica may
+// have stopped before it sent the watermark.
+func (m *Migrator) transferWatermark(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
+	route := m.Topology().Route(b)
+	if route.ChangedEpoch != startEpoch {
+		return 0, errStopped
+	}
+	s := &sender{Migrator: m, bucket: b, route: route}
+	return unknownSize, s.sendWatermark(ctx)
+}
+
 // isUp reports whether a member of a route is this node or usable.
 func (m *Migrator) isUp(id unkai.NodeID) bool { return id == m.Self || m.IsUsable(id) }
 

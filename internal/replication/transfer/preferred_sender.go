@@ -140,7 +140,7 @@ func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
 // skipUpToDate marks as transferred the buckets that need no copying, and returns the rest. A
 // bucket needs none if each member of the joining set that is new or reachable durably has the same
 // root digest as this node and at least its minimum ballot. One request per node covers many
-// buckets. This path neither compares nor sends the watermark.
+// buckets. The response lacks the watermark, so a bucket that has one remains, with needsOnlyWatermark.
 func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []transferTask) (remaining []transferTask) {
 	local := make([]replica.TreeInfo, len(todo))
 	matching := make([]quorum.Mask, len(todo)) // the members that are up to date
@@ -181,10 +181,15 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []
 		wasTreeComplete := local[i].Built && !local[i].SkippedCorrupt
 		isValid := route.ChangedEpoch == task.startEpoch && wasTreeComplete && !m.Replica.Trees.TreeInfo(task.bucket).SkippedCorrupt
 		isUpToDate := matching[i] == required[i] && rule.IsMet(matching[i])
-		if _, err := m.jobRateLimit(task.bucket, task.startEpoch); err == nil && isValid && isUpToDate {
-			m.markTransferred(task.bucket, unknownSize)
-		} else {
+		_, err := m.jobRateLimit(task.bucket, task.startEpoch)
+		switch {
+		case err != nil || !isValid || !isUpToDate:
 			remaining = append(remaining, task)
+		case m.Replica.Watermark(task.bucket) != unkai.Watermark{}:
+			task.needsOnlyWatermark = true
+			remaining = append(remaining, task)
+		default:
+			m.markTransferred(task.bucket, unknownSize)
 		}
 	}
 	return remaining

@@ -48,6 +48,8 @@ type transferTask struct {
 	bucket     unkai.Bucket
 	startEpoch unkai.Epoch // identifies the migration
 	rank       int         // see rankAsSender
+	// needsOnlyWatermark means that the joining replicas already have the records and the minimum ballot.
+	needsOnlyWatermark bool
 }
 
 // runPass drops unowned buckets and starts the transfers that can start now. It does not wait for
@@ -112,7 +114,7 @@ func (m *Migrator) collectTasks(top *topology.View) (todo []transferTask) {
 			s.transferred = false
 		}
 		if !s.transferred {
-			todo = append(todo, transferTask{bucket, r.ChangedEpoch, m.rankAsSender(top, r)})
+			todo = append(todo, transferTask{bucket: bucket, startEpoch: r.ChangedEpoch, rank: m.rankAsSender(top, r)})
 		}
 	}
 	return todo
@@ -136,7 +138,7 @@ func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool
 		}
 		m.running.Go(func() {
 			defer m.releaseSlot(task.bucket)
-			m.attemptTransfer(ctx, task.bucket, task.startEpoch)
+			m.attemptTransfer(ctx, task)
 		})
 	}
 	return true
@@ -175,10 +177,14 @@ func (m *Migrator) releaseSlot(b unkai.Bucket) {
 	m.ended.Notify()
 }
 
-func (m *Migrator) attemptTransfer(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) {
-	send := m.testTransfer
-	if send == nil {
-		send = m.transferBucket
+func (m *Migrator) attemptTransfer(ctx context.Context, task transferTask) {
+	b, startEpoch := task.bucket, task.startEpoch
+	send := m.transferBucket
+	switch {
+	case m.testTransfer != nil:
+		send = m.testTransfer
+	case task.needsOnlyWatermark:
+		send = m.transferWatermark
 	}
 	bytes, err := send(ctx, b, startEpoch)
 	m.Retries.Record(retries.Migration, int(b), err)
