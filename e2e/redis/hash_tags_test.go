@@ -151,6 +151,23 @@ func TestHashTagsListingAndFlushes(t *testing.T) {
 	client.Want("SELECT 0; KEYS *", `*[ $"other:{0}" ]`)
 }
 
+// An application ignores a failed write to its cache, so the old value would stay outdated.
+func TestHashTagsRejectedSetRemovesOnlyCachedValue(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	node, client := harness.StartNodeWithRedisClient(t, "--max-value", "64KiB")
+	for _, args := range [][]string{{"durable:"}, {"cache:", "--evict"}} {
+		harness.RunUnkaiWithInput(t, "", slices.Concat([]string{"namespace", "set", "--hash-tags", "--max-bytes", "1GB", "--http", node.HTTPAddr}, args)...)
+	}
+	value := strings.Repeat("v", 40_000)
+	for prefix, want := range map[string]string{"durable:": ":1", "cache:": ":0"} {
+		client.Want("MSET "+prefix+"{t}a old "+prefix+"{t}b "+value, "+OK")
+		client.Want("SET "+prefix+"{t}a "+value, "-UNSUPPORTED ERR not applied: the keys with this hash tag...")
+		client.Want("EXISTS "+prefix+"{t}a", want)
+		client.Want("STRLEN "+prefix+"{t}b", ":40000")
+	}
+}
+
 func TestHashTagsWithNamespaceLimits(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/command"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -238,9 +239,14 @@ type rejection struct {
 	isOverwritten bool // A later set of the key has succeeded
 }
 
+// lacksSpace reports whether a write did not fit into the store, its namespace or the group of its hash tag.
+func lacksSpace(err error) bool {
+	return errors.Is(err, store.ErrFull) || errors.Is(err, hashtag.ErrTooLarge)
+}
+
 // findRejections returns the rejections from index first on, last one first.
 func findRejections(b *unkai.Batch, first int) (out []rejection) {
-	isRejected := func(i int) bool { return b.Results[i].Err != nil && errors.Is(b.Results[i].Err, store.ErrFull) }
+	isRejected := func(i int) bool { return b.Results[i].Err != nil && lacksSpace(b.Results[i].Err) }
 	for first < len(b.Results) && !isRejected(first) {
 		first++
 	}
@@ -267,6 +273,9 @@ func findRejections(b *unkai.Batch, first int) (out []rejection) {
 // requestSpace asks the next pass to free space for a rejected write. It returns false if that would
 // not help.
 func (l *Limiter) requestSpace(p *plan, op *unkai.Op, err error) bool {
+	if !errors.Is(err, store.ErrFull) { // Evictions of other records free no space in a group
+		return false
+	}
 	t, size := &l.store, maxGrowth(op)
 	if full, ok := errors.AsType[namespaceFullError](err); ok {
 		size = max(size, full.growth) // Only the round knows how much a program writes
