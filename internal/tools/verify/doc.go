@@ -2,7 +2,7 @@
 //
 // [Run] tests strong keys:
 //
-//  1. Groups of clients send random operations on shared keys, and record them in a history.
+//  1. Clients send random operations on shared keys, and record them in a history.
 //  2. The test keys are deleted.
 //  3. Package check tests whether each key behaved like a linearizable register.
 //

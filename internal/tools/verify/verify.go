@@ -56,11 +56,13 @@ type Report struct {
 // These limits bound the history of each key, so that the linearizability check finishes in time.
 // After opsPerKey operations, a new key replaces the old one.
 const (
-	// The clients form groups of up to clientsPerKey. Each group shares slotsPerGroup slots, and a slot has
-	// one key at a time.
-	clientsPerKey = 4
-	slotsPerGroup = 8
-	opsPerKey     = 1000
+	// The slots form a ring, and a slot has one key at a time. Each client uses slotsPerClient consecutive
+	// slots, which start slotStride after those of the previous client. Consecutive clients thus share keys.
+	// They also use consecutive endpoints, so the shared keys connect all endpoints that have a client.
+	clientsPerKey  = 4
+	slotsPerClient = 8
+	slotStride     = slotsPerClient / clientsPerKey
+	opsPerKey      = 1000
 	// An in-doubt operation may take effect at any later time, or never, which makes it expensive
 	// to check. A key is replaced after about maxInDoubtPerKey of them.
 	maxInDoubtPerKey = 8
@@ -88,9 +90,9 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	if err := cfg.awaitEndpoint(ctx); err != nil {
 		return Report{}, err
 	}
-	groups := (cfg.Clients + clientsPerKey - 1) / clientsPerKey
-	v := &verifier{cfg: cfg, slotOps: make([]atomic.Int64, groups*slotsPerGroup)}
-	v.runClients(ctx, func(ctx context.Context, i int) { v.runClient(ctx, i, i%groups) })
+	slots := max(cfg.Clients*slotStride, slotsPerClient)
+	v := &verifier{cfg: cfg, slotOps: make([]atomic.Int64, slots)}
+	v.runClients(ctx, v.runClient)
 	r := Report{Counts: v.loadCounts(), LastErr: v.lastErr, CleanupErr: v.deleteTestKeys()}
 	if r.Completed == 0 {
 		return r, fmt.Errorf("no operation completed: %w", v.lastErr)
@@ -150,13 +152,14 @@ func (v *verifier) nextKey(slot int) []byte {
 // retryInterval keeps a client from spinning on a dead endpoint.
 const retryInterval = 20 * time.Millisecond
 
-func (v *verifier) runClient(ctx context.Context, id, group int) {
+func (v *verifier) runClient(ctx context.Context, id int) {
 	c := &metaClient{endpoint: v.cfg.Endpoints[id%len(v.cfg.Endpoints)], cfg: &v.cfg}
 	defer c.close()
 	r := rand.New(rand.NewPCG(v.cfg.Seed, uint64(id)))
 	lastCAS := map[string]uint64{}
 	for ctx.Err() == nil {
-		slot := group*slotsPerGroup + r.IntN(slotsPerGroup)
+		offset := r.IntN(slotsPerClient)
+		slot := (id*slotStride + offset) % len(v.slotOps)
 		op := randomOp(r, v.nextKey(slot), lastCAS)
 		finishOp := v.history.StartOp(id, op)
 		res := c.execute(&op)
