@@ -21,7 +21,7 @@ import (
 type EventualReport struct {
 	Counts
 	// Diverged describes the nodes that, in the last poll, did not respond or disagreed with the largest
-	// group of nodes. If there are any, that poll checks no values, and Violations is from an earlier poll.
+	// group of nodes. If there are any, that poll checks no values, and Violations is empty.
 	Diverged []string
 	// Violations describes the violated guarantees.
 	Violations []string
@@ -166,6 +166,7 @@ func (v *eventualVerifier) awaitConvergence() (diverged, violations []string) {
 	for deadline := time.Now().Add(v.cfg.ConvergenceTimeout); ; time.Sleep(pollInterval) {
 		var values map[string][]string
 		values, diverged = v.compareNodes()
+		violations = nil
 		if len(diverged) == 0 {
 			violations = v.findViolations(values)
 		}
