@@ -135,6 +135,9 @@ func (r *replyParser) parseValueHeader(id uint64, line []byte) error {
 	if len(size) == 0 || n > MaxValueLen {
 		return unexpectedReplyError("the size of a value", line)
 	}
+	if r.verify && (n < r.minValueLen || n > r.maxValueLen) {
+		r.mismatch = true
+	}
 	r.valueLen, r.remaining = n, n+len("\r\n")
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 func newTestParser(protocol string) *replyParser {
 	l := DefaultWorkload()
 	l.Protocol = protocol
+	l.MinValueLen, l.MaxValueLen = 0, 5000
 	return &replyParser{requestEncoder: newRequestEncoder(&l), verify: true}
 }
 
@@ -107,4 +108,36 @@ func FuzzReplies(f *testing.F) {
 			t.Errorf("in pieces of %d: %s; at once: %s", chunkSize, chunked, unsplit)
 		}
 	})
+}
+
+func TestVerifyChecksValueLength(t *testing.T) {
+	for _, c := range []struct {
+		size       int
+		reusesKeys bool
+		want       outcome
+	}{
+		{0, false, replyWrongValue},
+		{9, false, replyWrongValue},
+		{10, false, replyOK},
+		{20, false, replyOK},
+		{21, false, replyWrongValue},
+		{9, true, replyOK},
+		{21, true, replyOK},
+	} {
+		for protocol, format := range map[string]string{
+			ProtocolText: "VALUE key:00007 0 %d\r\n%s\r\nEND\r\n",
+			ProtocolMeta: "VA %d\r\n%s\r\n",
+		} {
+			l := DefaultWorkload()
+			l.Protocol = protocol
+			l.MinValueLen, l.MaxValueLen = 10, 20
+			l.KeepKeys, l.Preload = c.reusesKeys, !c.reusesKeys
+			r := &replyParser{requestEncoder: newRequestEncoder(&l), verify: true}
+			reply := fmt.Appendf(nil, format, c.size, r.values.appendValue(nil, 7, c.size))
+			got, _, err := r.parseReply(opGet, 7, reply)
+			if err != nil || got != c.want {
+				t.Errorf("%s %+v: got %v, %v", protocol, c, got, err)
+			}
+		}
+	}
 }

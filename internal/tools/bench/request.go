@@ -26,12 +26,17 @@ type requestEncoder struct {
 	setIDOffset              int
 	afterSize                string // Ends the command line of a set
 	replyKeyOffset           int    // Offset of the key in the first line of a hit; -1 if absent
+	minValueLen, maxValueLen int    // Bounds on the length of a correct value
 }
 
 func newRequestEncoder(l *Workload) *requestEncoder {
 	digits := len(strconv.Itoa(l.Keys - 1))
 	blank := string(slices.Repeat([]byte{'0'}, digits))
 	r := &requestEncoder{values: newValueGenerator(l.Seed), digits: digits, keyLen: len(l.Prefix) + digits, afterSize: "\r\n"}
+	r.minValueLen, r.maxValueLen = l.MinValueLen, l.MaxValueLen
+	if l.KeepKeys && !l.Preload { // An earlier run may have stored values of any length
+		r.minValueLen, r.maxValueLen = 0, MaxValueLen
+	}
 	ttl := strconv.Itoa(int(l.ttl.Seconds()))
 	switch l.Protocol {
 	case ProtocolMeta:

@@ -62,7 +62,7 @@ type Workload struct {
 	Operations int64
 	WarmUp     time.Duration // Unmeasured load before the measurement
 	Preload    bool          // Set every key once first, unmeasured
-	Verify     bool          // Check the bytes of every value that is read, but not its length
+	Verify     bool          // Check the bytes of every value that is read, and that its length is in range
 	Seed       uint64
 	Timeout    time.Duration // Limits each dial and each wait for a reply
 	// TLS, if not nil, is used for all connections.
