@@ -81,8 +81,8 @@ first line wins, or with --overwrite its last. Expired lines are skipped.` + imp
 		Example: `  unkai import json keys.jsonl
   zcat keys.jsonl.gz | unkai import json -`,
 		Args: cobra.MinimumNArgs(1),
-	}, func(_ context.Context, _ *loader.Config, args []string) (recordSource, error) {
-		return openJSONLines(args, app.in)
+	}, func(ctx context.Context, _ *loader.Config, args []string) (recordSource, error) {
+		return openJSONLines(args, &interruptibleReader{ctx: ctx, in: app.in})
 	})
 }
 
@@ -128,11 +128,14 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 		ctx, interrupted, release := app.withSignals(cmd.Context())
 		defer release()
 		from, err := open(ctx, &cfg, args)
+		if err != nil && ctx.Err() != nil {
+			return interrupted("interrupted: %v", err)
+		}
 		if err != nil || isSet("check") { // A check returns no records
 			return err
 		}
 		if printOnly {
-			return errors.Join(printRecords(app, from), from.Close())
+			return errors.Join(printRecords(ctx, app, interrupted, from), from.Close())
 		}
 		limiter := &backup.RateLimiter{Rate: int64(throttle)}
 		err = loadRecords(ctx, app, interrupted, from, cfg, limiter, opts.json)

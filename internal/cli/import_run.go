@@ -108,12 +108,15 @@ func (summary *importSummary) skipInvalidLine(app *app, err error) bool {
 }
 
 // printRecords writes all records as JSON Lines.
-func printRecords(app *app, from recordSource) error {
+func printRecords(ctx context.Context, app *app, interrupted func(string, ...any) error, from recordSource) error {
 	w := bufio.NewWriter(app.out)
 	var line []byte
 	var summary importSummary
 	for {
 		rec, err := from.Read()
+		if ctx.Err() != nil {
+			return errors.Join(w.Flush(), interrupted("interrupted: the output is incomplete"))
+		}
 		if summary.skipInvalidLine(app, err) {
 			continue
 		}

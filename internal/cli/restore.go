@@ -110,15 +110,18 @@ whose value in the backup may be newer.`,
 
 // startRestore opens a backup and restores its settings. The caller stores the keys.
 func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (*restoreSource, error) {
-	from, err := openBackup(app, path)
+	from, err := openBackup(ctx, app, path)
 	if err != nil {
 		return nil, err
+	}
+	if ctx.Err() != nil {
+		return nil, errors.Join(errors.New("the backup was not read"), from.Close())
 	}
 	from.prefix, from.AllowStale = r.prefix, r.allowStale
 	app.printErr("%s", formatPrefix(cmd, r.prefix))
 	printBackupNotes(app, from.Iterator)
 	from.OnGap = from.recordGap
-	from.read = from.readBackup
+	from.read = func() (*records.Record, error) { return from.readBackup(ctx) }
 	if r.merge || r.lostBuckets || r.suspectBuckets {
 		if err := from.selectDamagedBuckets(ctx, app, r, cfg); err != nil {
 			return nil, errors.Join(err, from.Close())
@@ -185,7 +188,7 @@ func (b *restoreSource) selectDamagedBuckets(ctx context.Context, app *app, r *r
 	}
 	b.selected = new(backup.BucketRanges(selected, buckets))
 	if r.merge {
-		b.merger = &restore.Merger{Target: target, Next: b.readBackup, PreferBackup: cfg.Overwrite}
+		b.merger = &restore.Merger{Target: target, Next: b.read, PreferBackup: cfg.Overwrite}
 		b.read = func() (*records.Record, error) { return b.merger.Read(ctx) }
 		cfg.OnDeleted = b.merger.RecordDeleted
 		cfg.Overwrite = false // Each record names the value that it may replace.
@@ -193,12 +196,13 @@ func (b *restoreSource) selectDamagedBuckets(ctx context.Context, app *app, r *r
 	return nil
 }
 
-func openBackup(app *app, path string) (*restoreSource, error) {
+func openBackup(ctx context.Context, app *app, path string) (*restoreSource, error) {
 	if path == "-" {
 		if in, ok := app.in.(*os.File); ok && isTerminal(in) {
 			return nil, usageError{errors.New("standard input is a terminal: pipe a backup into the command, or name a file or directory")}
 		}
-		return &restoreSource{Iterator: backup.NewStreamIterator("standard input", app.in), path: "standard input"}, nil
+		in := &interruptibleReader{ctx: ctx, in: app.in}
+		return &restoreSource{Iterator: backup.NewStreamIterator("standard input", in), path: "standard input"}, nil
 	}
 	info, err := os.Stat(path)
 	switch {
@@ -276,9 +280,12 @@ func (b *restoreSource) recordGap(g *backup.Gap) {
 func (b *restoreSource) Read() (*records.Record, error) { return b.read() }
 
 // readBackup leaves corruption for Close to report, so that all readable keys are stored.
-func (b *restoreSource) readBackup() (*records.Record, error) {
+func (b *restoreSource) readBackup(ctx context.Context) (*records.Record, error) {
 	for {
 		k, err := b.Next()
+		if ctx.Err() != nil { // The iterator reports an interrupted read as corruption
+			return nil, ctx.Err()
+		}
 		if errors.As(err, &b.corruption) {
 			return nil, io.EOF
 		}
@@ -352,14 +359,14 @@ func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool
 		}
 		if now := time.Now(); now.Sub(lastProgress) > importProgressInterval {
 			lastProgress = now
-			if ctx.Err() != nil {
-				return errors.New("interrupted: the backup was not fully checked")
-			}
 			done, all := from.Progress()
 			app.showProgress(fmt.Sprintf("%s  %d keys, %.0f per second", render.ProgressBar(float64(done)/float64(max(1, all))), result.Keys, float64(result.Keys)/now.Sub(start).Seconds()))
 		}
 	}
 	app.showProgress("")
+	if ctx.Err() != nil {
+		return errors.New("the backup was not fully checked")
+	}
 	if !isEndOfInput(err) {
 		return err
 	}

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"context"
+	"io"
 	"os"
 	"os/signal"
 	"sync"
@@ -42,5 +44,35 @@ func forwardDistinctSignals(in <-chan os.Signal, out chan<- os.Signal, released 
 		for len(in) > 0 {
 			<-in
 		}
+	}
+}
+
+// interruptibleReader returns from Read when ctx is done. A read of standard input cannot be canceled,
+// so each read runs in a goroutine, which may stay blocked until the process exits.
+type interruptibleReader struct {
+	ctx context.Context
+	in  io.Reader
+	buf []byte // An abandoned read must not write to the caller's buffer
+}
+
+func (r *interruptibleReader) Read(p []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
+		return 0, err
+	}
+	if len(r.buf) < len(p) {
+		r.buf = make([]byte, len(p))
+	}
+	var n int
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		n, err = r.in.Read(r.buf[:len(p)])
+	}()
+	select {
+	case <-done:
+		return copy(p, r.buf[:n]), err
+	case <-r.ctx.Done():
+		return 0, r.ctx.Err()
 	}
 }

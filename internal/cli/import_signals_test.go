@@ -1,0 +1,57 @@
+package cli
+
+import (
+	"io"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+)
+
+func TestSignalInterruptsImportAndRestore(t *testing.T) {
+	n := startNode(t)
+	lines := strings.Repeat(`{"key":"k","value":"v"}`+"\n", 1000)
+	file := writeTempFile(t, lines)
+	runExpecting(t, exitOK, "set", "k", "v", httpFlag(n))
+	stream, _ := newTestApp().mustRun(t, exitOK, "backup", "-", httpFlag(n))
+	for name, c := range map[string]struct {
+		in   string
+		args []string
+	}{
+		"print a file":         {"", []string{"import", "json", file, "--print"}},
+		"print stalled input":  {`{"key":`, []string{"import", "json", "-", "--print"}},
+		"print stalled backup": {stream[:len(stream)-1], []string{"restore", "-", "--print"}},
+		"check before header":  {"", []string{"restore", "-", "--dry-run"}},
+		"check stalled backup": {stream[:len(stream)-1], []string{"restore", "-", "--dry-run"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				stalled, inWriter := io.Pipe()
+				defer inWriter.Close()
+				outReader, out := io.Pipe()
+				defer out.Close()
+				s := newTestApp()
+				a := &app{
+					in: io.MultiReader(strings.NewReader(c.in), stalled), out: out, err: &s.err, env: fakeEnv(nil),
+					notifySignals: func() (<-chan os.Signal, func()) { return s.signals, func() {} },
+				}
+				exited := make(chan int, 1)
+				go func() { exited <- a.run(c.args) }()
+				synctest.Wait() // The command blocks on its input or output
+				s.signals <- syscall.SIGTERM
+				synctest.Wait()
+				go func() { _, _ = io.Copy(io.Discard, outReader) }() // Cannot fail
+				synctest.Wait()
+				if len(exited) == 0 {
+					t.Fatal("the command ignored the signal")
+				}
+				code := <-exited
+				message := s.err.String()
+				if code != exitSignal+int(syscall.SIGTERM) || strings.Contains(message, "corrupt") {
+					t.Errorf("exit code %d: %s", code, message)
+				}
+			})
+		})
+	}
+}
