@@ -41,6 +41,10 @@ Keys start with unkai-bench- and a random run ID, so they never collide with
 application keys. They are set once before the measurement and deleted at the
 end, also after Ctrl-C. If the process is killed, they expire after a day.
 
+--verify checks the bytes of each value, and that its length is within
+--value-size. With --keep --preload=false it accepts any length, because an
+earlier run stored the values.
+
 The exit code is 1 if nothing was measured, or if there were errors, wrong
 values, unsent requests or keys that could not be deleted. A miss is not an
 error.`,

@@ -191,8 +191,8 @@ func newRequireCommand(app *app) *cobra.Command {
 	return newAdminCommand(app, 0, &cobra.Command{
 		Use:   "require",
 		Short: "Require clients to authenticate",
-		Long: `Reject memcached, Redis and HTTP clients that do not authenticate. Only /healthz
-and /readyz stay open. Afterwards, unkai commands need --login.
+		Long: `Reject memcached, Redis and HTTP clients that do not authenticate. Only GET /,
+/healthz and /readyz stay open. Afterwards, unkai commands need --login.
 
 This does not protect the peer port. Start nodes with --peer-key or --tls-ca.
 

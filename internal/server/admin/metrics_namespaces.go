@@ -37,9 +37,9 @@ func newNamespaceMetric(name, help string, kind prometheus.ValueType, value func
 // namespaceMetrics are exported only if namespaces exist. The gauges count a bucket on its first reachable
 // replica, so the next replica reports the keys of a node that is down.
 var namespaceMetrics = []namespaceMetric{
-	newNamespaceMetric("keys", "Keys in the namespace for which this node is the first replica. Sum over all nodes for the cluster's total.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
-	newNamespaceMetric("bytes", "Size in bytes of the namespace's keys and values for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),
-	newNamespaceMetric("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.KeysWithSiblings }),
+	newNamespaceMetric("keys", "Keys in the namespace for which this node is the first reachable replica. Sum over all nodes for the cluster's total.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
+	newNamespaceMetric("bytes", "Size in bytes of the namespace's keys and values for which this node is the first reachable replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),
+	newNamespaceMetric("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first reachable replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.KeysWithSiblings }),
 	newNamespaceMetric("operations_total", "Operations on the namespace that this node has run.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Operations }),
 	newNamespaceMetric("conflicts_total", "Reads of the namespace at this node that found siblings (conflicting versions).", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Conflicts }),
 	newNamespaceMetric("evictions_total", "Keys of the namespace that this node has evicted. Sum over all nodes for the cluster's total.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Evictions }),

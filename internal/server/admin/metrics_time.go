@@ -16,7 +16,7 @@ var (
 	fsyncDurationDesc   = prometheus.NewDesc("unkai_fsync_duration_seconds", "Seconds per fsync of this node's write-ahead log.", nil, nil)
 
 	// These timestamps are absent while they are unknown.
-	tlsExpiresDesc = prometheus.NewDesc("unkai_tls_expires_timestamp_seconds", "Unix time at which this process's TLS certificate expires. Absent if it has none.", nil, nil)
+	tlsExpiresDesc = prometheus.NewDesc("unkai_tls_expires_timestamp_seconds", "Unix time of the earliest expiration in this process's TLS certificate chain. Absent if it has no certificate.", nil, nil)
 	lastBackupDesc = prometheus.NewDesc("unkai_backup_last_success_timestamp_seconds", "Unix time at which the last backup of all keys completed. Absent if this node knows of none.", nil, nil)
 )
 
