@@ -25,6 +25,8 @@ import (
 const (
 	nodes = 3
 	keys  = 5000
+	// minSize is the length of the random prefix that load.Client.Send puts in each value.
+	minSize = 8
 	// counterTTL is in seconds.
 	counterTTL = 3600
 	// minConns is the number of clients with which the search for the capacity starts.
@@ -80,9 +82,12 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	isLoadValid := b.conns >= minConns && b.retries >= 0 && b.size >= 1
+	if b.size < minSize {
+		return fmt.Errorf("--size: must be at least %d bytes, not %d", minSize, b.size)
+	}
+	isLoadValid := b.conns >= minConns && b.retries >= 0
 	if !isLoadValid || b.cores < 0.01 || b.duration < time.Second {
-		return fmt.Errorf("expected at least 0.01 cores, %d connections, one byte and one second", minConns)
+		return fmt.Errorf("expected at least 0.01 cores, %d connections and one second", minConns)
 	}
 	for text := range strings.SplitSeq(*loads+",0.5", ",") { // The last step shows the recovery
 		factor, err := strconv.ParseFloat(text, 64)
