@@ -433,14 +433,15 @@ func (o *opState) isCoveredByPeers() bool {
 }
 
 // awaitsFirstReplica reports whether a fetch is pending, and no replica has returned its record yet. The wait
-// also ends if all replicas have failed, or if one has a newer topology, which restarts the operation.
+// also ends if all replicas have failed, or if one has another topology. A newer one restarts the operation.
+// An older one is normal during a change, and must not make operations wait for a stalled replica.
 func (o *opState) awaitsFirstReplica() bool {
 	failed := 0
 	for _, req := range o.fetchResponses {
 		if !slices.Contains(o.route.Members, req.to) {
 			continue
 		}
-		if req.Status == replica.OK || o.newerEpoch != 0 {
+		if req.Status == replica.OK || req.Status == replica.Fenced || o.newerEpoch != 0 {
 			return false
 		}
 		failed++

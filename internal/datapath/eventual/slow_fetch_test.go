@@ -4,6 +4,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"unkai"
+	"unkai/internal/datapath/replica"
 )
 
 func TestReadUsesSlowReplicaOnlyIfAnotherFails(t *testing.T) {
@@ -38,4 +41,34 @@ func TestReadUsesSlowReplicaOnlyIfAnotherFails(t *testing.T) {
 			})
 		}
 	}
+}
+
+// laggingPeer fences every fetch, because it has not adopted the coordinator's topology yet.
+type laggingPeer struct{ Peer }
+
+func (laggingPeer) Fetch(c *replica.Call) bool {
+	c.Status = replica.Fenced
+	c.Epoch--
+	return true
+}
+
+// A topology change is not a second fault, so it must not cause the long wait for the stalled node 3.
+func TestLaggingReplicaLimitsWaitForSlowReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1, 2)
+		n := c.nodes[0]
+		n.cfg.Slow = func(id unkai.NodeID) bool { return id == 3 }
+		n.cfg.Remote = func(to unkai.NodeID) Peer {
+			peer := link{c, n, c.nodes[to-1]}
+			if to == 2 {
+				return laggingPeer{peer}
+			}
+			return faultyPeer{Peer: peer, delay: time.Hour}
+		}
+		start := time.Now()
+		n.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Get, Key: []byte("key")}}})
+		if got := time.Since(start); got != peerGrace {
+			t.Errorf("the read took %v, want %v", got, peerGrace)
+		}
+	})
 }
