@@ -166,6 +166,10 @@ func TestHashTagsRejectedSetRemovesOnlyCachedValue(t *testing.T) {
 		client.Want("EXISTS "+prefix+"{t}a", want)
 		client.Want("STRLEN "+prefix+"{t}b", ":40000")
 	}
+
+	// The removal spares a value that a later command of the pipeline has stored.
+	client.Want("SET cache:{t}a "+value+"; SET cache:{t}a added NX", "+OK")
+	client.Want("GET cache:{t}a", `$"added"`)
 }
 
 func TestHashTagsWithNamespaceLimits(t *testing.T) {

@@ -236,7 +236,7 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 type rejection struct {
 	index         int
 	isLast        bool // No later operation of the batch has the same key
-	isOverwritten bool // A later set of the key has succeeded
+	isOverwritten bool // A later set, add or replace of the key has succeeded
 }
 
 // lacksSpace reports whether a write did not fit into the store, its namespace or the group of its hash tag.
@@ -263,7 +263,8 @@ func findRejections(b *unkai.Batch, first int) (out []rejection) {
 			out = append(out, rejection{i, !repeated[key.record], overwritten[key]})
 		}
 		repeated[key.record] = true
-		if op.Kind == unkai.Set && b.Results[i].Status == unkai.OK {
+		storesValue := op.Kind == unkai.Set || op.Kind == unkai.Add || op.Kind == unkai.Replace
+		if storesValue && b.Results[i].Status == unkai.OK {
 			overwritten[key] = true
 		}
 	}
