@@ -98,7 +98,7 @@ func compareFingerprints(before, after []fingerprint) KeyCounts {
 // Updater.Update may go over all parts twice. The second pass fetches what clients wrote while the first one
 // was reading. It corrects only the total, so that no key counts twice.
 func (u *Updater) updateAndCountPart(ctx context.Context, part int) (err error) {
-	isFirstPass := !u.verified
+	isFirstPass := !u.verified // UpdateOnce sets it after a pass over all parts
 	oldFiles := u.Dir.Manifest.Files[part]
 	var before []fingerprint
 	if isFirstPass {

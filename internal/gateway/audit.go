@@ -16,7 +16,8 @@ import (
 const maxUnreportedEvents = 64
 
 // recordAudit logs an audit event, and queues it for the cluster's list of events. The gateway's
-// log has the event even if the queue is full.
+// log has the event even if the queue is full. A repeated bulk read, such as the next page of a listing, is
+// neither logged nor queued.
 func (gw *Gateway) recordAudit(e api.Event) {
 	if !gw.events.RecordIfNew(e) {
 		return

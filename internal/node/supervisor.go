@@ -13,6 +13,7 @@ import (
 
 // ErrRestart means that the node must close and open again, for example for a recovery or to rebuild its hint
 // store. A node does so automatically, and stops with this error only if its Config has a Network.
+// The simulation supplies a Network, and restarts the node itself.
 var ErrRestart = recovery.ErrRestart
 
 // interruptTimeout limits how long an interrupted instance waits for its clients.
@@ -130,7 +131,8 @@ func (s *supervisor) stopInstance(n *instance) error {
 	return n.process.Stop(ctx)
 }
 
-// withOpenInstance calls f, unless the node's store is closed for a recovery.
+// withOpenInstance calls f, unless the node's store is closed for a recovery. It also calls f after the
+// final stop, when the instance's router rejects new batches.
 func (s *supervisor) withOpenInstance(f func(*instance)) error {
 	s.calls.RLock()
 	defer s.calls.RUnlock()

@@ -16,7 +16,8 @@ import (
 // Users are stored in the topology, so every node and gateway authenticates clients from its own copy. This
 // file validates the requests that change them, and commits each one as a topology change.
 
-// Users implements api.Operator.
+// Users implements api.Operator. The result includes the password hashes, which the admin API sends only to
+// clients with the backup permission.
 func (o *Operator) Users(context.Context) (api.Users, error) {
 	top := o.cfg.Managers.Topology()
 	if top == nil {
@@ -124,6 +125,8 @@ func parseUserRequest(req api.UserRequest) (func(*topology.Topology) (topology.T
 	return nil, fmt.Errorf("unknown action %q: must be add, allow, password, remove, require or open", req.Action)
 }
 
+// classifyUserError returns api.ErrConflict if the cluster's state prevents the change, and api.ErrBadRequest
+// for other errors.
 func classifyUserError(err error) error {
 	if errors.Is(err, api.ErrConflict) {
 		return err

@@ -8,6 +8,7 @@ import (
 
 // All Redis databases share Unkai's key space. A stored key of database N starts with "@redis:N:", and one
 // of database 0 has no prefix (key.go). This file finds the databases to which stored keys belong.
+// Encode rejects a key of database 0 that starts with ReservedPrefix.
 
 // DatabaseSet has one bit for each database.
 type DatabaseSet uint16

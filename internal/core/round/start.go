@@ -13,6 +13,8 @@ import (
 // a ballot is one stride higher, and an accept promises it in advance (the piggybacked promise). Coordinators
 // take turns so that they do not outbid each other. A round is in doubt if one of its changes has missed its
 // quorum, but may be on some replica. That change is an attempt (doubt.go).
+//
+// A full replica rejects writes that need more space, but keeps a reserve for deletes (full_replicas.go).
 
 // MaxValueCounter is the highest ballot counter at which a round stores a value. It leaves a billion strides for
 // reads and deletes.
@@ -70,7 +72,8 @@ func (r *Round) onLocalRecord(resp *Response) Action {
 	return r.apply(forShortcut)
 }
 
-// pickShortcutBallot returns the ballot for a proposal without phase 1. Each operation needs a counter below it.
+// pickShortcutBallot returns the ballot for a proposal without phase 1. Each operation needs a counter below it
+// for its CAS unique.
 func (r *Round) pickShortcutBallot() unkai.Ballot {
 	count := uint64(r.ops.Count)
 	switch {

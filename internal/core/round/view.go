@@ -28,6 +28,7 @@ func newVisibility(top *topology.View, key []byte) Visibility {
 func (v *Visibility) IsFlushed(e unkai.Epoch) bool { return e < v.flushEpoch }
 
 // VisibleCAS returns the CAS unique that clients see for a record, or 0 if they see no item.
+// A recovery can replace the CAS uniques of the records from earlier epochs.
 func (v *Visibility) VisibleCAS(rec *Record) uint64 {
 	if v.IsFlushed(rec.Epoch) {
 		return 0
@@ -66,10 +67,11 @@ func (v *View) Load(top *topology.View, place topology.Place, key []byte, self u
 // HasOneReplica reports whether the route has a single member.
 func (v *View) HasOneReplica() bool { return len(v.Route.Members) == 1 }
 
-// AllMembers returns the members of both replica sets.
+// AllMembers returns the route's members. During a migration, they include the old and the new replica set.
 func (v *View) AllMembers() quorum.Mask { return quorum.FirstN(len(v.Route.Members)) }
 
-// placementEpoch is equal in two views only if at most flushes lie between them.
+// placementEpoch returns the route's epoch as if there had been no flushes. If it is equal in two views, the
+// bucket has the same replicas in both. Other parts of the topology may differ.
 func (v *View) placementEpoch() unkai.Epoch { return v.top.PlacementEpoch(v.bucket) }
 
 // selfMask returns this node's member, or no member if it is not a replica.

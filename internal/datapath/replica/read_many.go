@@ -164,14 +164,14 @@ func (s *Server) runReads(in *inboundReads, count int) {
 		c.Tag = i
 		// Neither load nor hold values that the response would omit.
 		c.NoValue = c.NoValue || s.exceedsBudget(c, budget)
-		c.MaxValueLen = max(budget, 1)
+		c.MaxValueLen = max(budget, 1) // 0 would mean no limit
 		if s.OnGatewayRead != nil {
 			s.OnGatewayRead(c)
 		}
 		epoch := c.Epoch
 		done := s.Replica.Read(c)
 		if !c.NoValue && (!done || c.Status == OK) {
-			budget -= c.Found.ValueLen
+			budget -= c.Found.ValueLen // A pending read has already set it, and only waits for the fsync
 		}
 		if !done {
 			in.call = new(Call)

@@ -17,7 +17,8 @@ import (
 // hints.
 
 // isFullEverywhere reports whether a full replica rejected operation i and next is not a replica.
-// Fallback nodes accept writes only while no replica is reachable.
+// The fanout then returns that error, because a fallback node should coordinate a write only in place of
+// unreachable replicas.
 func (f *fanout) isFullEverywhere(top *topology.View, i int, next unkai.NodeID) bool {
 	if !errors.Is(f.batch.Results[i].Err, store.ErrFull) {
 		return false
@@ -38,6 +39,7 @@ func (f *fanout) extendForFailover(gr *group) {
 
 // attemptID returns the unkai.Op.Attempt for the next attempt at operation i, or 0 if it needs none. All
 // attempts at a set share a write ID, so that a retry can cancel the earlier ones (causal.Attempt).
+// Only a plain set of an always-writable key gets one. Each router's write IDs start at a random number.
 func (f *fanout) attemptID(top *topology.View, i int) uint64 {
 	if op := &f.batch.Ops[i]; op.Kind != unkai.Set || !needsDeadline(top, op) || !top.SupportsVersionStamps() {
 		return 0

@@ -33,10 +33,13 @@ func (r *Router) classifyNode(id unkai.NodeID) nodeState {
 	return nodeHealthy
 }
 
-// pickNode returns the node to send op to, or 0 if all are in tried. It prefers a healthy replica to a
+// pickNode returns the node to send op to, or 0 if no candidate remains. It prefers a healthy replica to a
 // slow one. Without a live replica, a strong key goes to one that appears down, and an always-writable
 // key to a fallback node. In a read-only batch, a strong key first goes to this node if it is a current
 // replica.
+//
+// The nodes in tried are not candidates. For an always-writable key, neither are nodes that appear down.
+// A fanout passes its own classify, so that a node's state is stable within a pass.
 func (r *Router) pickNode(top *topology.View, op *unkai.Op, tried []unkai.NodeID, readOnly bool, classify func(unkai.NodeID) nodeState) unkai.NodeID {
 	place, worst := top.Locate(op), nodeHealthy // usable accepts states up to worst
 	usable := func(id unkai.NodeID) bool { return !slices.Contains(tried, id) && classify(id) <= worst }

@@ -28,7 +28,7 @@ func transferTime(size int) time.Duration {
 }
 
 // reader reads a client's socket and keeps its read deadline. A request has one deadline, no matter how many
-// reads it takes. Between requests there is no deadline.
+// reads it takes. Between requests there is no deadline, and Server.closeIdleConns enforces Config.IdleTimeout.
 // A socket.Receiver uses TCP_INQ to learn whether more input is waiting.
 type reader struct {
 	sock     *clientSocket
@@ -66,6 +66,7 @@ func (r *reader) setDeadline(deadline time.Time) error {
 func (r *reader) expectBytes(n int) { r.requestSize = max(r.requestSize, n) }
 
 // excludeWait extends the request's deadline by the time since start, which the client did not cause.
+// The connection calls it after it has waited for memory to grow its input buffer.
 func (r *reader) excludeWait(start time.Time) {
 	if !r.requestStart.IsZero() {
 		r.requestStart = r.requestStart.Add(time.Since(start))

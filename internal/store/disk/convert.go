@@ -19,8 +19,10 @@ const convertBatchBytes = 1 << 20
 
 // converter splits the large records that were stored whole, before feature level 6, into a header and
 // a body (see split.go). Any write does that for its key. The converter handles the buckets in which
-// ScanHeads had to read such values, so a store that is never listed is not rewritten. It keeps no
-// state across restarts.
+// ScanHeads or PeekHeads had to read such values. It keeps no state across restarts.
+//
+// Its writes carry only keys. rewriteItems stores each key's current record again, so it cannot undo a
+// concurrent client write.
 type converter struct {
 	storage
 	scanStored   func(b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan

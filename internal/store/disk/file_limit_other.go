@@ -3,4 +3,5 @@
 package disk
 
 // readFileLimit returns 0, which means that the process's limit on open files is unknown.
+// Config.MaxOpenFiles then defaults to MinOpenFiles.
 func readFileLimit() uint64 { return 0 }

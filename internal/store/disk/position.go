@@ -153,6 +153,7 @@ func (t *positionTracker) recordState() {
 }
 
 // syncState records durably that all commits are on disk. The first call starts the recording.
+// The store calls it when it opens, and when it closes without an error.
 func (t *positionTracker) syncState() {
 	if t.location.name == "" {
 		return
@@ -160,7 +161,7 @@ func (t *positionTracker) syncState() {
 	t.isStarted = true
 	t.state.durable = t.state.acked
 	err := t.writeState()
-	if pebblefs.IsDiskFull(err) && t.ballast.ReleaseFile(0) {
+	if pebblefs.IsDiskFull(err) && t.ballast.ReleaseFile(0) { // 0 allows the release of the last ballast file
 		err = t.writeState()
 	}
 	if err == nil {

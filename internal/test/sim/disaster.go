@@ -125,7 +125,7 @@ func (d *disaster) loseNodes() {
 		}
 	}
 	d.partitionLostNodes()
-	sim.network = NetworkFaults{Loss: 3, Duplicate: 20, Slow: 3}
+	sim.network = NetworkFaults{Loss: 3, Duplicate: 20, Slow: 3} // Per 1,000 messages
 	sim.bus.onEvent = d.crashAtSteps
 }
 

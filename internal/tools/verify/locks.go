@@ -23,6 +23,7 @@ type LockReport struct {
 // RunLocks runs a check.LockWorkload until Duration has passed or ctx is done, and deletes its keys.
 // In that workload, clients increment a counter while they hold a lock on another key. They pipeline the
 // requests for both keys, so an update can be lost if the cluster reorders them.
+// A failed client may leave its lock held, so the workload continues with a new lock and counter after an error.
 func RunLocks(ctx context.Context, cfg Config) (LockReport, error) {
 	if len(cfg.Endpoints) == 0 || cfg.Clients < 1 {
 		return LockReport{}, errors.New("verify: no endpoints or no clients")
