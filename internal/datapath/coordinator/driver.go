@@ -11,8 +11,9 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// driver runs the rounds of one key, one at a time. It exists while the key has a task. Only its leader's goroutine
-// accesses it, except for mayBePurged and the fields that the stripe's lock guards.
+// driver runs the rounds of one key, one at a time. It exists while a round is running, queued or delayed
+// (round_delay.go). Only its leader's goroutine accesses it, except for wakeLeader, mayBePurged and the fields that
+// the stripe's lock guards.
 //
 // A task is one operation (queue.go). The leader is a worker, which is the goroutine of some batch
 // (worker.go). The worker that queues a key's first task leads its round. After the round, the worker of

@@ -11,8 +11,9 @@ import (
 // attempted.
 var ErrNotReplica = errcode.New(errcode.NotReplica, "this node is not a replica of the key")
 
-// ErrNeedsCoordinator means that the replicas of a key differ and that another node, the key's
-// coordinator, must resolve them. Only plain reads return it. Nothing was applied.
+// ErrNeedsCoordinator means that a read needs a round, for example because the replicas differ or the item has
+// expired. Another node, the key's coordinator, must run that round. Only plain reads return it. Nothing was
+// applied.
 var ErrNeedsCoordinator = errcode.New(errcode.NeedsCoordinator, "the key is being changed; the read must go to its coordinator")
 
 // ErrTooFewReplicas means that this node reached too few of the key's replicas. Another node may

@@ -9,8 +9,8 @@ import (
 	"unkai/internal/store"
 )
 
-// A round neither reads nor sends a value that its tasks do not need; see round.Round.MayOmitValue. This file decides
-// what the tasks need, and supplies a value that a replica turns out to lack.
+// A round normally neither reads nor sends a value that its tasks do not need; see round.Round.MayOmitValue. This
+// file decides what the tasks need, and supplies a value that a replica turns out to lack.
 //
 // A round is one CASPaxos round on one key, and a task is one of the operations that it serves (queue.go). A
 // touch, for example, sends only the version of the value that it keeps (replica.Call.ValueOf).

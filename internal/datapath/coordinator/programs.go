@@ -6,8 +6,8 @@ import (
 	"unkai"
 )
 
-// A program is an operation that runs Redis commands or scripts on one key. Unlike other operations, it can keep a
-// round's leader busy for a long time.
+// A program is an operation that runs Redis commands or scripts on one record. Unlike other operations, it can keep
+// a round's leader busy for a long time.
 //
 // A round is one CASPaxos round on one key, and its tasks are the operations that it serves. Its leader is the
 // worker, or batch goroutine, that runs it (driver.go). A group is one record that holds the keys with the same

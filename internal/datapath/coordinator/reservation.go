@@ -19,8 +19,8 @@ const lastCounter = register.MaxCounter - unkai.Stride
 // repeats one.
 //
 // The bound also lets the local replica keep promises in memory. After a restart, the replica treats all
-// ballots up to the bound as promised. The reservation therefore grows with the ballots of other
-// coordinators too (IsReserved).
+// ballots up to the bound as promised for keys without a value. The reservation therefore grows with the ballots of
+// other coordinators too (IsReserved).
 type reservation struct {
 	upTo    atomic.Uint64 // The persisted bound; changes only under mu
 	mu      sync.Mutex

@@ -10,7 +10,7 @@ import (
 
 // stripe holds the drivers of the keys that hash to it. It fills one cache line.
 //
-// The stripes form a hash table of the keys that have a running or queued operation. Each such key has a
+// The stripes form a hash table of the keys that have a running or queued round. Each such key has a
 // driver, which runs its rounds (driver.go). The stripe's lock also guards the queues of its drivers.
 type stripe struct {
 	sync.Mutex

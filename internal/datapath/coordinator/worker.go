@@ -13,8 +13,8 @@ import (
 	"unkai/internal/store"
 )
 
-// worker is the state of a goroutine that runs one batch and leads rounds. Other goroutines reach
-// it only through postEvent.
+// worker is the state of a goroutine that runs one batch and leads rounds. Other goroutines send it events through
+// postEvent, and charge values to its budget.
 //
 // A task is one operation of the batch. To lead is to run a key's driver, whose round may also serve the
 // tasks of other batches (driver.go). A worker detaches if its batch ends while a round or a read still
