@@ -25,7 +25,7 @@ const (
 //
 // Each operation has an opState (op_state.go), which sends requests to the local store and to other nodes.
 // A fetch reads another node's record, and a merge sends it the local one. Responses arrive on other
-// goroutines, which only queue them. The batch's goroutine processes them while it waits (waitUntil).
+// goroutines, which queue them. The batch's goroutine processes them while it waits (waitUntil).
 //
 // A fallback node is not a replica of the key. It stores a write as a hint if fewer than W replicas confirm it.
 // A write succeeds once the local copy is durable, even with fewer than W copies.

@@ -29,7 +29,7 @@ type Config struct {
 	Self  unkai.NodeID
 	Local *replica.Local // This node's replica
 	// OpenHintStore opens the engine for hints, of which the node stores up to MaxHintBytes. It is
-	// called once the cluster has an always-writable namespace.
+	// called when a namespace is always-writable or is changing its mode, and again after a failure.
 	OpenHintStore func() (store.Engine, error)
 	MaxHintBytes  int64
 	// Remote returns the client for another node.
@@ -141,8 +141,8 @@ func New(cfg Config) *Coordinator {
 	return c
 }
 
-// Run runs the background loops until ctx is done. They start once the cluster has an
-// always-writable namespace.
+// Run runs the background loops until ctx is done. They start once the hint store is open; see
+// Config.OpenHintStore.
 func (c *Coordinator) Run(ctx context.Context, client WatermarkClient) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()

@@ -16,11 +16,11 @@ import (
 // zones of the nodes. Such a change starts no bucket epoch, and nodes learn of it at different
 // times. For a moment the previous coordinator may therefore still serve the key without fetching.
 // A node that has seen the change covers for it during a transition: it fetches before every
-// operation, and each write waits for all live replicas.
+// operation, and each write waits for the live replicas that are not slow. Local namespaces are exempt.
 //
 // To fetch is to read the key's record from the other nodes. The home zone is the zone whose replicas come first
 // in the order. A local namespace has a coordinator in each zone instead. A bucket is verified if repair has found
-// its replicas identical since the last possible failover (peer_watch.go).
+// its reachable replicas identical since the last possible failover (peer_watch.go).
 
 // orderTransition is the length of that transition. It allows for a node that missed the
 // announcement of the topology and learns of it from a heartbeat.
@@ -104,8 +104,8 @@ func (c *Coordinator) endTransitionIfDue() {
 }
 
 // NeedsComparison reports whether this node coordinates keys of a bucket for their home zone, and
-// must fetch them until repair has compared the bucket. Repair otherwise compares a bucket only on
-// its first reachable replica.
+// must fetch them until repair has compared the bucket. Repair otherwise leaves a bucket to its first replica that
+// is reachable and not slow.
 func (c *Coordinator) NeedsComparison(b unkai.Bucket) bool {
 	top := c.cfg.Topology()
 	route, homes := top.Route(b), c.observeOrder(top).homes

@@ -19,7 +19,8 @@
 //   - A fallback node is not a replica of the key, and stands in for an unreachable one. It stores the record as a
 //     hint, and later hands it off to the replicas (hinted_handoff.go).
 //   - A local namespace has a coordinator in each zone. Its keys are local keys.
-//   - A bucket is verified if repair has found its replicas identical since the last possible failover (peer_watch.go).
+//   - A bucket is verified if repair has found its reachable replicas identical since the last possible failover
+//     (peer_watch.go).
 //   - A watermark is a ballot counter below which all replicas have merged all writes to a bucket (watermark.go).
 //
 // # Invariants
@@ -27,14 +28,14 @@
 //   - A dot is reserved durably before it is used, so it never repeats after a restart.
 //   - A node that is not a replica coordinates a key only while no replica is reachable.
 //   - A drained node stores no new writes as hints, because it can be removed without learning of it.
-//   - A hint is deleted only after W replicas have confirmed it.
+//   - An intact hint is deleted only after W replicas have confirmed it.
 //   - A watermark advances only after every node has promised it and repair has then found all
 //     replicas identical. Tombstones below the watermark can be purged.
 //
 // # Goroutines and locks
 //
 // A batch and its opStates belong to the goroutine that called Do. Responses arrive on goroutines of
-// the store and the network, which only queue them under batch.mu and wake the batch. Run starts
+// the store and the network, which queue them under batch.mu and wake the batch. Run starts
 // three background loops: WatchPeers, RunHandoff and RunWatermarks.
 //
 // opState.mutateRecord runs under the replica's key lock and acquires bucketState.mu. No lock is

@@ -6,7 +6,7 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// A write that leaves the value unchanged, such as a touch, sends the value's dot in its place. A replica that
+// A write that leaves the value unchanged, such as a touch, can send the value's dot in its place. A replica that
 // lacks the value gets the same record again, with the value. To the protocol that is a delayed
 // message. Hints and repairs always carry whole records. So do the merges for a preferred replica,
 // which trusts its own record and therefore must not miss a write.

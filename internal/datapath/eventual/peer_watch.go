@@ -10,10 +10,11 @@ import (
 )
 
 // A key's first reachable coordinator has made all writes to it, unless a failover happened. Until then
-// it serves the key without fetching from the other replicas. It cannot detect a failover for
-// certain, but it sees the causes: it was paused, a node went up or down, or its store rejected a
+// it serves the key without fetching from the other replicas, if R is 1. It cannot detect a failover for certain,
+// but it sees the causes: it was paused, a node went up or down or became slow, or its store rejected a
 // write. After any of these it fetches until repair finds the bucket identical on all reachable
-// replicas. A missed failover creates siblings and loses nothing.
+// replicas. A missed failover creates siblings and loses nothing. Local namespaces follow another rule
+// (canTrustLocalRecord).
 
 const (
 	// watchInterval is how often WatchPeers checks the other nodes.

@@ -12,7 +12,7 @@ import (
 
 const (
 	// rejectedHintDelay is how long a hint waits after a replica has found it too large to merge. Such
-	// hints have large values, and only a client can resolve the conflict.
+	// hints can have large values, and only a client can resolve the conflict.
 	rejectedHintDelay = 10 * time.Second
 	// maxRejectedHints limits the keys that wait. The hints of further keys are retried at each handoff.
 	maxRejectedHints = 1024

@@ -7,8 +7,8 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// A slow node is reachable, but responds much later than the others (package slowness). Operations do not wait
-// for it as long as enough other replicas remain.
+// A slow node is reachable, but responds much later than the others (package slowness). Ordinary reads and writes
+// do not wait for it as long as enough other replicas remain.
 
 func (c *Coordinator) isSlow(id unkai.NodeID) bool { return c.cfg.Slow != nil && c.cfg.Slow(id) }
 
