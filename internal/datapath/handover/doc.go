@@ -1,10 +1,10 @@
 // Package handover keeps reachable coordinators from competing for a strong key. Competing rounds are
 // safe, but they can leave a write in doubt. docs/decisions/handover.md gives the reasons.
 //
-// A round needs a Turn before it prepares or proposes. A node has the turn for a bucket while it holds a
-// permit from each other replica. It keeps a permit until that replica requests one itself, so a stable
-// coordinator sends no messages. This is the mutual exclusion algorithm of Ricart and Agrawala (1981),
-// with the optimization of Carvalho and Roucairol (1983).
+// A round needs a Turn before it prepares or proposes, unless its key has only one replica. A node has the turn for
+// a bucket while it holds a permit from each other replica. It keeps a permit until that replica requests one
+// itself, so a stable coordinator sends no messages. This is the mutual exclusion algorithm of Ricart and Agrawala
+// (1981), with the optimization of Carvalho and Roucairol (1983).
 //
 // # Terms
 //
@@ -19,7 +19,8 @@
 //     gives up the receiver's, and ignores the responses to its earlier requests.
 //   - A node grants a permit only while none of its rounds runs in the scope.
 //   - The earliest ticket goes first, so no node starves and no two nodes wait for each other.
-//   - A round does not wait for a node that is down or slow, or whose last response timed out.
+//   - A round does not wait for a node that is down, or whose last response timed out. It waits for a slow node
+//     only if that node has reported itself healthy (bucket.recovered).
 //   - Nothing is persisted. A new process holds no permits.
 //
 // # Goroutines and locks

@@ -30,7 +30,8 @@ type Config struct {
 // (bucket.go).
 //
 // A permit is that replica's consent, and lasts until the replica requests one itself. It covers one scope, which
-// is the bucket's keys with one home zone. A round does not wait for the permit of a node that is down or slow.
+// is the bucket's keys with one home zone. A round normally does not wait for the permit of a node that is down or
+// slow.
 type Table struct {
 	cfg      Config
 	buckets  []bucket
