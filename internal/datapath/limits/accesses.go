@@ -10,7 +10,7 @@ import (
 )
 
 // A cache is a namespace whose keys may be evicted, least useful first. Each replica records the reads and
-// writes that it sees in its accessTable. Only one replica sees each read, so the evicting node merges the
+// writes that it sees in its accessTable. Normally only one replica records a read, so the evicting node merges the
 // entries of all replicas before it ranks its keys.
 //
 // A tag is the low bits of a key's hash (tagOf). A target is a namespace with a size limit, or the whole store.
@@ -69,7 +69,7 @@ func (l *Limiter) ReportAccesses(tags []byte) []byte {
 }
 
 // fetchAccesses merges what all replicas have recorded about the keys of a sample, because each read
-// is recorded by only one of them. It leaves out the replicas that do not respond.
+// is normally recorded by only one of them. It leaves out the replicas that do not respond.
 func (l *Limiter) fetchAccesses(sample []candidate) {
 	top, now := l.cfg.Topology(), l.accesses.now()
 	byNode := map[unkai.NodeID][]*candidate{}

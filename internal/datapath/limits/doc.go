@@ -20,7 +20,8 @@
 //     the key belongs to a cache namespace at that moment. A bug in the choice of keys therefore
 //     cannot delete any other key.
 //   - An eviction names the CAS unique and the expiration time of the chosen version, so it spares
-//     a key that was written or touched since.
+//     a key that was written or touched since. A set that a cache rejects for lack of space removes the key's old
+//     value without that check (handleRejections).
 //   - The limiter reads records only while a namespace or the store is above its target, apart
 //     from one scan of the keys when a cache is half full.
 //

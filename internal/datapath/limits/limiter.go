@@ -149,7 +149,7 @@ type namespaceFullError struct {
 	awaitsEviction bool  // The write will fit once the cache has evicted keys
 }
 
-// Error starts with "namespace" only if a retry cannot help. That is part of the protocol.
+// Error starts with "namespace" only if eviction cannot help. That is part of the protocol.
 func (e namespaceFullError) Error() string {
 	kind := "namespace"
 	if e.awaitsEviction {

@@ -18,7 +18,7 @@ import (
 // Samples come from a scan that cycles through the store. That scan also passes the keys of other
 // namespaces, which would make a small cache in a large store expensive. The sampler therefore
 // remembers the keys if they fit in memory. After one cycle it samples those, and scans only slowly
-// for keys that repair or a migration has installed in bulk.
+// for keys that a migration has installed in bulk.
 //
 // A target is a namespace with a size limit, or the whole store. A victim is a key to evict. A cycle is one
 // scan of all of this node's buckets. Redis lists, sets and sorted sets without a TTL go last
