@@ -13,10 +13,11 @@ import (
 )
 
 // CorruptSet tracks the keys whose records are corrupt, so that the replica has lost what it
-// promised and accepted for them. Requests for such a key fail until its bucket is in a later epoch
+// promised and accepted for them. A strong key cannot be restored until its bucket is in a later epoch
 // than the one in which the corruption was detected. No lost promise belongs to the later epoch,
 // and the replica makes no promise in between. A value accepted in that epoch can therefore replace
-// the corrupt record. See docs/decisions/recovery.md.
+// the corrupt record. An always-writable key has no promises, and an Update can replace its record at once
+// (CausalArgs.ReplaceCorrupt). See docs/decisions/recovery.md.
 type CorruptSet struct {
 	mu         sync.Mutex                              // Guards full, detectedAt and the changes of count
 	count      atomic.Int64                            // The keys in detectedAt. It lets callers skip mu when no key is corrupt.

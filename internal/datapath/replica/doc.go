@@ -25,9 +25,10 @@
 //
 //   - Read and Fetch wait for the fsync of the record that they return, unless the call sets AllowUnsynced or
 //     WantLineage.
-//   - A purge raises the bucket's minimum ballot, which acts as the promise of every strong key
+//   - The purge of a strong key raises the bucket's minimum ballot, which acts as the promise of every strong key
 //     that has no record. A delayed write therefore cannot resurrect a purged key.
-//   - A corrupt record is unknown, not absent. Calls for its key fail until it is replaced.
+//   - A corrupt record is unknown, not absent. Reads of it fail until it is replaced, but a read of the head alone
+//     can miss a corrupt value.
 //   - A Merkle tree is either kept up to date with every change or marked as not built. The same
 //     holds for a bucket's usage counters, which count its keys and bytes per namespace.
 //

@@ -8,9 +8,9 @@ import (
 	"unkai/internal/store"
 )
 
-// A write that leaves the value unchanged, such as a touch, omits the value from its messages. It sends the value's
-// Version in Call.ValueOf instead. A replica that lacks that version fails with ErrValueMissing, and the sender
-// repeats the call with the value (AttachValue).
+// A write that leaves the value unchanged, such as a touch, can omit the value from its messages. It sends the
+// value's Version in Call.ValueOf instead. A replica that lacks that version fails with ErrValueMissing, and the
+// sender repeats the call with the value (AttachValue).
 //
 // A dot identifies one change of an always-writable key (package causal). A store is device-bound while many of
 // its lookups wait for the disk.

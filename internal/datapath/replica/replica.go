@@ -22,8 +22,9 @@ import (
 // to the stored record. Each call first passes the epoch fence (admitCall). eventual.go has the calls for
 // always-writable keys, and the package comment lists the steps of a write and the lock order.
 //
-// A purge removes a record from the store, and raises the bucket's minimum ballot. That ballot acts as the promise
-// of every strong key without a record, so a delayed write cannot resurrect a purged key.
+// A purge removes a record from the store. For a strong key, it also raises the bucket's minimum ballot. That
+// ballot acts as the promise of every strong key without a record, so a delayed write cannot resurrect a purged
+// key.
 type Local struct {
 	// Observer is optional. It must be set before the first call.
 	Observer Observer

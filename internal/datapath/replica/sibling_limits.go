@@ -18,8 +18,9 @@ import (
 // limit. Siblings cannot be dropped, because they are acknowledged writes. A replica therefore rejects the
 // merge that would exceed the limit, and the sender keeps its copy until a client overwrites the key.
 //
-// Each of a key's N replicas accepts hints only up to 1/N of the limit. Replicas that have accepted
-// different hints during a partition can then always merge their records.
+// Each of a key's N replicas merges hints into its record only up to 1/N of the limit. That leaves space to merge
+// the records of replicas that have accepted different hints during a partition. A replica without a record accepts
+// a hint up to the whole limit.
 
 // MaxCausalBytes is the maximum size of an always-writable record with siblings. It leaves room for other
 // content in a message.

@@ -14,8 +14,8 @@ import (
 )
 
 // This file counts the keys and bytes of each namespace, for the namespace limits and the status. Each bucket has one
-// counter per namespace. Writes keep the counters current, but only a scan (tree_rebuild.go) can give them their
-// starting values.
+// counter per namespace. Writes keep the counters current. Their starting values normally come from a scan
+// (tree_rebuild.go) or a checkpoint (checkpoint.go).
 //
 // A slot is the index of a namespace's counter, and a layout assigns the slots. A new layout, for example after a
 // namespace is created, normally needs a new scan of each bucket. Under a layout, a bucket is:
