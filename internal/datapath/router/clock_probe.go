@@ -12,7 +12,7 @@ import (
 )
 
 // A write with a deadline needs an estimate of the receiver's clock (see deadline.go). A clock probe
-// obtains one: it is a read whose deadline has passed, which every release rejects with a timestamp.
+// obtains one: it is a read whose deadline has passed, which the receiver rejects with a timestamp.
 // Run keeps the estimates current, so that even a rare write takes one round trip. If an estimate is
 // missing nevertheless, the write waits for a probe instead of sending its value twice.
 

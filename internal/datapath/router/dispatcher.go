@@ -147,7 +147,8 @@ func (d *Dispatcher) waitForNewTopology(top *topology.View, deadline time.Time) 
 	return nil
 }
 
-// Replicator is a coordinator that can bring all replicas of some keys up to date.
+// Replicator is a coordinator that can replicate keys: strong keys to a quorum, and always-writable keys to the
+// reachable replicas.
 type Replicator interface {
 	EnsureReplicated(keys [][]byte) error
 }

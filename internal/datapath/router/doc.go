@@ -1,13 +1,14 @@
 // Package router sends each operation to the coordinator of its key. The
 // coordinator is the key's first live replica that is not slow, preferring its home zone
-// (topology.Coordinator). For a local namespace it is the replica in the router's own zone (zone.go). Plain
-// reads of strong keys go directly to the replicas, unless their batch has a write. Server receives the
-// operations that other routers forward, and Dispatcher passes them to the coordinator for the key's
+// (topology.Coordinator). For a local namespace it is the replica in the router's own zone, or else the nearest one
+// (zone.go). Plain reads of strong keys go directly to the replicas, unless their batch has a write. Server
+// receives the operations that other routers forward, and Dispatcher passes them to the coordinator for the key's
 // consistency mode.
 //
 // Router.Do takes a batch through these steps:
 //
-//  1. Wait for admission (package admission), which may shorten or reject the batch.
+//  1. Wait for admission (package admission), which may shorten or reject the batch. Background batches skip this
+//     step.
 //  2. Run it on the local coordinator if every operation belongs there.
 //  3. Otherwise group the operations by node, and send the groups concurrently.
 //  4. Repeat step 3 for the operations that must be rerouted, up to maxPasses or the timeout.
@@ -18,7 +19,8 @@
 //
 //   - An operation is pending while it has no result in unkai.Batch.Results.
 //   - A fanout is the state of steps 3 and 4. A pass is one run of step 3, and a group is its request to one node.
-//   - An operation is deferred if its value exceeds its quota, which is its share of the batch's memory.
+//   - A quota is an operation's part of the batch's memory. Operations that run together share the sum of their
+//     quotas. An operation is deferred if its value does not fit.
 //   - A hedge repeats a read at another replica while the first request is still in flight.
 //   - A fallback node is not a replica of an always-writable key, and stores its writes as hints.
 //   - A program is a sequence of Redis commands on one record that runs as one operation.
