@@ -39,9 +39,8 @@ func (v *view) pickNode(key []byte, hash uint64, tried []*node) *node {
 	return v.pickInNamespace(ns, hash, tried)
 }
 
-// pickInNamespace implements pickNode. A key in a local namespace goes to a configured address,
-// because only those indicate the client's zone. ns.Home is the zone whose replicas are preferred as
-// coordinators.
+// pickInNamespace implements pickNode. A key in a local namespace prefers a configured address, because only
+// those indicate the client's zone. ns.Home is the zone whose replicas are preferred as coordinators.
 func (v *view) pickInNamespace(ns routes.Namespace, hash uint64, tried []*node) *node {
 	if v.table != nil {
 		i := v.table.PickCoordinator(v.space.Bucket(hash), ns.Home, func(i int) bool {
