@@ -12,8 +12,8 @@ import (
 )
 
 // This file declares what a Controller needs from its node. The managers are the nodes that vote on the
-// topology, and the leader is the first of them that is serving. A poll is one pass of Controller.Run. A load
-// is a node's report of its storage use and connections.
+// topology, and the leader is normally the first of them that is serving and not slow. A poll is one pass of
+// Controller.Run. A load is a node's report of its storage use and connections.
 
 // Managers reads and changes the topology.
 type Managers interface {
@@ -31,14 +31,15 @@ type Managers interface {
 type Nodes interface {
 	// IsReachable reports whether a node responds.
 	IsReachable(id unkai.NodeID) bool
-	// InServiceFunc returns a predicate for the nodes that are serving, as this node sees them.
+	// InServiceFunc returns a predicate for the nodes that are serving, are not slow and follow the topology, as
+	// this node sees them.
 	InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool
 	// FetchLoads returns the loads of all nodes in topology order. It takes at most a second.
 	FetchLoads(ctx context.Context, top *topology.Topology) []topology.NodeLoad
 	// FetchTransferProgress returns a node's progress, or nil if the node is not at epoch e.
 	FetchTransferProgress(ctx context.Context, id unkai.NodeID, e unkai.Epoch) *TransferProgress
 	// IsStillDraining reports whether a drained node has records to hand off, has clients, or has
-	// not reached epoch e. If timedOut is set, only the handoff matters.
+	// not reached epoch e. If timedOut is set, only a possible handoff matters.
 	IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, timedOut bool) bool
 }
 

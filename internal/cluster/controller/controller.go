@@ -35,8 +35,8 @@ var errNoChange = errors.New("nothing to change")
 const changeTimeout = 10 * time.Second
 
 // Controller advances the topology automatically. Every node runs one, but only the leader acts. The leader
-// is the first manager that is serving. Each poll takes at most one step of a job, which moves buckets
-// between nodes. The package comment lists the steps and defines the terms.
+// is normally the first manager that is serving and not slow. Each poll takes at most one step of a job, which
+// moves buckets between nodes. The package comment lists the steps and defines the terms.
 type Controller struct {
 	cfg              Config
 	joinedAt         map[unkai.NodeID]time.Time // when each unattached node became reachable

@@ -1,9 +1,9 @@
 // Package controller advances the topology automatically. It attaches new nodes, runs each job to
 // its end, restores missing replicas and replaces dead nodes.
 //
-// Every node runs a Controller and tracks which nodes are unreachable or drained. Only the leader,
-// the first manager that is serving, changes the topology. On each poll it does the first of these
-// that applies:
+// Every node runs a Controller and tracks which nodes are unreachable or drained. Only the leader's Controller
+// changes the topology. The leader is the first manager in service (Nodes.InServiceFunc), or else the first
+// reachable one. On each poll it does the first of these that applies:
 //
 //  1. It commits a pending proposal.
 //  2. It cancels an expired mode change, raises too short an auto-replace delay, or cancels an
@@ -18,8 +18,8 @@
 // missing managers.
 //
 // A node is dead if it has been unreachable for the auto-replace delay. A spare is an empty node that waits to
-// be attached, and can replace a dead one. A receiver is a node that gets new buckets in a job. A wave is the
-// buckets that migrate at the same time.
+// be attached automatically, and can replace a dead one. A receiver is a node that gets new buckets in a job. A
+// wave is the buckets that migrate at the same time.
 //
 // A job's state is in the topology, so any new leader can continue it. Two nodes may both act as
 // leader, briefly or during a network partition. That is safe: the managers commit one change at a

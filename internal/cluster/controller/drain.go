@@ -22,7 +22,7 @@ const drainCheckTimeout = 5 * time.Second
 // node has clients, has not learned that it is drained, or has always-writable records to hand off.
 // After Config.DrainTimeout, only a possible handoff delays the removal.
 // A waiting node remains a member, so it follows the topology and forwards requests.
-// Unreachable drained nodes are returned and are not waited for.
+// Unreachable and slow (isSkipped) drained nodes are returned and are not waited for.
 func (ctl *Controller) checkDraining(ctx context.Context, top *topology.Topology) (unreachable []unkai.NodeID, mustWait bool) {
 	drained := ctl.trackDrained(top)
 	unreachable = slices.DeleteFunc(slices.Clone(drained), ctl.isUsable)

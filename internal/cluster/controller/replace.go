@@ -15,7 +15,7 @@ import (
 )
 
 // With auto-replace on, the leader replaces a node that has been unreachable for a configured delay. Such a
-// node is dead. A spare is an empty node that has joined and waits to be attached (topology.Recognised).
+// node is dead. A spare is an empty node that has joined and waits to be attached automatically.
 // The leader acts only on a single failure, because several may be a network partition. See
 // docs/decisions/jobs.md.
 

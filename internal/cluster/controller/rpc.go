@@ -31,7 +31,7 @@ type NodeReport struct {
 	Epoch  uint32 `json:"epoch"`
 	Listen string `json:"listen"`
 	HTTP   string `json:"http"`
-	// HandoffPending means that the node has always-writable records that other nodes still need.
+	// HandoffPending means that the node may have always-writable records that other nodes still need.
 	HandoffPending bool `json:"keeps,omitempty"`
 	// HintStoreClosed means that the node may hold hints that HandoffPending does not reflect.
 	HintStoreClosed bool `json:"hint_store_closed,omitempty"`

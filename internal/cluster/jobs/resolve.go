@@ -13,7 +13,7 @@ import (
 
 // An operator names a node by its ID, a prefix of the ID, its peer address or its host name. Several nodes
 // can have one address, because a machine that has lost its disk joins again with a new ID. A retired node
-// is an unreachable member whose buckets have moved to others.
+// has no buckets left, but stays a member because it may store the only copy of some writes.
 
 // resolveNodes returns the nodes that a job request names.
 func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out []unkai.NodeID, err error) {
@@ -59,7 +59,8 @@ func selectForJob(top *topology.Topology, found []unkai.NodeID, req *api.JobRequ
 	if req.Kind == string(topology.KindReplace) {
 		found = selectForReplace(&top.View, found, i == 1)
 	}
-	// A retired node often has the address of its replacement. Only a plain detach applies to both.
+	// A retired node often has the address of its replacement. A plain detach could mean either, so the name stays
+	// ambiguous.
 	if isDetach && !req.DiskLost {
 		return found
 	}
