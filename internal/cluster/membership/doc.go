@@ -8,7 +8,8 @@
 //     announcement while it runs.
 //   - A data directory is stale if it is an older copy. A peer then knows a later announcement of the node
 //     than the directory does.
-//   - A node is in quarantine until a peer has confirmed that its directory is not stale.
+//   - A node that reaches no peer at a restart is in quarantine until one has confirmed that its directory is
+//     not stale.
 //   - A boot ID identifies one process of a node. An incarnation is a node's life with one copy of its
 //     data. To rejoin is to start a new, empty incarnation.
 //   - A heartbeat round is one pass of the heartbeat loop. It normally runs once per second.

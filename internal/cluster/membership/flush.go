@@ -34,8 +34,9 @@ func (f *Flusher) FlushPrefix(prefix []byte, at int64) error {
 	return f.commitFlush(prefix, at, func(mgr *manager.Manager) error { return mgr.FlushPrefix(prefix, at) })
 }
 
-// stragglerTimeout is how long a flush waits for reachable nodes that no quorum needs. They serve
-// always-writable keys alone. It is well below the one second for which many clients wait.
+// stragglerTimeout is how long a flush waits for reachable nodes that no quorum needs. Such a node can serve
+// always-writable keys without other nodes. The timeout is well below the one second for which many clients
+// wait.
 const stragglerTimeout = 400 * time.Millisecond
 
 // commitFlush runs commit, and then waits until every quorum includes a replica that knows the flush.

@@ -8,9 +8,10 @@ import (
 	"unkai/internal/peer"
 )
 
-// A node sends heartbeats to only a few peers per round, so their cost does not grow with the
-// cluster. A small cluster sends urgent status changes to all peers in the next round. Everything else
-// spreads from node to node. A round is one pass of Heartbeater.sendHeartbeats, and normally takes a second.
+// A node normally sends heartbeats to only a few peers per round, so their cost does not grow with the cluster.
+// A small cluster sends urgent status changes to all peers in the next round. Store faults and most forecasts go
+// directly to all peers in a cluster of any size. Addresses and epochs spread from node to node. A round is one
+// pass of Heartbeater.sendHeartbeats, and normally takes a second.
 const (
 	fullHeartbeatsPerRound = 2
 	heartbeatsPerRound     = 4

@@ -55,7 +55,7 @@ type Config struct {
 	IsReady, IsServing func() bool
 	// CanSkip reports whether to treat a slow node as down; see health.Monitor. It may be nil.
 	CanSkip func(unkai.NodeID) bool
-	// Report returns the status to send in heartbeats. It is called only during Run.
+	// Report returns the status to send in heartbeats. Run and RefreshOwnStatus call it, possibly concurrently.
 	Report func() Report
 	// StoreFaults returns the faults of this node's store. It is also called before Run, and may be nil.
 	StoreFaults func() api.StoreFaults

@@ -168,7 +168,8 @@ func (l *liveness) IsReachable(id unkai.NodeID) bool {
 }
 
 // liveBootID returns the boot ID of a peer's process, or 0 if the peer is unreachable or gossip has
-// declared it dead. Request routing uses only the connection state.
+// declared it dead. Request routing does not use liveBootID, so a connected peer can get requests after such
+// a verdict.
 func (l *liveness) liveBootID(id unkai.NodeID) uint64 {
 	bootID := l.network.BootID(id)
 	if l.isGossiping.Load() && (*l.dead.Load())[id] == bootID {

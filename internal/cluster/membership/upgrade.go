@@ -16,7 +16,8 @@ import (
 
 // A feature level identifies the formats and messages that the cluster may use (topology.MaxFeatureLevel).
 // In a rolling upgrade, the level stays as it is until all nodes run the new release and an operator
-// finishes the upgrade. Until then, any node can be rolled back.
+// finishes the upgrade. Until then, any node can be rolled back. A recovery also raises a level that is below
+// topology.RecoveryLevel.
 
 // MinProtocolVersion returns the lowest peer protocol version that the cluster's feature level
 // allows. 0 allows any version that this node supports.
