@@ -12,7 +12,7 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// A node that cannot continue a recovery does not exit, because it could then not receive the
+// A node that needs an operator to continue a recovery does not exit, because it could then not receive the
 // operator's next command. It reports an obstacle, which every survivor's status shows.
 // An obstacle is advice to the operator (api.NextStep), and a survivor is a member that takes part in the
 // recovery. p.pending is the recovery's request. An inventory (inventory.go) is the summary of a store from

@@ -152,8 +152,8 @@ func (p *Participant) Lineage(dialer unkai.NodeID) (l peer.Lineage) {
 	return l
 }
 
-// OnMismatch implements peer.Config.OnMismatch. Only a member at its known address can stop this node,
-// so a copy of the cluster cannot stop the original.
+// OnMismatch implements peer.Config.OnMismatch. Only a member at its known address can fence this node, so a
+// copy of the cluster cannot stop the original.
 func (p *Participant) OnMismatch(m peer.Mismatch) {
 	top, s := p.cfg.Members.KnownTopology(), p.cfg.Journal.load()
 	isCopy := p.isRestoring && p.cfg.Members.Addresses()[p.cfg.Self].Peer != p.cfg.Address()

@@ -16,8 +16,9 @@ type restoredRun struct {
 // RestoredFlag recognizes a --restored that has stayed in a node's configuration. Set all fields.
 //
 // After a graceful shutdown, the node ignores such a flag. After a crash, its directory looks like a
-// volume snapshot of the running node. The node then runs a recovery, in which it counts as intact
-// unless another node knows a later state of it.
+// volume snapshot of the running node. The node then runs a recovery. Its directory counts as a snapshot there,
+// unless all restoring nodes are unchanged and no node knows a later state of any of them
+// (disaster.Request.Unchanged).
 type RestoredFlag struct {
 	Journal *Journal
 	Dir     *datadir.Directory

@@ -4,8 +4,9 @@
 // docs/decisions/recovery.md.
 //
 // A survivor is a member that takes part in the recovery, and an inventory summarizes its store. A bucket
-// is exact if its surviving copies hold every acknowledged write, lost if no copy has survived, and
-// otherwise suspect. A snapshot is a data directory that was copied at an earlier time.
+// is exact if its surviving copies hold every acknowledged write to a strong key, lost if no copy has survived,
+// and otherwise suspect. In a restore, an exact bucket can still lack the writes that followed the snapshots. A
+// snapshot is a data directory that was copied at an earlier time.
 package disaster
 
 import (

@@ -14,9 +14,10 @@ import (
 
 // This file plans the recovery of a cluster that has permanently lost nodes, or that was restored from
 // snapshots. Each survivor runs NewPlan on the same inventories, which summarize the survivors' stores, and
-// gets the same Plan. A bucket is exact if its copies hold every acknowledged write, lost if it has no
-// copy, and otherwise suspect. An awaited node is a member whose snapshot may still arrive. resolve.go
-// merges the copies of each key.
+// gets the same Plan. A bucket is exact if its copies hold every acknowledged write to a strong key, lost if it
+// has no copy, and otherwise suspect. In a restore, it also counts as exact if enough snapshots agree, or if
+// all its replicas are awaited. An awaited node is a member whose snapshot may still arrive. resolve.go merges
+// the copies of each key.
 
 // Plan is the outcome of a request.
 type Plan struct {
