@@ -15,12 +15,12 @@ import (
 	"unkai/internal/query/bulkdelete"
 )
 
-// A gateway has no replica, so it sends key listings, counts, statistics requests and prefix deletes to a
-// node. This file has both sides: Server.handleList runs on the node, and the methods of Watcher run on the
-// gateway.
+// A gateway has no replica, so it sends key listings, counts and statistics requests to a node. This file has
+// both sides: Server.handleList runs on the node, and the methods of Watcher run on the gateway.
 //
-// A prefix delete (package bulkdelete) also requests surveys. A survey lists the nodes that are unreachable,
-// may hold writes that no replica has, or have missed the last prefix flush (bulkdelete.Survey).
+// A prefix delete (package bulkdelete) runs on the gateway, but has a node take its surveys and delete its
+// always-writable keys. A survey lists the nodes that are unreachable, may hold writes that no replica has, or
+// have missed the last prefix flush (bulkdelete.Survey).
 
 // Lister lists the keys of the cluster.
 type Lister interface {

@@ -9,9 +9,9 @@ import (
 	"unkai/internal/cluster/clock"
 )
 
-// request is a message from a gateway's Watcher to a node's Server. It is a long poll for changes to the
-// topology or addresses, unless FlushAt, FlushPrefix, CheckFlush, Event, List or Report is set. The node
-// holds a long poll until it has something to report.
+// request is a message from a gateway's Watcher, or from a Flusher, to a node's Server. It is a long poll for
+// changes to the topology or addresses, unless FlushAt, FlushPrefix, CheckFlush, Event, List or Report is set.
+// The node holds a long poll until it has something to report.
 type request struct {
 	KnownVersion json.RawMessage `json:"known,omitempty"` // see manager.EncodeVersion
 	// AddrsDigest is the digest of the addresses that the gateway knows, or 0 if it knows none.

@@ -86,7 +86,7 @@ const (
 	batchDelay    = 100 * time.Millisecond
 )
 
-// NewServer returns a Server. Pending polls complete only while Run is running.
+// NewServer returns a Server. Run and AnnounceShutdown complete its pending polls.
 func NewServer(cfg ServerConfig) *Server {
 	s := &Server{cfg: cfg, changed: wait.NewSignal(), flushSlots: make(chan struct{}, maxFlushes), waiting: map[*peer.Request]pendingPoll{}}
 	s.lists = peer.NewLimitedHandler(s.handleList)
