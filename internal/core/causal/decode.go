@@ -8,7 +8,7 @@ import (
 )
 
 // This file decodes the format that encode.go describes. The store keeps an always-writable record in two
-// parts. The Head holds the value that a plain read returns, and the causal metadata holds the rest.
+// parts. The Head holds one value, and the causal metadata holds the rest.
 //
 // A dot identifies one change by a counter and a seat, which is the ID of its proposer. Record.Seen holds the
 // dots that the record has seen: all that its watermark covers, and intervals above that (context.go).

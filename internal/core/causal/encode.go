@@ -12,7 +12,8 @@ import (
 // a node that had missed a flush. record.go defines the other terms.
 
 // Head is the part of a record that the store keeps in the same form as for a strong key. The rest
-// is the causal metadata, which a get need not read.
+// is the causal metadata. Item ignores flushes, and does not add up all counters. A get must therefore decode a
+// record that has several versions (HasMultipleVersions).
 type Head struct {
 	Ballot unkai.Ballot // The newest dot
 	Digest uint64       // see Record.Digest

@@ -8,7 +8,8 @@ import "unkai"
 // Tombstones are purged below a per-bucket watermark that all replicas store. One replica advances
 // it in rounds:
 //
-//  1. It picks a counter that is a few seconds old, and the highest existing seat.
+//  1. It picks the highest assigned seat, and a counter that is a few seconds old. If a tombstone's counter is
+//     ahead of the clock, it picks that instead.
 //  2. Every cluster member promises that its new dots will be higher, even after a crash. Until
 //     its process exits, it rejects copies that contain nothing newer (IsNewerThan). It then waits
 //     for its in-flight changes and confirms that it has no hints for the bucket.
@@ -16,7 +17,7 @@ import "unkai"
 //  4. WatermarkRounds.Complete returns the watermark that the replicas may store.
 //
 // A missing response, a hint or a change of the bucket's replicas aborts the round, which is harmless.
-// A flush does not, because it moves no records.
+// A flush after step 2 does not, because it moves no records.
 //
 // Invariant: every change below the watermark has been merged by every replica, or was never
 // acknowledged and will never be seen. The same holds for every change made without having seen it.

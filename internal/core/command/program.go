@@ -3,9 +3,11 @@ package command
 import "unkai"
 
 // A program is a sequence of Redis commands and scripts that runs as one atomic operation. An Interpreter
-// runs it on the key's item, and returns its output and at most one ordinary write. The allowance is the
-// size for which the sender has reserved memory.
-// A program whose value or reply exceeds it has no effect. Its result is unkai.NeedsAllowance, with the size needed.
+// runs it on the key's item, and returns its output and at most one ordinary write. It may run only the first
+// commands, and the sender then sends the rest again. The allowance is the size for which the sender has
+// reserved memory.
+// A program whose value or reply exceeds it has no effect. Its result is unkai.NeedsAllowance with a larger
+// allowance to try, or unkai.CannotRun if none would be enough.
 
 // DefaultAllowance is the size up to which a program's value and output need no reservation by its sender.
 const DefaultAllowance = 16 << 10
@@ -18,7 +20,7 @@ func Allowance(op *unkai.Op) int {
 	return int(max(op.Allowance, DefaultAllowance))
 }
 
-// Interpreter runs programs. It may run one several times, and only one of those runs takes effect.
+// Interpreter runs programs. It may run one several times, and at most one of those runs takes effect.
 type Interpreter interface {
 	// Run runs op's program on a raw item. If hasWrite is set, the result is valid only after write.
 	Run(op *unkai.Op, item unkai.Item) (res unkai.Result, write unkai.Op, hasWrite bool)
