@@ -79,7 +79,8 @@ var ErrBusy = errors.New("too many concurrent key listings; try again")
 // ListPage returns the next page of a listing or query. Each returned key existed at some time
 // during the call. Within its hash range, the page reflects every write of a strong key that was
 // acknowledged before the call. For always-writable keys, both statements hold only for the replicas that respond:
-// the page misses a write or delete that exists only on an unreachable replica or as a hint.
+// the page misses a write or delete that exists only on an unreachable replica or as a hint. With
+// q.AllReplicas, the page may also have always-writable keys that are already deleted.
 func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	where, err := terms.ParseConditions(q.Where)
 	if err != nil {

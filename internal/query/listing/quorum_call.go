@@ -34,7 +34,7 @@ var (
 
 // quorumCall sends one request to the replicas of a bucket, under one topology. Listings and backups use
 // it. It waits for enough replicas that the responses include every acknowledged write of a strong key.
-// Only one replica returns the values, and the others return their versions.
+// Usually only one replica returns the values, and the others return their versions.
 //
 // Strong keys are linearizable. Always-writable keys are eventually consistent, so a write may be on only one
 // replica. The members of a bucket are its current replicas, followed by those to or from which it migrates.
@@ -103,9 +103,9 @@ func consistencyModes(top *topology.View, prefixes [][]byte) (strong, eventual b
 	return strong, eventual
 }
 
-// collectResponses calls replicas until enough have responded: max(R, W) for strong keys, and all
-// reachable ones for always-writable keys. With callAll, it calls every reachable replica not yet
-// tried.
+// collectResponses calls replicas until enough have responded: max(R, W) for strong keys, one for
+// always-writable keys, and every member with needsAll. It calls and waits for every reachable member not yet
+// tried if callAll is set, the bucket is migrating, or the request may cover always-writable keys.
 func (p *quorumCall) collectResponses(ctx context.Context, callAll bool) error {
 	for {
 		members := p.nextTargets(callAll)

@@ -13,8 +13,9 @@ import (
 	"unkai/internal/store"
 )
 
-// A listing of a rare prefix would spend one request per bucket to find almost nothing. It continues as
-// a query without conditions, for which each node searches many buckets in one request.
+// A listing of a rare prefix would spend one request per bucket to find almost nothing. If it needs only the
+// keys (canSearch), it continues as a query without conditions, for which each node searches many buckets in
+// one request.
 
 const (
 	// A listing is sparse if a step finds fewer than sparseKeys keys.
