@@ -37,8 +37,8 @@ type Client struct {
 	// on a quorum of both replica sets. The local replica has the value too, unless its accept fails.
 	// For an always-writable key, it makes all reachable and all joining replicas identical.
 	EnsureReplicated func(keys [][]byte) error
-	// Throttle paces copying. Nil means no limit. RebuildThrottle, if set, replaces it for copies
-	// that restore a missing replica.
+	// Throttle paces copying. Nil means no limit. RebuildThrottle, if set, replaces it for repair and for
+	// migrations that restore a missing replica.
 	Throttle, RebuildThrottle Throttle
 	// Retries receives the results of background work. It may be nil.
 	Retries *retries.Tracker
@@ -108,8 +108,8 @@ func (c *Client) WaitForThrottle(ctx context.Context, bytes int) error {
 	return c.SelectThrottle(false).Wait(ctx, bytes)
 }
 
-// SelectThrottle returns the throttle for an ordinary copy, or for one that restores a missing
-// replica. The result is never nil.
+// SelectThrottle returns the throttle for an ordinary copy, or for a rebuild: repair, or a migration that
+// restores a missing replica. The result is never nil.
 func (c *Client) SelectThrottle(rebuilding bool) Throttle {
 	switch {
 	case c.Throttle == nil:

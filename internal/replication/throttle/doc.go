@@ -22,7 +22,8 @@
 //   - The baseline is the clients' median p99 latency while nothing is copied. It has a lower
 //     bound, which is higher outside a job.
 //   - A receiver is a node to which this node copies records.
-//   - A rebuild is a copy that restores a missing replica. Any other copy is ordinary.
+//   - A rebuild is a copy that restores a missing replica. All anti-entropy repair counts as one. Any other
+//     copy is ordinary.
 //
 // # Goroutines and locks
 //

@@ -13,9 +13,9 @@ const slowResponseTime = time.Second
 
 // AdaptiveLimiter is the rate limit of one class of copies. Its Pacer adjusts the rate. The zero
 // value has no limit.
-// The two classes are the background copies that restore a missing replica, and all others. A receiver is a
-// node to which this node copies records. A latency ratio is the clients' p99 latency divided by its baseline
-// from before the copy.
+// One class is repair and the migrations that restore a missing replica. The other is all remaining copies. A
+// receiver is a node to which this node copies records. A latency ratio is the clients' p99 latency divided
+// by its baseline from before the copy.
 type AdaptiveLimiter struct {
 	queue           RateLimiter // enforces controller.rate; its lock is acquired after mu
 	sawSlowReceiver atomic.Bool // since the last sample

@@ -19,7 +19,7 @@ import (
 type Pacer struct {
 	// AdaptiveLimiter limits ordinary copies, whose goal is to at most double client latency.
 	AdaptiveLimiter
-	// Rebuild limits the copies that restore a missing replica. They may delay clients by a
+	// Rebuild limits repair and the migrations that restore a missing replica. They may delay clients by a
 	// fraction of RequestTimeout.
 	Rebuild        AdaptiveLimiter
 	RequestTimeout time.Duration
