@@ -15,8 +15,9 @@ import (
 )
 
 // comparison is the work of one pass on one bucket. The pass compares the root digests of the replicas'
-// Merkle trees. If they differ, it runs a session, which finds and repairs the differing records. A
-// bucket's first reachable replica leads it, and normally only that replica compares it.
+// Merkle trees. If they differ, it runs a session, which finds and repairs the differing records. A bucket's
+// leader is its first reachable current replica that is not skipped as slow. Normally only the leader
+// compares it.
 type comparison struct {
 	bucket          unkai.Bucket
 	route           *topology.Route

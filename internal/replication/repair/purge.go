@@ -13,9 +13,11 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// This file asks the other replicas whether tombstones may be purged, that is, removed from the store.
+// This file asks the other replicas whether the tombstones of strong keys may be purged, that is, removed
+// from the store.
 // Purging one too early would let a replica that missed the delete bring the old value back.
-// A sweep is the background work that finds the tombstones to purge (package sweep).
+// A sweep is the background work that finds the tombstones to purge (package sweep). Package indexes also
+// passes live records to CanPurge, before it removes their stale index entries.
 
 // A replica's response for one tombstone of MsgCanPurge.
 const (

@@ -19,8 +19,9 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// This file repairs the records below the differing leaves of a bucket's Merkle trees. A version that a
-// write quorum holds is chosen, and is copied directly. Any other difference needs a CASPaxos round.
+// This file repairs the records below the differing leaves of a bucket's Merkle trees. A strong key's newest
+// version is chosen if a write quorum holds it, and is then copied directly. Any other difference needs a
+// round: CASPaxos for a strong key, or a merge for an always-writable key.
 // The variables w and from are indexes in session.replicas, where 0 is this node.
 // A session is the repair of one bucket (session.go). A bucket's minimum ballot is a replica's Paxos promise
 // for all keys that have no record. Purging a tombstone raises it.
@@ -61,8 +62,8 @@ func (s *session) repairLeaves(ctx context.Context, leaves []uint32, purged map[
 		case d.chosen:
 			toCopy[d.from] = append(toCopy[d.from], d)
 		default:
-			// Only a CASPaxos round can resolve the key. Start it on the replica that has the
-			// version, because a quorum of the others may already agree without it.
+			// Only a round can resolve the key. Start it on the replica that has the version, because a quorum of the
+			// others may already agree without it.
 			rounds[d.from] = append(rounds[d.from], []byte(key))
 		}
 	}

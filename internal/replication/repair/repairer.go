@@ -21,9 +21,9 @@ import (
 // Repairer runs anti-entropy repair for the buckets that this node leads, and serves the repair
 // requests of other nodes. Set the exported fields, then call Run.
 //
-// A bucket's leader is its first reachable current replica. In each pass, the Repairer compares the root
-// digests of the replicas' Merkle trees (pass.go). For a bucket whose roots differ, it runs a session,
-// which finds and copies the differing records (session.go).
+// A bucket's leader is its first reachable current replica that is not skipped as slow. In each pass, the
+// Repairer compares the root digests of the replicas' Merkle trees (pass.go). For a bucket whose roots
+// differ, it runs a session, which finds and copies the differing records (session.go).
 type Repairer struct {
 	*bucketrpc.Client
 	Now func() int64 // Unix time in milliseconds

@@ -14,8 +14,8 @@ import (
 // itself. It makes the passes run more often, and collects their results until each of its buckets is
 // equal on all replicas or has timed out.
 // A pass compares the buckets that this node leads with their other replicas (pass.go). A bucket's leader is
-// its first reachable current replica. A round is a CASPaxos round on one key, or a merge for an
-// always-writable key.
+// normally its first reachable current replica; see leadsRequestedRepair. A round is a CASPaxos round on one
+// key, or a merge for an always-writable key.
 
 // Report is one node's progress in a requested repair. It covers the buckets that the node leads.
 type Report struct {

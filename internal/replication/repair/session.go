@@ -103,7 +103,7 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comp
 		}
 	}
 	c.onlyBusy = onlyBusy && s.totals.failed.Load() == 0
-	// A tombstone that only some replicas have purged is not a difference.
+	// A strong key's tombstone that only some replicas have purged is not a difference.
 	hasRealDiff := slices.ContainsFunc(todo, func(leaf uint32) bool { _, ok := purged[leaf]; return !ok })
 	onlyPurgesDiffer := !skippedBusy && !hasRealDiff && s.differingKeys == keysBefore
 	return allEqual || onlyPurgesDiffer, nil

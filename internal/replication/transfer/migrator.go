@@ -257,8 +257,8 @@ func (m *Migrator) dropUnownedBuckets(ctx context.Context, top *topology.Topolog
 	}
 }
 
-// isIdle reports whether no bucket is migrating or waiting to be dropped. Only a topology change
-// can then create work.
+// isIdle reports whether no bucket has a joining set or is waiting to be dropped. Only a topology change can
+// then create work.
 func (m *Migrator) isIdle() bool {
 	top := m.Topology()
 	m.mu.Lock()

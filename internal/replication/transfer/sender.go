@@ -18,7 +18,8 @@ import (
 
 // sender is one attempt to copy a migrating bucket to its joining set, the replicas that will store it.
 // It compares the replicas' Merkle trees, sends the records that a write quorum is known to have
-// accepted (the chosen ones), and runs a CASPaxos round for each key that still differs.
+// accepted (the chosen ones), and runs a CASPaxos round for each key that still differs. Always-writable
+// records are sent without that proof, and are merged if they still differ.
 type sender struct {
 	*Migrator
 	bucket    unkai.Bucket
