@@ -9,13 +9,15 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Each connection of every protocol has a Client, which supplies the permissions (the grant) for its
-// requests. The users are part of the topology, the cluster's shared configuration. A change to a user
-// therefore also applies to open connections.
+// A Client supplies the permissions (the grant) for the requests of a memcached, Redis or Sentinel
+// connection. The HTTP server creates one for each request that it authenticates. The users are part of the
+// topology, the cluster's shared configuration. A change to a user therefore also applies to open
+// connections.
 
 // Client is the authentication state of one connection. It is anonymous until it logs in or presents
 // a user's certificate. One goroutine uses it.
-// An anonymous client is unrestricted unless the topology requires authentication, even if users exist.
+// An anonymous client is unrestricted unless the topology requires authentication, even if users exist. Until
+// the process has a topology, such a client has only startupGrant.
 type Client struct {
 	auth        *Authenticator
 	source      string

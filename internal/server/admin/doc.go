@@ -4,14 +4,14 @@
 // # Request handling
 //
 //  1. limitListener admits at most MaxConns connections and evicts idle ones at the limit.
-//  2. checkHost rejects unknown host names on loopback addresses, to prevent DNS rebinding.
+//  2. checkHost rejects unknown host names, to prevent DNS rebinding. By default it checks only loopback
+//     addresses.
 //  3. routeKeys serves /v1/keys/KEY without the mux, which would alter some keys.
 //  4. The mux sets the route's write deadline, checks its permission and calls its handler.
 //
-// The routes for keys and namespaces check permissions in their handlers, because the result
-// depends on the key. Routes that change the cluster or return values reject requests from web
-// pages, except that the status page may read keys. Errors from handlers carry a code in the
-// header api.CodeHeader.
+// The routes for keys and the lists of namespaces and users check permissions in their handlers. Routes that
+// change the cluster or return values reject requests from web pages, except that the status page may read
+// keys. Errors from handlers carry a code in the header api.CodeHeader.
 //
 // A grant (access.Grant) holds a client's permissions. A nil grant allows everything.
 //

@@ -57,7 +57,7 @@ func (s *Server) routeKeys(next http.Handler) http.Handler {
 const maxKeepAliveDrain = 64 << 10
 
 // rejectRequest writes an error and drains the request body, because many clients read the response
-// only after they have sent everything.
+// only after they have sent everything. It does not drain the body for status 503.
 func (s *Server) rejectRequest(w http.ResponseWriter, r *http.Request, httpErr httpError) {
 	if statusByCode[httpErr.code] == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")

@@ -181,8 +181,8 @@ var labeledCounts = []struct {
 }
 
 // collector derives metrics from a status at scrape time, so requests do not update a second set of
-// counters. A process that is not serving exports only unkai_ready, unkai_info, unkai_node_impaired and
-// unkai_store_unusable, because zeros would look like data loss.
+// counters. While the process is not serving, the collector exports only unkai_ready, unkai_info,
+// unkai_node_impaired and unkai_store_unusable, because zeros would look like data loss.
 type collector func() api.Status
 
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
