@@ -6,13 +6,13 @@
 //   - A request is one command of a client. It has any number of operations (unkai.Op), each on one key.
 //   - A batch is the operations of the requests that a connection runs together.
 //   - A client pipelines if it sends a request before it has the previous reply.
-//   - The account (Config.Memory) limits the memory that all clients of the process hold.
+//   - The account (Config.Memory) limits the memory that all clients of the process hold. Forwarded requests
+//     and peer queues share it.
 //   - A slot is one of the Config.MaxConns places for a connection.
 //   - To evict a connection is to close it because other clients need its memory or its slot.
 //   - To drain a connection is to close it so that every request that took effect gets its reply.
 //   - A session is the counterpart of a connection for one HTTP request.
-//   - Times that need no wall clock are values of Server.Uptime. Where 0 must mean "unset", they are
-//     stored plus 1.
+//   - Many times are values of Server.Uptime. Where 0 must mean "unset", they are stored plus 1.
 //
 // # Request processing
 //
@@ -27,8 +27,9 @@
 // # Invariants
 //
 //   - Memory beyond a connection's small buffers counts against Config.Memory. A read buffer
-//     grows only as data arrives.
-//   - A panic in protocol code closes one connection. A panic in the Handler ends the process.
+//     grows only once it is full.
+//   - A panic in protocol code closes one connection. A panic in the Handler or in Conn.RunCommand ends the
+//     process.
 //
 // # Goroutines and locks
 //

@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// A drain closes a connection on purpose: in a shutdown, when Redis Sentinel clients must move to another node,
-// or on a node that a network partition has isolated.
+// A drain closes a connection on purpose, for example in a shutdown, when Redis Sentinel clients must move to
+// another node, or on a node that cannot serve.
 // Every request that took effect gets its reply, and no other request takes effect.
 //
-// The protocols cannot announce a close, and libraries resend what has no reply. Some resend a whole pipeline,
-// and some continue a transaction on the new connection. A drain therefore ends at the first of these moments:
+// The standard protocols cannot announce a close, and libraries resend what has no reply. Some resend a whole
+// pipeline, and some continue a transaction on the new connection. A drain therefore ends at the first of
+// these moments:
 //
 //  1. The client is idle, or has paused to wait for its replies. It is not in a transaction.
 //  2. drainTimeout has passed, and the client is not in a transaction.

@@ -7,7 +7,7 @@ import (
 
 // A request grows its goroutine's stack to about 16 KiB, which shrinks only over several garbage
 // collections. In a server with many connections, a connection that is rarely used therefore waits for
-// its next request on a new goroutine.
+// its next request on a new goroutine. That requires a socket.Receiver, which a TLS connection lacks.
 
 const (
 	// manyConns is the number of connections above which stacks are freed. It equals the default of

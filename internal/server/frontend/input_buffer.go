@@ -4,7 +4,8 @@ import "sync"
 
 // inputBuffer holds the bytes that a connection has read but not parsed. It is in one of three states:
 //
-//   - It has no buffer while the connection is idle: buf and small are nil.
+//   - It has no buffer: buf and small are nil. An idle connection is in this state if it has a
+//     socket.Receiver.
 //   - It has a small buffer of SmallBuffer bytes from the pool: buf is *small.
 //   - It has a large buffer, which the connection charges to the memory account: only small is nil.
 //

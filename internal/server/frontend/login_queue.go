@@ -2,8 +2,9 @@ package frontend
 
 import "container/list"
 
-// loginQueue holds the connections that have not logged in yet, oldest first. At the connection limit, a new
-// client takes the slot of the oldest one. Clients without credentials therefore cannot occupy all slots.
+// loginQueue holds the connections that have not logged in yet, oldest first. A new connection joins it only
+// if authentication is required. At the connection limit, a new client may take the slot of the oldest one.
+// Clients without credentials therefore cannot occupy all slots.
 // A client that authenticates by certificate stays in the queue until its first request.
 type loginQueue struct {
 	order    list.List               // Of *Conn

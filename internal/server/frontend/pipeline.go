@@ -3,8 +3,8 @@ package frontend
 import "time"
 
 // A batch that waits for distant replicas or for a disk takes about as long for 100 requests as for
-// one. After such a batch, a connection therefore collects all waiting input before it starts the
-// next one, even if that needs a larger buffer.
+// one. After such a batch, a connection therefore collects waiting input before it starts the next one, even
+// if that needs a larger buffer.
 
 const (
 	// slowBatch is the duration from which a batch is worth filling. Faster batches keep the small buffer,

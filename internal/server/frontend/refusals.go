@@ -10,7 +10,8 @@ import (
 )
 
 // A refusal is the error reply to a request that Redis would serve but Unkai does not. Many libraries hide
-// that error, so the server counts and logs refusals, each with a remedy for the operator.
+// that error, so the server counts and logs refusals, each with a remedy for the operator. The Sentinel port
+// also records an unknown master name as a refusal.
 
 const (
 	// maxRefusals limits the metric labels and log lines, because clients choose the names of commands.

@@ -1,8 +1,8 @@
 // Package listen provides a TCP listener that binds every local address of a host name, and that
 // can refuse connections without releasing its port. Lookup resolves remote addresses the same way.
 //
-// A process pauses its client port while it cannot serve. Clients then get "connection refused"
-// and try another server, and no other program can take the port.
+// A node pauses its client ports while it cannot serve. A gateway pauses them only while it starts. Clients
+// then get "connection refused" and try another server, and no other program can take the port.
 //
 // # Pausing
 //

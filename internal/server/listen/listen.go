@@ -14,7 +14,7 @@ import (
 )
 
 // Listener accepts connections on every local address of a host name.
-// A process pauses it while it cannot serve, so that clients try another server. A Pacer slows down accepting
+// A node pauses it while it cannot serve, so that clients try another server. A Pacer slows down accepting
 // during an overload (pacing.go).
 type Listener struct {
 	sockets     []*net.TCPListener // One for each address; never empty

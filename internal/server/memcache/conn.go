@@ -29,8 +29,8 @@ const (
 // A batch is the operations of the buffered requests that run together. A request is quiet if the client
 // normally expects no reply, as with noreply.
 //
-// A long batch is an enlarged batch of reads from distant replicas (long_batch.go). A batch runs in consecutive
-// stages, which do not order plain sets of different keys (order.go).
+// A long batch is an enlarged batch of reads from distant replicas (long_batch.go). Unless extended is set, a
+// batch runs in consecutive stages, which do not order plain sets of different keys (order.go).
 type conn struct {
 	*frontend.Conn
 	*workspace    // nil while waiting for input

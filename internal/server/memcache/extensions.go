@@ -11,8 +11,9 @@ import (
 )
 
 // A cluster-aware client sends "extensions on" to turn off the workarounds for memcached libraries, such as
-// closing the connection after a failed mg. It also gains times in milliseconds, and can read siblings, the
-// conflicting versions of an always-writable key. docs/reference/PROTOCOL.md lists what changes.
+// closing the connection after a failed mg. It also gains times in milliseconds, and its mg can read
+// siblings, the conflicting versions of an always-writable key. docs/reference/PROTOCOL.md lists what
+// changes.
 
 // extensionsRevision increases when the extensions gain a feature that clients must detect.
 const extensionsRevision = 3

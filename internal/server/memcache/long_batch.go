@@ -6,8 +6,8 @@ import (
 )
 
 // Each batch costs a round trip if the replicas are distant. A batch of reads may then be long: it
-// may grow beyond frontend.MaxOps. Only a few batches are long at a time, which bounds their memory and the
-// load on the replicas. The others end at frontend.MaxOps as usual.
+// may grow beyond frontend.MaxOps. The number of concurrent long batches is limited, which bounds their
+// memory and the load on the replicas. The others end at frontend.MaxOps as usual.
 
 const (
 	// maxLongBatchOps limits the operations in a long batch.
