@@ -22,9 +22,9 @@ import (
 // Coordinator runs at least one of the operations of a batch that have no result yet.
 type Coordinator interface{ Do(*unkai.Batch) }
 
-// Router sends the operations of a batch to the coordinators of their keys, and returns the results in
-// order. This file takes a batch through admission control. read_quota.go then limits the memory of its
-// values, and batch.go routes it.
+// Router sends the operations of a batch to the coordinators of their keys, and returns the results in order. A
+// read of a strong key can run in this process instead. This file takes a batch through admission control.
+// read_quota.go then limits the memory of its values, and batch.go routes it.
 //
 // Router implements frontend.Handler. It is safe for concurrent use, but a Batch must not be shared.
 //

@@ -11,8 +11,8 @@ import (
 )
 
 // A flush hides the records of earlier epochs, and the sweeper removes them later. Always-writable keys
-// have an exception. A node that missed the flush keeps accepting writes in the old epoch, and those late
-// writes must survive. This file keeps the sweeper from removing them.
+// have an exception. A node that missed the flush keeps accepting writes in the old epoch. From
+// topology.LateWritesLevel on, those late writes must survive. This file keeps the sweeper from removing them.
 //
 // A pass is one sweep of one bucket (sweepPass). The managers are the nodes that decide on the topology.
 

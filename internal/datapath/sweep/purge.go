@@ -122,7 +122,7 @@ type sweepPass struct {
 	blockers      map[PurgeBlocker]BlockedTombstones
 	// bucketBlocker, once set, blocks all tombstones of the bucket.
 	bucketBlocker PurgeBlocker
-	// Number and highest counter of the always-writable tombstones that wait for a watermark.
+	// Number and highest counter of the always-writable tombstones and retry entries that wait for a watermark.
 	pendingTombstones int64
 	maxCounter        uint64
 }

@@ -131,7 +131,7 @@ func (s *Schedule) DelayPurge(b unkai.Bucket) {
 	}
 }
 
-// PendingTombstones returns the number of deleted or expired always-writable items that were
+// PendingTombstones returns the number of always-writable tombstones and retry entries (causal.Retry) that were
 // waiting for a watermark at the bucket's last sweep.
 // A watermark is the point below which all replicas have merged all writes.
 func (s *Schedule) PendingTombstones(b unkai.Bucket) int64 {
@@ -145,7 +145,7 @@ func (s *Schedule) MaxTombstoneCounter(b unkai.Bucket) uint64 {
 }
 
 // hidingEpoch returns the epoch of the last flush or consistency mode change. Both leave hidden
-// records behind, which only a scan finds.
+// records behind, and only a scan finds them all.
 func hidingEpoch(top *topology.View) uint32 {
 	return uint32(max(top.LastFlushEpoch(), top.ModeEpoch))
 }

@@ -5,9 +5,9 @@
 //   - runPurges purges tombstones that all replicas cover, and records that hold only a promise.
 //   - runScans reads whole buckets once after a flush or a mode change, and backfills the due index.
 //
-// The first two read only the records that the store's due index lists. Each loop uses up to
-// maxSweepWorkers goroutines. Sweeper.Reclaim does the same work on a client's goroutine, so two
-// sweeps of one bucket can overlap.
+// The first two read only the records that the store's due index lists. Each of them runs up to maxSweepWorkers
+// batches at a time. Sweeper.Reclaim does the same work on a client's goroutine, so two sweeps of one bucket can
+// overlap.
 //
 // # Terms
 //
