@@ -1,5 +1,5 @@
-// Package activity records what clients do on a node, for monitoring. It has three
-// independent recorders:
+// Package activity records what clients do on a node or gateway, for monitoring. It has three independent
+// recorders:
 //
 //   - KeyTracker estimates the request rates of the hottest keys from a sample of operations.
 //   - SlowLog keeps the most recent slow and failed operations.
@@ -9,7 +9,8 @@
 //
 //   - The zero value of every recorder is ready to use.
 //   - Every recorder has a fixed maximum size, and nothing is persisted.
-//   - Recorders copy the keys that they retain, so callers may reuse their buffers.
+//   - KeyTracker and SlowLog.Record copy the keys that they retain, so callers may reuse their buffers.
+//     SlowLog.Add keeps the caller's key.
 //
 // # Goroutines and locks
 //

@@ -53,8 +53,8 @@ const (
 	maxFailures = 4096
 )
 
-// Tracker holds the failures of a node's background loops. The zero value is ready for concurrent use,
-// and a nil Tracker records nothing.
+// Tracker holds the failures of a node's or gateway's background loops. The zero value is ready for concurrent
+// use, and a nil Tracker records nothing.
 type Tracker struct {
 	mu       sync.Mutex
 	failures map[work]failure // Guarded by mu

@@ -30,7 +30,7 @@ type Shared struct {
 	Redis redis.Settings
 	// HTTP is the address of the HTTP API, or "" for none.
 	HTTP string
-	// Metrics is the address that serves only metrics and health checks, or "" for none.
+	// Metrics is the address that serves only metrics, service discovery and health checks, or "" for none.
 	Metrics string
 	// HTTPHosts are further host names that HTTP requests may use. See admin.Config.Hosts.
 	HTTPHosts []string

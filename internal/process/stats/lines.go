@@ -47,7 +47,8 @@ type Cluster struct {
 }
 
 // Lines are lines of the memcached command "stats". Nodes and gateways build their replies with its Add
-// methods. Names without a prefix are memcached's. Names with "kai_" are those of Kai, Unkai's predecessor.
+// methods. In the general section, names without a prefix are memcached's. Names with "kai_" are those of Kai,
+// Unkai's predecessor.
 // Clients and monitoring tools parse both.
 type Lines []frontend.Stat
 
