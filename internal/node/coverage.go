@@ -14,7 +14,7 @@ import (
 	"unkai/internal/store/disk"
 )
 
-// A node must not discard a damaged store or a former bucket that may be the last copy of a key. Other
+// A node must not discard a damaged store or a former bucket on disk that may be the last copy of a key. Other
 // replicas cover such data if they hold every acknowledged write that it has.
 
 // storeDamage describes a store that the node must not serve.

@@ -1,5 +1,5 @@
 // Package node opens the components of a storage node, connects them and stops them.
-// The components do the work; this package only wires them together.
+// The package also decides what happens to a damaged store, and when the node accepts clients.
 // The tests of whole nodes are in internal/test/integration.
 //
 // # Terms
@@ -8,7 +8,8 @@
 //     restart replaces the instance within the same process.
 //   - The components (variable p) are the parts of an instance that need an open store. The cluster
 //     services work without one.
-//   - The phase says why an instance does not serve. It is "" while the instance serves.
+//   - The phase says why a starting or stopping instance does not serve, and is otherwise "". A running instance
+//     can still reject requests (keyService.isReady).
 //   - An incarnation is a node's life with one copy of its data. A node that has lost data rejoins as a
 //     new incarnation.
 //   - Other replicas cover a store if they hold every acknowledged write that it has.

@@ -40,8 +40,9 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 	})
 }
 
-// replicateKeyFunc returns a function that makes all replicas of a key identical. The function
-// returns the ballot promised for a strong key, and 0 for an always-writable key.
+// replicateKeyFunc returns a function that stores a strong key's chosen value on a quorum, or makes an
+// always-writable key identical on the reachable replicas. The function returns the ballot promised for a strong
+// key, and 0 for an always-writable key.
 func replicateKeyFunc(p *components, top func() *topology.View) func([]byte) (unkai.Ballot, error) {
 	return func(key []byte) (unkai.Ballot, error) {
 		if top().IsEventual(key) {

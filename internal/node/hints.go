@@ -19,8 +19,9 @@ const (
 	hintMemoryDivisor = 8
 )
 
-// A hint is a record of an always-writable key that this node stores for an unreachable replica. The
-// node delivers it when that replica returns (hinted handoff). Hints have a store of their own.
+// A hint is a record of an always-writable key that this node stores for the key's replicas, for example because
+// too few of them confirmed a write. The node delivers it to them later (hinted handoff). Hints have a store of
+// their own.
 
 // hintLimit returns the maximum size in bytes of the hints that this node stores.
 // Above it, the node rejects new hints, so that a long outage of a peer cannot use up its space.

@@ -13,9 +13,9 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// inbound holds the handlers for requests from other nodes and gateways.
-// The handlers are registered before the store is open, and reject requests until admitPeers opens them. Only
-// handovers opens earlier, in openComponents.
+// inbound holds some of the handlers for requests from other nodes and gateways. The gated handlers are
+// registered before the store is open, and reject requests until admitPeers opens them. Of those, only handovers
+// opens earlier, in openComponents. watchServer has no such gate.
 type inbound struct {
 	replicas   gatedHandler
 	reads      gatedHandler // Reads that gateways send directly to this replica

@@ -26,8 +26,8 @@ import (
 )
 
 // instance is one run of a node, from opening its components to closing them. It only connects its parts,
-// which have their own state. The supervisor starts a new instance in the same process when a recovery
-// needs a restart. The package comment lists the steps of open.
+// which have their own state. The supervisor starts a new instance in the same process after ErrRestart, for
+// example for a recovery. The package comment lists the steps of open.
 type instance struct {
 	*env
 	clusterServices

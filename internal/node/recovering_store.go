@@ -19,7 +19,7 @@ const spaceRetryDelay = 10 * time.Second
 // recoveringStore implements recovery.Store. It opens the node's store for a recovery, in which the
 // surviving nodes merge their records after a disaster.
 //
-// A normal start never uses a damaged store. A recovery wants every record that is left, so this type
+// A normal start never serves from a damaged store. A recovery wants every record that is left, so this type
 // salvages such a store: it replaces the store with one that has the readable records.
 type recoveringStore struct {
 	opener      engineOpener

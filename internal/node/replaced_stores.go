@@ -13,7 +13,8 @@ import (
 	"unkai/internal/store/disk"
 )
 
-// replacedStores tracks the files of replaced stores, which only an operator deletes. The zero value is empty.
+// replacedStores tracks the replaced stores whose files the node has kept. Only an operator deletes those. The
+// zero value is empty.
 // The status lists them under the JSON key kept_stores.
 type replacedStores struct {
 	paths      atomic.Pointer[[]string] // Absolute paths of their directories
