@@ -47,7 +47,7 @@ var errTooManyGateways = errors.New("too many gateway connections; raise the ope
 var errGatewayKey = errors.New("a gateway key or certificate cannot be used to connect as a node")
 
 // countGatewayConn moves a gateway's connection from the node count to the gateway count (delta 1)
-// or back (delta -1), so that gateways never use up the slots for nodes. t.mu must be held.
+// or back (delta -1), so that a gateway uses a slot for nodes only during its handshake. t.mu must be held.
 func (t *Transport) countGatewayConn(i *inbound, delta int) {
 	if i.gateway {
 		t.gatewayConns += delta

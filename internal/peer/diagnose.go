@@ -26,7 +26,7 @@ func (t *Transport) ProbeHandshake(ctx context.Context, id unkai.NodeID) error {
 }
 
 // DialError returns why the last dial of an unreachable node has failed, or nil if there is no such node.
-// It prefers a failed handshake, which shows a wrong setting and not only a stopped node.
+// It prefers a failed handshake, which can show a wrong setting and not only a stopped node.
 func (t *Transport) DialError() (err error) {
 	peers := *t.peers.Load()
 	for _, id := range slices.Sorted(maps.Keys(peers)) {

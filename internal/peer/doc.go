@@ -7,7 +7,7 @@
 //     dialer and inbound at the listener.
 //   - A lane is the purpose of a connection: small calls, bulk data or discovery.
 //   - A hello is the handshake message of either side.
-//   - A boot ID identifies one run of a node's process.
+//   - A boot ID identifies one run of a node. Each Transport has a new one, even within the same process.
 //   - A tick is 10 ms of time during which this process was not paused (see clock).
 //   - A heartbeat is a frame that shows only that its sender is alive. A ping is a heartbeat that
 //     requests one in return. A quiet connection sends none while it is idle, except for periodic pings.

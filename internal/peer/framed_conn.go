@@ -86,8 +86,8 @@ type framedConn struct {
 
 	// On a quiet connection, the other side can time out only after a ping. Pings are sent when a
 	// response is overdue and, rarely, when the connection is idle. Idle gateway connections, of
-	// which there may be thousands, are never pinged. Connections to nodes older than pingVersion
-	// are not quiet: both sides send heartbeats continuously.
+	// which there may be thousands, get no periodic pings. Connections to nodes older than pingVersion are not
+	// quiet: both sides send heartbeats continuously.
 	quiet         bool
 	gateway       bool         // The dialer is a gateway
 	awaitingSince atomic.Int64 // Tick since which a response is due; 0 if none

@@ -13,8 +13,8 @@ import (
 )
 
 // Both sides start a connection with a hello. They keep the connection only if they share a protocol
-// version and a cluster, and if each is the node that the other expects. This file defines the message and
-// those checks. dial.go and accept.go exchange the hellos.
+// version and a cluster, and if each is the node that the other expects. A side without a cluster ID matches any
+// cluster. This file defines the message and those checks. dial.go and accept.go exchange the hellos.
 
 // Protocol versions. All use the same frame format.
 //
@@ -86,7 +86,7 @@ const (
 
 var magic = [4]byte{magicByte, 'u', 'n', 'k'}
 
-// helloStatus is the listener's result of checkHello. A dialer always sends helloOK.
+// helloStatus is the listener's result of checkHello and claimID. A dialer always sends helloOK.
 type helloStatus uint8
 
 const (

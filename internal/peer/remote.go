@@ -27,8 +27,8 @@ const (
 // remote is the state for another node. It has a connection for small calls, which stays open
 // unless Transport.KeepConnected excludes the node, and a bulk connection that is opened on demand.
 //
-// These two purposes are called lanes. The bulk lane keeps large messages from delaying small calls. Only the
-// small connection decides whether the node is alive. A boot ID identifies one run of the node's process.
+// These two purposes are called lanes. The bulk lane keeps large messages from delaying small calls. The bulk
+// connection does not decide whether the node is alive. A boot ID identifies one run of the node's process.
 type remote struct {
 	transport *Transport
 	id        unkai.NodeID

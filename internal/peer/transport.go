@@ -53,8 +53,8 @@ type Config struct {
 	MaxIncoming, MaxGateways int
 	// Memory, if not nil, is charged with the queues. A small account shortens them.
 	Memory *account.Account
-	// Gateway marks this process as a gateway. It only sends requests, needs no Listener, and sends
-	// nothing on idle connections.
+	// Gateway marks this process as a gateway. It only sends requests, needs no Listener, and sends no periodic
+	// pings on idle connections.
 	Gateway bool
 	// OnConnChange, if set, is called when a connection to a node opens or is lost. It must not
 	// block.
@@ -74,10 +74,11 @@ type Config struct {
 //
 // It keeps a remote for each known node, which dials and redials that node's outbound connections
 // (remote.go). It accepts the inbound connections on which other nodes send their requests (accept.go). One
-// goroutine runs all timers (monitor.go). The package comment describes the path of a call.
+// goroutine handles call deadlines, pings and idle connections (monitor.go). The package comment describes the
+// path of a call.
 //
 // A lane is the purpose of a connection: small calls, bulk data or discovery. A boot ID identifies one run of a
-// node's process.
+// node, and is new for each Transport.
 type Transport struct {
 	cfg              Config
 	serverTLS        *tls.Config // Config.TLS, extended to accept gateways; nil without TLS

@@ -5,7 +5,8 @@
 // slow node. A stalled node is a slow one that cannot acknowledge writes in time. Package slowness
 // defines the other terms, such as probe, report and neighbor.
 //
-// The results affect only the choice among replicas, never a quorum. Reading them takes no lock.
+// The results guide the choice among replicas, admission control and the node's status. They never change the
+// size of a quorum. Reading them takes no lock.
 // Run is one goroutine, and a second one writes the disk probes. Monitor.mu guards the detector, and
 // is never held during I/O.
 package health

@@ -37,8 +37,8 @@ type avoidance struct {
 	receivers  []unkai.NodeID // Those to which a job copies buckets
 }
 
-// planAvoidance avoids all slow nodes. If the quorums need some of them, it avoids only the stalled ones,
-// because the others still respond in time.
+// planAvoidance avoids all slow nodes. If the quorums need some of them, and there are stalled nodes that the
+// quorums can spare, it avoids only the stalled ones, because the others still respond in time.
 func (s *memberStates) planAvoidance(top *topology.Placement) avoidance {
 	all := s.avoidNodes(top, s.slow)
 	if !all.hasQuorums && len(s.stalled) > 0 {
