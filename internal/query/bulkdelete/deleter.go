@@ -2,8 +2,9 @@
 // docs/decisions/clearing-a-prefix.md.
 //
 // There are two methods. A flush is one topology change that hides all earlier records of the
-// prefix. A delete lists the keys and deletes them. It falls back to a flush if it cannot check
-// every replica of always-writable keys. A survey collects the state of all nodes for that check.
+// prefix. A delete lists the keys and deletes them. If it cannot check every replica of always-writable keys, it
+// falls back to a flush where that is possible, and otherwise fails. A survey collects the state of all nodes for
+// that check.
 //
 // The package starts no goroutines. Deleter.mu is never held during a call to another package.
 package bulkdelete

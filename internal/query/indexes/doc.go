@@ -27,7 +27,8 @@
 //   - Every stale entry is in the dirty set or in a dropped bucket, unless gcState.LostSets is
 //     positive.
 //   - With RelaxedSync, all indexes are rebuilt after a crash.
-//   - A stale entry of a strong key is removed only when no other replica holds an older record.
+//   - While this node has an item or tombstone of a strong key, a stale entry of that key is removed only when no
+//     other replica holds an older record.
 //
 // # Concurrency
 //

@@ -48,7 +48,7 @@ func (s indexSet) countUnreadable(e *store.Entry, found []store.Term) bool {
 	if e.Record.Kind() != store.KindItem {
 		return false
 	}
-	// A term proves that the value, or a sibling, was parsed. So most values are parsed only once.
+	// A term proves that the value, or a sibling, is indexable. So most values are parsed only once.
 	parsed := slices.ContainsFunc(found, func(t store.Term) bool { return t.Value != terms.OverflowTerm })
 	if parsed || terms.IsIndexable(e.Record.Item.Value) {
 		return false

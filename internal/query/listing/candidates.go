@@ -17,7 +17,8 @@ import (
 )
 
 // This file serves MsgQuery on a replica. The replica collects key hashes from its local indexes and
-// looks up their keys. These keys are only candidates: the requester reads each one and tests its value.
+// looks up their keys. These keys are only candidates: the requester reads each one and tests its value. A query
+// without conditions searches the buckets instead of the indexes (sparse.go).
 
 // Indexes gives access to this node's secondary indexes.
 // An index entry pairs a term, which is an indexed value, with the hash of a key.

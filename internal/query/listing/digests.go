@@ -14,8 +14,9 @@ import (
 )
 
 // Digests summarize a bucket at one time, with one digest per slice of its hash range. If a slice's digest
-// is unchanged, no key in it has changed. Expiration does not count as a change. An incremental backup
-// compares them with those of its previous run, and lists only the slices that differ.
+// is unchanged, no key in it has changed. An expired item counts as changed only once a write replaces it,
+// normally with a tombstone. An incremental backup compares the digests with those of its previous run, and
+// lists only the slices that differ.
 type Digests struct {
 	Hashes store.HashRange // The bucket's hash range
 	// FenceEpoch is the epoch of the last flush (flush_all, or that of a prefix) or consistency mode

@@ -29,7 +29,7 @@
 // A query sends one request to each reachable node, which returns candidates from its local indexes.
 // Each bucket needs as many responses as for a listing (queryQuorum). The Lister then reads each
 // candidate and tests the conditions on its value. A query that is too broad scans all keys instead.
-// A listing that finds few keys continues as a query without conditions.
+// A keys-only listing that finds few keys can continue as a query without conditions (sparse.go).
 //
 // # Invariants
 //
