@@ -10,7 +10,7 @@ import (
 )
 
 // A script that ignores the replies to its commands only computes a list of commands. It may therefore
-// use several keys wherever a transaction may.
+// use several keys wherever a transaction may. This applies only to EVAL and EVALSHA outside MULTI.
 //
 // The port runs the script once to collect that list, and plans the list like an EXEC (exec_plan.go). The
 // plan has parts, each on one record: a key, or the group of keys with one hash tag. Only each part is

@@ -57,8 +57,8 @@ func (s *Server) loadStats(section string) map[string]string {
 	return values
 }
 
-// RunInfo needs no permission, because libraries use INFO as a health check. It reveals only
-// memcached's plain stats and the names of refused commands.
+// RunInfo needs no permission, because libraries use INFO as a health check. It reveals memcached's plain
+// stats, the names of refused commands, and the Redis addresses of the Sentinel group.
 func (c *conn) RunInfo(args [][]byte) resp.Value {
 	c.PublishCounts()
 	clients, store := c.s.front.Stats(), c.s.loadStats("")

@@ -10,7 +10,7 @@ import (
 
 // The data path orders only the operations on one key. A lock needs more: the requests that it protects
 // must follow its acquisition and precede its release. A connection therefore runs its steps in stages,
-// one at a time. The steps of a stage run concurrently and share an fsync. They either use one record, or
+// one at a time. The steps of a stage run concurrently and can share an fsync. They either use one record, or
 // are all of one kind.
 //
 // A step produces one reply (steps.go). It runs a single operation, or a procedure: a command, script or
@@ -20,8 +20,8 @@ import (
 // Fast stages therefore share one write to the socket.
 const maxReplyDelay = time.Millisecond
 
-// stepKind identifies the steps that may overtake each other. The zero value stands for all reads and
-// unconditional changes of a value or TTL.
+// stepKind identifies the steps that may overtake each other. The zero value stands for the operations that
+// read, or that change a value or TTL unconditionally.
 type stepKind struct {
 	op        unkai.Kind // Of a delete or a conditional operation
 	procedure *procedure // An example of the calls

@@ -61,7 +61,7 @@ type watchedKey struct {
 }
 
 // procedure is a sequence of calls that takes effect on one record atomically. It may run several times.
-// Only its last run takes effect. A record holds one key, or a group of keys with the same hash tag. A
+// At most one run takes effect. A record holds one key, or a group of keys with the same hash tag. A
 // procedure either travels to the record's coordinator in a program (programs.go), or waits in a local
 // queue. Each cycle of a queue is one read and one conditional write (cycle.go).
 type procedure struct {

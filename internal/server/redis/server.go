@@ -16,15 +16,15 @@
 // cannot run it. The queue reads the item, applies the waiting procedures, and commits them with one
 // conditional write (cycle.go).
 //
-// A command with keys in several records runs as one step per key, and its replies are merged. MSET, RENAME
+// A command with keys in several records runs as one step per key, if its replies can be merged. MSET, RENAME
 // and transactions on several records require Settings.NonAtomic or a cache namespace.
 //
 // # Invariants
 //
 //   - A connection's steps on one record take effect in order. Its stages run one at a time.
-//   - A procedure takes effect at most once. It runs again only after a result that shows no effect.
-//   - A failure is the reply to the whole request. It is never an element of an array, where client
-//     libraries would treat it as a miss.
+//   - A procedure takes effect at most once. The port submits it again only after a result that shows no effect.
+//   - A failure (NOTAPPLIED or INDOUBT) is the reply to the whole request. It is never an element of an
+//     array, where client libraries would treat it as a miss.
 //   - Queued commands and unsent replies count against the frontend's account.
 //
 // # Goroutines and locks

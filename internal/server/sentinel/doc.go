@@ -19,7 +19,7 @@
 //
 // # Invariants
 //
-//   - The master follows from the offers and from reachability. Nothing is stored.
+//   - The master follows from the offers, reachability and the previous master. Nothing is persisted.
 //   - An offer is valid only for the process that made it, and only while that stays reachable.
 //   - A subscriber gets a message only after the confirmation of its subscription. A slow subscriber
 //     skips to the latest view, so no messages queue up.

@@ -12,9 +12,10 @@ import (
 	"unkai/internal/server/redis"
 )
 
-// A multiplexer of StackExchange.Redis connects to the master and to all replicas, and reads each role once
-// per connection. If it sees two masters, it alternates between them and reorders its commands. The nodes
-// therefore tell only one of its connections that it has a master, and close a connection whose role is outdated.
+// Under Sentinel, a multiplexer of StackExchange.Redis connects to the master and to all replicas, and reads
+// each role once per connection. If it sees two masters, it alternates between them and reorders its
+// commands. The nodes therefore tell only one of its connections that it has a master, and close a connection
+// whose role is outdated.
 //
 // A multiplexer is one client object of that library. The master is only the node to which Sentinel sends
 // clients, and a view is this node's snapshot of that choice (view.go).

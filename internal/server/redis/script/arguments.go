@@ -3,7 +3,7 @@ package script
 import "fmt"
 
 // arguments are the values passed to a function. The typed accessors throw Lua's usual errors. Every
-// function of the Lua library (lib_*.go) reads its arguments through them.
+// function of the Lua library (lib_*.go) receives its arguments in this form.
 type arguments struct {
 	m      *machine
 	callee *function
