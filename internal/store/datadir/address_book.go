@@ -34,7 +34,7 @@ type AddressBook struct {
 }
 
 // Address is a node's announcement of its address. The one with the latest AnnouncedAt wins.
-// AnnouncedAt increases at every start of the node and while it runs.
+// AnnouncedAt increases with each announcement, even across restarts.
 type Address struct {
 	Peer        string `json:"peer"`
 	AnnouncedAt int64  `json:"told"` // milliseconds since 1970, by that node's clock

@@ -23,7 +23,8 @@ type GenerationStore interface {
 	SetGeneration(uint64) error
 }
 
-// Set writes the generation to the store and then to the file, so an intact store is never behind.
+// Set writes the generation to the store and then to the file, so a crash in between does not leave the store
+// behind. A power failure under a weak sync policy can; see disk.Config.MinGeneration.
 func (f GenerationFile) Set(store GenerationStore, n uint64) error {
 	if err := store.SetGeneration(n); err != nil {
 		return err
