@@ -151,7 +151,7 @@ func (t *tableReader) decodeVersions(d *colblk.BlockDecoder) []Version {
 			delete(t.losses, t)
 		}
 		if !bytes.Equal(key, t.lastKey) && t.containsKey(key) {
-			// Only the manifest has the sequence number of an ingested table.
+			// The sequence number of an ingested table is in the manifest or a WAL, and not in its file.
 			v := Version{Key: key, SeqNum: max(uint64(trailer.SeqNum()), t.MinSeqNum), kind: trailer.Kind(), value: values.At(row)}
 			if isExternal.At(row) {
 				v.table = t

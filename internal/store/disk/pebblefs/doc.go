@@ -7,7 +7,7 @@
 //
 //   - A critical file is one whose I/O errors Pebble cannot survive: the store's directory and every
 //     file in it except SSTables and blob files.
-//   - The store has failed after an error on a critical file. Nothing reaches the disk from then on.
+//   - The store fails after an error on a critical file, among other causes. Guard then discards all changes.
 //   - A placeholder stands for a file that was not created because the store has failed.
 //   - The ballast is a set of files that only occupy space. A write that finds the disk full deletes one.
 //   - A spare WAL is an obsolete write-ahead log that Pebble keeps for recycling.

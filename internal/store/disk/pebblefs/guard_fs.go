@@ -16,11 +16,11 @@ import (
 
 // Guard is the file system that Pebble uses.
 //
-// Pebble exits the process if it cannot write its WAL or manifest, and that cannot be intercepted.
+// Pebble treats a failed write to its WAL or manifest as fatal.
 // Guard therefore hides such errors. The first one fails the store. From then on, every change
 // appears to succeed but does not reach the disk. This is safe because a failed store acknowledges
 // nothing, and it lets Pebble close normally. SSTable errors are passed on, because Pebble retries
-// with a new file.
+// with a new file. Package disk decides which of those fail the store (onBackgroundError).
 //
 // Guard also implements the sync policy (walFile) and throttles background work (ThrottleTables).
 type Guard struct {

@@ -9,7 +9,8 @@ import (
 )
 
 // A write that finds the disk full deletes files of the Ballast, which only occupy space, and tries
-// again. The WAL, the manifest and flushes may use all of the ballast. Compactions must leave a part.
+// again. The WAL, the manifest and flushes may use all of the ballast. Compactions must leave a part, except
+// to finish a blob file (blobWriter).
 //
 // A critical file is one whose I/O errors Pebble cannot survive, such as a WAL or the manifest; see
 // Guard.isCritical.

@@ -99,7 +99,7 @@ func (s *WALSet) SyncLoop(interval time.Duration, done <-chan struct{}) {
 }
 
 // walFile is an open WAL file. With Guard.SkipsSyncs it ignores Pebble's sync
-// calls, and fsyncs only periodically or when it is closed. Pebble still writes every group to the
+// calls, and fsyncs only in WALSet.SyncAll or when it is closed. Pebble still writes every group to the
 // OS, so a process crash loses nothing.
 type walFile struct {
 	guardFile
