@@ -35,8 +35,8 @@ func (t *bucketTable) hasMetadata(b unkai.Bucket) bool {
 	return t.minBallots[b].Load() != 0 || t.watermarks[b].Load() != nil
 }
 
-// A stored watermark is an 8-byte counter and a 2-byte seat, followed by a checksum. A store
-// without always-writable keys has none.
+// A stored watermark is an 8-byte counter and a 2-byte seat, followed by a checksum. A store has none until
+// always-writable keys are used.
 // A seat is the proposer ID within a ballot; see unkai.Seat.
 const watermarkSize = 8 + 2
 

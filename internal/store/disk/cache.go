@@ -29,7 +29,7 @@ import (
 //	1  flags
 //	   key, record
 //
-// A large record consists of a header and a body, which holds the value (split.go). An entry may lack the
+// A split record consists of a header and a body, which holds the value (split.go). An entry may lack the
 // body.
 type cache struct {
 	memory []byte   // Backs index and ring

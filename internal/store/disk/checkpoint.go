@@ -15,8 +15,8 @@ import (
 // the start after a graceful shutdown a scan; see docs/decisions/starts.md.
 //
 // A checkpoint has two parts: its data in checkpointFile, and a seal under checkpointKey. The seal
-// holds the store's generation and the SHA-256 hash of the data, and is the last write before the
-// store is closed. The checkpoint is used only if both parts match:
+// holds the store's generation and the SHA-256 hash of the data, and follows the node's last change of a
+// record. The checkpoint is used only if both parts match:
 //
 //   - Every release advances the generation when it starts, which invalidates the seal. Releases up
 //     to 0.2.0 ignore both parts.

@@ -10,7 +10,7 @@ import (
 )
 
 // Discard deletes a closed store, which may be damaged, and its synced file. It keeps the directory,
-// which may be a mount point, and the files that Salvage has set aside.
+// which may be a mount point, and the files that Salvage and SetAside have set aside.
 // Afterwards, Open creates a new store if cfg.MinGeneration is 0.
 //
 // After a crash, the store is intact, damaged or deleted. It never opens with a part of its data.

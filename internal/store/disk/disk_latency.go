@@ -15,7 +15,7 @@ const (
 	// minProbeGap is how long after a commit ProbeDisk does nothing. A recent commit has already measured the
 	// disk.
 	minProbeGap = 40 * time.Millisecond
-	// The disk limits the store after minSlowCommits slow commits. A lack of CPU time delays only some.
+	// The disk limits the store after minSlowCommits slow commits in a row. A lack of CPU time delays only some.
 	slowCommit     = 10 * time.Millisecond
 	minSlowCommits = 16
 )

@@ -11,7 +11,7 @@
 //   - A write is applied once readers can see it. It is pending until it is durable: first queued,
 //     and then in flight while the committer writes it.
 //   - A commit group is the set of writes that share one Pebble batch and one fsync.
-//   - An eager write is one without store.Write.LazySync. A client waits for it.
+//   - An eager write is one without store.Write.LazySync. It wakes the committer at once.
 //   - A shard is one of 64 parts of the key space, with its own lock, write buffers and cache.
 //   - A write buffer holds pending writes. Each shard has one for queued writes and one for those in flight.
 //   - The memory tier is everything in front of Pebble: the shards and the runs.
@@ -58,13 +58,13 @@
 //     to 50 ms, or up to a second at full pressure.
 //  4. compactionBacklog.paceCommit (write_pacing.go) sleeps while level 0 is deep, for at most 250 ms.
 //
-// The fourth also applies to the batches of runExclusive. In addition, a write with LazySync wakes the
-// committer only after 5 ms (lazy_sync.go). That does not delay any other write.
+// The fourth also applies to the batches of runExclusive. In addition, a write with LazySync may wait 5 ms
+// before it wakes the committer (lazy_sync.go). That does not delay any other write.
 //
 // # Invariants
 //
 //   - Record counts, due index entries and the minimum ballots of purges are written in the same
-//     batch as the records, so they are exact after a crash.
+//     batch as the records, so a crash cannot separate them.
 //   - A body is written and deleted in the same batch as a header. A header in the memory tier
 //     lacks its body only if Pebble has that body.
 //   - Open changes no file of a store that may lack a synced write. See inspectStore and position.

@@ -78,9 +78,9 @@ type dueAddition struct {
 	due    int64
 }
 
-// dueHead is a lower bound on the expiration times in a bucket's index. Pebble keeps the deletion
-// markers of expired entries until a compaction reaches them. A scan starts at the bound, so it
-// steps over each marker only once.
+// dueHead is a lower bound on the expiration times of a bucket's entries, except the recent ones in memory.
+// Pebble keeps the deletion markers of expired entries until a compaction reaches them. A scan starts at the
+// bound, so it steps over each marker only once.
 type dueHead struct {
 	mu      sync.Mutex
 	bound   int64 // No entry in Pebble expires earlier

@@ -14,9 +14,10 @@ import (
 	"unkai/internal/store"
 )
 
-// This file repairs the due index, which lists keys by expiration time (see due.go). A backfill reads
-// all records of a bucket and adds their entries. It is needed after release 0.2.0 or earlier has
-// opened the store, and after corruption. An orphan is an entry that does not match its record.
+// This file repairs the due index, which lists keys by the time at which they expire or need a purge (see
+// due.go). A backfill reads all records of a bucket and adds their entries. It is needed after release 0.2.0
+// or earlier has opened the store, and after corruption. An orphan is an entry that does not match its
+// record.
 
 // dueState is the stored state of the due index: an 8-byte generation, a 4-byte bucket count, a
 // 4-byte epoch and a checksum.

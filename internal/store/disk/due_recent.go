@@ -30,8 +30,8 @@ const (
 )
 
 // recentDue keeps those entries of the due index (see due.go) in memory that are due soon. In Pebble,
-// they would take four of the seven memtable inserts of a short-lived key. A commit group persists all
-// its new entries in one Pebble value, a page, which only Open reads. The page is deleted after the
+// they would take four of the seven memtable inserts of a short-lived key. A commit group persists the
+// entries that it adds here in one Pebble value, a page, which only Open reads. The page is deleted after the
 // last of its entries.
 //
 // The due index lists keys by the time at which they expire or need a purge. A commit group is the set of

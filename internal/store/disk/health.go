@@ -71,8 +71,7 @@ func (l pebbleLogger) Errorf(format string, args ...any) {
 }
 
 // Fatalf must not return. pebblefs.Guard intercepts disk errors, so only Pebble's internal errors get
-// here. Goexit runs the deferred calls, which release Pebble's locks. Pebble is not used
-// afterwards.
+// here. Goexit runs the deferred calls, which release Pebble's locks. Engine.Close then does not close Pebble.
 func (l pebbleLogger) Fatalf(format string, args ...any) {
 	l.pebbleStuck.Store(true)
 	l.fail(fmt.Errorf(format, args...))

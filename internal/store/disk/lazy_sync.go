@@ -6,7 +6,7 @@ import (
 )
 
 // No client waits for a write with store.Write.LazySync, such as an extra copy of an always-writable key.
-// Such a write does not wake the committer, which is the goroutine that writes and fsyncs the batches. It
+// Such a write normally does not wake the committer, which is the goroutine that writes and fsyncs the batches. It
 // arms a timer instead, and shares the fsync of any write that arrives in the meantime.
 
 // lazySyncDelay is how long a LazySync write may wait to share an fsync with other writes. A

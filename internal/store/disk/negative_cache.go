@@ -3,7 +3,7 @@ package disk
 import "bytes"
 
 // negativeCache holds the keys of a shard that were recently not found in Pebble. A new key is
-// looked up three times before it is written, and a client's miss is usually followed by a set.
+// usually looked up several times before it is written, and a client's miss is usually followed by a set.
 //
 // A key is added only if no write to it was applied since the lookup started, and any write removes
 // it. The shard's lock guards the cache.

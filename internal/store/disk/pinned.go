@@ -9,8 +9,8 @@ import (
 )
 
 // A compaction keeps a replaced value while an open snapshot can read it. Such a value is pinned.
-// Pebble rewrites an SSTable in the last level only when a newer key overlaps it, even in a manual
-// compaction. A store without writes would therefore keep its pinned values forever.
+// Pebble normally rewrites an SSTable in the last level only when a newer key overlaps it, even in a manual
+// compaction. A store without writes could therefore keep its pinned values forever.
 
 // A trigger is a Pebble tombstone whose only purpose is to overlap such an SSTable. Its key ends with
 // triggerPadding, which is longer than any stored key, so a trigger deletes nothing.

@@ -88,7 +88,7 @@ type reclaimer struct {
 func (r *reclaimer) requestRewritePass() { r.passWanted.Store(true) }
 
 // reclaimSpace starts the work that turns garbage into free space. It runs after each space sample.
-// Pebble compacts only when its levels grow, which they do not while the store is idle or full, or
+// Pebble compacts mainly when its levels grow, which they do not while the store is idle or full, or
 // when small tombstones replace large values.
 func (r *reclaimer) reclaimSpace() {
 	if r.space.full.Load() && r.space.hasDeletes.Swap(false) {

@@ -43,8 +43,8 @@ type SalvageReport struct {
 // are lost gets an older one. It can be repeated after a crash. Index entries may be lost, so the
 // caller must first mark the secondary indexes as not built.
 //
-// A store that only lacks its last writes is accepted in place. Any other damage needs free space for
-// a copy of the records.
+// A store that only lacks its last writes is normally accepted in place (isSalvageableInPlace). Any other
+// damage needs free space for a copy of the records.
 func Salvage(cfg Config) (SalvageReport, error) { return runSalvager(cfg, false) }
 
 // Rebuild is like Salvage, but copies the records even if Open accepts the store. That removes the
