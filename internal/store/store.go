@@ -84,7 +84,7 @@ type Record struct {
 	Tombstone bool
 	Item      unkai.Item
 	// CausalMeta holds the causal context and the siblings of an always-writable key. It is empty
-	// for a strong key, and opaque to engines.
+	// for a strong key. Engines store it unchanged, but the record's DueTime depends on its content.
 	//
 	// If it is set, Ballot is the newest merged change and Promise is a checksum of all merged
 	// changes, so Promise can have any value. A write that is conditional on both therefore
@@ -125,8 +125,8 @@ type Write struct {
 	// ForceSync makes a Barrier without a key fsync under every sync policy. It is for state on whose
 	// account another node deletes data.
 	ForceSync bool
-	// UseReserve lets the write use part of the space that a full store keeps for deletes. It is for
-	// consensus rounds that reads and deletes depend on.
+	// UseReserve lets the write use part of the space that a full store keeps for deletes. It is mainly for
+	// consensus rounds that reads and deletes depend on. Touches and recovery also use it.
 	UseReserve bool
 	// Callback is called once, from any goroutine, possibly before Engine.Write returns. It must
 	// not block.
@@ -209,7 +209,7 @@ type Engine interface {
 	// Scan yields every record of a bucket, including tombstones, in an unspecified order. A key
 	// that has a record throughout the scan is yielded exactly once. An entry is valid only during
 	// the call to yield, and no lock is held during that call. A corrupt record is yielded with
-	// ErrCorrupt and its stored key and hash, which may also be corrupt.
+	// ErrCorrupt and its stored key and hash, which may also be corrupt or missing.
 	Scan(b unkai.Bucket) iter.Seq2[Entry, error]
 
 	// ScanRanges is like Scan, but yields only the records in the ranges, ordered by hash and key.
@@ -251,15 +251,15 @@ type Engine interface {
 	RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error
 
 	// Purge removes a key's record if it still has the given ballot. In the same durable step it
-	// raises the bucket's minimum ballot to the record's promise, so the promise outlives the
-	// record. It returns ErrConflict if the record has changed or does not exist.
+	// raises the bucket's minimum ballot to the record's promise, so the promise outlives the record. It returns
+	// ErrConflict if the record has another ballot or does not exist.
 	//
 	// With ballot 0, Purge removes a promise-only record or a corrupt record. A corrupt record's
-	// promise is unknown, so the minimum ballot is unchanged and the caller has the same obligation
-	// as with Write.ReplaceCorrupt. Corruption that cannot be attributed to the key remains, and
-	// still causes ErrCorrupt.
+	// promise may be unknown, so the minimum ballot need not rise and the caller has the same obligation as with
+	// Write.ReplaceCorrupt. Corruption that cannot be attributed to the key remains, and still causes
+	// ErrCorrupt.
 	//
-	// Purge never removes a record with causal metadata, whose Promise is not a real promise.
+	// Purge never removes an intact record with causal metadata, whose Promise is not a real promise.
 	Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error
 
 	// PurgeEventual durably removes a key's record if it has causal metadata and still has the

@@ -9,10 +9,10 @@ import (
 	"unkai/internal/store"
 )
 
-// Every write and purge goes through applyWrite. Under the lock of its key's shard, it reads the state of
-// the old record (replace.go), and checks the write's condition and the free space. It then adds the new
-// record to the shard's write buffer, where reads see it. The committer later writes the buffer to Pebble
-// and runs the callback (commit.go).
+// Writes and purges of single records go through applyWrite. WriteNew has its own path (bulk.go). Under the
+// lock of the key's shard, applyWrite reads the state of the old record (replace.go), and checks the write's
+// condition and the free space. It then adds the new record to the shard's write buffer, where reads see it.
+// The committer later writes the buffer to Pebble and runs the callback (commit.go).
 //
 // Terms are a record's entries in the secondary indexes. Its due entry tells the sweeper when to expire or
 // purge it. No client waits for a lazy write, so the committer may delay it to share an fsync.

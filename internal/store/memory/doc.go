@@ -15,17 +15,18 @@
 //   - A tag is the 31 bits of a key's hash that follow the bits of its bucket and partition.
 //   - A payload is a record's value followed by its causal metadata.
 //   - A header is a record's own slot. It includes the payload, unless that is fragmented.
-//   - A pin keeps a partition's slots unchanged for a reader without the lock. To release a slot is to
+//   - A pin keeps a partition's records in their slots for a reader without the lock. To release a slot is to
 //     free it once no pin protects it.
 //
 // # Invariants
 //
 //   - Records have checksums, and hash table entries have a parity bit. A lookup that is affected
 //     by corruption returns store.ErrCorrupt and never reports the key as absent.
-//   - Part of the memory limit is reserved for deletes and repairs, so a full store can shrink.
-//     Deletes and some rewrites may also exceed the limit (pool.go).
+//   - Part of the memory limit is reserved for deletes and store.Write.UseReserve, so a full store can
+//     shrink. Deletes and some rewrites may also exceed the limit (pool.go).
 //   - Scans, snapshots and reads of long values copy data without the shard's lock. They pin the
-//     partition first (pins.go), which keeps its slots from being overwritten or reused.
+//     partition first (pins.go), which keeps its records from being overwritten and its slots from being
+//     reused.
 //
 // # Locking
 //

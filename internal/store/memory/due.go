@@ -19,7 +19,7 @@ import (
 
 // dueSummary is a partition's due index. It divides the tags into a power of two of equal ranges
 // with about recordsPerCell records each, and has one cell per range. It is nil until the partition
-// gets a record that is due.
+// gets a record with a due time.
 //
 // A cell holds only lower bounds. A write lowers them, and a scan that reads the cell's records
 // makes them exact. The index therefore takes under a byte per record, and a write to a full store

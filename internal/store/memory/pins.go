@@ -11,8 +11,8 @@ import (
 // this file.
 
 // pinSet protects a partition's records and tables for readers that do not hold the lock. While a
-// pin exists, no slot is overwritten in place. A released slot is freed only after all pins that
-// predate its release are gone.
+// pin exists, no record is overwritten in place. A table still changes in place unless a snapshot shares it.
+// A released slot is freed only after all pins that predate its release are gone.
 type pinSet struct {
 	nextID   uint64
 	active   []uint64       // IDs of the current pins

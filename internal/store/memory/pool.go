@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// All memory for records and indexes comes from one pagePool. Each shard takes pages from it and divides
-// them into slots (slab.go). Ordinary writes cannot use the last 128th of the limit, which is the reserve.
-// Deletes and repairs thus still work in a full store.
+// The memory for records, hash tables and secondary index entries comes from one pagePool. Each shard takes
+// pages from it and divides them into slots (slab.go). Ordinary writes cannot use the last 128th of the
+// limit, which is the reserve. Deletes and writes with store.Write.UseReserve thus still work in a full store.
 
 const (
 	pageSize     = 64 << 10 // the unit in which memory moves between shards and size classes

@@ -15,9 +15,9 @@ import (
 // split into fragments. The record's terms, which are its keys in the secondary indexes, are inserted under
 // the same lock. doc.go defines the other terms.
 //
-// A slot is a piece of a shard's memory (slab.go). A reader without the lock pins a partition, and its slots
-// must then not be overwritten (pins.go). The reserve is the part of the memory limit that is kept for deletes
-// and repairs (pool.go). A write that gets no memory fails with store.ErrFull.
+// A slot is a piece of a shard's memory (slab.go). A reader without the lock pins a partition, and its
+// records must then not be overwritten (pins.go). The reserve is the part of the memory limit that is kept
+// for deletes and store.Write.UseReserve (pool.go). A write that gets no memory fails with store.ErrFull.
 
 // Write implements store.Engine. It runs the callback before it returns.
 func (e *Engine) Write(w *store.Write) {

@@ -11,8 +11,8 @@ import (
 )
 
 // This file holds the conformance tests for the records of always-writable keys. Such a record has causal
-// metadata, which an engine stores as opaque bytes, and its Promise is not a Paxos promise. A watermark is
-// a per-bucket value below which their tombstones may be purged. Run (storetest.go) runs the tests on each
+// metadata, which an engine stores unchanged, and its Promise is not a Paxos promise. A watermark is a
+// per-bucket value below which their tombstones may be purged. Run (storetest.go) runs the tests on each
 // engine.
 
 // causalRecord returns a record with causal metadata, whose promise may be any number.
