@@ -20,7 +20,8 @@ import (
 
 // bus is the event scheduler. It waits until all goroutines are blocked, sorts the newly submitted
 // events by content, lets the seed choose when each occurs, and runs the next event. A seed
-// therefore determines the run, except for node timers that fire at the same instant.
+// therefore determines the run, except for the Go runtime's own random choices (see
+// internal/test/sim/seeded).
 type bus struct {
 	mu      sync.Mutex
 	pending []*event    // Submitted but not yet scheduled

@@ -12,8 +12,9 @@
 //
 // The caller then checks Result.History for linearizability.
 //
-// Faults stay within the cluster's fault tolerance, unless Config.LoseQuorum or Config.Disaster is set. A
-// fault that destroys a replica occurs only after earlier losses have been repaired.
+// Random faults may remove a quorum for a while, or crash all nodes. However, they destroy a replica only
+// after earlier losses have been repaired. Config.LoseQuorum and Config.Disaster destroy more replicas than
+// the cluster tolerates.
 //
 // # Goroutines
 //

@@ -12,7 +12,7 @@ import (
 	"unkai/internal/store"
 )
 
-// cartPrefix is the prefix of always-writable keys.
+// cartPrefix is the prefix of the always-writable namespace that Config.EventualW creates.
 const cartPrefix = "cart:"
 
 // now returns the simulated time without skew. synctest starts in 2000. With always-writable keys

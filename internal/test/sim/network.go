@@ -23,7 +23,7 @@ type NetworkFaults struct {
 }
 
 // endpoint is the peer.Network of one boot of a node. Only the bus goroutine may call its
-// unexported methods.
+// unexported methods, except register.
 type endpoint struct {
 	sim      *Simulation
 	host     *host
