@@ -15,7 +15,8 @@ import (
 )
 
 // A shared server also holds an application's keys. A run on such a server gives its keys a unique
-// prefix and a TTL, and deletes them at the end. A key is that prefix and a decimal key ID.
+// prefix and a TTL, and deletes them at the end. With Workload.KeepKeys, runs share a prefix and leave their
+// keys to expire. A key is the prefix and a decimal key ID.
 
 const (
 	// keyMarker follows Workload.Prefix in every key on a shared server.

@@ -2,7 +2,7 @@
 // [Comparison] starts Unkai and memcached and measures both under the same load.
 //
 // A run opens all connections, optionally sets every key once, warms up and measures. On a shared
-// server it then deletes its keys.
+// server it then deletes its keys, unless Workload.KeepKeys is set.
 //
 // In a closed loop, a connection sends its next batch as soon as it has all replies. In an open
 // loop, requests are due at a fixed rate, and latency is measured from the due time. This avoids
