@@ -52,8 +52,8 @@ type Op struct {
 	Key   []byte
 	Value []byte
 
-	// Expiry is the expiration time of the stored item. Get, Increment, Decrement and Delete apply it only
-	// with Retouch. A client.Backend also accepts a negative value, which is a TTL.
+	// Expiry is the expiration time of the stored item. Get, Increment, Decrement and Delete apply it only with
+	// Retouch. Append and Prepend ignore it. A client.Backend also accepts a negative value, which is a TTL.
 	Expiry int64
 
 	// Delta is the operand of Increment and Decrement. With WholeGroup, it can hold a groupcmd.LayoutDigest.
@@ -64,8 +64,9 @@ type Op struct {
 
 	// Conditions.
 
-	// Compare makes a write a compare-and-swap: it applies only if the item's CAS unique equals
-	// CAS. For a Get, Compare means that the client already has the value with that CAS unique.
+	// Compare makes a write a compare-and-swap: it applies only if the item's CAS unique equals CAS. Add and
+	// Touch ignore it. Append, Prepend, Increment and Decrement ignore it if CAS is 0. For a Get, Compare means
+	// that the client already has the value with that CAS unique.
 	Compare bool
 	CAS     uint64
 
@@ -122,8 +123,8 @@ type Op struct {
 	Recache     int64
 	RecacheLast bool
 
-	// Meta marks a Get from the meta protocol. Only such a Get can win the right to recache a stale
-	// item.
+	// Meta marks a Get from the meta protocol. Only such a Get can win the right to recache an existing item. It
+	// also ignores a namespace's default of returning siblings.
 	Meta bool
 
 	// The form of values and results.
@@ -236,11 +237,11 @@ type Result struct {
 	HasKnownValue bool
 	// Flushed is true if the key had an item that a flush_all invalidated.
 	Flushed bool
-	// Item is the item that a Get found, or the item after a write. Item.Value is set only for a
-	// Get, and is valid only until the batch is reused.
+	// Item is the item that a Get found, or the item after a write. Item.Value holds a Get's value or a
+	// Program's output, and is valid only until the batch is reused.
 	Item Item
-	// Siblings are the versions that conflict with Item, if Op.Siblings was set. Their values are
-	// valid as long as Item.Value. After a write with Op.Beside they have no values.
+	// Siblings are the versions that conflict with Item, if Op.Siblings or the key's namespace requests them.
+	// Their values are valid as long as Item.Value. After a write with Op.Beside they have no values.
 	Siblings []Item
 	// Size is the size of the item's value in bytes, even if the value is omitted. It is undefined
 	// after a Touch or a Delete.

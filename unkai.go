@@ -61,10 +61,10 @@ type Bucket uint16
 // one. Zero is never assigned.
 type Seat uint16
 
-// Ballot is a Paxos proposal number, which orders all changes to one key. The upper 48 bits are a
-// counter and the lower 16 are the coordinator's Seat. Two coordinators therefore never use the
-// same ballot, and a coordinator never reuses a ballot for the same key. Zero sorts before every
-// real ballot.
+// Ballot is a Paxos proposal number. The versions of a strong key are ordered by epoch, and then by ballot.
+// The upper 48 bits are a counter and the lower 16 are the coordinator's Seat. Two coordinators therefore
+// never use the same ballot, and a coordinator never reuses a ballot for the same key. Zero sorts before
+// every real ballot.
 type Ballot uint64
 
 // MakeBallot returns the ballot with the given counter and seat.
