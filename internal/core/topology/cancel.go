@@ -8,7 +8,8 @@ import (
 	"unkai"
 )
 
-// A job migrates buckets after a change of the cluster's nodes (job.go). An operator can cancel any job.
+// A job migrates buckets after a change of the cluster's nodes (job.go). An operator can cancel a job, unless
+// that would leave no attached node or too few live managers.
 // The leader cancels an automatic one if a node that should receive buckets stays unresponsive, or if the
 // dead node that the job replaces returns. A bucket has switched once its new replicas serve its reads; see
 // ReplicaSet.
@@ -19,8 +20,8 @@ import (
 
 // CancelJob cancels the running job. Buckets that have not switched to their new replicas stay on
 // the old ones. Buckets that have switched stay on the new ones, which hold the writes accepted
-// since. The job's nodes return to their earlier state, except that a node that now holds buckets
-// stays attached, with less than its share. See Apply for dead.
+// since. Each of the job's nodes becomes Attached if a replica set includes it, and otherwise Recognised. It may
+// hold less than its share. See Apply for dead.
 //
 // Dropping a joining set loses nothing. While a bucket has one, every prepare and accept still
 // needs a quorum of the current set. The current set is therefore a complete register, and the
@@ -117,9 +118,9 @@ func (t *JobTable) AutoCancelTimeout() int64 {
 	return min(t.AutoReplaceAfter, maxAutoCancelTimeout)
 }
 
-// AwaitedNodes returns the nodes whose failure would block the running job. These are the new
-// replicas of migrating and queued buckets. When only deferred buckets are left, they also include
-// the attached nodes that must delete old copies before they can receive more.
+// AwaitedNodes returns the receiving nodes for which the running job waits. These are the new replicas of
+// migrating and queued buckets. When only deferred buckets are left, they also include the attached nodes that
+// must delete old copies before they can receive more.
 func (t *Topology) AwaitedNodes() (out []unkai.NodeID) {
 	if t.Job == nil {
 		return nil

@@ -10,9 +10,9 @@ import (
 	"unkai/internal/core/ring"
 )
 
-// This file turns an operator's change of the nodes into bucket migrations. Apply updates the nodes'
-// states, computes the placement that the buckets should have, and gives each bucket that differs a joining
-// set (see ReplicaSet). StartJob and Plan both call it. migration.go takes the buckets through the
+// This file turns a Change, from an operator or from the cluster itself, into bucket migrations. Apply updates
+// the nodes' states, computes the placement that the buckets should have, and gives each bucket that differs a
+// joining set (see ReplicaSet). StartJob and Plan both call it. migration.go takes the buckets through the
 // remaining steps.
 //
 // An Attached node is to hold buckets, and a Recognised one is a member without any. The managers are the

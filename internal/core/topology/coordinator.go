@@ -7,7 +7,8 @@ import (
 
 // Coordinator returns the first node in the key's order of coordinators for which usable is true, or
 // 0 if there is none. The order holds the route's current replicas, starting with those in the key's
-// home zone. It depends only on the topology, so all routers fail over to the same node.
+// home zone. It depends only on the topology, so routers that agree on usable choose the same node. The keys of a
+// local namespace have one order per zone instead (Place.IsLocal).
 func (v *View) Coordinator(p Place, usable func(unkai.NodeID) bool) unkai.NodeID {
 	return v.CoordinatorInZone(v.HomeZone(p.Namespace), p.Route, usable)
 }

@@ -22,7 +22,8 @@
 //   - A node is recognised if it has joined but has no buckets, and attached once it is to hold its share.
 //   - A seat is the proposer ID of one incarnation of a node (see unkai.Seat). Replica sets refer to nodes
 //     by seat. A seat is active while a member has it. It is retired when that node is removed or loses
-//     its data, and then counts as a replica that is permanently down.
+//     its data, and then counts as a replica that is permanently down. A recovery gives its survivors new seats
+//     within the same incarnation.
 //   - A node's share is the number of bucket replicas that its weight entitles it to.
 //   - A leaving node is drained when no replica set includes it.
 //   - A bucket is deferred if its job must start its migration later (Job.HasDeferred).

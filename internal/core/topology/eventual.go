@@ -110,8 +110,9 @@ func (v *View) IsDrained(id unkai.NodeID) bool {
 	return !slices.ContainsFunc(v.routes, func(r *Route) bool { return slices.Contains(r.Members, id) })
 }
 
-// Fallbacks returns up to limit nodes that accept writes to a bucket's always-writable keys while
-// its replicas are unreachable (a sloppy quorum). It skips nodes for which isUsable is false.
+// Fallbacks returns up to limit nodes that stand in for the replicas of a bucket's always-writable keys (a sloppy
+// quorum). They store hints when a write lacks W copies, and coordinate when no replica is usable. Fallbacks
+// skips nodes for which isUsable is false.
 // Rendezvous hashing makes every node compute the same order.
 func (v *View) Fallbacks(b unkai.Bucket, limit int, isUsable func(unkai.NodeID) bool) (out []unkai.NodeID) {
 	type candidate struct {

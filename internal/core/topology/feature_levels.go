@@ -1,9 +1,9 @@
 package topology
 
 // This file lists every feature level. A feature level identifies the formats and messages that a
-// release can read. A release uses its new formats only after the cluster reaches their level, which
-// requires that all nodes run it and that an operator finishes the upgrade. Until then, any node can
-// be rolled back.
+// release can read. A release uses its new formats only after the cluster reaches their level. In an upgrade, all
+// nodes must first run the release, and an operator then raises the level. Until then, any node can be rolled
+// back. A new cluster starts at a level that its first nodes support.
 //
 // Code compares Features.FeatureLevel with the name of the feature that it needs, never with a number.
 // Levels are stored and sent, so a released feature never changes its level. The format number of a

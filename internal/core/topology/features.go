@@ -5,7 +5,7 @@ import "fmt"
 // Features reports which formats and messages all nodes understand. feature_levels.go lists the levels.
 // A node uses a new format only once the cluster has reached its level. Until then, nodes can be rolled back.
 type Features struct {
-	// RaisedLevel is the feature level, or 0 if it was never raised. Release 0.1.0 lacks this field.
+	// RaisedLevel is the feature level, or 0 for MinFeatureLevel. Release 0.1.0 lacks this field.
 	// It cannot be a member once the field is set, so it cannot drop it.
 	RaisedLevel int `json:"level,omitempty"`
 }

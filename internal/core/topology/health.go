@@ -14,8 +14,8 @@ import (
 // one key succeeds once W hold the same version. A write needs W of them, and during a migration also W of
 // the other set. Reading a value written during the migration may need the other set too.
 //
-// These rules apply to strong keys. Health describes always-writable keys only if the cluster has
-// no strong keys.
+// These rules apply to strong keys, with the cluster's R and W; see also NamespaceTolerances. Health describes
+// always-writable keys only if the cluster has no strong keys.
 type Health struct {
 	Writes, Reads Tolerance
 	// Zones are the named zones that have a live node.

@@ -12,8 +12,8 @@ import (
 // A node can miss a flush and keep accepting writes to always-writable keys in an earlier epoch. These
 // are late writes: they follow the flush in time, so the flush must not hide them. The node that
 // requests a flush therefore amends it with the seats that have missed it (causal.LateWrites), and
-// confirms it for the seats that know it (FlushTable.WriteBounds). See
-// docs/decisions/clearing-a-prefix.md.
+// confirms it for the seats that know it (FlushTable.WriteBounds). A delayed flush gets no confirmation, and
+// allows late writes from any seat. See docs/decisions/clearing-a-prefix.md.
 //
 // A flush starts a new epoch, and hides the values of earlier ones. A seat is a node's proposer ID, which each
 // of its writes carries. The bounds keep a value that an earlier flush has removed from counting as late.

@@ -47,7 +47,7 @@ func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 	return next, nil
 }
 
-// handleRetiredSeats ensures that no bucket waits for a retired seat:
+// handleRetiredSeats keeps buckets from waiting for a retired seat, where it can:
 //   - A joining or queued set with a retired seat might never have a quorum. It is dropped as in
 //     CancelJob, and the running job or the next change retries the migration.
 //   - If all current replicas are retired, there is nothing to copy, and the target set takes over.

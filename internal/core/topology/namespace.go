@@ -27,7 +27,8 @@ type NamespaceTable struct {
 
 // Namespace gives the keys with a prefix their own R, W and settings. A key belongs to the
 // namespace with the longest matching prefix, so the empty prefix is the default. Keys without a
-// namespace are strong and use the cluster's R and W.
+// namespace are strong and use the cluster's R and W. A strong namespace uses the cluster's quorums too, and a
+// higher W applies only to the acknowledgement of writes (MinWriteReplicas).
 type Namespace struct {
 	Prefix []byte `json:"prefix"`
 	R      int    `json:"r"`
@@ -94,7 +95,7 @@ func (t *NamespaceTable) DefaultNamespace() *Namespace {
 
 // setDefaultQuorum sets N, and R and W for keys that match no prefix. If those keys become
 // always-writable, it stores R and W in the default namespace and keeps majorities for future
-// strong namespaces. The default namespace keeps its settings.
+// strong namespaces. The default namespace keeps its NamespaceSettings.
 func (t *NamespaceTable) setDefaultQuorum(n, r, w int) {
 	def := Namespace{Prefix: []byte{}, R: r, W: w, ClusterQuorum: ModeOf(n, r, w) == Strong}
 	if prev := t.DefaultNamespace(); prev != nil {
@@ -289,9 +290,9 @@ type KeyCount struct {
 // CommitModeChange completes the pending mode change if every member has counted zero keys. After
 // ErrNamespaceNotEmpty the change can never succeed, and the caller must cancel it.
 //
-// A count is ignored if it predates the start of the change or the last bucket migration: a key
-// could have moved from a node that had not counted yet to one that had. Repair also copies keys,
-// but the source keeps them.
+// A count of zero is ignored if it predates the start of the change or the last bucket migration: a key could
+// have moved from a node that had not counted yet to one that had. Repair also copies keys, but the source keeps
+// them.
 func (t *Topology) CommitModeChange(counts []KeyCount) (Topology, error) {
 	ns := t.ChangingNamespace()
 	if ns == nil {

@@ -193,8 +193,8 @@ func (a *MigrationSize) addBucket(s *ReplicaSet, b unkai.Bucket, size func(unkai
 }
 
 // PickSender returns the replica that copies a bucket to its new replicas: the first one that is
-// up. The other replicas only check whether anything is left to copy. It returns false if none is
-// up.
+// up. It returns false if none is up. The other replicas copy only what is left afterwards. Between distant
+// zones, package transfer prefers a sender in a receiver's zone, which a Plan does not predict.
 func PickSender[M any](replicas []M, isUp func(M) bool) (sender M, ok bool) {
 	if i := slices.IndexFunc(replicas, isUp); i >= 0 {
 		return replicas[i], true

@@ -20,8 +20,8 @@ type Route struct {
 	// to other buckets does not disturb this one. Retiring a seat leaves it unchanged in 0.3.0 and
 	// earlier, and below SettingsLevel. A node must therefore also check that it is one of the Members.
 	Epoch unkai.Epoch
-	// ChangedEpoch is the epoch in which the replica set last changed. During a migration, only
-	// values accepted before it can be chosen without the other set.
+	// ChangedEpoch is the bucket's ReplicaSet.Epoch, which a flush does not raise. During a migration, only values
+	// accepted before it can be chosen without the other set.
 	ChangedEpoch unkai.Epoch
 	// Members lists the current replicas in order, followed by the nodes that are only in the
 	// joining or leaving set. A retired seat appears as 0.
@@ -100,8 +100,8 @@ type sealState struct {
 	setsDigest           uint64 // Sum of bucketDigest over all buckets
 }
 
-// sealFrom seals a topology that differs from prev only in the changed buckets. If prev is nil, it
-// processes all buckets.
+// sealFrom seals a topology whose replica sets differ from those of prev only in the changed buckets. If prev is
+// nil, it processes all buckets.
 func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket) error {
 	err := t.validate()
 	if err == nil {

@@ -43,7 +43,7 @@ type Placement struct {
 //
 // The lists hold seats. A seat is the proposer ID of a node, which gets a new one if it loses its data.
 type ReplicaSet struct {
-	// Epoch is the epoch in which the set's membership last changed.
+	// Epoch is the epoch in which the set's membership last changed, or in which RenewEpochs renewed it.
 	Epoch    unkai.Epoch  `json:"epoch"`
 	Replicas []unkai.Seat `json:"replicas"`
 	Joining  []unkai.Seat `json:"joining,omitempty"`
@@ -111,8 +111,8 @@ func (t *Topology) unseal() {
 	t.digest = 0
 }
 
-// SetQuorum changes N, R and W. Only a single-node cluster can do so, because in a larger one the
-// old and new quorums might not overlap.
+// SetQuorum changes N, R and W at once. It requires a single-node cluster, because in a larger one the old and
+// new quorums might not overlap. A larger cluster changes N with a job (KindReplicas).
 func (t *Topology) SetQuorum(n, r, w int) (Topology, error) {
 	if len(t.Nodes) > 1 {
 		return Topology{}, fmt.Errorf("topology: N:R:W are fixed once a second node has joined")
