@@ -33,7 +33,8 @@
 //  1. A ballot is used for one value. Each proposer has its own seat, and [Memory] covers its earlier ballots.
 //  2. A value that depends on its base is proposed at a ballot that a prepare quorum has promised, and the base
 //     is the newest value that this quorum had accepted (Lamport's P2c). start.go has the four shortcuts.
-//  3. A result is returned only if the value that it depends on is chosen.
+//  3. A result is returned only if the value that it depends on is chosen. The exception is a flushed attempt on
+//     a cache, which can count as stored and evicted (canEvict).
 //  4. The operations are applied again only if no attempt has taken effect (doubt.go).
 //  5. A record is judged by the topology in whose epoch it was requested.
 //

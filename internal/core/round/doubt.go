@@ -16,8 +16,8 @@ import (
 //   - survived: the newest value is that attempt, so the round completes it and returns its results; or
 //   - vanished: no client has seen it, so the round applies the operations again.
 //
-// If the round can prove neither, its writes are in doubt. The proofs are findSurvivor, isOutranked and
-// isUnseen.
+// If the round can prove neither, its writes are in doubt, unless canEvict applies. The proofs are findSurvivor,
+// isOutranked and isUnseen.
 
 // MaxAttempts is the most attempts that a round can have: one for each try, and one for the use of reserved space.
 const MaxAttempts = MaxTries + 2

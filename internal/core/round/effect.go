@@ -31,7 +31,8 @@ type Effect struct {
 	LacksValue bool
 	// Grows means that the item needs more space than its base.
 	Grows bool
-	// OnlyRemoves means that the operations have only removed data or changed TTLs, also within a group.
+	// OnlyRemoves means that the operations have only removed data or changed TTLs, also within a group. A Redis
+	// program that shortens the value counts as a removal.
 	// A group is the keys that have the same hash tag and share one record.
 	OnlyRemoves bool
 }

@@ -1,7 +1,7 @@
 package round
 
-// A round neither reads nor sends a value that its operations do not need. It only ever omits the value of its
-// local record:
+// If MayOmitValue holds, a round avoids reading and sending a value that its operations do not need. It only ever
+// omits the value of its local record:
 //
 //   - ReadLocal omits it if no operation depends on it.
 //   - A promise omits it if the replica holds the same version.
