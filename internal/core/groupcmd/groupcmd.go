@@ -7,7 +7,7 @@
 //
 //   - Every operation first removes the group's expired members. That counts as a change, so no client sees
 //     a miss before the removal is chosen.
-//   - Each member has its own CAS unique, which only a change of that member replaces.
+//   - Each member has its own CAS unique, which a change of another member does not replace.
 //   - The record expires with its last member, and is deleted with it.
 //   - An operation is applied only if it has the layout that the round's topology prescribes. A sender with
 //     another topology gets an error, never a wrong miss or a write that no later read finds.

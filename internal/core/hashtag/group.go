@@ -10,8 +10,8 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// This file defines the record of a group. A group is the keys that have the same hash tag (name.go). Its
-// one record holds the items of all those keys, which are its members.
+// This file defines the record of a group. A group is the keys that have the same scope and hash tag (name.go).
+// Its one record holds the items of all those keys, which are its members.
 
 // Flags are the client flags of a group's record.
 const Flags uint32 = 0x52475331 // "RGS1"

@@ -40,7 +40,7 @@ type Command struct {
 	// Arity is the length of a request. A negative number is a minimum, as in Redis.
 	Arity int
 	Keys  Keys
-	// Permission applies to the command's keys. A request for which ToOp succeeds needs only the
+	// Permission applies to the command's keys. A request with one key for which ToOp succeeds needs only the
 	// permission of that operation.
 	Permission access.Permission
 	Class      Class

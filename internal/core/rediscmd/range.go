@@ -7,9 +7,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements the Redis commands that select a range of a list or a sorted set, such as ZRANGE. A
-// range is given by position (rank), by score, or by the members' bytes (lex). It resolves to a span of
-// positions in a collection (collection.go).
+// This file resolves the ranges of Redis lists and sorted sets, and implements ZRANGE and its variants. A range
+// is given by position (rank), by score, or by the members' bytes (lex). It resolves to a span of positions in a
+// collection (collection.go).
 
 // rangeKind is the meaning of the two bounds of a range.
 type rangeKind uint8

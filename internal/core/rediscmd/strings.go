@@ -9,9 +9,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements the commands for Redis strings that take no options; string_options.go has SET. Each
-// run function is Command.Run for a row in table.go, and its args start with the command's name and the
-// key. All keys of such a request are equal, which is why runMGet repeats one value.
+// This file implements GET and other simple commands for Redis strings; string_options.go has SET and its
+// variants. Each run function is Command.Run for a row in table.go, and its args start with the command's name
+// and the key. All keys of such a request are equal, which is why runMGet repeats one value.
 
 func runGet(k *Key, _ [][]byte) resp.Value {
 	switch {

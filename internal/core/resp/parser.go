@@ -31,8 +31,8 @@ type Limits struct {
 	RequestLen int
 }
 
-// Parser splits a client's input into requests. It examines each byte at most twice, however the
-// input is split across calls.
+// Parser splits a client's input into requests. Its work is linear in the length of the input, however the input
+// is split across calls.
 type Parser struct {
 	Limits Limits
 

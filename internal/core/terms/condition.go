@@ -106,8 +106,8 @@ func parseCondition(text string) (c Condition, err error) {
 	return c, nil
 }
 
-// parseOperand returns the scalars that a value can mean: its JSON meaning and its literal text. So
-// 42 matches both 42 and "42", while a quoted value matches only the string.
+// parseOperand returns the scalars that a value can mean: its JSON meaning and its literal text. In an equality,
+// 42 therefore matches both 42 and "42", while a quoted value matches only the string.
 func parseOperand(value string) (out []scalar) {
 	b := []byte(value)
 	s, isJSON := parseLiteral(b)
