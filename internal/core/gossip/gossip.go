@@ -1,7 +1,7 @@
-// Package gossip implements SWIM-style failure detection for large clusters, at a cost per member
-// that does not grow with the cluster. Each member pings a few ring neighbours and gossips only
-// changes. The package is a pure state machine: the caller supplies the time, in milliseconds, and
-// randomness. See docs/decisions/failure-detection.md.
+// Package gossip implements SWIM-style failure detection for large clusters, at a rate of pings per member that
+// does not grow with the cluster. Each member pings a few ring neighbours and gossips only changes. The package
+// is a pure state machine: the caller supplies the time, in milliseconds, and randomness. See
+// docs/decisions/failure-detection.md.
 //
 // Each member holds a table with one Entry per member. An update is a changed entry, which the member
 // broadcasts to its targets. A member monitors its successors on the Ring, which are its neighbours. It
@@ -35,8 +35,8 @@ const (
 	refuteTimeout     = 1000 // a suspect that does not refute in time is declared dead
 
 	// Timeouts are multiplied by maxTimeoutFactor if this member's own step is more than
-	// maxStepDelay late, if nearly all its neighbours are missing, or if it has never had direct
-	// contact with the missing one.
+	// maxStepDelay late, if nearly all its neighbours are missing, or if the missing one has made no direct contact
+	// since its start or its last refutation.
 	// maxStepDelay is below disconnectTimeout and refuteTimeout, so a shorter stall cannot use up either.
 	maxTimeoutFactor = 8
 	maxStepDelay     = 500

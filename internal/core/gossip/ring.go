@@ -16,9 +16,8 @@ type Member struct {
 }
 
 // Ring lists the members in monitoring order. They are sorted by hash, with zones interleaved as
-// evenly as their sizes allow, so the survivors of a zone failure still monitor every node of that
-// zone. Zones are interleaved within arcs of the ring, so a join changes only some members'
-// neighbours.
+// evenly as their sizes allow, so that other zones monitor a zone's nodes where possible. Zones are interleaved
+// within arcs of the ring, so a join changes only some members' neighbours.
 type Ring []Member
 
 // minArcSize is the lowest average number of members in an arc. The number of arcs is a power of two, and

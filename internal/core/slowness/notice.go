@@ -7,8 +7,8 @@ import (
 	"unkai"
 )
 
-// A process measures only a few peers. It learns from notices which of the other nodes are slow or
-// overloaded. A notice travels in the Report of each probe, and expires unless its node repeats it.
+// A process measures only a few peers. It learns from notices which of the other nodes are slow, overloaded or
+// failing. A notice travels in the Report of each probe, and expires unless its node repeats it.
 
 const (
 	// maxNotices is half of the largest cluster. If more nodes are slow, none is an outlier.
