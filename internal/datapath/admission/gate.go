@@ -3,8 +3,8 @@
 // they cost anything. See docs/decisions/admission.md.
 //
 // A Gate has two lanes: one for the process's own clients, and one for operations that others forward.
-// Forwarded work never waits for work that is itself waiting for another node, so gates cannot
-// deadlock. Replica requests, heartbeats and background work pass no lane.
+// Forwarded work never waits for work that is itself waiting in another node's lane, so gates cannot deadlock.
+// Replica requests, heartbeats and background work pass no lane.
 //
 // A lane has a queue for each class of request, and serves the queues equally by cost. A long batch
 // runs in slices, and queues again for each.

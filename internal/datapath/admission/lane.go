@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// A batch that has waited for sliceAfter gets only its share of the limit, but at least minSliceUnits.
+	// A heavy batch that has waited for sliceAfter gets only its share of the limit, but at least minSliceUnits.
 	// One long pipeline would otherwise keep the other batches waiting.
 	sliceAfter    = 50 * time.Millisecond
 	minSliceUnits = 8
@@ -49,9 +49,9 @@ func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTi
 // Tickets wait in three queues: light, heavy and bulk (queue.go). docs/decisions/admission.md gives the
 // reasons for the rules and their values.
 //
-// A ticket is a request to run one slice. It is light for a few small operations, and heavy for a long batch or a
-// very large value. It is bulk for pipelined large writes while the process also serves small requests. A batch
-// that waits too long fails with ErrOverloaded (isLate).
+// A ticket is a request to run one slice. It is light for a few small operations, and heavy for a long batch, a
+// very large value or a sender that expects no replies (classify). It is bulk for pipelined large writes while
+// the process also serves small requests. A batch that waits too long fails with ErrOverloaded (isLate).
 type Lane struct {
 	gate     *Gate
 	inFlight atomic.Uint64 // The total cost of the admitted slices that have not finished

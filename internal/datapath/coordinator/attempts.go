@@ -2,8 +2,8 @@ package coordinator
 
 import "unkai"
 
-// An attempt is a proposal that has missed its quorum, but may still take effect; see round/doubt.go. A later try
-// overwrites the tasks' results, so the driver saves them for each attempt.
+// An attempt is a proposal that changes the key and has missed its quorum, but may still take effect; see
+// round/doubt.go. A later try overwrites the tasks' results, so the driver saves them for each attempt.
 //
 // A driver runs the CASPaxos rounds of one key, and a task is one operation that a round serves (driver.go). An
 // attempt has survived if a later try finds that it is the newest value in a quorum. The tasks must then not

@@ -13,10 +13,10 @@ import (
 
 // This file collects what the node believes about the other nodes. Safety depends on none of it; see round.Beliefs.
 //
-// The beliefs help a CASPaxos round to choose its ballot and the replicas that it waits for. A slow node responds
-// much later than the others, and a stalled one is too slow to acknowledge writes (health.Monitor). A seat is the
-// proposer ID in a ballot. A permit is a replica's consent that this node runs a bucket's rounds (package
-// handover).
+// The beliefs help a CASPaxos round to choose its ballot and the replicas that it waits for. They can also make
+// it refuse a write. A slow node responds much later than the others, and a stalled one is too slow to
+// acknowledge writes (health.Monitor). A seat is the proposer ID in a ballot. A permit is a replica's consent
+// that this node runs a bucket's rounds (package handover).
 
 func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs {
 	d.sendsValue = d.sendsValue || c.stripeFor(d.hash).takeLaggingKey(d.hash)
@@ -70,8 +70,9 @@ func (c *Coordinator) liveMembers(route *topology.Route) quorum.Mask {
 }
 
 // avoidedMembers returns the slow members of a route, or none if a quorum needs one of them. An avoided replica
-// serves no read, and a round waits for it only if another replica fails. It still receives each write for which
-// its connection has space, and its response counts if it arrives.
+// serves no direct read. A round waits for it only if another replica fails, or if the namespace has a higher W
+// than the cluster. The replica still receives each write for which its connection has space, and its response
+// counts if it arrives.
 func (c *Coordinator) avoidedMembers(route *topology.Route) quorum.Mask {
 	slow := selectMembers(route, c.isSlow)
 	if slow == 0 {

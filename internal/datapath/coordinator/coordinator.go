@@ -88,8 +88,9 @@ func Uptime() time.Duration { return time.Since(processStart) }
 // to one goroutine.
 //
 // Do turns each operation into a task. A plain read goes directly to the replicas (direct_read.go), unless
-// its key has a driver. Any other task queues for its key's next CASPaxos round (driver.go). A gateway's
-// Coordinator has no local replica, and serves only direct reads.
+// its key has a driver. Any other task queues for its key's next CASPaxos round (driver.go). A direct read that
+// finds no chosen version, or changes the item, needs a round too. A gateway's Coordinator has no local replica,
+// and serves only direct reads.
 //
 // A worker is the goroutine of one batch (worker.go). A driver runs the rounds of one key. A stripe is one slot of
 // the hash table of drivers (stripe.go).

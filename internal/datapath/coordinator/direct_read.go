@@ -16,8 +16,8 @@ import (
 // the read has ended or waits for replicas.
 //
 // A round is a CASPaxos round, which can repair or change the key. A task is one operation, and a worker is the
-// goroutine of its batch (worker.go). A quota limits the memory for a read's value. A read that exceeds it is
-// deferred: it returns only the size, and the router repeats it (read_quota.go).
+// goroutine of its batch (worker.go). The quotas of a batch's reads together limit the memory for their values. A
+// read that does not fit is deferred: it returns only the size, and the router repeats it (read_quota.go).
 
 // startDirectRead serves a read without a round, now or when the replicas respond. Such a direct read
 // succeeds if a write quorum holds the same version. Any node or gateway can run it.
