@@ -49,7 +49,7 @@ func (c *Client) Close() error {
 }
 
 // Get returns the item of a key, or ErrNotFound. If the key has siblings (conflicting values of an
-// always-writable key), Get returns the one that was written last.
+// always-writable key), Get returns one of them, normally the one that was written last.
 func (c *Client) Get(ctx context.Context, key string) (Item, error) {
 	call := newCall()
 	defer call.release()
@@ -163,8 +163,8 @@ func (c *Client) Incr(ctx context.Context, key string, delta int64) (uint64, err
 	return res.Number, nil
 }
 
-// Touch makes a key expire after ttl, or never if ttl is 0. It returns ErrNotFound if the key does
-// not exist.
+// Touch makes a key expire after ttl, or never if ttl is 0. The namespace's maximum TTL caps both. Touch
+// returns ErrNotFound if the key does not exist.
 func (c *Client) Touch(ctx context.Context, key string, ttl time.Duration) error {
 	expiry, err := encodeTTL(ttl)
 	if err != nil {

@@ -25,10 +25,9 @@ type Options struct {
 	DisableRouting bool
 }
 
-// Dial connects to a cluster. addrs are the memcached addresses of some of its nodes, or of its
-// gateways, as HOST:PORT or the path of a Unix socket. Dial succeeds if one of them responds. The
-// client learns the other nodes from a node, but never bypasses a gateway. ctx applies only to Dial
-// itself.
+// Dial connects to a cluster. addrs are the memcached addresses of some of its nodes, or of its gateways, as
+// HOST:PORT or the path of a Unix socket. Dial succeeds if one of them responds. The client learns the other
+// nodes from a node. If all addresses are gateways, it uses only those. ctx applies only to Dial itself.
 //
 // The client stays with the cluster that it first reached. Dial waits up to a second for the
 // remaining addresses, and returns ErrOtherCluster if they do not all lead to that cluster.

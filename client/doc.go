@@ -1,7 +1,7 @@
 // Package client is the Go client for Unkai. Dial connects to a cluster, and package embed offers
 // the same Client for a node that runs inside the program.
 //
-// The client sends each request to the node that coordinates its key, shares a few pipelined
+// The client normally sends each request to the node that coordinates its key, shares a few pipelined
 // connections between goroutines, follows topology changes and fails over to other nodes. It retries
 // reads, and writes that certainly had no effect. It never repeats a write that may have been
 // applied.
@@ -13,7 +13,9 @@
 //   - ErrNotApplied means that the call failed and had no effect.
 //   - ErrInDoubt means that a write may have taken effect, or may still do so.
 //
-// Any other error reports an invalid argument or an unsuitable value, such as a counter that is not a
-// number. The call then had no effect. If a context ends a call, the error also matches the context's
-// error.
+// Any other error reports an invalid argument or an unsuitable value, such as a counter that is not a number.
+// The call then had no effect. If a context ends a call, the error also matches the context's error.
+//
+// A cache namespace is an exception to "no effect". If a node rejects a Set because the value is too large or
+// there is no space, it removes the old value, as memcached does.
 package client

@@ -1,6 +1,6 @@
 // Package adminclient is the client of the HTTP API that package admin serves.
 //
-// Client has one typed method per route. Most methods return the decoded response and the raw JSON.
+// Client has typed methods for most routes. Most methods return the decoded response and the raw JSON.
 // A command prints the raw JSON for --json, so that keys from a newer node reach the user.
 //
 // The deadline of the context limits a request. Without one, ReadTimeout or ChangeTimeout applies,

@@ -18,7 +18,8 @@ import (
 // This file turns HTTP and network failures into errors that tell an operator what to check. The error
 // types let a command tell an invalid request from one that the cluster's state forbids.
 
-// InvalidError reports a request or a client setting that is invalid in any state of the cluster.
+// InvalidError reports an invalid client setting, or a request that a node rejected with status 400, for
+// example because it names an unknown node.
 type InvalidError struct{ error }
 
 func (e InvalidError) Unwrap() error { return e.error }

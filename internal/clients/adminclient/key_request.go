@@ -18,8 +18,8 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-// Outcomes of a failed request for a key. A write that returns any error other than ErrInDoubt has
-// changed nothing.
+// Outcomes of a failed request for a key. A write that returns any error other than ErrInDoubt has changed
+// nothing, except that a rejected set can remove the old value in a cache namespace.
 var (
 	ErrKeyNotFound   = errors.New("key not found")
 	ErrCompareFailed = errors.New("comparison failed")
