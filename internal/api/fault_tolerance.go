@@ -22,8 +22,9 @@ import (
 // Strong keys are linearizable, and always-writable keys are eventually consistent. A damaged node cannot use
 // its store, whereas a corrupt node serves but cannot read some records.
 type FaultTolerance struct {
-	// HasEventual reports whether always-writable namespaces exist. If so, Namespaces describes
-	// them, and all other fields apply to strong keys.
+	// HasEventual reports whether the cluster can have both strong and always-writable keys. If so, Namespaces
+	// describes the latter, and the other tolerances apply to strong keys. It is false if all keys are
+	// always-writable. The tolerances then apply to those keys.
 	HasEventual bool      `json:"mixed,omitempty"`
 	Writes      Tolerance `json:"writes"`
 	Reads       Tolerance `json:"reads"`

@@ -53,8 +53,8 @@ type GatewayReport struct {
 	Stopping bool `json:"stopping,omitempty"`
 }
 
-// GatewayMessage is a report, and the data that only nodes may see. The admin API's list of gateways shows
-// only the report.
+// GatewayMessage is what a gateway sends to a node. The admin API's list of gateways shows only the report.
+// /v1/slow and /v1/debug serve the other fields.
 type GatewayMessage struct {
 	GatewayReport
 	// SlowOperations holds the entries of the gateway's slow log since the previous message.

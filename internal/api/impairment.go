@@ -16,7 +16,8 @@ type Impairment struct {
 	Effect Effect `json:"effect"`
 	// Reason gives the cause and, if there is one, the remedy.
 	Reason string `json:"reason"`
-	// Key is the key that Reason concerns, if any. Only users who may read it get it, so Reason must not quote it.
+	// Key is the key that Reason concerns, if any. /v1/status and /v1/nodes hide it from users who may not read
+	// it, so Reason must not quote it.
 	Key string `json:"key,omitempty"`
 }
 

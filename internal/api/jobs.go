@@ -50,7 +50,8 @@ type JobRequest struct {
 	Zone   *string  `json:"zone,omitempty"`   // nil means unchanged
 	// Replicas is the new replication factor, for the kind "replicas".
 	Replicas int `json:"replicas,omitempty"`
-	// Epoch is that of the confirmed plan. Unless it is 0, the job starts only in that epoch.
+	// Epoch is that of the confirmed plan. Unless it is 0, the job starts only in that epoch. A GiveUpLost job
+	// that supersedes a cancelling job skips this check.
 	Epoch uint32 `json:"epoch,omitempty"`
 	// GiveUpLost lets buckets that have permanently lost their quorum continue with the remaining
 	// replicas. Data stored only on the detached nodes is lost. It applies to detach and rebalance.
@@ -198,7 +199,7 @@ type Job struct {
 	ExpectedSeconds float64 `json:"seconds_expected,omitempty"`
 	PausedSeconds   float64 `json:"seconds_paused,omitempty"`
 	// Progress is the fraction of replicas migrated, from 0 to 1. It counts buckets instead if the
-	// job only lowers the replication factor. SecondsLeft is extrapolated from the recent rate; 0
+	// job creates no new replicas. SecondsLeft is extrapolated from the recent rate; 0
 	// means unknown, for example while the job is paused or waits for a node.
 	Progress    float64 `json:"progress"`
 	SecondsLeft float64 `json:"seconds_left,omitempty"`

@@ -20,7 +20,7 @@ type Key struct {
 	Size      int    `json:"size"` // Value size in bytes
 	Flags     uint32 `json:"flags"`
 	MaxAge    int64  `json:"max_age,omitempty"` // Remaining TTL in seconds; 0 means none
-	// Value is set only if the request asked for values.
+	// Value and Siblings are set only if the request asked for values.
 	Value *[]byte `json:"value,omitempty"`
 	// Siblings are the other, concurrently written values of an always-writable key.
 	Siblings []Sibling `json:"siblings,omitempty"`

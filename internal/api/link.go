@@ -39,7 +39,7 @@ type ManagerStatus struct {
 }
 
 // OperationStats counts operations in flight and operations that left the common path. A key's coordinator is
-// the replica that runs its operations. A round is one run of CASPaxos on a key.
+// the node that runs its writes. A round is one run of CASPaxos on a key.
 // SiblingReads is an input of the cluster statistics (node/status/cluster_stats.go).
 type OperationStats struct {
 	Running          int64 `json:"running"`

@@ -10,7 +10,7 @@
 //     records. An impaired node runs, but cannot do some task.
 //   - A recovery (unkai recover) returns the survivors to service after a permanent loss of replicas or
 //     managers.
-//   - A hint is a write to an always-writable key that a node stores for an unreachable replica.
+//   - A hint is a write to an always-writable key that a node stores until it can hand it to the replicas.
 package api
 
 import (
@@ -81,7 +81,7 @@ type Status struct {
 	Recoveries int `json:"recoveries,omitempty"`
 	RecoveryAdvice
 
-	// The remaining fields are for /readyz and the metrics only.
+	// The remaining fields are not in the JSON. They are mainly for /readyz and the metrics.
 
 	// NodeHealth is also set at a gateway, which has no FaultTolerance.
 	NodeHealth NodeHealth `json:"-"`
