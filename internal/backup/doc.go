@@ -12,7 +12,7 @@
 //   - The manifest lists the files of a directory. The mirror is its second copy.
 //   - Digests summarize the keys of a bucket, so that the next run can find the ranges that have changed.
 //   - A gap is a range of hashes whose keys a run could not read from the cluster.
-//   - A bucket is suspect or lost if a recovery may have left it without some or all of its keys.
+//   - A bucket is suspect or lost if a recovery or --give-up-lost may have left it without some or all of its keys.
 //   - Formats 1 and 2 are those of release 0.2.0. They have no file IDs and no list of files. Format 3 is
 //     from 0.3.0, and format 4 from 0.5.0.
 //

@@ -430,7 +430,7 @@ func (r *Reader) Next() (*unkai.Listed, error) {
 	return r.decodeKey()
 }
 
-// clusterError is a node's report that it cannot read the next keys from their replicas.
+// clusterError is the error with which a node ends a part, usually because it cannot read the next keys.
 type clusterError string
 
 func (e clusterError) Error() string { return string(e) }

@@ -38,8 +38,8 @@ func newGapFilter(s *Source, q *Request, sink Sink) *gapFilter {
 	return f
 }
 
-// dataLossOf returns the suspect and lost buckets of a part. They result from 'unkai recover'. A suspect
-// bucket may lack acknowledged writes, and a lost bucket has restarted empty.
+// dataLossOf returns the suspect and lost buckets of a part. They result from 'unkai recover' or
+// --give-up-lost. A suspect bucket may lack acknowledged writes, and a lost bucket has restarted empty.
 func (s *Source) dataLossOf(part int) (gaps []Gap) {
 	hashes := Ranges{partRange(part, s.Parts)}
 	for i := range s.DataLoss {

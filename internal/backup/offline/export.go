@@ -255,8 +255,8 @@ func (x *exporter) reportCoverage(b unkai.Bucket, quorum int) {
 	}
 }
 
-// countEventualQuorum returns how many replicas together have every write to the always-writable
-// namespaces that the export includes.
+// countEventualQuorum returns how many replicas together have every write that reached W replicas, in the
+// always-writable namespaces that the export includes. An acknowledged write may have reached fewer.
 func (x *exporter) countEventualQuorum(b unkai.Bucket) (quorum int) {
 	if x.top == nil {
 		return 0
