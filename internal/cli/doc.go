@@ -5,10 +5,10 @@
 // code (errors.go). Each command is in the file of its name. The commands that start a job, such
 // as attach and detach, share change.go.
 //
-// There are two kinds of commands:
+// Most commands are of two kinds:
 //
 //   - Servers (serve and gateway) share their flags, startup and shutdown in server.go.
-//   - Clients share --http, --config, --login, --tls-* and --yes in clientOptions (connection.go).
+//   - Clients share --http, --config, --login, --tls-* and --yes in clientOptions (options.go, connection.go).
 //     They reach a node's HTTP API through package adminclient, which also polls long operations
 //     with failover. Those that use the memcached port find it in endpoints.go.
 //
@@ -18,9 +18,8 @@
 // Text from a cluster may contain control characters, so the print methods of app escape them.
 // Results go to standard output. Notes, prompts and progress go to standard error.
 //
-// A command runs on one goroutine, and app has no lock. Other goroutines wait for a signal, start
-// or stop a server, or run a backup; they report through a channel or a context. An adminclient.Client is
-// safe for concurrent use.
+// A command runs on one goroutine, and app has no lock. Other goroutines do work such as waiting for a
+// signal, starting a server or running a backup. An adminclient.Client is safe for concurrent use.
 //
 // Package render formats shared output. Packages top and devcluster implement 'unkai top' and
 // 'unkai dev'.

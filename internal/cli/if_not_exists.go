@@ -84,7 +84,7 @@ func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, s
 	if ns == nil {
 		return false, nil
 	}
-	// The list always has the cluster's default, even if no operator has created it.
+	// The list has the cluster's default even if no operator has created it.
 	isUnchangedDefault := req.Prefix == "" && ns.Mode == string(topology.Strong) && ns.NamespaceSettings == (api.NamespaceSettings{})
 	if isUnchangedDefault {
 		return false, nil

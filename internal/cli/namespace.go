@@ -186,7 +186,8 @@ func confirmEviction(app *app, opts *clientOptions, warning string) error {
 	return app.confirm("Make these keys evictable?")
 }
 
-// weakensConsistency reports whether a request makes strong keys always writable.
+// weakensConsistency reports whether a request sets always-writable quorums for a strong namespace or a new
+// one. A new one counts even if its parent is always writable.
 func weakensConsistency(all *api.NamespaceList, req *api.NamespaceRequest) bool {
 	exact, parent := findNamespace(all, req.Prefix)
 	keepsQuorums := req.R == 0 && req.W == 0

@@ -25,8 +25,8 @@ import (
 // restoreOptions holds the flags of 'unkai restore'. The command opens the backup and restores its settings
 // (package restore). It then stores the keys as an import does (import_run.go).
 //
-// The last three fields apply after 'unkai recover', and select only the keys of damaged buckets. A lost
-// bucket has restarted empty, and a suspect one may lack writes.
+// The last three fields apply after 'unkai recover' or --give-up-lost, and select only the keys of damaged
+// buckets. A lost bucket has restarted empty, and a suspect one may lack writes.
 type restoreOptions struct {
 	clientOptions
 	prefix                       string

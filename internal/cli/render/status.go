@@ -40,7 +40,7 @@ func summarizeStatus(s *api.Status, names Names) string {
 // headlineLabels lists the fault tolerance lines that the headline makes redundant.
 var headlineLabels = []string{"down", "tolerates", "zones", "managers", "migrating"}
 
-// Status formats a node's status: a summary, its problems and, if verbose, all details. It wraps
+// Status formats a node's status: a summary, its problems and, if verbose, all details. It wraps the labeled
 // lines only for a terminal, because scripts search them for phrases.
 func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	var b strings.Builder
