@@ -199,8 +199,8 @@ func (r *clusterRun) runUnderLoad(ctx context.Context, name string, args ...stri
 	return r.underLoad(ctx, name, r.pickRequest, func() error { return r.runCommand(ctx, args...) })
 }
 
-// underLoad runs an operation while clients send the requests of next at a fixed rate. It records
-// failed requests, and returns only the operation's error.
+// underLoad runs an operation while clients send the requests of next at a fixed rate. A failed request is
+// recorded, and is not an error.
 func (r *clusterRun) underLoad(ctx context.Context, name string, next func() load.Request, operate func() error) error {
 	var isDone atomic.Bool
 	operated := make(chan error, 1)

@@ -1,6 +1,5 @@
-// Package load runs the clients of all benchmarks. Each client has its own goroutine
-// and counters. Keys are scattered, values are incompressible, and each value that is read is
-// verified.
+// Package load runs the clients of most benchmarks. Each client has its own goroutine and counters. Keys are
+// scattered, values are incompressible, and the value that a get returns is verified.
 package load
 
 import (
@@ -123,7 +122,7 @@ func (t *Tally) Add(other Tally) {
 	t.FirstRejection = cmp.Or(t.FirstRejection, other.FirstRejection)
 }
 
-// maxLatencies limits the latencies that one client records. Only a long fill reaches it.
+// maxLatencies limits the latencies that one client records. Beyond it, each latency replaces the previous one.
 const maxLatencies = 1 << 16
 
 // Run runs w on all clients for d, or until w ends if d is 0. It also returns the latencies of the
