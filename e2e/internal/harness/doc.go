@@ -1,5 +1,5 @@
-// Package harness builds the unkai binary, runs it as real processes, and sends requests to them. Every
-// e2e package calls [Main] from its TestMain.
+// Package harness builds the unkai binary, runs it as real processes, and sends requests to them. A package
+// that runs the binary this way calls [Main] from its TestMain.
 //
 // The main types are:
 //

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// WaitTimeout limits every wait for an expected event. It is long because CI machines are slow, and
+// WaitTimeout is the usual limit of a wait for an expected event. It is long because CI machines are slow, and
 // only a failing test reaches it.
 const WaitTimeout = 5 * time.Minute
 

@@ -59,7 +59,7 @@ func HasLowerFeatureLevel(program string) bool {
 }
 
 // ForEach runs a test with the binary of each release. Outside the full tier, it uses only
-// the last one. The caller skips the test with -short, because a build takes minutes.
+// the last one. The caller skips the test with -short or requires the full tier, because a build takes minutes.
 func ForEach(t *testing.T, releases []string, test func(t *testing.T, old string)) {
 	for i, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"unkai/e2e/internal/harness"
 )
 
-// Client sends one request at a time to a node, and reports each outcome to the key's
-// checker. It connects on demand, so the node may be down or restart. An error only means that a
-// request has failed; the key's Violation method reports an impossible read.
+// Client sends one request at a time to a node, and reports each outcome to the key's checker. It connects on
+// demand, so the node may be down or restart. An error reports a failed request or an impossible read. The
+// key's Violation method reports only the latter.
 type Client struct {
 	server *harness.Process
 	conn   *harness.Conn // Nil while disconnected
