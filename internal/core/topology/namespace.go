@@ -95,11 +95,12 @@ func (t *NamespaceTable) DefaultNamespace() *Namespace {
 
 // setDefaultQuorum sets N, and R and W for keys that match no prefix. If those keys become
 // always-writable, it stores R and W in the default namespace and keeps majorities for future
-// strong namespaces. The default namespace keeps its NamespaceSettings.
+// strong namespaces. The default namespace keeps its NamespaceSettings and Siblings.
 func (t *NamespaceTable) setDefaultQuorum(n, r, w int) {
 	def := Namespace{Prefix: []byte{}, R: r, W: w, ClusterQuorum: ModeOf(n, r, w) == Strong}
 	if prev := t.DefaultNamespace(); prev != nil {
 		def.NamespaceSettings = prev.NamespaceSettings
+		def.Siblings = prev.Siblings
 		t.dropNamespace(0)
 	}
 	if !def.ClusterQuorum || def.NamespaceSettings != (NamespaceSettings{}) {

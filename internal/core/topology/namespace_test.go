@@ -215,6 +215,16 @@ func TestSetQuorumKeepsMode(t *testing.T) {
 	}
 }
 
+func TestSetQuorumKeepsSiblings(t *testing.T) {
+	top := New(1, 16, 3, 1, 1, Node{ID: 1, Weight: 1})
+	top = mustSeal(t)(top.RaiseFeatureLevel(NamespaceLevel))
+	top = mustSeal(t)(top.SetSiblings(nil, true))
+	top = mustSeal(t)(top.SetQuorum(3, 1, 2))
+	if !top.DefaultNamespace().Siblings {
+		t.Error("a new W has turned Siblings off")
+	}
+}
+
 // A change that keeps the mode is immediate and leaves bucket epochs unchanged.
 func TestSetNamespaceWithSameModeIsImmediate(t *testing.T) {
 	top := newNamespaceCluster(t, 3)
