@@ -50,8 +50,7 @@ type JobRequest struct {
 	Zone   *string  `json:"zone,omitempty"`   // nil means unchanged
 	// Replicas is the new replication factor, for the kind "replicas".
 	Replicas int `json:"replicas,omitempty"`
-	// Epoch is that of the confirmed plan. Unless it is 0, the job starts only in that epoch. A GiveUpLost job
-	// that supersedes a cancelling job skips this check.
+	// Epoch is that of the confirmed plan. Unless it is 0, the job starts only in that epoch.
 	Epoch uint32 `json:"epoch,omitempty"`
 	// GiveUpLost lets buckets that have permanently lost their quorum continue with the remaining
 	// replicas. Data stored only on the detached nodes is lost. It applies to detach and rebalance.

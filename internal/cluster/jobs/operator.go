@@ -132,7 +132,9 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 	loads := o.cfg.FetchLoads(ctx, top)
 	c.EmptyNodes = topology.EmptyNodes(loads)
 	next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if req.Epoch != 0 && uint32(t.Epoch) != req.Epoch && t.Job == nil {
+		isPlanOutdated := req.Epoch != 0 && uint32(t.Epoch) != req.Epoch
+		canStart := t.Job == nil || t.IsJobSupersededBy(c) // Otherwise the running job is the more useful error
+		if isPlanOutdated && canStart {
 			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan", api.ErrTopologyChanged, req.Epoch, t.Epoch)
 		}
 		if err := checkForceRequired(t, c, req, loads); err != nil {

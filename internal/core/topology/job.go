@@ -89,11 +89,17 @@ var (
 	ErrDeletePending = errors.New("a receiving node has yet to forget its old copy of the buckets; try again when that node is up")
 )
 
+// IsJobSupersededBy reports whether a job for c would replace the running one. A cancelled job that needs lost
+// nodes might never finish otherwise.
+func (t *JobTable) IsJobSupersededBy(c Change) bool {
+	return t.Job != nil && c.GiveUpLost && t.Job.Outcome == JobCancelled
+}
+
 // StartJob starts a job for c and queues the buckets that must migrate. size returns a bucket's
 // estimated size in bytes, and is nil if sizes are unknown. dead lists the nodes that the caller
 // believes to be down.
 func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, dead ...unkai.NodeID) (Topology, error) {
-	supersedes := t.Job != nil && c.GiveUpLost && t.Job.Outcome == JobCancelled // The cancelled job might never finish otherwise.
+	supersedes := t.IsJobSupersededBy(c)
 	if j := t.Job; j != nil && !supersedes {
 		return Topology{}, fmt.Errorf("topology: job %d is running (%s): %w", j.ID, j.Kind, ErrJobRunning)
 	}
