@@ -223,6 +223,7 @@ func (d *Directory) removeFiles(names []string) (err error) {
 
 // createFile writes a file that gets its name only after it is fsynced. If slots is not nil,
 // createFile holds a slot while it writes, but not during the last fsync.
+// The slots limit how many parts are written concurrently.
 func (d *Directory) createFile(name string, slots chan struct{}, write func(io.Writer) error) error {
 	path := d.pathOf(name)
 	f, err := os.OpenFile(path+tempSuffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -269,6 +270,7 @@ func syncDir(path string) error {
 const maxChanges = 30
 
 // needsMerge reports whether a part's change files are too many, or half as large as the part.
+// files is ordered from newest to oldest, so the full part is last.
 func (d *Directory) needsMerge(files []manifestEntry) (bool, error) {
 	var changeBytes, partBytes int64
 	for _, f := range slices.Backward(files) {

@@ -38,6 +38,8 @@ type Request struct {
 	// replicas. Nodes up to 0.3.0 ignore it.
 	AllowGaps bool
 	// KnowsDataLoss confirms that the client knows of the part's suspect and lost buckets.
+	// A suspect bucket may lack acknowledged writes, and a lost bucket has restarted empty.
+	// Without the confirmation, the node ends such a part with an error.
 	KnowsDataLoss bool
 }
 
@@ -192,7 +194,7 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 			return permanent.Err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case errors.Is(err, errUnconfirmedGap):
+		case errors.Is(err, errUnconfirmedGap): // another node must also fail to read the keys (gap_filter.go)
 			lastProgress = time.Now()
 			continue
 		}

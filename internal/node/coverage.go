@@ -111,6 +111,7 @@ func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Covera
 
 // mayDropBucket reports whether this node may delete its former copy of a bucket. That copy may be
 // the last one while the bucket's replicas are down.
+// Any N-W+1 intact replicas (CoveringReplicas) together hold all acknowledged writes.
 func (d *localData) mayDropBucket(top *topology.Topology, b unkai.Bucket) bool {
 	serving := sliceutil.Count(top.Route(b).CurrentReplicas(), d.cluster.members.ServingFunc(top))
 	if d.cfg.Store == StoreMemory || serving >= top.CoveringReplicas(b) {

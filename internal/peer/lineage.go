@@ -16,6 +16,7 @@ type Lineage struct {
 	// Fenced lists the IDs that the current one has replaced.
 	Fenced []uint64
 	// Alias, if not 0, is another ID that the listener accepts from this dialer.
+	// A restored cluster sets it for a member whose snapshot it still awaits.
 	Alias uint64
 }
 
@@ -40,6 +41,7 @@ func (t *Transport) reportMismatch(addr string, h *hello) {
 func (m *Mismatch) Fences(cluster uint64) bool { return slices.Contains(m.Fenced, cluster) }
 
 // Admits reports whether a listener with this lineage accepts a dialer's cluster ID.
+// An ID of 0 means that the process has not joined a cluster yet.
 func (l *Lineage) Admits(listener, dialer uint64) bool {
 	return listener == 0 || dialer == 0 || dialer == listener || dialer == l.Alias
 }

@@ -10,6 +10,7 @@ import "encoding/binary"
 // header. record.go shows where the fields are in the encoding.
 type Extension struct {
 	// IndexedDue is the time of the record's entry in the due index, or 0 if that is its DueTime.
+	// It is in Unix milliseconds.
 	IndexedDue int64
 	// ValueLen is 0 unless the record is split. Its encoding is then a header that omits the value.
 	ValueLen uint32
@@ -89,7 +90,7 @@ func peekExtension(b []byte) Extension {
 func IsSplit(b []byte) bool { return len(b) >= recordHeaderSize && b[0]&extendedSplit != 0 }
 
 // CutHeader cuts b after the header of a split record. Any other record is returned whole. It does
-// not verify the record.
+// not verify the record. rest is the record's body, or empty if b omits the body.
 func CutHeader(b []byte) (header, rest []byte) {
 	if !IsSplit(b) {
 		return b, nil

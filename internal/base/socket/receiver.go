@@ -40,6 +40,7 @@ func ReadLoop(c net.Conn, nextBuf func() []byte, onRead func(n int) (written boo
 // saves the read that would only return EAGAIN, which adds about 18% to the CPU time of a request.
 type Receiver struct {
 	// OnWait, if set, is called before ReadLoop waits for input. ReadLoop then asks for its buffer again.
+	// An idle connection can therefore release its buffer in OnWait.
 	OnWait func()
 
 	raw syscall.RawConn

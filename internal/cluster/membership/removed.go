@@ -12,6 +12,7 @@ import (
 )
 
 // ErrDrained means that the node was removed on request after its data moved to other nodes.
+// "unkai serve" then exits successfully.
 var ErrDrained = errors.New("all its data has moved to other nodes")
 
 // drainTracker records whether this node was drained in the newest topology in which it was a member. The

@@ -32,6 +32,7 @@ func (p *Participant) AwaitSpace(ctx context.Context) error {
 }
 
 // PauseForSpace reports that the node needs an amount of free space, and sleeps for delay.
+// A node cannot cancel the recovery after its inventory, because other survivors may rely on its store.
 func (p *Participant) PauseForSpace(ctx context.Context, amount string, delay time.Duration) error {
 	step := &api.NextStep{Text: fmt.Sprintf("node %v needs %s free disk space; the recovery continues when you free it", p.cfg.Self, amount)}
 	if p.pending.Cancellable && !p.cfg.Journal.HasInventory() {
@@ -70,6 +71,7 @@ func (p *Participant) IsConnected(id unkai.NodeID) bool {
 }
 
 // restartGrace covers the restarts that are part of a recovery, during which a survivor is unreachable.
+// It starts at connectedAt, when this node started or last reached all survivors.
 const restartGrace = 10 * time.Second
 
 // NextStep returns the operator's next step during a recovery or a restore, and otherwise nil.

@@ -333,7 +333,7 @@ func (g *Gossip) mergeMessage(now int64, from unkai.NodeID, msg *message) *membe
 		g.mergeEntry(e, now)
 	}
 	m.resetTimeouts(now)
-	m.hadContact = m.BootID == msg.entries[0].BootID
+	m.hadContact = m.BootID == msg.entries[0].BootID // decodeMessage ensures that the sender's entry is first
 	if msg.epoch > g.epoch {
 		g.newerPeer = from
 	}

@@ -88,7 +88,7 @@ func runExpire(unit timeUnit) RunFunc {
 		if applies {
 			k.setExpiry(expiry)
 		} else if expiry <= k.Now && conditions == (expireConditions{}) {
-			k.delete()
+			k.delete() // After a loss of data, a tombstone keeps a backup from restoring the absent key
 		}
 		return resp.Bool(applies)
 	}

@@ -62,7 +62,7 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 		c = BackupID{}
 	}
 	coarse, p, err := l.fetchDigests(ctx, b, merkle.MaxDepth-extraDepth, c)
-	if err != nil || len(coarse.Values) == 0 {
+	if err != nil || len(coarse.Values) == 0 { // Empty if a replica has not built its Merkle tree yet
 		return BucketDiff{Digests: coarse, ChangedRanges: coarse.ChangedSince(prev)}, err
 	}
 	r := digestScan{
@@ -76,6 +76,7 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 	if len(prev.Values) == len(r.digests.Values) {
 		// Apply the change journal, if there is one, so that only the differences it does not
 		// explain are rescanned.
+		// A flush or a change of consistency mode raises FenceEpoch, which invalidates prev.
 		if p.journals != 0 && prev.FenceEpoch == coarse.FenceEpoch {
 			if journal, err = p.openChangedKeys(ctx, c, byteLimit); err == nil {
 				expected.Values = slices.Clone(prev.Values)
@@ -86,7 +87,7 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 		copy(r.digests.Values, expected.Values)
 		for _, c := range ranges {
 			i, end := r.digests.sliceIndex(c.First), r.digests.sliceIndex(c.Last)+1
-			copy(expected.Values[i:end], prev.Values[i:end])
+			copy(expected.Values[i:end], prev.Values[i:end]) // Undo the journal's deltas in a rescanned range
 			clear(r.digests.Values[i:end])
 		}
 	}

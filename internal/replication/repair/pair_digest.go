@@ -70,7 +70,7 @@ func (p *pairTable) syncWithTopology(top *topology.View, self unkai.NodeID) {
 			continue
 		}
 		for _, id := range replicas {
-			if id == self || id == 0 {
+			if id == self || id == 0 { // 0 is a lost replica that is not yet replaced
 				continue
 			}
 			pair := p.findPair(id)
@@ -165,6 +165,7 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.View) {
 
 // skipMatchedBuckets returns the comparisons that the pair digests do not settle. It marks the
 // others as verified if a digest matched in this pass.
+// It never skips a comparison that an operator has requested with "unkai repair".
 func (r *Repairer) skipMatchedBuckets(ctx context.Context, top *topology.View, comparisons []comparison) []comparison {
 	if r.ComparePairDigest == nil {
 		return comparisons

@@ -49,6 +49,7 @@ type transferTask struct {
 	startEpoch unkai.Epoch // identifies the migration
 	rank       int         // see rankAsSender
 	// needsOnlyWatermark means that the joining replicas already have the records and the minimum ballot.
+	// The watermark covers writes to always-writable keys that every replica has merged (unkai.Watermark).
 	needsOnlyWatermark bool
 }
 
@@ -69,7 +70,7 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 	// Start with the buckets whose preferred sender is this node. The other replicas wait for
 	// those, and then usually find nothing left to send.
 	slices.SortStableFunc(todo, func(a, b transferTask) int { return a.rank - b.rank })
-	m.Buckets.WaitForInFlight()
+	m.Buckets.WaitForInFlight() // the scans must see the writes that an earlier topology admitted
 	own := 0
 	for own < len(todo) && todo[own].rank == 0 {
 		own++
@@ -196,7 +197,7 @@ func (m *Migrator) attemptTransfer(ctx context.Context, task transferTask) {
 	defer m.mu.Unlock()
 	s := &m.states[b]
 	s.retryAt = time.Now().Add(s.backoff.Next())
-	s.stuck = hasGracePeriodExpired(&s.failingSince)
+	s.stuck = hasGracePeriodExpired(&s.failingSince) // if so, other replicas stop waiting for this node
 	m.failures++
 	m.lastErr = fmt.Errorf("bucket %d: %w", b, err)
 }

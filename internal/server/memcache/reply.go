@@ -96,7 +96,7 @@ func (c *conn) appendLine(text string) {
 // appendReply counts operation i of the batch and appends its reply.
 func (c *conn) appendReply(req *request, i int) {
 	op, res := &c.Batch.Ops[i], &c.Batch.Results[i]
-	if op.Evict { // See removeOldValue.
+	if op.Evict { // A delete that the server added to a rejected set; see removeOldValue
 		return
 	}
 	c.Counts.RecordResult(op, res)
@@ -192,7 +192,7 @@ const maxErrorLen = 200
 // of an item as a miss. Where they expect no reply, they skip an error or attribute it to another
 // request. In those cases reportFailure closes the connection, which every library reports.
 func (c *conn) reportFailure(req *request, op *unkai.Op, res *unkai.Result) {
-	full := c.s.RecordFailure(&c.Counts, op, res)
+	full := c.s.RecordFailure(&c.Counts, op, res)                       // Always nil for an operation that is in doubt
 	understandsError := c.extended && req.format.isMeta() && !req.quiet // See extensions.go
 	if req.clientIgnoresErrors() && !understandsError {
 		c.throttleDeniedReads(req, res.Err)

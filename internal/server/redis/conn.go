@@ -154,6 +154,8 @@ func (c *conn) handleParseError(err error) (complete bool) {
 	return true
 }
 
+// RejectRequest discards an incomplete request that does not fit in the account. If it returns false, as for
+// an inline request, package frontend closes the connection.
 func (c *conn) RejectRequest() bool {
 	c.Skip = 1
 	return c.parser.Reject(frontend.ErrNoBufferMemory) && !c.parseRequest()

@@ -137,6 +137,9 @@ func (s *Scanner) readWAL(wal Log, tables map[uint64]Table) (versions []Version)
 
 // Next returns the versions of the next key that no deletion hides, newest first. The slice is valid
 // until the next call. It is empty at the end.
+//
+// An older version is not a substitute for an unreadable one. Next returns all versions because one whose
+// SeqNum was reset may be the newest if obsolete files are read too. disk.Reader chooses by their content.
 func (s *Scanner) Next() []Version {
 	s.versions = s.versions[:0]
 	for len(s.versions) == 0 && len(s.runs) > 0 {
@@ -184,6 +187,7 @@ const searchInterval = 64
 // ReadValue calls accept with a version's value, unless it is unreadable. Only the manifest tells
 // which blob file has a value. If that lookup fails and ReadUnlisted is set, ReadValue offers the value at
 // the same place in other files. accept must report whether that is a value of the key.
+// Several files may hold a value of the key there, so the search continues after a match.
 func (s *Scanner) ReadValue(v *Version, accept func(value []byte) bool) {
 	if v.table == nil {
 		accept(v.value)
