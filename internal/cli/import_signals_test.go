@@ -28,9 +28,9 @@ func TestSignalInterruptsImportAndRestore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				stalled, inWriter := io.Pipe()
-				defer inWriter.Close()
+				defer func() { _ = inWriter.Close() }() // Closing a pipe never fails
 				outReader, out := io.Pipe()
-				defer out.Close()
+				defer func() { _ = out.Close() }() // Closing a pipe never fails
 				s := newTestApp()
 				a := &app{
 					in: io.MultiReader(strings.NewReader(c.in), stalled), out: out, err: &s.err, env: fakeEnv(nil),
