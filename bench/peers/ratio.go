@@ -8,6 +8,7 @@ import (
 )
 
 // report holds all results of one run.
+// LoadAfter is the machine's load average after the last round.
 type report struct {
 	harness.Conditions
 	LoadAfter string
@@ -17,8 +18,10 @@ type report struct {
 	Ratios    []ratio
 }
 
+// systemInfo describes a measured system. Writes and Reads state its durability and consistency guarantees.
 type systemInfo struct{ Name, Version, Writes, Reads string }
 
+// missingSystem describes a system that is unavailable. Get is the command that installs it.
 type missingSystem struct{ Name, Why, Get string }
 
 // ratio summarizes Unkai's throughput relative to a peer's in the same round.
@@ -30,6 +33,7 @@ type ratio struct {
 }
 
 // targets holds Unkai's minimum throughput ratio by phase and peer.
+// printPhase compares each with the ratio of the median throughputs, not with ratio.Median. It only logs a miss.
 var targets = map[[2]string]float64{
 	{"reads", "etcd"}: 4, {"writes", "etcd"}: 3,
 	{"reads", "nats"}: 1.5, {"writes", "nats"}: 1.8,

@@ -10,6 +10,7 @@ import (
 
 // checkHashes returns an error if a restore could not recreate some users. Nodes of release 0.2.0 and
 // earlier do not export password hashes, so a backup from them lists users without one.
+// One upgraded node is enough, because ReadClusterSettings tries the nodes until one exports all hashes.
 func checkHashes(s *backup.Settings) error {
 	names := s.UsersWithoutHash()
 	if len(names) == 0 {

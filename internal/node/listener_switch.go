@@ -92,6 +92,8 @@ func (s *listenerSwitch) updateListener() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// The debounce starts when the node is ready. Time spent joining the cluster does not count.
+	// A node is behind if it has failed to install a newer topology. It is then not ready, but it must still pause
+	// its listeners. An empty phase means that the process is running.
 	isBehind := s.n.members.IsBehind()
 	hasStarted := s.n.keys.isReady() || (isBehind && s.n.process.Phase() == "")
 	latest := s.computeReach().availability
@@ -120,7 +122,7 @@ func (s *listenerSwitch) updateListener() error {
 			l.Pause()
 		}
 		s.warned = true
-		if !isBehind { // The self-check logs that cause
+		if !isBehind { // Package membership reports that cause (listImpairments)
 			s.n.cfg.Log.Warn(isolatedReason, "listen", listen.FormatAddr(l),
 				"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
 		}
@@ -135,6 +137,7 @@ func (s *listenerSwitch) updateListener() error {
 
 // servesStrongKeys reports whether clients of strong keys should use this node. It has no debounce.
 // Strong keys are linearizable and need a quorum, whereas one node can serve always-writable keys.
+// It returns false if the node is not ready, or if strong keys exist and most buckets lack a read quorum.
 func (s *listenerSwitch) servesStrongKeys() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -22,6 +22,7 @@ const gatewayKeyPurpose = "of gateways"
 
 // NewGatewayKeyVerifier returns a function for Config.IsGateway. The function reports whether the
 // other side authenticated with the gateway key derived from secret.
+// The transport does not let such a client connect as a node.
 func NewGatewayKeyVerifier(secret []byte) (func(tls.ConnectionState) bool, error) {
 	private, err := deriveKey(gatewayKeyPurpose, normalizeSecret(secret))
 	if err != nil {

@@ -77,6 +77,7 @@ func (t *Transport) RoundTrip(id unkai.NodeID) time.Duration {
 }
 
 // MinRoundTrip implements Network.
+// It returns the long-term minimum, which the router and the health monitor use.
 func (t *Transport) MinRoundTrip(id unkai.NodeID) time.Duration {
 	if r := (*t.peers.Load())[id]; r != nil {
 		return min(time.Duration(r.detector.roundTrip.minimum.Load()), maxRoundTrip)
@@ -117,6 +118,7 @@ func (o *outbound) maybeProbe(now, interval int64) {
 	o.probedAt = now
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	// A retired connection accepts no new calls, and closes after its last one.
 	if !o.closed && !o.retired {
 		o.probeSentAt.Store(max(o.clock.now(), 1))
 		o.addAwaited(now) // An overdue probe triggers a ping, so a failure can show before a call is lost

@@ -18,6 +18,7 @@ var Memcached = newMemcached("-m", "4096")
 func Extstore(keys int, gigabytes float64) *Kind {
 	const bytesPerKey = 128 // Every key stays in memory, in addition to the cache of values
 	k := newMemcached("-m", strconv.Itoa(cacheMiB+keys*bytesPerKey>>20), "-o", fmt.Sprintf("ext_path=extstore:%dm", 1024+int(gigabytes*1300)))
+	// Measure then tolerates missing keys and failed requests.
 	k.Evicts = true
 	return k
 }
@@ -29,6 +30,7 @@ func newMemcached(args ...string) *Kind {
 		connect: connectMemcached,
 		start: func(_ context.Context, s *Server) error {
 			return s.startNodes(func(node int) (string, []string) {
+				// The empty string means that the process needs no configuration file.
 				return "", append([]string{"-u", "root", "-l", s.Addrs[node], "-t", "2"}, args...)
 			})
 		},

@@ -13,6 +13,7 @@ import (
 func MissingInScript(feature string) resp.Value { return Unsupported("scripts cannot use " + feature) }
 
 // Administration is the feature of the commands that monitoring tools and operators send.
+// The migration tools list these commands separately from those of applications.
 const Administration = "Redis administration"
 
 var missingFeatures = func() map[string]string {
@@ -51,4 +52,5 @@ func FindMissingFeature(name string) string {
 }
 
 // IsProbe reports whether libraries send an unsupported command when they connect, and ignore the error.
+// The server does not record a probe as a refused command.
 func IsProbe(name string) bool { return name == "command|docs" || name == "client|maint_notifications" }

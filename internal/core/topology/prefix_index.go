@@ -3,6 +3,7 @@ package topology
 import "bytes"
 
 // prefixIndex finds the longest of a set of prefixes that matches a key.
+// MaxNamespaces and MaxPrefixFlushes keep the number of prefixes within a uint16.
 type prefixIndex struct {
 	prefixes [][]byte // Sorted, and none is empty
 	// startByByte[c] is the index of the first prefix whose first byte is at least c.

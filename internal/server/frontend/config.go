@@ -44,6 +44,7 @@ type Config struct {
 	// NotAppliedError, the outcome is in doubt.
 	FlushAll func(at int64) error
 	// FlushPrefix, if not nil, is the prefix to which FlushAll is restricted, as clients see it.
+	// It omits the key prefix that a gateway adds.
 	FlushPrefix []byte
 	// DisableFlushAll rejects flush_all, as memcached -F does.
 	DisableFlushAll bool
@@ -74,6 +75,7 @@ type Config struct {
 	// Version is the Unkai release, which stats reports.
 	Version string
 	// MaxConns limits the number of connections. MaxValueLen limits values, in bytes.
+	// 0 does not disable either limit.
 	MaxConns, MaxValueLen int
 	// MaxKeyLen limits keys, in bytes. 0 means unkai.MaxKeyLen.
 	MaxKeyLen int
@@ -101,7 +103,7 @@ func (e NotAppliedError) Error() string { return e.Err.Error() }
 func (e NotAppliedError) Unwrap() error { return e.Err }
 
 // ErrFlushDisabled is the error with which Config.FlushAll reports that flush_all is disabled
-// elsewhere. The client gets the same reply as with Config.DisableFlushAll.
+// on the node to which a gateway sent it. The client gets the same reply as with Config.DisableFlushAll.
 var ErrFlushDisabled = errors.New("flush_all is disabled by --disable-flush-all")
 
 // Config returns the server's configuration, with defaults applied.

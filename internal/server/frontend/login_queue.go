@@ -28,6 +28,7 @@ func (q *loginQueue) remove(c *Conn) {
 
 // trackUnauthenticated adds a new connection to s.unauthenticated if authentication is required.
 // s.mu must be held.
+// Conn.refreshGrant clears awaitingLogin and removes the connection after a login.
 func (s *Server) trackUnauthenticated(c *Conn) {
 	if s.cfg.Guard == nil || !s.cfg.Guard.AuthRequired() {
 		return

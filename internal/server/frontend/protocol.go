@@ -14,12 +14,14 @@ const MaxOps = 128
 type Protocol interface {
 	// AcquireWorkspace is called when input arrives, and ReleaseWorkspace before the connection waits
 	// for more. If dropReferences is set, the workspace must not keep requests or values reachable.
+	// The connection sets dropReferences so that the pool does not retain large buffers.
 	AcquireWorkspace() *Workspace
 	ReleaseWorkspace(dropReferences bool)
 	// ProcessBatch consumes some complete requests, runs them and appends their replies.
 	ProcessBatch() Progress
 	// RejectRequest is called if the memory account has no space for the incomplete request. It
 	// returns true if it has appended a reply and will discard the request.
+	// Otherwise the connection closes with ErrNoBufferMemory.
 	RejectRequest() bool
 	// NewRejecter is called if the rest of a pipeline must not run. The connection writes the input that it drops to the
 	// result, sends what it reads from it, and closes.

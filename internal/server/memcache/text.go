@@ -168,8 +168,10 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 	if length > uint64(c.s.cfg.MaxValueLen) {
 		c.Counts[frontend.StoreTooLarge]++
 		c.rejectValue(lineLen, int(length), "")
+		// Unlike rejectValue, this adds a request even with noreply. removeOldValue adds its delete to that request.
 		c.addLineReply(unlessQuiet(tooLarge))
 		if kind == unkai.Set && !cas {
+			// In a cache namespace, readers then miss instead of getting an outdated value. Other keys are kept.
 			c.removeOldValue(f[0])
 		}
 		return true

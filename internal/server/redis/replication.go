@@ -10,6 +10,9 @@ import (
 )
 
 // Roles tells clients which node of a Sentinel group is the master. A replica still serves every command.
+// A multiplexer is one StackExchange.Redis client with its connections to all nodes. It never writes to a replica.
+// It must see a master on every node if it connects directly, but only one master if it uses Sentinel.
+// Its handshake shows which case applies and carries its ID, so the handshake fixes the role (multiplexer.go).
 type Roles interface {
 	Replication() Replication
 	// AssignRole returns the role for one connection of a multiplexer, and may wait for other nodes. It
@@ -62,6 +65,7 @@ func (c *conn) addReplicationInfo(w *infoWriter) {
 	if w.skipping {
 		return
 	}
+	// A multiplexer reads the role from the INFO in its handshake.
 	c.fixRoleOfMultiplexer()
 	r := c.describeReplication()
 	switch {

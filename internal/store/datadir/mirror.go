@@ -10,6 +10,7 @@ import "os"
 func (f File) Mirror() File { return f + ".mirror" }
 
 // SaveWithMirror is like Save, and then updates the mirror.
+// The ballot reservation and the managers' state use it.
 func (f File) SaveWithMirror(b []byte) error {
 	if err := f.Save(b); err != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 // A slot is a piece of a shard's memory (slab.go). A reader without the lock pins a partition, and its
 // records must then not be overwritten (pins.go). The reserve is the part of the memory limit that is kept
 // for deletes and store.Write.UseReserve (pool.go). A write that gets no memory fails with store.ErrFull.
+// A tag is the part of a key's hash that follows the bucket and partition bits (splitHash).
 
 // Write implements store.Engine. It runs the callback before it returns.
 func (e *Engine) Write(w *store.Write) {
@@ -57,6 +58,7 @@ func (e *Engine) applyWrite(w *store.Write) error {
 	update := termUpdatePool.Get().(*termUpdate)
 	defer termUpdatePool.Put(update)
 	for {
+		// The last argument reports whether the value is new to the index.
 		e.extractTerms(update, w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot && !w.KeepValue)
 		err := e.writeWithTerms(w, update)
 		if err == errFull && len(update.terms) > 0 { //nolint:errorlint // an unwrapped sentinel
@@ -88,6 +90,7 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 		return e.writeFragmented(p, s, tag, l, w, terms, accessed, prio)
 	}
 	if status != keyAbsent {
+		// Omit the terms that the old record has indexed. diffAgainst treats a zero header as a corrupt record.
 		terms.diffAgainst(w, &ref.header)
 	}
 	if err := e.insertTerms(s, terms, w.Hash, prio); err != nil {
@@ -125,7 +128,9 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 }
 
 // priorityOf returns how much of the reserve a write may use. fitsOldPayload means that the write replaces a
-// record whose payload is no shorter. The new copy may still be longer than the reserve.
+// record whose payload is no shorter.
+// The priorities ascend: grow (no reserve), repair (half of it), move (all of it), rewrite, delete and unlimited.
+// The last three may exceed the memory limit; see allocPriority.
 func priorityOf(w *store.Write, fitsOldPayload bool) allocPriority {
 	switch {
 	case w.Record.Tombstone:
@@ -170,6 +175,7 @@ func (s *shard) relocateRecord(p *partition, tag uint32, ref recordRef, l layout
 		// The move is optional, so it leaves the pages above the limit to writes that need a new slot.
 		prio = min(prio, priorityMove)
 	}
+	// The last argument allows a slot of a larger size class.
 	loc, ok := s.allocSlot(l.size, prio, !canOverwrite)
 	if !ok && canOverwrite {
 		return false, nil
@@ -303,6 +309,7 @@ func (s *shard) freeRecord(loc uint32, h *header) {
 }
 
 // countWrite updates the counts and the due index. old is the replaced record, or nil.
+// due is the time at which the record needs a sweep, for example because it expires (store.DueTime).
 func (s *shard) countWrite(p *partition, tag uint32, old *header, w *store.Write, due int64) {
 	if old != nil {
 		s.uncountRecord(p, old)

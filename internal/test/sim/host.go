@@ -52,8 +52,8 @@ type host struct {
 }
 
 // startHost boots h's node in a new goroutine. It runs on the bus goroutine. The new goroutine
-// waits until the node crashes, is removed or fails. An error during startup fails the simulation,
-// unless the node crashed or was removed.
+// waits until the node crashes, shuts down or exits. onNodeExit handles an error during startup,
+// unless the node has already crashed.
 func (sim *Simulation) startHost(h *host) {
 	h.boot++
 	h.removed = false
@@ -96,9 +96,11 @@ func (sim *Simulation) startHost(h *host) {
 	if sim.cfg.Memory {
 		cfg.Store, disk = node.StoreMemory, sim.newDisk()
 	}
+	// The due index lists the records that need a sweep, for example because they expire.
 	if seed%4 == 0 { // As after a rollback to a release without the index
 		disk.due = dueState{isLost: true}
 	}
+	// order is a deterministic sort key for writes that become durable together.
 	engine := Open(disk, seed, func(order []byte, done func()) {
 		sim.bus.submitEvent(&event{name: "durable", from: unkai.NodeID(h.number), body: order, schedule: func(e *event) {
 			e.do = done
@@ -214,6 +216,7 @@ func (sim *Simulation) onNodeExit(h *host, stopped chan struct{}, err error) {
 		sim.crashHost(h)
 		sim.restartInPlace(h, sim.randomDuration(100*time.Millisecond))
 	case errors.Is(err, datadir.ErrStaleCopy):
+		// The error advises a restart, after which the node copies its data from the other nodes.
 		sim.countFault("restart after failure")
 		sim.crashHost(h)
 		sim.scheduleRestart(h, 2*time.Second)
@@ -233,6 +236,8 @@ func (sim *Simulation) restartInPlace(h *host, delay time.Duration) {
 	}})
 }
 
+// newDisk returns an empty disk. With SkipSome, WriteNew skips some records, as a real engine may.
+// With FakeSync, a crash can lose acknowledged writes, which tests the simulation's checks.
 func (sim *Simulation) newDisk() *Disk { return &Disk{FakeSync: sim.cfg.FakeSync, SkipSome: true} }
 
 // stopCrashedNode ends the goroutines of a crashed node.

@@ -78,6 +78,9 @@ func (sim *Simulation) canReach(e *endpoint, id unkai.NodeID) bool {
 }
 
 // shakeHands returns nil if listener accepts connections from e.
+// A node's recovery.Participant supplies its handshake ID, which is the cluster ID until a recovery replaces it.
+// The handshake fails if the two IDs differ and neither is 0, unless the listener's peer.Lineage has e's ID as
+// its alias. IsMember is true because canReach has found the listener at its known address.
 func (e *endpoint) shakeHands(listener *endpoint) *peer.Mismatch {
 	from, to := e.participant.Load(), listener.participant.Load()
 	if from == nil || to == nil {
@@ -121,6 +124,7 @@ func (sim *Simulation) liveEndpoints() (live []*endpoint) {
 
 // closeGracefully ends the connections to a node as the transport's final frame does. The responses in
 // flight still arrive, and requests that the node has not received count as not executed.
+// A delivered call without a response fails with peer.ErrConnLost when endProcess runs.
 func (sim *Simulation) closeGracefully(server *endpoint) {
 	for _, e := range sim.liveEndpoints() {
 		if !sim.isConnected(e, server) {

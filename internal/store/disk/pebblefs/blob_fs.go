@@ -20,6 +20,7 @@ var ErrBlobUnreadable = errors.New("unreadable blob file")
 
 // ErrBlobCorrupt is the ErrBlobUnreadable of a file that was read without an I/O error, but has a block with
 // a wrong checksum. A truncated file or an invalid footer is only ErrBlobUnreadable.
+// The engine may replace a value with a placeholder after ErrBlobCorrupt, but not after the other blob errors.
 var ErrBlobCorrupt = fmt.Errorf("%w", ErrBlobUnreadable)
 
 // newBlobError hides the type of its cause, so that Pebble cannot classify it as corruption.
@@ -78,6 +79,7 @@ func (l *lostBlobFiles) remove(name string) {
 }
 
 // Remove implements vfs.FS. Unlike Guard.Remove, it may sleep.
+// It frees a blob file's space in steps, because discarding all blocks at once can delay the WAL's fsyncs.
 func (b *BlobFS) Remove(name string) error {
 	if !strings.HasSuffix(name, ".blob") {
 		return b.Guard.Remove(name)
@@ -110,6 +112,9 @@ func (b *BlobFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 }
 
 // Create implements vfs.FS.
+// Pebble 2.1 also panics after an error in the last write, sync or close of a blob file. blobWriter prevents that.
+// createRewrite first verifies a rewrite's input, because no later step can fail safely if the input is unreadable.
+// The pacer spreads a flush's writes over the time in which the next memtable fills.
 func (b *BlobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	create := b.Guard.Create
 	if c == BlobRewriteCategory {

@@ -13,7 +13,7 @@ import (
 type Record struct {
 	Key []byte
 	unkai.Item
-	// Siblings are the conflicting versions of an always-writable key.
+	// Siblings are the conflicting versions of an always-writable key, other than Item.
 	Siblings []unkai.Item
 	// ReplacesCAS, if not 0, stores the record only in place of the item with this CAS unique.
 	ReplacesCAS uint64
