@@ -13,6 +13,9 @@ import (
 //
 // A dot identifies one change, and Version.ValueDot is the change that wrote a value. A touch makes a new
 // version of the same value. record.go defines the other terms.
+//
+// A counter's origin identifies the number from which it started. Counters that started on the same absent key
+// form a family. A continuation holds the increments that a partitioned node added to a removed counter.
 
 // sibling is one readable value: all versions of a value, or all values of a counter.
 type sibling struct {
@@ -156,6 +159,7 @@ func HasMultipleVersions(meta []byte) bool { return len(meta) > 0 && meta[0]&met
 
 // NeedsSweep reports whether causal metadata may hold work for the sweeper that the head does not
 // show: expiring siblings, tombstones or retries.
+// The head is the rest of the stored record, and holds a single value (see Head).
 func NeedsSweep(meta []byte) bool {
 	hasRetries := len(meta) > 1 && meta[0]&metaExtras != 0 && meta[1]&extraRetries != 0
 	return HasMultipleVersions(meta) || hasRetries

@@ -15,6 +15,9 @@ import (
 // A round runs CASPaxos for a list of operations. An attempt is a proposal that changes the key, has missed
 // its quorum, and may be on some replica. A round with an attempt is in doubt. A shortcut is a proposal
 // without a separate phase 1 (start.go).
+//
+// A view is what one topology says about the key, such as its replicas (the members). Beliefs are assumptions about
+// other nodes, on which safety does not depend. A Tally collects the responses of one phase.
 type Round struct {
 	action Action
 	// purpose tells the actions apart that occur at several places.
@@ -46,6 +49,7 @@ type Round struct {
 	request Request
 	doubt   doubt
 	// usesReserve means that full replicas have already rejected a request.
+	// Further requests may qualify for the space that those replicas keep for deletes (full_replicas.go).
 	usesReserve bool
 	// needsAvoidedMembers means that the other members have missed a quorum, so no further request is optional.
 	needsAvoidedMembers bool
@@ -203,6 +207,7 @@ func (r *Round) fail(cause Cause) Action {
 }
 
 // refuse is fail for an item that the replicas cannot store. Any of the operations may be responsible for that.
+// The outcome Split therefore reports that each may succeed in its own round.
 func (r *Round) refuse(cause Cause) Action {
 	r.fail(cause)
 	if r.outcome == NotApplied && r.effect.IsChanged && r.ops.Count > 1 {

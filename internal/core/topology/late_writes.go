@@ -17,6 +17,9 @@ import (
 //
 // A flush starts a new epoch, and hides the values of earlier ones. A seat is a node's proposer ID, which each
 // of its writes carries. The bounds keep a value that an earlier flush has removed from counting as late.
+//
+// In a causal.LateWrites, After is the time of the flush, and Seats holds the seats that may have missed it.
+// AnySeatFrom, unless 0, is the first epoch in which the writes of all other seats may be late too.
 
 // KeepsLateWrites reports whether a flush of prefix must spare the later writes of nodes that miss it.
 // Only always-writable keys have such writes.
