@@ -18,6 +18,9 @@ import (
 
 // This file connects the removal of many keys to the cluster: flush_all, the flush of a prefix, and the
 // delete of a prefix. Package bulkdelete has the logic.
+//
+// A flush is one topology change that hides all earlier records. A delete lists the keys and deletes them.
+// The parameter at is the time of a flush in Unix milliseconds; 0 means now.
 
 func (k *keyService) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
@@ -64,7 +67,7 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 // DeleteEverywhere implements bulkdelete.Replicas.
 // It deletes always-writable (eventually consistent) keys on all their replicas, and not only on a quorum.
 func (k *keyService) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
-	return k.deleteThroughReplica(ctx, k.cluster.members.Topology(), keys, 0)
+	return k.deleteThroughReplica(ctx, k.cluster.members.Topology(), keys, 0 /* position */)
 }
 
 // deleteThroughReplica passes each key to this node if it is a replica, and otherwise to the replica

@@ -83,7 +83,7 @@ func (i *inbound) flushResponses() (written bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.batching = nil
-	return i.flushQueue(true)
+	return i.flushQueue(true /* direct */)
 }
 
 // dispatchRequest passes a request to its handler, or rejects it. An error closes the connection.
@@ -133,7 +133,7 @@ func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 			}
 			break
 		}
-		i.flushQueue(false)
+		i.flushQueue(false /* direct */)
 		i.readerBlocked = true
 		i.readerCond.Wait()
 	}
@@ -154,7 +154,7 @@ func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 	} else { // Other kinds may be slow, so do not batch them
 		i.batching = nil
 	}
-	i.flushQueue(false) // Earlier responses must not wait for this request
+	i.flushQueue(false /* direct */) // Earlier responses must not wait for this request
 	return err
 }
 
@@ -205,7 +205,7 @@ func (i *inbound) SendResponse(req *Request, reply []byte, rejected bool) {
 	i.open--
 	i.openBytes -= req.chargedBytes
 	if req != i.batching {
-		i.flushQueue(i.open == 0)
+		i.flushQueue(i.open == 0) // Try to write directly if no other response is about to follow
 	}
 	i.updateCharge()
 	i.drainIfDone()

@@ -20,7 +20,7 @@ var ErrFlushDisabled = errcode.New(errcode.FlushDisabled, errcode.FlushDisabledT
 var ErrNotSent = errors.New("could not send the flush to any node")
 
 // Flusher has the first live one of some nodes commit a flush. A gateway uses it, because only a member can
-// change the topology. A slow node uses it too.
+// change the topology. A slow node uses it too, because a flush writes to the disk of the node that commits it.
 type Flusher struct {
 	Network peer.Network
 	Nodes   []unkai.NodeID

@@ -32,6 +32,8 @@ type Config struct {
 // A permit is that replica's consent, and lasts until the replica requests one itself. It covers one scope, which
 // is the bucket's keys with one home zone. A round normally does not wait for the permit of a node that is down or
 // slow.
+//
+// A claim holds this node's rounds and permits in one scope. Its ticket orders it among the nodes that wait.
 type Table struct {
 	cfg      Config
 	buckets  []bucket
@@ -88,7 +90,7 @@ func (t *Table) Acquire(turn *Turn, top *topology.View, place topology.Place, w 
 	}
 	c := b.findClaim(s, place.Route.Members)
 	c.drawTicket()
-	isReady, isContested := c.collectPermits(true, &out)
+	isReady, isContested := c.collectPermits(true /* shouldRetry */, &out)
 	if isReady && len(c.waiting) == 0 && !c.mustYield() {
 		c.startTurn(turn, isContested)
 		return true, nil
@@ -103,6 +105,7 @@ func (t *Table) Acquire(turn *Turn, top *topology.View, place topology.Place, w 
 func (turn *Turn) IsHeld() bool { return turn.claim != nil }
 
 // IsContested reports whether the turn lacks the permit of a reachable node.
+// The coordinator must then expect a competing round from that node.
 func (turn *Turn) IsContested() bool { return turn.isContested }
 
 // RecordBallot records a ballot that replicas may promise to the round.
@@ -162,7 +165,7 @@ func (t *Table) prefetchPermits(b *bucket) {
 		b.mu.Lock()
 		c := b.findClaim(layout.scopeOf(home), route.Members)
 		c.drawTicket()
-		c.collectPermits(true, &out)
+		c.collectPermits(true /* shouldRetry */, &out)
 		b.unlockAndRun(&out)
 	}
 }

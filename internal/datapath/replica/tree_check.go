@@ -54,6 +54,7 @@ func (c *treeCheck) addRecord(e *store.Entry) {
 }
 
 // endTreeCheck reports whether the tree and the counters match the scan, as far as it can tell.
+// The scrub rebuilds the tree after a mismatch.
 func (ts *Trees) endTreeCheck(c *treeCheck) bool {
 	ts.replica.WaitForInFlight() // Every write that the scan saw has now been reported to the tree
 	t := &ts.buckets[c.bucket]

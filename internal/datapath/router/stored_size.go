@@ -36,6 +36,7 @@ func (d *Dispatcher) findOversized(ops []unkai.Op) (sizes map[int]int) {
 			hasWrites = true
 		}
 	}
+	// A tight budget means that the sender lacks memory, so the sizes of plain reads are checked first too.
 	isTight := budget < replica.TightBudget
 	if !hasWrites && !isTight && !top.HasEventualKeys() {
 		return nil
@@ -59,7 +60,7 @@ func (d *Dispatcher) findOversized(ops []unkai.Op) (sizes map[int]int) {
 		if !followsOversized && size <= budget {
 			budget -= size
 			if mustComplete {
-				op.Quota = 0
+				op.Quota = 0 // No limit, so the coordinator does not defer it
 			}
 			continue
 		}
