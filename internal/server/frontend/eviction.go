@@ -99,8 +99,8 @@ func (o *occupant) endInputWait(s *Server) {
 	}
 }
 
-// reclaimMemory closes stalled connections, the largest first, until they hold a quarter of the account.
-// A smaller share does not cause the shortage, unless the connection has overdrawn the account.
+// reclaimMemory closes stalled connections, the largest first, until the remaining ones hold at most a quarter of
+// the account. A smaller share does not cause the shortage, unless the connection has overdrawn the account.
 func (s *Server) reclaimMemory() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -307,7 +307,7 @@ func (c *conn) parseMetaDebug(rest []byte) {
 		c.addLineReply(badFormat)
 		return
 	}
-	c.addRequest(formatMetaDebug, false).key = name
+	c.addRequest(formatMetaDebug, false /* quiet */).key = name
 	op := c.addOp(key)
 	op.NoValue, op.NoBump = true, true
 }
@@ -329,7 +329,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	if c.isKeyTooLong(token, flags) {
 		errText = badFormat
 	}
-	if errText != "" && containsNumber(flags) {
+	if errText != "" && containsNumber(flags) { // A space in the key may have shifted the real length
 		c.rejectAndClose(errText)
 		return true
 	}

@@ -34,7 +34,7 @@ func (c *conn) RunFlushAll(args [][]byte) resp.Value {
 	if prefix != nil {
 		event.Target = cmp.Or(string(prefix), api.AllKeys)
 	}
-	return c.flushKeys(args, event, prefix, func() error { return c.s.shared.FlushAll(0) })
+	return c.flushKeys(args, event, prefix, func() error { return c.s.shared.FlushAll(0 /* at: now */) })
 }
 
 var errOutsideFlushPrefix = errors.New("this database has no keys within --flush-prefix")

@@ -21,6 +21,7 @@ var (
 // HandleRename handles RENAME and RENAMENX with two keys in different records. No write can change two
 // records, so the rename is a copy followed by a delete, and is not atomic. It is rejected unless both keys
 // are strong and allow non-atomic requests.
+// A record holds one key, or a group of keys with the same hash tag.
 func (c *conn) HandleRename(args [][]byte) {
 	cmd := rediscmd.Lookup(args[0])
 	var keys [2][]byte
@@ -49,6 +50,7 @@ func (c *conn) HandleRename(args [][]byte) {
 
 // moveKey writes the new key, and then deletes the old one if it still has the copied value. Otherwise it
 // copies the value again. A failure can leave both keys, but never neither.
+// Op.Kept makes the copy include the index terms that a client has stored with the value.
 func (c *conn) moveKey(from, to []byte, kind unkai.Kind, success resp.Value) resp.Value {
 	m := keyMove{conn: c, from: from, write: unkai.Op{Kind: kind, Key: to, Kept: true}}
 	deadline := c.s.front.Uptime() + c.s.Timeout
@@ -78,6 +80,8 @@ type keyMove struct {
 	write unkai.Op // After the first copy, it replaces only the previous copy
 }
 
+// tryMove copies and deletes the old key once. It returns false without an error if the old key has changed since
+// the read, or if RENAMENX has found the new key.
 func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
 	c := m.conn
 	var memory reservation

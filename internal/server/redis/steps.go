@@ -20,6 +20,9 @@ import (
 // together, and sends their replies in order. A command becomes an unkai.Op if one operation has its
 // effect, and a procedure (procedure.go) otherwise. order.go decides which steps may run together in one
 // stage.
+//
+// A procedure is a sequence of commands that takes effect on one record atomically. A record holds one key, or a
+// group of keys with the same hash tag.
 type step struct {
 	cmd       *rediscmd.Command // The step has an operation in the batch
 	args      [][]byte
@@ -243,7 +246,7 @@ func (c *conn) deliverFinished(steps []step) []step {
 			}
 			c.deliver(steps[0].args, &proc.reply, proc.wrote && proc.status != unkai.Failed)
 		} else {
-			c.deliver(steps[0].args, steps[0].reply, false)
+			c.deliver(steps[0].args, steps[0].reply, false /* mayHaveWritten */)
 		}
 		c.FlushIfFull()
 	}
@@ -272,6 +275,7 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 	c.deliver(s.args, &reply, s.cmd.Writes() && (res.Status == unkai.OK || res.Status == unkai.InDoubt))
 }
 
+// deliver passes a step's reply to the client, or to the merger that joins the replies of a request such as MGET.
 func (c *conn) deliver(request [][]byte, reply *resp.Value, mayHaveWritten bool) {
 	if c.merger == nil {
 		c.respond(request, reply)
