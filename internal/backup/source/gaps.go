@@ -17,6 +17,7 @@ import (
 // keys. A bucket is suspect or lost if a recovery may have left it without some or all of its keys.
 //
 // A part is the keys of a range of buckets. A group is the keys with one Redis hash tag, which share a hash.
+// partWriter.position is the hash at which the client would resume the part.
 
 // writePart writes the keys of a part's buckets. If the request allows gaps, it continues after an
 // error with whatever is readable.
@@ -24,7 +25,7 @@ func (p *partWriter) writePart(ctx context.Context, space ring.Space, first, buc
 	switch {
 	case !p.AllowGaps:
 		err = p.writeBuckets(ctx, space, first, buckets)
-	case p.FirstHash > 0:
+	case p.FirstHash > 0: // The client resumes the part
 		err = p.writeReadableBuckets(ctx, space, first, buckets)
 	default:
 		err = p.writeBuckets(listing.WithoutRetries(ctx), space, first, buckets)
@@ -53,6 +54,7 @@ func (p *partWriter) writeReadableBuckets(ctx context.Context, space ring.Space,
 
 // checkDataLoss stops a client that would replace its earlier data with a suspect or lost bucket. It
 // runs after the keys were read, because a recovery may end at any time.
+// A client sets KnowsDataLoss to confirm that it knows of those buckets.
 func (p *partWriter) checkDataLoss(first, buckets int) error {
 	if p.KnowsDataLoss || p.DataLoss == nil {
 		return nil

@@ -65,6 +65,7 @@ func (f File) Save(b []byte) error {
 }
 
 // Remove deletes the file and its mirror if they exist.
+// A mirror is a second copy, which reveals that the file was lost or replaced with an older one.
 func (f File) Remove() error {
 	for _, file := range []File{f.Mirror(), f} {
 		if err := os.Remove(string(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {

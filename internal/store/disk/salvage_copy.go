@@ -53,6 +53,7 @@ func (c *storeCopier) copyStore() error {
 			return err
 		}
 	}
+	// The secondary index entries sort between the records and the due index. They have no values.
 	for r := c.from; r.isBefore(dueSpace); r.next = r.scanner.Next() {
 		if err := c.setKey(r.next[0].Key, nil); err != nil {
 			return err
@@ -66,7 +67,7 @@ func (c *storeCopier) setKey(key, value []byte) error {
 	if err := c.batch.Set(key, value, nil); err != nil || c.batch.Len() < copyBatchBytes {
 		return err
 	}
-	if err := cmp.Or(c.to.health.checkOpen(), c.to.space.admitValue(true)); err != nil {
+	if err := cmp.Or(c.to.health.checkOpen(), c.to.space.admitValue(true /* grows */)); err != nil {
 		return err
 	}
 	if time.Since(c.lastLog) >= copyLogInterval {
@@ -80,6 +81,7 @@ func (c *storeCopier) setKey(key, value []byte) error {
 }
 
 // copyMetadata deletes the state of the due index, so that the sweeper backfills the index.
+// The due index lists keys by the time at which they expire or need a purge, and is not copied.
 func (c *storeCopier) copyMetadata() error {
 	meta, b := &c.from.meta, c.batch
 	err := errors.Join(
