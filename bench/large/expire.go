@@ -23,6 +23,7 @@ type expiryRun struct {
 }
 
 // expirySample describes the node with the most items, and the node with the largest store.
+// Live counts the written keys that have not expired. Items includes expired keys that the node has yet to remove.
 type expirySample struct {
 	Seconds, Live, Items int
 	DiskBytes            int64

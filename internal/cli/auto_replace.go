@@ -12,7 +12,7 @@ import (
 )
 
 func newAutoReplaceCommand(app *app) *cobra.Command {
-	return newAdminCommand(app, 0, &cobra.Command{
+	return newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "auto-replace DURATION|off",
 		Short: "Configure automatic replacement of dead nodes",
 		Long: "Re-replicate a node's data automatically after the node has been unreachable\n" +

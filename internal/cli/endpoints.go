@@ -48,7 +48,8 @@ func (o *clientOptions) bindMemcached(app *app, cmd *cobra.Command, endpointFlag
 }
 
 // findEndpoints replaces endpoints by the memcached addresses of the --http servers, if --http takes
-// precedence over the setting name. UNKAI_HTTP therefore never overrides an --endpoint flag.
+// precedence over the endpoint setting, which name identifies. A flag outranks an environment variable, so
+// UNKAI_HTTP never overrides an --endpoint flag.
 func (o *clientOptions) findEndpoints(ctx context.Context, app *app, name string, endpoints *[]string) error {
 	source := o.sources["http"]
 	switch {

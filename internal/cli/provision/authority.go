@@ -120,6 +120,7 @@ func (r *run) createKey(name string) (crypto.Signer, error) {
 
 // addCertificate creates BASE.key and BASE.crt for a role and for hosts. If both exist, it renews the
 // certificate with the same key and names, so that a running server needs only one new file.
+// The role is the DNS name that identifies the certificate as a node's or a gateway's.
 func (r *run) addCertificate(base, role string, hosts ...string) error {
 	certFile, keyFile := base+".crt", base+".key"
 	template := &x509.Certificate{

@@ -45,7 +45,7 @@ func formatHotKeys(hot *api.HotKeys, names render.Names, showReplicas bool, widt
 
 func formatHotKeysPage(s *Sample, names render.Names, width int) string {
 	hot := s.hot
-	lines := formatHotKeys(hot, names, true, width)
+	lines := formatHotKeys(hot, names, true /* showReplicas */, width)
 	switch {
 	case hot == nil:
 		return fmt.Sprintf("the hot keys are unknown: %v\n", s.hotErr)

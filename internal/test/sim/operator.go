@@ -12,6 +12,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// This file simulates a human operator, who starts and controls random jobs while the simulation injects faults.
+// A job is a cluster change, such as attaching or replacing a node.
+
 // The operator's maximum pauses: when no job runs, when a node is dead, after an action, and before
 // it resumes a paused job.
 const (
@@ -48,7 +51,7 @@ func (sim *Simulation) runOperatorAction(top *topology.Topology) {
 	case top.Job == nil && roll < 8:
 		sim.startRepair()
 	case top.Job == nil && roll < 20:
-		sim.joinSpare(true) // A spare for a later replace
+		sim.joinSpare(true /* manual */) // A spare for a later replace
 	case top.Job == nil:
 		sim.startJob(sim.chooseJob(top))
 	case roll < 10:

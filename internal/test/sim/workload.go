@@ -30,6 +30,9 @@ const (
 //   - A value that a client read and deleted never returns.
 //   - A counter is the sum of its acknowledged increments and any subset of those in doubt.
 //   - Of two writes on different sides of a partition, the later one wins.
+//
+// An outage is one long fault, with a healthy network before and after it. The keys are always-writable
+// (eventually consistent), so both sides of a partition must accept writes.
 type workload struct {
 	sim    *Simulation
 	prefix string

@@ -26,6 +26,8 @@ const (
 	volatile = "internal/core/register/volatile.go"
 )
 
+// bug returns a bug that replaces original, which must occur exactly once in file. In the replacement, PLANTED
+// expands to a check that this bug is enabled.
 func bug(name, file, original, replacement string) mutation.Bug {
 	return mutation.Bug{Name: name, Edits: []mutation.Edit{mutation.Replace(file, original, replacement)}}
 }

@@ -24,6 +24,7 @@ const (
 )
 
 // getBinary fetches the next key that the text protocol cannot express.
+// It returns a nil record if the key has expired or was deleted since it was listed.
 func (m *MemcachedReader) getBinary() (*records.Record, error) {
 	k := m.current.binaryKeys[0]
 	m.current.binaryKeys = m.current.binaryKeys[1:]
