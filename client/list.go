@@ -50,7 +50,7 @@ func (c *Client) visitKeys(ctx context.Context, prefix string, q unkai.List, vis
 			return err
 		}
 		page, err := c.backend.ListPage(ctx, &q)
-		if errors.Is(err, unkai.ErrQuestion) {
+		if errors.Is(err, unkai.ErrQuestion) { // The query is invalid, so a retry cannot succeed
 			return err
 		}
 		if err != nil {

@@ -36,6 +36,7 @@ type fairnessRound struct {
 	rateAlone, rateTogether float64
 }
 
+// measureFairness measures how much small requests and pipelines of large sets slow each other down.
 func (b *benchmark) measureFairness(ctx context.Context) error {
 	if _, err := b.env.Fill(ctx, 0, smallKeys, smallSet.WithKey); err != nil {
 		return err
@@ -71,7 +72,7 @@ func (b *benchmark) runFairnessRound(ctx context.Context, s *system.Server) (r f
 	if err = errors.Join(err, bulk.Wait()); err != nil {
 		return r, err
 	}
-	// The nodes limit the writer for another second.
+	// The nodes limit bulk writes for a second after the last small request, so that second is not measured.
 	if _, err = sendLargeSets(s, time.Second); err != nil {
 		return r, err
 	}

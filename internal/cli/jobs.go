@@ -18,7 +18,7 @@ import (
 
 func newJobsCommand(app *app) *cobra.Command {
 	wait, verbose := false, false
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "jobs",
 		Short: "Show the running job and recent jobs",
 		Long: "Show the running job and recent jobs. For the running job, this shows its\n" +

@@ -35,7 +35,7 @@ func newUpgradeCommand(app *app) *cobra.Command {
 }
 
 func newFinishUpgradeCommand(app *app) *cobra.Command {
-	return newAdminCommand(app, 0, &cobra.Command{
+	return newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "finish",
 		Short: "Finish an upgrade, which prevents a rollback",
 		Long: "Finish an upgrade after all nodes run the new release and you no longer need to\n" +

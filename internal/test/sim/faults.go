@@ -85,6 +85,7 @@ func (sim *Simulation) injectRandomFault() {
 }
 
 // scheduleRestart restarts h after a random delay below maxDelay.
+// h.boot counts the host's starts, and h.endpoint is nil while the host is down.
 func (sim *Simulation) scheduleRestart(h *host, maxDelay time.Duration) {
 	if h.boot == 0 {
 		return

@@ -23,6 +23,8 @@ func newHistogram() *hdrhistogram.Histogram {
 
 // workerStats holds one worker's counters. Other goroutines may read only published while the
 // worker runs.
+// Requests during the preload and the warm-up are not measured. wrong counts the hits with a value that was
+// never stored under the key.
 type workerStats struct {
 	latency [numOpKinds]*hdrhistogram.Histogram // Successful measured requests
 	errors  map[string]int64                    // Count per message, measured or not

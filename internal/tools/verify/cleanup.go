@@ -58,6 +58,7 @@ func (v *eventualVerifier) deleteTestKeys() (err error) {
 	keys := v.allKeys()
 	for _, address := range v.cfg.HTTPAddrs {
 		hc := newHTTPClient(address, &v.cfg)
+		// With an empty value and an empty ETag, writeKey deletes all values of the key.
 		keys, err = deleteKeys(keys, func(key string) unkai.Result { return hc.writeKey(key, "", "") })
 		hc.close()
 	}
