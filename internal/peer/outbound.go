@@ -235,11 +235,12 @@ func failAll(list *Call, err error) {
 	}
 }
 
-// idleTimeoutTicks is the time without calls after which an optional connection closes.
+// idleTimeoutTicks is the time without calls after which maybeRetire may close a connection.
 // A shorter time would make more bulk calls wait for a new handshake.
 const idleTimeoutTicks = int64(30 * time.Second / tick)
 
-// maybeRetire closes the connection if it is optional and idle. If the other node is stopping, it
+// maybeRetire closes an idle connection if it is a bulk connection, or if the Transport need not stay
+// connected to the node (shouldKeepConn). If the other node is stopping, it
 // blocks new calls and closes the connection once those in flight have completed.
 func (o *outbound) maybeRetire(now int64) {
 	stopping := o.isRemoteStopping()
@@ -268,6 +269,7 @@ func (o *outbound) isRemoteStopping() bool {
 
 // failCalls closes the connection and fails all its calls. A call in the current batch never
 // reached the writer, so it was certainly not sent and fails with ErrUnreachable.
+// A batch is the frames that the writer takes from the queue at once.
 func (o *outbound) failCalls() {
 	var unsent, lost *Call
 	o.closeWithError(errStopped)

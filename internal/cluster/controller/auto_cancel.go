@@ -51,6 +51,7 @@ func (ctl *Controller) overdueNodes(top *topology.Topology) []unkai.NodeID {
 // jobAbandonedFor returns the job that was cancelled because node id was unreachable, if this
 // controller has seen the node unreachable ever since. Otherwise it returns nil. Such a node was up
 // when the job started, and it is either empty or handled as a failure of its own.
+// If the node is empty, it blocks neither the replacement of a dead node nor re-replication.
 func (ctl *Controller) jobAbandonedFor(top *topology.Topology, id unkai.NodeID) *topology.Job {
 	j, since := top.AbandonedJob(id), ctl.unreachableSince[id]
 	if j == nil || since.IsZero() || ctl.cfg.Now()-time.Since(since).Milliseconds() > j.EndedAt {

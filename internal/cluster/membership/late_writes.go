@@ -58,6 +58,7 @@ func selectSeats(top *topology.View, include func(topology.Node) bool) (seats ca
 // protectLateWrites returns when every new write survives the flush of prefix in top, which was
 // requested at start. It amends the flush if a node has missed it unexpectedly, and records
 // which nodes have confirmed it.
+// informed lists the nodes that are known to have the flush.
 func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.View, prefix []byte, informed []unkai.Seat, start time.Time) error {
 	missed := selectSeats(top, func(n topology.Node) bool { return !slices.Contains(informed, n.Seat) })
 	confirmed := selectSeats(top, func(n topology.Node) bool { return !missed.Has(n.Seat) })
@@ -82,6 +83,8 @@ func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.View, pre
 	if missed == 0 {
 		return nil
 	}
+	// Delay the response until Late.After has passed, so that the client's next write survives on a node that
+	// has missed the flush.
 	now, _ := f.readFlushClock()
 	left := min(flush.Late.After+flushMargin-now, 2*flushMargin+maxClockSpread)
 	return wait.Sleep(ctx, time.Duration(max(left, 0))*time.Millisecond)

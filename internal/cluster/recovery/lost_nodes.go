@@ -17,6 +17,9 @@ import (
 
 // checkNotRunning returns an error if a lost node may have rejected a handshake. Otherwise it returns
 // the addresses at which the node may be running beyond a network partition.
+//
+// A cluster that was restored from snapshots may be a copy of one that still runs. IsAwaited means that it was
+// restored without this node's snapshot. With newIdentity, the operator declares the cluster a copy.
 func (s *survey) checkNotRunning(id unkai.NodeID, newIdentity bool) (unchecked []string, err error) {
 	// The originals of a cluster's copy are running, and the copy cannot fence them.
 	mayBeCopy := s.top.IsAwaited(id) || s.find(func(r *report) bool { return r.Restoring }) != 0

@@ -106,7 +106,7 @@ func (s *Server) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-s.changed:
-			s.completePolls(false)
+			s.completePolls(false /* stopping */)
 			if wait.Sleep(ctx, batchDelay) != nil { // let further changes accumulate
 				return
 			}
@@ -115,7 +115,7 @@ func (s *Server) Run(ctx context.Context) {
 			n := len(s.waiting)
 			s.mu.Unlock()
 			if n > 0 {
-				s.completePolls(false)
+				s.completePolls(false /* stopping */)
 			}
 		}
 	}

@@ -173,7 +173,7 @@ func (t *Topology) Attach(ids ...unkai.NodeID) (Topology, error) {
 		n.State, n.ManualAttach = Attached, false
 	}
 	next.migrateToPlacement()
-	next.chooseManagers(nil)
+	next.chooseManagers(nil /* dead */)
 	return next, nil
 }
 
@@ -205,7 +205,7 @@ func (t *Topology) detachNodes(ids []unkai.NodeID, giveUp bool) (Topology, error
 		return Topology{}, errors.New("topology: a cluster needs at least one attached node; to shut the cluster down, stop its nodes")
 	}
 	next.migrateToPlacement()
-	next.chooseManagers(nil)
+	next.chooseManagers(nil /* dead */)
 	return next, nil
 }
 
@@ -232,7 +232,7 @@ func (t *Topology) Replace(old, replacement unkai.NodeID) (Topology, error) {
 	from.State, to.State = Leaving, Attached
 	to.Weight, to.ManualAttach = from.Weight, false
 	next.reassignBuckets(from.Seat, to.Seat)
-	next.chooseManagers(nil)
+	next.chooseManagers(nil /* dead */)
 	return next, nil
 }
 
