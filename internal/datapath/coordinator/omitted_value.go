@@ -13,9 +13,11 @@ import (
 // file decides what the tasks need, and supplies a value that a replica turns out to lack.
 //
 // A round is one CASPaxos round on one key, and a task is one of the operations that it serves (queue.go). A
-// touch, for example, sends only the version of the value that it keeps (replica.Call.ValueOf).
+// touch, for example, sends only the version of the value that it keeps (replica.Call.ValueOf). The router sends an
+// operation to its coordinator. For a get, it may already have read the value from its own replica.
 
 // needsValue reports whether t needs more than the header of its key's record.
+// t.promised is set for the tasks of EnsureReplicated.
 func (t *task) needsValue() bool {
 	// Only a read of the value records an access, unless the record is written.
 	recordsAccess := t.op.Kind == unkai.Get && !t.op.Retouch && !t.op.NoBump
@@ -56,7 +58,7 @@ func (q *quorumCall) tryResendWithValue(req *request) bool {
 	}
 	q.c.cfg.Local.AttachValue(&req.Call, func(ok bool) {
 		if !ok { // The key may change faster than the replica responds
-			q.c.stripeFor(req.Hash).laggingKey.Store(req.Hash)
+			q.c.stripeFor(req.Hash).laggingKey.Store(req.Hash) // The key's next round sends the value
 		}
 		if !ok || q.callReplica(req) {
 			req.OnCallDone(&req.Call)

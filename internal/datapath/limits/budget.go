@@ -63,6 +63,8 @@ type storeBudget struct {
 }
 
 // computeExcess takes a sample of the store, and returns how many bytes must be evicted.
+// s.Bytes is the size of the data, and s.UsedBytes is the space in use. The memory store sets s.ReusesSpace,
+// because it can reuse a deleted record's space at once, even if s.UsedBytes does not fall.
 func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes int64) int64 {
 	used, limit := float64(s.UsedBytes), float64(s.LimitBytes)
 	hasRejected := s.Rejected > b.rejected

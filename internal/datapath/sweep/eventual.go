@@ -20,6 +20,7 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 	if err != nil {
 		return // Never purge a corrupt record
 	}
+	// A flush (flush_all) can be amended to spare some writes, so dropping its values needs a current topology.
 	if !w.confirmFlush(e.Key, &stored) {
 		w.incomplete = true
 		return
@@ -57,6 +58,7 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 	}
 }
 
+// eventualTombstone identifies a record to purge. An always-writable record stores its digest in Promise.
 func eventualTombstone(e *store.Entry) Tombstone {
 	return Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, Digest: e.Record.Promise}
 }

@@ -35,7 +35,7 @@ func (d *deletion) deleteFromAllReplicas(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNotStarted, err)
 	}
-	if err := d.deletePages(ctx, true); err != nil {
+	if err := d.deletePages(ctx, true /* allReplicas */); err != nil {
 		return err
 	}
 	after, err := d.awaitHandoff(ctx)

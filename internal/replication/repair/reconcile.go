@@ -166,7 +166,7 @@ func (s *session) estimateMessageBytes(records int) int64 {
 func (s *session) exchangeRecords(ctx context.Context, to unkai.NodeID, request []byte) (*wire.Reader, error) {
 	start := time.Now()
 	in, err := s.callReplica(ctx, to, request)
-	s.RecordResponse(to, time.Since(start), false)
+	s.RecordResponse(to, time.Since(start), false /* rejected */)
 	return in, err
 }
 

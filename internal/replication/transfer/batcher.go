@@ -59,6 +59,7 @@ var errNotInstalled = errors.New("a joining replica could not store all the reco
 
 // sendBatch waits for the throttle, sends each member its records, and waits until they are durable
 // there. The last batch also requests the receivers' digests, if receiverDigests is set.
+// The sender compares these Merkle tree digests to find what still differs (compareAgain).
 func (bt *batcher) sendBatch(ctx context.Context, isLast bool) error {
 	var receivers quorum.Mask
 	size := 0
