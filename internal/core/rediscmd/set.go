@@ -36,11 +36,11 @@ func runSMIsMember(c *collection, args [][]byte) resp.Value {
 }
 
 func runSMembers(c *collection, _ [][]byte) resp.Value {
-	return resp.Set(c.listSpan(c.all(), forward, false).Elems...)
+	return resp.Set(c.listSpan(c.all(), forward, false /* withScores */).Elems...)
 }
 
 func runSScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(runSMembers(c, args).Elems, 1, args)
+	return scanElements(runSMembers(c, args).Elems, 1 /* width */, args)
 }
 
 func runSPop(k *Key, args [][]byte) resp.Value {
@@ -50,7 +50,7 @@ func runSPop(k *Key, args [][]byte) resp.Value {
 	}
 	return k.withCollection(setType, func(c *collection) resp.Value {
 		positions := k.pickRandom(c.Len(), count)
-		reply := resp.Set(c.listPositions(positions, false).Elems...)
+		reply := resp.Set(c.listPositions(positions, false /* withScores */).Elems...)
 		if len(args) == 2 {
 			reply = firstOrNull(reply)
 		}

@@ -124,7 +124,7 @@ func (c *Client) refreshGrant(top *topology.Topology) {
 	switch u := top.User(c.name); {
 	case u != nil && (c.hash == "" || c.hash == u.PasswordHash):
 		c.authenticated, c.grant = true, &u.Grant
-		if p := c.auth.cfg.Prefix; p != "" {
+		if p := c.auth.cfg.Prefix; p != "" { // A gateway prepends this prefix to its clients' keys
 			stripped := u.StripPrefix(p)
 			c.grant = &stripped
 		}

@@ -10,6 +10,7 @@ func (c *conn) parseRequest() (deferred func(), complete bool) {
 		return nil, true
 	}
 	data := c.Input()
+	// The protocol is detected again after a SASL login, so that text clients can use that binary login.
 	if c.protocol == unknownProtocol || c.afterSASL {
 		c.afterSASL = false
 		c.protocol = textProtocol

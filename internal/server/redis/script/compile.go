@@ -114,7 +114,7 @@ const (
 // compiler compiles one function.
 type compiler struct {
 	*meter
-	replies     *replyUsage // Of the whole script
+	replies     *replyUsage // Tracks whether the whole script can observe the result of a command
 	alias       gotoAlias
 	parent      *compiler   // Of the enclosing function
 	scope       []*variable // The visible local variables, indexed by slot

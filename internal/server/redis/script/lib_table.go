@@ -68,8 +68,8 @@ func tableRemove(m *machine, args arguments) {
 }
 
 func tableSort(m *machine, args arguments) {
-	const sortNesting = 32 // Covers the recursion of sort.Slice
-	m.nesting += sortNesting
+	const sortNesting = 32   // Covers the recursion of sort.Slice
+	m.nesting += sortNesting // machine.call restores it
 	t := args.table(0)
 	elements := t.array[:t.length()]
 	sort.Slice(elements, func(i, j int) bool {
