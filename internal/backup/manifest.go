@@ -20,7 +20,7 @@ import (
 // chooses between them when a directory is opened.
 //
 // A part holds the keys of one range of hashes. A run is one update of all parts. A gap is a range whose keys
-// a run could not read from the cluster. doc.go lists the formats.
+// a run could not read from the cluster. doc.go lists the formats. storedFormat is format 3.
 
 const (
 	manifestName = "backup.json"
@@ -167,6 +167,7 @@ func (d *Directory) saveManifest() error {
 }
 
 // loadManifest chooses the manifest that describes the directory, or reconstructs one.
+// names lists the parts' files that exist in the directory. With write, a directory without a backup is valid.
 func (d *Directory) loadManifest(names []string, write bool) error {
 	main, mainErr := readManifest(d.pathOf(manifestName))
 	mirror, mirrorErr := readManifest(d.pathOf(mirrorName))

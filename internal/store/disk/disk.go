@@ -66,6 +66,7 @@ type Config struct {
 	// MinGeneration is the last generation that the caller has stored, or 0 for a new node. A store
 	// with a lower one is damaged, unless it lost power under a weak sync policy. Open then raises
 	// the generation.
+	// The node advances the generation at each start and periodically, so it reveals an outdated store.
 	MinGeneration uint64
 	// SyncedFile is a path outside Dir at which the store records its last acknowledged commit, so
 	// that Open detects lost writes. An empty path disables that.
@@ -102,6 +103,7 @@ type Config struct {
 	ExtendRecords func() bool
 	// WriteDuePages reports whether the due index may store entries in pages, which 0.5.0 and earlier would
 	// ignore. It is called before each commit. The default is never.
+	// The due index lists keys by the time at which the sweeper must next visit them.
 	WriteDuePages func() bool
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
 	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.

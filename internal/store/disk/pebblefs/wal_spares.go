@@ -10,7 +10,8 @@ import (
 )
 
 // EmptySpareWALs frees the space of the obsolete WAL files that Pebble keeps for recycling, which is
-// up to five memtables. An idle store does not need fast fsyncs.
+// up to five memtables. A recycled WAL has faster fsyncs, because overwriting it does not extend the file.
+// Package disk calls EmptySpareWALs while the store is idle and does not need that speed.
 func (g *Guard) EmptySpareWALs(db *pebble.DB) error {
 	wals := &g.WALs
 	newest := wals.Newest.Load()
