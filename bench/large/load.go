@@ -16,7 +16,8 @@ func keysFor(gigabytes float64) int { return int(gigabytes * 1e9 / valueLen) }
 
 func setKey(key int) load.Request { return load.Request{Op: load.Set, Key: key, Size: valueLen} }
 
-// randomRequests sends gets and sets of the keys whose sets pickSet returns.
+// randomRequests returns an endless mix of gets and sets. It sends each request from pickSet unchanged with
+// probability setShare, and otherwise as a get of the same key.
 func randomRequests(setShare float64, pickSet func() load.Request) load.Workload {
 	return func(_ int, send func(load.Request) bool) {
 		for {
@@ -31,7 +32,7 @@ func randomRequests(setShare float64, pickSet func() load.Request) load.Workload
 	}
 }
 
-// phase is the total of all turns of one load.
+// phase is the total of all turns of one load. A turn is one measurement of that load on one server.
 type phase struct {
 	Name string
 	load.Tally

@@ -34,6 +34,7 @@ func (r *report) Print(out *harness.Markdown) {
 }
 
 // printPhase prints a row for each system, and logs whether Unkai met its targets.
+// A phase is one workload. A target is the minimum ratio of Unkai's throughput to that of another system.
 func (r *report) printPhase(out *harness.Markdown, ph phase) {
 	title := ph.name
 	unkai := r.collect("unkai", ph, perSecond)
@@ -59,6 +60,7 @@ func (r *report) printPhase(out *harness.Markdown, ph phase) {
 }
 
 // printFailovers prints how a kill -9 affected the clients of the other two nodes.
+// A gap is a time during which a client had no successful operation.
 func (r *report) printFailovers(out *harness.Markdown) {
 	out.Text("kill -9 of one node, while clients of the others send %d operations per second. Times are in ms.", killRate)
 	out.Table("System | p99 before | p99 in the first second | Longest gap | Failed")

@@ -38,7 +38,7 @@ func (e *Env) Fill(ctx context.Context, from, to int, set func(key int) load.Req
 	results := Results{}
 	for turn, s := range Alternate("fill", (to-from+turnKeys-1)/turnKeys, e.servers) {
 		first := from + turn*turnKeys
-		r, err := s.Measure(ctx, conns, load.Fill(first, min(first+turnKeys, to), set), 0)
+		r, err := s.Measure(ctx, conns, load.Fill(first, min(first+turnKeys, to), set), 0 /* no time limit */)
 		if err != nil {
 			return nil, fmt.Errorf("fill: %w", err)
 		}
@@ -56,11 +56,14 @@ type Load struct {
 	// half the duration, which loads the store's indexes but few values. The workload therefore reads
 	// values from the device, however much memory the machine has.
 	Cold load.Workload
-	// WarmUp, if not 0, is how long the workload runs before each round, without a pause.
+	// WarmUp, if not 0, is how long the workload runs before each round, without a pause. The result then
+	// omits the background work that follows the round, such as compactions.
 	WarmUp time.Duration
 }
 
 // Schedule describes alternating measurements.
+// Each round measures the servers one at a time, in a rotating order. A change in the machine's speed then
+// affects them equally.
 type Schedule struct {
 	Rounds   int
 	Duration time.Duration // Length of each measurement

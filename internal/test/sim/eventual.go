@@ -155,7 +155,7 @@ func (sim *Simulation) recordLostCopies(h *host, onlyKey string, disks [2]*Disk)
 // receives them after a conflict. It also returns the values' own CAS uniques. It returns false if
 // the key has changed since.
 func (sim *Simulation) readSiblings(key []byte, it unkai.Item) (values []string, uniques []uint64, ok bool) {
-	if it.CAS>>63 == 0 {
+	if it.CAS>>63 == 0 { // The CAS unique of several values has its top bit set
 		return []string{string(it.Value)}, []uint64{it.CAS}, true
 	}
 	sim.runOnBus(0, "siblings", func() {

@@ -14,6 +14,11 @@ import (
 	"unkai/internal/node"
 )
 
+// This file changes the zone routing of namespaces while clients run. A namespace's home zone coordinates its keys.
+// A local namespace serves requests in the client's zone. The coordinator of an always-writable key may skip the
+// fetch of other nodes' records if it trusts its own. checkFreshReads checks that a change of the home zone does not
+// make such reads stale.
+
 const (
 	// routingChangePause is the time between two changes. It is longer than the transition after a
 	// change plus a repair pass, so that changes find coordinators that skip the fetch.
