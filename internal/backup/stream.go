@@ -16,6 +16,9 @@ import (
 // checksummed frames (format.go). A gap is a range whose keys the cluster could not supply.
 //
 // After corruption, the reader records a problem and continues at the next valid frame.
+//
+// Header.ID is unique to a stream and seeds its checksums, so the reader can recognize the frames after a corrupt
+// header. The ID is 0 in formats 1 and 2.
 
 // manifestPart is the part number of a stream's manifest: a lone header that precedes the parts.
 const manifestPart = -1

@@ -35,7 +35,7 @@ const (
 func newBackupCommand(app *app) *cobra.Command {
 	var b backupOptions
 	var cmd *cobra.Command
-	cmd = newAdminCommand(app, 0, &cobra.Command{
+	cmd = newAdminCommand(app, 0 /* no timeout */, &cobra.Command{
 		Use:   "backup DIR",
 		Short: "Create or update an online backup",
 		Long: `Copy the cluster's keys, namespaces, indexes, users and settings to a directory
@@ -213,7 +213,7 @@ func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backu
 	var series *backup.Series
 	var to *backup.Directory
 	if b.keep == 0 {
-		to, err = backup.Open(b.path, true)
+		to, err = backup.Open(b.path, true /* write */)
 	} else {
 		series, err = backup.OpenSeries(b.path)
 		if err != nil {

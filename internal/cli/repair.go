@@ -19,7 +19,7 @@ import (
 
 func newRepairCommand(app *app) *cobra.Command {
 	bucket, wait := -1, true
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	cmd := newAdminCommand(app, 0 /* no timeout */, &cobra.Command{
 		Use:   "repair",
 		Short: "Run anti-entropy repair now",
 		Long: "Run anti-entropy repair now: compare the replicas of every bucket and repair\n" +

@@ -18,6 +18,10 @@ import (
 // A namespace is a key prefix with its own quorums and limits. Its quorums R and W and the replication factor
 // N determine its consistency mode: strong (linearizable) or always writable (eventually consistent). A
 // placeholder marks a namespace whose limits are applied after its keys (limits.go).
+//
+// checkAuth (users.go) fails if the given settings require authentication and the target may not. Its argument
+// confirmed means that a node of the target has reported that requirement. A restore that enables authentication
+// adds a temporary user if it lacks the credentials to continue.
 
 // RestoreSettings creates the settings that the target lacks. It returns an error if the keys must
 // not be restored, because they would get another consistency mode or lose their password
@@ -29,7 +33,7 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 	t.placeholders = map[string]int64{}
 	t.temporaryUser = nameTemporaryUser(from)
 	if want.ManifestLost {
-		return t.checkAuth(ctx, want, false)
+		return t.checkAuth(ctx, want, false /* confirmed */)
 	}
 	cluster, err := t.connect(ctx)
 	var have *backup.Settings
@@ -48,7 +52,7 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 		if len(want.Indexes)+len(want.Users) > 0 || want.Throttle != 0 || want.AutoReplace != 0 {
 			t.skipped = append(t.skipped, err)
 		}
-		return t.checkAuth(ctx, want, false)
+		return t.checkAuth(ctx, want, false /* confirmed */)
 	}
 	if err := t.restoreNamespaces(ctx, want, have); err != nil {
 		return err
@@ -57,7 +61,7 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 	t.restoreIndexes(ctx, want, have)
 	if cluster == from.Cluster {
 		t.reportRemovedSettings(want, have)
-		return t.checkAuth(ctx, have, true)
+		return t.checkAuth(ctx, have, true /* confirmed */)
 	}
 	t.restoreJobSettings(ctx, want, have)
 	if t.Prefix == "" && findUser(have, t.temporaryUser) != nil { // left by a restore that was killed
