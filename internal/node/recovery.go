@@ -138,8 +138,11 @@ func (n *instance) runRecovery(ctx context.Context) error {
 	}
 	switch {
 	case n.recovery.Pending() == nil:
+		// The node has started with --restored, and waits for the other restored nodes.
 		return n.recovery.GatherSnapshots(ctx)
 	case n.data.hasLostMemory() && n.data.journal.HasInventory():
+		// Other nodes may rely on records that this memory store has lost in a restart. A new request makes all
+		// survivors take new inventories of their stores.
 		return errors.Join(n.recovery.RenewRequest(), ErrRestart)
 	}
 	return n.recovery.Run(ctx, n.data.newRecoveringStore(n.recovery.Pending().Buckets))

@@ -241,6 +241,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn,
 	}
 	remote.address = cmp.Or(remote.address, remoteHost(c))
 	local := t.newHello()
+	// A disaster recovery changes the cluster ID. The lineage lists this cluster's other IDs for the dialer.
 	if t.cfg.Lineage != nil {
 		local.lineage = t.cfg.Lineage(remote.self)
 	}
@@ -312,6 +313,7 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	i := newInbound(t, hc.remoteHello.self, hc.remoteHello.lane)
 	i.recordHandshake(hc)
 	i.remoteHost = remoteHost(hc)
+	// A quiet connection uses occasional pings instead of continuous heartbeats.
 	i.quiet = i.gateway || i.remoteVersion >= pingVersion
 	t.mu.Lock()
 	if t.closed { // The dialer may already have sent requests, so it needs the final frame

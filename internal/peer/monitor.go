@@ -58,6 +58,7 @@ func (t *Transport) monitorConns() {
 			o.maybeRetire(ticks)
 		}
 		for _, i := range in {
+			// While this node cannot complete writes, a full connection must reject requests instead of blocking.
 			if t.isStalled() {
 				i.resumeReader()
 			}

@@ -11,6 +11,7 @@ import (
 // the cluster time.
 
 // Reading is what a node sends to other nodes and to gateways about its clocks.
+// Times are in Unix milliseconds. Verified means that a majority has agreed on the cluster time.
 type Reading struct {
 	System int64 `json:"system"`
 	// Earliest and Latest bound the cluster time. Earliest is 0 while there is no lower bound.

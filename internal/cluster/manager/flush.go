@@ -48,12 +48,13 @@ func (m *Manager) FlushPrefix(prefix []byte, at int64) error {
 		if at > m.earliestTime() {
 			return t.FlushPrefix(prefix, at)
 		}
-		return t.FlushPrefix(prefix, 0)
+		return t.FlushPrefix(prefix, 0 /* immediately */)
 	})
 	return err
 }
 
 // commitFlush is ChangeTopology for a change that may flush keys.
+// It also records in the new topology which late writes the flush must keep.
 func (m *Manager) commitFlush(ctx context.Context, flush func(*topology.Topology) (topology.Topology, error)) error {
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, err := flush(t)

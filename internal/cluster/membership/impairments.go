@@ -96,7 +96,7 @@ type topologyLag struct {
 	isUnsaved   bool        // A committed topology could not be saved
 }
 
-// isBehind reports whether the node is stuck at its current epoch.
+// isBehind reports whether the node is stuck at its current epoch. Such a node is not ready to serve.
 func (l *topologyLag) isBehind(current unkai.Epoch) bool {
 	at := l.behindAt.Load()
 	return at != 0 && at == uint32(current)

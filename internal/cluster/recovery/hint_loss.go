@@ -61,7 +61,7 @@ func (l *HintLoss) Record(reason string) error {
 
 // RegisterHandler lets Operator.AcknowledgeLoss clear the record.
 func (l *HintLoss) RegisterHandler(e *rpc.Endpoint) {
-	acknowledgeHintLossMethod.HandleBlocking(e, 1, func(unkai.NodeID, rpc.Empty) (bool, error) {
+	acknowledgeHintLossMethod.HandleBlocking(e, 1 /* concurrent requests */, func(unkai.NodeID, rpc.Empty) (bool, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if err := l.file.Remove(); err != nil {

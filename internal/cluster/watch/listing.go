@@ -124,6 +124,8 @@ func (w *Watcher) Stats(ctx context.Context) ([]byte, unkai.Count, error) {
 }
 
 // SurveyNodes implements bulkdelete.Replicas.
+// Releases 0.3.0 and earlier treat this request and that of DeleteEverywhere as a listing. Last: 1 limits that
+// listing to two hashes, and callList discards its result.
 func (w *Watcher) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
 	resp, err := w.callList(ctx, request{List: &unkai.List{AllReplicas: true, Last: 1}, Survey: true})
 	return resp.Survey, err

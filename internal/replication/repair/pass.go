@@ -102,6 +102,8 @@ func (c *comparison) failure() error {
 }
 
 // recordResult reports a comparison to OnBucketEqual, the requested repairs and the statistics.
+// OnBucketEqual notifies the coordinator of always-writable keys that the reachable replicas are equal. c.timestamp
+// is a logical time that changes when the replicas must be compared again, as after a failover.
 func (r *Repairer) recordResult(c *comparison, equal bool) {
 	r.Retries.Record(retries.Repair, int(c.bucket), c.failure())
 	coversAllRecords := c.local.Built && !c.local.SkippedCorrupt && !c.missedReachable
