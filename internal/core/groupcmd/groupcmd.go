@@ -43,6 +43,9 @@ func Handles(top *topology.View, op *unkai.Op) bool {
 
 // Env holds the inputs of an operation other than the record. ChangedSinceLoss refers to the record, and is
 // needed for all operations while RecordsDeletes is set.
+//
+// RecordsDeletes is set if the record's bucket may have lost data. A group must then record its deletes, so that
+// the merge of a backup does not restore deleted members.
 type Env struct {
 	command.Env
 	Topology *topology.View
@@ -256,13 +259,14 @@ func (a *application) applyToWhole(op *unkai.Op, res *unkai.Result) (err error) 
 }
 
 // admitChanges checks the group that op stores in place of old, and completes its changed members.
+// A changed member arrives with the CAS unique 0, so Item.Exists is true for the unchanged members.
 func (a *application) admitChanges(op *unkai.Op, old *hashtag.Group) error {
 	for i := range a.group.Members {
 		m := &a.group.Members[i]
 		if m.Item.Exists() {
 			continue
 		}
-		if err := a.checkMember(op.Key, m.Key, true); err != nil {
+		if err := a.checkMember(op.Key, m.Key, true /* isWrite */); err != nil {
 			return err
 		}
 		a.compareMember(old, m.Key, &m.Item)

@@ -55,6 +55,7 @@ func parseLexBound(arg []byte, isMax bool) bound {
 }
 
 // withRange parses two bounds, and calls run with the members between them.
+// flags are the item flags of the Redis type that the key must have if it exists.
 func (k *Key) withRange(flags uint32, kind rangeKind, low, high []byte, run func(*collection, span) resp.Value) resp.Value {
 	if kind == byRank {
 		first, firstOK := ParseInt(low)
@@ -68,7 +69,7 @@ func (k *Key) withRange(flags uint32, kind rangeKind, low, high []byte, run func
 	if kind == byLex {
 		parse, invalid = parseLexBound, "ERR min or max not valid string range item"
 	}
-	isAboveMin, isAboveMax := parse(low, false), parse(high, true)
+	isAboveMin, isAboveMax := parse(low, false /* isMax */), parse(high, true /* isMax */)
 	if isAboveMin == nil || isAboveMax == nil {
 		return resp.Error(invalid)
 	}
@@ -139,7 +140,7 @@ func (q *rangeQuery) listRange(c *collection, s span) resp.Value {
 	case q.offset < 0 || q.offset > int64(s.len()):
 		s = span{}
 	default:
-		s = s.takeEnd(int64(s.len())-q.offset, !q.dir)
+		s = s.takeEnd(int64(s.len())-q.offset, !q.dir) // Skips offset members by keeping the opposite end
 	}
 	if q.count >= 0 {
 		s = s.takeEnd(q.count, q.dir)

@@ -14,7 +14,8 @@ import (
 // replicas. If all of its seats are retired, the bucket restarts empty on the next replicas that it is assigned.
 //
 // A migration's target set is first queued, and then joining while it receives the data. After the switch it
-// serves reads, and the old set is leaving (ReplicaSet).
+// serves reads, and the old set is leaving (ReplicaSet). PendingDelete lists former replicas, which cannot rejoin
+// the set until they have deleted their copies.
 
 // StartNewIncarnation records that nodes have lost their data. Each gets a new incarnation and a
 // new seat without buckets. The old seat counts as a down replica until its buckets have been

@@ -20,6 +20,7 @@ import (
 //
 // A program runs Redis commands or scripts as one operation, and its allowance is the memory reserved for it.
 // Op.Beside holds the siblings that a write stores along with its value. deadline.go explains the timestamps.
+// Op.Quota is an operation's share of the memory for its batch's values.
 
 // wireVersion is the first byte of a message, followed by operations or results. Most numbers are
 // varints, so an unset field costs one byte.

@@ -30,7 +30,7 @@ const (
 // authorizeScan returns the readable prefixes of the stored keys that can match a pattern.
 func (c *conn) authorizeScan(pattern rediscmd.Pattern) (prefixes [][]byte, ok bool) {
 	prefix := append([]byte(rediskey.Prefix(c.db)), pattern.Prefix()...)
-	return c.AuthorizeListing(prefix[:min(len(prefix), c.s.shared.MaxKeyLen)], false)
+	return c.AuthorizeListing(prefix[:min(len(prefix), c.s.shared.MaxKeyLen)], false /* withValues */)
 }
 
 func (c *conn) newListing(prefixes [][]byte) unkai.List {

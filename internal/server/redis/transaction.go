@@ -18,7 +18,8 @@ import (
 // All watched keys must be in one record: a single key, or the keys with one hash tag. Only the requests on
 // one record are atomic together.
 //
-// steps.go defines steps, stages and procedures.
+// A step is the pending work for one reply, and runSteps runs all pending steps (steps.go). A stage is a group of
+// steps that run concurrently. A procedure is a command, script or transaction that is atomic on one record.
 
 var (
 	queued      = resp.Status("QUEUED")

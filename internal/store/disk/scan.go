@@ -28,17 +28,17 @@ var allHashes = []store.HashRange{{First: 0, Last: math.MaxUint64}}
 
 // ScanRanges implements store.Engine.
 func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
-	return plainEntries(e.scanStored(b, ranges, true))
+	return plainEntries(e.scanStored(b, ranges, true /* withBodies */))
 }
 
 // ScanHeads implements store.Engine.
 func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
-	return e.headEntries(b, e.scanStored(b, ranges, false))
+	return e.headEntries(b, e.scanStored(b, ranges, false /* withBodies */))
 }
 
 // PeekHeads implements store.Engine.
 func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
-	return e.headEntries(b, e.db.iterateRecords(e.db.DB, b, ranges, false))
+	return e.headEntries(b, e.db.iterateRecords(e.db.DB, b, ranges, false /* withBodies */))
 }
 
 // headEntries omits the values of a scan. If it had to read a large value, it requests that the
@@ -59,6 +59,7 @@ func (e *Engine) headEntries(b unkai.Bucket, entries storedScan) iter.Seq2[store
 }
 
 // storedEntry is a scanned record with its extension.
+// The extension describes how this engine stores the record. Its ValueLen is 0 unless the record is split.
 type storedEntry struct {
 	store.Entry
 	extension store.Extension
@@ -118,7 +119,7 @@ type snapshot struct {
 }
 
 func (s *snapshot) All() iter.Seq2[store.Entry, error] {
-	return plainEntries(s.db.iterateRecords(s.view, s.bucket, allHashes, true))
+	return plainEntries(s.db.iterateRecords(s.view, s.bucket, allHashes, true /* withBodies */))
 }
 
 func (s *snapshot) Close() error { return s.view.Close() }

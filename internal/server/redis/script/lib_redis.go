@@ -67,6 +67,8 @@ func redisSha1hex(m *machine, args arguments) {
 	m.push(text(hashSource(m.copyToBytes(args.text(0)))))
 }
 
+// runCommand runs a command for redis.call or redis.pcall. If a limit is exceeded, it panics with a limitError,
+// which ends the script and which pcall cannot catch.
 func (m *machine) runCommand(args []value) resp.Value {
 	m.commands++
 	if m.commands > maxCommands {
@@ -110,6 +112,8 @@ func formatArgument(n number) []byte {
 	return []byte(n.format(-1))
 }
 
+// pushResult returns a command's result to the script. The size of the largest result is added to the limit on
+// the script's own reply.
 func (m *machine) pushResult(result resp.Value) {
 	before := m.allocated
 	m.push(m.decodeResult(result))
