@@ -18,7 +18,7 @@ type carryover struct {
 	loginKey string     // The password in the data directory's login file
 	events   *audit.Log // Nil until the first instance creates it
 
-	hasRestoredFlag bool // Config.Restored of the first instance
+	hasRestoredFlag bool // The first instance had Config.Restored, which declares the data directory a snapshot
 	hasRestarted    bool // The current instance is not the first
 
 	// store and hints are set only if they are in memory, where closing them would lose their records.

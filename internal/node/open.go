@@ -17,7 +17,7 @@ import (
 // is the last part of instance.open. The components refer to each other through p, and some callbacks use a
 // field of p that is set later.
 func (n *instance) openComponents(ctx context.Context) error {
-	minCounter, err := n.data.loadBallots(ctx)
+	minCounter, err := n.data.loadBallots(ctx) // This node has used no ballot with a higher counter
 	if err = errors.Join(ctx.Err(), err); err != nil {
 		return err
 	}
@@ -52,6 +52,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 	})
 	n.data.store.checkpoint = checkpoint{} // Frees its memory
 	n.keys.components.Store(p)
+	// Nodes request permits from each other, so that they take turns running a bucket's CASPaxos rounds.
 	n.inbound.handovers.open(p.Turns) // Before the first round, because a rejection counts as a permit
 	n.startTasks(p)
 	n.admitPeers(p)

@@ -57,6 +57,7 @@ func (n *instance) close(ctx context.Context) error {
 		n.data.saveCheckpoint(p)
 		err := n.data.closeEngine()
 		if err == nil {
+			// RecordStop lets the next start ignore a --restored that has stayed in the configuration.
 			err = errors.Join(p.Indexes.Close(), n.data.restoredFlag.RecordStop())
 		}
 		errs = append(errs, err)

@@ -37,6 +37,7 @@ func (ctl *Controller) cancelReplacement(ctx context.Context, top *topology.Topo
 
 // hasReturned reports whether a node is serving again, or only other nodes reach it. A node that is
 // still starting has not returned, because its disk may have failed.
+// A reachable node that jobs skip because it is slow (isSkipped) counts as returned.
 func (ctl *Controller) hasReturned(ctx context.Context, top *topology.Topology, id unkai.NodeID) bool {
 	if ctl.cfg.Nodes.IsReachable(id) {
 		return ctl.cfg.Nodes.InServiceFunc(top)(id) || ctl.isSkipped(id)

@@ -51,6 +51,7 @@ type gossiper struct {
 }
 
 // connectionKeeper is a network that closes idle connections and relies on gossip for those nodes.
+// The network uses a node's presumed boot ID while it has no connection to that node. 0 marks the node as dead.
 type connectionKeeper interface {
 	KeepConnected([]unkai.NodeID)
 	SetPresumedBootID(id unkai.NodeID, bootID uint64)
@@ -101,6 +102,7 @@ func usesGossip(top *topology.Topology) bool {
 func (g *gossiper) nowMillis() int64 { return time.Since(g.startedAt).Milliseconds() + 1 }
 
 // run sends gossip until ctx ends. It is idle in a small cluster and during quarantine.
+// A quarantined node waits for a peer to confirm that its data directory is current.
 func (g *gossiper) run(ctx context.Context) {
 	defer g.live.isGossiping.Store(false)
 	timer := time.NewTimer(0)

@@ -23,6 +23,10 @@ import (
 // recover' and of a restore from snapshots. The members that respond become the survivors of the new
 // request (newRequest). Addresses may have changed in a disaster, so a survey also dials those that the
 // reports reveal.
+//
+// A request (disaster.Request) starts a recovery, and an inventory describes what one survivor holds. A restoring
+// node takes part in a restore from snapshots of the data directories (--restored). A quarantined node waits
+// for a peer to confirm that its directory is current.
 
 // The request of both methods is the sender's peer address.
 const (
@@ -158,6 +162,7 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 
 // isUnchanged returns this node's vote on disaster.Request.Unchanged. A node that is not restoring
 // repeats the result of its last recovery.
+// Unchanged means that the directories are not snapshots, although --restored is set.
 func (p *Participant) isUnchanged() bool {
 	if p.isRestoring {
 		return p.cfg.Unchanged
@@ -324,6 +329,7 @@ func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
 		req.Survivors[id] = r.Address
 		req.Number = max(req.Number, r.Number+1)
 		req.Restored = req.Restored || r.Restoring
+		// The node's directory is an older copy if a peer saw the node after the last time that the directory records.
 		isSeenLater := s.find(func(other *report) bool { return other.Book[id].AnnouncedAt > r.Preview.AliveAt }) != 0
 		req.Unchanged = req.Unchanged && r.Unchanged && (!r.Restoring || !isSeenLater)
 		req.Cancellable = req.Cancellable && r.CanCancel
