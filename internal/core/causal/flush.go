@@ -22,6 +22,7 @@ type Flush struct {
 // LateWrites describes the writes that follow a flush but have an earlier epoch, because their
 // coordinators had missed the flush. It is zero if no node did, and the flush then needs no clock.
 type LateWrites struct {
+	// Seats holds the seats of the nodes that may have missed the flush.
 	Seats SeatFilter `json:"seats"`
 	// After is a time between the request for the flush and its response, in Unix milliseconds.
 	After int64 `json:"after"`

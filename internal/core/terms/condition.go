@@ -148,6 +148,8 @@ func (r *scalarRange) containsScalar(s *scalar) bool {
 }
 
 // Matches reports whether a raw value's explicit terms or its JSON satisfy the condition.
+// Explicit terms are FIELD=VALUE pairs that a client supplies with a write. A raw value is the stored form, which
+// includes them.
 func (c *Condition) Matches(rawValue []byte) bool {
 	explicit, json := SplitRawValue(rawValue)
 	if c.path.visitExplicit(explicit, c.matchesScalar) {

@@ -33,6 +33,7 @@ func (d *driver) saveAttempt() {
 
 // restoreAttempt gives the remaining tasks the results of the attempt that has survived. The tasks stay modified,
 // because a later attempt may take effect instead if the round fails.
+// It returns true, so that runDriver continues with the round's next action.
 func (d *driver) restoreAttempt() bool {
 	if d.serving == nil { // All tasks have timed out
 		return d.abort(nil)

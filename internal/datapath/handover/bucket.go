@@ -99,7 +99,7 @@ func (b *bucket) advance(out *effects) {
 		if len(c.waiting) == 0 {
 			continue
 		}
-		isReady, isContested := c.collectPermits(false, out)
+		isReady, isContested := c.collectPermits(false /* shouldRetry */, out)
 		if !isReady || c.mustYield() {
 			continue
 		}

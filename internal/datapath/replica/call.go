@@ -30,6 +30,9 @@ const (
 
 // Call is one request to one replica, and its response. The caller fills in the request and must
 // not touch the Call until it completes. The Call can then be reused.
+//
+// The method that receives the Call selects the operation. Prepare and Accept are the two Paxos phases. Install
+// stores a record that is already chosen. Update, Merge and Fetch serve always-writable keys.
 type Call struct {
 	Epoch  unkai.Epoch
 	Bucket unkai.Bucket
@@ -66,7 +69,7 @@ type Call struct {
 	ValueOf Version
 
 	// IsNewKey means that the coordinator has no value for the key. Prepare may then keep its promise in
-	// memory, and Accept is an offer; see round.Offer.
+	// memory, and Accept requires that the replica has no value either; see round.Offer.
 	IsNewKey bool
 
 	// IsConditional makes a local Accept require that the replica still holds the value of ballot Base; see

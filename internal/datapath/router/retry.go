@@ -57,7 +57,7 @@ func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
 		return true
 	}
 	if res.Status == unkai.InDoubt && needsDeadline(top, op) {
-		f.countRetry(i)
+		f.countRetry(i) // The retry gets a higher attempt number, so it supersedes this attempt
 	}
 	switch {
 	case res.Status == unkai.InDoubt && !wasInDoubt && isRetryable(top, op):

@@ -111,11 +111,11 @@ func (s *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) err
 		}
 		isFull := bt.addRecord(k.receivers, &store.Entry{Hash: k.hash, Key: k.key, Record: f.Record})
 		if isFull {
-			flushErr = bt.sendBatch(ctx, false)
+			flushErr = bt.sendBatch(ctx, false /* isLast */)
 		}
 	}
 	if flushErr == nil {
-		flushErr = bt.sendBatch(ctx, true)
+		flushErr = bt.sendBatch(ctx, true /* isLast */)
 	}
 	bt.releaseBuffers(flushErr)
 	return flushErr

@@ -189,7 +189,7 @@ func (in *inspection) checkManifest() error {
 	}
 	end := pebblefmt.Log{Data: data}.FindEnd()
 	in.manifest, err = pebblefmt.ParseManifest(data[:end.Intact])
-	if err != nil || end.Continued {
+	if err != nil || end.Continued { // Continued: intact data follows the unreadable part, so it is not a torn write
 		return corruptLogError(name, end)
 	}
 	if end.Dropped > 0 {

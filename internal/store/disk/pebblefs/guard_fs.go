@@ -23,6 +23,9 @@ import (
 // with a new file. Package disk decides which of those fail the store (onBackgroundError).
 //
 // Guard also implements the sync policy (walFile) and throttles background work (ThrottleTables).
+//
+// The ballast is a set of files that reserve disk space. If the disk is full, Guard can release some of them and
+// retry the write (out_of_space.go).
 type Guard struct {
 	// These fields are set before the first use.
 	vfs.FS
@@ -207,7 +210,7 @@ type guardFile struct {
 	vfs.File    // Nil for a placeholder
 	g           *Guard
 	name        string
-	keepDivisor int64 // See ballastKeepDivisor
+	keepDivisor int64 // Writes must leave 1/keepDivisor of the ballast; 0 lets them use all of it
 	offset      int64 // Bytes written by Write
 }
 
