@@ -70,7 +70,7 @@ func (s *Series) pathOf(name string) string { return filepath.Join(s.path, name)
 // OpenCurrent opens the backup that a run updates, and first saves it if it is complete and has no
 // snapshot. If it belongs to another cluster, OpenCurrent keeps it and starts an empty one.
 func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
-	d, err := Open(s.pathOf(currentName), true)
+	d, err := Open(s.pathOf(currentName), true /* write */)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 			return nil, errors.Join(err, d.Close())
 		}
 	}
-	if m.Parts < 1 || m.Cluster == cluster {
+	if m.Parts < 1 || m.Cluster == cluster { // A new backup has no parts yet
 		return d, nil
 	}
 	if isWhole {
@@ -92,7 +92,7 @@ func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 	if err := errors.Join(err, d.Close()); err != nil {
 		return nil, err
 	}
-	return Open(s.pathOf(currentName), true)
+	return Open(s.pathOf(currentName), true /* write */)
 }
 
 // Save creates a snapshot of a complete backup unless one exists, and returns its path.

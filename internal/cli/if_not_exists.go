@@ -79,6 +79,7 @@ func acceptExistingIndex(ctx context.Context, client adminclient.Client, req *ap
 
 // checkExistingNamespace reports whether the namespace of req is already in effect. It returns a
 // conflict if the namespace exists with other settings.
+// siblings is the value of --siblings, or its default. req.Siblings is nil if the flag is not set.
 func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, siblings bool) (exists bool, err error) {
 	ns, _ := findNamespace(all, req.Prefix)
 	if ns == nil {

@@ -203,7 +203,7 @@ func buildFrame(prev, cur *Sample, v view, width, height int) frame {
 		case pageNode:
 			text = formatNodeDetails(cur, v.selected, names)
 		case pageJobs:
-			text = render.JobList(&cur.jobs, names, false)
+			text = render.JobList(&cur.jobs, names, false /* verbose */)
 		case pageKeys:
 			text = formatHotKeysPage(cur, names, width)
 		}
@@ -254,7 +254,7 @@ func (p *frame) addGatewaysAndHotKeys(cur *Sample, names render.Names, width, he
 		gatewayRows = min(gatewayRows, height-len(p.lines)-footerLines-2)
 	}
 	p.lines = append(p.lines, formatGatewayTable(cur.nodes.GatewayList, gatewayRows, width)...)
-	hot := formatHotKeys(cur.hot, names, false, width)
+	hot := formatHotKeys(cur.hot, names, false /* showReplicas */, width)
 	if hot == nil {
 		return
 	}

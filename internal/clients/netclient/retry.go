@@ -22,7 +22,7 @@ const (
 // worthwhile. The caller must first establish that the failed attempt had no effect.
 type retrier struct {
 	client   *Client
-	tried    []*node // The nodes that have failed this call
+	tried    []*node // The nodes that have failed this call; the next attempt prefers other nodes
 	attempts int     // Those that have failed
 	backoff  wait.Backoff
 }

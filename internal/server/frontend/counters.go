@@ -124,6 +124,7 @@ func (t *CommandCounts) recordExpiredOrFlushed(res *unkai.Result) {
 
 // RecordFailure counts a failed operation, and applies NameNodes to res.Err. If a full store was the
 // cause, it returns that error. op is nil for flush_all.
+// NameNodes replaces the node IDs in the error's text with addresses.
 func (s *Server) RecordFailure(t *CommandCounts, op *unkai.Op, res *unkai.Result) (full StoreFullError) {
 	if s.cfg.OnFailure != nil && op != nil {
 		s.cfg.OnFailure(op, res)

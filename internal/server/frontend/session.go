@@ -131,7 +131,7 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 		close(done)
 	}()
 	<-done
-	s.observeBatch(0, sess.batch.Ops[:1], sess.batch.Results[:1], s.Uptime()-start)
+	s.observeBatch(0 /* stripe */, sess.batch.Ops[:1], sess.batch.Results[:1], s.Uptime()-start)
 	res := &sess.batch.Results[0]
 	if s.Detail.Enabled.Load() {
 		s.Detail.record(op, res)

@@ -32,7 +32,7 @@ func (c *conn) parseGet(f format, rest []byte, lineLen int, retouch bool, expiry
 // addListedKeys adds keys of the pending get until the batch is full.
 func (c *conn) addListedKeys() {
 	l := &c.pendingGet
-	c.addRequest(l.format, false)
+	c.addRequest(l.format, false /* quiet */)
 	limit := c.batchLimit()
 	if l.retouch { // Only plain reads may form a long batch
 		limit = frontend.MaxOps

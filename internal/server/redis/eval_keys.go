@@ -40,6 +40,8 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 		c.addReply(reply)
 		return true
 	}
+	// In an ordered transaction, a request runs after the earlier ones have succeeded. An unordered one is faster,
+	// but can reorder its keys and continue after a failed command.
 	tx.isOrdered = slices.ContainsFunc(tx.requests, func(args [][]byte) bool { return !c.isCacheRemoval(args) })
 	p, failure := c.planExec(&tx, nil)
 	if failure.IsError() {
@@ -51,6 +53,7 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 		part.isScriptPart = true
 	}
 	addStep := func(i int) {
+		// Finish the earlier parts first, unless this part and the previous one serve the same single request.
 		if p.isOrdered && i > 0 && p.parts[i].lastRequest != p.parts[i-1].firstRequest {
 			c.runSteps() // After a failure, runMerged discards the next step
 		}
@@ -61,7 +64,7 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 }
 
 // isCacheRemoval reports whether a request only removes data from one key of a cache, which may lose that
-// data at any time. The flush of a tag has thousands of such requests, too many for one fsync each.
+// data at any time. Laravel's flush of a cache tag has thousands of such requests, too many for one fsync each.
 func (c *conn) isCacheRemoval(args [][]byte) bool {
 	cmd := rediscmd.Lookup(args[0])
 	key, err := rediskey.EncodeUnder(c.s.KeyPrefix, c.db, args[1])

@@ -9,6 +9,9 @@ import (
 // table is a Lua table. Traversal visits the array, and then the other entries
 // in insertion order. A removed key keeps its position, so that a traversal can continue from it.
 // Scripts need not be deterministic, although the traversal order is.
+//
+// The methods charge their work to the machine that runs the script. A charge panics, and so ends the script, if it
+// exceeds the limit on instructions or memory (limits.go).
 type table struct {
 	array     []value       // The keys from 1 to len(array)
 	entries   []entry       // Has no value for the keys from 1 to len(array)+1
