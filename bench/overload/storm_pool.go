@@ -23,6 +23,9 @@ var stormValue = strings.Repeat("0123456789", 100)
 
 // stormPool is a connection pool without a limit. It speaks the Redis protocol itself, because the
 // handshake of a library would take the CPU time that the servers need.
+//
+// The pool generates the load of a storm, which is a period in which requests arrive faster than the servers
+// can serve them (storm.go).
 type stormPool struct {
 	addrs    []string
 	isPooled bool // Otherwise each attempt opens a connection
@@ -34,6 +37,7 @@ type stormPool struct {
 	mu   sync.Mutex
 	idle []*stormConn // The most recently used one is last
 	// lastFailure is the latest start of a request's attempt that has failed.
+	// The benchmark reports the time from the end of the storm to lastFailure as the recovery time.
 	lastFailure time.Time
 }
 

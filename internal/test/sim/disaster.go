@@ -23,6 +23,11 @@ const sentinelKeys = 64
 
 // disaster is a scenario that loses nodes permanently, recovers the survivors while they crash, and
 // lets the lost nodes return.
+//
+// The sentinel keys show what the recovery has kept. Each is set to "1" and then to "2" before the disaster.
+// Afterwards, its value must be at least as new as that of any surviving replica. The key must be absent if and
+// only if its bucket is reported as lost. It may be "1" only if the bucket is reported as suspect, which means that
+// the bucket may lack acknowledged writes. A bucket that is neither lost nor suspect is exact.
 type disaster struct {
 	sim             *Simulation
 	survivors, lost []*host
@@ -82,7 +87,7 @@ func (sim *Simulation) acknowledgeLoss() {
 
 func sentinelKey(i int) []byte { return fmt.Appendf(nil, "sentinel%d", i) }
 
-// runOnSentinels repeats op on each sentinel key until it has a result.
+// runOnSentinels repeats op on each sentinel key until it has a result. The zero Op is a get.
 func (d *disaster) runOnSentinels(h *host, op unkai.Op) (results []unkai.Result) {
 	d.await("the sentinel keys are available", func() bool {
 		for n, stopped := h.runningNode(); n != nil && len(results) < sentinelKeys; {

@@ -11,6 +11,8 @@ import (
 	"unkai/internal/api"
 )
 
+// backUpSentinels describes the sentinel keys as a backup would. They are the test keys of the disaster scenario,
+// and have the value "2" at this point (disaster.go).
 func (d *disaster) backUpSentinels() (backup []api.BackupKey) {
 	for i, res := range d.runOnSentinels(d.sim.hosts[0], unkai.Op{}) {
 		backup = append(backup, api.BackupKey{Key: sentinelKey(i), CAS: res.Item.CAS, Digest: api.DigestItems(res.Item)})
@@ -28,11 +30,13 @@ func (d *disaster) mergeDuringDeletes(backup []api.BackupKey) {
 	rng := rand.New(rand.NewPCG(sim.cfg.Seed, 7001))
 	top := sim.newestTopology()
 	for _, saved := range backup {
+		// Skip the buckets that the recovery reported as neither suspect nor lost.
 		if !top.DataLoss.RecordsDeletes(top.Space().Bucket(top.Space().Hash(saved.Key))) {
 			continue
 		}
 		h := d.survivors[rng.IntN(len(d.survivors))]
 		delay := time.Duration(rng.Int64N(int64(3 * mergeDelay)))
+		// Value is also the expected final value. A get ignores it, and leaves the backup's "2".
 		change := []unkai.Op{{Kind: unkai.Get, Value: []byte("2")}, {Kind: unkai.Set, Value: []byte("3")}, {Kind: unkai.Delete}}[rng.IntN(3)]
 		change.Key = saved.Key
 		var client sync.WaitGroup
