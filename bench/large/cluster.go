@@ -63,7 +63,7 @@ func (s *settings) operateCluster(ctx context.Context, env *harness.Env) (harnes
 }
 
 func (r *clusterRun) start(ctx context.Context) error {
-	// A timeout makes the nodes keep their default request timeout.
+	// Timeout applies to the clients. If it were 0, the harness would also override the nodes' --request-timeout.
 	config := system.Config{Name: "unkai", Kind: system.UnkaiRedis, Nodes: clusterNodes, Timeout: time.Minute}
 	servers, err := r.env.Start(ctx, config)
 	if err == nil {
@@ -151,7 +151,7 @@ func (r *clusterRun) restore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = r.srv.MeasureSteady(ctx, connections, randomRequests(0, r.pickSet), 5*time.Second)
+	_, err = r.srv.MeasureSteady(ctx, connections, randomRequests(0 /* setShare */, r.pickSet), 5*time.Second)
 	return err
 }
 

@@ -44,6 +44,7 @@ type opSample struct {
 }
 
 // measureFailover kills a node with SIGKILL while the clients of the other nodes run an open loop.
+// It kills the leader. If the system has no leader, the number of the benchmark round selects the node.
 func (s *settings) measureFailover(ctx context.Context, srv *system.Server, round int) (*failoverResult, error) {
 	victim, err := srv.FindLeader(ctx)
 	if err != nil {

@@ -17,6 +17,8 @@ import (
 
 // PooledClients behave like a connection pool. Before each request they check whether the server
 // has closed the connection, and if so they connect to another node.
+// Tests use them to check that no request fails while nodes stop gracefully. An "in doubt" reply means that
+// the write may or may not have been applied.
 type PooledClients struct {
 	Sent    atomic.Int64 // All requests
 	Failed  atomic.Int64 // Requests with an error or a wrong reply; the first fails the test

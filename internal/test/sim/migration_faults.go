@@ -77,7 +77,7 @@ func (sim *Simulation) startMigration() {
 		return
 	}
 	if sim.watcher.Job == "replace" {
-		sim.joinSpare(true)
+		sim.joinSpare(true /* manual */) // The new node holds no buckets until the job starts
 	}
 	sim.bus.scheduleAfter(5*time.Second, &event{name: "start migration", do: sim.startWatchedJob})
 }
@@ -89,7 +89,7 @@ func (sim *Simulation) startWatchedJob() {
 		return
 	}
 	if sim.watcher.Job == "attach" {
-		sim.joinSpare(false)
+		sim.joinSpare(false /* manual */) // The cluster attaches the new node automatically
 		return
 	}
 	top := sim.newestTopology()
@@ -106,7 +106,7 @@ func (sim *Simulation) startWatchedJob() {
 	case "weigh":
 		request.Weight = 4
 	}
-	sim.requestJob(false, request)
+	sim.requestJob(false /* running */, request)
 }
 
 // awaitStepFault waits until the configured fault has been injected.
@@ -270,6 +270,7 @@ var errSecondJob = errors.New("a second job was not rejected with a conflict")
 
 // requestJob starts a job at a random running node. If another job is running and there are no
 // random faults, the request must be rejected.
+// running means that the caller expects such a job.
 func (sim *Simulation) requestJob(running bool, request api.JobRequest) {
 	for _, i := range sim.bus.rng.Perm(len(sim.hosts)) {
 		n, stopped := sim.hosts[i].runningNode()
