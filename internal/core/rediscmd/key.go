@@ -59,7 +59,7 @@ func (k *Key) remove() {
 }
 
 // delete is remove for a command that would remove any value. After a loss of data it also changes an
-// absent key, which then gets a tombstone.
+// absent key, which then gets a tombstone. The tombstone keeps the merge of a backup from restoring the key.
 func (k *Key) delete() {
 	if !k.Exists && k.AwaitsBackup {
 		k.Changes++
@@ -105,6 +105,7 @@ func runDel(k *Key, _ [][]byte) resp.Value {
 	return resp.Bool(existed)
 }
 
+// delToOp translates DEL into a native operation, which runs in place of runDel. replyCount converts its result.
 func delToOp(op *unkai.Op, _ [][]byte, _ func() int64) bool {
 	op.Kind = unkai.Delete
 	return true

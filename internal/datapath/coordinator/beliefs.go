@@ -16,7 +16,8 @@ import (
 // The beliefs help a CASPaxos round to choose its ballot and the replicas that it waits for. They can also make
 // it refuse a write. A slow node responds much later than the others, and a stalled one is too slow to
 // acknowledge writes (health.Monitor). A seat is the proposer ID in a ballot. A permit is a replica's consent
-// that this node runs a bucket's rounds (package handover).
+// that this node runs a bucket's rounds (package handover). A key's primary is the first node in its order of
+// coordinators, and the others are fallbacks.
 
 func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs {
 	d.sendsValue = d.sendsValue || c.stripeFor(d.hash).takeLaggingKey(d.hash)
@@ -125,6 +126,8 @@ func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 // not wait for a slow node's permit, and releases before 0.6.0 request none. Such a release may be active if it
 // precedes this node or has proposed the local record. A blind write is safe either way, but a rival could
 // leave it in doubt.
+// A blind write does not depend on the old value, so it can skip the prepare phase. If a rival is possible, the
+// round prepares first, unless it already holds the key's promise (round.Round.OnTurn).
 func (c *Coordinator) mayHaveRival(d *driver) bool {
 	isFallback := !d.place.isPrimary && !c.isCoordinator(d.key, &d.placement)
 	if isFallback || d.turn.IsContested() || c.isSlow(c.cfg.Self) {

@@ -16,8 +16,8 @@ import (
 // They cost an extra clock read only if the local read was asynchronous.
 type timings struct {
 	startedAt  int64
-	readAt     int64 // When the local read completed; 0 if it was synchronous
-	lastNode   unkai.NodeID
+	readAt     int64        // When the local read completed; 0 if it was synchronous
+	lastNode   unkai.NodeID // The replica that responded last
 	roundTrips int
 }
 
@@ -39,6 +39,7 @@ func (w *worker) onTaskDone(t *task) {
 }
 
 // logSlowTask adds t to the slow log, unless it will be retried on another node.
+// Its latency starts at w.now, the time at which the batch arrived.
 func (w *worker) logSlowTask(t *task) {
 	for _, err := range [...]error{ErrNotReplica, ErrNeedsCoordinator, ErrTooFewReplicas, ErrRequestExpired, ErrDeferred} {
 		if errors.Is(t.result.Err, err) {

@@ -15,7 +15,8 @@ import (
 
 // This file sends and serves the requests for permits. A permit is a replica's consent that the requester
 // runs the rounds of a bucket. The response is the permit itself, so the receiver delays it until its own
-// rounds have ended (bucket.go).
+// rounds have ended (bucket.go). Permits keep the CASPaxos rounds of two nodes from competing. Competing rounds
+// are safe, but can leave the outcome of a write unknown.
 //
 // A ticket is the logical time that orders competing requests. A scope is the bucket's keys with one home zone
 // (scope.go). A claim holds this node's rounds and permits in one scope. If a request times out, the rounds start
@@ -25,7 +26,8 @@ import (
 //
 //	2 bucket, 8 clock, 1 flags, 8 layout, home zone with its length
 //
-// The response is an 8-byte ballot counter. Readers ignore further bytes in both.
+// The response is an 8-byte ballot counter, which lets the requester choose ballots above those of the receiver's
+// finished rounds. Readers ignore further bytes in both messages.
 type message struct {
 	bucket unkai.Bucket
 	ticket ticket

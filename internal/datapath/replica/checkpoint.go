@@ -67,7 +67,8 @@ func (r *Local) Checkpoint() []byte {
 	return out
 }
 
-// appendIdentity appends everything that isValidFor compares, and the sample.
+// appendIdentity appends everything that isValidFor compares, and the stride that selects the sampled buckets.
+// RestoreCheckpoint discards the saved counters if these bytes have changed.
 func (l *usageLayout) appendIdentity(dst []byte) []byte {
 	dst = wire.AppendU32(dst, uint32(l.top.LastFlushEpoch()))
 	dst = wire.AppendU32(dst, uint32(l.top.ModeEpoch))
@@ -136,7 +137,7 @@ func (ts *Trees) RestoreCheckpoint(data []byte) error {
 		t.digests = *s.digests
 		t.built = true
 		if s.counted && sameLayout && (s.counters == nil || len(s.counters) == layout.slots) {
-			t.setCounters(s.counters, true)
+			t.setCounters(s.counters, true /* counted */)
 		}
 		t.mu.Unlock()
 	}

@@ -68,7 +68,7 @@ func (r *Local) admitSiblings(c *Call, stored, next *causal.Record) error {
 	isHandoff := c.Causal.Mutate == nil && c.Causal.Reason == MergeHandoff
 	mergesHint := isHandoff || c.Causal.MergesHints
 	// A former replica must be able to pass a whole record to its hint store, and from there to a replica
-	// that lacks the key.
+	// that lacks the key. r.hints is set if r is itself a hint store.
 	if mergesHint && r.hints == nil && len(stored.Versions) > 0 {
 		limit = r.hintLimit(c.Bucket)
 	}
@@ -96,7 +96,7 @@ type CrowdedKey struct {
 
 	bucket unkai.Bucket
 	hash   uint64
-	digest unkai.Ballot // Of the record that was measured
+	digest unkai.Ballot // Of the measured record; an always-writable record stores its digest in Promise
 }
 
 // maxCrowdedKeys limits the keys that CrowdedKeys reports. A few examples suffice for a warning, and each

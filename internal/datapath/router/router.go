@@ -122,6 +122,8 @@ func (r *Router) Do(b *unkai.Batch) {
 		r.routeOps(r.cfg.Topology(), b, len(b.Ops))
 		return
 	}
+	// Keys with the same hash tag share a record, called a group. Their operations are routed by the group's name,
+	// and restoreKeys puts the client's keys back.
 	var memberKeys [][]byte
 	if top := r.cfg.Topology(); top.HasHashTags() {
 		memberKeys = addressGroups(top, b.Ops[first:])
@@ -160,7 +162,7 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
 			return
 		}
 		var repeated []int
-		gate.Clients.Run(c, b, 0, func(b *unkai.Batch) {
+		gate.Clients.Run(c, b, 0 /* age */, func(b *unkai.Batch) {
 			resetOps(b)
 			top := r.cfg.Topology()
 			if n > 0 {

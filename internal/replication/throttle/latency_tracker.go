@@ -46,6 +46,8 @@ type latencyTracker struct {
 // addSample records a sample that was taken at the given rate. It adds slack to the baseline. It
 // returns currentRatio, because a stall that has ended needs no reaction, or 0 if there is no new
 // measurement.
+// rate is the copy's limit in bytes per second, or 0 if it is unlimited. slack lets repair and the re-creation of
+// lost replicas delay clients more than other copies.
 func (t *latencyTracker) addSample(s *sample, k latency.BatchKind, rate float64, slack time.Duration) float64 {
 	decay := max(0, 1-s.duration.Seconds()/decayWindow.Seconds())
 	if !s.copying {

@@ -60,7 +60,7 @@ func (s *sender) transferRecords(ctx context.Context) error {
 	if err := s.Replica.Trees.EnsureTree(ctx, s.bucket, maxLevel); err != nil {
 		return err
 	}
-	tree, err := s.ensureTree(ctx, s.bucket, 0)
+	tree, err := s.ensureTree(ctx, s.bucket, 0 /* level */)
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,8 @@ func (s *sender) staleReceivers(digests *replicaDigests, matching quorum.Mask) (
 // replicas that lack them. A record qualifies if it predates the migration and a quorum of the
 // current replicas had the same digest for its tree node. A record that arrived after the digests
 // were taken either has the bucket's current epoch or was installed, and so was chosen too.
-// Always-writable records need no such proof.
+// Always-writable records need no such proof. To install a record is to store a copy of a chosen one
+// without a round (replica.Local.Install).
 func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests) error {
 	currentQuorum := quorum.Rule{Current: s.route.Write.Current}
 	s.receiverDigests = newReplicaDigests(s.Self, s.route, digests.level)
@@ -188,12 +189,12 @@ func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests)
 		s.recordsSent++
 		s.bytesSent += size
 		if bt.addRecord(missing, e) {
-			sendErr = bt.sendBatch(ctx, false)
+			sendErr = bt.sendBatch(ctx, false /* isLast */)
 		}
 		return sendErr == nil
 	})
 	if err == nil && sendErr == nil {
-		sendErr = bt.sendBatch(ctx, true)
+		sendErr = bt.sendBatch(ctx, true /* isLast */)
 	}
 	bt.releaseBuffers(sendErr)
 	return errors.Join(err, sendErr)
