@@ -18,6 +18,9 @@ import (
 // openPort opens the peer port. It makes no connection before isWired is set, and until then its callbacks
 // must not use the components that need the port. The peer port carries all traffic between this node and
 // other nodes and gateways.
+//
+// A disaster recovery changes the cluster ID. The lineage lists the cluster's other IDs, so that a rejected
+// dialer can distinguish a recovery from an unrelated cluster. OnMismatch reports a dialed node with another ID.
 func (n *instance) openPort(isWired *atomic.Bool) error {
 	cfg := peer.Config{
 		Listener:    n.servers.peer,

@@ -22,6 +22,8 @@ import (
 // docs/decisions/recovery.md.
 
 // nodeStore is an instance's open store.
+// An instance is one run of the node's components. A restart within the process replaces the instance, and
+// localData.carried keeps a memory store across that restart.
 type nodeStore struct {
 	engine     store.Engine // Nil until the store is open
 	checkpoint checkpoint   // Empty unless the store is unchanged since a graceful shutdown
@@ -184,7 +186,7 @@ func (d *localData) openEmptyEngine(buckets int) error {
 	}
 	// The other replicas cover only the store that this node used last. Any other may hold keys that
 	// a recovery gave up, or that the operator wants back.
-	remove := d.replaced.add
+	remove := d.replaced.add // Moves the files aside and keeps them
 	if !d.cluster.members.Starter.IsStale() && d.journal.Condition() == disaster.Intact {
 		if isLastUsed, err := disk.IsLastUsed(cfg); err == nil && isLastUsed {
 			remove = disk.Discard

@@ -60,6 +60,8 @@ func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Us
 
 // parseUserRequest validates req and returns the topology change that applies it. It hashes the
 // password first, so that a retry of the change does not hash it again.
+// The action "allow" replaces a user's permissions or prefixes. "require" makes authentication mandatory, and
+// "open" accepts anonymous clients.
 func parseUserRequest(req api.UserRequest) (func(*topology.Topology) (topology.Topology, error), error) {
 	u := topology.User{Name: req.Name}
 	var err error

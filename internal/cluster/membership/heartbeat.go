@@ -82,7 +82,7 @@ const (
 //
 // Heartbeats also check the data directory. A peer that knows a later announcement of this node's address
 // proves that the directory is an older copy. A node that reaches no peer at a restart is in quarantine until
-// one responds (quarantine.go).
+// one responds (quarantine.go). In quarantine, it does not vote or serve clients.
 type Heartbeater struct {
 	*env
 	live     *liveness

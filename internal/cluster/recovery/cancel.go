@@ -21,6 +21,7 @@ const cancelMethod rpc.Method[*disaster.Request, bool] = "recovery_cancel"
 
 // CancelRecovery implements api.Recoverer. No survivor merges without the inventories of all, so it is
 // enough that one survivor withholds its own permanently. The others learn that from their polls.
+// A request is not Cancellable in a restore, with a memory store, or if it has replaced an unfinished request.
 func (o *Operator) CancelRecovery(ctx context.Context) error {
 	s, err := o.Participant.runSurvey(ctx)
 	if err != nil {
@@ -54,8 +55,8 @@ func (p *Participant) handleCancel(_ unkai.NodeID, req *disaster.Request) (bool,
 	return p.dropRequest(req, func(s *state) bool { return s.Inventory == nil })
 }
 
-// dropRequest cancels req and restarts the node, if req is pending and isSafe holds. Otherwise the journal
-// discards the changes to its state.
+// dropRequest cancels req and restarts the node, if req is pending and isSafe holds. Otherwise it changes
+// nothing, because Journal.update discards the edits of a callback that returns false.
 func (p *Participant) dropRequest(req *disaster.Request, isSafe func(*state) bool) (dropped bool, err error) {
 	err = p.cfg.Journal.update(func(s *state) bool {
 		dropped = s.Request != nil && s.Request.ID == req.ID && isSafe(s)

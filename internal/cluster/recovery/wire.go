@@ -10,7 +10,7 @@ import (
 type action uint8
 
 const (
-	actionVerify action = 1 // Read a page, and return only where it ends
+	actionVerify action = 1 // Check that a page is readable, and return only where it ends
 	actionRead   action = 2 // Return a page
 	actionWrite  action = 3 // Replace records, and then raise the bucket's bounds
 )

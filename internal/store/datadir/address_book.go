@@ -294,6 +294,7 @@ func (b *AddressBook) PeerAddr(id unkai.NodeID) string {
 // ResetAddressBook sets the given addresses, so that none of those nodes counts as an older copy. It
 // drops the other nodes' timestamps. This node's own rises to now, because a node that waits to join
 // may still report an earlier one. The book must not be open.
+// A disaster recovery calls it with the addresses of the surviving nodes.
 func (d *Directory) ResetAddressBook(addresses map[unkai.NodeID]string, now int64) error {
 	b, err := d.OpenAddressBook("", func(unkai.NodeID, string) {})
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 //	4 | 0, 8 B | page ID, 8 B               page of due index entries
 //
 // Integers in keys are big-endian, so byte order equals numeric order. The bound of an SSTable can
-// also be the key of a trigger; see pinned.go.
+// also be the key of a trigger, a Pebble tombstone that makes a compaction rewrite an SSTable (pinned.go).
 //
 // A split record keeps its large value in a separate body (split.go). The due index lists keys by the time
 // at which they expire or need a purge (due.go).

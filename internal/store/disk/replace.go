@@ -78,7 +78,9 @@ func (s *shard) findState(id keyID, key []byte, state *recordState) bool {
 }
 
 // readState reads the state of the record that w would replace. The caller holds s.mu, which
-// readState releases while it reads from Pebble or waits for a drop.
+// readState releases while it reads from Pebble or waits for a drop of the bucket.
+// It starts again if a write or a drop may have changed the record during that read; s.versions counts the
+// applied writes by hash. mixed is the key's mixHash.
 func (e *Engine) readState(s *shard, w *store.Write, op writeOp, mixed uint64, state *recordState) (id keyID, err error) {
 	for {
 		e.buckets.awaitDrop(s, w.Bucket)
@@ -88,7 +90,7 @@ func (e *Engine) readState(s *shard, w *store.Write, op writeOp, mixed uint64, s
 				return id, nil
 			}
 		} else if raw := e.mem.runs.findRecord(w.Bucket, w.Hash, w.Key); raw != nil || s.absent.hasKey(id, w.Key) {
-			*state, err = decodeState(w.Key, raw, false)
+			*state, err = decodeState(w.Key, raw, false /* withBody */)
 			break
 		}
 		s.misses++
@@ -150,6 +152,7 @@ func (n *replacement) pendingWeight(key []byte) int64 {
 }
 
 // keepValue takes the value from old. For opRewrite, it takes the whole record.
+// A rewrite stores an unchanged item again in the current format.
 func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error {
 	var r store.Record
 	header, body := store.CutHeader(old.raw)
