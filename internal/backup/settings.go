@@ -26,7 +26,7 @@ type Namespace struct {
 	R              int    `json:"r"`
 	W              int    `json:"w"`
 	AlwaysWritable bool   `json:"always_writable"`
-	Siblings       bool   `json:"siblings"`
+	Siblings       bool   `json:"siblings"` // A plain get returns all conflicting versions
 	// ClusterQuorum means that R and W followed the cluster's.
 	ClusterQuorum bool `json:"cluster_quorum,omitempty"`
 	NamespaceSettings
@@ -36,10 +36,10 @@ type Namespace struct {
 type NamespaceSettings struct {
 	MaxTTLSeconds int64  `json:"max_ttl_seconds,omitempty"`
 	MaxBytes      int64  `json:"max_bytes,omitempty"`
-	Evict         bool   `json:"evict,omitempty"`
-	Home          string `json:"home,omitempty"`
-	Local         bool   `json:"local,omitempty"`
-	HashTags      bool   `json:"hash_tags,omitempty"`
+	Evict         bool   `json:"evict,omitempty"`     // The namespace is a cache
+	Home          string `json:"home,omitempty"`      // The zone whose replicas coordinate the keys
+	Local         bool   `json:"local,omitempty"`     // Requests are served in the client's zone
+	HashTags      bool   `json:"hash_tags,omitempty"` // Keys with the same hash tag share a record
 }
 
 // Index is a secondary index.

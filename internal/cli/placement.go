@@ -80,7 +80,7 @@ type simulatedNode struct {
 	Weight   int     `json:"weight"`
 	Zone     string  `json:"zone,omitempty"`
 	Replicas int     `json:"replicas"`
-	Ideal    float64 `json:"replicas_ideal"`
+	Ideal    float64 `json:"replicas_ideal"` // The replica count that the weight implies
 }
 
 func newSimulationStep(s *topology.SimulationStep) simulationStep {

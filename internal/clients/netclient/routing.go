@@ -41,6 +41,7 @@ func (v *view) pickNode(key []byte, hash uint64, tried []*node) *node {
 
 // pickInNamespace implements pickNode. A key in a local namespace prefers a configured address, because only
 // those indicate the client's zone. ns.Home is the zone whose replicas are preferred as coordinators.
+// A namespace is a key prefix with its own settings. In a local one, each zone has its own coordinator for a key.
 func (v *view) pickInNamespace(ns routes.Namespace, hash uint64, tried []*node) *node {
 	if v.table != nil {
 		i := v.table.PickCoordinator(v.space.Bucket(hash), ns.Home, func(i int) bool {

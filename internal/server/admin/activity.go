@@ -13,7 +13,7 @@ import (
 
 // This file serves /v1/hot, the most requested keys, and /v1/slow, the recent slow operations. A client
 // with the monitor permission may see these reports, but not every key in them. The handlers therefore hide
-// the keys that the client's grant (its permissions) does not let it read.
+// the keys that the client's grant (its permissions) does not let it read. A nil grant allows everything.
 
 // respondToUser is like respondJSON, but first authenticates the client and passes its grant to f.
 func (s *Server) respondToUser(w http.ResponseWriter, r *http.Request, f func(*access.Grant) (any, error)) {
@@ -49,7 +49,7 @@ func (s *Server) handleHotKeys(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) handleSlowLog(w http.ResponseWriter, r *http.Request) {
 	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
-		report, err := s.cfg.Cluster.SlowOperations(r.Context(), 0)
+		report, err := s.cfg.Cluster.SlowOperations(r.Context(), 0) // 0 leaves the threshold unchanged
 		for i := range report.Operations {
 			op := &report.Operations[i]
 			hide(&op.Key, &op.Hidden)

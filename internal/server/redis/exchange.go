@@ -38,6 +38,8 @@ func (c *conn) respond(request [][]byte, reply *resp.Value) {
 }
 
 // writeError appends an error reply in a form that no known library misreads.
+// If phpredis would misread the replies after it, the connection closes after the batch. An introduced client
+// has sent HELLO or CLIENT SETINFO, so it is not phpredis.
 func (c *conn) writeError(request [][]byte, reply resp.Value) {
 	c.writeReply(&reply)
 	if !c.isIntroduced && c.exchange.derailsPHPRedis(request, reply) {

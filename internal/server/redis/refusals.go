@@ -48,6 +48,7 @@ var refusals = []refusal{
 }
 
 // recordRefusal reports an error reply to the operator if Redis would have served the request.
+// It skips probes, which libraries send when they connect and whose errors they ignore.
 func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
 	i := slices.IndexFunc(refusals, func(r refusal) bool { return bytes.HasPrefix(reply.Bytes, r.start.Bytes) })
 	if i < 0 || c.Client.NeedsLogin() {

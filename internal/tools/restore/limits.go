@@ -54,7 +54,7 @@ func (t *Target) choosePlaceholder(ctx context.Context, ns *backup.Namespace) in
 func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req api.NamespaceRequest) error {
 	placeholder := t.choosePlaceholder(ctx, ns)
 	req.MaxBytes = nilIfZero(placeholder)
-	req.HashTags = nilIfZero(ns.HashTags) // It cannot follow the keys
+	req.HashTags = nilIfZero(ns.HashTags) // It cannot change once the namespace has keys
 	err := applySetting(ctx, t, formatNamespace(*ns), t.admin.ChangeNamespace, req)
 	if placeholder == 0 {
 		return err
