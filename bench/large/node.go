@@ -18,6 +18,7 @@ import (
 type nodeRuns []*nodeRun
 
 // nodeRun describes one node that was filled with sessions.
+// A session is a key with a TTL and a value of 200 to 16,000 bytes (load.SetSession).
 type nodeRun struct {
 	Version    string
 	Phases     []phase // The fill, and then each load
@@ -86,8 +87,8 @@ func (r *nodeRun) measure(ctx context.Context, s *settings, srv *system.Server) 
 		return err
 	}
 	for _, l := range []harness.Load{
-		{Name: "get", Workload: data.requests(0)},
-		{Name: "overwrite", Workload: data.requests(1)},
+		{Name: "get", Workload: data.requests(0 /* setShare */)},
+		{Name: "overwrite", Workload: data.requests(1 /* setShare */)},
 	} {
 		if _, err := srv.MeasureSteady(ctx, connections, l.Workload, s.duration/4); err != nil {
 			return fmt.Errorf("warm up: %w", err)
@@ -168,13 +169,13 @@ func measureExpiration(ctx context.Context, srv *system.Server, data sessions, d
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxRemovalTime)
 	defer cancel()
-	gets, err := srv.MeasureSteady(ctx, connections, data.requests(0), d)
+	gets, err := srv.MeasureSteady(ctx, connections, data.requests(0 /* setShare */), d)
 	if err != nil {
 		return nil, err
 	}
 	e := &expiration{Gets: newPhase("get while keys expire", load.MeanSessionSize, gets)}
 	for {
-		items, err := srv.CountItems(ctx, 0)
+		items, err := srv.CountItems(ctx, 0 /* node */)
 		if err != nil {
 			return nil, err
 		}

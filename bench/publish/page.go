@@ -18,6 +18,8 @@ const (
 var shellBlock = regexp.MustCompile("(?s)```sh\n(.*?)\n```")
 
 // section is a command on the page, and the place of its results.
+// The page is docs/BENCHMARKS.md by default. Publish runs the command, and puts its output between the markers.
+// The start marker has a name and an estimated run time, as in "<!-- results scaling 4m -->".
 type section struct {
 	name     string
 	estimate time.Duration

@@ -25,7 +25,7 @@ func (c Comparison) Run(t *testing.T, ours, theirs *Client) {
 	collections := collectionTemplates
 	stream := uint64(0)
 	if c.IsGrouped {
-		collections = collections[:3]
+		collections = collections[:3] // The general commands of lists, sets and sorted sets
 		stream = 1
 	}
 	if c.OmitsCollections {

@@ -77,6 +77,7 @@ func (c *cartHistory) startChange(key []byte, d *cartChange) func(unkai.Result) 
 }
 
 // markLost records that all changes to key so far may be lost.
+// The simulation calls it when a fault destroys the only copy of the key's last changes.
 func (c *cartHistory) markLost(key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,6 +14,7 @@ import (
 
 const (
 	// Four clients share each key of the mixed history.
+	// That history records Redis and memcached requests on the same keys, and is checked for linearizability.
 	numPortClients = 8
 	mixedSlots     = 2
 
@@ -86,6 +87,7 @@ func (c portClient) useKeyOnce(key string) {
 
 // send sends a pipeline on a new connection, and reports whether all requests succeeded. It returns no
 // replies if the port refuses the connection, as it does while a node is not ready.
+// A failed request fails the simulation unless an injected fault explains it.
 func (c portClient) send(key, pipeline string) (replies []string, ok bool) {
 	sim, start := c.sim, time.Now()
 	p := sim.hosts[c.rand.IntN(len(sim.hosts))].ports.Load()

@@ -11,10 +11,11 @@ import (
 
 // IsFull reports whether this is the full tier (UNKAI_FULL=1), which adds long tests, more
 // rounds and bounds on latency.
+// The default tier is called the gate.
 func IsFull() bool { return os.Getenv("UNKAI_FULL") == "1" }
 
-// IsThorough reports whether tests run all their rounds. The full tier runs them once, and does not
-// repeat them with -short under the race detector.
+// IsThorough reports whether tests run all their rounds. It is false in the full tier's runs with
+// -race -short, because that tier already runs all rounds without the race detector.
 func IsThorough() bool { return IsFull() && !testing.Short() }
 
 // ByTier returns full in a thorough run, and usual otherwise.
