@@ -98,6 +98,8 @@ func (s *Situation) ChooseNextStep() *NextStep {
 	case len(s.ImpairedNodes(EffectDown)) > 0:
 		return &NextStep{Text: "fix the cause on each node that is NOT SERVING; it then serves again automatically"}
 	case s.Unavailable > 0 || s.Managers.Spare < 0:
+		// Some buckets lack a quorum, or too few managers are up to change the topology. HandoffPending lists
+		// the unreachable nodes whose buckets have already moved to others.
 		return NewRecoverStep(down, s.HandoffPending)
 	case len(s.Damaged) > 0:
 		return &NextStep{Text: "wait for the damaged node to copy its data from the other replicas; if this persists, see docs/RECOVERY.md"}

@@ -104,6 +104,7 @@ func (it *Iterator) Next() (*unkai.Listed, error) {
 		case it.replacedRanges.Contains(k.Hash) || it.isReplaced(k.Key):
 		default:
 			// A corrupt change file's ranges will not hide older values, so its keys must.
+			// A name with after > 0 is that of a change file. IsChange describes the key: it changed individually.
 			mayPrecedeStaleFile := it.AllowStale && parseName(it.reader.Header.Name).after > 0
 			if it.reader.IsChange || mayPrecedeStaleFile {
 				it.replacedKeys[string(k.Key)] = struct{}{}

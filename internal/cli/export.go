@@ -15,7 +15,7 @@ import (
 // newExportCommand reads the keys as a backup does, in parts that each cover one range of hashes.
 // export_file.go adds --output, and export_offline.go adds --data.
 func newExportCommand(app *app) *cobra.Command {
-	return newAdminCommand(app, 0, &cobra.Command{
+	return newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "export [PREFIX]",
 		Short: "Export keys as JSON Lines",
 		Long: `Print all keys, or those that start with PREFIX, as JSON Lines. The command
@@ -31,7 +31,7 @@ code 1.`,
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		ctx, interrupted, release := app.withSignals(ctx)
 		defer release()
-		from, err := newBackupSource(ctx, opts.client, 0)
+		from, err := newBackupSource(ctx, opts.client, 0 /* throttle */)
 		if err != nil {
 			return err
 		}

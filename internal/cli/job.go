@@ -37,7 +37,7 @@ func newJobCommand(app *app) *cobra.Command {
 			"Afterwards, run 'unkai rebalance' to even out the data, or 'unkai detach' to\n" +
 			"remove such a node.", "  unkai job cancel\n  unkai job cancel 7"},
 	} {
-		job.AddCommand(newAdminCommand(app, 0, &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example, Args: cobra.MaximumNArgs(1)},
+		job.AddCommand(newAdminCommand(app, 0 /* timeout */, &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example, Args: cobra.MaximumNArgs(1)},
 			func(ctx context.Context, opts *clientOptions, args []string) error {
 				action := api.JobAction{Action: strings.Fields(c.use)[0]}
 				var err error
@@ -52,7 +52,7 @@ func newJobCommand(app *app) *cobra.Command {
 				return sendJobAction(ctx, app, opts, action)
 			}))
 	}
-	job.AddCommand(newAdminCommand(app, 0, &cobra.Command{
+	job.AddCommand(newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use: "throttle RATE", Short: "Limit how fast each node copies data",
 		Long: "Limit each node to copying RATE bytes per second, such as 20MiB. 0 removes the\n" +
 			"limit. The limit takes effect immediately and also applies to later jobs.",
@@ -122,5 +122,5 @@ func sendJobAction(ctx context.Context, app *app, opts *clientOptions, action ap
 	case action.Action == "throttle" && j.Throttle == 0:
 		before = "throttle: none\n"
 	}
-	return app.printf("%s%s%s", before, render.JobList(&j, nil, false), next)
+	return app.printf("%s%s%s", before, render.JobList(&j, nil /* names */, false /* verbose */), next)
 }

@@ -104,6 +104,6 @@ func (gw *Gateway) status() api.Status {
 	s.Warnings = gw.clients.ListWarnings()
 	s.ClientLatencies = stats.ClientLatencies(gw.clients)
 	s.Overload = gw.describeOverload()
-	s.ZoneTraffic = stats.ZoneTraffic(gw.transport, "")
+	s.ZoneTraffic = stats.ZoneTraffic(gw.transport, "" /* ownZone */)
 	return s
 }

@@ -34,6 +34,7 @@ type Config struct {
 	// Conns limits the connections to a node, separately for reads and for writes. The default is 2.
 	Conns int
 	// Cluster, if set, keeps several clients with one cluster. By default each has its own pin.
+	// A pin remembers the first cluster that a client reaches.
 	Cluster *ClusterPin
 	// Dial, if set, replaces TCP and TLS.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -89,7 +90,7 @@ func newClient(cfg Config) *Client {
 	// Without routes, the hash only spreads the keys over the addresses.
 	v := &view{space: ring.NewSpace(rand.Uint64(), ring.MinBuckets)}
 	for _, addr := range slices.Compact(slices.Sorted(slices.Values(cfg.Addrs))) {
-		v.nodes = append(v.nodes, c.newNode(addr, false))
+		v.nodes = append(v.nodes, c.newNode(addr, false /* isDiscovered */))
 	}
 	v.numSeeds = len(v.nodes)
 	c.view.Store(v)

@@ -142,6 +142,7 @@ func (t *Target) checkAuth(ctx context.Context, want *backup.Settings, confirmed
 	if !want.AuthRequired {
 		return nil
 	}
+	// open is an endpoint that accepts a client without credentials, or "". rejected means that one requires a login.
 	open, rejected := t.probeAuth(ctx)
 	if confirmed && open != "" { // a gateway learns of the change after the nodes
 		pollUntil(ctx, func() bool {
