@@ -19,7 +19,8 @@ import (
 // openReplica creates the local replica and the gate that admits client requests.
 func (n *instance) openReplica(p *components) {
 	p.Replica = replica.New(p.Engine, n.id, n.members.View)
-	// A memory store scans quickly, and would notice the cache misses.
+	// Presized Merkle trees are deeper than needed, so a bucket can grow without a scan to rebuild its tree.
+	// A memory store scans quickly, and the CPU cache misses of deeper trees would slow it down.
 	p.Replica.Trees.Presize = n.cfg.Store == StoreDisk
 	p.Gate = admission.New(admission.Config{
 		Timeout:     n.cfg.RequestTimeout,
@@ -34,6 +35,7 @@ func (n *instance) openReplica(p *components) {
 
 // peekStoredSize returns the size of a key's local record, or 0. It assumes the maximum rather than
 // wait for a slow disk.
+// The dispatcher compares the size with the memory that the router has reserved for the operation.
 func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
 	var placement unkai.Placement
 	place := n.members.View().LocateKey(key, &placement)

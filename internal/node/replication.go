@@ -35,6 +35,7 @@ func (s *clusterServices) newPacer(p *components) *throttle.Pacer {
 
 // newBucketClient creates the client through which migration, repair and listings reach the replicas of
 // a bucket.
+// CanSkip reports a slow node that no bucket needs. A stalled node is too slow to acknowledge writes.
 func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 	network := s.members.Network()
 	return &bucketrpc.Client{

@@ -207,7 +207,7 @@ func (p *attempt) failureError(offered bool, err error) error {
 // is already durable on a majority.
 func (m *Manager) commitDecision(base *topology.Topology, d *decision) error {
 	m.announceDecision(base, d)
-	if err := m.installTopology(d.next, d.deltas, false); err != nil {
+	if err := m.installTopology(d.next, d.deltas, false /* soleManager */); err != nil {
 		return fmt.Errorf("%w: %w", ErrInDoubt, err)
 	}
 	return nil

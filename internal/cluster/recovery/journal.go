@@ -13,6 +13,7 @@ import (
 )
 
 // Journal is a node's durable progress in a recovery. It is safe for concurrent use.
+// A recovery returns the surviving nodes to service after a loss that the quorums do not tolerate.
 //
 // A survivor persists four steps: the request that it has accepted, the inventory of its store, the outcome
 // once it has merged its buckets, and the commit. The node restarts during a recovery, and resumes from the
@@ -47,6 +48,7 @@ type state struct {
 	// RestoredRun is zero unless the node last served with --restored.
 	RestoredRun restoredRun `json:"restored_run,omitzero"`
 	// WasUnchanged is Request.Unchanged of the last finished recovery.
+	// It means that the data directories were not snapshots, despite --restored.
 	WasUnchanged bool `json:"was_unchanged,omitempty"`
 
 	// Fenced means that the cluster was recovered without this node.
@@ -57,7 +59,7 @@ type state struct {
 type outcome struct {
 	Request  *disaster.Request `json:"request"`
 	Topology []byte            `json:"topology"` // disaster.Plan.Next, encoded
-	Counter  uint64            `json:"counter"`  // disaster.Plan.Counter
+	Counter  uint64            `json:"counter"`  // The ballot counter above which all survivors continue
 }
 
 // hasMerged reports whether this node has merged its buckets for the current request.

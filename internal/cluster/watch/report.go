@@ -26,6 +26,9 @@ type ReportResult struct {
 
 // SendReport sends a gateway's report to every connected node. It does not retry, because the
 // counters are cumulative and the next report makes up for a lost one.
+//
+// A report holds the gateway's client statistics, which the nodes show in their list of gateways. A reply can
+// set the threshold of the gateway's slow log, or request diagnostics for 'unkai debug'.
 func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayMessage) []ReportResult {
 	nodes := slices.DeleteFunc(slices.Collect(maps.Keys(w.cloneAddrs())), func(id unkai.NodeID) bool { return !w.cfg.Network.IsAlive(id) })
 	body, encodeErr := w.encodeReport(report)

@@ -14,7 +14,7 @@ import (
 
 // Each replica keeps a Merkle tree of every bucket in memory, and repair compares those trees. A tree is
 // missing after a crash, and a scan of the bucket builds it again. This file runs those scans in the
-// background.
+// background. A pass is one periodic run of those comparisons (pass.go).
 
 // rebuildBatchTime is how long trees are rebuilt between pauses. A pause after every bucket would be
 // slow on a loaded machine, where each wake-up waits for a CPU.

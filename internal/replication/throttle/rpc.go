@@ -21,6 +21,8 @@ const ReportMethod rpc.Method[Report, *Report] = "pace"
 const reportTimeout = 500 * time.Millisecond
 
 // Report is the wire form of a node's copy rate limit and its cause.
+// Rate, LatencyRatio, SlowReceiver and Rebuilding describe the node as a sender, and are shown to operators.
+// LatencyRatio is the higher of its own ratio and that of its receivers.
 type Report struct {
 	Rate          int64   `json:"rate"`
 	LatencyRatio  float64 `json:"strain"`

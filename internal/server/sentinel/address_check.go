@@ -81,6 +81,7 @@ func (p *prober) probe(from unkai.NodeID, req probeRequest) (result probeResult,
 
 // findProbeFailure returns the error that shows an address to be unreachable, or "". A node's own address
 // needs no translation, so a member that reaches other nodes should reach it too.
+// isOwnAddress means that --advertise-redis is not set.
 func findProbeFailure(results []probeResult, isOwnAddress bool) (failure string) {
 	for _, r := range results {
 		switch {
