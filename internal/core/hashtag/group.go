@@ -12,6 +12,8 @@ import (
 
 // This file defines the record of a group. A group is the keys that have the same scope and hash tag (name.go).
 // Its one record holds the items of all those keys, which are its members.
+// One CASPaxos round can therefore change them atomically. A key's scope is the prefix of its namespace or of
+// its Redis database, whichever is longer.
 
 // Flags are the client flags of a group's record.
 const Flags uint32 = 0x52475331 // "RGS1"
@@ -50,6 +52,7 @@ type Member struct {
 	Key []byte
 	// Item has a raw value. In a group that replaces a record, a CAS unique of 0 marks a changed member.
 	// The coordinator assigns the unique.
+	// A raw value is the index terms followed by the client's value.
 	Item unkai.Item
 }
 

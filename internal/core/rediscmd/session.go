@@ -17,6 +17,7 @@ const VersionNumber = 7<<16 | 15
 var ReadOnlyScript = resp.Error("ERR Write commands are not allowed from read-only scripts.")
 
 // Session is a client's connection. It implements the commands that are not pure functions.
+// Package server/redis provides it, and the command table (table.go) refers to its methods in Command.Handle.
 type Session interface {
 	// RunAlone calls run once the earlier requests have their replies, and adds its reply.
 	RunAlone(run func() resp.Value)

@@ -96,5 +96,6 @@ type Beliefs struct {
 	Full    quorum.Mask // Reject writes that need more space
 
 	// SendsValue means that a replica probably lacks the key's value.
+	// The round then does not omit the value from its accept requests (Round.MayOmitValue).
 	SendsValue bool
 }

@@ -27,6 +27,7 @@ type failure struct {
 }
 
 // finishRound gives the tasks the results that the round's outcome calls for.
+// It reports whether w leads the key's next round.
 func (c *Coordinator) finishRound(w *worker, d *driver) bool {
 	outcome := d.state.Outcome()
 	switch {
@@ -44,6 +45,7 @@ func (c *Coordinator) finishRound(w *worker, d *driver) bool {
 	return c.endRound(w, d)
 }
 
+// reportPromise gives the tasks of EnsureReplicated the last ballot that a prepare quorum has promised.
 func (d *driver) reportPromise() {
 	for t := d.serving; t != nil; t = t.next {
 		if t.promised != nil {

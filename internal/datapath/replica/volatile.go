@@ -38,10 +38,11 @@ func (r *Local) canPromiseInMemory(c *Call, f *store.ReadResult) bool {
 
 // PromiseIfAbsent promises c.Ballot in memory, and reports whether it did. If not, the caller can use
 // Prepare, which reports the reason.
+// A coordinator calls it on its own replica, so that the round for a new key needs no separate prepare phase.
 func (r *Local) PromiseIfAbsent(c *Call) bool {
 	l := r.lockKey(c)
 	defer l.Unlock()
-	if !r.admitChange(c, topology.Strong, false) {
+	if !r.admitChange(c, topology.Strong, false /* isReplay */) {
 		return false
 	}
 	f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)

@@ -4,7 +4,7 @@
 // There are two methods. A flush is one topology change that hides all earlier records of the
 // prefix. A delete lists the keys and deletes them. If it cannot check every replica of always-writable keys, it
 // falls back to a flush where that is possible, and otherwise fails. A survey collects the state of all nodes for
-// that check.
+// that check. The check is needed because a single replica or hint may hold the only copy of such a key.
 //
 // The package starts no goroutines. Deleter.mu is never held during a call to another package.
 package bulkdelete
@@ -232,14 +232,14 @@ func (d *Deleter) runDelete(ctx context.Context, prefix, except []byte, report f
 		del.query.Prefixes = [][]byte{prefix}
 	}
 	if _, hasEventual := d.cfg.Topology().ModesOfPrefix(prefix); !hasEventual {
-		return del.deletePages(ctx, false)
+		return del.deletePages(ctx, false /* allReplicas */)
 	}
 	err := del.deleteFromAllReplicas(ctx)
 	if err == nil || ctx.Err() != nil || except != nil || !d.mayEndWithFlush(prefix) {
 		return err
 	}
 	// Not all replicas could be checked. Continue with the reachable ones, and then flush.
-	if err := del.deletePages(ctx, false); err != nil {
+	if err := del.deletePages(ctx, false /* allReplicas */); err != nil {
 		return err
 	}
 	return d.endWithFlush(ctx, del, prefix)

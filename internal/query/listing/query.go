@@ -162,6 +162,7 @@ func shellQuote(word string) string {
 
 // readCandidates reads the candidates and adds those that match, until the page is full. It returns
 // the hash at which to continue, or 0 if it has read all of them.
+// The candidates are complete up to the hash found.covered, so it ignores those above that hash.
 func (f *queryPager) readCandidates(ctx context.Context, found *candidateSet) (next uint64, err error) {
 	keys := found.keys
 	for len(keys) > 0 && keys[0].hash <= found.covered {

@@ -6,7 +6,7 @@ import (
 )
 
 // cache holds compiled scripts up to a total size, and evicts the least recently used. Its key is the SHA-1
-// of the source, by which EVALSHA names a script. Engine.Source explains an entry's flags.
+// of the source, by which EVALSHA names a script.
 type cache struct {
 	capacity int
 
@@ -20,8 +20,8 @@ type cacheEntry struct {
 	sha            string
 	source         []byte
 	run            Script
-	ignoresReplies bool
-	usesFirstKey   bool
+	ignoresReplies bool // The script's commands and result do not depend on the replies to its commands
+	usesFirstKey   bool // Its first command is known to use KEYS[1]
 	size           int
 }
 
