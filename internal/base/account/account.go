@@ -4,13 +4,14 @@
 // A holder is one connection or request, with the bytes that it has acquired. Its headroom is what it must
 // leave free. A waiting holder that gets bytes although they do not fit overdraws the account, and is its
 // class's debtor. Add and TryOverdraw can also exceed the account, and create no debtor.
+// A holder calls Rest when it has no request left.
 //
 // # Invariants
 //
 //   - Acquire with a timeout leaves as many bytes free as its holder has requested since Rest, up to a
 //     quarter of the account. Large requests therefore wait while smaller ones still fit.
-//   - One waiting holder of each class may overdraw the account, by at most its size. That is the one that has
-//     waited longest, so holders that wait for more neither deadlock nor starve.
+//   - One waiting holder of each class may overdraw the account, by at most the account's size. That is the one
+//     that has waited longest, so holders that wait for more neither deadlock nor starve.
 //   - Account.mu is a leaf lock.
 package account
 

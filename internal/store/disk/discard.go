@@ -12,6 +12,7 @@ import (
 // Discard deletes a closed store, which may be damaged, and its synced file. It keeps the directory,
 // which may be a mount point, and the files that Salvage and SetAside have set aside.
 // Afterwards, Open creates a new store if cfg.MinGeneration is 0.
+// A node uses it to rejoin empty, and then copies its data from the other replicas.
 //
 // After a crash, the store is intact, damaged or deleted. It never opens with a part of its data.
 //

@@ -25,7 +25,7 @@ const formatVersion = 1
 // (position.go), and starts the background goroutines.
 //
 // Open also sets up the ballast: files that the store deletes when it needs space on a full disk (space.go).
-func Open(cfg Config) (*Engine, error) { return openEngine(cfg, false) }
+func Open(cfg Config) (*Engine, error) { return openEngine(cfg, false /* acceptLoss */) }
 
 // openEngine opens a store. With acceptLoss, it also opens a consistent store that lacks writes.
 func openEngine(cfg Config, acceptLoss bool) (*Engine, error) {
@@ -120,6 +120,7 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	if err := e.loadMetadata(&in.meta); err != nil {
 		return err
 	}
+	// The due index lists keys by the time at which they expire or need a purge.
 	if err := e.openDueIndex(); err != nil {
 		return err
 	}
@@ -179,6 +180,7 @@ func (e *Engine) prepareFiles(in *inspection) error {
 			"hint", "check the disk; if the files were moved, stop this node and move them back")
 	}
 	if len(in.lostBlobs) > 0 || in.meta.position.generation < e.cfg.MinGeneration {
+		// The checkpoint holds the Merkle trees of the last shutdown, which would hide the lost records from repair.
 		if err := e.dir.remove(checkpointFile); err != nil {
 			return fmt.Errorf("removing the checkpoint: %w", err)
 		}
@@ -191,6 +193,7 @@ func (e *Engine) prepareFiles(in *inspection) error {
 	if e.cfg.Sync == SyncAlways || in.lostPower {
 		return nil
 	}
+	// The marker holds the boot ID, by which the next Open tells a killed process from a power failure.
 	return markUnsynced(directory{e.db.guard, e.cfg.Dir}, in.bootID)
 }
 

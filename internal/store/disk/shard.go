@@ -15,6 +15,7 @@ const shardCount = 64
 
 // memoryTier holds the records in front of Pebble: the pending writes and the cache.
 // Its runs are pending batches of new records that bypass the shards' buffers (sorted_run.go).
+// A write's weight is its approximate size in memory.
 type memoryTier struct {
 	shards        [shardCount]shard
 	cacheIndexes  [shardCount][]uint64 // Each shard's cache.index; Prefetch uses only the addresses
@@ -148,7 +149,7 @@ func (s *shard) startCommit() store.Counts {
 }
 
 // finishCommit moves the now durable records into the cache. It returns the writes to complete and
-// their weight.
+// their weight. dropCounts counts the drops of each bucket. A drop invalidates the bucket's cached records.
 func (s *shard) finishCommit(dropCounts []atomic.Uint32) (*store.Write, int64) {
 	p := s.inFlightBuffer()
 	for i := range p.entries {
