@@ -27,6 +27,7 @@ const (
 
 // findings is what is wrong with the clocks. The log and the status both report it. Offsets are in
 // milliseconds, and are positive for a clock that is ahead of the cluster time.
+// The cluster time is the time on which the nodes have agreed. Expiration uses it instead of the system clock.
 type findings struct {
 	offset     int64                  // of the system clock from the cluster time
 	peers      map[unkai.NodeID]int64 // offsets above skewLimit
@@ -37,6 +38,9 @@ func (f *findings) isSkewed() bool { return abs(f.offset) > skewLimit }
 
 // findProblems compares the system clocks of this node (own) and its peers with the cluster time.
 // now is the monotonic time. c.mu must be held.
+//
+// A peer's offset comes from this node's measurement (sample) or from the peer's own report (claim), whichever
+// is newer. A gateway has no members, and follows the time of a node.
 func (c *Clock) findProblems(own, now int64) findings {
 	f := findings{peers: map[unkai.NodeID]int64{}}
 	inCluster := c.isFollowing || len(c.members) > 0

@@ -42,6 +42,7 @@ type Config struct {
 	// is due. Nil means Now.
 	Earliest func() int64
 	// PredictLateWrites, if set, returns the writes that a flush must spare if it is committed now.
+	// They follow the flush but have an earlier epoch, because their coordinators have missed it.
 	PredictLateWrites func(*topology.Topology) causal.LateWrites
 	// OnTopologyChange is called after each new topology is installed, except the first.
 	OnTopologyChange func()
@@ -73,6 +74,9 @@ var (
 //
 // Every node has a Manager, but only the nodes in Topology.Managers vote. This file opens the Manager and
 // installs chosen topologies. The Paxos roles are in proposer.go and acceptor.go.
+//
+// The topology is the cluster's configuration, and its epoch is its version. A flush, such as flush_all, is a
+// topology change that hides the records of earlier epochs.
 type Manager struct {
 	cfg       Config
 	current   atomic.Pointer[topology.Topology]
@@ -124,7 +128,7 @@ func (m *Manager) loadState(initial func() (topology.Topology, error)) error {
 		if err := t.Seal(); err != nil {
 			return err
 		}
-		return m.installTopology(&t, nil, false)
+		return m.installTopology(&t, nil /* deltas */, false /* soleManager */)
 	}
 	if err != nil {
 		return err
@@ -170,7 +174,7 @@ func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleMana
 		err = fmt.Errorf("write the topology of epoch %d: %w", t.Epoch, err)
 		if !errors.Is(err, ErrUncertain) {
 			if old != nil && !soleManager && m.cfg.OnUnsavedTopology != nil {
-				m.cfg.OnUnsavedTopology(old.Epoch, err, func() error { return m.installTopology(t, deltas, false) })
+				m.cfg.OnUnsavedTopology(old.Epoch, err, func() error { return m.installTopology(t, deltas, false /* soleManager */) })
 			}
 			m.mu.Unlock()
 			return err

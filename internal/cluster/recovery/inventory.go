@@ -92,7 +92,7 @@ func (p *Participant) clearAndRescan(ctx context.Context, engine store.Engine, b
 	})
 	for i := 0; i < len(buckets) && err == nil; i++ {
 		err = clearCorruptRecords(engine, buckets[i])
-		for errors.Is(err, store.ErrFull) && p.PauseForSpace(ctx, "more", time.Second) == nil {
+		for errors.Is(err, store.ErrFull) && p.PauseForSpace(ctx, "more" /* amount */, time.Second) == nil {
 			err = clearCorruptRecords(engine, buckets[i])
 		}
 		err = errors.Join(err, ctx.Err())

@@ -16,7 +16,8 @@ import (
 // and then the next number. If a partitioned node has continued such a counter, the increments that the
 // removal lacks add up with that number.
 type Removal struct {
-	// Until is the watermark's counter from which the replicas have all of those increments.
+	// Until is a ballot counter. Once the watermark reaches it, the replicas have all of those increments, and
+	// the removal is no longer needed.
 	Until   uint64
 	Origins []Dot          // Sorted
 	Entries []CounterEntry // Of all origins
@@ -52,6 +53,7 @@ func (m *Removal) withCounter(c *Counter, until uint64) *Removal {
 }
 
 // subtractFrom returns the increments of c that were not removed.
+// It omits the entry of startSeat, which records the counter's start time and adds nothing.
 func (m *Removal) subtractFrom(c *Counter) (rest []CounterEntry) {
 	for _, e := range c.Entries {
 		first := e.First

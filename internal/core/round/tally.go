@@ -17,6 +17,7 @@ const (
 
 // Tally summarizes the responses of one phase. It is separate from Round, so that the goroutines that receive
 // responses can record them and wake the driver only once.
+// The driver is the caller that performs the I/O of a Round. A direct read (Read) needs no Round.
 //
 // A quorum.Mask is a set of members, which are the key's replicas by their index in the route. A member is
 // fenced if it is in another epoch than the request. The fields about attempts supply the proofs in
@@ -180,6 +181,7 @@ func (t *Tally) pending() quorum.Mask { return t.sent &^ t.responded() }
 func (t *Tally) isChosen() bool { return t.route.IsChosen(t.newest.Epoch, t.holders) }
 
 // canCompleteAccept reports whether an accept has succeeded on one of the members that it was sent to first.
+// The Round then sends it to the other members (CompleteAccept).
 func (t *Tally) canCompleteAccept() bool {
 	return t.ok != 0 && t.sent != quorum.FirstN(len(t.route.Members))
 }

@@ -21,13 +21,13 @@ import (
 // CancelJob cancels the running job. Buckets that have not switched to their new replicas stay on
 // the old ones. Buckets that have switched stay on the new ones, which hold the writes accepted
 // since. Each of the job's nodes becomes Attached if a replica set includes it, and otherwise Recognised. It may
-// hold less than its share. See Apply for dead.
+// hold less than its share. dead lists the nodes that the caller believes to be down, for the choice of managers.
 //
 // Dropping a joining set loses nothing. While a bucket has one, every prepare and accept still
 // needs a quorum of the current set. The current set is therefore a complete register, and the
 // joining set only added a condition for choosing a value.
 func (t *Topology) CancelJob(dead ...unkai.NodeID) (Topology, error) {
-	return t.cancelJob(nil, 0, dead)
+	return t.cancelJob(nil /* unresponsive */, 0 /* returned */, dead)
 }
 
 // cancelJob implements CancelJob. The cancellation is automatic if unresponsive or returned is set.
