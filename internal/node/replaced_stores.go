@@ -16,6 +16,8 @@ import (
 // replacedStores tracks the replaced stores whose files the node has kept. Only an operator deletes those. The
 // zero value is empty.
 // The status lists them under the JSON key kept_stores.
+// A node replaces its store if that is, for example, corrupt or from another cluster. The old files may hold
+// keys that the cluster lacks.
 type replacedStores struct {
 	paths      atomic.Pointer[[]string] // Absolute paths of their directories
 	isChecking atomic.Bool              // A goroutine is checking which of them still exist

@@ -92,6 +92,7 @@ type Coordinator struct {
 }
 
 // bucketState holds what this node must know about its own earlier writes to a bucket.
+// This node's records of the bucket include all of its own writes with counters above completeSince.
 type bucketState struct {
 	verifiedAt atomic.Uint64 // Stamp of the last comparison that found the replicas identical
 

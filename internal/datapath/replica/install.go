@@ -38,7 +38,7 @@ func (r *Local) Install(c *Call) bool {
 func (r *Local) tryInstall(c *Call) bool {
 	c.Installed = false
 	l := r.lockKey(c)
-	if !r.admitChange(c, topology.Strong, true) {
+	if !r.admitChange(c, topology.Strong, true /* isReplay */) {
 		l.Unlock()
 		return true
 	}
@@ -52,6 +52,7 @@ func (r *Local) tryInstall(c *Call) bool {
 	if restore {
 		minBallot = 0 // Applies only to keys without a record
 	}
+	// A record that remains from when the key was always-writable counts as absent.
 	stored := f
 	if f.CausalMetaLen > 0 {
 		stored = hideLeftover(&f)
@@ -76,7 +77,7 @@ func (r *Local) decideInstall(c *Call, f *store.ReadResult, minBallot unkai.Ball
 		return store.Record{}, OK
 	}
 	old := registerState(f, minBallot)
-	s, ok := old.Accept(c.Ballot, 0)
+	s, ok := old.Accept(c.Ballot, 0 /* next */)
 	if !ok {
 		c.HighestBallot = old.Promised
 		return store.Record{}, Rejected

@@ -28,6 +28,9 @@ const (
 // A strong key is a Paxos register, whose record is chosen once a write quorum has accepted it. An
 // always-writable key is eventually consistent. A group is the one record that holds all keys with the same
 // hash tag (groups.go).
+//
+// With needsAll, every replica must respond. The listing then returns, without an item, each always-writable key
+// that may exist on any replica. A prefix delete uses this (package bulkdelete).
 type bucketListing struct {
 	*quorumCall
 	query *unkai.List
@@ -70,12 +73,12 @@ type mergeResult struct {
 
 // listKeys returns the matching keys, and the hash up to which they are complete.
 func (bl *bucketListing) listKeys(ctx context.Context) ([]unkai.Listed, uint64, error) {
-	if err := bl.collectResponses(ctx, false); err != nil {
+	if err := bl.collectResponses(ctx, false /* callAll */); err != nil {
 		return nil, 0, err
 	}
 	m, err := bl.mergeResponses()
-	if err == nil && m.differ > maxDiffer && bl.nextTargets(true) != 0 {
-		if err = bl.collectResponses(ctx, true); err == nil {
+	if err == nil && m.differ > maxDiffer && bl.nextTargets(true /* callAll */) != 0 {
+		if err = bl.collectResponses(ctx, true /* callAll */); err == nil {
 			m, err = bl.mergeResponses()
 		}
 	}

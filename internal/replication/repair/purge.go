@@ -29,6 +29,9 @@ const (
 // CanPurge returns, for each local tombstone, what blocks its purge, if anything. A tombstone may
 // be purged once every other replica has durably confirmed it; see register.State.ConfirmsPurge. All are
 // blocked while the bucket is migrating or a replica does not respond for its current epoch.
+//
+// A replica confirms if it has the tombstone, or acts as if it had purged it. A later record is not enough,
+// because it may be derived from the deleted value.
 func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 	blockAll := func(reason sweep.BlockReason, id unkai.NodeID) []sweep.PurgeBlocker {
 		return slices.Repeat([]sweep.PurgeBlocker{{Reason: reason, Node: id}}, len(tombstones))
@@ -46,6 +49,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 		}
 	}
 	for i := range tombstones {
+		// A running Paxos round must not conclude from a missing record that the key never had a value.
 		r.Replica.AnnouncePurge(&tombstones[i])
 	}
 	fetch := r.fetchCanPurge

@@ -16,6 +16,7 @@ import (
 
 // Stopped is the data directory of a stopped node, opened for reading. Any of its files may be
 // missing or corrupt. No node can start on it until Close, unless its lock file is missing.
+// Package offline uses it to export keys without a running cluster.
 type Stopped struct{ dir Directory }
 
 // OpenStopped opens a data directory without changing it. It fails if a node is using it.
@@ -82,8 +83,10 @@ func (s *Stopped) LoadTopology() ([]byte, error) { return s.dir.TopologyFile().L
 func (s *Stopped) LoadGeneration() (uint64, error) { return s.dir.GenerationFile().Load() }
 
 // LoadAnnouncements returns the last Address.AnnouncedAt that the node has saved for each node.
+// These are the times at which nodes announced their addresses. A directory is an older copy if another one
+// has a later time for its node.
 func (s *Stopped) LoadAnnouncements() (map[unkai.NodeID]int64, error) {
-	book, err := openBook(s.dir.file(bookFile), 0, "", func(unkai.NodeID, string) {})
+	book, err := openBook(s.dir.file(bookFile), 0 /* self */, "" /* hostPort */, func(unkai.NodeID, string) {})
 	if err != nil {
 		return nil, err
 	}

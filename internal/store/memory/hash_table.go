@@ -10,6 +10,7 @@ import (
 
 // A partition holds the records of a bucket, or of a fraction of one. Its shard provides the lock that guards
 // it, and allocates its memory in pieces called slots (slab.go).
+// A reader without the lock pins the partition. releaseSlot frees a slot once all earlier pins are gone.
 
 // A partition's primary index uses extendible hashing: a directory of tables, each for the tags
 // with one prefix. A table occupies one slot and uses open addressing with linear probing. The home
@@ -147,7 +148,7 @@ func (s *shard) findRecord(p *partition, tag uint32, b unkai.Bucket, key []byte)
 // insertEntry adds an entry and grows the table as needed. It returns false if there is no space.
 func (s *shard) insertEntry(p *partition, tag, loc uint32, prio allocPriority) bool {
 	if p.dir == nil {
-		l, ok := s.allocSlot(minTable*8, prio, true)
+		l, ok := s.allocSlot(minTable*8, prio, true /* allowLarger */)
 		if !ok {
 			return false
 		}
@@ -202,7 +203,7 @@ func (s *shard) unshareTable(p *partition, t *table, prio allocPriority) bool {
 	if !t.shared {
 		return true
 	}
-	loc, ok := s.allocSlot(int(t.size)*8, prio, true)
+	loc, ok := s.allocSlot(int(t.size)*8, prio, true /* allowLarger */)
 	if !ok {
 		return false
 	}
@@ -260,7 +261,7 @@ func tableSize(n int) int {
 // resizeTable rehashes a table into one with a capacity of tableSize(n).
 func (s *shard) resizeTable(p *partition, t *table, n int, prio allocPriority) bool {
 	size := tableSize(n)
-	loc, ok := s.allocSlot(size*8, prio, false)
+	loc, ok := s.allocSlot(size*8, prio, false /* allowLarger */)
 	if !ok {
 		return false
 	}
@@ -303,7 +304,7 @@ func (s *shard) splitTable(p *partition, t *table, tag uint32, prio allocPriorit
 	var half [2]table
 	for i := range half {
 		size := tableSize(n[i]*4/3 + 1)
-		loc, ok := s.allocSlot(size*8, prio, false)
+		loc, ok := s.allocSlot(size*8, prio, false /* allowLarger */)
 		if !ok {
 			if i == 1 {
 				s.freeSlot(half[0].loc)
