@@ -18,6 +18,9 @@ import (
 // hashes. It sends the digests of the stored part to a node, and stores the keys that differ as a change
 // file. doc.go describes the steps and their invariants. partial.go handles the gaps, which are keys that
 // the cluster cannot supply.
+//
+// Digests summarize the keys of a bucket, so that a later run can find the ranges that have changed. The manifest
+// lists a part's files newest first: its change files, and then one full part with all keys.
 
 // Updater creates or updates a backup directory.
 type Updater struct {
@@ -269,6 +272,7 @@ func (u *Updater) updateCompletePart(ctx context.Context, part int, existing []m
 
 // verifyPart reads a part's files, and reports whether an incremental update may build on them.
 // Files in formats 1 and 2 never qualify: release 0.2.0 could lose keys without changing the digests.
+// Neither do the files of a manifest that was lost and then reconstructed from file headers.
 func (u *Updater) verifyPart(ctx context.Context, part int, files []manifestEntry) (ok bool, problems []Problem) {
 	if u.verified {
 		return true, nil

@@ -29,7 +29,7 @@ func newIndexCommand(app *app) *cobra.Command {
 
 func newAddIndexCommand(app *app) *cobra.Command {
 	wait, ifNotExists := false, false
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "add PREFIX FIELD",
 		Short: "Create an index on a field of the keys with a prefix",
 		Long: "Create an index on FIELD of the JSON values whose keys start with PREFIX. Write\n" +
@@ -85,7 +85,7 @@ func newListIndexesCommand(app *app) *cobra.Command {
 }
 
 func newRemoveIndexCommand(app *app) *cobra.Command {
-	return newAdminCommand(app, 0, &cobra.Command{
+	return newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "remove PREFIX FIELD",
 		Short: "Drop an index",
 		Long: "Drop an index, or cancel its build. The keys are not affected, but you can no\n" +

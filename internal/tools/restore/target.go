@@ -24,6 +24,10 @@ import (
 //
 // An endpoint is the memcached address of a node or of a gateway, which is a proxy for the cluster. Keys go to
 // the endpoints, but settings go to a node's HTTP address. Both must belong to the same cluster.
+//
+// A namespace gets its limits after its keys, because the limits could reject keys or shorten their TTLs. Until
+// then, its --max-bytes is a placeholder, by which a repeated restore recognizes it (limits.go). A restore that
+// enables authentication may add a temporary user for its remaining requests.
 type Target struct {
 	// Loader configures the connections that store the keys. RestoreSettings may change its credentials.
 	Loader *loader.Config

@@ -36,7 +36,7 @@ type Config struct {
 	Overwrite   bool
 	Connections int
 	// OnDeleted, if set, makes the Loader skip the keys that were deleted since a loss of data. It is called
-	// concurrently for them, and Counts omits them.
+	// concurrently for them, and Counts omits them. 'unkai restore --merge' sets it.
 	OnDeleted func(key []byte)
 	// RetryTimeout is how long the Loader retries without any success.
 	RetryTimeout time.Duration
