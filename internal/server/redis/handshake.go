@@ -28,6 +28,9 @@ const (
 
 // Handshake serves the commands with which a client sets up its connection. The Sentinel port shares them.
 // The caller checks each command's arity.
+//
+// The handshake also identifies client libraries that need a workaround. For example, phpredis 5 loses its place
+// in the replies after some errors, so conn.writeError then closes its connection.
 type Handshake struct {
 	*frontend.Conn
 	guard *auth.Authenticator

@@ -13,6 +13,9 @@ import (
 )
 
 // checkCarts checks the guarantees of always-writable keys after the replicas have converged.
+//
+// The simulation calls these keys carts. The letter after cartPrefix is a key's kind: t for a set to which clients
+// add tokens, p for a plain value, and c for a counter.
 func (sim *Simulation) checkCarts() {
 	if sim.cfg.EventualW == 0 {
 		return
@@ -39,6 +42,7 @@ func (sim *Simulation) checkCarts() {
 			values[i] = string(it.Value)
 		}
 		k := sim.carts.keys[key]
+		// Changes that started up to this logical time may have been lost in a fault or flushed, so they are exempt.
 		since := max(k.lostAt, sim.carts.flushedAt)
 		var violation string
 		switch key[len(cartPrefix)] {

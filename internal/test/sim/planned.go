@@ -13,6 +13,7 @@ import (
 const maxPlannedPause = 2 * time.Second
 
 // schedulePlannedWork runs the operator of Config.PlannedWork. It acts only while all nodes are ready.
+// Planned work replaces the random faults with maintenance, such as graceful restarts, joins and an upgrade.
 func (sim *Simulation) schedulePlannedWork() {
 	sim.scheduleDuringFaults(sim.randomDuration(maxPlannedPause), "planned work", func() {
 		sim.collectEndedJobs()
@@ -35,7 +36,7 @@ func (sim *Simulation) startPlannedWork(top *topology.Topology) {
 	case roll == 4 && top.FeatureLevel() < topology.MaxFeatureLevel:
 		sim.finishUpgrade()
 	case roll == 5:
-		sim.joinSpare(false)
+		sim.joinSpare(false /* manual */)
 	default:
 		sim.runOperatorAction(top)
 	}

@@ -169,11 +169,11 @@ func (p *matcher) writeReplacement(out *textBuilder, args arguments) {
 	var replacement value
 	switch source := args.at(2).(type) {
 	case *table:
-		replacement = m.index(source, "", p.capture(0))
+		replacement = m.index(source, "" /* origin */, p.capture(0))
 	case *function:
 		base := len(m.stack)
 		p.pushCaptures()
-		m.call(source, "", base)
+		m.call(source, "" /* origin */, base)
 		replacement = m.popFirst(base)
 	default:
 		p.expandTemplate(out, args.text(2))
