@@ -4,6 +4,8 @@ import "unkai"
 
 // A dot identifies one change of a key by a counter and the seat of its proposer. A watermark covers all dots
 // up to a counter and a seat.
+// A record's context (Seen) holds the dots of its versions and of the changes that they replaced. Seen.Intervals
+// lists those above the watermark. A copy is the record that a write sends to another replica.
 //
 // Tombstones are purged below a per-bucket watermark that all replicas store. One replica advances
 // it in rounds:
@@ -70,6 +72,9 @@ func (r Record) WithWatermark(w unkai.Watermark) Record {
 // Purge removes the tombstones and flushed values that are no longer needed, given the bucket's
 // watermark and the last flush. It reports whether the record changed. The caller
 // must delete a record that has no versions left. Replicas purge without coordination.
+//
+// A tombstone's Removal lists the increments that a delete or flush has removed from a counter value. A partitioned
+// node may have continued that counter, so the tombstone stays until the watermark also reaches Removal.Until.
 func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 	isCovered := func(v *Version) bool { return w.Covers(v.Dot) && !flush.removalOf(v).isNeeded(w) }
 	purgeable, hasLive := 0, false

@@ -89,6 +89,8 @@ func (e Entry) mergedWith(o Entry) Entry {
 	return e
 }
 
+// digest hashes the entry. A table's digest is the XOR of these hashes. Two members whose digests keep
+// differing start a full sync.
 func (e *Entry) digest() uint64 {
 	if e.Version == 0 {
 		return 0

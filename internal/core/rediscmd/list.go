@@ -48,7 +48,7 @@ func runPop(dir direction) RunFunc {
 		}
 		return k.withCollection(listType, func(c *collection) resp.Value {
 			popped := c.all().takeEnd(count, dir)
-			reply := c.listSpan(popped, dir, false)
+			reply := c.listSpan(popped, dir, false /* withScores */)
 			if len(args) == 2 {
 				reply = firstOrNull(reply)
 			}
@@ -62,7 +62,7 @@ func runLIndex(c *collection, args [][]byte) resp.Value {
 	if !ok && c.key.Exists {
 		return NotInteger
 	}
-	return firstOrNull(c.listSpan(c.resolveRanks(index, index), forward, false))
+	return firstOrNull(c.listSpan(c.resolveRanks(index, index), forward, false /* withScores */))
 }
 
 func runLSet(c *collection, args [][]byte) resp.Value {
@@ -79,7 +79,9 @@ func runLSet(c *collection, args [][]byte) resp.Value {
 	return c.splice(replaced, rediskey.AppendMembers(nil, args[3]), resp.OK)
 }
 
-func runLRange(c *collection, s span) resp.Value { return c.listSpan(s, forward, false) }
+func runLRange(c *collection, s span) resp.Value {
+	return c.listSpan(s, forward, false /* withScores */)
+}
 
 func runLTrim(c *collection, s span) resp.Value { return c.store(c.Slice(s.start, s.end), resp.OK) }
 
@@ -200,6 +202,7 @@ func parseListEnds(args [][]byte) (from, to direction, ok bool) {
 	return from, to, fromOK && toOK
 }
 
+// runLMove handles an LMOVE whose source and destination are the same key. runLMoveOnKeys handles two keys.
 func runLMove(k *Key, args [][]byte) resp.Value {
 	from, to, ok := parseListEnds(args)
 	if !ok {

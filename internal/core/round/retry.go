@@ -6,6 +6,9 @@ package round
 //
 // An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
 // that gives up with an attempt ends as InDoubt. A fenced replica is in another epoch than the request.
+//
+// An avoided member is a slow replica. A request to it is optional, and may be dropped if its connection is busy.
+// Once needsAvoidedMembers is set, no further request of the round is optional.
 
 // MaxTries limits the retries of a round, and so the size of its array of attempts (MaxAttempts). The driver's
 // deadline usually ends a round earlier.
@@ -49,6 +52,8 @@ func (r *Round) isRetryFutile(t *Tally) bool {
 	return !hasConflict && !isPartlyAccepted && !t.needsAvoidedMember() && !r.IsInDoubt()
 }
 
+// giveUp ends the round. If a replica has failed to store the item, any one of the round's operations may be the
+// cause. Unlike fail, refuse can then end the round as Split, so that each operation gets its own round.
 func (r *Round) giveUp(t *Tally) Action {
 	isItemRefused := t.phase == accepting && t.failed != 0 && t.fenced == 0
 	if isItemRefused {

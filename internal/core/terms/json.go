@@ -44,7 +44,7 @@ func newScanner(json []byte, maxMatches int) scanner {
 // it is invalid JSON.
 func (s *scanner) findMatches(p Path) bool {
 	s.skipSpace()
-	if !s.scanValue(p, true, 0) {
+	if !s.scanValue(p, true /* onPath */, 0 /* depth */) {
 		return false
 	}
 	s.skipSpace()
@@ -150,6 +150,7 @@ func (s *scanner) scanObject(rest Path, onPath bool, depth int) bool {
 	}
 }
 
+// scanArray applies the same remaining path to each element, so one path can match several values.
 func (s *scanner) scanArray(rest Path, onPath bool, depth int) bool {
 	s.pos++
 	if s.consumeToken(']') {

@@ -9,7 +9,7 @@ import (
 
 // Topology is one immutable version of the cluster's configuration. Its parts answer queries. Methods
 // that change it return a new Topology with the next epoch. Call Seal before routing with it or
-// encoding it.
+// encoding it. Seal validates it, and computes its routes and digest.
 //
 // The parts are embedded because their fields form one flat JSON object in stored topologies. Named
 // fields would nest that object. Code that only reads one part should take that part.
@@ -24,6 +24,7 @@ type Topology struct {
 }
 
 // Placement adds the managers and each bucket's migration state to a View.
+// A View is the part of a topology that the data path uses to locate keys.
 type Placement struct {
 	View
 	ReplicaSets []ReplicaSet `json:"sets"` // Indexed by bucket
