@@ -22,6 +22,7 @@ func describeAlreadyApplied(t *topology.Topology, c topology.Change) string {
 	switch {
 	case isAlreadyRemoved(&t.View, c):
 		return subject + ": already removed; nothing to do"
+	// A job records DiskLost as GiveUpLost, so a job without that flag does not satisfy a DiskLost request.
 	case c.GiveUpLost, c.DiskLost && t.Job != nil && !t.Job.GiveUpLost, t.Job != nil && t.Job.Outcome == topology.JobCancelled:
 		return ""
 	case c.Kind == topology.KindAttach && areAllInState(&t.View, c, topology.Attached) && !isInProgress(t, c):

@@ -12,6 +12,8 @@ import (
 // A small cluster sends urgent status changes to all peers in the next round. Store faults and most forecasts go
 // directly to all peers in a cluster of any size. Addresses and epochs spread from node to node. A round is one
 // pass of Heartbeater.sendHeartbeats, and normally takes a second.
+//
+// A small cluster has at most maxSmallCluster nodes. Each heartbeat in flight takes one of peer.MaxConcurrent slots.
 const (
 	fullHeartbeatsPerRound = 2
 	heartbeatsPerRound     = 4

@@ -25,6 +25,8 @@ import (
 // not undo a write or delete that followed the loss (see topology.DataLoss).
 // A suspect bucket may lack acknowledged writes, and a lost bucket restarted empty. A recovery can replace the
 // CAS uniques of strong keys, so that a unique from before the loss no longer matches (topology.Recovery).
+//
+// KeyOutdated means that the backup's value is newer. KeyDifferent means that either value may be newer.
 
 // maxConcurrentComparisons limits the keys of one request that are read from the replicas at once.
 // Each has a goroutine and holds the replicas' records in memory.

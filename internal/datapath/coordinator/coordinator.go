@@ -32,8 +32,11 @@ type Replica interface {
 // synchronously.
 type LocalReplica interface {
 	Replica
+	// WatchPurges sets the function to call when the replica agrees to purge a key's tombstone.
 	WatchPurges(func(hash uint64))
+	// AttachValue adds the local value to an Accept that omitted it, after another replica reported it missing.
 	AttachValue(c *replica.Call, done func(ok bool))
+	// PromiseIfAbsent promises the call's ballot in memory for a key without a value. It reports whether it did.
 	PromiseIfAbsent(*replica.Call) bool
 }
 

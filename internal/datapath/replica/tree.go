@@ -36,6 +36,9 @@ type Trees struct {
 // updates the tree under the key lock, but it holds no key lock while the engine removes the
 // record. It therefore registers with tryBeginPurge first.
 //
+// A rebuild scans a snapshot of the store while writes continue. A bulk install stores many records from another
+// replica at once. A survey is a scan that finds which Redis databases the bucket lacks (scan_databases.go).
+//
 // mu guards all fields that are not atomic.
 type tree struct {
 	// The fields that a write touches share one cache line.
@@ -222,7 +225,7 @@ func (t *tree) invalidateLocked() {
 	t.built = false
 	t.digests = merkle.Tree{}
 	t.afterSnapshot = nil
-	t.setCounters(nil, false)
+	t.setCounters(nil, false /* counted */)
 	t.dropJournal()
 	t.updateTracking()
 	t.generation++
@@ -241,7 +244,7 @@ func (t *tree) resetToEmpty(bucketBits uint, depth int) {
 	t.absent = rediskey.AllDatabases
 	t.omitted = nil
 	t.updateTracking()
-	t.setCounters(nil, true)
+	t.setCounters(nil, true /* counted */)
 }
 
 // tryDeepen gives a tree at least minDepth levels if that needs no scan, because it is presized or
