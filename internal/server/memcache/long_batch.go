@@ -27,6 +27,7 @@ func (c *conn) batchLimit() int {
 }
 
 // canExtendBatch reports whether the parser may add to the batch. It makes the batch long if needed.
+// An unfinished gat or gats (pendingGet.retouch) changes TTLs, so it cannot continue beyond frontend.MaxOps.
 func (c *conn) canExtendBatch() bool {
 	ops := c.Batch.Ops
 	size := max(len(ops), len(c.requests))

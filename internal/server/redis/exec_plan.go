@@ -18,7 +18,7 @@ type execPlan struct {
 	byKey     map[string]*execPart // The parts that can take further calls, by record ID
 	replies   []plannedReply       // One per request
 	calls     int                  // Of all parts
-	isOrdered bool                 // Only consecutive calls share a part
+	isOrdered bool                 // Only consecutive calls share a part; for a script that runs as a transaction
 	hasSplit  bool                 // A request has several calls
 	db        int                  // The selected database at the end
 }
@@ -63,6 +63,8 @@ type callIndex struct {
 }
 
 // planExec checks a transaction. If it returns a failure, no request may run.
+// w is the state of WATCH, or nil. A watched transaction must use no record but the watched one. A transaction is
+// spoiled if a request was rejected after MULTI.
 func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Value) {
 	if tx.spoiled || (w != nil && w.failed) {
 		return nil, execAborted

@@ -10,6 +10,9 @@ import (
 
 // rejecter has one error reply for each request that is written to it. Libraries report an error only after
 // all replies of a pipeline, and may resend the pipeline if the connection closes earlier.
+//
+// The frontend uses it when the rest of a pipeline must not run, because the server drains or the pipeline is too
+// long. The frontend writes the remaining input to it, sends what it reads from it, and closes the connection.
 type rejecter struct {
 	parser   resp.Parser
 	input    []byte

@@ -4,13 +4,13 @@
 //
 // # Request processing
 //
-// A connection turns each request into a step, and runs the steps of a stage together. A step is
-// one of these:
+// A connection turns each request into a step. Consecutive steps that can safely run together form a stage
+// (order.go). A step is one of these:
 //
 //   - A fixed reply.
 //   - An unkai.Op, if one operation has the command's effect, as for GET, SET and DEL.
 //   - A procedure: any other command, a script or a transaction. It runs in its record's round on the
-//     coordinator (programs.go, interpreter.go).
+//     coordinator, which receives it in an operation called a program (programs.go, interpreter.go).
 //
 // A procedure runs in a queue of this process instead (queue.go) if it only reads, or if the coordinator
 // cannot run it. The queue reads the item, applies the waiting procedures, and commits them with one
@@ -61,6 +61,8 @@ type Scripts interface {
 	// Lookup returns nil if the script is not cached.
 	Lookup(sha []byte) Script
 	// Source returns nil if the script is not cached.
+	// ignoresReplies means that its commands and result do not depend on the replies to its commands.
+	// usesFirstKey means that its first command is known to use KEYS[1].
 	Source(sha string) (source []byte, ignoresReplies, usesFirstKey bool)
 	Flush()
 }
