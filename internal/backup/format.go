@@ -19,6 +19,9 @@ import (
 // This file defines the encoding of a part, which holds the keys of one range of hashes. The same encoding
 // serves for a node's response, for a file in a backup directory, and for a stream. doc.go lists the
 // releases that introduced the formats.
+//
+// An incremental backup receives changes in two forms. A range is followed by all of its current keys. An
+// individually changed key comes from a replica's journal of the keys that changed since the previous run.
 
 // A part is a sequence of frames (see frames.go) of these kinds. A kind must satisfy isFrameKind.
 const (

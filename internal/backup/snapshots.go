@@ -37,7 +37,7 @@ func scanSnapshots(path string) (all []Snapshot, damaged []string, err error) {
 			continue
 		}
 		dir := filepath.Join(path, e.Name())
-		if d, err := Open(dir, false); err == nil && d.Manifest.Complete {
+		if d, err := Open(dir, false /* write */); err == nil && d.Manifest.Complete {
 			all = append(all, Snapshot{dir, d.Manifest})
 		} else {
 			damaged = append(damaged, dir)
@@ -65,7 +65,7 @@ func FindNewestSnapshot(path string) (newest string, count int, err error) {
 			return "", 0, fmt.Errorf("the newest backup %s is damaged or unreadable\nname that backup, or the earlier one %s", dir, newest)
 		}
 	}
-	var choices []Snapshot // The newest of each source
+	var choices []Snapshot // The newest of each source, which is a cluster and a key prefix
 	for _, x := range slices.Backward(all) {
 		hasSameSource := func(other Snapshot) bool { return x.Manifest.hasSameSource(&other.Manifest) }
 		if !slices.ContainsFunc(choices, hasSameSource) {

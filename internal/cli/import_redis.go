@@ -55,7 +55,7 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
 		if err != nil {
 			return nil, explainRedisError(source.Addr, err)
 		}
-		if check {
+		if check { // newLoadCommand expects no source with --check
 			return nil, errors.Join(printAssessment(app, r, source.Addr, opts.json), r.Close())
 		}
 		return redisSource{r}, nil

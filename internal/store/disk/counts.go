@@ -10,7 +10,8 @@ import (
 )
 
 // The store keeps the totals of its records under countsKey, so that Open needs no scan. The counts
-// are provisional if they come with a delta that may or may not apply; see legacy_ingest.go.
+// are provisional if they come with a delta. Releases up to 0.2.0 stored one when they ingested an SSTable,
+// together with its first key. The delta applies if that ingestion took effect; see legacy_ingest.go.
 
 func countOfEntry(entry *store.Entry) store.Counts {
 	return store.CountRecord(entry.Record.Kind(), len(entry.Key)+entry.Record.Len())

@@ -99,7 +99,7 @@ func (s *salvager) run() error {
 	if err := errors.Join(s.makeConsistent(), lock.Close()); err != nil || s.report.Reason == "" {
 		return err
 	}
-	e, err := openEngine(s.cfg, true)
+	e, err := openEngine(s.cfg, true /* acceptLoss */)
 	if err != nil {
 		return err
 	}
@@ -242,7 +242,7 @@ func (s *salvager) installStore() error {
 // SpaceUsage describes a store's disk, in bytes.
 type SpaceUsage struct {
 	Data int64 // SSTables and blob files
-	Free int64 // Including the ballast
+	Free int64 // Including the ballast, which is the files that the store deletes when the disk is full
 	// CopyShortfall estimates how much more must be free for Salvage or Rebuild to copy the store.
 	CopyShortfall int64
 }
