@@ -51,6 +51,8 @@ func (s *settings) compareSystems(ctx context.Context, env *harness.Env) (harnes
 		}
 	}
 	pickSet := func() load.Request { return setKey(rand.IntN(keys)) }
+	// The number is the fraction of requests that are sets. Cold evicts the server's files from the page cache,
+	// and is the warm-up that follows.
 	loads := []harness.Load{
 		{Name: "get", Workload: randomRequests(0, pickSet), Cold: randomRequests(0, pickSet)},
 		{Name: "50/50", Workload: randomRequests(0.5, pickSet)},

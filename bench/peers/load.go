@@ -60,7 +60,7 @@ func (s *settings) measureSystem(ctx context.Context, env *harness.Env, c system
 	}
 	srv := servers[0]
 	fill := load.Fill(0, s.keys, func(key int) load.Request { return load.Request{Op: load.Set, Key: key, Size: valueLen} })
-	if _, err := srv.Measure(ctx, s.Conns, fill, 0); err != nil {
+	if _, err := srv.Measure(ctx, s.Conns, fill, 0); err != nil { // A duration of 0 runs the fill to its end
 		return m, err
 	}
 	for _, ph := range phases {

@@ -8,13 +8,13 @@ import (
 	"unkai/bench/internal/harness"
 )
 
-// numZones is the number of zones in TestZones.
+// numZones is the number of zones in TestZones, a benchmark of a cluster in distant zones (e2e/network).
 const numZones = 3
 
 // zonesRow is one row of the results of TestZones.
 type zonesRow struct {
 	Name string `json:"name"`
-	// Values starts with the client of a node in each zone. The clients of the gateways follow.
+	// Values has one measurement per client: first for a node's client in each zone, then for the gateways' clients.
 	Values []float64 `json:"values"`
 }
 

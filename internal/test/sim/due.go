@@ -13,12 +13,13 @@ import (
 // The due index lists a bucket's keys by the time at which they need garbage collection (store/due.go).
 // An entry becomes stale when a write extends the key's TTL. The simulation sometimes discards the index,
 // to model a rollback to a release without one.
+// Engine.applied is the state that reads see, and Engine.disk is the state that survives a crash.
 
 // dueState is the durable state of the due index, apart from its entries.
 type dueState struct {
-	isLost     bool // Only the backfilled buckets have entries
-	backfilled int
-	swept      unkai.Epoch
+	isLost     bool        // Only the backfilled buckets have entries
+	backfilled int         // The buckets below this number have been backfilled
+	swept      unkai.Epoch // No record remains that a flush or mode change up to this epoch has hidden
 }
 
 // ScanDue implements store.Engine.

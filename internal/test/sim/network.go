@@ -24,6 +24,9 @@ type NetworkFaults struct {
 
 // endpoint is the peer.Network of one boot of a node. Only the bus goroutine may call its
 // unexported methods, except register.
+//
+// The bus is the simulation's event scheduler (bus.go). Other goroutines pass events to it with submitEvent. The bus
+// calls an event's schedule function, which picks a virtual time or drops the event. It calls do at that time.
 type endpoint struct {
 	sim      *Simulation
 	host     *host
@@ -56,7 +59,8 @@ type call struct {
 
 	isDelivered bool
 	hasResponse bool
-	// See closeGracefully.
+	// closeGracefully sets these when the receiver stops. A request that has not arrived is refused, and a
+	// response in flight outlives the link.
 	isRefused    bool
 	outlivesLink bool
 }

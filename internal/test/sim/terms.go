@@ -11,6 +11,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file implements the secondary indexes of the simulated engine. An index entry pairs a term with a key's
+// hash. A scan returns entries as candidates, because the key may no longer have the term. An entry's version
+// rises when it is written, so that RemoveTerms can detect a write since the scan.
+
 // termSet holds the secondary index entries of a disk.
 type termSet map[store.TermEntry]bool
 

@@ -1,4 +1,7 @@
-// Command calls takes the arguments HOST REDIS_PORT MEMCACHED_PORT. See e2e/redis/library_failures_test.go.
+// Command calls shows how Go client libraries report the failures of a server. For each call, it prints true
+// (success), false (a miss, or a lock that was not acquired) or error.
+//
+// It takes the arguments HOST REDIS_PORT MEMCACHED_PORT. See e2e/redis/library_failures_test.go.
 package main
 
 import (
