@@ -62,7 +62,8 @@ type remote struct {
 func newRemote(t *Transport, id unkai.NodeID, addr string) *remote {
 	r := &remote{transport: t, id: id, addr: addr, redial: wait.NewSignal(), detector: new(failureDetector)}
 	t.mu.Lock()
-	if claim := t.claims[claimKey{id, false}]; claim != nil {
+	// A claim exists if the node has inbound connections to this one. Both directions share its failure detector.
+	if claim := t.claims[claimKey{id, false /* gateway */}]; claim != nil {
 		r.detector = claim.detector
 	}
 	t.mu.Unlock()

@@ -44,6 +44,8 @@ type Nodes interface {
 }
 
 // Config configures a Controller. All fields but CanSkip and Retries are required.
+// A Controller changes the topology automatically: it attaches new nodes, advances jobs and replaces dead nodes.
+// Every node runs one, and the leader's makes the changes.
 type Config struct {
 	Self     unkai.NodeID
 	Managers Managers

@@ -55,7 +55,7 @@ type updateSource struct {
 	epoch     unkai.Epoch
 	encoded   []byte // the snapshot: the full encoding of the topology
 	history   []delta
-	isDurable bool // otherwise the topology must be rewritten before it is served
+	isDurable bool // otherwise ensurePersisted must write the topology to disk again before it is served
 }
 
 // publishUpdates makes t, which is about to become current, the source of updates. m.mu must be held.
@@ -101,7 +101,7 @@ func (m *Manager) installUpdate(upd *update) error {
 		if err != nil {
 			return fmt.Errorf("apply a topology: %w", err)
 		}
-		return m.installTopology(t, nil, false)
+		return m.installTopology(t, nil /* deltas */, false /* soleManager */)
 	}
 	t, deltas := m.current.Load(), []delta(nil)
 	for _, encoded := range upd.Deltas {
@@ -123,7 +123,7 @@ func (m *Manager) installUpdate(upd *update) error {
 	if len(deltas) == 0 {
 		return nil
 	}
-	return m.installTopology(t, deltas, false)
+	return m.installTopology(t, deltas, false /* soleManager */)
 }
 
 // applyDelta returns the topology that a delta produces from base. It must have the next epoch.

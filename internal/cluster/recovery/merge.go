@@ -29,6 +29,7 @@ const maxConcurrentMerges = 8
 // Each survivor of a recovery runs one for its share of the buckets. A page is the records in a range of
 // key hashes. A bucket's bounds are its minimum ballot and its watermark, which stand for its purged
 // tombstones.
+// A copy is one survivor's data of a bucket. It is a replica if that node stores the bucket after the recovery.
 type merger struct {
 	records    *RecordServer
 	requestID  uint64
@@ -102,7 +103,7 @@ func (m *merger) mergePage(ctx context.Context, b unkai.Bucket, from uint64) (la
 	for {
 		e, records := takeNextKey(pages, last)
 		if records == nil {
-			return last, m.sendWrites(ctx, b, writes, 1)
+			return last, m.sendWrites(ctx, b, writes, 1 /* minBytes */)
 		}
 		if m.plan.Base.IsEventual(e.Key) {
 			e.Record, err = resolveEventual(bucket, records)
@@ -184,7 +185,9 @@ func compareEntries(a, b *store.Entry) int {
 	return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key))
 }
 
-// resolveStrong ignores records that remain from when the key was always-writable.
+// resolveStrong returns the newest record of a strong key. It returns a new tombstone instead if the copies without
+// the key indicate a later delete, whose tombstone was purged. It ignores records that remain from when the key was
+// always-writable.
 func resolveStrong(bucket *disaster.Bucket, records []store.Record) store.Record {
 	versions := make([]register.State, len(records))
 	for i := range records {

@@ -42,6 +42,7 @@ type Repairer struct {
 	NeedsComparison func(unkai.Bucket) bool
 	// ComparePairDigest calls HandlePairDigest on another node. It returns false for a node that
 	// does not support the call. If it is nil, every pass compares roots.
+	// A pair digest covers the buckets that two nodes share. A match saves the comparison of their roots.
 	ComparePairDigest func(ctx context.Context, to unkai.NodeID, digest uint64) (bool, error)
 
 	once       sync.Once
@@ -81,6 +82,8 @@ func (r *Repairer) init() {
 }
 
 // Run rebuilds Merkle trees and repairs buckets until the context ends.
+// While a repair that an operator has requested is running ('unkai repair'), extra passes over its buckets run
+// between the full passes.
 func (r *Repairer) Run(ctx context.Context) {
 	r.init()
 	var rebuilder sync.WaitGroup
@@ -96,10 +99,10 @@ func (r *Repairer) Run(ctx context.Context) {
 	for {
 		start := time.Now()
 		if requested := r.requests.hasRunning(); requested && time.Since(lastFullPass) < passInterval {
-			r.runPass(ctx, true, true)
+			r.runPass(ctx, true /* requestedOnly */, true /* catchingUp */)
 		} else if due, catchingUp := r.advanceSchedule(r.View()); due || requested {
 			lastFullPass = start
-			r.runPass(ctx, false, catchingUp || requested)
+			r.runPass(ctx, false /* requestedOnly */, catchingUp || requested)
 		}
 		r.finishRequests()
 		if r.requests.hasRunning() {
