@@ -34,7 +34,7 @@ func (s *clusterServices) shouldExpire(b unkai.Bucket) bool {
 }
 
 // isCoordinatorFull reports whether the node that expires the items of a bucket is full. That node
-// lacks the items that it has rejected.
+// lacks the items that it has rejected, so this node's sweeper then expires the overdue ones itself.
 func (s *clusterServices) isCoordinatorFull(b unkai.Bucket) bool {
 	top := s.members.Topology()
 	return s.members.IsFull(top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), s.members.IsReachable))

@@ -5,10 +5,12 @@
 // # Terms
 //
 //   - A raw value is a value as stored: the index terms that a client supplied, if any, followed by the
-//     value that clients see (package terms).
+//     value that clients see (package terms). With Op.Kept, an operation reads or stores the raw value.
 //   - A stale item has been invalidated by the meta protocol, but can still be read.
 //   - A client wins the right to recache an item if it is the first to find it stale, absent or about to expire.
 //   - A program is a sequence of Redis commands and scripts that runs as one operation (program.go).
+//   - A group is the keys with one hash tag, which share a record.
+//   - To vivify is to create an absent item. To retouch is to set the expiration time as part of another operation.
 package command
 
 import (
@@ -280,6 +282,8 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 		if op.CompareExpiry && it.Expiry != op.ReadExpiry {
 			return reject(unkai.Exists)
 		}
+		// A touch since the client's read has left the CAS unique unchanged. DetectTouch keeps the write from
+		// undoing it.
 		if op.DetectTouch && it.Expiry != op.ReadExpiry {
 			if op.Expiry != op.ReadExpiry {
 				return reject(unkai.Exists)

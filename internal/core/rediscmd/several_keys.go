@@ -13,7 +13,7 @@ import (
 // KeyNames returns the keys of a request for a Keyed command, in order and with repetitions.
 func (c *Command) KeyNames(args [][]byte) [][]byte {
 	switch {
-	case c.Keys.Step == 0:
+	case c.Keys.Step == 0: // The command has one key
 		return args[1:2]
 	case c.Keys.Last > 0:
 		return args[1 : c.Keys.Last+1]
@@ -51,7 +51,7 @@ func runMSetNXOnKeys(keys []*Key, args [][]byte) resp.Value {
 		return resp.Int(0)
 	}
 	for i, k := range keys {
-		if reply := k.replace(args[2*i+2], 0, resp.OK); reply.IsError() {
+		if reply := k.replace(args[2*i+2], 0 /* expiry */, resp.OK); reply.IsError() {
 			return reply
 		}
 	}
@@ -72,7 +72,7 @@ func (k *Key) moveTo(target *Key, reply resp.Value) resp.Value {
 	if !k.Exists {
 		return NoSuchKey
 	}
-	reply = target.replace(k.Value, 0, reply)
+	reply = target.replace(k.Value, 0 /* expiry */, reply)
 	if reply.IsError() {
 		return reply
 	}

@@ -20,6 +20,7 @@ import (
 func (c *Coordinator) startPhase(w *worker, d *driver) bool {
 	action := d.state.Action()
 	request := d.state.Request()
+	// A durable upper bound on the ballots keeps this node from repeating one after a restart.
 	if err := c.reserved.reserveBallot(request.Ballot); err != nil {
 		return d.abort(err)
 	}
@@ -64,7 +65,7 @@ func (c *Coordinator) resumePhase(w *worker, d *driver) bool {
 	q := d.lastPhase
 	request := d.state.Request()
 	sendsMore := d.state.Action() == round.CompleteAccept
-	d.await(awaitsTally, false) // The local accept may block
+	d.await(awaitsTally, false /* hasHappened */) // The local accept may block
 	q.mu.Lock()
 	q.worker = w
 	d.state.ResumeTally(&q.tally, &q.examined)
@@ -81,6 +82,8 @@ func (c *Coordinator) resumePhase(w *worker, d *driver) bool {
 }
 
 // fillRequest initializes the call to one member for the round's current action.
+// ValueOf identifies a version whose value the messages omit, because the receiver is expected to have it.
+// UsesReserve lets a full replica use the space that it keeps for deletes.
 func (d *driver) fillRequest(req *request) {
 	request := d.state.Request()
 	d.addressCall(&req.Call, req.parent.key)

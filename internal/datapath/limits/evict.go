@@ -19,6 +19,8 @@ import (
 //
 // The allowance is the number of bytes that clients may write before they wait for the next pass (writes.go). The
 // due index is the store's list of records by the time at which they expire or can be purged.
+// A plan is derived from one topology. It lists the caches, the namespaces with a size limit and this node's
+// buckets.
 
 const (
 	// A cache is evicted from namespaceHigh down to namespaceLow, as fractions of its limit.
@@ -124,6 +126,7 @@ func (l *Limiter) trimNamespace(p *plan, ns *topology.Namespace) (busy bool) {
 		now:              l.cfg.Earliest(),
 	}
 	if !t.draining {
+		// Scan the keys in advance, so that the first eviction need not wait for the scan.
 		if ns.Evict && used > share/2 {
 			l.completeSearch(p, &s)
 			err := t.sampler.loadKeys(&s)
@@ -196,7 +199,7 @@ func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore
 	}
 	prevRetryAt := t.retryAt.Load()
 	freed = l.freeSpace(p, t, wanted, search{expiredOnly: true, now: l.expiredBy, matches: func([]byte) bool { return true }})
-	l.budget.relief += freed             // This space counts toward the relief after a rejected write.
+	l.budget.relief += freed             // After a rejected write, the caches are evicted down to this size.
 	if t.retryAt.Load() == prevRetryAt { // freeSpace did not back off
 		return freed, true
 	}

@@ -49,6 +49,8 @@ func (r *Local) WatchPurges(onPurge func(hash uint64)) { r.onPurge = onPurge }
 
 // AnnouncePurge tells this node's coordinator that the replica agrees to purge a tombstone. The call must
 // follow the read of the replica's state, and precede the purge on any replica.
+// The coordinator needs this to resolve a write in doubt. A purge can remove the evidence that the write took
+// effect.
 func (r *Local) AnnouncePurge(t *sweep.Tombstone) {
 	if r.onPurge != nil {
 		r.onPurge(t.Hash)

@@ -15,6 +15,8 @@ import (
 // obtains one: it is a read whose deadline has passed, which the receiver rejects with a timestamp.
 // Run keeps the estimates current, so that even a rare write takes one round trip. If an estimate is
 // missing nevertheless, the write waits for a probe instead of sending its value twice.
+// Plain sets and deletes of always-writable keys have a deadline, so that a paused node cannot apply one after the
+// router has retried it at another node.
 
 const (
 	// refreshInterval is how often Run works. The gate expects one tick per second.
@@ -65,7 +67,7 @@ func (r *Router) probeClock(ctx context.Context, id unkai.NodeID) {
 	}
 }
 
-// appendClockProbe appends a read with the timestamp 0, which has always expired.
+// appendClockProbe appends a read with a deadline based on the timestamp 0, which has always expired.
 func appendClockProbe(dst []byte) []byte {
 	return appendOp(append(dst, wireVersion), &unkai.Op{Key: []byte("clock"), NoValue: true, NoBump: true}, true, 0)
 }

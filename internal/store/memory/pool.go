@@ -54,7 +54,7 @@ func (p *pagePool) pageLimit(prio allocPriority) int64 {
 		return 1 << 40
 	case prio == priorityDelete:
 		return pages + pages/16
-	case prio == priorityRewrite: // A pin delays the release of old records, so rewrites can reach this limit
+	case prio == priorityRewrite: // Readers can delay the release of old records, so rewrites can reach this limit
 		return pages + pages/16 - reserve/2
 	case prio == priorityMove:
 		return pages

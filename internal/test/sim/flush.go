@@ -11,6 +11,7 @@ const (
 	// key.
 	maxFlushes = 2
 	// flushGenerations is how many new keys a slot may use while a flush is in progress.
+	// Clients take their keys from the slots of a keyPool. A slot moves to a new key after opsPerKey operations.
 	flushGenerations = 80
 )
 

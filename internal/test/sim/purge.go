@@ -10,7 +10,7 @@ import (
 
 // Purge implements store.Engine.
 func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, ballot unkai.Ballot) error {
-	return e.purgeRecords(b, []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot}}, false)[0].Err
+	return e.purgeRecords(b, []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot}}, false /* allCausal */)[0].Err
 }
 
 // PurgeEventual implements store.Engine.
@@ -20,7 +20,7 @@ func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, ballot, 
 
 // PurgeAll implements store.Engine.
 func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
-	e.purgeRecords(b, requests, false)
+	e.purgeRecords(b, requests, false /* allCausal */)
 }
 
 // purgeRecords completes and returns the requests. With allCausal, even a Digest of 0 is a digest. It
@@ -50,11 +50,13 @@ func (e *Engine) purgeRecords(b unkai.Bucket, requests []store.PurgeRequest, all
 }
 
 // applyPurge removes a record if it matches r. e.mu must be held.
+// isCausal selects the record of an always-writable key, whose Promise field holds a digest. The purge of another
+// intact record raises the bucket's minimum ballot to its promise, so that the promise outlives the record.
 func (e *Engine) applyPurge(b unkai.Bucket, r *store.PurgeRequest, isCausal bool, waiter *writeWaiter) error {
 	key, minBallot := string(r.Key), unkai.Ballot(0)
 	h, ok := e.applied.bucket(b).records[key]
 	switch {
-	case h.corrupt != nil && r.Ballot == 0 && !isCausal:
+	case h.corrupt != nil && r.Ballot == 0 && !isCausal: // Ballot 0 removes a corrupt record
 	case h.corrupt != nil:
 		return h.corruptionError(key)
 	case !ok || h.record.Ballot != r.Ballot || isCausal != (len(h.record.CausalMeta) > 0) || isCausal && h.record.Promise != r.Digest:
