@@ -171,6 +171,7 @@ const processRouteList = `/v1/settings   the settings of each node, JSON
 ` + targetRouteList
 
 // newMux registers the routes. A route's timeout is the write deadline of its response.
+// noPermission marks a route that is public, or whose handler checks the client's permissions itself.
 func (s *Server) newMux() http.Handler {
 	metrics := promhttp.HandlerFor(newRegistry(s.cfg.Status), promhttp.HandlerOpts{
 		MaxRequestsInFlight: maxScrapes,

@@ -56,7 +56,7 @@ func (c *Conn) Reserve(n int) bool {
 func (c *Conn) Release(n int) { c.admission.Memory.Add(-n) }
 
 // ensureReadSpace moves the incomplete request to the front of the read buffer, and grows the
-// buffer if it is still full.
+// buffer if it is still full. c.Need is the length of input that the parser waits for, or 0 if that is unknown.
 func (c *Conn) ensureReadSpace() {
 	c.in.compact()
 	if !c.in.isFull() {
