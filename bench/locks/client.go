@@ -16,7 +16,7 @@ const clientTimeout = time.Second
 // WAIT, so Valkey acknowledges a write before a replica has it.
 type client struct {
 	endpoints []*redis.Client
-	failures  int
+	failures  int // The caller increments it after an error, which selects the next endpoint
 }
 
 // connect returns a client of the given nodes, in order of preference.

@@ -10,6 +10,8 @@ import (
 )
 
 // group is a set of rows that share their servers.
+// A row is one metric of the report. It compares two builds of Unkai: the last release ("old") and the checkout
+// ("new"). A peer is another system, such as memcached, that serves as a reference.
 type group struct {
 	name     string
 	clusters []system.Config // Each runs once for each build, whose name prefixes its own
@@ -171,7 +173,7 @@ func (b *benchmark) measureOverwrites(ctx context.Context) error {
 }
 
 func (b *benchmark) measureScaling(ctx context.Context) error {
-	loads, r, err := b.env.MeasureScaling(ctx, b.Schedule, b.Keys, false)
+	loads, r, err := b.env.MeasureScaling(ctx, b.Schedule, b.Keys, false /* goClient */)
 	if err != nil {
 		return err
 	}

@@ -74,6 +74,8 @@ func exportDirectories(ctx context.Context, app *app, opts offline.Options, repl
 }
 
 // checkOfflineExport returns an error if the export skipped data, or could replace a newer one.
+// replacesFile means that the --output file exists. After an error, replaceFileOnSuccess leaves that file
+// unchanged.
 func checkOfflineExport(report *offline.Report, replacesFile bool) error {
 	mayReplaceNewerData := replacesFile && len(report.MaybeStale) > 0
 	if !report.IsComplete() || mayReplaceNewerData {

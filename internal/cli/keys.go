@@ -23,7 +23,7 @@ import (
 
 func newKeysCommand(app *app) *cobra.Command {
 	var count, suspect bool
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:     "keys [PREFIX]",
 		Aliases: []string{"ls"},
 		Short:   "List or count keys by prefix",

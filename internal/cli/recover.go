@@ -30,7 +30,7 @@ const (
 func newRecoverCommand(app *app) *cobra.Command {
 	var req api.RecoveryRequest
 	var dryRun, acknowledge, cancel bool
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "recover",
 		Short: "Return the surviving nodes to service after a disaster",
 		Long: "Return the surviving nodes to service after a loss of replicas or managers that\n" +

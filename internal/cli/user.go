@@ -188,7 +188,7 @@ func newRemoveUserCommand(app *app) *cobra.Command {
 }
 
 func newRequireCommand(app *app) *cobra.Command {
-	return newAdminCommand(app, 0, &cobra.Command{
+	return newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "require",
 		Short: "Require clients to authenticate",
 		Long: `Reject memcached, Redis and HTTP clients that do not authenticate. Only GET /,

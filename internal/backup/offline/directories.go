@@ -105,6 +105,8 @@ func (x *exporter) openDir(path string) error {
 	return nil
 }
 
+// isOldCopy reports whether the node kept running after this directory was copied. Export still reads such a
+// directory, but does not count it as a current replica of its buckets.
 func (d *nodeDir) isOldCopy() bool { return len(d.seenLaterBy) > 0 }
 
 // isOlderThan reports whether other has seen a later announcement of d's node than d itself.

@@ -121,6 +121,7 @@ func (w *worker) sendBatch(b *batch) error {
 	w.sent.Ops, w.sent.Results = w.sent.Ops[:0], w.sent.Results[:0]
 	for i := range b.items {
 		op := &b.items[i].op
+		// The merge of a backup sets OnDeleted. It must not restore keys that were deleted since the loss of data.
 		op.UnlessDeleted = op.Kind == unkai.Add && w.l.cfg.OnDeleted != nil
 		w.sent.Ops = append(w.sent.Ops, *op)
 	}
@@ -153,6 +154,8 @@ func (w *worker) sendBatch(b *batch) error {
 
 // countResult counts the outcome of a record. After an error that is not a fatalError, the record
 // must be sent again.
+// Siblings are the conflicting values of an always-writable key. req.valueCount is their number, or 0 for a record
+// with a single value.
 func (w *worker) countResult(req *request, res *unkai.Result) error {
 	switch {
 	case res.Status == unkai.NotStored && req.inDoubt && req.valueCount > 1 && !w.hasAllValues(req):
