@@ -93,7 +93,7 @@ func (o *options) parseExpiry(command []byte, now int64) (expiry int64, failure 
 	if !o.has(timeOptions) {
 		return 0, resp.Null
 	}
-	return o.unit.parseExpiry(command, o.time, 1, now)
+	return o.unit.parseExpiry(command, o.time, 1 /* minimum */, now)
 }
 
 func runSet(k *Key, args [][]byte) resp.Value {
@@ -152,7 +152,7 @@ func replyOK(res *unkai.Result) resp.Value {
 
 func runSetEx(unit timeUnit) RunFunc {
 	return func(k *Key, args [][]byte) resp.Value {
-		expiry, failure := unit.parseExpiry(args[0], args[2], 1, k.Now)
+		expiry, failure := unit.parseExpiry(args[0], args[2], 1 /* minimum */, k.Now)
 		if failure.IsError() {
 			return failure
 		}
@@ -162,7 +162,7 @@ func runSetEx(unit timeUnit) RunFunc {
 
 func setExToOp(unit timeUnit) opFunc {
 	return func(op *unkai.Op, args [][]byte, now func() int64) bool {
-		expiry, failure := unit.parseExpiry(args[0], args[2], 1, now())
+		expiry, failure := unit.parseExpiry(args[0], args[2], 1 /* minimum */, now())
 		op.Kind, op.Value, op.Expiry = unkai.Set, args[3], expiry
 		return !failure.IsError()
 	}
@@ -211,6 +211,6 @@ func getExToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
 	}
 	expiry, failure := o.parseExpiry(args[0], now())
 	op.Retouch, op.Expiry = o.given != 0, expiry
-	op.Flags = rediskey.HashFlags // Other types keep their expiration time
+	op.Flags = rediskey.HashFlags // In a Get, this value restricts Retouch to strings
 	return !failure.IsError()
 }

@@ -8,7 +8,8 @@ import "unkai/internal/core/quorum"
 //
 // The driver is the caller that performs the I/O of a Round. A Tally counts the responses of the key's
 // replicas, which are its members. The heir of a ballot is the proposer's next ballot, which an accept
-// promises in advance.
+// promises in advance. The proposer can then skip phase 1 of its next write (ownsKey), unless the ballot is
+// unsettled. A ballot is unsettled if a write quorum or the local replica may lack its proposal.
 
 // accept starts phase 2.
 //
@@ -44,6 +45,8 @@ func (r *Round) requestAccept(to quorum.Mask) {
 }
 
 // onAccepts continues after an Offer, an Accept or a CompleteAccept.
+// An Offer is an accept on the condition that the replica has no value. A CompleteAccept sends the accept to the
+// members that the first request left out.
 func (r *Round) onAccepts(t *Tally) Action {
 	switch {
 	case t.canCompleteAccept():

@@ -30,7 +30,7 @@ type Notice struct {
 // Version orders the notices of one process. It is zero in the reports of release 0.5.0.
 type Version struct {
 	BootID uint64
-	Step   uint64 // The number of steps that the process had run
+	Step   uint64 // How many times the process had called Detector.Step
 }
 
 type storedNotice struct {

@@ -167,7 +167,7 @@ func Decode(b []byte) (*Topology, error) {
 	for b := 0; b < t.Buckets && !r.Failed(); b++ {
 		r.readSet(t, b)
 	}
-	return r.finishAndSeal(t, head, digest, nil, nil)
+	return r.finishAndSeal(t, head, digest, nil /* prev */, nil /* changed */)
 }
 
 // DeltaBase returns the epoch and digest of the topology that delta applies to.

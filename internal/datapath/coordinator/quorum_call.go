@@ -115,6 +115,8 @@ func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (isD
 }
 
 // callReplica sends one request and reports whether it completed synchronously.
+// A quota is a read's share of the memory for its batch's values, in bytes. Remote reads with a quota are queued,
+// so that those for one node can share a message.
 func (q *quorumCall) callReplica(req *request) bool {
 	id := q.route.Members[req.member]
 	if t := q.task; t != nil && t.op.Quota > 0 {

@@ -108,6 +108,8 @@ func (c *Coordinator) Timestamp() uint64 {
 
 // OnBucketEqual records that a comparison that started at timestamp found a bucket identical on all
 // reachable replicas. allReplicas means that every replica was reachable.
+// Such a complete comparison also lets the bucket's watermark advance, below which tombstones can be purged.
+// promiseSeq shows whether the comparison started after all nodes had promised that watermark (watermark.go).
 func (c *Coordinator) OnBucketEqual(b unkai.Bucket, epoch unkai.Epoch, timestamp uint64, allReplicas bool) {
 	c.buckets[b].verifiedAt.Store(verificationStamp(epoch, uint32(timestamp)))
 	if allReplicas {

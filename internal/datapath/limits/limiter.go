@@ -51,7 +51,7 @@ type Limiter struct {
 	planMu sync.Mutex // Serializes updates of plan
 	plan   atomic.Pointer[plan]
 
-	store  target      // Frees space in the store
+	store  target      // The state of the passes that free space in the whole store
 	budget storeBudget // Only Run uses it
 	// expired removes the keys of all namespaces that expired by expiredBy, before the store evicts
 	// live keys. expiredBy is 0 while no such search is running.

@@ -21,6 +21,8 @@ import (
 // device-bound, which means that many lookups wait for the disk (long_reads.go).
 
 // Remote is a client for the replica on another node; see Remotes. It is safe for concurrent use.
+// Read, Prepare, Accept, Merge and Fetch return true if the Call has already completed, successfully or not.
+// Otherwise they notify Call.Done later.
 type Remote struct {
 	network peer.Network
 	to      unkai.NodeID
@@ -140,7 +142,7 @@ type Server struct {
 
 func (s *Server) startTimer() (timer latency.BatchTimer) {
 	if s.Latencies != nil {
-		timer = s.Latencies.Start(false)
+		timer = s.Latencies.Start(false /* mayWrite */)
 	}
 	return timer
 }

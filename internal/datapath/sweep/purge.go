@@ -96,6 +96,7 @@ func (s *Sweeper) isReadyToPurge(b unkai.Bucket, now int64) bool {
 }
 
 // purgeBucket sweeps the records that a bucket's due index lists as store.DueNow.
+// That constant precedes all expiration times, and marks records such as tombstones.
 func (s *Sweeper) purgeBucket(ctx context.Context, b unkai.Bucket) error {
 	w := s.beginPass(b)
 	return w.finishPass(w.sweepIndex(ctx))
