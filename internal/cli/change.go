@@ -218,7 +218,7 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 		}
 		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return slices.Contains(blocking, w) }) // The error below reports them
 		if !s.json {
-			if err := s.app.printf("%s", render.Plan(&p, false)); err != nil {
+			if err := s.app.printf("%s", render.Plan(&p, false /* verbose */)); err != nil {
 				return err
 			}
 		}

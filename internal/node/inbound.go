@@ -21,7 +21,7 @@ type inbound struct {
 	reads      gatedHandler // Reads that gateways send directly to this replica
 	operations gatedHandler
 	bucketRPCs gatedHandler
-	handovers  gatedHandler
+	handovers  gatedHandler // Pass a turn, the right to run a bucket's CASPaxos rounds, between nodes
 
 	local           *router.Dispatcher   // This node's coordinators, shared by all routers
 	operationServer *router.Server       // Serves operations
@@ -75,7 +75,7 @@ func (n *instance) admitPeers(p *components) {
 	in.bucketRPCs.open(in.bucketServer)
 	in.operationServer = router.NewServer(p.Gate, in.local, in.local.StoredSize)
 	in.operations.open(in.operationServer)
-	n.recovery.Records.Serve(p.Engine, n.members.Topology().Buckets, 0)
+	n.recovery.Records.Serve(p.Engine, n.members.Topology().Buckets, 0 /* requestID */)
 	in.isOpen.Store(true)
 }
 

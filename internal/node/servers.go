@@ -94,7 +94,7 @@ func (n *instance) newFrontend() *frontend.Server {
 	if n.servers.listen == nil && n.servers.http == nil {
 		return nil
 	}
-	n.servers.frontend = frontend.New(n.cfg.ConfigureFrontend("", frontend.Config{
+	n.servers.frontend = frontend.New(n.cfg.ConfigureFrontend("" /* keyPrefix */, frontend.Config{
 		Handler:       &n.keys,
 		FlushAll:      n.keys.flushForClient,
 		Audit:         n.process.events.Record,

@@ -29,8 +29,8 @@ type serverInfo struct {
 
 // The revisions of the extensions that added a flag.
 const (
-	touchRevision = 2 // X
-	mergeRevision = 3 // U
+	touchRevision = 2 // X keeps a compare-and-swap from undoing a touch
+	mergeRevision = 3 // U makes an add skip a key that was deleted since a data loss
 )
 
 // now estimates the cluster time. Without the extensions it can be up to a second behind.

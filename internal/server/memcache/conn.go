@@ -131,6 +131,7 @@ func (c *conn) executeBatch() bool {
 const noMemory = "SERVER_ERROR out of memory storing object"
 
 // RejectRequest replies that memory is exhausted, and skips the rest of the request as it arrives.
+// Need is the input length that the request requires, or 0 if unknown. A false result closes the connection.
 func (c *conn) RejectRequest() bool {
 	if c.Need == 0 || c.noMemoryReply.quiet { // A long key list, or a client that expects no reply
 		return false

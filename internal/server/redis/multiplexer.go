@@ -85,7 +85,7 @@ func (c *conn) fixRoleOfMultiplexer() {
 		c.StartDrain()
 	case tail.hasTieBreaker:
 		c.fixedRole = fixedMaster
-	case c.s.Roles.AssignRole(c.Conn, tail.id):
+	case c.s.Roles.AssignRole(c.Conn, tail.id): // May wait for other nodes; true means replica
 		c.fixedRole = fixedReplica
 	default:
 		c.fixedRole = fixedMaster

@@ -120,6 +120,9 @@ type Config struct {
 // Every node serves every key, so the master is only the node to which Sentinel sends clients. Nodes with
 // the same master name form a group. They exchange offers, which hold each node's addresses, fitness and
 // vote. Each node computes its view from the offers that it has. agreement.go counts the votes.
+//
+// A multiplexer is one StackExchange.Redis client. Each of its connections reports a fixed role, master or replica,
+// so Run drains a connection whose role no longer fits the view.
 type Directory struct {
 	cfg          Config
 	needsSending wait.Signal // Notified when own changes

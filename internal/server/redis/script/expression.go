@@ -9,6 +9,9 @@ import (
 // This file compiles Lua expressions to Go closures. A compile function runs once per script. The closure
 // that it returns runs at each evaluation, on the machine (the state of one run). Lists of values, such as
 // arguments and results, pass on the machine's stack.
+//
+// The parser reserves goto, which Lua 5.1 does not. That name is replaced before parsing, and compiler.alias
+// restores it. compiler.replies tracks whether the script can observe the result of a command (replyUsage).
 
 // expression is compiled code that yields one value.
 type expression func(m *machine) value

@@ -49,6 +49,7 @@ func (m *machine) callComparison(event text, a, b value) (holds, ok bool) {
 	return isTrue(m.callForValue(handler, a, b)), true
 }
 
+// index returns object[key]. origin describes object in a type error, as in "local 't'", and may be empty.
 func (m *machine) index(object value, origin string, key value) value {
 	for range maxHandlerChain {
 		t, isTable := object.(*table)
