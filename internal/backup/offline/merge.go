@@ -34,6 +34,8 @@ func (k *keyCopies) reset() {
 }
 
 // resolveStrong returns the newest item of a strong key, if it has one.
+// A source that lacks the key may have purged its tombstone. The verdict rates the evidence for such a delete,
+// and the caller exports the item only if Verdict.Survives.
 func (k *keyCopies) resolveStrong(flush causal.Flush) ([]unkai.Item, disaster.Verdict) {
 	versions := make([]register.State, len(k.records))
 	for i := range k.records {

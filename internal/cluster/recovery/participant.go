@@ -83,6 +83,9 @@ var (
 // request (disaster.Request) names those survivors. Its ID then replaces the cluster ID in the peer
 // handshake, which fences the lost nodes. A restore is a recovery of nodes that start from snapshots
 // (--restored). This file accepts requests and reacts to handshakes. run.go has the steps of a recovery.
+//
+// The journal persists this node's progress across restarts. It gets an outcome, which holds the new topology,
+// once this node has merged its records. The outcome is committed once all survivors have merged theirs.
 type Participant struct {
 	cfg Config
 	// Records serves this node's store to other nodes.
@@ -152,8 +155,8 @@ func (p *Participant) Lineage(dialer unkai.NodeID) (l peer.Lineage) {
 	return l
 }
 
-// OnMismatch implements peer.Config.OnMismatch. Only a member at its known address can fence this node, so a
-// copy of the cluster cannot stop the original.
+// OnMismatch implements peer.Config.OnMismatch, which is called when a dialed node has another cluster ID.
+// Only a member at its known address can fence this node, so a copy of the cluster cannot stop the original.
 func (p *Participant) OnMismatch(m peer.Mismatch) {
 	top, s := p.cfg.Members.KnownTopology(), p.cfg.Journal.load()
 	isCopy := p.isRestoring && p.cfg.Members.Addresses()[p.cfg.Self].Peer != p.cfg.Address()

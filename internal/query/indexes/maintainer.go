@@ -152,7 +152,7 @@ func (m *Maintainer) Close() error {
 	if len(m.states) == 0 || !needsSave {
 		return nil
 	}
-	return m.saveStateLocked(false)
+	return m.saveStateLocked(false /* running */)
 }
 
 // installIndexer makes the engine extract the terms of the selected indexes on each write.
@@ -288,7 +288,7 @@ func (m *Maintainer) reconcileIndexes() error {
 	if len(next) == 0 {
 		m.gc = gcState{}
 	}
-	return m.saveStateLocked(true)
+	return m.saveStateLocked(true /* running */)
 }
 
 // dropIndexes deletes the entries of the selected indexes, and keeps indexing the remaining ones.
@@ -299,7 +299,7 @@ func (m *Maintainer) dropIndexes(selected, remaining []indexState) error {
 			m.states[i].BuiltBuckets = 0
 		}
 	}
-	if err := m.saveStateLocked(true); err != nil {
+	if err := m.saveStateLocked(true /* running */); err != nil {
 		return err
 	}
 	m.installIndexer(remaining)
@@ -329,7 +329,7 @@ func (m *Maintainer) resetIndexes() error {
 func (m *Maintainer) saveState() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.saveStateLocked(true)
+	return m.saveStateLocked(true /* running */)
 }
 
 // saveStateLocked writes the state file. running is false only at a graceful shutdown.
@@ -434,7 +434,7 @@ func (m *Maintainer) buildNextBucket(ctx context.Context) (done bool, err error)
 		}
 	}
 	if built {
-		return false, m.saveStateLocked(true)
+		return false, m.saveStateLocked(true /* running */)
 	}
 	return false, nil
 }

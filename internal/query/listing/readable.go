@@ -27,6 +27,7 @@ type ReadablePage struct {
 // ListReadable lists keys with their raw values and siblings from a range within one bucket. Unlike
 // ListPage, it continues after a key that it cannot read. It fails at once if the bucket lacks a
 // quorum. It may take long, and calls keepAlive repeatedly while it runs.
+// A backup uses it to save the keys that are still readable.
 //
 // A key is uncertain if the replicas' records do not decide its value, so it needs a read (merge.go). A raw
 // value includes the index terms that a client supplied. Siblings are the conflicting versions of a key.
@@ -34,7 +35,7 @@ func (l *Lister) ListReadable(ctx context.Context, hashes store.HashRange, prefi
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	bl := l.newBucketListing(&unkai.List{Prefixes: prefixes, Values: true, Siblings: true}, &listRequest{hashes: hashes, prefixes: prefixes, limit: keysPerStep, bytes: defaultBytes})
-	if err := bl.collectResponses(ctx, true); err != nil {
+	if err := bl.collectResponses(ctx, true /* callAll */); err != nil {
 		return ReadablePage{}, err
 	}
 	m, err := bl.mergeResponses()

@@ -91,7 +91,7 @@ func (r *Restorer) Step(ctx context.Context) {
 	for _, ck := range corrupt {
 		switch route := top.Route(ck.Bucket); {
 		case len(route.Members) == 1: // there is no other copy
-		case ck.Epoch < route.Epoch:
+		case ck.Epoch < route.Epoch: // the epoch has advanced since the corruption was detected
 			ready = append(ready, ck)
 		case route.Joining && r.shouldWaitForMigration(top, ck.Bucket, migrations): // its completion starts a new epoch
 		case len(renewals) == 0 || renewals[len(renewals)-1].Bucket != ck.Bucket:

@@ -23,6 +23,8 @@ import (
 // The sweeper is the background task that expires items and purges tombstones. Entries that are due soon are
 // called recent. With Config.WriteDuePages, they stay in memory and are persisted in shared pages
 // (due_recent.go). A backfill rebuilds entries from the records (due_backfill.go).
+//
+// store.DueNow is not the current time. It is a constant below all expiration times, for records such as tombstones.
 
 const (
 	dueKeyPrefixLen = 1 + 2 + 6 + 8 // Key space, bucket, due time and hash
@@ -205,7 +207,7 @@ func (x *dueIndex) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEn
 			yield(store.DueEntry{}, err)
 			return
 		}
-		for entry, err := range store.SortByDue(plainEntries(x.scanStored(b, allHashes, false)), last.Due, to) {
+		for entry, err := range store.SortByDue(plainEntries(x.scanStored(b, allHashes, false /* withBodies */)), last.Due, to) {
 			wasVisited := err == nil && entry.Due <= last.Due && entry.Hash < last.Hash
 			if !wasVisited && !yield(entry, err) {
 				return

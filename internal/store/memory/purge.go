@@ -14,6 +14,9 @@ import (
 // record still has the ballot that the caller has read. The purge of a strong record raises the bucket's
 // minimum ballot, so that the record's Paxos promise stays in force. This file also removes corrupt
 // records. doc.go defines partition, shard, slot, loc and tag.
+//
+// A lookup returns keyUnknown if corruption hides whether the key exists. A snapshot can share a hash table, which
+// unshareTable must copy before a change. A purge can therefore fail for lack of memory.
 
 // Purge implements store.Engine.
 func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error {
@@ -94,7 +97,7 @@ func (s *shard) purgeCorrupt(p *partition, tag uint32, b unkai.Bucket, hash uint
 	if !s.unshareTable(p, p.tableFor(tag), priorityUnlimited) {
 		return errFull
 	}
-	s.removeCorruptEntries(p, tag, b, hash, key, 0)
+	s.removeCorruptEntries(p, tag, b, hash, key, 0 /* keepLoc */)
 	if _, status := s.findRecord(p, tag, b, key); status == keyUnknown {
 		return corruptError(key, "a corrupt hash table entry may belong to this key")
 	}
