@@ -68,7 +68,7 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 			return nil, err
 		}
 	}
-	loads, results, err := env.MeasureScaling(ctx, b.Schedule, b.Keys, true)
+	loads, results, err := env.MeasureScaling(ctx, b.Schedule, b.Keys, true /* goClient */)
 	if err != nil {
 		return nil, err
 	}

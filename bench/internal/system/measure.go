@@ -72,8 +72,8 @@ func (s *Server) Measure(ctx context.Context, conns int, w load.Workload, d time
 	return r, err
 }
 
-// MeasureSteady is Measure without the background work that follows. In a steady state, the run includes as
-// much from the time before it.
+// MeasureSteady is Measure without the background work that follows. In a steady state, the run inherits as
+// much background work from earlier requests as it leaves unfinished.
 func (s *Server) MeasureSteady(ctx context.Context, conns int, w load.Workload, d time.Duration) (Result, error) {
 	r, err := s.Run(ctx, conns, w, d)
 	if err == nil && r.Missing+r.Rejected > 0 && (!s.Kind.Evicts || r.Succeeded == 0) {

@@ -10,6 +10,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// The simulation acts as an operator here, so that the cluster settles after its faults. A job moves buckets
+// between nodes. A host is a simulated machine. runOnBus runs a function on the event scheduler's goroutine after
+// the given delay, and waits for it.
+
 // unblockJob removes the throttle of the running job and resumes it.
 func (sim *Simulation) unblockJob() {
 	for _, h := range sim.hosts {
@@ -100,7 +104,7 @@ func (sim *Simulation) onNodeRemoved(h *host, stopped chan struct{}) {
 	close(stopped)
 	h.cancel()
 	h.node, h.stopped, h.removed, h.dir = nil, nil, true, ""
-	if soleCopies := sim.recordLostCopies(h, "", lost); len(soleCopies) > 0 {
+	if soleCopies := sim.recordLostCopies(h, "" /* onlyKey */, lost); len(soleCopies) > 0 {
 		sim.fail(fmt.Errorf("host %d was removed although only it had the last changes of %q", h.number, soleCopies))
 	}
 	h.disk, h.hints = sim.newDisk(), sim.newDisk()

@@ -14,6 +14,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file holds the reads and writes of Engine, the simulated store. A write is visible in Engine.applied at
+// once. It becomes durable later, and its writeWaiter then completes it. Until then it is unsynced, and a crash can
+// lose it. A reorderable write may become durable after later ones.
+
 func (e *Engine) checkAlive() error {
 	if e.dead {
 		return fmt.Errorf("simulated disk: %w", store.ErrFailed)
@@ -28,7 +32,7 @@ func bucketKey(b unkai.Bucket, key string) string { return fmt.Sprintf("%d %s", 
 func (e *Engine) Get(b unkai.Bucket, _ uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	f, err := e.lookUpRecord(b, key, false)
+	f, err := e.lookUpRecord(b, key, false /* head */)
 	if err != nil {
 		return f, dst, err
 	}
@@ -48,7 +52,7 @@ func (e *Engine) Get(b unkai.Bucket, _ uint64, key, dst []byte, a store.AccessTi
 func (e *Engine) Head(b unkai.Bucket, _ uint64, key []byte) (store.ReadResult, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	f, err := e.lookUpRecord(b, key, true)
+	f, err := e.lookUpRecord(b, key, true /* head */)
 	f.Record.Item.Value, f.Record.CausalMeta = nil, nil
 	return f, err
 }
@@ -115,7 +119,7 @@ func (e *Engine) applyWrite(w *store.Write) error {
 	if e.full && !w.UseReserve && needsMoreSpace(&prev.record, &next) {
 		return fmt.Errorf("simulated disk: %w", store.ErrFull)
 	}
-	e.putRecord(b, w.Hash, key, next, accessInfo{w.Fetched, w.LastAccess}, newWriteWaiter(w, w.Key, w.Record.Promise, 1), false)
+	e.putRecord(b, w.Hash, key, next, accessInfo{w.Fetched, w.LastAccess}, newWriteWaiter(w, w.Key, w.Record.Promise, 1 /* changes */), false /* reorderable */)
 	return nil
 }
 
