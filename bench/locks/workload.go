@@ -28,6 +28,7 @@ const (
 )
 
 // workload runs the clients. Each writes only its own element of the histories.
+// With Unkai, each increment of client.failures makes client.current select the next node.
 type workload struct {
 	cancel   context.CancelFunc
 	running  sync.WaitGroup
@@ -115,7 +116,7 @@ func (w *workload) check(ctx context.Context, s *system.Server) (result, error) 
 		return result{}, errors.New("no lock was granted")
 	}
 	r := result{Grants: len(grants), DoubleGrants: countDoubleGrants(grants)}
-	c := connect(s, 1, 2)
+	c := connect(s, 1, 2 /* nodes */)
 	defer c.close()
 	for _, history := range w.counters {
 		final, err := c.current().Get(ctx, history.key).Int64()

@@ -32,6 +32,7 @@ type webLoad struct {
 func (l webLoad) String() string { return l.name }
 
 // The keys of locks and counters are negative, so that they differ from all sessions.
+// load.Random(r, n) chooses among the n keys that start at r.Key.
 var allLoads = []webLoad{
 	{"gat", "Sessions", 0, func(n int) load.Workload { return newWorkload(n, load.GetAndTouch) }},
 	{"touch", "Get and touch", 0, func(n int) load.Workload { return newWorkload(n, load.GetThenTouch) }},

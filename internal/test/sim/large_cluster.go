@@ -13,6 +13,8 @@ import (
 // runLargeCluster checks how quickly a large cluster detects nodes that crash, pause, are
 // partitioned and recover. Then it detaches a node. With Config.Memory, it only runs
 // restartMemoryNodes.
+//
+// runOnBus runs a function on the simulation's event scheduler after the given delay, and waits for it.
 func (sim *Simulation) runLargeCluster() {
 	ids := make([]unkai.NodeID, len(sim.hosts))
 	for i, h := range sim.hosts {

@@ -9,8 +9,11 @@ import (
 )
 
 // The scenarios in this file force combinations of faults that rarely occur by chance.
+// A host is a simulated machine. Its endpoint is nil while its node is down. host.boot counts the node's starts,
+// so a scheduled fault compares it to detect a restart.
 
 // onBulkWrite sometimes crashes h, or all hosts, during a bulk write to h's disk.
+// A bulk write is a call of Engine.WriteNew, with which a node stores the records of a migrating bucket.
 func (sim *Simulation) onBulkWrite(h *host) {
 	sim.countAction("bulk write")
 	// An in-memory node would lose its data, possibly while another replica is being restored.
