@@ -12,6 +12,8 @@ import (
 // This file tracks for how long each member has been unreachable. Automatic replacements and cancellations
 // depend on those times. It also keeps the set of managers complete, which are the nodes that vote on the
 // topology.
+//
+// A node is in service if it is reachable, holds its data, follows the topology and is not skipped as slow.
 
 // managerTimeout is how long a manager may be unreachable before another node replaces it. It is much
 // longer than a restart takes.

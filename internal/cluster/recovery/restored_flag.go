@@ -59,6 +59,6 @@ func (f RestoredFlag) recordRun(stopped bool) error {
 	return f.Journal.update(func(s *state) bool {
 		changed := s.RestoredRun != run
 		s.RestoredRun = run
-		return changed && !s.Fenced
+		return changed && !s.Fenced // Fenced means that the cluster was recovered without this node.
 	})
 }

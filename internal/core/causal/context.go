@@ -160,6 +160,8 @@ func (c *Context) mergeInterval(i Interval) {
 
 // withDot returns c with d added; d must be above every dot in c. It extends the proposer's last
 // interval if that adjoins d or ends at or after completeSince (see Env.CompleteSince).
+// From that counter on, the node's records include all of its own changes. The counters in the gap therefore
+// identify no change of this key, and the interval can include them.
 func (c Context) withDot(d Dot, completeSince uint64) Context {
 	s, n := d.Seat(), d.Counter()
 	at := 0

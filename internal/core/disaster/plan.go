@@ -38,6 +38,7 @@ type Bucket struct {
 }
 
 // Copy is one survivor's copy of a bucket.
+// The conditions in ascending order are Intact, Outdated (a complete earlier snapshot), Damaged and Empty.
 type Copy struct {
 	Node      unkai.NodeID
 	Condition Condition
@@ -58,6 +59,7 @@ const (
 	// MaxFenced limits the handshake IDs that a topology lists as replaced.
 	// It must not exceed maxFenced in package peer, which is the most that a handshake carries.
 	// Above the limit, a recovery drops the oldest IDs.
+	// Two nodes must share a handshake ID to connect, and each recovery assigns a new one.
 	MaxFenced = 32
 )
 
@@ -282,7 +284,7 @@ func (p *planner) pickEmptyReplica(b unkai.Bucket) (id unkai.NodeID) {
 
 // isExactSnapshot reports whether enough snapshots of b are complete, and all of them agree.
 func (p *planner) isExactSnapshot(b unkai.Bucket, bucket *Bucket, awaited int) bool {
-	isPreview := p.survivors[0].Buckets == nil
+	isPreview := p.survivors[0].Buckets == nil // A preview does not read the stores, so it has no digests.
 	complete := sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition <= Outdated })
 	return p.req.Restored && !isPreview && !bucket.Differs() && complete > 0 && complete+awaited >= p.base.CoveringReplicas(b)
 }

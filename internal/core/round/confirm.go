@@ -18,7 +18,7 @@ func (r *Round) confirm() Action {
 // Safety: if a write quorum still holds the local version after the operations began, that version is chosen, and
 // no later one was chosen before they began. The local replica need not be in that quorum.
 func (r *Round) onVersions(t *Tally) Action {
-	if r.purpose == forFullRead {
+	if r.purpose == forFullRead { // A read from the replicas that are out of space (full_replicas.go)
 		return r.onFullVersions(t)
 	}
 	isConfirmed := t.isChosen() && t.newest.Version == r.local.Version
@@ -28,6 +28,7 @@ func (r *Round) onVersions(t *Tally) Action {
 	case r.view.Route.Write.IsImpossible(t.fenced): // A minority may stay in an older epoch for long
 		return r.retry(t)
 	}
+	// Phase 1 starts once the other coordinators let this one proceed.
 	return r.acquireTurn(forPrepare)
 }
 

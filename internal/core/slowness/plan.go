@@ -10,6 +10,9 @@ import (
 // This file decides which peers a Detector probes after each step. A probe measures a peer's response time,
 // and carries the sender's findings. Suspects may be slow, and neighbors serve for comparison (select.go).
 // The more a verdict depends on a peer, the more often the peer is probed.
+//
+// A report is the content of a probe or of its response. A notice is a node's finding about itself, which probes
+// relay to all processes. A gauge accumulates the evidence that one disk or peer is slow.
 
 // The times between two probes of a peer. The nodes of a healthy cluster send no probe.
 // watchInterval follows a suspect or a slow node. relaxedInterval repeats reports and notices before they
@@ -63,9 +66,9 @@ type Plan struct {
 func (d *Detector) findProbeInterval(p *peerState, neighborInterval Millis) Millis {
 	interval := never
 	switch {
-	case p.isWaiting:
+	case p.isWaiting: // The peer has not responded since the last probe
 		return watchInterval
-	case p.isNeighbor && p.lacksNews:
+	case p.isNeighbor && p.lacksNews: // A finding has changed since the last probe
 		return everyStep
 	case !p.isSuspect:
 	case d.notices.lookUp(p.id).IsSlow():
@@ -113,6 +116,7 @@ func (d *Detector) findNeighborInterval(isActive bool) Millis {
 }
 
 // planProbes ends a step. It selects the probes that are due, longest overdue first, as far as the budget allows.
+// isActive means that clients have sent requests since the last step.
 func (d *Detector) planProbes(isActive bool) Plan {
 	neighborInterval := d.findNeighborInterval(isActive)
 	plan := Plan{

@@ -111,7 +111,7 @@ func (t *Topology) Plan(c Change, loads []NodeLoad) (Plan, error) {
 func (p *Plan) Quorum() (n, r, w int) { return p.next.Quorum() }
 
 // afterMigrations returns the topology as it will be once all joining and queued sets have taken
-// over.
+// over. A queued set is the target of a migration that has not started yet.
 func (t *Topology) afterMigrations() Topology {
 	next := t.cloneNext()
 	for b := range next.ReplicaSets {
