@@ -27,6 +27,9 @@ var (
 // updatePartWithGaps replaces a part's files by one file that has the readable keys from the cluster,
 // and the keys of the gaps from the existing files. The file has no digests, so the next run reads
 // the full part.
+//
+// updatePart calls it after a normal update has returned errHasGaps. If replaced is false, the part keeps its
+// existing files.
 func (u *Updater) updatePartWithGaps(ctx context.Context, part int, existing []manifestEntry) (replaced bool, err error) {
 	p := &partialWriter{dir: u.Dir, part: part, existing: existing, copied: map[string]struct{}{}, countKey: u.countKey}
 	f, err := u.writeFile(fileName{part: part, run: u.Dir.Manifest.Run}, func(out *Writer) error {

@@ -91,7 +91,8 @@ func (m *readMessage) send() {
 }
 
 // readLocalWithinBudget reads a key from the local replica for an operation with the given quota.
-// It returns only the size of a value that exceeds the budget, because the read may wait for other replicas.
+// The call gets only the size of a value that exceeds the budget, because the read may wait for other replicas.
+// The result reports whether the call has completed. If it has not, call.Done is notified later.
 func (w *worker) readLocalWithinBudget(call *replica.Call, quota int) bool {
 	if quota == 0 || call.NoValue {
 		return w.c.cfg.Local.Read(call)

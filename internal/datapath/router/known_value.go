@@ -72,7 +72,7 @@ func (f *fanout) attachKnownValue(i int, res *unkai.Result) bool {
 	}
 	_, res.Item.Value = terms.SplitRawValue(v.raw)
 	res.Size = len(res.Item.Value)
-	if f.batch.Ops[i].Kept {
+	if f.batch.Ops[i].Kept { // The caller wants the raw value
 		res.Item.Value = v.raw
 	}
 	return true

@@ -67,6 +67,7 @@ func (s *Sweeper) backfillAndScan(ctx context.Context, b unkai.Bucket) (err erro
 }
 
 // scanBucket sweeps all records of a bucket.
+// A bucket needs a scan while its scannedEpoch differs from hidingEpoch, the epoch of the last flush or mode change.
 func (s *Sweeper) scanBucket(ctx context.Context, b unkai.Bucket) error {
 	s.Schedule.scans.Add(1)
 	defer s.Schedule.scans.Add(-1)
@@ -94,5 +95,5 @@ func (w *sweepPass) sweepRecords(ctx context.Context) error {
 			return err
 		}
 	}
-	return w.processBatches(ctx, 1)
+	return w.processBatches(ctx, 1 /* minBatch */)
 }

@@ -44,6 +44,7 @@ func (s indexSet) unreadableCounter(number uint32) *atomic.Int64 {
 }
 
 // countUnreadable counts a new value that the indexes of its key cannot read. found are its terms.
+// It reports whether the value is unreadable. terms.OverflowTerm marks a value that is too large to index.
 func (s indexSet) countUnreadable(e *store.Entry, found []store.Term) bool {
 	if e.Record.Kind() != store.KindItem {
 		return false

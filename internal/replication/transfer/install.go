@@ -71,7 +71,8 @@ func (m *Migrator) handleTransferCompressed(in *wire.Reader, b unkai.Bucket, epo
 }
 
 // handleTransfer installs records that a current replica knows to be chosen. It responds once they
-// are durable.
+// are durable. The request can name a level of the bucket's Merkle tree. The response then has that level's
+// digests, which the sender compares with its own.
 func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
 	level := in.U8()
 	if level > maxLevel && level != noDigests {
@@ -90,6 +91,7 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.E
 	installing := m.Replica.InstallAll(b, epoch, entries)
 	// Take the digests before waiting for the install, so that both share one fsync.
 	waitForDigests := m.startDigests(b, level)
+	// others are the completed calls for the records that were not installed in bulk.
 	installed, others, err := installing.Wait()
 	if err != nil {
 		return nil, err

@@ -183,7 +183,7 @@ func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
 		return
 	}
 	for c.live >= len(c.index)/8*7 { // Linear probing needs free slots
-		c.evictHead(false)
+		c.evictHead(false /* secondChance */)
 	}
 	off := c.allocEntry(size)
 	cacheEntry(c.ring[off:]).writeRecord(id, key, record, meta, size)

@@ -35,7 +35,8 @@ type termSet struct {
 	entries []store.TermEntry
 }
 
-// addRecord adds a record's entries. For isNew, see store.Indexer.AppendTerms.
+// addRecord adds a record's entries. isNew means that the value is stored or indexed for the first time.
+// It lets the indexer update its counters, and does not affect the entries.
 func (ts *termSet) addRecord(hash uint64, key []byte, r *store.Record, isNew bool) {
 	if ts.indexer == nil {
 		return
@@ -59,9 +60,9 @@ func (ts *termSet) removeUnchanged(w *store.Write, old *recordState) {
 	outdated := true
 	if len(ts.entries) > 0 && old.raw != nil && old.payloadLen <= store.MaxTermDiffLen {
 		var r store.Record
-		if _, err := decodeStored(&r, w.Key, old.raw, true); err == nil { // Otherwise the copy in memory is incomplete or corrupt
+		if _, err := decodeStored(&r, w.Key, old.raw, true /* withBody */); err == nil { // Otherwise the copy in memory is incomplete or corrupt
 			oldTerms := termSet{indexer: ts.indexer}
-			oldTerms.addRecord(w.Hash, w.Key, &r, false)
+			oldTerms.addRecord(w.Hash, w.Key, &r, false /* isNew */)
 			ts.entries, outdated = store.DiffTerms(ts.entries, oldTerms.entries, ts.indexer.IsIndexed(&r))
 		}
 	}
@@ -112,7 +113,7 @@ func (x *termIndex) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 			if ts.indexer != x.indexer.Load() {
 				return errIndexerChanged
 			}
-			if err := x.space.admitValue(true); err != nil {
+			if err := x.space.admitValue(true /* grows */); err != nil {
 				return err
 			}
 			x.bumpTermVersions(ts.entries)
@@ -130,7 +131,7 @@ func (x *termIndex) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 			scanErr = entryErr
 			continue
 		}
-		ts.addRecord(t.Hash, t.Key, &t.Record, true)
+		ts.addRecord(t.Hash, t.Key, &t.Record, true /* isNew */)
 		if len(ts.entries) >= termBatchSize {
 			if err = flush(); err != nil {
 				break

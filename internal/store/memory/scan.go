@@ -15,6 +15,9 @@ import (
 // A snapshot shows one point in time, because writers copy a hash table before they change it. Both pin the
 // partition, so that they can read its slots without the shard's lock (pins.go). A tag is the part of a
 // key's hash that orders a partition's tables (hash_table.go).
+//
+// A partition holds all or part of a bucket. Each of its tables holds the tags with one prefix of table.depth bits.
+// A tag's home index, at which linear probing starts, increases with the tag.
 
 const (
 	// scanEntries is roughly how many table entries a scan reads per lock acquisition.
