@@ -57,7 +57,7 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 	req, siblings, ifNotExists := api.NamespaceRequest{Action: "set"}, false, false
 	var settings api.NamespaceSettings
 	var cmd *cobra.Command
-	cmd = newAdminCommand(app, 0, &cobra.Command{
+	cmd = newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "set PREFIX",
 		Short: "Set the quorums, limits and home zone of a key prefix",
 		Long: "Create or change the namespace of the keys that start with PREFIX. An empty\n" +
@@ -200,7 +200,7 @@ func weakensConsistency(all *api.NamespaceList, req *api.NamespaceRequest) bool 
 }
 
 func newRemoveNamespaceCommand(app *app) *cobra.Command {
-	return newAdminCommand(app, 0, &cobra.Command{
+	return newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "remove PREFIX",
 		Short: "Remove a namespace",
 		Long: "Remove a namespace. Its keys then use the settings of the next shorter matching\n" +

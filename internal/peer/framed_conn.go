@@ -84,7 +84,8 @@ type framedConn struct {
 	localCluster, remoteCluster uint64 // Cluster IDs from the handshake
 	remoteVersion               uint8  // The other side's highest protocol version
 
-	// On a quiet connection, the other side can time out only after a ping. Pings are sent when a
+	// A quiet connection has no continuous heartbeats.
+	// The other side can then time out only after a ping. Pings are sent when a
 	// response is overdue and, rarely, when the connection is idle. Idle gateway connections, of
 	// which there may be thousands, get no periodic pings. Connections to nodes older than pingVersion are not
 	// quiet: both sides send heartbeats continuously.
@@ -407,7 +408,7 @@ func (fc *framedConn) sendPing() {
 	defer fc.mu.Unlock()
 	if !fc.closed { // Ping even if requests are queued, because their responses may be slow
 		fc.queueFrame(frame{typ: frameHeartbeat, id: pingID}, preparedBody{})
-		fc.flushQueue(true)
+		fc.flushQueue(true /* direct */)
 	}
 }
 
@@ -421,7 +422,7 @@ func (fc *framedConn) sendHeartbeat() {
 	defer fc.mu.Unlock()
 	if !fc.closed && fc.queuedBytes == 0 {
 		fc.queueFrame(f, preparedBody{})
-		fc.flushQueue(true)
+		fc.flushQueue(true /* direct */)
 	}
 }
 
@@ -441,7 +442,7 @@ func (fc *framedConn) sendPong() {
 	defer fc.mu.Unlock()
 	if !fc.closed && fc.queuedBytes == 0 {
 		fc.queueFrame(frame{typ: frameHeartbeat}, preparedBody{})
-		fc.flushQueue(true)
+		fc.flushQueue(true /* direct */)
 	}
 }
 

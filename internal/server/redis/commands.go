@@ -9,6 +9,8 @@ import (
 // dispatch handles one request, according to the class that package rediscmd's command table gives its
 // command. A command with keys becomes a step, a pending reply that runs later with its neighbors
 // (steps.go). Most other commands reach a Run or Handle method of conn through cmd.Handle.
+//
+// c.multi is the open transaction. It rejects Exclusive commands, and queues all others except Immediate ones.
 func (c *conn) dispatch(args [][]byte) {
 	switch cmd := rediscmd.Lookup(args[0]); {
 	case cmd == nil && isStackExchangeProbe(args): // Its older releases do not send their name
@@ -51,6 +53,7 @@ func (c *conn) reject(reply resp.Value) {
 }
 
 // rejectValid is reject for a request that Redis would accept.
+// phpredis would keep waiting for results after the failed EXEC, so writeError may then close the connection.
 func (c *conn) rejectValid(reply resp.Value) {
 	if c.multi != nil {
 		c.multi.lacksValidRequest = true
