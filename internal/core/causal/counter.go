@@ -40,6 +40,7 @@ type CounterEntry struct {
 // dropped the key. With too many entries it collapses into a plain number. Increments that another
 // node holds at that moment become a sibling and do not add up. So from foldEntries on, a counter
 // collapses only if Env.Stable is set; at maxEntries it collapses regardless.
+// Env.Stable means that no increment is likely to be waiting on another node.
 const (
 	foldEntries = 255
 	maxEntries  = 4096
@@ -126,6 +127,7 @@ func (c *Counter) withBase(base int64) *Counter {
 
 // family identifies the counters that have started on the same absent key, whatever their first values.
 // Any other counter is alone in its family.
+// hashBit marks an origin that is a hash instead of the dot of a change.
 func (c *Counter) family() Dot {
 	if c.Origin&hashBit == 0 {
 		return c.Origin
@@ -139,7 +141,8 @@ func (c *Counter) hasCounted() bool {
 }
 
 // joinFamilies adds up the siblings of each family in which one has counted. The highest first value
-// counts once, because it may be a stock and not a count. Numbers that were only stored stay siblings.
+// counts once, because it may be an initial quantity, such as a stock level, and not an increment.
+// Numbers that were only stored stay siblings.
 func joinFamilies(all []sibling) []sibling {
 	for i := 0; i < len(all)-1; i++ {
 		s := &all[i]

@@ -14,6 +14,10 @@ import (
 // version on another copy must then not return. A holder is a copy that has the key. A witness is a copy
 // whose lack of the key is evidence of a delete. A purge raises the bucket's minimum ballot, or its
 // watermark for always-writable keys.
+//
+// An Intact copy has everything that its node has acknowledged. An Outdated copy is a complete, earlier snapshot.
+// Bucket.Quorum is the number of intact copies that together hold every acknowledged write, or 0 if no number does.
+// Copy.WitnessUpTo is the last epoch for which the copy can be a witness, or 0 if it cannot be one.
 
 // Verdict states whether a key was deleted after its newest version, and its tombstone purged.
 type Verdict uint8

@@ -66,6 +66,7 @@ func (r *Round) recordAttempt(holders quorum.Mask) {
 }
 
 // resolveAttempts continues a round in doubt after a prepare quorum.
+// mayBePurged means that the local replica has agreed to a purge of the key since the round's local read began.
 func (r *Round) resolveAttempts(t *Tally, mayBePurged bool) Action {
 	isFlushed := r.view.IsFlushed(r.doubt.epoch)
 	survivor, hasSurvived := r.findSurvivor(t)
@@ -118,6 +119,7 @@ func (r *Round) isOutranked(t *Tally, mayBePurged bool) bool {
 }
 
 // isUnseen reports whether the attempts have vanished because no other node can have learned of them.
+// t.keepsAttemptPrivate holds the members that have an attempt, and whose last promise went to this proposer.
 //
 // Safety: a node learns of a value in one of two ways. A read or a repair uses it only if a write quorum holds it,
 // and the holders are too few. A prepare leaves a promise, and the holders have promised only this round's ballots.

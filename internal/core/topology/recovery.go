@@ -99,7 +99,7 @@ type Survival struct {
 	// Replicas lists the new replicas of each bucket. Holders lists the survivors that have records
 	// of it.
 	Replicas, Holders [][]unkai.NodeID
-	Suspect, Lost     []unkai.Bucket
+	Suspect, Lost     []unkai.Bucket // Suspect buckets may lack acknowledged writes; lost ones restart empty
 	// Counter exceeds every ballot counter that the cluster is known to have used.
 	Counter uint64
 	Now     int64
