@@ -23,6 +23,7 @@ const (
 
 // findRunningNode returns an address at which this machine reaches one of the nodes, or "". A listener
 // that does not reveal its ID counts as that node.
+// It tries each node's Unchecked addresses, which the advising node could not reach.
 func findRunningNode(ctx context.Context, nodes []api.RecoveryNode, timeout time.Duration) string {
 	idsAt := map[string][]string{}
 	var addresses []string

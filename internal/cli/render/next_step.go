@@ -9,7 +9,7 @@ import (
 
 // NextStep formats the cluster's advice to the operator after a failure, which may be nil. The command has
 // its own line, so that it can be copied.
-func NextStep(step *api.NextStep) string { return formatStep(step, nil, true) }
+func NextStep(step *api.NextStep) string { return formatStep(step, nil /* names */, true /* wrap */) }
 
 // formatStep shows names instead of node IDs in the step's text, but leaves the IDs in its command.
 // step.GivesUp lists the nodes that the command treats as lost, and supplies the addresses that names lacks.
@@ -35,7 +35,8 @@ func formatStep(step *api.NextStep, names Names, wrap bool) string {
 	return text + "\n"
 }
 
-// formatStatusStep derives the step for a node of release 0.4.0 or earlier, which sends none.
+// formatStatusStep formats the step of a status. If the status has none, it derives one from the other fields,
+// because release 0.4.0 and earlier send no step.
 func formatStatusStep(s *api.Status, names Names, terminal bool) string {
 	step := s.NextStep
 	if step == nil && s.FaultTolerance != nil && !s.Gateway {

@@ -30,6 +30,8 @@ const (
 )
 
 // Starter checks the data directory, and makes this node a member with a valid incarnation.
+// An incarnation is a node's number in the topology that increases whenever the node loses its data.
+// The managers are the nodes that decide each topology by majority vote.
 //
 // A directory is stale if it is an older copy, for example a restored snapshot. The node has then lost
 // writes and Paxos promises, so it must rejoin as a new, empty incarnation. Only a peer can detect that: it
@@ -115,7 +117,7 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 		st.cfg.Log.Warn("waiting for another node to confirm that the data directory is current", "known", others,
 			"hint", "start another node; if all addresses have changed, pass a new one with --join; "+
 				"if the other nodes will never return, run 'unkai recover --lost NODE,…'")
-		st.network.active.Store(true)
+		st.network.active.Store(true) // starts the quarantine
 		st.addrs.book.KeepSelfEntry()
 		return nil
 	}
@@ -318,7 +320,7 @@ func (st *Starter) requestIncarnation(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
-	_, err := st.admitter.startIncarnation(ctx, self, 0, 0)
+	_, err := st.admitter.startIncarnation(ctx, self, 0 /* lost: any incarnation */, 0 /* bootID */)
 	return err
 }
 

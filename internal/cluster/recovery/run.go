@@ -24,6 +24,7 @@ import (
 // request.
 // A survivor is a member that the request (disaster.Request) names. An inventory summarizes each bucket of a
 // store. The Journal persists each step, so the recovery resumes after a restart.
+// To commit, the survivor marks its outcome in the Journal and restarts. That start installs the new topology.
 
 const pollMethod rpc.Method[poll, *progress] = "recovery_poll"
 
@@ -47,7 +48,7 @@ type progress struct {
 	Inventory *disaster.Inventory `json:"inventory,omitempty"` // If the poll wants it and the node has taken it
 	Merged    bool                `json:"merged,omitempty"`    // The node has merged its share, or installed the outcome
 	Cancelled bool                `json:"cancelled,omitempty"`
-	Obstacle  *api.NextStep       `json:"obstacle,omitempty"`
+	Obstacle  *api.NextStep       `json:"obstacle,omitempty"` // What an operator must do to unblock the node
 }
 
 func (p *Participant) handlePoll(from unkai.NodeID, in poll) (*progress, error) {
@@ -241,7 +242,7 @@ func (p *Participant) followLaterRequest(r *progress) {
 		if err := p.acceptRequest(r.Later); err != nil {
 			p.cfg.Interrupt(err)
 		}
-	case r.Finished && p.pending.AwaitOthers:
+	case r.Finished && p.pending.AwaitOthers: // The others have finished a restore without this snapshot
 		err := p.cfg.Journal.advance(p.pending, func(s *state) { s.setRequest(nil) })
 		p.interruptAfter(err, ErrRestartRestored)
 	}

@@ -99,6 +99,7 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 }
 
 // addAddresses returns a copy of nodes with the addresses at which they may still be running.
+// The CLI dials the Unchecked addresses before it advises giving those nodes up.
 func (a *Advisor) addAddresses(nodes []api.RecoveryNode) []api.RecoveryNode {
 	addresses := map[string]string{}
 	isReused := map[string]bool{} // By address: a connected node has it now
