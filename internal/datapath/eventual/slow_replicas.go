@@ -9,6 +9,9 @@ import (
 
 // A slow node is reachable, but responds much later than the others (package slowness). Ordinary reads and writes
 // do not wait for it as long as enough other replicas remain.
+//
+// A fetch reads a replica's record of a key, and a merge sends it this node's record. A write's merge to a slow
+// replica is optional if enough others remain for W. It then fails at once if many calls to that node are in flight.
 
 func (c *Coordinator) isSlow(id unkai.NodeID) bool { return c.cfg.Slow != nil && c.cfg.Slow(id) }
 

@@ -26,7 +26,7 @@ func (t *tree) markPresent(databases rediskey.DatabaseSet) {
 func (t *tree) beginSurvey(wanted rediskey.DatabaseSet) (needsScan, began bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	needsScan = wanted&^t.absent != 0 || t.activeBulks > 0
+	needsScan = wanted&^t.absent != 0 || t.activeBulks > 0 // A bulk install reports its keys when it ends
 	began = needsScan && !t.isSurveyed
 	if began {
 		t.isSurveyed = true

@@ -46,6 +46,8 @@ const (
 	lookupTimeout = time.Second
 )
 
+// handleQuery returns the candidates up to the hash resp.covered, after which the requester continues. If it reports
+// tooMany, the requester falls back to a full scan. StatusUnknown means that a required index is not built.
 func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 	q, err := readQueryRequest(in)
 	if err != nil {

@@ -51,6 +51,9 @@ type session struct {
 
 // repairBucket finds the differences in a bucket and repairs them. It returns true if there turned
 // out to be none.
+//
+// c.thorough means that a requested repair has compared the bucket several times, so busy leaves are repaired too.
+// If only busy leaves differed, c.onlyBusy then lets that repair finish the bucket without finding it equal.
 func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comparison) (bool, error) {
 	s := &session{Repairer: r, comparison: c, top: top, replicas: slices.Concat([]unkai.NodeID{r.Self}, c.peers)}
 	defer func() {
@@ -203,7 +206,7 @@ func (s *session) newRequest(kind bucketrpc.Kind) []byte {
 func (s *session) forEachReplica(ctx context.Context, call func(w int) error) error {
 	errs := bucketrpc.CallReplicas(s.replicas, quorum.FirstN(len(s.replicas)), func(w int, _ unkai.NodeID) error { return call(w) })
 	bytes := int(s.unthrottledBytes.Swap(0))
-	throttleErr := s.SelectThrottle(true).Wait(ctx, bytes)
+	throttleErr := s.SelectThrottle(true /* rebuilding */).Wait(ctx, bytes)
 	limiterErr := s.limiter.Wait(ctx, bytes, s.rateLimit)
 	return errors.Join(append(errs, errors.Join(throttleErr, limiterErr))...)
 }

@@ -14,6 +14,9 @@ import (
 // the waiting procedures to a copy of the item, and commits the copy with a write that fails if the key has
 // changed. The cycles of several queues share their batches. Most procedures that write need no cycle,
 // because they run on the record's coordinator (programs.go).
+//
+// A group is a record that holds all keys with one hash tag. Its layout is the set of namespaces that determine
+// which keys belong to it. A cycle's operations on a group carry a digest of the layout in Op.Delta.
 
 const (
 	// cycleBytes is the size of the values that a cycle prepares before it commits them.
@@ -44,7 +47,7 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 			b.reads.Sender = nil
 		}
 		read := b.reads.Add()
-		read.Kept = true
+		read.Kept = true // The value includes its client-supplied index terms
 		addressRecord(read, q.key)
 		if read.WholeGroup {
 			read.Delta = groupcmd.LayoutDigest(qs.topology(), read.Key)

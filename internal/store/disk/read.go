@@ -12,6 +12,7 @@ import (
 // A read first searches its key's shard, which holds the pending writes and the record cache (shard.go).
 // After a miss, it reads Pebble without the shard's lock (lookup.go). A split record stores its large value
 // in a separate body (split.go), which the read may have to load even if the shard has the header.
+// A drop deletes a whole bucket. It increments the bucket's drop count, which invalidates the cached records.
 
 // Get implements store.Engine.
 func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {

@@ -108,7 +108,8 @@ func (v *memoryView) memoryAt(loc uint32) []byte {
 func (s *shard) sizeOf(loc uint32) int { return int(classSizes[s.slabs[loc>>offsetBits].class]) }
 
 // allocSlot allocates a slot in size's class. If that fails and allowLarger is set, it tries larger
-// classes.
+// classes. prio determines how much of the memory limit a new page may use. priorityGrow may not use the pool's
+// reserve, priorityRepair may use half of it, and priorityRewrite may exceed the limit.
 func (s *shard) allocSlot(size int, prio allocPriority, allowLarger bool) (loc uint32, ok bool) {
 	if prio == priorityRewrite { // It exceeds the limit only as a last resort
 		loc, ok = s.allocSlot(size, priorityRepair, allowLarger)
