@@ -102,7 +102,7 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 
 func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Report, error) {
 	r := &report{Conditions: env.Conditions, Factors: b.factors}
-	for _, config := range harness.Alternate("overload", 1, b.systems) {
+	for _, config := range harness.Alternate("overload", 1 /* rounds */, b.systems) {
 		config.Nodes = nodes
 		config.Cores = b.cores
 		config.Reconnects = b.reconnects
@@ -177,7 +177,7 @@ func (b *benchmark) runSteps(ctx context.Context, s *system.Server) (row, error)
 	for _, factor := range b.factors {
 		log.Printf("%s: offering %v times %.0f requests per second", s.Name, factor, r.Capacity)
 		arrivals := load.Arrivals{Rate: factor * r.Capacity, Duration: warmUp + b.duration, Retries: b.retries, Next: b.nextRequest}
-		steps = append(steps, arrivals.Start(ctx, pools))
+		steps = append(steps, arrivals.Start(ctx, pools)) // Start blocks until the last arrival of the step
 	}
 	for _, await := range steps {
 		timely, timeouts := 0.0, 0

@@ -37,6 +37,7 @@ type Cluster struct {
 }
 
 // GrowTo starts nodes until there are n, and waits until all are attached.
+// An attached node is one to which the cluster assigns buckets.
 func (c *Cluster) GrowTo(n int) {
 	c.T.Helper()
 	for i := len(c.Members); i < n; i++ {

@@ -27,7 +27,7 @@ func (sim *Simulation) awaitConvergence() {
 		deadline = deadline.Add(convergeTimeout) // Purging waits for watermarks
 	}
 	for {
-		sim.acknowledgeLoss()
+		sim.acknowledgeLoss() // An unacknowledged data loss keeps tombstones from being purged
 		reason := sim.describeDivergence()
 		if reason == "" {
 			reason = sim.describePendingHints()
@@ -124,6 +124,7 @@ func intactRecords(e *Engine, b unkai.Bucket) (map[string]store.Record, error) {
 }
 
 // diffReplicas describes the first difference between two replicas of a bucket, or returns "".
+// In a record with CausalMeta, Promise is a checksum of the merged changes, so it must match too.
 func diffReplicas(x, y map[string]store.Record) string {
 	both := maps.Clone(x)
 	maps.Copy(both, y)

@@ -18,7 +18,7 @@ import (
 const listInterval = 500 * time.Millisecond
 
 // runListClient lists or queries keys until ctx ends. The history records each listing as a read of
-// every key in use.
+// every key in use, by client 999.
 func (sim *Simulation) runListClient(ctx context.Context) {
 	r, last := rand.New(rand.NewPCG(sim.cfg.Seed, 999)), "7"
 	for waitForTurn(ctx, r, listInterval) {
@@ -73,7 +73,8 @@ func (sim *Simulation) runListClient(ctx context.Context) {
 	}
 }
 
-// randomQuery returns a query for the last value found, or for a range of numbers.
+// randomQuery returns a query for the last value found, or for a range of numbers. The field "." is the
+// whole value.
 func randomQuery(r *rand.Rand, last string) []string {
 	if _, err := strconv.Atoi(last); err == nil && r.IntN(2) == 0 {
 		return []string{".=" + last}
