@@ -18,6 +18,8 @@ func (r row) percentages() []float64 {
 	return sample.Collect(r.Timely, func(rate float64) float64 { return 100 * rate / max(r.Capacity, 1) })
 }
 
+// report has one step for each factor. The last step returns to half the capacity, to show whether a system
+// recovers. The table marks it with "again", and the chart omits it.
 type report struct {
 	harness.Conditions
 	Factors []float64 // The offered loads, relative to the capacity

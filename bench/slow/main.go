@@ -144,6 +144,7 @@ func (b *benchmark) runFault(ctx context.Context, s *system.Server, f fault, rou
 	}
 	slow := (max(leader, 0) + round) % nodes
 	var pools []*load.Pool // One for each healthy node and client library
+	// Client i uses node i % nodes. A gateway's clients alternate between memcached and Redis instead.
 	for first := range 2 * nodes {
 		if first%nodes != slow {
 			pool := new(load.Pool)

@@ -53,7 +53,8 @@ var (
 // lastReleaseLevel is the feature level of the last release.
 const lastReleaseLevel = 8
 
-// HasLowerFeatureLevel reports whether an upgrade from a release's binary must be finished.
+// HasLowerFeatureLevel reports whether a release's binary has a lower feature level than this version. An
+// upgrade from it then needs 'unkai upgrade finish'. program is a path from ForEach, which contains the commit.
 func HasLowerFeatureLevel(program string) bool {
 	return lastReleaseLevel < topology.MaxFeatureLevel || !strings.Contains(program, All[len(All)-1])
 }

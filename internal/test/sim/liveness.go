@@ -46,7 +46,7 @@ func (sim *Simulation) runSlowNode(cfg SlowNode) {
 	slow, hosts := sim.hostOf(slowID), sim.hosts[:sim.cfg.Nodes]
 	healthy := slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h == slow })
 	if cfg.Replace {
-		sim.runOnBus(0, "join", func() { sim.joinSpare(true) })
+		sim.runOnBus(0, "join", func() { sim.joinSpare(true /* manual */) })
 		sim.awaitSettled("after the spare has joined")
 	}
 	ctx, cancel := context.WithCancel(context.Background())

@@ -12,6 +12,8 @@ import (
 // LockWorkload increments a counter under a lock on another key. Clients pipeline the acquisition with
 // the read, and the write with the release. Each holder must read what the previous one wrote. The
 // methods are safe for concurrent use.
+//
+// The workload detects a server that reorders pipelined requests for different keys, which would lose updates.
 type LockWorkload struct {
 	// Prefix starts every key.
 	Prefix string
