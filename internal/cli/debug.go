@@ -18,7 +18,7 @@ import (
 
 func newDebugCommand(app *app) *cobra.Command {
 	var withKeys bool
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "debug FILE",
 		Short: "Write an archive for a bug report",
 		Long: `Write a gzipped tar archive with the status, settings, events, metrics and Go

@@ -16,7 +16,7 @@ import (
 
 func newNodesCommand(app *app) *cobra.Command {
 	wait, verbose := 0, false
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "nodes",
 		Short: "List nodes with their state and storage use",
 		Long: "Show the cluster's fault tolerance, and list each node with its state, bucket\n" +

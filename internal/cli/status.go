@@ -16,7 +16,7 @@ import (
 func newStatusCommand(app *app) *cobra.Command {
 	var verbose bool
 	var restart restartCheck
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "status",
 		Short: "Show cluster health and fault tolerance",
 		Long: "Show the cluster's health and fault tolerance, as seen by one node. A healthy\n" +

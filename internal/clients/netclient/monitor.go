@@ -60,6 +60,7 @@ func (c *Client) monitorNodes() {
 			if isLate { // The cluster may have marked the node as slow
 				c.wakePoller.Notify()
 			}
+			// isWanted means that a request has avoided the node because it was down.
 			needsProbe := isLate || n.isSuspect.Load() || (n.isDown.Load() && n.isWanted.Load())
 			if needsProbe && !now.Before(n.nextProbe) && !n.isProbing.Swap(true) {
 				n.nextProbe = now.Add(probeInterval)

@@ -142,6 +142,7 @@ func (ctl *Controller) planReplaceOrDetach(top *topology.Topology, dead unkai.No
 }
 
 // spareChoice records the spare that was picked to replace a dead node.
+// The forecast (buildForecasts) uses it to show operators the planned replacement in the status.
 type spareChoice struct {
 	dead, spare unkai.NodeID // spare is 0 if no candidate is suitable
 	candidates  []unkai.NodeID

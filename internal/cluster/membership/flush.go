@@ -53,12 +53,12 @@ func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Mana
 	top := mgr.Topology()
 	ctx, cancel := context.WithTimeout(context.Background(), ChangeTimeout)
 	defer cancel()
-	informed := f.awaitEpoch(ctx, &top.View, stragglerTimeout, 0)
+	informed := f.awaitEpoch(ctx, &top.View, stragglerTimeout, 0 /* skip */)
 	for !top.IsFenced(informed) {
 		if wait.Sleep(ctx, joinRetryDelay/10) != nil {
 			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far", manager.ErrInDoubt)
 		}
-		informed = f.awaitEpoch(ctx, &top.View, time.Second, 0)
+		informed = f.awaitEpoch(ctx, &top.View, time.Second, 0 /* skip */)
 	}
 	if at > f.cfg.Clock.Earliest() || !top.KeepsLateWrites(prefix) {
 		return nil

@@ -47,7 +47,7 @@ func (p *Participant) GatherSnapshots(ctx context.Context) error {
 			p.cfg.OnPhase("restoring: " + err.Error())
 		}
 		blocked, _ := errors.AsType[blockedError](err)
-		p.anyObstacle.Store(blocked.step)
+		p.anyObstacle.Store(blocked.step) // The operator's next step, or nil
 		if err := wait.Sleep(ctx, gatherInterval); err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	if err != nil {
 		return err
 	}
-	req.AwaitOthers = true
+	req.AwaitOthers = true // The absent members count as late instead of lost, and remain replicas.
 	plan, err := disaster.NewPlan(req, s.listPreviews())
 	if err != nil {
 		return blockedError{err, &api.NextStep{Text: err.Error()}}
