@@ -48,7 +48,8 @@ func (r *Round) onReplicasFull(t *Tally) Action {
 
 // readFullReplicas applies the third rule.
 //
-// Safety: this is the argument of onVersions. Any write quorum will do, whatever the other replicas hold.
+// Safety: a version that a write quorum still holds after the read began is chosen, and no later one was chosen
+// before the read began (see onVersions). Any write quorum will do, whatever the other replicas hold.
 func (r *Round) readFullReplicas(t *Tally) Action {
 	r.purpose = forFullRead
 	r.request = Request{To: t.full, WantsValue: true}

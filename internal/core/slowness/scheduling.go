@@ -53,6 +53,7 @@ func (g *cpuGauge) estimateWait() Millis { return max(g.peakWait, outlierFactor*
 
 // findOwnQueue returns how long a peer's requests wait for its own work. A node that gets a quarter more
 // CPU time than the others has more work than they, so all of its wait counts, even on a crowded machine.
+// The Detector discounts the result as noise when it judges that peer.
 func findOwnQueue(r *Report, otherUsage int64) Millis {
 	if otherUsage > 0 && r.Usage >= minBusyUsage && 4*r.Usage >= 5*otherUsage {
 		return r.Wait

@@ -135,7 +135,7 @@ func (c *Coordinator) readLocal(d *driver) bool {
 	call.Access = needs.access
 	call.Buf = call.Buf[:0]
 	call.Done = d
-	if d.mayBePurged.Load() { // A store is far slower
+	if d.mayBePurged.Load() { // An atomic store is far slower than a load
 		d.mayBePurged.Store(false)
 	}
 	if c.cfg.Local.Read(call) {
@@ -163,7 +163,7 @@ func (c *Coordinator) onLocalRead(w *worker, d *driver) bool {
 	case d.mustReadAgain():
 		d.rereads = true
 		return true
-	case c.hasLongProgram(w, d):
+	case c.hasLongProgram(w, d): // A new goroutine takes the round, so that a script does not delay w's other keys
 		d.awaited = awaitsLocalRead
 		w.driversLed--
 		c.adoptDriver(d)
@@ -228,9 +228,9 @@ func (c *Coordinator) retry(d *driver) bool {
 	}
 	c.counters.retried.Add(1)
 	if d.state.Action() == round.Retry {
-		return d.await(awaitsRestart, true)
+		return d.await(awaitsRestart, true /* hasHappened */)
 	}
-	d.await(awaitsRestart, false)
+	d.await(awaitsRestart, false /* hasHappened */)
 	time.AfterFunc(c.retryBackoff(d), d.wakeLeader)
 	return false
 }

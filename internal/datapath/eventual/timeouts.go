@@ -87,7 +87,7 @@ func (bt *batch) awaitFirstFetches(states []*opState) {
 	bt.waitForFetches(start, done)
 	for _, o := range states {
 		if o.awaitsFirstReplica() {
-			o.fetchSkipped()
+			o.fetchSkipped() // No replica has returned its record, so try those that were skipped as slow
 		}
 	}
 	// If every replica is late, this node is probably the slow one, and its own copy may be stale.

@@ -171,6 +171,7 @@ func (ck *ChangedKeys) Next(ctx context.Context) (keys []unkai.Listed, done bool
 			ck.groups = append(ck.groups, store.HashRange{First: r.current.hash, Last: r.current.hash})
 			continue
 		}
+		// Outside skipRanges, these replicas returned equal digests, so the source's record stands for all of them.
 		for _, s := range ck.replicas {
 			s.current = r.current
 		}
