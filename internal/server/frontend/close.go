@@ -72,7 +72,7 @@ func (c *Conn) finishDrain() {
 	switch {
 	case c.DrainNotice != "":
 		c.closeWithMessage(strings.NewReader(c.DrainNotice), closeStepTimeout)
-	case c.cutsPipeline():
+	case c.cutsPipeline(): // The drain ends amid a pipeline that the client's library might repeat as a whole
 		c.startRejecting(ErrDraining)
 		isWaiting := c.dropPipeline(closeStepTimeout)
 		if isWaiting {

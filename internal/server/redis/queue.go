@@ -21,7 +21,8 @@ var errTimeout = errors.New("timed out behind other commands on this key")
 // procedures, so the connection limit bounds their number.
 //
 // A procedure is a command, script or transaction that is atomic on one record. Most procedures that write
-// run in a round on the record's coordinator instead (programs.go). cycle.go has the read and the write.
+// run in a round on the record's coordinator instead (programs.go). A cycle reads the record, applies the
+// queued procedures, and commits the change (cycle.go). After a conflict, they stay queued for the next cycle.
 type queues struct {
 	*procedureRunner
 	memory  overdraft // For the values of the running cycles
@@ -56,7 +57,7 @@ func newQueues(front *frontend.Server, cfg Config) *queues {
 	return qs
 }
 
-// run returns when all procedures have an outcome. sender may be nil.
+// run returns when all procedures have an outcome. sender is their connection, or nil.
 func (qs *queues) run(sender unkai.BatchSender, procedures []*procedure) {
 	var done sync.WaitGroup
 	done.Add(len(procedures))

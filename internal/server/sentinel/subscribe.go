@@ -73,16 +73,17 @@ func (c *conn) appendPush(dst []byte, elems ...resp.Value) []byte {
 	return dst
 }
 
-// startPublisher continues from the master that the client has seen on this connection.
+// startPublisher starts the goroutine that sends events. If the client has requested the master's address on
+// this connection, the events continue from that reply.
 //
 // Such a client, like Jedis, keeps the address from the latest message of any sentinel. A sentinel that is
 // down cannot correct its last message, so the client needs reminders. Other libraries query a sentinel
 // after each message, and ioredis would also reconnect.
 func (c *conn) startPublisher() {
 	if c.reported.hasMaster() {
-		go c.publishChanges(c.reported, true)
+		go c.publishChanges(c.reported, true /* needsReminders */)
 	} else {
-		go c.publishChanges(c.directory.refreshView(), false)
+		go c.publishChanges(c.directory.refreshView(), false /* needsReminders */)
 	}
 }
 

@@ -21,6 +21,8 @@ import (
 // It reads the records by parsing the files with pebblefmt. Only its check for damage opens Pebble,
 // read-only. A Pebble key can have several versions in different files. A split record has two keys, one for
 // its header and one for its body.
+//
+// Offline backups and the salvage of a damaged store (salvage.go) are among its users.
 type Reader struct {
 	scanner *pebblefmt.Scanner
 	damage  *DamageError // Nil if Open would accept the store

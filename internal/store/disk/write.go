@@ -141,7 +141,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	}
 	terms := termSet{indexer: e.indexer.Load()}
 	if op == opReplace && !w.KeepValue {
-		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
+		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot /* isNew */)
 	}
 	next := replacement{record: w.Record, mayExtend: e.mayExtendRecords(), lastAccess: w.LastAccess}
 	if next.lastAccess == 0 && op == opReplace {
@@ -252,9 +252,9 @@ func (e *Engine) checkCapacity(w *store.Write, op writeOp, old *recordState) err
 	}
 	switch w.Record.Kind() {
 	case store.KindItem:
-		return e.space.admitValue(old.kind != store.KindItem || w.Record.Len() > old.payloadLen)
+		return e.space.admitValue(old.kind != store.KindItem || w.Record.Len() > old.payloadLen /* grows */)
 	case store.KindPromise:
-		return e.space.admitValue(old.kind == store.KindNone)
+		return e.space.admitValue(old.kind == store.KindNone /* grows */)
 	default:
 		return nil
 	}

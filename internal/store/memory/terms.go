@@ -32,6 +32,7 @@ const (
 )
 
 // versionedTerm is an index entry and the shard's termVersion when the entry was written.
+// The version lets RemoveTerms keep an entry that was written again after ScanCandidates returned it.
 type versionedTerm struct {
 	store.TermEntry
 	version uint32
@@ -217,7 +218,7 @@ func (e *Engine) insertTerms(s *shard, update *termUpdate, hash uint64, prio all
 
 func (s *shard) insertTerm(x store.TermEntry, prio allocPriority) bool {
 	if len(s.leaves) == 0 {
-		loc, ok := s.allocSlot(leafSlot, prio, false)
+		loc, ok := s.allocSlot(leafSlot, prio, false /* allowLarger */)
 		if !ok {
 			return false
 		}
@@ -253,7 +254,7 @@ func (s *shard) insertTerm(x store.TermEntry, prio allocPriority) bool {
 // splitLeaf splits a full leaf to make space for x. If x sorts last, the first leaf stays nearly
 // full.
 func (s *shard) splitLeaf(leafIndex int, x *store.TermEntry, prio allocPriority) bool {
-	loc, ok := s.allocSlot(leafSlot, prio, false)
+	loc, ok := s.allocSlot(leafSlot, prio, false /* allowLarger */)
 	if !ok {
 		return false
 	}
@@ -327,7 +328,7 @@ func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 		}
 		_, s, _ := e.locateKey(b, t.Hash)
 		for err = errIndexerChanged; err == errIndexerChanged; { //nolint:errorlint // an unwrapped sentinel
-			e.extractTerms(update, t.Hash, t.Key, &t.Record, true)
+			e.extractTerms(update, t.Hash, t.Key, &t.Record, true /* isNew */)
 			s.mu.Lock()
 			err = e.insertTerms(s, update, t.Hash, priorityGrow)
 			s.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// The parser's scanner differs from that of Lua 5.1. It reserves goto, and rejects some comments, spaces and
-// numbers. A script is therefore rewritten first, with the same line numbers.
+// The scanner of gopher-lua's parser differs from that of Lua 5.1. It reserves goto, and rejects some comments,
+// spaces and numbers. A script is therefore rewritten first, with the same line numbers.
 
 // gotoAlias is the name that stands for goto in a rewritten script.
 type gotoAlias string
