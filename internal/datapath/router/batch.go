@@ -92,9 +92,14 @@ func (r *Router) isAllLocal(top *topology.View, ops []unkai.Op, readOnly, direct
 }
 
 // distanceAllowance returns the time that a batch gets in addition to Config.Timeout: one hop more
-// than its coordinators get. The replicas of one key represent the distances between the zones.
-func (r *Router) distanceAllowance(op *unkai.Op) time.Duration {
-	return (replica.HopRoundTrips + coordinator.TimeoutRoundTrips) * r.farthestReplica(r.cfg.Topology().Locate(op))
+// than its coordinators get. A coordinator sends its results together, so the most distant key delays them all.
+func (r *Router) distanceAllowance(ops []unkai.Op) time.Duration {
+	top := r.cfg.Topology()
+	var farthest time.Duration
+	for i := range ops {
+		farthest = max(farthest, r.farthestReplica(top.Locate(&ops[i])))
+	}
+	return (replica.HopRoundTrips + coordinator.TimeoutRoundTrips) * farthest
 }
 
 // sortOps orders a group's operations as in the batch, but with the always-writable keys first.

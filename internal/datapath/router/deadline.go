@@ -111,23 +111,26 @@ func (r *Router) knowsClock(id unkai.NodeID, maxAge time.Duration) bool {
 }
 
 // requestDeadline returns the timestamp for the group's writes, and the local time after which the
-// node can no longer start them. place is that of one write. The node gets extra time for distance:
+// node can no longer start them. The node gets extra time for distance:
 //
 //   - The estimate of its clock lags by the travel time of a response, and the request must travel.
 //   - A large request may need a new connection, and TCP's slow start.
-//   - It may first fetch the key from the farthest replica. Its round trip to that replica is
+//   - It may first fetch the keys from their replicas. Its round trip to the farthest one is
 //     unknown here, and the record may be large, so this counts twice.
-func (gr *group) requestDeadline(place topology.Place) (timestamp, time.Time) {
+func (gr *group) requestDeadline(top *topology.View) (timestamp, time.Time) {
 	router, bytes := gr.fanout.router, 0
+	var farthest time.Duration
 	for _, i := range gr.ops {
-		bytes += len(gr.fanout.batch.Ops[i].Value)
+		op := &gr.fanout.batch.Ops[i]
+		bytes += len(op.Value)
+		farthest = max(farthest, router.farthestReplica(top.Locate(op)))
 	}
 	roundTrip := router.cfg.Network.RoundTrip(gr.to)
 	travel := roundTrip + distance.SlowStart(bytes, roundTrip)
 	if bytes > peer.LargeBodyLen/2 { // Keys and headers add to the size
 		travel += connectRoundTrips * roundTrip
 	}
-	return router.remoteClockFor(gr.to).requestDeadline(gr.sentAt, travel+2*router.farthestReplica(place))
+	return router.remoteClockFor(gr.to).requestDeadline(gr.sentAt, travel+2*farthest)
 }
 
 // requestDeadline implements group.requestDeadline for a request that is sent now. A slow node gets

@@ -3,6 +3,7 @@ package router_test
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -88,29 +89,133 @@ func TestRareSetSendsItsValueOnce(t *testing.T) {
 	})
 }
 
-// fetchingCoordinator starts each write after a slow fetch, unless its deadline has passed by then.
-type fetchingCoordinator struct{ expired int }
+// fetchingCoordinator starts a batch's writes after a slow fetch, unless their deadline has passed by then.
+type fetchingCoordinator struct {
+	fetchTime time.Duration
+	expired   int
+}
 
 func (c *fetchingCoordinator) Do(b *unkai.Batch) {
-	time.Sleep(750 * time.Millisecond)
+	time.Sleep(c.fetchTime)
 	res := unkai.Result{Status: unkai.OK}
 	if int64(coordinator.Uptime()) > b.Ops[0].Until {
 		c.expired++
 		res = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrRequestExpired}
 	}
-	b.Results = append(b.Results, res)
+	for range b.Ops {
+		b.Results = append(b.Results, res)
+	}
 }
 
 // After a partition has healed, a coordinator fetches the key from distant replicas first.
 func TestDeadlineOfSetAllowsForDistantFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rt, network, id := newDistantGateway(t)
-		node := new(fetchingCoordinator)
+		node := &fetchingCoordinator{fetchTime: 750 * time.Millisecond}
 		network.Nodes[id].Serve = startServer(t, node)
 		b := newBatch(1)
 		b.Ops[0].Kind = unkai.Set
 		if rt.Do(b); b.Results[0].Status != unkai.OK || node.expired > 0 {
 			t.Errorf("status %d after %d expired attempts", b.Results[0].Status, node.expired)
 		}
+	})
+}
+
+// twoDistances is a gateway of four nodes. One node is distant, so some keys have only nearby replicas.
+type twoDistances struct {
+	router  *router.Router
+	network *peertest.Network
+	// Both keys are always writable, and have the same nearby coordinator. Only farKey has a distant replica.
+	nearKey, farKey string
+	coordinator     *peertest.Node
+}
+
+func newTwoDistances(t *testing.T) *twoDistances {
+	t.Helper()
+	const coordinatorID, distantID = 1, 4
+	top, err := newTopology(t, 4).RaiseFeatureLevel(topology.MaxFeatureLevel)
+	if err != nil {
+		t.Fatal(err)
+	}
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: 2, W: 1}}
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	c := &twoDistances{network: peertest.New(peertest.Node{}, 1, 2, 3, 4)}
+	for i := range 1000 {
+		key := "k" + strconv.Itoa(i)
+		place := top.LocateKey([]byte(key), new(unkai.Placement))
+		if top.PrimaryCoordinator(place) != coordinatorID {
+			continue
+		}
+		if slices.Contains(place.Route.Members, distantID) {
+			c.farKey = key
+		} else {
+			c.nearKey = key
+		}
+	}
+	if c.nearKey == "" || c.farKey == "" {
+		t.Fatal("the coordinator lacks one kind of key")
+	}
+	for _, node := range c.network.Nodes {
+		node.Serve = startServer(t, &singleKeyCoordinator{value: "old"})
+	}
+	c.network.Nodes[distantID].RoundTrip = longRoundTrip
+	c.coordinator = c.network.Nodes[coordinatorID]
+	c.router = router.New(router.Config{
+		Self: 99, Network: c.network, Timeout: 2 * time.Second, Topology: func() *topology.View { return &top.View },
+	})
+	return c
+}
+
+// runInBothOrders runs a test on a batch with nearKey before farKey, and on one with the reverse order.
+func runInBothOrders(t *testing.T, kind unkai.Kind, test func(*testing.T, *twoDistances, *unkai.Batch)) {
+	for far, name := range []string{"distant key first", "nearby key first"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newTwoDistances(t)
+				b := newBatch(2)
+				b.Ops[far] = unkai.Op{Kind: kind, Key: []byte(c.farKey)}
+				b.Ops[1-far] = unkai.Op{Kind: kind, Key: []byte(c.nearKey)}
+				test(t, c, b)
+			})
+		})
+	}
+}
+
+// A router that gave up before its coordinator would also leave the batch's successful writes in doubt.
+func TestTimeoutAllowsForFarthestKey(t *testing.T) {
+	runInBothOrders(t, unkai.Append, func(t *testing.T, c *twoDistances, b *unkai.Batch) {
+		c.router.Do(b)
+		const want = 2*time.Second + 28*longRoundTrip // As docs/reference/LIMITS.md says
+		if got := c.network.Traffic().MaxTimeout; got != want {
+			t.Errorf("got timeout %v, want %v", got, want)
+		}
+	})
+}
+
+func TestDeadlineOfSetsAllowsForFarthestKey(t *testing.T) {
+	runInBothOrders(t, unkai.Set, func(t *testing.T, c *twoDistances, b *unkai.Batch) {
+		node := &fetchingCoordinator{fetchTime: 3 * longRoundTrip}
+		c.coordinator.Serve = startServer(t, node)
+		c.router.Do(b)
+		if b.Results[0].Status != unkai.OK || b.Results[1].Status != unkai.OK || node.expired > 0 {
+			t.Errorf("got %+v after %d expired attempts", b.Results, node.expired)
+		}
+	})
+}
+
+// A coordinator may send nothing while it fetches a key from a distant replica.
+func TestHedgeAllowsForFarthestKey(t *testing.T) {
+	runInBothOrders(t, unkai.Get, func(t *testing.T, c *twoDistances, b *unkai.Batch) {
+		c.coordinator.RoundTrip = time.Millisecond
+		c.coordinator.Delay = longRoundTrip
+		c.coordinator.SilentUntil = time.Now().Add(longRoundTrip)
+		c.router.Do(b)
+		if called := c.network.Traffic().Called; len(called) != 1 || len(b.Results) != 2 {
+			t.Errorf("got %d results from nodes %v, want 2 from the coordinator", len(b.Results), called)
+		}
+		time.Sleep(longRoundTrip) // Lets an abandoned call end
+		synctest.Wait()
 	})
 }

@@ -121,17 +121,19 @@ func TestReadSurvivesCoordinatorThatDoesNotServe(t *testing.T) {
 	})
 }
 
-// threeNodes returns a three-node topology and the replicas of the key "k".
-func threeNodes(t *testing.T) (*topology.Topology, []unkai.NodeID) {
+// newTopology returns a topology with three replicas of each bucket on the nodes 1 to lastID.
+func newTopology(t *testing.T, lastID unkai.NodeID) *topology.Topology {
 	t.Helper()
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	for id := range unkai.NodeID(2) {
+	var joined []unkai.NodeID
+	for id := unkai.NodeID(2); id <= lastID; id++ {
+		joined = append(joined, id)
 		var err error
-		if top, err = top.Join(topology.Node{ID: id + 2, Weight: 1}); err != nil {
+		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	top, err := top.Attach(2, 3)
+	top, err := top.Attach(joined...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,6 +146,13 @@ func threeNodes(t *testing.T) (*topology.Topology, []unkai.NodeID) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
+	return &top
+}
+
+// threeNodes returns a three-node topology and the replicas of the key "k".
+func threeNodes(t *testing.T) (*topology.Topology, []unkai.NodeID) {
+	t.Helper()
+	top := newTopology(t, 3)
 	space := top.Space()
-	return &top, top.Route(space.Bucket(space.Hash([]byte("k")))).Members
+	return top, top.Route(space.Bucket(space.Hash([]byte("k")))).Members
 }

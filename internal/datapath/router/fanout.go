@@ -106,7 +106,7 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	f.start = start
 	// Allow twice the coordinator's extra time, because the values must reach it first.
 	extra := replica.ExtraTimeout(valueBytes) + coordinator.LongBatchTimeout(last-first)
-	f.deadline = f.start.Add(router.cfg.Timeout + 2*extra + router.distanceAllowance(&b.Ops[first]))
+	f.deadline = f.start.Add(router.cfg.Timeout + 2*extra + router.distanceAllowance(b.Ops[first:last]))
 	if cap(f.completed) < last-first {
 		f.completed = make(chan *group, last-first)
 	}
@@ -466,7 +466,7 @@ func (gr *group) sendRequest() {
 				gr.isProbe = true
 				break
 			}
-			deadline, gr.expiresAt = gr.requestDeadline(top.Locate(op))
+			deadline, gr.expiresAt = gr.requestDeadline(top)
 		}
 		attempt := *op
 		attempt.Attempt = gr.fanout.attemptID(top, i)

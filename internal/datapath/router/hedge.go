@@ -55,8 +55,8 @@ func (gr *group) hedgeDelay(top *topology.View) time.Duration {
 		if !place.IsEventual {
 			return 0
 		}
-		if readQuorum, _ := top.QuorumOf(place.Namespace); readQuorum > 1 && fetchTime == 0 {
-			fetchTime = f.router.farthestReplica(place)
+		if readQuorum, _ := top.QuorumOf(place.Namespace); readQuorum > 1 {
+			fetchTime = max(fetchTime, f.router.farthestReplica(place))
 		}
 	}
 	return distance.HedgeDelay(f.router.cfg.Network.RoundTrip(gr.to) + fetchTime)
