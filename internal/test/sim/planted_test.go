@@ -160,7 +160,7 @@ var plantedBugs = []plantedBug{
 		"	if PLANTED {\n		return\n	}\n	f.retries[i]++",
 	}}, outage("outbound_partition")},
 	{"siblings are ordered by their dots", 10, []edit{{
-		"internal/datapath/eventual/op_state.go",
+		"internal/datapath/eventual/local_update.go",
 		"	if bt.top.SupportsVersionStamps() {",
 		"	if !PLANTED && bt.top.SupportsVersionStamps() {",
 	}}, outage("repeated_restarts")},
@@ -171,7 +171,7 @@ var plantedBugs = []plantedBug{
 			"	if PLANTED && target != c.cfg.Local || state.lastStore != target {",
 		},
 		{
-			"internal/datapath/eventual/op_state.go",
+			"internal/datapath/eventual/local_update.go",
 			"o.canSkipFetch() && !o.isLocal &&",
 			"PLANTED || o.canSkipFetch() && !o.isLocal &&",
 		},

@@ -1,0 +1,151 @@
+package eventual
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+// This file reads a key's record from other nodes. Each such read is a fetch. The operation merges the fetched
+// records into opState.peerRecord (op_state.go), and later into the local record (local_update.go).
+//
+// A fallback node is not a replica of the key. It stores records as hints for unreachable replicas. A record's
+// context holds the dots of the changes that the record has seen (package causal).
+
+// fetchFromPeers requests the key's record from the live replicas and fallback nodes. It reports
+// whether any response is outstanding.
+func (bt *batch) fetchFromPeers(o *opState) bool {
+	c := bt.coord
+	o.fetched = true
+	c.counters.peerReads.Add(1)
+	for _, id := range o.route.Members {
+		if o.shouldFetchFrom(id) {
+			bt.sendFetch(o, id)
+		} else if c.isLivePeer(id) && !bt.repairOnly {
+			o.skipped = append(o.skipped, id)
+		}
+	}
+	o.fetchSkippedIfNeeded() // A fetch can fail before the loop reaches the slow replica
+	if !bt.repairOnly {
+		for _, id := range bt.top.Fallbacks(o.bucket, numFallbacks, c.isFastPeer) {
+			bt.sendFetch(o, id)
+		}
+	}
+	return o.pendingFetches > 0
+}
+
+func (bt *batch) sendFetch(o *opState, id unkai.NodeID) {
+	req := bt.newRequest(o, id)
+	req.isFetch = true
+	o.pendingFetches++
+	if slices.Contains(o.route.Members, id) {
+		o.replicaFetches++
+	}
+	bt.countFetches(id, 1)
+	if bt.coord.cfg.Remote(id).Fetch(&req.Call) {
+		bt.finishRequest(req)
+	}
+}
+
+func (o *opState) mergeFetched(req *request) {
+	o.fetchResponses = append(o.fetchResponses, req)
+	if req.Status != replica.OK {
+		return
+	}
+	if record, err := store.DecodeCausal(&req.Found.Record); err == nil {
+		o.peerRecord = causal.Merge(o.peerRecord, record)
+	}
+}
+
+// countFetched returns the number of successful fetches.
+func (o *opState) countFetched() (n int) {
+	for _, req := range o.fetchResponses {
+		if req.Status == replica.OK {
+			n++
+		}
+	}
+	return n
+}
+
+// hasFetchedHint reports whether a node that is not a replica has returned a record.
+func (o *opState) hasFetchedHint() bool {
+	return slices.ContainsFunc(o.fetchResponses, func(req *request) bool {
+		return req.Status == replica.OK && len(req.Found.Record.CausalMeta) > 0 && !slices.Contains(o.route.Members, req.to)
+	})
+}
+
+var errOnlyCorruptCopies = fmt.Errorf("no intact replica has the key: %w", store.ErrCorrupt)
+
+// mayBeHiddenByCorruption reports whether a key that no node has returned may still exist. Once a
+// replica is corrupt, only all the other replicas together show that the key is absent.
+func (o *opState) mayBeHiddenByCorruption() bool {
+	corrupt, intact := o.localReq.args.WasCorrupt, 0
+	if !corrupt && o.localStore == o.batch.coord.cfg.Local {
+		intact++
+	}
+	for _, req := range o.fetchResponses {
+		switch {
+		case !slices.Contains(o.route.Members, req.to):
+		case req.Status == replica.OK:
+			intact++
+		case errors.Is(req.Err, store.ErrCorrupt):
+			corrupt = true
+		}
+	}
+	return corrupt && intact < max(1, len(o.route.Members)-1)
+}
+
+// isCoveredByPeers reports whether enough other replicas have responded to stand in for a corrupt
+// local record. Until then, that record may be the newest copy, and its file may be put back.
+func (o *opState) isCoveredByPeers() bool {
+	others, intact := 0, 0
+	for _, id := range o.route.CurrentReplicas() {
+		if id == 0 || id == o.batch.coord.cfg.Self {
+			continue
+		}
+		others++
+		if slices.ContainsFunc(o.fetchResponses, func(req *request) bool { return req.to == id && req.Status == replica.OK }) {
+			intact++
+		}
+	}
+	return intact >= min(others, o.batch.top.CoveringReplicas(o.bucket))
+}
+
+// awaitsFirstReplica reports whether a fetch is pending, and no replica has returned its record yet. The wait
+// also ends if all replicas have failed, or if one has another topology. A newer one restarts the operation.
+// An older one is normal during a change, and must not make operations wait for a stalled replica.
+func (o *opState) awaitsFirstReplica() bool {
+	failed := 0
+	for _, req := range o.fetchResponses {
+		if !slices.Contains(o.route.Members, req.to) {
+			continue
+		}
+		if req.Status == replica.OK || req.Status == replica.Fenced || o.newerEpoch != 0 {
+			return false
+		}
+		failed++
+	}
+	haveAllFailed := failed > 0 && failed == o.replicaFetches
+	return o.pendingFetches > 0 && !haveAllFailed
+}
+
+// hasFetchedUnseenVersion reports whether another node holds a version that old's context lacks. The
+// merge may drop that version because of a third node's context. The merged context must still be
+// stored, or read repair could never remove the version from the node that holds it.
+func (o *opState) hasFetchedUnseenVersion(old *causal.Record) bool {
+	for _, req := range o.fetchResponses {
+		if req.Status != replica.OK || uint64(req.Found.Record.Promise) == old.Digest() {
+			continue
+		}
+		record, err := store.DecodeCausal(&req.Found.Record)
+		if err == nil && slices.ContainsFunc(record.Versions, func(v causal.Version) bool { return !old.Seen.Has(v.Dot) }) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,114 @@
+package eventual
+
+import (
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/command"
+	"unkai/internal/core/terms"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
+	"unkai/internal/store"
+)
+
+// This file serves a read from the local record, and copies the outcome of any operation to the client's result.
+// A read that has fetched other nodes' records, or finds an expired item, runs as an update (local_update.go).
+//
+// An opState is the state of one operation (op_state.go). Siblings are the concurrent values of one key.
+
+// tryLocalRead serves a plain read from the local record. It returns false if the item has expired,
+// which requires an update.
+func (o *opState) tryLocalRead() bool {
+	bt := o.batch
+	req := bt.newRequest(o, 0)
+	req.isLocalRead = true
+	req.Access = store.AccessTimeOf(o.op, bt.now)
+	o.localReq = req
+	o.local = localPending
+	if !o.localStore.Read(&req.Call) {
+		return true
+	}
+	if req.Status == replica.OK && !o.setReadResult(req) {
+		req.returnToPool()
+		o.localReq, o.local = nil, localIdle
+		return false
+	}
+	bt.finishRequest(req)
+	return true
+}
+
+// setReadResult sets the result of a plain read. It returns false if the read must change the item.
+func (o *opState) setReadResult(req *request) bool {
+	rec, item := &req.Found.Record, unkai.Item{}
+	flushed := sweep.IsFlushed(o.batch.top, o.op.Key, rec)
+	switch {
+	case req.Found.CausalMetaLen == 0 || rec.Tombstone || flushed:
+	case causal.HasMultipleVersions(rec.CausalMeta):
+		var err error
+		if item, err = o.readWinner(rec); err != nil {
+			o.err = err
+			return true
+		}
+	default:
+		item = rec.Item
+	}
+	out, _ := command.Env{Now: o.batch.now, MaxValueLen: o.batch.coord.cfg.MaxValue}.Apply(item, o.op, nil)
+	o.outcome.Result = out.Result
+	res := &o.outcome.Result
+	res.Flushed = flushed && rec.Item.Exists()
+	res.Fetched, res.Accessed = req.Found.Fetched, req.Found.LastAccess
+	o.publishResult()
+	return !out.Changed
+}
+
+// readWinner decodes a record with several versions, and returns the first sibling that is not flushed.
+func (o *opState) readWinner(rec *store.Record) (unkai.Item, error) {
+	record, err := store.DecodeCausal(rec)
+	if err != nil {
+		return unkai.Item{}, err
+	}
+	o.outcome.Record = record
+	o.localStore.RecordSiblings(&o.localReq.Call, &record, rec)
+	siblings := record.Siblings(nil, o.batch.top.FlushOf(o.op.Key))
+	if len(siblings) == 0 {
+		return unkai.Item{}, nil
+	}
+	if c := o.batch.coord; len(siblings) > 1 {
+		c.counters.siblingReads.Add(1)
+		if c.cfg.OnConflict != nil {
+			c.cfg.OnConflict(o.op.Key)
+		}
+	}
+	return siblings[0], nil
+}
+
+// publishResult copies the outcome to the operation's result. It copies the values of a Get into
+// the batch's memory.
+func (o *opState) publishResult() {
+	*o.result = o.outcome.Result
+	v := o.result.Item.Value
+	o.result.Item.Value = nil
+	if o.op.Kind != unkai.Get || o.op.NoValue {
+		return
+	}
+	o.result.Item.Value = o.batch.client.Keep(v)
+	if o.result.Status != unkai.OK || !o.wantsSiblings() {
+		return
+	}
+	if siblings := o.outcome.Record.Siblings(nil, o.batch.top.FlushOf(o.op.Key)); len(siblings) > 1 {
+		o.result.Siblings = siblings[1:] // The first is the item itself
+		for i := range o.result.Siblings {
+			it := &o.result.Siblings[i]
+			if !o.op.Kept {
+				_, it.Value = terms.SplitRawValue(it.Value)
+			}
+			it.Value = o.batch.client.Keep(it.Value)
+		}
+	}
+}
+
+// wantsSiblings reports whether a read returns all siblings, because the operation or its namespace asks for them.
+func (o *opState) wantsSiblings() bool {
+	ns := o.batch.top.Locate(o.op).Namespace
+	isDefault := ns != nil && ns.Siblings && !o.op.Meta
+	return o.op.Siblings || isDefault
+}

@@ -1,0 +1,202 @@
+package eventual
+
+import (
+	"errors"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/command"
+	"unkai/internal/core/register"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+// This file applies an operation to the record in this node's replica or hint store. The update first merges the
+// records that the operation has fetched from other nodes (fetch.go).
+//
+// An opState is the state of one operation (op_state.go). A dot identifies one change of a key. A watermark is a
+// counter below which all replicas have merged all writes (watermark.go). A store fences a request by rejecting
+// its topology epoch. A local key has a coordinator in each zone.
+
+// applyLocally applies the operation to the local record, and then starts replication or read
+// repair. It retries after a topology change, and after fetching the key because of a CAS mismatch
+// or a corrupt record.
+func (o *opState) applyLocally() {
+	bt := o.batch
+	if !o.fetched && command.IsReadOnly(o.op) && o.tryLocalRead() {
+		return
+	}
+	for try := 0; ; try++ {
+		req := bt.newRequest(o, 0)
+		o.localReq, o.local = req, localPending
+		req.Access = store.AccessTimeOf(o.op, bt.now)
+		req.args.Mutate = o.mutateFn
+		req.args.ReplaceCorrupt = o.countFetched() > 0
+		req.args.MergesHints = len(o.op.Beside) == 0 && o.hasFetchedHint()
+		if !o.localStore.Update(&req.Call) {
+			break // Applied; replicate it while the fsync is pending
+		}
+		if req.Status == replica.OK {
+			if o.needsFetchForCAS() && bt.fetchFromPeers(o) { // Another node may have the value that the CAS unique refers to
+				bt.awaitFetches(o)
+				req.returnToPool()
+				continue
+			}
+			bt.finishRequest(req)
+			break
+		}
+		retry := try < maxRetries && o.prepareRetry(req)
+		if !retry || o.result.Status != unkai.Unanswered {
+			bt.finishRequest(req)
+			if command.IsReadOnly(o.op) && o.outcome.Result.Status != unkai.Unanswered {
+				o.publishResult() // The merged record could not be stored, but the read can return it
+				o.local, o.err = localDurable, nil
+			}
+			return
+		}
+		req.returnToPool()
+	}
+	if o.err != nil {
+		return // Nothing was written, though a barrier may still be pending
+	}
+	o.publishResult()
+	switch {
+	case o.written:
+		o.replicateWrite()
+	case o.fetched:
+		o.readRepair()
+	}
+}
+
+// prepareRetry tries to remove the cause of a failed local update, and reports whether to repeat the update.
+func (o *opState) prepareRetry(req *request) bool {
+	bt, c := o.batch, o.batch.coord
+	switch {
+	case req.Status == replica.Fenced:
+		top := c.cfg.Topology()
+		if top == bt.top {
+			return false
+		}
+		bt.top = top
+		c.observeOrder(top)
+		o.resolveRoute()
+		return true
+	case errors.Is(req.Err, store.ErrCorrupt) && !o.fetched:
+		c.OnRecordsDropped(o.bucket)
+		if !bt.fetchFromPeers(o) {
+			return false
+		}
+		bt.awaitFetches(o)
+		return true
+	}
+	return false
+}
+
+// needsFetchForCAS reports whether a compare-and-swap failed against the local record alone. A local
+// key does not wait for other zones, so its client must read the key again.
+func (o *opState) needsFetchForCAS() bool {
+	status := o.outcome.Result.Status
+	hasMismatch := o.op.Compare && (status == unkai.Exists || status == unkai.Miss)
+	return hasMismatch && !o.fetched && !o.isLocal && !o.batch.repairOnly
+}
+
+// maxRetries limits the repetitions of a local update. Each new topology can cause one, so the limit ends
+// the loop while the topology keeps changing.
+const maxRetries = 8
+
+// mutateRecord merges the fetched records into old and applies the operation. It runs under the key
+// lock. It returns the new record and whether to store it, and reports a failure in o.err.
+func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
+	bt, c, req := o.batch, o.batch.coord, o.localReq
+	if req.args.WasCorrupt { // The record had writes of this node that other nodes may still hold
+		c.OnRecordsDropped(o.bucket)
+	}
+	record := old
+	if o.fetched {
+		record = causal.Merge(old, o.peerRecord)
+		if len(record.Versions) == 0 && !command.IsBlindWrite(o.op) && o.mayBeHiddenByCorruption() {
+			o.err = errOnlyCorruptCopies
+			return old, false
+		}
+	}
+	if len(record.Versions) > 0 { // An empty record may have been lost, not deleted
+		record = record.WithWatermark(o.localStore.Watermark(o.bucket))
+	}
+	env := o.newEnv(&record)
+	if bt.repairOnly {
+		o.outcome = causal.Outcome{Record: record, Result: unkai.Result{Status: unkai.OK}}
+	} else if !o.applyOp(&env, &record) {
+		return old, false
+	}
+	next := o.outcome.Record
+	o.written = o.outcome.Changed
+	if req.args.WasCorrupt && !o.written && !o.isCoveredByPeers() {
+		if bt.repairOnly {
+			o.err = errOnlyCorruptCopies
+		}
+		return old, false
+	}
+	o.updateAccess()
+	isDifferent := next.Digest() != old.Digest() || o.hasFetchedUnseenVersion(&old)
+	return next, isDifferent && len(next.Versions) > 0
+}
+
+// newEnv returns the inputs for applying the operation to record. applyOp adds the dot.
+func (o *opState) newEnv(record *causal.Record) causal.Env {
+	bt, c := o.batch, o.batch.coord
+	env := causal.Env{
+		Now:              bt.now,
+		MaxValueLen:      c.cfg.MaxValue,
+		Epoch:            o.route.Epoch,
+		Flush:            bt.top.FlushOf(o.op.Key),
+		Stable:           o.canSkipFetch() && !o.isLocal && c.watch.stable.Load(),
+		RecordsRemovals:  bt.top.SupportsRemovals(),
+		StartsAnyCounter: bt.top.SupportsCounterStarts(),
+		RecordsDeletes:   bt.top.DataLoss.RecordsDeletes(o.bucket),
+	}
+	env.ChangedSinceLoss = o.op.UnlessDeleted && bt.top.IsChangedSinceLoss(o.op.Key, record.LastWriteEpoch())
+	if bt.top.SupportsVersionStamps() {
+		env.Clock = register.ClockCounter(c.cfg.WriteTime())
+	}
+	return env
+}
+
+// applyOp applies the operation to record with a new dot, and sets o.outcome. If it fails, it sets o.err and
+// returns false.
+func (o *opState) applyOp(env *causal.Env, record *causal.Record) bool {
+	bt, c := o.batch, o.batch.coord
+	// In both cases the router may already have retried the write on another node.
+	isPastDeadline := o.op.Until != 0 && int64(coordinator.Uptime()) > o.op.Until
+	if isPastDeadline || record.Seen.Cancels(causal.Attempt(o.op.Attempt)) {
+		o.err = coordinator.ErrRequestExpired
+		return false
+	}
+	if o.localStore != c.cfg.Local && causal.Overwrites(o.op) {
+		env.HandedOff = c.handedOff.lookUp(o.op.Key)
+	}
+	seen := max(record.MaxDot().Counter(), record.Seen.MaxCounter(), env.HandedOff.MaxCounter())
+	env.Dot, env.CompleteSince = c.nextDot(o.bucket, o.localStore, bt.self.Seat, bt.now, seen, len(o.op.Beside))
+	o.outcome, o.scratch = env.Apply(*record, o.op, o.scratch[:0])
+	if !o.outcome.Changed {
+		return true
+	}
+	o.err = c.cfg.ReserveBallot(env.Dot)
+	return o.err == nil
+}
+
+// updateAccess reports the item's earlier access metadata in the result, and sets the metadata to store.
+func (o *opState) updateAccess() {
+	req := o.localReq
+	req.Fetched, req.Accessed = req.Found.Fetched, req.Found.LastAccess
+	res := &o.outcome.Result
+	if !res.Created {
+		res.Fetched, res.Accessed = req.Fetched, req.Accessed
+	}
+	if o.outcome.Replaced {
+		req.Fetched, req.Accessed = false, 0
+	}
+	if a := store.AccessTimeOf(o.op, o.batch.now); a != store.NoAccess && res.Status == unkai.OK {
+		req.Fetched, req.Accessed = true, uint32(a)
+	}
+}
