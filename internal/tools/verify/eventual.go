@@ -65,7 +65,7 @@ func RunEventual(ctx context.Context, cfg Config) (report EventualReport, _ erro
 	v.runClients(ctx, v.runClient)
 	report = EventualReport{Counts: v.loadCounts()}
 	if report.Completed == 0 {
-		return report, fmt.Errorf("no operation completed: %w", v.lastErr)
+		return report, v.explainEmptyRun()
 	}
 	report.Diverged, report.Violations = v.awaitConvergence()
 	return report, nil

@@ -3,7 +3,6 @@ package verify
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"unkai"
@@ -45,7 +44,7 @@ func RunLocks(ctx context.Context, cfg Config) (LockReport, error) {
 		CleanupErr: v.deleteAtEndpoints(w.Keys(), nil),
 	}
 	if r.Completed == 0 {
-		return r, fmt.Errorf("no operation completed: %w", v.lastErr)
+		return r, v.explainEmptyRun()
 	}
 	return r, nil
 }

@@ -95,10 +95,18 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	v.runClients(ctx, v.runClient)
 	r := Report{Counts: v.loadCounts(), LastErr: v.lastErr, CleanupErr: v.deleteTestKeys()}
 	if r.Completed == 0 {
-		return r, fmt.Errorf("no operation completed: %w", v.lastErr)
+		return r, v.explainEmptyRun()
 	}
 	r.Result = v.history.Check(checkTimeout)
 	return r, nil
+}
+
+// explainEmptyRun returns the error for a run in which no operation completed. All clients must have stopped.
+func (v *verifier) explainEmptyRun() error {
+	if v.lastErr == nil {
+		return errors.New("no operation completed before the run ended; let it run longer")
+	}
+	return fmt.Errorf("no operation completed: %w", v.lastErr)
 }
 
 // runClients runs all clients until Duration has passed or ctx is done.

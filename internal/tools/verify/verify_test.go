@@ -67,6 +67,19 @@ func TestANodeIsLinearizable(t *testing.T) {
 	}
 }
 
+func TestEmptyRunNamesItsCause(t *testing.T) {
+	cfg := verify.Config{Endpoints: []string{startNode(t)}, Duration: testTimeout, Clients: 1, Prefix: "v-", Timeout: testTimeout}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, runErr := verify.Run(ctx, cfg)
+	_, locksErr := verify.RunLocks(ctx, cfg)
+	for _, err := range []error{runErr, locksErr} {
+		if err == nil || !strings.Contains(err.Error(), "before the run ended") {
+			t.Errorf("got error %v, want one that says that the run has ended", err)
+		}
+	}
+}
+
 func TestLocksProtectUpdates(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
