@@ -67,6 +67,17 @@ func TestOnlyReadersSeeTheKeyOfAnImpairment(t *testing.T) {
 	}
 }
 
+func TestDiagnosticsOmitTheKeyOfAnImpairment(t *testing.T) {
+	status := servingStatus()
+	status.FaultTolerance.Impaired = []api.Impairment{{Node: "a", Task: "siblings", Key: "session:1"}}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // Ends the CPU profile at once
+	got := string(CollectDiagnostics(ctx, fixedStatus(status), nil, nil).Status)
+	if !strings.Contains(got, `"task":"siblings"`) || strings.Contains(got, "session:1") {
+		t.Errorf("want the impairment without its key, got %s", got)
+	}
+}
+
 // A handler that hides keys reuses the grant from the check of its route's permission.
 func TestRedactedRoutesAuthenticateOnce(t *testing.T) {
 	top := &topology.Topology{}

@@ -28,8 +28,12 @@ func CollectDiagnostics(ctx context.Context, status func() api.Status, settings 
 			d.Problems = append(d.Problems, fmt.Sprintf("%s: %v", part, err))
 		}
 	}
+	// The operate permission does not allow reading keys, and this process may not know who has asked.
+	// A bug report gets the keys of impairments from /v1/nodes instead.
+	redacted := status()
+	redacted.FaultTolerance = redactImpairments(redacted.FaultTolerance, func(key *string, _ *bool) { *key = "" })
 	var err error
-	d.Status, err = json.Marshal(status())
+	d.Status, err = json.Marshal(redacted)
 	addProblem("status", err)
 	d.Metrics, err = formatMetrics(status)
 	addProblem("metrics", err)
