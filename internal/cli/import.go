@@ -82,7 +82,7 @@ first line wins, or with --overwrite its last. Expired lines are skipped.` + imp
   zcat keys.jsonl.gz | unkai import json -`,
 		Args: cobra.MinimumNArgs(1),
 	}, func(ctx context.Context, _ *loader.Config, args []string) (recordSource, error) {
-		return openJSONLines(args, &interruptibleReader{ctx: ctx, in: app.in})
+		return openJSONLines(ctx, args, app.in)
 	})
 }
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -52,6 +53,30 @@ func TestSignalInterruptsImportAndRestore(t *testing.T) {
 					t.Errorf("exit code %d: %s", code, message)
 				}
 			})
+		})
+	}
+}
+
+// A shell passes a pipe by its path in 'unkai restore <(download)'. A command that ignores the signal hangs the test.
+func TestSignalInterruptsReadOfNamedPipe(t *testing.T) {
+	for _, args := range [][]string{{"import", "json", "--print"}, {"restore", "--dry-run"}} {
+		t.Run(args[0], func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "pipe")
+			if err := syscall.Mkfifo(path, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			s := newTestApp()
+			exited := make(chan int, 1)
+			go func() { exited <- s.run(append(args, path)...) }()
+			stalled, err := os.OpenFile(path, os.O_WRONLY, 0) // Waits until the command opens the pipe
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = stalled.Close() }() // Nothing was written
+			s.signals <- syscall.SIGTERM
+			if code := <-exited; code != exitSignal+int(syscall.SIGTERM) {
+				t.Errorf("exit code %d: %s", code, s.err.String())
+			}
 		})
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -49,16 +50,17 @@ func (k kumofsSource) CountSkipped(summary *importSummary) {
 
 // jsonLinesSource reads several JSON Lines files in order.
 type jsonLinesSource struct {
-	paths      []string  // The current file, and those after it
-	in         io.Reader // Read for the path "-"
-	file       *os.File  // The current file, or nil for "-"
+	ctx        context.Context // Interrupts a read
+	paths      []string        // The current file, and those after it
+	in         io.Reader       // Read for the path "-"
+	file       *os.File        // The current file, or nil for "-"
 	r          *records.Reader
 	bytesDone  int64 // Total size of the finished files
 	totalBytes int64 // 0 if unknown
 }
 
-func openJSONLines(paths []string, in io.Reader) (*jsonLinesSource, error) {
-	l := &jsonLinesSource{paths: paths, in: in}
+func openJSONLines(ctx context.Context, paths []string, in io.Reader) (*jsonLinesSource, error) {
+	l := &jsonLinesSource{ctx: ctx, paths: paths, in: in}
 	for _, path := range paths {
 		if path == "-" {
 			l.totalBytes = 0
@@ -77,14 +79,14 @@ func openJSONLines(paths []string, in io.Reader) (*jsonLinesSource, error) {
 }
 
 func (l *jsonLinesSource) openNext() (err error) {
-	if l.paths[0] == "-" {
-		l.r = records.NewReader(l.in)
-		return nil
+	in := l.in
+	if l.paths[0] != "-" {
+		if l.file, err = os.Open(l.paths[0]); err != nil {
+			return err
+		}
+		in = l.file
 	}
-	if l.file, err = os.Open(l.paths[0]); err != nil {
-		return err
-	}
-	l.r = records.NewReader(l.file)
+	l.r = records.NewReader(&interruptibleReader{ctx: l.ctx, in: in})
 	return nil
 }
 

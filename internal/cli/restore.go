@@ -217,7 +217,8 @@ func openBackup(ctx context.Context, app *app, path string) (*restoreSource, err
 	if err != nil {
 		return nil, err
 	}
-	return &restoreSource{Iterator: backup.NewStreamIterator(path, f), path: path, file: f}, nil
+	in := &interruptibleReader{ctx: ctx, in: f}
+	return &restoreSource{Iterator: backup.NewStreamIterator(path, in), path: path, file: f}, nil
 }
 
 // openBackupDirectory opens a backup, or the newest snapshot of a series.

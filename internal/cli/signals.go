@@ -47,8 +47,8 @@ func forwardDistinctSignals(in <-chan os.Signal, out chan<- os.Signal, released 
 	}
 }
 
-// interruptibleReader returns from Read when ctx is done. A read of standard input cannot be canceled,
-// so each read runs in a goroutine, which may stay blocked until the process exits.
+// interruptibleReader returns from Read when ctx is done. Standard input can block forever, and so can a path
+// that names a pipe. Each read therefore runs in a goroutine, which may stay blocked until the process exits.
 type interruptibleReader struct {
 	ctx context.Context
 	in  io.Reader
