@@ -41,7 +41,7 @@ type KeyState string
 
 // The states of a key.
 const (
-	KeyMissing   KeyState = "missing"
+	KeyMissing   KeyState = "missing"   // It has no value, and no sign of a removal after the loss
 	KeyDeleted   KeyState = "deleted"   // It was deleted, flushed or found expired after the loss
 	KeyCurrent   KeyState = "current"   // The cluster has the same value or a newer one
 	KeyOutdated  KeyState = "outdated"  // The backup has a newer value

@@ -38,6 +38,8 @@ func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
 	s.bucket = b
 	s.hasUnreadable = false
 	isNodeStore := !s.isHints && !s.isMissing && d.id != 0
+	// A repeat holds the same state of its node as an earlier directory. A directory is an old copy if another
+	// one knows a later state of its node.
 	isDuplicate := d.isRepeat && !d.isOldCopy()
 	s.isReplica = isNodeStore && !isDuplicate && d.isAssigned(top, b)
 }
@@ -91,7 +93,7 @@ func (s *source) takeCopy(key *store.Entry, isWanted bool, copies *keyCopies) {
 		c.Summary = disaster.Summary{MinBallot: s.reader.MinBallot(s.bucket), Watermark: s.reader.Watermark(s.bucket)}
 	}
 	if c.Condition <= disaster.Outdated && s.dir.top != nil {
-		c.WitnessUpTo = s.dir.top.Epoch
+		c.WitnessUpTo = s.dir.top.Epoch // The last epoch for which a missing record can prove a delete
 	}
 	copies.Copies = append(copies.Copies, c)
 	copies.records = append(copies.records, record)

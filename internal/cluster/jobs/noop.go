@@ -22,7 +22,7 @@ func describeNoOp(t *topology.Topology, c topology.Change, loads []topology.Node
 	if c.Kind != topology.KindWeigh && c.Kind != topology.KindRebalance && c.Kind != topology.KindReplicas {
 		return ""
 	}
-	next, err := t.StartJob(c, nil, 0, topology.UnreachableNodes(loads)...)
+	next, err := t.StartJob(c, nil /* size */, 0 /* now */, topology.UnreachableNodes(loads)...)
 	if err != nil {
 		return ""
 	}

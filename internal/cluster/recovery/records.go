@@ -113,6 +113,7 @@ func (s *servedStore) allows(req *message) bool {
 }
 
 // readPage reads the accepted records from req.hash on. A page never ends between equal hashes.
+// page.hash is the last hash that the page covers, which is math.MaxUint64 at the end of the bucket.
 func (s *servedStore) readPage(req *message) (page message, err error) {
 	remaining := verifyBytes
 	if req.action == actionRead {
@@ -136,6 +137,8 @@ func (s *servedStore) readPage(req *message) (page message, err error) {
 }
 
 // writePage durably replaces records. It can be repeated.
+// It also raises the bucket's minimum ballot and watermark. They stand for the purged tombstones of strong and
+// always-writable keys respectively.
 func (s *servedStore) writePage(req *message) error {
 	entries, err := decodeEntries(req.entries)
 	b, w := req.bucket, newWriter(s.Engine)

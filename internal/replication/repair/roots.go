@@ -82,7 +82,7 @@ func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison)
 	r.compareRoots(ctx, repaired)
 	for i := range repaired {
 		if c := &repaired[i]; c.complete && c.local.Built && !c.rootsDiffer {
-			r.recordResult(c, true)
+			r.recordResult(c, true /* equal */)
 		}
 	}
 }

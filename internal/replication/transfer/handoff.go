@@ -25,7 +25,7 @@ import (
 // dropped. With W=1 this node may have the only copy of the latest writes. Records whose Merkle
 // tree node matches that of a reachable replica are skipped.
 func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
-	tree, err := m.ensureTree(ctx, b, 0)
+	tree, err := m.ensureTree(ctx, b, 0 /* level */)
 	if err != nil {
 		return err
 	}
