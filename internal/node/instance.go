@@ -58,7 +58,7 @@ type localData struct {
 	restoredFlag recovery.RestoredFlag // Detects a --restored that is left over from an earlier start
 	store        nodeStore
 	replaced     replacedStores
-	carried      *carryover
+	carried      *carryover // What the node keeps from one instance to the next
 }
 
 // clusterServices are the parts of a node that work without an open store. openNetwork creates them.

@@ -11,7 +11,9 @@ import (
 // the operation calls Env.Apply on its own record, and then replicates the result.
 //
 // A record may hold several concurrent values, which are its siblings. The operation sees only one of them,
-// the winner. Each change gets a unique ID, its dot. record.go defines the other terms.
+// the winner. Each change gets a unique ID, its dot. A dot consists of a proposer ID (seat) and a ballot
+// counter. A record's context (Record.Seen) is the set of dots that it has seen. Version.Counter is a different
+// kind of counter: a CRDT that adds up concurrent increments. record.go defines the other terms.
 
 // Env holds the inputs of an operation other than the record.
 type Env struct {
@@ -38,7 +40,8 @@ type Env struct {
 	// Stable means that the node has every change of the key and that no node has been unreachable
 	// recently, so no increment is likely to be waiting on another node.
 	Stable bool
-	// RecordsRemovals means that the cluster's feature level allows Version.Removal.
+	// RecordsRemovals means that the cluster's feature level allows Version.Removal, which describes the
+	// CRDT counters that deletes and flushes have removed.
 	RecordsRemovals bool
 	// StartsAnyCounter means that the cluster's feature level allows a counter to start on an absent key
 	// with a number other than 0.

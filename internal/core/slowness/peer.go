@@ -5,6 +5,8 @@ import "unkai"
 // This file holds a Detector's measurements of one peer's response time. The peer is a neighbor, with which
 // others are compared, or a suspect, which may be slow (select.go). A probe is the request that takes the
 // measurement. The peer's gauge turns the delays into a verdict (gauge.go).
+// The gauge's score rises while the delay is an outlier. A probe and its response each carry a Report, which
+// describes the sender's own condition and its verdict on the receiver.
 
 const (
 	// reportLifetime is how long a peer's report, and a measurement of the peer, remain valid.

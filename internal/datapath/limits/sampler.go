@@ -23,6 +23,7 @@ import (
 // A target is a namespace with a size limit, or the whole store. A victim is a key to evict. A cycle is one
 // scan of all of this node's buckets. Redis lists, sets and sorted sets without a TTL go last
 // (keyVersion.goesLast).
+// A search describes the keys that one pass of Limiter.Run may remove from a target, and where to look for them.
 type sampler struct {
 	known keySet // The only field that other goroutines use
 

@@ -207,7 +207,7 @@ func (r *Local) retryOnConflict(c *Call, change func(*Local, *Call) bool) bool {
 
 func (r *Local) tryPrepare(c *Call) bool {
 	l := r.lockKey(c)
-	if !r.admitChange(c, topology.Strong, false) {
+	if !r.admitChange(c, topology.Strong, false /* isReplay */) {
 		l.Unlock()
 		return true
 	}
@@ -250,7 +250,7 @@ func (r *Local) tryPrepare(c *Call) bool {
 
 func (r *Local) tryAccept(c *Call) bool {
 	l := r.lockKey(c)
-	if !r.admitChange(c, topology.Strong, false) {
+	if !r.admitChange(c, topology.Strong, false /* isReplay */) {
 		l.Unlock()
 		return true
 	}
@@ -418,6 +418,7 @@ func (r *Local) isMember(route *topology.Route) bool { return slices.Contains(ro
 
 // admitCall is the epoch fence. It reports whether this node serves the call's bucket in the call's
 // epoch. If not, it sets c.Status.
+// The epoch is the version of the bucket's route, so the fence rejects a caller with an older or newer route.
 func (r *Local) admitCall(top *topology.View, c *Call) bool {
 	route := top.Route(c.Bucket)
 	if c.Epoch == route.Epoch && (r.hints != nil || r.isMember(route)) {

@@ -16,6 +16,9 @@ import (
 // A listing of a rare prefix would spend one request per bucket to find almost nothing. If it needs only the
 // keys (canSearch), it continues as a query without conditions, for which each node searches many buckets in
 // one request.
+//
+// Each node returns candidates: the keys that may match, complete up to the hash in the field covered. The
+// requester then reads the candidates, and adds those that match to its page.
 
 const (
 	// A listing is sparse if a step finds fewer than sparseKeys keys.
