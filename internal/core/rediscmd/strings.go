@@ -12,6 +12,8 @@ import (
 // This file implements GET and other simple commands for Redis strings; string_options.go has SET and its
 // variants. Each run function is Command.Run for a row in table.go, and its args start with the command's name
 // and the key. All keys of such a request are equal, which is why runMGet repeats one value.
+// Key.isString is also true for an absent key. Key.update and Key.replace store a value, and return their last
+// argument or an error.
 
 func runGet(k *Key, _ [][]byte) resp.Value {
 	switch {
@@ -23,6 +25,7 @@ func runGet(k *Key, _ [][]byte) resp.Value {
 	return resp.Bulk(k.Value)
 }
 
+// replyValue returns the reply to a GET or GETEX that has run as an unkai.Op.
 func replyValue(res *unkai.Result) resp.Value {
 	switch {
 	case res.Status != unkai.OK:
@@ -45,7 +48,7 @@ func runGetSet(k *Key, args [][]byte) resp.Value {
 	if !k.isString() {
 		return wrongType
 	}
-	return k.replace(args[2], 0, runGet(k, args))
+	return k.replace(args[2], 0 /* expiry */, runGet(k, args))
 }
 
 func runGetDel(k *Key, args [][]byte) resp.Value {

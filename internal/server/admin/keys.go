@@ -155,7 +155,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 		if err != nil {
 			isPlainSet := conditionsInOp && op.Kind == unkai.Set && !op.Compare
 			if errors.Is(err, frontend.ErrTooLarge) && isPlainSet {
-				session.RemoveOldValue(op.Key)
+				session.RemoveOldValue(op.Key) // In a cache namespace, readers then miss, as in memcached
 			}
 			return readValueError(err, maxValue)
 		}

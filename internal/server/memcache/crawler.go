@@ -49,7 +49,7 @@ func (c *conn) parseLRUCrawler(rest []byte) func() {
 // 0. It holds one page of keys at a time. After an error it closes the connection, so that the
 // client cannot mistake a partial list for a complete one.
 func (c *conn) dumpKeys(appendLine func(out []byte, entry *unkai.Listed) []byte, end string, limit int) error {
-	prefixes, ok := c.AuthorizeListing(nil, false)
+	prefixes, ok := c.AuthorizeListing(nil /* prefix */, false /* withValues */)
 	if !ok {
 		c.appendLine("CLIENT_ERROR " + c.DeniedResult("read").Err.Error())
 		return nil

@@ -67,6 +67,8 @@ func (s *stage) add(key []byte, kind stepKind, mayReleaseLock bool) bool {
 
 // joinStage reports whether a step may run together with the pending ones. Otherwise the caller must
 // call startStage.
+// c.locks holds the last keys that the connection tried to create with SET NX. A step that may remove one of them
+// counts as another kind, so that the release of a lock waits for the pending steps on other keys.
 func (c *conn) joinStage(key []byte, kind stepKind) bool {
 	if kind.op == unkai.Add {
 		c.locks.Add(key)

@@ -21,7 +21,9 @@ const (
 )
 
 // publishChanges sends the events that follow a view, until the connection closes. If there is no master, it
-// drains the connection, so that the client tries another sentinel. See startPublisher for reminders.
+// drains the connection, so that the client tries another sentinel.
+// A reminder is a +switch-master event that repeats the current master. needsReminders is set for a client that
+// has seen a master on this connection. Such a client, like Jedis, follows the latest message of any sentinel.
 func (c *conn) publishChanges(v view, needsReminders bool) {
 	for v.hasMaster() {
 		var reminder <-chan time.Time

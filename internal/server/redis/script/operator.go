@@ -9,6 +9,8 @@ import (
 
 // compileOperator compiles a unary or binary Lua operator to a Go closure; see expression.go. If the
 // operator does not accept its operands, the closure tries their metatables before it throws an error.
+// An operand's origin describes it in that error, for example by its variable's name. The charge methods count
+// work against the script's limits on instructions and memory.
 func (c *compiler) compileOperator(node ast.Expr) expression {
 	switch node := node.(type) {
 	case *ast.LogicalOpExpr:
