@@ -15,6 +15,7 @@ import (
 // WriteNew stores the records of a bucket migration as runs: sorted batches of new keys that bypass
 // the shards' write buffers. A runBuilder creates a run in three steps. It notes each key's version
 // counter, looks the keys up in Pebble without a lock, and applies those whose counter is unchanged.
+// A version counter counts the writes to the keys that hash to it, so a change means that the lookup may be stale.
 // See sortedRun and shard.versions.
 
 const (
@@ -263,7 +264,7 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 		x.record = uint32(len(r.data))
 		r.data = appendStored(r.data, entry.Key, &entry.Record, store.Extension{}, maySplit)
 		x.end = uint32(len(r.data))
-		r.terms.addRecord(entry.Hash, entry.Key, &entry.Record, true)
+		r.terms.addRecord(entry.Hash, entry.Key, &entry.Record, true /* isNew */)
 		r.grows = r.grows || entry.Record.Kind() != store.KindTombstone
 		r.entries = append(r.entries, x)
 	}
@@ -284,7 +285,7 @@ func (e *Engine) canApplyRun(r *sortedRun) bool {
 	if e.space.admitAny() != nil {
 		return false
 	}
-	return !r.grows || e.space.admitValue(true) == nil
+	return !r.grows || e.space.admitValue(true /* grows */) == nil
 }
 
 // removeChanged removes from r the keys that may have been written since they were probed, and

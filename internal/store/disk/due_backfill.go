@@ -154,7 +154,7 @@ func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
 	var entries []store.DueEntry
 	flush := func(isLast bool) error {
 		return x.commits.runExclusive(func() error {
-			if err := x.space.admitValue(true); err != nil && len(entries) > 0 {
+			if err := x.space.admitValue(true /* grows */); err != nil && len(entries) > 0 {
 				return err
 			}
 			batch, s := x.db.NewBatch(), x.currentDueState()
@@ -179,7 +179,7 @@ func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
 		if err != nil {
 			return err
 		}
-		for entry, err := range x.scanStored(b, allHashes, false) {
+		for entry, err := range x.scanStored(b, allHashes, false /* withBodies */) {
 			if errors.Is(err, store.ErrCorrupt) {
 				continue // The write that restores the record adds its entry
 			}
@@ -202,6 +202,8 @@ func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
 }
 
 // RemoveStaleDue implements store.PersistentDueIndex. To move an entry, it writes the record again.
+// An extension of a TTL can leave the entry at its old time, which the record stores as IndexedDue. Such an entry
+// moves to the record's due time. Any other entry is removed if it is an orphan.
 func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
 	var moves []store.Write
 	var others []store.DueEntry
@@ -248,7 +250,7 @@ func (x *dueIndex) removeOrphans(b unkai.Bucket, entries []store.DueEntry) error
 func (x *dueIndex) isOrphan(b unkai.Bucket, entry store.DueEntry) bool {
 	at := store.Location{Bucket: b, Hash: entry.Hash, Key: entry.Key, HeadOnly: true}
 	raw, readErr := x.db.loadStored(lookup{Location: at}, nil, 0)
-	state, err := decodeState(entry.Key, raw, false)
+	state, err := decodeState(entry.Key, raw, false /* withBody */)
 	return readErr == nil && err == nil && state.due != entry.Due
 }
 

@@ -16,6 +16,8 @@ import (
 // This file holds the conformance tests of reading and writing single records. A write is conditional on
 // the ballot, which is the version, of the stored record. Run (storetest.go) runs the tests on each engine.
 // write.go has the helpers.
+// In calls of mustPut and newWrite, the bucket precedes the key. The expected ballot follows the key, and is 0 for
+// an absent key.
 
 func testAbsent(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
