@@ -18,6 +18,10 @@ import (
 	"unkai/internal/query/bulkdelete"
 )
 
+// This file checks clears. A clear removes all keys with a prefix, either by a flush, which is one topology change,
+// or by listing and deleting them (package bulkdelete). An acknowledged clear must remove the writes that were
+// acknowledged before it started, and keep those that start after it has ended.
+
 // The namespaces whose keys are cleared. A key consists of one of them, a group, a dot and a number.
 // The other clients' checks show that no key outside them is affected.
 const (

@@ -11,6 +11,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file models durability in the simulated store. A change applies at once to Engine.applied, which reads see.
+// It then waits in the journal until a simulated fsync applies it to Engine.disk, which survives a crash.
+// Disk.FakeSync loses some acknowledged changes on purpose, to test the simulation itself.
+
 // change is one entry of the journal.
 type change struct {
 	bucket      unkai.Bucket

@@ -104,7 +104,9 @@ func (r *removalRun) checkCounters(remove func()) {
 	}
 }
 
-// checkTimeStep expects flushed values to stay absent if their time lies after that of the next flush.
+// checkTimeStep checks that flushed values stay absent after the clocks step back. A write on a node that has missed
+// a flush survives if its time is after that of the flush. After the step, the values that the first flush removes
+// seem newer than the second flush. The isolated node misses either both flushes or the second one.
 func (r *removalRun) checkTimeStep() {
 	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Set, Value: []byte("flushed")})
 	missesBoth := r.sim.cfg.Seed%2 == 0
