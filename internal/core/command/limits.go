@@ -22,6 +22,8 @@ func (env Env) applyLimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, scr
 		case limits == nil || !limits.IsEvictable(op.Key):
 			return refuse(unkai.NotStored, nil), scratch
 		case op.Compare && old.Exists() && !expired && old.Expiry != op.Expiry:
+			// op.Expiry is the expiration time that the key had when it was chosen for eviction. The CAS unique
+			// alone would not reveal a touch since then.
 			return refuse(unkai.Exists, nil), scratch
 		}
 	}
@@ -29,6 +31,8 @@ func (env Env) applyLimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, scr
 	if res.Status != unkai.OK || !it.Exists() {
 		return effect, scratch
 	}
+	// UnseenBytes is what the write replaces apart from old.Value: siblings, or a value that was not read.
+	// op.Beside holds the siblings (conflicting versions) that it stores.
 	growth := storedSize(op.Key, it) - storedSize(op.Key, &old) - env.UnseenBytes
 	for i := range op.Beside {
 		growth += len(op.Beside[i].Value)

@@ -191,7 +191,7 @@ func runZPop(dir direction) RunFunc {
 		}
 		return k.withCollection(sortedSetType, func(c *collection) resp.Value {
 			popped := c.all().takeEnd(count, dir)
-			reply := c.listSpan(popped, dir, true)
+			reply := c.listSpan(popped, dir, true /* withScores */)
 			if len(args) == 2 {
 				reply = resp.Array(reply.Elems...)
 			}
@@ -201,5 +201,5 @@ func runZPop(dir direction) RunFunc {
 }
 
 func runZScan(c *collection, args [][]byte) resp.Value {
-	return scanElements(c.listSpan(c.all(), forward, true).Elems, 2, args)
+	return scanElements(c.listSpan(c.all(), forward, true /* withScores */).Elems, 2, args)
 }

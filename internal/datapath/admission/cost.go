@@ -33,6 +33,8 @@ func (c cost) writeBytes() int64 { return int64(c >> opsBits) }
 func (c cost) units() int64 { return c.ops() + c.writeBytes()/largeValue }
 
 // costOf returns the cost of one operation. A program counts with the largest value that it may write.
+// A program runs Redis commands or a script on one record, and op.Allowance is the memory reserved for its value.
+// op.Beside holds the siblings (conflicting versions) that a write stores along with op.Value.
 func costOf(op *unkai.Op) cost {
 	bytes := len(op.Value)
 	for i := range op.Beside {

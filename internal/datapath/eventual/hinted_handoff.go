@@ -83,7 +83,7 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b
 // handOffHint delivers one hint, and deletes it if W replicas confirm and it has not changed.
 // Repair reaches the other replicas. It is no error if too few replicas are reachable.
 func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store.Entry) error {
-	if c.rejected.isWaiting(e.Hash) {
+	if c.rejected.isWaiting(e.Hash) { // Back off after a replica has found the hint too large to merge
 		return fmt.Errorf("key %q: %w", e.Key, replica.ErrTooManySiblings)
 	}
 	top := c.cfg.Topology()
@@ -105,7 +105,7 @@ func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store
 			merge = c.cfg.Remote(id).Merge
 		}
 		sent++
-		if merge(call) {
+		if merge(call) { // The call has completed synchronously, without notifying Done
 			done <- call
 		}
 	}
@@ -124,6 +124,8 @@ func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store
 		}
 		return failure
 	}
+	// Keep the hint's causal context. If this node stands in for the replicas again, its next set then replaces
+	// these writes instead of becoming their sibling.
 	c.handedOff.remember(e)
 	c.OnRecordsDropped(b) // Before the delete, so that no new write claims to have seen the hint
 	err := hints.DeleteHint(b, e)

@@ -48,6 +48,10 @@ const (
 )
 
 // Do implements Coordinator. It dispatches a batch, and records its latency if a client sent it.
+// A background batch is one that a node started itself, for example to evict keys.
+//
+// An operation is oversized if its stored value exceeds the memory that the router has reserved. Do returns the
+// size instead of running it, so that the router can reserve more and repeat it.
 func (d *Dispatcher) Do(b *unkai.Batch) {
 	if isBackground(b) {
 		d.Dispatch(b)

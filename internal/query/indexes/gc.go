@@ -123,7 +123,7 @@ func (m *Maintainer) maybeCollectGarbage(ctx context.Context) error {
 	if !m.gcUnsaved {
 		return nil
 	}
-	return m.saveStateLocked(true)
+	return m.saveStateLocked(true /* running */)
 }
 
 // CollectGarbage removes the stale index entries of dirty records and dropped buckets.
@@ -316,7 +316,7 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 	}
 	live := map[store.Candidate]bool{} // Entries that match a record, without their versions
 	blocked := map[uint64]bool{}       // By hash
-	var records []sweep.Tombstone
+	var records []sweep.Tombstone      // Includes live records; CanPurge checks the replicas for older versions
 	var terms []store.Term
 	read := len(ranges) * m.SeekCost
 	for e, err := range m.Engine.ScanRanges(b, ranges) {

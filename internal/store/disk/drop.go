@@ -88,6 +88,7 @@ func (e *Engine) countAndDeleteBucket(b unkai.Bucket) error {
 }
 
 // deleteBucket deletes a bucket's records and metadata. It must run in runExclusive.
+// runExclusive runs it on the goroutine that commits writes, between two group commits.
 func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool) error {
 	if corrupt {
 		// The corrupt bucket cannot be counted, so count all the others.
@@ -134,7 +135,7 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool
 func (d *database) countBucket(b unkai.Bucket) (store.Counts, error) {
 	var c store.Counts
 	var corruptErr error
-	for rec, err := range d.iterateRecords(d.DB, b, allHashes, false) {
+	for rec, err := range d.iterateRecords(d.DB, b, allHashes, false /* withBodies */) {
 		lost, isLost := errors.AsType[*lostValueError](err)
 		switch {
 		case isLost:

@@ -79,14 +79,15 @@ func (m *spaceMonitor) admitValue(grows bool) error {
 }
 
 // admitReserved admits a write that may use the reserve. Growth stops where deletes would have to
-// be slowed down.
+// be slowed down. Such writes include the consensus rounds that reads and deletes depend on; see
+// store.Write.UseReserve.
 func (m *spaceMonitor) admitReserved(growth int64) error {
 	if !m.full.Load() {
 		return nil
 	}
 	if growth > 0 && m.spare.Add(-growth) < 0 {
 		m.spare.Add(growth)
-		return m.admitValue(true)
+		return m.admitValue(true /* grows */)
 	}
 	m.hasDeletes.Store(true) // a flush frees the WAL that this write uses
 	return nil
@@ -186,6 +187,7 @@ func (m *spaceMonitor) run(done <-chan struct{}, reclaimSpace func()) {
 // sampleDisk measures free space and updates the admission state. A full store accepts all writes
 // again only at 1.25 times the reserve, which prevents flapping.
 func (m *spaceMonitor) sampleDisk() {
+	// transient is the part of used that running compactions and pending file deletions will free.
 	used, transient := m.samplePebble()
 	m.usage.Store(used)
 	d, err := m.fs.GetDiskUsage(m.dir)
