@@ -59,8 +59,8 @@ type RecoveryNode struct {
 	Peer      string `json:"peer"`
 	Condition string `json:"condition"` // "intact", "outdated", "damaged", "empty" or "lost"
 	Reason    string `json:"reason,omitempty"`
-	// LastContact is when a survivor last heard from a lost node, in Unix milliseconds. It can be
-	// about a minute too early.
+	// LastContact is set in a survivor's entry. It is when that survivor last heard from any lost node, in
+	// Unix milliseconds. It can be about a minute too early.
 	LastContact int64 `json:"last_contact,omitempty"`
 	// Unchecked lists the addresses of a lost node that the survivor cannot reach. The caller should
 	// check them, because the survivor may be cut off by a network partition.

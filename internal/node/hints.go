@@ -22,6 +22,9 @@ const (
 // A hint is a record of an always-writable key that this node stores for the key's replicas, for example because
 // too few of them confirmed a write. The node delivers it to them later (hinted handoff). Hints have a store of
 // their own.
+//
+// A restart with ErrRestart replaces the node's components without ending the process. localData.carried holds
+// the state that survives it, including a hint store in memory (carryover.go).
 
 // hintLimit returns the maximum size in bytes of the hints that this node stores.
 // Above it, the node rejects new hints, so that a long outage of a peer cannot use up its space.
@@ -96,7 +99,7 @@ func (d *localData) salvageHints(cfg disk.Config) error {
 		}
 	}
 	report, err := disk.Salvage(cfg)
-	if err == nil && !report.Rebuilt { // It has not read the SSTables
+	if err == nil && !report.Rebuilt { // Salvage has accepted the store in place, without reading the SSTables
 		reason, err = disk.FindDamage(cfg)
 		if reason != "" || d.carried.mustRebuildHints {
 			report, err = disk.Rebuild(cfg)

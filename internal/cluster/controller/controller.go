@@ -45,7 +45,7 @@ type Controller struct {
 	lastEndedJobID   int                        // last job seen by resetAfterOperatorCancel
 	replaceBlocked   string                     // why a dead node is not replaced; logged once
 	attachBlocked    string                     // why new nodes are not attached; logged once
-	choice           spareChoice
+	choice           spareChoice                // the spare node picked to replace a dead one
 	// The cooldowns limit the time that is spent on planning each kind of automatic job.
 	replaceCooldown     cooldown
 	attachCooldown      cooldown
@@ -193,7 +193,7 @@ func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
 
 // advanceJob advances a job that has no migrating buckets, which usually ends it.
 func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
-	next, ok := top.AdvanceJob(nil, 0)
+	next, ok := top.AdvanceJob(nil /* size */, 0 /* now */) // a dry run, which is not committed
 	if !ok {
 		return // the job is waiting
 	}

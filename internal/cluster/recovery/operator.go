@@ -93,7 +93,7 @@ func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (
 		return out, nil, err
 	}
 	req.NewIdentity = in.NewIdentity
-	canResume := s.find(func(r *report) bool { return r.NeedsNewRequest }) == 0
+	canResume := s.find(func(r *report) bool { return r.NeedsNewRequest }) == 0 // 0 means that no report matches
 	if old := s.latestRequest(); old != nil && canResume && hasSameEffect(old, req) {
 		req = old
 		out.Resumes = true
@@ -126,6 +126,7 @@ func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (
 }
 
 // hasSameEffect reports whether the unfinished request old does what an operator's request req would do.
+// A request with AwaitOthers does not, because it treats the missing members as late instead of lost.
 func hasSameEffect(old, req *disaster.Request) bool {
 	return !old.AwaitOthers && old.NewIdentity == req.NewIdentity && slices.Equal(old.SurvivorIDs(), req.SurvivorIDs())
 }

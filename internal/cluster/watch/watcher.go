@@ -339,7 +339,7 @@ func (w *Watcher) applyAddrs(resp *response) {
 	w.addrs, w.addrsDigest = addrs, resp.AddrsDigest
 }
 
-// Flush implements Flusher.Flush with all members.
+// Flush has a live member run flush_all at a time in Unix milliseconds, or now if at is 0. See Flusher.Flush.
 func (w *Watcher) Flush(at int64) error { return w.newFlusher().Flush(at) }
 
 // FlushPrefix implements Flusher.FlushPrefix with all members.

@@ -14,7 +14,7 @@ import (
 )
 
 // restartMethod requests a node's own view of whether a restart is safe. Nodes before release 0.7.0
-// reject it.
+// reject it. A restart is safe if any one node can stop without making keys unavailable, and can then return.
 const restartMethod rpc.Method[rpc.Empty, restartView] = "restart_safe"
 
 // restartView is what one node knows when it serves restartMethod.
