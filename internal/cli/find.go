@@ -13,7 +13,7 @@ import (
 
 func newFindCommand(app *app) *cobra.Command {
 	values := false
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "find PREFIX FIELD=VALUE...",
 		Short: "Query keys by indexed fields",
 		Long: "List the keys that start with PREFIX and whose JSON values match all\n" +
@@ -46,7 +46,7 @@ func newFindCommand(app *app) *cobra.Command {
 			}
 			where += "&" + url.QueryEscape(condition)
 		}
-		return listKeys(ctx, app, opts, query, where, nil)
+		return listKeys(ctx, app, opts, query, where, nil /* ranges */)
 	})
 	cmd.Flags().BoolVar(&values, "values", false, "print each key's value after the key")
 	return cmd

@@ -106,7 +106,7 @@ func (r *replyReader) readStats() (s serverInfo, err error) {
 			return s, err
 		}
 		if s.cluster == notUnkai && bytes.HasPrefix(line, []byte("STAT unkai_")) {
-			s.cluster = 0
+			s.cluster = 0 // An Unkai server whose cluster is still unknown
 		}
 		// A value that does not parse stays unknown.
 		if value, ok := strings.CutPrefix(string(line), "STAT time "); ok {
@@ -132,6 +132,8 @@ func (r *replyReader) readResult(op *unkai.Op) (unkai.Result, error) {
 	if err != nil {
 		return res, err
 	}
+	// A server without the extensions reports only a TTL in seconds. After a Get with op.Siblings, the client
+	// therefore sends it a stats command, and adds the TTL to the time in that reply.
 	var clock serverInfo
 	if r.server.readsClock(op) {
 		if clock, err = r.readStats(); err != nil {
@@ -180,7 +182,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 	res.Status = unkai.OK
 	res.Item.Expiry = max(op.Expiry, 0)
 	ttl = -1
-	if op.Expiry < 0 {
+	if op.Expiry < 0 { // A negative Expiry is a TTL
 		ttl = -op.Expiry
 	}
 	for len(flags) > 0 {

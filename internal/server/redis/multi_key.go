@@ -11,7 +11,7 @@ import (
 
 // merger collects the replies to the steps of a request with several keys. Such a request, MGET for
 // example, runs as one step per key, because each key may have other replicas. A step produces one reply
-// (steps.go).
+// (steps.go). Steps are queued until runSteps runs them. A stage is the steps that run concurrently (order.go).
 type merger struct {
 	steps          int
 	isArray        bool // Each reply is an array of one element, and the result joins them

@@ -80,6 +80,9 @@ func (e *Engine) Lookup(sha []byte) Script {
 // Source returns the source of the cached script with the given SHA-1 in lower case, or nil. It also
 // reports whether the script's commands and result are independent of the replies to its commands, and
 // whether its first command is known to use KEYS[1].
+//
+// With ignoresReplies, the server can run a script that uses several records as a transaction. With
+// usesFirstKey, it can route the script without a trial run to find its key.
 func (e *Engine) Source(sha string) (source []byte, ignoresReplies, usesFirstKey bool) {
 	return e.cache.getSource(sha)
 }

@@ -45,7 +45,7 @@ type frame struct {
 	varargs  []value
 	line     int
 	calls    int // Number of active calls
-	nesting  int // Sum of their functions' nesting
+	nesting  int // Sum of their functions' syntax depths, which estimates the Go stack in use
 }
 
 // cell holds a local variable that a closure captures. It takes the variable's place in the stack.
