@@ -26,6 +26,8 @@ var faults = []fault{
 	{"partition", editNeighbors("replace %s lladdr 02:00:00:00:00:01"), editNeighbors("delete %s")},
 }
 
+// signalFirstHost signals each process of the first host. s.Procs lists the data nodes in host order, followed
+// by Valkey's sentinels, if any.
 func signalFirstHost(signal os.Signal) func(*system.Server) error {
 	return func(s *system.Server) (err error) {
 		for role := range slices.Chunk(s.Procs, nodes) {

@@ -75,6 +75,7 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (_ harness.Re
 }
 
 // measureGroup starts the servers of a group, and adds its rows.
+// A group is a set of rows that share their servers. Its peer, if any, is another system, such as etcd.
 func (b *benchmark) measureGroup(ctx context.Context, g group) error {
 	var configs []system.Config
 	for _, c := range g.clusters {

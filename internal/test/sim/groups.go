@@ -8,8 +8,12 @@ import (
 	"unkai/internal/api"
 )
 
-// With Config.Groups, the port clients keep their keys in a namespace with hash tags. The keys of the mixed history
-// share one group with two accounts and a pair of keys that expire, so each is checked while its siblings change.
+// With Config.Groups, the clients of the Redis and memcached ports keep their keys in a namespace with hash tags.
+// A group is one record that holds all keys with the same hash tag. This file checks that a request on several
+// keys of a group is atomic.
+//
+// The shared group holds two accounts, a pair of keys that expire, and the keys that port_clients.go checks for
+// linearizability. Each key is therefore checked while other keys of its record change.
 
 const (
 	groupNamespace = "group:"

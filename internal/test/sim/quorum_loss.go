@@ -14,6 +14,7 @@ import (
 
 // loseQuorum wipes two nodes at once, which exceeds the fault tolerance, so acknowledged writes may
 // be lost. An operator gives up the lost buckets. All guarantees must then hold for new keys.
+// Giving up a bucket accepts the loss of data, and lets the bucket continue with its remaining replicas.
 func (sim *Simulation) loseQuorum() {
 	sim.awaitSettled("before the quorum loss")
 	checked := sim.result.History
@@ -37,7 +38,7 @@ func (sim *Simulation) loseQuorum() {
 	sim.operatorCalls.Wait()
 	sim.awaitSettled("after giving up lost buckets")
 	sim.restoreReplication()
-	sim.keys.retireKeys()
+	sim.keys.retireKeys() // Switch to new keys, and exclude the old ones from the final checks
 	sim.result.History = checked
 	sim.runClients(sim.cfg.Length)
 }
