@@ -7,6 +7,8 @@ import (
 	"unkai/internal/core/wire"
 )
 
+// This file encodes a Redis hash as the value of one item. The item's client flags are HashFlags.
+
 // ErrMalformedHash means that a memcached client stored something else under HashFlags.
 var ErrMalformedHash = errors.New("the value is not a valid hash")
 

@@ -7,6 +7,9 @@ package round
 //
 // An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
 // with an attempt is in doubt, and uses the promises to learn what became of it (doubt.go).
+//
+// The driver is the caller that performs the round's I/O, and an Action is its next step. A Tally summarizes the
+// responses. Its mask ok has the replicas that have promised, and holders has those with the newest record.
 
 // prepare starts phase 1 with a new ballot.
 func (r *Round) prepare() Action {
@@ -23,6 +26,7 @@ func (r *Round) prepare() Action {
 }
 
 // onPromises continues after Prepare.
+// mayBePurged means that the local replica has agreed to purge the key since the local read began.
 func (r *Round) onPromises(t *Tally, mayBePurged bool) Action {
 	if !r.view.Route.Prepare.IsMet(t.ok) {
 		return r.onPrepareFailed(t)

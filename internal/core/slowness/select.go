@@ -46,7 +46,7 @@ func (d *Detector) selectPeers(late []LateRequest) {
 		d.trackPeer(id).isNeighbor = true
 	}
 	d.suspectLatePeers(late)
-	d.suspectPeer(d.hint)
+	d.suspectPeer(d.hint) // The peer that another process has named, or 0
 	d.hint = 0
 }
 
@@ -62,7 +62,7 @@ func (d *Detector) pickNeighbors() []unkai.NodeID {
 	var healthy, slow []unkai.NodeID
 	for i := 0; i < min(len(d.members), maxNeighborCandidates) && len(healthy) < wanted; i++ {
 		switch id := d.members[(numNeighbors*index+i)%len(d.members)]; {
-		case id == d.self || d.describe(id).BootID == 0:
+		case id == d.self || d.describe(id).BootID == 0: // An unreachable node has no boot ID
 		case d.notices.lookUp(id).IsSlow():
 			slow = append(slow, id)
 		default:
@@ -72,7 +72,7 @@ func (d *Detector) pickNeighbors() []unkai.NodeID {
 	return append(healthy, slow[:min(len(slow), max(numNeighbors-len(healthy), 0))]...)
 }
 
-// suspectLatePeers suspects the late neighbors, and the latest of the other peers.
+// suspectLatePeers suspects the late neighbors, and the untracked peer with the highest latency.
 func (d *Detector) suspectLatePeers(late []LateRequest) {
 	var latest LateRequest
 	for _, r := range late {

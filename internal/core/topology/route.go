@@ -13,6 +13,10 @@ import (
 // is the proposer ID of one incarnation of a node. A route has the node IDs and the quorum rules that a
 // request needs. Seal computes all routes once per topology. A quorum.Mask selects members by their index
 // in Route.Members.
+//
+// A migration has two stages. During the copy, the old replicas are current and the new ones are the joining set.
+// After the switch, the new replicas are current and the old ones are the leaving set. Route.Write.Joining holds
+// the second set in both stages.
 
 // Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {

@@ -19,6 +19,9 @@ import (
 // A round is one CASPaxos round on one key, and a task is one of the operations that it serves (queue.go). A
 // program runs Redis commands or scripts as one operation. A group is one record that holds the keys with the same
 // hash tag (package hashtag).
+//
+// A driver runs the rounds of one key, and a worker runs one batch of operations. The leader is the worker that
+// runs the driver, so it may apply the tasks of other batches.
 
 // application is the state of one Apply, between two tasks.
 type application struct {
@@ -37,6 +40,7 @@ type application struct {
 }
 
 // apply applies the round's tasks to its base in order. It writes their results, and sets d.proposal.
+// It returns true, which makes runDriver continue with the next action.
 func (c *Coordinator) apply(w *worker, d *driver) bool {
 	if d.serving == nil { // All tasks have timed out
 		return d.abort(nil)
@@ -226,7 +230,7 @@ func (t *task) copyResultValue(leader *worker) {
 	case t.op.Kind == unkai.Program: // The output has its own memory
 		t.result.Item.Value = v
 	case t.op.Kind != unkai.Get || t.op.NoValue || t.result.HasKnownValue || len(v) == 0:
-	case !t.chargeValue(len(v)) && !t.result.Won: // Another read would not win
+	case !t.chargeValue(len(v)) && !t.result.Won: // Another read would not win the right to recache
 		*t.result = DeferredResult(len(v))
 	case t.worker == leader:
 		b := leader.batch

@@ -66,6 +66,7 @@ type WatermarkClient interface {
 }
 
 // watermarkState tracks a bucket's watermark rounds on its first replica.
+// A round is valid in one placement epoch, which is the bucket's epoch as if there had been no flushes.
 type watermarkState struct {
 	mu     sync.Mutex // Guards all fields
 	rounds causal.WatermarkRounds
@@ -181,7 +182,7 @@ func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkCli
 	req := WatermarkRequest{Counter: register.ClockCounter(c.cfg.Now() - watermarkLagMillis), Seat: top.MaxSeat}
 	for b := range c.buckets {
 		b := unkai.Bucket(b)
-		if top.DataLoss.RecordsDeletes(b) {
+		if top.DataLoss.RecordsDeletes(b) { // After a data loss, tombstones keep a backup from restoring deleted keys
 			continue
 		}
 		hasTombstones := c.cfg.Local.Sweeps.PendingTombstones(b) > 0

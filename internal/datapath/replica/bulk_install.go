@@ -43,6 +43,7 @@ type BulkInstall struct {
 // InstallAll is like Install for many records of one bucket in the given epoch. It is cheaper if
 // the replica has no record for most of the keys. It sorts entries by hash and key, and does not
 // wait for the fsync. Keys and values must remain valid until Wait returns.
+// InstallAll also overwrites elements of entries.
 func (r *Local) InstallAll(b unkai.Bucket, epoch unkai.Epoch, entries []store.Entry) *BulkInstall {
 	a := &BulkInstall{r: r, bucket: b, epoch: epoch}
 	if !slices.IsSortedFunc(entries, compareEntries) { // The source uses a different storage engine
@@ -93,7 +94,7 @@ func (a *BulkInstall) installChunk(entries []store.Entry) {
 	a.writeNewRecords(entries)
 	for _, c := range a.singleCalls[from:] {
 		a.pending.Add(1)
-		if a.r.Install(c) {
+		if a.r.Install(c) { // The call has completed, so OnCallDone does not run
 			a.pending.Done()
 		}
 	}
@@ -117,6 +118,7 @@ func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 	locked := r.lockAll(entries)
 	defer r.unlockAll(&locked)
 	t := &r.Trees.buckets[b]
+	// tryBeginBulk fails while a purge runs in the bucket.
 	if !r.admitCall(r.topology(), &Call{Bucket: b, Epoch: a.epoch}) || !t.tryBeginBulk() {
 		for i := range entries {
 			a.queueSingle(&entries[i])
@@ -156,7 +158,7 @@ func (a *BulkInstall) prepareEntry(t *store.Entry, minBallot unkai.Ballot) bool 
 	}
 	a.probe.Ballot, a.probe.RecordEpoch, a.probe.Item = t.Record.Ballot, t.Record.Epoch, t.Record.Item
 	rec, status := a.r.decideInstall(&a.probe, &noRecord, minBallot)
-	if status != Pending {
+	if status != Pending { // Pending means that rec must be written
 		a.queueSingle(t)
 		return false
 	}

@@ -27,7 +27,8 @@ func isRejectedAsFull(res *unkai.Result) bool {
 }
 
 // retryAfterReclaim reruns the operations from index first on that a full store rejected, while
-// d.Reclaim removes expired records.
+// d.Reclaim removes expired records. Reclaim calls the function between its steps. It stops when the function
+// returns true, nothing is left to remove, or it times out.
 func (d *Dispatcher) retryAfterReclaim(b *unkai.Batch, first int) {
 	indexes := appendRetryable(nil, b, first)
 	if len(indexes) == 0 {

@@ -11,6 +11,10 @@ import (
 // This file encodes the messages of anti-entropy repair, which handler.go serves. A tree node belongs to a
 // bucket's Merkle tree. A bucket's minimum ballot is a replica's Paxos promise for all keys that have no
 // record.
+//
+// MsgInstall makes a replica store records that are known to be chosen. MsgReplicate makes it run a Paxos round
+// for each key whose record the sender cannot install. MsgCanPurge requests its agreement to purge tombstones,
+// and MsgPurge makes it purge them.
 
 // Request formats, with sizes in bytes. A request starts with its kind. All but MsgRoots continue
 // with a bucket and its epoch. A list starts with a 4-byte length.

@@ -181,7 +181,7 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []
 		wasTreeComplete := local[i].Built && !local[i].SkippedCorrupt
 		isValid := route.ChangedEpoch == task.startEpoch && wasTreeComplete && !m.Replica.Trees.TreeInfo(task.bucket).SkippedCorrupt
 		isUpToDate := matching[i] == required[i] && rule.IsMet(matching[i])
-		_, err := m.jobRateLimit(task.bucket, task.startEpoch)
+		_, err := m.jobRateLimit(task.bucket, task.startEpoch) // Fails if the migration is paused or has ended
 		switch {
 		case err != nil || !isValid || !isUpToDate:
 			remaining = append(remaining, task)
