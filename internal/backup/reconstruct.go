@@ -36,7 +36,7 @@ func (f *foundFile) seemsOlderThan(base *foundFile) bool {
 
 // reconstructManifest builds the file list from file names and headers. old is a manifest in format
 // 1 or 2, which has no list, or nil if the manifest is lost. Without a matching manifest, the
-// identity that most files have wins.
+// identity that most files have wins. An identity is the cluster, key prefix, number of parts and backup ID.
 func (d *Directory) reconstructManifest(old *Manifest, names []string) {
 	all, votes := make([]foundFile, len(names)), map[identity]int{}
 	var backup identity
@@ -141,7 +141,7 @@ func (m *Manifest) buildChain(part, want int, files []foundFile) (chain []manife
 			entry.ID = f.header.ID
 		}
 		chain = append(chain, entry)
-		if f.after == 0 {
+		if f.after == 0 { // The file follows no run, so it holds the full part
 			return chain
 		}
 		want = min(f.after, f.run-1)

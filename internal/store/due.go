@@ -15,7 +15,7 @@ import (
 // tombstones without a scan of the records (Engine.ScanDue).
 //
 // The sweeper is the node's background garbage collector. A causal record holds the concurrent versions of
-// an always-writable key (causal.go).
+// an always-writable key (causal.go). A bare promise is a record with a Paxos promise but no accepted value.
 
 // A due time is when a record next needs garbage collection. It is NeverDue, DueNow, or an
 // expiration time in Unix milliseconds from MinExpiry to MaxDue.

@@ -32,6 +32,9 @@ import (
 // A seat is the proposer ID within a ballot. A write can promise that proposer's next ballot in advance
 // (unkai.Ballot.Heir), which takes only one bit here. Causal metadata orders the versions of an
 // always-writable key.
+//
+// An Extension holds the disk engine's own fields (extension.go). They let it store a large value separately, and
+// extend a TTL without moving the key's entry in the index of expiration times.
 const (
 	versionPlain     = 1 // The only version that release 0.1.0 can read
 	versionCausal    = 2

@@ -21,6 +21,8 @@ import (
 // The reclaimer acts after each space sample, which is spaceMonitor's reading of the free space. The ballast
 // is a set of files that holds space for deletes on a full disk, and pressure rises as it runs out
 // (space.go). An evacuation moves the live values out of a corrupt blob file (blob_evacuate.go).
+// A pinned value is a replaced value that a compaction kept for an open snapshot. A trigger is a tombstone that
+// deletes nothing, but makes a compaction rewrite an SSTable with such values (pinned.go).
 
 // flushDeletes flushes the memtable, so that compactions can drop deleted data. A full store
 // rejects most writes, so the memtable would otherwise never fill and the disk would stay full.
@@ -221,7 +223,7 @@ func (r *reclaimer) rewriteNextRange() {
 			if err := r.writeTriggers(from, to); err != nil && r.health.checkOpen() == nil {
 				r.health.logWarning("failed to free disk space", "err", err, "hint", diskHint)
 			}
-			err = r.db.Compact(r.ctx, from, to, false)
+			err = r.db.Compact(r.ctx, from, to, false /* parallelize */)
 		}
 		if err == nil && isLast {
 			err = r.resumeRewrites()
