@@ -17,6 +17,8 @@ import (
 
 // storm is the benchmark "overload storm". Its clients open a connection whenever none is idle, so the
 // number of connections has no limit. A storm is followed by a calm period at half of the capacity.
+// During a storm, requests arrive at factor times the measured capacity. The benchmark reports how much of
+// that capacity a system still serves, and how soon it recovers.
 type storm struct {
 	systems   []system.Config
 	rounds    int

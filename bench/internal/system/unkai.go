@@ -64,7 +64,7 @@ func startUnkaiNodes(ctx context.Context, s *Server, listenFlags func(node int) 
 		if !s.Failover && s.Timeout == 0 {
 			args = append(args, "--request-timeout", s.timeout().String())
 		}
-		return "", args
+		return "" /* config */, args
 	})
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (s *Server) WaitUntilReady(ctx context.Context) error {
 	})
 }
 
-// WaitForDeadNode waits until the first running Unkai nodes list each other and one dead node.
+// WaitForDeadNode waits until the Unkai nodes 0 to running-1 list each other and one dead node.
 func (s *Server) WaitForDeadNode(ctx context.Context, running int) error {
 	return s.waitForNodes(ctx, "one node is listed as dead", func(ctx context.Context, node int) error {
 		list, _, err := adminclient.Client{Address: s.Admin[node%running]}.Nodes(ctx)

@@ -90,6 +90,7 @@ func (c *Client) connect() (err error) {
 }
 
 // send returns the reply to a request. It appends no marker, whose key the node may be unable to read.
+// A marker is the extra read with which harness.Conn.RoundTrip finds the end of the replies.
 func (c *Client) send(request string) (string, error) {
 	err := c.conn.SetDeadline(time.Now().Add(harness.WaitTimeout))
 	if err == nil {

@@ -10,6 +10,9 @@ import (
 	"unkai"
 )
 
+// This file injects two faults that lose a host's data: a restore from an old backup, and a wipe. The host may
+// have had the only copy of a write to an always-writable key. recordLostCopies makes the checker allow that loss.
+
 // hostBackup is a copy of a host's data directory and disks.
 type hostBackup struct {
 	dir   string
@@ -49,7 +52,7 @@ func (sim *Simulation) restoreOldBackup() bool {
 	sim.replicaLost = true
 	sim.healPartitions()
 	sim.crashHost(h)
-	sim.recordLostCopies(h, "", h.durableDisks())
+	sim.recordLostCopies(h, "" /* onlyKey */, h.durableDisks())
 	h.dir, h.disk, h.hints = h.backup.dir, h.backup.disk, h.backup.hints
 	h.backup = hostBackup{}
 	sim.startHost(h)
@@ -73,7 +76,7 @@ func (sim *Simulation) wipeHost(h *host) {
 	sim.logf("WIPED host %d", h.number)
 	sim.countFault("wiped")
 	sim.crashHost(h)
-	sim.recordLostCopies(h, "", h.durableDisks())
+	sim.recordLostCopies(h, "" /* onlyKey */, h.durableDisks())
 	dir := filepath.Join(sim.cfg.Dir, fmt.Sprintf("%d.%d.empty", h.number, h.boot))
 	if err := copyOneFile(h.dir, dir, "node"); err != nil {
 		sim.fail(err)

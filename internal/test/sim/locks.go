@@ -18,6 +18,8 @@ import (
 const numLockClients = 4
 
 // runLockClients runs a check.LockWorkload until ctx ends, and checks it.
+// The clients increment a counter under a lock on another key. Each holder of the lock must read what the
+// previous one wrote.
 func (sim *Simulation) runLockClients(ctx context.Context) {
 	var workload check.LockWorkload
 	var clients sync.WaitGroup

@@ -16,7 +16,7 @@ func (sim *Simulation) shutDownHost(h *host) {
 		h.mu.Lock()
 		h.node = nil
 		h.mu.Unlock()
-		close(h.shutdown)
+		close(h.shutdown) // The goroutine that started the node then calls stopAndRestart
 	}
 }
 
@@ -26,7 +26,7 @@ func (sim *Simulation) stopAndRestart(h *host, n *node.Node, stopped chan struct
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	err := n.Stop(ctx)
-	sim.runOnBus(0, "shut down", func() {
+	sim.runOnBus(0 /* delay */, "shut down", func() {
 		select {
 		case <-stopped: // Crashed during the shutdown
 			return
