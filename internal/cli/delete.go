@@ -59,7 +59,7 @@ nodes. They can serve the deleted keys until they reconnect.
 		if err := opts.client.DeleteKey(ctx, args[0], cond); err != nil || !opts.json {
 			return explainCondition(err, cond)
 		}
-		return app.printJSON(newKeyOutput(args[0], 0))
+		return app.printJSON(newKeyOutput(args[0], 0 /* cas */))
 	})
 	cmd.Flags().Var((*casFlag)(&cond.CAS), "cas", "delete only if the key still has this CAS unique")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "delete all keys that start with this prefix")

@@ -35,7 +35,7 @@ func runTop(ctx context.Context, app *app, client adminclient.Client) error {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	poller := &top.Poller{Client: client}
-	first, err := poller.Poll(ctx, client.Address, nil)
+	first, err := poller.Poll(ctx, client.Address, nil /* prev */)
 	if err != nil {
 		return err
 	}

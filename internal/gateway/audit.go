@@ -49,7 +49,7 @@ func (gw *Gateway) reportEvents(ctx context.Context) {
 				err = errors.New("no node has stored the last one")
 				gw.cfg.Log.Debug("no node stored an audit event", "action", e.Action)
 			}
-			gw.retries.Record(retries.AuditEvents, 0, err)
+			gw.retries.Record(retries.AuditEvents, 0 /* subject */, err)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 // lane is a class of requests that has its own connections. A server replies in order, so a slow
 // class would delay the others. A server without the extensions also closes the connection when a read
-// fails, which would leave writes in doubt.
+// fails, which would leave writes in doubt. The extensions are Unkai's additions to the memcached protocol.
 type lane int
 
 const (

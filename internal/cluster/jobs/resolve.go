@@ -57,19 +57,20 @@ func (o *Operator) isOneAddress(found []unkai.NodeID, name string) bool {
 func selectForJob(top *topology.Topology, found []unkai.NodeID, req *api.JobRequest, i int) []unkai.NodeID {
 	isDetach := req.Kind == string(topology.KindDetach)
 	if req.Kind == string(topology.KindReplace) {
-		found = selectForReplace(&top.View, found, i == 1)
+		found = selectForReplace(&top.View, found, i == 1 /* wantEmpty */) // req.Nodes is the old node, then the new one
 	}
 	// A retired node often has the address of its replacement. A plain detach could mean either, so the name stays
 	// ambiguous.
 	if isDetach && !req.DiskLost {
 		return found
 	}
+	// A detach with DiskLost means the retired node. Other jobs mean the node that is not retired.
 	retired := top.RetiredNodes()
 	return selectOne(found, func(id unkai.NodeID) bool { return slices.Contains(retired, id) == isDetach })
 }
 
 // selectForReplace chooses between the old and the new node of a machine that has lost its disk.
-// Both have the same address, but only the new one is empty.
+// Both have the same address, but only the new one is empty (topology.Recognised).
 func selectForReplace(top *topology.View, found []unkai.NodeID, wantEmpty bool) []unkai.NodeID {
 	return selectOne(found, func(id unkai.NodeID) bool {
 		m, _ := top.Node(id)

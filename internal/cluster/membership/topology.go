@@ -19,6 +19,10 @@ import (
 // topologySource owns the node's manager, and keeps its topology current. The manager stores the topology
 // and runs Paxos on the next one. When a heartbeat or a rejected request reveals a newer epoch,
 // followTopology fetches that topology from the peer.
+//
+// Every node has a manager.Manager, but "the managers" are the nodes that vote (Topology.Managers). A data
+// directory is stale if it is an older copy, which may lack Paxos promises. Config.CanSkip reports whether a node
+// is slow and no bucket needs it.
 type topologySource struct {
 	*env
 	live *liveness

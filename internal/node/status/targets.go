@@ -53,6 +53,8 @@ func (s *Reporter) NodeTargets(ctx context.Context) ([]api.TargetGroup, error) {
 		}
 		host, _, _ := net.SplitHostPort(cmp.Or(s.Members.HostName(id), peerAddr))
 		if target := resolveTarget(listen.addr, host); target != "" {
+			// Prometheus keeps the last response of a node that is down. LabelRedundant lets it drop the
+			// entry in which a node lists itself, so that a replaced node disappears.
 			labels := map[string]string{api.LabelName: id.String(), api.LabelRedundant: strconv.FormatBool(id == s.Self && areOthersUp)}
 			groups = append(groups, api.TargetGroup{Targets: []string{target}, Labels: labels})
 		}
@@ -90,7 +92,7 @@ func (s *Reporter) fetchMetricsAddresses(ctx context.Context, ids []unkai.NodeID
 }
 
 // resolveTarget returns the address at which Prometheus reaches a listener on host. It returns "" if
-// the port is off, or is closed to other machines although the process is on one.
+// the port is off, or if the listener has a loopback address but host is not a loopback host.
 func resolveTarget(listen, host string) string {
 	listenHost, port, err := net.SplitHostPort(listen)
 	ip := net.ParseIP(listenHost)

@@ -228,6 +228,7 @@ func (c *Conn) addInput(n int) {
 }
 
 // runInput runs the buffered requests and sends their replies. It returns true if the connection must close.
+// A draining connection closes once its client has paused to wait for replies, or once the drain is overdue.
 func (c *Conn) runInput() (isLast bool) {
 	before := c.checkForPause()
 	for !c.Quit && c.processBatch() {
@@ -238,7 +239,7 @@ func (c *Conn) runInput() (isLast bool) {
 	}
 	isDrained := c.confirmPause(before, len(c.Out) > 0) && c.isClientDone()
 	if !isDrained && c.IsOverdue() {
-		c.collectInput(1) // Before the replies, which may cause new requests
+		c.collectInput(1 /* limit */) // Before the replies, which may cause new requests
 		c.hasInputLeft = !c.in.isEmpty()
 		c.Quit = true
 	}

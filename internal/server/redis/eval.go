@@ -17,6 +17,10 @@ import (
 // keys with one hash tag. The port must therefore know the record in advance. prepareScript finds the
 // script's first key, by a dry run if needed (findKey). runScript later runs the script on that record, and
 // stops it if it uses another. eval_keys.go has the exception for scripts that ignore replies.
+//
+// The port is the Redis server that has the client's connection. It wraps the script in a procedure, which runs
+// either there or in the Interpreter of the record's coordinator. A procedure may run several times, but at most
+// one run takes effect (procedure.go).
 
 var (
 	// The interpreter stops a script that gets a reply with this prefix, even inside pcall.

@@ -50,6 +50,9 @@ func (k *loadedKey) hasVersion(v version) bool { return k.Changes == 0 && k.load
 
 // newWrite returns the operation that stores the changes if the key still has the loaded version. It lacks
 // the key.
+//
+// AwaitsBackup means that the cluster has lost data, which the merge of a backup may restore. A tombstone keeps
+// that merge from restoring a deleted key.
 func (k *loadedKey) newWrite() (op unkai.Op) {
 	existed := k.loaded != version{}
 	op = unkai.Op{Kind: unkai.Set, Value: k.Value, Flags: k.Flags, Expiry: k.Expiry}

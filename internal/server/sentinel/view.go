@@ -3,6 +3,8 @@ package sentinel
 import "slices"
 
 // view is an immutable snapshot of the sentinels (the nodes with a Sentinel port) and of their master.
+// The master is the node to which the sentinels refer Redis clients. It is only an entry point, because every
+// node serves every key.
 type view struct {
 	master  offer // Zero if there is none
 	self    member
@@ -42,7 +44,8 @@ func (v view) looksLike(other view) bool {
 
 func (v view) listMembers() []member { return append([]member{v.self}, v.others...) }
 
-// listReplicas includes those that are down, because StackExchange.Redis reads the list only once.
+// listReplicas returns the members other than the master whose release can report the role of a replica
+// (hasRoles). It includes those that are down, because StackExchange.Redis reads the list only once.
 func (v view) listReplicas() []member {
 	return slices.DeleteFunc(v.listMembers(), func(m member) bool { return m.node == v.master.node || !m.hasRoles() })
 }
