@@ -179,6 +179,7 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 		{readBurst("gat 0", 90, 47, burstKeys, medium), readBurst("gat 0", 250, 2, burstKeys, large)},
 		{readBurst("get", 60, 30, 5, medium), readBurst("get", 600, 1, 5, large)},
 		{readBurst("get", 60, 30, 5, medium), readBurst("get", 600, 1, 5, alwaysWritable)},
+		{setBurst(400, 20, medium), readBurst("MGET", 400, 1, 40, alwaysWritable)}, // The sets arrive as short batches
 	} {
 		for _, at := range []int{3, 1} {
 			wait.ForEach(mix, func(_ int, b burst) { send(b, at) })

@@ -11,9 +11,9 @@ import (
 // A rejection takes about a quarter of the CPU time of a write, and a new connection about half. A process
 // that lacks CPU time would spend all of it on them, so it limits both. Any other shortage limits neither.
 //
-// A lane limits the work in flight (Lane). A grant is its permission for a queued request to start. A light
-// request has a few small operations, and a unit is the work of one of them. To pace a listener is to delay each
-// accept.
+// A lane limits the work in flight (Lane). A grant is its permission for a queued request to start. A short
+// request has a few operations, and waits in the light or the streaming queue (queue.go). A unit is the work of one
+// small operation. To pace a listener is to delay each accept.
 
 const (
 	// A lane earns one early rejection per grantsPerRejection requests, and saves up to maxRejectionCredit.
@@ -43,7 +43,7 @@ func (l *Lane) canAffordRejection() bool {
 	return true
 }
 
-// PaceAccept implements listen.Pacer. Pacing starts when small requests queue at a process that lacks CPU time.
+// PaceAccept implements listen.Pacer. Pacing starts when short requests queue at a process that lacks CPU time.
 //
 // The queue cannot also end the pacing, because successful pacing keeps it short. Pacing lasts while the
 // lane is busy or clients wait to connect. In that time, new connections wait only while the lane is busy.
@@ -54,9 +54,10 @@ func (g *Gate) PaceAccept(areClientsWaiting bool) (delay time.Duration, isPaced 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	isPaced = now < l.pacedUntil
-	isBusy := l.lightUnits() > l.limit.Units()/2 // Up to half, requests pass without a grant
+	isBusy := l.shortUnits() > l.limit.Units()/2 // Up to half, requests pass without a grant
 	continues := isPaced && (isBusy || areClientsWaiting)
-	if lacksCPU && (continues || l.hasLightQueue(now)) {
+	starts := l.hasLongQueue(light, now) || l.hasLongQueue(streaming, now)
+	if lacksCPU && (starts || continues) {
 		isPaced = true
 		l.pacedUntil = now + overloadMemory
 		l.pressure.markOverloaded(now)
@@ -64,19 +65,21 @@ func (g *Gate) PaceAccept(areClientsWaiting bool) (delay time.Duration, isPaced 
 	if !isPaced || !isBusy {
 		return 0, isPaced
 	}
-	grantsPerPeriod := time.Duration(l.queues[light].recentTraffic(now).grants + 1)
+	grants := l.queues[light].recentTraffic(now).grants + l.queues[streaming].recentTraffic(now).grants
+	grantsPerPeriod := time.Duration(grants + 1)
 	return min(grantsPerAccept*trafficPeriod/grantsPerPeriod, maxAcceptDelay), true
 }
 
-// lightUnits returns the work of the light requests that run or wait. l.mu must be held.
-func (l *Lane) lightUnits() int64 {
+// shortUnits returns the work of the short requests that run or wait. l.mu must be held.
+func (l *Lane) shortUnits() int64 {
 	running := cost(l.inFlight.Load()).units() - l.heavyUnits
-	return running + int64(l.queues[light].tickets.Len())
+	waiting := l.queues[light].tickets.Len() + l.queues[streaming].tickets.Len()
+	return running + int64(waiting)
 }
 
-// hasLightQueue reports whether the light queue is long enough to start the pacing. l.mu must be held.
-func (l *Lane) hasLightQueue(now time.Duration) bool {
-	q := &l.queues[light]
+// hasLongQueue reports whether the queue of a class is long enough to start the pacing. l.mu must be held.
+func (l *Lane) hasLongQueue(c class, now time.Duration) bool {
+	q := &l.queues[c]
 	if q.tickets.Len() <= pacingQueueLen {
 		return false
 	}

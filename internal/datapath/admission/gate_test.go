@@ -102,20 +102,26 @@ func TestOverloadKeepsCapacityAndEnds(t *testing.T) {
 }
 
 func TestStalledLaneIsOverloaded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var wg sync.WaitGroup
-		s := &server{Gate: New(Config{}), fixed: 10 * time.Second}
-		for range 20 {
-			wg.Go(func() { s.send(nil, unkai.Op{Kind: unkai.Set}, 8) })
-		}
-		for second := 1; second < 10; second++ {
-			time.Sleep(time.Second)
-			if stats := s.Stats(); !stats.IsOverloaded {
-				t.Errorf("second %d: %+v", second, stats)
+	for _, c := range []struct {
+		ops         int
+		isStreaming bool
+	}{{ops: 8}, {ops: 1, isStreaming: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			var wg sync.WaitGroup
+			s := &server{Gate: New(Config{}), fixed: 10 * time.Second}
+			for range 160 / c.ops {
+				b := &unkai.Batch{Ops: make([]unkai.Op, c.ops)}
+				wg.Go(func() { s.Clients.Run(&Client{IsStreaming: c.isStreaming}, b, 0, s.run) })
 			}
-		}
-		wg.Wait()
-	})
+			for second := 1; second < 10; second++ {
+				time.Sleep(time.Second)
+				if stats := s.Stats(); !stats.IsOverloaded {
+					t.Errorf("%+v, second %d: %+v", c, second, stats)
+				}
+			}
+			wg.Wait()
+		})
+	}
 }
 
 func TestPipelinesWaitWhileLightClientsPass(t *testing.T) {
@@ -357,5 +363,42 @@ func TestStreamingClientsAreNotRejected(t *testing.T) {
 		if wg.Wait(); s.Stats().Rejected > 0 {
 			t.Errorf("%+v", s.Stats())
 		}
+	})
+}
+
+// A connection's buffer may hold only one large value, so a pipeline of them arrives as short batches.
+func TestStreamingClientsDoNotDisplaceSmallRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		s := &server{Gate: New(Config{})}
+		set := unkai.Op{Kind: unkai.Set, Value: make([]byte, 16_000)}
+		for range 1000 {
+			wg.Go(func() {
+				for range 5 {
+					s.Clients.Run(&Client{IsStreaming: true}, &unkai.Batch{Ops: []unkai.Op{set}}, 0, s.run)
+				}
+			})
+		}
+		timely := s.offer(&wg, 100, 3, 500*time.Millisecond)
+		wg.Wait()
+		if stats := s.Stats(); stats.Rejected > 0 || timely.Load() != 300 {
+			t.Errorf("%d of 300 gets were timely; %+v", timely.Load(), stats)
+		}
+	})
+}
+
+// A client with one large request streams too. It reconnects after a timeout, as any other client does.
+func TestStreamingClientsCausePacing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		s := &server{Gate: New(Config{LacksCPU: func() bool { return true }})}
+		for range 3000 {
+			wg.Go(func() { s.Clients.Run(&Client{IsStreaming: true}, &unkai.Batch{Ops: make([]unkai.Op, 1)}, 0, s.run) })
+		}
+		time.Sleep(time.Second)
+		if delay, isPaced := s.PaceAccept(false); !isPaced || delay == 0 || delay == maxAcceptDelay {
+			t.Errorf("paced: %t, with a delay of %v; want a delay that follows the rate of grants", isPaced, delay)
+		}
+		wg.Wait()
 	})
 }

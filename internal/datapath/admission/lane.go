@@ -46,12 +46,13 @@ func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTi
 // goroutine waits in await. Every goroutine that queues or finishes a slice grants the tickets that then fit.
 //
 // A slice is the leading part of a batch's pending operations, and its work is measured in units (cost.go).
-// Tickets wait in three queues: light, heavy and bulk (queue.go). docs/decisions/admission.md gives the
+// Tickets wait in four queues: light, streaming, heavy and bulk (queue.go). docs/decisions/admission.md gives the
 // reasons for the rules and their values.
 //
 // A ticket is a request to run one slice. It is light for a few small operations, and heavy for a long batch, a
 // very large value or a sender that expects no replies (classify). It is bulk for pipelined large writes while
-// the process also serves small requests. A batch that waits too long fails with ErrOverloaded (isLate).
+// the process also serves small requests. It is streaming instead of light if its client sends much data. Light and
+// streaming tickets are short. A batch that waits too long fails with ErrOverloaded (isLate).
 type Lane struct {
 	gate     *Gate
 	inFlight atomic.Uint64 // The total cost of the admitted slices that have not finished
@@ -63,7 +64,7 @@ type Lane struct {
 	isLimitUsed   bool // Over half of the limit was in use since the last Tick
 	queues        [numClasses]queue
 	served        int64         // queue.served of the queue that was served last, before that grant
-	heavyUnits    int64         // The units in flight of the tickets that are not light
+	heavyUnits    int64         // The units in flight of the heavy and bulk tickets
 	bulkBytes     int64         // The bytes in flight of the bulk tickets
 	bulkLatency   time.Duration // Of the fastest recent bulk slices; 0 before the first
 	rejectionDebt int           // The grants that must still pay for early rejections; see canAffordRejection
@@ -147,7 +148,7 @@ func (l *Lane) isBulk(b *unkai.Batch, t *ticket, age time.Duration) bool {
 }
 
 // classify returns the queue for t, which is a slice of b.
-func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
+func (l *Lane) classify(c *Client, b *unkai.Batch, t *ticket, age time.Duration) class {
 	switch {
 	case l.isBulk(b, t, age):
 		return bulk
@@ -157,6 +158,8 @@ func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
 		return heavy
 	case b.Sender != nil && !b.Sender.ExpectsReplies(): // It would not see a rejection
 		return heavy
+	case c.IsStreaming:
+		return streaming
 	}
 	return light
 }
@@ -170,8 +173,7 @@ func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *
 		queuedAt: g.now(),
 		isRetry:  c.rejections%attempts != 0,
 	}
-	t.class = l.classify(b, t, age)
-	t.mayShed = t.class == light && !c.IsStreaming
+	t.class = l.classify(c, b, t, age)
 	if l.enqueue(t, pending[:slice.ops()], b.Sender) {
 		return t
 	}
@@ -239,7 +241,7 @@ func (l *Lane) isLate(now time.Duration, t *ticket) bool {
 	switch {
 	case l == &g.Forwarded, waited >= MaxWait(g.cfg.Timeout):
 		return true
-	case !t.mayShed:
+	case t.class != light:
 		return false
 	}
 	if waited >= g.cfg.Timeout {
@@ -255,7 +257,7 @@ func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool
 	q := &l.queues[t.class]
 	base := l.gate.baseLatency(t.distance)
 	l.limit.AllowFor(base.Microseconds())
-	if t.mayShed && q.isLongerThan(t.queuedAt, l.gate.cfg.Timeout/5+2*base) && q.isOutpaced(t.queuedAt) {
+	if t.class == light && q.isLongerThan(t.queuedAt, l.gate.cfg.Timeout/5+2*base) && q.isOutpaced(t.queuedAt) {
 		q.shedsUntil = t.queuedAt + overloadMemory
 	}
 	if t.class == bulk {
@@ -291,7 +293,7 @@ func (l *Lane) admitsBulk(waited time.Duration) bool {
 
 // countInFlight adds t to the totals of its class, or with a sign of -1 removes it.
 func (l *Lane) countInFlight(t *ticket, sign int64) {
-	if t.class != light {
+	if !t.class.isShort() {
 		l.heavyUnits += sign * t.cost.units()
 	}
 	if t.class == bulk {
@@ -348,12 +350,12 @@ func (l *Lane) pickTicket(now time.Duration, used cost) (best *ticket) {
 	return best
 }
 
-// hasRoom reports whether the limit admits another ticket of class c. Light requests always have half of
+// hasRoom reports whether the limit admits another ticket of class c. Short requests always have half of
 // the limit, because one heavy request can fill all of it. l.mu must be held.
 func (l *Lane) hasRoom(c class, used cost) bool {
 	limit := l.limit.Units()
-	lightUnits := used.units() - l.heavyUnits
-	return used.units() < limit || (c == light && lightUnits < limit/2)
+	shortUnits := used.units() - l.heavyUnits
+	return used.units() < limit || (c.isShort() && shortUnits < limit/2)
 }
 
 // finish records the latency of t, which may be nil, and admits the next requests.

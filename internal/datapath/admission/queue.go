@@ -11,11 +11,19 @@ import (
 type class int
 
 const (
-	light class = iota // A few small operations
-	heavy              // A pipeline, a multi-get or a very large value
-	bulk               // Pipelined large writes, while the process also serves small requests
+	light     class = iota // A few small operations
+	streaming              // A few operations of a client that sends much data (Client.IsStreaming)
+	heavy                  // A pipeline, a multi-get or a very large value
+	bulk                   // Pipelined large writes, while the process also serves small requests
 	numClasses
 )
+
+// isShort reports whether the class holds batches of a few operations. Its clients may send one request at a time,
+// and reconnect if it is late.
+//
+// A pipeline of large values also arrives as short batches, because each value fills the connection's buffer.
+// It never leaves its queue empty, so in the light queue it would cause the rejection of other clients' requests.
+func (c class) isShort() bool { return c == light || c == streaming }
 
 // ticket is a request to run one slice of a batch. Lane.mu guards it while it is in a queue.
 // A slice is the leading part of the batch's pending operations. Its work is measured in units, each of
@@ -24,7 +32,6 @@ type ticket struct {
 	class    class
 	ops      []unkai.Op // Valid while it is queued
 	cost     cost
-	mayShed  bool          // It is light, and its client is not streaming
 	isRetry  bool          // The client's previous request was rejected
 	distance time.Duration // The round trip to the farthest replica of the first key
 	queuedAt time.Duration

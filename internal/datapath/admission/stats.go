@@ -64,7 +64,7 @@ func (p *pressure) recordClient(now time.Duration, c unkai.BatchSender, units in
 // hasStandingQueue reports whether a request has waited for standingWait. A stalled lane grants nothing,
 // so it records no waits. l.mu must be held.
 func (l *Lane) hasStandingQueue(now time.Duration) bool {
-	for _, c := range []class{light, heavy} {
+	for _, c := range []class{light, streaming, heavy} {
 		q := &l.queues[c]
 		if q.tickets.Len() == 0 {
 			continue
