@@ -256,7 +256,7 @@ func decodeField(name string, plain *jsonText, encoded *string) ([]byte, error) 
 // simplifyJSONError removes the names of Go types from an error.
 func simplifyJSONError(err error) error {
 	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("%s: unexpected JSON %s", strings.TrimPrefix(typeErr.Field, "item."), typeErr.Value)
+		return fmt.Errorf("%s: unexpected JSON %s", strings.TrimPrefix(typeErr.Field, "jsonItem."), typeErr.Value)
 	}
 	if name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); unknown {
 		return fmt.Errorf("unknown field %s: the fields are key, key_base64, value, value_base64, flags, expires, terms and siblings", name)
