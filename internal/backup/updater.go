@@ -200,6 +200,7 @@ func (u *Updater) saveCheckpoint() error {
 
 // commitPart sets a part's files in the manifest. The next saveCheckpoint saves that, and deletes the
 // obsolete files.
+// It schedules only names of full parts and change files for deletion, and never that of files[0].
 func (u *Updater) commitPart(part int, files, obsolete []manifestEntry) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -312,6 +313,8 @@ func (u *Updater) writeFile(name fileName, fill func(*Writer) error) (manifestEn
 // creating a file that is empty or incomplete.
 func (u *Updater) downloadPart(ctx context.Context, name fileName, q Request) (manifestEntry, error) {
 	q.Prefix = u.Prefix
+	// Replicas keep a change journal for each backup ID. It lists the keys that changed between PrevRun and
+	// Run.
 	q.BackupID.ID = u.Dir.Manifest.ID
 	q.BackupID.Run = uint32(name.run)
 	return u.writeFile(name, func(out *Writer) error {
@@ -375,8 +378,10 @@ type countingSink struct {
 // WriteDigests records digests that changed even if no key with the prefix did. Otherwise the next run
 // would scan the same ranges again.
 func (c *countingSink) WriteDigests(s *Digests) error {
+	// Values is empty if a replica has not built its Merkle tree yet.
 	c.hasDigests = c.hasDigests || len(s.Values) > 0
 	c.changed = c.changed || !slices.ContainsFunc(c.prevDigests, func(o Digests) bool {
+		// A flush or a change of consistency mode raises FenceEpoch, which invalidates earlier digests.
 		return o.Range == s.Range && o.FenceEpoch == s.FenceEpoch && slices.Equal(o.Values, s.Values)
 	})
 	return c.Writer.WriteDigests(s)

@@ -65,6 +65,7 @@ func highestBallot(states []api.ReplicaState) string {
 }
 
 // formatReplicaStates shows the record of a strong key on each replica.
+// A flushed record is still stored, but a flush such as flush_all hides it.
 func formatReplicaStates(e *api.Explanation) string {
 	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n", render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
 	t, best := render.NewTable(), highestBallot(e.States)

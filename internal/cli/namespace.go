@@ -106,6 +106,7 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		// An existing namespace must already have the requested settings. Any difference is a conflict.
 		if ifNotExists {
 			exists, err := checkExistingNamespace(&all, &req, siblings)
 			if err != nil {
@@ -121,6 +122,7 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 		return changeNamespace(ctx, app, opts, &req)
 	})
 	f := cmd.Flags()
+	// Kai is an earlier key-value store; see docs/MIGRATION.md.
 	f.BoolVar(&siblings, "siblings", false, "return all siblings (conflicting versions) from a get, as Kai did")
 	f.IntVar(&req.R, "r", 0, "read quorum: replicas that a read consults")
 	f.IntVar(&req.W, "w", 0, "write quorum: replicas that store a write before it is acknowledged")

@@ -233,6 +233,7 @@ type Engine interface {
 	//
 	// An entry may also be stale, so check the record before acting on it. Entries may be missing until
 	// a backfill ends; see PersistentDueIndex.
+	// If the due index is corrupt, the disk engine resets it and reads the bucket's records instead.
 	ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[DueEntry, error]
 
 	// Snapshot returns a view of the bucket that later writes do not affect. The caller must close

@@ -107,8 +107,10 @@ const (
 )
 
 // NodeState returns a node's state in one word. j is the running job or nil.
+// A damaged node runs but cannot use its store. A corrupt node has some unreadable records.
 func NodeState(m *api.Node, j *api.Job) string {
 	switch {
+	// Alive is also false for a slow node that did not send its report in time.
 	case strings.HasPrefix(m.Problem, "SLOW"):
 		return stateSlow
 	case !m.Alive:
@@ -210,6 +212,7 @@ func UnreachableByPeer(all []api.Node) map[string]string {
 // NodeNotes returns what an operator should know about a node. unreachable is the result of
 // UnreachableByPeer.
 func NodeNotes(m *api.Node, unreachable map[string]string) (notes []string) {
+	// Replicas counts the node's current, incoming and outgoing buckets.
 	if m.State == "leaving" && m.Replicas == 0 && m.Alive && m.Problem == "" {
 		notes = append(notes, "drained, but still has "+humanize.Plural(int(m.Connections), "client"))
 	}

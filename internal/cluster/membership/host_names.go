@@ -24,6 +24,7 @@ type seedAddresses struct {
 
 // record stores the result of resolving name. A failed lookup keeps the earlier result, because
 // some DNS servers drop the name of a node that is down.
+// resolveSeed calls it each time that discovery resolves a --join name.
 func (s *seedAddresses) record(name string, addrs []string) {
 	if len(addrs) == 0 || !hasHostName(name) {
 		return

@@ -25,6 +25,8 @@ func (w *Watcher) ReportEvent(ctx context.Context, e *api.Event) bool {
 		if !w.cfg.Network.IsAlive(id) {
 			continue
 		}
+		// NoWait requests an immediate reply instead of a long poll. If the reply is lost, the next node may
+		// store the event too.
 		resp, err := callNode(ctx, w.cfg.Network, id, request{Event: e, NoWait: true})
 		if err == nil && resp.EventStored {
 			return true

@@ -21,8 +21,9 @@ const (
 	MaxDepth = 20
 )
 
-// minRecordsPerLeaf is the minimum average number of records per 8-byte leaf above MinDepth. That
-// is 1.6 bytes per record, which keeps the whole tree below 2.
+// minRecordsPerLeaf is the minimum average number of records per 8-byte leaf when DepthFor exceeds MinDepth.
+// That is at most 1.6 bytes per record. A tree that has lost records can use twice as much, because
+// TargetDepth tolerates one extra level.
 const minRecordsPerLeaf = 5
 
 // DepthFor returns the tree depth for the given number of records.

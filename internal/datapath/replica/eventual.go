@@ -67,6 +67,7 @@ func (r *Local) Update(c *Call) bool { return r.retryOnConflict(c, (*Local).tryU
 // call has completed. Even if nothing changes, the call completes only once the record is durable.
 func (r *Local) tryUpdate(c *Call) bool {
 	l := r.lockKey(c)
+	// If the key has become strong, a hint or repair succeeds without effect, whereas a new write fails.
 	isReplay := c.Causal.Mutate == nil && c.Causal.Reason != MergeWrite
 	if !r.admitChange(c, topology.Eventual, isReplay) {
 		l.Unlock()
@@ -97,6 +98,8 @@ func (r *Local) tryUpdate(c *Call) bool {
 		next, changed, err = r.mergeIncoming(c, stored)
 		if err != nil {
 			l.Unlock()
+			// ErrValueMissing means that the sender omitted a value that this replica lacks. It can resend the
+			// value.
 			if errors.Is(err, ErrValueMissing) {
 				return c.completeWith(Failed, err)
 			}
@@ -152,14 +155,17 @@ func (r *Local) Merge(c *Call) bool {
 
 var errWriteTooLate = errors.New("the write arrived too late: a later delete may already have been purged")
 
-// mergeIncoming merges the call's record with stored, and reports whether the result differs from
-// stored.
+// mergeIncoming merges the call's record with stored, and reports whether the result differs from stored.
 func (r *Local) mergeIncoming(c *Call, stored causal.Record) (causal.Record, bool, error) {
 	incoming, err := decodeIncoming(c, &stored)
 	if err != nil {
 		return stored, false, err
 	}
 	watermark := r.engine.Watermark(c.Bucket)
+	// WithWatermark treats a version below the watermark as deleted if stored lacks it, so a late write or
+	// hint cannot resurrect a value. Repair omits that step, because this replica may have lost the record.
+	// Hints are exempt from the promised watermark: a node grants no promise until it has handed off the
+	// bucket's hints. causal/purge.go has the safety argument.
 	switch c.Causal.Reason {
 	case MergeWrite:
 		if !incoming.IsNewerThan(r.PromisedWatermark(c.Bucket)) {
@@ -197,6 +203,8 @@ func (r *Local) Fetch(c *Call) bool {
 // PromiseWatermark makes the replica reject replicated writes that have nothing newer than w. The
 // tombstones that supersede such writes may be purged. Use WaitForInFlight to wait for merges in
 // progress.
+// This rejection lasts only until the process exits. The caller separately reserves a ballot, so that this
+// node's own writes exceed w after a restart.
 func (r *Local) PromiseWatermark(b unkai.Bucket, w unkai.Watermark) {
 	atomicutil.StoreMax(&r.promisedWatermarks[b], uint64(unkai.MakeBallot(w.Counter, w.Seat)))
 }

@@ -31,7 +31,8 @@ const maxDiagnostics = 2
 // processReport describes a node's process: its version, resource usage and view of outages.
 type processReport struct {
 	Process api.Process `json:"process"`
-	// ServedRate is api.Node.ServedRate.
+	// ServedRate estimates the client operations per second that the node runs. It is 0 while the node starts
+	// or stops.
 	ServedRate float64 `json:"served"`
 	// Down holds how long this node has seen other nodes down, by ID.
 	Down map[string]time.Duration `json:"down,omitempty"`
@@ -153,5 +154,6 @@ func (s *Reporter) Diagnostics(ctx context.Context, text string) (*api.Diagnosti
 	if _, isConnected := s.connectedGateways()[id]; !isConnected {
 		return nil, fmt.Errorf("%w: %v is neither a node nor a connected gateway", api.ErrBadRequest, id)
 	}
+	// A node cannot call a gateway, so it passes the request in its reply to the gateway's next report.
 	return s.gatewayRequests.await(ctx, id)
 }

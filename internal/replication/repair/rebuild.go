@@ -21,6 +21,7 @@ import (
 const rebuildBatchTime = 50 * time.Millisecond
 
 // pauseAfter returns the pause after a batch of rebuilds or a pass. Both restore redundancy.
+// They are therefore urgent, unless admission control (Gate) reports an overload.
 func (r *Repairer) pauseAfter(worked time.Duration) time.Duration {
 	return pace.Pacer{IsUrgent: !r.Gate.IsOverloaded()}.PauseAfter(worked)
 }

@@ -22,6 +22,7 @@ var clusterMetrics = []metric{
 	newGauge("buckets_suspect", "Buckets that may lack acknowledged writes after a recovery, until an operator acknowledges the loss.", func(s *api.Status) int64 { return int64(len(dataLoss(s).Suspect)) }),
 	newGauge("buckets_lost", "Buckets that a recovery restarted empty, until an operator acknowledges the loss.", func(s *api.Status) int64 { return int64(len(dataLoss(s).Lost)) }),
 	newGauge("nodes_lost_hints", "Cluster members that may have lost writes to always-writable keys, until an operator acknowledges the loss.", func(s *api.Status) int64 { return int64(len(s.HintLoss)) }),
+	// A node uses an incarnation when it joins or rejoins empty. Neither is possible once all are used.
 	newGauge("incarnations_used", "Node incarnations that the cluster has used, of 65,535 in its life.", func(s *api.Status) int64 { return int64(s.IncarnationsUsed) }),
 
 	newGauge("managers", "Number of managers (nodes that agree on the cluster topology).", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.Managers.Nodes)) }),
@@ -68,6 +69,7 @@ func runningJob(s *api.Status) *api.Job {
 	return s.Job
 }
 
+// api.PurgeBacklog.Reason lists the values of the "why" label.
 var (
 	purgeBacklogItemsDesc = prometheus.NewDesc("unkai_tombstones_waiting", "Tombstones that cannot be purged yet, by reason and by the node that they wait for.", []string{"why", "peer"}, nil)
 	purgeBacklogBytesDesc = prometheus.NewDesc("unkai_tombstones_waiting_bytes", "Size in bytes of the tombstones that cannot be purged yet, by reason and by the node that they wait for.", []string{"why", "peer"}, nil)

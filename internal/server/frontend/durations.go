@@ -37,6 +37,7 @@ func (s *Server) observeBatch(stripe uint32, ops []unkai.Op, results []unkai.Res
 }
 
 // observe records n operations that each took d.
+// Latencies separates only reads from writes, but its resolution is fine enough for a p99.
 func (s *Server) observe(stripe uint32, kind unkai.Kind, d time.Duration, n int) {
 	s.durations[stripe][kind].Observe(d, n)
 	if kind == unkai.Get {
@@ -47,6 +48,7 @@ func (s *Server) observe(stripe uint32, kind unkai.Kind, d time.Duration, n int)
 }
 
 // ObserveLatency records an operation of the current batch that did not run through Execute.
+// It also raises handlerTime, by which the connection detects a slow batch (execute.go, pipeline.go).
 func (c *Conn) ObserveLatency(kind unkai.Kind, d time.Duration) {
 	c.s.observe(c.stripe, kind, d, 1)
 	c.exec.handlerTime = max(c.exec.handlerTime, d)

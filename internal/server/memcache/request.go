@@ -5,6 +5,7 @@ import "bytes"
 // parseRequest parses the next request in the buffer. complete is false if more input is needed. If
 // deferred is not nil, the caller must run it after all earlier requests have their replies.
 func (c *conn) parseRequest() (deferred func(), complete bool) {
+	// A get stays pending if its keys filled the previous batch.
 	if c.pendingGet.lineLen > 0 {
 		c.addListedKeys()
 		return nil, true
@@ -21,6 +22,7 @@ func (c *conn) parseRequest() (deferred func(), complete bool) {
 	if c.protocol == binaryProtocol {
 		return c.parsePacket(data)
 	}
+	// Reject a TLS handshake.
 	if protocol := detectProtocolByPrefix(data); protocol != "" {
 		c.rejectProtocol(protocol)
 		return nil, false

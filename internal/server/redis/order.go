@@ -69,6 +69,7 @@ func (s *stage) add(key []byte, kind stepKind, mayReleaseLock bool) bool {
 // call startStage.
 // c.locks holds the last keys that the connection tried to create with SET NX. A step that may remove one of them
 // counts as another kind, so that the release of a lock waits for the pending steps on other keys.
+// c.locks holds four keys. The release of an older lock can run concurrently with steps of the same kind.
 func (c *conn) joinStage(key []byte, kind stepKind) bool {
 	if kind.op == unkai.Add {
 		c.locks.Add(key)

@@ -20,6 +20,7 @@ func (sim *Simulation) bootstrapConcurrently() {
 		sim.scheduleBootstrapFaults()
 	})
 	sim.runOnBus(faultPeriod+10*time.Second, "heal", func() {
+		// Record the current faults, which excuse failed requests for a short time after healing (causes.go).
 		sim.observeCauses() // The first requests may precede the reconnects after a partition
 		sim.healAll()
 	})
@@ -35,9 +36,9 @@ func (sim *Simulation) bootstrapConcurrently() {
 	}
 }
 
-// checkNoSecondCluster wipes all nodes but one. The wiped nodes are numerous enough to bootstrap a
-// cluster but must not, because the remaining node has the data. They may rejoin the first cluster
-// if that node is its only manager.
+// checkNoSecondCluster restarts all nodes but one with empty disks. The wiped nodes are numerous enough to
+// bootstrap a cluster but must not, because the remaining node has the data. They may rejoin the first cluster
+// if that node is its only manager. The check accepts a rejoin whenever the cluster had one manager.
 func (sim *Simulation) checkNoSecondCluster() {
 	if sim.cfg.Expect == 0 || sim.cfg.Nodes <= sim.cfg.Expect {
 		return
@@ -54,6 +55,7 @@ func (sim *Simulation) checkNoSecondCluster() {
 	})
 	sim.runOnBus(time.Minute, "poll", func() {
 		for _, h := range others {
+			// runningNode is nil until node.Start returns, and so for a host that still waits to join.
 			if n, _ := h.runningNode(); n != nil && (mayRejoin == nil || n.Topology().ClusterID != mayRejoin.ClusterID) {
 				sim.fail(fmt.Errorf("host %d bootstrapped a second cluster while a node of the first still has data", h.number))
 			}

@@ -45,6 +45,7 @@ type Report struct {
 	ClientCPUMicros float64          `json:"client_cpu_us_per_operation"`
 
 	// Latency has the keys "all", "get" and "set". A key without samples is omitted.
+	// Only successful requests are sampled.
 	Latency map[string]Latency `json:"latency_us"`
 }
 
@@ -69,6 +70,7 @@ func (r *Report) Failed() bool {
 }
 
 // buildReport merges the workers' statistics. cpuTime is the load generator's own CPU time.
+// It includes the warm-up.
 func (r *runner) buildReport(sched *schedule, cpuTime time.Duration) *Report {
 	l := r.workload
 	out := &Report{

@@ -45,6 +45,8 @@ func tableInsert(m *machine, args arguments) {
 		t.set(m, end, args.at(1))
 	case 3:
 		position := number(args.number(1).truncate())
+		// Each set charges an instruction, so the script's limit bounds this loop for a very negative
+		// position.
 		for i := end; i > position; i-- {
 			t.set(m, i, t.get(m, i-1))
 		}
@@ -71,6 +73,7 @@ func tableSort(m *machine, args arguments) {
 	const sortNesting = 32   // Covers the recursion of sort.Slice
 	m.nesting += sortNesting // machine.call restores it
 	t := args.table(0)
+	// If the comparator grows the table and the array is reallocated, the sort continues on the old array.
 	elements := t.array[:t.length()]
 	sort.Slice(elements, func(i, j int) bool {
 		m.chargeInstructions(1)
@@ -105,6 +108,7 @@ func tableForeach(m *machine, args arguments) {
 func tableForeachi(m *machine, args arguments) {
 	t := args.table(0)
 	visit := args.function(1)
+	// A table's array never shrinks, so the index stays valid if visit changes the table.
 	for i := range t.length() {
 		if result := m.callForValue(visit, number(i+1), t.array[i]); result != nil {
 			m.push(result)
