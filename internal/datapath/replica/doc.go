@@ -39,7 +39,7 @@
 //
 // Keys share NumKeyLocks striped locks. Only InstallAll holds several, in ascending order. The
 // engine's locks, usageTracker.mu, tree.mu and CorruptSet.mu are acquired under a key lock, never
-// the reverse.
+// the reverse. SetWatermark calls the engine under watermarkLock, and takes no key lock.
 //
 // A purge removes a record without its key lock: the engine checks that the record is unchanged.
 // The purge then takes the lock to update the tree, so the tree never subtracts a record before it

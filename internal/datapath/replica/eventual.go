@@ -218,9 +218,19 @@ func (r *Local) PromisedWatermark(b unkai.Bucket) unkai.Watermark {
 // Watermark returns the point up to which this replica has merged all writes to a bucket.
 func (r *Local) Watermark(b unkai.Bucket) unkai.Watermark { return r.engine.Watermark(b) }
 
-// SetWatermark records that all replicas of a bucket have merged the writes up to w.
+// SetWatermark records that all replicas of a bucket have merged the writes up to w. It never lowers the
+// watermark, which stands in for the tombstones that have been purged below it.
 func (r *Local) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
-	if old := r.engine.Watermark(b); w.Max(old) == old {
+	isStored := func() bool {
+		old := r.engine.Watermark(b)
+		return w.Max(old) == old
+	}
+	if isStored() { // Repair calls this for each key, and need not wait for another bucket's fsync
+		return nil
+	}
+	r.watermarkLock <- struct{}{}
+	defer func() { <-r.watermarkLock }()
+	if isStored() {
 		return nil
 	}
 	if err := r.engine.SetWatermark(b, w); err != nil {

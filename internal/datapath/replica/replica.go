@@ -41,6 +41,7 @@ type Local struct {
 	dropping           []atomic.Bool   // Per bucket: Drop is running, or Checkpoint has run
 	drainedEpoch       atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
 	promisedWatermarks []atomic.Uint64 // Per bucket, encoded as a ballot
+	watermarkLock      chan struct{}   // Held during an fsync, where a mutex would stop a simulation's clock
 	missedWrites       atomic.Uint32   // See MissedWrites
 	scanned            scanCounters
 	counters           counters
@@ -83,6 +84,7 @@ func New(engine store.Engine, self unkai.NodeID, top func() *topology.View) *Loc
 		topology:           top,
 		dropping:           make([]atomic.Bool, buckets),
 		promisedWatermarks: make([]atomic.Uint64, buckets),
+		watermarkLock:      make(chan struct{}, 1),
 	}
 	r.Trees = &Trees{replica: r, buckets: make([]tree, buckets)}
 	return r
