@@ -15,7 +15,7 @@ const (
 	// One long pipeline would otherwise keep the other batches waiting.
 	sliceAfter    = 50 * time.Millisecond
 	minSliceUnits = 8
-	// maxLightOps is the length up to which a batch is light. A longer batch runs in slices, so that it does
+	// maxLightOps is the length up to which a batch is short. A longer batch runs in slices, so that it does
 	// not delay single requests.
 	maxLightOps = 4
 	// checkClientAfter is the wait after which a lane checks that the client is still connected.
