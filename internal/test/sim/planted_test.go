@@ -97,11 +97,11 @@ var plantedBugs = []plantedBug{
 		"st.stale = st.addrs.book.IsStaleCopy()",
 		"st.stale = !PLANTED && st.addrs.book.IsStaleCopy()",
 	}}, withFrequentFaults("backup,restore")},
-	{"a node that lost its data keeps its incarnation", 60, []edit{{
+	{"a node that lost its data keeps its incarnation", 60, []edit{{ // About one seed in 4 exposes it
 		"internal/cluster/membership/startup.go",
 		"st.joinCluster(ctx, !st.cfg.Dir.IsNew()",
 		"st.joinCluster(ctx, !PLANTED && !st.cfg.Dir.IsNew()",
-	}}, randomFaults},
+	}}, withFrequentFaults("wipe")},
 	{"a tombstone is purged without confirmation from the replicas", 40, []edit{{
 		"internal/datapath/sweep/purge.go",
 		"		if blocker.Reason == NotBlocked {\n",
