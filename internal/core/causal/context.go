@@ -47,6 +47,7 @@ type Context struct {
 	Watermark unkai.Watermark
 	Intervals []Interval
 	// Retries lists the changes above the watermark that retried a write, in ascending order.
+	// Merge turns the values of their earlier attempts into tombstones (retry.go).
 	Retries []Retry
 }
 
@@ -89,6 +90,7 @@ func (c *Context) MaxCounter() uint64 {
 }
 
 // withWatermark returns c with its watermark raised to at least w.
+// A bucket's later watermark covers all that its earlier ones do, so the higher one can replace the other.
 func (c Context) withWatermark(w unkai.Watermark) Context {
 	if w.Max(c.Watermark) == c.Watermark {
 		return c

@@ -13,7 +13,7 @@ import (
 // variants. Each run function is Command.Run for a row in table.go, and its args start with the command's name
 // and the key. All keys of such a request are equal, which is why runMGet repeats one value.
 // Key.isString is also true for an absent key. Key.update and Key.replace store a value, and return their last
-// argument or an error.
+// argument or an error. update keeps the flags and the expiration time, and replace resets them.
 
 func runGet(k *Key, _ [][]byte) resp.Value {
 	switch {

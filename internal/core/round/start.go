@@ -125,7 +125,7 @@ func (r *Round) onAppliedToLocal() Action {
 		// The only replica's durable record is chosen. It was read in the view's epoch, after all operations began.
 		return r.succeed()
 	case !r.effect.IsChanged:
-		return r.confirm()
+		return r.confirm() // Checks with the replicas that the local record is chosen
 	case r.effect.storesValue() && r.ballot.Counter() > MaxValueCounter:
 		return r.refuse(OutOfBallots)
 	case r.view.HasOneReplica():
@@ -206,6 +206,9 @@ func (r *Round) OnLocalAccept(resp *Response) {
 // Safety: the write quorum that accepted the record also promised the ballots up to its heir, and is a prepare
 // quorum. The proposer has used none of those ballots, or the local replica would hold a later record. Promises do
 // not migrate, so the epoch must be the same.
+//
+// isSettled checks that the record was chosen, and that all later proposals have reached the local replica.
+// Replicas may have promised PeerCounter for any key.
 func (r *Round) ownsKey(local *Response) bool {
 	b := local.Record.Ballot
 	isOwnValue := b.Seat() == r.seat && local.Record.Epoch == r.view.Route.Epoch
@@ -234,6 +237,8 @@ func (r *Round) canOffer() bool {
 
 // isNewKey reports whether the round may rely on promises in memory. A full replica must reject the prepare, and
 // the restore of a corrupt record needs stored promises.
+//
+// A promise in memory saves an fsync. After a restart, a persisted bound replaces it (register.VolatilePromises).
 func (r *Round) isNewKey() bool {
 	isAbsent := r.local.isKnown && r.local.Ballot == 0
 	isFirstTry := r.tries == 0 && !r.usesReserve

@@ -88,6 +88,7 @@ func (j *Job) restoreWeightAndZone(n, prev *Node) {
 			assigned.Zone = *j.Zone
 		}
 	case KindReplace:
+		// j.Nodes holds the old node and then its replacement.
 		if n.ID == j.Nodes[1] {
 			assigned.Weight = j.PrevNodes[0].Weight
 		}

@@ -17,6 +17,10 @@ import (
 //
 // A round is one CASPaxos round on one key. Its view is the part of the topology that one try uses (round.View). A
 // tally collects the responses of one phase (round.Tally).
+//
+// d.serving lists the round's tasks. After markInFlight, a batch that times out may abandon its tasks. reclaimTasks
+// drops those, and takes the others back. reserveBallot persists a bound on the ballots in use, so that a restarted
+// node does not repeat one.
 
 // runDriver advances a key's rounds until one must wait, or w no longer leads them.
 // A driver runs the rounds of one key, and its leader is the worker whose goroutine currently runs it. A
@@ -135,6 +139,7 @@ func (c *Coordinator) readLocal(d *driver) bool {
 	call.Access = needs.access
 	call.Buf = call.Buf[:0]
 	call.Done = d
+	// mayBePurged tells the round whether the local replica has agreed to purge the key since this read began.
 	if d.mayBePurged.Load() { // An atomic store is far slower than a load
 		d.mayBePurged.Store(false)
 	}
@@ -160,7 +165,7 @@ func (c *Coordinator) onLocalRead(w *worker, d *driver) bool {
 	switch {
 	case d.serving == nil: // All tasks have timed out
 		return d.abort(nil)
-	case d.mustReadAgain():
+	case d.mustReadAgain(): // The read omitted the value. The action is still ReadLocal, so it runs again.
 		d.rereads = true
 		return true
 	case c.hasLongProgram(w, d): // A new goroutine takes the round, so that a script does not delay w's other keys

@@ -239,6 +239,7 @@ func (s *Server) runCall(in *inboundCall) {
 	if !done {
 		return
 	}
+	// A replica that fences a call overwrites in.Epoch with its own epoch of the bucket.
 	if in.Status == Fenced && epoch > in.Epoch && s.OnNewerTopology != nil {
 		s.OnNewerTopology(from)
 	}
