@@ -173,7 +173,7 @@ func (fc *framedConn) flushQueue(direct bool) (written bool) {
 		return false
 	}
 	fc.directWrite = true
-	out, _ := fc.takeBatch()
+	out, _ := fc.takeBatch() // A large frame would exceed maxDirectWrite
 	fc.mu.Unlock()
 	fc.lastWrite.Store(fc.clock.currentTick())
 	n := fc.sender.TrySend(out)
@@ -298,6 +298,7 @@ func (fc *framedConn) writeLoop() error {
 		}
 		if fc.queuedBytes == 0 { // Every admitted request has its response
 			fc.mu.Unlock()
+			// The final frame tells the dialer that its calls without a response were not executed.
 			final := appendFrame(nil, frame{typ: frameHeartbeat, id: finalID})
 			return cmp.Or(fc.writeAll(final), errDrained)
 		}

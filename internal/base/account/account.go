@@ -168,11 +168,12 @@ func (a *Account) grantWaiters() {
 	isShort := false
 	for i := range a.queues {
 		q := &a.queues[i]
+		// An overdraft ends when it is repaid, or when the largest headroom is free again.
 		if q.debt() == 0 || a.Used() <= a.size-a.size/4 {
 			q.debtor = nil
 		}
 		q.waiters = slices.DeleteFunc(q.waiters, func(w *waiter) bool { return a.tryGrant(q, w) })
-		isShort = isShort || q.debtor != nil
+		isShort = isShort || q.debtor != nil // A queue that still has waiters has a debtor
 	}
 	a.isShort.Store(isShort)
 }

@@ -59,6 +59,8 @@ func (ctl *Controller) planAttach(ctx context.Context, top *topology.Topology) (
 		return topology.Change{}, nil, false
 	}
 	c := topology.Change{Kind: topology.KindAttach, Nodes: ready}
+	// A plan examines every bucket, and later polls repeat a blocked one. The cooldown limits that work to a fifth
+	// of the time.
 	if !ctl.attachCooldown.isOver() {
 		return c, nil, false
 	}

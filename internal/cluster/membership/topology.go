@@ -153,7 +153,8 @@ func (s *topologySource) fetchTopology(ctx context.Context, from unkai.NodeID) {
 	}
 }
 
-// onUnsavedTopology stops serving, because a flush in the topology must take effect.
+// onUnsavedTopology runs when the manager cannot save a committed topology, and so keeps the old one. The node
+// stops serving, because the new topology may record a flush_all, whose keys clients must no longer see.
 func (s *topologySource) onUnsavedTopology(current unkai.Epoch, err error, retry func() error) {
 	s.lag.recordFailedSave(current, err)
 	s.ReportFailedWrite(taskTopology, err, retry)

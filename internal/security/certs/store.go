@@ -259,6 +259,8 @@ func (s *Store) ServerConfig(requireClientCert bool) *tls.Config {
 // PeerConfig returns the mutual TLS configuration between nodes, for dialing and accepting. Node
 // addresses change, so nodes identify each other by a DNS name that all node certificates share and
 // no client certificate has.
+//
+// The configuration has no rule for gateways. peer.Transport accepts them by trying IsGateway before VerifyConnection.
 func (s *Store) PeerConfig() (*tls.Config, error) {
 	s.usedForPeers.Store(true)
 	if err := s.checkNodeName(s.current.Load()); err != nil {
