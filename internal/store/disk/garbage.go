@@ -65,6 +65,7 @@ func (r *reclaimer) garbageLimit(total int64) int64 {
 
 // areDeletionsBehind reports whether the blob files that await deletion use too much space. One pass
 // can make all the tolerated garbage obsolete.
+// While deletions are behind, the store does not throttle its background work.
 func (r *reclaimer) areDeletionsBehind(m *pebble.Metrics) bool {
 	limit := 2 * maxBusyMemTables * int64(r.db.sizes.memTable)
 	if free := r.space.free.Load(); free > 0 {

@@ -18,6 +18,9 @@ const maxIdleIterators = 64
 // device, and more in the lookup of a new key. An iterator has a fixed view, so it is reused only until the
 // next flush. It also pins memtables and obsolete files, so the store closes the idle ones whenever it
 // measures its free space.
+//
+// The iterators skip the memtables, so a lookup uses one only if memTableFilter shows that its key is in none.
+// onFlushEnd calls invalidate before it updates that filter, so a reused iterator misses no write of the key.
 type tableIterators struct {
 	view atomic.Uint64 // Incremented by invalidate
 

@@ -14,6 +14,9 @@ import (
 // metadata, which an engine stores unchanged, and its Promise is not a Paxos promise. A watermark is a
 // per-bucket value below which their tombstones may be purged. Run (storetest.go) runs the tests on each
 // engine.
+//
+// In production, that Promise is a checksum of the merged changes, so it identifies the record's state together
+// with Ballot. A bucket's minimum ballot preserves the Paxos promises of purged strong keys.
 
 // causalRecord returns a record with causal metadata, whose promise may be any number.
 func causalRecord(b, promise unkai.Ballot, value, meta string) store.Record {

@@ -109,6 +109,7 @@ func (e *Engine) DiskLatency() time.Duration {
 }
 
 // ProbeDisk implements store.DiskMeter.
+// It causes an fsync on an idle disk, so that DiskLatency stays current.
 func (e *Engine) ProbeDisk() {
 	e.mu.Lock()
 	isIdle := len(e.journal) == 0
