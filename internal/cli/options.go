@@ -65,6 +65,8 @@ func newAdminCommand(app *app, timeout time.Duration, cmd *cobra.Command, run ad
 }
 
 // bindAdmin adds --http and the other connection flags to cmd, and makes run its body.
+// With several addresses, the command probes them and prefers the first ready one. The ClusterPin rejects addresses
+// of different clusters.
 func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string, run adminFunc) *cobra.Command {
 	cmd.Flags().StringVar(&o.client.Address, "http", node.DefaultConfig().HTTP, httpHelp+"; a comma-separated list fails over")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

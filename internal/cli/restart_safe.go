@@ -90,6 +90,9 @@ func (c *restartCheck) waitUntilSafe(ctx context.Context, app *app, opts *client
 
 // checkRestartSafe returns nil only if a serving node reports that a restart is safe, and every node
 // that it counts on responds now. It returns a conflictError if the node reports otherwise.
+//
+// ConfirmedStatus makes the node query the other nodes first. If one does not confirm that a restart is safe,
+// RestartUnconfirmed has the reason.
 func checkRestartSafe(ctx context.Context, client adminclient.Client) error {
 	const unknown = "cannot tell whether a restart is safe"
 	s, _, err := client.ConfirmedStatus(ctx)
@@ -124,7 +127,7 @@ func explainUnsafeRestart(ft *api.FaultTolerance, list *api.NodeList) string {
 		return strings.ReplaceAll(headline, "\n", "; ") + "; run 'unkai status' for details"
 	}
 	for i := range list.Nodes {
-		// A failure detector can lag behind a crash.
+		// A failure detector can lag behind a crash. RestartSafe already accounts for the nodes in ft.Unreachable.
 		if n := &list.Nodes[i]; !n.Alive && !slices.Contains(ft.Unreachable, n.ID) {
 			return names.Lookup(n.ID) + " does not respond"
 		}

@@ -87,6 +87,7 @@ func (a Arrivals) Start(ctx context.Context, pools []*Pool) (await func() []Outc
 			request := a.Next()
 			for range a.Retries + 1 {
 				out.Err = c.Send(ctx, request, &buf)
+				// A conflict is a valid response: the condition of a write did not hold.
 				if out.Err == nil || errors.Is(out.Err, ErrConflict) {
 					out.Err = nil
 					break

@@ -87,7 +87,8 @@ func (c *conn) dumpKeys(appendLine func(out []byte, entry *unkai.Listed) []byte,
 	}
 }
 
-// dumpPageSize is the number of keys that a dump requests, and holds in memory, at a time.
+// dumpPageSize is the maximum number of keys that a dump with a limit requests at a time. A dump without a
+// limit gets the Lister's default page size.
 const dumpPageSize = 10_000
 
 // appendMetadumpLine appends a line of "lru_crawler metadump". The last access time is unknown and

@@ -112,7 +112,7 @@ func (m *Merger) selectRecords(ctx context.Context, batch []*records.Record) err
 				m.absent.addKey(r.Key)
 			}
 		case result.State == api.KeyMissing, result.State == api.KeyOutdated, m.PreferBackup:
-			r.ReplacesCAS = result.CAS
+			r.ReplacesCAS = result.CAS // Unless it is 0, the loader replaces only the version that was compared
 			m.selected = append(m.selected, r)
 		default:
 			m.Skipped++
