@@ -48,6 +48,7 @@ func (c *Clock) findProblems(own, now int64) findings {
 	if c.state.Confidence == clocksync.Unknown {
 		return f
 	}
+	// The cluster time is known as an interval. Gap is the signed distance from it, or 0 within it.
 	f.offset = clocksync.Point(own).Gap(c.state.Interval)
 	for _, id := range c.members {
 		s, measured := c.samples[id]

@@ -154,6 +154,8 @@ func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *deci
 			if !offered {
 				return false, nil
 			}
+			// installTopology records the chosen topology in m.outcome. wasChosen returns ErrInDoubt if this node
+			// has skipped the epoch by installing a snapshot.
 			return m.wasChosen(d)
 		}
 		if ctx.Err() != nil || m.isSoleManager(base) {

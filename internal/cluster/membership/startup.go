@@ -37,6 +37,10 @@ const (
 // writes and Paxos promises, so it must rejoin as a new, empty incarnation. Only a peer can detect that: it
 // knows a later announcement of this node's address than the directory does. A node that reaches no peer
 // stays in quarantine, and serves nothing until one responds. The only member of a cluster does not wait.
+//
+// Every node has a manager.Manager, which stores its topology. source.opened holds it once it is open, and
+// source.manager once it may vote. source.Topology is nil until then, but source.KnownTopology also uses the
+// opened manager or the stored file.
 type Starter struct {
 	*env
 	source     *topologySource
@@ -95,6 +99,7 @@ func (p *newestPeer) record(id unkai.NodeID, epoch unkai.Epoch) {
 // fetchNewestTopology catches up with the last check, so that a removed node never starts to serve.
 func (st *Starter) fetchNewestTopology(ctx context.Context) {
 	if st.newest.epoch > st.source.KnownTopology().Epoch {
+		// If the fetch fails, the node serves no clients until it has this epoch.
 		st.network.requireEpoch(st.newest.epoch)
 		st.source.fetchTopology(ctx, st.newest.id)
 	}
@@ -118,6 +123,7 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 			"hint", "start another node; if all addresses have changed, pass a new one with --join; "+
 				"if the other nodes will never return, run 'unkai recover --lost NODE,…'")
 		st.network.active.Store(true) // starts the quarantine
+		// A new announcement would hide that the directory is stale, so the node keeps its old one.
 		st.addrs.book.KeepSelfEntry()
 		return nil
 	}
