@@ -33,6 +33,8 @@ type Env struct {
 	// own changes. It rises to the highest counter used when the process starts, when the node
 	// drops a record of the bucket other than by Purge, and when its store rejects a change that
 	// other nodes may have accepted.
+	// The counters that the node has skipped since then identify no change of the key. Context.withDot may
+	// therefore include them in one interval.
 	CompleteSince uint64
 	// Clock is the current time as a ballot counter. It is 0 until the cluster's feature level
 	// allows Version.Clock.
@@ -68,6 +70,9 @@ type Outcome struct {
 
 // Apply applies op to the record's winning sibling, as command.Env.Apply does to an item. An
 // operation that replaces the winner replaces all siblings.
+//
+// A touch or an expiration creates a new version of the same value: it has a new Dot and the old ValueDot.
+// Record.Versions is sorted by ValueDot. A version counts as replaced if Seen has its dot and Versions lacks it.
 func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	var buf [4]sibling
 	live := r.appendSiblings(buf[:0], env.Flush)
@@ -147,6 +152,10 @@ func Overwrites(op *unkai.Op) bool {
 }
 
 // stampVersion records a new value's write time and attempt. It adds a retry to seen.
+//
+// The write time orders siblings. The dot supplies it unless its counter is far from the clock, as after a
+// restart. A retry in seen cancels the earlier attempts at the same write, which another node may have applied
+// (retry.go).
 func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 	if v.Tombstone {
 		return
@@ -233,6 +242,7 @@ func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, o
 		if live[0].hasVersion(&v, env.Flush) {
 			v.Item.Won = it.Won
 			if v.Counter != nil && live[0].oldest == live[0].newest.ValueDot {
+				// If this node's entry covers the new dot, its next increment needs no new entry.
 				v.Counter = env.extendEntry(v.Counter, seen)
 			}
 		}

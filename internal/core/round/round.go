@@ -126,6 +126,8 @@ func (r *Round) Memory() Memory { return r.memory }
 // If so, a client that stops waiting for its change is in doubt.
 func (r *Round) MayTakeEffect() bool { return r.IsInDoubt() || r.isProposing() }
 
+// isProposing reports whether the action sends accept requests or awaits further responses. Offer and AcceptAlone
+// are conditional accepts. CompleteAccept sends the current accept to more replicas.
 func (r *Round) isProposing() bool {
 	switch r.action {
 	case Offer, Accept, CompleteAccept, AcceptAlone:
@@ -137,6 +139,9 @@ func (r *Round) isProposing() bool {
 }
 
 // StartTally returns the Tally for a phase that the current action starts.
+//
+// An avoided member is slow, and the Tally may be decided without its response. If it is also optional, the driver
+// may drop its request when the connection is busy.
 func (r *Round) StartTally() Tally {
 	t := Tally{route: r.view.Route, sent: r.request.To}
 	switch r.action {

@@ -48,6 +48,8 @@ const bucketStride = 619
 // StartableBuckets returns the queued buckets that can start copying now, if at most limit buckets
 // are copied concurrently. A bucket whose copy cannot finish without the dead nodes stays queued.
 // If such a bucket has already started, it does not count toward the limit.
+// The result also includes queued buckets that have permanently lost their quorum, so that startQueued cancels
+// their migrations.
 func (t *Topology) StartableBuckets(limit int, dead ...unkai.NodeID) (out []unkai.Bucket) {
 	if t.Job == nil || t.Job.Paused {
 		return nil
