@@ -135,6 +135,7 @@ func (s *Server) serveReads(req *peer.Request) {
 	in.pending = count + 1
 	in.budget = budget
 	timer := s.startTimer()
+	// Slow reads get their own goroutine, so that they do not delay the other requests of the connection.
 	isQuick := count <= ShortBatchOps && !s.Replica.engine.IsDeviceBound() // See long_reads.go
 	if isQuick || !s.Replica.backgroundReads.tryStart() {
 		s.runReads(in, count)
@@ -149,6 +150,8 @@ func (s *Server) serveReads(req *peer.Request) {
 }
 
 // runReads starts the reads of a valid msgReadMany, one at a time.
+// Its copy of the budget limits the values that it loads. OnCallDone charges in.budget, which limits the response,
+// but may do so only after an fsync.
 func (s *Server) runReads(in *inboundReads, count int) {
 	req, budget := in.request, in.budget
 	r := wire.NewReader(req.Body[1+4:]) // After the type and the budget
@@ -177,6 +180,7 @@ func (s *Server) runReads(in *inboundReads, count int) {
 			in.call = new(Call)
 			continue
 		}
+		// A fenced read has set c.Epoch to this replica's epoch of the bucket.
 		if c.Status == Fenced && epoch > c.Epoch {
 			sawNewerEpoch = true
 		}

@@ -126,6 +126,9 @@ func (v *queryQuorum) countBuilders(route *topology.Route) int {
 }
 
 // recordResponse counts a response for the buckets on whose replica set both nodes agree.
+// route.Epoch is the epoch of the set's last change, which the responder must know. A responder with a newer
+// topology excludes the buckets that have changed since the request's epoch. It also excludes those that
+// corruption kept it from scanning.
 func (v *queryQuorum) recordResponse(id unkai.NodeID, resp *queryResponse) {
 	for b := int(v.first); b <= int(v.last); b++ {
 		route := v.top.Route(unkai.Bucket(b))

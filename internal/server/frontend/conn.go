@@ -89,6 +89,7 @@ func (c *Conn) Serve(protocol Protocol) {
 func (c *Conn) run() {
 	isOpen := c.serveRequests()
 	if isOpen {
+		// The new goroutine has a small stack, which saves memory while the connection is idle.
 		go c.run()
 		return
 	}
@@ -194,6 +195,7 @@ func (c *Conn) onRead(n int) (written bool, err error) {
 
 // processInput handles the result of a read of n bytes: it executes all complete requests and sends
 // their replies. It returns false if the connection must close.
+// After a slow batch, gatherInput collects waiting input, so that the next batch is larger (pipeline.go).
 func (c *Conn) processInput(n int, err error) bool {
 	if c.mayBecomeIdle() {
 		hasExpired := c.idle.stop()
@@ -229,7 +231,10 @@ func (c *Conn) addInput(n int) {
 
 // runInput runs the buffered requests and sends their replies. It returns true if the connection must close.
 // A draining connection closes once its client has paused to wait for replies, or once the drain is overdue.
+// A connection also closes if its backlog has overflowed (isRejecting).
 func (c *Conn) runInput() (isLast bool) {
+	// A drain looks for a pause before the requests run. It confirms the pause afterwards, when it knows whether
+	// they were a pipeline.
 	before := c.checkForPause()
 	for !c.Quit && c.processBatch() {
 		c.hasPipelined = true

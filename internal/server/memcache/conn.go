@@ -119,6 +119,7 @@ func (c *conn) executeBatch() bool {
 			break
 		}
 	}
+	// The callback runs for each operation in order, so operation i belongs to pending[0].
 	return c.executeStages(func(i int) {
 		c.appendReply(&pending[0], i)
 		if !c.IsAborted() {

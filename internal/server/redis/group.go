@@ -170,6 +170,7 @@ func runOnKeys(c call, keys []*usedKey) resp.Value {
 }
 
 // groupSnapshot is a state to which a loadedGroup can return.
+// A shallow copy of each key is enough, because commands do not modify the bytes of a value.
 type groupSnapshot struct {
 	used []usedKey
 	groupTotals

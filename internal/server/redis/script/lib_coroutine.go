@@ -66,6 +66,7 @@ func (m *machine) newCoroutine(args arguments) *coroutine {
 }
 
 // resumeCoroutine returns the values that co yields or returns, or else its error.
+// The machine embeds the running thread, so replacing m.thread switches m.stack, the call frame and m.coroutine.
 func (m *machine) resumeCoroutine(co *coroutine, values []value) (results []value, ok bool) {
 	if co.status != statusSuspended {
 		return []value{"cannot resume " + co.status + " coroutine"}, false
