@@ -107,6 +107,7 @@ func (in *streamInput) openNext(it *Iterator) *Reader {
 				return in.frames.newPartReader(h)
 			}
 			if h.Part == manifestPart && in.first == &h {
+				// The first part should follow directly. scanToHeader would skip it if its header were corrupt.
 				in.frames.seed = uint32(h.ID)
 				continue
 			}
@@ -133,6 +134,7 @@ func (in *streamInput) skipBadHeader(it *Iterator, err error) *Reader {
 		return nil
 	}
 	if r := in.frames.newPartReader(Header{ID: in.first.ID}); r.skipToValidFrame() {
+		// The problem is reported, so the Iterator omits further read errors of this part.
 		it.fileCorrupt = true
 		return r
 	}

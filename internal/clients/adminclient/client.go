@@ -152,6 +152,8 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 	}
 	if c.Login != nil {
 		var err error
+		// A login that was first sent to an https:// address requires TLS at every node. A login from a data
+		// directory is valid only at its first address.
 		if secure, err = c.Login.checkDestination(address, secure); err != nil {
 			return nil, err
 		}

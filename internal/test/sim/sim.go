@@ -324,6 +324,8 @@ func (sim *Simulation) runPhases() {
 		sim.runDisaster()
 	}
 	sim.awaitSettled("after the faults")
+	// Before the checks, jobs fill the short replica sets, and reads and restarts reveal the undetected
+	// corruption.
 	sim.restoreReplication()
 	sim.exposeCorruption()
 	sim.awaitConvergence()

@@ -93,7 +93,7 @@ func (s *session) buildBatch(now int64) bool {
 			depth = min(depth, preloadDepthTLS)
 		}
 		for ; len(s.batch) < depth && s.preloadNext < s.preloadEnd; s.preloadNext++ {
-			s.addRequest(opSet, s.preloadNext, now, false)
+			s.addRequest(opSet, s.preloadNext, now, false /* measured */)
 		}
 	case sched.isOpenLoop():
 		for ; len(s.batch) < s.workload.Pipeline && s.nextArrival < sched.limit; s.nextArrival += int64(s.workload.Connections) {

@@ -17,6 +17,8 @@ import (
 // This file restores the settings of namespaces. A namespace is a key prefix with its own settings, and a
 // cache is a namespace that evicts keys. Throughout, want holds the settings in the backup, and have those of
 // the target cluster.
+//
+// An error in t.skipped does not stop the restore, but Finish returns it. A note (t.notef) is not a failure.
 
 // A namespace gets --max-ttl and --max-bytes only after its keys. The first would shorten their lives.
 // The second could reject some, because each node enforces its share, and keys hash to other nodes in
