@@ -15,7 +15,8 @@ import (
 
 // inbound holds some of the handlers for requests from other nodes and gateways. The gated handlers are
 // registered before the store is open, and reject requests until admitPeers opens them. Of those, only handovers
-// opens earlier, in openComponents. watchServer has no such gate.
+// opens earlier, in openComponents, because a peer treats its rejection as consent to run rounds. watchServer has no
+// such gate.
 type inbound struct {
 	replicas   gatedHandler
 	reads      gatedHandler // Reads that gateways send directly to this replica

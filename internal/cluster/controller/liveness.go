@@ -33,8 +33,8 @@ func (ctl *Controller) trackLiveness(top *topology.Topology) {
 	now := time.Now()
 	if now.Sub(ctl.lastPoll) > maxPollGap {
 		clear(ctl.unreachableSince)
-		clear(ctl.joinedAt)
-		ctl.drained = nil
+		clear(ctl.joinedAt) // When each unattached node became reachable
+		ctl.drained = nil   // Makes trackDrained restart the drain timeout
 	}
 	ctl.lastPoll = now
 	ctl.resetAfterOperatorCancel(top)
@@ -92,6 +92,7 @@ func (ctl *Controller) unreachableFor(top *topology.Topology, d time.Duration) (
 
 // replaceManagers elects new managers in place of those unreachable for managerTimeout. It waits
 // until a majority of the new managers is in service, because only they could undo the election.
+// ElectManagers takes the nodes to avoid, and returns a new topology without committing it.
 func (ctl *Controller) replaceManagers(ctx context.Context, top *topology.Topology) {
 	unreachable := ctl.unreachableFor(top, managerTimeout)
 	if len(unreachable) == 0 {

@@ -35,7 +35,7 @@ func (a *admitter) onJoin(from unkai.NodeID, req joinMessage) (*joinMessage, err
 	resp := &joinMessage{Node: req.Node, Topology: top}
 	switch {
 	case errors.Is(err, topology.ErrRemoved):
-		resp.RejectReason = err.Error()
+		resp.RejectReason = err.Error() // Unlike an error, it stops the node's retries
 	case err != nil:
 		return nil, err
 	}
@@ -47,7 +47,7 @@ var errNoChange = errors.New("nothing to change")
 
 // admitNode adds the requesting node to the topology, or starts a new incarnation of it.
 // With req.NeedsCoverage, it refuses a new incarnation while too few other replicas of the node's buckets
-// serve.
+// serve. A node sets that flag if it has lost its disk, and has no topology with which to check this itself.
 func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 	node := req.Node
 	if node.ID == 0 || node.Weight < 1 || node.Weight > maxWeight {
@@ -70,6 +70,7 @@ func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 		}
 		// If the request names no incarnation, pin the current one. Another manager may admit the
 		// node in the meantime, and the node may then be serving.
+		// startIncarnation fails if the given incarnation has ended, so a late request cannot end the next one.
 		return a.startIncarnation(ctx, node.ID, cmp.Or(req.LostIncarnation, n.Incarnation), req.BootID)
 	}
 	defer a.joins.add(node)()

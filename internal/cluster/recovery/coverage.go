@@ -59,6 +59,8 @@ func (c *Coverage) Check(ctx context.Context, top *topology.Topology) error {
 	cfg, isServing := &c.Participant.cfg, c.ServingFunc(top)
 	for start := time.Now(); ctx.Err() == nil; {
 		var unverified []bucketCopy
+		// UncoveredBuckets stops at N-W+1 accepted copies of a bucket, which overlap every write quorum. The
+		// callback accepts unverified copies provisionally. If one fails, the next iteration tries another replica.
 		uncovered := top.UncoveredBuckets(cfg.Self, func(id unkai.NodeID, b unkai.Bucket) bool {
 			key := bucketCopy{id, cfg.Network.BootID(id), b}
 			if !isServing(id) || start.Sub(c.failedAt[key]) < reverifyDelay {
@@ -104,6 +106,7 @@ func (c *Coverage) verifyCopies(ctx context.Context, copies []bucketCopy) {
 
 // HandOff sends the records of always-writable keys to another replica. Such a write may have been
 // acknowledged with the damaged store as its only copy.
+// The records of those keys are the ones with CausalMeta.
 func (c *Coverage) HandOff(ctx context.Context, top *topology.Topology, entries iter.Seq[store.Entry]) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(peer.MaxConcurrent)
@@ -133,7 +136,7 @@ func (c *Coverage) sendRecord(top *topology.Topology, e *store.Entry) error {
 		done := make(callDone)
 		call := replica.Call{Epoch: route.Epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: done}
 		call.Causal = &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff}
-		if !c.Remotes.Get(id).Merge(&call) {
+		if !c.Remotes.Get(id).Merge(&call) { // The call completes asynchronously
 			<-done
 		}
 		if call.Status == replica.OK {

@@ -29,7 +29,8 @@ const (
 	memberOverhead = 1 + 1 + 8 + 4 + 8 + 4
 )
 
-// The bits of a member.
+// The bits of a member. They hold the state of memcached's meta protocol: the value was invalidated (stale), and a
+// client has won the right to recache it.
 const (
 	bitStale = 1 << iota
 	bitWon

@@ -65,6 +65,8 @@ func (t *Topology) Apply(c Change, dead ...unkai.NodeID) (Topology, error) {
 	}
 	from, givenUp := t, 0
 	if c.GiveUpLost {
+		// Remove the lost seats from the replica sets that lack a quorum, so that those buckets can migrate.
+		// lost counts the buckets that may lose acknowledged writes.
 		remaining, lost, err := t.giveUpLostReplicas(c, dead)
 		if err != nil {
 			return Topology{}, err
