@@ -130,9 +130,11 @@ func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 // round prepares first, unless it already holds the key's promise (round.Round.OnTurn).
 func (c *Coordinator) mayHaveRival(d *driver) bool {
 	isFallback := !d.place.isPrimary && !c.isCoordinator(d.key, &d.placement)
+	// A contested turn lacks the permit of a reachable node.
 	if isFallback || d.turn.IsContested() || c.isSlow(c.cfg.Self) {
 		return true
 	}
+	// The remaining candidate is the node that last proposed or prepared the local replica's record.
 	rec := &d.call.Found.Record
 	last := max(rec.Ballot, rec.Promise)
 	if last == 0 || last.Seat() == d.state.Ballot().Seat() {

@@ -127,7 +127,9 @@ func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store
 	// Keep the hint's causal context. If this node stands in for the replicas again, its next set then replaces
 	// these writes instead of becoming their sibling.
 	c.handedOff.remember(e)
-	c.OnRecordsDropped(b) // Before the delete, so that no new write claims to have seen the hint
+	// A new write may claim to have seen this node's earlier writes, because the local records include them.
+	// OnRecordsDropped ends that claim for the bucket's writes so far, so it must precede the delete.
+	c.OnRecordsDropped(b)
 	err := hints.DeleteHint(b, e)
 	if errors.Is(err, store.ErrConflict) { // The hint has changed, and the next handoff delivers it
 		return nil

@@ -65,6 +65,7 @@ func (r *Local) hintLimit(b unkai.Bucket) RecordSize {
 // A record that release 0.6.0 or earlier has let grow beyond the limit may still shrink or stay as it is.
 func (r *Local) admitSiblings(c *Call, stored, next *causal.Record) error {
 	limit := maxRecordSize
+	// A hint arrives in a plain merge from hinted handoff, or in a local update whose Mutate function merges it.
 	isHandoff := c.Causal.Mutate == nil && c.Causal.Reason == MergeHandoff
 	mergesHint := isHandoff || c.Causal.MergesHints
 	// A former replica must be able to pass a whole record to its hint store, and from there to a replica

@@ -109,7 +109,7 @@ type sweepPass struct {
 	sched         *bucketSchedule
 	top           *topology.View
 	now           int64
-	shouldExpire  bool
+	shouldExpire  bool // This node is responsible for expiring the bucket's items
 	batchSize     int
 	nextDue       int64       // When the next pass is due, or store.NeverDue
 	incomplete    bool        // A record that the index may not list could not be removed
@@ -280,6 +280,7 @@ func (w *sweepPass) purgeTombstones(ctx context.Context) error {
 	epoch := w.Schedule.topology().Route(w.bucket).Epoch
 	var purgeable []Tombstone
 	for i, blocker := range w.CheckPurge(ctx, w.bucket, w.tombstones) {
+		// A tombstone written after a loss of data keeps the merge of a backup from restoring the deleted key.
 		if w.top.DataLoss.Precedes(w.bucket, w.tombstones[i].Epoch) {
 			blocker = PurgeBlocker{Reason: BlockedByDataLoss}
 		}
@@ -293,6 +294,8 @@ func (w *sweepPass) purgeTombstones(ctx context.Context) error {
 		}
 		addBlocked(w.blockers, blocker, 1, int64(w.tombstones[i].size))
 		w.numBlocked++
+		// A stale replica may hold an older record of this one key. The other reasons, such as a migration or an
+		// unreachable replica, concern the bucket.
 		if blocker.Reason != BlockedByStaleReplica {
 			w.bucketBlocker = blocker
 		}
@@ -312,9 +315,11 @@ func (w *sweepPass) purgeTombstones(ctx context.Context) error {
 	return w.purgeLocally(purgeable)
 }
 
+// purgeLocally removes the records that have not changed since they were read. The purge of a strong record raises
+// the bucket's minimum ballot to the record's promise, so the replica still rejects older ballots.
 func (w *sweepPass) purgeLocally(tombstones []Tombstone) error {
 	purged, started, err := w.Replica.PurgeRecords(w.bucket, tombstones)
-	if !started {
+	if !started { // A snapshot or a bulk install prevents purges
 		w.incomplete = true
 	}
 	if purged > 0 {

@@ -45,7 +45,8 @@ func (p *pager) canSearch() bool {
 }
 
 // searchNodes is like listRanges for as many buckets as the nodes search in one request. After an error
-// the page is unchanged.
+// the page is unchanged, and the caller falls back to listRanges, which retries. next is the hash at which to
+// continue, or 0 at the end of the listing.
 func (p *pager) searchNodes(ctx context.Context, cursor uint64) (next uint64, err error) {
 	search := queryPager{pager: *p}
 	ctx = WithoutRetries(ctx)
@@ -57,7 +58,7 @@ func (p *pager) searchNodes(ctx context.Context, cursor uint64) (next uint64, er
 		return 0, err
 	}
 	*p = search.pager
-	if next == 0 && found.covered < p.query.Last {
+	if next == 0 && found.covered < p.query.Last { // All candidates were read, but the search stopped early
 		next = found.covered + 1
 	}
 	return next, nil
@@ -84,7 +85,7 @@ func (l *Lister) searchBuckets(q *queryRequest) (queryResponse, error) {
 	space, databases := top.Space(), q.findDatabases()
 	resp := queryResponse{epoch: top.Epoch, covered: q.last}
 	search := keySearch{keyLookup: keyLookup{queryRequest: q, queryResponse: &resp}, start: time.Now()}
-	l.Replica.WaitForInFlight()
+	l.Replica.WaitForInFlight() // The scan must see the writes admitted under an earlier topology
 	for i := int(space.Bucket(q.first)); i <= int(space.Bucket(q.last)) && !search.ended; i++ {
 		b := unkai.Bucket(i)
 		if !slices.Contains(top.Route(b).Members, l.Self) {

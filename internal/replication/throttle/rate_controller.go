@@ -118,6 +118,10 @@ func (c *rateController) adjustRate(s *sample) {
 }
 
 // trackLatency feeds a sample to the trackers and returns the highest of their results.
+//
+// A tracker's ratio comes from a decaying histogram, so it stays high after a stall. Its currentRatio is the lower of
+// that and the ratio of the latest batches. Its result is currentRatio, or 0 without a new measurement. A stall that
+// has ended therefore delays an increase of the rate, but causes no further decrease.
 func (c *rateController) trackLatency(s *sample) (currentRatio float64) {
 	clientsAreWaiting := c.hasClients && s.hasInFlight
 	c.hasClients = s.batchCount() >= minLoadBatches || clientsAreWaiting
