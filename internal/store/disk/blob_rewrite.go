@@ -32,6 +32,7 @@ const (
 //
 // A blob file holds large values outside the SSTables. An evacuation writes a file's live values again as
 // ordinary writes, so that Pebble can delete the file (blob_evacuate.go).
+// blob_policy.go applies the pause, and reclaim.go starts the evacuation.
 type blobRewriter struct {
 	db          *database
 	pausedUntil atomic.Pointer[time.Time] // No rewrite starts before this time; nil before the first pause

@@ -171,7 +171,8 @@ func (in *inspection) checkFiles(buckets int) error {
 	return nil
 }
 
-// checkUnsyncedMarker sets lostPower. See unsyncedFile.
+// checkUnsyncedMarker sets lostPower. unsyncedFile exists while the WAL is written without syncs, and holds the
+// writer's boot ID. After a reboot, such a WAL may have holes or lack the last generation without being damaged.
 func (in *inspection) checkUnsyncedMarker() error {
 	boot, err := in.dir.readFile(unsyncedFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -323,6 +324,10 @@ func (in *inspection) readWAL(number uint64, isNewest bool) (pebblefmt.Log, erro
 }
 
 // checkPosition compares the store with the evidence outside its directory.
+//
+// The synced file holds the store's ID and two positions. The store must have reached the acknowledged one within the
+// same boot, and the durable one otherwise. minGeneration is the last generation that the node has stored. A store
+// that release 0.3.0 or earlier created has neither an ID nor commit numbers until a later release writes to it.
 func (in *inspection) checkPosition(minGeneration uint64) error {
 	have, want := in.meta.position, in.synced.requiredPosition(in.bootID)
 	// After a rollback, release 0.3.0 or earlier may have replaced the store without updating the file.

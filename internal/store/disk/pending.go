@@ -14,7 +14,9 @@ import (
 //
 // A group is the set of writes that share one fsync. Each shard has two buffers: writers append to one
 // while the committer writes the other to Pebble (commit.go). Reads search both, so a write is visible as
-// soon as it is applied. split.go explains a record's body, and due.go its due time.
+// soon as it is applied. A record with a large value may be split into a header and a body, which Pebble stores
+// under separate keys (split.go). A write that keeps the value then replaces just the header. A record's due time
+// is when the sweeper must expire or purge it (due.go).
 type writeBuffer struct {
 	data    []byte // Concatenated keys and records
 	entries []pendingEntry

@@ -16,6 +16,10 @@ import (
 //
 // Terms are a record's entries in the secondary indexes. Its due entry tells the sweeper when to expire or
 // purge it. No client waits for a lazy write, so the committer may delay it to share an fsync.
+//
+// A key without a record counts as promised to its bucket's minimum ballot. The purge of a strong record raises that
+// ballot, so it preserves the record's Paxos promise and need not compare it. A record with causal metadata belongs
+// to an always-writable key. Its Promise holds its digest, which a purge must match.
 
 // Writes fail with ErrBusy at pendingLimit, which is at most maxPendingBytes. That size fits 10,000
 // connections with 16 small writes, or a few kilobytes, each.

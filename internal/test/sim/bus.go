@@ -53,7 +53,7 @@ type event struct {
 }
 
 // gcInterval is the number of events between garbage collections. Each event leaves a few kilobytes
-// of garbage.
+// of garbage. The simulation turns automatic collection off, because it could change the order of goroutines.
 const gcInterval = 1 << 13
 
 func newBus(seed uint64) *bus {

@@ -79,6 +79,7 @@ func (sim *Simulation) runLargeCluster() {
 
 // restartMemoryNodes crashes and restarts several in-memory nodes at once, one of them twice. Only
 // these nodes may get new incarnations: one per restart, plus one per lost response.
+// A node starts at incarnation 1, and requests the next one when it restarts without its data.
 func (sim *Simulation) restartMemoryNodes(ids []unkai.NodeID) {
 	isDown := func(h *host) bool { return h.number%sim.cfg.Zones == 0 && h.number < sim.cfg.Nodes/2 }
 	forEachDown := func(what string, f func(*host)) {
