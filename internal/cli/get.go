@@ -94,6 +94,7 @@ Exit codes:
 	return cmd
 }
 
+// printValue prints one value. app.printf escapes control characters, so raw output bypasses it.
 func printValue(app *app, flags uint32, value []byte) error {
 	out, isFile := app.out.(*os.File)
 	onTerminal := isFile && isTerminal(out)

@@ -56,6 +56,8 @@ type stallClock struct {
 	bytesAtReset int64         // The bytes read at that time
 }
 
+// start restarts the clock at 0. A connection calls it before a write that can block, and when its client makes
+// progress during that write.
 func (k *stallClock) start(now time.Duration) { k.resume(now, 0) }
 
 // resume starts the clock at a reading of waited.
@@ -87,7 +89,7 @@ func (o *occupant) beginInputWait(s *Server, bytesRead int64) {
 	if holdsMemory {
 		k.resume(s.Uptime(), k.waited)
 	} else {
-		o.admission.Memory.Rest()
+		o.admission.Memory.Rest() // Records that the client has no request left
 	}
 }
 
@@ -143,7 +145,8 @@ func (s *Server) reclaimSlot() bool {
 		case c.isSilent(s.Uptime()):
 			s.evict(&c.occupant, evictedStalled)
 			return true
-		case !c.isEvicted && c.hasPeerClosed(c.admission.IsQueued.Load()): // A half-closed client may still read
+		case !c.isEvicted && c.hasPeerClosed(c.admission.IsQueued.Load() /* includesHalfClosed */):
+			// A half-closed client may still read. It counts as closed only while its batch waits for admission.
 			s.evict(&c.occupant, evictedClosed)
 			return true
 		}
@@ -171,7 +174,7 @@ func (s *Server) evict(o *occupant, cause evictionCause) {
 
 // giveUpSlot closes an evicted connection and frees its slot at once. s.mu must be held.
 func (c *Conn) giveUpSlot() {
-	c.s.evicted++
+	c.s.evicted++ // It is still in s.conns, but no longer counts toward MaxConns
 	c.s.unauthenticated.remove(c)
 	if tcp, ok := c.plainConn().(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // The kernel would otherwise keep the unsent replies

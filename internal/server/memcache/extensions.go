@@ -32,7 +32,7 @@ func (c *conn) parseExtensions(rest []byte) func() {
 		}
 		c.extended = true
 		c.DrainNotice = "CLOSING\r\n"
-		c.ResendsUnanswered = true
+		c.ResendsUnanswered = true // A drain may close mid-pipeline: the client repeats no answered request
 		c.appendLine(fmt.Sprintf("OK @%d %d %d %d", c.s.cfg.Now(), clusterID, extensionsRevision, c.clusterFingerprint()))
 	}
 }
@@ -75,6 +75,7 @@ func (c *conn) appendTTLFlag(expiry int64) {
 // extendMetaGet applies the extensions to the operation of an mg command.
 func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
 	// A plain read must not take the right to recache a stale item from a client that would use it.
+	// A get needs op.Meta to win that right.
 	op.Meta = f.vivify || f.recache != 0
 	op.Siblings = f.siblings && f.value
 	op.Kept = op.Siblings && c.s.SupportsTerms()
@@ -83,7 +84,7 @@ func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
 	if f.base64 { // The flag b only describes the key
 		numFlags--
 	}
-	if f.hasExpiry && numFlags == 1 {
+	if f.hasExpiry && numFlags == 1 { // The new TTL is the only flag
 		op.Kind = unkai.Touch // It returns nothing, so it needs no read permission
 		op.Retouch = false
 	}

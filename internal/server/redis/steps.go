@@ -23,6 +23,9 @@ import (
 //
 // A procedure is a sequence of commands that takes effect on one record atomically. A record holds one key, or a
 // group of keys with the same hash tag.
+//
+// The pending steps form a stage, and run concurrently. They use one record or are all of one kind, so that requests
+// do not overtake an application's lock commands. If joinStage rejects a step, startStage runs the pending ones first.
 type step struct {
 	cmd       *rediscmd.Command // The step has an operation in the batch
 	args      [][]byte
@@ -104,6 +107,7 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 
 // canTouch reports whether an expiration time may change without a procedure. A touch would make the
 // key's running queue retry, and the commit of a node before 0.4.0 would not notice it.
+// A queue runs a key's procedures in this process, as a read and a conditional write (queue.go).
 func (c *conn) canTouch(key []byte) bool {
 	if c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isBusy(c.s.recordID(key)) {
 		return true
@@ -121,6 +125,7 @@ func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 		c.steps = append(c.steps, step{cmd: cmd, args: args})
 		return
 	}
+	// Take the operation out of the batch, which startStage would run.
 	planned := *op
 	c.Batch.Ops = c.Batch.Ops[:len(c.Batch.Ops)-1]
 	switch plan {

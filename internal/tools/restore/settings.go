@@ -32,7 +32,7 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 	want := selectSettings(from.Settings, string(from.Prefix), t.Prefix)
 	t.placeholders = map[string]int64{}
 	t.temporaryUser = nameTemporaryUser(from)
-	if want.ManifestLost {
+	if want.ManifestLost { // Only AuthRequired is known
 		return t.checkAuth(ctx, want, false /* confirmed */)
 	}
 	cluster, err := t.connect(ctx)
@@ -61,6 +61,7 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 	t.restoreIndexes(ctx, want, have)
 	if cluster == from.Cluster {
 		t.reportRemovedSettings(want, have)
+		// The cluster's current setting applies, because an operator may have changed it since the backup.
 		return t.checkAuth(ctx, have, true /* confirmed */)
 	}
 	t.restoreJobSettings(ctx, want, have)
@@ -151,6 +152,7 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 	}
 	for _, ns := range missing {
 		req := api.NamespaceRequest{Action: "set", Prefix: ns.Prefix, R: ns.R, W: ns.W}
+		// ClusterQuorum means that the namespace followed its cluster's R and W. A request with 0 preserves that.
 		if ns.ClusterQuorum && !ns.Siblings && inheritsClusterQuorum(ns.Prefix, want, have) {
 			req.R, req.W, req.Evict = 0, 0, new(false) // A request must name one setting.
 		}
