@@ -91,12 +91,14 @@ func (ctl *Controller) planReplacement(ctx context.Context, top *topology.Topolo
 }
 
 // confirmSingleFailure returns an error unless exactly one node has failed and no node reaches it.
+// loads is indexed like top.Nodes. A Recognised node has joined, but holds no buckets.
 func (ctl *Controller) confirmSingleFailure(top *topology.Topology, dead []unkai.NodeID, loads []topology.NodeLoad) error {
 	for i, l := range loads {
 		switch m := top.Nodes[i]; {
 		case l.Alive || slices.Contains(dead, m.ID):
 		case m.State == topology.Recognised && ctl.jobAbandonedFor(top, m.ID) != nil:
-			// This node was up when the other one was found dead, or it failed separately.
+			// This empty node was up when a job started, and its failure cancelled that job. It was therefore up
+			// when the other node was found dead, or it failed separately.
 		case slices.Contains(top.HandoffPending(), m.ID):
 			// This node's buckets have already moved to others.
 		case m.State == topology.Recognised:
@@ -202,6 +204,8 @@ func (ctl *Controller) spareNodes(top *topology.Topology, dead unkai.NodeID) (ou
 
 // checkReplacement returns an error if c is unsafe to start automatically, and otherwise c without
 // full receivers.
+// A negative tolerance means that some keys are unavailable. A shortfall means that c leaves buckets in fewer
+// failure domains than the write quorum.
 func checkReplacement(top *topology.Topology, c topology.Change, loads []topology.NodeLoad) (topology.Change, error) {
 	c, plan, err := planWithoutFullNodes(top, c, loads)
 	switch {

@@ -60,6 +60,7 @@ func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Mana
 		}
 		informed = f.awaitEpoch(ctx, &top.View, time.Second, 0 /* skip */)
 	}
+	// A delayed flush is not in effect yet. The manager that runs it will protect its late writes.
 	if at > f.cfg.Clock.Earliest() || !top.KeepsLateWrites(prefix) {
 		return nil
 	}

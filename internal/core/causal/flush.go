@@ -27,6 +27,7 @@ type LateWrites struct {
 	// After is a time between the request for the flush and its response, in Unix milliseconds.
 	After int64 `json:"after"`
 	// AnySeatFrom, if not 0, is the first epoch in which the writes of all other seats may be late too.
+	// A delayed flush sets it, because no client waits until the nodes have confirmed such a flush.
 	AnySeatFrom unkai.Epoch `json:"any_seat_from,omitempty"`
 	// Bounds keeps the values that earlier flushes have removed from counting as late after the time has
 	// stepped back. From feature level 8, it covers all of Seats.

@@ -30,7 +30,7 @@ func (s State) IsNewerThan(e unkai.Epoch, b unkai.Ballot) bool {
 // WithMinBallot treats the bucket's minimum ballot as promised for a key without a record. A
 // delayed message then cannot resurrect a purged key or repeat a CAS unique. A key with a record
 // does not need this: it was accepted above the minimum ballot at the time, and later purges were
-// of other keys.
+// of other keys. The caller applies WithMinBallot if s has no accepted value.
 func (s State) WithMinBallot(minBallot unkai.Ballot) State {
 	s.Promised = max(s.Promised, minBallot)
 	return s

@@ -11,6 +11,10 @@ import (
 // result. A suspect is a peer that may be slow, and neighbors are the peers with which it is compared. A gauge
 // turns delays into a verdict. A notice is a node's finding about itself, which probes relay. A starved process
 // lacks CPU time. report.go defines the other terms.
+//
+// A gauge counts a delay as evidence if it far exceeds both the reference and the noise. The reference is the delay
+// of other nodes, and the noise is the delay that waiting for a CPU explains. A stalled node cannot acknowledge
+// writes in time. A boot ID identifies a process, and Peer.BootID is 0 for an unreachable node.
 
 const (
 	// minAccusers is the number of peers that must find a node slow before it agrees. One alone may
@@ -212,6 +216,7 @@ func (d *Detector) judgeSelf() Verdict {
 		return own
 	}
 	reported := Verdict{Cause: pickCause(d.cpu.isStarved()), Stalled: d.isCutOff || stallReports >= minAccusers}
+	// If both verdicts have a cause, mergeVerdicts keeps that of its first argument.
 	if d.cpu.isStarved() && d.diskDelay < 100*d.cpu.starvation { // A lack of CPU time also delays commits
 		return mergeVerdicts(reported, own)
 	}
@@ -306,7 +311,7 @@ func (d *Detector) ReportFor(now Millis, to unkai.NodeID) Report {
 		}
 	}
 	if d.disk.hasEvidence() {
-		r.Suspect = d.self
+		r.Suspect = d.self // Makes the receiver probe its own disk, as a reference for this one
 	}
 	return r
 }
