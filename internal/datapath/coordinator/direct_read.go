@@ -21,6 +21,10 @@ import (
 //
 // A task's follower is the batch's next task on the same key, which waits for the read (read_order.go). The turn is
 // a node's right to run rounds on a key (package handover).
+//
+// A quorumCall collects the replicas' responses. It is decided when a quorum agrees, or when further waiting cannot
+// help. If sendReads decides the call, its caller continues the read. Otherwise the deciding response notifies the
+// call's leader, which is the read's worker.
 
 // startDirectRead serves a read without a round, now or when the replicas respond. Such a direct read
 // succeeds if a write quorum holds the same version. Any node or gateway can run it.
@@ -44,7 +48,7 @@ func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 	call.Buf = w.batch.Values
 	call.Done = w
 	call.Tag = t.index
-	if !w.readLocalWithinBudget(call, t.op.Quota) {
+	if !w.readLocalWithinBudget(call, t.op.Quota) { // The call is still pending
 		w.call = new(replica.Call) // The replica owns call until it responds
 		t.read = read
 		w.beginDirectRead(t)
@@ -95,6 +99,7 @@ func (c *Coordinator) applyRead(w *worker, t *task, read *round.Read, call *repl
 	} else {
 		effect, _ = env.ApplyInPlace(&item, t.op, t.result, nil)
 	}
+	// A read changes an item that has expired, and storing that change needs a round.
 	if read.OnEffect(effect.Changed) == round.StartRound {
 		*t.result = unkai.Result{}
 		// The round reads the key again. Save the access metadata from before this read.
@@ -246,6 +251,7 @@ func (c *Coordinator) readMore(q *quorumCall) bool {
 // redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's
 // coordinator, and reports whether it did. A round here would take the turn from the
 // coordinator. A stalled node ignores NoRedirect, because it may be unable to adopt the current topology.
+// Op.NoRedirect lets another replica run the round, because the coordinator has not run it.
 func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
 	if t.op.NoRedirect && !c.isStalled(c.cfg.Self) && c.selfIndex(c.cfg.Topology().Locate(t.op).Route) >= 0 {
 		return false

@@ -18,6 +18,9 @@ import (
 // An opState is the state of one operation (op_state.go). A dot identifies one change of a key. A watermark is a
 // counter below which all replicas have merged all writes (watermark.go). A store fences a request by rejecting
 // its topology epoch. A local key has a coordinator in each zone.
+//
+// A write normally claims to have seen this node's earlier writes of the key. A corrupt record has lost those
+// writes, so the update calls OnRecordsDropped, after which new writes omit that claim.
 
 // applyLocally applies the operation to the local record, and then starts replication or read
 // repair. It retries after a topology change, and after fetching the key because of a CAS mismatch
@@ -34,6 +37,8 @@ func (o *opState) applyLocally() {
 		req.args.Mutate = o.mutateFn
 		req.args.ReplaceCorrupt = o.countFetched() > 0
 		req.args.MergesHints = len(o.op.Beside) == 0 && o.hasFetchedHint()
+		// Update runs mutateRecord before it returns, unless it fails first. It returns true if the call has
+		// completed, for example because it has failed or has nothing to store.
 		if !o.localStore.Update(&req.Call) {
 			break // Applied; replicate it while the fsync is pending
 		}
@@ -131,6 +136,8 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 	}
 	next := o.outcome.Record
 	o.written = o.outcome.Changed
+	// The corrupt record may be the newest copy, and its file may still be restored. A read or repair therefore
+	// replaces it only after enough other replicas have responded.
 	if req.args.WasCorrupt && !o.written && !o.isCoveredByPeers() {
 		if bt.repairOnly {
 			o.err = errOnlyCorruptCopies
@@ -172,6 +179,7 @@ func (o *opState) applyOp(env *causal.Env, record *causal.Record) bool {
 		o.err = coordinator.ErrRequestExpired
 		return false
 	}
+	// An overwrite in the hint store must also replace the versions that this node has already handed off.
 	if o.localStore != c.cfg.Local && causal.Overwrites(o.op) {
 		env.HandedOff = c.handedOff.lookUp(o.op.Key)
 	}
@@ -181,7 +189,7 @@ func (o *opState) applyOp(env *causal.Env, record *causal.Record) bool {
 	if !o.outcome.Changed {
 		return true
 	}
-	o.err = c.cfg.ReserveBallot(env.Dot)
+	o.err = c.cfg.ReserveBallot(env.Dot) // Durably records that the dot may have been used
 	return o.err == nil
 }
 

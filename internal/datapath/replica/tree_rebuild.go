@@ -58,6 +58,7 @@ func (ts *Trees) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDept
 	job, err := ts.scanForTree(ctx, b, minDepth)
 	if err == nil && t.trackOmitted(job.omitted) {
 		// A change during the first scan may have subtracted a record that the scan left out.
+		// The tree now tracks those corrupt records, so such a change during the second scan aborts the rebuild.
 		if job, err = ts.scanForTree(ctx, b, minDepth); err == nil {
 			t.trackOmitted(job.omitted)
 		}
@@ -102,6 +103,8 @@ func (ts *Trees) scanForTree(ctx context.Context, b unkai.Bucket, minDepth int) 
 }
 
 // trackOmitted replaces t.omitted and reports whether any of the hashes is new.
+// t.omitted holds the key hashes of the corrupt records that the scan left out. A later change to one of those keys
+// invalidates the tree, because it could subtract a version that the tree never included.
 func (t *tree) trackOmitted(hashes hashSet) (hasNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -167,7 +170,8 @@ func (ts *Trees) takeSnapshot(ctx context.Context, b unkai.Bucket, job *rebuild)
 }
 
 // beginSnapshot blocks new purges, waits for running ones, and starts recording changes in
-// t.duringSnapshot.
+// t.duringSnapshot. A purge and a later write can reach the tree in reverse order, which would leave the wrong
+// version there.
 func (t *tree) beginSnapshot(ctx context.Context) error {
 	for {
 		t.mu.Lock()
