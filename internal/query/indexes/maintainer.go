@@ -137,6 +137,7 @@ func Open(cfg Config) *Maintainer {
 	}
 	m.installIndexer(m.states)
 	if m.dirty != nil && !m.dirty.restoreCheckpoint(cfg.SavedDirtySet) {
+		// The dirty records are unknown, so a later collection must read all records to find their stale entries.
 		m.gc.LostSets++
 		m.gcUnsaved = true
 	}
@@ -180,6 +181,7 @@ func (m *Maintainer) installIndexer(selected []indexState) {
 				dirty.markDirty(hash)
 			}
 		},
+		// Early builds of release 0.2.0 did not parse values with a byte-order mark as JSON.
 		MayBeUnindexed: hasByteOrderMark,
 	})
 }

@@ -12,7 +12,8 @@ import (
 // into a header and a body under two Pebble keys; see split.go. To avoid allocations, the functions build the
 // Pebble key in the result buffer and then overwrite it with the value.
 //
-// The memory tier holds the pending writes and the record cache (shard.go).
+// The memory tier holds the pending writes and the record cache (shard.go). d.bodies limits the memory for
+// concurrent loads of large bodies, so its reserve method may block.
 
 // lookup describes a read of one record from Pebble.
 type lookup struct {

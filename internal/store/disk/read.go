@@ -95,6 +95,8 @@ func (e *Engine) readRecord(r *recordRead) error {
 		}
 		// Read the drop count under the lock, so that it reflects every completed drop.
 		id := keyID{mixed, e.buckets.dropCounts[r.at.Bucket].Load(), r.at.Bucket}
+		// If isKnown is true, an empty raw means that the key is absent. findRecord sets r.result.Unsynced for a
+		// pending write, for which Pebble may have no copy yet.
 		raw, isKnown := e.mem.findRecord(s, id, r)
 		usesCache := !r.result.Unsynced
 		if !r.at.HeadOnly {
