@@ -31,6 +31,7 @@ var UnreplicatedValkey = &Kind{
 		return s.startNodes(func(node int) (string, []string) { return "", valkeyArgs(s.Addrs[node]) })
 	},
 	connect: func(ctx context.Context, s *Server, node int) (load.Client, error) {
+		// connectPort presents the node to connectRedis as a single server, so the client sends no WAIT.
 		return s.connectPort(ctx, s.Addrs[node], connectRedis)
 	},
 }
@@ -153,7 +154,7 @@ func connectRedis(_ context.Context, s *Server, _ int) (load.Client, error) {
 				err = load.ErrMiss
 			}
 		}
-		return nil, translateError(err, rueidis.Nil, load.ErrConflict)
+		return nil, translateError(err, rueidis.Nil /* miss */, load.ErrConflict /* conflict */)
 	}, nil
 }
 
@@ -190,7 +191,7 @@ func sendRedis(ctx context.Context, s *Server, c rueidis.Client, r load.Request,
 	case load.Lock:
 		response, err = writeRedis(ctx, s, c, b.Set().Key(key).Value(value).Nx().ExSeconds(ttl).Build())
 		if err != nil {
-			return response, translateError(err, load.ErrMiss, rueidis.Nil)
+			return response, translateError(err, load.ErrMiss /* miss */, rueidis.Nil /* conflict */)
 		}
 		return writeRedis(ctx, s, c, b.Eval().Script(releaseScript).Numkeys(1).Key(key).Arg(value).Build())
 	case load.Count:

@@ -149,7 +149,8 @@ func (c *conn) run() {
 	if hasFailedRequests || errors.Is(err, errServerClosing) {
 		c.node.isDown.Store(true)
 	}
-	// In both cases, the server has not run any request that has no reply.
+	// These errors come from the server: a CLOSING line at shutdown, or the rejection of an unauthenticated
+	// connection. In both cases, the server has not run any request that has no reply.
 	isRejected := errors.Is(err, errServerClosing) || errors.Is(err, ErrLoginRequired)
 	for _, req := range slices.Concat(c.sent, c.queued) {
 		req.mayHaveRun = req.mayHaveRun && !isRejected
@@ -313,6 +314,7 @@ func (c *conn) failQueued(err error) {
 
 // closeIfIdle closes the connection if it has no request. A connection that is still being opened
 // stays, so that a slow login can finish.
+// The close keeps later writes off a connection that may be dead, where they would end in doubt.
 func (c *conn) closeIfIdle() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

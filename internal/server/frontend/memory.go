@@ -69,6 +69,7 @@ func (c *Conn) ensureReadSpace() {
 	if c.Need > 0 && (c.Need < size || c.s.cfg.Memory.IsScarce()) {
 		size = max(c.Need, c.in.size()+SmallBuffer)
 	}
+	// A rejecting connection runs no further request, so it needs no larger buffer.
 	if !c.freeReplyBuffers() || c.ahead.isRejecting() {
 		return
 	}

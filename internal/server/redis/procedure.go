@@ -64,6 +64,9 @@ type watchedKey struct {
 // At most one run takes effect. A record holds one key, or a group of keys with the same hash tag. A
 // procedure either travels to the record's coordinator in a program (programs.go), or waits in a local
 // queue. Each cycle of a queue is one read and one conditional write (cycle.go).
+//
+// A script that uses several records is first reduced to its commands (runScriptAsTransaction). A script part is a
+// procedure with some of those commands, all on one record.
 type procedure struct {
 	key          []byte // The record ID; see record_id.go
 	calls        []call

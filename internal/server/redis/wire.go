@@ -29,6 +29,8 @@ const (
 	maxReplyDepth = 256
 )
 
+// hasScripts reads the first byte of a program. The coordinator needs it before decoding, because scripts may run
+// long, and a node without a Redis port rejects them.
 func hasScripts(program []byte) bool { return len(program) > 0 && program[0] != 0 }
 
 func appendBool(dst []byte, b bool) []byte {

@@ -20,6 +20,9 @@ import (
 // In this file, want holds the settings in the backup, and have those of the target cluster. An open
 // cluster is one that does not require authentication. The limits of namespaces stay pending until the keys
 // are restored (limits.go).
+//
+// t.Client has the command's login, if any. t.admin is the client that changes the settings. It starts without that
+// login if the cluster is open and the login's user does not exist yet.
 
 func findUser(s *backup.Settings, name string) *backup.User {
 	if i := slices.IndexFunc(s.Users, func(u backup.User) bool { return u.Name == name }); i >= 0 {
