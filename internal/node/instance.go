@@ -93,6 +93,10 @@ func newInstance(cfg Config, carried *carryover) *instance {
 }
 
 // open opens the components in dependency order and starts serving.
+//
+// The node enters the cluster before it opens the store, because it must rejoin if the store proves lost or
+// outdated. Peer and HTTP requests can therefore arrive while keys.components is nil. A recovery or --restored
+// replaces the startup from EnterCluster on, and ends with an error that usually requests a restart.
 func (n *instance) open(ctx context.Context) (err error) {
 	if n.servers.certs, err = certs.Open(n.cfg.TLS, n.cfg.Log); err != nil {
 		return err
@@ -112,6 +116,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if err := n.openNetwork(); err != nil {
 		return err
 	}
+	// With --restored, check the store for damage before other nodes can query it.
 	if err := n.data.inspectSnapshot(); err != nil {
 		return err
 	}
@@ -127,6 +132,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 		return err
 	}
 	if n.port != nil {
+		// The transport would otherwise close the connections from before the join during the first requests.
 		n.port.ReopenEarlyConns()
 	}
 	start := time.Now()
@@ -140,7 +146,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if err := n.openComponents(ctx); err != nil {
 		return err
 	}
-	n.process.setPhase("")
+	n.process.setPhase("") // The startup is complete
 	if n.servers.listen != nil {
 		if err := n.listeners.updateListener(); err != nil {
 			return err

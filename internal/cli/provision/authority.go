@@ -36,6 +36,8 @@ type authority struct {
 }
 
 // openAuthority creates or loads the CA, and decides when this run's certificates expire.
+// loadState has set CreatedCA if the directory is missing or empty. r.create and r.update only queue files, so a
+// failed step leaves the directory unchanged.
 func (r *run) openAuthority() (err error) {
 	if r.result.CreatedCA {
 		r.ca, err = r.createAuthority()

@@ -39,6 +39,9 @@ const (
 // of the switch, and starts queued buckets in their place. A switch needs N-W+1 current replicas, and
 // responses from a quorum of the joining set and from every new replica.
 // A release needs the uninformed members to be too few for a quorum.
+//
+// N-W+1 replicas together hold every acknowledged write. A node that responds is at top's epoch, so it knows of
+// the earlier switches.
 func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topology) {
 	copiedBy := map[unkai.Bucket][]unkai.Seat{}
 	sizes := bucketSizes{}

@@ -123,7 +123,9 @@ func (v *bootstrapVoter) handleVote(req *bootstrapRequest) (*bootstrapResponse, 
 	next := *v.state
 	switch {
 	case req.Ballot == (paxos.Ballot{}):
-		resp.OK = !v.hasVoted() // persist the first probe, because the first topology may now include this node; see openManager
+		// Persist the first probe, because the first topology may now include this node. Without the file, the
+		// node would assume after a restart that it has lost its data (openManager). The proposer ignores this OK.
+		resp.OK = !v.hasVoted()
 	case req.Topology == nil:
 		next, resp.OK = v.state.Prepare(req.Ballot)
 	default:

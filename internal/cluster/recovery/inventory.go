@@ -25,7 +25,7 @@ import (
 type storeScan struct {
 	buckets map[unkai.Bucket]disaster.Summary
 	corrupt []unkai.Bucket // These have no entry in buckets
-	counter uint64         // The highest ballot counter
+	counter uint64         // The highest ballot counter; all survivors continue above it
 }
 
 // takeInventory reads the store and persists its inventory. It removes unreadable records, which
@@ -49,6 +49,7 @@ func (p *Participant) takeInventory(ctx context.Context, st Store, engine store.
 
 // removeCorruption replaces corrupt records with empty ones. It rebuilds the store if even some keys
 // are unreadable.
+// A rebuild copies the store, so removeCorruption first waits for enough free space.
 func (p *Participant) removeCorruption(ctx context.Context, st Store, engine store.Engine, buckets []unkai.Bucket) (store.Engine, storeScan, error) {
 	if hasUnreadableBlock(ctx, engine, buckets) { // A cancellation during this wait leaves the store unchanged.
 		if err := p.AwaitSpace(ctx); err != nil {
@@ -104,6 +105,7 @@ func (p *Participant) clearAndRescan(ctx context.Context, engine store.Engine, b
 }
 
 // clearCorruptRecords replaces each corrupt record of b whose key is readable with an empty record.
+// That record holds only a promise, which is at least 1 because the zero Record stands for no record.
 func clearCorruptRecords(engine store.Engine, b unkai.Bucket) error {
 	w := newWriter(engine)
 	for e, err := range engine.Scan(b) {

@@ -82,6 +82,9 @@ type Plan struct {
 
 // Plan predicts the effect of c. It calls Apply, as StartJob does, so the prediction matches the
 // job.
+//
+// Apply defers a bucket if a target has yet to delete its old copy, which may hold values that were never chosen.
+// Plan then fails with ErrDeletePending, unless c gives up lost replicas.
 func (t *Topology) Plan(c Change, loads []NodeLoad) (Plan, error) {
 	next, err := t.Apply(c, UnreachableNodes(loads)...)
 	if err != nil {
@@ -146,6 +149,7 @@ func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
 }
 
 // countBlockedBuckets sets WaitingBuckets and BlockedBuckets. t is the topology before the change.
+// countSpareReplicas is negative for a set that lacks its read or write quorum.
 func (p *Plan) countBlockedBuckets(t *Topology, isDead func(unkai.Seat) bool) {
 	for b := range t.ReplicaSets {
 		s := &p.next.ReplicaSets[b]

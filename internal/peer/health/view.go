@@ -75,6 +75,7 @@ func (m *Monitor) IsStalled(id unkai.NodeID) bool {
 
 // CanSkip reports whether a node is slow and no bucket needs it. Work that spans many buckets then
 // treats the node as down.
+// A migration cannot finish while its receiver counts as down, so a receiver is skipped only if it is stalled.
 func (m *Monitor) CanSkip(id unkai.NodeID) bool {
 	v := m.view.Load()
 	return v.hasQuorums && slices.Contains(v.avoided, id) && (!slices.Contains(v.receivers, id) || m.IsStalled(id))
