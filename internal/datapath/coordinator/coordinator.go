@@ -240,12 +240,14 @@ func (c *Coordinator) runBatch(b *unkai.Batch, promised []unkai.Ballot) {
 		}
 		started++
 		w.pendingTasks++
+		// A driver's queue does not order direct reads. If an earlier one of this batch is in flight for the
+		// same key, t starts after it instead (read_order.go).
 		if !w.followPendingRead(t) {
 			c.startTask(w, t)
 		}
 		w.nowIsStale = true
 	}
-	w.flushReads()
+	w.flushReads() // Sends the reads that are queued for other nodes
 	if w.pendingTasks > 0 && !w.waitForTasks(started) {
 		return // Rounds may still refer to w, so it must not be reused
 	}
@@ -286,6 +288,7 @@ func (c *Coordinator) startTask(w *worker, t *task) {
 }
 
 // queueTask runs an operation in its key's next round.
+// joinRound returns the driver if t starts a round. This worker must then run that round.
 func (c *Coordinator) queueTask(w *worker, t *task) {
 	t.state = taskQueued
 	if d := c.joinRound(c.stripeFor(t.hash), t); d != nil {

@@ -17,6 +17,9 @@ import (
 
 // tryLocalRead serves a plain read from the local record. It returns false if the item has expired,
 // which requires an update.
+//
+// Read returns false if it must wait for the record's fsync. handleResponse then sets the result, and leaves an
+// expired item to the sweeper.
 func (o *opState) tryLocalRead() bool {
 	bt := o.batch
 	req := bt.newRequest(o, 0)
@@ -37,6 +40,7 @@ func (o *opState) tryLocalRead() bool {
 }
 
 // setReadResult sets the result of a plain read. It returns false if the read must change the item.
+// A record without causal metadata is absent or left over from when the key was strong, so it reads as a miss.
 func (o *opState) setReadResult(req *request) bool {
 	rec, item := &req.Found.Record, unkai.Item{}
 	flushed := sweep.IsFlushed(o.batch.top, o.op.Key, rec)
@@ -67,7 +71,7 @@ func (o *opState) readWinner(rec *store.Record) (unkai.Item, error) {
 		return unkai.Item{}, err
 	}
 	o.outcome.Record = record
-	o.localStore.RecordSiblings(&o.localReq.Call, &record, rec)
+	o.localStore.RecordSiblings(&o.localReq.Call, &record, rec) // Reports a key that nears its sibling limits
 	siblings := record.Siblings(nil, o.batch.top.FlushOf(o.op.Key))
 	if len(siblings) == 0 {
 		return unkai.Item{}, nil
@@ -98,7 +102,7 @@ func (o *opState) publishResult() {
 		o.result.Siblings = siblings[1:] // The first is the item itself
 		for i := range o.result.Siblings {
 			it := &o.result.Siblings[i]
-			if !o.op.Kept {
+			if !o.op.Kept { // Kept requests the index terms that precede the value
 				_, it.Value = terms.SplitRawValue(it.Value)
 			}
 			it.Value = o.batch.client.Keep(it.Value)

@@ -25,7 +25,9 @@ import (
 // (keyVersion.goesLast).
 // A search describes the keys that one pass of Limiter.Run may remove from a target, and where to look for them.
 type sampler struct {
-	known keySet // The only field that other goroutines use
+	// known holds the remembered keys. The scan fills it, and Limiter.OnWrite keeps it current. It empties and
+	// deactivates itself if the keys do not fit. It is the only field that other goroutines use.
+	known keySet
 
 	knownSince  time.Time    // When known was last activated
 	scope       samplerScope // At that time
@@ -218,7 +220,7 @@ func (p *sampler) scanBucket(s *search, costLimit int) (isComplete bool, err err
 func (p *sampler) chooseVictims(s *search, sample []candidate, perVictim int) {
 	count := (len(sample) + perVictim - 1) / perVictim
 	sample = p.spareCollections(s, sample)
-	s.fetchAccesses(sample)
+	s.fetchAccesses(sample) // From all replicas, because normally only one records a read
 	scoreSample(s, sample)
 	slices.SortFunc(sample, func(a, b candidate) int {
 		if a.score != b.score {

@@ -54,6 +54,7 @@ type tree struct {
 	digests        merkle.Tree
 	// During a rebuild, duringSnapshot has the latest versions of keys that changed while the
 	// snapshot was taken, and afterSnapshot has the changes since.
+	// The snapshot may or may not include the former, so the rebuild uses those versions in place of the snapshot's.
 	duringSnapshot map[string]keyVersion
 	afterSnapshot  *merkle.Tree
 	activePurges   int // Purges between tryBeginPurge and endPurge

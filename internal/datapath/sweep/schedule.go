@@ -42,7 +42,8 @@ type bucketSchedule struct {
 	lastPurge               atomic.Int64 // When the last pass started
 	purgeDueSince           atomic.Int64 // When runPurges first found the bucket ready, or 0
 
-	// See skipRetained.
+	// After a data loss, the sweeper retains expired items until a backup is merged. It skips the index entries
+	// that are due before retainedBefore, and reads them again at retainedRescan (skipRetained).
 	retainedBefore atomic.Int64
 	retainedRescan atomic.Int64
 

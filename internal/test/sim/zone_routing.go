@@ -18,6 +18,7 @@ import (
 // A local namespace serves requests in the client's zone. The coordinator of an always-writable key may skip the
 // fetch of other nodes' records if it trusts its own. checkFreshReads checks that a change of the home zone does not
 // make such reads stale.
+// If Config.EventualW is not 0, the keys with cartPrefix form an always-writable namespace with R=1.
 
 const (
 	// routingChangePause is the time between two changes. It is longer than the transition after a
