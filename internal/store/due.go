@@ -40,7 +40,7 @@ func DueTime(r *Record) int64 {
 		return NeverDue
 	case kind != KindItem:
 		return DueNow
-	case causal.NeedsSweep(r.CausalMeta):
+	case causal.NeedsSweep(r.CausalMeta): // It has several versions or retry entries
 		return siblingsDueTime(r)
 	}
 	return ExpiryDueTime(r.Item.Expiry)
@@ -85,7 +85,7 @@ func PeekDueTime(key, b []byte) int64 {
 	if len(b) < recordHeaderSize {
 		return NeverDue
 	}
-	if b[0]&extendedDue != 0 {
+	if b[0]&extendedDue != 0 { // A write has extended the TTL and left the entry in place
 		return peekExtension(b).IndexedDue
 	}
 	if HasCausalMeta(b) && !IsSplit(b) { // A split record has no siblings

@@ -294,6 +294,8 @@ func (m *Maintainer) removeStaleEntries(ctx context.Context, active indexSet, ba
 	if len(stale) == 0 {
 		return nil
 	}
+	// A concurrent write may have restored a term. RemoveTerms keeps and returns the entries that may have been
+	// written since the scan, and the next collection checks them again.
 	retained, err := m.Engine.RemoveTerms(stale)
 	if err != nil {
 		return fmt.Errorf("remove index entries: %w", err)
@@ -347,6 +349,7 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 	})
 	if len(records) > 0 {
 		for i, blocker := range m.CanPurge(ctx, b, records) {
+			// BlockedByLaterRecord also means that no replica has an older record.
 			if blocker.Reason != sweep.NotBlocked && blocker.Reason != sweep.BlockedByLaterRecord {
 				blocked[records[i].Hash] = true
 				m.dirty.setBit(records[i].Hash)

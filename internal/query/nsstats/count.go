@@ -21,6 +21,7 @@ import (
 // A namespace may change its consistency mode only while it is empty. The node that runs such a change
 // (package jobs) therefore has every member count its keys. A count scans the whole store, so it runs in
 // the background and the caller polls it.
+// Replicas reject writes to the namespace while the change is pending, so a count of 0 at that epoch stays valid.
 // A namespace is a key prefix with its own settings. A group is the one record that stores all the keys with
 // the same hash tag (package hashtag).
 

@@ -87,7 +87,8 @@ func (t *bucketTable) publishMinBallot(b unkai.Bucket, at unkai.Ballot) {
 	atomicutil.StoreMax(&t.minBallots[b], uint64(at))
 }
 
-// RaiseMinBallot implements store.Engine.
+// RaiseMinBallot implements store.Engine. It fsyncs under every sync policy, because the old replicas of a
+// migrating bucket delete their copies after the new ones have confirmed the minimum ballot.
 func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
 	err := e.commits.runExclusive(func() error {
 		key := minBallotKey(b)
