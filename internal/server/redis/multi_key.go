@@ -87,6 +87,9 @@ func (c *conn) mergeReply(m *merger, reply *resp.Value, mayHaveWritten bool) {
 	}
 }
 
+// collectReplies runs the steps of m. While c.merger is set, runSteps passes each reply to mergeReply instead of
+// the client, so the steps of earlier requests must have run. addStep itself runs the pending steps if the new
+// one needs another stage.
 func (c *conn) collectReplies(m *merger, addStep func(i int)) {
 	m.replies = make([]resp.Value, 0, m.steps)
 	c.merger = m
@@ -101,7 +104,7 @@ func (c *conn) collectReplies(m *merger, addStep func(i int)) {
 		}
 	}
 	if m.failure.IsError() {
-		c.resetSteps() // The pending step has started a stage, so it must not follow the failed one
+		c.resetSteps() // Discard the queued steps, which must not run after a failure
 	}
 	c.runSteps()
 	c.merger = nil
@@ -132,6 +135,8 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 			c.addReply(failure)
 			return
 		}
+		// Clients expect such a command to change its keys together. It runs key by key only for evictable
+		// keys, or with Settings.NonAtomic.
 		if cmd.IsAtomic && !c.s.allowsNonAtomic(op.Key) {
 			c.addReply(notAtomic)
 			return

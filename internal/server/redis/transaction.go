@@ -154,7 +154,10 @@ func (c *conn) HandleExec([][]byte) {
 	}
 	c.multi, c.watch = nil, nil
 	defer tx.memory.release(c.Conn)
+	// phpredis waits for the results even after an error, so writeError may have to close the connection.
 	c.exchange.expectsResults = len(tx.requests) > 0 && (!tx.spoiled || tx.lacksValidRequest)
+	// A part holds requests on one record. planExec rejects several parts unless their keys allow non-atomic
+	// requests. With WATCH there is one part, which compares the versions atomically with its requests.
 	switch p, failure := c.planExec(tx, w); {
 	case failure.IsError():
 		c.addReply(failure)
@@ -165,7 +168,7 @@ func (c *conn) HandleExec([][]byte) {
 			if w != nil && byPart[0].Kind == resp.KindNullArray { // A watched key has changed
 				return byPart[0]
 			}
-			c.db = p.db
+			c.db = p.db // A queued SELECT takes effect
 			return p.mergeReplies(byPart)
 		})
 	}
