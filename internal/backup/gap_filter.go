@@ -51,6 +51,7 @@ func (s *Source) dataLossOf(part int) (gaps []Gap) {
 }
 
 // writeDataLoss passes the part's suspect and lost buckets to the sink.
+// It also sets KnowsDataLoss, without which a node ends such a part with an error.
 func (f *gapFilter) writeDataLoss() error {
 	if f.sink == nil {
 		return nil
@@ -78,6 +79,8 @@ func (f *gapFilter) prepareAttempt(isRetry bool) (node string) {
 }
 
 // recordFailure records the error that ended an attempt.
+// A clusterError comes from a node that has responded, but usually cannot read the next keys. After any other
+// error, the node counts as unreachable.
 func (f *gapFilter) recordFailure(node string, err error, madeProgress bool) {
 	if errors.As(err, new(clusterError)) {
 		if madeProgress || f.failingSince.IsZero() {
@@ -97,6 +100,7 @@ func (f *gapFilter) recordFailure(node string, err error, madeProgress bool) {
 // handleGap writes a gap to the sink, or returns errUnconfirmedGap. A single unreadable key needs no
 // confirmation, because the node has reached a quorum of its bucket.
 func (f *gapFilter) handleGap(node string, g *Gap) error {
+	// The next attempt resumes at FirstHash.
 	f.request.FirstHash = max(f.request.FirstHash, g.First)
 	if g.Cause != GapUnreadableKey {
 		if g.Bucket != f.bucket {

@@ -157,6 +157,7 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	if b.path == "-" {
 		err = writeStream(ctx, app, b, from, settings)
 	} else {
+		// checkHashes fails if the settings lack the password hash of a user.
 		hasAllSettings := checkHashes(settings) == nil && settingsErr == nil
 		err = writeDirectory(ctx, app, b, from, settings, hasAllSettings)
 	}
@@ -247,6 +248,7 @@ func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backu
 		summary.PreviousKeys = cmp.Or(saved, summary.PreviousKeys)
 	}
 	summary.LostMostKeys = backup.KeyCounts{Previous: summary.PreviousKeys, Total: summary.TotalKeys}.HasLostMostKeys()
+	// A backup is whole if its last run has read all keys and all settings.
 	if series != nil && to.Manifest.IsWhole() {
 		err = saveSnapshot(app, series, to, b.keep, summary)
 	}

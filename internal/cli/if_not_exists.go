@@ -90,6 +90,7 @@ func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, s
 	if isUnchangedDefault {
 		return false, nil
 	}
+	// R and W are 0 in a request that does not set them.
 	quorumDiffers := ns.R != cmp.Or(req.R, ns.R) || ns.W != cmp.Or(req.W, ns.W)
 	siblingsDiffer := ns.Siblings != siblings && (req.R != 0 || req.Siblings != nil)
 	limitsDiffer := differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) || differs(req.Evict, ns.Evict)

@@ -213,6 +213,7 @@ func readConfigFile(path string, known []string) (map[string]fileSetting, error)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %s: %w", where, name, err))
 		}
+		// A path that starts with "${CONFIG_DIR}/" is relative to the configuration file.
 		if rest, ok := strings.CutPrefix(text, provision.ConfigDirPrefix); ok {
 			text = filepath.Join(filepath.Dir(path), rest)
 		}

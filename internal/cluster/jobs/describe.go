@@ -47,6 +47,7 @@ func (o *Operator) describePlan(top *topology.Topology, p *topology.Plan, loads 
 			to.State = "removed"
 		}
 	}
+	// A plan with blocking warnings runs only with --force.
 	out.BlockingWarnings = blockingWarnings(&top.View, p, loads)
 	out.Warnings = append(planWarnings(top, p, loads), out.BlockingWarnings...)
 	return out
@@ -269,6 +270,7 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 	}
 	unstartable := 0 // queued buckets that cannot start because of unreachable nodes
 	if !top.Job.Paused {
+		// The first argument limits concurrent copies. This value is too high to exclude a bucket.
 		unstartable = queued - len(top.StartableBuckets(2*top.Buckets, unreachable...))
 	}
 	addBlocker(lackingReplicas+unstartable > 0, "unreachable replicas of %d buckets: %s%s", lackingReplicas+unstartable, strings.Join(unreachableNames, ", "), autoCancelNote(top, unreachable))

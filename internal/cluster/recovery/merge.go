@@ -30,6 +30,7 @@ const maxConcurrentMerges = 8
 // key hashes. A bucket's bounds are its minimum ballot and its watermark, which stand for its purged
 // tombstones.
 // A copy is one survivor's data of a bucket. It is a replica if that node stores the bucket after the recovery.
+// The survivors serve no keys during the merge, so no client write races with it.
 type merger struct {
 	records    *RecordServer
 	requestID  uint64
@@ -71,6 +72,7 @@ func (m *merger) mergeBuckets(ctx context.Context, self unkai.NodeID) error {
 
 func (m *merger) mergeBucket(ctx context.Context, b unkai.Bucket) error {
 	bucket := &m.plan.Buckets[b]
+	// If all copies have the same digest, no records need to be merged.
 	for from, more := uint64(0), bucket.Differs(); more; {
 		last, err := m.mergePage(ctx, b, from)
 		if err != nil {

@@ -94,6 +94,7 @@ func (m *Migrator) scanAroundCorruption(b unkai.Bucket, yield func(e *store.Entr
 
 // sendWatermark sends the watermark of the bucket's always-writable keys to the new replicas. They
 // must already have all the records that it covers.
+// A replica treats a write below its watermark as deleted if it has no record of that write.
 func (s *sender) sendWatermark(ctx context.Context) error {
 	w := s.Replica.Watermark(s.bucket)
 	if w == (unkai.Watermark{}) {
