@@ -94,7 +94,7 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 		}
 		purgeable = 0 // The record replaced a change that may still arrive
 	}
-	// Free the space of flushed values immediately.
+	// If no live value remains, flushed values become tombstones. That frees their space before w covers them.
 	shouldStrip := func(v *Version) bool { return !hasLive && !v.Tombstone }
 	changed := purgeable > 0
 	for i := range r.Versions {

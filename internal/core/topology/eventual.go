@@ -122,6 +122,7 @@ func (v *View) Fallbacks(b unkai.Bucket, limit int, isUsable func(unkai.NodeID) 
 	var best []candidate
 	members := v.Route(b).Members
 	for _, n := range v.Nodes {
+		// A Recognised node has joined the cluster, but holds no buckets.
 		if n.State == Recognised || slices.Contains(members, n.ID) {
 			continue
 		}

@@ -161,6 +161,8 @@ func (p *Placement) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest
 }
 
 // minRouteEpoch returns the epoch of the last change that raised the epoch of all buckets.
+// Such changes include a flush and a change of consistency mode. RouteFenceEpoch rises when keys stop being
+// evictable or a node rejoins empty.
 func (v *View) minRouteEpoch() unkai.Epoch {
 	return max(v.LastFlushEpoch(), v.ModeEpoch, v.RouteFenceEpoch)
 }

@@ -38,6 +38,7 @@ type driver struct {
 	taskLimit int // Maximum tasks per round; 0 means maxTasksPerRound
 	placement unkai.Placement
 	// memory covers the key's earlier rounds, from the first dequeue on. The stripe gets it when the driver ends.
+	// It keeps a new round from reusing a ballot, and helps to decide whether that round may skip phase 1.
 	memory round.Memory
 
 	runningRound
@@ -51,6 +52,8 @@ type driver struct {
 }
 
 // runningRound is the part of a driver that belongs to one round. It is zero between rounds.
+// A turn is the right to run a round, which keeps coordinators from competing for a key. Each try of a round
+// loads the topology. An attempt is a proposed change that has missed its quorum, but may be on some replica.
 type runningRound struct {
 	state   round.Round
 	awaited awaitedEvent
@@ -115,6 +118,7 @@ func (c *Coordinator) joinRound(s *stripe, t *task) *driver {
 	d := s.findDriver(t)
 	if d != nil {
 		d.enqueueTask(t)
+		// A delayed round waits for a number of tasks. The last one to arrive starts it, unless its timer has fired.
 		if d.delay.countArrival() {
 			return d
 		}
@@ -173,6 +177,7 @@ func (d *driver) wakeLeader() {
 func (c *Coordinator) endRound(w *worker, d *driver) bool {
 	d.turn.Release()
 	d.releaseLastPhase()
+	// On a hot key, the next round waits briefly for the writers of this one, so that they share it (group commit).
 	delay := d.planDelay()
 	d.completeTasks(w)
 	d.memory.Merge(d.state.Memory())

@@ -22,6 +22,8 @@ import (
 //
 // A fetch reads another node's record, and a merge sends it the local one. A fallback node stores hints for
 // unreachable replicas. A node fences a request by rejecting its topology epoch.
+// Two kinds of batch are special. With allReplicas, a prefix delete reads and waits for every replica. With
+// repairOnly, the batch merges the replicas' records and applies no operation.
 type opState struct {
 	batch                   *batch
 	op                      *unkai.Op
@@ -120,6 +122,7 @@ func (c *Coordinator) isLivePeer(id unkai.NodeID) bool {
 
 // handleResponse processes a completed request and reports whether the caller may return it to the
 // pool.
+// req.to is 0 for a request to the local store.
 func (o *opState) handleResponse(req *request) bool {
 	if req.Status == replica.Fenced && req.to != 0 && req.Epoch > o.route.Epoch {
 		o.newerEpoch = max(o.newerEpoch, req.Epoch)
@@ -162,6 +165,7 @@ func (o *opState) setFinalStatus() {
 	case o.localReq == nil: // resolveRoute has already failed the operation
 	case command.IsReadOnly(o.op) && o.local != localFailed && o.result.Status != unkai.Unanswered: // The read has its result
 	case o.local == localDurable:
+		// The key is always-writable, so a durable local write succeeds even with fewer than W copies.
 		if !o.batch.repairOnly && o.written && o.countCopies() < o.writeQuorum {
 			c.counters.underReplicated.Add(1)
 		}

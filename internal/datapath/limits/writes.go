@@ -71,6 +71,7 @@ func (c *limitedCoordinator) Do(b *unkai.Batch) {
 
 // attachLimits sets Op.Limits where it is needed. It returns the most that ops can add to the store
 // and to its caches, and whether some of them may be rejected for lack of space.
+// The wrapped coordinator consults Op.Limits when it applies a write, and rejects growth that does not fit.
 func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth, cacheGrowth int64, tight bool) {
 	for i := range ops {
 		op := &ops[i]
@@ -200,6 +201,7 @@ func (l *Limiter) waitForPass(deadline *time.Time) bool {
 
 // handleRejections retries the writes that lacked space for as long as passes free some. It then
 // removes the old values of the sets that remain rejected, if they belong to a cache.
+// As in memcached, readers then miss instead of getting an outdated value.
 func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int, deadline *time.Time) {
 	rejected := findRejections(b, first)
 	for len(rejected) > 0 {

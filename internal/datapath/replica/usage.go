@@ -109,6 +109,7 @@ func (l *usageLayout) hasSameNamespaces(top *topology.View) bool {
 }
 
 // findInheritedSlots sets l.source for the namespaces that have the same keys as under prev.
+// NamespaceNumber returns the slot of the longest matching prefix. FlushEpoch rises with a flush of all keys.
 func (l *usageLayout) findInheritedSlots(prev *usageState) {
 	old := prev.layout
 	if l.slots == 0 || old.slots == 0 || l.stride != old.stride || l.top.FlushEpoch != old.top.FlushEpoch {
@@ -311,6 +312,7 @@ func (t *tree) countChange(key []byte, old *store.ReadResult, next *store.Record
 	l := t.usage.layout
 	slot := l.top.NamespaceNumber(key)
 	delta := l.measureRecord(slot, key, next, valueLen, len(next.CausalMeta) > 0)
+	// A scan that is taking its snapshot needs the latest usage of each key that changes during that time.
 	if t.duringSnapshot != nil {
 		v := t.duringSnapshot[string(key)]
 		v.slot, v.usage = slot, delta
