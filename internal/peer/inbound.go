@@ -76,6 +76,8 @@ func (i *inbound) readRequests() error {
 }
 
 // flushResponses sends the responses to the requests that arrived in one read.
+// A direct flush tries a non-blocking write on the calling goroutine. Other flushes wake the writer goroutine,
+// which sends the queued frames together.
 func (i *inbound) flushResponses() (written bool) {
 	if i.batching == nil { // Only the reader writes this field, so it needs no lock here
 		return false

@@ -56,6 +56,7 @@ func requireType(flags uint32, run func(*collection, [][]byte) resp.Value) RunFu
 func (c *collection) all() span { return span{0, c.Len()} }
 
 // store replaces the members, and returns reply or an error. It deletes a key without members.
+// AllowsCollections is false while the cluster may have nodes that would treat a collection as a string.
 func (c *collection) store(value []byte, reply resp.Value) resp.Value {
 	switch {
 	case len(value) == 0:

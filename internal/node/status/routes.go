@@ -119,6 +119,7 @@ func listNamespaces(top *topology.View) []routes.Namespace {
 
 // describeNodes returns the members' client addresses. It sends a request only to processes that it
 // has not seen before. s.routes.mu must be held.
+// A slow node counts as down if no bucket needs it (Health.CanSkip).
 func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 	isServing, bootID := s.Members.ServingFunc(top), s.Members.Network().BootID
 	listens := map[unkai.NodeID]listenAddress{}
@@ -158,6 +159,7 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 
 // resolveClientAddress returns the address at which clients reach a node that listens on listen.
 // peerAddr and name are the address and the optional host name of its peer port.
+// A result with a port, but without Host and IP, means the machine of the node that sent the table.
 func resolveClientAddress(listen, peerAddr, name string) routes.Node {
 	at, err := netip.ParseAddrPort(listen)
 	if err != nil { // The port is off, or unknown

@@ -64,6 +64,7 @@ func (s *Server) handleDeletePrefix(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error {
+	// Reject requests that a web page has made a browser send.
 	if err := s.checkKeyOrigin(r); err != nil {
 		return err
 	}
@@ -75,6 +76,7 @@ func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error
 	if clients == nil || deleter == nil {
 		return s.notReadyError()
 	}
+	// Without an error, a nil grant allows everything.
 	grant, httpErr := s.authenticate(w, r)
 	maxKeyLen, _ := clients.Limits()
 	switch {

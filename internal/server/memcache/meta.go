@@ -350,6 +350,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 		c.Counts[frontend.StoreTooLarge]++
 		c.rejectValue(lineLen, int(length), tooLarge)
 		if kind == unkai.Set && !f.hasCAS {
+			// This deletes the key only in a cache namespace, where readers must not get an outdated value.
 			c.removeOldValue(key)
 		}
 		return true
@@ -403,6 +404,7 @@ func (f *metaFlags) applyToSet(op *unkai.Op) {
 	op.CAS = f.cas
 	op.NewCAS = f.newCAS
 	op.Invalidate = f.invalidate
+	// A touch does not change the CAS unique. X keeps a compare-and-swap from undoing one.
 	op.DetectTouch = f.hasReadExpiry && f.hasCAS && op.Kind == unkai.Set
 	op.UnlessDeleted = f.unlessDeleted
 	op.ReadExpiry = f.readExpiry

@@ -130,6 +130,8 @@ func (s *Server) sendPrograms(b *programBatch) {
 }
 
 // finishProgram handles the result of an operation. Procedures that have not run remain in p, or move to b.queued.
+// After NeedsAllowance, CannotRun or Failed, the program has had no effect, so it is safe to run again. After
+// InDoubt it may have had one, so the sent procedures fail.
 func (s *Server) finishProgram(b *programBatch, p *program, res *unkai.Result) {
 	sent := p.procedures[:p.sent]
 	switch {

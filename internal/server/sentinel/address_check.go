@@ -101,6 +101,7 @@ type addressCheck struct {
 }
 
 // checkAddress runs one probe of this node's address, and updates d.address.
+// A node is unfit while it starts, stops or lacks a quorum.
 func (d *Directory) checkAddress(ctx context.Context) {
 	cause := ""
 	host, _ := splitAddress(d.cfg.Redis)

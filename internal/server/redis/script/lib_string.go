@@ -93,6 +93,7 @@ func stringChar(m *machine, args arguments) {
 func stringRep(m *machine, args arguments) {
 	s := args.text(0)
 	count := max(args.integer(1), 0)
+	// chargeMemory aborts the script with a panic if its allocations would exceed maxMemory.
 	m.chargeMemory(int(min(int64(len(s))*int64(count), maxMemory+1)))
 	m.push(text(strings.Repeat(string(s), count)))
 }
@@ -105,6 +106,7 @@ func startOffset(s text, args arguments) int {
 func stringFind(m *machine, args arguments) {
 	p := newMatcher(args)
 	if isTrue(args.at(3)) || !strings.ContainsAny(string(p.pattern), "^$*+?.([%-") {
+		// newMatcher cuts the pattern at a NUL byte, but a plain search uses all of it.
 		p.pattern = args.text(1)
 		p.plain = true
 	}
