@@ -165,6 +165,7 @@ func (c *cache) entryAt(slot int) cacheEntry {
 
 // putRecord caches a record and replaces the key's previous entry. Very large records are not
 // cached. A header without a body keeps the cached body.
+// A write that changes the value includes the new body. Readers verify a body against the checksum in its header.
 func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
 	header, body := store.CutHeader(record)
 	slot := c.findSlot(id, key)

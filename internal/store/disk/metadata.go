@@ -18,7 +18,8 @@ import (
 )
 
 // The metadata keys hold the store's format, position, record counts, minimum ballots and watermarks.
-// Open needs them before Pebble may replay the WAL. It therefore reads them from the SSTables with
+// Open checks them for lost writes before Pebble may change any file, because Pebble treats most corruption of
+// the WAL as its end (inspect.go). Open therefore reads them from the SSTables with
 // readFlushedMetadata, and applies the WAL's batches itself.
 //
 // The position identifies the store's last commit (position.go). A bucket's minimum ballot and watermark

@@ -66,6 +66,7 @@ func (r *Reader) open(cfg *Config) error {
 		return err
 	}
 	dir := cfg.directory()
+	// An interrupted salvage may have left its complete result in a subdirectory.
 	if name := findSalvagedStore(dir); name != "" {
 		dir = dir.child(name)
 	}
@@ -73,6 +74,7 @@ func (r *Reader) open(cfg *Config) error {
 	if err != nil {
 		return err
 	}
+	// In a damaged store, also read the files that the manifest does not list. Some of them may be obsolete.
 	scan.ReadUnlisted = r.damage != nil
 	r.scanner = pebblefmt.NewScanner(scan)
 	raw := rawMetadata{}
@@ -200,6 +202,7 @@ func ownerKey(versions []pebblefmt.Version) []byte {
 }
 
 // readHeader reads the newest version of a whole record, or of a split record's header.
+// versions has the highest sequence number first. An older version is no substitute for an unreadable one.
 func (r *Reader) readHeader(rec *StoredRecord, versions []pebblefmt.Version) (extension store.Extension) {
 	rec.encodedLen = versions[0].ValueLen()
 	acceptNewer := func(value []byte) bool {

@@ -45,6 +45,7 @@ func (c *dueCell) addRecord(due int64) {
 }
 
 // lowerBound returns a lower bound on the cell's due times that are at least from.
+// DueNow, which a tombstone has, is a constant below all expiration times. A scan can exclude it with from.
 func (c *dueCell) lowerBound(from int64) int64 {
 	if c.hasDueNow && from <= store.DueNow {
 		return store.DueNow
