@@ -84,6 +84,7 @@ type Server struct {
 	closers []func()
 	cgroups []string
 
+	// After UseGoClient(ctx, true), all goroutines share one instance of Unkai's own client.
 	goClient     load.Client
 	usesGoClient bool
 }

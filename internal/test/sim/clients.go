@@ -164,6 +164,7 @@ func (sim *Simulation) runClient(ctx context.Context, number int) {
 			finishers[i] = sim.result.History.StartOp(number, ops[i])
 		}
 		flushedAt := sim.lastFlush()
+		// executeChecked is executeOps, but fails the run on an error that no injected fault explains.
 		for i, res := range sim.executeChecked(h, n, stopped, ops...) {
 			finishers[i](res)
 			sim.recordResult(number, h, &ops[i], res, flushedAt)

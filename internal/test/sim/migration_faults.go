@@ -16,6 +16,7 @@ import (
 )
 
 // MigrationFault is a fault to inject at one step of a job that migrates buckets.
+// Config.NoFaults disables the random faults, but neither this fault nor the loss of messages.
 type MigrationFault struct {
 	Job   string // One of MigrationJobs; "" means any job that runs
 	Step  string // One of MigrationSteps
@@ -231,6 +232,7 @@ func (sim *Simulation) injectStepFault(fault string, top *topology.Topology) {
 }
 
 // chooseVictim returns a host in the role that fault targets, or a random host if there is none.
+// The managers are the nodes that decide on the topology. The first running one is normally their leader.
 func (sim *Simulation) chooseVictim(fault string, top *topology.Topology) *host {
 	var ids []unkai.NodeID
 	for _, id := range top.Managers {

@@ -149,6 +149,7 @@ func (v *eventualVerifier) updateCart(ctx context.Context, hc *httpClient, r *ra
 		}
 		w.Value = strings.Join(tokens, " ")
 	}
+	// The write replaces the siblings that etag covers, which are those that were read. An empty value deletes them.
 	res = hc.writeKey(v.cartKey(slot), w.Value, etag)
 	w.InDoubt = res.Status == unkai.InDoubt
 	if w.InDoubt || res.Status == unkai.OK {
