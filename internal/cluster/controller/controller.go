@@ -192,6 +192,10 @@ func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
 }
 
 // advanceJob advances a job that has no migrating buckets, which usually ends it.
+//
+// The end of a job also removes the drained nodes. checkDraining delays it while they have clients, up to a timeout,
+// or records to hand off. An unreachable or slow node delays nothing, but stays in the topology if it may hold the
+// only copy of some writes.
 func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 	next, ok := top.AdvanceJob(nil /* size */, 0 /* now */) // a dry run, which is not committed
 	if !ok {

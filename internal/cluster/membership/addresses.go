@@ -52,7 +52,7 @@ func (l *locator) MemberAddrs() map[string]string {
 }
 
 // AnnounceAddress persists a new announcement of this node's address for heartbeats to spread. The
-// node must not hold stale data.
+// node must not hold stale data, because the new timestamp would hide that its data directory is an older copy.
 func (l *locator) AnnounceAddress() error {
 	return l.book.AnnounceSelf(l.cfg.Address(), l.cfg.Clock.System())
 }

@@ -27,6 +27,8 @@ import (
 // CAS uniques of strong keys, so that a unique from before the loss no longer matches (topology.Recovery).
 //
 // KeyOutdated means that the backup's value is newer. KeyDifferent means that either value may be newer.
+// The merge adds a key that is KeyMissing, and skips one that is KeyDeleted. It reports the latter to the operator
+// if MayPrecedeLoss is set.
 
 // maxConcurrentComparisons limits the keys of one request that are read from the replicas at once.
 // Each has a goroutine and holds the replicas' records in memory.
@@ -152,6 +154,7 @@ func followsLoss(top *topology.View, key []byte, e unkai.Epoch) bool {
 }
 
 // compareAbsent returns the state of a key without a value, whose last change had epoch e.
+// e is 0 for a key without a record. A flush since the loss counts as a delete, whatever e is.
 func compareAbsent(top *topology.View, key []byte, e unkai.Epoch) api.KeyComparison {
 	if top.IsChangedSinceLoss(key, e) {
 		return api.KeyComparison{State: api.KeyDeleted}
@@ -161,6 +164,9 @@ func compareAbsent(top *topology.View, key []byte, e unkai.Epoch) api.KeyCompari
 
 // compareStrong relies on the CAS uniques of a key rising with its writes. That does not hold for
 // uniques that clients have chosen, or across --give-up-lost.
+//
+// A generated unique is a ballot. A recovery replaces the uniques of all values that precede it, so a value whose
+// unique is not a replacement was written later.
 func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now int64) api.KeyComparison {
 	switch {
 	case r.Ballot == 0:

@@ -17,6 +17,8 @@ import (
 // value). Env.Apply attaches a Counter to a number, and reads combine the counters (read.go).
 //
 // A dot identifies one change, and its seat identifies the proposer. record.go defines the other terms.
+// The watermark covers the dots that all replicas have merged. A removal describes deleted counters, so that a
+// partitioned node's later increments of them add up with the key's next number (removal.go).
 
 // Counter is a CRDT counter. Concurrent counters with the same origin add up.
 type Counter struct {
@@ -98,6 +100,7 @@ func saturatingAdd(a, b uint64) uint64 {
 // startCounter returns the counter for a value that op has written to an absent key, or nil if the value
 // stays plain. A set of a number other than 0 stays plain. Its node may only have missed the key, and
 // the set must then replace the counter instead of joining it.
+// Env.StartsAnyCounter means that the cluster's feature level allows a first value other than 0.
 func (env *Env) startCounter(r *Record, op *unkai.Op, value []byte) *Counter {
 	_, value = terms.SplitRawValue(value)
 	if string(value) == "0" {
@@ -320,6 +323,7 @@ func (env *Env) extendEntry(c *Counter, seen *Context) *Counter {
 // canExtendEntry reports whether an entry that ends at last includes all of this proposer's
 // additions. That holds if the proposer has made no later change to the key, including one that its
 // node may have dropped.
+// This node's records include all of its own changes from the dot counter Env.CompleteSince on.
 func (env *Env) canExtendEntry(seen *Context, last uint64) bool {
 	last = max(last, coveredCounter(seen.Watermark, env.Dot.Seat()))
 	return env.CompleteSince <= last && seen.lastCounter(env.Dot.Seat()) <= last

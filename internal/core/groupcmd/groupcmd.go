@@ -57,6 +57,7 @@ type Env struct {
 type Effect struct {
 	command.Effect
 	// KeepsMemberValues means that the operation has at most removed members or changed their metadata.
+	// Unless the record grows, such an operation may use the space that a full disk reserves for deletes.
 	KeepsMemberValues bool
 }
 
@@ -119,6 +120,7 @@ type application struct {
 }
 
 // loadGroup decodes the record, and removes what has expired.
+// A record that has expired, or was deleted since a loss of data, passes that delete on to the group that replaces it.
 func (a *application) loadGroup() (err error) {
 	// An expired record may be an ordinary item from before the namespace had hash tags.
 	if a.record.Exists() && a.record.Expiry != 0 && a.record.Expiry <= a.Now {

@@ -34,6 +34,9 @@ var (
 // Run defines a command's effect on one key. toOp and reply serve a simple request with one unkai.Op, which is
 // cheaper. Merge and runOnKeys serve a request with different keys. Handle serves one that needs the client's
 // connection. command.go describes all fields and classes.
+//
+// MULTI queues the classes Keyed, Stateless, Script and Queued. It runs Immediate commands at once, and rejects
+// Exclusive ones. An IsAtomic command on several records requires --redis-non-atomic or a cache namespace.
 var Groups = []Group{
 	{"Strings", []*Command{
 		{Name: "get", Arity: 2, Permission: read, Run: runGet, reply: replyValue},

@@ -21,7 +21,7 @@ const (
 //
 // A quorum.Mask is a set of members, which are the key's replicas by their index in the route. A member is
 // fenced if it is in another epoch than the request. The fields about attempts supply the proofs in
-// doubt.go.
+// doubt.go. They can show that no client has seen an attempt, so that the round may apply its operations again.
 //
 // An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. An avoided
 // member is slow. A ballot's seat identifies its proposer.
@@ -182,6 +182,8 @@ func (t *Tally) isChosen() bool { return t.route.IsChosen(t.newest.Epoch, t.hold
 
 // canCompleteAccept reports whether an accept has succeeded on one of the members that it was sent to first.
 // The Round then sends it to the other members (CompleteAccept).
+// A coordinator whose replica is migrating away sends to the remaining replicas first, because no later prepare
+// would find an attempt that only departing replicas hold.
 func (t *Tally) canCompleteAccept() bool {
 	return t.ok != 0 && t.sent != quorum.FirstN(len(t.route.Members))
 }
