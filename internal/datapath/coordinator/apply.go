@@ -22,6 +22,8 @@ import (
 //
 // A driver runs the rounds of one key, and a worker runs one batch of operations. The leader is the worker that
 // runs the driver, so it may apply the tasks of other batches.
+//
+// The base may lack its value if no task needs it, as for a touch. base.ValueLen still has the stored length.
 
 // application is the state of one Apply, between two tasks.
 type application struct {
@@ -124,6 +126,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	if t.op.Kind == unkai.Program || t.op.UsesGroup() {
 		c.limitApplyTime(d, t)
 	}
+	// In a round that is in doubt, the task's change from an earlier proposal may still take effect.
 	t.modified = effect.Changed || (t.modified && d.state.IsInDoubt())
 	a.recordKind(t, effect, t == d.serving)
 	if !effect.KeepsValue(t.op) && !keepsMemberValues {
@@ -164,6 +167,7 @@ func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs co
 }
 
 // recordKind adds to the round's effect what kind of operation a task has turned out to be.
+// A blind write does not depend on the base, so a round that starts with one may skip Paxos phase 1.
 func (a *application) recordKind(t *task, effect command.Effect, isFirst bool) {
 	// A set that a limit has refused leaves the item of the base.
 	isBlind := command.IsBlindWrite(t.op) && t.result.Status == unkai.OK
@@ -223,6 +227,7 @@ func (a *application) recordAccess(t *task, effect command.Effect, now int64) {
 
 // copyResultValue copies the value of a Get out of the round's buffers, into the batch if the task
 // belongs to the leader and into new memory otherwise. It clears the value of any other result.
+// A value that exceeds the batch's read quota is deferred: the router repeats the read with a larger quota.
 func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
 	t.result.Item.Value = nil

@@ -19,6 +19,8 @@ import (
 
 // fetchFromPeers requests the key's record from the live replicas and fallback nodes. It reports
 // whether any response is outstanding.
+// It skips slow replicas, unless failed fetches leave too few others (slow_replicas.go). A repairOnly batch merges
+// the replicas' records and applies no operation.
 func (bt *batch) fetchFromPeers(o *opState) bool {
 	c := bt.coord
 	o.fetched = true
@@ -102,6 +104,7 @@ func (o *opState) mayBeHiddenByCorruption() bool {
 
 // isCoveredByPeers reports whether enough other replicas have responded to stand in for a corrupt
 // local record. Until then, that record may be the newest copy, and its file may be put back.
+// CoveringReplicas is N-W+1, so that many replicas intersect every write quorum.
 func (o *opState) isCoveredByPeers() bool {
 	others, intact := 0, 0
 	for _, id := range o.route.CurrentReplicas() {
@@ -137,6 +140,7 @@ func (o *opState) awaitsFirstReplica() bool {
 // hasFetchedUnseenVersion reports whether another node holds a version that old's context lacks. The
 // merge may drop that version because of a third node's context. The merged context must still be
 // stored, or read repair could never remove the version from the node that holds it.
+// The Promise field of an always-writable record holds its digest.
 func (o *opState) hasFetchedUnseenVersion(old *causal.Record) bool {
 	for _, req := range o.fetchResponses {
 		if req.Status != replica.OK || uint64(req.Found.Record.Promise) == old.Digest() {

@@ -143,6 +143,10 @@ func (l *Limiter) trimNamespace(p *plan, ns *topology.Namespace) (busy bool) {
 }
 
 // trimStore evicts from all caches if the store is nearly full, and sets the writers' allowance.
+//
+// computeExcess returns the bytes to evict (budget.go). Expired keys are removed before any key is evicted. While a
+// target backs off, its rejected writes fail instead of waiting for a pass. The store therefore also backs off if a
+// write waits although there is no excess.
 func (l *Limiter) trimStore(p *plan) (busy bool) {
 	t := &l.store
 	requested := t.requested.Swap(0)

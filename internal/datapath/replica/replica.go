@@ -102,6 +102,7 @@ func (r *Local) MissedWrites() uint32 { return r.missedWrites.Load() }
 
 // admitLookup repeats admitCall if a lookup has found no value. The sweeper takes no key lock, so it may
 // have purged a record that a later epoch has flushed.
+// A caller in the earlier epoch must be fenced, because it would treat the key as absent.
 func (r *Local) admitLookup(c *Call, f *store.ReadResult) bool {
 	return f.Record.Ballot != 0 || r.admitCall(r.topology(), c)
 }
@@ -250,6 +251,12 @@ func (r *Local) tryPrepare(c *Call) bool {
 	return r.writeAndUnlock(c, l, &f)
 }
 
+// tryAccept is one try of Accept. It also promises c.NextBallot, unless that is 0. It has three special cases:
+//
+//   - A conditional accept requires that the replica still holds the value of ballot c.Base, or none if that is 0.
+//   - With c.ValueOf, the request omits the value, and the replica must have it in that version of the record.
+//   - A corrupt record is replaced only in a later epoch than that of its detection, because no lost promise
+//     belongs to such an epoch (corrupt.go).
 func (r *Local) tryAccept(c *Call) bool {
 	l := r.lockKey(c)
 	if !r.admitChange(c, topology.Strong, false /* isReplay */) {

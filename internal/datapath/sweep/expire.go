@@ -21,6 +21,10 @@ import (
 // once that time has passed. It is stale if its record is now due at another time, for example after a touch. An
 // item is hidden if a flush or a change of consistency mode has made it invisible. A cycle is one iteration of the
 // loop over all buckets.
+//
+// A bucket has two times (schedule.go). expireDue is a lower bound on its entries' due times, in Unix milliseconds
+// (Sweeper.Now). expireAfter is the end of its backoff, in nanoseconds of a monotonic clock (Schedule.now). Entries
+// below store.MinExpiry, such as those of tombstones, are left to the purge loop.
 
 const (
 	maxExpirePerBucket = 1024    // Per cycle, so that a large backlog in one bucket delays no other
@@ -33,7 +37,8 @@ const (
 	minUrgentDelay = 20 * time.Millisecond
 
 	// A node that is not responsible for a bucket checks only a few long overdue entries, to remove
-	// or move the stale ones. See also Sweeper.ShouldTakeOver.
+	// or move the stale ones. It expires the overdue items itself if the responsible node may lack some
+	// of them (Sweeper.ShouldTakeOver).
 	followerDelay   = minSweepBackoff
 	followerEntries = 8
 )

@@ -283,6 +283,7 @@ func (d *Deleter) flushKeepingSchedule(prefix []byte) error {
 }
 
 // withRetries calls step until it succeeds, ctx ends or retryTimeout has passed.
+// It does not retry an invalid query (unkai.ErrQuestion).
 func withRetries(ctx context.Context, step func() error) error {
 	for start := time.Now(); ctx.Err() == nil; {
 		err := step()

@@ -152,6 +152,8 @@ func (p *quorumCall) nextTargets(callAll bool) (m quorum.Mask) {
 }
 
 // requiredResponses returns how many current replicas must respond.
+// For strong keys, R responses include every acknowledged write. W matching responses also show that a record is
+// chosen, so that its key needs no further read.
 func (p *quorumCall) requiredResponses() int {
 	if !p.strong {
 		return 1

@@ -20,6 +20,9 @@ import (
 //
 // A term is an index number with an indexed value. A candidate is an entry that a scan has found, and its
 // record may no longer have the term.
+//
+// A stale entry outlives its record because the replacing write may be in doubt, and a query must then still find
+// the old value. committer.runExclusive runs a function between two group commits, so no write commits during it.
 type termIndex struct {
 	storage
 	commits      *committer
@@ -99,7 +102,7 @@ func (x *termIndex) SetIndexer(f *store.Indexer) {
 		x.termVersions.CompareAndSwap(nil, new(store.TermVersions))
 	}
 	x.indexer.Store(f)
-	x.commits.fenceWriters()
+	x.commits.fenceWriters() // Waits for the writes that use the previous indexer
 }
 
 // termBatchSize limits the entries in one batch, because all other writes wait for that batch.
@@ -228,7 +231,7 @@ func (x *termIndex) DropIndex(index uint32) error {
 		if err := x.commits.commitBatch(batch); err != nil || !x.indexCorrupt.Load() {
 			return err
 		}
-		return x.db.exciseRange(from, to)
+		return x.db.exciseRange(from, to) // Otherwise a compaction would have to read the corrupt blocks
 	})
 	if err != nil {
 		return fmt.Errorf("dropping index %d: %w", index, err)
