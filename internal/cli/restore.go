@@ -99,6 +99,7 @@ whose value in the backup may be newer.`,
 			return err
 		}
 		coversAllKeys := r.prefix == "" && len(from.Prefix) == 0 && !isPrinting(cmd)
+		// Finish fails if some keys need the operator's decision. It records a complete merge in the cluster.
 		err := from.merger.Finish(cmd.Context(), coversAllKeys)
 		if err == nil && coversAllKeys {
 			app.printErr("%s", render.NextStep(checkNextStep(cmd.Context(), &r.clientOptions, (&api.DataLoss{BackupMerged: true}).NextStep())))
@@ -155,6 +156,7 @@ func newRestoreTarget(app *app, r *restoreOptions, cfg *loader.Config) *restore.
 		Prefix: r.prefix,
 		Report: func(line string) { app.printErr("%s\n", render.Wrap(line, "  ")) },
 	}
+	// UNKAI_HTTP may name the backed-up cluster. An --endpoint from a higher-ranking source may override it.
 	target.AddressIsOptional = r.sources["http"] != "" && r.sources.precedence("http") < r.sources.precedence("endpoint")
 	return target
 }
@@ -223,7 +225,7 @@ func openBackup(ctx context.Context, app *app, path string) (*restoreSource, err
 
 // openBackupDirectory opens a backup, or the newest snapshot of a series.
 func openBackupDirectory(app *app, path string) (*restoreSource, error) {
-	d, err := backup.Open(path, false)
+	d, err := backup.Open(path, false /* write */)
 	if err == nil {
 		return &restoreSource{Iterator: d.NewIterator(), path: path}, nil
 	}
@@ -386,7 +388,7 @@ func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool
 	var incomplete error
 	if s := from.Settings; s != nil && !s.ManifestLost {
 		summary += formatClusterSettings(s)
-		incomplete = checkHashes(s)
+		incomplete = checkHashes(s) // Fails if the backup lacks a user's password hash
 	}
 	return errors.Join(app.printResult(asJSON, result, summary), incomplete)
 }

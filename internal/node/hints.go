@@ -85,6 +85,7 @@ const (
 
 // salvageHints replaces a damaged hint store with its readable records. Hints are only ever merged, so
 // those are safe to deliver.
+// hintLoss keeps a record of the loss until an operator acknowledges it.
 func (d *localData) salvageHints(cfg disk.Config) error {
 	reason, err := disk.FindDamage(cfg)
 	if err != nil {

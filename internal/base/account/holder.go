@@ -71,7 +71,7 @@ func (h *Holder) Acquire(n int, timeout time.Duration) bool {
 			}
 		case <-h.done:
 		}
-		return !a.cancelWait(w)
+		return !a.cancelWait(w) // False from cancelWait means that the bytes were just granted
 	}
 }
 

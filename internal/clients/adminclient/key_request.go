@@ -123,6 +123,8 @@ func (c Client) requestKey(ctx context.Context, method, key string, body []byte,
 	}
 	path := keysPath + strings.ReplaceAll(url.PathEscape(key), ".", "%2E") // A proxy would remove the segment ".."
 	resp, err := c.sendWithHeader(ctx, method, path, body, header)
+	// A notHTTPError is a response in another protocol or a closed connection. The latter is replaced here, so that
+	// the write counts as in doubt. After a handshakeError (TLS), the server has not read the request.
 	var notHTTP notHTTPError
 	if errors.As(err, &notHTTP) && !strings.Contains(notHTTP.cause.Error(), "malformed HTTP") { // The node may have crashed
 		err = fmt.Errorf("the server at %s closed the connection: it has stopped, or this is not its --http address", c.Address)

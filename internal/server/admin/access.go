@@ -86,6 +86,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 	}
 	grant := client.Grant()
 	auditEventOf(r).User = client.Username()
+	// A user that was removed while its connection was open would gain permissions as an anonymous client.
 	if isRevoked(r, &client) {
 		return nil, requestCredentials(w, "the user was removed: log in again")
 	}

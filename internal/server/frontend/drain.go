@@ -148,6 +148,7 @@ func (c *Conn) checkForPause() pauseCheck {
 
 // awaitPause collects input without running it. It reports whether the client then waits for its replies.
 // A trickle that outlasts pauseTimeout consists of independent requests, so it counts as a pause too.
+// collectInput returns true if no more input is waiting, and false if the buffer can hold no more.
 func (c *Conn) awaitPause() bool {
 	if c.ResendsUnanswered {
 		return true
@@ -174,6 +175,8 @@ func (c *Conn) awaitPause() bool {
 }
 
 // isClientDone reports whether the client has the replies to everything that it has begun to send.
+// Quiet means that the last batch began with a request that expects no reply, so the client may not be waiting.
+// Skip counts the bytes of a rejected request that have yet to be discarded.
 func (c *Conn) isClientDone() bool {
 	hasPartialRequest := !c.in.isEmpty() || c.Skip != 0
 	return !c.exec.last.Quiet && !hasPartialRequest && !c.InTransaction
