@@ -54,6 +54,7 @@ func (s *settings) measureFailover(ctx context.Context, srv *system.Server, roun
 	if !leader {
 		victim = round % numNodes
 	}
+	// Connect assigns client i to node i%numNodes. Without the victim's clients, killClients remain.
 	all, err := srv.Connect(ctx, killClients/(numNodes-1)*numNodes)
 	if err != nil {
 		return nil, err

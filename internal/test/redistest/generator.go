@@ -10,6 +10,7 @@ import (
 
 // This file generates the random requests of a Comparison. A template is a command with placeholders, which start
 // with $. Their expansions include invalid arguments, so that errors are compared too.
+// A Comparison sends the same requests to Unkai and to Redis.
 
 // keyTemplates generate the commands with one key. generator.expand defines the placeholders.
 var keyTemplates = strings.Split(

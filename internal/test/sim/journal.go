@@ -22,7 +22,7 @@ type change struct {
 	key         string // Set for scopeKey
 	do          func(*Disk)
 	waiter      *writeWaiter
-	reorderable bool // May become durable after later changes
+	reorderable bool // Part of a bulk write, which may become durable after later changes
 }
 
 // changeScope determines which other changes a change is ordered with.

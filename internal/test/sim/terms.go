@@ -14,6 +14,9 @@ import (
 // This file implements the secondary indexes of the simulated engine. An index entry pairs a term with a key's
 // hash. A scan returns entries as candidates, because the key may no longer have the term. An entry's version
 // rises when it is written, so that RemoveTerms can detect a write since the scan.
+//
+// commitChange (journal.go) runs its first argument once, under e.mu. It applies the change to the visible state at
+// once, and to e.disk at the simulated fsync, for which it waits.
 
 // termSet holds the secondary index entries of a disk.
 type termSet map[store.TermEntry]bool

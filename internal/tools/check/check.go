@@ -225,6 +225,7 @@ func (s state) applyOp(op unkai.Op, res unkai.Result) (after []any) {
 }
 
 // possibleCAS returns the values of the item's CAS unique that op can tell apart.
+// A comparison tells equal from unequal. With Invalidate, it also matters whether op.CAS is the lower one.
 func (s state) possibleCAS(op unkai.Op, res unkai.Result) []uint64 {
 	switch {
 	case !s.casUnknown:
