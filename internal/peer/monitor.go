@@ -17,6 +17,9 @@ const summaryCheckTicks = int64(time.Second / tick)
 //
 // A tick is 10 ms; see clock. A ping tests whether a node is alive, and a probe measures the round trip to
 // it. With Transport.KeepConnected, the cluster detects failures by gossip, so pings are rare.
+//
+// A node opens a small connection to a peer for ordinary calls, and a bulk connection on demand for large ones.
+// Call deadlines use real time (now). Liveness timeouts use ticks, which exclude the pauses of this process.
 func (t *Transport) monitorConns() {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()

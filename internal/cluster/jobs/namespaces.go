@@ -109,6 +109,7 @@ func DescribeNamespaces(top *topology.View, tolerance *api.FaultTolerance, stats
 // SetNamespace implements api.Operator.
 func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (api.NamespaceList, error) {
 	top, err := o.changeNamespace(ctx, req)
+	// A mode change does not carry the siblings setting, so that setting needs a second topology change.
 	if err == nil && req.Action == "set" && req.Siblings != nil && returnsSiblings(&top.View, req.Prefix) != *req.Siblings { // After a mode change
 		top, err = o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 			next, err := t.SetSiblings([]byte(req.Prefix), *req.Siblings)
@@ -142,6 +143,7 @@ func (o *Operator) changeNamespace(ctx context.Context, req api.NamespaceRequest
 	if err != nil {
 		return nil, err
 	}
+	// A node returns its previous result for a repeated count ID, so a new count needs a new ID or a later epoch.
 	countID, prefix := o.cfg.Now(), []byte(req.Prefix)
 	if next.ChangingNamespace() != nil { // check first, without blocking writes
 		checkCtx, cancel := context.WithTimeout(ctx, precheckTimeout)
@@ -219,10 +221,12 @@ func classifyNamespaceError(err error) error {
 }
 
 // commitModeChange commits a consistency mode change if no member has a key in the namespace.
+// started.ModeEpoch is the epoch in which the change started, and distinguishes it from a later change.
 func (o *Operator) commitModeChange(ctx context.Context, started *topology.Topology, countReq nsstats.CountRequest) (*topology.Topology, error) {
 	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(time.Duration(started.ChangingNamespace().Change.Deadline-o.cfg.Now())*time.Millisecond))
 	defer cancel()
 	for top := started; ; {
+		// A member starts counting once it has reached this epoch, in which the namespace rejects writes.
 		countReq.Epoch = top.Epoch
 		counts, err := o.countExpectingEmpty(ctx, top, countReq)
 		if err != nil {

@@ -248,6 +248,8 @@ func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 	} else if err != nil {
 		hb.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
 	} else if !h.Brief && hb.IsQuarantined() && canConfirmDirectory(hb.source.KnownTopology(), id, resp) {
+		// The peer belongs to the cluster and knows no later announcement. Leave the quarantine, and fetch the
+		// peer's topology if it is newer.
 		hb.catchUpWith(ctx, id, resp.Epoch)
 	}
 	if resp.Faults == nil && !h.Stopping {

@@ -16,6 +16,10 @@ import (
 // Operator implements api.Recoverer: it runs the commands of 'unkai recover' on the node that receives
 // them. Set all fields.
 //
+// A recovery returns a cluster to service after a loss that its quorums do not tolerate. The remaining nodes fence
+// the lost ones, merge their stores and install a new topology (doc.go). A bucket is then lost if no copy has
+// survived, suspect if it may lack acknowledged writes, and otherwise exact.
+//
 // The Operator surveys the reachable members, checks the operator's list of lost nodes, and creates a
 // request (disaster.Request). It passes the request to the local Participant, which spreads it to the other
 // survivors.
@@ -47,6 +51,8 @@ func (o *Operator) StartRecovery(ctx context.Context, req api.RecoveryRequest) (
 }
 
 // AcknowledgeLoss implements api.Recoverer.
+// It clears and returns the report of the loss. Until then, the nodes keep the tombstones that the merge of a
+// backup may need.
 func (o *Operator) AcknowledgeLoss(ctx context.Context) (loss api.DataLoss, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
@@ -92,6 +98,7 @@ func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (
 	if req, err = o.Participant.newRequest(s); err != nil {
 		return out, nil, err
 	}
+	// NewIdentity gives a copy of another cluster its own ID. That takes a recovery even if nothing is lost.
 	req.NewIdentity = in.NewIdentity
 	canResume := s.find(func(r *report) bool { return r.NeedsNewRequest }) == 0 // 0 means that no report matches
 	if old := s.latestRequest(); old != nil && canResume && hasSameEffect(old, req) {
@@ -116,6 +123,8 @@ func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (
 	for _, id := range s.top.NodeIDs() {
 		n := s.describeNode(id, req)
 		if n.Condition == api.ConditionLost && !in.Force && !out.Resumes {
+			// A node that rejects the handshake is unreachable but running, which is an error. Unchecked lists the
+			// addresses at which the node may be running beyond a network partition.
 			if n.Unchecked, err = s.checkNotRunning(id, in.NewIdentity); err != nil {
 				return out, nil, err
 			}

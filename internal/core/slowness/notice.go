@@ -65,6 +65,8 @@ func (t *noticeTable) add(now Millis, n Notice) bool {
 	if isKnown {
 		old := (*t)[i]
 		isOutdated := n.BootID != 0 && n.BootID == old.BootID && n.Step <= old.Step
+		// The entry of a recovered node rejects the older notices that are still being relayed. It is not renewed,
+		// so that it expires.
 		staysHealthy := n.isHealthy() && old.isHealthy()
 		if isOutdated || staysHealthy {
 			return false

@@ -88,7 +88,9 @@ func (c *SelfCheck) Run(ctx context.Context) {
 	prober := prober{SelfCheck: c}
 	var logged []api.Impairment
 	for range wait.Ticks(ctx.Done(), time.Second) {
+		// The prober checks the peer key, and that this node could reconnect to a peer (probes.go).
 		prober.step(ctx)
+		// This list combines ListImpairments with the impairments that the membership finds.
 		current := c.Members.StoreFaults()[c.Self].Impairments
 		for _, i := range subtractImpairments(current, logged) {
 			c.Log.Warn("a node is impaired", "node", i.Node, "task", i.Task, "effect", i.Effect, "reason", i.Reason,

@@ -205,6 +205,7 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 		ev.do = arrive(true)
 		e.sim.bus.scheduleAfter(e.sim.delayBetween(e, q.to), ev)
 	}
+	// In a large cluster, an idle connection does not detect an unresponsive peer. A request starts the detection.
 	if e.sim.cfg.LargeCluster && !e.sim.canReach(e, q.to) {
 		e.sim.bus.scheduleAfter(e.sim.detectionDelay(), &event{name: "update link", from: e.id, to: q.to, do: func() { e.sim.updateLink(e, q.to) }})
 	}
@@ -218,6 +219,7 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 }
 
 // deliverRequest passes a request to its handler. respond is false for a duplicate.
+// shakeHands fails between nodes of different clusters, and for a node that a recovery has fenced (links.go).
 func (e *endpoint) deliverRequest(q *call, ev *event, respond bool) {
 	o := e.sim.endpointOf(q.to)
 	switch {
