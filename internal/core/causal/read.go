@@ -14,6 +14,9 @@ import (
 // A dot identifies one change, and Version.ValueDot is the change that wrote a value. A touch makes a new
 // version of the same value. record.go defines the other terms.
 //
+// A Flush is the last flush, such as flush_all, that covered the key. It hides the values of earlier topology
+// epochs, except for later writes by nodes that had missed it (flush.go).
+//
 // A counter's origin identifies the number from which it started. Counters that started on the same absent key
 // form a family. A continuation holds the increments that a partitioned node added to a removed counter.
 
@@ -45,6 +48,8 @@ func (s sibling) compare(o sibling) int {
 }
 
 // appendSiblings appends the live siblings, winner first. It skips flushed values.
+// joinFamilies adds up the counters of a family. absorbRemoved adds a continuation to the number that has replaced
+// the removed counter.
 func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
 	out := r.groupVersions(dst, flush)
 	added := joinFamilies(out[len(dst):]) // Both calls shorten the slice in place

@@ -28,6 +28,10 @@ type failure struct {
 
 // finishRound gives the tasks the results that the round's outcome calls for.
 // It reports whether w leads the key's next round.
+//
+// Split means that a replica could not store the item that several tasks produced together. Superseded means that
+// another coordinator or a flush has hidden whether an earlier attempt to write took effect. A task is modified if
+// its operation changed the item, in the last attempt or in one that is in doubt.
 func (c *Coordinator) finishRound(w *worker, d *driver) bool {
 	outcome := d.state.Outcome()
 	switch {

@@ -26,6 +26,7 @@ const (
 	pauseThreshold = 100 * time.Millisecond
 	// stableAfter is how long every node must be reachable before hinted handoff and repair are
 	// assumed to be complete.
+	// A counter with many entries may then collapse into a plain number (causal.Env.Stable).
 	stableAfter = 10 * time.Minute
 	// missedWritesRecovery is how long after its store rejected a write a replica fetches local keys.
 	// Repair retries the write more often than that, so the time restarts while the store is full.
@@ -57,6 +58,8 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 		// The last idle interval counts as a pause, because it can hide a failover.
 		changed := now.Sub(last) > interval+pauseThreshold
 		last = now
+		// A new order of coordinators acts like a failover. It starts a short transition, whose end counts as a
+		// disruption (coordinator_order.go).
 		c.observeOrder(top)
 		c.endTransitionIfDue()
 		if n := c.cfg.Local.MissedWrites(); n != misses {

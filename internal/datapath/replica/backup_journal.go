@@ -40,6 +40,8 @@ const (
 )
 
 // ChangedKey describes how a key changed between two calls of StartBackup.
+// The digests are sums over the records, so the earlier digest of a hash range plus its deltas is the later one. A
+// record that no longer has LastVersion has changed again (query/listing/changes.go).
 type ChangedKey struct {
 	Key         string
 	Hash        uint64
@@ -166,6 +168,7 @@ func (ts *Trees) StartBackup(b unkai.Bucket, level int, c BackupID) (digests []u
 	if t.journal == nil {
 		t.journal = &journal{totalBytes: &ts.journalBytes}
 	}
+	// This flag makes updates of the Merkle tree call journal.recordChange; see tree.trackChange.
 	t.tracking = true
 	return digests, t.journal.startRun(c)
 }

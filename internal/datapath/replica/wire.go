@@ -13,6 +13,9 @@ import (
 // exchange these messages, so the order of fields and flags is fixed.
 //
 // Read, Prepare and Accept serve strong keys. Merge and Fetch send and read the record of an always-writable key.
+// ValueOf identifies a stored record whose value the message or its response can omit. Reserved lets a write use
+// reserved space. IsNewKey means that the coordinator has no value for the key. Relaxed marks a Merge for which no
+// client waits.
 // A watermark (eventual.go) is encoded like a ballot, as a counter and a seat, which is a proposer ID.
 
 // msgType is the first byte of a request. In the formats below, numbers are field sizes in bytes,

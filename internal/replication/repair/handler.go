@@ -83,6 +83,10 @@ func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch)
 // handleListVersions returns the versions of the records below some tree nodes, once they are durable.
 // If the list reaches maxListBytes, it responds with StatusTooLarge, so that the caller can request fewer
 // nodes.
+//
+// The caller treats a version that a write quorum reports as chosen, so a crash must not lose it. The response
+// also has the bucket's minimum ballot, which a purge raises. If this replica has no record of a key, the caller
+// does not copy back a tombstone at or below that ballot (reconcile.go).
 func (r *Repairer) handleListVersions(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	level, nodes := readNodes(in)
 	if err := in.Finish(); err != nil {

@@ -89,6 +89,7 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.E
 		return nil, err
 	}
 	installing := m.Replica.InstallAll(b, epoch, entries)
+	// InstallAll has applied the records and updated the Merkle tree, but has not waited for the fsync.
 	// Take the digests before waiting for the install, so that both share one fsync.
 	waitForDigests := m.startDigests(b, level)
 	// others are the completed calls for the records that were not installed in bulk.
@@ -97,6 +98,8 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.E
 		return nil, err
 	}
 	m.Counters.Installed.Add(int64(installed))
+	// The replica rejects a strong key's record (c.Causal is nil) if it has promised a higher ballot. The key then
+	// needs a CASPaxos round, which ReplicateKeys runs. changedEpoch is when the replica set last changed.
 	changedEpoch := m.Topology().Route(b).ChangedEpoch
 	var failed byte
 	var rejected [][]byte
