@@ -254,6 +254,8 @@ func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
 	if err := c.encodeGroup(b, mask); err != nil {
 		return err
 	}
+	// A bucket's minimum ballot is the Paxos promise for its keys without a record. It preserves the promise of a
+	// purged record, so it must become durable together with the purge.
 	for _, bucket := range c.purgedBuckets {
 		key := minBallotKey(bucket)
 		if err := b.Set(key, encodeNumbers(nil, key, c.buckets.minBallots[bucket].Load()), nil); err != nil {
@@ -368,6 +370,7 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 			return fmt.Errorf("writing a record: %w", err)
 		}
 	}
+	// Due entries up to the horizon can stay in memory, and are then stored in pages instead of one key each.
 	horizon := store.NeverDue
 	if cfg := c.db.cfg; cfg.WriteDuePages != nil && cfg.WriteDuePages() {
 		horizon = cfg.Now() + recentHorizon.Milliseconds()
@@ -407,6 +410,8 @@ func (c *committer) putCounts(b *pebble.Batch) error {
 
 // commitBatch writes a batch and waits until it is durable under the sync policy. pebblefs.Guard hides I/O
 // errors from Pebble, so it also checks whether the store has failed.
+// The batch gets a commit number, by which Open detects lost writes (position.go). memFilter records its keys, so
+// that lookups of other keys can skip Pebble's memtables.
 func (c *committer) commitBatch(b *pebble.Batch) error {
 	if b.Empty() {
 		return nil

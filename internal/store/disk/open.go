@@ -219,6 +219,8 @@ func (e *Engine) loadMetadata(m *metadata) error {
 // finishRecovery makes the store's state the one that the next Open expects. It replaces the
 // evidence of a power failure last, so that a crash does not turn an allowed loss into damage.
 func (e *Engine) finishRecovery(in *inspection) error {
+	// MinGeneration is the last generation that the node has recorded outside the store. An older store gets here
+	// if its loss is allowed: after a power failure without SyncAlways, or with acceptLoss.
 	isOutdated := e.Generation() < e.cfg.MinGeneration
 	if in.lostPower && (isOutdated || in.meta.position.isBefore(in.synced.acked)) {
 		e.health.log.Warn("the store lost unsynced writes in a power failure or OS crash", "sync", e.cfg.Sync.String(),

@@ -124,6 +124,8 @@ func (r *reclaimer) reclaimSpace() {
 
 // beginPassIfNeeded accounts for the previous pass, which has ended, and begins another if there is a
 // reason for one.
+// pressureBytes counts the bytes written under pressure that no finished pass has covered. awaitsRewrite reports
+// that further deletes would take the space that a pass needs.
 func (r *reclaimer) beginPassIfNeeded() {
 	r.space.pressureBytes.Add(-r.passPressureBytes)
 	r.passPressureBytes = 0
@@ -226,6 +228,7 @@ func (r *reclaimer) rewriteNextRange() {
 			err = r.db.Compact(r.ctx, from, to, false /* parallelize */)
 		}
 		if err == nil && isLast {
+			// A corrupt blob file pauses blob rewrites. They resume if no SSTable refers to the evacuated file.
 			err = r.resumeRewrites()
 		}
 		if pebblefs.IsDiskFull(err) {

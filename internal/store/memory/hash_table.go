@@ -146,6 +146,7 @@ func (s *shard) findRecord(p *partition, tag uint32, b unkai.Bucket, key []byte)
 }
 
 // insertEntry adds an entry and grows the table as needed. It returns false if there is no space.
+// prio determines how much of the memory limit an allocation may use; see allocSlot.
 func (s *shard) insertEntry(p *partition, tag, loc uint32, prio allocPriority) bool {
 	if p.dir == nil {
 		l, ok := s.allocSlot(minTable*8, prio, true /* allowLarger */)
