@@ -104,6 +104,7 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 			return value
 		}
 		stores := !printOnly && !isSet("dry-run") && !isSet("check")
+		// With these flags, restore reads the cluster's list of lost and suspect buckets, even in a dry run.
 		readsDataLoss := isSet("merge") || isSet("lost-buckets") || isSet("suspect-buckets")
 		connects := stores || readsDataLoss
 		if connects {
@@ -121,12 +122,14 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 			return err
 		}
 		if connects {
+			// Require all endpoints, and all later connections, to lead to the same cluster.
 			if err := pinEndpoints(cmd.Context(), &cfg.Client, cfg.Endpoints); err != nil {
 				return err
 			}
 		}
 		ctx, interrupted, release := app.withSignals(cmd.Context())
 		defer release()
+		// A dry run takes place inside open, which returns errDryRunPassed on success.
 		from, err := open(ctx, &cfg, args)
 		if err != nil && ctx.Err() != nil {
 			return interrupted("interrupted: %v", err)

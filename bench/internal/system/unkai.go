@@ -61,6 +61,8 @@ func startUnkaiNodes(ctx context.Context, s *Server, listenFlags func(node int) 
 		if s.Nodes > 1 {
 			args = append(args, "--join", strings.Join(s.peers, ","), "--expect", strconv.Itoa(s.Nodes))
 		}
+		// The clients wait a minute in this case. The nodes do too, so that a stalled disk causes latency instead
+		// of errors.
 		if !s.Failover && s.Timeout == 0 {
 			args = append(args, "--request-timeout", s.timeout().String())
 		}

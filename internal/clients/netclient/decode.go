@@ -197,6 +197,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 		case flag[0] == 'f':
 			res.Item.Flags = uint32(p.parseUint(arg, 32))
 		case flag[0] == 'V':
+			// The reply to a write has the number of stored values, but not their contents.
 			siblings := max(p.parseUint(arg, 16), 1) - 1
 			if siblings > unkai.MaxBeside {
 				return res, -1, unexpectedReplyError(line)
@@ -224,6 +225,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 	case isArithmetic:
 		res.Number, err = strconv.ParseUint(string(bytes.TrimSpace(block)), 10, 64) // memcached may pad it
 	case r.server.readsAllValues(op):
+		// The request had the V flag, because op needs the siblings or the index terms.
 		err = decodeValues(block, op, &res)
 	default:
 		res.Item.Value = toRequestedValue(op, nil, block)

@@ -149,6 +149,7 @@ func (c *Command) Split(args [][]byte) (requests [][][]byte) {
 
 // ToOp fills in a zero Op, except for its key, so that it has the request's effect. It returns false
 // if no operation has. The caller checks the length of op.Value.
+// The zero Op is a Get, which serves any read: Reply computes the command's reply from the item.
 func (c *Command) ToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
 	if c.Writes() {
 		return c.toOp != nil && c.toOp(op, args, now)

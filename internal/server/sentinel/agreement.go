@@ -121,6 +121,8 @@ func serveWitnessRequests(c Cluster) {
 }
 
 // askWitnesses lets the other members confirm that the rivals are down.
+// d.unconfirmed holds the rivals for which decide needs witnesses. updateView calls decide again, with its
+// arguments as election.witnessed.
 func (d *Directory) askWitnesses(ctx context.Context) {
 	d.mu.Lock()
 	rivals := d.unconfirmed
