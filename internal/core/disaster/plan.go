@@ -99,6 +99,7 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 		b := unkai.Bucket(i)
 		bucket := p.listCopies(b)
 		replicas := p.chooseReplicas(b, &bucket)
+		// CoveringReplicas is N-W+1, so that many copies overlap every write quorum.
 		isCovered := sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition == Intact }) >= p.base.CoveringReplicas(b)
 		awaited := len(replicas) - sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.IsReplica })
 		switch {
@@ -249,6 +250,7 @@ func (p *planner) listCopies(b unkai.Bucket) (out Bucket) {
 		}
 		out.Copies = append(out.Copies, c)
 	}
+	// QuorumOf is CoveringReplicas, or 0 if the bucket is already suspect or lost.
 	out.Quorum = QuorumOf(p.base, b)
 	return out
 }

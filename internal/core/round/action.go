@@ -10,6 +10,10 @@ import (
 // missed its quorum, and may be on some replica (doubt.go).
 
 // Action is what the driver of a round must do next. Each comment ends with the event that reports the result.
+//
+// A round first applies its operations to the local record. It continues with AcceptAlone if the key has one replica,
+// and usually with Confirm if the operations change nothing. Other writes use Accept, and may need a Prepare first.
+// PromiseLocally and Offer are a shortcut for a new key. doc.go has the diagram of transitions.
 type Action uint8
 
 // The actions. Confirm, Prepare, Offer and Accept start a phase: the driver takes a new Tally from Round.StartTally,
@@ -19,7 +23,7 @@ const (
 	LoadView Action = iota
 	// ReadLocal reads the key from this node's replica; see MayOmitValue and NeedsDurableRead. OnLocalRecord.
 	ReadLocal
-	// Apply applies the operations to the record that Base selects, and keeps their results. OnEffect.
+	// Apply applies the operations to the record that Round.Base selects, and keeps their results. OnEffect.
 	Apply
 	// AcquireTurn waits until other coordinators let this one proceed. OnTurn, or OnView after a wait.
 	AcquireTurn
@@ -39,7 +43,7 @@ const (
 	Await
 	// AcceptAlone is an Accept by this node's replica, on the condition that it holds Request.Base. OnLocalAccept.
 	AcceptAlone
-	// Restore returns to the results of the attempt that Survivor selects, and to the item that Base selects.
+	// Restore returns to the results of the attempt that Survivor selects, and to the item that Round.Base selects.
 	// OnRestored.
 	Restore
 	// Retry is LoadView after a failure. OnView.

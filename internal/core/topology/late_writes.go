@@ -18,6 +18,10 @@ import (
 // A flush starts a new epoch, and hides the values of earlier ones. A seat is a node's proposer ID, which each
 // of its writes carries. The bounds keep a value that an earlier flush has removed from counting as late.
 //
+// In a causal.SeatBound, Epoch is that of the last flush that the seat has confirmed. After and MissedEpoch are the
+// highest time and epoch of the flushes that it may have missed since. A write is not late if it precedes Epoch, or
+// if it precedes both After and MissedEpoch. A flush keeps a copy of the bounds as they were before it raised them.
+//
 // In a causal.LateWrites, After is the time of the flush, and Seats holds the seats that may have missed it.
 // AnySeatFrom, unless 0, is the first epoch in which the writes of all other seats may be late too.
 
