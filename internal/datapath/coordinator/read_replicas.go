@@ -45,6 +45,10 @@ func (c *Coordinator) pickValueSource(route *topology.Route, candidates quorum.M
 
 // pickReadQuorum returns member source and enough of the nearest live members to show that a version
 // is chosen.
+//
+// During a migration, that also takes a quorum of the other replica set (Joining). Among equally near members, a
+// local source picks the next node ID, so that its requests go to few peers and share messages. With a remote
+// source, the key's hash spreads the load.
 func (c *Coordinator) pickReadQuorum(route *topology.Route, live quorum.Mask, source int, hash uint64) quorum.Mask {
 	current := route.Write.Current
 	current.Required = max(current.Required, route.Read.Current.Required)

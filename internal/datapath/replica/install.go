@@ -24,6 +24,8 @@ import (
 // also returns OK if the stored record is newer. c.Installed reports whether the record was written. If c.Causal is
 // set, Install is a Merge, and c.Installed stays false.
 //
+// The result reports whether the call has completed. If it has not, c.Done is notified later.
+//
 // Install is equivalent to a delayed Accept. Never install a value that was not chosen: this
 // replica may have told the proposer that it lacks the value, and the proposer may have concluded
 // that no reader saw it.
@@ -38,11 +40,13 @@ func (r *Local) Install(c *Call) bool {
 func (r *Local) tryInstall(c *Call) bool {
 	c.Installed = false
 	l := r.lockKey(c)
+	// admitChange checks the bucket's epoch. If the key is no longer strong, a replay succeeds without effect.
 	if !r.admitChange(c, topology.Strong, true /* isReplay */) {
 		l.Unlock()
 		return true
 	}
 	f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)
+	// A corrupt record is replaceable in an epoch after that of its detection, which voids its lost promise.
 	restore := err != nil && r.Corrupt.checkReplaceable(c, err)
 	if err != nil && !restore {
 		l.Unlock()

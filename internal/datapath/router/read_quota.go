@@ -66,6 +66,7 @@ func (r *Router) assignQuotas(top *topology.View, c *admission.Client, b *unkai.
 		if maxValue := r.cfg.Gate.MaxValue(); isAlone && allowance >= maxValue && c.TryReserve(maxValue) {
 			return 1
 		}
+		// A batch may hold admission.FreeBytes without a reservation.
 		allowance = min(max(allowance, admission.FreeBytes), cmp.Or(b.Room, window))
 		if !c.TryReserve(allowance) {
 			allowance = admission.FreeBytes

@@ -247,6 +247,8 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 		if len(ranges) > 1 { // Allow twice the even share, because buckets differ in size
 			req.limit, req.bytes = 2*maxKeys/len(ranges)+1, 2*p.bytes/len(ranges)+1
 		}
+		// listBucket merges the replicas' lists. If their records do not decide a key's value, it reads the key as a
+		// client would (merge.go).
 		results[i] = p.listBucket(ctx, &p.query, &req)
 		if results[i].err != nil {
 			cancel()

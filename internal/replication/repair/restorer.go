@@ -160,5 +160,7 @@ func (r *Restorer) restoreKey(top *topology.View, ck replica.CorruptKey) error {
 	if err != nil {
 		return err
 	}
+	// ReplaceWithEmpty keeps a record that is no longer corrupt. The empty record holds the promise, so that a later
+	// round does not conclude from this replica that the key never had a value.
 	return r.Replica.ReplaceWithEmpty(ck, top.Space().Hash(key), top.Route(ck.Bucket).Epoch, promised)
 }

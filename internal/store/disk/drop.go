@@ -100,6 +100,7 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool
 		dropped.Sub(remaining)
 	}
 	from, to := bucketRange(b)
+	// The due index lists keys by the time of their next sweep. DueNow is a constant below all expiration times.
 	dueFrom, dueTo := dueRange(b, store.DueNow, store.MaxDue)
 	batch := e.db.NewBatch()
 	e.commits.total.Sub(dropped)
@@ -126,6 +127,7 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool
 	e.buckets.watermarks[b].Store(nil)
 	e.buckets.dropCounts[b].Add(1)
 	if corrupt {
+		// Also cut the range out of the SSTables, so that no compaction has to read its corrupt blocks.
 		return e.db.exciseRange(from, to)
 	}
 	return nil
