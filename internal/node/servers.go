@@ -88,7 +88,7 @@ func (s *servers) bindListeners() (err error) {
 }
 
 // newFrontend creates the server for clients. It also runs the key operations of the HTTP API, so it
-// is nil only if both ports are disabled.
+// is nil only if the memcached and HTTP ports are both disabled. The Redis port requires it; see Config.
 // The frontend is the part that all client protocols share, such as connection limits and buffers.
 func (n *instance) newFrontend() *frontend.Server {
 	if n.servers.listen == nil && n.servers.http == nil {

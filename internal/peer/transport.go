@@ -193,6 +193,7 @@ func (t *Transport) Call(to unkai.NodeID, c *Call) {
 }
 
 // IsAlive reports whether a node is connected or presumed reachable; see KeepConnected.
+// A node whose idle connection was closed is presumed reachable until a dial fails or gossip declares it dead.
 func (t *Transport) IsAlive(id unkai.NodeID) bool { return t.BootID(id) != 0 }
 
 // BootID implements Network.

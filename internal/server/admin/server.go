@@ -91,6 +91,7 @@ type Config struct {
 
 // Server is the admin HTTP server. Nodes and gateways both run one, and their Config decides which routes
 // exist. newMux lists the routes, each with its permission and its timeout.
+// The exception is /v1/keys/KEY, which routeKeys serves without the mux.
 type Server struct {
 	http        http.Server
 	cfg         Config

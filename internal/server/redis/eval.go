@@ -166,6 +166,9 @@ func (s *scriptCall) findKey(runner scriptRunner, now int64) resp.Value {
 
 // runScript runs the script of c on rec, and adds to proc.work. A script that fails changes nothing. TIME
 // returns now.
+//
+// rec.group is set if the record holds the keys with one hash tag. rec.runCommand then returns errOtherRecord for a
+// key outside that group. For a record with a single key, runScript makes the check.
 func (proc *procedure) runScript(runner scriptRunner, c call, rec *loadedRecord, now int64) resp.Value {
 	s := c.script
 	before := rec.takeSnapshot()
