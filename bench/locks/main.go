@@ -103,6 +103,8 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (_ harness.Re
 	return r, nil
 }
 
+// runFailover runs the workload through one fault. s is the whole cluster. The fault affects its first host, which
+// has Valkey's primary.
 func (b *benchmark) runFailover(ctx context.Context, s *system.Server, f fault) (result, error) {
 	w := startWorkload(ctx, s)
 	err := errors.Join(

@@ -73,6 +73,9 @@ func (r *removalRun) checkDeletedCounters() {
 
 // checkCounters expects a counter that was created again to have the isolated node's increments, and none
 // of the removed ones.
+//
+// A bucket's watermark covers the writes that all its replicas have merged. A counter may combine its entries below
+// the watermark. A Set with Expiry 1 writes an item that has already expired.
 func (r *removalRun) checkCounters(remove func()) {
 	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: fmt.Append(nil, 1000*r.rng.IntN(2))})
 	for range r.rng.IntN(3) {
