@@ -11,8 +11,8 @@ import (
 
 // Action is what the driver of a round must do next. Each comment ends with the event that reports the result.
 //
-// A round first applies its operations to the local record. It continues with AcceptAlone if the key has one replica,
-// and usually with Confirm if the operations change nothing. Other writes use Accept, and may need a Prepare first.
+// A round first applies its operations to the local record. If the key has one replica, a change uses AcceptAlone.
+// With more replicas, an unchanged record needs a Confirm. A change uses Accept, and may need a Prepare first.
 // PromiseLocally and Offer are a shortcut for a new key. doc.go has the diagram of transitions.
 type Action uint8
 
