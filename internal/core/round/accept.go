@@ -47,6 +47,10 @@ func (r *Round) requestAccept(to quorum.Mask) {
 // onAccepts continues after an Offer, an Accept or a CompleteAccept.
 // An Offer is an accept on the condition that the replica has no value. A CompleteAccept sends the accept to the
 // members that the first request left out.
+// It follows as soon as one member has accepted.
+//
+// Each member in t.sent is ok, refused, unknown or pending. A member that has refused will not apply the accept.
+// The response of an unknown member is lost, so it may apply the accept at any time.
 func (r *Round) onAccepts(t *Tally) Action {
 	switch {
 	case t.canCompleteAccept():
@@ -85,6 +89,7 @@ func (r *Round) onAcceptFailed(t *Tally) Action {
 }
 
 // mayGetResponse reports whether it is worth waiting for the response of one of the members.
+// The members in t.avoided are slow.
 func (r *Round) mayGetResponse(t *Tally, members quorum.Mask) bool {
 	return members&t.pending()&r.beliefs.Live&^t.avoided != 0
 }

@@ -79,6 +79,8 @@ type effects struct {
 }
 
 // findClaim returns the claim for a scope, and creates it if necessary.
+// Two scopes overlap if a key may be in both. Different scopes overlap if they come from topologies that assign
+// home zones differently (scope.go).
 func (b *bucket) findClaim(s scope, members []unkai.NodeID) *claim {
 	for _, c := range b.claims {
 		if c.scope == s {
@@ -184,6 +186,8 @@ func (c *claim) startTurn(turn *Turn, isContested bool) {
 
 // collectPermits requests the missing permits of reachable nodes. It repeats a failed request only with
 // shouldRetry. isReady means that rounds need not wait, and isContested that such a permit is missing.
+// Rounds do not wait for a slow node or after a failed request. Their turn is then contested, so the coordinator
+// must expect a competing round.
 func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isContested bool) {
 	b, cfg := c.bucket, &c.bucket.table.cfg
 	isReady = true

@@ -37,7 +37,7 @@ func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View,
 		maxBytes: maxBytes,
 		states:   make([]atomic.Uint32, top().Buckets),
 	}
-	h.hints = h
+	h.hints = h // Makes Local call admitHint before it stores an always-writable record
 	return h
 }
 
@@ -45,6 +45,7 @@ func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View,
 //
 // The leader removes a drained node once it has reported that it has no hints. A later hint would be
 // lost, so a drained node stores only the records of the buckets that it still has to drop.
+// Those records are safe, because the node reports a pending handoff until it has dropped the buckets.
 // A node is drained if it is leaving the cluster and is a replica of no bucket, or has been removed.
 func (h *Hints) admitHint(c *Call) error {
 	if h.engine.Stats().Bytes > h.maxBytes {

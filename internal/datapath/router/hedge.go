@@ -118,6 +118,8 @@ func (f *fanout) addReads(gr *group) {
 	original := gr.fanout
 	for _, i := range gr.ops {
 		tried := []unkai.NodeID{gr.to}
+		// The hedge avoids the nodes in tried. A replica that has redirected the read to its coordinator remains a
+		// candidate, because NoRedirect lets it serve the read.
 		if !errors.Is(original.batch.Results[i].Err, coordinator.ErrNeedsCoordinator) {
 			tried = append(tried, original.tried[i]...)
 		}
@@ -151,7 +153,7 @@ func (f *fanout) hedgeDueGroups() (answered int) {
 	}
 	start := time.Now()
 	reads.Results = make([]unkai.Result, len(reads.Ops))
-	hedge.run(f.router, &reads, 0, len(reads.Ops), true, f.start)
+	hedge.run(f.router, &reads, 0, len(reads.Ops), true /* readOnly */, f.start)
 	for k, gr := range due {
 		results := reads.Results[:len(gr.ops)]
 		reads.Results = reads.Results[len(gr.ops):]
