@@ -82,6 +82,7 @@ func (c ClusterFaults) ListImpairments() (out []Impairment) {
 }
 
 // CanServe reports whether the node that has sent the report can serve.
+// A report can also list impairments of peers, but those do not have EffectDown.
 func (f StoreFaults) CanServe() bool {
 	isDown := func(i Impairment) bool { return i.Effect == EffectDown }
 	return f.Damage == "" && !slices.ContainsFunc(f.Impairments, isDown)

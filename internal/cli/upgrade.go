@@ -64,6 +64,8 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 				return err
 			}
 		}
+		// The server checks the nodes again, and returns a conflict if one still blocks the upgrade. It changes
+		// nothing if the cluster already has this level.
 		_, body, err := opts.client.FinishUpgrade(ctx, api.FinishUpgradeRequest{FeatureLevel: u.NextLevel})
 		switch {
 		case err != nil:

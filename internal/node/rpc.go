@@ -73,6 +73,8 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 		}
 	}
 	// Read the topology again: it must be at least as new as the reported epoch.
+	// The leader trusts HandoffPending for that epoch when it removes a leaving node. An older topology could
+	// omit buckets that this node must still drop.
 	p, top := n.keys.servingComponents(), n.members.Topology()
 	if p == nil {
 		r.NoStore = n.cfg.Store == StoreDisk && n.storeStatus().Condition == disaster.Empty

@@ -133,6 +133,7 @@ func (m *Manager) rewritePaxosState() error {
 func (m *Manager) handleVote(req request) (response, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// The current topology must be durable before this manager reports it or votes on the next one.
 	err := m.ensurePersisted()
 	if err != nil {
 		return response{}, err
@@ -149,6 +150,7 @@ func (m *Manager) handleVote(req request) (response, error) {
 	}
 	if req.Action == actionAccept {
 		// Validate the delta first: it may be chosen, and this manager may have to distribute it.
+		// A value is either a delta or a full topology, for which DeltaBase fails.
 		if epoch, digest, err := topology.DeltaBase(req.Value); err == nil {
 			if (version{epoch, digest}) != versionOf(t) {
 				return response{}, errGap
