@@ -275,7 +275,7 @@ func (e *Engine) Close() error {
 	if !e.health.closing.CompareAndSwap(false, true) {
 		return fmt.Errorf("closing the store: %w", store.ErrClosed)
 	}
-	e.db.guard.WaitForSpace.Store(false)
+	e.db.guard.WaitForSpace.Store(false) // Writes to a full disk now fail instead of blocking Close
 	e.commits.fenceWriters()
 	e.commits.draining.Store(true)
 	e.commits.wakeCommitter()
@@ -292,6 +292,8 @@ func (e *Engine) Close() error {
 		err = errors.Join(store.ErrFailed, err)
 	} else if err == nil {
 		e.commits.position.syncState()
+		// This file marks a WAL that is written without fsyncs. If Open finds it after a reboot, it assumes a
+		// power failure.
 		err = e.dir.remove(unsyncedFile)
 	}
 	if !e.health.pebbleStuck.Load() { // A stuck Pebble may still write

@@ -15,6 +15,9 @@ import (
 // data. It moves them into a subdirectory named damaged-N. It may use Discard instead only if IsLastUsed is
 // true. The synced file is Config.SyncedFile, which records the last commit of the store that the node has
 // used.
+//
+// The other replicas cover only the store that the node used last. Any other store may hold keys that a recovery
+// gave up, or that the operator wants back.
 
 // setAsideTemp collects the files until SetAside has moved all of them.
 const setAsideTemp = setAsidePrefix + "new"
@@ -39,7 +42,7 @@ func moveFilesAside(dir directory) (setAsideIn string, err error) {
 		return "", err
 	}
 	names, err := dir.list()
-	names = slices.DeleteFunc(names, outlivesStore)
+	names = slices.DeleteFunc(names, outlivesStore) // The lock file, lost+found and damaged-* stay
 	if err != nil {
 		return "", err
 	}

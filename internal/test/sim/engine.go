@@ -54,6 +54,10 @@ func (d *Disk) bucket(b unkai.Bucket) *bucket {
 
 // Engine is a store.Engine on a Disk. Writes are visible immediately and become durable later, in
 // order except for the records of a WriteNew. Crash may lose writes that are not yet durable.
+//
+// commitChange and commitBucketChange run a check under mu, apply a change, and wait until it is durable. The
+// change's function runs on applied first, and on disk later. Its scope selects the delayed changes that it
+// must not overtake (journal.go).
 type Engine struct {
 	mu                sync.Mutex
 	disk              *Disk

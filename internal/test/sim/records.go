@@ -133,6 +133,7 @@ func (e *Engine) putRecord(b unkai.Bucket, hash uint64, key string, r store.Reco
 	e.access[bucketKey(b, key)] = m
 	e.stats.Writes++
 	prev, exists := e.applied.bucket(b).records[key]
+	// The due index lists keys by the time at which the sweeper must next visit them.
 	h.due = store.DueTime(&r)
 	if prev.due >= store.MinExpiry && prev.due < h.due { // A longer TTL leaves the entry in place
 		h.due = prev.due
@@ -140,6 +141,8 @@ func (e *Engine) putRecord(b unkai.Bucket, hash uint64, key string, r store.Reco
 	if exists && e.indexer != nil {
 		e.indexer.OnOutdated(hash, []byte(key))
 	}
+	// newTermEntries omits the secondary index entries that prev.record already has. Clearing a corrupt or
+	// unsynced record makes this write add all its entries.
 	if prev.corrupt != nil || e.unsynced[bucketKey(b, key)] > 0 {
 		prev.record = store.Record{}
 	}
