@@ -45,6 +45,8 @@ func (u *Updater) updatePartWithGaps(ctx context.Context, part int, existing []m
 		if err := u.FetchPart(ctx, Request{Part: part, Prefix: u.Prefix}, p); err != nil {
 			return err
 		}
+		// p.gaps now holds the ranges that FetchPart skipped. It also holds the suspect and lost buckets, whose
+		// keys are already in p.copied.
 		if err := p.copyEarlierKeys(gapRanges(p.gaps)); err != nil {
 			return err
 		}

@@ -92,6 +92,7 @@ func (n *node) runCommand(ctx context.Context, l lane, req *request) error {
 }
 
 // ping checks that the server responds, and records the result.
+// errConnReplaced says nothing about the server, because the client itself has closed the connection.
 func (n *node) ping(ctx context.Context) error {
 	err := n.pickConn(controlLane).ping(ctx)
 	if !errors.Is(err, errConnReplaced) {

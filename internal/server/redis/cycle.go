@@ -16,7 +16,8 @@ import (
 // because they run on the record's coordinator (programs.go).
 //
 // A group is a record that holds all keys with one hash tag. Its layout is the set of namespaces that determine
-// which keys belong to it. A cycle's operations on a group carry a digest of the layout in Op.Delta.
+// which keys belong to it. A cycle's operations on a group carry a digest of the layout in Op.Delta. They fail
+// with groupcmd.ErrLayoutChanged if the coordinator has another layout.
 
 const (
 	// cycleBytes is the size of the values that a cycle prepares before it commits them.
@@ -54,6 +55,8 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 		}
 	}
 	for i := 0; i < len(running); {
+		// Do may stop early so that the caller can free the values. The next call continues with the first
+		// operation that has no result.
 		qs.shared.Handler.Do(&b.reads)
 		qs.memory.Add(len(b.reads.Values))
 		for ; i < len(b.reads.Results); i++ {

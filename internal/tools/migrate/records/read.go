@@ -226,6 +226,8 @@ func (i *jsonItem) toItem() (it unkai.Item, err error) {
 	if err != nil {
 		return it, fmt.Errorf("terms: %w", err)
 	}
+	// Stored terms start with a magic prefix. A value that starts with it too needs an empty list of terms in
+	// front, or its first bytes could be read as terms.
 	if len(explicitTerms) > 0 || terms.HasMagicPrefix(it.Value) {
 		it.Value = append(terms.AppendExplicit(nil, explicitTerms), it.Value...)
 	}
