@@ -33,6 +33,7 @@ func (k *keyService) newDeleter() *bulkdelete.Deleter {
 // SurveyNodes implements bulkdelete.Replicas.
 // It asks every member whether it may hold writes that the replicas lack, and whether it knows the
 // latest flush of a prefix.
+// A delete needs this survey, because a hint may be the only copy of an always-writable key.
 func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
 	top := k.cluster.members.Topology()
 	s := bulkdelete.Survey{Nodes: len(top.Nodes)}

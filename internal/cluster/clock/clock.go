@@ -74,7 +74,7 @@ func (c *Clock) Now() int64 { return c.Monotonic() + c.estimate.Load().Hi }
 // Decisions that remove data use it.
 func (c *Clock) Earliest() int64 {
 	e := c.estimate.Load()
-	if e.Confidence == clocksync.Unknown {
+	if e.Confidence == clocksync.Unknown { // too few clocks were measured to give a lower bound
 		return beforeAnyTTL
 	}
 	return c.Monotonic() + e.Lo

@@ -14,6 +14,9 @@ import (
 // count as absent. A scheduled flush is stored in the topology until it is due. Late writes are the writes
 // to always-writable keys that a node accepts after a flush which it has missed. The flush must not remove
 // them; see docs/decisions/clearing-a-prefix.md.
+//
+// causal.LateWrites selects the writes after a time (After) by certain nodes (Seats, their proposer IDs). With
+// AnySeatFrom, it covers the other nodes too. Config.PredictLateWrites selects the nodes that are unreachable.
 
 const (
 	// flushTimeout limits the attempts to commit one flush while the managers lack a majority.

@@ -69,7 +69,7 @@ func (h *quarantineHandler) Serve(r *peer.Request) {
 		r.RejectError(ErrQuarantined)
 		return
 	}
-	if h.kind == peer.MsgOperations {
+	if h.kind == peer.MsgOperations { // Client operations that another process has forwarded
 		if err := h.q.checkServing(); err != nil {
 			r.RejectError(err)
 			return
@@ -153,6 +153,8 @@ func (hb *Heartbeater) leaveQuarantine(confirmedBy unkai.NodeID) {
 	if !hb.network.active.Load() {
 		return
 	}
+	// Persist this node's address with a new timestamp, by which peers detect older copies of the directory.
+	// Doing so before the confirmation would hide that this directory is such a copy.
 	if !hb.addrs.announceSelf() {
 		return
 	}

@@ -45,6 +45,9 @@ type Network interface {
 // Watcher tracks the cluster's topology without being a member. Each gateway runs one. It keeps a long poll
 // open to up to numPollers nodes, which respond when the topology or the members' addresses change. It
 // finds its first nodes at the seeds, which are the --join addresses.
+//
+// A disaster recovery gives the cluster a new ID. OnMismatch (recovery.go) then changes clusterID, and the next
+// topology with that ID replaces the current one regardless of its epoch.
 type Watcher struct {
 	cfg          WatcherConfig
 	current      atomic.Pointer[topology.Topology]
