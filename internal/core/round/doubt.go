@@ -8,6 +8,10 @@ import (
 // An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
 // with an attempt is in doubt. The driver is the caller that performs the I/O of a Round. A Tally summarizes
 // the responses of the key's replicas, which are its members (tally.go).
+//
+// Tally.fenced holds the members that have refused because they are in another epoch, and Tally.ahead those in a
+// later one. Tally.lacksAttempts holds the members that have accepted no attempt, and whose promise now prevents it.
+// A flush (flush_all) starts a new epoch and hides the values of earlier ones.
 
 // An attempt may have been chosen without its proposer's knowledge, or another coordinator may have completed it.
 // Before the round proposes anything else, it therefore runs phase 1 and judges its attempts by the promises. An

@@ -28,6 +28,7 @@ func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 			return Topology{}, fmt.Errorf("topology: node %v: %w", id, ErrRemoved) // It was a member once.
 		}
 		n := &next.Nodes[i]
+		// Nodes[1] is a job's replacement node. The buckets that its old seat has received must migrate again.
 		if j := next.Job; j != nil && j.Outcome == JobRunning && j.Kind == KindReplace && j.Nodes[1] == id {
 			j.RetiredSeats = append(slices.Clone(j.RetiredSeats), n.Seat)
 			j.HasDeferred = true
@@ -37,11 +38,13 @@ func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 		}
 		n.Incarnation++
 		if t.FeatureLevel() >= SettingsLevel { // Nodes of lower levels would drop the field.
+			// This raises the epoch of all buckets, so replicas reject a coordinator that has missed the change.
+			// Such a coordinator could mistake the node's hint store for a replica.
 			next.RouteFenceEpoch = next.Epoch
 		}
 		if n.State != Leaving {
 			n.ManualAttach = n.ManualAttach && n.State == Recognised // A node that had buckets is reattached automatically.
-			n.State = Recognised
+			n.State = Recognised                                     // A member without buckets
 		}
 	}
 	next.handleRetiredSeats()
