@@ -171,7 +171,7 @@ func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *
 		cost:     slice,
 		distance: g.cfg.Distance(pending[0].Key),
 		queuedAt: g.now(),
-		isRetry:  c.rejections%attempts != 0,
+		isRetry:  c.rejections%attempts != 0, // Client libraries send one request up to attempts times
 	}
 	t.class = l.classify(c, b, t, age)
 	if l.enqueue(t, pending[:slice.ops()], b.Sender) {
@@ -235,6 +235,11 @@ func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGr
 
 // isLate reports whether to reject a waiting request. A burst waits while the lane works through it. If
 // requests keep arriving, a small one is rejected before its client would give up and reconnect.
+//
+// A forwarded batch is late when its timer first fires, because its sender needs the rejection before its own
+// timeout. A queue is outpaced if requests arrive at over half the rate of its grants. Until shedsUntil, it serves
+// the newest ticket first, and old light tickets are rejected early. canAffordRejection limits those rejections
+// while the process is short of CPU.
 func (l *Lane) isLate(now time.Duration, t *ticket) bool {
 	g, q := l.gate, &l.queues[t.class]
 	waited := now - t.queuedAt

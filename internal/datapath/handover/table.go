@@ -34,6 +34,10 @@ type Config struct {
 // slow.
 //
 // A claim holds this node's rounds and permits in one scope. Its ticket orders it among the nodes that wait.
+// New rounds yield to a waiting node with an earlier ticket. bucket.deferred holds the permit requests that
+// wait for this node's rounds.
+//
+// Safety does not depend on turns. Competing rounds are safe, but they can leave a write in doubt.
 type Table struct {
 	cfg      Config
 	buckets  []bucket
@@ -130,6 +134,7 @@ func (turn *Turn) Release() {
 }
 
 // PeerCounter returns the highest ballot counter that earlier coordinators of a bucket have reported.
+// This node's rounds prepare with higher ballots, because replicas may have promised that counter for any key.
 func (t *Table) PeerCounter(b unkai.Bucket) uint64 { return t.buckets[b].peerCounter.Load() }
 
 // NotifyChange signals that the topology or a connection has changed. It does not block.

@@ -81,6 +81,7 @@ func decodeIncoming(c *Call, stored *causal.Record) (causal.Record, error) {
 
 // PeekValue appends the value of a strong item to dst, and returns its version. The record may be
 // outdated or not yet durable. Without a readable item, it returns the zero Version.
+// A router uses the value if the coordinator confirms its version, which saves a transfer (router/known_value.go).
 //
 // A device-bound store also returns the zero Version. If only a key's coordinator reads its value, the
 // nodes' caches hold different values.

@@ -156,6 +156,8 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
 				return
 			}
 		}
+		// This pass covers the first n held results, and their repeated operations need bytes of memory.
+		// If no result is held, n is 0 and the pass runs new operations.
 		n, bytes := planRepetition(b.Held, cmp.Or(b.Room, window))
 		if !gate.Reserve(c, bytes, admission.MaxWait(gate.Timeout())) {
 			gate.Clients.Reject(b, admission.ErrNoMemory)

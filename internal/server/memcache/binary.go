@@ -135,6 +135,7 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 	}
 	switch {
 	case needsLogin && (o.quiet || o.returnsKey):
+		// This closes the connection, because client libraries would ignore an error reply or treat it as a miss.
 		return c.rejectUnauthenticatedPacket(o), true
 	case needsLogin, isSASL && bodyLen > maxLoginLen:
 		c.rejectPacket(req, authFailure, int(bodyLen))

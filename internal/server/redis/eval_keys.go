@@ -50,7 +50,7 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 	}
 	for _, part := range p.parts {
 		part.calls = combineRemovals(part.calls)
-		part.isScriptPart = true
+		part.isScriptPart = true // Unlike in an EXEC, the first error ends the part
 	}
 	addStep := func(i int) {
 		// Finish the earlier parts first, unless this part and the previous one serve the same single request.
