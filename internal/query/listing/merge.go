@@ -72,6 +72,8 @@ type mergeResult struct {
 }
 
 // listKeys returns the matching keys, and the hash up to which they are complete.
+// It first collects at least max(R, W) responses for strong keys, and calls every reachable replica for
+// always-writable keys.
 func (bl *bucketListing) listKeys(ctx context.Context) ([]unkai.Listed, uint64, error) {
 	if err := bl.collectResponses(ctx, false /* callAll */); err != nil {
 		return nil, 0, err
@@ -158,7 +160,7 @@ func (c *recordCursor) isAt(listed *unkai.Listed) bool {
 // certain is false, the caller must read the key. A key that appears expired exists but is not
 // certain.
 func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *unkai.Listed) (exists, certain bool) {
-	if predatesGroups(bl.top, listed.Key) {
+	if predatesGroups(bl.top, listed.Key) { // Clients cannot reach a record from before its namespace got hash tags
 		return false, true
 	}
 	for _, r := range cursors {
@@ -255,6 +257,7 @@ func (bl *bucketListing) fillItem(listed *unkai.Listed, items []item) (exists, c
 	if bl.query.Values && !items[0].hasValue {
 		return false, false
 	}
+	// A group needs a read if its value is missing or invalid, or if one of its keys appears expired.
 	if bl.top.IsGroupName(listed.Key) && !isSettledGroup(bl.top, &items[0], now) {
 		return true, false
 	}

@@ -99,7 +99,7 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comp
 	}
 	bytesPerLeaf := max(1, c.maxRecords>>c.depth) * approxVersionLen
 	keysBefore := s.differingKeys
-	purged := map[uint32]struct{}{}
+	purged := map[uint32]struct{}{} // repairLeaves adds the leaves with a tombstone that some replicas have purged
 	for chunk := range slices.Chunk(todo, int(max(1, targetListBytes/bytesPerLeaf))) {
 		if err := s.repairLeaves(ctx, chunk, purged); err != nil {
 			return false, err
@@ -221,6 +221,7 @@ func (s *session) rateLimit() (int64, error) {
 
 // versionList is one replica's response to MsgListVersions.
 type versionList struct {
+	// If the replica has no record of a key, it counts as having purged a tombstone up to minBallot.
 	minBallot unkai.Ballot
 	versions  map[string]version // by key
 }

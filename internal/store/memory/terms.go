@@ -416,10 +416,12 @@ func (s *shard) appendTermRange(dst []versionedTerm, from, to *store.TermEntry, 
 	return dst
 }
 
-// RemoveTerms implements store.Engine.
+// RemoveTerms implements store.Engine. The caller has checked after its scan that no record with the hash has the
+// term. A write that has restored the term since then has given the entry a new version, so the entry stays.
 func (e *Engine) RemoveTerms(stale []store.Candidate) (rewritten []store.Candidate, err error) {
 	for i := range stale {
 		x := stale[i].Term.Entry(stale[i].Hash)
+		// The bucket is the top bits of the hash. minBallots has one element per bucket.
 		b := stale[i].Hash >> (64 - bits.TrailingZeros(uint(len(e.minBallots))))
 		_, s, _ := e.locateKey(unkai.Bucket(b), stale[i].Hash)
 		s.mu.Lock()
