@@ -16,6 +16,9 @@ import (
 //
 // The simulation calls these keys carts. The letter after cartPrefix is a key's kind: t for a set to which clients
 // add tokens, p for a plain value, and c for a counter.
+//
+// The ended time of a change is 0 if it had no effect, and later than all other times if it is in doubt. Its low and
+// high bound what it has added to a counter.
 func (sim *Simulation) checkCarts() {
 	if sim.cfg.EventualW == 0 {
 		return
@@ -26,7 +29,7 @@ func (sim *Simulation) checkCarts() {
 		if n == nil {
 			continue
 		}
-		disk := h.durableDisks()[0]
+		disk := h.durableDisks()[0]   // The records, without the hints
 		for b := range disk.buckets { // Ignore buckets that have migrated away
 			if !slices.Contains(top.Route(b).Members, n.ID()) {
 				delete(disk.buckets, b)

@@ -27,7 +27,7 @@ func Run(ctx context.Context, l Workload) (*Report, error) {
 		return nil, err
 	}
 	if l.SharedServers {
-		l.isolateKeys()
+		l.isolateKeys() // Adds a key prefix and a TTL, and creates l.written unless the keys are to be kept
 	}
 	report, err := runLoad(ctx, &l)
 	if l.written != nil {
