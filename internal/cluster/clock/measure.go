@@ -8,7 +8,7 @@ import (
 // A node measures the clocks of other nodes with its heartbeats, and a gateway measures that of a node with
 // its topology requests. The round trip bounds the error of a measurement. A measurement is stored as a
 // clocksync.Sample, whose intervals are offsets from this process's monotonic clock. The samples vote on
-// the cluster time.
+// the cluster time, which TTLs use because a minority of the system clocks may be wrong.
 
 // Reading is what a node sends to other nodes and to gateways about its clocks.
 // Times are in Unix milliseconds. Verified means that a majority has agreed on the cluster time.
@@ -37,7 +37,7 @@ func (r *Reading) toSample(sent, received int64) clocksync.Sample {
 	s := clocksync.Sample{MeasuredAt: sent, RoundTrip: received - sent, System: clocksync.Interval{Lo: r.System - received, Hi: r.System - sent}}
 	s.Cluster.Interval = clocksync.Interval{Lo: r.Earliest - received, Hi: r.Latest - sent}
 	switch {
-	case r.Earliest == 0:
+	case r.Earliest == 0: // the confidence stays Unknown
 		s.Cluster.Lo = r.Latest - received
 	case r.Verified:
 		s.Cluster.Confidence = clocksync.Verified
@@ -65,7 +65,7 @@ func (c *Clock) recordSample(id unkai.NodeID, s clocksync.Sample) {
 		if old.MeasuredAt > s.MeasuredAt {
 			return // replies can overtake each other
 		}
-		s.System = old.System.Refine(s.System)
+		s.System = old.System.Refine(s.System) // the intersection, or the new interval if they are disjoint
 	}
 	c.samples[id] = s
 	c.updateLocked()

@@ -193,6 +193,7 @@ func runZPop(dir direction) RunFunc {
 			popped := c.all().takeEnd(count, dir)
 			reply := c.listSpan(popped, dir, true /* withScores */)
 			if len(args) == 2 {
+				// Without a count, the reply is flat. listSpan returns pairs, which RESP3 would nest.
 				reply = resp.Array(reply.Elems...)
 			}
 			return c.splice(popped, nil, reply)

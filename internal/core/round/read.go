@@ -27,9 +27,9 @@ type ReadAction uint8
 
 // The actions of a Read.
 const (
-	// ApplyRead applies the operation to a member's response. OnEffect.
+	// ApplyRead applies the operation to a member's response. The driver then calls OnEffect.
 	ApplyRead ReadAction = iota
-	// ReadMore sends the read to the members of Tally.Unsent. OnTally.
+	// ReadMore sends the read to the members of Tally.Unsent. The driver then calls OnTally.
 	ReadMore
 	// StartRound discards any result, and runs the operation in a round.
 	StartRound

@@ -83,6 +83,7 @@ func (t *NodeTable) mutableNode(id unkai.NodeID) (*Node, error) {
 
 // RemoveDrained removes the drained nodes, and returns false if there are none to remove. It keeps
 // a dead node that may hold the only copy of some writes.
+// Those are writes to always-writable keys that the node accepted during a network partition.
 func (t *Topology) RemoveDrained(dead ...unkai.NodeID) (Topology, bool) {
 	drained := slices.DeleteFunc(t.DrainedNodes(), func(id unkai.NodeID) bool { return slices.Contains(dead, id) && t.mayHaveUnreplicatedWrites(id) })
 	if len(drained) == 0 {

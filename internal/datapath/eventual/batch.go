@@ -42,7 +42,7 @@ type batch struct {
 
 	repairOnly  bool // EnsureReplicated: merge the replicas' records and apply no operation
 	allReplicas bool // DeleteEverywhere: read and wait for every replica
-	isStarting  bool // See Config.IsStarting
+	isStarting  bool // This node has just started, so a replica that appears down may only lack a connection
 
 	wake       wait.Signal // Notified when a request joins completed
 	timer      *time.Timer
@@ -100,6 +100,7 @@ func (bt *batch) newRequest(o *opState, to unkai.NodeID) *request {
 
 // OnCallDone queues the response for the batch's goroutine, unless the batch has abandoned the request.
 func (req *request) OnCallDone(*replica.Call) {
+	// A merge may omit the value. If the replica lacks that value, the request is resent and completes again.
 	if req.tryResendWithValue() {
 		return
 	}
@@ -151,6 +152,8 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 	}
 	bt.self = self
 	bt.isStarting = c.cfg.IsStarting != nil && c.cfg.IsStarting()
+	// If this topology changes which nodes coordinate keys, the local records may be stale for a moment.
+	// observeOrder then makes operations fetch first (coordinator_order.go).
 	c.observeOrder(bt.top)
 	for len(b.Results) < len(b.Ops) {
 		n := len(b.Results)
@@ -179,7 +182,9 @@ func (bt *batch) returnToPool() {
 	bt.coord.batches.Put(bt)
 }
 
-// runOps takes ops through the steps in the package comment and fills in results.
+// runOps runs ops and fills in results. It first fetches each key, unless R is 1 and the local record can be
+// trusted. applyLocally then merges the fetched records, applies the operation and sends a changed record to
+// the replicas.
 func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 	for len(bt.states) < len(ops) {
 		bt.states = append(bt.states, newOpState(bt))
@@ -191,6 +196,7 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 		valueBytes += len(ops[i].Value)
 	}
 	bt.startOps(states, ops, results)
+	// A node with a newer topology may have rejected a fetch. No operation is applied yet, so all can restart.
 	if bt.awaitNewerTopology(states) {
 		bt.startOps(states, ops, results)
 	}

@@ -74,6 +74,7 @@ func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purg
 		case purgeErr == nil:
 			l := &r.locks[g.Hash%NumKeyLocks]
 			l.Lock() // The write of the purged record may not have updated the tree yet
+			// The Merkle tree covers the digest of an always-writable record, and the ballot of a strong one.
 			t.applyChange(g.Hash, g.Key, cmp.Or(g.Digest, g.Ballot), 0)
 			l.Unlock()
 			purged++
@@ -93,9 +94,11 @@ func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []sweep.Tombstone) err
 		f, err := r.engine.Head(b, g.Hash, g.Key)
 		rec := &f.Record
 		isThatTombstone := err == nil && rec.Tombstone && rec.Ballot == g.Ballot && f.CausalMetaLen == 0
+		// A purge raises the minimum ballot to the record's promise. A very high one would leave no ballots for
+		// new keys.
 		return !isThatTombstone || rec.Promise.Counter() > sweep.MaxPurgedCounter
 	})
-	r.Sweeps.DelayPurge(b)
+	r.Sweeps.DelayPurge(b) // This node's sweeper need not repeat the other replica's work
 	if _, _, err := r.PurgeRecords(b, tombstones); err != nil {
 		return fmt.Errorf("purge tombstones of bucket %d: %w", b, err)
 	}
@@ -104,6 +107,7 @@ func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []sweep.Tombstone) err
 
 // TrimRecord removes the flushed parts of a record and those that the watermark makes obsolete. It
 // reports whether the change was applied.
+// It does not change a record of which no version would remain, because the sweeper purges such a record.
 func (r *Local) TrimRecord(b unkai.Bucket, hash uint64, key []byte, flush causal.Flush) bool {
 	c := &Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch, Done: ignoreDone{}}
 	c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {

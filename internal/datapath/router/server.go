@@ -95,6 +95,7 @@ func (s *Server) Serve(req *peer.Request) {
 
 // Drain waits for running requests, or until ctx is done. Later requests are held until Close.
 // If they were rejected at once, a node of release 0.5.0 or earlier would run them without a handover.
+// A handover keeps two coordinators from competing for a key, which could leave a write in doubt.
 func (s *Server) Drain(ctx context.Context) {
 	s.mu.Lock()
 	if !s.draining {
