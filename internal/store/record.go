@@ -46,7 +46,7 @@ const (
 	MaxRecordOverhead = recordHeaderSize + 8 + 8 + 4 + 8 + causalLenSize + checksumSize
 )
 
-// The field bits.
+// The field bits. Stale and Won are the item's recache flags in memcached's meta protocol.
 const (
 	fieldTombstone = 1 << iota
 	fieldStale

@@ -21,6 +21,9 @@ import (
 
 // writePart writes the keys of a part's buckets. If the request allows gaps, it continues after an
 // error with whatever is readable.
+//
+// writeBuckets sends the digests and the changes since the previous backup, and stops at the first error.
+// writeReadableBuckets sends all remaining keys and no digests, which is also what a resuming client needs.
 func (p *partWriter) writePart(ctx context.Context, space ring.Space, first, buckets int) (err error) {
 	switch {
 	case !p.AllowGaps:
@@ -101,6 +104,7 @@ func (p *partWriter) writeReadablePage(ctx context.Context, bucket int, keys []u
 		if !p.RawValue {
 			listing.StripTerms(k)
 		}
+		// ListReadable omits deleted keys. A key without an item is one that it could not read.
 		if k.Item.Exists() {
 			err = p.writeKey(k)
 		} else {

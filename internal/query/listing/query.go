@@ -42,6 +42,7 @@ func (f *queryPager) buildPage(ctx context.Context) (unkai.Page, error) {
 	case f.isFull():
 		// Put the cursor right after the last key. The real scan position would reveal how many
 		// other keys match, including keys that the client is not permitted to read.
+		// No key is skipped, because a full page still takes all keys with its last hash (endsBefore).
 		next = f.out[len(f.out)-1].Hash + 1
 		if next > f.query.Last {
 			next = 0
@@ -200,6 +201,7 @@ func (f *queryPager) readCandidates(ctx context.Context, found *candidateSet) (n
 // readBatch returns the candidates that exist. It replaces a group with its members.
 func (f *queryPager) readBatch(keys []candidate) ([]unkai.Listed, error) {
 	top := f.View()
+	// Clients cannot reach a record that remains from before its namespace got hash tags.
 	keys = slices.DeleteFunc(slices.Clone(keys), func(c candidate) bool { return predatesGroups(top, c.key) })
 	var b unkai.Batch
 	for i := range keys {

@@ -18,6 +18,9 @@ import (
 // due.go). A backfill reads all records of a bucket and adds their entries. It is needed after release 0.2.0
 // or earlier has opened the store, and after corruption. An orphan is an entry that does not match its
 // record.
+//
+// Entries that are due soon are kept in memory (due.recent), and persisted in pages of many entries each. Any
+// other entry has its own Pebble key. runExclusive runs a function between two commits of ordinary writes.
 
 // dueState is the stored state of the due index: an 8-byte generation, a 4-byte bucket count, a
 // 4-byte epoch and a checksum.
@@ -27,7 +30,7 @@ import (
 type dueState struct {
 	generation uint64      // Of the store; see Engine.Generation
 	backfilled int64       // The buckets below this one have all their entries
-	sweptEpoch unkai.Epoch // See store.PersistentDueIndex
+	sweptEpoch unkai.Epoch // No record remains that a flush or a mode change up to this epoch has hidden
 }
 
 var dueStateKey = metaKey("due")
@@ -92,7 +95,7 @@ func (x *dueIndex) openDueIndex() error {
 	batch := x.db.NewBatch()
 	s = dueState{generation: x.commits.generation.Load()}
 	if x.commits.total == (store.Counts{}) {
-		s.backfilled = int64(len(x.commits.due.heads))
+		s.backfilled = int64(len(x.commits.due.heads)) // All buckets, because the store is empty
 	}
 	var err error
 	if hadIndex {
@@ -141,6 +144,7 @@ func (x *dueIndex) deleteCorruptDueIndex(cause error) error {
 	if err := x.commitWithDueState(batch, s); err != nil {
 		return err
 	}
+	// Also cut the range out of the SSTables, so that no compaction has to read its corrupt blocks.
 	return x.db.exciseRange([]byte{dueSpace}, []byte{dueSpace + 1})
 }
 
