@@ -92,6 +92,9 @@ type Situation struct {
 // ChooseNextStep returns the step for the most urgent problem, or nil if no case applies. The cases are in
 // the order of urgency. Package node/status fills in the Situation. After nil, that package checks for
 // lesser problems, such as lost hints and slow nodes.
+//
+// A damaged node runs but cannot use its store, and DownNodes omits it. A corrupt node serves but cannot read
+// some records.
 func (s *Situation) ChooseNextStep() *NextStep {
 	down := s.DownNodes()
 	switch {

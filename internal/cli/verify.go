@@ -64,7 +64,7 @@ func newVerifyCommand(app *app) *cobra.Command {
 	f.StringVar(&report, "report", report, "file for the HTML report of a violation")
 	f.BoolVar(&opts.json, "json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		given := opts.sources
+		given := opts.sources // The flag, variable or file that supplied each setting, not its value
 		switch {
 		case cfg.Duration <= 0 || cfg.Timeout <= 0:
 			return usageError{errors.New("--duration and --timeout must be greater than 0")}

@@ -47,6 +47,7 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 	if !s.Ready && s.Uptime < connectSeconds {
 		return &api.NextStep{Text: "wait for this node to start"}
 	}
+	// IsConnected includes nodes that run but do not serve. IsReachable excludes nodes that gossip has declared dead.
 	isRunning := a.Recovery.IsConnected
 	if s.Ready {
 		isRunning = a.Members.IsReachable

@@ -10,7 +10,8 @@ import (
 
 // This file closes a client connection without losing the replies that were already produced. A drain closes a
 // connection so that every request that took effect gets its reply (drain.go). A rejecter produces the error
-// replies to the pipelined requests that will not run (Protocol.NewRejecter).
+// replies to the pipelined requests that will not run (Protocol.NewRejecter). dropPipeline passes the remaining
+// input to the rejecter, and reports whether the client stopped sending before the timeout.
 
 const (
 	// defaultLingerTime is the default of Config.LingerTime. Closing at once could reset the connection
@@ -70,7 +71,7 @@ func (c *Conn) sendFinalReplies() {
 // finishDrain ends the output of a connection that the server closes on purpose; see drain.go.
 func (c *Conn) finishDrain() {
 	switch {
-	case c.DrainNotice != "":
+	case c.DrainNotice != "": // The protocol has a closing message that this client understands
 		c.closeWithMessage(strings.NewReader(c.DrainNotice), closeStepTimeout)
 	case c.cutsPipeline(): // The drain ends amid a pipeline that the client's library might repeat as a whole
 		c.startRejecting(ErrDraining)
@@ -97,7 +98,7 @@ func (c *Conn) closeWithMessage(message io.Reader, timeout time.Duration) {
 // Closing a socket with unread input sends a TCP reset, which can destroy replies that the client
 // has not read yet.
 func (c *Conn) halfClose() {
-	if c.CloseDelay > 0 {
+	if c.CloseDelay > 0 { // Some client libraries mishandle an immediate close
 		c.discardInput(c.CloseDelay)
 	}
 	if !c.writer.closeWrite() {

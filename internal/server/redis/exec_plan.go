@@ -11,6 +11,7 @@ import (
 // execPlan divides a transaction into parts that are each atomic. EXEC builds it from the queued requests.
 // A call is one command or script on one record, and a part holds calls on the same record. planExec
 // accepts several parts only if every key permits non-atomic requests (allowsNonAtomic).
+// Cache keys permit them, and so do all keys with --redis-non-atomic.
 // A record holds one key, or a group of keys with the same hash tag. A procedure applies calls to one record
 // atomically (procedure.go).
 type execPlan struct {

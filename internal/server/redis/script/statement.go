@@ -83,6 +83,7 @@ func (c *compiler) compileStatement(node ast.Stmt) statement {
 		return c.compileGenericFor(node)
 	case *ast.FuncCallStmt:
 		call := c.compileExpression(node.Expr)
+		// A script that discards the reply of every redis.call may run as a transaction (replies.go).
 		c.recordCallStatement(node.Expr.(*ast.FuncCallExpr))
 		return func(m *machine) flow {
 			call(m)
