@@ -201,7 +201,8 @@ func (conn *Conn) ExpectReply(t testing.TB, request, want string) {
 	}
 }
 
-// ExpectServed is like ExpectReply, for a request that needs other processes. See MustSucceed.
+// ExpectServed is like ExpectReply, for a request that needs other processes. It does not retry.
+// After an error, it also reports how long the machine stalled (MustSucceed).
 func (conn *Conn) ExpectServed(t testing.TB, request, want string) {
 	t.Helper()
 	MustSucceed(t, fmt.Sprintf("%.80q", request), func() error {

@@ -19,6 +19,7 @@ const (
 )
 
 // cartHistory records the changes to always-writable keys ("carts") and their outcomes.
+// checkCarts (eventual_checks.go) compares the final values with it.
 type cartHistory struct {
 	startedAt time.Time
 
