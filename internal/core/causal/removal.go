@@ -54,6 +54,9 @@ func (m *Removal) withCounter(c *Counter, until uint64) *Removal {
 
 // subtractFrom returns the increments of c that were not removed.
 // It omits the entry of startSeat, which records the counter's start time and adds nothing.
+//
+// An entry sums its seat's increments with the ballot counters First to Last, and grows at its end. A removed entry
+// that overlaps it is therefore treated as its beginning. Nothing remains if the removed entry reaches as far.
 func (m *Removal) subtractFrom(c *Counter) (rest []CounterEntry) {
 	for _, e := range c.Entries {
 		first := e.First
@@ -71,6 +74,8 @@ func (m *Removal) subtractFrom(c *Counter) (rest []CounterEntry) {
 }
 
 // removalOf returns the removal that the tombstone of v must hold.
+// v is a version that the flush hides. f.Late describes the writes of nodes that missed the flush, and f.Late.After
+// is the time of the flush (flush.go).
 func (f Flush) removalOf(v *Version) *Removal {
 	if v.Tombstone || len(f.Late.Bounds) == 0 { // No node has missed the flush, or the feature level is too low
 		return v.Removal

@@ -132,7 +132,8 @@ func (d *Detector) planProbes(isActive bool) Plan {
 		if d.hasNews && d.isMember(d.self) {
 			p.lacksNews = true
 		}
-		// One long step would drain the score of a late node that returns.
+		// Steps stay short even while a suspect is down. If it returns, its gauge drains by the time since the last
+		// step, so one long step could erase the evidence against it.
 		plan.IsUrgent = plan.IsUrgent || p.isSuspect
 		if !p.isUp {
 			continue

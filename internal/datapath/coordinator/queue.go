@@ -19,6 +19,8 @@ import (
 
 // task is one operation of a batch. op and result point into the batch, so a leader may access them
 // only in state taskApplying, or in state taskQueued under the stripe's lock.
+// The task itself belongs to the batch's worker, which is not reused after a timeout. A leader can therefore still
+// read state and next of an abandoned task.
 type task struct {
 	op     *unkai.Op
 	result *unkai.Result
@@ -104,7 +106,8 @@ func (c *Coordinator) selectTasks(d *driver) localReadNeeds {
 }
 
 // dequeueTasks moves queued tasks to the round, up to its limit. They are in flight, so that their batches can
-// abandon them if the local read hangs. It also brings the driver's memory up to date, which saves a lock.
+// abandon them if the local read hangs. While it holds the stripe's lock, it also updates d.memory, which keeps
+// the round from reusing a ballot.
 func (c *Coordinator) dequeueTasks(d *driver) (needs localReadNeeds) {
 	needs.access = store.NoAccess
 	remaining := cmp.Or(d.taskLimit, maxTasksPerRound)

@@ -17,6 +17,8 @@ import (
 // A watermark is a counter below which all replicas have merged all writes (watermark.go).
 
 // replicateWrite sends the new record to the live replicas.
+// On a node that has just started (isStarting), a replica that appears to be down may only lack a connection.
+// awaitMerges resends the record to the replicas in retryTo while the write has fewer than W copies.
 func (o *opState) replicateWrite() {
 	for _, id := range o.route.Members {
 		if o.batch.coord.isLivePeer(id) {
@@ -37,7 +39,7 @@ func (o *opState) sendMerge(id unkai.NodeID, reason replica.MergeReason, waterma
 	req.args.Reason = reason
 	req.args.Watermark = watermark
 	isLocalCopyEnough := o.writeQuorum <= 1 && !bt.repairOnly && !bt.allReplicas
-	req.args.Relaxed = reason == replica.MergeWrite && isLocalCopyEnough
+	req.args.Relaxed = reason == replica.MergeWrite && isLocalCopyEnough // The receiver may delay its fsync
 	req.Optional = !bt.repairOnly && !o.needsSlowReplicas && o.canAvoid(id, o.writeQuorum)
 	o.pendingMerges++
 	req.isPreferred = o.isPreferred(id)
@@ -86,6 +88,9 @@ func (o *opState) countCopies() int {
 }
 
 // shouldWait reports whether the operation needs a response that is still outstanding.
+// EnsureReplicated (repairOnly) and DeleteEverywhere (allReplicas) wait for every merge. A write waits for W copies,
+// and also for the preferred replicas. Routers choose those before this node, so one of them may serve the next read
+// from its own copy.
 func (o *opState) shouldWait() bool {
 	if (o.batch.repairOnly || o.batch.allReplicas) && o.pendingMerges > 0 {
 		return true

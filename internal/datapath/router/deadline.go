@@ -63,6 +63,7 @@ func (c localClock) now() timestamp {
 }
 
 // startDeadline converts a request's timestamp to an unkai.Op.Until.
+// The router adds the same slack to its wait before a retry (handleCallFailure).
 func (c localClock) startDeadline(ts timestamp) int64 {
 	if ts&^timeMask != c.bootID {
 		return math.MinInt64 // From another process, so already expired
