@@ -89,6 +89,8 @@ func (s recoveringStore) openOrSalvage(ctx context.Context) error {
 			return err
 		}
 	}
+	// A salvaged store opens like an intact one, so persist its condition first. Even after a crash, the merge
+	// must know that this copy may lack acknowledged writes.
 	if err := s.journal.SetCondition(damage.condition); err != nil {
 		return err
 	}

@@ -34,6 +34,8 @@ type nodeDir struct {
 }
 
 // openDirs opens all directories and their stores, and finds the outdated and repeated ones.
+// Export reads them all. It uses isRepeat to avoid counting one replica twice, and seat to check that the newest
+// topology assigns a bucket to the directory (isAssigned).
 func (x *exporter) openDirs() error {
 	for _, path := range x.opts.Dirs {
 		if err := x.openDir(path); err != nil {

@@ -156,7 +156,8 @@ func (s *servedStore) writePage(req *message) error {
 }
 
 // replaceRecord starts writing e over the stored record. An entry without a ballot removes an
-// always-writable record instead.
+// always-writable record instead: the key was deleted, and another copy has purged its tombstone.
+// The sender has resolved e from the bucket's copies, including this one (merge.go), so e wins whatever its ballot.
 func (s *servedStore) replaceRecord(w *writer, b unkai.Bucket, e *store.Entry) error {
 	old, err := s.Head(b, e.Hash, e.Key)
 	switch {

@@ -70,6 +70,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 	for i, id := range route.Members {
 		for k := range blockers {
 			// The first reason stands, except that any other one replaces BlockedByLaterRecord.
+			// Package indexes relies on that reason to mean that no replica has an older record.
 			isDecided := blockers[k].Reason != sweep.NotBlocked && blockers[k].Reason != sweep.BlockedByLaterRecord
 			switch {
 			case id == r.Self || isDecided:

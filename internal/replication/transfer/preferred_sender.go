@@ -17,6 +17,9 @@ import (
 // This file keeps the current replicas of a migrating bucket from all sending the same records. The
 // preferred sender goes first. The others wait for it (skipPendingElsewhere), and then compare root
 // digests with the joining replicas (skipUpToDate).
+// They cannot just skip the bucket: reads switch to the joining set once enough current replicas have each confirmed
+// that their records are durable on a quorum of it (Topology.IsCopied).
+//
 // The joining set is the replica set to which the bucket migrates. A bucket's minimum ballot is a replica's
 // Paxos promise for all keys that have no record.
 

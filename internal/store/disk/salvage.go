@@ -99,6 +99,8 @@ func (s *salvager) run() error {
 	if err := errors.Join(s.makeConsistent(), lock.Close()); err != nil || s.report.Reason == "" {
 		return err
 	}
+	// The files are consistent now, but may lack acknowledged writes. Opening them with acceptLoss records their
+	// state as the one that the next Open expects.
 	e, err := openEngine(s.cfg, true /* acceptLoss */)
 	if err != nil {
 		return err
@@ -110,6 +112,7 @@ func (s *salvager) run() error {
 
 // makeConsistent leaves files in the directory that form one state of a store. If that needs a copy,
 // it runs the steps that remain of buildStore, moveDamagedFiles and installStore.
+// inspectStore reports salvageBuilt and salvageInstalling as damage, so an interrupted salvage resumes here.
 func (s *salvager) makeConsistent() error {
 	in, err := inspectStore(&s.cfg)
 	if err == nil && s.mustRebuild {
@@ -122,6 +125,7 @@ func (s *salvager) makeConsistent() error {
 	}
 	s.report.Reason = damage.Reason
 	if in.isSalvageableInPlace() {
+		// The checkpoint holds derived state, such as the Merkle trees, which may include the lost writes.
 		return s.dir.remove(checkpointFile)
 	}
 	s.report.Rebuilt = true
