@@ -334,7 +334,7 @@ func formatNodeDetails(cur *Sample, id string, names render.Names) string {
 	}
 	if s := cur.statuses[id]; s != nil {
 		// The verbose status for a terminal, from its "state" row on. The text above replaces the earlier rows.
-		_, details, _ := strings.Cut(render.Status(s, names, true, true), "\nstate ")
+		_, details, _ := strings.Cut(render.Status(s, names, true /* terminal */, true /* verbose */), "\nstate ")
 		return text + "\nstate " + details
 	}
 	return text + "\nNo details: " + noStatusReason + "\n"

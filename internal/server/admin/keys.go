@@ -164,6 +164,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 		}
 	}
 	if !conditionsInOp {
+		// This also makes op conditional on the version that was read, so a write in between makes op fail.
 		if err := conds.readAndCheck(clients, &op); err != nil {
 			return err
 		}

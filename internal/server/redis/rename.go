@@ -109,7 +109,9 @@ func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
 		return false, resp.Null
 	case deleted.Status != unkai.OK: // A delete or another rename has come first
 		return false, oldKeyChanged
-	case deleted.ExpiryBefore != item.Expiry: // A comparison of the TTL could fail for as long as a session is in use
+	case deleted.ExpiryBefore != item.Expiry:
+		// A client has changed the TTL, which does not change the CAS unique. Update the copy. If every delete
+		// compared the TTL instead, a client that keeps extending it could make all attempts fail.
 		item.Expiry = deleted.ExpiryBefore
 		return m.storeCopy(item)
 	}
