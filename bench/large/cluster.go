@@ -85,6 +85,7 @@ func (r *clusterRun) fill(ctx context.Context) error {
 }
 
 // replace gives a new, empty node the place of one whose disk is lost.
+// The erased node restarts with a new ID, so the cluster lists a dead node and a running one at the same address.
 func (r *clusterRun) replace(ctx context.Context) error {
 	if err := r.srv.Procs[spareNode].Kill(); err != nil {
 		return err
@@ -95,7 +96,7 @@ func (r *clusterRun) replace(ctx context.Context) error {
 	if err := r.srv.RestartNode(spareNode); err != nil {
 		return err
 	}
-	if err := r.srv.WaitForDeadNode(ctx, clusterNodes); err != nil {
+	if err := r.srv.WaitForDeadNode(ctx, clusterNodes /* running */); err != nil {
 		return err
 	}
 	addr := r.srv.PeerAddr(spareNode)
@@ -107,7 +108,7 @@ func (r *clusterRun) repair(ctx context.Context) error {
 	if err := r.srv.Procs[spareNode].Kill(); err != nil {
 		return err
 	}
-	if err := r.srv.WaitForDeadNode(ctx, clusterNodes-1); err != nil {
+	if err := r.srv.WaitForDeadNode(ctx, clusterNodes-1 /* running */); err != nil {
 		return err
 	}
 	if err := r.changeSomeKeys(ctx); err != nil {

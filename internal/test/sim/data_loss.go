@@ -12,6 +12,9 @@ import (
 
 // This file injects two faults that lose a host's data: a restore from an old backup, and a wipe. The host may
 // have had the only copy of a write to an always-writable key. recordLostCopies makes the checker allow that loss.
+//
+// Strong keys must survive, and an acknowledged write may be on only W replicas. canLoseHost therefore requires a
+// settled, fully replicated cluster. replicaLost blocks the next loss until the cluster has recovered (hasRecovered).
 
 // hostBackup is a copy of a host's data directory and disks.
 type hostBackup struct {

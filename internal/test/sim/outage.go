@@ -24,10 +24,12 @@ var Faults = []Fault{FullDisk, DropOutbound, DropInbound, Isolated, Partition}
 
 // Outage is one long failure with a healthy network before and after it. The random faults of
 // other runs overlap and are short, so they excuse almost any response. During an outage the
-// checker knows what every client must see.
+// checker knows what every client must see; type workload lists the properties.
 type Outage struct {
 	Fault Fault
 	// Restarts is how often the affected node crashes and restarts before the fault.
+	// Each restart skips the ballot counters that the node has reserved, so its counters run ahead of the other
+	// nodes'. A later write on the other side of a partition must still win.
 	Restarts int
 	// RoundTrip is added to every round trip between nodes, for the whole outage.
 	RoundTrip time.Duration
