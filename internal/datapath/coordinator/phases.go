@@ -15,6 +15,9 @@ import (
 // condition that the replica has no value. CompleteAccept sends an Accept to more replicas, and Await waits for
 // another response. A tally collects the responses of one phase (round.Tally). The driver holds the state of a
 // key's rounds, and its leader is the goroutine that runs it (driver.go).
+//
+// driver.await does not block. It records the awaited event, and returns whether that has happened. If it has not,
+// await also lets the batches abandon their operations in the round.
 
 // startPhase sends the requests of a Confirm, a Prepare, an Offer or an Accept.
 func (c *Coordinator) startPhase(w *worker, d *driver) bool {
@@ -37,6 +40,7 @@ func (c *Coordinator) startPhase(w *worker, d *driver) bool {
 			d.stageValue()
 		}
 	}
+	// The bucket's next coordinator learns this ballot in a handover, so that it can choose higher ones.
 	d.turn.RecordBallot(max(request.Ballot, request.NextBallot))
 
 	previous := d.lastPhase // The proposal's value may be in its buffers
@@ -122,11 +126,12 @@ func (d *driver) fillAccept(call *replica.Call) {
 func (d *driver) onTally() bool {
 	q := d.lastPhase
 	q.mu.Lock()
-	q.examined = q.tally
+	q.examined = q.tally // The round reads a copy, because later responses still change q.tally
 	d.failure.replicaErr = q.err
 	lastResponder := q.lastResponder
 	q.mu.Unlock()
 
+	// mayBePurged means that the local replica has agreed to purge the key since the round read it.
 	d.state.OnTally(&q.examined, d.mayBePurged.Load())
 	if action := d.state.Action(); action != round.CompleteAccept && action != round.Await {
 		d.timings.recordRoundTrip(q.route.Members[lastResponder])

@@ -54,6 +54,8 @@ func (c *Coordinator) replicateChunk(keys [][]byte) error {
 // adoptWatermark adopts the highest watermark of the other replicas, in case this one missed an
 // update. This is safe because all replicas were identical when it was stored, and later members
 // have received all of that data.
+// A joining replica may still lack that data, and would treat the missing writes as deleted. Migrating buckets are
+// therefore skipped. So is a node that is not a replica, whose localStore is its hint store.
 func (o *opState) adoptWatermark() error {
 	c, watermark := o.batch.coord, unkai.Watermark{}
 	if o.route.Migrating || o.localStore != c.cfg.Local {
@@ -64,7 +66,7 @@ func (o *opState) adoptWatermark() error {
 			watermark = watermark.Max(req.args.Watermark)
 		}
 	}
-	return c.cfg.Local.SetWatermark(o.bucket, watermark)
+	return c.cfg.Local.SetWatermark(o.bucket, watermark) // It never lowers the watermark
 }
 
 // readRepair sends the local record to each fetched replica whose record differs.
@@ -76,6 +78,8 @@ func (o *opState) readRepair() {
 		case len(next.CausalMeta) == 0 || req.Found.Record.Promise == next.Promise: // Promise holds the digest
 			o.acked = append(o.acked, req.to)
 		default:
+			// The replica rejects the merge if its watermark has changed since the fetch, because it may have purged
+			// a later delete.
 			o.sendMerge(req.to, replica.MergeRepair, req.args.Watermark)
 		}
 	}

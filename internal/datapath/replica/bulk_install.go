@@ -107,7 +107,9 @@ func (a *BulkInstall) queueSingle(t *store.Entry) {
 		Ballot: t.Record.Ballot, Item: t.Record.Item, RecordEpoch: t.Record.Epoch, Done: a,
 	}
 	if len(t.Record.CausalMeta) > 0 {
-		c.Causal = &CausalArgs{Record: t.Record, Reason: MergeRepair} // The source had no watermark yet
+		// CausalArgs.Watermark stays zero, so the merge is rejected if this replica has a watermark. A migration
+		// sends the watermark after the records.
+		c.Causal = &CausalArgs{Record: t.Record, Reason: MergeRepair}
 	}
 	a.singleCalls = append(a.singleCalls, c)
 }

@@ -17,6 +17,7 @@ import (
 //
 // An operation is pending while it has no result. It is rerouted if its result shows that another node must run it
 // (shouldReroute). A quota limits the memory for an operation's value (read_quota.go).
+// On each node, the dispatcher passes the operations to the coordinator for their consistency mode (dispatcher.go).
 
 // routeOps runs at least one pending operation of b, and none from index last on. It calls the local
 // coordinator directly if that can run them all. It uses a fanout otherwise, and for rerouted operations.

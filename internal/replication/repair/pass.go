@@ -52,6 +52,7 @@ func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) 
 	top := r.View()
 	comparisons := r.startComparisons(top, requestedOnly)
 	if !requestedOnly {
+		// Two nodes first compare one digest over all the buckets that they share (pair_digest.go).
 		comparisons = r.skipMatchedBuckets(ctx, top, comparisons)
 	}
 	r.compareRoots(ctx, comparisons)
@@ -87,7 +88,7 @@ func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) 
 		})
 	}
 	wg.Wait()
-	r.verifyRepaired(ctx, comparisons)
+	r.verifyRepaired(ctx, comparisons) // Compares the roots of the repaired buckets again
 }
 
 // failure returns why the comparison could not repair the reachable replicas, or nil.
@@ -130,6 +131,8 @@ func (r *Repairer) recordResult(c *comparison, equal bool) {
 
 // startComparisons returns a comparison for each bucket that this node leads and whose tree is
 // built or not needed.
+// It adds follower comparisons for the buckets that NeedsComparison selects. This node coordinates always-writable
+// keys of those buckets, and must fetch the keys from other replicas until it has compared the bucket.
 func (r *Repairer) startComparisons(top *topology.View, requestedOnly bool) []comparison {
 	out := make([]comparison, 0, r.maxLed)
 	for b := range top.Buckets {

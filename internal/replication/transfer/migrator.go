@@ -132,6 +132,7 @@ func (m *Migrator) TransferredBuckets() (buckets []unkai.Bucket, bytes []int64) 
 // transferBucket sends a bucket's records, minimum ballot and watermark for the migration that
 // started in startEpoch. It returns the size of the local copy.
 // The minimum ballot (min_ballot.go) and the watermark (handoff.go) stand for the purged tombstones.
+// They must follow the records, because a replica does not install a missing record that they cover.
 func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
 	top := m.Topology()
 	route := top.Route(b)
@@ -241,6 +242,7 @@ func (m *Migrator) dropUnownedBuckets(ctx context.Context, top *topology.Topolog
 		}
 		var err error
 		if top.MayHaveEventualRecords() && m.StoreHint != nil {
+			// With W=1, this node may have the only copy of a write. The handoff keeps such records as hints.
 			err = m.handOffBucket(ctx, unkai.Bucket(b), r)
 		}
 		if err == nil {
