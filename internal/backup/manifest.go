@@ -21,6 +21,7 @@ import (
 //
 // A part holds the keys of one range of hashes. A run is one update of all parts. A gap is a range whose keys
 // a run could not read from the cluster. doc.go lists the formats. storedFormat is format 3.
+// casFormat is the newest one.
 
 const (
 	manifestName = "backup.json"
@@ -186,6 +187,8 @@ func (d *Directory) loadManifest(names []string, write bool) error {
 			mirror, mirrorErr = nil, errForeign
 		}
 	case mirror == nil && errors.As(mainErr, &newer) && (write || len(names) == 0):
+		// No checksum has verified the format number, so it may be corrupt. A reader that has files therefore
+		// skips this case, and reconstructs the manifest from their headers.
 		return mainErr
 	case errors.Is(mainErr, fs.ErrPermission):
 		return fmt.Errorf("%s: %w", manifestName, mainErr)
@@ -208,7 +211,7 @@ func (d *Directory) loadManifest(names []string, write bool) error {
 		d.Manifest = *main
 	case mirror != nil && mainErr != nil:
 		d.Manifest = *mirror
-	default:
+	default: // The manifest is lost, or is in format 1 or 2, which has no list of files
 		d.reconstructManifest(main, names)
 	}
 	if d.Manifest.Reconstructed && len(d.problems) == 0 {

@@ -81,6 +81,9 @@ func (s *shard) findState(id keyID, key []byte, state *recordState) bool {
 // readState releases while it reads from Pebble or waits for a drop of the bucket.
 // It starts again if a write or a drop may have changed the record during that read; s.versions counts the
 // applied writes by hash. mixed is the key's mixHash.
+//
+// e.mem.runs holds migrated records that are not durable yet. s.absent caches the keys that recent lookups did not
+// find. A write that removes a corrupt record is rejected if the record is intact, so it must check the body too.
 func (e *Engine) readState(s *shard, w *store.Write, op writeOp, mixed uint64, state *recordState) (id keyID, err error) {
 	for {
 		e.buckets.awaitDrop(s, w.Bucket)
@@ -115,7 +118,7 @@ func (e *Engine) readState(s *shard, w *store.Write, op writeOp, mixed uint64, s
 func (e *Engine) loadState(w *store.Write, op writeOp, header []byte) (recordState, error) {
 	at := store.Location{Bucket: w.Bucket, Hash: w.Hash, Key: w.Key, HeadOnly: !op.removesCorrupt(w)}
 	scratch := e.scratch.Get().(*[]byte)
-	raw, readErr := e.db.loadStored(lookup{at, w.ExpectedBallot == 0}, append(*scratch, header...), 0)
+	raw, readErr := e.db.loadStored(lookup{at, w.ExpectedBallot == 0 /* expectMiss */}, append(*scratch, header...), 0)
 	defer e.releaseScratch(scratch, raw)
 	state, err := decodeState(w.Key, raw, !at.HeadOnly)
 	if readErr != nil && len(raw) == 0 && op.removesCorrupt(w) {
@@ -173,6 +176,7 @@ func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error 
 
 // placeDueEntry decides on the time of the record's entry in the due index. A write that extends a
 // TTL leaves the entry in place, and notes its time in the record.
+// The sweeper moves the entry when it comes due, so the index changes once per TTL instead of once per write.
 func (n *replacement) placeDueEntry(w *store.Write, op writeOp, old *recordState) {
 	n.due = store.DueTime(&n.record)
 	mayLeaveEntry := n.mayExtend && op == opReplace && !w.ReplaceCorrupt

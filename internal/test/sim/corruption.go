@@ -156,6 +156,8 @@ func (sim *Simulation) canLoseHost() bool {
 
 // corruptRecords corrupts one record of h, or sometimes one per bucket. It skips buckets that are
 // corrupt on another host, which would exceed the fault tolerance.
+// With in-memory stores, one host at a time may have corrupt records. exposeCorruption may restart that host, which
+// then loses all its buckets.
 func (sim *Simulation) corruptRecords(h *host) {
 	r := sim.bus.rng
 	n, _ := h.runningNode()
@@ -177,7 +179,7 @@ func (sim *Simulation) corruptRecords(h *host) {
 		}
 		sim.logf("CORRUPTED %s of bucket %d at host %d, latent %v", key, b, h.number, latent)
 		sim.countFault("record corrupted")
-		sim.recordLostCopies(h, key, before)
+		sim.recordLostCopies(h, key, before) // The checker excuses always-writable changes that only h had
 		if !all {
 			return
 		}

@@ -80,6 +80,8 @@ type blobFile struct {
 const maxCachedBlock = 64 << 10
 
 // openBlobFile reads a file's index. If that is unreadable, it searches for the blocks instead.
+// The search does not recover the virtual blocks, so readValue may return the wrong value from a rewritten file.
+// The caller of Scanner.ReadValue must check that a value belongs to its key.
 func openBlobFile(files *fileCache, number uint64) *blobFile {
 	b := &blobFile{files: files, name: BlobName(number)}
 	if b.readIndex() != nil {
