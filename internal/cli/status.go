@@ -56,6 +56,7 @@ func newStatusCommand(app *app) *cobra.Command {
 }
 
 func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool) error {
+	// For a confirmed status, the node first checks with the other nodes that a restart is safe.
 	s, body, err := opts.client.ConfirmedStatus(ctx)
 	if err != nil {
 		return err
@@ -71,6 +72,7 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 			names = fetchNames(ctx, opts.client)
 		}
 		s.Warnings = append(s.Warnings, fetchRedisWarnings(ctx, opts, &s)...)
+		// checkNextStep replaces the advice to give up a node if this machine can still connect to that node.
 		s.NextStep = checkNextStep(ctx, opts, s.NextStep)
 		err = app.printf("%s", render.Status(&s, names, app.terminal, verbose))
 	}

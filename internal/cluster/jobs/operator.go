@@ -28,6 +28,7 @@ var ErrNoTopology = errors.New("this node is not a member of a cluster yet")
 //
 // This file plans, starts and controls jobs. A job moves buckets between nodes, for example to attach or
 // detach one. The Operator only commits the job to the topology, and package controller advances it.
+// A load is a node's report of its storage use and connections. An empty node is up, but has lost its store.
 type Operator struct {
 	Upgrades
 	cfg     Config
@@ -137,6 +138,7 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 		if isPlanOutdated && canStart {
 			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan", api.ErrTopologyChanged, req.Epoch, t.Epoch)
 		}
+		// A change needs req.Force if it is probably a mistake, such as one that leaves too few replicas.
 		if err := checkForceRequired(t, c, req, loads); err != nil {
 			return topology.Topology{}, err
 		}
@@ -217,7 +219,7 @@ func (o *Operator) applyJobAction(t *topology.Topology, action api.JobAction, un
 	case "resume":
 		return t.ResumeJob(now)
 	case "cancel":
-		return t.CancelJob(unreachable...)
+		return t.CancelJob(unreachable...) // The list affects the choice of managers
 	case "throttle":
 		if action.Throttle < 0 {
 			return topology.Topology{}, fmt.Errorf("%w: the throttle must be a number of bytes per second, or 0 for no limit", api.ErrBadRequest)

@@ -86,6 +86,7 @@ var (
 //
 // The journal persists this node's progress across restarts. It gets an outcome, which holds the new topology,
 // once this node has merged its records. The outcome is committed once all survivors have merged theirs.
+// Journal.update passes a copy of the state to its callback, and discards the copy if the callback returns false.
 type Participant struct {
 	cfg Config
 	// Records serves this node's store to other nodes.
@@ -184,7 +185,7 @@ func (p *Participant) OnMismatch(m peer.Mismatch) {
 
 // interruptAfter stops the node with err, or with cause if err is nil.
 func (p *Participant) interruptAfter(err, cause error) {
-	if errors.Is(err, errReplaced) {
+	if errors.Is(err, errReplaced) { // The journal no longer has the request, or has committed it
 		return // The goroutine that changed the journal interrupts the node with its own cause
 	}
 	p.isInterrupted.Store(true)

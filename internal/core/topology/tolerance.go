@@ -91,6 +91,8 @@ func (p *Plan) DescribeShortfall() string {
 // gives up are not counted. Replicas that are merely down are, because they may return with their
 // data.
 func (p *Placement) computeShortfall(c Change, after *Topology) (out Shortfall) {
+	// The cluster's W applies to keys outside all namespaces, and to namespaces with ClusterQuorum. A default
+	// namespace has the empty prefix, so it leaves no key outside.
 	if p.DefaultNamespace() == nil || slices.ContainsFunc(p.Namespaces, func(ns Namespace) bool { return ns.ClusterQuorum }) {
 		out.W = p.W
 		if c.Kind == KindReplicas { // The change replaces the configured W, which may exceed the one in effect
