@@ -101,7 +101,7 @@ func (b *backend) removeOldValue(ctx context.Context, key []byte) {
 func (b *backend) runAndUnlock(batch *unkai.Batch) {
 	defer b.calls.RUnlock()
 	for len(batch.Results) < len(batch.Ops) {
-		b.node.Do(batch)
+		b.node.Do(batch) // Each call appends at least one result
 	}
 }
 
@@ -172,6 +172,7 @@ func (b *backend) Close() error {
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()
 		err := b.node.Stop(ctx)
+		// ErrDrained is not a failure: the node stopped because it was detached from the cluster.
 		if failure := b.node.Err(); !errors.Is(failure, node.ErrDrained) {
 			err = errors.Join(failure, err)
 		}

@@ -115,7 +115,8 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 
 // measureSessions fills the systems with n sessions, and measures the loads. It appends suffix to
 // their names. If cold is not nil, the harness drops the server's files from the page cache and runs cold before
-// each measurement. The load then reads values from the disk, however much memory the machine has.
+// each measurement. That loads the store's indexes but few values. The load then reads values from the disk, however
+// much memory the machine has.
 func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, suffix string, systems []system.Config, n int, cold load.Workload) error {
 	if n == 0 || len(systems) == 0 {
 		return nil

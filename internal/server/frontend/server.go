@@ -172,6 +172,7 @@ func (s *Server) findSlot() bool {
 	if len(s.conns)-s.evicted < s.cfg.MaxConns {
 		return true
 	}
+	// reclaimSlot evicts a connection whose client has left or stalled.
 	return s.reclaimSlot() || s.evictUnauthenticated()
 }
 

@@ -56,7 +56,7 @@ func classifyOp(op *unkai.Op) (class, waitsFor orderClass) {
 
 // stageSplitter divides the batches of one connection into stages.
 type stageSplitter struct {
-	locks frontend.RecentLocks // The keys of the latest adds, which may be locks
+	locks frontend.RecentLocks // The keys of the last four adds, which may be locks
 }
 
 // findStageEnd returns how many of ops may run concurrently. The caller must run them all.
@@ -107,7 +107,7 @@ func (c *conn) executeStages(reply func(i int)) bool {
 			flushedAt = c.flushIfDelayed(flushedAt)
 		}
 		end += c.stages.findStageEnd(ops[end:])
-		c.Batch.Ops = ops[:end]
+		c.Batch.Ops = ops[:end] // Execute skips the operations that already have results
 		ok = c.Execute(reply)
 	}
 	c.Batch.Ops = ops
