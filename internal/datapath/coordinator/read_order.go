@@ -55,6 +55,9 @@ func (w *worker) followPendingRead(t *task) bool {
 // startFollowers starts the operations that wait for the direct read first, once it has ended.
 // hasResult is false if first continues in a round. A similar read needs no requests of its own, which is
 // linearizable because both reads were received before first started.
+//
+// first.blocksKey was cleared when the read ended. If startTask makes a follower a direct read in flight, that
+// follower blocks the key again. The loop then stops, and the rest of the chain waits for that read.
 func (w *worker) startFollowers(first *task, hasResult bool) {
 	group := first.group
 	first.group = nil

@@ -130,6 +130,8 @@ func (c *Coordinator) HandlePromise(ctx context.Context, req *WatermarkRequest) 
 	for i, b := range req.Buckets {
 		out.Granted[i] = int(b) < top.Buckets && top.Route(b).Epoch == req.Epochs[i]
 		if out.Granted[i] {
+			// Until the process exits, both stores now reject replicated writes that have nothing newer than w. Such
+			// a delayed write could otherwise restore a value whose tombstone has been purged.
 			c.cfg.Local.PromiseWatermark(b, w)
 			hints.PromiseWatermark(b, w)
 		}
@@ -267,7 +269,8 @@ func (s *watermarkState) finishRound() (epoch unkai.Epoch, w unkai.Watermark) {
 }
 
 // setWatermarks ends the rounds that are ready, and makes the replicas store the watermark of each previous
-// round (causal.WatermarkRounds.Complete).
+// round (causal.WatermarkRounds.Complete). One round is not enough, because a write made during it may be based
+// on a record from before its comparison. The next round waits for that write.
 func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.View, client WatermarkClient) {
 	type target struct {
 		node      unkai.NodeID

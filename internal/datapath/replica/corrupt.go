@@ -18,6 +18,9 @@ import (
 // and the replica makes no promise in between. A value accepted in that epoch can therefore replace
 // the corrupt record. An always-writable key has no promises, and an Update can replace its record at once
 // (CausalArgs.ReplaceCorrupt). See docs/decisions/recovery.md.
+//
+// A bucket's epoch is the version of its route, and admitCall rejects a call from any other epoch.
+// repair.Restorer requests a new epoch for the buckets in this set, and then restores their keys.
 type CorruptSet struct {
 	mu         sync.Mutex                              // Guards full, detectedAt and the changes of count
 	count      atomic.Int64                            // The keys in detectedAt. It lets callers skip mu when no key is corrupt.

@@ -27,6 +27,10 @@ import (
 // A write is in doubt if a node may have applied it (retry.go). An operation is deferred if its value exceeds the
 // memory reserved for it (read_quota.go). A clock probe obtains a node's time, which a write's deadline needs
 // (deadline.go).
+//
+// handleResult retries two kinds of write in doubt. One is a compare-and-swap of a strong key that can take effect
+// at most once. The other is a plain set or delete of an always-writable key. That write carries a deadline,
+// after which the first node can no longer start it.
 type fanout struct {
 	router        *Router
 	batch         *unkai.Batch
@@ -331,6 +335,7 @@ func (f *fanout) groupOps(top *topology.View, pendingOps []int, pass int) (postp
 		node := f.pickNode(top, i)
 		if node == 0 && f.shouldAwaitTopology(i, pass) {
 			delete(f.tried, i)
+			// NoRedirect lets another replica run the round that a read needs, instead of the key's coordinator.
 			f.batch.Ops[i].NoRedirect = f.backoff > 0 || !f.readOnly // A handover may explain the first pass
 			postponed = append(postponed, i)
 			continue
@@ -387,6 +392,7 @@ func (f *fanout) runPass(pendingOps []int, pass int) (remaining []int) {
 		remaining = append(remaining, localGroup.runLocally()...)
 	}
 	for waiting > 0 {
+		// If awaitGroup hedges, it returns nil and the number of groups that no longer need their response.
 		gr, answered := f.awaitGroup()
 		waiting -= answered
 		if gr == nil {

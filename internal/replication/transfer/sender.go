@@ -20,6 +20,11 @@ import (
 // It compares the replicas' Merkle trees, sends the records that a write quorum is known to have
 // accepted (the chosen ones), and runs a CASPaxos round for each key that still differs. Always-writable
 // records are sent without that proof, and are merged if they still differ.
+//
+// During a migration, a write needs quorums of both the current and the joining set. A tree node that has matched
+// once therefore needs no further comparison. A strong key's record must not be copied unless it is chosen. The
+// receiver may have told the proposer that it lacks the value, and the proposer may have concluded that no reader
+// saw it.
 type sender struct {
 	*Migrator
 	bucket    unkai.Bucket
@@ -73,6 +78,8 @@ func (s *sender) transferRecords(ctx context.Context) error {
 		return err
 	}
 	differing := s.differingNodes(digests, nodesAtLevel(digests.level))
+	// Matching digests prove nothing about corrupt records that the tree omits. The scan in sendChosenRecords fails
+	// on such a record.
 	if len(differing) == 0 && !tree.SkippedCorrupt && !s.Replica.Trees.TreeInfo(s.bucket).SkippedCorrupt {
 		s.bytes = s.measureBucket() // this node or another has already sent the bucket
 		return nil                  // the digests cover everything that this node has accepted
