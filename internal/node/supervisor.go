@@ -23,6 +23,9 @@ const interruptTimeout = 5 * time.Second
 // supervisor runs the instances of a node, one at a time. A node restarts in this way to recover its data
 // or to rebuild its hint store. An instance is one run of the node's components, from opening them to
 // closing them. The process and the node's addresses stay the same across a restart.
+//
+// An instance waits if its startup needs other nodes or an operator, as during a recovery. It then calls
+// onWaiting, which makes start return although the node does not serve yet.
 type supervisor struct {
 	current atomic.Pointer[instance]        // The last instance that has served or waited
 	cancel  context.CancelFunc              // Stops the current instance and prevents another
@@ -64,6 +67,7 @@ func (s *supervisor) start(ctx context.Context, cfg Config) error {
 func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarted func()) {
 	defer close(s.done)
 	defer s.cancel()
+	// carried outlives the instances. It includes in-memory stores, which would lose their records if closed.
 	carried := newCarryover()
 	carried.hasRestoredFlag = cfg.Restored
 	defer func() { s.stopErr = errors.Join(s.stopErr, carried.close()) }()
@@ -96,6 +100,8 @@ func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarte
 			return
 		}
 		carried.hasRestarted = true
+		// Restored declares the data directory a snapshot. A restart clears it, unless the cluster awaits that
+		// snapshot.
 		cfg.Restored = errors.Is(s.err, recovery.ErrRestartRestored)
 		n.servers.pinPorts(&cfg)
 	}

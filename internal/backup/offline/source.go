@@ -40,6 +40,7 @@ func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
 	isNodeStore := !s.isHints && !s.isMissing && d.id != 0
 	// A repeat holds the same state of its node as an earlier directory. A directory is an old copy if another
 	// one knows a later state of its node.
+	// A node must count once towards a quorum of intact copies. An old copy is not intact, so it may repeat a node.
 	isDuplicate := d.isRepeat && !d.isOldCopy()
 	s.isReplica = isNodeStore && !isDuplicate && d.isAssigned(top, b)
 }
@@ -90,6 +91,7 @@ func (s *source) takeCopy(key *store.Entry, isWanted bool, copies *keyCopies) {
 		c.Condition = disaster.Damaged
 	}
 	if !s.isHints {
+		// These bound the tombstones that the store may have purged, which helps to tell a delete from a missed write.
 		c.Summary = disaster.Summary{MinBallot: s.reader.MinBallot(s.bucket), Watermark: s.reader.Watermark(s.bucket)}
 	}
 	if c.Condition <= disaster.Outdated && s.dir.top != nil {

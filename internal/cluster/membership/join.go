@@ -27,7 +27,7 @@ type joinMessage struct {
 	Node   topology.Node `json:"node"`
 	Rejoin bool          `json:"reborn,omitempty"`
 	// NeedsCoverage means that the node has lost a disk, and has no topology with which to check that
-	// other replicas hold its data.
+	// other replicas hold its data. The receiver then refuses the rejoin while too few of those replicas serve.
 	NeedsCoverage bool `json:"needs_coverage,omitempty"`
 	// LostIncarnation is the incarnation that lost its data, or 0 if the node does not know.
 	LostIncarnation unkai.Incarnation `json:"lost,omitempty"`
@@ -64,6 +64,7 @@ const (
 func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topology, error) {
 	st.cfg.OnPhase("joining")
 	if st.cfg.Expect > 0 {
+		// The nodes of a new cluster choose its first topology with Paxos, and this node becomes an acceptor.
 		if err := st.bootstrap.voter.startVoting(); err != nil {
 			return nil, err
 		}
@@ -123,7 +124,9 @@ func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*t
 	}
 	if h != nil {
 		err := st.heartbeats.applyHeartbeat(id, h)
-		if rejoin && errors.Is(err, datadir.ErrStaleCopy) { // its clock was ahead; it rejoins anyway
+		// ErrStaleCopy means that the peer knows a later announcement of this node's address, for example from when
+		// this node's clock was ahead. A node that rejoins as an empty incarnation can safely announce itself again.
+		if rejoin && errors.Is(err, datadir.ErrStaleCopy) {
 			err = st.addrs.AnnounceAddress()
 		}
 		if err != nil {
@@ -132,6 +135,7 @@ func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*t
 	}
 	top, err := st.sendJoinRequest(ctx, id, joinMessage{Rejoin: rejoin, NeedsCoverage: rejoin && st.cfg.IsDurable})
 	if err != nil {
+		// A peer with an epoch belongs to a cluster. Suspend voting, so that this node does not bootstrap a second one.
 		if h != nil && h.Epoch > 0 {
 			st.bootstrap.voter.recordClusterSeen()
 		}

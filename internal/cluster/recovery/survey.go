@@ -320,6 +320,8 @@ func (s *survey) latestRequest() (latest *disaster.Request) {
 }
 
 // newRequest returns a request in which all responding members take part.
+// The recovery treats a survivor's directory as an earlier snapshot, which may lack acknowledged writes, if
+// Outdated lists it. It treats all directories that way if Restored is set and Unchanged is not.
 func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
 	id, err := p.newRequestID()
 	req := &disaster.Request{ID: id, Survivors: map[unkai.NodeID]string{}, Buckets: s.top.Buckets, StartedAt: p.cfg.Now()}
@@ -347,6 +349,8 @@ func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
 
 // listReplaced returns Request.Replaces for a request that replaces the unfinished ones. A lost node may
 // have finished any of them, or any request that they have replaced. The limit drops the latter first.
+// A finished request's ID becomes the cluster's ID in peer handshakes. The recovered cluster fences the nodes
+// that still use a replaced ID.
 func listReplaced(unfinished ...*disaster.Request) (out []uint64) {
 	var direct, inherited []uint64
 	for _, req := range unfinished {
