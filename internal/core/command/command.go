@@ -59,6 +59,8 @@ type Env struct {
 	// delete must expect the CAS unique 0, which no item has.
 	RecordsDeletes bool
 	// ChangedSinceLoss is the input of unkai.Op.UnlessDeleted, and is needed only for such an operation.
+	// It means that the key was written, deleted or flushed since the cluster lost data. The merge of a backup
+	// must not restore such a key.
 	ChangedSinceLoss bool
 }
 
@@ -79,6 +81,7 @@ func (env Env) Apply(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []b
 // ApplyInPlace is like Apply but updates it and res in place to avoid copies. It does not modify
 // the bytes of the old value.
 func (env Env) ApplyInPlace(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+	// applyLimited wraps applyUnlimited in the namespace's rules for size, maximum TTL and eviction (limits.go).
 	if op.Limits != nil || op.Evict {
 		return env.applyLimited(it, op, res, scratch)
 	}
@@ -153,6 +156,7 @@ func restoreTerms(it *unkai.Item, op *unkai.Op, res *unkai.Result, raw, explicit
 		explicit = nil
 	default:
 	}
+	// A value that starts like a header of terms gets an empty header, so that it is not parsed as one.
 	needsHeader := len(explicit) > 0 || terms.HasMagicPrefix(it.Value)
 	if !it.Exists() || !needsHeader {
 		return scratch

@@ -33,6 +33,8 @@ func (d *Detector) selectPeers(late []LateRequest) {
 		if p.report.Confirmed && d.notices.lookUp(p.id).IsSlow() { // Enough other nodes measure it
 			p.forgetEvidence(d.now)
 		}
+		// A suspicion outlasts watchedUntil while a probe is unanswered (isWaiting) or the measurements suggest a
+		// delay. It also lasts while a peer that was late when it disconnected has not returned (lateBootID).
 		if d.now >= p.watchedUntil && !p.isWaiting && !p.gauge.hasEvidence() && p.lateBootID == 0 {
 			p.isSuspect = false
 			p.hasDelayedClient = false
@@ -73,6 +75,8 @@ func (d *Detector) pickNeighbors() []unkai.NodeID {
 }
 
 // suspectLatePeers suspects the late neighbors, and the untracked peer with the highest latency.
+// It ignores latencies that this process's own scheduling delay (noise) could explain. It also sets
+// hasDelayedClient, which lets this process ask others to measure a suspect.
 func (d *Detector) suspectLatePeers(late []LateRequest) {
 	var latest LateRequest
 	for _, r := range late {

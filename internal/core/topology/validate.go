@@ -100,6 +100,9 @@ func (p *Placement) validateSet(s *ReplicaSet) error {
 	if len(s.Replicas) == 0 {
 		return fmt.Errorf("no replicas")
 	}
+	// Joining and Leaving are whole replica sets of successive phases of a migration: the new set during the copy,
+	// and the old set after it. Queued is the target of a migration that has not started. PendingDelete lists the
+	// former members that have not confirmed deleting their copies.
 	joinsAndLeaves := len(s.Joining) > 0 && len(s.Leaving) > 0
 	isQueuedWhileMigrating := len(s.Queued) > 0 && !s.isStable()
 	if joinsAndLeaves || isQueuedWhileMigrating {

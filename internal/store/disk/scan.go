@@ -100,7 +100,10 @@ func (e *Engine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
 func (e *Engine) newSnapshot(b unkai.Bucket) (*snapshot, error) {
 	s := &snapshot{db: e.db, bucket: b}
 	if e.indexer.Load() != nil {
-		e.commits.fenceWriters() // Ensures that each write whose term versions were incremented is in a commit group
+		// A write increments the versions of its secondary index entries before its record is visible. The snapshot
+		// must wait for such writes. Otherwise an entry could look stale at its current version, and RemoveTerms
+		// would delete it (terms.go).
+		e.commits.fenceWriters()
 	}
 	err := e.commits.runExclusive(func() error {
 		s.view = e.db.NewSnapshot()
@@ -228,6 +231,7 @@ func (c *recordCursor) readValue() ([]byte, error) {
 }
 
 // lostValueError means that a record's key is intact, but its separated value is unreadable.
+// Pebble stores a separated value in a blob file. That is distinct from the engine's split records.
 type lostValueError struct {
 	error
 	encodedLen int
