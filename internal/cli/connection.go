@@ -19,6 +19,7 @@ import (
 // A client command takes its connection settings from flags, UNKAI_* variables or a TOML file. That file is
 // either a connection file, which has only those settings, or a server's own configuration file. From the
 // latter, the command derives how to reach that server.
+// A flag overrides a variable, and a variable overrides the file. An endpoint is a memcached address.
 
 // connectionSettings are the settings that a client command takes from its --config file.
 var connectionSettings = []string{"http", "endpoint", "endpoints", loginFlag, "tls-ca", "tls-cert", "tls-key"}
@@ -53,6 +54,7 @@ func (o *clientOptions) bindConnection(app *app, cmd *cobra.Command) *cobra.Comm
 }
 
 // loadSettings fills the flags of a client command from the environment and the --config file.
+// The commands get, set, delete and bench use o.connectionOnly, so that no variable changes what they write.
 func (o *clientOptions) loadSettings(app *app, flags *pflag.FlagSet) (settingSources, error) {
 	file, err := loadConnectionFile(app, flags)
 	if err != nil {

@@ -36,6 +36,7 @@ func (c *Client) pollRoutes(delay time.Duration) {
 	for ; c.wakePoller.Wait(c.ctx.Done(), time.After(delay)); delay = routesInterval {
 		ctx, cancel := context.WithTimeout(c.ctx, routesInterval)
 		v := c.view.Load()
+		// The argument lists the nodes to avoid, which are the late ones.
 		source := v.pickAnyNode(slices.DeleteFunc(slices.Clone(v.nodes), func(n *node) bool { return !n.isLate.Load() }))
 		// After any other failure the old table stays in use, which costs at most one hop.
 		if err := c.refreshRoutes(ctx, source); errors.Is(err, context.DeadlineExceeded) {
@@ -186,6 +187,8 @@ func (n *node) retire() {
 	}
 }
 
+// pingBriefly pings the node on the control lane. It sets or clears n.isDown according to the result, unless
+// the error is errConnReplaced.
 func (n *node) pingBriefly() error {
 	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
 	defer cancel()

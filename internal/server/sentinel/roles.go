@@ -146,6 +146,7 @@ func (d *Directory) selectRole(id []byte) (_ role, isFinal bool) {
 	}
 	var peers []unkai.NodeID
 	for _, other := range v.others {
+		// Skip the nodes that have become unreachable or restarted, and those whose release does not assign roles.
 		if !other.hasLapsed && other.hasRoles() {
 			peers = append(peers, other.node)
 		}

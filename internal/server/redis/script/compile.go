@@ -56,6 +56,7 @@ func compileChunk(source []byte, usage *meter) (p *program, size int, err error)
 		}
 	}()
 	usage.chargeMemory(2 * len(source))
+	// The rewrite makes gopher-lua parse the script as Lua 5.1 does. alias replaces goto, a valid name in Lua 5.1.
 	rewritten, alias := rewriteSource(source)
 	tokens := countTokens(rewritten)
 	usage.chargeMemory(tokens * parsedTokenBytes)
@@ -67,6 +68,8 @@ func compileChunk(source []byte, usage *meter) (p *program, size int, err error)
 	c := &compiler{meter: usage, replies: new(replyUsage), alias: alias}
 	p = &program{budget: usage.budget}
 	p.main = c.compileBody(&ast.ParList{HasVargs: true}, chunk).instantiate(nil)
+	// With ignoresReplies, the server can run a script that uses several records as a transaction. With
+	// usesFirstKey, it can route the script without a trial run to find its key.
 	p.ignoresReplies = c.replies.ignoresReplies()
 	p.usesFirstKey = startsWithFirstKey(chunk)
 	upvalueBytes := usage.allocated - parsed
