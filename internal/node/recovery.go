@@ -34,14 +34,17 @@ func (n *instance) openJournal() error {
 		Address: cmp.Or(n.servers.peerHostname(), n.servers.peerAddress()),
 		IsSet:   n.data.carried.hasRestoredFlag,
 	}
+	// After a restart within the process, cfg.Restored comes from the recovery and not from the flag
+	// (supervisor.go).
 	if !n.data.carried.hasRestarted && n.data.restoredFlag.IsLeftOver() {
 		n.cfg.Restored = false
 		n.cfg.Log.Warn("ignoring --restored: the data directory is unchanged since this node last ran with it", "hint", "remove the setting")
 	}
-	if installed {
+	if installed { // With Restored, the node would start another recovery
 		n.cfg.Restored = false
 		n.cfg.Log.Info("finished a recovery")
 	}
+	// With Restored, the node does not enter its old cluster. It waits for a new recovery, which lifts the fence.
 	if journal.IsFenced() && !n.cfg.Restored {
 		return fmt.Errorf("%s: %w", n.cfg.DataDir, recovery.ErrFenced)
 	}
@@ -134,7 +137,7 @@ func (n *instance) runRecovery(ctx context.Context) error {
 		}
 	}()
 	if n.members.KnownTopology() != nil {
-		n.process.onWaiting()
+		n.process.onWaiting() // Lets Start return
 	}
 	switch {
 	case n.recovery.Pending() == nil:

@@ -51,6 +51,7 @@ func (d *localData) openStore(ctx context.Context) (err error) {
 		return err
 	}
 	if d.cluster.members.Starter.IsStale() {
+		// Before the store was replaced, a new announcement would have hidden that the directory is an older copy.
 		return d.cluster.members.AnnounceAddress()
 	}
 	return nil
@@ -123,6 +124,8 @@ func (d *localData) tryRejoin(ctx context.Context) (bool, error) {
 }
 
 // openIfIntact opens the store, or returns why this incarnation must not use it.
+// IsStale means that a peer knew a later state of this node at startup. It stays true after Rejoin. The journal's
+// condition persists a loss that opening the store would not reveal, for example after a salvage.
 func (d *localData) openIfIntact() (*storeDamage, error) {
 	if d.cluster.members.Starter.IsStale() {
 		return &storeDamage{condition: disaster.Outdated, reason: "the data directory is an older copy"}, nil

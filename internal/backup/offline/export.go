@@ -108,7 +108,9 @@ type exporter struct {
 // exportBucket merges the sources' records of one bucket in key order.
 func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
 	var copies keyCopies
-	// A store without its data directory may hold keys that a recovery gave up.
+	// If Quorum intact replicas lack a strong key, package disaster can conclude that the key was deleted. A Quorum
+	// of 0 disables that rule. It stays 0 if a store comes without its data directory, because that store may hold
+	// keys that a recovery gave up. The replicas lack those keys although no client deleted them.
 	if x.top != nil && !slices.ContainsFunc(x.dirs, func(d *nodeDir) bool { return d.files == nil }) {
 		copies.Quorum = disaster.QuorumOf(x.top, b)
 	}

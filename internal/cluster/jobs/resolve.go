@@ -32,7 +32,7 @@ func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out
 }
 
 // ResolveNode returns the current or former member that name denotes. If several members were seen at
-// that address, it returns the one that is unreachable.
+// that address, it returns the one that is unreachable, because the name comes from 'unkai recover --lost'.
 func (o *Operator) ResolveNode(top *topology.Topology, name string) (unkai.NodeID, error) {
 	found := o.findMembers(&top.View, name)
 	if len(found) > 1 && o.isOneAddress(found, name) {

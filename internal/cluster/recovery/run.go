@@ -56,6 +56,7 @@ func (p *Participant) handlePoll(from unkai.NodeID, in poll) (*progress, error) 
 		return nil, errors.New("invalid request")
 	}
 	p.contacts.add(from, in.Address)
+	// acceptRequest persists a new request and restarts the node. It ignores a known or outdated request.
 	if err := p.acceptRequest(in.Request); err != nil {
 		return nil, err
 	}
@@ -136,6 +137,7 @@ func (p *Participant) mergeOwnShare(ctx context.Context, st Store) error {
 	if err != nil {
 		return err
 	}
+	// NewPlan is deterministic, so all survivors compute the same plan from the same inventories.
 	plan, err := disaster.NewPlan(req, inventories)
 	if err != nil {
 		return fmt.Errorf("plan the recovery: %w", err)
@@ -168,7 +170,7 @@ func (w *survivorWait) describe(work string) string {
 	return fmt.Sprintf("recovering: waiting for node %v to %s", w.blocker, work)
 }
 
-// pollSurvivors returns nil once every survivor has met w.
+// pollSurvivors returns nil once every survivor, including this node, has met w.
 func (p *Participant) pollSurvivors(ctx context.Context, w *survivorWait) error {
 	remaining := p.pending.SurvivorIDs()
 	for {
@@ -230,8 +232,11 @@ func (p *Participant) connectSurvivors(ctx context.Context) {
 	})
 }
 
-// followLaterRequest reacts to a survivor that has cancelled the request or has a later one. A
-// snapshot that a later request has left out starts over, and is merged afterwards.
+// followLaterRequest reacts to a survivor that has cancelled the request or has a later one.
+//
+// A restore is a recovery of nodes that start from snapshots with --restored. With AwaitOthers, the absent members
+// are late instead of lost. If a later request has left this node out of such a restore, the node restarts as if
+// with --restored, and its snapshot is merged afterwards.
 func (p *Participant) followLaterRequest(r *progress) {
 	switch {
 	case r.Cancelled:
