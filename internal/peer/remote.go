@@ -42,6 +42,7 @@ type remote struct {
 
 	// presumedBootID is the node's boot ID while no connection is needed. It is 0 if the node is
 	// unknown or dead, or if a connection determines its liveness.
+	// Transport.SetPresumedBootID sets it to the boot ID that other nodes have seen.
 	presumedBootID atomic.Uint64
 
 	maxVersion     atomic.Uint32 // As of the last connection
@@ -96,6 +97,8 @@ func (r *remote) currentAddr() string {
 }
 
 // routeCall passes c to the right connection. If there is none, it leaves c and returns false.
+// openSmall starts a dial if maintainConn is not running. It returns nil while maintainConn redials a lost
+// connection, so calls on both lanes fail immediately during an outage.
 func (r *remote) routeCall(c *Call) bool {
 	large := c.Kind == MsgBucketRPC || c.Kind == MsgRecovery || len(c.Body) > LargeBodyLen
 	for {

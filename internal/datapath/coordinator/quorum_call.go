@@ -151,6 +151,8 @@ func (q *quorumCall) onResponse(req *request) (decides bool) {
 	var resp round.Response
 	switch {
 	case req.Status != replica.OK:
+		// An accept can omit a value that the replica should already have (omitted_value.go). If the replica lacks
+		// the value, the request is sent again and stays pending.
 		if q.tryResendWithValue(req) {
 			return false
 		}
@@ -187,6 +189,8 @@ func (q *quorumCall) onResponse(req *request) (decides bool) {
 }
 
 // observeFailure learns from a request that has not succeeded.
+// Rejected means that the replica has promised a higher ballot. Fenced means that the replica has the bucket in
+// another topology epoch, or does not store it. The response has put that epoch in req.Epoch.
 func (q *quorumCall) observeFailure(req *request) {
 	id := q.route.Members[req.member]
 	switch {

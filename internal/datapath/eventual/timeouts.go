@@ -12,6 +12,8 @@ import (
 //
 // After the wait, the operation continues with the records that have arrived. A local key belongs to a namespace
 // that has a coordinator in each zone.
+// An operation with R=1 skips the first fetch if this node's record is up to date (canSkipFetch). Fetches go to the
+// other replicas and to fallback nodes, which store writes for unreachable replicas.
 
 const (
 	// peerGrace is how much longer than a round trip an operation waits for another node. Then it
@@ -87,7 +89,7 @@ func (bt *batch) awaitFirstFetches(states []*opState) {
 	bt.waitForFetches(start, done)
 	for _, o := range states {
 		if o.awaitsFirstReplica() {
-			o.fetchSkipped() // No replica has returned its record, so try those that were skipped as slow
+			o.fetchSkipped() // No other replica has returned its record, so try those that were skipped as slow
 		}
 	}
 	// If every replica is late, this node is probably the slow one, and its own copy may be stale.

@@ -55,6 +55,7 @@ func (r *Local) Checkpoint() []byte {
 	for i := range r.Trees.buckets {
 		t := &r.Trees.buckets[i]
 		t.mu.Lock()
+		// A running purge may have removed a record from the store but not yet from the tree.
 		t.blockPurges = true
 		isExact := t.built && t.activePurges == 0
 		isIntact := !t.skippedCorrupt && !hasCorrupt[unkai.Bucket(i)]

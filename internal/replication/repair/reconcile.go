@@ -38,6 +38,8 @@ type keyDiff struct {
 
 // repairLeaves makes the replicas equal below some leaves. It adds to purged the leaves with a
 // tombstone that other replicas have purged, or that their minimum ballot covers.
+// Such a tombstone is not copied to those replicas. The digests of its leaf still differ, and purged lets the caller
+// treat the replicas as equal.
 func (s *session) repairLeaves(ctx context.Context, leaves []uint32, purged map[uint32]struct{}) error {
 	lists, err := s.fetchVersions(ctx, leaves)
 	if errors.Is(err, bucketrpc.ErrTooLarge) && len(leaves) > 1 {
@@ -111,6 +113,8 @@ func (s *session) diffKey(lists []versionList, key string) (keyDiff, bool) {
 
 // diffEventualKey reports whether the replicas differ on an always-writable key. The first replica
 // that has a record will merge the versions.
+// For such a key, version.ballot is a digest of all merged changes (replica.RecordVersion). Equal values therefore
+// mean equal records.
 func diffEventualKey(lists []versionList, key string) (keyDiff, bool) {
 	d, same := keyDiff{key: key, from: -1}, true
 	for w := range lists {

@@ -44,6 +44,7 @@ type unresolvedKey struct {
 
 // replicateSubtrees runs a round for each local key below the given Merkle tree nodes, which must
 // be sorted.
+// The other current replicas run their own transfers, which cover the keys that this node lacks (doc.go).
 func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests, nodes []uint32) error {
 	if len(nodes) == 0 {
 		return nil
@@ -84,6 +85,7 @@ func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests,
 // new replica that was down when the value was accepted still lacks it. A record whose ballot the
 // round left unchanged is therefore sent directly. If the ballot changed, the new replicas were
 // sent that proposal too, but may have rejected it.
+// transferRecords (sender.go) therefore compares the digests again, and runs a second pass that copies the value.
 func (s *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) error {
 	keys := make([][]byte, len(batched))
 	for i := range batched {
