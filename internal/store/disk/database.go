@@ -75,6 +75,7 @@ func (d *database) chooseSizes() (isSmallDisk bool) {
 
 // blockCacheSize returns the capacity of Pebble's block cache. Pebble charges the memtables to it,
 // so without extra space for them it would cache no blocks.
+// The record cache gets the other three quarters of CacheBytes.
 func (d *database) blockCacheSize() int64 {
 	return d.cfg.CacheBytes/4 + maxMemTables*int64(d.sizes.memTable)
 }
@@ -211,13 +212,14 @@ func (d *database) onBackgroundError(err error) {
 // such a flush forever, which would block Open or Close. During those, the store fails instead, but
 // only for a flush that started after waiting was disabled.
 func (d *database) onFlushEnd(info pebble.FlushInfo) {
+	// memFilter lets a lookup skip the memtables and read the SSTables through d.iterators.
 	d.iterators.invalidate() // Before the filter sends lookups of the flushed keys to the SSTables
 	d.memFilter.onFlushEnd(&info)
 	if !pebblefs.IsDiskFull(info.Err) || d.guard.WaitForSpace.Load() || d.flushMayWait.Load() {
 		return
 	}
 	select {
-	case <-d.health.committerDone: // The data is safe in the WAL
+	case <-d.health.committerDone: // No commit waits for the flush, and its data is safe in the WAL
 	default:
 		d.health.fail(fmt.Errorf("writing an SSTable: %w", info.Err))
 	}

@@ -18,6 +18,8 @@ const (
 
 // storeCopier copies a Reader into a new store. It runs on that store's committer. It writes in key
 // order and without commit numbers, so that the SSTables do not overlap and need no compaction.
+// A normal commit writes its number under one fixed key, which would be in every flushed SSTable. The copier makes
+// one such commit at the end, in copyMetadata.
 //
 // Salvage uses it to rebuild a damaged store. A key whose value is lost normally gets a placeholder, which
 // reads as corrupt and not as absent.
@@ -46,7 +48,7 @@ func (c *storeCopier) copyStore() error {
 		c.bucket = rec.Bucket
 		c.to.commits.total.Add(count)
 		err := c.setKey(rec.pebbleKey, rec.encoded)
-		if err == nil && rec.body != nil {
+		if err == nil && rec.body != nil { // A split record has its value under a second key (split.go)
 			err = c.setKey(appendBodyKey(nil, store.Location{Bucket: rec.Bucket, Hash: rec.Hash, Key: rec.Key}), rec.body)
 		}
 		if err != nil {

@@ -29,6 +29,9 @@ func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, prom
 }
 
 // purgeTarget describes the record that a purge may remove.
+// An eventual record belongs to an always-writable key, and has causal metadata. Its promise field is a checksum of
+// all merged changes, and not a Paxos promise. Its purge compares that field to detect a merge, and does not raise
+// the minimum ballot.
 type purgeTarget struct {
 	ballot   unkai.Ballot
 	promise  unkai.Ballot // compared only if eventual is set
@@ -74,6 +77,7 @@ func (e *Engine) purgeRecord(b unkai.Bucket, hash uint64, key []byte, target pur
 	if ref.header.causalMetaLen() == 0 {
 		atomicutil.StoreMax(&e.minBallots[b], uint64(ref.header.promise()))
 	}
+	// The secondary indexes may have entries for such a record, so the indexer must learn of its removal.
 	if ref.header.kind() == store.KindItem || ref.header.causalMetaLen() > 0 {
 		e.notifyOutdated(hash, key)
 	}
@@ -172,7 +176,7 @@ func (s *shard) recountPartition(p *partition, b unkai.Bucket) {
 
 // isPayloadIntact verifies the payload checksum of an intact header.
 func (s *shard) isPayloadIntact(h *header) bool {
-	if !h.isFragmented() {
+	if !h.isFragmented() { // The header's checksum covers the payload
 		return true
 	}
 	locs, want := h.fragmentLocs()
