@@ -97,9 +97,9 @@ type Node struct {
 	Store       string `json:"store,omitempty"` // "disk" or "memory"
 	Sync        string `json:"sync,omitempty"`  // The --sync policy of a disk store
 	Items       int64  `json:"items"`
-	Bytes       int64  `json:"bytes"`
-	Used        int64  `json:"used"`
-	Limit       int64  `json:"limit"`
+	Bytes       int64  `json:"bytes"` // Size of the items
+	Used        int64  `json:"used"`  // Memory or disk space that the store uses
+	Limit       int64  `json:"limit"` // Maximum of Used; 0 means none
 	Connections int64  `json:"connections"`
 	Problem     string `json:"problem,omitempty"` // Why the node is not serving or is degraded
 

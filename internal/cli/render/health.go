@@ -64,7 +64,7 @@ func Headline(s *api.FaultTolerance, names Names) string {
 		availability = "some keys are unavailable"
 	case len(s.Failing)+len(s.Overloaded)+len(s.GatewayProblems) > 0:
 		availability = "all keys have a quorum; " + formatTolerance(minToleratedFailures(s))
-	case s.HasEventual:
+	case s.HasEventual: // The cluster can also have always-writable keys, which s.Unavailable does not cover
 		availability = "all strong keys are available; " + formatTolerance(minToleratedFailures(s))
 	}
 	return strings.Join(append(problems, availability), "\n")
@@ -83,6 +83,7 @@ func minToleratedFailures(s *api.FaultTolerance) int {
 // IsHealthy reports whether all nodes serve well, are intact and have space, and all buckets are fully
 // replicated and available.
 func IsHealthy(s *api.FaultTolerance) bool {
+	// ListProblems covers impaired, slow, overloaded and failing nodes. Unreachable includes the damaged ones.
 	nodesAreHealthy := len(s.ListProblems()) == 0 && len(s.Unreachable) == 0 && len(s.Full) == 0 && len(s.Corrupt) == 0
 	bucketsAreHealthy := s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
 	return nodesAreHealthy && bucketsAreHealthy && len(s.GatewayProblems) == 0

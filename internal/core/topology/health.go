@@ -130,6 +130,8 @@ func (p *Placement) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrup
 	hc := p.newHealthCheck(alive)
 	h := Health{Zones: hc.zones}
 	writes, reads := hc.newToleranceBuilder(), hc.newToleranceBuilder()
+	// Always-writable keys need any one node that is not leaving. If their replicas are down, a node that is not a
+	// replica stands in for them. It is called a fallback node.
 	anyNode, strong := p.eventualQuorumGroup(), p.hasStrongKeys()
 	var readGroups, writeGroups []quorumGroup
 	for b := range p.ReplicaSets {

@@ -36,6 +36,7 @@ func (c *conn) authorizeScan(pattern rediscmd.Pattern) (prefixes [][]byte, ok bo
 func (c *conn) newListing(prefixes [][]byte) unkai.List {
 	query := unkai.List{Prefixes: prefixes, KeysOnly: true}
 	if c.db == 0 {
+		// A gateway adds its key prefix to Prefixes, but not to Except.
 		query.Except = c.s.addKeyPrefix([]byte(rediskey.ReservedPrefix))
 	}
 	return query
@@ -74,7 +75,7 @@ func (c *conn) RunScan(args [][]byte) resp.Value {
 	query := c.newListing(prefixes)
 	query.First = scan.Cursor << cursorShift
 	query.Limit = int(min(max(scan.Count, minScanCount), maxScanCount))
-	query.Brief = true
+	query.Brief = true // Ends the page after a fraction of a second, for clients with short timeouts
 	page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
 	if err != nil {
 		return notApplied(c.s.front.NameNodes(err))

@@ -110,6 +110,7 @@ type Config struct {
 
 	Fitness func() Fitness
 	// OnDemoted runs when this node is neither fit nor the master any more, after it has notified the other nodes.
+	// It drains the node's Redis connections.
 	OnDemoted func()
 	Now       func() int64
 	Log       *slog.Logger
@@ -250,6 +251,8 @@ func (d *Directory) updateView(witnessed ...unkai.NodeID) {
 	next := view{others: d.listOthers(), changed: d.view.changed}
 	e := d.castVote(next.others)
 	e.witnessed = witnessed
+	// A majority of the eligible nodes decides. Without one, a unanimous vote of the reachable nodes suffices once
+	// witnesses have found all rivals down. agreement.go also handles a split vote.
 	master, needsWitnesses := e.decide()
 	d.unconfirmed = nil
 	if needsWitnesses {

@@ -52,7 +52,7 @@ func (sim *Simulation) runDisaster() {
 	d.recoverSurvivors()
 	sim.operatorCalls.Wait()
 	if len(d.lost) > 1 {
-		sim.keys.retireKeys()
+		sim.keys.retireKeys() // The old keys may have lost writes, so the clients continue with new keys
 		sim.result.History = checked
 	}
 	d.returnLostNodes()
@@ -71,6 +71,7 @@ func (sim *Simulation) runDisaster() {
 			sim.fail(fmt.Errorf("%s of bucket %d is %q after the recovery, want %q; losses: %v", sentinelKey(i), b, got, want, api.NewDataLoss(loss)))
 		}
 	}
+	// Restore the lost and suspect buckets from the backup, and check that concurrent sets and deletes stay.
 	d.mergeDuringDeletes(backup)
 }
 

@@ -2,6 +2,7 @@ package script
 
 // A Lua metatable customizes the operations on a value. Its keys are events, such as "__index", and its
 // values are handlers (metamethods). This file finds and calls them.
+// The methods fail, failOperand and throw raise a Lua error by panicking.
 
 // maxHandlerChain is Lua's limit on tables that delegate an access to each other.
 const maxHandlerChain = 100
