@@ -53,13 +53,17 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		ready := u.FeatureLevel < u.NextLevel && len(u.Blockers()) == 0
+		isPending := u.FeatureLevel < u.NextLevel
+		ready := isPending && len(u.Blockers()) == 0
 		if !opts.json && (!ready || !opts.yes) {
 			if err := app.printf("%s", formatUpgrade(&u)); err != nil {
 				return err
 			}
 		}
-		if ready && !opts.yes {
+		if isPending && !opts.yes {
+			if !ready { // If a blocking node has returned since, the server would finish without a confirmation.
+				return conflictError{fmt.Errorf("%w: %s", api.ErrConflict, strings.Join(u.Blockers(), "\n"))}
+			}
 			if err := app.confirm("Finish the upgrade? You cannot roll back afterwards."); err != nil {
 				return err
 			}
