@@ -4,14 +4,14 @@ package api
 // sampling.
 type HotKeys struct {
 	Keys []HotKey `json:"keys"`
-	// Unresponsive lists the nodes that did not respond.
+	// Unresponsive lists the IDs of the nodes that did not respond.
 	Unresponsive []string `json:"silent,omitempty"`
 }
 
 // HotKey is a frequently requested key.
 type HotKey struct {
-	Key      string   `json:"key,omitempty"`    // Empty if Hidden
+	Key      string   `json:"key,omitempty"`    // Empty if Hidden; JSON replaces invalid UTF-8 with U+FFFD
 	Hidden   bool     `json:"hidden,omitempty"` // The client lacks permission to read the key
 	Rate     float64  `json:"operations_per_second"`
-	Replicas []string `json:"replicas"`
+	Replicas []string `json:"replicas"` // Node IDs
 }

@@ -54,6 +54,7 @@ line that you edited must change, it writes FILE.new and warns.`,
 	f.StringSliceVar(&req.Remove, "remove", nil, "hosts to remove from the settings; this does not detach a node")
 	f.StringVar(&flushPrefix, "flush-prefix", "", "make flush_all clear the keys with this prefix, such as those of a cache; by default it is rejected")
 	f.BoolVar(&asJSON, "json", false, "print JSON")
+	// Other commands have settings of the same name, such as flush-prefix, which must not apply here.
 	markCommandLineOnly(f, settingNames(f)...)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := rejectEmptyFlags(cmd, "nodes", "gateways", "remove"); err != nil {
@@ -63,6 +64,7 @@ line that you edited must change, it writes FILE.new and warns.`,
 			if err := checkFlushPrefix(flushPrefix); err != nil {
 				return usageError{err}
 			}
+			// An empty prefix clears the setting, so that the hosts reject flush_all again.
 			req.FlushPrefix = &flushPrefix
 		}
 		req.Dir = args[0]

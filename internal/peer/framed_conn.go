@@ -70,7 +70,7 @@ type framedConn struct {
 	writingBytes  int             // Taken by the writer
 	openBytes     int             // Of the received requests without a response
 	charged       int             // See updateCharge
-	batch         uint64          // Sequence number of the batch being queued
+	batch         uint64          // Sequence number of the batch being queued, whose calls are still unsent
 	writerIdle    bool            // The writer is waiting and no direct write is running
 	sender        *socket.Sender  // For direct writes; nil if unsupported
 	directWrite   bool            // A direct write is running
@@ -216,6 +216,7 @@ func (fc *framedConn) wakeReader() {
 
 // readFrames calls onFrame for each frame until onFrame fails or the connection ends. After the
 // last frame of each read it calls onDrained, which reports whether it wrote to the connection.
+// After such a write, socket.ReadLoop can skip a read that would return EAGAIN.
 // Only time spent waiting for input counts toward the other node's timeout.
 func (fc *framedConn) readFrames(onFrame func(frame) error, onDrained func() bool) error {
 	var r frameReader
@@ -413,7 +414,8 @@ func (fc *framedConn) sendPing() {
 	}
 }
 
-// sendHeartbeat signals that this node is alive. On a quiet connection it is also a ping.
+// sendHeartbeat signals that this node is alive. On a quiet connection it also requests a heartbeat in return.
+// Unlike sendPing, it does not start a timeout.
 func (fc *framedConn) sendHeartbeat() {
 	f := frame{typ: frameHeartbeat}
 	if fc.quiet {

@@ -171,7 +171,7 @@ func (r *remote) maintainConn(o *outbound) {
 		case <-timer.C:
 		}
 		timer.Stop()
-		if r.stopDialingIfDead() {
+		if r.stopDialingIfDead() { // The node was reported dead, and its connection is optional
 			return
 		}
 		o = newOutbound(r)
@@ -203,6 +203,7 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 		o.recordHandshake(c)
 		o.remoteBootID = c.remoteHello.bootID
 		r.maxVersion.Store(uint32(o.remoteVersion))
+		// If this process is a gateway, the node's hello repeats its gateway lane.
 		o.quiet = c.remoteHello.lane.isGateway() || c.remoteHello.maxVersion >= pingVersion // 0.1.0 expects continuous heartbeats
 		o.gateway = r.transport.cfg.Gateway
 		r.detector.roundTrip.addSample(c.roundTrip)
@@ -215,7 +216,7 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 		stop()
 		if errors.Is(err, errUnresponsive) {
 			r.detector.recordTimeout(r.transport.clock.currentTick(), o.remoteBootID)
-			r.transport.pingNode(r.id)
+			r.transport.pingNode(r.id) // Detects soon whether the node's other connections have failed too
 		}
 	} else if l == laneSmall {
 		r.presumedBootID.Store(0) // Before any call fails, so that its retry avoids this node

@@ -187,6 +187,7 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 		return nil, explainRequestError(address, err)
 	}
 	fingerprint, _ := strconv.ParseUint(resp.Header.Get(api.ClusterHeader), 10, 64) // 0 means unknown
+	// A nil pin accepts every cluster.
 	if err := c.Cluster.Check(address, fingerprint); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", address, err), resp.Body.Close())
 	}

@@ -32,10 +32,14 @@ func (r *Round) deservesReserve() bool { return !r.effect.storesNewValue() || r.
 func (r *Round) canUseReserve() bool { return r.usesReserve && r.deservesReserve() }
 
 // onReplicasFull continues after a phase has failed only because replicas were full.
+// The third rule excludes ops.Replicates, which requires the value to reach the local replica and the joining set.
 func (r *Round) onReplicasFull(t *Tally) Action {
 	switch {
 	case !r.deservesReserve() && t.phase == preparing:
-		return r.refuse(NoQuorum) // Reads and deletes must not share the failure of a new value
+		// Reads and deletes must not share the failure of a new value. If the round has several operations, refuse
+		// ends it with Split, and the driver runs each operation again in its own round.
+		// With NoQuorum, the replicas' responses supply the error.
+		return r.refuse(NoQuorum)
 	case !r.deservesReserve():
 	case !r.usesReserve:
 		r.usesReserve = true

@@ -88,6 +88,7 @@ type quorumGroup struct {
 }
 
 // appendQuorumGroups appends the groups that reads and writes of a bucket's strong keys need.
+// A set of N replicas uses the configured R and W. A set of any other size uses majorities.
 func (p *Placement) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGroup) (_, _ []quorumGroup) {
 	r, w := p.quorumSizes(len(s.Replicas))
 	reads = append(reads, quorumGroup{s.Replicas, max(r, w)})

@@ -39,6 +39,8 @@ func (c *Coordinator) runDriver(w *worker, d *driver) {
 }
 
 // startAction executes the round's current action. The leader is applying the round's tasks.
+// round.Action describes each action. Offer is an accept that requires the replica to have no value. Restore returns
+// to the results of an earlier attempt.
 func (c *Coordinator) startAction(w *worker, d *driver) bool {
 	switch d.state.Action() {
 	case round.LoadView:
@@ -104,6 +106,7 @@ func (d *driver) abort(err error) bool {
 	return true
 }
 
+// loadView gives the round its view and beliefs. Beliefs are assumptions about the replicas, such as which are live.
 func (c *Coordinator) loadView(w *worker, d *driver) bool {
 	top := c.cfg.Topology()
 	place := top.LocateKey(d.key, &d.placement)
@@ -123,6 +126,7 @@ func (c *Coordinator) loadView(w *worker, d *driver) bool {
 }
 
 // readLocal selects the round's tasks, and then reads their key.
+// selectTasks marks the tasks in flight, so they can time out during the read. resumeAction reclaims the others.
 func (c *Coordinator) readLocal(d *driver) bool {
 	needs := c.selectTasks(d)
 	d.awaited = awaitsLocalRead
@@ -178,6 +182,7 @@ func (c *Coordinator) onLocalRead(w *worker, d *driver) bool {
 		d.call.Found = store.ReadResult{}
 	}
 	resp := responseOf(&d.call)
+	// d.memory bounds the ballots that earlier rounds have used (round.Memory).
 	d.state.OnLocalRecord(&resp, d.describeTasks(), d.memory)
 	return true
 }
@@ -202,6 +207,8 @@ func (c *Coordinator) acquireTurn(d *driver) bool {
 	return true
 }
 
+// promiseLocally makes the local replica promise the ballot in memory, if it has no record of the key.
+// The round for a new key then needs no separate prepare phase.
 func (c *Coordinator) promiseLocally(d *driver) bool {
 	d.call.Ballot = d.state.Request().Ballot
 	isReserved := c.reserved.reserveBallot(d.call.Ballot) == nil // The prepare that follows reports an error

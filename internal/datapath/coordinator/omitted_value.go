@@ -20,6 +20,7 @@ import (
 // t.promised is set for the tasks of EnsureReplicated.
 func (t *task) needsValue() bool {
 	// Only a read of the value records an access, unless the record is written.
+	// A get with Retouch also sets the expiration time. A get with NoBump does not count as an access.
 	recordsAccess := t.op.Kind == unkai.Get && !t.op.Retouch && !t.op.NoBump
 	return t.promised != nil || command.NeedsValue(t.op) || recordsAccess
 }
@@ -41,6 +42,7 @@ func (d *driver) mustReadAgain() bool {
 		access := store.AccessTimeOf(t.op, d.place.now)
 		isRecorded := access == store.NoAccess || (found.Fetched && found.LastAccess == uint32(access))
 		lacksValue := t.needsValue() && !t.knowsValueOf(found)
+		// Only a get, a touch or a program can have an unrecorded access.
 		losesAccess := !isRecorded && t.op.Expiry == found.Record.Item.Expiry
 		if lacksValue || losesAccess {
 			return true
@@ -60,7 +62,7 @@ func (q *quorumCall) tryResendWithValue(req *request) bool {
 		if !ok { // The key may change faster than the replica responds
 			q.c.stripeFor(req.Hash).laggingKey.Store(req.Hash) // The key's next round sends the value
 		}
-		if !ok || q.callReplica(req) {
+		if !ok || q.callReplica(req) { // callReplica returns true if the request completed synchronously
 			req.OnCallDone(&req.Call)
 		}
 	})

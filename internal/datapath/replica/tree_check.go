@@ -19,7 +19,7 @@ import (
 // A key that is created and purged during the scan can cause a false alarm, which costs a rebuild.
 type treeCheck struct {
 	bucket     unkai.Bucket
-	generation int          // tree.generation before the scan
+	generation int          // tree.generation before the scan; each invalidation of the tree increments it
 	before     []uint64     // The leaves before the scan
 	layout     *usageLayout // Nil if the usage is not counted
 	churn      Usage        // bucketUsage.churn before the scan

@@ -44,9 +44,14 @@ func (s *Sweeper) Reclaim(retry func() (succeeded bool)) {
 	}
 }
 
-// reclaimSome sweeps the next few buckets that have records to remove, ahead of their schedule. It
-// reports whether there were any. It skips buckets whose last sweep failed to remove a record.
+// reclaimSome sweeps the next few buckets that have records to remove, and reports whether there were any.
+// It ignores the pauses of the background loops and the delay between a bucket's purges (purgeAfter). It does not
+// repeat a scan or a purge that left records behind, and it respects the backoff of expiration (expireAfter).
+//
+// A bucket needs a scan after a flush or a change of consistency mode. The scan reads the whole bucket, and removes
+// the records that those events have hidden. Expiration turns expired items into tombstones, which a purge removes.
 func (s *Sweeper) reclaimSome(ctx context.Context) bool {
+	// Due times are in Unix milliseconds (s.Now). Schedule.now is a monotonic clock in nanoseconds.
 	now, report := s.Now(), s.errorReporter(ctx)
 	mayPurge := func(b unkai.Bucket) bool {
 		sched := &s.Schedule.buckets[b]
@@ -72,6 +77,7 @@ func (s *Sweeper) reclaimSome(ctx context.Context) bool {
 		return false
 	}
 	s.reclaimCursor.Store(uint32(chosen[len(chosen)-1]) + 1)
+	// The cycle starts with the maximum number of workers, so the age of the backlog (oldest) has no effect.
 	cycle := expiryCycle{Sweeper: s, onError: report, minWorkers: maxSweepWorkers, oldest: new(atomic.Int64)}
 	cycle.expireBuckets(ctx, expiring)
 	forEachBucket(chosen, func(b unkai.Bucket) {

@@ -30,6 +30,7 @@ const backupIDLen = 8 + 4 + 4
 // need its own RPC.
 const minChangeBytes = 16 << 10
 
+// appendBackupID omits a zero ID. The ID is optional at the end of a MsgKeyDigests request.
 func appendBackupID(b []byte, c BackupID) []byte {
 	if c.ID == 0 {
 		return b
@@ -126,12 +127,14 @@ func (p *quorumCall) openChangedKeys(ctx context.Context, c replica.BackupID, by
 	return ck, nil
 }
 
+// fetchPage requests records from the source. Their values count against the byte limit (countValues).
+// Every response has deltas, but the caller applies only those of the first page.
 func (ck *ChangedKeys) fetchPage(ctx context.Context, hashes store.HashRange) error {
 	q := listRequest{hashes: hashes, limit: maxLimit, bytes: min(ck.byteLimit, maxBytes)}
 	body := func(bool) []byte { return q.appendTo(appendBackupID(nil, ck.backup), wantValues|countValues) }
 	p := ck.newQuorumCall(bucketrpc.MsgChanges, ck.bucket, nil, body)
 	p.top, p.route = ck.top, ck.route
-	reply, err := p.callReplica(ctx, ck.route.Members[ck.source], false)
+	reply, err := p.callReplica(ctx, ck.route.Members[ck.source], false /* values: body ignores it */)
 	if err != nil {
 		return err
 	}

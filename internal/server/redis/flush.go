@@ -31,6 +31,7 @@ func isFlushMode(options [][]byte) bool {
 func (c *conn) RunFlushAll(args [][]byte) resp.Value {
 	prefix := c.s.shared.FlushPrefix
 	event := api.Event{Action: "flush_all", Target: "cluster"}
+	// The prefix is nil without --flush-prefix. It is empty on a gateway whose key prefix equals --flush-prefix.
 	if prefix != nil {
 		event.Target = cmp.Or(string(prefix), api.AllKeys)
 	}

@@ -51,6 +51,7 @@ func OpenStopped(path string) (*Stopped, error) {
 }
 
 // IsPartOfNode reports whether path is a data directory, or the current store or hints of one.
+// An offline export uses it to distinguish a standalone store from a node's own.
 func IsPartOfNode(path string) bool {
 	hasEntry := func(dir, name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
@@ -84,7 +85,7 @@ func (s *Stopped) LoadGeneration() (uint64, error) { return s.dir.GenerationFile
 
 // LoadAnnouncements returns the last Address.AnnouncedAt that the node has saved for each node.
 // These are the times at which nodes announced their addresses. A directory is an older copy if another one
-// has a later time for its node.
+// has a later time for its node. Each time is in Unix milliseconds, by the announcing node's clock.
 func (s *Stopped) LoadAnnouncements() (map[unkai.NodeID]int64, error) {
 	book, err := openBook(s.dir.file(bookFile), 0 /* self */, "" /* hostPort */, func(unkai.NodeID, string) {})
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 // readFlushedMetadata, and applies the WAL's batches itself.
 //
 // The position identifies the store's last commit (position.go). A bucket's minimum ballot and watermark
-// make it safe to purge its records (buckets.go).
+// make it safe to purge its records (buckets.go). The generation is a counter that reveals an older copy of the store.
 
 // rawMetadata holds the stored values of the metadata keys.
 type rawMetadata map[string][]byte
@@ -160,7 +160,7 @@ func readFlushedMetadata(dir directory) (raw rawMetadata, err error) {
 	db, err := pebble.Open(dir.path, &pebble.Options{
 		FS:                      flushedFS{dir.fs},
 		ReadOnly:                true,
-		DisableConsistencyCheck: true, // See inspection.checkTables
+		DisableConsistencyCheck: true, // inspection.checkTables checks the SSTables' sizes
 		Logger:                  quietLogger{},
 		EventListener:           &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	})
@@ -168,6 +168,7 @@ func readFlushedMetadata(dir directory) (raw rawMetadata, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+	// The watermarks sort last among the metadata keys.
 	it, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{metaSpace}, UpperBound: prefixEnd(watermarkPrefix())})
 	if err != nil {
 		return nil, err

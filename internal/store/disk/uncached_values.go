@@ -36,6 +36,7 @@ func bypassBlockCache(it *pebble.Iterator) *block.BufferPool {
 
 // findReaderProvider returns the private field through which an iterator opens blob files, or nil.
 // A program that embeds Unkai may select a version of Pebble without that field.
+// The type parameter lets tests pass iterators with other layouts.
 func findReaderProvider[Iterator any](it *Iterator) *blob.ReaderProvider {
 	field := reflect.ValueOf(it).Elem()
 	for _, name := range []string{"blobValueFetcher", "readerProvider"} {

@@ -44,6 +44,8 @@ func testAbsent(t *testing.T, open OpenFunc) {
 }
 
 // testFields stores records with every combination of fields.
+// Heir is the ballot that an accept promises for the proposer's next round. Stale and Won are flags of memcached's
+// meta protocol (unkai.Item).
 func testFields(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	n := 0

@@ -62,6 +62,7 @@ func (sim *Simulation) runOperatorAction(top *topology.Topology) {
 	case roll < 13:
 		sim.controlJob(api.JobAction{Action: "cancel"})
 	case roll < 22:
+		// The throttle is in bytes per second per node. 0 removes the limit.
 		sim.controlJob(api.JobAction{Action: "throttle", Throttle: int64(rng.IntN(3)) << 8})
 	case roll < 30:
 		sim.startJob(sim.chooseJob(top))

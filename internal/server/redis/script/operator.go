@@ -9,6 +9,7 @@ import (
 
 // compileOperator compiles a unary or binary Lua operator to a Go closure; see expression.go. If the
 // operator does not accept its operands, the closure tries their metatables before it throws an error.
+// The length operator ignores metatables. A comparison uses a handler only if both operands share it.
 // An operand's origin describes it in that error, for example by its variable's name. The charge methods count
 // work against the script's limits on instructions and memory.
 func (c *compiler) compileOperator(node ast.Expr) expression {
@@ -61,7 +62,7 @@ var arithmetic = map[string]func(a, b float64) float64{
 	"/": func(a, b float64) float64 { return a / b },
 	// The conversion prevents a fused multiply-add, whose result depends on the CPU.
 	"%": func(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) },
-	"^": precisePow,
+	"^": precisePow, // math.Pow can differ from the C library by several bits
 }
 
 var arithmeticEvents = map[string]text{"+": "__add", "-": "__sub", "*": "__mul", "/": "__div", "%": "__mod", "^": "__pow"}

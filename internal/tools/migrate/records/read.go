@@ -25,6 +25,7 @@ const (
 	// in base64, or with every byte escaped.
 	maxContent = 2*unkai.MaxValueLen + 1<<20
 	// maxLine limits a line in bytes. It fits the largest value if every byte is a \u00XX escape.
+	// A stored key's siblings share one size limit, replica.MaxCausalBytes, which is below unkai.MaxValueLen.
 	maxLine = 6*unkai.MaxValueLen + 1<<20
 )
 
@@ -35,6 +36,7 @@ var utf8BOM = []byte("\xef\xbb\xbf")
 //
 // The field "siblings" holds the conflicting values of an always-writable key. The field "terms" holds the
 // secondary index terms that a client supplied, which a Record stores in front of the value.
+// An example of terms is "user=joe, article=17"; see terms.ParseExplicit.
 type Reader struct {
 	r       *bufio.Reader
 	lines   int
