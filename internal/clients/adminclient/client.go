@@ -178,7 +178,8 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 		r.SetBasicAuth(c.Login.Name, c.Login.Password)
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig}}
-	// A redirect would take a password to another server, or turn a write into a GET.
+	client.CheckRedirect = followWithSameMethod
+	// A redirect would take a password, a key or a deletion to another server.
 	if c.Login != nil || method == http.MethodDelete || path == usersPath || strings.HasPrefix(path, keysPath) {
 		client.CheckRedirect = refuseRedirect
 	}
@@ -195,6 +196,17 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 }
 
 func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+// maxRedirects ends a loop of redirects. Package http has the same limit by default.
+const maxRedirects = 10
+
+// followWithSameMethod refuses a redirect that turns a POST into a GET, which would succeed without any change.
+func followWithSameMethod(next *http.Request, via []*http.Request) error {
+	if next.Method != via[0].Method || len(via) >= maxRedirects {
+		return http.ErrUseLastResponse
+	}
+	return nil
+}
 
 func readResponse(resp *http.Response) (r Response, err error) {
 	r = Response{Status: resp.StatusCode, Code: errcode.Code(resp.Header.Get(api.CodeHeader))}
