@@ -296,7 +296,8 @@ func hasUnpairedSurrogate(input []byte, decoded string) bool {
 		return false
 	}
 	literal := bytes.Count(input, []byte("\ufffd"))
-	escaped := bytes.Count(bytes.ToLower(input), []byte(`\ufffd`))
+	withoutBackslashes := bytes.ReplaceAll(input, []byte(`\\`), nil) // An escaped backslash starts no escape
+	escaped := bytes.Count(bytes.ToLower(withoutBackslashes), []byte(`\ufffd`))
 	return n > literal+escaped
 }
 

@@ -96,6 +96,7 @@ func TestReadReportsAndSkipsInvalidLines(t *testing.T) {
 		`{"key":"k","value":"v"}]`:                                "after the object",
 		`{"key":"k","value":"v\udcff"}`:                           "unpaired surrogate",
 		`{"key":"k\uD83D!","value":"v"}`:                          "unpaired surrogate",
+		`{"key":"k","value":"\\ufffd\ud83d"}`:                     "unpaired surrogate",
 		"\x1f\x8b\x08\x08":                                        "compressed",
 		`{"key":"k"}`:                                             "value: missing",
 		`{"value":"v"}`:                                           "key: missing",
