@@ -2,8 +2,8 @@ package causal
 
 import "unkai"
 
-// A dot identifies one change of a key by a counter and the seat of its proposer. A watermark covers all dots
-// up to a counter and a seat.
+// A dot identifies one change of a key by a counter and the seat of its proposer. A watermark covers a dot if
+// neither field exceeds its own. The seat excludes nodes that join later, whose clocks may be slow.
 // A record's context (Seen) holds the dots of its versions and of the changes that they replaced. Seen.Intervals
 // lists those above the watermark. A copy is the record that a write sends to another replica.
 //
@@ -19,7 +19,7 @@ import "unkai"
 //  4. WatermarkRounds.Complete returns the watermark that the replicas may store.
 //
 // A missing response, a hint or a change of the bucket's replicas aborts the round, which is harmless.
-// A flush after step 2 does not, because it moves no records.
+// A flush (flush_all) after step 2 does not: it hides the values of earlier epochs, but moves no records.
 //
 // Invariant: every change below the watermark has been merged by every replica, or was never
 // acknowledged and will never be seen. The same holds for every change made without having seen it.
@@ -35,7 +35,8 @@ type WatermarkRounds struct {
 // Complete ends a round for w that ran within one placement epoch. It returns the watermark that all
 // replicas may store: that of the previous round, or zero if the epoch changed or w is lower. A
 // change made during the previous round may be based on a record from before the comparison, and
-// only this round has waited for it.
+// only this round has waited for it. w must not be lower, because this round also renews the promise
+// of a node that has restarted.
 func (r *WatermarkRounds) Complete(epoch unkai.Epoch, w unkai.Watermark) unkai.Watermark {
 	prev := *r
 	*r = WatermarkRounds{epoch, w}
@@ -63,7 +64,7 @@ func (r *Record) IsNewerThan(w unkai.Watermark) bool {
 //
 // However, a replica may lack a record because it lost it, and other replicas may not have the
 // watermark yet. So the absence of a record is never replicated, and repair installs another
-// replica's record unchanged unless the watermark has risen since the comparison.
+// replica's record unchanged. That install fails if the watermark has risen since the comparison.
 func (r Record) WithWatermark(w unkai.Watermark) Record {
 	r.Seen = r.Seen.withWatermark(w)
 	return r
@@ -74,7 +75,8 @@ func (r Record) WithWatermark(w unkai.Watermark) Record {
 // must delete a record that has no versions left. Replicas purge without coordination.
 //
 // A tombstone's Removal lists the increments that a delete or flush has removed from a counter value. A partitioned
-// node may have continued that counter, so the tombstone stays until the watermark also reaches Removal.Until.
+// node may have continued that counter, so the tombstone stays until the watermark also reaches Removal.Until,
+// which is the time of the delete or flush as a ballot counter.
 func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 	isCovered := func(v *Version) bool { return w.Covers(v.Dot) && !flush.removalOf(v).isNeeded(w) }
 	purgeable, hasLive := 0, false

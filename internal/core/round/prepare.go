@@ -3,7 +3,8 @@ package round
 // This file holds Paxos phase 1 of a Round. A prepare quorum promises a new ballot and returns its records.
 // The newest of them becomes the base, to which the driver applies the operations. The round then proposes
 // the result (accept.go), unless the base is unchanged and needs no write-back. A write-back is an accept
-// of the base itself, for example because it may not be chosen yet.
+// of the base itself, for example because it may not be chosen yet, or because repair or a migration
+// needs it on the local or a joining replica (needsReplication).
 //
 // An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
 // with an attempt is in doubt, and uses the promises to learn what became of it (doubt.go).
@@ -11,7 +12,9 @@ package round
 // The driver is the caller that performs the round's I/O, and an Action is its next step. A Tally summarizes the
 // responses. Its mask ok has the replicas that have promised, and holders has those with the newest record.
 
-// prepare starts phase 1 with a new ballot.
+// prepare starts phase 1 with a new ballot, which r.memory records as used. The request can let a replica omit
+// the value that this node has (ValueOf), skip the fsync of a new key's promise (MayStayInMemory), and use the
+// space that it keeps for deletes (UsesReserve).
 func (r *Round) prepare() Action {
 	r.ballot = r.nextBallot()
 	r.memory.recordSent(r.ballot)
@@ -27,6 +30,7 @@ func (r *Round) prepare() Action {
 
 // onPromises continues after Prepare.
 // mayBePurged means that the local replica has agreed to purge the key since the local read began.
+// A missing attempt may then have been chosen, deleted and purged (isOutranked).
 func (r *Round) onPromises(t *Tally, mayBePurged bool) Action {
 	if !r.view.Route.Prepare.IsMet(t.ok) {
 		return r.onPrepareFailed(t)
@@ -46,6 +50,9 @@ func (r *Round) onPromises(t *Tally, mayBePurged bool) Action {
 	return r.apply(forPrepare)
 }
 
+// onPrepareFailed continues without a quorum. A round in doubt may first wait for the holders of its attempts,
+// whose promises can prove that no other proposer has seen them. It keeps that evidence, because its ballot
+// replaces the earlier promises, except on the replicas that have refused it.
 func (r *Round) onPrepareFailed(t *Tally) Action {
 	if r.needsHoldersResponse(t) {
 		return Await
