@@ -78,15 +78,15 @@ type Coordinator struct {
 	batches    sync.Pool
 	buckets    []bucketState
 	watch      peerWatch
-	order      orderWatch
+	order      orderWatch                    // Detects changes to the order of a key's coordinators
 	hints      atomic.Pointer[replica.Hints] // Nil until OpenHints succeeds
 	hintEngine store.Engine
-	handedOff  handedOffContexts
-	rejected   rejectedHints
+	handedOff  handedOffContexts // Lets a set replace the hints that this node has delivered
+	rejected   rejectedHints     // Delays the hints that a replica found too large to merge
 
 	running    batchTracker     // A promise of a watermark waits for these batches
 	watermarks []watermarkState // Per bucket
-	promiseSeq atomic.Uint32    // Orders promise rounds and replica comparisons
+	promiseSeq atomic.Uint32    // Shows whether a replica comparison started after a watermark's promises
 
 	counters counters
 }
@@ -94,7 +94,7 @@ type Coordinator struct {
 // bucketState holds what this node must know about its own earlier writes to a bucket.
 // This node's records of the bucket include all of its own writes with counters above completeSince.
 type bucketState struct {
-	verifiedAt atomic.Uint64 // Stamp of the last comparison that found the replicas identical
+	verifiedAt atomic.Uint64 // Epoch and disruptionCount of the last comparison that found the replicas identical
 
 	mu            sync.Mutex     // Acquired under a key lock; no lock is acquired under it
 	maxCounter    uint64         // Highest counter of this node's writes
@@ -209,7 +209,8 @@ func (c *Coordinator) OnRecordsDropped(b unkai.Bucket) {
 
 // nextDot returns the dot for the next write to target, and the causal.Env.CompleteSince
 // for it. The dot exceeds the counter seen, the promised watermark, and the dots of writes
-// that target may lack. So do the numSiblings counters before it, which are reserved for siblings.
+// that target may lack. So do the numSiblings counters before it. They become the dots of the siblings
+// that the write also stores (unkai.Op.Beside), for example to restore a backup.
 func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, seen uint64, numSiblings int) (dot causal.Dot, since uint64) {
 	n := max(register.ClockCounter(now), seen+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
 	state := &c.buckets[b]

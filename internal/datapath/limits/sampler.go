@@ -21,8 +21,8 @@ import (
 // for keys that a migration has installed in bulk.
 //
 // A target is a namespace with a size limit, or the whole store. A victim is a key to evict. A cycle is one
-// scan of all of this node's buckets. Redis lists, sets and sorted sets without a TTL go last
-// (keyVersion.goesLast).
+// scan of all of this node's buckets. Redis lists, sets and sorted sets without a TTL go last, because they
+// may list the entries of a cache tag (keyVersion.goesLast).
 // A search describes the keys that one pass of Limiter.Run may remove from a target, and where to look for them.
 type sampler struct {
 	// known holds the remembered keys. The scan fills it, and Limiter.OnWrite keeps it current. It empties and

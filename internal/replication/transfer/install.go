@@ -24,6 +24,7 @@ import (
 const minRecordLen = 1 + 1 + 1 + 18
 
 // appendRecord encodes a record for MsgTransfer. It omits the Paxos promise of a strong key.
+// An always-writable record keeps Promise, which holds its digest.
 func appendRecord(b []byte, e *store.Entry) []byte {
 	rec := e.Record
 	if len(rec.CausalMeta) == 0 {
@@ -110,8 +111,8 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.E
 		case result == bucketrpc.InstallFailed && !errors.Is(c.Err, store.ErrCorrupt):
 			failed = 1
 		case result == bucketrpc.InstallRejected && c.Causal == nil && c.RecordEpoch >= changedEpoch:
-			// The sender's round does not rewrite a value chosen during the migration. A round on
-			// this replica does.
+			// A round rewrites a chosen value if it predates the migration, or if the round's own replica
+			// lacks it (needsReplication in package round). Neither holds for the sender, so the round runs here.
 			rejected = append(rejected, slices.Clone(c.Key))
 		}
 	}

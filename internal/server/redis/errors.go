@@ -37,7 +37,7 @@ const limitNotice = "-ERR max number of clients reached\r\n"
 
 // The codes of failures. None is ERR, because phpredis returns the same for ERR as for a miss.
 // None is a code of Redis either, such as MASTERDOWN or TRYAGAIN. Libraries resend a whole pipeline after
-// those, including the writes that succeeded.
+// those, including the writes that succeeded. "ERR" still follows the code, because programs may search for it.
 const (
 	codeNotApplied = "NOTAPPLIED "
 	codeInDoubt    = "INDOUBT "

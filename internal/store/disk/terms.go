@@ -180,7 +180,7 @@ func (x *termIndex) ScanCandidates(from store.Candidate, last store.Term) iter.S
 			}
 		}
 		err = it.Error()
-		if it.Valid() {
+		if it.Valid() { // If the store has failed, reportReadError replaces this error
 			err = fmt.Errorf("index entry has invalid key length %d", len(it.Key()))
 		}
 		if err != nil {
