@@ -26,8 +26,8 @@ import (
 // coordinator has seen for the key.
 type Dot = unkai.Ballot
 
-// Version is one state of a value. A change of the expiration time or the win flag creates a new
-// version of the same value. Any other change creates a new value.
+// Version is one state of a value. A change of the expiration time or of Item.Won (memcached's right to
+// recache) creates a new version of the same value. Any other change creates a new value.
 type Version struct {
 	Dot      Dot // The change that created this version
 	ValueDot Dot // The change that created its value
@@ -37,11 +37,14 @@ type Version struct {
 	// Tombstone means that the value was deleted, has expired or was flushed.
 	Tombstone bool
 	Item      unkai.Item
-	// Counter is the CRDT state of a number, or nil. Counters with the same origin add up.
+	// Counter is the CRDT state of a number, or nil. Concurrent counters add up if they have the same
+	// origin, which identifies the number from which they started.
 	Counter *Counter
-	// Removal is nil unless the version follows the recent delete or flush of a number.
+	// Removal lists the increments that a recent delete or flush of a number has removed, or is nil. A
+	// partitioned node's other increments add up with the key's next number (removal.go).
 	Removal *Removal
-	// Attempt is the attempt that wrote the value if a retry may cancel it, or else 0.
+	// Attempt is the attempt that wrote the value if a retry may cancel it, or else 0. When the router
+	// retries a set at another node, Merge turns the values of earlier attempts into tombstones.
 	Attempt Attempt
 	// Clock is the write time as a ballot counter, or 0 if ValueDot is close to that time. A
 	// restart moves a node's counters hours ahead, so dots alone cannot order siblings.
@@ -111,6 +114,8 @@ func (r *Record) Digest() uint64 {
 	for i := range r.Versions {
 		v := &r.Versions[i]
 		h = mixHash(mixHash(h, uint64(v.Dot)), uint64(v.ValueDot))
+		// A version that a retry has canceled keeps its dots, so the flag must change the hash for repair to
+		// spread the tombstone.
 		if v.Tombstone {
 			h++
 		}

@@ -49,7 +49,7 @@ func (bt *batch) sendFetch(o *opState, id unkai.NodeID) {
 		o.replicaFetches++
 	}
 	bt.countFetches(id, 1)
-	if bt.coord.cfg.Remote(id).Fetch(&req.Call) {
+	if bt.coord.cfg.Remote(id).Fetch(&req.Call) { // The call has already completed
 		bt.finishRequest(req)
 	}
 }
@@ -64,7 +64,7 @@ func (o *opState) mergeFetched(req *request) {
 	}
 }
 
-// countFetched returns the number of successful fetches.
+// countFetched returns the number of responses with status OK, even if mergeFetched could not decode them.
 func (o *opState) countFetched() (n int) {
 	for _, req := range o.fetchResponses {
 		if req.Status == replica.OK {
@@ -87,7 +87,7 @@ var errOnlyCorruptCopies = fmt.Errorf("no intact replica has the key: %w", store
 // replica is corrupt, only all the other replicas together show that the key is absent.
 func (o *opState) mayBeHiddenByCorruption() bool {
 	corrupt, intact := o.localReq.args.WasCorrupt, 0
-	if !corrupt && o.localStore == o.batch.coord.cfg.Local {
+	if !corrupt && o.localStore == o.batch.coord.cfg.Local { // A fallback node uses its hint store instead
 		intact++
 	}
 	for _, req := range o.fetchResponses {
@@ -103,12 +103,12 @@ func (o *opState) mayBeHiddenByCorruption() bool {
 }
 
 // isCoveredByPeers reports whether enough other replicas have responded to stand in for a corrupt
-// local record. Until then, that record may be the newest copy, and its file may be put back.
-// CoveringReplicas is N-W+1, so that many replicas intersect every write quorum.
+// local record. Until then, a read or repair must not overwrite that record: it may be the newest copy,
+// and its data file may still be restored. CoveringReplicas is N-W+1, which intersects every write quorum.
 func (o *opState) isCoveredByPeers() bool {
 	others, intact := 0, 0
 	for _, id := range o.route.CurrentReplicas() {
-		if id == 0 || id == o.batch.coord.cfg.Self {
+		if id == 0 || id == o.batch.coord.cfg.Self { // 0 is a retired seat, which has no node
 			continue
 		}
 		others++
