@@ -31,7 +31,8 @@ const (
 	pacingQueueTime = 100 * time.Millisecond
 )
 
-// canAffordRejection reports whether to reject a request before its client gives up. l.mu must be held.
+// canAffordRejection reports whether to reject a request before its client gives up. Otherwise the request
+// stays queued. Each grant lowers rejectionDebt by one. l.mu must be held.
 func (l *Lane) canAffordRejection() bool {
 	if !l.gate.cfg.LacksCPU() {
 		return true

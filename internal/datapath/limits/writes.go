@@ -127,7 +127,9 @@ func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
 		}
 		isFirst := growth == 0
 		growth += maxGrowth(op)
-		if op.Kind == unkai.Program { // A short script can write a value as large as its allowance
+		// A short script can write a value as large as command.Allowance. Unlike maxGrowth, that includes the
+		// default for a program that has reserved no memory.
+		if op.Kind == unkai.Program {
 			growth += int64(command.Allowance(op))
 		}
 		if growth > allowed && !isFirst {
@@ -137,7 +139,8 @@ func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
 	return len(ops)
 }
 
-// maxGrowth returns the most that op can add to the size of its namespace.
+// maxGrowth returns the most that op can add to the size of its namespace. Op.Allowance is the memory
+// reserved for a program's value, and is unrelated to the limiter's allowance.
 func maxGrowth(op *unkai.Op) int64 {
 	const maxDigits = 20 // Of a uint64
 	switch op.Kind {
@@ -154,7 +157,7 @@ func maxGrowth(op *unkai.Op) int64 {
 	default:
 	}
 	n := len(op.Key) + len(op.Value)
-	for i := range op.Beside {
+	for i := range op.Beside { // Siblings that the write stores along with Value
 		n += len(op.Beside[i].Value)
 	}
 	return int64(n)
@@ -178,7 +181,8 @@ func countUntilKeyRepeats(ops []unkai.Op) int {
 	return len(ops)
 }
 
-// waitForAllowance slows writers down to the pace of eviction when the store is nearly full.
+// waitForAllowance slows writers down to the pace of eviction when the store is nearly full. A pass
+// overwrites the allowance (trimStore), so a writer that has waited is charged again.
 func (l *Limiter) waitForAllowance(growth int64, deadline *time.Time) {
 	for {
 		available := l.allowance.Add(-growth) + growth // Before this charge
