@@ -202,8 +202,8 @@ func resolveStrong(bucket *disaster.Bucket, records []store.Record) store.Record
 	case versions[i].Accepted == 0:
 		return store.Record{}
 	case !verdict.Survives() && !newest.Tombstone:
-		// The tombstone follows the value directly, so a snapshot that arrives later still wins
-		// with any newer version.
+		// The tombstone follows the value directly, so any newer version still wins. A node that starts
+		// late from a snapshot (--restored) may have one.
 		return store.Record{Ballot: newest.Ballot + 1, Promise: newest.Ballot + 1, Epoch: newest.Epoch, Tombstone: true}
 	default:
 		return newest

@@ -58,7 +58,7 @@ func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) 
 	r.compareRoots(ctx, comparisons)
 	var wg sync.WaitGroup
 	factor := int64(1)
-	if catchingUp {
+	if catchingUp { // Concurrency grows with the round-trip time to the farthest reachable peer
 		factor = int64(r.DistanceFactor(r.listPeers(top)))
 	}
 	slots := semaphore.NewWeighted(maxSessions * factor)

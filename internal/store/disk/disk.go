@@ -155,11 +155,11 @@ type Engine struct {
 	storage
 	dueIndex
 	termIndex
-	mem     *memoryTier
+	mem     *memoryTier // Pending writes, including the sorted runs of bulk copies, and the record cache
 	buckets *bucketTable
 	commits *committer
 	reclaim *reclaimer
-	convert *converter
+	convert *converter // Splits large records of an older format into a header and a body (the value)
 
 	cfg        Config
 	dir        directory
@@ -317,7 +317,7 @@ func (e *Engine) closePebble() error {
 		<-e.health.committerDone
 		e.background.Wait()
 		e.reclaim.jobs.Wait()
-		e.db.bodies.drain()
+		e.db.bodies.drain() // Waits for the lookups that are loading large values
 		e.db.guard.Unthrottled.Store(true)
 		e.db.guard.CancelCompactions.Store(true)
 		closed <- e.db.Close()
@@ -325,7 +325,7 @@ func (e *Engine) closePebble() error {
 	select {
 	case err := <-closed:
 		return err
-	case <-e.db.readStalled:
+	case <-e.db.readStalled: // watchReads has set pebbleStuck, so Close keeps the directory lock
 		return errReadStalled
 	}
 }
