@@ -63,7 +63,7 @@ func (h *heartbeat) toReadiness(connectedBootID uint64) readiness {
 		bootID:        h.BootID,
 		serving:       *h.Serving,
 		stopping:      h.Stopping,
-		announcesStop: h.FeatureLevel > 0,
+		announcesStop: h.FeatureLevel > 0, // release 0.1.0 does not set Stopping
 		epoch:         h.Epoch,
 	}
 }
@@ -92,9 +92,9 @@ type Heartbeater struct {
 	admitter *admitter
 
 	forecasts   forecastCache
-	contactedBy atomic.Uint64 // a member that contacted this node before it joined
+	contactedBy atomic.Uint64 // a member that contacted this node before it joined; the first join candidate
 	stopping    atomic.Bool   // set by AnnounceShutdown
-	clockSteps  atomic.Uint64 // Clock.Steps when a delayed flush was last scheduled
+	clockSteps  atomic.Uint64 // the last seen Clock.Steps; a clock step reschedules a delayed flush_all
 }
 
 // sendHeartbeats runs heartbeat rounds until ctx ends. Heartbeats spread addresses and epochs, and
@@ -257,7 +257,8 @@ func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 	}
 }
 
-// exchangeHeartbeats sends a heartbeat and returns the peer's. It measures the peer's clock.
+// exchangeHeartbeats sends a heartbeat and returns the peer's. It records the peer's clock and faults.
+// A flush_all also calls it, to wait until the peer has the topology that contains the flush (flush.go).
 func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
 	sent := hb.cfg.Clock.Monotonic()
 	resp, err := heartbeatMethod.CallRemote(ctx, hb.cfg.RPC, id, h)
@@ -265,7 +266,7 @@ func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, 
 		return nil, err
 	}
 	hb.recordClock(id, sent, resp)
-	if resp.Faults != nil { // also for a flush, which is how a node often finds that it cannot save the topology
+	if resp.Faults != nil { // a peer often finds during a flush that it cannot save the topology
 		hb.live.peers.recordFaults(id, resp.BootID, *resp.Faults)
 	}
 	return resp, nil
@@ -356,7 +357,7 @@ func (hb *Heartbeater) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
 		}
 		if h.Epoch > top.Epoch {
 			hb.source.NotifyNewerTopology(from)
-			if hb.lag.recordNewerEpoch(top.Epoch) {
+			if hb.lag.recordNewerEpoch(top.Epoch) { // this node now counts as lagging, so report that fault at once
 				hb.beatNow.Notify()
 			}
 		}

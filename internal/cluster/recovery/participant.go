@@ -32,7 +32,8 @@ type Config struct {
 	Join    []string
 	// Restored means that the operator has declared the data directory to be a snapshot.
 	Restored bool
-	// Unchanged is the result of RestoredFlag.IsUnchanged.
+	// Unchanged means that the directory is not a snapshot, although --restored is set. The node last served
+	// with that flag on the same files and at the same address (RestoredFlag.IsUnchanged).
 	Unchanged bool
 	// MeasureSpace returns nil if the space is unknown. A recovery then assumes that it is enough.
 	MeasureSpace func() *Space
@@ -86,7 +87,8 @@ var (
 //
 // The journal persists this node's progress across restarts. It gets an outcome, which holds the new topology,
 // once this node has merged its records. The outcome is committed once all survivors have merged theirs.
-// Journal.update passes a copy of the state to its callback, and discards the copy if the callback returns false.
+// Journal.update passes a copy of the state to its callback. If the callback returns false, update discards the
+// copy and returns nil.
 type Participant struct {
 	cfg Config
 	// Records serves this node's store to other nodes.
@@ -113,6 +115,7 @@ func New(cfg Config) *Participant {
 	if p.pending != nil {
 		p.isRestoring = p.pending.Restored
 	} else if top := cfg.Members.KnownTopology(); top != nil {
+		// A single node with a memory store and no seeds has no records to restore and no peer to merge with.
 		p.isRestoring = cfg.Restored && (len(top.Nodes)+len(cfg.Join) > 1 || !cfg.StoreStatus().IsMemory)
 	}
 	surveyMethod.Handle(cfg.RPC, p.handleSurvey)
@@ -185,7 +188,7 @@ func (p *Participant) OnMismatch(m peer.Mismatch) {
 
 // interruptAfter stops the node with err, or with cause if err is nil.
 func (p *Participant) interruptAfter(err, cause error) {
-	if errors.Is(err, errReplaced) { // The journal no longer has the request, or has committed it
+	if errors.Is(err, errReplaced) { // Journal.advance found that the request is gone or already committed
 		return // The goroutine that changed the journal interrupts the node with its own cause
 	}
 	p.isInterrupted.Store(true)
