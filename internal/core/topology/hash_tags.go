@@ -76,8 +76,9 @@ func (t *NamespaceTable) IsGroupName(record []byte) bool {
 	return ns != nil && hashtag.IsGroupName(record, len(ns.Prefix))
 }
 
-// DecodeGroup returns the keys in a group's record, with the CAS uniques that clients see. The record must
-// have its VisibleCAS.
+// DecodeGroup returns the keys in a group's record, with the CAS uniques that clients see. record.CAS must be
+// the result of View.VisibleCAS. A recovery can replace the uniques of earlier items, because a lost write may
+// have changed an item. A unique that a client still holds must then not match.
 func (v *View) DecodeGroup(record *unkai.Item) (hashtag.Group, error) {
 	g, err := hashtag.Decode(record)
 	if v.Recovery.IsReplacement(record.CAS) { // No member has changed since the recovery
@@ -89,7 +90,9 @@ func (v *View) DecodeGroup(record *unkai.Item) (hashtag.Group, error) {
 	return g, err
 }
 
-// HasDeletesSinceLoss reports whether a member of g may have been deleted after the unacknowledged loss of data.
+// HasDeletesSinceLoss reports whether a member of g may have been deleted after a data loss that the operator
+// has yet to acknowledge. The merge of a backup must not undo such a delete. Members have no tombstones, so the
+// delete records the epoch of the loss in g.LossEpoch.
 func (v *View) HasDeletesSinceLoss(g *hashtag.Group) bool {
 	return v.DataLoss.Epoch != 0 && g.LossEpoch >= v.DataLoss.Epoch
 }

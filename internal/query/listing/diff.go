@@ -106,7 +106,8 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 	}
 	// The scanned replica may be stale, or may have changed since it returned its digests. Keep the
 	// fine digests only where they add up to those that all replicas returned. Randomize the
-	// others, so that the next run lists those slices again.
+	// others, so that the next run lists those slices again. Where the replicas disagree, the coarse
+	// digest is already random (mergeDigests).
 	for i, digest := range foldDigests(r.digests.Values, len(coarse.Values)) {
 		if digest == coarse.Values[i] {
 			continue

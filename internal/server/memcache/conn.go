@@ -30,7 +30,8 @@ const (
 // normally expects no reply, as with noreply.
 //
 // A long batch is an enlarged batch of reads from distant replicas (long_batch.go). Unless extended is set, a
-// batch runs in consecutive stages, which do not order plain sets of different keys (order.go).
+// batch runs in consecutive stages, so that the release of a client's lock cannot overtake the writes that the
+// lock protects (order.go).
 type conn struct {
 	*frontend.Conn
 	*workspace    // nil while waiting for input
