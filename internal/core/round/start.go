@@ -44,7 +44,7 @@ func (r *Round) OnView(view *View, beliefs *Beliefs) {
 func (r *Round) NeedsDurableRead() bool { return r.view.HasOneReplica() }
 
 // OnLocalRecord continues after ReadLocal. memory is that of the key's earlier rounds. On a node that is not a
-// replica, the read has Failed.
+// replica, the read has Failed. It is Fenced if the replica is in another epoch.
 func (r *Round) OnLocalRecord(resp *Response, ops Operations, memory Memory) {
 	r.expect(r.action == ReadLocal)
 	r.ops = ops
@@ -77,7 +77,8 @@ func (r *Round) onLocalRecord(resp *Response) Action {
 }
 
 // pickShortcutBallot returns the ballot for a proposal without phase 1. Each operation needs a counter below it
-// for its CAS unique.
+// for its CAS unique. With ballot ranges, replicas accept any ballot of the key's owner up to the heir. A round has
+// at most unkai.Stride operations, so the ballot stays in that range.
 func (r *Round) pickShortcutBallot() unkai.Ballot {
 	count := uint64(r.ops.Count)
 	switch {
@@ -141,8 +142,8 @@ func (r *Round) acquireTurn(p purpose) Action {
 	return AcquireTurn
 }
 
-// OnTurn continues after an AcquireTurn that did not wait. mayHaveRival is the belief that another coordinator may be
-// active despite the turn.
+// OnTurn continues after an AcquireTurn that did not wait. After a wait, the caller calls OnView instead.
+// mayHaveRival is the belief that another coordinator may be active despite the turn.
 func (r *Round) OnTurn(mayHaveRival bool) {
 	r.expect(r.action == AcquireTurn)
 	switch {
@@ -167,7 +168,8 @@ func (r *Round) expectsQuorum() bool {
 	return r.view.Route.Write.IsMet(r.beliefs.Live) && !r.needsFullReplica() && !r.lacksMinReplicas()
 }
 
-// acceptAlone writes to the key's only replica.
+// acceptAlone writes to the key's only replica. If the request omits an unchanged value, ValueOf names the stored
+// version that has it.
 //
 // Safety: that replica is a prepare quorum, and accepts only if it still holds the base. That is both phases in
 // one step. The condition is needed because a previous owner of the bucket may be resolving an attempt.
@@ -208,7 +210,8 @@ func (r *Round) OnLocalAccept(resp *Response) {
 // not migrate, so the epoch must be the same.
 //
 // isSettled checks that the record was chosen, and that all later proposals have reached the local replica.
-// Replicas may have promised PeerCounter for any key.
+// PeerCounter comes from the bucket's earlier coordinators and from restarted replicas. Replicas may have promised it
+// for any key, so that check avoids a rejection. Safety does not depend on it.
 func (r *Round) ownsKey(local *Response) bool {
 	b := local.Record.Ballot
 	isOwnValue := b.Seat() == r.seat && local.Record.Epoch == r.view.Route.Epoch
@@ -222,7 +225,8 @@ func (r *Round) ownsKey(local *Response) bool {
 // has promised or accepted a higher ballot rejects it.
 func (r *Round) canWriteBlindly() bool { return r.effect.IsBlind }
 
-// canOffer reports whether the prepare of a new key can travel with its accept.
+// canOffer reports whether the prepare of a new key can travel with its accept. Two accepts must suffice, so the
+// namespace must not require more than a write quorum (MinReplicas).
 //
 // Safety: two of three replicas are a prepare quorum. The local one has no value and promises the ballot. Another
 // one accepts the offer only if it has no value either, which completes phase 1. The local replica accepts only
@@ -236,7 +240,8 @@ func (r *Round) canOffer() bool {
 }
 
 // isNewKey reports whether the round may rely on promises in memory. A full replica must reject the prepare, and
-// the restore of a corrupt record needs stored promises.
+// the restore of a corrupt record needs stored promises. A restore sets ops.Replicates, which requires the chosen
+// value to reach the local replica.
 //
 // A promise in memory saves an fsync. After a restart, a persisted bound replaces it (register.VolatilePromises).
 func (r *Round) isNewKey() bool {

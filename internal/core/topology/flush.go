@@ -29,7 +29,8 @@ type FlushTable struct {
 	// writes.
 	LateWrites      causal.LateWrites `json:"late,omitzero"`
 	LateWritesEpoch unkai.Epoch       `json:"late_epoch,omitempty"`
-	// WriteBounds is the source of LateWrites.Bounds for the next flush.
+	// WriteBounds keeps a value that an earlier flush has removed from counting as a late write. It is the source of
+	// LateWrites.Bounds for the next flush.
 	WriteBounds causal.SeatBounds `json:"write_bounds,omitempty"`
 
 	flushIndex *prefixIndex // Of FlushedPrefixes; set by Seal
