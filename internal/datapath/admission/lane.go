@@ -12,7 +12,8 @@ import (
 
 const (
 	// A heavy batch that has waited for sliceAfter gets only its share of the limit, but at least minSliceUnits.
-	// One long pipeline would otherwise keep the other batches waiting.
+	// One long pipeline would otherwise keep the other batches waiting. grantTickets adds three round trips to
+	// the farthest replica (ticket.distance) to sliceAfter.
 	sliceAfter    = 50 * time.Millisecond
 	minSliceUnits = 8
 	// maxLightOps is the length up to which a batch is short. A longer batch runs in slices, so that it does
@@ -46,6 +47,7 @@ func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTi
 // goroutine waits in await. Every goroutine that queues or finishes a slice grants the tickets that then fit.
 //
 // A slice is the leading part of a batch's pending operations, and its work is measured in units (cost.go).
+// Its writeBytes omits values below largeValue, so it is 0 for small writes.
 // Tickets wait in four queues: light, streaming, heavy and bulk (queue.go). docs/decisions/admission.md gives the
 // reasons for the rules and their values.
 //
@@ -154,7 +156,7 @@ func (l *Lane) classify(c *Client, b *unkai.Batch, t *ticket, age time.Duration)
 		return bulk
 	case len(b.Ops) > maxLightOps, t.cost.writeBytes() >= heavyValue:
 		return heavy
-	case len(b.Held) > 0 && b.Held[0].Size > 0: // It repeats an operation whose value exceeded its quota
+	case len(b.Held) > 0 && b.Held[0].Size > 0: // It repeats an operation whose value exceeded its reserved memory
 		return heavy
 	case b.Sender != nil && !b.Sender.ExpectsReplies(): // It would not see a rejection
 		return heavy
@@ -165,6 +167,7 @@ func (l *Lane) classify(c *Client, b *unkai.Batch, t *ticket, age time.Duration)
 }
 
 // await waits until at most the given slice of b may start. It returns nil if the batch is rejected.
+// A retry of a rejected request is already late, so it queues as the oldest ticket.
 func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *ticket {
 	g, pending := l.gate, b.Ops[len(b.Results):]
 	t := &ticket{
@@ -202,7 +205,8 @@ func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *
 	}
 }
 
-// checkTicket decides whether a request that has waited starts, is rejected or waits longer.
+// checkTicket decides whether a request that has waited starts, is rejected or waits longer. If its client has
+// given up, the queue starts to serve the newest ticket first, so that some requests still finish in time.
 func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGranted, isRejected bool) {
 	now := l.gate.now()
 	shouldCheck := now-t.queuedAt >= checkClientAfter && sender != nil && sender.ExpectsReplies()
@@ -256,6 +260,9 @@ func (l *Lane) isLate(now time.Duration, t *ticket) bool {
 }
 
 // enqueue queues t for some operations. It reports whether they may start at once.
+//
+// The base latency is the time that the disks and the distance explain. That wait uses no CPU, so AllowFor raises the
+// limit for it. It also extends the backlog at which an outpaced light queue starts to shed load.
 func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

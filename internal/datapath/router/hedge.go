@@ -132,6 +132,7 @@ func (f *fanout) addReads(gr *group) {
 
 // hedgeDueGroups repeats the reads of the groups that are due or nearly due for a hedge, and
 // returns how many groups it answered. It hedges them together, because a zone fails as a whole.
+// A deferred read has not failed: it lacked memory for its value, and the router repeats it.
 func (f *fanout) hedgeDueGroups() (answered int) {
 	var reads unkai.Batch
 	var due []*group
