@@ -23,7 +23,7 @@ type carryover struct {
 
 	// store and hints are set only if they are in memory, where closing them would lose their records.
 	store, hints store.Engine
-	hasStore     atomic.Bool // store is open
+	hasStore     atomic.Bool // store is open, and localData.closeEngine must leave it open
 
 	// mustRebuildHints tells the next instance that the hint store on disk has corrupt records.
 	mustRebuildHints bool

@@ -36,7 +36,8 @@ type keyContext struct {
 	allowed [][]byte
 }
 
-// resolve returns the member's key for a key of a database.
+// resolve returns the member's key for a key of a database. EncodeUnder counts gatewayPrefix toward the key's length,
+// but does not prepend it.
 func (kc *keyContext) resolve(db int, name []byte) ([]byte, error) {
 	key, err := rediskey.EncodeUnder(kc.gatewayPrefix, db, name)
 	if err != nil {
