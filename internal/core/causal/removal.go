@@ -10,7 +10,8 @@ import (
 
 // This file handles increments that are concurrent with the delete or flush of a number. A counter's origin
 // identifies the number from which it started. Each entry is the sum that one proposer (seat) has added
-// (counter.go). The watermark covers the changes that all replicas have merged (purge.go).
+// (counter.go). The watermark covers the changes that all replicas have merged. It passes a delete after they
+// have also merged the changes concurrent with it (purge.go).
 
 // Removal describes the counters that deletes and flushes have removed from a key. The tombstone holds it,
 // and then the next number. If a partitioned node has continued such a counter, the increments that the
@@ -105,6 +106,11 @@ func (env *Env) collectRemoval(r *Record, live []sibling) (m *Removal) {
 }
 
 // absorbRemoved adds each continuation of a removed counter to the number that has replaced it.
+// It iterates backward because it deletes the continuations from all.
+//
+// The number keeps its explicit index terms (formatNumber). It lists the old origin in absorbed, so that
+// sibling.hasVersion matches the continuation's versions. It also takes the continuation's oldest dot. That dot
+// need not be lower: by differing from newest.ValueDot, it marks a sum of several values (read.go).
 func absorbRemoved(all []sibling) []sibling {
 	for i := len(all) - 1; i >= 0; i-- {
 		old := all[i].counter

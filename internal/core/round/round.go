@@ -9,8 +9,9 @@ import (
 //
 // The driver, which is package coordinator or the model checker, calls Action and executes that step. It
 // reports the result to the method that the Action's comment names, and repeats this until the action is
-// Finish. This file holds the state and its accessors. The package comment defines the terms and shows the
-// transitions.
+// Finish. This file holds the state and its accessors. The package comment shows the transitions.
+// Among the actions, Confirm reads the replicas' records, and AcquireTurn waits for other coordinators. Restore
+// returns to the results of an earlier attempt.
 //
 // A round runs CASPaxos for a list of operations. An attempt is a proposal that changes the key, has missed
 // its quorum, and may be on some replica. A round with an attempt is in doubt. A shortcut is a proposal
@@ -70,7 +71,8 @@ type localRecord struct {
 	Record
 	// isKnown is false if the read has failed, for example on a corrupt record. All other fields are then zero.
 	isKnown bool
-	// isOwned means that the round may use the piggybacked promise; see ownsKey.
+	// isOwned means that the round may skip phase 1, because this node's last accept also obtained a promise for
+	// its next ballot; see ownsKey.
 	isOwned bool
 	// readEpoch is the epoch of the view in which the round read the record.
 	readEpoch unkai.Epoch
@@ -126,8 +128,9 @@ func (r *Round) Memory() Memory { return r.memory }
 // If so, a client that stops waiting for its change is in doubt.
 func (r *Round) MayTakeEffect() bool { return r.IsInDoubt() || r.isProposing() }
 
-// isProposing reports whether the action sends accept requests or awaits further responses. Offer and AcceptAlone
-// are conditional accepts. CompleteAccept sends the current accept to more replicas.
+// isProposing reports whether the action sends accept requests or awaits further responses. Offer requires
+// that the replica has no value. AcceptAlone requires that the sole replica still holds the base.
+// CompleteAccept sends the current accept to more replicas.
 func (r *Round) isProposing() bool {
 	switch r.action {
 	case Offer, Accept, CompleteAccept, AcceptAlone:
@@ -149,7 +152,7 @@ func (r *Round) StartTally() Tally {
 		t.phase = confirming
 	case Prepare:
 		t.phase = preparing
-		t.firstAttempt = r.doubt.firstBallot()
+		t.firstAttempt = r.doubt.firstBallot() // Lets the Tally find the members that lack all attempts
 	default:
 		t.phase = accepting
 		t.minReplicas = r.requiredReplicas()
@@ -164,7 +167,8 @@ func (r *Round) StartTally() Tally {
 }
 
 // ResumeTally makes the Tally of the current phase wait for the responses that a CompleteAccept or an Await needs.
-// examined is the copy of it that OnTally got. t may be decided again at once.
+// examined is the copy of it that OnTally got. Any response that examined lacks ends an Await, so t may be
+// decided again at once.
 func (r *Round) ResumeTally(t, examined *Tally) {
 	t.isAwaiting = r.action == Await
 	t.examined = examined.responded()
@@ -224,7 +228,8 @@ func (r *Round) refuse(cause Cause) Action {
 // observe makes later prepares exceed ballot b.
 func (r *Round) observe(b unkai.Ballot) { r.maxSeen = max(r.maxSeen, b) }
 
-// highestCounter returns the counter that a new ballot must exceed.
+// highestCounter returns the counter that a new ballot must exceed. The two beliefs estimate other coordinators'
+// ballots, and make a rejection less likely.
 func (r *Round) highestCounter() uint64 {
 	return max(r.maxSeen.Counter(), r.memory.used, r.beliefs.PeerCounter, r.beliefs.ClockCounter)
 }
