@@ -30,7 +30,7 @@ import (
 //
 // handleResult retries two kinds of write in doubt. One is a compare-and-swap of a strong key that can take effect
 // at most once. The other is a plain set or delete of an always-writable key. That write carries a deadline,
-// after which the first node can no longer start it.
+// after which the first node can no longer start it. Attempt IDs let a retried set cancel its earlier attempts.
 type fanout struct {
 	router        *Router
 	batch         *unkai.Batch
@@ -42,14 +42,14 @@ type fanout struct {
 	deadline      time.Time
 	backoff       time.Duration          // Last wait for a newer topology
 	readOnly      bool                   // The batch has no writes
-	direct        bool                   // Reads of strong keys go to the local coordinator first
+	direct        bool                   // Strong reads try this node first, to save a hop (canReadDirectly)
 	tried         map[int][]unkai.NodeID // Per operation: nodes that could not run it
 	inDoubt       map[int]unkai.Result   // Per operation: the first in-doubt result
 	liveness      []nodeLiveness         // Of the current pass
-	known         []knownValue           // See known_value.go
+	known         []knownValue           // Local values that responses may omit (known_value.go)
 	notBefore     time.Time              // Retries wait until an unresponsive node can no longer start its writes
 
-	extended   bool          // See extendForFailover
+	extended   bool          // extendForFailover has added time to retry always-writable keys
 	firstWrite uint64        // Write ID of the batch's first operation; 0 until assigned
 	retries    map[int]uint8 // Per operation: attempts that ended in doubt
 
@@ -336,11 +336,13 @@ func (f *fanout) groupOps(top *topology.View, pendingOps []int, pass int) (postp
 		if node == 0 && f.shouldAwaitTopology(i, pass) {
 			delete(f.tried, i)
 			// NoRedirect lets another replica run the round that a read needs, instead of the key's coordinator.
-			f.batch.Ops[i].NoRedirect = f.backoff > 0 || !f.readOnly // A handover may explain the first pass
+			// A read-only batch first backs off once, because the key may be changing coordinators. A batch with
+			// writes keeps the flag, because a later write would overtake a redirected read.
+			f.batch.Ops[i].NoRedirect = f.backoff > 0 || !f.readOnly
 			postponed = append(postponed, i)
 			continue
 		}
-		if f.isFullEverywhere(top, i, node) {
+		if f.isFullEverywhere(top, i, node) { // A replica was full, and the next node is not a replica
 			continue
 		}
 		if f.shouldGiveUp(i, node, pass) {
@@ -376,7 +378,7 @@ func (f *fanout) runPass(pendingOps []int, pass int) (remaining []int) {
 	var localGroup *group
 	waiting := 0
 	for _, gr := range f.groups {
-		gr.sortOps(top)
+		gr.sortOps(top) // Batch order, with always-writable keys first
 		if gr.to == router.cfg.Self {
 			localGroup = gr
 			continue
