@@ -66,7 +66,8 @@ type Header struct {
 
 	// BackupID is the ID in the manifest.
 	BackupID uint64 `json:"backup,omitempty"`
-	// ID is unique to one file or stream, and seeds the checksums of all frames after the header.
+	// ID is unique to one file or stream, and seeds the checksums of all frames after the header. A reader
+	// that resumes after corruption therefore rejects the frames of another file.
 	ID uint64 `json:"id,omitempty"`
 	// Name is the file's name in the directory. It is empty in a stream.
 	Name string `json:"name,omitempty"`

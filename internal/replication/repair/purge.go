@@ -30,8 +30,9 @@ const (
 // be purged once every other replica has durably confirmed it; see register.State.ConfirmsPurge. All are
 // blocked while the bucket is migrating or a replica does not respond for its current epoch.
 //
-// A replica confirms if it has the tombstone, or acts as if it had purged it. A later record is not enough,
-// because it may be derived from the deleted value.
+// A replica confirms if it has the tombstone, or has no value and has promised at least the tombstone's ballot.
+// A later record is not enough, because its replica may have returned the deleted value to a running prepare.
+// After a purge, that round would restore the value (docs/decisions/deletes-and-expiration.md).
 func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 	blockAll := func(reason sweep.BlockReason, id unkai.NodeID) []sweep.PurgeBlocker {
 		return slices.Repeat([]sweep.PurgeBlocker{{Reason: reason, Node: id}}, len(tombstones))
@@ -99,7 +100,9 @@ func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.B
 }
 
 // probeCanPurge is fetchCanPurge for a replica that may run 0.5.0, which also confirms if it has a later
-// record. Two more probes detect that: such a record covers the next ballot, but not the last epoch.
+// record. Two more probes detect that. One raises the tombstone's ballot by 1, and the other has the maximum epoch.
+// A replica with a later record confirms just the first, because records are ordered by epoch and then by ballot.
+// A replica with the tombstone refuses the first. A replica without a value ignores the epoch, and confirms the second.
 func (r *Repairer) probeCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone) []byte {
 	responses := r.fetchCanPurge(ctx, to, b, e, tombstones)
 	var probes []sweep.Tombstone

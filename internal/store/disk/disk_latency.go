@@ -66,7 +66,8 @@ func (t *commitTimer) read() (latency time.Duration, isRecent bool) {
 	return t.latency, time.Since(t.finishedAt) < minProbeGap
 }
 
-// DiskLatency implements store.DiskMeter.
+// DiskLatency implements store.DiskMeter. It returns the commit latency or the age of the oldest running read,
+// whichever is greater.
 func (e *Engine) DiskLatency() time.Duration {
 	latency, _ := e.commits.timer.read()
 	return max(latency, e.db.guard.SampleReadAge())
