@@ -36,6 +36,8 @@ func (o *opState) applyLocally() {
 		req.Access = store.AccessTimeOf(o.op, bt.now)
 		req.args.Mutate = o.mutateFn
 		req.args.ReplaceCorrupt = o.countFetched() > 0
+		// A merge of hints has a lower size limit (replica/sibling_limits.go). A write that supplies its own
+		// siblings in op.Beside, as a restore does, keeps the full limit.
 		req.args.MergesHints = len(o.op.Beside) == 0 && o.hasFetchedHint()
 		// Update runs mutateRecord before it returns, unless it fails first. It returns true if the call has
 		// completed, for example because it has failed or has nothing to store.
@@ -52,7 +54,7 @@ func (o *opState) applyLocally() {
 			break
 		}
 		retry := try < maxRetries && o.prepareRetry(req)
-		if !retry || o.result.Status != unkai.Unanswered {
+		if !retry || o.result.Status != unkai.Unanswered { // resolveRoute may have set ErrNotReplica
 			bt.finishRequest(req)
 			if command.IsReadOnly(o.op) && o.outcome.Result.Status != unkai.Unanswered {
 				o.publishResult() // The merged record could not be stored, but the read can return it
@@ -63,7 +65,7 @@ func (o *opState) applyLocally() {
 		req.returnToPool()
 	}
 	if o.err != nil {
-		return // Nothing was written, though a barrier may still be pending
+		return // Nothing was written, though the call may still wait for the old record's fsync
 	}
 	o.publishResult()
 	switch {
@@ -84,7 +86,7 @@ func (o *opState) prepareRetry(req *request) bool {
 			return false
 		}
 		bt.top = top
-		c.observeOrder(top)
+		c.observeOrder(top) // top may change the key's coordinator; see coordinator_order.go
 		o.resolveRoute()
 		return true
 	case errors.Is(req.Err, store.ErrCorrupt) && !o.fetched:
@@ -145,11 +147,16 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 		return old, false
 	}
 	o.updateAccess()
+	// The merge may drop a peer's version and change just the causal context. Read repair needs that context
+	// stored to remove the version from the peer.
 	isDifferent := next.Digest() != old.Digest() || o.hasFetchedUnseenVersion(&old)
 	return next, isDifferent && len(next.Versions) > 0
 }
 
 // newEnv returns the inputs for applying the operation to record. applyOp adds the dot.
+// Three of them concern CRDT counters. Stable lets a counter collapse into a plain number, because other nodes are
+// unlikely to hold unseen increments. RecordsRemovals lets a delete record the counters that it removes.
+// StartsAnyCounter lets a counter start on an absent key with a number other than 0.
 func (o *opState) newEnv(record *causal.Record) causal.Env {
 	bt, c := o.batch, o.batch.coord
 	env := causal.Env{
