@@ -99,7 +99,8 @@ func (c *Conn) run() {
 }
 
 // serveRequests returns true if the connection continues on a new goroutine, and false if it must close.
-// With a socket.Receiver, the loop runs inside of read, which calls onRead for each input.
+// A plain TCP connection has a socket.Receiver if the kernel supports TCP_INQ. The receiver saves reads that would
+// return EAGAIN. With it, the loop runs inside of read, which calls onRead for each input.
 func (c *Conn) serveRequests() (isOpen bool) {
 	defer c.recoverPanic()
 	for c.prepareRead() {
@@ -111,7 +112,7 @@ func (c *Conn) serveRequests() (isOpen bool) {
 			break
 		}
 		if c.exec.last.Requests <= 1 && c.s.hasSeveralConns() {
-			c.reader.maybeYield()
+			c.reader.maybeYield() // The next request may arrive during the yield, which saves an empty read
 		}
 	}
 	c.sendFinalReplies()
@@ -124,6 +125,7 @@ func (c *Conn) prepareRead() bool {
 		return false
 	}
 	c.releaseBuffers()
+	// Time the wait, because a memory shortage can close stalled connections that hold memory (eviction.go).
 	c.beginInputWait(c.s, c.Counts[BytesRead])
 	c.reader.isMidRequest = !c.in.isEmpty() || c.Skip > 0
 	c.isFinalRead = false
@@ -181,6 +183,7 @@ func (c *Conn) readOnce() (int, error) {
 }
 
 // onRead is the receiver's callback. It processes n new bytes and prepares the next read.
+// The receiver skips an empty read only if written is set, because a write detects a connection reset too.
 func (c *Conn) onRead(n int) (written bool, err error) {
 	before := c.Counts[BytesWritten]
 	if !c.processInput(n, nil) || !c.prepareRead() {
@@ -209,6 +212,7 @@ func (c *Conn) processInput(n int, err error) bool {
 	}
 	c.endInputWait(c.s)
 	c.gatherInput()
+	// Admission control slows down a client that sends in bulk, instead of rejecting its requests.
 	continuesStream := c.reader.isMidRequest && c.admission.IsStreaming
 	c.admission.IsStreaming = c.in.end >= SmallBuffer || continuesStream
 	c.Workspace = c.protocol.AcquireWorkspace()
@@ -248,6 +252,7 @@ func (c *Conn) runInput() (isLast bool) {
 		c.hasInputLeft = !c.in.isEmpty()
 		c.Quit = true
 	}
+	// The queue sends small replies of several connections back to back, which saves CPU time (reply_queue.go).
 	isSent := c.tryQueueReply() || c.Flush()
 	return isDrained || !isSent || c.ahead.isRejecting()
 }
