@@ -62,6 +62,7 @@ const (
 // A new replica is a member of the joining set that is not a current replica. The rounds run in two passes,
 // because a new replica may reject a proposal of the first pass.
 func (s *sender) transferRecords(ctx context.Context) error {
+	// The first call rebuilds a missing or outgrown tree. The second waits if another goroutine is still building it.
 	if err := s.Replica.Trees.EnsureTree(ctx, s.bucket, maxLevel); err != nil {
 		return err
 	}
