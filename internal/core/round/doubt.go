@@ -23,7 +23,8 @@ import (
 // If the round can prove neither, its writes are in doubt, unless canEvict applies. The proofs are findSurvivor,
 // isOutranked and isUnseen.
 
-// MaxAttempts is the most attempts that a round can have: one for each try, and one for the use of reserved space.
+// MaxAttempts is the most attempts that a round can have: one for the first try, one for each of MaxTries retries,
+// and one for the extra try that uses the space that full replicas keep for deletes (full_replicas.go).
 const MaxAttempts = MaxTries + 2
 
 // doubt holds a round's attempts. The zero value means that there are none.
@@ -109,6 +110,7 @@ func (r *Round) findSurvivor(t *Tally) (index int, ok bool) {
 }
 
 // isOutranked reports whether the attempts have vanished because the newest value is older than all of them.
+// Values are ordered by epoch first, so a lower ballot alone does not show that.
 //
 // Safety: if an attempt or a value derived from it was chosen, every prepare quorum finds that value, a newer one,
 // or the minimum ballot that its purge has left. That also holds in later epochs, because minimum ballots migrate.
@@ -176,7 +178,8 @@ func (d *doubt) recordPromises(t *Tally, untouched quorum.Mask) {
 	d.mayBeSeen = d.mayBeSeen || unverified != 0
 }
 
-// restore continues with an attempt that has survived.
+// restore continues with an attempt that has survived. Even a chosen attempt needs a write-back if its
+// namespace requires more replicas (MinReplicas) than hold it.
 func (r *Round) restore(survivor int, t *Tally) Action {
 	r.doubt.survivor = survivor
 	lacksReplicas := !hasReplicas(r.view.Route, t.holders, r.view.MinReplicas)
@@ -191,7 +194,7 @@ func (r *Round) OnRestored() {
 		r.action = r.succeed()
 		return
 	}
-	// The item is now its own base, and the driver has its value.
+	// The item is now its own base, and the driver has its value. HasWrite keeps MinReplicas in force.
 	r.effect = Effect{HasWrite: r.effect.HasWrite}
 	r.action = r.accept()
 }
@@ -205,6 +208,7 @@ func (r *Round) canEvict(t *Tally) bool {
 	return r.view.isEvictable && isAbsent && r.view.Route.Read.IsMet(t.ok)
 }
 
+// onAppliedForEviction succeeds if the first write is blind: it overwrites the item without depending on it.
 func (r *Round) onAppliedForEviction() Action {
 	if !r.effect.IsBlindAfterReads {
 		return r.fail(Superseded)

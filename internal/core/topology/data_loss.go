@@ -19,7 +19,8 @@ type DataLoss struct {
 	// Epoch is the first epoch after the latest loss. It is 0 for a loss below BackupMergeLevel.
 	Epoch unkai.Epoch `json:"epoch,omitempty"`
 	// BackupMerged selects the operator's next step, and lets the sweeper expire the items that survived
-	// the loss. Releases 0.4.0 and earlier may drop it, because the sweeper retains no items while Epoch is 0.
+	// the loss. Until then the sweeper retains them, because the merge would mistake their tombstones for deletes.
+	// Releases 0.4.0 and earlier may drop it, because the sweeper retains no items while Epoch is 0.
 	BackupMerged bool `json:"backup_merged,omitempty"`
 }
 
