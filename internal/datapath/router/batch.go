@@ -22,7 +22,7 @@ import (
 // routeOps runs at least one pending operation of b, and none from index last on. It calls the local
 // coordinator directly if that can run them all. It uses a fanout otherwise, and for rerouted operations.
 func (r *Router) routeOps(top *topology.View, b *unkai.Batch, last int) {
-	if r.isSingleNode(top) {
+	if r.isSingleNode(top) { // On a single node, last is len(b.Ops); see assignQuotas
 		r.cfg.Local.Do(b)
 		return
 	}

@@ -76,7 +76,7 @@ func appendProgram(dst []byte, procedures []*procedure, maxValueLen int) (_ []by
 	for ; n < len(procedures) && len(dst)-start < maxProgramBytes; n++ {
 		proc := procedures[n]
 		dst = appendBool(dst, proc.isExec)
-		dst = appendBool(dst, proc.isScriptPart)
+		dst = appendBool(dst, proc.isScriptPart) // Commands collected from a script; the first error ends them
 		dst = appendLen(dst, len(proc.watched))
 		for _, w := range proc.watched {
 			dst = binary.AppendVarint(wire.AppendU64(dst, w.version.cas), w.version.expiry)
@@ -94,7 +94,7 @@ func appendProgram(dst []byte, procedures []*procedure, maxValueLen int) (_ []by
 
 func appendGroupFields(dst []byte, proc *procedure) []byte {
 	dst = wire.AppendBytes(dst, []byte(proc.keyContext.gatewayPrefix))
-	dst = appendArgs(dst, proc.keyContext.allowed)
+	dst = appendArgs(dst, proc.keyContext.allowed) // The key prefixes that the client may use; empty means all
 	for _, w := range proc.watched {
 		dst = wire.AppendBytes(dst, w.key)
 	}
@@ -117,6 +117,9 @@ func readGroupFields(r *wire.Reader, proc *procedure) {
 
 // appendCall encodes a script as an empty command and an index into sent. The SHA-1 and the source
 // follow the first use of an index.
+//
+// keyName is the script's first key, which selects the record. keyTime is the result of TIME when the script
+// chose that key. If another time leads it to another record, it runs again with keyTime (eval.go).
 func appendCall(dst []byte, c call, sent *[]string) []byte {
 	s := c.script
 	dst = appendArgs(dst, c.args)
@@ -189,6 +192,7 @@ func readCall(r *wire.Reader, loaded *[]scriptCall) (c call) {
 // procedureErrors are the errors with which a procedure can fail in a round. An outcome holds the index.
 var procedureErrors = []error{errPanic, errTooMuchWork, errRunTimeout, hashtag.ErrTooLarge, errOtherRecord}
 
+// appendOutcome encodes the outcome of procedureRunner.apply, which has an error exactly if its status is Failed.
 func appendOutcome(dst []byte, proc *procedure) []byte {
 	dst = appendBool(append(dst, byte(proc.status)), proc.wrote)
 	if proc.err != nil {

@@ -57,9 +57,9 @@ type database struct {
 	memFilter      memTableFilter
 	iterators      tableIterators
 	filtersFit     atomic.Bool // See canCacheFilters
-	device         deviceReads
-	bodies         bodyBudget
-	testHookLoaded func() // Called after a Pebble lookup, before its result is validated
+	device         deviceReads // Scores how often recent lookups waited for the device
+	bodies         bodyBudget  // Limits the bytes of large values that lookups load at a time
+	testHookLoaded func()      // Called after a Pebble lookup, before its result is validated
 }
 
 // chooseSizes sets d.sizes and reports whether the disk is too small for the default memtables.
@@ -109,6 +109,7 @@ func (d *database) newPebbleOptions(fs *pebblefs.BlobFS, blockCache *pebble.Cach
 		o.TargetFileSizes[i] = d.sizes.targetFileSize(i)
 		o.Levels[i].BlockSize = blockSize
 		o.Levels[i].IndexBlockSize = indexBlockSize
+		// Pebble passes every key to the filter, so the filter can throttle the writer of an SSTable.
 		o.Levels[i].FilterPolicy = d.guard.ThrottleTables(bloom.FilterPolicy(bloomBitsPerKey))
 	}
 	return o
@@ -129,11 +130,14 @@ func (d *database) compactionConcurrency() (lower, upper int) {
 // openPebble opens or creates the Pebble database, which replays the WAL.
 func (d *database) openPebble() (*pebble.DB, error) {
 	isSmallDisk := d.chooseSizes()
+	// A WAL preallocates in steps, because a flush may end it long before it reaches the size of a memtable.
 	d.guard.WALs.PreallocSize = int64(d.sizes.memTable / 8)
 	d.memFilter.init(d.sizes.memTable)
 	d.rewrites.db = d
 	d.backoff.done = d.health.done
-	d.blobs.setGarbageRatio(1) // These two apply until the first space sample
+	// Until the first space sample, a ratio of 1 disables blob file rewrites, and the maximum depth makes
+	// compactions copy values to new blob files rarely (blob_policy.go).
+	d.blobs.setGarbageRatio(1)
 	d.blobs.maxDepth.Store(maxBlobDepth)
 	blockCache := pebble.NewCache(d.blockCacheSize())
 	defer blockCache.Unref()
