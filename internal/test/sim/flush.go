@@ -24,8 +24,9 @@ type flushTracker struct {
 	firstSeen map[string]uint64 // Clock at which each key and CAS unique was first returned
 }
 
-// startFlush sends flush_all to h. The history records it as an in-doubt delete of every key.
-// observeResult checks separately that an acknowledged flush took effect.
+// startFlush sends an immediate flush_all to h. The history records it as an in-doubt delete of every key, with
+// a client number above 2000. The checker may skip such a delete, so observeResult checks separately that an
+// acknowledged flush took effect. Always-writable keys have their own history, sim.carts.
 func (sim *Simulation) startFlush(h *host) {
 	n, stopped := h.runningNode()
 	sim.mu.Lock()

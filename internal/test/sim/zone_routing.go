@@ -82,7 +82,7 @@ func (sim *Simulation) pickRunningNode(r *rand.Rand) *node.Node {
 	return nil
 }
 
-// checkFreshReads writes an always-writable key at one node and reads it at another, until ctx ends.
+// checkFreshReads writes an always-writable key and reads it back, each at a random node, until ctx ends.
 // Without faults, every read must return the last write and no siblings.
 func (sim *Simulation) checkFreshReads(ctx context.Context, number int) {
 	r := rand.New(rand.NewPCG(sim.cfg.Seed, uint64(number)+7000))
