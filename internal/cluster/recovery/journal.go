@@ -42,13 +42,15 @@ type state struct {
 	// Committed means that all survivors have merged. The next start installs Outcome.
 	Committed bool `json:"committed,omitempty"`
 
-	// Cancelled is the last request that an operator has cancelled.
+	// Cancelled is the last request that an operator has cancelled. The node rejects it and earlier requests, and
+	// reports the cancellation to survivors that still run it.
 	Cancelled *disaster.Request `json:"cancelled,omitempty"`
 
-	// RestoredRun is zero unless the node last served with --restored.
+	// RestoredRun is zero unless the node last served with --restored, which declares its directory a snapshot.
+	// It identifies the files and address of that run, to detect a flag that was left set (restored_flag.go).
 	RestoredRun restoredRun `json:"restored_run,omitzero"`
-	// WasUnchanged is Request.Unchanged of the last finished recovery.
-	// It means that the data directories were not snapshots, despite --restored.
+	// WasUnchanged is Request.Unchanged of the last finished recovery: the directories were not snapshots, despite
+	// --restored. Unless the node is restoring, it reports this value for the next request (survey.go).
 	WasUnchanged bool `json:"was_unchanged,omitempty"`
 
 	// Fenced means that the cluster was recovered without this node.
@@ -99,10 +101,10 @@ func OpenJournal(dir *datadir.Directory) (j *Journal, installed bool, err error)
 // install rewrites the directory's files. It can be repeated after a crash.
 func (o *outcome) install(dir *datadir.Directory) error {
 	return errors.Join(
-		dir.RaiseFormat(topology.RecoveryLevel),
+		dir.RaiseFormat(topology.RecoveryLevel), // Older releases would drop the topology's recovery ID
 		dir.BallotFile().Reserve(o.Counter),
 		dir.ResetAddressBook(o.Request.Survivors, o.Request.StartedAt),
-		dir.PaxosFile().Remove(),
+		dir.PaxosFile().Remove(),   // The acceptor state for the old topology's successor
 		dir.IndexesFile().Remove(), // Merged records were not indexed
 		dir.TopologyFile().Save(o.Topology),
 	)

@@ -47,7 +47,7 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 	if !s.Ready && s.Uptime < connectSeconds {
 		return &api.NextStep{Text: "wait for this node to start"}
 	}
-	// IsConnected includes nodes that run but do not serve. IsReachable excludes nodes that gossip has declared dead.
+	// Both functions include nodes that run but do not serve. IsReachable excludes those that gossip has declared dead.
 	isRunning := a.Recovery.IsConnected
 	if s.Ready {
 		isRunning = a.Members.IsReachable
@@ -60,12 +60,15 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 		Self:           s.Node,
 		ReplacedStores: replacedStores,
 	}
-	if !s.Ready || len(s.FaultTolerance.Unreachable) > 0 { // A node that is starting needs no operator.
+	// Recompute with starting nodes counted as up, because they need no operator. s.FaultTolerance may be nil
+	// unless s.Ready is set.
+	if !s.Ready || len(s.FaultTolerance.Unreachable) > 0 {
 		faults := a.Members.StoreFaults()
 		isUp := func(id unkai.NodeID) bool { return isRunning(id) && faults[id].Damage == "" }
 		situation.FaultTolerance = api.NewFaultTolerance(top, isUp, a.Members.IsFull, faults)
 	}
 	if down := situation.DownNodes(); a.Members.IsQuarantined() && len(down) > 0 {
+		// HandoffPending is a field of FaultTolerance. It lists the unreachable nodes whose buckets have moved.
 		return api.NewRecoverStep(down, situation.HandoffPending)
 	}
 	attached := 0
@@ -81,6 +84,7 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 			situation.Unattached = append(situation.Unattached, n.ID.String())
 		}
 	}
+	// ChooseNextStep advises adding nodes if a recovered cluster has lost members and has fewer than N running.
 	situation.LacksNodes = attached < top.N
 	situation.HasShrunk = s.Ready && top.Recovery.Number > 0 && len(top.Removed) > 0
 	if step := situation.ChooseNextStep(); step != nil {
@@ -100,7 +104,8 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 }
 
 // addAddresses returns a copy of nodes with the addresses at which they may still be running.
-// The CLI dials the Unchecked addresses before it advises giving those nodes up.
+// The CLI dials the Unchecked addresses before it advises giving those nodes up, because this node may be
+// partitioned from them. A restoring node lists no such addresses. It connects only to nodes that run on snapshots.
 func (a *Advisor) addAddresses(nodes []api.RecoveryNode) []api.RecoveryNode {
 	addresses := map[string]string{}
 	isReused := map[string]bool{} // By address: a connected node has it now
