@@ -28,10 +28,12 @@ type sibling struct {
 	epoch     unkai.Epoch
 	item      unkai.Item
 	counter   *Counter // Merged entries; nil if the value is not a counter
-	removal   *Removal
-	absorbed  []Dot // The origins of the other counters whose increments it includes
+	removal   *Removal // The counters that deletes and flushes have removed from the key (removal.go)
+	absorbed  []Dot    // The origins of the other counters whose increments it includes
 }
 
+// hasVersion reports whether v belongs to s. If a node missed the flush and started a counter after it, counterOf
+// gives that counter the origin that the other nodes use.
 func (s *sibling) hasVersion(v *Version, flush Flush) bool {
 	if s.counter != nil && v.Counter != nil {
 		if origin := flush.counterOf(v).Origin; origin == s.counter.Origin || slices.Contains(s.absorbed, origin) {
@@ -101,12 +103,12 @@ next:
 func (s *sibling) addVersion(v *Version) {
 	s.removal = s.removal.mergedWith(v.Removal)
 	it := v.Item
-	it.Won = it.Won || s.item.Won
+	it.Won = it.Won || s.item.Won // A client has won the right to recache (memcached's meta protocol)
 	it.Expiry = laterExpiry(it.Expiry, s.item.Expiry)
 	if s.counter != nil {
 		s.counter = s.counter.mergedWith(v.Counter)
 		if s.oldest != v.ValueDot {
-			it.Value = formatNumber(s.counter.total(), it.Value)
+			it.Value = formatNumber(s.counter.total(), it.Value) // Keeps the value's explicit index terms
 		}
 	}
 	s.newest = v
@@ -156,14 +158,14 @@ func (r *Record) CAS() uint64 {
 	case 1:
 		return last.Item.CAS
 	}
-	return h | hashBit
+	return h | hashBit // The bit distinguishes a hash from a dot
 }
 
 // HasMultipleVersions reports whether causal metadata has several versions, which may be siblings.
 func HasMultipleVersions(meta []byte) bool { return len(meta) > 0 && meta[0]&metaVersions != 0 }
 
 // NeedsSweep reports whether causal metadata may hold work for the sweeper that the head does not
-// show: expiring siblings, tombstones or retries.
+// show: expiring siblings, tombstones, or entries that cancel the earlier attempts of a retried write (retry.go).
 // The head is the rest of the stored record, and holds a single value (see Head).
 func NeedsSweep(meta []byte) bool {
 	hasRetries := len(meta) > 1 && meta[0]&metaExtras != 0 && meta[1]&extraRetries != 0

@@ -37,7 +37,7 @@ type Client struct {
 	IsStreaming bool
 
 	values     int // The part of Memory that covers the values of the current batch
-	rejections int // Batches rejected in a row
+	rejections int // Batches rejected in a row, from which a lane infers whether the next one is a retry
 }
 
 // Sender is a source of batches, such as a connection, whose Client lasts from one batch to the next.
@@ -56,11 +56,11 @@ func (c *Client) HoldValues(bytes int) {
 // Reset releases the values, and prepares c for another sender.
 func (c *Client) Reset() {
 	c.HoldValues(0)
-	c.Memory.Rest()
+	c.Memory.Rest() // Acquire would otherwise leave headroom for the previous sender's requests
 	*c = Client{Memory: c.Memory}
 }
 
-// TryReserve reserves memory for values of up to the given size, if there is plenty.
+// TryReserve reserves memory for values of up to the given size, if that leaves half of the account free.
 func (c *Client) TryReserve(bytes int) bool {
 	charge := valueCopies * max(bytes-FreeBytes, 0)
 	if !c.Memory.TakeSpare(charge) {
@@ -83,7 +83,7 @@ func (g *Gate) Reserve(c *Client, bytes int, timeout time.Duration) bool {
 }
 
 // Allowance returns the bytes that a number of admitted reads should reserve before they know their
-// sizes. All operations in flight share a third of the account.
+// sizes. All operations in flight share a third of the account, which is below the limit of TryReserve.
 func (g *Gate) Allowance(reads int) int {
 	running := max(cost(g.Clients.inFlight.Load()).ops(), int64(reads))
 	return int(g.Memory.Size() / 3 / valueCopies * int64(reads) / running)

@@ -17,7 +17,7 @@ import (
 // retries it at another node. The first node may only be paused. If it applied the write later, it would
 // replace newer values. So each such request carries a deadline, and the router retries only after that
 // deadline. The deadline is on the receiver's own monotonic clock, which the router estimates from the
-// timestamps in the receiver's responses.
+// timestamps in the receiver's responses. Without a recent timestamp, the router first sends a probe.
 //
 // A group is the operations of one batch that go to the same node (fanout.go). A receiver rejects a write that has
 // missed its deadline with coordinator.ErrRequestExpired.
@@ -50,7 +50,7 @@ const (
 type localClock struct {
 	bootID timestamp     // Only the high bits are set
 	start  time.Duration // In coordinator.Uptime
-	slack  time.Duration // Extra time for a large request
+	slack  time.Duration // Extra time for a large request; the decoder sets it from the message's size
 }
 
 func newLocalClock() localClock {

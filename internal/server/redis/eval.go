@@ -113,7 +113,7 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 	}
 	cmd := rediscmd.Lookup(args[0])
 	s := &scriptCall{keys: args[3 : 3+numKeys], args: args[3+numKeys:], readOnly: !cmd.Writes()}
-	var usesFirstKey bool
+	var usesFirstKey bool // The compiler has found that the script's first command uses KEYS[1]
 	if !strings.HasPrefix(cmd.Name, "evalsha") {
 		var err error
 		s.source = args[1]
