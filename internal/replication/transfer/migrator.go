@@ -35,7 +35,8 @@ type Migrator struct {
 	StoreHint func(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
 	// RecordHintLoss, if set, is called before a bucket with unreadable always-writable records is dropped.
 	RecordHintLoss func(reason string) error
-	// MayDrop, if set, reports whether the former copy of a bucket may be dropped now.
+	// MayDrop, if set, reports whether the former copy of a bucket may be dropped now. That copy may be the last
+	// one while the bucket's replicas are down.
 	MayDrop func(top *topology.Topology, b unkai.Bucket) bool
 
 	once    sync.Once
@@ -70,7 +71,7 @@ const (
 	// that some are read while others wait for the receiver's disk. A receiver cannot serve many
 	// more requests at a time.
 	maxClusterTransfers = 48
-	// A node sends more buckets concurrently if their replicas are distant, up to maxNodeTransfers.
+	// A node multiplies its part of maxClusterTransfers if the replicas are distant, up to maxNodeTransfers.
 	// Client.ReserveWindow then limits the bytes in flight.
 	maxNodeTransfers = 64
 	// While transfers are running here or on another replica, the interval between passes doubles
@@ -172,8 +173,8 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 	return s.bytes, err
 }
 
-// transferWatermark replaces transferBucket if another replica has already sent the records. That replica may
-// have stopped before it sent the watermark.
+// transferWatermark replaces transferBucket if the joining replicas already have the records and the minimum ballot.
+// Their sender may have stopped before it sent the watermark.
 func (m *Migrator) transferWatermark(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
 	route := m.Topology().Route(b)
 	if route.ChangedEpoch != startEpoch {

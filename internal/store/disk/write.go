@@ -147,6 +147,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	if op == opReplace && !w.KeepValue {
 		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot /* isNew */)
 	}
+	// An extension describes how a record is stored, for example apart from its value. Release 0.3.0 cannot read one.
 	next := replacement{record: w.Record, mayExtend: e.mayExtendRecords(), lastAccess: w.LastAccess}
 	if next.lastAccess == 0 && op == opReplace {
 		next.lastAccess = uint32(e.cfg.Now() / 1000)
@@ -181,7 +182,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	}
 	if !op.keepsValue(w) {
 		terms.removeUnchanged(w, &old)
-		e.bumpTermVersions(terms.entries)
+		e.bumpTermVersions(terms.entries) // Keeps a concurrent index cleanup from removing these entries
 		next.terms = terms.entries
 	}
 	if op == opRewrite {
@@ -199,11 +200,12 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	if bit := uint64(1) << shardOf(mixed); e.mem.dirtyShards.Load()&bit == 0 {
 		e.mem.dirtyShards.Or(bit)
 	}
-	if !isLazy {
+	if !isLazy { // These counts determine how many writes a commit waits for (commit_delay.go)
 		s.eagerWrites++
 		e.commits.delay.onWrite()
 	}
 	if old.kind != store.KindNone {
+		// Estimate the garbage for reclaim.go. A separately stored value that is kept (ValueLen) is not garbage.
 		e.mem.replacedBytes.Add(int64(len(w.Key) + old.payloadLen - int(next.extension.ValueLen) + store.MaxRecordOverhead))
 	}
 	s.mu.Unlock()
@@ -251,6 +253,8 @@ func (e *Engine) checkCapacity(w *store.Write, op writeOp, old *recordState) err
 	if err := e.space.admitAny(); err != nil {
 		return err
 	}
+	// A full store reserves space for deletes. Touches, recovery, and the rounds that reads and deletes depend on
+	// may use part of it.
 	if w.UseReserve || op == opRewrite {
 		return e.space.admitReserved(int64(w.Record.Len() - old.payloadLen))
 	}
