@@ -185,7 +185,7 @@ func (x *exporter) checkStores() error {
 			return fmt.Errorf("%s and the other files belong to different clusters: export them separately", s.path)
 		}
 	}
-	x.buckets = cmp.Or(x.buckets, math.MaxUint16+1)
+	x.buckets = cmp.Or(x.buckets, math.MaxUint16+1) // If the count is unknown, Export visits every possible bucket.
 	return nil
 }
 

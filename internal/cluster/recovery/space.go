@@ -43,6 +43,8 @@ func (s *survey) checkSpace() error {
 			continue
 		}
 		missing, purpose := r.Space.CopyShortfall, "copy its damaged store"
+		// r.Request is the node's unfinished recovery. That recovery may already have copied buckets to a node
+		// that still reports Empty, and the estimate would count them again.
 		if r.Preview.Condition == disaster.Empty && r.Request == nil {
 			missing, purpose = s.estimateData(id)-r.Space.Free, "receive its buckets"
 		}
