@@ -29,8 +29,8 @@ func isRetryable(top *topology.View, op *unkai.Op) bool {
 }
 
 // needsDeadline reports whether op is a plain set or delete of an always-writable key. Such a write
-// can be retried once the first node can no longer start it. The client is still waiting, so the
-// retry may be ordered after other clients' writes.
+// can be retried once the first node can no longer start it (deadline.go). The client is still waiting,
+// so the retry may be ordered after other clients' writes.
 func needsDeadline(top *topology.View, op *unkai.Op) bool {
 	isPlainWrite := (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate
 	return isPlainWrite && top.Locate(op).IsEventual
@@ -53,7 +53,7 @@ func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
 	op, top := &f.batch.Ops[i], f.router.cfg.Topology()
 	original, wasInDoubt := f.inDoubt[i]
 	if errors.Is(res.Err, coordinator.ErrRequestExpired) { // Retry on the same node, whose clock the router now knows
-		f.batch.Results[i] = original
+		f.batch.Results[i] = original // Unanswered, unless an earlier attempt is in doubt
 		return true
 	}
 	if res.Status == unkai.InDoubt && needsDeadline(top, op) {

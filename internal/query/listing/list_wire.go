@@ -25,6 +25,9 @@ import (
 //
 //	record: 8 hash   8 version   4 epoch   1 flags   key   with flagItems: varint count, items
 //	item:   4 client flags   8 expiry   8 CAS unique   1 flags   varint length   value, if requested
+//
+// The request flags follow. With countValues, the byte limit ends the responses of identical replicas at the
+// same key, whether or not they include the values.
 const (
 	wantValues  = 1 << iota // Include the values in the response
 	countValues             // Count the values against the byte limit, even if they are omitted. Their lengths may then be 0.
