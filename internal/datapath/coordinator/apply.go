@@ -53,7 +53,7 @@ func (c *Coordinator) apply(w *worker, d *driver) bool {
 	a.accessed = a.base.LastAccess
 	a.effect.KeepsValue = a.item.Exists()
 	if d.serving.next != nil {
-		d.appliedAt = Uptime()
+		d.appliedAt = Uptime() // For limitApplyTime and planDelay, which ignore a round with one task
 	}
 	count := 0
 	for t := d.serving; t != nil; t = t.next {
@@ -66,7 +66,8 @@ func (c *Coordinator) apply(w *worker, d *driver) bool {
 	effect.LacksValue = len(a.base.Record.Item.Value) < a.base.ValueLen
 	effect.Grows = a.base.Record.Kind() != store.KindItem || len(a.item.Value) > a.base.ValueLen
 	effect.OnlyRemoves = !effect.Grows && !a.addsData
-	w.valueBytes = max(w.valueBytes, len(a.item.Value)) // The value may be much larger than the request
+	// valueBytes extends the batch's timeout. The value may be much larger than the request.
+	w.valueBytes = max(w.valueBytes, len(a.item.Value))
 	if effect.KeepsValue {
 		w.valueBytes = max(w.valueBytes, a.base.ValueLen) // A replica may still need it
 	}
@@ -102,6 +103,8 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	}
 	top := d.state.View().Topology()
 	env := command.Env{Now: d.place.now, CAS: unique, MaxValueLen: c.cfg.MaxValue}
+	// After a bucket has lost data, the merge of a backup must not restore a key that was deleted since. Even the
+	// delete of an absent key then leaves a tombstone, which makes an Add with UnlessDeleted miss.
 	env.RecordsDeletes = top.DataLoss.RecordsDeletes(d.place.bucket)
 	if t.op.UnlessDeleted {
 		env.ChangedSinceLoss = a.effect.IsChanged || top.IsChangedSinceLoss(d.key, a.base.Record.Epoch)
@@ -124,7 +127,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 		effect, *buffer = env.ApplyInPlace(&a.item, t.op, t.result, (*buffer)[:0])
 	}
 	if t.op.Kind == unkai.Program || t.op.UsesGroup() {
-		c.limitApplyTime(d, t)
+		c.limitApplyTime(d, t) // It may requeue the remaining tasks for a later round
 	}
 	// In a round that is in doubt, the task's change from an earlier proposal may still take effect.
 	t.modified = effect.Changed || (t.modified && d.state.IsInDoubt())
@@ -168,6 +171,7 @@ func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs co
 
 // recordKind adds to the round's effect what kind of operation a task has turned out to be.
 // A blind write does not depend on the base, so a round that starts with one may skip Paxos phase 1.
+// With IsBlindAfterReads, a cache write that races with a flush may count as stored and evicted (round.Round.canEvict).
 func (a *application) recordKind(t *task, effect command.Effect, isFirst bool) {
 	// A set that a limit has refused leaves the item of the base.
 	isBlind := command.IsBlindWrite(t.op) && t.result.Status == unkai.OK
@@ -204,13 +208,14 @@ func (a *application) completeResult(t *task) {
 	res.Flushed = a.isFlushed
 	switch {
 	case res.Created:
-	case t.hasSavedAccess:
+	case t.hasSavedAccess: // A direct read preceded the round, and may have recorded the task's own access
 		res.Fetched = t.fetched
 		res.Accessed = t.accessed
 	default:
 		res.Fetched = a.fetched
 		res.Accessed = a.accessed
 	}
+	// The result omits a value that the task's router already has.
 	res.HasKnownValue = a.effect.KeepsValue && res.Status == unkai.OK && t.knowsValueOf(a.base)
 }
 

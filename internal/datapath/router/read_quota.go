@@ -26,7 +26,7 @@ const (
 	// window limits the values of one call, apart from the first. The batch reserves memory for them, which
 	// other clients then cannot use.
 	window = 2 << 20
-	// maxQuota keeps the values of a batch within one message.
+	// maxQuota limits the quota of a forwarded operation. It keeps the values of a batch within one message.
 	maxQuota = unkai.MaxValueLen / 2
 )
 
@@ -205,7 +205,7 @@ func (r *Router) repeatOps(top *topology.View, c *admission.Client, b *unkai.Bat
 // storeResult stores the final result of operation i, and copies its values into the batch's buffer.
 func (f *fanout) storeResult(i int, res unkai.Result) {
 	b := f.batch
-	if !res.HasKnownValue {
+	if !res.HasKnownValue { // A known value refers to the router's own copy; see attachKnownValue
 		copyValues(&res, b.Keep)
 	}
 	b.Results[i] = res
