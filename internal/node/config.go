@@ -75,7 +75,8 @@ type ClusterConfig struct {
 	// AutoReplace is how long a node must be dead before its buckets are re-replicated
 	// automatically. 0 disables automatic replacement.
 	AutoReplace time.Duration
-	// MinAutoReplace is the lower bound on a nonzero AutoReplace, however it is set.
+	// MinAutoReplace is the lower bound on a nonzero AutoReplace, however it is set. Validate accepts a
+	// shorter delay, and clampAutoReplace raises it.
 	MinAutoReplace time.Duration
 	// FeatureLevel selects the formats that a new cluster may use. Tests lower it to bootstrap a
 	// cluster with the formats of a lower level.

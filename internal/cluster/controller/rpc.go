@@ -33,7 +33,8 @@ type NodeReport struct {
 	HTTP   string `json:"http"`
 	// HandoffPending means that the node may have always-writable records that other nodes still need.
 	HandoffPending bool `json:"keeps,omitempty"`
-	// HintStoreClosed means that the node may hold hints that HandoffPending does not reflect.
+	// HintStoreClosed means that the node has not opened its hint store, which may hold hints from before a
+	// restart. A node of this release also sets HandoffPending while that store is closed.
 	HintStoreClosed bool `json:"hint_store_closed,omitempty"`
 	// The remaining fields are those of api.Node.
 	ClientAddresses api.ClientAddresses `json:"client_addresses,omitzero"`
@@ -85,6 +86,7 @@ func (c Client) IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Ep
 // If always-writable keys may exist, a node that has not reached the epoch must remain even after
 // the drain timeout, because it does not know yet that it has to hand off its records.
 // A drained node is a leaving node whose buckets have all moved to others.
+// checkDraining does not wait for one that it knows to be unreachable or slow.
 func (r *NodeReport) isDraining(e unkai.Epoch, timedOut, mayHaveEventualRecords bool) bool {
 	if r == nil || r.Epoch < uint32(e) {
 		return !timedOut || mayHaveEventualRecords

@@ -43,6 +43,7 @@ func (m *Monitor) sendProbe(to unkai.NodeID) {
 }
 
 // CallDone records the response. 0.4.0 and earlier reject a probe, which still shows their latency.
+// It ignores a timeout, because the detector already counts the wait for a response as delay.
 func (p *probe) CallDone(*peer.Call) {
 	if p.Err != nil && !errors.As(p.Err, new(*peer.RemoteError)) {
 		return
