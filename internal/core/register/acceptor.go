@@ -3,7 +3,8 @@
 // proposer, and its model checker covers both.
 //
 // A ballot is a counter and a seat, which is the proposer's ID. A stride is unkai.Stride counters. The heir of a
-// ballot is the ballot one stride later, which an accept promises to the same proposer.
+// ballot is the ballot one stride later, which an accept promises to the same proposer. The counters in between
+// supply the CAS uniques of the writes that share a round.
 package register
 
 import "unkai"

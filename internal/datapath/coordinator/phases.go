@@ -14,7 +14,8 @@ import (
 // Prepare and Accept are the two Paxos phases. Confirm only reads the replicas' records. Offer is an Accept on the
 // condition that the replica has no value. CompleteAccept sends an Accept to more replicas, and Await waits for
 // another response. A tally collects the responses of one phase (round.Tally). The driver holds the state of a
-// key's rounds, and its leader is the goroutine that runs it (driver.go).
+// key's rounds, and its leader is the goroutine that runs it (driver.go). A leader detaches if its batch times out,
+// and a new goroutine then finishes the round.
 //
 // driver.await does not block. It records the awaited event, and returns whether that has happened. If it has not,
 // await also lets the batches abandon their operations in the round.
@@ -36,11 +37,13 @@ func (c *Coordinator) startPhase(w *worker, d *driver) bool {
 		d.preparedAt = time.Now()
 		c.counters.prepared.Add(1)
 	default:
+		// If this node's replica is migrating away, the accept goes to the remaining replicas first (round/accept.go).
 		if request.To != d.state.View().AllMembers() {
 			d.stageValue()
 		}
 	}
-	// The bucket's next coordinator learns this ballot in a handover, so that it can choose higher ones.
+	// The turn is the round's right to run. The bucket's next coordinator learns this ballot in a handover, so
+	// that it can choose higher ones.
 	d.turn.RecordBallot(max(request.Ballot, request.NextBallot))
 
 	previous := d.lastPhase // The proposal's value may be in its buffers
@@ -88,6 +91,8 @@ func (c *Coordinator) resumePhase(w *worker, d *driver) bool {
 // fillRequest initializes the call to one member for the round's current action.
 // ValueOf identifies a version whose value the messages omit, because the receiver is expected to have it.
 // UsesReserve lets a full replica use the space that it keeps for deletes.
+// IsNewKey means that the coordinator has no value for the key. It lets a replica without a record skip the fsync
+// of its promise, and it turns an Accept into an Offer.
 func (d *driver) fillRequest(req *request) {
 	request := d.state.Request()
 	d.addressCall(&req.Call, req.parent.key)
@@ -140,6 +145,6 @@ func (d *driver) onTally() bool {
 		d.failure.isFenced = q.examined.IsFenced()
 		d.failure.isOutbid = q.examined.IsOutbid(d.state.Ballot())
 	}
-	d.saveAttempt()
+	d.saveAttempt() // Keeps the operations' results if the proposal is in doubt, because it may still take effect
 	return true
 }

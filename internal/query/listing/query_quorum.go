@@ -20,6 +20,7 @@ import (
 // Their responses are candidates: keys that may match. The candidates include every acknowledged write of a
 // strong key once max(R, W) replicas of each bucket have responded. For always-writable keys, the query waits for
 // all reachable nodes but needs only one replica of each bucket, so it can miss writes.
+// These are the quorums of a listing, which needs W matching responses to know that a strong record is chosen.
 
 // candidateSet holds the keys that may match a query, according to the indexes of a quorum of each
 // bucket's replicas.
@@ -40,6 +41,8 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 	if err != nil {
 		return candidateSet{}, err
 	}
+	// The limits apply to each node, which lowers covered if it truncates its response. f.limit is the number of
+	// keys that the page still needs. One more candidate shows where the next page starts.
 	q := queryRequest{
 		epoch: top.Epoch, first: cursor, last: f.query.Last, conditions: indexes, prefixes: top.RecordPrefixes(f.query.Prefixes),
 		limit: f.limit + 1, bytes: maxBytes / 4, except: f.query.Except,

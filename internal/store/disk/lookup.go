@@ -31,6 +31,7 @@ func (d *database) loadStored(l lookup, dst []byte, start int) (_ []byte, err er
 		defer d.testHookLoaded()
 	}
 	defer d.device.finishLookup(d.device.startLookup())
+	// A user key that looks like the key of a body is absent, because checkKey rejects its writes.
 	if len(dst) == start && !isBodyKey(l.Hash, l.Key) {
 		if whole, ok := d.trySeekWhole(l, dst); ok {
 			return whole, nil
