@@ -24,6 +24,10 @@ import (
 // openNetwork creates the components that do not need the store: the peer transport, the
 // membership, the job operator, the status reporter and the watch server. Requests that need the
 // store are rejected until it is open.
+//
+// Data requests use m.Network(), which rejects them while the data directory may be stale (quarantine).
+// clientNetwork wraps it to sample response times. Control RPCs, health probes and disaster recovery use the plain
+// network, so the quarantine does not block them.
 func (n *instance) openNetwork() error {
 	var isWired atomic.Bool // Set once the components that the port's callbacks use exist
 	var network peer.Network
@@ -58,11 +62,12 @@ func (n *instance) openNetwork() error {
 	}
 	isWired.Store(true)
 	m.ConnectPeers()
+	// A replica call gets less time than its coordinator, which has 3/4 of RequestTimeout.
 	n.remotes = &replica.Remotes{Network: n.clientNetwork(), Timeout: n.cfg.RequestTimeout / 2}
 	n.openJobs()
 	n.registerHandlers()
 	n.openStatus()
-	n.openSentinel()
+	n.openSentinel() // For clients that find their server through Redis Sentinel
 	in := &n.inbound
 	in.watchServer = n.newWatchServer(network)
 	m.Network().Handle(peer.MsgReplica, &in.replicas)

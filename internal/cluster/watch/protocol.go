@@ -16,7 +16,7 @@ type request struct {
 	KnownVersion json.RawMessage `json:"known,omitempty"` // see manager.EncodeVersion
 	// AddrsDigest is the digest of the addresses that the gateway knows, or 0 if it knows none.
 	AddrsDigest uint64 `json:"places,omitempty"`
-	// FlushAt, if set, requests a flush_all at that time.
+	// FlushAt, if set, requests a flush_all at that time, in Unix milliseconds; 0 means now.
 	FlushAt *int64 `json:"flush,omitempty"`
 	// FlushPrefix, if set, requests a flush of one prefix. It requires topology.PrefixFlushLevel. It
 	// does not use FlushAt, so that 0.3.0 and earlier cannot mistake it for a flush of all keys.
