@@ -12,6 +12,9 @@ import (
 	"unkai/internal/tools/check"
 )
 
+// The bus is the simulation's event scheduler. runOnBus runs a function on it after a delay, and waits for the
+// function to return.
+
 // loseQuorum wipes two nodes at once, which exceeds the fault tolerance, so acknowledged writes may
 // be lost. An operator gives up the lost buckets. All guarantees must then hold for new keys.
 // Giving up a bucket accepts the loss of data, and lets the bucket continue with its remaining replicas.
@@ -44,7 +47,8 @@ func (sim *Simulation) loseQuorum() {
 }
 
 // giveUpLostBuckets gives up the buckets of the wiped nodes, which cannot rejoin until then. It
-// retries if the job is rejected.
+// retries if the job is rejected. A call without a result counts as accepted; the caller then checks that the
+// cluster settles.
 func (sim *Simulation) giveUpLostBuckets() {
 	request := api.JobRequest{Kind: string(topology.KindRebalance), GiveUpLost: true}
 	isJoining := func(h *host) bool {
@@ -70,7 +74,7 @@ func (sim *Simulation) giveUpLostBuckets() {
 				sim.mu.Unlock()
 			})
 		})
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // callOperatorAPI runs the call in the background, with this timeout
 		sim.mu.Lock()
 		rejection := err
 		sim.mu.Unlock()
