@@ -31,7 +31,7 @@ const (
 // readFlushClock returns the bounds of the time. If they are far apart, it prefers to keep writes.
 func (f *Flusher) readFlushClock() (earliest, latest int64) {
 	r := f.cfg.Clock.Read()
-	if r.Earliest == 0 {
+	if r.Earliest == 0 { // The clock has no lower bound
 		return r.Latest, r.Latest
 	}
 	return r.Earliest, min(r.Latest, r.Earliest+maxClockSpread)
@@ -56,11 +56,13 @@ func selectSeats(top *topology.View, include func(topology.Node) bool) (seats ca
 }
 
 // protectLateWrites returns when every new write survives the flush of prefix in top, which was
-// requested at start. It amends the flush if a node has missed it unexpectedly, and records
-// which nodes have confirmed it.
-// informed lists the nodes that are known to have the flush.
+// requested at start. informed lists the nodes that are known to have the flush.
+//
+// It amends the flush if a node has missed it unexpectedly. It also records which nodes have confirmed it, so that a
+// later flush cannot spare their flushed values after the cluster time steps back.
 func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.View, prefix []byte, informed []unkai.Seat, start time.Time) error {
 	missed := selectSeats(top, func(n topology.Node) bool { return !slices.Contains(informed, n.Seat) })
+	// Seats can share a bit of a SeatFilter. A bit is confirmed if none of its nodes has missed the flush.
 	confirmed := selectSeats(top, func(n topology.Node) bool { return !missed.Has(n.Seat) })
 	flush := top.FlushOf(prefix)
 	if mustAmend := missed&^flush.Late.Seats != 0; mustAmend || top.RecordsFlushConfirmations() {
@@ -76,7 +78,9 @@ func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.View, pre
 			return err
 		}
 		if mustAmend {
-			f.awaitEpoch(ctx, &amended.View, stragglerTimeout, missed) // RefreshTopology relies on the managers
+			// Wait for the nodes outside missed, so that the managers among them have the amendment. A sweeper
+			// fetches their topology (RefreshTopology) before it drops flushed always-writable values.
+			f.awaitEpoch(ctx, &amended.View, stragglerTimeout, missed)
 			flush = amended.FlushOf(prefix)
 		}
 	}
