@@ -250,8 +250,9 @@ func (c *Coordinator) readMore(q *quorumCall) bool {
 
 // redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's
 // coordinator, and reports whether it did. A round here would take the turn from the
-// coordinator. A stalled node ignores NoRedirect, because it may be unable to adopt the current topology.
-// Op.NoRedirect lets another replica run the round, because the coordinator has not run it.
+// coordinator. Op.NoRedirect lets another replica run the round, because the coordinator has not run it.
+// A stalled node, which cannot acknowledge writes in time, ignores NoRedirect. It may be unable to adopt the
+// current topology.
 func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
 	if t.op.NoRedirect && !c.isStalled(c.cfg.Self) && c.selfIndex(c.cfg.Topology().Locate(t.op).Route) >= 0 {
 		return false

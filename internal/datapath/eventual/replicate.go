@@ -14,7 +14,9 @@ import (
 //
 // An opState is the state of one operation (op_state.go). A fallback node is not a replica of the key, and stores
 // the record as a hint. A merge to a slow replica can be optional, and is dropped if it fails (slow_replicas.go).
-// A watermark is a counter below which all replicas have merged all writes (watermark.go).
+//
+// A watermark is a counter below which all replicas have merged all writes, so tombstones below it can be purged.
+// Before it advances, every node must promise to introduce no more writes below it (watermark.go).
 
 // replicateWrite sends the new record to the live replicas.
 // On a node that has just started (isStarting), a replica that appears to be down may only lack a connection.
@@ -55,7 +57,8 @@ func (o *opState) sendMerge(id unkai.NodeID, reason replica.MergeReason, waterma
 	}
 }
 
-// handleMergeResponse counts a node's copy, or arranges to send the record again.
+// handleMergeResponse counts a node's copy, or arranges to send the record again. A Fenced replica has the bucket in
+// another epoch, or does not store it. A draining batch is abandoning its requests, and must not send new ones.
 func (o *opState) handleMergeResponse(req *request) {
 	o.pendingMerges--
 	if req.isPreferred {
@@ -67,8 +70,9 @@ func (o *opState) handleMergeResponse(req *request) {
 			o.acked = append(o.acked, req.to)
 		}
 	case req.Status == replica.Rejected && req.args.Reason == replica.MergeWrite && !o.batch.draining:
-		// The replica promised a watermark above this write. Resend it as a handoff, which is
-		// safe because this node makes no promise while the operation runs.
+		// The replica promised a watermark above this write. Resend it as a handoff, which skips that check.
+		// This is safe because the watermark also needs this node's promise, and HandlePromise waits for the
+		// running batches.
 		o.sendMerge(req.to, replica.MergeHandoff, unkai.Watermark{})
 	case req.Status == replica.Failed && req.Optional:
 		o.dropped = append(o.dropped, req.to)
