@@ -37,6 +37,7 @@ var (
 //
 // MULTI queues the classes Keyed, Stateless, Script and Queued. It runs Immediate commands at once, and rejects
 // Exclusive ones. An IsAtomic command on several records requires --redis-non-atomic or a cache namespace.
+// A command with neither Merge nor Handle, such as LMOVE, is rejected if its keys are in different records.
 var Groups = []Group{
 	{"Strings", []*Command{
 		{Name: "get", Arity: 2, Permission: read, Run: runGet, reply: replyValue},

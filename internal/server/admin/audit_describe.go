@@ -19,7 +19,7 @@ import (
 // known fields, so no secret can reach the log. An unknown route is described by its pattern.
 func (s *Server) describeRequest(r *http.Request) api.Event {
 	switch r.Pattern {
-	case "GET /v1/users":
+	case "GET /v1/users": // needsAudit skips this route unless the client requests the hashes
 		return api.Event{Action: "export password hashes", Target: "users"}
 	case "GET /v1/keys":
 		q, _ := parseListQuery(r) // The handler rejects an invalid query.

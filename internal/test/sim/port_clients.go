@@ -18,6 +18,7 @@ const (
 	numPortClients = 8
 	mixedSlots     = 2
 
+	// The scripts contain no spaces, because redistest splits a request into arguments at each space.
 	releaseScript = "if(redis.call('get',KEYS[1])==ARGV[1])then(redis.call)('del',KEYS[1])return(1)end;return(0)"
 	limitScript   = "if(redis.call('incr',KEYS[1])==1)then(redis.call)('pexpire',KEYS[1],ARGV[1])return(1)end;return(0)"
 )
