@@ -49,6 +49,7 @@ type Copy struct {
 	// It is 0 if the copy may lack records for other reasons.
 	WitnessUpTo unkai.Epoch
 	// SeenLaterBy lists the survivors that saw the node running after this copy was made.
+	// The node may since have confirmed the purge of a tombstone to them (Copy.isLaterThan).
 	SeenLaterBy []unkai.NodeID
 }
 
@@ -91,7 +92,8 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 	s := topology.Survival{Recovery: p.describeRecovery(), Now: req.StartedAt}
 	for _, n := range p.survivors {
 		s.Survivors = append(s.Survivors, n.Node)
-		// The random part separates two restores of the same snapshots.
+		// The random part separates two restores of the same snapshots. It is a multiple of unkai.Stride,
+		// the range of counters that supplies one round's CAS uniques.
 		randomGap := req.ID % counterGap / unkai.Stride * unkai.Stride
 		s.Counter = max(s.Counter, n.Counter+counterGap+randomGap)
 	}
@@ -111,7 +113,7 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 		}
 		plan.Buckets = append(plan.Buckets, bucket)
 		s.Replicas = append(s.Replicas, replicas)
-		s.Holders = append(s.Holders, bucket.nodes())
+		s.Holders = append(s.Holders, bucket.nodes()) // Those that are not replicas must later drop the bucket
 	}
 	plan.Suspect, plan.Lost = s.Suspect, s.Lost
 	plan.Counter = s.Counter
@@ -208,7 +210,7 @@ func (p *planner) describeRecovery() topology.Recovery {
 	r.Fenced = slices.Concat([]uint64{p.base.HandshakeID()}, p.req.Replaces, r.Fenced)
 	r.Fenced = r.Fenced[:min(len(r.Fenced), MaxFenced)]
 	if p.req.NewIdentity {
-		r.PublicID = p.req.ID
+		r.PublicID = p.req.ID // Replaces the cluster ID for clients and backups
 	}
 	r.Awaited = nil
 	r.SnapshotAt, r.SnapshotEpoch = 0, 0
@@ -303,7 +305,8 @@ func (b *Bucket) Differs() bool {
 	return slices.ContainsFunc(b.Copies, func(c Copy) bool { return c.Digest != b.Copies[0].Digest })
 }
 
-// Bounds returns the highest minimum ballot and watermark of the copies.
+// Bounds returns the highest minimum ballot and watermark of the copies. A watermark covers the writes to
+// always-writable keys that every replica has merged.
 func (b *Bucket) Bounds() (minBallot unkai.Ballot, watermark unkai.Watermark) {
 	for _, c := range b.Copies {
 		minBallot = max(minBallot, c.MinBallot)

@@ -72,8 +72,8 @@ type Input struct {
 	Now            Millis
 	RequestTimeout Millis
 	Scheduling
-	Disk     Millis // The latency of the current or latest disk operation, or NoDisk
-	Load     Load
+	Disk     Millis         // The latency of the current or latest disk operation, or NoDisk
+	Load     Load           // Whether this node is overloaded, or fails its clients' requests
 	Members  []unkai.NodeID // Sorted; the detector keeps the slice
 	IsActive bool           // Clients have sent requests since the last step
 	Late     []LateRequest
@@ -174,6 +174,9 @@ func (d *Detector) LacksCPU() bool { return d.cpu.estimateWait() > MinDelay }
 
 // samplePeer returns the evidence against a peer. Only a suspect has any, so that late probes cannot
 // cause more probes. A starved process cannot measure its peers.
+//
+// A peer that is starting or stopping (!isServing) gets no reference. The time that a peer waits for its own work
+// (findOwnQueue) is noise. Earlier steps have counted a stale sample, so it does not extend the duration of a delay.
 func (d *Detector) samplePeer(subject *peerState) sample {
 	if !subject.isSuspect || d.cpu.isStarved() || subject.delay() <= MinDelay {
 		return sample{}
@@ -216,8 +219,10 @@ func (d *Detector) judgeSelf() Verdict {
 		return own
 	}
 	reported := Verdict{Cause: pickCause(d.cpu.isStarved()), Stalled: d.isCutOff || stallReports >= minAccusers}
-	// If both verdicts have a cause, mergeVerdicts keeps that of its first argument.
-	if d.cpu.isStarved() && d.diskDelay < 100*d.cpu.starvation { // A lack of CPU time also delays commits
+	// If both verdicts have a cause, mergeVerdicts keeps that of its first argument. A lack of CPU time also delays
+	// commits, so it takes precedence unless the disk delay is far higher. starvation is the average scheduling lag,
+	// in milliseconds, that the work of this process does not explain.
+	if d.cpu.isStarved() && d.diskDelay < 100*d.cpu.starvation {
 		return mergeVerdicts(reported, own)
 	}
 	return mergeVerdicts(own, reported)
@@ -253,7 +258,7 @@ func (d *Detector) Findings() (out []Finding) {
 		isListed := d.describe(id).BootID != 0
 		if p := d.findPeer(id); p != nil {
 			f.Verdict = mergeVerdicts(f.Verdict, p.measuredVerdict())
-			isListed = p.isUp || p.hasReconnected
+			isListed = p.isUp || p.hasReconnected // A peer with a flapping connection stays listed
 		}
 		if isListed && !f.isHealthy() {
 			out = append(out, f)
@@ -263,7 +268,8 @@ func (d *Detector) Findings() (out []Finding) {
 }
 
 // Absentees returns the disconnected nodes that will be slow if they return now. Requests must avoid them
-// from the first moment, which precedes the next step.
+// from the first moment, which precedes the next step. lateBootID marks a process in this zone that was late when
+// it disconnected.
 func (d *Detector) Absentees() (out []unkai.NodeID) {
 	for _, p := range d.peers {
 		if p.lateBootID != 0 && !d.isCutOff {

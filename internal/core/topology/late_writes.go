@@ -12,8 +12,8 @@ import (
 // A node can miss a flush and keep accepting writes to always-writable keys in an earlier epoch. These
 // are late writes: they follow the flush in time, so the flush must not hide them. The node that
 // requests a flush therefore amends it with the seats that have missed it (causal.LateWrites), and
-// confirms it for the seats that know it (FlushTable.WriteBounds). A delayed flush gets no confirmation, and
-// allows late writes from any seat. See docs/decisions/clearing-a-prefix.md.
+// confirms it for the seats that know it (FlushTable.WriteBounds). A delayed flush has no response that could
+// wait for confirmations, so it allows late writes from any seat. See docs/decisions/clearing-a-prefix.md.
 //
 // A flush starts a new epoch, and hides the values of earlier ones. A seat is a node's proposer ID, which each
 // of its writes carries. The bounds keep a value that an earlier flush has removed from counting as late.
@@ -23,6 +23,7 @@ import (
 // if it precedes both After and MissedEpoch. A flush keeps a copy of the bounds as they were before it raised them.
 //
 // In a causal.LateWrites, After is the time of the flush, and Seats holds the seats that may have missed it.
+// Seats is a bit set of the seats modulo 64, so it may include further seats.
 // AnySeatFrom, unless 0, is the first epoch in which the writes of all other seats may be late too.
 
 // KeepsLateWrites reports whether a flush of prefix must spare the later writes of nodes that miss it.
@@ -81,7 +82,8 @@ func (t *Topology) AmendFlush(flushEpoch unkai.Epoch, late causal.LateWrites) To
 }
 
 // AddLateWrites is AmendFlush for next, an unsealed successor of v. It raises late.AnySeatFrom to
-// exclude the values that the flushes of v have removed.
+// exclude the values that the flushes of v have removed. A delayed flush sets that field in the change that
+// runs it, so v holds just the earlier flushes.
 func (v *View) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late causal.LateWrites) {
 	if late.IsZero() {
 		return
@@ -100,7 +102,7 @@ func (v *View) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late causal
 				to.Bounds = to.Bounds.Update(to.Seats&^known, v.WriteBounds.Find)
 				next.raiseWriteBounds(flushEpoch, to)
 			}
-			next.LateWritesEpoch = next.Epoch
+			next.LateWritesEpoch = next.Epoch // The set of flushed records changes; see LastFlushEpoch
 		}
 	}
 	amend(nil, next.FlushEpoch, &next.LateWrites)
