@@ -20,22 +20,25 @@ import (
 // coordinators, and the others are fallbacks.
 
 func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs {
+	// If a replica has lacked the key's value, the round does not omit an unchanged value from its accepts.
 	d.sendsValue = d.sendsValue || c.stripeFor(d.hash).takeLaggingKey(d.hash)
 	beliefs := round.Beliefs{
 		ClockCounter: register.ClockCounter(d.place.now),
 		PeerCounter:  c.peerCounter(d.place.bucket),
 		SendsValue:   d.sendsValue,
 	}
-	if d.place.isPrimary { // The primary outbids a ballot just promised to a fallback coordinator
+	// The primary outbids a ballot just promised to a fallback coordinator. The fallback's new ballot is typically one
+	// Stride of counters above the clock, and its accept promises another Stride (unkai.Ballot.Heir).
+	if d.place.isPrimary {
 		beliefs.ClockCounter += 2 * unkai.Stride
 	}
-	if view.HasOneReplica() && view.Self == 0 {
+	if view.HasOneReplica() && view.Self == 0 { // Self is this node's index in the route, or -1
 		return beliefs
 	}
 	beliefs.Live = c.liveMembers(view.Route)
 	beliefs.Avoided = c.avoidedMembers(view.Route)
 	beliefs.Full = c.fullMembers(view, d.place.now)
-	if view.MinReplicas > 0 {
+	if view.MinReplicas > 0 { // The namespace requires more replicas than a write quorum
 		beliefs.Stalled = selectMembers(view.Route, c.isStalled)
 	}
 	return beliefs
@@ -160,7 +163,8 @@ func (c *Coordinator) peerCounter(b unkai.Bucket) uint64 {
 
 // observeRejection keeps later ballots above a replica's ceiling; see register.VolatilePromises. The other replicas
 // form a quorum, so a replica that has restarted would otherwise miss every new key.
-// The ceiling is a ballot that the replica treats as promised for all keys without a value.
+// The ceiling is a ballot that the replica treats as promised for all keys without a value. One above
+// MaxSharedCounter is ignored, so that a replica that runs out of ballots does not use up this node's.
 func (c *Coordinator) observeRejection(promised unkai.Ballot) {
 	if register.IsCeiling(promised) && promised.Counter() <= register.MaxSharedCounter {
 		atomicutil.StoreMax(&c.peerCeiling, promised.Counter())
