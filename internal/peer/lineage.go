@@ -13,7 +13,7 @@ import (
 // A listener sends its lineage in the handshake. A dialer that is rejected can then tell a recovery that
 // has fenced it from an unrelated cluster; see Config.OnMismatch.
 type Lineage struct {
-	// Fenced lists the IDs that the current one has replaced.
+	// Fenced lists the IDs that the current one has replaced, starting with the latest recovery.
 	Fenced []uint64
 	// Alias, if not 0, is another ID that the listener accepts from this dialer.
 	// A restored cluster sets it for a member whose snapshot it still awaits.
@@ -50,7 +50,8 @@ func (l *Lineage) Admits(listener, dialer uint64) bool {
 // The hello is the handshake message. It carries only the first maxFenced IDs of a longer list.
 const maxFenced = 64
 
-// appendTo appends the alias (8), the number of fenced IDs (1) and those IDs (8 each).
+// appendTo appends the alias (8), the number of fenced IDs (1) and those IDs (8 each). It omits an empty lineage,
+// for which hello.appendTo writes a header of zeros if another field follows.
 func (l *Lineage) appendTo(b []byte) []byte {
 	if l.Alias == 0 && len(l.Fenced) == 0 {
 		return b

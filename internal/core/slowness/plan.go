@@ -11,8 +11,10 @@ import (
 // and carries the sender's findings. Suspects may be slow, and neighbors serve for comparison (select.go).
 // The more a verdict depends on a peer, the more often the peer is probed.
 //
-// A report is the content of a probe or of its response. A notice is a node's finding about itself, which probes
-// relay to all processes. A gauge accumulates the evidence that one disk or peer is slow.
+// A report is the content of a probe or of its response. A gauge accumulates the evidence that one disk or peer is
+// slow. A verdict states whether a node is slow, and why. A finding adds the node's Load, which is zero unless the
+// node is overloaded or its requests fail. A notice is a node's finding about itself, which probes relay to all
+// processes.
 
 // The times between two probes of a peer. The nodes of a healthy cluster send no probe.
 // watchInterval follows a suspect or a slow node. relaxedInterval repeats reports and notices before they
@@ -73,7 +75,7 @@ func (d *Detector) findProbeInterval(p *peerState, neighborInterval Millis) Mill
 	case !p.isSuspect:
 	case d.notices.lookUp(p.id).IsSlow():
 		return watchInterval
-	case p.gauge.hasEvidence(), p.report.Suspect == p.id:
+	case p.gauge.hasEvidence(), p.report.Suspect == p.id: // A peer names itself if its disk may be slow
 		return everyStep
 	default:
 		interval = watchInterval
@@ -97,6 +99,7 @@ func (d *Detector) findNeighborInterval(isActive bool) Millis {
 		require(!g.isSlow && g.hasEvidence(), everyStep)
 	}
 	requireReference(&d.disk)
+	// A disk delay that waiting for a CPU does not explain needs the neighbors' disks as a reference.
 	require(d.diskDelay > max(MinDelay, outlierFactor*d.cpu.noise()), relaxedInterval)
 	for _, p := range d.peers {
 		if p.isUp && p.isSuspect {
@@ -104,7 +107,8 @@ func (d *Detector) findNeighborInterval(isActive bool) Millis {
 			require(p.delay() > MinDelay, watchInterval)
 		}
 	}
-	// The responses of an accused node may be too late to report the cause.
+	// An unhealthy node sends probes to spread its notice. So does a node that a peer accuses of being slow,
+	// because its responses may be too late to report the cause.
 	require(len(d.accusations) > 0 || d.verdict.IsSlow() || d.load != Load{}, relaxedInterval)
 	isGateway := !d.isMember(d.self)
 	require(isGateway && isActive, pollInterval) // Nodes cannot call a gateway
@@ -120,6 +124,7 @@ func (d *Detector) findNeighborInterval(isActive bool) Millis {
 func (d *Detector) planProbes(isActive bool) Plan {
 	neighborInterval := d.findNeighborInterval(isActive)
 	plan := Plan{
+		// diskRequestedAt is when a peer last needed this disk as a reference for its own.
 		ProbeDisk: d.disk.hasEvidence() || d.now-d.diskRequestedAt <= relaxedInterval,
 		IsUrgent:  d.disk.hasEvidence() || d.hasReport || len(d.notices) > 0 || d.verdict.IsSlow(),
 	}

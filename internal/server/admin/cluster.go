@@ -13,6 +13,8 @@ import (
 // and /v1/explain. Config.Cluster builds the reports. The file also has the helpers that send a result as
 // JSON.
 
+// handleNodes lists the nodes. An impairment in the report may name a key, which hide clears if the client lacks
+// permission to read it.
 func (s *Server) handleNodes(w http.ResponseWriter, r *http.Request) {
 	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
 		nodes, err := s.cfg.Cluster.Nodes(r.Context())
@@ -21,6 +23,8 @@ func (s *Server) handleNodes(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
+// handleHistory reports each node's throughput, errors and latency for the last hour. Its JSON is compact:
+// indentation would put each of the many samples on its own line.
 func (s *Server) handleHistory(w http.ResponseWriter, r *http.Request) {
 	s.respondEncoded(w, json.Marshal, func() (any, error) { return s.cfg.Cluster.History(r.Context()) })
 }
@@ -35,6 +39,7 @@ func (s *Server) handleLocate(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
+// handleExplain reports a key's replicas, as handleLocate does, and the state of its record on each.
 func (s *Server) handleExplain(w http.ResponseWriter, r *http.Request) {
 	s.respondJSON(w, func() (any, error) {
 		key, err := keyParam(r)
