@@ -24,8 +24,8 @@ const (
 	// heap, so together they use at most as much as four memtables.
 	memTableBytesPerReference = 10
 
-	// minBlobsPerTableByte is the ratio of blob files to SSTables from which the SSTables are assumed
-	// to fit into the operating system's page cache.
+	// minBlobsPerTableByte is the size ratio of blob files to SSTables above which the SSTables are assumed
+	// to fit into the operating system's page cache. reclaim.go then sets Guard.WarmTables.
 	minBlobsPerTableByte = 4
 
 	bottomLevel = 6 // Pebble has the levels 0 to 6

@@ -53,11 +53,14 @@ type tornTail struct {
 }
 
 // dropTail truncates a file to its intact part. It logs the loss and keeps the original file.
+//
+// It first removes the checkpoint, whose Merkle trees may include records that are lost with the tail
+// (checkpoint.go). The steps that need disk space go through g, which can release reserved space on a full disk.
 func dropTail(g *pebblefs.Guard, t tornTail, log *slog.Logger) error {
 	dir, guarded := directory{g.FS, g.Dir}, directory{g, g.Dir}
 	path := dir.join(t.name)
 	cutPath := dir.join(t.name + cutSuffix)
-	temp := t.name + ".dbtmp"
+	temp := t.name + ".dbtmp" // Pebble's suffix for temporary files, which isLeftoverFile recognizes
 	data, err := dir.readFile(t.name)
 	if err := errors.Join(err, dir.remove(checkpointFile), pruneCutFiles(dir, cutPath)); err != nil {
 		return err
