@@ -12,6 +12,7 @@ import (
 //
 // A fetch reads a replica's record of a key, and a merge sends it this node's record. A write's merge to a slow
 // replica is optional if enough others remain for W. It then fails at once if many calls to that node are in flight.
+// A draining batch is processing its last responses, which must not trigger new requests.
 
 func (c *Coordinator) isSlow(id unkai.NodeID) bool { return c.cfg.Slow != nil && c.cfg.Slow(id) }
 

@@ -54,7 +54,7 @@ func (d *Dispatcher) findOversized(ops []unkai.Op) (sizes map[int]int) {
 		if mustComplete || (isTight && op.Quota > 0) {
 			size = max(d.StoredSize(op.Key), int(written[slot]))
 		}
-		if op.Kind != unkai.Program {
+		if op.Kind != unkai.Program { // A Program's Value holds Redis commands or scripts, not the new value
 			written[slot] = max(written[slot], int32(len(op.Value)))
 		}
 		if !followsOversized && size <= budget {
