@@ -48,7 +48,7 @@ func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
 	return unkai.Watermark{}
 }
 
-// SetWatermark implements store.Engine.
+// SetWatermark implements store.Engine. The caller keeps the watermark from decreasing (replica.Local.SetWatermark).
 func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 	err := e.commits.runExclusive(func() error {
 		key := watermarkKey(b)

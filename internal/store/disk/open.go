@@ -127,6 +127,8 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	if err := e.finishRecovery(in); err != nil {
 		return err
 	}
+	// retainShift shrinks the write buffers that are kept for reuse in proportion to the memtable.
+	// The record caches get three quarters of CacheBytes, and Pebble's block cache gets the rest.
 	retainShift := retainShiftFor(e.cfg.MemTableBytes)
 	for i := range e.mem.shards {
 		e.mem.shards[i].retainShift = retainShift
@@ -138,9 +140,9 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	e.commits.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10), pebble.WithMaxRetainedSizeBytes(maxRetainedBatch>>retainShift))
 	e.space.sampleDisk()
 	e.reclaim.ctx, e.reclaim.cancel = context.WithCancel(context.Background())
-	e.db.guard.WaitForSpace.Store(true)
+	e.db.guard.WaitForSpace.Store(true) // Until here, a full disk makes Open fail instead of blocking it
 	e.background.Go(func() { e.space.run(e.health.done, e.reclaim.reclaimSpace) })
-	e.background.Go(func() { e.convert.run(e.reclaim.ctx) })
+	e.background.Go(func() { e.convert.run(e.reclaim.ctx) }) // Splits large records that were stored whole
 	if e.cfg.Sync == SyncInterval {
 		e.background.Go(func() { e.db.guard.WALs.SyncLoop(e.cfg.SyncInterval, e.health.done) })
 	}

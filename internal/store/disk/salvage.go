@@ -174,7 +174,7 @@ func (s *salvager) buildStore() error {
 	defer from.Close()
 	cfg := s.cfg
 	cfg.Dir = s.dir.join(salvageTemp)
-	cfg.Sync = SyncOff
+	cfg.Sync = SyncOff // Close fsyncs the WAL before the rename
 	cfg.MinGeneration = 0
 	cfg.SyncedFile = ""
 	to, err := Open(cfg)
