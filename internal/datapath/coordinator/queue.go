@@ -30,7 +30,8 @@ type task struct {
 	state  uint32 // Atomic once another goroutine can reach the task
 	next   *task  // In a driver's queue or round
 
-	// modified means that the task has changed the item in the last Apply, or in an attempt.
+	// modified means that the task has changed the item in the last Apply, or in an earlier proposal that is
+	// in doubt.
 	modified bool
 	// mayTakeEffect, in state taskInFlight, means that the task is in doubt if its batch abandons it.
 	mayTakeEffect bool
@@ -108,6 +109,7 @@ func (c *Coordinator) selectTasks(d *driver) localReadNeeds {
 // dequeueTasks moves queued tasks to the round, up to its limit. They are in flight, so that their batches can
 // abandon them if the local read hangs. While it holds the stripe's lock, it also updates d.memory, which keeps
 // the round from reusing a ballot.
+// After the outcome round.Split, d.taskLimit gives each task its own round until the queue is empty (finish.go).
 func (c *Coordinator) dequeueTasks(d *driver) (needs localReadNeeds) {
 	needs.access = store.NoAccess
 	remaining := cmp.Or(d.taskLimit, maxTasksPerRound)

@@ -24,7 +24,7 @@ import (
 //
 // A watermark is a counter below which all replicas have merged all writes to a bucket. Each write has a dot,
 // which consists of a counter and the seat, or proposer ID, of its node. A watermark also records the highest seat
-// that the topology has assigned.
+// that the topology has assigned. That excludes the writes of nodes that join later, whose clocks may be slow.
 
 const (
 	// watermarkInterval is how often a bucket's first replica tries to advance its watermark. It is
@@ -112,7 +112,7 @@ func (t *batchTracker) waitForRunning(ctx context.Context) error {
 }
 
 // HandlePromise promises the watermark for each requested bucket whose epoch matches and for which
-// this node has no hints.
+// this node has no hints. It rejects a counter above sweep.MaxPurgedCounter, which keeps counters free for new writes.
 func (c *Coordinator) HandlePromise(ctx context.Context, req *WatermarkRequest) (PromiseResponse, error) {
 	if len(req.Buckets) != len(req.Epochs) || req.Counter > sweep.MaxPurgedCounter {
 		return PromiseResponse{}, errPromise
@@ -131,7 +131,8 @@ func (c *Coordinator) HandlePromise(ctx context.Context, req *WatermarkRequest) 
 		out.Granted[i] = int(b) < top.Buckets && top.Route(b).Epoch == req.Epochs[i]
 		if out.Granted[i] {
 			// Until the process exits, both stores now reject replicated writes that have nothing newer than w. Such
-			// a delayed write could otherwise restore a value whose tombstone has been purged.
+			// a delayed write could otherwise restore a value whose tombstone has been purged. If this node
+			// restarts, the next round renews the promise.
 			c.cfg.Local.PromiseWatermark(b, w)
 			hints.PromiseWatermark(b, w)
 		}

@@ -34,7 +34,7 @@ func (r *Router) pickNearbyReplica(top *topology.View, route *topology.Route, us
 	return top.CoordinatorInZone("", route, isNearest)
 }
 
-// ownZone returns the zone of this node. For a gateway it returns the nearest zone.
+// ownZone returns the zone of this node. For a gateway it returns the nearest zone, which Run refreshes.
 func (r *Router) ownZone(top *topology.View) string {
 	if self, ok := top.Node(r.cfg.Self); ok {
 		return self.Zone
