@@ -14,7 +14,7 @@ import (
 // replaces the instance during a recovery. Each method therefore looks up the current instance.
 type Node struct{ supervisor }
 
-// Start opens a node. It returns once the node serves, or waits for a recovery of its data.
+// Start opens a node. It returns once the node serves or has begun to wait for a recovery of its data.
 // Canceling ctx aborts the startup, but has no effect after Start returns.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {

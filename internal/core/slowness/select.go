@@ -14,8 +14,8 @@ import (
 const (
 	// A process compares its suspects with numNeighbors peers, and sends its notices to them.
 	numNeighbors = 4
-	// In a cluster of up to smallCluster nodes, all are neighbors. Otherwise the two nodes of one zone could
-	// outvote a majority that is equally late.
+	// In a cluster of up to smallCluster nodes, all are neighbors. The reference is the median of their delays.
+	// With fewer neighbors, two nearby nodes could set it, and an equally distant majority would appear slow.
 	smallCluster = 7
 	// maxNeighborCandidates limits the search for neighbors that are up and not slow.
 	// It finds numNeighbors even if three quarters of the candidates are unusable.
@@ -30,7 +30,8 @@ func (d *Detector) selectPeers(late []LateRequest) {
 	neighbors := d.pickNeighbors()
 	for _, p := range d.peers {
 		p.isNeighbor = slices.Contains(neighbors, p.id)
-		if p.report.Confirmed && d.notices.lookUp(p.id).IsSlow() { // Enough other nodes measure it
+		// With Confirmed, the peer reports that enough other nodes find it slow, so this process can stop measuring.
+		if p.report.Confirmed && d.notices.lookUp(p.id).IsSlow() {
 			p.forgetEvidence(d.now)
 		}
 		// A suspicion outlasts watchedUntil while a probe is unanswered (isWaiting) or the measurements suggest a
@@ -75,6 +76,7 @@ func (d *Detector) pickNeighbors() []unkai.NodeID {
 }
 
 // suspectLatePeers suspects the late neighbors, and the untracked peer with the highest latency.
+// A late request does not renew the suspicion of other tracked peers. Their probes decide whether it lasts.
 // It ignores latencies that this process's own scheduling delay (noise) could explain. It also sets
 // hasDelayedClient, which lets this process ask others to measure a suspect.
 func (d *Detector) suspectLatePeers(late []LateRequest) {

@@ -100,7 +100,7 @@ type queryResponse struct {
 	epoch    unkai.Epoch
 	covered  uint64         // keys is complete up to this hash
 	tooMany  bool           // The query is too broad for the index, and keys is empty
-	excluded []unkai.Bucket // Buckets that the response does not cover, sorted
+	excluded []unkai.Bucket // Buckets with corrupt data, which other replicas must cover; sorted
 	keys     []candidate
 }
 

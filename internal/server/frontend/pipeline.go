@@ -33,6 +33,8 @@ func (c *Conn) gatherInput() { c.collectInput(c.exec.gatherLimit) }
 
 // collectInput reads until the buffer holds limit bytes. It returns true if no more input is waiting.
 // The backlog (see read_ahead.go) precedes the input in the socket.
+// Without a socket.Receiver, a poll can block for gatherWait, so it is skipped unless input is likely. A drain polls
+// regardless, because it must find out whether the client has paused (awaitPause).
 func (c *Conn) collectInput(limit int) (isExhausted bool) {
 	for c.in.unparsedLen() < limit {
 		if c.in.isFull() {
@@ -55,7 +57,8 @@ func (c *Conn) collectInput(limit int) (isExhausted bool) {
 }
 
 // AwaitInput extends Input during a batch, without moving it. It returns false if nothing arrives before the
-// deadline, or if the buffer is full.
+// deadline, or if the buffer is full. It sleeps between polls, because a poll with a socket.Receiver does not block.
+// Package redis uses it to see the rest of a StackExchange.Redis handshake before it replies to INFO.
 func (c *Conn) AwaitInput(deadline time.Time) bool {
 	for !c.in.isFull() && time.Now().Before(deadline) {
 		n := c.ahead.backlog.take(c.in.space())
