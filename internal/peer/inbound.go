@@ -32,12 +32,13 @@ type inbound struct {
 	// Guarded by framedConn.mu.
 	open      int      // Requests without a response
 	finishing bool     // Drain as soon as open is 0
-	batching  *Request // The reader will flush this request's response together with others
+	batching  *Request // The latest request, if SendResponse leaves its flush to the reader
 }
 
 func newInbound(t *Transport, from unkai.NodeID, l lane) *inbound {
 	i := &inbound{transport: t, from: from}
 	t.mu.Lock()
+	// The handshake has claimed the dialer's ID. The claim holds the failure detector that its connections share.
 	i.init(t, t.claims[claimKey{from, l.isGateway()}].detector)
 	t.mu.Unlock()
 	i.gateway = l.isGateway()
@@ -75,9 +76,9 @@ func (i *inbound) readRequests() error {
 	}, i.flushResponses)
 }
 
-// flushResponses sends the responses to the requests that arrived in one read.
-// A direct flush tries a non-blocking write on the calling goroutine. Other flushes wake the writer goroutine,
-// which sends the queued frames together.
+// flushResponses runs after the last frame of each read. Its flush is direct: if the writer goroutine is idle,
+// the reader tries a non-blocking write itself. For earlier responses, admitRequest has already woken the
+// writer, which sends all frames that are queued by the time it runs.
 func (i *inbound) flushResponses() (written bool) {
 	if i.batching == nil { // Only the reader writes this field, so it needs no lock here
 		return false
@@ -147,7 +148,7 @@ func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 	}
 	i.open++
 	i.openBytes += len(f.body)
-	i.updateCharge()
+	i.updateCharge() // Open requests and unsent frames count toward Config.Memory
 	if f.kind != msgProbe {
 		i.stats.Served++
 	}

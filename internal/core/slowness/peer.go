@@ -16,7 +16,8 @@ const (
 	// breaks each new connection. After a longer time the node is down, not slow.
 	maxDisconnect Millis = 1500
 	// A node with very little CPU time loses its connections, and needs seconds to restore them. If it
-	// was late before and returns within maxAbsence, it is slow with at least returnScore.
+	// was late before and returns within maxAbsence, it is slow with at least returnScore. Without new
+	// evidence, that score drains to 0 in about a second, which ends the verdict.
 	maxAbsence  Millis = 10_000
 	returnScore Millis = 100
 	// longAgo precedes every time that a Detector sees.
@@ -47,7 +48,7 @@ type peerState struct {
 	lateBootID     uint64 // Of a process that was late when it lost its connection; 0 once it is back
 	isUp           bool   // Connected at the last step
 	isServing      bool   // Neither starting nor stopping
-	hasReconnected bool   // Since the first evidence
+	hasReconnected bool   // Since the first evidence; the peer is then reported as slow even while disconnected
 	upAt           Millis // The last step at which it was connected
 	distance       Millis // The part of a response time that is normal; negative if unknown
 	gauge          gauge
@@ -55,7 +56,7 @@ type peerState struct {
 	probedAt      Millis
 	respondedAt   Millis
 	measuredSince Millis // The responses to earlier probes do not count
-	lacksNews     bool   // A finding has changed since the last probe
+	lacksNews     bool   // A Finding about some node's health has changed since the last probe
 	isWaiting     bool   // A probe has been sent since the last response
 	waited        Millis // For that response
 	latency       Millis // Of the last response
@@ -90,7 +91,8 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 		p.reset(now, conn.BootID)
 	}
 	// A verdict keeps its report during a brief disconnect. A report can also arrive from a peer that
-	// this process cannot reach.
+	// this process cannot reach. Starved outlives the report and still gives the verdict its cause. The
+	// readers of Disk check the report's age themselves.
 	if now-p.reportedAt > reportLifetime && conn.BootID == p.bootID {
 		p.report = Report{Disk: p.report.Disk, Starved: p.report.Starved}
 	}
@@ -116,11 +118,12 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 		p.distance = conn.RoundTrip
 	}
 	if p.isWaiting {
-		p.waited += min(elapsed, maxStep)
+		p.waited += min(elapsed, maxStep) // A pause of this process is no evidence
 	}
 	if now-p.respondedAt > reportLifetime {
 		p.latency = 0
 	}
+	// The neighbors' peaks are the reference with which another peer's delay is compared.
 	p.gauge.peak = decayPeak(p.gauge.peak, p.delay(), elapsed)
 }
 
