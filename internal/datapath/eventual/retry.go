@@ -15,14 +15,16 @@ import (
 // the bucket in another topology epoch.
 
 // The delay between retries doubles from minRetryDelay to maxRetryDelay. The maximum is well below
-// peerGrace, so that several retries fit into the timeout.
+// peerTimeout (peerGrace plus the longest round trip), so that several retries fit into it.
 const (
 	minRetryDelay = time.Millisecond
 	maxRetryDelay = 32 * time.Millisecond
 )
 
 // awaitNewerTopology waits for the topology with which other nodes have fenced the fetches. It reports
-// whether the batch has adopted it, so that the operations must start again.
+// whether the batch has adopted it, so that the operations must start again. EnsureReplicated
+// (repairOnly) and DeleteEverywhere (allReplicas) do not wait. They return an error if they miss a required
+// replica, so their callers can retry.
 func (bt *batch) awaitNewerTopology(states []*opState) bool {
 	if bt.repairOnly || bt.allReplicas || !slices.ContainsFunc(states, func(o *opState) bool { return o.newerEpoch != 0 }) {
 		return false
@@ -40,6 +42,8 @@ func (bt *batch) awaitNewerTopology(states []*opState) bool {
 
 func (o *opState) lacksTopology() bool { return o.newerEpoch > o.batch.coord.cfg.Topology().Epoch }
 
+// adoptTopology moves the batch to this node's current topology. If that changes which nodes coordinate keys,
+// the local records may be stale, and observeOrder makes operations fetch first (coordinator_order.go).
 func (bt *batch) adoptTopology() {
 	bt.top = bt.coord.cfg.Topology()
 	bt.coord.observeOrder(bt.top)
@@ -52,7 +56,7 @@ func (bt *batch) awaitMerges(states []*opState, timeout time.Duration, done func
 	if done() && !needsRetry() {
 		return
 	}
-	if bt.isStarting {
+	if bt.isStarting { // Replicas may still be connecting, so allow more of the operation's timeout
 		timeout = max(timeout, min(bt.coord.cfg.Timeout/2, time.Second))
 	}
 	deadline := time.Now().Add(timeout)

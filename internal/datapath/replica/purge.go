@@ -19,7 +19,8 @@ import (
 //
 // A strong key's tombstone that no flush or mode change hides may be purged only if every replica holds that
 // tombstone, or has no value and rejects older ballots (register.State.ConfirmsPurge). A later record is not
-// enough. The purge raises the bucket's minimum ballot, which acts as the promise of keys without a record.
+// enough, because its replica may have missed the tombstone, and the record may derive from the deleted value.
+// The purge raises the bucket's minimum ballot, which acts as the promise of keys without a record.
 // Always-writable keys use the bucket's watermark instead, below which all replicas have merged all writes.
 
 // CheckPurge returns whether this replica blocks the purge of another one's tombstone, and why. The state
