@@ -13,7 +13,7 @@ import (
 // BackupSource streams the cluster's keys for a backup.
 type BackupSource interface {
 	// WritePart writes one part of a backup to w. It returns errors that occur before the first
-	// byte.
+	// byte, and writes later ones into the stream for the client.
 	WritePart(ctx context.Context, req *backup.Request, w io.Writer) error
 }
 

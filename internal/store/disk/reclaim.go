@@ -210,6 +210,7 @@ func rewriteStepLimits(baseLevel, free int64, isIdle, isFull bool) (tableBytes, 
 // rewriteNextRange compacts the next key range of a pass.
 func (r *reclaimer) rewriteNextRange() {
 	space := r.space
+	// space.free includes the ballast. The lower bound keeps the steps from shrinking as the ballast runs out.
 	free := max(space.ballast.Target(), space.free.Load())
 	tableBytes, valueBytes := rewriteStepLimits(r.db.sizes.baseLevel, free, r.activity.isIdle, space.full.Load())
 	from := r.cursor
@@ -277,17 +278,21 @@ func (r *reclaimer) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byt
 // samplePebble returns Pebble's disk usage, and the part of it that running compactions and pending
 // file deletions will free. It also updates the settings that depend on the store's size and backlog.
 func (r *reclaimer) samplePebble() (total, transient int64) {
-	r.db.iterators.closeAll()
+	r.db.iterators.closeAll() // Cached iterators pin memtables and obsolete files
 	m, live := r.db.Metrics(), r.readStats()
 	isBehind := pebblefs.IsBackgroundBehind(m, r.db.sizes.memTable) || r.areDeletionsBehind(m)
 	r.db.guard.Unthrottled.Store(isBehind || r.space.full.Load())
 	r.db.backlog.debt.Store(int64(m.Compact.EstimatedDebt))
 	r.db.backlog.sublevels.Store(int64(m.Levels[0].Sublevels))
+	// A value of at least minSplitBytes may have a second Pebble key, its body, which the Bloom filters also cover.
 	maxBodies := min(live.Items, int64(m.BlobFiles.ValueSize/minSplitBytes))
 	r.db.filtersFit.Store(r.db.canCacheFilters(maxBodies + live.Items + live.Tombstones + live.Promises))
 	blobs := &m.BlobFiles
 	tables := m.Total()
+	// maxDepth limits the blob files that one SSTable references before a compaction copies its values.
 	r.db.blobs.maxDepth.Store(blobDepthFor(tables.TablesCount, r.db.sizes.memTable))
+	// SSTables that are small relative to the blob files are assumed to fit into the page cache, so reads
+	// prefetch them.
 	r.db.guard.WarmTables.Store(int64(blobs.LiveSize) > minBlobsPerTableByte*tables.TablesSize)
 	r.space.blobBytes.Store(int64(blobs.ValueSize))
 	r.space.blobGarbage.Store(int64(blobs.ValueSize - blobs.ReferencedValueSize))

@@ -28,7 +28,7 @@ const (
 	smallMemory = 256 << 10
 	smallRuns   = 64
 	largeRuns   = 3
-	cacheBytes  = 16 << 20
+	cacheBytes  = 16 << 20 // For the cache of compiled scripts
 )
 
 // Upper estimates of memory use in bytes. They include the spare capacity of slices, maps and stacks.
