@@ -13,7 +13,9 @@ import (
 // A record may hold several concurrent values, which are its siblings. The operation sees only one of them,
 // the winner. Each change gets a unique ID, its dot. A dot consists of a proposer ID (seat) and a ballot
 // counter. A record's context (Record.Seen) is the set of dots that it has seen. Version.Counter is a different
-// kind of counter: a CRDT that adds up concurrent increments. record.go defines the other terms.
+// kind of counter: a CRDT that adds up concurrent increments. Each of its entries is the sum that one proposer
+// has added over an interval of dots (counter.go). A watermark covers the dots that all replicas have merged
+// (purge.go). record.go defines the other terms.
 
 // Env holds the inputs of an operation other than the record.
 type Env struct {
@@ -28,6 +30,7 @@ type Env struct {
 	// Epoch is this node's current epoch. It must be at least that of every node whose records it
 	// has merged.
 	Epoch unkai.Epoch
+	// Flush is the last flush that covered the key. Apply treats the values that it hides as absent.
 	Flush Flush
 	// CompleteSince is the counter from which this node's records of the bucket include all of its
 	// own changes. It rises to the highest counter used when the process starts, when the node
@@ -51,7 +54,8 @@ type Env struct {
 	// HandedOff is the context of this node's earlier records of the key, which it has handed off. An
 	// operation for which Overwrites is true replaces their versions too. Dot must be above it.
 	HandedOff Context
-	// These fields are those of command.Env.
+	// These fields are those of command.Env. They keep the merge of a backup from restoring a key that was
+	// written, deleted or flushed after the cluster lost data.
 	RecordsDeletes   bool
 	ChangedSinceLoss bool
 }
@@ -102,7 +106,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 		ChangedSinceLoss: env.ChangedSinceLoss,
 	}
 	for i := 1; i < len(live); i++ {
-		itemEnv.UnseenBytes += len(live[i].item.Value)
+		itemEnv.UnseenBytes += len(live[i].item.Value) // Size limits credit a write for the siblings it replaces
 	}
 	out, scratch := itemEnv.Apply(winner.item, op, scratch)
 	outcome := Outcome{Record: r, Changed: out.Changed || expired, Replaced: out.Replaced, Result: out.Result}
@@ -123,6 +127,8 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 			v.Removal = env.collectRemoval(&r, live)
 		case len(live) == 0:
 			v.Counter = env.startCounter(&r, op, out.Item.Value)
+			// A new number inherits the removal. A partitioned node's further increments of the removed
+			// counter then add up with it (removal.go).
 			if m := env.collectRemoval(&r, nil); m != nil && v.asCounter() != nil {
 				v.Removal = m
 			}
@@ -136,7 +142,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 		if !v.Tombstone && len(op.Beside) > 0 && (op.Kind == unkai.Set || op.Kind == unkai.Add) {
 			outcome.Record = env.recordWithSiblings(v, r.Seen, op)
 			outcome.Result.Item.CAS = outcome.Record.CAS()
-			outcome.Result.Siblings = make([]unkai.Item, len(op.Beside))
+			outcome.Result.Siblings = make([]unkai.Item, len(op.Beside)) // Tells the client how many were stored
 			return outcome, scratch
 		}
 	}
@@ -171,8 +177,8 @@ func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 	}
 }
 
-// recordWithSiblings returns the record for a write that also stores op.Beside. Those siblings get the dots before
-// the winner's.
+// recordWithSiblings returns the record for a write that also stores op.Beside, as the restore of a backup does.
+// Those siblings get the dots before the winner's. All values are stored without a Counter, including the winner.
 func (env *Env) recordWithSiblings(winner Version, seen Context, op *unkai.Op) Record {
 	siblings := op.Beside
 	versions := make([]Version, 0, len(siblings)+1)
@@ -219,9 +225,9 @@ func splitFirstValue(versions []Version) (first, others []Version) {
 	return versions[:n], versions[n:]
 }
 
-// touchValues creates new versions of the live values. The winner gets the expiration time and win
-// flag of it. Its siblings get the expiration time if op sets one. Tombstones and flushed values
-// are unchanged, because another node may still touch their values.
+// touchValues creates new versions of the live values. The winner gets the expiration time and the Won flag
+// (memcached's right to recache) of the item it. Its siblings get the expiration time if op sets one. Tombstones
+// and flushed values are unchanged, because another node may still touch their values.
 func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, op *unkai.Op, it unkai.Item) []Version {
 	out := make([]Version, 0, len(versions))
 	touchesAll := op.Retouch || op.Kind != unkai.Get
@@ -242,7 +248,8 @@ func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, o
 		if live[0].hasVersion(&v, env.Flush) {
 			v.Item.Won = it.Won
 			if v.Counter != nil && live[0].oldest == live[0].newest.ValueDot {
-				// If this node's entry covers the new dot, its next increment needs no new entry.
+				// The winner is a single value, not a sum of concurrent ones. If this node's entry covers the
+				// new dot, its next increment needs no new entry.
 				v.Counter = env.extendEntry(v.Counter, seen)
 			}
 		}
