@@ -14,7 +14,8 @@ var ErrDrained = membership.ErrDrained
 // close releases everything that open acquired. It also handles a partly opened node.
 //
 // The order matters. The node finishes its own clients' requests while it still serves its peers. It
-// closes the store only after all users of the store have stopped, and the HTTP server last.
+// closes the store only after all users of the store have stopped. It closes the HTTP server last, so health
+// checks get a response during the shutdown.
 //
 // An instance is one run of the node's components (instance.go). The checkpoint that close saves spares the
 // next start a scan of the store (checkpoint.go).
@@ -28,7 +29,7 @@ func (n *instance) close(ctx context.Context) error {
 	}
 	p := n.keys.components.Load()
 	if p != nil {
-		p.Deleter.Close()
+		p.Deleter.Close() // Interrupt deletes by prefix, which closeClients would otherwise wait for
 	}
 	errs := []error{n.servers.closeClients(ctx)}
 	if p != nil {
@@ -57,6 +58,7 @@ func (n *instance) close(ctx context.Context) error {
 		n.data.saveCheckpoint(p)
 		err := n.data.closeEngine()
 		if err == nil {
+			// Indexes.Close records a graceful shutdown, which requires all writes to be durable.
 			// RecordStop lets the next start ignore a --restored that has stayed in the configuration.
 			err = errors.Join(p.Indexes.Close(), n.data.restoredFlag.RecordStop())
 		}

@@ -21,8 +21,8 @@ import (
 //   - Every release advances the generation when it starts, which invalidates the seal. Releases up
 //     to 0.2.0 ignore both parts.
 //   - A torn or corrupt file, or one from another store or another shutdown, has another hash.
-//   - A log that has lost its last writes has lost the seal too. The manifest is not ordered with
-//     the seal, so dropTail removes the file.
+//   - A WAL that has lost its last writes has lost the seal too. Pebble's manifest can lose its tail while
+//     the seal survives, so dropTail removes checkpointFile before it truncates a torn file.
 //
 // A checkpoint would hide unreadable records from repair. Open therefore removes the file if a blob
 // file is missing, and no checkpoint is saved after a read has found a corrupt record.
