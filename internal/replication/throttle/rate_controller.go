@@ -16,8 +16,8 @@ const (
 	decreaseAbove = 1.6
 	increaseBelow = 1.3
 	// minRate is the lowest rate in bytes per second, however high client latency is. slowRate
-	// replaces it for slowRateDuration after a receiver was slow. minRate must not exceed the bytes
-	// that a node has in flight, or a link could be saturated and never count as slow.
+	// replaces it for slowRateDuration after a receiver was slow. The bytes that a node has in flight must take
+	// at least slowResponseTime at minRate, or a link could be saturated and never count as slow.
 	minRate          = 2 << 20
 	slowRate         = 256 << 10
 	slowRateDuration = 5 * time.Minute
