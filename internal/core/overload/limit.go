@@ -41,7 +41,8 @@ type window struct {
 }
 
 // NewLimit returns a limit whose minimum and queueing are multiplied by scale.
-// It grows to at most maxUnits.
+// Record grows it to at most maxUnits. The lane for forwarded requests has a larger scale, so that the limits of
+// the senders take effect first.
 func NewLimit(scale, maxUnits int64) Limit {
 	return Limit{scale: scale, units: scale * MinUnits, maxUnits: min(max(maxUnits, scale*MinUnits), MaxUnits)}
 }

@@ -16,13 +16,15 @@ import (
 //
 // A migration has two stages. During the copy, the old replicas are current and the new ones are the joining set.
 // After the switch, the new replicas are current and the old ones are the leaving set. Route.Write.Joining holds
-// the second set in both stages.
+// the second set in both stages. Writes need the leaving set because old replicas that have missed the switch could
+// otherwise serve a stale value. See docs/decisions/bucket-migration.md.
 
 // Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {
 	// Epoch is sent with requests for the bucket. It is not the topology's epoch, so that a change
 	// to other buckets does not disturb this one. Retiring a seat leaves it unchanged in 0.3.0 and
-	// earlier, and below SettingsLevel. A node must therefore also check that it is one of the Members.
+	// earlier, and while the cluster's feature level is below SettingsLevel. A node must therefore also
+	// check that it is one of the Members.
 	Epoch unkai.Epoch
 	// ChangedEpoch is the bucket's ReplicaSet.Epoch, which a flush does not raise. During a migration, only values
 	// accepted before it can be chosen without the other set.
@@ -162,12 +164,14 @@ func (p *Placement) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest
 
 // minRouteEpoch returns the epoch of the last change that raised the epoch of all buckets.
 // Such changes include a flush and a change of consistency mode. RouteFenceEpoch rises when keys stop being
-// evictable or a node rejoins empty.
+// evictable or a node rejoins empty. Replicas then reject a coordinator that has missed the change, and so might
+// evict those keys or treat that node as a replica.
 func (v *View) minRouteEpoch() unkai.Epoch {
 	return max(v.LastFlushEpoch(), v.ModeEpoch, v.RouteFenceEpoch)
 }
 
-// PlacementEpoch returns the epoch of a bucket's route as if there had been no flushes.
+// PlacementEpoch returns the epoch of a bucket's route as if there had been no flushes. Callers compare it
+// across topologies to detect a change of replicas during an operation that a flush need not interrupt.
 func (v *View) PlacementEpoch(b unkai.Bucket) unkai.Epoch {
 	return max(v.routes[b].ChangedEpoch, v.ModeEpoch, v.RouteFenceEpoch)
 }
