@@ -20,7 +20,8 @@ import (
 // with 'unkai recover', or by starting nodes on snapshots with --restored.
 
 // openJournal finishes a committed recovery, and rejects a node that a recovery has fenced.
-// The journal persists the progress of a recovery across restarts (recovery.Journal).
+// The journal persists the progress of a recovery across restarts (recovery.Journal). openJournal also loads two
+// records for the operator: whether the node has lost hints, and which replaced stores it has kept on disk.
 func (n *instance) openJournal() error {
 	journal, installed, err := recovery.OpenJournal(n.data.dir)
 	if err != nil {
@@ -28,6 +29,8 @@ func (n *instance) openJournal() error {
 	}
 	n.data.journal = journal
 	n.hintLoss = recovery.OpenHintLoss(n.data.dir.HintLossFile(), n.cfg.Log)
+	// The directory is unchanged if the node last served with --restored, on these files and at this address. A copy
+	// for staging has another address. The flag is left over if that run also ended with a graceful shutdown.
 	n.data.restoredFlag = recovery.RestoredFlag{
 		Journal: journal,
 		Dir:     n.data.dir,
@@ -100,7 +103,7 @@ func (n *instance) storeStatus() recovery.StoreStatus {
 	switch {
 	case damage != nil:
 		s.Condition, s.Reason = damage.condition, damage.reason
-		s.NeedsCopy = damage.needsCopy
+		s.NeedsCopy = damage.needsCopy // A salvage must copy the records, which needs free space
 	case p != nil:
 		s.Corrupt = topology.NewBucketSet(p.Replica.CorruptBuckets())
 		if s.Corrupt != nil {
@@ -137,7 +140,7 @@ func (n *instance) runRecovery(ctx context.Context) error {
 		}
 	}()
 	if n.members.KnownTopology() != nil {
-		n.process.onWaiting() // Lets Start return
+		n.process.onWaiting() // Lets Start return; without a topology, Node.Topology would return nil
 	}
 	switch {
 	case n.recovery.Pending() == nil:

@@ -21,8 +21,11 @@ import (
 // followTopology fetches that topology from the peer.
 //
 // Every node has a manager.Manager, but "the managers" are the nodes that vote (Topology.Managers). A data
-// directory is stale if it is an older copy, which may lack Paxos promises. Config.CanSkip reports whether a node
-// is slow and no bucket needs it.
+// directory is stale if it is an older copy, which may lack Paxos promises. A node that reaches no peer at a
+// restart is quarantined until a peer confirms that its directory is current (quarantine.go). Config.CanSkip
+// reports whether a node is slow and no bucket needs it.
+//
+// The methods that use manager without a nil check require that Topology is not nil.
 type topologySource struct {
 	*env
 	live *liveness
@@ -31,7 +34,7 @@ type topologySource struct {
 	opened    atomic.Pointer[manager.Manager] // the same, but set for a stale directory too
 	stored    *topology.Topology              // see loadStoredTopology
 	newerPeer chan unkai.NodeID               // a node that knows a newer topology
-	drained   drainTracker
+	drained   drainTracker                    // distinguishes the end of a detach from other removals
 }
 
 // Topology returns the newest topology that this node knows, or nil if there is none yet. It also returns nil
@@ -148,7 +151,7 @@ func (s *topologySource) fetchTopology(ctx context.Context, from unkai.NodeID) {
 	defer cancel()
 	mgr := s.opened.Load()
 	if err := mgr.FetchTopology(ctx, from); err != nil {
-		s.lag.recordFailedFetch(mgr.Topology().Epoch, err)
+		s.lag.recordFailedFetch(mgr.Topology().Epoch, err) // reported as the cause if the node stays behind
 		s.cfg.Log.Debug("failed to fetch a newer topology", "node", from.String(), "err", err)
 	}
 }
