@@ -16,7 +16,8 @@ import (
 
 // This file holds the loop that purges records, which removes them from the store. The tombstone of a
 // strong key is purged only after all other replicas have confirmed that they hold that tombstone, or have no
-// value and reject older ballots (Sweeper.CheckPurge). A later record is not enough. Other garbage needs no
+// value and reject older ballots (Sweeper.CheckPurge). A later record is not enough, because its replica may have
+// returned the deleted value to a running round, which could restore it after the purge. Other garbage needs no
 // confirmation. The loop finds its records in the due index, which lists them by the time at which they need a
 // sweep. See docs/decisions/deletes-and-expiration.md.
 //
@@ -63,7 +64,8 @@ func (s *Sweeper) runPurges(ctx context.Context) {
 			}
 			sweeps.buckets[b].purgeDueSince.Store(0)
 		})
-		// A new watermark ends the pause, so that the replicas purge at the same time.
+		// A new watermark ends the pause, so that the replicas purge at the same time. Their Merkle trees would
+		// otherwise differ and cause needless repair.
 		pause := time.NewTimer(s.pauseAfter(time.Since(start)))
 		select {
 		case <-ctx.Done():
@@ -155,6 +157,7 @@ func (w *sweepPass) finishPass(err error) error {
 	if err != nil || w.incomplete {
 		w.revisitAt(store.DueNow)
 	}
+	// Each pass rereads the records that wait for a watermark, so more than a few of them also cause a backoff.
 	isUnblocked := w.numBlocked == 0 && w.pendingTombstones <= blockedProbeBatch
 	if w.numPurged > 0 || isUnblocked {
 		sched.purgeBackoff.Store(0)
@@ -221,6 +224,7 @@ func isHidden(top *topology.View, key []byte, rec *store.Record) bool {
 }
 
 // classifyRecord queues a record for purging or expiration, or schedules a later sweep for it.
+// After a loss of data, an expired item may await the merge of a backup, which can have a later value or TTL.
 func (w *sweepPass) classifyRecord(e *store.Entry) {
 	// Read the topology after the record. To an older topology, a record that was written after a
 	// mode change looks like a leftover.
@@ -237,7 +241,7 @@ func (w *sweepPass) classifyRecord(e *store.Entry) {
 		w.garbage = append(w.garbage, eventualTombstone(e))
 	case len(rec.CausalMeta) > 0:
 		w.classifyEventual(e)
-	case rec.Promise.Counter() > MaxPurgedCounter: // Other replicas would reject such a minimum ballot
+	case rec.Promise.Counter() > MaxPurgedCounter: // Such a minimum ballot would leave too few ballots for new keys
 	case rec.Ballot == 0 || isHidden(w.top, e.Key, rec):
 		w.garbage = append(w.garbage, newTombstone())
 	case rec.Tombstone:

@@ -363,14 +363,15 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 		if entry.isPurge() {
 			c.recordPurge(entry.bucket) // After PurgeEventual, this rewrites an unchanged minimum ballot
 		} else if entry.kind == store.KindTombstone && !c.space.hasDeletes.Load() {
-			c.space.hasDeletes.Store(true)
+			c.space.hasDeletes.Store(true) // Makes a full store flush its memtable to free space
 		}
 		at := store.Location{Bucket: entry.bucket, Hash: entry.hash, Key: p.keyOf(entry)}
 		if err := putStored(b, at, p.recordOf(entry), entry.body); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
 		}
 	}
-	// Due entries up to the horizon can stay in memory, and are then stored in pages instead of one key each.
+	// Due entries up to the horizon can stay in memory. The batch persists those in one value, a page, instead of
+	// one key each. Open reloads the pages.
 	horizon := store.NeverDue
 	if cfg := c.db.cfg; cfg.WriteDuePages != nil && cfg.WriteDuePages() {
 		horizon = cfg.Now() + recentHorizon.Milliseconds()
@@ -423,10 +424,12 @@ func (c *committer) commitBatch(b *pebble.Batch) error {
 		return err
 	}
 	c.space.recordWritten(int64(b.Len()))
-	c.db.memFilter.stageBatch(b)
+	c.db.memFilter.stageBatch(b) // Apply assigns the sequence number for addStaged, but may take the batch's contents
+	// Lookups reuse SSTable iterators until a flush increments view. Pebble may flush this batch before new iterators
+	// can see it, so an iterator that was created between that flush and the end of Apply must not be reused.
 	view := c.db.iterators.view.Load()
 	err := c.db.Apply(b, pebble.Sync)
-	if c.db.iterators.view.Load() != view { // Pebble may flush a batch before new iterators can see it
+	if c.db.iterators.view.Load() != view {
 		c.db.iterators.invalidate()
 	}
 	c.db.memFilter.addStaged(b)
@@ -468,7 +471,7 @@ func (c *committer) commitKey(key, value []byte) error {
 	return c.commitBatch(batch)
 }
 
-// Barrier implements store.Engine.
+// Barrier implements store.Engine. ForceSync is meant for a barrier without a key.
 func (e *Engine) Barrier(w *store.Write) {
 	if len(w.Key) == 0 || !e.commits.tryAddKeyBarrier(w) {
 		e.commits.addBarrier(w)

@@ -52,12 +52,13 @@ func (d *Disk) bucket(b unkai.Bucket) *bucket {
 	return k
 }
 
-// Engine is a store.Engine on a Disk. Writes are visible immediately and become durable later, in
-// order except for the records of a WriteNew. Crash may lose writes that are not yet durable.
+// Engine is a store.Engine on a Disk. Writes are visible immediately and become durable later. A simulated
+// fsync may delay the records of a WriteNew, and unrelated changes then overtake them. Crash may lose writes
+// that are not yet durable.
 //
 // commitChange and commitBucketChange run a check under mu, apply a change, and wait until it is durable. The
-// change's function runs on applied first, and on disk later. Its scope selects the delayed changes that it
-// must not overtake (journal.go).
+// change's function runs on applied first, and on disk later. Its scope selects the delayed or lost changes
+// that it must not overtake (journal.go). For example, a minimum ballot may overtake a record but not a DropBucket.
 type Engine struct {
 	mu                sync.Mutex
 	disk              *Disk
@@ -107,6 +108,7 @@ func Open(d *Disk, seed uint64, notify func(order []byte, done func())) *Engine 
 	return e
 }
 
+// clone copies d without its checkpoint, which an engine takes directly from Engine.disk.
 func (d *Disk) clone() *Disk {
 	c := &Disk{FakeSync: d.FakeSync, SkipSome: d.SkipSome, due: d.due, terms: maps.Clone(d.terms)}
 	for b, k := range d.buckets {
