@@ -48,12 +48,14 @@ const (
 // Server serves backup parts. Set Lister before use.
 type Server struct {
 	*listing.Lister
-	// DataLoss, if set, returns the buckets that a recovery left suspect or lost.
+	// DataLoss, if set, returns the buckets that a recovery left suspect or lost. A part with such a bucket
+	// ends with an error, unless the request sets KnowsDataLoss.
 	DataLoss func() *api.DataLoss
 }
 
 // WritePart writes the response to a request. It returns an error for an invalid request, and writes
-// later errors into the response.
+// later errors into the response. partWriter.writePart (gaps.go) writes the body, normally with writeBuckets.
+// If the request allows gaps, it continues after an error and reports the unreadable keys as gaps.
 func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) error {
 	top := s.Topology()
 	parts := backup.PartCount(top.Buckets)
@@ -66,6 +68,7 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	})
 	p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush, position: q.FirstHash}
 	if err == nil {
+		// A recovery replaces CAS uniques, but the merge of a backup needs their original counters.
 		out.ConvertCAS = top.Recovery.RevertCAS
 		if !q.WantsCAS {
 			out.ConvertCAS = func(uint64) uint64 { return 0 }
@@ -134,6 +137,8 @@ func (p *partWriter) writeBuckets(ctx context.Context, space ring.Space, first, 
 	}
 	for i := 0; i < len(diffs) && err == nil; i++ {
 		err = p.writeChangedKeys(ctx, diffs[i].ChangedKeys)
+		// A group is one record for all keys with a Redis hash tag. It does not show which keys were deleted,
+		// so a changed group is sent as a range.
 		diffs[i].AddChangedGroups()
 	}
 	// Ranges must be written in hash order, so list the pending ones before each buffered bucket.
@@ -154,7 +159,8 @@ func (p *partWriter) writeBuckets(ctx context.Context, space ring.Space, first, 
 	return p.writeRanges(ctx, toList)
 }
 
-// diffBuckets finds the changes in each bucket, and stops at the first error.
+// diffBuckets finds the changes in each bucket, and stops at the first error. BackupID selects the replicas'
+// change journals for this backup, which list the individually changed keys.
 func (p *partWriter) diffBuckets(ctx context.Context, space ring.Space, first, buckets int) ([]listing.BucketDiff, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -183,7 +189,8 @@ func (p *partWriter) diffBuckets(ctx context.Context, space ring.Space, first, b
 	return diffs, context.Cause(ctx)
 }
 
-// findDigests returns the client's digests of a bucket, or empty ones.
+// findDigests returns the client's digests of a bucket, or empty ones. FenceEpoch is the epoch of the last flush
+// or consistency mode change. Digests with different fence epochs are not comparable.
 func findDigests(digests []backup.Digests, hashes store.HashRange) *listing.Digests {
 	for i := range digests {
 		if s := &digests[i]; store.HashRange(s.Range) == hashes {
