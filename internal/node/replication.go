@@ -14,7 +14,9 @@ import (
 	"unkai/internal/replication/throttle"
 )
 
-// newPacer creates the throttle that slows background copies while they delay clients.
+// newPacer creates the throttle that slows background copies while they delay clients. A receiver's ratios
+// compare its client latency with that before the copy. Gate is the node's admission control, from which the
+// throttle and the repairer detect an overload.
 func (s *clusterServices) newPacer(p *components) *throttle.Pacer {
 	return &throttle.Pacer{
 		Gate:           p.Gate,
@@ -36,6 +38,7 @@ func (s *clusterServices) newPacer(p *components) *throttle.Pacer {
 // newBucketClient creates the client through which migration, repair and listings reach the replicas of
 // a bucket.
 // CanSkip reports a slow node that no bucket needs. A stalled node is too slow to acknowledge writes.
+// EnsureReplicated stores a strong key's chosen value on a quorum, and merges an always-writable key's replicas.
 func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 	network := s.members.Network()
 	return &bucketrpc.Client{
@@ -64,6 +67,12 @@ func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 // The repairer runs anti-entropy repair. The sweeper expires items and purges tombstones. The scrubber reads
 // the store in the background to find corrupt records. A pair digest covers all buckets that two nodes share,
 // so one comparison can show that none of them needs repair.
+//
+// p.Eventual coordinates always-writable keys. It requests extra comparisons with NeedsComparison. OnBucketEqual
+// reports equal replicas to it, with the logical Timestamp at which the comparison started.
+//
+// A bucket's coordinator normally expires its items. A full coordinator lacks the items that it has rejected, so
+// ShouldTakeOver then lets this node expire the overdue ones.
 func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 	p.Repairer = &repair.Repairer{
 		Gate:            p.Gate,
@@ -73,6 +82,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		Timestamp:       p.Eventual.Timestamp,
 		NeedsComparison: p.Eventual.NeedsComparison,
 		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, digest uint64) (same bool, err error) {
+			// n.port is nil if Config.Network replaces the TCP transport, as in the simulation.
 			if n.port == nil || n.port.SupportsPairDigest(to) {
 				same, err = repair.PairDigestMethod.Call(ctx, n.rpc, to, digest)
 			}

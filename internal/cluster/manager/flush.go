@@ -15,8 +15,8 @@ import (
 // to always-writable keys that a node accepts after a flush which it has missed. The flush must not remove
 // them; see docs/decisions/clearing-a-prefix.md.
 //
-// causal.LateWrites selects the writes after a time (After) by certain nodes (Seats, their proposer IDs). With
-// AnySeatFrom, it covers the other nodes too. Config.PredictLateWrites selects the nodes that are unreachable.
+// causal.LateWrites selects the writes after a time (After) by certain nodes (Seats, their proposer IDs). A nonzero
+// AnySeatFrom adds the other nodes' writes from that epoch on. Config.PredictLateWrites selects the unreachable nodes.
 
 const (
 	// flushTimeout limits the attempts to commit one flush while the managers lack a majority.

@@ -21,7 +21,8 @@ const cancelMethod rpc.Method[*disaster.Request, bool] = "recovery_cancel"
 
 // CancelRecovery implements api.Recoverer. No survivor merges without the inventories of all, so it is
 // enough that one survivor withholds its own permanently. The others learn that from their polls.
-// A request is not Cancellable in a restore, with a memory store, or if it has replaced an unfinished request.
+// A request is not Cancellable in a restore, with a memory store, or if it has replaced an unfinished request,
+// which may already have merged records.
 func (o *Operator) CancelRecovery(ctx context.Context) error {
 	s, err := o.Participant.runSurvey(ctx)
 	if err != nil {
