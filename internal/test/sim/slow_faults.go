@@ -10,7 +10,7 @@ type SlowKind string
 
 // The kinds of slow faults.
 const (
-	SlowDisk       SlowKind = "disk"          // Each fsync takes Delay longer
+	SlowDisk       SlowKind = "disk"          // Each fsync takes at least Delay
 	SlowCPU        SlowKind = "cpu"           // The node handles messages only at multiples of Delay
 	SlowInbound    SlowKind = "inbound link"  // Messages to the node take Delay longer
 	SlowOutbound   SlowKind = "outbound link" // Messages from the node take Delay longer
@@ -94,7 +94,7 @@ func (e *Engine) awaitSync(latency time.Duration) {
 	t.latency = time.Since(start)
 }
 
-// setSyncDelay sets the source of the time that slow faults add to each fsync.
+// setSyncDelay sets the source of the minimum duration that slow faults impose on each fsync.
 func (e *Engine) setSyncDelay(delay func() time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
