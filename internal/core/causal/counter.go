@@ -167,7 +167,9 @@ func joinFamilies(all []sibling) []sibling {
 	return all
 }
 
-// joinCounter adds the counter of o, which has the same family, to s.
+// joinCounter adds the counter of o, which has the same family, to s. s.absorbed keeps the origin that the sum
+// drops, so that hasVersion still matches its versions. s.oldest need not be the lowest dot: by differing from
+// newest.ValueDot, it marks a sum of several values.
 func (s *sibling) joinCounter(o *sibling) {
 	higher, lower := s.counter, o.counter
 	if lower.Base > higher.Base {
@@ -189,7 +191,7 @@ func (env *Env) newZeroCounter(r *Record) *Counter {
 		}
 	}
 	c := &Counter{Origin: env.Flush.zeroOrigin()}
-	if env.Clock != 0 {
+	if env.Clock != 0 { // It is 0 until the cluster's feature level allows write times
 		c.Entries = []CounterEntry{{Interval: Interval{startSeat, env.Clock, env.Clock}}}
 	}
 	return c
@@ -205,7 +207,7 @@ func (f Flush) zeroOrigin() Dot { return Dot(mixHash(mixHash(1, uint64(f.Epoch))
 
 // counterOf returns the counter of a visible version, or nil. A node that missed the flush derives
 // another origin for a new counter. If the counter started after the flush, it gets the flush's
-// origin, so that it adds up with those of the other nodes.
+// origin, so that it adds up with those of the other nodes. f.Late.After is the time of the flush.
 func (f Flush) counterOf(v *Version) *Counter {
 	c := v.Counter
 	if c == nil || v.Epoch >= f.Epoch || len(c.Entries) == 0 {
@@ -284,7 +286,8 @@ func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 	at := 0
 	for ; at < len(c.Entries) && c.Entries[at].Seat <= seat; at++ {
 		e := c.Entries[at]
-		// Entries below the watermark are final and can be combined.
+		// If the watermark covers all dots before e, the previous entry is final and none is missing in between.
+		// The two can then be combined, even if e still grows.
 		if n := len(out); e.Seat == seat && n > 0 && out[n-1].Seat == seat && e.First <= covered+1 {
 			out[n-1].Last = e.Last
 			out[n-1].Sum += e.Sum
