@@ -12,7 +12,7 @@ import (
 
 // lastCounter is the highest counter of a ballot that this node may send. An accept also promises the
 // ballot one stride later, which must not exceed register.MaxCounter.
-// A stride is unkai.Stride counters. Above lastCounter, reserveBallot fails.
+// Ballots advance by strides (unkai.Stride), because the counters in between supply CAS uniques.
 const lastCounter = register.MaxCounter - unkai.Stride
 
 // reservation persists an upper bound on the ballot counters in use, so that a restarted node never
@@ -56,13 +56,14 @@ func (r *reservation) reserveBallot(b unkai.Ballot) error {
 func (c *Coordinator) ReserveBallot(b unkai.Ballot) error { return c.reserved.reserveBallot(b) }
 
 // BallotsUsed returns the fraction of the ballot counters that this node has reserved. At 1, it
-// stores no more values.
+// stores no more values. The counters above round.MaxValueCounter remain for reads and deletes.
 func (c *Coordinator) BallotsUsed() float64 {
 	return min(float64(c.reserved.upTo.Load())/round.MaxValueCounter, 1)
 }
 
 // IsReserved reports whether the persisted reservation covers a ballot. If not, it asks RunReservations to
-// extend it.
+// extend it. It does not ask above register.MaxSharedCounter, three quarters of MaxCounter, so that a node that is
+// running out of ballots does not use up this node's.
 func (c *Coordinator) IsReserved(b unkai.Ballot) bool {
 	if b.Counter() <= c.reserved.upTo.Load() {
 		return true

@@ -46,7 +46,7 @@ type tree struct {
 	built       bool // digests is valid
 	tracking    bool // duringSnapshot, afterSnapshot, journal or omitted is set
 	countsUsage bool // usage follows the writes
-	blockPurges bool // A snapshot is being taken, or the checkpoint has been
+	blockPurges bool // A snapshot is being taken, or Local.Checkpoint has saved the tree for a shutdown
 	// skippedCorrupt means that the last rebuild left out corrupt records.
 	skippedCorrupt bool
 	isSurveyed     bool                 // A scan is collecting surveyed
@@ -178,7 +178,8 @@ func (t *tree) tryBeginPurge() bool {
 }
 
 // tryBeginBulk registers a bulk install, unless a purge is running. A purge could raise the minimum
-// ballot and remove a record between the install's checks of the two.
+// ballot and remove a record between the install's checks of the two. The minimum ballot is the bucket's
+// promise for keys without a record.
 func (t *tree) tryBeginBulk() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

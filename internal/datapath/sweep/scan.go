@@ -68,6 +68,7 @@ func (s *Sweeper) backfillAndScan(ctx context.Context, b unkai.Bucket) (err erro
 
 // scanBucket sweeps all records of a bucket.
 // A bucket needs a scan while its scannedEpoch differs from hidingEpoch, the epoch of the last flush or mode change.
+// A pass is incomplete if it could not remove a record that the due index may not list. The scan is then repeated.
 func (s *Sweeper) scanBucket(ctx context.Context, b unkai.Bucket) error {
 	s.Schedule.scans.Add(1)
 	defer s.Schedule.scans.Add(-1)
