@@ -31,7 +31,7 @@ func sortEntries(es []store.Entry) {
 }
 
 // writeNew calls Engine.WriteNew, waits until it is durable, and returns the indexes of the skipped
-// entries.
+// entries. WriteNew appends them to its third argument.
 func writeNew(t tester, e store.Engine, b unkai.Bucket, es []store.Entry) (skipped []int) {
 	t.Helper()
 	d := make(completions, 1)
@@ -227,7 +227,8 @@ func testWriteNewRaces(t *testing.T, open OpenFunc) {
 				checkRecord(t, e, 3, all[i][n].Key, all[i][n].Record)
 			}
 		}
-		// WriteNew may skip a key under repeated contention.
+		// WriteNew may skip an absent key under repeated contention, but a Write should then create it. The check
+		// is weaker than that: a key without a winner fails it only if writer 1, which uses Write, won no key.
 		if winners > 1 || winners == 0 && !slices.ContainsFunc(won[1][:], func(b bool) bool { return b }) {
 			t.Fatalf("%d writers created %s", winners, quoteBytes(all[0][n].Key))
 		}
