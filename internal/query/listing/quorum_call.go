@@ -21,7 +21,7 @@ const (
 	// retryTimeout limits the retries for one bucket. It is long enough to detect a dead node and
 	// to propagate a new topology.
 	retryTimeout = 4 * time.Second
-	// retryInterval is short, because it also sets how soon a waiting page finds a free slot.
+	// retryInterval is short, because acquireScanSlot also polls at this interval while too many scans run.
 	retryInterval = 20 * time.Millisecond
 )
 
@@ -67,7 +67,8 @@ func (l *Lister) newQuorumCall(k bucketrpc.Kind, b unkai.Bucket, prefixes [][]by
 	return p
 }
 
-// withRetries calls do until it succeeds, fails permanently, or retryTimeout elapses.
+// withRetries calls do until it succeeds, fails permanently, or retryTimeout elapses. An old release and an invalid
+// query (unkai.ErrQuestion) are permanent failures. A context from WithoutRetries allows one attempt.
 func withRetries(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()

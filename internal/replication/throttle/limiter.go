@@ -30,7 +30,7 @@ type AdaptiveLimiter struct {
 // Wait blocks until the rate limit allows bytes more, or until the context ends. The bytes of a
 // caller that returns early still delay later callers, unless it calls Refund.
 func (l *AdaptiveLimiter) Wait(ctx context.Context, bytes int) error {
-	return l.queue.waitInQueue(ctx, bytes, time.Millisecond, func() (int64, error) {
+	return l.queue.waitInQueue(ctx, bytes, time.Millisecond /* minSleep */, func() (int64, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return int64(l.controller.rate), nil
@@ -69,7 +69,8 @@ func (l *AdaptiveLimiter) adjustRate(s *sample) (hasClients bool) {
 	return l.controller.hasClients
 }
 
-// limiterState is a snapshot of an AdaptiveLimiter.
+// limiterState is a snapshot of an AdaptiveLimiter. latencyRatio is the higher of this node's ratio and its
+// receivers' ratio. reportedRatio is the ratio by which other nodes pace their copies to this node.
 type limiterState struct {
 	rate, throughput, copiedBytes float64
 	latencyRatio, reportedRatio   float64
@@ -90,5 +91,6 @@ func (l *AdaptiveLimiter) state() limiterState {
 	}
 }
 
-// isActive reports whether the throughput is high enough for the limit to have an effect.
+// isActive reports whether the throughput is high enough for the limit to have an effect. slowRate is the lowest
+// limit that the controller sets, so a copy that runs at its limit is well above the threshold.
 func (s *limiterState) isActive() bool { return s.throughput > slowRate/2 }
