@@ -75,5 +75,5 @@ func applyPatch(base, patch []byte) ([]byte, bool) {
 }
 
 // maxPatchedSize limits the result of a patch, so that decoding allocates at most a small multiple of its
-// input.
+// input. If the head would exceed the limit, the delta carries the whole head instead of a patch.
 func maxPatchedSize(base, patch []byte) int { return min(2*len(base)+len(patch), maxHeadSize) }

@@ -289,7 +289,8 @@ func (e *Engine) canApplyRun(r *sortedRun) bool {
 }
 
 // removeChanged removes from r the keys that may have been written since they were probed, and
-// reports whether there were any. The caller holds the locks of r's shards.
+// reports whether there were any. Their secondary index entries stay in r, which is safe because a query
+// checks each entry against its record. The caller holds the locks of r's shards.
 func (rb *runBuilder) removeChanged(r *sortedRun) bool {
 	before := len(r.entries)
 	r.entries = slices.DeleteFunc(r.entries, func(x runEntry) bool {

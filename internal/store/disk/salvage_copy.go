@@ -77,7 +77,7 @@ func (c *storeCopier) setKey(key, value []byte) error {
 		c.to.health.log.Info("copying the readable records of the damaged store", "percent", 100*int(c.bucket)/c.to.cfg.Buckets)
 	}
 	c.to.space.recordWritten(int64(c.batch.Len()))
-	c.to.db.guard.Unthrottled.Store(true) // No client competes for the disk
+	c.to.db.guard.Unthrottled.Store(true) // No client competes for the disk; a space sample may clear the flag
 	defer c.batch.Reset()
 	return c.to.db.Apply(c.batch, pebble.NoSync)
 }
