@@ -75,7 +75,9 @@ func (r *removalRun) checkDeletedCounters() {
 // of the removed ones.
 //
 // A bucket's watermark covers the writes that all its replicas have merged. A counter may combine its entries below
-// the watermark. A Set with Expiry 1 writes an item that has already expired.
+// the watermark. A watermark advances while its bucket has tombstones and all nodes are reachable. The check therefore
+// writes expired items (Expiry 1) under other keys, which hash to most of the simulation's 16 buckets. The random
+// pause before the partition varies how far the watermarks advance.
 func (r *removalRun) checkCounters(remove func()) {
 	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: fmt.Append(nil, 1000*r.rng.IntN(2))})
 	for range r.rng.IntN(3) {
@@ -109,7 +111,10 @@ func (r *removalRun) checkCounters(remove func()) {
 
 // checkTimeStep checks that flushed values stay absent after the clocks step back. A write on a node that has missed
 // a flush survives if its time is after that of the flush. After the step, the values that the first flush removes
-// seem newer than the second flush. The isolated node misses either both flushes or the second one.
+// seem newer than the second flush. The topology's WriteBounds must keep the second flush from restoring them.
+//
+// With an even seed, the isolated node misses both flushes, so the bound is the time of the first. With an odd seed,
+// the node confirms the first flush, so the bound is that flush's epoch. Its write after the second must then survive.
 func (r *removalRun) checkTimeStep() {
 	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Set, Value: []byte("flushed")})
 	missesBoth := r.sim.cfg.Seed%2 == 0
@@ -124,7 +129,7 @@ func (r *removalRun) checkTimeStep() {
 		h.skew -= 2 * time.Minute
 		h.mu.Unlock()
 	}
-	time.Sleep(30 * time.Second)
+	time.Sleep(30 * time.Second) // The cluster time steps once the nodes have measured the clocks again
 	if !missesBoth {
 		r.flushAll()
 		r.isolateNode()
