@@ -28,16 +28,18 @@ type LateWrites struct {
 	After int64 `json:"after"`
 	// AnySeatFrom, if not 0, is the first epoch in which the writes of all other seats may be late too.
 	// A delayed flush sets it, because no client waits until the nodes have confirmed such a flush.
+	// The epoch is high enough to exclude the values that earlier flushes have removed.
 	AnySeatFrom unkai.Epoch `json:"any_seat_from,omitempty"`
 	// Bounds keeps the values that earlier flushes have removed from counting as late after the time has
-	// stepped back. From feature level 8, it covers all of Seats.
+	// stepped back. It covers all of Seats from feature level 8, and is empty below that level.
 	Bounds SeatBounds `json:"bounds,omitempty"`
 }
 
 // IsZero reports whether no write is late.
 func (l LateWrites) IsZero() bool { return l.Seats == 0 && l.AnySeatFrom == 0 }
 
-// includesVersion reports whether v is a late write.
+// includesVersion reports whether v is a late write. ValueDot identifies the write that created v's value, and
+// writtenAt is the time of that write as a ballot counter.
 func (l LateWrites) includesVersion(v *Version) bool {
 	isAfter := func(millis int64) bool { return v.writtenAt() > register.ClockCounter(millis) }
 	if seat := v.ValueDot.Seat(); l.Seats.Has(seat) {
@@ -94,6 +96,8 @@ func (all SeatBounds) Update(seats SeatFilter, boundOf func(unkai.Seat) SeatBoun
 const seatFilterBits = 64
 
 // SeatFilter is a set of seats with a fixed size. It cannot distinguish seats that are equal modulo 64.
+// A seat that is wrongly in LateWrites.Seats has its writes ordered against the flush by time, like a seat that
+// missed the flush.
 type SeatFilter uint64
 
 // With returns f with s added.

@@ -13,7 +13,8 @@ import (
 //
 // A round first applies its operations to the local record. If the key has one replica, a change uses AcceptAlone.
 // With more replicas, an unchanged record needs a Confirm. A change uses Accept, and may need a Prepare first.
-// PromiseLocally and Offer are a shortcut for a new key. doc.go has the diagram of transitions.
+// PromiseLocally and Offer are a shortcut for a new key on three replicas. The local promise and one accepted Offer
+// form a prepare quorum without a value (canOffer in start.go). doc.go has the diagram of transitions.
 type Action uint8
 
 // The actions. Confirm, Prepare, Offer and Accept start a phase: the driver takes a new Tally from Round.StartTally,
@@ -25,7 +26,8 @@ const (
 	ReadLocal
 	// Apply applies the operations to the record that Round.Base selects, and keeps their results. OnEffect.
 	Apply
-	// AcquireTurn waits until other coordinators let this one proceed. OnTurn, or OnView after a wait.
+	// AcquireTurn waits for the other replicas' permits, so that coordinators do not outbid each other (package
+	// handover). OnTurn, or OnView after a wait.
 	AcquireTurn
 	// PromiseLocally makes this node's replica promise Request.Ballot, if it has no record. OnLocalPromise.
 	PromiseLocally
@@ -37,7 +39,9 @@ const (
 	Offer
 	// Accept is Paxos phase 2, for the item of the last Apply or Restore. OnTally.
 	Accept
-	// CompleteAccept passes the current Tally to Round.ResumeTally, and sends the Accept to more replicas. OnTally.
+	// CompleteAccept passes the current Tally to Round.ResumeTally, and sends the Accept to the other replicas once one
+	// has accepted. An Offer leaves out the local replica at first. A coordinator whose replica is migrating away
+	// leaves out the departing replicas. OnTally.
 	CompleteAccept
 	// Await passes the current Tally to Round.ResumeTally, and waits for another response. OnTally.
 	Await
@@ -50,7 +54,7 @@ const (
 	Retry
 	// BackOff is Retry after a pause. OnView.
 	BackOff
-	// Finish reports Round.Outcome to the clients, and keeps Round.Memory.
+	// Finish reports Round.Outcome to the clients, and keeps Round.Memory, which bounds the ballots used so far.
 	Finish
 )
 
@@ -91,7 +95,8 @@ const (
 	Succeeded Outcome = iota
 	// NotApplied means that no operation has an effect.
 	NotApplied
-	// Split is NotApplied for an item that several operations have produced. Each may succeed in its own round.
+	// Split is NotApplied for an item that several operations have produced and that the replicas cannot store.
+	// Each operation may succeed in its own round.
 	Split
 	// InDoubt means that the operations that changed the item in any Apply may take effect.
 	InDoubt

@@ -43,6 +43,7 @@ type Change struct {
 	// Replicas is the new replication factor for KindReplicas.
 	Replicas int `json:"replicas,omitempty"`
 	// GiveUpLost declares the data of the detached nodes and of past incarnations permanently lost.
+	// A node starts a new incarnation when its data is lost, restored or wiped.
 	// Buckets that lack a quorum as a result continue with their remaining replicas. It is valid
 	// for KindDetach and KindRebalance.
 	GiveUpLost bool `json:"give_up,omitempty"`
