@@ -30,10 +30,10 @@ type worker struct {
 	batch        *unkai.Batch
 	tasks        []task        // Zero until started
 	pendingTasks int           // Started, and neither done nor abandoned
-	driversLed   int           // Drivers whose leader this worker is
+	driversLed   int           // Drivers that this worker leads; adoptDriver's goroutine runs until it is 0
 	directReads  int           // Direct reads in flight
 	call         *replica.Call // For the next direct read of a key with a single replica
-	blockedKeys  hashFilter    // Keys that have had a direct read in flight
+	blockedKeys  hashFilter    // Keys whose later tasks may have to wait for a direct read (read_order.go)
 	outbox       []readMessage // Reads that flushReads has yet to send
 	budget       atomic.Int64  // Bytes left for the values of reads with a quota
 	waitStart    time.Time     // Zero until all tasks have been started
@@ -42,7 +42,8 @@ type worker struct {
 	now          int64         // When the batch arrived, in Unix milliseconds
 	nowIsStale   bool          // An operation has started since now was read
 	valueBytes   int           // Size of the values involved, which extends the timeout
-	locations    [prefetchSize]store.Location
+	// locations holds the buckets and hashes of the next keys to start; see prefetchRecords.
+	locations [prefetchSize]store.Location
 
 	wake     wait.Signal
 	alarm    alarm
@@ -135,6 +136,9 @@ func (w *worker) drainEvents() []event {
 
 // waitForTasks handles events until all tasks are complete, and hedges reads and times out tasks
 // along the way. It returns false if w has detached; other goroutines may then still refer to w.
+//
+// A driver passes to the worker of its first queued task (passDriver). Unless a task has timed out, w therefore
+// leads no driver once its tasks are complete.
 func (w *worker) waitForTasks(started int) bool {
 	requestBytes := 0
 	for i := range started {
@@ -191,6 +195,7 @@ func (w *worker) waitForTasks(started int) bool {
 
 // TimeoutRoundTrips is the number of round trips to the farthest replica that a batch gets in
 // addition to Config.Timeout. It allows for a prepare and an accept that both carry a large value.
+// HopRoundTrips covers one such RPC, including the connection setup and TCP slow start.
 const TimeoutRoundTrips = replica.HopRoundTrips + 4
 
 // LongBatchTimeout returns the additional timeout for a batch of the given number of operations. It

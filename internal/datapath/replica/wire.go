@@ -15,8 +15,10 @@ import (
 // Read, Prepare and Accept serve strong keys. Merge and Fetch send and read the record of an always-writable key.
 // ValueOf identifies a stored record whose value the message or its response can omit. Reserved lets a write use
 // reserved space. IsNewKey means that the coordinator has no value for the key. Relaxed marks a Merge for which no
-// client waits.
-// A watermark (eventual.go) is encoded like a ballot, as a counter and a seat, which is a proposer ID.
+// client waits. Fetched means that the item has been read before.
+//
+// A watermark is a bound up to which every replica of a bucket has merged the writes to always-writable keys.
+// It is encoded like a ballot, as a counter and a seat, which is a proposer ID.
 
 // msgType is the first byte of a request. In the formats below, numbers are field sizes in bytes,
 // and integers are little-endian.
@@ -65,7 +67,8 @@ const (
 	flagFetched
 	flagTombstone
 	flagFull // The error is store.ErrFull
-	// flagLineage is Call.WantLineage. A response without it means that the lineage is unknown.
+	// flagLineage marks a Read in which releases up to 0.6.0 request the ancestors of this node's proposals.
+	// This release omits it from the response, which means that they are unknown.
 	flagLineage
 	flagReserved // See Call.Reserved; releases before 0.3.0 ignore it
 	flagCorrupt  // The error is store.ErrCorrupt; releases before 0.4.0 ignore it
@@ -80,8 +83,8 @@ const (
 // The flags of an item.
 const (
 	itemExists = 1 << iota
-	itemStale
-	itemWon
+	itemStale  // The value was invalidated (memcached's meta protocol)
+	itemWon    // A client has won the right to recache the item
 )
 
 func appendRequest(dst []byte, msg msgType, c *Call) []byte {

@@ -73,7 +73,7 @@ func (m *Migrator) collectDigests(ctx context.Context, b unkai.Bucket, route *to
 			levels[i], s.digests[i], err = m.localDigests(ctx, b, level)
 		case cached != nil && cached.digests[i] != nil && cached.levels[i] == level:
 			levels[i], s.digests[i] = cached.levels[i], cached.digests[i]
-		case id != 0 && selected.Has(i) && m.isUp(id):
+		case id != 0 && selected.Has(i) && m.isUp(id): // ID 0 is a replica that was removed or lost its data
 			levels[i], s.digests[i], err = m.fetchDigests(ctx, id, b, route.Epoch, level)
 		}
 		return err
