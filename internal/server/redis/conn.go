@@ -37,9 +37,10 @@ type conn struct {
 	parser resp.Parser
 	multi  *transaction // nil outside MULTI
 	watch  *watch       // nil without WATCH
-	locks  frontend.RecentLocks
+	// locks holds the last keys of SET NX. A pipelined delete of such a key waits for the earlier deletes.
+	locks frontend.RecentLocks
 
-	fixedRole fixedRole
+	fixedRole fixedRole // Master or replica, as reported to StackExchange.Redis (multiplexer.go)
 }
 
 // workspace holds the state of a batch.
@@ -47,7 +48,7 @@ type conn struct {
 // and a stage is the steps that run together (order.go).
 type workspace struct {
 	shared     frontend.Workspace
-	exchange   exchange
+	exchange   exchange     // Determines when and in which form replies are sent
 	args       [][]byte     // Of all requests
 	request    [][]byte     // The one that is being handled; only its name if the parser has discarded it
 	stage      stage        // Of steps
@@ -97,7 +98,7 @@ func (c *conn) ProcessBatch() frontend.Progress {
 	clear(c.sources)
 	c.Need, c.Skip = c.parser.RequestLen(), 0
 	if c.parser.IsDiscarding() {
-		c.Skip = 1 // The length is unknown
+		c.Skip = 1 // The bytes left to discard are unknown; 1 tells package frontend that the request is incomplete
 	}
 	p.Ops, p.Finished = p.Requests, p.Requests > 0
 	return p
@@ -112,6 +113,7 @@ func (c *conn) updateLimits() {
 }
 
 // parseRequest consumes one request and handles it. It returns false if the request is incomplete.
+// rejectValid replies with an error, and records in an open transaction that Redis might have accepted the request.
 func (c *conn) parseRequest() bool {
 	first := len(c.args)
 	all, n, err := c.parser.Parse(c.Input(), c.args)
@@ -175,7 +177,7 @@ func (c *conn) writeReply(v *resp.Value) {
 			c.writeReply(&v.Elems[i])
 		}
 	case resp.KindError:
-		c.drainIfCutOff(v)
+		c.drainIfCutOff(v) // Makes the client reconnect if the request has failed on a node without a quorum
 		c.Out = v.Append(c.Out, c.version)
 	default:
 		c.Out = v.Append(c.Out, c.version)
