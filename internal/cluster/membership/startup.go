@@ -72,7 +72,7 @@ func (st *Starter) Refresh(ctx context.Context) error {
 			st.cfg.OnStale()
 			return datadir.ErrStaleCopy
 		}
-		st.heartbeats.leaveQuarantine(st.cfg.Self.ID)
+		st.heartbeats.leaveQuarantine(st.cfg.Self.ID) // the ID is only logged
 	}
 	st.fetchNewestTopology(ctx)
 	if _, ok := st.source.KnownTopology().Node(st.cfg.Self.ID); !ok {
@@ -122,7 +122,7 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 		st.cfg.Log.Warn("waiting for another node to confirm that the data directory is current", "known", others,
 			"hint", "start another node; if all addresses have changed, pass a new one with --join; "+
 				"if the other nodes will never return, run 'unkai recover --lost NODE,…'")
-		st.network.active.Store(true) // starts the quarantine
+		st.network.active.Store(true) // starts the quarantine; st.network is a wrapper of type quarantine
 		// A new announcement would hide that the directory is stale, so the node keeps its old one.
 		st.addrs.book.KeepSelfEntry()
 		return nil
@@ -190,7 +190,7 @@ func (st *Starter) checkWithPeer(ctx context.Context, locate peerLocator, full b
 	}
 	h, err := st.heartbeats.exchangeHeartbeats(ctx, id, req)
 	if err != nil || !canConfirmDirectory(st.source.KnownTopology(), id, h) {
-		return false // the peer is down, still starting or empty
+		return false // the peer did not respond, or has no topology and is not a known member
 	}
 	st.newest.record(id, h.Epoch)
 	if !full {
@@ -241,7 +241,7 @@ func (st *Starter) rejoinStale(ctx context.Context, mgr *manager.Manager) error 
 }
 
 // rejoinAt requests a new incarnation from one node. It also reports whether it fetched that node's
-// topology.
+// topology. The request names the lost incarnation, so that a delayed request cannot end the next one.
 func (st *Starter) rejoinAt(ctx context.Context, mgr *manager.Manager, id unkai.NodeID) (fetched bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
@@ -326,12 +326,12 @@ func (st *Starter) requestIncarnation(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
-	_, err := st.admitter.startIncarnation(ctx, self, 0 /* lost: any incarnation */, 0 /* bootID */)
+	_, err := st.admitter.startIncarnation(ctx, self, 0 /* lost: any incarnation */, 0 /* bootID: local request */)
 	return err
 }
 
 // openManager opens the manager with the stored topology, or one from joining or creating a
-// cluster.
+// cluster. It then stops the bootstrap voter, which is this node's Paxos acceptor for the first topology.
 func (st *Starter) openManager(ctx context.Context) error {
 	file := st.cfg.Dir.TopologyFile()
 	initial := st.cfg.InitialTopology
@@ -355,7 +355,7 @@ func (st *Starter) openManager(ctx context.Context) error {
 	mgr, err := manager.Open(manager.Config{
 		Self: st.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: paxosFile{st.cfg.Dir.PaxosFile(), st.cfg.Log}, Call: newManagerCall(&st.network),
 		Now: st.cfg.Clock.Now, Earliest: st.cfg.Clock.Earliest, Log: st.cfg.Log, OnTopologyChange: st.onTopologyChange, Rand: st.cfg.Rand, Timeout: time.Second,
-		PredictLateWrites: st.flusher.predictLateWrites,
+		PredictLateWrites: st.flusher.predictLateWrites, // a flush spares the later writes of nodes that miss it
 		OnUnsavedTopology: st.source.onUnsavedTopology,
 		OnUnsavedVote:     func(err error, retry func() error) { st.ReportFailedWrite(taskVotes, err, retry) },
 		Retries:           st.cfg.Retries,
@@ -378,10 +378,11 @@ func (st *Starter) activateManager(mgr *manager.Manager) error {
 	if _, ok := top.Node(st.cfg.Self.ID); !ok {
 		return fmt.Errorf("%s: node %v: %w", st.cfg.DataDir, st.cfg.Self.ID, topology.ErrRemoved)
 	}
+	// If this node is drained, its later removal is the planned end of a detach.
 	st.source.drained.recordTopology(&top.Placement, st.cfg.Self.ID)
 	st.gossiper.updateConnections(top)
-	st.heartbeats.updateClock()
-	if len(top.Nodes) == 1 { // all other nodes in the address book have been removed
+	st.heartbeats.updateClock() // passes the members to the clock
+	if len(top.Nodes) == 1 {    // all other nodes in the address book have been removed
 		st.heartbeats.leaveQuarantine(st.cfg.Self.ID)
 	}
 	return st.source.raiseDirectoryFormat(&top.View)
@@ -390,7 +391,7 @@ func (st *Starter) activateManager(mgr *manager.Manager) error {
 // onTopologyChange is the manager's callback for every topology after the first.
 func (st *Starter) onTopologyChange() {
 	if known := st.source.KnownTopology(); known != nil {
-		st.lag.expireReports(known.Epoch)
+		st.lag.expireReports(known.Epoch) // this node may have caught up with its peers
 	}
 	top := st.source.Topology()
 	if top == nil {
