@@ -15,7 +15,8 @@ import (
 // start without delay.
 //
 // A direct read queries the replicas without a CASPaxos round (direct_read.go). A task is one operation, and the
-// worker is the goroutine of its batch.
+// worker is the goroutine of its batch. The worker owns a task's state until the task queues for a round, so
+// the stores in this file need no atomics.
 
 // hashFilter is a Bloom filter of key hashes. It saves most searches for a repeated key. Each hash sets one
 // of 2,048 bits: its low six bits select the bit, and the next five the word.
@@ -57,7 +58,8 @@ func (w *worker) followPendingRead(t *task) bool {
 // linearizable because both reads were received before first started.
 //
 // first.blocksKey was cleared when the read ended. If startTask makes a follower a direct read in flight, that
-// follower blocks the key again. The loop then stops, and the rest of the chain waits for that read.
+// follower blocks the key again. The loop then stops, and the rest of the chain waits for that read. The loop
+// also stops at a follower that was abandoned because the batch timed out.
 func (w *worker) startFollowers(first *task, hasResult bool) {
 	group := first.group
 	first.group = nil
@@ -92,14 +94,15 @@ func (w *worker) shareRead(t, next *task, group *sharedGroup) bool {
 		next.result.Accessed = uint32(store.AccessTimeOf(t.op, w.now))
 	}
 	if size := len(next.result.Item.Value); size > 0 && !next.chargeValue(size) { // Each reply copies it
-		*next.result = DeferredResult(size)
+		*next.result = DeferredResult(size) // It exceeds the batch's memory quota, so the router repeats the read
 	}
 	w.onTaskDone(next)
 	return true
 }
 
 // isSimilarRead reports whether b is a plain read of the same record as the plain read a, with the same options.
-// The two may select different members of a group.
+// For a group, Key names the record and Op.Member holds the client's key, which may differ. Kept requests the value
+// with its index terms, and Meta marks a get of memcached's meta protocol.
 func isSimilarRead(a, b *unkai.Op) bool {
 	hasSameRecord := bytes.Equal(a.Key, b.Key) && a.UsesGroup() == b.UsesGroup()
 	hasSameOutput := a.NoValue == b.NoValue && a.NoSize == b.NoSize && a.Kept == b.Kept && (a.Quota > 0) == (b.Quota > 0)
@@ -123,7 +126,8 @@ func newSharedGroup(env groupcmd.Env, record unkai.Item, t *task) *sharedGroup {
 	return &sharedGroup{env: env, record: record, first: t.result}
 }
 
-// serveRead sets the result of a plain read. It returns false if the read changes the record, and so needs a round.
+// serveRead sets the result of a plain read. It returns false if the read needs a round because it changes the
+// record, for example by removing an expired member.
 func (g *sharedGroup) serveRead(t *task) bool {
 	effect := readFromGroup(g.env, g.record, t)
 	if effect.Changed {

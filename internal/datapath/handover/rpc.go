@@ -18,7 +18,8 @@ import (
 // rounds have ended (bucket.go). Permits keep the CASPaxos rounds of two nodes from competing. Competing rounds
 // are safe, but can leave the outcome of a write unknown.
 //
-// A ticket is the logical time that orders competing requests. A scope is the bucket's keys with one home zone
+// A ticket is the logical time that orders competing requests. A scope is the bucket's keys with one home zone,
+// which is the preferred zone of their coordinators. Its layout is a digest of the assignment of keys to home zones
 // (scope.go). A claim holds this node's rounds and permits in one scope. If a request times out, the rounds start
 // without that permit.
 
@@ -41,8 +42,9 @@ const flagSlow = 1
 // timeoutRoundTrips allows for the request, and for rounds of three phases on two other nodes.
 const timeoutRoundTrips = 8
 
-// slowTimeoutDivisor shortens the wait for a slow node that reports itself healthy. It may have recovered, or
-// may not have noticed its fault yet.
+// slowTimeoutDivisor shortens the wait for a slow node. Rounds wait for such a node only if it has reported itself
+// healthy through message.isSlow (bucket.recovered). It may not have noticed its fault yet, and the full timeout
+// would then delay writes by a third of the request timeout.
 const slowTimeoutDivisor = 6
 
 func (m message) encode() []byte {
@@ -104,6 +106,7 @@ func (r *outboundRequest) send() {
 func (r *outboundRequest) CallDone(*peer.Call) {
 	c, b := r.claim, r.claim.bucket
 	b.table.inFlight.Add(-1)
+	// The limit keeps a node that is running out of ballots from using up those of this node.
 	if counter := wire.NewReader(r.Reply).U64(); r.Err == nil && counter <= register.MaxSharedCounter {
 		atomicutil.StoreMax(&b.peerCounter, counter)
 	}
@@ -131,7 +134,7 @@ func (t *Table) Serve(req *peer.Request) {
 
 // queueWhenConnected queues a request once this node can call its sender, or at the deadline. A node that
 // has just started connects first. Until the other direction is up, this node would treat it as down and
-// take the turn back without a request.
+// start competing rounds without requesting its permit.
 func (t *Table) queueWhenConnected(in inboundRequest, deadline time.Time) {
 	if !t.cfg.Network.IsAlive(in.ticket.node) && !t.isClosed.Load() && time.Now().Before(deadline) {
 		time.AfterFunc(pollInterval, func() { t.queueWhenConnected(in, deadline) })
