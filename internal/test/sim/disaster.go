@@ -16,7 +16,10 @@ import (
 	"unkai/internal/tools/check"
 )
 
-// RecoverySteps are the steps of a recovery after which the simulation crashes nodes.
+// RecoverySteps are the steps of a recovery after which the simulation crashes nodes. A survivor records the
+// request, takes an inventory of its data, merges its buckets and records the outcome. It commits once all survivors
+// have merged. Each step but "merge" is a field of its journal. The merge is detected by its peer.MsgRecovery
+// messages, which read and write records.
 var RecoverySteps = []string{"request", "inventory", "merge", "outcome", "committed"}
 
 const sentinelKeys = 64
@@ -43,7 +46,7 @@ func (sim *Simulation) runDisaster() {
 	d.writeSentinels()
 	backup := d.backUpSentinels()
 	before := sim.newestTopology()
-	sim.runOnBus(0, "disaster", d.loseNodes)
+	sim.runOnBus(0 /* delay */, "disaster", d.loseNodes)
 	checked := sim.result.History
 	if len(d.lost) > 1 { // Otherwise all buckets are exact, and the history must stay linearizable
 		sim.result.History = new(check.History)
@@ -171,6 +174,7 @@ func (d *disaster) crashAtSteps(e *event) {
 }
 
 // recoverSurvivors repeats the command at one survivor after another, as an impatient operator would.
+// A node reports IsWaiting while it waits for a recovery or takes part in one.
 func (d *disaster) recoverSurvivors() {
 	turn := 0
 	d.await("the survivors have recovered", func() bool {
@@ -193,7 +197,7 @@ func (d *disaster) returnLostNodes() {
 	sim := d.sim
 	restartAll := func() {
 		for _, h := range d.lost {
-			sim.restartInPlace(h, time.Duration(h.number))
+			sim.restartInPlace(h, time.Duration(h.number)) // Nanoseconds apart, in the order of the hosts
 		}
 	}
 	sim.runOnBus(0, "lost nodes return", func() {
@@ -228,4 +232,5 @@ func (d *disaster) await(what string, isDone func() bool) {
 	}
 }
 
+// returnLostNodes needs endpoints that emulate the handshake, which rejects (fences) the lost nodes.
 var _ node.FencedNetwork = (*endpoint)(nil)
