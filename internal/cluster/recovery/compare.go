@@ -148,7 +148,8 @@ func hasReplacedUniques(top *topology.View) bool {
 	return top.Recovery.CAS != 0 && top.Recovery.CASEpoch >= top.DataLoss.Epoch
 }
 
-// followsLoss reports whether a change of key in epoch e is known to have followed the loss.
+// followsLoss reports whether a change of key in epoch e is known to have followed the loss. It is false unless
+// the bucket is suspect or lost. View.IsChangedSinceLoss is the same test, but includes flushes.
 func followsLoss(top *topology.View, key []byte, e unkai.Epoch) bool {
 	return top.DataLoss.Precedes(top.Space().Bucket(top.Space().Hash(key)), e)
 }
@@ -163,10 +164,11 @@ func compareAbsent(top *topology.View, key []byte, e unkai.Epoch) api.KeyCompari
 }
 
 // compareStrong relies on the CAS uniques of a key rising with its writes. That does not hold for
-// uniques that clients have chosen, or across --give-up-lost.
+// uniques that clients have chosen, or across --give-up-lost, which discards lost replicas and replaces no uniques.
 //
 // A generated unique is a ballot. A recovery replaces the uniques of all values that precede it, so a value whose
-// unique is not a replacement was written later.
+// unique is not a replacement was written later. A replacement has seat (proposer ID) 0, which no node has.
+// RevertCAS restores its original counter if possible, and leaves other uniques unchanged.
 func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now int64) api.KeyComparison {
 	switch {
 	case r.Ballot == 0:
@@ -238,6 +240,7 @@ func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, no
 		return compareAbsent(top, key.Key, lastWrite)
 	}
 	isRecovered := hasReplacedUniques(top)
+	// CASEpoch is the epoch of the recovery. Unlike followsLoss, it applies to all buckets.
 	isWrittenSince := followsLoss(top, key.Key, lastWrite) || (isRecovered && lastWrite >= top.Recovery.CASEpoch)
 	restartedEmpty := !isRecovered && isInLostBucket(top, key.Key)
 	hasSeenBackup := key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS))

@@ -33,6 +33,8 @@ func (r *Round) remainingMembers() quorum.Mask {
 	return r.view.Route.Write.Current.Members
 }
 
+// requestAccept builds the request. ValueOf names a stored version whose value the replicas reuse
+// (omitted_value.go). UsesReserve lets a full replica use the space that it keeps for deletes.
 func (r *Round) requestAccept(to quorum.Mask) {
 	r.memory.recordSent(r.ballot)
 	r.request = Request{
@@ -44,10 +46,11 @@ func (r *Round) requestAccept(to quorum.Mask) {
 	}
 }
 
-// onAccepts continues after an Offer, an Accept or a CompleteAccept.
-// An Offer is an accept on the condition that the replica has no value. A CompleteAccept sends the accept to the
-// members that the first request left out.
-// It follows as soon as one member has accepted.
+// onAccepts continues after an Offer, an Accept or a CompleteAccept. The driver normally waits until a quorum has
+// accepted, a quorum is impossible, or a CompleteAccept is due (Tally.IsDecided).
+//
+// An Offer combines both phases for a new key: a replica accepts it if it has no value (canOffer in start.go). Once
+// one member has accepted, a CompleteAccept sends the accept to the members that the first request left out.
 //
 // Each member in t.sent is ok, refused, unknown or pending. A member that has refused will not apply the accept.
 // The response of an unknown member is lost, so it may apply the accept at any time.
@@ -97,7 +100,7 @@ func (r *Round) mayGetResponse(t *Tally, members quorum.Mask) bool {
 // requiredReplicas returns how many replicas must accept the item, or 0 if a write quorum is enough. A namespace
 // may require more for a write. Until then the round treats the write as an attempt, and proposes it again.
 func (r *Round) requiredReplicas() int {
-	if !r.effect.HasWrite {
+	if !r.effect.HasWrite { // Unlike IsChanged, it excludes a read that removes an expired item
 		return 0
 	}
 	return r.view.MinReplicas

@@ -20,7 +20,7 @@ type Topology struct {
 	IndexTable
 
 	seal     *sealState // Set by Seal
-	prevSeal *sealState // The predecessor's seal, kept until Seal
+	prevSeal *sealState // The predecessor's seal, which lets Seal work incrementally
 }
 
 // Placement adds the managers and each bucket's migration state to a View.
