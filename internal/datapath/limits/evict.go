@@ -147,6 +147,9 @@ func (l *Limiter) trimNamespace(p *plan, ns *topology.Namespace) (busy bool) {
 // computeExcess returns the bytes to evict (budget.go). Expired keys are removed before any key is evicted. While a
 // target backs off, its rejected writes fail instead of waiting for a pass. The store therefore also backs off if a
 // write waits although there is no excess.
+//
+// The store is tight if it is full or above 96% of its limit (storeTight). Writers then split their batches, so that
+// they can retry rejected writes in order. The backpressure rate slows the writes to caches on a nearly full disk.
 func (l *Limiter) trimStore(p *plan) (busy bool) {
 	t := &l.store
 	requested := t.requested.Swap(0)
@@ -158,7 +161,7 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 		return false
 	}
 	stats := l.cfg.Engine.Stats()
-	l.accesses.growIfCrowded(stats.Items)
+	l.accesses.growIfCrowded(stats.Items) // The table of recent accesses, which guides the choice of victims
 	l.backpressure.updateRate(&stats)
 	excess := l.budget.computeExcess(time.Now(), &stats, l.cacheBytes(p))
 	busy = excess > 0 && !t.isBackingOff()
@@ -203,7 +206,9 @@ func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore
 	}
 	prevRetryAt := t.retryAt.Load()
 	freed = l.freeSpace(p, t, wanted, search{expiredOnly: true, now: l.expiredBy, matches: func([]byte) bool { return true }})
-	l.budget.relief += freed             // After a rejected write, the caches are evicted down to this size.
+	// After the memory store rejects a write, the caches are evicted down to the size relief. The expired bytes
+	// count toward that eviction, so the caches may keep that much more.
+	l.budget.relief += freed
 	if t.retryAt.Load() == prevRetryAt { // freeSpace did not back off
 		return freed, true
 	}

@@ -118,6 +118,8 @@ func (l *usageLayout) findInheritedSlots(prev *usageState) {
 	// A namespace loses keys to an added child, and gains the keys of a removed child. A child is a namespace
 	// with a longer prefix.
 	lostKeys := make([]bool, old.slots) // By old slot
+	// An old slot is usable if it is correct in each sampled bucket of which this node is a current replica. That
+	// requires that all of them were counted, or that the slot was itself inherited.
 	allCounted := int(old.covered.Load()) >= prev.sampled
 	for i := range l.top.Namespaces {
 		ns := &l.top.Namespaces[i]
@@ -243,7 +245,8 @@ func (c *usageCounters) addAll(l *usageLayout, other usageCounters, factor int64
 	}
 }
 
-// matches reports whether no counter differs from the one in other by more than tolerance.
+// matches reports whether no counter differs from the one in other by more than tolerance. treeCheck compares
+// a scan with the counters, and tolerates the bucket's churn during that scan.
 func (c *usageCounters) matches(l *usageLayout, other usageCounters, tolerance Usage) bool {
 	diff := slices.Clone(*c)
 	diff.addAll(l, other, -1)
@@ -361,7 +364,7 @@ func (ts *Trees) updateUsageState() *usageState {
 	if prev != nil && prev.layout.isValidFor(top) {
 		next.layout = prev.layout
 	} else {
-		next.layout = newUsageLayout(top, ts.replica.hints == nil)
+		next.layout = newUsageLayout(top, ts.replica.hints == nil) // A store of hints counts nothing
 		if prev != nil {
 			next.layout.findInheritedSlots(prev)
 		}
@@ -404,6 +407,8 @@ func (t *tree) setUsageLayout(l *usageLayout, isSampled, isReplica, flushed bool
 // convertUsage returns a bucket's usage under l, given its usage under the previous layout.
 func (l *usageLayout) convertUsage(old *bucketUsage, isSampled, isEmpty bool) bucketUsage {
 	next := bucketUsage{layout: l, counted: isSampled && isEmpty}
+	// findInheritedSlots has checked the buckets of which this node was a current replica. Another inherited bucket
+	// may lack correct counters for the slots that l inherits.
 	canInherit := old.counted || (old.inherited && old.isReplica)
 	switch {
 	case l.onlyFlushed && old.counted:

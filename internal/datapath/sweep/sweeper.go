@@ -37,6 +37,7 @@ import (
 )
 
 // MaxPurgedCounter limits the counter of a bucket's minimum ballot to three quarters of the range.
+// A purge raises the minimum ballot to a strong record's promise, so a record above this limit is kept.
 // A minimum ballot never decreases and is copied with the bucket, so one near the end of the range
 // would leave no ballots for new keys. A lower limit is unsafe, because a busy key's counter can run
 // ahead of every clock. See docs/reference/LIMITS.md for the time to reach it.

@@ -16,8 +16,9 @@ import (
 // spaceMonitor tracks free disk space and decides which writes to admit. It samples periodically
 // and after every few megabytes written, so a write never waits for a sample.
 //
-// Free space includes the ballast: files that the store can delete when it needs space. As free space
-// falls, the monitor restricts writes in these steps:
+// Free space includes the ballast: files that the store can delete when it needs space. Its target size
+// is half of the reserve, up to 128 MiB, and Ballast.MinFree is a quarter of that. As free space falls, the
+// monitor restricts writes in these steps:
 //
 //  1. Below the reserve, the store is full. It rejects writes that need more space.
 //  2. At half of the reserve, it rejects all values. Deletes still work.
@@ -229,7 +230,7 @@ func (m *spaceMonitor) sampleDisk() {
 	}
 }
 
-// defaultReserve returns 1% of the disk, but at least the space that flushes and compactions need.
+// defaultReserve returns 1% of the disk, but at least the smaller of minReserve and a quarter of the disk.
 func defaultReserve(fs vfs.FS, dir string) uint64 {
 	d, err := fs.GetDiskUsage(dir)
 	if err != nil {
