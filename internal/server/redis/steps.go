@@ -24,8 +24,10 @@ import (
 // A procedure is a sequence of commands that takes effect on one record atomically. A record holds one key, or a
 // group of keys with the same hash tag.
 //
-// The pending steps form a stage, and run concurrently. They use one record or are all of one kind, so that requests
-// do not overtake an application's lock commands. If joinStage rejects a step, startStage runs the pending ones first.
+// The pending steps form a stage, and run concurrently. They use one record or are all of one kind. Gets, sets and
+// touches share the zero stepKind. Each other type of operation is a kind, as are procedures with the same commands.
+// A GET or SET therefore stays between the SET NX that takes an application's lock and the DEL that releases it.
+// If joinStage rejects a step, startStage runs the pending ones first.
 type step struct {
 	cmd       *rediscmd.Command // The step has an operation in the batch
 	args      [][]byte
@@ -99,7 +101,7 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 		return planRejected, notStrong
 	case !isOp:
 		return planProcedure, resp.Null
-	case (op.Kind == unkai.Touch || op.Retouch) && !c.canTouch(op.Key):
+	case (op.Kind == unkai.Touch || op.Retouch) && !c.canTouch(op.Key): // Retouch also sets the expiration time
 		return planTouchProcedure, resp.Null
 	}
 	return planOp, resp.Null
@@ -171,7 +173,7 @@ func (c *conn) runSteps() {
 	if len(c.procedures) > 0 {
 		c.convertOpsToProcedures()
 		for _, proc := range c.procedures {
-			proc.budget = overdraft{c.Admission().Memory}
+			proc.budget = overdraft{c.Admission().Memory} // May exceed the memory limit instead of waiting
 			proc.keyContext.gatewayPrefix = c.s.KeyPrefix
 			if c.Grant != nil && proc.hasScript() { // The keys of commands have been checked
 				proc.keyContext.allowed = c.Grant.Prefixes
@@ -246,7 +248,7 @@ func (c *conn) countProcedures(elapsed time.Duration) {
 func (c *conn) deliverFinished(steps []step) []step {
 	for ; len(steps) > 0 && steps[0].cmd == nil; steps = steps[1:] {
 		if proc := steps[0].procedure; proc != nil {
-			if proc.isScriptPart {
+			if proc.isScriptPart { // Commands collected from a script; their first error is the reply
 				proc.reply = extractError(proc.reply)
 			}
 			c.deliver(steps[0].args, &proc.reply, proc.wrote && proc.status != unkai.Failed)
@@ -281,6 +283,7 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 }
 
 // deliver passes a step's reply to the client, or to the merger that joins the replies of a request such as MGET.
+// If one step fails and any may have written, the merger reports the request as partly applied.
 func (c *conn) deliver(request [][]byte, reply *resp.Value, mayHaveWritten bool) {
 	if c.merger == nil {
 		c.respond(request, reply)
