@@ -134,6 +134,7 @@ func (r *replyReader) readResult(op *unkai.Op) (unkai.Result, error) {
 	}
 	// A server without the extensions reports only a TTL in seconds. After a Get with op.Siblings, the client
 	// therefore sends it a stats command, and adds the TTL to the time in that reply.
+	// With an estimated time, every read-modify-write would move the expiration time.
 	var clock serverInfo
 	if r.server.readsClock(op) {
 		if clock, err = r.readStats(); err != nil {

@@ -19,6 +19,7 @@
 //  1. New loads the address book and registers the RPC handlers.
 //  2. EnterCluster checks with the peers whether the data directory is an older copy. If no peer
 //     responds, the node stays in quarantine until one does, unless it is the only member.
+//     A node without a topology skips the check. A node with a stale directory rejoins and drops its data.
 //  3. EnterCluster loads the stored topology. Without one, it joins through the --join addresses
 //     or creates a cluster, alone or together with the other seeds (--expect).
 //  4. A node that has lost data starts a new incarnation: in EnterCluster if its directory has

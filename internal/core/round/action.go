@@ -13,6 +13,8 @@ import (
 //
 // A round first applies its operations to the local record. If the key has one replica, a change uses AcceptAlone.
 // With more replicas, an unchanged record needs a Confirm. A change uses Accept, and may need a Prepare first.
+// It can skip the Prepare if this proposer's last accept piggybacked a promise that still holds (ownsKey), or if
+// the new item does not depend on the old one (canWriteBlindly).
 // PromiseLocally and Offer are a shortcut for a new key on three replicas. The local promise and one accepted Offer
 // form a prepare quorum without a value (canOffer in start.go). doc.go has the diagram of transitions.
 type Action uint8
@@ -40,15 +42,16 @@ const (
 	// Accept is Paxos phase 2, for the item of the last Apply or Restore. OnTally.
 	Accept
 	// CompleteAccept passes the current Tally to Round.ResumeTally, and sends the Accept to the other replicas once one
-	// has accepted. An Offer leaves out the local replica at first. A coordinator whose replica is migrating away
-	// leaves out the departing replicas. OnTally.
+	// has accepted. An Offer leaves out the local replica at first, because a local accept could outrank a chosen
+	// value that the replica has missed. A coordinator whose replica is migrating away leaves out the departing
+	// replicas, because no later prepare would find an attempt that only they held. OnTally.
 	CompleteAccept
 	// Await passes the current Tally to Round.ResumeTally, and waits for another response. OnTally.
 	Await
 	// AcceptAlone is an Accept by this node's replica, on the condition that it holds Request.Base. OnLocalAccept.
 	AcceptAlone
 	// Restore returns to the results of the attempt that Survivor selects, and to the item that Round.Base selects.
-	// OnRestored.
+	// It follows a Prepare that finds one of this round's attempts as the newest value. OnRestored.
 	Restore
 	// Retry is LoadView after a failure. OnView.
 	Retry

@@ -102,6 +102,7 @@ func (p *Placement) CountUnderReplicated() (n int) {
 
 // isQuorumLost reports whether set has permanently lost so many replicas that the survivors either
 // cannot form a write quorum or may lack an acknowledged write.
+// It requires max(W, N-W+1) survivors, whereas canFormQuorum requires max(R, W).
 func (p *Placement) isQuorumLost(set []unkai.Seat, isLost func(unkai.Seat) bool) bool {
 	_, write := p.quorumSizes(len(set))
 	return countAlive(set, isLost) < max(write, len(set)-write+1)

@@ -47,6 +47,8 @@ func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTi
 // goroutine waits in await. Every goroutine that queues or finishes a slice grants the tickets that then fit.
 //
 // A slice is the leading part of a batch's pending operations, and its work is measured in units (cost.go).
+// Each operation is one unit, and large written values add one unit per 8 KiB. A cost packs the number of
+// operations and the bytes into one integer, so one addition updates both.
 // Its writeBytes omits values below largeValue, so it is 0 for small writes.
 // Tickets wait in four queues: light, streaming, heavy and bulk (queue.go). docs/decisions/admission.md gives the
 // reasons for the rules and their values.
@@ -216,6 +218,7 @@ func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGr
 	defer l.mu.Unlock()
 	q := &l.queues[t.class]
 	// A client may close only its sending side, and still read. So that counts only during an overload.
+	// An overload lasts for overloadMemory after a rejection or a long wait (stats.go).
 	if hasClosed && now < l.pressure.until {
 		c.HasLeft = true
 	}

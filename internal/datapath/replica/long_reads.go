@@ -22,6 +22,7 @@ const (
 	// It allows for a disk that serves only 250 reads per second.
 	timeoutPerRead = 4 * time.Millisecond
 	// maxBackgroundReads limits these goroutines. Further requests block their connection.
+	// AttachValue shares the limit, and fails instead of blocking.
 	maxBackgroundReads = 256
 )
 

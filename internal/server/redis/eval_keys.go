@@ -11,6 +11,8 @@ import (
 
 // A script that ignores the replies to its commands only computes a list of commands. It may therefore
 // use several keys wherever a transaction may. This applies only to EVAL and EVALSHA outside MULTI.
+// The compiler detects such a script: each of its commands is a redis.call statement, which discards the result
+// (script/replies.go).
 //
 // The port runs the script once to collect that list, and plans the list like an EXEC (exec_plan.go). The
 // plan has parts, each on one record: a key, or the group of keys with one hash tag. Only each part is
@@ -18,6 +20,9 @@ import (
 
 // runScriptAsTransaction runs such a script. It returns false, without any effect, if the script uses
 // only one record.
+//
+// If a part fails, runMerged sends the first error instead of the script's reply. It reports the script as partly
+// applied if a part may have written.
 func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 	var tx transaction
 	defer tx.memory.release(c.Conn)
@@ -77,6 +82,7 @@ func removesMembers(cmd *rediscmd.Command) bool {
 }
 
 // extractError returns the first error among the elements of reply, or else reply.
+// deliverFinished applies it to the reply of each part.
 func extractError(reply resp.Value) resp.Value {
 	if i := slices.IndexFunc(reply.Elems, func(v resp.Value) bool { return v.IsError() }); i >= 0 {
 		return reply.Elems[i]
@@ -85,6 +91,7 @@ func extractError(reply resp.Value) resp.Value {
 }
 
 // collectCommands runs a script, and queues its commands in tx. It spoils tx if memory runs out.
+// lookupInScript answers invalid and stateless commands, so each queued command has a key.
 func (c *conn) collectCommands(s *scriptCall, tx *transaction) (reply resp.Value, ok bool) {
 	return c.s.queues.scripts.run(s, func(args [][]byte) resp.Value {
 		if cmd, reply := lookupInScript(args, s.keyTime); cmd == nil {

@@ -16,6 +16,9 @@ import (
 //
 // The target is the cluster that receives the backup. A recovery is a run of 'unkai recover' after nodes were
 // permanently lost. A bucket is a range of key hashes, and the unit of replication.
+//
+// A detach or rebalance with --give-up-lost can also leave suspect and lost buckets. The cluster lists them
+// until an operator runs 'unkai recover --acknowledge'.
 func (t *Target) ReadDataLoss(ctx context.Context, backupCluster string) (loss *api.DataLoss, buckets int, err error) {
 	cluster, err := t.connect(ctx)
 	if err != nil {
