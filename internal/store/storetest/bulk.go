@@ -227,9 +227,8 @@ func testWriteNewRaces(t *testing.T, open OpenFunc) {
 				checkRecord(t, e, 3, all[i][n].Key, all[i][n].Record)
 			}
 		}
-		// WriteNew may skip an absent key under repeated contention, but a Write should then create it. The check
-		// is weaker than that: a key without a winner fails it only if writer 1, which uses Write, won no key.
-		if winners > 1 || winners == 0 && !slices.ContainsFunc(won[1][:], func(b bool) bool { return b }) {
+		// WriteNew may skip an absent key under repeated contention, but a Write should then create it.
+		if winners != 1 {
 			t.Fatalf("%d writers created %s", winners, quoteBytes(all[0][n].Key))
 		}
 	}
