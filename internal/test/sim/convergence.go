@@ -22,10 +22,11 @@ const convergeTimeout = 3 * time.Minute
 // awaitConvergence waits until all replicas of every bucket are identical and hold no tombstones or
 // hints.
 func (sim *Simulation) awaitConvergence() {
-	deadline := time.Now().Add(convergeTimeout)
+	timeout := convergeTimeout
 	if sim.cfg.EventualW > 0 {
-		deadline = deadline.Add(convergeTimeout) // Purging waits for watermarks
+		timeout *= 2 // Purging waits for watermarks
 	}
+	deadline := time.Now().Add(timeout)
 	for {
 		sim.acknowledgeLoss() // An unacknowledged data loss keeps tombstones from being purged
 		reason := sim.describeDivergence()
@@ -36,7 +37,7 @@ func (sim *Simulation) awaitConvergence() {
 			return
 		}
 		if time.Now().After(deadline) {
-			sim.fail(fmt.Errorf("after %v without faults: %s", convergeTimeout, reason))
+			sim.fail(fmt.Errorf("after %v without faults: %s", timeout, reason))
 			return
 		}
 		time.Sleep(1013 * time.Millisecond)
