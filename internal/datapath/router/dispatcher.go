@@ -122,13 +122,14 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 			}
 			end++
 		}
-		part := unkai.Batch{Ops: b.Ops[:end], Results: b.Results, Values: b.Values}
+		part := unkai.Batch{Ops: b.Ops[:end], Results: b.Results, Values: b.Values, Last: b.Last}
 		if mode == topology.Strong {
 			d.Strong.Do(&part)
 		} else {
 			d.Eventual.Do(&part)
 		}
 		b.Results, b.Values = part.Results, part.Values
+		b.Last = part.Last
 		if d.OnNamespaceOps != nil && !isBackground(b) {
 			d.OnNamespaceOps(top, b.Ops[start:len(b.Results)])
 		}

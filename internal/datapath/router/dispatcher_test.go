@@ -10,6 +10,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/latency"
+	"unkai/internal/store"
 )
 
 // okCoordinator completes every operation immediately.
@@ -89,4 +90,47 @@ func TestSlowBatchIsLoggedOnce(t *testing.T) {
 			t.Errorf("slow log: %+v", got)
 		}
 	})
+}
+
+// remoteWriteCoordinator waits for node 7 in a write, and for no node in a read.
+type remoteWriteCoordinator struct{}
+
+func (remoteWriteCoordinator) Do(b *unkai.Batch) {
+	if b.Ops[len(b.Results)].Kind == unkai.Set {
+		b.Last = 7
+	}
+	b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+}
+
+// The slow log needs the last node even if the dispatcher runs the operations in another batch.
+func TestDispatcherKeepsLastNode(t *testing.T) {
+	seal := func(top topology.Topology, err error) *topology.Topology {
+		t.Helper()
+		if err == nil {
+			err = top.Seal()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &top
+	}
+	top := seal(topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
+	top = seal(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
+	top = seal(top.SetNamespace([]byte("c"), 1, 1, 1))
+	d := &Dispatcher{
+		Topology: func() *topology.View { return &top.View },
+		Strong:   remoteWriteCoordinator{},
+		Reclaim:  func(retry func() bool) { retry() },
+	}
+	b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("a")}, {Kind: unkai.Get, Key: []byte("b")}}}
+	d.Dispatch(&b)
+	if b.Last != 7 {
+		t.Errorf("last node with namespaces: %d, want 7", b.Last)
+	}
+	b.Last = 0
+	b.Results[0] = unkai.Result{Status: unkai.Failed, Err: store.ErrFull}
+	d.retryAfterReclaim(&b, 0)
+	if b.Last != 7 {
+		t.Errorf("last node after a retry: %d, want 7", b.Last)
+	}
 }

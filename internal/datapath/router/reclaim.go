@@ -35,13 +35,14 @@ func (d *Dispatcher) retryAfterReclaim(b *unkai.Batch, first int) {
 		return
 	}
 	d.Reclaim(func() bool {
-		var retry unkai.Batch
+		retry := unkai.Batch{Last: b.Last}
 		for _, i := range indexes {
 			*retry.Add() = b.Ops[i]
 		}
 		for len(retry.Results) < len(retry.Ops) {
 			d.Dispatch(&retry)
 		}
+		b.Last = retry.Last
 		for k, i := range indexes {
 			b.Results[i] = retry.Results[k]
 		}
