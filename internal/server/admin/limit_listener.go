@@ -74,7 +74,9 @@ func (l *limitListener) onConnState(c net.Conn, state http.ConnState) {
 		l.idle = slices.DeleteFunc(l.idle, func(other net.Conn) bool { return other == c })
 		switch state {
 		case http.StateIdle:
-			l.idle = append(l.idle, c)
+			if !slices.Contains(l.evicted, c) { // A request can finish after its connection was evicted.
+				l.idle = append(l.idle, c)
+			}
 		case http.StateClosed, http.StateHijacked:
 			if at := slices.Index(l.evicted, c); at >= 0 {
 				l.evicted = slices.Delete(l.evicted, at, at+1)

@@ -109,3 +109,29 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 		t.Errorf("%d connections were closed for 2 others", evicted)
 	}
 }
+
+// The server can finish a request that it read just before the eviction, and report the connection as idle again.
+func TestConnectionIsEvictedOnce(t *testing.T) {
+	l := newLimitListener(pipeListener{}, 1)
+	accept := func() net.Conn {
+		t.Helper()
+		c, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	first := accept()
+	l.onConnState(first, http.StateIdle)
+	second := accept()
+	l.onConnState(first, http.StateActive)
+	l.onConnState(first, http.StateIdle)
+	l.onConnState(second, http.StateIdle)
+	third := accept()
+	for _, c := range []net.Conn{first, second, third} {
+		l.onConnState(c, http.StateClosed)
+	}
+	if l.open != 0 || len(l.evicted) != 0 {
+		t.Errorf("%d open and %d evicted connections remain", l.open, len(l.evicted))
+	}
+}
