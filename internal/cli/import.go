@@ -50,8 +50,8 @@ The files do not record the options of kumo-gateway. Pass --flags if it ran with
 		Example: `  unkai import kumofs --flags --print server1.tch | head
   unkai import kumofs --flags server1.tch server2.tch server3.tch`,
 		Args: cobra.MinimumNArgs(1),
-	}, func(_ context.Context, _ *loader.Config, args []string) (recordSource, error) {
-		r, err := kumofs.Open(args, from)
+	}, func(ctx context.Context, _ *loader.Config, args []string) (recordSource, error) {
+		r, err := openInterruptibly(ctx, func() (*kumofs.Reader, error) { return kumofs.Open(args, from) })
 		if err != nil {
 			return nil, err
 		}

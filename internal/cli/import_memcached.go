@@ -38,7 +38,7 @@ The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + 
 		if err := checkAddresses("memcached", node.DefaultConfig().Listen, args[0]); err != nil {
 			return nil, err
 		}
-		access, err := source.loadConfig()
+		access, err := openInterruptibly(ctx, source.loadConfig)
 		if err != nil {
 			return nil, usageError{err}
 		}

@@ -44,10 +44,14 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
   unkai import redis rediss://old:6380 --source-login old.login`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, _ *loader.Config, args []string) (recordSource, error) {
-		if isRedisDump(args[0]) {
+		isDump, err := openInterruptibly(ctx, func() (bool, error) { return isRedisDump(args[0]), nil })
+		if err != nil {
+			return nil, err
+		}
+		if isDump {
 			return nil, explainRedisDump(app, args[0])
 		}
-		source, err := options.describeRedis(args[0])
+		source, err := openInterruptibly(ctx, func() (redis.Source, error) { return options.describeRedis(args[0]) })
 		if err != nil {
 			return nil, usageError{err}
 		}

@@ -80,3 +80,27 @@ func TestSignalInterruptsReadOfNamedPipe(t *testing.T) {
 		})
 	}
 }
+
+// Opening a named pipe blocks until it has a writer. A command that ignores the signal hangs the test.
+func TestSignalInterruptsOpenOfNamedPipe(t *testing.T) {
+	source := startNode(t).ClientAddr().String()
+	for name, args := range map[string][]string{
+		"json":            {"import", "json", "--print"},
+		"kumofs":          {"import", "kumofs", "--print"},
+		"redis":           {"import", "redis", "--print"},
+		"redis login":     {"import", "redis", source, "--print", "--source-login"},
+		"memcached login": {"import", "memcached", source, "--print", "--source-login"},
+		"restore":         {"restore", "--dry-run"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "pipe")
+			err := syscall.Mkfifo(path, 0o600)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s := newTestApp()
+			s.signals <- syscall.SIGINT
+			s.mustRun(t, exitSignal+int(syscall.SIGINT), append(args, path)...)
+		})
+	}
+}

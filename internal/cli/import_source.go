@@ -81,7 +81,9 @@ func openJSONLines(ctx context.Context, paths []string, in io.Reader) (*jsonLine
 func (l *jsonLinesSource) openNext() (err error) {
 	in := l.in
 	if l.paths[0] != "-" {
-		if l.file, err = os.Open(l.paths[0]); err != nil {
+		path := l.paths[0]
+		l.file, err = openInterruptibly(l.ctx, func() (*os.File, error) { return os.Open(path) })
+		if err != nil {
 			return err
 		}
 		in = l.file

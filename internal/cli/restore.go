@@ -215,7 +215,7 @@ func openBackup(ctx context.Context, app *app, path string) (*restoreSource, err
 	case info.IsDir():
 		return openBackupDirectory(app, path)
 	}
-	f, err := os.Open(path)
+	f, err := openInterruptibly(ctx, func() (*os.File, error) { return os.Open(path) })
 	if err != nil {
 		return nil, err
 	}

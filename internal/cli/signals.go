@@ -47,6 +47,24 @@ func forwardDistinctSignals(in <-chan os.Signal, out chan<- os.Signal, released 
 	}
 }
 
+// openInterruptibly returns the result of open, or an error as soon as ctx is done. Opening a named pipe blocks
+// until it has a writer. An abandoned call may stay blocked, or keep its files open, until the process exits.
+func openInterruptibly[T any](ctx context.Context, open func() (T, error)) (T, error) {
+	var result, zero T
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		result, err = open()
+	}()
+	select {
+	case <-done:
+		return result, err
+	case <-ctx.Done():
+		return zero, ctx.Err()
+	}
+}
+
 // interruptibleReader returns from Read when ctx is done. Standard input can block forever, and so can a path
 // that names a pipe. Each read therefore runs in a goroutine, which may stay blocked until the process exits.
 type interruptibleReader struct {
