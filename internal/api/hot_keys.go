@@ -14,4 +14,6 @@ type HotKey struct {
 	Hidden   bool     `json:"hidden,omitempty"` // The client lacks permission to read the key
 	Rate     float64  `json:"operations_per_second"`
 	Replicas []string `json:"replicas"` // Node IDs
+	// KeyBase64 is the exact key. It is set in addition to Key if that is not valid UTF-8.
+	KeyBase64 []byte `json:"key_base64,omitempty"`
 }

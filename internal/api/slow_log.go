@@ -31,6 +31,8 @@ type SlowOperation struct {
 	Coordinator string `json:"coordinator,omitempty"`
 	Error       string `json:"failed,omitempty"`
 	InDoubt     bool   `json:"in_doubt,omitempty"`
+	// KeyBase64 is the exact key. It is set in addition to Key if that is not valid UTF-8.
+	KeyBase64 []byte `json:"key_base64,omitempty"`
 }
 
 // SlowLogRequest sets the slow log threshold on all nodes, until they restart.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"unkai/internal/api"
 	"unkai/internal/core/access"
@@ -42,6 +43,7 @@ func (s *Server) handleHotKeys(w http.ResponseWriter, r *http.Request) {
 		report, err := s.cfg.Cluster.HotKeys(r.Context())
 		for i := range report.Keys {
 			hide(&report.Keys[i].Key, &report.Keys[i].Hidden)
+			report.Keys[i].KeyBase64 = binaryKey(report.Keys[i].Key)
 		}
 		return report, err
 	})
@@ -53,12 +55,21 @@ func (s *Server) handleSlowLog(w http.ResponseWriter, r *http.Request) {
 		for i := range report.Operations {
 			op := &report.Operations[i]
 			hide(&op.Key, &op.Hidden)
+			op.KeyBase64 = binaryKey(op.Key)
 			if op.Hidden {
 				op.Error = redactKey(op.Error)
 			}
 		}
 		return report, err
 	})
+}
+
+// binaryKey returns the bytes of key, or nil if a JSON string can represent it.
+func binaryKey(key string) []byte {
+	if utf8.ValidString(key) {
+		return nil
+	}
+	return []byte(key)
 }
 
 // redactImpairments returns a copy of ft, which may be nil, without the keys that hide removes.

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
@@ -101,6 +102,44 @@ func TestRedactedRoutesAuthenticateOnce(t *testing.T) {
 	for _, path := range []string{"/v1/status", "/v1/nodes", "/v1/hot", "/v1/slow"} {
 		if got := countLookups(path); got != want {
 			t.Errorf("%s read the topology %d times, want %d", path, got, want)
+		}
+	}
+}
+
+type binaryKeyCluster struct{ fakeCluster }
+
+func (binaryKeyCluster) HotKeys(context.Context) (api.HotKeys, error) {
+	return api.HotKeys{Keys: []api.HotKey{{Key: "id\xff"}, {Key: "text"}}}, nil
+}
+
+func (binaryKeyCluster) SlowOperations(context.Context, time.Duration) (api.SlowLog, error) {
+	return api.SlowLog{Operations: []api.SlowOperation{{Key: "id\xff"}, {Key: "text"}}}, nil
+}
+
+func TestOnlyReadersSeeBinaryKeysInBase64(t *testing.T) {
+	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
+	if err != nil {
+		t.Fatal(err)
+	}
+	top := &topology.Topology{UserTable: topology.UserTable{AuthRequired: true, Users: []topology.User{
+		{Name: "ops", Grant: access.FullAccess, PasswordHash: string(hash)},
+		{Name: "watcher", Grant: access.Grant{Permissions: access.Monitor}, PasswordHash: string(hash)},
+	}}}
+	s := New(Config{
+		Status: fixedStatus(servingStatus()), Cluster: binaryKeyCluster{}, Operator: fakeCluster{},
+		Authenticator: auth.New(auth.Config{Topology: func() *topology.Topology { return top }}), Log: slog.New(slog.DiscardHandler),
+	})
+	for _, path := range []string{"/v1/hot", "/v1/slow"} {
+		for user, want := range map[string]int{"watcher": 0, "ops": 1} {
+			r := httptest.NewRequest("GET", path, nil)
+			r.SetBasicAuth(user, "secret")
+			w := httptest.NewRecorder()
+			s.http.Handler.ServeHTTP(w, r)
+			for _, text := range []string{`"key": "id`, `"key_base64"`, `"aWT/"`} {
+				if w.Code != 200 || strings.Count(w.Body.String(), text) != want {
+					t.Errorf("%s for %s: want %d of %s, got %d %s", path, user, want, text, w.Code, w.Body)
+				}
+			}
 		}
 	}
 }
