@@ -16,9 +16,9 @@ const (
 	// the farthest replica (ticket.distance) to sliceAfter.
 	sliceAfter    = 50 * time.Millisecond
 	minSliceUnits = 8
-	// maxLightOps is the length up to which a batch is short. A longer batch runs in slices, so that it does
+	// maxShortBatchOps is the length up to which a batch is short. A longer batch runs in slices, so that it does
 	// not delay single requests.
-	maxLightOps = 4
+	maxShortBatchOps = 4
 	// checkClientAfter is the wait after which a lane checks that the client is still connected.
 	// Few clients give up sooner, so shorter waits skip the cost of the check.
 	checkClientAfter = 100 * time.Millisecond
@@ -156,7 +156,7 @@ func (l *Lane) classify(c *Client, b *unkai.Batch, t *ticket, age time.Duration)
 	switch {
 	case l.isBulk(b, t, age):
 		return bulk
-	case len(b.Ops) > maxLightOps, t.cost.writeBytes() >= heavyValue:
+	case len(b.Ops) > maxShortBatchOps, t.cost.writeBytes() >= heavyValue:
 		return heavy
 	case len(b.Held) > 0 && b.Held[0].Size > 0: // It repeats an operation whose value exceeded its reserved memory
 		return heavy
