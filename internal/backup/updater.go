@@ -79,10 +79,13 @@ const (
 // errUnchanged abandons a change file that would be empty.
 var errUnchanged = errors.New("nothing has changed")
 
-// Update calls UpdateOnce, and calls it again if full ranges were read. A key that was written
-// after its range's digest was taken, and is purged before the next run, leaves that digest
-// unchanged. The backup would keep such a key forever without the second pass. Ranges without
-// digests are reread by every run.
+// Update calls UpdateOnce, and calls it again if full ranges were read. The second pass fetches the keys
+// that were created during the first.
+//
+// The stored digests must count every stored key. Otherwise they would match again after that key is deleted
+// and purged, and the backup would keep the key. A node therefore omits the keys that are newer than its digests.
+// A resumed response, and one of release 0.6.0 or earlier, can include them. The second pass then corrects the
+// digests. Ranges without digests are reread by every run.
 //
 // Gaps are not errors. The caller must check Source.Gaps.
 func (u *Updater) Update(ctx context.Context) error {

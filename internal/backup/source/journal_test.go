@@ -54,6 +54,13 @@ func (w *modelCluster) mustSetTopology(top topology.Topology, err error) {
 	w.SetTopology(w.t, top)
 }
 
+// disableBuffering makes the nodes list each part after its digest scan, as they do for large buckets.
+func (w *modelCluster) disableBuffering() {
+	for _, n := range w.Nodes {
+		n.Lister.ActiveBackupParts.Add(100)
+	}
+}
+
 // countingEngine counts the records that are read.
 type countingEngine struct {
 	store.Engine
@@ -213,6 +220,9 @@ func TestTwoDirectoriesMatchModel(t *testing.T) {
 					w.writeRandomKey()
 				}
 				w.RebuildTrees(t)
+				if seed%2 == 1 {
+					w.disableBuffering()
+				}
 				for round := range 12 {
 					for range w.rng.IntN(30) {
 						w.writeRandomKey()
@@ -292,12 +302,23 @@ func TestOnlyChangesAreRead(t *testing.T) {
 // the digests unchanged. It must still be removed from the directory, even if a copy of the
 // directory with the same backup ID was updated in between.
 func TestPurgedKeyIsRemovedFromBackup(t *testing.T) {
-	t.Run("journaled", func(t *testing.T) { testPurgedKey(t, false, false) })
-	t.Run("copied", func(t *testing.T) { testPurgedKey(t, true, false) })
-	t.Run("restarted", func(t *testing.T) { testPurgedKey(t, false, true) }) // all nodes lose their journals
+	for name, c := range map[string]purgeCase{
+		"journaled":                     {},
+		"copied":                        {isCopied: true},
+		"restarted":                     {losesJournals: true, hasSecondPass: true},
+		"restarted after the last pass": {losesJournals: true},
+	} {
+		t.Run(name, func(t *testing.T) { testPurgedKey(t, c) })
+	}
 }
 
-func testPurgedKey(t *testing.T, copied, restarted bool) {
+type purgeCase struct {
+	isCopied      bool // a copy of the directory is updated before the purge
+	hasSecondPass bool // another pass follows the listing during which the key is written
+	losesJournals bool // all nodes restart after the purge
+}
+
+func testPurgedKey(t *testing.T, c purgeCase) {
 	w, dir, other := newModelCluster(t, 1), filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "copy")
 	set := func(key, value string, ballot unkai.Ballot) {
 		for _, n := range w.Nodes {
@@ -310,12 +331,10 @@ func testPurgedKey(t *testing.T, copied, restarted bool) {
 		w.model[key] = unkai.Item{Value: []byte("value")}
 	}
 	w.RebuildTrees(t)
-	for _, n := range w.Nodes { // too many active parts to buffer keys, so each part is listed
-		n.Lister.ActiveBackupParts.Add(100)
-	}
+	w.disableBuffering()
 	var scans atomic.Int32
 	bucket := w.NewCall("late").Bucket
-	if copied {
+	if c.isCopied {
 		w.backUp(dir)
 		// Without its file the part is listed again.
 		if err := errors.Join(os.CopyFS(other, os.DirFS(dir)), os.Remove(filepath.Join(dir, fmt.Sprintf("part-%05d.00001", bucket)))); err != nil {
@@ -327,10 +346,15 @@ func testPurgedKey(t *testing.T, copied, restarted bool) {
 			set("late", "value", 2)
 		}
 	}
-	w.secondPass = restarted
+	w.secondPass = c.hasSecondPass
 	w.backUp(dir)
 	w.onScan = nil
-	if copied {
+	if c.hasSecondPass {
+		w.model["late"] = unkai.Item{Value: []byte("value")}
+		w.checkBackup(dir)
+		delete(w.model, "late")
+	}
+	if c.isCopied {
 		w.backUp(other)
 	}
 	set("late", "", 3)
@@ -346,7 +370,7 @@ func testPurgedKey(t *testing.T, copied, restarted bool) {
 		}
 	}
 	for i := range w.Nodes {
-		if restarted {
+		if c.losesJournals {
 			w.Restart(t, i)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -94,10 +95,18 @@ type partWriter struct {
 	flush func() error
 	// position is the hash at which the client would resume.
 	position uint64
+	// diffs has the buckets whose digests the response contains, in hash order.
+	diffs []listing.BucketDiff
 }
 
+// writeKey writes a key of a range, unless the key was created after the response's digests were taken. The
+// digests have changed in that case, so the next pass of the backup finds the key.
 func (p *partWriter) writeKey(k *unkai.Listed) error {
 	p.position = k.Hash
+	i := sort.Search(len(p.diffs), func(i int) bool { return p.diffs[i].Hashes.Last >= k.Hash })
+	if i < len(p.diffs) && p.diffs[i].IsCreatedAfterDigests(k.Hash) {
+		return nil
+	}
 	return p.out.WriteKey(k)
 }
 
@@ -131,6 +140,10 @@ func (p *partWriter) writeBuckets(ctx context.Context, space ring.Space, first, 
 		return p.writeRanges(ctx, []store.HashRange{{First: p.FirstHash, Last: space.LastHash(unkai.Bucket(first + buckets - 1))}})
 	}
 	diffs, err := p.diffBuckets(ctx, space, first, buckets)
+	if err != nil {
+		return err
+	}
+	p.diffs = diffs
 	for i := 0; i < len(diffs) && err == nil; i++ {
 		s := &diffs[i].Digests
 		err = p.out.WriteDigests(&backup.Digests{Range: backup.Range(s.Hashes), FenceEpoch: uint32(s.FenceEpoch), Values: s.Values})

@@ -32,6 +32,24 @@ type BucketDiff struct {
 	HasKeys bool
 	// ChangedKeys yields the changed keys outside ChangedRanges. It is nil if no journal was used.
 	ChangedKeys *ChangedKeys
+
+	// scanned has the sorted hashes of the records that the digest scan found. It takes 8 bytes per record.
+	scanned []uint64
+	// isVerified has an element for each digest. It is true if the slice was scanned, and the scan agrees with all
+	// replicas. The digest then counts exactly the slice's records in scanned.
+	isVerified []bool
+}
+
+// IsCreatedAfterDigests reports whether a hash of this bucket certainly had no record when the digests were taken.
+//
+// A backup must leave such a key to its next run. If the key is deleted and its tombstone is purged, its slice
+// has the stored digest again. No later run would then remove the key from the backup.
+func (d *BucketDiff) IsCreatedAfterDigests(hash uint64) bool {
+	if len(d.isVerified) == 0 || !d.isVerified[d.sliceIndex(hash)] {
+		return false
+	}
+	_, wasScanned := slices.BinarySearch(d.scanned, hash)
+	return !wasScanned
 }
 
 // AddChangedGroups adds a range for each changed group to ChangedRanges. Call it after ChangedKeys has
@@ -95,7 +113,6 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 	if scansWholeBucket && l.bucketsExceed(byteLimit) {
 		r.bytesLeft = 0 // The caller would read the collected values again
 	}
-	verified := true
 	for chunk := range slices.Chunk(ranges, unkai.MaxOnly) {
 		if err := keepAlive(); err != nil {
 			return BucketDiff{}, err
@@ -104,25 +121,18 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 			break // The slices that were not read fail the check below
 		}
 	}
-	// The scanned replica may be stale, or may have changed since it returned its digests. Keep the
-	// fine digests only where they add up to those that all replicas returned. Randomize the
-	// others, so that the next run lists those slices again. Where the replicas disagree, the coarse
-	// digest is already random (mergeDigests).
-	for i, digest := range foldDigests(r.digests.Values, len(coarse.Values)) {
-		if digest == coarse.Values[i] {
-			continue
-		}
-		verified = false
-		for k := i << extraDepth; k < (i+1)<<extraDepth; k++ {
-			r.digests.Values[k] = rand.Uint64()
-		}
+	isVerified, allMatch := r.verifyDigests(&coarse, ranges)
+	out := BucketDiff{
+		Digests:       r.digests,
+		ChangedRanges: r.digests.ChangedSince(&expected),
+		scanned:       r.hashes,
+		isVerified:    isVerified,
 	}
-	out := BucketDiff{Digests: r.digests, ChangedRanges: r.digests.ChangedSince(&expected)}
 	if journal != nil {
 		journal.skipRanges = out.ChangedRanges
 		out.ChangedKeys = journal
 	}
-	if !verified || r.incomplete || len(r.found.uncertain) > maxDiffer {
+	if !allMatch || r.incomplete || len(r.found.uncertain) > maxDiffer {
 		return out, nil
 	}
 	if err := r.finalizeKeys(&r.found); err == nil { // Otherwise the caller lists the ranges
@@ -144,6 +154,34 @@ type digestScan struct {
 	bytesLeft     int  // Remaining budget for the collected keys and values
 	incomplete    bool // The budget ran out, so found lacks keys
 	found         mergeResult
+	hashes        []uint64 // Of all scanned records, including tombstones, in ascending order
+}
+
+// verifyDigests compares the fine digests with the coarse ones, after a scan of the given ranges. It returns
+// BucketDiff.isVerified, and reports whether all digests match.
+//
+// The scanned replica may be stale, or may have changed since it returned its digests. Fine digests are therefore
+// kept only where they add up to those that all replicas returned. The others become random, so that the next run
+// lists those slices again. Where the replicas disagree, the coarse digest is already random (mergeDigests).
+func (r *digestScan) verifyDigests(coarse *Digests, ranges []store.HashRange) (isVerified []bool, allMatch bool) {
+	isVerified = make([]bool, len(r.digests.Values))
+	for _, scanned := range ranges {
+		for k := r.digests.sliceIndex(scanned.First); k <= r.digests.sliceIndex(scanned.Last); k++ {
+			isVerified[k] = true
+		}
+	}
+	allMatch = true
+	for i, digest := range foldDigests(r.digests.Values, len(coarse.Values)) {
+		if digest == coarse.Values[i] {
+			continue
+		}
+		allMatch = false
+		for k := i << extraDepth; k < (i+1)<<extraDepth; k++ {
+			r.digests.Values[k] = rand.Uint64()
+			isVerified[k] = false
+		}
+	}
+	return isVerified, allMatch
 }
 
 // scanRanges reads the records in ranges from one replica and adds them to the digests.
@@ -182,6 +220,7 @@ func (r *digestScan) scanRanges(ctx context.Context, ranges []store.HashRange, k
 		cursor, err := newRecordCursor(source, reply)
 		for ; err == nil && !cursor.ended; err = cursor.next() {
 			r.digests.Values[r.digests.sliceIndex(cursor.current.hash)] += merkle.RecordDigest(cursor.current.hash, cursor.current.version)
+			r.hashes = append(r.hashes, cursor.current.hash)
 			if !r.incomplete {
 				r.collectRecord(&cursor.current, replicas)
 			}
