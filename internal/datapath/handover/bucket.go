@@ -42,8 +42,9 @@ type bucket struct {
 	deferred   []inboundRequest // Requests that wait for this node's rounds
 	// grantee received the last permit. It may still run rounds after a migration has removed it.
 	grantee unkai.NodeID
-	// recovered is a node that this one considers slow, but that reported itself healthy in its last request.
-	recovered unkai.NodeID
+	// slowGrantee is a node that was already slow when it received its last permit. It still runs rounds, because
+	// it has recovered, or because some router has not learned that it is slow.
+	slowGrantee unkai.NodeID
 }
 
 // claim holds this node's rounds and permits in one scope.
@@ -131,10 +132,10 @@ func (b *bucket) tryGrant(in inboundRequest, out *effects) bool {
 		}
 	}
 	b.grantee = to
-	if !in.isSlow && b.table.cfg.Slow(to) {
-		b.recovered = to
-	} else if b.recovered == to {
-		b.recovered = 0
+	if b.table.cfg.Slow(to) {
+		b.slowGrantee = to
+	} else if b.slowGrantee == to {
+		b.slowGrantee = 0
 	}
 	out.grants = append(out.grants, in.request)
 	return true
@@ -186,8 +187,8 @@ func (c *claim) startTurn(turn *Turn, isContested bool) {
 
 // collectPermits requests the missing permits of reachable nodes. It repeats a failed request only with
 // shouldRetry. isReady means that rounds need not wait, and isContested that such a permit is missing.
-// Rounds do not wait for a slow node or after a failed request. Their turn is then contested, so the coordinator
-// must expect a competing round.
+// Rounds do not wait after a failed request, or for a slow node other than slowGrantee. Their turn is then
+// contested, so the coordinator must expect a competing round.
 func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isContested bool) {
 	b, cfg := c.bucket, &c.bucket.table.cfg
 	isReady = true
@@ -204,7 +205,7 @@ func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isConte
 			p.request = c.newRequest(id)
 			out.requests = append(out.requests, p.request)
 		}
-		if !p.hasFailed && (!cfg.Slow(id) || id == b.recovered) {
+		if !p.hasFailed && (!cfg.Slow(id) || id == b.slowGrantee) {
 			isReady = false
 		}
 	}

@@ -29,32 +29,27 @@ import (
 //
 // The response is an 8-byte ballot counter, which lets the requester choose ballots above those of the receiver's
 // finished rounds. Readers ignore further bytes in both messages.
+//
+// The flags are written as 0 and ignored. Release 0.6.0 sets bit 0 while the sender finds itself slow, and does not
+// wait for the permit of such a sender.
 type message struct {
 	bucket unkai.Bucket
 	ticket ticket
 	scope  scope
-	isSlow bool // The sender considers itself slow
 }
-
-// flagSlow is message.isSlow.
-const flagSlow = 1
 
 // timeoutRoundTrips allows for the request, and for rounds of three phases on two other nodes.
 const timeoutRoundTrips = 8
 
-// slowTimeoutDivisor shortens the wait for a slow node. Rounds wait for such a node only if it has reported itself
-// healthy through message.isSlow (bucket.recovered). It may not have noticed its fault yet, and the full timeout
-// would then delay writes by a third of the request timeout.
+// slowTimeoutDivisor shortens the wait for a slow node. Rounds wait for such a node only if it has taken the turn
+// while it was slow (bucket.slowGrantee). Its fault may persist, and the full timeout would then delay writes by a
+// third of the request timeout.
 const slowTimeoutDivisor = 6
 
 func (m message) encode() []byte {
-	flags := byte(0)
-	if m.isSlow {
-		flags = flagSlow
-	}
 	out := wire.AppendU16(nil, uint16(m.bucket))
 	out = wire.AppendU64(out, m.ticket.clock)
-	out = append(out, flags)
+	out = append(out, 0) // Flags
 	out = wire.AppendU64(out, m.scope.layout)
 	return wire.AppendBytes(out, []byte(m.scope.home))
 }
@@ -63,7 +58,7 @@ func decodeMessage(from unkai.NodeID, body []byte) (m message, ok bool) {
 	r := wire.NewReader(body)
 	m.bucket = unkai.Bucket(r.U16())
 	m.ticket = ticket{r.U64(), from}
-	m.isSlow = r.U8()&flagSlow != 0
+	r.U8() // Flags
 	m.scope.layout = r.U64()
 	m.scope.home = string(r.Bytes())
 	return m, !r.Failed()
@@ -82,13 +77,13 @@ func (c *claim) newRequest(to unkai.NodeID) *outboundRequest {
 	cfg := &c.bucket.table.cfg
 	farthest := distance.Farthest(c.members, quorum.FirstN(len(c.members)), cfg.Network.RoundTrip)
 	timeout := cfg.Timeout
-	if to == c.bucket.recovered && cfg.Slow(to) {
+	if to == c.bucket.slowGrantee && cfg.Slow(to) {
 		timeout /= slowTimeoutDivisor
 	}
 	r := &outboundRequest{claim: c, to: to}
 	r.Call = peer.Call{
 		Kind:    peer.MsgHandover,
-		Body:    message{c.bucket.id, c.ticket, c.scope, cfg.Slow(cfg.Self)}.encode(),
+		Body:    message{c.bucket.id, c.ticket, c.scope}.encode(),
 		Timeout: timeout + timeoutRoundTrips*farthest,
 		Done:    r,
 	}

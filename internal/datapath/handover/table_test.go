@@ -159,20 +159,24 @@ func TestBusyCoordinatorHandsOverWithItsBallots(t *testing.T) {
 	}
 }
 
-func TestRoundWaitsForSlowNodeOnlyAfterItsRecovery(t *testing.T) {
-	c := newCluster(t)
-	stuck := c.expectRunning(c.startRound(1), true)
-	c.slow[2][1] = true
-	r := c.expectRunning(c.startRound(2), true)
-	if !r.IsContested() {
-		t.Error("the turn is not contested")
+// A slow node takes the turn again if it has recovered, or if a router has not learned that it is slow.
+func TestRoundWaitsForSlowNodeOnlyAfterItTakesTheTurn(t *testing.T) {
+	for _, findsItselfSlow := range []bool{false, true} {
+		c := newCluster(t)
+		stuck := c.expectRunning(c.startRound(1), true)
+		c.slow[2][1] = true
+		c.slow[1][1] = findsItselfSlow
+		r := c.expectRunning(c.startRound(2), true)
+		if !r.IsContested() {
+			t.Error("the turn is not contested")
+		}
+		r.Release()
+		stuck.Release()
+		later := c.expectRunning(c.startRound(1), true)
+		r = c.expectRunning(c.startRound(2), false)
+		later.Release()
+		c.expectRunning(r, true)
 	}
-	r.Release()
-	stuck.Release()
-	recovered := c.expectRunning(c.startRound(1), true)
-	r = c.expectRunning(c.startRound(2), false)
-	recovered.Release()
-	c.expectRunning(r, true)
 }
 
 func TestRoundWaitsOnlyOnceForUnresponsiveNode(t *testing.T) {
@@ -217,7 +221,7 @@ func TestCloseWaitsForRounds(t *testing.T) {
 }
 
 func FuzzMessage(f *testing.F) {
-	f.Add(message{bucket: 3, ticket: ticket{9, 1}, scope: scope{5, "a"}, isSlow: true}.encode())
+	f.Add(message{bucket: 3, ticket: ticket{9, 1}, scope: scope{5, "a"}}.encode())
 	f.Fuzz(func(t *testing.T, body []byte) {
 		m, ok := decodeMessage(1, body)
 		if again, _ := decodeMessage(1, m.encode()); ok && again != m {
