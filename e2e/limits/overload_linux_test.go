@@ -189,6 +189,14 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	// The node with its own clients falls behind, while the others acknowledge the gateway's writes.
 	wait.ForEach([]burst{setBurst(250, 17, 100_000), setBurst(224, 1, large)}, func(i int, b burst) { send(b, 2+i) })
 	checkAlive()
+	// The backlog at the node that serves the reads makes it slow. Its keys move while it has writes in progress.
+	for range 6 {
+		var running sync.WaitGroup
+		running.Go(func() { send(setBurst(485, 34, medium), 3) })
+		running.Go(func() { send(readBurst("MGET", 239, 16, 92, 100_000), 1) })
+		running.Wait()
+		checkAlive()
+	}
 	r := harness.NewRand(harness.Seed(t), 0)
 	for end := time.Now().Add(time.Duration(harness.EnvInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {
 		var running sync.WaitGroup

@@ -61,6 +61,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Network:  network,
 		Topology: n.members.View,
 		Slow:     n.health.IsSlow,
+		Busy:     n.health.IsBusy,
 		Timeout:  n.cfg.RequestTimeout / 3, // Leaves the coordinator time for its round
 	})
 	p.Coordinator = coordinator.New(coordinator.Config{

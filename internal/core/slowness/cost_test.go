@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"unkai"
 	"unkai/internal/test/testenv"
 )
 
@@ -149,6 +150,35 @@ func TestBusyNodeCanHaveSlowLink(t *testing.T) {
 	m.machines[0].conditions = conditions{queue: 30, link: 200}
 	m.run(1500)
 	expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Cause: Link}})
+}
+
+func TestSlowNodeIsBusyOnlyWhileItRespondsAndWaitsForItsOwnWork(t *testing.T) {
+	for name, c := range map[string]struct {
+		conditions
+		want []unkai.NodeID
+	}{
+		"backlog":   {conditions{queue: 30, link: 400}, []unkai.NodeID{1}},
+		"slow link": {conditions{link: 400}, nil},
+		"starved":   {conditions{lag: 100}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newModel(3)
+			subject, observer := m.machines[0], m.machines[1]
+			subject.conditions = c.conditions
+			m.run(2000)
+			if findings := observer.Findings(); len(findings) != 1 {
+				t.Fatalf("got %+v, want one slow node", findings)
+			}
+			if got := observer.BusyPeers(); !slices.Equal(got, c.want) {
+				t.Errorf("the busy peers are %v, want %v", got, c.want)
+			}
+			subject.isDisconnected = true
+			m.run(1000)
+			if got := observer.BusyPeers(); got != nil {
+				t.Errorf("after a second of silence, the busy peers are %v", got)
+			}
+		})
+	}
 }
 
 func TestRestartMakesNoNodeSlow(t *testing.T) {

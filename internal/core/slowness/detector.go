@@ -279,6 +279,21 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 	return out
 }
 
+// BusyPeers returns the measured peers that respond, but wait long for their own work.
+//
+// Such a peer can be slow without a fault. Writes do not wait for it while the other replicas form a quorum, so
+// they pile up on its connection and delay the probes.
+func (d *Detector) BusyPeers() (out []unkai.NodeID) {
+	for _, p := range d.peers {
+		isResponding := d.now-p.reportedAt <= relaxedInterval
+		waitsForOwnWork := p.report.Wait > busyWait && !p.report.Starved
+		if isResponding && waitsForOwnWork {
+			out = append(out, p.id)
+		}
+	}
+	return out
+}
+
 // IsAvoided reports whether some node routes this node's keys to another coordinator.
 func (d *Detector) IsAvoided() bool { return len(d.accusations) > 0 || d.verdict.IsSlow() }
 

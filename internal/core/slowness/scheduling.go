@@ -11,6 +11,9 @@ const (
 	maxWorkStretch = 4
 	// Below minBusyUsage, in thousandths of a core, a process does too little work to be busy.
 	minBusyUsage = 30
+	// Above a Report.Wait of busyWait, a node's own work can make it slow (Detector.BusyPeers). The value
+	// corresponds to an average wait of MinDelay in the run queue; see estimateWait.
+	busyWait = outlierFactor * MinDelay
 )
 
 // Scheduling describes how long one step waited for a CPU.

@@ -106,6 +106,7 @@ func newTurnTables(tops []atomic.Pointer[topology.Topology]) []*handover.Table {
 			Network:  network,
 			Topology: viewOf(tops[i].Load),
 			Slow:     func(unkai.NodeID) bool { return false },
+			Busy:     func(unkai.NodeID) bool { return false },
 			Timeout:  time.Second / 3,
 		})
 	}

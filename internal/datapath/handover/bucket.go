@@ -187,8 +187,8 @@ func (c *claim) startTurn(turn *Turn, isContested bool) {
 
 // collectPermits requests the missing permits of reachable nodes. It repeats a failed request only with
 // shouldRetry. isReady means that rounds need not wait, and isContested that such a permit is missing.
-// Rounds do not wait after a failed request, or for a slow node other than slowGrantee. Their turn is then
-// contested, so the coordinator must expect a competing round.
+// Rounds do not wait after a failed request, or for a slow node that is neither busy nor slowGrantee. Their turn
+// is then contested, so the coordinator must expect a competing round.
 func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isContested bool) {
 	b, cfg := c.bucket, &c.bucket.table.cfg
 	isReady = true
@@ -205,7 +205,7 @@ func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isConte
 			p.request = c.newRequest(id)
 			out.requests = append(out.requests, p.request)
 		}
-		if !p.hasFailed && (!cfg.Slow(id) || id == b.slowGrantee) {
+		if !p.hasFailed && (!cfg.isFaulty(id) || id == b.slowGrantee) {
 			isReady = false
 		}
 	}

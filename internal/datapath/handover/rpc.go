@@ -41,9 +41,9 @@ type message struct {
 // timeoutRoundTrips allows for the request, and for rounds of three phases on two other nodes.
 const timeoutRoundTrips = 8
 
-// slowTimeoutDivisor shortens the wait for a slow node. Rounds wait for such a node only if it has taken the turn
-// while it was slow (bucket.slowGrantee). Its fault may persist, and the full timeout would then delay writes by a
-// third of the request timeout.
+// slowTimeoutDivisor shortens the wait for a node that is slow but not busy. Rounds wait for such a node only if it
+// has taken the turn while it was slow (bucket.slowGrantee). Its fault may persist, and the full timeout would then
+// delay writes by a third of the request timeout.
 const slowTimeoutDivisor = 6
 
 func (m message) encode() []byte {
@@ -77,7 +77,7 @@ func (c *claim) newRequest(to unkai.NodeID) *outboundRequest {
 	cfg := &c.bucket.table.cfg
 	farthest := distance.Farthest(c.members, quorum.FirstN(len(c.members)), cfg.Network.RoundTrip)
 	timeout := cfg.Timeout
-	if to == c.bucket.slowGrantee && cfg.Slow(to) {
+	if to == c.bucket.slowGrantee && cfg.isFaulty(to) {
 		timeout /= slowTimeoutDivisor
 	}
 	r := &outboundRequest{claim: c, to: to}

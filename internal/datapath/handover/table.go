@@ -19,9 +19,15 @@ type Config struct {
 	Topology func() *topology.View
 	// Slow reports whether requests avoid a node, which may be this one.
 	Slow func(unkai.NodeID) bool
+	// Busy reports whether another node responds, but has more work than its CPUs can do.
+	Busy func(unkai.NodeID) bool
 	// Timeout limits the wait for a nearby node's permit.
 	Timeout time.Duration
 }
+
+// isFaulty reports whether a node is slow for a reason other than its load. A busy node has many rounds in
+// progress and will finish them, so the next coordinator waits for it as for a healthy one.
+func (cfg *Config) isFaulty(id unkai.NodeID) bool { return cfg.Slow(id) && !cfg.Busy(id) }
 
 // Table holds a node's turns for all buckets. It is the peer.Handler for peer.MsgHandover.
 //

@@ -21,6 +21,7 @@ type cluster struct {
 	top      topology.Topology
 	tables   [4]*Table // By node ID
 	down     [4]bool
+	busy     [4]bool
 	slow     [4][4]bool // By observer and subject
 	messages []func(err error)
 	calls    int
@@ -66,6 +67,7 @@ func newCluster(t *testing.T) *cluster {
 			Network:  endpoint{new(peertest.Network), c, id},
 			Topology: func() *topology.View { return &c.top.View },
 			Slow:     func(other unkai.NodeID) bool { return c.slow[id][other] },
+			Busy:     func(other unkai.NodeID) bool { return c.busy[other] },
 			Timeout:  time.Second,
 		})
 	}
@@ -176,6 +178,18 @@ func TestRoundWaitsForSlowNodeOnlyAfterItTakesTheTurn(t *testing.T) {
 		r = c.expectRunning(c.startRound(2), false)
 		later.Release()
 		c.expectRunning(r, true)
+	}
+}
+
+func TestRoundWaitsForSlowNodeThatIsBusy(t *testing.T) {
+	c := newCluster(t)
+	first := c.expectRunning(c.startRound(1), true)
+	c.slow[2][1] = true
+	c.busy[1] = true
+	second := c.expectRunning(c.startRound(2), false)
+	first.Release()
+	if c.expectRunning(second, true).IsContested() {
+		t.Error("the turn is contested")
 	}
 }
 

@@ -69,6 +69,8 @@ type Monitor struct {
 	lateAfter  atomic.Int64                              // The latency from which a sampled request is late
 	view       atomic.Pointer[view]                      // The latest findings, and the nodes that requests avoid
 
+	busyPeers atomic.Pointer[[]unkai.NodeID] // Of the last step; see IsBusy
+
 	diskLatency atomic.Int64 // In milliseconds
 	lacksCPU    atomic.Bool
 	disruptions atomic.Uint32 // Rises when requests change the nodes that they avoid; see Disruptions
@@ -91,6 +93,7 @@ func New(self unkai.NodeID, network peer.Network, log *slog.Logger) *Monitor {
 	m.detector = slowness.NewDetector(self, m.describePeer)
 	m.samplers.Store(&map[unkai.NodeID]*sampler{})
 	m.view.Store(&view{})
+	m.busyPeers.Store(new([]unkai.NodeID))
 	network.Handle(peer.MsgHealth, m)
 	return m
 }
@@ -188,6 +191,7 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	findings := m.detector.Findings()
 	isAvoided := m.detector.IsAvoided() // Some node routes around this one
 	absentees := m.detector.Absentees() // Disconnected nodes that count as slow if they return now
+	m.busyPeers.Store(new(m.detector.BusyPeers()))
 	m.lacksCPU.Store(m.detector.LacksCPU())
 	m.diskLatency.Store(m.detector.EstimateDiskLatency())
 	m.mu.Unlock()

@@ -73,6 +73,12 @@ func (m *Monitor) IsStalled(id unkai.NodeID) bool {
 	return slices.ContainsFunc(m.Findings(), func(f slowness.Finding) bool { return f.Node == id && f.Stalled })
 }
 
+// IsBusy reports whether a peer waits long for its own work, and is not stalled. Its load may then be the only
+// reason why it is slow.
+func (m *Monitor) IsBusy(id unkai.NodeID) bool {
+	return slices.Contains(*m.busyPeers.Load(), id) && !m.IsStalled(id)
+}
+
 // CanSkip reports whether a node is slow and no bucket needs it. Work that spans many buckets then
 // treats the node as down.
 // A migration cannot finish while its receiver counts as down, so a receiver is skipped only if it is stalled.

@@ -94,6 +94,7 @@ func (p *process) startStrong(remotes *replica.Remotes) {
 		Network:  endpoint{process: p, isForHandover: true},
 		Topology: p.view,
 		Slow:     p.isSlow,
+		Busy:     func(unkai.NodeID) bool { return false }, // Lets more rounds compete
 		Timeout:  batchTimeout / 3,
 	})
 	p.strong = coordinator.New(coordinator.Config{
