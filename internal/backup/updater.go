@@ -83,9 +83,10 @@ var errUnchanged = errors.New("nothing has changed")
 // that were created during the first.
 //
 // The stored digests must count every stored key. Otherwise they would match again after that key is deleted
-// and purged, and the backup would keep the key. A node therefore omits the keys that are newer than its digests.
-// A resumed response, and one of release 0.6.0 or earlier, can include them. The second pass then corrects the
-// digests. Ranges without digests are reread by every run.
+// and purged, and the backup would keep the key. A node therefore omits the newer keys from the ranges that it has
+// scanned. A retried response, and one of release 0.6.0 or earlier, can include them. The second pass then corrects
+// the digests. docs/decisions/backup-and-import.md lists the remaining cases.
+// Ranges without digests are reread by every run.
 //
 // Gaps are not errors. The caller must check Source.Gaps.
 func (u *Updater) Update(ctx context.Context) error {

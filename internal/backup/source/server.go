@@ -95,12 +95,12 @@ type partWriter struct {
 	flush func() error
 	// position is the hash at which the client would resume.
 	position uint64
-	// diffs has the buckets whose digests the response contains, in hash order.
+	// diffs has the buckets whose digests the client stores for its next pass, in hash order.
 	diffs []listing.BucketDiff
 }
 
-// writeKey writes a key of a range, unless the key was created after the response's digests were taken. The
-// digests have changed in that case, so the next pass of the backup finds the key.
+// writeKey writes a key of a range, unless the digest scan shows that the key is newer than the digests. The
+// replicas' digests have changed in that case, so the next pass of the backup finds the key.
 func (p *partWriter) writeKey(k *unkai.Listed) error {
 	p.position = k.Hash
 	i := sort.Search(len(p.diffs), func(i int) bool { return p.diffs[i].Hashes.Last >= k.Hash })
@@ -143,7 +143,9 @@ func (p *partWriter) writeBuckets(ctx context.Context, space ring.Space, first, 
 	if err != nil {
 		return err
 	}
-	p.diffs = diffs
+	if p.BackupID.ID != 0 { // Streams and exports have no ID, and no later pass
+		p.diffs = diffs
+	}
 	for i := 0; i < len(diffs) && err == nil; i++ {
 		s := &diffs[i].Digests
 		err = p.out.WriteDigests(&backup.Digests{Range: backup.Range(s.Hashes), FenceEpoch: uint32(s.FenceEpoch), Values: s.Values})

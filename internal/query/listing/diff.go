@@ -40,7 +40,8 @@ type BucketDiff struct {
 	isVerified []bool
 }
 
-// IsCreatedAfterDigests reports whether a hash of this bucket certainly had no record when the digests were taken.
+// IsCreatedAfterDigests reports whether the replicas had no record with a hash when they returned their digests.
+// It returns false if that is unknown, because the hash's slice is not verified. The hash must be in this bucket.
 //
 // A backup must leave such a key to its next run. If the key is deleted and its tombstone is purged, its slice
 // has the stored digest again. No later run would then remove the key from the backup.
