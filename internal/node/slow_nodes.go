@@ -19,6 +19,8 @@ func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
 		Topology:       n.members.Placement,
 		Load:           p.Router.Load,
 		IsServing:      n.members.HasReportedServing,
+		// Writes wait for the handover permits of a busy node. Requesting them all at once keeps that period short.
+		OnBusyFailover: p.Turns.NotifyChange,
 	}
 	if disk, ok := p.Engine.(store.DiskMeter); ok {
 		src.Disk = disk

@@ -279,15 +279,15 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 	return out
 }
 
-// BusyPeers returns the measured peers that respond, but wait long for their own work.
+// BusyPeers returns the measured peers that have recently reported a long wait for their own work.
 //
 // Such a peer can be slow without a fault. Writes do not wait for it while the other replicas form a quorum, so
 // they pile up on its connection and delay the probes.
 func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	for _, p := range d.peers {
-		isResponding := d.now-p.reportedAt <= relaxedInterval
+		isRecent := d.now-p.reportedAt <= relaxedInterval
 		waitsForOwnWork := p.report.Wait > busyWait && !p.report.Starved
-		if isResponding && waitsForOwnWork {
+		if isRecent && waitsForOwnWork {
 			out = append(out, p.id)
 		}
 	}

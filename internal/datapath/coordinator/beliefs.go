@@ -125,8 +125,8 @@ func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 	return top.Coordinator(place, c.isUp) == c.cfg.Self
 }
 
-// mayHaveRival reports whether another node may coordinate the round's key despite the handover. Nodes may
-// not wait for a slow node's permit, and releases before 0.6.0 request none. Such a release may be active if it
+// mayHaveRival reports whether another node may coordinate the round's key despite the handover. Nodes do not
+// always wait for a slow node's permit, and releases before 0.6.0 request none. Such a release may be active if it
 // precedes this node or has proposed the local record. A blind write is safe either way, but a rival could
 // leave it in doubt.
 // A blind write does not depend on the old value, so it can skip the prepare phase. If a rival is possible, the

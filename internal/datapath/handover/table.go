@@ -143,7 +143,8 @@ func (turn *Turn) Release() {
 // This node's rounds prepare with higher ballots, because replicas may have promised that counter for any key.
 func (t *Table) PeerCounter(b unkai.Bucket) uint64 { return t.buckets[b].peerCounter.Load() }
 
-// NotifyChange signals that the topology or a connection has changed. It does not block.
+// NotifyChange signals that the topology or a connection has changed, or that a busy node has become slow.
+// It does not block.
 func (t *Table) NotifyChange() { t.changed.Notify() }
 
 // Run requests the permits for this node's buckets after each change, so that their first writes need not

@@ -53,6 +53,9 @@ type Sources struct {
 	Load           func() slowness.Load // nil at a gateway
 	// IsServing reports whether a peer has finished starting and is not stopping. It is nil at a gateway.
 	IsServing func(unkai.NodeID) bool
+	// OnBusyFailover runs when a node becomes both slow and busy (Monitor.IsBusy). It must not block, and is nil
+	// at a gateway.
+	OnBusyFailover func()
 }
 
 // Monitor tracks the health of a cluster's nodes for one process.
@@ -68,12 +71,13 @@ type Monitor struct {
 	hasSamples atomic.Bool                               // A sampler has been in use since the last step
 	lateAfter  atomic.Int64                              // The latency from which a sampled request is late
 	view       atomic.Pointer[view]                      // The latest findings, and the nodes that requests avoid
-
-	busyPeers atomic.Pointer[[]unkai.NodeID] // Of the last step; see IsBusy
+	busyPeers  atomic.Pointer[[]unkai.NodeID]            // See IsBusy
 
 	diskLatency atomic.Int64 // In milliseconds
 	lacksCPU    atomic.Bool
 	disruptions atomic.Uint32 // Rises when requests change the nodes that they avoid; see Disruptions
+
+	slowBusyPeers []unkai.NodeID // Of the last step; only Run uses it
 
 	mu        sync.Mutex
 	detector  *slowness.Detector
@@ -202,6 +206,10 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	hasChanged := m.publish(top, findings, absentees)
 	if hasChanged || isAvoided {
 		m.disruptions.Add(1)
+	}
+	isBusyFailover := m.hasNewBusyFailover()
+	if isBusyFailover && src.OnBusyFailover != nil {
+		src.OnBusyFailover()
 	}
 	for _, id := range plan.Probes {
 		m.sendProbe(id)

@@ -79,6 +79,19 @@ func (m *Monitor) IsBusy(id unkai.NodeID) bool {
 	return slices.Contains(*m.busyPeers.Load(), id) && !m.IsStalled(id)
 }
 
+// hasNewBusyFailover reports whether a peer has become both slow and busy since the last call.
+func (m *Monitor) hasNewBusyFailover() (isNew bool) {
+	previous := m.slowBusyPeers
+	m.slowBusyPeers = nil
+	for _, id := range m.view.Load().avoided {
+		if m.IsBusy(id) {
+			m.slowBusyPeers = append(m.slowBusyPeers, id)
+			isNew = isNew || !slices.Contains(previous, id)
+		}
+	}
+	return isNew
+}
+
 // CanSkip reports whether a node is slow and no bucket needs it. Work that spans many buckets then
 // treats the node as down.
 // A migration cannot finish while its receiver counts as down, so a receiver is skipped only if it is stalled.

@@ -51,3 +51,29 @@ func TestSlowNodeIsNeededWhileAnotherStarts(t *testing.T) {
 		}
 	}
 }
+
+func TestBusyFailoverIsReportedOnce(t *testing.T) {
+	top := newPlacement(t)
+	m := New(1, peertest.New(peertest.Node{}, 2, 3), slog.New(slog.DiscardHandler))
+	slow := slowness.Verdict{Cause: slowness.Link}
+	stalled := slowness.Verdict{Cause: slowness.Link, Stalled: true}
+	for _, step := range []struct {
+		name    string
+		verdict slowness.Verdict // On node 3
+		busy    unkai.NodeID
+		want    bool
+	}{
+		{"only busy", slowness.Verdict{}, 3, false},
+		{"also slow", slow, 3, true},
+		{"unchanged", slow, 3, false},
+		{"only slow", slow, 2, false},
+		{"stalled", stalled, 3, false},
+		{"busy again", slow, 3, true},
+	} {
+		m.busyPeers.Store(&[]unkai.NodeID{step.busy})
+		m.publish(top, []slowness.Finding{{Node: 3, Verdict: step.verdict}}, nil)
+		if got := m.hasNewBusyFailover(); got != step.want {
+			t.Errorf("%s: got %t, want %t", step.name, got, step.want)
+		}
+	}
+}
