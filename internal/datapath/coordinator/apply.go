@@ -13,15 +13,13 @@ import (
 	"unkai/internal/store"
 )
 
-// This file applies a round's tasks to the key's item, with package command. The base is the record from which the
-// round starts, and the resulting item is what the round proposes.
+// One CASPaxos round serves several operations on a key, its tasks, but proposes one item. This file computes that
+// item. The key's driver calls apply after the round has selected a base, which is the record to start from.
+// If the round later selects another base, it may apply the same tasks again.
 //
-// A round is one CASPaxos round on one key, and a task is one of the operations that it serves (queue.go). A
-// program runs Redis commands or scripts as one operation. A group is one record that holds the keys with the same
-// hash tag (package hashtag).
-//
-// A driver runs the rounds of one key, and a worker runs one batch of operations. The leader is the worker that
-// runs the driver, so it may apply the tasks of other batches.
+// apply runs the tasks in order and writes their results. It then reports a round.Effect, from which the round
+// chooses its next step. A task is a plain command, a program (Redis commands or a script), or an operation on a
+// group (one record for the keys with the same hash tag).
 //
 // The base may lack its value if no task needs it, as for a touch. base.ValueLen still has the stored length.
 
@@ -118,7 +116,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	var effect command.Effect
 	keepsMemberValues := false
 	switch {
-	case t.promised == nil && groupcmd.Handles(top, t.op): // EnsureReplicated copies a record, whatever it holds
+	case t.promised == nil && groupcmd.Handles(top, t.op): // EnsureReplicated sets promised, and copies any record
 		group := c.applyToGroup(d, a, t, env)
 		effect, keepsMemberValues = group.Effect, group.KeepsMemberValues
 	case t.op.Kind == unkai.Program:
@@ -171,7 +169,9 @@ func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs co
 
 // recordKind adds to the round's effect what kind of operation a task has turned out to be.
 // A blind write does not depend on the base, so a round that starts with one may skip Paxos phase 1.
-// With IsBlindAfterReads, a cache write that races with a flush may count as stored and evicted (round.Round.canEvict).
+// IsBlindAfterReads matters if a flush leaves the outcome of a cache write unknown. A blind write may then count as
+// stored and evicted, because clients cannot tell the difference (round.Round.canEvict).
+// A get with Result.Won is not a plain read: it marks the item, so that just one client recomputes the value.
 func (a *application) recordKind(t *task, effect command.Effect, isFirst bool) {
 	// A set that a limit has refused leaves the item of the base.
 	isBlind := command.IsBlindWrite(t.op) && t.result.Status == unkai.OK
@@ -208,7 +208,7 @@ func (a *application) completeResult(t *task) {
 	res.Flushed = a.isFlushed
 	switch {
 	case res.Created:
-	case t.hasSavedAccess: // A direct read preceded the round, and may have recorded the task's own access
+	case t.hasSavedAccess: // The task first tried a read without a round, which may have recorded its own access
 		res.Fetched = t.fetched
 		res.Accessed = t.accessed
 	default:
@@ -230,8 +230,9 @@ func (a *application) recordAccess(t *task, effect command.Effect, now int64) {
 	}
 }
 
-// copyResultValue copies the value of a Get out of the round's buffers, into the batch if the task
-// belongs to the leader and into new memory otherwise. It clears the value of any other result.
+// copyResultValue copies the value of a Get out of the round's buffers. leader is the worker that runs the driver.
+// Values for its own batch go into that batch, and those for other batches into new memory. A program keeps its
+// output, and any other result has its value cleared.
 // A value that exceeds the batch's read quota is deferred: the router repeats the read with a larger quota.
 func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
