@@ -1,16 +1,17 @@
 package round
 
-// This file holds Paxos phase 1 of a Round. A prepare quorum promises a new ballot and returns its records.
-// The newest of them becomes the base, to which the driver applies the operations. The round then proposes
-// the result (accept.go), unless the base is unchanged and needs no write-back. A write-back is an accept
-// of the base itself, for example because it may not be chosen yet, or because repair or a migration
-// needs it on the local or a joining replica (needsReplication).
+// This file holds Paxos phase 1, which finds the key's newest record and blocks lower ballots. A Round runs it
+// when no shortcut applies (start.go). Each step returns an Action for the driver, which performs the round's I/O.
 //
-// An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
-// with an attempt is in doubt, and uses the promises to learn what became of it (doubt.go).
+//  1. prepare requests promises for a new ballot.
+//  2. onPromises gets a Tally of the responses: t.ok has the replicas that have promised, and t.holders those with
+//     the newest record. That record becomes the base, to which the driver applies the operations.
+//  3. onAppliedToPromised proposes the result (accept.go), unless the base is unchanged and needs no write-back.
+//     A base needs one if, for example, it may not be chosen yet, or repair or a migration needs it on the local or
+//     a joining replica (needsReplication).
 //
-// The driver is the caller that performs the round's I/O, and an Action is its next step. A Tally summarizes the
-// responses. Its mask ok has the replicas that have promised, and holders has those with the newest record.
+// A round is in doubt if it has an attempt: a proposed change that has missed its quorum but may be on some replica.
+// Step 2 then first uses the promises to learn what became of the attempt (doubt.go).
 
 // prepare starts phase 1 with a new ballot, which r.memory records as used. The request can let a replica omit
 // the value that this node has (ValueOf), skip the fsync of a new key's promise (MayStayInMemory), and use the
@@ -50,9 +51,9 @@ func (r *Round) onPromises(t *Tally, mayBePurged bool) Action {
 	return r.apply(forPrepare)
 }
 
-// onPrepareFailed continues without a quorum. A round in doubt may first wait for the holders of its attempts,
-// whose promises can prove that no other proposer has seen them. It keeps that evidence, because its ballot
-// replaces the earlier promises, except on the replicas that have refused it.
+// onPrepareFailed continues without a quorum. A round in doubt may first wait for the replicas that may have an
+// attempt. Each reports its previous promise, which shows whether another proposer's prepare may have seen the attempt.
+// The round records that now, because its ballot overwrites those promises, except on the replicas that refused it.
 func (r *Round) onPrepareFailed(t *Tally) Action {
 	if r.needsHoldersResponse(t) {
 		return Await
@@ -62,7 +63,8 @@ func (r *Round) onPrepareFailed(t *Tally) Action {
 }
 
 // isNewestSettled reports whether the newest record of a prepare quorum may be returned as it is. An absent key
-// needs a read quorum: with N=R=W=2, one promise is a prepare quorum, and that replica may have missed an epoch.
+// needs a read quorum. With N=R=W=2, one promise is a prepare quorum, and that replica may have missed a topology
+// change.
 func (r *Round) isNewestSettled(t *Tally) bool {
 	isAbsent := t.newest.Ballot == 0 && r.view.Route.Read.IsMet(t.ok)
 	return isAbsent || t.isChosen()
