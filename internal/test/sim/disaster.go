@@ -78,7 +78,7 @@ func (sim *Simulation) runDisaster() {
 	d.mergeDuringDeletes(backup)
 }
 
-// acknowledgeLoss tries once to acknowledge a loss of data, which would keep tombstones from being purged.
+// acknowledgeLoss tries once to acknowledge a loss of data. An unacknowledged loss keeps tombstones from being purged.
 func (sim *Simulation) acknowledgeLoss() {
 	for _, h := range sim.hosts {
 		if n, _ := h.runningNode(); n != nil && !n.IsWaiting() && !n.Topology().DataLoss.IsZero() {

@@ -109,12 +109,13 @@ func (r *removalRun) checkCounters(remove func()) {
 	}
 }
 
-// checkTimeStep checks that flushed values stay absent after the clocks step back. A write on a node that has missed
-// a flush survives if its time is after that of the flush. After the step, the values that the first flush removes
-// seem newer than the second flush. The topology's WriteBounds must keep the second flush from restoring them.
+// checkTimeStep checks that flushed values stay absent after the clocks step back. A flush hides values instead of
+// deleting them, and replaces the previous flush. It spares a write with a later timestamp from a node that has missed
+// it. After the step, the old values seem newer than the second flush, so it could make them visible again.
 //
-// With an even seed, the isolated node misses both flushes, so the bound is the time of the first. With an odd seed,
-// the node confirms the first flush, so the bound is that flush's epoch. Its write after the second must then survive.
+// The topology's WriteBounds must prevent that by limiting which writes a flush spares. With an even seed, the isolated
+// node misses both flushes, so a write must also be newer than the first. With an odd seed, the node confirms the first
+// flush, so a write must have at least that flush's topology epoch. The node's write after the second must survive.
 func (r *removalRun) checkTimeStep() {
 	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Set, Value: []byte("flushed")})
 	missesBoth := r.sim.cfg.Seed%2 == 0
