@@ -11,16 +11,20 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A node that has missed a flush still writes always-writable keys, in the old epoch. The flush
-// therefore names such nodes and a time after which their writes stay. See
-// docs/decisions/clearing-a-prefix.md.
+// A flush (flush_all) is a topology change that hides the records of earlier epochs. A node that has missed it
+// still writes always-writable keys in the old epoch, and these late writes must survive. The flush therefore lists
+// the seats (proposer IDs) of such nodes, and a time after which their writes stay visible.
 //
-// A flush (flush_all) is a topology change that hides the records of earlier epochs. The writes that it spares
-// are its late writes (causal.LateWrites). It names nodes by their seats (unkai.Seat), which identify the
-// writers of records.
+// The first list comes from predictLateWrites. After an immediate flush, commitFlush waits for the nodes and calls
+// protectLateWrites. A second topology change then adds the nodes that have missed the flush unexpectedly.
+//
+// From topology.FlushBoundsLevel, that change also records which nodes have confirmed the flush. Suppose that a
+// node writes at 10:05, confirms a flush, and misses another after the cluster time has stepped back to 10:00. By
+// its time, the flushed value now looks late. It stays hidden because its epoch precedes the confirmed flush.
+// See docs/decisions/clearing-a-prefix.md.
 
 const (
-	// flushMargin separates that time from the request and from the response, in milliseconds. It
+	// flushMargin separates LateWrites.After from the request and from the response, in milliseconds. It
 	// covers the error of the clocks.
 	flushMargin = 200
 	// maxClockSpread limits how much longer a flush waits while the clocks disagree.
@@ -57,9 +61,6 @@ func selectSeats(top *topology.View, include func(topology.Node) bool) (seats ca
 
 // protectLateWrites returns when every new write survives the flush of prefix in top, which was
 // requested at start. informed lists the nodes that are known to have the flush.
-//
-// It amends the flush if a node has missed it unexpectedly. It also records which nodes have confirmed it, so that a
-// later flush cannot spare their flushed values after the cluster time steps back.
 func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.View, prefix []byte, informed []unkai.Seat, start time.Time) error {
 	missed := selectSeats(top, func(n topology.Node) bool { return !slices.Contains(informed, n.Seat) })
 	// Seats can share a bit of a SeatFilter. A bit is confirmed if none of its nodes has missed the flush.
