@@ -11,18 +11,20 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds a replica's calls for always-writable keys. The local coordinator changes a record with
-// Update. Other nodes send their records with Merge, and read this one with Fetch.
+// This file changes always-writable records without letting a delayed message restore a deleted value. The local
+// coordinator calls Update. Other nodes send their records with Merge, and read this one with Fetch. The hint store
+// is a second Local, which has r.hints set.
 //
-// A bucket's watermark is a ballot counter below which all replicas have merged all writes, so tombstones
-// below it can be purged. A node promises a watermark before any replica stores it; see package eventual.
+// A bucket's watermark is a bound on ballots below which all replicas have merged all writes, so tombstones below
+// it can be purged. Package eventual advances it in rounds: every node calls PromiseWatermark, and repair compares
+// the replicas. They call SetWatermark after a second round, which also renews a promise lost in a restart.
 
 // CausalArgs holds the arguments of a Call for an always-writable key. Such keys need no Paxos
 // promises, because any two records can be merged. See docs/decisions/always-writable-keys.md.
 type CausalArgs struct {
 	// Record is the input of Merge and the result of Update. It may alias the call's Buf.
 	Record store.Record
-	// UnchangedValue, unless it is zero, is the value of both Record and the record that Update has replaced.
+	// UnchangedValue, unless it is zero, identifies the value that Record shares with the record it replaced.
 	UnchangedValue Version
 	// Reason is the cause of a Merge. For MergeRepair, Watermark is the replica's watermark at the
 	// time of the comparison, as returned by Fetch.
