@@ -13,14 +13,14 @@ import (
 	"unkai/internal/datapath/admission"
 )
 
-// Conn is a client connection. It consists of one part for each job. A part knows no other part, except
-// that the reader and the writer use the socket. The methods of Conn coordinate the parts, and this file
-// has their main loop.
+// Conn is a client connection of any protocol. It has one part for each job, and its methods coordinate them. A
+// part knows no other part, except that the reader and the writer use the socket. The connection's goroutine owns
+// every field, unless the field's comment says otherwise.
 //
-// The connection's goroutine owns every field, unless the field's comment says otherwise.
-// A batch is the operations of the buffered requests that run together. A drain closes a connection so that
-// every request that took effect gets its reply (drain.go). It is overdue once its time is up, and no further
-// request then runs. The backlog is the input that was read while a write was blocked (read_ahead.go).
+// The server calls Serve after it accepts the connection. The loop reads input, lets the protocol run the buffered
+// requests in batches, and sends the replies. Input that was read while a write was blocked (the backlog) runs
+// next. Setting Quit ends the loop after the current batch. A drain, as in a shutdown, ends it so that every
+// request that took effect gets its reply (runInput).
 type Conn struct {
 	ID       int64 // Counts from 1 in the order of acceptance
 	s        *Server
@@ -234,11 +234,13 @@ func (c *Conn) addInput(n int) {
 }
 
 // runInput runs the buffered requests and sends their replies. It returns true if the connection must close.
-// A draining connection closes once its client has paused to wait for replies, or once the drain is overdue.
-// A connection also closes if its backlog has overflowed (isRejecting).
+// It must close if a write fails, the backlog overflows (isRejecting) or a drain completes.
+//
+// Some libraries resend a whole pipeline after a close, so a drain waits until the client pauses for its replies
+// outside a transaction. A drain whose time is up is overdue, and runs no further request. hasInputLeft then tells
+// finishDrain that the rest of a pipeline may need error replies.
 func (c *Conn) runInput() (isLast bool) {
-	// A drain looks for a pause before the requests run. It confirms the pause afterwards, when it knows whether
-	// they were a pipeline.
+	// A pipeline needs a longer pause, so confirmPause decides after the requests have shown whether they are one.
 	before := c.checkForPause()
 	for !c.Quit && c.processBatch() {
 		c.hasPipelined = true
