@@ -5,18 +5,19 @@ import (
 	"unkai/internal/core/quorum"
 )
 
-// A Round is the CASPaxos proposer for one key, as a state machine. The driver is the caller that performs the
-// I/O of a Round. A Tally counts the replicas' responses. An attempt is a proposal that changes the key, has
-// missed its quorum, and may be on some replica (doubt.go).
-
-// Action is what the driver of a round must do next. Each comment ends with the event that reports the result.
+// A Round is the CASPaxos proposer for one key, as a state machine without I/O. Its driver (package coordinator)
+// performs the current Action and reports the result, until the action is Finish.
 //
 // A round first applies its operations to the local record. If the key has one replica, a change uses AcceptAlone.
-// With more replicas, an unchanged record needs a Confirm. A change uses Accept, and may need a Prepare first.
-// It can skip the Prepare if this proposer's last accept piggybacked a promise that still holds (ownsKey), or if
-// the new item does not depend on the old one (canWriteBlindly).
-// PromiseLocally and Offer are a shortcut for a new key on three replicas. The local promise and one accepted Offer
-// form a prepare quorum without a value (canOffer in start.go). doc.go has the diagram of transitions.
+// With more replicas, an unchanged record needs a Confirm, and a change needs a Prepare and an Accept.
+// Three shortcuts skip the Prepare (start.go):
+//   - This proposer's last accept piggybacked a promise that still holds (ownsKey).
+//   - The new item does not depend on the old one, so it may follow any value with a lower ballot (canWriteBlindly).
+//   - The key is new and has three replicas. PromiseLocally and one accepted Offer form a prepare quorum (canOffer).
+//
+// A change that misses its quorum but may be on some replica is an attempt (doubt.go). doc.go shows all transitions.
+
+// Action is what the driver of a round must do next. Each comment ends with the event that reports the result.
 type Action uint8
 
 // The actions. Confirm, Prepare, Offer and Accept start a phase: the driver takes a new Tally from Round.StartTally,
@@ -41,16 +42,16 @@ const (
 	Offer
 	// Accept is Paxos phase 2, for the item of the last Apply or Restore. OnTally.
 	Accept
-	// CompleteAccept passes the current Tally to Round.ResumeTally, and sends the Accept to the other replicas once one
-	// has accepted. An Offer leaves out the local replica at first, because a local accept could outrank a chosen
-	// value that the replica has missed. A coordinator whose replica is migrating away leaves out the departing
-	// replicas, because no later prepare would find an attempt that only they held. OnTally.
+	// CompleteAccept passes the current Tally to Round.ResumeTally. One replica has accepted, so it sends the Accept to
+	// those that the first request left out. An Offer leaves out the local replica, whose accept could outrank a chosen
+	// value that it has missed. If the bucket is migrating away from this node, an Accept leaves out the replicas that
+	// lose the bucket. No prepare after the migration would find an attempt that only they held. OnTally.
 	CompleteAccept
 	// Await passes the current Tally to Round.ResumeTally, and waits for another response. OnTally.
 	Await
 	// AcceptAlone is an Accept by this node's replica, on the condition that it holds Request.Base. OnLocalAccept.
 	AcceptAlone
-	// Restore returns to the results of the attempt that Survivor selects, and to the item that Round.Base selects.
+	// Restore returns to the results of attempt number Round.Survivor, and to the item that Round.Base selects.
 	// It follows a Prepare that finds one of this round's attempts as the newest value. OnRestored.
 	Restore
 	// Retry is LoadView after a failure. OnView.
@@ -78,8 +79,8 @@ type Request struct {
 	NextBallot unkai.Ballot
 	// Base is the ballot of the value that the replica must still hold, for AcceptAlone.
 	Base unkai.Ballot
-	// ValueOf, unless it is zero, is a version whose value need not be sent. A promise omits that value. An accept
-	// gives it to its item, or fails with ValueMissing. The driver may then repeat the accept with the value.
+	// ValueOf, unless it is zero, is a version whose value need not be sent. A promise omits that value. For an accept,
+	// the replica reuses its stored value or fails with ValueMissing. The driver may then resend with the value.
 	ValueOf Version
 	// WantsValue makes a Confirm return the values too.
 	WantsValue bool

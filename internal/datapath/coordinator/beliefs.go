@@ -11,13 +11,13 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file collects what the node believes about the other nodes. Safety depends on none of it; see round.Beliefs.
+// A CASPaxos round loses time if it picks a ballot that replicas reject, or waits for an unhealthy replica. Each time
+// a round loads the topology, the coordinator therefore passes it this node's beliefs about the other nodes.
+// Beliefs can also make the round refuse a write, but safety depends on none of them; see round.Beliefs.
 //
-// The beliefs help a CASPaxos round to choose its ballot and the replicas that it waits for. They can also make
-// it refuse a write. A slow node responds much later than the others, and a stalled one is too slow to
-// acknowledge writes (health.Monitor). A seat is the proposer ID in a ballot. A permit is a replica's consent
-// that this node runs a bucket's rounds (package handover). A key's primary is the first node in its order of
-// coordinators, and the others are fallbacks.
+// collectBeliefs first estimates the ballot counter to exceed. The estimate is higher on the key's primary, which
+// precedes the fallbacks in the key's order of coordinators. It then classifies the replicas. A slow one responds
+// much later than the others, and a stalled one is too slow to acknowledge writes (health.Monitor).
 
 func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs {
 	// If a replica has lacked the key's value, the round does not omit an unchanged value from its accepts.
@@ -125,12 +125,14 @@ func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 	return top.Coordinator(place, c.isUp) == c.cfg.Self
 }
 
-// mayHaveRival reports whether another node may coordinate the round's key despite the handover. Nodes do not
-// always wait for a slow node's permit, and releases before 0.6.0 request none. Such a release may be active if it
-// precedes this node or has proposed the local record. A blind write is safe either way, but a rival could
-// leave it in doubt.
-// A blind write does not depend on the old value, so it can skip the prepare phase. If a rival is possible, the
-// round prepares first, unless it already holds the key's promise (round.Round.OnTurn).
+// mayHaveRival reports whether another node may coordinate the round's key. If so, the round prepares first, unless
+// it already holds the key's promise (round.Round.OnTurn). A write that ignores the old value is safe without a
+// prepare, but a rival could leave it in doubt.
+//
+// The round has its turn, which normally means a permit from each other replica (package handover). However, nodes
+// do not always wait for a slow node's permit, and nodes before 0.6.0 request none. Such an old node may be active if
+// it precedes this one as coordinator, or if the local record has its seat (proposer ID). That second check ignores
+// a replica that is down or slow. A slow replica's missing permit makes the turn contested instead.
 func (c *Coordinator) mayHaveRival(d *driver) bool {
 	isFallback := !d.place.isPrimary && !c.isCoordinator(d.key, &d.placement)
 	// A contested turn lacks the permit of a reachable node.
