@@ -12,13 +12,13 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// This file makes increments and decrements of an always-writable key add up, even if nodes on both sides
-// of a partition apply them. Without it, each side's number would be a separate sibling (a concurrent
-// value). Env.Apply attaches a Counter to a number, and reads combine the counters (read.go).
+// This file makes concurrent increments and decrements of an always-writable key add up. Without it, each side
+// of a partition would leave its number as a separate sibling (a concurrent value).
 //
-// A dot identifies one change, and its seat identifies the proposer. record.go defines the other terms.
-// The watermark covers the dots that all replicas have merged. A removal describes deleted counters, so that a
-// partitioned node's later increments of them add up with the key's next number (removal.go).
+// Env.Apply calls startCounter for a write to an absent key, and applyArithmetic for an incr or decr of a value.
+// They record each proposer's additions under its seat (proposer ID) and its dots (change IDs). A read merges
+// those entries (read.go). For example, a key holds 10, and nodes A and B concurrently add 2 and 3. Both counters
+// have the same origin and the base 10, so the read returns 10+2+3.
 
 // Counter is a CRDT counter. Concurrent counters with the same origin add up.
 type Counter struct {
@@ -205,9 +205,9 @@ const startSeat unkai.Seat = 0
 // zeroOrigin returns the origin of a counter that starts on a key without versions since the flush.
 func (f Flush) zeroOrigin() Dot { return Dot(mixHash(mixHash(1, uint64(f.Epoch)), 0) | hashBit) }
 
-// counterOf returns the counter of a visible version, or nil. A node that missed the flush derives
-// another origin for a new counter. If the counter started after the flush, it gets the flush's
-// origin, so that it adds up with those of the other nodes. f.Late.After is the time of the flush.
+// counterOf returns the counter of a visible version, or nil. A node that missed the flush writes with an earlier
+// epoch, and derives another origin for a new counter. Its writes after the time of the flush, f.Late.After, can
+// survive (flush.go). A counter that started then gets the flush's origin, so that it adds up with the other nodes'.
 func (f Flush) counterOf(v *Version) *Counter {
 	c := v.Counter
 	if c == nil || v.Epoch >= f.Epoch || len(c.Entries) == 0 {
@@ -232,7 +232,7 @@ func (v *Version) asCounter() *Counter {
 		return nil
 	}
 	c := &Counter{Origin: v.ValueDot, Base: int64(n)}
-	if v.Attempt != 0 { // Increments of every attempt at one set add up
+	if v.Attempt != 0 { // A retried set has a dot per attempt, but all attempts must share one origin
 		c.Origin = Dot(mixHash(2, v.Attempt.writeID()) | hashBit)
 	}
 	return c
@@ -241,7 +241,8 @@ func (v *Version) asCounter() *Counter {
 func (s *sibling) asCounter() *Counter { return cmp.Or(s.counter, s.newest.asCounter()) }
 
 // applyArithmetic attaches a counter to v, the result of an incr or decr on winner. A number that
-// does not fit in an int64 stays plain.
+// does not fit in an int64 stays plain. v inherits winner's removal, which lists the increments of deleted counters.
+// A read uses it to add the increments that the delete missed (removal.go).
 func (env *Env) applyArithmetic(v *Version, winner *sibling, seen *Context, op *unkai.Op, res *unkai.Result) {
 	c := winner.asCounter()
 	if c == nil || op.Delta > math.MaxInt64 {
@@ -286,8 +287,8 @@ func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 	at := 0
 	for ; at < len(c.Entries) && c.Entries[at].Seat <= seat; at++ {
 		e := c.Entries[at]
-		// If the watermark covers all dots before e, the previous entry is final and none is missing in between.
-		// The two can then be combined, even if e still grows.
+		// The watermark covers the dots that all replicas have merged. If it covers all before e, the previous entry
+		// is final and none is missing in between. The two can then be combined, even if e still grows.
 		if n := len(out); e.Seat == seat && n > 0 && out[n-1].Seat == seat && e.First <= covered+1 {
 			out[n-1].Last = e.Last
 			out[n-1].Sum += e.Sum
