@@ -9,22 +9,17 @@ import (
 	"unkai/internal/store"
 )
 
-// This file executes the actions of a round.Round, and reports their results to it. phases.go has the actions that
-// send messages, and finish.go the last one.
+// A round.Round decides the steps of one CASPaxos round, but does no I/O. A driver executes those actions for one
+// key, and reports their results to the round. phases.go has the actions that send messages, and finish.go the last.
 //
-// Each function returns true if the driver can continue at once. It returns false if the driver waits for an event,
-// has ended or has a new leader. The caller must then not touch the driver.
+// One worker at a time, the leader, runs a driver. It calls runDriver when it takes the driver, and after each event
+// that the driver has waited for. Each action's function returns true if the driver can continue at once. It returns
+// false if the driver waits, has ended or has a new leader. The caller must then not touch the driver.
 //
-// A round is one CASPaxos round on one key. Its view is the part of the topology that one try uses (round.View). A
-// tally collects the responses of one phase (round.Tally).
-//
-// d.serving lists the round's tasks. After markInFlight, a batch that times out may abandon its tasks. reclaimTasks
-// drops those, and takes the others back. reserveBallot persists a bound on the ballots in use, so that a restarted
-// node does not repeat one.
+// A round serves the operations, or tasks, in d.serving. While it waits for replicas, they are marked in flight, and
+// a batch that times out may abandon its tasks. resumeAction drops those, and takes the others back.
 
 // runDriver advances a key's rounds until one must wait, or w no longer leads them.
-// A driver runs the rounds of one key, and its leader is the worker whose goroutine currently runs it. A
-// task is one operation that a round serves.
 func (c *Coordinator) runDriver(w *worker, d *driver) {
 	for more := true; more; {
 		if invariants.Enabled && d.leader != w {
@@ -38,9 +33,8 @@ func (c *Coordinator) runDriver(w *worker, d *driver) {
 	}
 }
 
-// startAction executes the round's current action. The leader is applying the round's tasks.
-// round.Action describes each action. Offer is an accept that requires the replica to have no value. Restore returns
-// to the results of an earlier attempt.
+// startAction executes the round's current action; round.Action describes each. The round's tasks are in the state
+// taskApplying, so their batches cannot abandon them.
 func (c *Coordinator) startAction(w *worker, d *driver) bool {
 	switch d.state.Action() {
 	case round.LoadView:
@@ -106,7 +100,8 @@ func (d *driver) abort(err error) bool {
 	return true
 }
 
-// loadView gives the round its view and beliefs. Beliefs are assumptions about the replicas, such as which are live.
+// loadView gives the round its view, which is the part of the topology that one try uses. It also passes beliefs,
+// which are assumptions about the replicas, such as which are live.
 func (c *Coordinator) loadView(w *worker, d *driver) bool {
 	top := c.cfg.Topology()
 	place := top.LocateKey(d.key, &d.placement)
@@ -208,7 +203,8 @@ func (c *Coordinator) acquireTurn(d *driver) bool {
 }
 
 // promiseLocally makes the local replica promise the ballot in memory, if it has no record of the key.
-// The round for a new key then needs no separate prepare phase.
+// The round for a new key then needs no separate prepare phase. reserveBallot first persists a bound on the
+// ballots in use, so that a restarted node does not repeat one.
 func (c *Coordinator) promiseLocally(d *driver) bool {
 	d.call.Ballot = d.state.Request().Ballot
 	isReserved := c.reserved.reserveBallot(d.call.Ballot) == nil // The prepare that follows reports an error

@@ -13,18 +13,14 @@ import (
 	"unkai/internal/store"
 )
 
-// worker is the state of a goroutine that runs one batch and leads rounds. Other goroutines send it events through
-// postEvent, and charge values to its budget.
+// worker is the state of a goroutine that runs one batch. The batch's operations, or tasks, wait for replicas
+// concurrently, so the worker is an event loop. Other goroutines notify it through postEvent.
 //
-// A task is one operation of the batch. To lead is to run a key's driver, whose round may also serve the
-// tasks of other batches (driver.go). A worker detaches if its batch ends while a round or a read still
-// refers to it. New goroutines then adopt its rounds.
-//
-// A driver runs the CASPaxos rounds of one key. A direct read queries the replicas without a round
-// (direct_read.go).
-//
-// A quota is a read's part of the memory reserved for the batch's values. Reads share the sum of their quotas
-// (read_quota.go).
+// runBatch takes a worker from the pool and starts the tasks. A task either reads the replicas directly
+// (direct_read.go), or joins its key's driver, which runs CASPaxos rounds (driver.go). The worker that runs a driver
+// leads it, and may serve the tasks of other batches too. waitForTasks then handles events until each task is done
+// or has timed out. If a round or a read may still refer to the worker, it detaches instead of returning to the
+// pool. New goroutines then adopt its rounds.
 type worker struct {
 	c            *Coordinator
 	batch        *unkai.Batch
@@ -35,7 +31,7 @@ type worker struct {
 	call         *replica.Call // For the next direct read of a key with a single replica
 	blockedKeys  hashFilter    // Keys whose later tasks may have to wait for a direct read (read_order.go)
 	outbox       []readMessage // Reads that flushReads has yet to send
-	budget       atomic.Int64  // Bytes left for the values of reads with a quota
+	budget       atomic.Int64  // Bytes left of the reads' summed memory quotas, for any goroutine (read_quota.go)
 	waitStart    time.Time     // Zero until all tasks have been started
 	nextHedge    time.Duration // Earliest quorumCall.hedgeAt
 	slow         bool          // The batch has exceeded the slow log threshold
