@@ -99,8 +99,9 @@ type partWriter struct {
 	diffs []listing.BucketDiff
 }
 
-// writeKey writes a key of a range, unless the digest scan shows that the key is newer than the digests. The
-// replicas' digests have changed in that case, so the next pass of the backup finds the key.
+// writeKey writes a key of a range, unless it was created after the digests. The next pass finds such a key,
+// because the replicas' digests have changed. If it were written now, a delete and a purge could restore the old
+// digests, and no later pass would remove it from the backup.
 func (p *partWriter) writeKey(k *unkai.Listed) error {
 	p.position = k.Hash
 	i := sort.Search(len(p.diffs), func(i int) bool { return p.diffs[i].Hashes.Last >= k.Hash })
