@@ -7,18 +7,17 @@ import (
 	"unkai"
 )
 
-// This file turns the versions of a Record into what clients read. Concurrent writes leave several values,
-// which are siblings. A plain read returns the newest of them, the winner. Counters that add up
-// (counter.go) form a single sibling.
+// Concurrent writes leave several versions in a Record. This file turns them into the values that clients read, the
+// siblings. A plain read returns the newest, the winner. Env.Apply and Record.Siblings both take these steps:
 //
-// A dot identifies one change, and Version.ValueDot is the change that wrote a value. A touch makes a new
-// version of the same value. record.go defines the other terms.
-//
-// A Flush is the last flush, such as flush_all, that covered the key. It hides the values of earlier topology
-// epochs, except for later writes by nodes that had missed it (flush.go).
-//
-// A counter's origin identifies the number from which it started. Counters that started on the same absent key
-// form a family. A continuation holds the increments that a partitioned node added to a removed counter.
+//  1. Skip tombstones and the values that the key's last flush, such as flush_all, hides. Those are the values of
+//     earlier topology epochs, except for later writes by nodes that had missed the flush (flush.go).
+//  2. Group the versions of each value. A touch makes a new version, but keeps the ValueDot, which identifies the
+//     write. Also merge the counters with the same origin, which identifies the number from which they started.
+//  3. Add up each family: the counters that started on the same absent key, whose origins differ if their first
+//     values do. The highest first value counts once. They stay apart until one is incremented or decremented.
+//  4. Add a removed counter's concurrent increments to the number that has replaced it. For example, a client deletes
+//     a counter at 5 and creates it again at 0, while a partitioned node raises it to 7. The merged record reads as 2.
 
 // sibling is one readable value: all versions of a value, or all values of a counter.
 type sibling struct {
@@ -50,8 +49,6 @@ func (s sibling) compare(o sibling) int {
 }
 
 // appendSiblings appends the live siblings, winner first. It skips flushed values.
-// joinFamilies adds up the counters of a family. absorbRemoved adds a continuation to the number that has replaced
-// the removed counter.
 func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
 	out := r.groupVersions(dst, flush)
 	added := joinFamilies(out[len(dst):]) // Both calls shorten the slice in place
@@ -59,8 +56,7 @@ func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
 	return out[:len(dst)+len(added)]
 }
 
-// groupVersions is appendSiblings, but keeps the continuations of removed counters apart, and counters
-// with different first values.
+// groupVersions is appendSiblings without steps 3 and 4.
 func (r *Record) groupVersions(dst []sibling, flush Flush) []sibling {
 	start := len(dst)
 next:

@@ -5,23 +5,21 @@ import (
 	"unkai/internal/core/quorum"
 )
 
-// An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
-// with an attempt is in doubt. The driver is the caller that performs the I/O of a Round. A Tally summarizes
-// the responses of the key's replicas, which are its members (tally.go).
+// A proposal that changes the key and misses its quorum may still be on some replica. Such an attempt may have been
+// chosen without its proposer's knowledge, or another coordinator may have completed it. A plain retry could then
+// apply an increment twice. A round with an attempt is therefore in doubt, and runs phase 1 before it proposes again.
 //
-// Tally.fenced holds the members that have refused because they are in another epoch, and Tally.ahead those in a
-// later one. Tally.lacksAttempts holds the members that have accepted no attempt, and whose promise now prevents it.
-// A flush (flush_all) starts a new epoch and hides the values of earlier ones.
-
-// An attempt may have been chosen without its proposer's knowledge, or another coordinator may have completed it.
-// Before the round proposes anything else, it therefore runs phase 1 and judges its attempts by the promises. An
-// attempt has either
+// After a prepare quorum, onPromises calls resolveAttempts with the Tally of the responses from the key's replicas, its
+// members. An attempt has either
 //
-//   - survived: the newest value is that attempt, so the round completes it and returns its results; or
-//   - vanished: no client has seen it, so the round applies the operations again.
+//   - survived (findSurvivor): the newest value is that attempt, so the round completes it. The driver, which
+//     performs the round's I/O, restores that attempt's results; or
+//   - vanished (isOutranked, isUnseen): no client has seen it, so the round applies the operations again.
 //
-// If the round can prove neither, its writes are in doubt, unless canEvict applies. The proofs are findSurvivor,
-// isOutranked and isUnseen.
+// A flush (flush_all) starts a new epoch and hides earlier values. A flushed attempt does not count as a survivor, but
+// canEvict may apply. Without a proof, the round waits for more responses. It then retries if members have refused
+// because they are in another epoch (Tally.fenced; Tally.ahead if it is later). Otherwise it fails with Superseded,
+// and the outcome of its writes is unknown.
 
 // MaxAttempts is the most attempts that a round can have: one for the first try, one for each of MaxTries retries,
 // and one for the extra try that uses the space that full replicas keep for deletes (full_replicas.go).
@@ -134,7 +132,8 @@ func (r *Round) isUnseen(t *Tally) bool {
 	return r.mayProveUnseen(t) && r.doubt.holders(t)&^t.keepsAttemptPrivate == 0
 }
 
-// holders returns the members that may hold an attempt, given the promises in t.
+// holders returns the members that may hold an attempt, given the promises in t. Those in t.lacksAttempts have
+// accepted none, and their promise now prevents it.
 func (d *doubt) holders(t *Tally) (members quorum.Mask) {
 	for _, a := range d.attempts[:d.count] {
 		members |= a.holders
