@@ -8,17 +8,16 @@ import (
 	"unkai/internal/store"
 )
 
-// This file executes the actions of a round.Round that send messages to the replicas. As in actions.go, a function
-// returns true if the round can continue at once, and false if it must wait.
+// A round.Round chooses actions but performs no I/O. This file executes the actions that send messages to the replicas.
+// A driver holds the state of a key's rounds. Its leader, a worker goroutine, calls these functions from actions.go.
+// They return true if the round can continue at once, and false if it must wait.
 //
-// Prepare and Accept are the two Paxos phases. Confirm only reads the replicas' records. Offer is an Accept on the
-// condition that the replica has no value. CompleteAccept sends an Accept to more replicas, and Await waits for
-// another response. A tally collects the responses of one phase (round.Tally). The driver holds the state of a
-// key's rounds, and its leader is the goroutine that runs it (driver.go). A leader detaches if its batch times out,
-// and a new goroutine then finishes the round.
-//
-// driver.await does not block. It records the awaited event, and returns whether that has happened. If it has not,
-// await also lets the batches abandon their operations in the round.
+// startPhase sends a Prepare or an Accept (the Paxos phases), a Confirm (a read of the replicas' records) or an Offer
+// (an Accept on the condition that the replica has no value). driver.await then records the awaited event without
+// blocking. During the wait, a batch that times out may abandon its operations. If it is the leader's batch, the leader
+// detaches, and a new goroutine finishes the round. Once the responses decide the phase, onTally passes their tally to
+// the round. resumePhase continues the phase if the round needs another response (Await), or sends the Accept to more
+// replicas (CompleteAccept).
 
 // startPhase sends the requests of a Confirm, a Prepare, an Offer or an Accept.
 func (c *Coordinator) startPhase(w *worker, d *driver) bool {

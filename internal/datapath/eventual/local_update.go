@@ -12,15 +12,15 @@ import (
 	"unkai/internal/store"
 )
 
-// This file applies an operation to the record in this node's replica or hint store. The update first merges the
-// records that the operation has fetched from other nodes (fetch.go).
+// A change of an always-writable key starts in this node's replica or hint store, and is then replicated.
+// batch.runOps calls applyLocally for each operation in order, after any fetch from other nodes (fetch.go).
 //
-// An opState is the state of one operation (op_state.go). A dot identifies one change of a key. A watermark is a
-// counter below which all replicas have merged all writes (watermark.go). A store fences a request by rejecting
-// its topology epoch. A local key has a coordinator in each zone.
+// Under the key lock, mutateRecord merges the fetched records into the local one. It adds the bucket's watermark, the
+// counter below which all replicas have merged all writes. The record then treats a version below it that it lacks as
+// deleted. applyOp applies the operation with a new dot, which identifies the change.
 //
-// A write normally claims to have seen this node's earlier writes of the key. A corrupt record has lost those
-// writes, so the update calls OnRecordsDropped, after which new writes omit that claim.
+// A write claims to have seen this node's writes of the key from the counter Env.CompleteSince on. A corrupt record
+// has lost those writes, so the update calls OnRecordsDropped, which raises that counter.
 
 // applyLocally applies the operation to the local record, and then starts replication or read
 // repair. It retries after a topology change, and after fetching the key because of a CAS mismatch
@@ -100,8 +100,8 @@ func (o *opState) prepareRetry(req *request) bool {
 	return false
 }
 
-// needsFetchForCAS reports whether a compare-and-swap failed against the local record alone. A local
-// key does not wait for other zones, so its client must read the key again.
+// needsFetchForCAS reports whether a compare-and-swap failed against the local record alone. A local key has a
+// coordinator in each zone and does not wait for other zones, so its client must read the key again.
 func (o *opState) needsFetchForCAS() bool {
 	status := o.outcome.Result.Status
 	hasMismatch := o.op.Compare && (status == unkai.Exists || status == unkai.Miss)
@@ -154,9 +154,10 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 }
 
 // newEnv returns the inputs for applying the operation to record. applyOp adds the dot.
-// Three of them concern CRDT counters. Stable lets a counter collapse into a plain number, because other nodes are
-// unlikely to hold unseen increments. RecordsRemovals lets a delete record the counters that it removes.
-// StartsAnyCounter lets a counter start on an absent key with a number other than 0.
+// Stable lets a CRDT counter collapse into a plain number, because other nodes are unlikely to hold unseen increments.
+// The cluster's feature level decides whether a record may hold removed counters, counters that start above 0 on an
+// absent key, and write times (Clock). After the cluster has lost data, RecordsDeletes and ChangedSinceLoss keep the
+// merge of a backup (op.UnlessDeleted) from restoring a key that was written, deleted or flushed since.
 func (o *opState) newEnv(record *causal.Record) causal.Env {
 	bt, c := o.batch, o.batch.coord
 	env := causal.Env{
