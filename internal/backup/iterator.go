@@ -82,7 +82,7 @@ type input interface {
 	io.Closer
 }
 
-// Progress returns how many of the parts have been read.
+// Progress returns the number of parts before the current one, and the number of all parts.
 func (it *Iterator) Progress() (done, all int) { return it.done, it.parts }
 
 // Close closes the current file.

@@ -20,11 +20,11 @@ import (
 )
 
 // separator follows the scope in a group's name. The prefixes of namespaces and permissions cannot contain
-// a space. Such a prefix therefore matches a name only if it matches the whole scope.
+// a space. A prefix that matches a name therefore lies within its scope.
 const separator = " {"
 
-// MaxPrefixLen is the maximum length of a namespace's prefix. It keeps the scope and the separator in the
-// part of a long name that rediskey.Shorten retains.
+// MaxPrefixLen is the maximum length of the prefix of a namespace with hash tags. It keeps the scope and the
+// separator in the part of a long name that rediskey.Shorten retains.
 const MaxPrefixLen = 200
 
 // Tag returns the text between the first "{" of a key and the next "}". If the key has no such text, or if

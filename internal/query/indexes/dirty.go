@@ -12,7 +12,7 @@ import (
 // marked hashes.
 type dirtySet struct {
 	words [1 << 18]atomic.Uint64 // 2 MiB, indexed by the low 24 bits of a hash
-	count atomic.Int64           // Records that lost terms
+	count atomic.Int64           // How often a record has lost terms
 }
 
 // bitOf returns the word that holds the bit of a hash, and the mask of that bit.
@@ -77,7 +77,7 @@ func (m *Maintainer) Checkpoint() []byte {
 	return out
 }
 
-// restoreCheckpoint adds a saved set to t, and reports whether it was complete.
+// restoreCheckpoint adds a saved set to t, and reports whether it was well formed.
 func (t *dirtySet) restoreCheckpoint(data []byte) bool {
 	in := wire.NewReader(data)
 	if in.U8() != checkpointVersion {

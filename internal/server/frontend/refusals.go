@@ -15,7 +15,7 @@ import (
 
 const (
 	// maxRefusals limits the metric labels and log lines, because clients choose the names of commands.
-	// Beyond that many entries, a new command is counted as OtherCommand.
+	// Beyond that many entries, a new command or reason is counted as OtherCommand.
 	maxRefusals = 100
 	// refusalLogInterval is the minimum time between two log entries for one command and reason.
 	// An application that keeps sending a refused command would otherwise flood the log.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// maxLine limits a reply line. The longest valid line contains a key.
+// maxLine limits an unterminated reply line. The longest valid line contains a key.
 const maxLine = 2048
 
 type outcome uint8
@@ -30,7 +30,7 @@ type replyParser struct {
 	remaining   int    // Unread bytes of the value and its CRLF
 	expectEnd   bool   // An END line follows the value
 	mismatch    bool   // The key or value is not the expected one
-	errorLine   []byte // Aliases the input
+	errorLine   []byte // Aliases the input or partialLine
 }
 
 // parseReply consumes b until the reply to a request for key id is complete, and returns the

@@ -24,8 +24,8 @@ import (
 // adds a temporary user if it lacks the credentials to continue.
 
 // RestoreSettings creates the settings that the target lacks. It returns an error if the keys must
-// not be restored, because they would get another consistency mode or lose their password
-// protection. Other failures go to t.skipped.
+// not be restored, because a namespace would get another consistency mode, or the keys would lose their
+// password protection. Other failures go to t.skipped.
 //
 // If the target is the backed-up cluster, or t.Prefix is set, it restores only namespaces and indexes.
 func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) error {
