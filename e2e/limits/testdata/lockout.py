@@ -5,7 +5,7 @@ import socket
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from threading import Barrier
+from threading import Barrier, Event
 
 import redis
 from pymemcache.client.base import Client
@@ -25,11 +25,12 @@ def connect_redis(timeout=120):
 
 def run_beside_new_clients(workers, work):
     """Each worker repeats work, while 50 new clients per second store a key."""
-    end = time.monotonic() + LOAD_SECONDS
+    began = time.monotonic()
+    stop = Event()
 
     def repeat(worker):
         client, done = connect_redis(5), 0
-        while time.monotonic() < end:
+        while not stop.is_set():
             done += work(client, worker)
         return done
 
@@ -40,12 +41,19 @@ def run_beside_new_clients(workers, work):
         return time.monotonic() - start
 
     with ThreadPoolExecutor(workers + 100) as pool:
-        load, visits = [pool.submit(repeat, w) for w in range(workers)], []
-        while time.monotonic() < end:
-            visits.append(pool.submit(visit, len(visits)))
-            time.sleep(0.02)
+        visits = []
+        try:
+            load = [pool.submit(repeat, w) for w in range(workers)]
+            # Starting the threads can take longer than LOAD_SECONDS, so that time does not count.
+            end = time.monotonic() + LOAD_SECONDS
+            while time.monotonic() < end:
+                visits.append(pool.submit(visit, len(visits)))
+                time.sleep(0.02)
+        finally:
+            stop.set()
+        seconds = time.monotonic() - began
         slowest = max(v.result() for v in visits)
-        print(f"{sum(w.result() for w in load) // LOAD_SECONDS} sets/s; {len(visits)} new clients took up to {slowest:.2f} s")
+        print(f"{sum(w.result() for w in load) / seconds:.0f} sets/s; {len(visits)} new clients took up to {slowest:.2f} s")
 
 
 def many_writers():
