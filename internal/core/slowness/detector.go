@@ -46,6 +46,7 @@ type Detector struct {
 	disk            gauge
 	diskDelay       Millis // Input.Disk of the last step
 	diskRequestedAt Millis // By a peer that needs a reference for its own disk
+	diskEstimate    diskEstimate
 
 	load      Load
 	verdict   Verdict // On this node
@@ -102,6 +103,7 @@ func (d *Detector) Step(in Input) Plan {
 		p.observe(d.now, elapsed, d.describe(p.id))
 	}
 
+	d.diskEstimate.update(elapsed, d.findMedianDiskLatency(), d.LacksCPU())
 	d.disk.update(elapsed, in.RequestTimeout, sample{delay: in.Disk, reference: d.findDiskReference(), noise: d.cpu.noise()})
 	for _, p := range d.peers {
 		if p.isUp {
@@ -148,25 +150,6 @@ func (d *Detector) findDiskReference() Millis {
 		}
 	}
 	return pickReference(others)
-}
-
-// EstimateDiskLatency returns the median of the recent disk latencies that this process knows. A lack of
-// CPU time also delays commits, and does not count.
-func (d *Detector) EstimateDiskLatency() Millis {
-	latencies := make([]Millis, 0, len(d.peers)+1)
-	if d.diskDelay != NoDisk {
-		latencies = append(latencies, d.disk.peak-d.cpu.estimateWait())
-	}
-	for _, p := range d.peers {
-		if p.isUp && p.report.Disk != NoDisk && d.now-p.reportedAt <= reportLifetime {
-			latencies = append(latencies, p.report.Disk-p.report.Wait)
-		}
-	}
-	median := max(pickReference(latencies), 0)
-	if d.LacksCPU() && d.diskDelay != NoDisk { // The peaks are then unreliable
-		return min(median, d.diskDelay)
-	}
-	return median
 }
 
 // LacksCPU reports whether the goroutines of this process wait long for a CPU.
