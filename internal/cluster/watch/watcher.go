@@ -56,6 +56,7 @@ type Watcher struct {
 	hasTime      atomic.Bool              // the last measurement of the cluster time was precise
 	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses
 	lastError    atomic.Pointer[error]    // see LastError
+	isSubscribed [numPollers]atomic.Bool  // by poll loop: its last attempt was a successful poll
 
 	mu           sync.Mutex              // guards the fields below
 	addrs        map[unkai.NodeID]string // the members, and the seeds that have responded since the last list
@@ -116,7 +117,7 @@ func (w *Watcher) ClusterID() uint64 { return w.clusterID.Load() }
 func (w *Watcher) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	for i := range numPollers {
-		wg.Go(func() { w.pollLoop(ctx, i == 0) })
+		wg.Go(func() { w.pollLoop(ctx, i) })
 	}
 	wg.Go(func() { w.probeJoinAddresses(ctx) })
 	for ctx.Err() == nil {
@@ -126,7 +127,8 @@ func (w *Watcher) Run(ctx context.Context) {
 	wg.Wait()
 }
 
-func (w *Watcher) pollLoop(ctx context.Context, logFailures bool) {
+// pollLoop keeps one long poll open. Only loop 0 logs failures, so that each warning appears once.
+func (w *Watcher) pollLoop(ctx context.Context, loop int) {
 	backoff := wait.Backoff{Min: minBackoff, Max: maxBackoff}
 	for tries := 1; ctx.Err() == nil; tries++ {
 		id := w.acquireNode()
@@ -138,20 +140,33 @@ func (w *Watcher) pollLoop(ctx context.Context, logFailures bool) {
 			w.releaseNode(id)
 		}
 		w.recordAttempt(id, err)
+		w.isSubscribed[loop].Store(id != 0 && err == nil)
 		if err == nil {
 			backoff.Reset()
 			tries = 0
 			continue
 		}
-		isWarningDue := tries == warnAfterTries || tries%warnEveryTries == 0
+		if w.hasSubscription() { // Another loop reaches the cluster
+			tries = 0
+		}
+		isWarningDue := tries == warnAfterTries || (tries > 0 && tries%warnEveryTries == 0)
 		isFailure := ctx.Err() == nil && !errors.Is(err, errAllPolled)
-		if logFailures && isWarningDue && isFailure {
+		if loop == 0 && isWarningDue && isFailure {
 			w.cfg.Log.Warn("cannot reach any node of the cluster; retrying", "err", err,
 				"hint", "check that --join lists the --peer addresses of running nodes, and that --key or the certificate matches the cluster")
 		}
 		delay := backoff.Next()
 		_ = wait.Sleep(ctx, delay/2+rand.N(delay/2)) // add jitter, because thousands of gateways may have lost the same node
 	}
+}
+
+func (w *Watcher) hasSubscription() bool {
+	for i := range w.isSubscribed {
+		if w.isSubscribed[i].Load() {
+			return true
+		}
+	}
+	return false
 }
 
 // recordAttempt records the result of polling a node, or of a discovery if id is 0.
