@@ -103,7 +103,7 @@ func (d *Detector) Step(in Input) Plan {
 		p.observe(d.now, elapsed, d.describe(p.id))
 	}
 
-	d.diskEstimate.update(elapsed, d.findMedianDiskLatency(), d.LacksCPU())
+	d.updateDiskEstimate(elapsed)
 	d.disk.update(elapsed, in.RequestTimeout, sample{delay: in.Disk, reference: d.findDiskReference(), noise: d.cpu.noise()})
 	for _, p := range d.peers {
 		if p.isUp {

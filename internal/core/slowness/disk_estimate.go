@@ -5,44 +5,56 @@ package slowness
 //
 // A lack of CPU time also delays commits, and admitting more work would then cause timeouts. Each node's wait for a
 // CPU is therefore subtracted. That is not enough under a CPU quota, because a commit can span several of its pauses.
-// The estimate is therefore also limited by the average latency of the times at which this process had enough CPU
-// time. The average changes slowly, because a shortage takes a few steps to show.
+// Such commits are sporadic, so the estimate is also limited by the average latency.
 
 const (
-	// diskAverageTime is the time constant of the average latency.
+	// diskAverageTime is the time constant of the average latency. It exceeds the few steps that a lack of CPU
+	// time takes to show.
 	diskAverageTime Millis = 3000
-	// The estimate is at most maxAboveAverage times that average. It therefore follows the usual variation at
-	// once, and reaches a much higher latency after about two seconds.
+	// noisyAverageTime replaces it while this node lacks CPU time. The average must still follow disks that have
+	// really become slow.
+	noisyAverageTime = 10 * diskAverageTime
+	// The estimate is at most maxAboveAverage times the average. It reaches a much higher latency after about
+	// two thirds of the time constant.
 	maxAboveAverage = 2
 )
 
 // diskEstimate smooths the measured disk latency. The zero value has no measurement.
 type diskEstimate struct {
-	latest        Millis // 0 while no latency is known
-	averageMicros int64  // Milliseconds would lose the small changes of each step
-	hasAverage    bool
+	latest        Millis
+	averageMicros int64 // Milliseconds would lose the small changes of each step
+	hasAverage    bool  // It starts with the first measurement that is not noisy
 }
 
-// update applies one step's measurement, which may be NoDisk.
-func (e *diskEstimate) update(elapsed, latency Millis, lacksCPU bool) {
+// updateDiskEstimate applies one step's measurement.
+func (d *Detector) updateDiskEstimate(elapsed Millis) {
+	e := &d.diskEstimate
+	latency := d.findMedianDiskLatency()
 	if latency == NoDisk {
-		e.latest = 0
+		*e = diskEstimate{}
 		return
 	}
 	e.latest = latency
 	micros := 1000 * latency
-	if !e.hasAverage {
+	timeConstant := diskAverageTime
+	if d.isDiskNoisy() {
+		timeConstant = noisyAverageTime
+	} else if !e.hasAverage {
 		e.hasAverage = true
 		e.averageMicros = micros
 	}
-	if !lacksCPU {
-		e.averageMicros += (micros - e.averageMicros) * elapsed / (diskAverageTime + elapsed)
-	}
+	e.averageMicros += (micros - e.averageMicros) * elapsed / (timeConstant + elapsed)
 }
+
+// isDiskNoisy reports whether a lack of CPU time delays the commits of this process. A gateway has none.
+func (d *Detector) isDiskNoisy() bool { return d.LacksCPU() && d.diskDelay != NoDisk }
 
 // EstimateDiskLatency returns the usual time of a commit as of the last step, or 0 if it is unknown.
 func (d *Detector) EstimateDiskLatency() Millis {
 	e := &d.diskEstimate
+	if !e.hasAverage {
+		return e.latest
+	}
 	return min(e.latest, maxAboveAverage*e.averageMicros/1000)
 }
 
@@ -62,7 +74,7 @@ func (d *Detector) findMedianDiskLatency() Millis {
 		return NoDisk
 	}
 	median := max(pickReference(latencies), 0)
-	if d.LacksCPU() && d.diskDelay != NoDisk { // The peaks are then unreliable
+	if d.isDiskNoisy() { // The peaks are then unreliable
 		return min(median, d.diskDelay)
 	}
 	return median
