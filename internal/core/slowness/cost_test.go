@@ -181,6 +181,31 @@ func TestSlowNodeIsBusyOnlyWhileItRespondsAndWaitsForItsOwnWork(t *testing.T) {
 	}
 }
 
+// The next coordinator needs its permits at any time during the verdict, so the busy state must have no gaps.
+func TestNodeWithBacklogStaysBusy(t *testing.T) {
+	for name, c := range map[string]conditions{
+		"short wait":   {queue: 18, link: 400},
+		"late reports": {queue: 30, link: 1100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newModel(3)
+			subject, observer := m.machines[0], m.machines[1]
+			subject.conditions = conditions{queue: 30, link: 200}
+			m.run(3000)
+			subject.conditions = c
+			for step := range 100 {
+				m.run(50)
+				if findings := observer.Findings(); len(findings) != 1 {
+					t.Fatalf("step %d: got %+v, want one slow node", step, findings)
+				}
+				if got := observer.BusyPeers(); !slices.Equal(got, []unkai.NodeID{1}) {
+					t.Fatalf("step %d: the busy peers are %v", step, got)
+				}
+			}
+		})
+	}
+}
+
 func TestRestartMakesNoNodeSlow(t *testing.T) {
 	m := newModel(3)
 	restarted := m.machines[0]

@@ -262,15 +262,15 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 	return out
 }
 
-// BusyPeers returns the measured peers that have recently reported a long wait for their own work.
+// BusyPeers returns the measured peers that lack CPU time because of their own work, according to their
+// reports. The threshold is that of LacksCPU, and a report is valid for reportLifetime.
 //
 // Such a peer can be slow without a fault. Writes do not wait for it while the other replicas form a quorum, so
 // they pile up on its connection and delay the probes.
 func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	for _, p := range d.peers {
-		isRecent := d.now-p.reportedAt <= relaxedInterval
-		waitsForOwnWork := p.report.Wait > busyWait && !p.report.Starved
-		if isRecent && waitsForOwnWork {
+		waitsForOwnWork := p.report.Wait > MinDelay && !p.report.Starved
+		if p.isUp && waitsForOwnWork {
 			out = append(out, p.id)
 		}
 	}

@@ -11,9 +11,6 @@ const (
 	maxWorkStretch = 4
 	// Below minBusyUsage, in thousandths of a core, a process does too little work to be busy.
 	minBusyUsage = 30
-	// Above a Report.Wait of busyWait, a node's own work can make it slow (Detector.BusyPeers). An average wait
-	// of MinDelay in the run queue reaches it, and so does one long wait; see estimateWait.
-	busyWait = outlierFactor * MinDelay
 )
 
 // Scheduling describes how long one step waited for a CPU.
