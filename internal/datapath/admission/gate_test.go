@@ -287,6 +287,34 @@ func TestBurstOfSmallRequestsWaits(t *testing.T) {
 	})
 }
 
+// A busy process needs time to read a burst, so its requests reach the lane gradually.
+func TestGradualBurstWaits(t *testing.T) {
+	for _, c := range []struct {
+		requests int
+		duration time.Duration
+	}{
+		{1300, 500 * time.Millisecond},
+		{1400, 700 * time.Millisecond},
+		{1700, time.Second},
+	} {
+		for offset := time.Duration(0); offset < trafficPeriod; offset += trafficPeriod / 5 {
+			synctest.Test(t, func(t *testing.T) {
+				var wg sync.WaitGroup
+				s := &server{Gate: New(Config{})}
+				time.Sleep(offset)
+				for range c.requests {
+					wg.Go(func() { s.send(nil, unkai.Op{}, 1) })
+					time.Sleep(c.duration / time.Duration(c.requests))
+				}
+				wg.Wait()
+				if n := s.Stats().Rejected; n > 0 {
+					t.Errorf("%d requests in %v, starting at %v: %d were rejected", c.requests, c.duration, offset, n)
+				}
+			})
+		}
+	}
+}
+
 // Only a process that lacks CPU time paces its listeners and limits its rejections.
 func TestLackOfCPULimitsUnproductiveWork(t *testing.T) {
 	for _, lacksCPU := range []bool{false, true} {

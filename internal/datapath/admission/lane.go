@@ -223,6 +223,11 @@ func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGr
 		c.HasLeft = true
 	}
 	isWaiting := t.element != nil
+	// A waiting ticket is first checked after a third of the timeout. The queue must not shed load earlier,
+	// because serving the newest ticket first would make the oldest ones of a burst late.
+	if isWaiting && l.isOverrun(now, t) {
+		q.shedsUntil = now + overloadMemory
+	}
 	switch {
 	case isWaiting && (c.HasLeft || l.isLate(now, t)):
 		q.remove(t)
@@ -238,6 +243,17 @@ func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGr
 	}
 	l.grantTickets(now)
 	return false, true
+}
+
+// isOverrun reports whether t belongs to the light queue, and requests keep arriving there although it is long.
+// Slow disks and distance allow a longer queue. l.mu must be held.
+func (l *Lane) isOverrun(now time.Duration, t *ticket) bool {
+	if t.class != light {
+		return false
+	}
+	q := &l.queues[light]
+	maxLength := l.gate.cfg.Timeout/5 + 2*l.gate.baseLatency(t.distance)
+	return q.isLongerThan(now, maxLength) && q.isOutpaced(now)
 }
 
 // isLate reports whether to reject a waiting request. A burst waits while the lane works through it. If
@@ -259,20 +275,20 @@ func (l *Lane) isLate(now time.Duration, t *ticket) bool {
 	if waited >= g.cfg.Timeout {
 		return q.isOutpaced(now) || now-q.grantedAt >= g.cfg.Timeout
 	}
-	return now < q.shedsUntil && l.canAffordRejection()
+	return q.isShedding(now) && l.canAffordRejection()
 }
 
 // enqueue queues t for some operations. It reports whether they may start at once.
 //
 // The base latency is the time that the disks and the distance explain. That wait uses no CPU, so AllowFor raises the
-// limit for it. It also extends the backlog at which an outpaced light queue starts to shed load.
+// limit for it. A queue that sheds load continues to do so while it is overrun.
 func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	q := &l.queues[t.class]
 	base := l.gate.baseLatency(t.distance)
 	l.limit.AllowFor(base.Microseconds())
-	if t.class == light && q.isLongerThan(t.queuedAt, l.gate.cfg.Timeout/5+2*base) && q.isOutpaced(t.queuedAt) {
+	if q.isShedding(t.queuedAt) && l.isOverrun(t.queuedAt, t) {
 		q.shedsUntil = t.queuedAt + overloadMemory
 	}
 	if t.class == bulk {

@@ -102,10 +102,12 @@ func (q *queue) add(t *ticket) {
 	}
 }
 
+func (q *queue) isShedding(now time.Duration) bool { return now < q.shedsUntil }
+
 // next returns the ticket to admit next. That is the oldest one, unless the queue cannot serve them all.
 // Serving the oldest would then make every request late.
 func (q *queue) next(now time.Duration) *ticket {
-	if now < q.shedsUntil {
+	if q.isShedding(now) {
 		return q.tickets.Back().Value.(*ticket)
 	}
 	return q.oldest()
