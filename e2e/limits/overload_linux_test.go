@@ -130,8 +130,8 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 		}
 		failed, err := b.send(addr)
 		t.Logf("%s, %s: %d of %d clients failed in %v: %v", c.Members[at].Name, b.name, failed, b.clients, time.Since(start).Round(time.Millisecond), err)
-		if err != nil {
-			t.Fail()
+		if err != nil { // Only the log says why a server has closed a connection
+			t.Errorf("%s has just printed:\n%s", c.Members[at].Name, c.Members[at].Output.Tail())
 		}
 	}
 	checkAlive := func() {
