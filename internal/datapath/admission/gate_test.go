@@ -315,6 +315,35 @@ func TestGradualBurstWaits(t *testing.T) {
 	}
 }
 
+// A forwarded request may wait longer than its client does, so a standing queue must not delay all of them.
+func TestOverrunForwardedLaneServesNewestFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		var timely atomic.Int64
+		s := &server{Gate: New(Config{})}
+		forward := func() time.Duration {
+			start := time.Now()
+			s.Forwarded.Run(new(Client), &unkai.Batch{Ops: make([]unkai.Op, 1)}, 0, s.run)
+			return time.Since(start)
+		}
+		for range 1400 {
+			wg.Go(func() { forward() })
+		}
+		for range 2000 { // At the capacity
+			time.Sleep(time.Millisecond)
+			wg.Go(func() {
+				if forward() < time.Second {
+					timely.Add(1)
+				}
+			})
+		}
+		wg.Wait()
+		if n := timely.Load(); n < 1000 {
+			t.Errorf("%d of 2000 requests took less than a second", n)
+		}
+	})
+}
+
 // Only a process that lacks CPU time paces its listeners and limits its rejections.
 func TestLackOfCPULimitsUnproductiveWork(t *testing.T) {
 	for _, lacksCPU := range []bool{false, true} {

@@ -223,7 +223,7 @@ func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGr
 		c.HasLeft = true
 	}
 	isWaiting := t.element != nil
-	// A waiting ticket is first checked after a third of the timeout. The queue must not shed load earlier,
+	// A client's ticket is first checked after a third of the timeout. Its queue must not shed load earlier,
 	// because serving the newest ticket first would make the oldest ones of a burst late.
 	if isWaiting && l.isOverrun(now, t) {
 		q.shedsUntil = now + overloadMemory
@@ -288,7 +288,9 @@ func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool
 	q := &l.queues[t.class]
 	base := l.gate.baseLatency(t.distance)
 	l.limit.AllowFor(base.Microseconds())
-	if q.isShedding(t.queuedAt) && l.isOverrun(t.queuedAt, t) {
+	// The forwarded lane cannot leave the start to checkTicket, because it checks a ticket only at its deadline.
+	mayShed := q.isShedding(t.queuedAt) || l == &l.gate.Forwarded
+	if mayShed && l.isOverrun(t.queuedAt, t) {
 		q.shedsUntil = t.queuedAt + overloadMemory
 	}
 	if t.class == bulk {
