@@ -175,7 +175,7 @@ func TestSlowNodeIsBusyOnlyWhileItRespondsAndWaitsForItsOwnWork(t *testing.T) {
 			subject.isDisconnected = true
 			m.run(1000)
 			if got := observer.BusyPeers(); got != nil {
-				t.Errorf("after a second of silence, the busy peers are %v", got)
+				t.Errorf("after a disconnect, the busy peers are %v", got)
 			}
 		})
 	}
@@ -203,6 +203,23 @@ func TestNodeWithBacklogStaysBusy(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Coordinators stop waiting for a busy node once it is stalled.
+func TestFrozenBusyNodeIsSoonStalled(t *testing.T) {
+	m := newModel(3)
+	subject, observer := m.machines[0], m.machines[1]
+	subject.conditions = conditions{queue: 30}
+	m.runHealthy(t, 2000)
+	subject.link = 60_000
+	m.run(stallDelay + 300)
+	if findings := observer.Findings(); len(findings) != 1 || !findings[0].Stalled {
+		t.Errorf("got %+v, want one stalled node", findings)
+	}
+	m.run(reportLifetime - stallDelay)
+	if got := observer.BusyPeers(); got != nil {
+		t.Errorf("after the last report has expired, the busy peers are %v", got)
 	}
 }
 

@@ -262,15 +262,15 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 	return out
 }
 
-// BusyPeers returns the measured peers that lack CPU time because of their own work, according to their
+// BusyPeers returns the measured peers that lack CPU time but are not starved, according to their
 // reports. The threshold is that of LacksCPU, and a report is valid for reportLifetime.
 //
 // Such a peer can be slow without a fault. Writes do not wait for it while the other replicas form a quorum, so
 // they pile up on its connection and delay the probes.
 func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	for _, p := range d.peers {
-		waitsForOwnWork := p.report.Wait > MinDelay && !p.report.Starved
-		if p.isUp && waitsForOwnWork {
+		isBusy := p.report.Wait > MinDelay && !p.report.Starved
+		if p.isUp && isBusy {
 			out = append(out, p.id)
 		}
 	}
