@@ -1,10 +1,13 @@
 package system
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
+	"syscall"
 	"time"
 
 	"unkai/internal/base/child"
@@ -14,6 +17,8 @@ const (
 	cgroupRoot = "/sys/fs/cgroup"
 	// defaultQuotaPeriod is the period of the kernel, Docker and Kubernetes.
 	defaultQuotaPeriod = 100 * time.Millisecond
+	// removalTimeout allows for a killed process that frees much memory under a small CPU quota.
+	removalTimeout = 30 * time.Second
 )
 
 func hasCgroupV2() bool {
@@ -42,6 +47,40 @@ func (s *Server) createCgroup(controller string, settings ...cgroupSetting) (pro
 		}
 	}
 	return filepath.Join(dir, "cgroup.procs"), nil
+}
+
+// removeCgroup kills the remaining processes of a cgroup, and removes it. A server's children can outlive it, as
+// does the process that Valkey forks to rewrite its log.
+func removeCgroup(dir string) error {
+	deadline := time.Now().Add(removalTimeout)
+	for {
+		err := os.Remove(dir)
+		if !errors.Is(err, syscall.EBUSY) || time.Now().After(deadline) {
+			return err
+		}
+		if err := killCgroupMembers(dir); err != nil {
+			return err
+		}
+		time.Sleep(defaultQuotaPeriod) // A process needs CPU time to exit
+	}
+}
+
+func killCgroupMembers(dir string) error {
+	pids, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
+	if err != nil {
+		return err
+	}
+	for field := range strings.FieldsSeq(string(pids)) {
+		pid, err := strconv.Atoi(field)
+		if err != nil || pid <= 0 { // A signal to 0 would reach this process
+			return fmt.Errorf("cgroup %s lists the invalid process %q", dir, field)
+		}
+		err = syscall.Kill(pid, syscall.SIGKILL)
+		if err != nil && !errors.Is(err, syscall.ESRCH) {
+			return fmt.Errorf("kill process %d of cgroup %s: %w", pid, dir, err)
+		}
+	}
+	return nil
 }
 
 // SetCPUQuota moves a process into a new cgroup that may use the given cores.

@@ -124,7 +124,7 @@ func (s *Server) Kill() (err error) {
 		err = errors.Join(err, p.Kill())
 	}
 	for _, dir := range s.cgroups {
-		err = errors.Join(err, os.Remove(dir))
+		err = errors.Join(err, removeCgroup(dir))
 	}
 	*s = Server{Config: s.Config, Dir: s.Dir, Addrs: s.Addrs, Admin: s.Admin, peers: s.peers}
 	return err
