@@ -137,7 +137,7 @@ func Build(ctx context.Context, dir, pkg, out string) error {
 	cmd := exec.CommandContext(ctx, "go", "build", "-C", dir, "-trimpath", "-o", out, pkg)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if b, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build %s (the working directory must be bench): %w\n%s", pkg, err, b)
+		return fmt.Errorf("build %s (work in the directory bench, and run 'go mod download' first): %w\n%s", pkg, err, b)
 	}
 	return nil
 }
