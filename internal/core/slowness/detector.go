@@ -262,7 +262,7 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 	return out
 }
 
-// BusyPeers returns the measured peers that lack CPU time but are not starved, according to their
+// BusyPeers returns the measured peers that wait long for a CPU but are not starved, according to their
 // reports. The threshold is that of LacksCPU, and a report is valid for reportLifetime.
 //
 // Such a peer can be slow without a fault. Writes do not wait for it while the other replicas form a quorum, so

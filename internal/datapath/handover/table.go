@@ -19,7 +19,7 @@ type Config struct {
 	Topology func() *topology.View
 	// Slow reports whether requests avoid a node, which may be this one.
 	Slow func(unkai.NodeID) bool
-	// Busy reports whether another node lacks CPU time, but is neither starved nor stalled.
+	// Busy reports whether another node waits long for a CPU, but is neither starved nor stalled.
 	Busy func(unkai.NodeID) bool
 	// Timeout limits the wait for a nearby node's permit.
 	Timeout time.Duration

@@ -73,8 +73,8 @@ func (m *Monitor) IsStalled(id unkai.NodeID) bool {
 	return slices.ContainsFunc(m.Findings(), func(f slowness.Finding) bool { return f.Node == id && f.Stalled })
 }
 
-// IsBusy reports whether a peer lacks CPU time, but is neither starved nor stalled. Its load may then be the only
-// reason why it is slow.
+// IsBusy reports whether a peer waits long for a CPU, but is neither starved nor stalled. Its load may then be
+// the only reason why it is slow.
 func (m *Monitor) IsBusy(id unkai.NodeID) bool {
 	return slices.Contains(*m.busyPeers.Load(), id) && !m.IsStalled(id)
 }
