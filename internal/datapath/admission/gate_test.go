@@ -321,10 +321,13 @@ func TestOverrunForwardedLaneServesNewestFirst(t *testing.T) {
 		var wg sync.WaitGroup
 		var timely atomic.Int64
 		s := &server{Gate: New(Config{})}
-		forward := func() time.Duration {
+		forward := func() (isTimely bool) {
 			start := time.Now()
-			s.Forwarded.Run(new(Client), &unkai.Batch{Ops: make([]unkai.Op, 1)}, 0, s.run)
-			return time.Since(start)
+			s.Forwarded.Run(new(Client), &unkai.Batch{Ops: make([]unkai.Op, 1)}, 0, func(b *unkai.Batch) {
+				s.run(b)
+				isTimely = time.Since(start) < time.Second
+			})
+			return isTimely
 		}
 		for range 1400 {
 			wg.Go(func() { forward() })
@@ -332,14 +335,14 @@ func TestOverrunForwardedLaneServesNewestFirst(t *testing.T) {
 		for range 2000 { // At the capacity
 			time.Sleep(time.Millisecond)
 			wg.Go(func() {
-				if forward() < time.Second {
+				if forward() {
 					timely.Add(1)
 				}
 			})
 		}
 		wg.Wait()
 		if n := timely.Load(); n < 1000 {
-			t.Errorf("%d of 2000 requests took less than a second", n)
+			t.Errorf("%d of 2000 requests ran within a second", n)
 		}
 	})
 }
