@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"unkai/internal/base/child"
+	"unkai/internal/test/testenv"
 )
 
 func TestKillRemovesCgroupOfServerThatHasForked(t *testing.T) {
@@ -21,7 +22,7 @@ func TestKillRemovesCgroupOfServerThatHasForked(t *testing.T) {
 		}
 	})
 	if err != nil {
-		t.Skipf("the test needs a cgroup: %v", err)
+		testenv.SkipOrFailInCI(t, "creating a cgroup needs root: %v", err)
 	}
 	cmd := exec.Command(enter[0], enter[1:]...)
 	cmd.Args = append(cmd.Args, "sh", "-c", "sleep 60 & echo forked; wait")
