@@ -60,8 +60,8 @@ func (w *Write) CanKeepValueOf(kind Kind, hasCausalMeta bool) bool {
 	return kind == KindItem && hasCausalMeta == (len(w.Record.CausalMeta) > 0)
 }
 
-// LoadKeptValue implements Write.KeepValue by reading the value. It appends the value to dst.
-func LoadKeptValue(e Engine, w *Write, dst []byte) ([]byte, error) {
+// LoadStoredValue implements Write.KeepValue by reading the value. It appends the value to dst.
+func LoadStoredValue(e Engine, w *Write, dst []byte) ([]byte, error) {
 	old, dst, err := e.Get(w.Bucket, w.Hash, w.Key, dst, NoAccess)
 	switch {
 	case err != nil:

@@ -29,8 +29,8 @@ func (e *Engine) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
-// keptValuePool holds the buffers into which a write with KeepValue reads the stored value.
-var keptValuePool = sync.Pool{New: func() any { return new([]byte) }}
+// storedValuePool holds the buffers into which a write with KeepValue reads the stored value.
+var storedValuePool = sync.Pool{New: func() any { return new([]byte) }}
 
 // applyWrite extracts a record's index terms and writes both. It starts again if SetIndexer ran in
 // between.
@@ -39,13 +39,13 @@ func (e *Engine) applyWrite(w *store.Write) error {
 		return fmt.Errorf("memory: write of %q: %w", w.Key, err)
 	}
 	if w.KeepValue {
-		buf := keptValuePool.Get().(*[]byte)
+		buf := storedValuePool.Get().(*[]byte)
 		defer func() {
 			w.Record.Item.Value = nil
-			keptValuePool.Put(buf)
+			storedValuePool.Put(buf)
 		}()
 		var err error
-		if *buf, err = store.LoadKeptValue(e, w, (*buf)[:0]); err != nil {
+		if *buf, err = store.LoadStoredValue(e, w, (*buf)[:0]); err != nil {
 			return err
 		}
 		w.Record.Item.Value = *buf
