@@ -36,7 +36,7 @@ func NewGatewayKeyVerifier(secret []byte) (func(tls.ConnectionState) bool, error
 //
 // The gateways' key pair does not depend on the text encoding of the secret's file: normalizeSecret
 // converts UTF-16 to UTF-8, and removes a byte order mark. The nodes' key pair does depend on it,
-// because a node presents the key that earlier releases derive from the file's bytes (SharedKeyTLS).
+// because nodes of every release derive it from the file's bytes (SharedKeyTLS).
 // A gateway therefore accepts only the nodes whose file has the same encoding as secret.
 func DeriveGatewayKey(secret []byte) (string, error) {
 	gateway, err := deriveKey(gatewayKeyPurpose, normalizeSecret(secret))

@@ -309,7 +309,7 @@ func (st *Starter) rejoinCurrent(ctx context.Context) error {
 // all nodes try the managers in the same order, so that one manager can batch their requests.
 func (st *Starter) requestIncarnation(ctx context.Context) error {
 	self, mgr := st.cfg.Self.ID, st.source.manager.Load()
-	if top := mgr.Topology(); usesGossip(top) { // releases without gossip neither batch requests nor check LostIncarnation
+	if top := mgr.Topology(); usesGossip(top) { // Releases below GossipLevel neither batch requests nor check LostIncarnation
 		for _, id := range top.Managers {
 			if id == self {
 				break
