@@ -28,6 +28,7 @@ var All = []string{
 	"396947e996bd9df6a7879650fda37fd657c3cea3", // 0.4.0
 	"f6c33492dbd54651677fd57479636e2bf20fbaf8", // 0.5.0
 	"6210e2c4e05346a3b0a5390a935f67ed03e559c4", // 0.6.0
+	"5ec4b9eb37c16b39ee68ee362eb10a1c150f7425", // 0.7.0
 }
 
 // These lists select releases from All. LastLevelN has one element, the last release with feature level N.
@@ -51,7 +52,7 @@ var (
 )
 
 // lastReleaseLevel is the feature level of the last release.
-const lastReleaseLevel = 8
+const lastReleaseLevel = 9
 
 // HasLowerFeatureLevel reports whether a release's binary has a lower feature level than this version. An
 // upgrade from it then needs 'unkai upgrade finish'. program is a path from ForEach, which contains the commit.
