@@ -84,9 +84,10 @@ func (r *Round) onAcceptFailed(t *Tally) Action {
 		r.observe(r.ballot.Heir()) // The holders have promised it
 	}
 	// The write-back of an unchanged record is no attempt: the operations may run again whatever becomes of it.
-	isChange := r.effect.IsChanged || r.IsInDoubt()
+	isChange := r.effect.isChanged || r.IsInDoubt()
 	if holders != 0 && isChange {
 		r.recordAttempt(holders)
+		return r.save(r.onQuorumMissed(t))
 	}
 	return r.onQuorumMissed(t)
 }
@@ -100,7 +101,7 @@ func (r *Round) mayGetResponse(t *Tally, members quorum.Mask) bool {
 // requiredReplicas returns how many replicas must accept the item, or 0 if a write quorum is enough. A namespace
 // may require more for a write. Until then the round treats the write as an attempt, and proposes it again.
 func (r *Round) requiredReplicas() int {
-	if !r.effect.HasWrite { // Unlike IsChanged, it excludes a read that removes an expired item
+	if !r.effect.hasWrite { // Unlike isChanged, it excludes a read that removes an expired item
 		return 0
 	}
 	return r.view.MinReplicas

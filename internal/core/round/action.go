@@ -27,7 +27,8 @@ const (
 	LoadView Action = iota
 	// ReadLocal reads the key from this node's replica; see MayOmitValue and NeedsDurableRead. OnLocalRecord.
 	ReadLocal
-	// Apply applies the operations to the record that Round.Base selects, and keeps their results. OnEffect.
+	// Apply applies the operations to the record that Round.Base selects, and keeps their results (effect.go).
+	// OnEffect.
 	Apply
 	// AcquireTurn waits for the other replicas' permits, so that coordinators do not outbid each other (package
 	// handover). OnTurn, or OnView after a wait.
@@ -51,14 +52,16 @@ const (
 	Await
 	// AcceptAlone is an Accept by this node's replica, on the condition that it holds Request.Base. OnLocalAccept.
 	AcceptAlone
-	// Restore returns to the results of attempt number Round.Survivor, and to the item that Round.Base selects.
-	// It follows a Prepare that finds one of this round's attempts as the newest value. OnRestored.
+	// Save copies the result of each operation, under the index Round.Attempt. OnSaved.
+	Save
+	// Restore returns to the item that Round.Base selects. Each operation for which Round.Restores holds gets the
+	// result that was saved under the index Round.Attempt. OnRestored.
 	Restore
 	// Retry is LoadView after a failure. OnView.
 	Retry
 	// BackOff is Retry after a pause. OnView.
 	BackOff
-	// Finish reports Round.Outcome to the clients, and keeps Round.Memory, which bounds the ballots used so far.
+	// Finish reports Round.OutcomeOf to each client, and keeps Round.Memory, which bounds the ballots used so far.
 	Finish
 )
 
@@ -102,7 +105,7 @@ const (
 	// Split is NotApplied for an item that several operations have produced and that the replicas cannot store.
 	// Each operation may succeed in its own round.
 	Split
-	// InDoubt means that the operations that changed the item in any Apply may take effect.
+	// InDoubt means that the operations that have changed the item may take effect; see Round.OutcomeOf.
 	InDoubt
 )
 

@@ -23,10 +23,10 @@
 //	   │                            ├─ owned or blind ───────────────────▶ Accept ─▶ Finish
 //	   │                            ├─ new key ─▶ PromiseLocally ─▶ Offer ──▲           ▲
 //	   │                            └─▶ Prepare ─▶ Apply or Restore ────────┴─ chosen ──┘
-//	   └── Retry, BackOff ◀── any phase that misses its quorum
+//	   └── Retry, BackOff ◀── Save, after an attempt ◀── any phase that misses its quorum
 //
 // The files follow that order: start.go, confirm.go, prepare.go, accept.go and retry.go. doubt.go resolves
-// attempts, and full_replicas.go keeps reads and deletes available on full disks.
+// attempts, and full_replicas.go keeps reads and deletes available on full disks. effect.go classifies the operations.
 //
 // # Safety rules
 //
@@ -34,7 +34,7 @@
 //  2. A value that depends on its base is proposed at a ballot that a prepare quorum has promised, and the base
 //     is the newest value that this quorum had accepted (Lamport's P2c). start.go has the four shortcuts.
 //  3. A result is returned only if the value that it depends on is chosen. The exception is a flushed attempt on
-//     a cache, which can count as stored and evicted (canEvict).
+//     a cache, which can count as stored and evicted (eviction.go).
 //  4. The operations are applied again only if no attempt has taken effect (doubt.go).
 //  5. A record is judged by the topology in whose epoch it was requested.
 //
@@ -42,6 +42,7 @@
 //
 //   - It runs one round per key at a time, and gives each the Memory of the earlier ones.
 //   - It fixes a round's operations before it executes ReadLocal. It may remove some later, but adds none.
+//     It runs a removed operation in another round only if this one was not in doubt at the removal.
 //   - It persists an upper bound on a ballot's counter before it sends the ballot.
 //   - It delivers a request at most once.
 //   - It applies a request to its own replica, or records the failure, before it reports the phase's [Tally].

@@ -17,9 +17,9 @@ import (
 //   - vanished (isOutranked, isUnseen): no client has seen it, so the round applies the operations again.
 //
 // A flush (flush_all) starts a new epoch and hides earlier values. A flushed attempt does not count as a survivor, but
-// canEvict may apply. Without a proof, the round waits for more responses. It then retries if members have refused
-// because they are in another epoch (Tally.fenced; Tally.ahead if it is later). Otherwise it fails with Superseded,
-// and the outcome of its writes is unknown.
+// a cache may count it as evicted (eviction.go). Without a proof, the round waits for more responses. It then retries
+// if members have refused because they are in another epoch (Tally.fenced; Tally.ahead if it is later). Otherwise it
+// fails with Superseded, and the outcome of its writes is unknown.
 
 // MaxAttempts is the most attempts that a round can have: one for the first try, one for each of MaxTries retries,
 // and one for the extra try that uses the space that full replicas keep for deletes (full_replicas.go).
@@ -28,8 +28,11 @@ const MaxAttempts = MaxTries + 2
 // doubt holds a round's attempts. The zero value means that there are none.
 type doubt struct {
 	attempts [MaxAttempts]attempt // Oldest first, so their ballots rise
-	count    int
-	survivor int // Index of the attempt for Restore
+	count    uint8
+	selected uint8  // See Round.Attempt
+	next     Action // Follows a Save
+	// isReapplied means that the round has applied its operations again since the first attempt.
+	isReapplied bool
 
 	// These are the epochs of the view of the first attempt. A flush hides either all attempts or none, because
 	// the round forgets flushed attempts before it proposes again.
@@ -50,12 +53,11 @@ func (d *doubt) firstBallot() unkai.Ballot { return d.attempts[0].ballot }
 // IsInDoubt reports whether the round has an attempt.
 func (r *Round) IsInDoubt() bool { return r.doubt.count > 0 }
 
-// Attempts returns the number of attempts. When it rises, the driver must save the operations' results under the
-// new attempt's index. When it falls to 0, the driver may discard them.
-func (r *Round) Attempts() int { return r.doubt.count }
+// Attempt returns the index of the attempt for a Save or a Restore. It is below MaxAttempts.
+func (r *Round) Attempt() int { return int(r.doubt.selected) }
 
-// Survivor returns the index of the attempt for Restore.
-func (r *Round) Survivor() int { return r.doubt.survivor }
+// Restores reports whether a Restore replaces an operation's result. See eviction.go for the exception.
+func (r *Round) Restores(op OpState) bool { return r.purpose != forEviction || op.isIndependent }
 
 // recordAttempt records the current proposal, which the holders may have accepted.
 func (r *Round) recordAttempt(holders quorum.Mask) {
@@ -65,7 +67,20 @@ func (r *Round) recordAttempt(holders quorum.Mask) {
 		d.placementEpoch = r.view.placementEpoch()
 	}
 	d.attempts[d.count] = attempt{ballot: r.ballot, holders: holders}
+	d.selected = d.count
 	d.count++
+}
+
+// save keeps the results of the attempt that was just recorded, and then continues with the next action.
+func (r *Round) save(next Action) Action {
+	r.doubt.next = next
+	return Save
+}
+
+// OnSaved continues after Save.
+func (r *Round) OnSaved() {
+	r.expect(r.action == Save)
+	r.action = r.doubt.next
 }
 
 // resolveAttempts continues a round in doubt after a prepare quorum.
@@ -80,6 +95,7 @@ func (r *Round) resolveAttempts(t *Tally, mayBePurged bool) Action {
 		return r.restore(survivor, t)
 	case r.isOutranked(t, mayBePurged) || r.isUnseen(t):
 		r.doubt.recordPromises(t, t.ahead)
+		r.doubt.isReapplied = true
 		if isFlushed { // The promises have fenced the attempts' epochs, and later epochs hide them
 			r.doubt = doubt{}
 		}
@@ -108,7 +124,9 @@ func (r *Round) findSurvivor(t *Tally) (index int, ok bool) {
 }
 
 // isOutranked reports whether the attempts have vanished because the newest value is older than all of them.
-// Values are ordered by epoch first, so a lower ballot alone does not show that.
+//
+// A lower ballot alone does not show that, because values are ordered by epoch first. A replica that has missed a
+// chosen attempt can accept a blind write with a lower ballot in a later epoch. That write then hides the attempt.
 //
 // Safety: if an attempt or a value derived from it was chosen, every prepare quorum finds that value, a newer one,
 // or the minimum ballot that its purge has left. That also holds in later epochs, because minimum ballots migrate.
@@ -180,7 +198,7 @@ func (d *doubt) recordPromises(t *Tally, untouched quorum.Mask) {
 // restore continues with an attempt that has survived. Even a chosen attempt needs a write-back if its
 // namespace requires more replicas (MinReplicas) than hold it.
 func (r *Round) restore(survivor int, t *Tally) Action {
-	r.doubt.survivor = survivor
+	r.doubt.selected = uint8(survivor)
 	lacksReplicas := !hasReplicas(r.view.Route, t.holders, r.view.MinReplicas)
 	r.base.needsWriteBack = r.base.needsWriteBack || lacksReplicas
 	return Restore
@@ -189,28 +207,11 @@ func (r *Round) restore(survivor int, t *Tally) Action {
 // OnRestored continues after Restore.
 func (r *Round) OnRestored() {
 	r.expect(r.action == Restore)
-	if !r.base.needsWriteBack {
+	if r.purpose == forEviction || !r.base.needsWriteBack {
 		r.action = r.succeed()
 		return
 	}
-	// The item is now its own base, and the driver has its value. HasWrite keeps MinReplicas in force.
-	r.effect = Effect{HasWrite: r.effect.HasWrite}
+	// The item is now its own base, and the driver has its value. hasWrite keeps MinReplicas in force.
+	r.effect = Effect{hasWrite: r.effect.hasWrite}
 	r.action = r.accept()
-}
-
-// canEvict reports whether a flushed attempt on a cache may count as stored and evicted at once.
-//
-// Safety: a read quorum shows that the key has no item. Clients cannot tell whether a blind write took effect
-// before the flush, or takes effect now and is evicted.
-func (r *Round) canEvict(t *Tally) bool {
-	isAbsent := t.newest.Ballot == 0 || r.view.IsFlushed(t.newest.Epoch)
-	return r.view.isEvictable && isAbsent && r.view.Route.Read.IsMet(t.ok)
-}
-
-// onAppliedForEviction succeeds if the first write is blind: it overwrites the item without depending on it.
-func (r *Round) onAppliedForEviction() Action {
-	if !r.effect.IsBlindAfterReads {
-		return r.fail(Superseded)
-	}
-	return r.succeed()
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/command"
 	"unkai/internal/core/round"
 )
 
@@ -26,7 +27,11 @@ func startManualRound(t *testing.T, s shape) *manualRound {
 
 func (r *manualRound) applyChange() {
 	r.expect(round.Apply)
-	r.OnEffect(&round.Effect{IsChanged: true, HasWrite: true, HasItem: true})
+	var effect round.Effect
+	effect.Start(&r.Round, new(unkai.Item), 0)
+	op, res := unkai.Op{Kind: unkai.Add}, unkai.Result{Status: unkai.OK}
+	effect.Record(new(round.OpState), &op, &res, command.Effect{Changed: true, Replaced: true}, true)
+	r.OnEffect(&effect)
 }
 
 func (r *manualRound) expect(want round.Action) {
@@ -50,6 +55,9 @@ func (r *manualRound) respond(phase round.Action, responses ...round.Response) u
 		tally.Record(i, &responses[i])
 	}
 	r.OnTally(&tally, false)
+	if r.Action() == round.Save {
+		r.OnSaved()
+	}
 	return ballot
 }
 

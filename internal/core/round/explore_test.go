@@ -26,7 +26,9 @@ type bounds struct {
 	alphabet, fullAlphabet string
 	lengths                []int
 	// nodes holds the node of each client. By default, the clients use the first node and the second one.
-	nodes      []int
+	nodes []int
+	// roundSize, if not 0, is the number of operations that each client starts together.
+	roundSize  uint8
 	deviations int
 	// maxTries, if not 0, replaces searchTries.
 	maxTries int
@@ -51,6 +53,11 @@ func (s shape) with(changes string) shape {
 	if strings.ContainsAny(changes, "mj") {
 		s.size++
 	}
+	return s
+}
+
+func (s shape) asCache() shape {
+	s.isCache = true
 	return s
 }
 
@@ -123,6 +130,31 @@ var searchBounds = []bounds{
 	{
 		name: "migration", shape: threeReplicas.with("m"),
 		alphabet: "ar", fullAlphabet: "asdr", nodes: []int{0, 3}, deviations: 1,
+	},
+	{
+		name: "shared round", shape: threeReplicas, roundSize: 2,
+		starts: 1, alphabet: "asx", fullAlphabet: allOps + "x", lengths: []int{2}, deviations: 1,
+	},
+	{
+		name: "shared round with a rival", shape: threeReplicas, events: events{abandons: 1}, roundSize: 2,
+		alphabet: "anr", fullAlphabet: allOps, lengths: []int{2, 1}, deviations: 1,
+	},
+	{
+		name: "shared round on a cache", shape: threeReplicas.asCache().with("f"), learnsAtOnce: true,
+		events: events{abandons: 1}, roundSize: 3,
+		alphabet: "asr", fullAlphabet: "asdr", lengths: []int{3, 1}, deviations: 1,
+	},
+	{
+		name: "several attempts", shape: twoReplicas,
+		alphabet: "an", fullAlphabet: allOps, deviations: 3,
+	},
+	{
+		name: "several attempts on a cache", shape: twoReplicas.asCache().with("f"), learnsAtOnce: true,
+		alphabet: "sr", fullAlphabet: "asr", deviations: 3,
+	},
+	{
+		name: "three clients", shape: threeReplicas.with("f"), learnsAtOnce: true, beliefs: skewedClocks{},
+		alphabet: "sr", fullAlphabet: "asr", lengths: []int{1, 1, 1}, nodes: []int{2, 0, 1}, deviations: 1,
 	},
 }
 
@@ -243,8 +275,11 @@ func (w *world) check(final *world) (violation string) {
 				return "a read fails after the faults have ended:" + final.history.String()
 			}
 		}
-		if !final.history.isLinearizable(w.isCache) {
+		if !final.history.isLinearizable() {
 			return "the history is not linearizable:" + final.history.String()
+		}
+		if !final.history.hasValidUniques() {
+			return "a CAS unique does not identify a value:" + final.history.String()
 		}
 	}
 	return ""
@@ -312,7 +347,7 @@ func explore(t *testing.T, b bounds) {
 			start.runPastWrite(write)
 		}
 		for scripts := range generateScripts(testenv.ByTier(b.alphabet, b.fullAlphabet), lengths...) {
-			start.setClients(scripts, nodes)
+			start.setClients(scripts, nodes, cmp.Or(b.roundSize, 1))
 			w := start
 			clear(s.seen)
 			s.path = s.path[:0]

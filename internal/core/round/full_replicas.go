@@ -69,7 +69,7 @@ func (r *Round) onFullVersions(t *Tally) Action {
 }
 
 func (r *Round) onAppliedToFullRead() Action {
-	if r.effect.IsChanged {
+	if r.effect.isChanged {
 		return r.refuse(NoSpace)
 	}
 	return r.succeed()

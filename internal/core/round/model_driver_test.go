@@ -2,6 +2,7 @@ package round_test
 
 import (
 	"math/bits"
+	"slices"
 
 	"unkai"
 	"unkai/internal/core/quorum"
@@ -10,22 +11,24 @@ import (
 
 // This file stands for the coordinator. It executes actions and reports events, and decides nothing.
 
-// actor is a client with its coordinator's state for the client's current operation.
+// actor is a client with its coordinator's state for the client's current operations.
 type actor struct {
 	client
 	operation // Zero unless isBusy
+	// saved holds each task's result in the first savedCount attempts.
+	saved [round.MaxAttempts][maxRoundSize]result
 }
 
 type client struct {
 	node   int
 	script [maxScript]opKind // The remaining operations, followed by zeros
 	isBusy bool
+	// roundSize, if above 1, is the number of operations that the client starts together. They share a round.
+	roundSize uint8
 }
 
 type operation struct {
-	position int // In the history; -1 for the copier
-	kind     opKind
-	id       value
+	tasks [maxRoundSize]task
 
 	isDirectRead bool
 	read         round.Read
@@ -35,13 +38,9 @@ type operation struct {
 	isDecided   bool
 	mayBePurged bool
 
-	local     item
-	responses [maxNodes]item // By member
-	proposal  item
-	result    result
-	modified  bool
-	// saved holds the results of the first savedCount attempts.
-	saved      [round.MaxAttempts]result
+	local      item
+	responses  [maxNodes]item // By member
+	proposal   item
 	savedCount int
 }
 
@@ -72,17 +71,23 @@ func (s skewedClocks) beliefs(view *round.View) round.Beliefs {
 	return beliefs
 }
 
-// startOperation starts the next operation of a client's script.
+// startOperation starts the next operations of a client's script.
 func (w *world) startOperation(i int) {
 	a := &w.actors[i]
-	kind := a.script[0]
-	copy(a.script[:], a.script[1:])
-	a.script[maxScript-1] = 0
 	a.isBusy = true
-	a.kind = kind
-	a.position = w.history.start(kind)
-	a.id = w.history.ops[a.position].id
-	if kind == opRead {
+	count := 0
+	for ; count < max(int(a.roundSize), 1) && a.script[count] != 0; count++ {
+		kind := a.script[count]
+		position := w.history.start(kind)
+		id := w.history.ops[position].id
+		a.tasks[count] = task{position: int8(position), kind: kind, id: uint8(id), isWaiting: true}
+	}
+	if w.isCache && slices.Contains(a.script[:count], opSet) {
+		w.history.allowEviction(count)
+	}
+	copy(a.script[:], a.script[count:])
+	clear(a.script[maxScript-count:])
+	if count == 1 && a.tasks[0].kind == opRead {
 		w.startDirectRead(i)
 	} else {
 		w.runRound(i)
@@ -91,18 +96,15 @@ func (w *world) startOperation(i int) {
 
 // startCopy starts the round with which a node transfers the key to the joining set.
 func (w *world) startCopy(node int) {
-	w.actors[copier] = actor{client{node: node, isBusy: true}, operation{position: -1, kind: opRead}}
+	a := &w.actors[copier]
+	a.client = client{node: node, isBusy: true}
+	a.tasks[0] = task{position: -1, kind: opRead, isWaiting: true}
 	w.runRound(copier)
 }
 
-func (w *world) endOperation(i int, outcome outcome) {
+// endOperation makes an actor idle. Operations without an outcome stay in doubt.
+func (w *world) endOperation(i int) {
 	a := &w.actors[i]
-	switch {
-	case i != copier:
-		w.history.finish(a.position, outcome, a.result)
-	case outcome == succeeded:
-		w.finishCopy(a.node)
-	}
 	w.forgetMessages(i)
 	a.isBusy = false
 	a.operation = operation{}
@@ -118,6 +120,10 @@ func (w *world) runRound(i int) {
 func (w *world) executeAction(i int) bool {
 	a := &w.actors[i]
 	r := &a.round
+	needsTasks := r.Action() == round.Apply || r.Action() == round.Restore
+	if needsTasks && a.countTasks() == 0 {
+		r.Abort()
+	}
 	switch r.Action() {
 	case round.LoadView:
 		w.loadView(a)
@@ -141,10 +147,10 @@ func (w *world) executeAction(i int) bool {
 	case round.AcceptAlone:
 		w.sendRequests(i)
 		return false
+	case round.Save:
+		a.save()
 	case round.Restore:
-		a.proposal = a.loadBase()
-		a.result = a.saved[r.Survivor()]
-		r.OnRestored()
+		a.restore()
 	case round.Retry, round.BackOff:
 		return w.retry(i)
 	case round.Finish:
@@ -173,7 +179,7 @@ func (w *world) readLocal(i int) bool {
 		to:         a.node,
 		action:     round.ReadLocal,
 		epoch:      view.Route.Epoch,
-		wantsValue: a.kind.needsValue() || !a.round.MayOmitValue(),
+		wantsValue: a.needsValue() || !a.round.MayOmitValue(),
 	})
 	return false
 }
@@ -181,7 +187,12 @@ func (w *world) readLocal(i int) bool {
 func (w *world) onLocalRecord(i int, m *message) {
 	a := &w.actors[i]
 	a.local = m.item
-	a.round.OnLocalRecord(&m.response, round.Operations{Count: 1, Replicates: i == copier}, w.nodes[a.node].memory)
+	ops := round.Operations{Count: a.countTasks(), Replicates: i == copier}
+	if ops.Count == 0 {
+		a.round.Abort()
+		return
+	}
+	a.round.OnLocalRecord(&m.response, ops, w.nodes[a.node].memory)
 }
 
 // loadBase returns what clients see of the round's base.
@@ -194,25 +205,6 @@ func (a *actor) loadBase() item {
 		base.value = a.local.value
 	}
 	return base
-}
-
-func (a *actor) apply() {
-	base := a.loadBase()
-	after, res := a.kind.apply(base, a.id, a.round.Unique(0))
-	effect := round.Effect{
-		IsChanged:         after != base,
-		HasWrite:          after != base,
-		IsBlind:           a.kind == opSet,
-		IsBlindAfterReads: a.kind == opSet,
-		HasItem:           after.cas != 0,
-		KeepsValue:        base.cas != 0 && after.cas == base.cas,
-		LacksValue:        base.value == unread,
-		Grows:             base.cas == 0 || a.kind == opAppend,
-	}
-	a.modified = effect.IsChanged || (a.modified && a.round.IsInDoubt())
-	a.proposal = after
-	a.result = res
-	a.round.OnEffect(&effect)
 }
 
 // sendRequests sends the messages of a round's action, first to its own replica.
@@ -269,10 +261,6 @@ func (w *world) tryReportTally(i int) bool {
 	}
 	a.isDecided = false
 	a.round.OnTally(&a.tally, a.mayBePurged)
-	if count := a.round.Attempts(); count > a.savedCount {
-		a.saved[count-1] = a.result
-	}
-	a.savedCount = a.round.Attempts()
 	return true
 }
 
@@ -292,7 +280,7 @@ func (w *world) retry(i int) bool {
 	a.tally = round.Tally{}
 	a.responses = [maxNodes]item{}
 	switch {
-	case a.round.Tries() > w.maxTries:
+	case a.round.Tries() > w.maxTries || a.countTasks() == 0:
 		a.round.Abort()
 	case a.round.Action() == round.Retry:
 		w.loadView(a)
@@ -309,13 +297,12 @@ func (w *world) finishRound(i int) {
 		w.violation = "a write is in doubt without a fault"
 	}
 	switch {
+	case i != copier:
+		w.reportOutcomes(a)
 	case a.round.Outcome() == round.Succeeded:
-		w.endOperation(i, succeeded)
-	case a.round.Outcome() == round.InDoubt && a.modified:
-		w.endOperation(i, inDoubt)
-	default:
-		w.endOperation(i, notApplied)
+		w.finishCopy(a.node)
 	}
+	w.endOperation(i)
 }
 
 // receive hands a response to its actor. Unless isPaused is set, the actor continues at once if it can.
@@ -401,19 +388,23 @@ func (w *world) continueDirectRead(i int, status round.Status) {
 		unsent := a.tally.Unsent()
 		w.sendReads(i, unsent, quorum.Mask(0).With(bits.TrailingZeros64(uint64(unsent))))
 	case round.ApplyRead:
-		_, a.result = opRead.apply(a.responses[member], 0, 0)
-		w.endOperation(i, succeeded)
+		w.endDirectRead(i, succeeded, a.responses[member].read())
 	case round.FailRead:
-		w.endOperation(i, notApplied)
+		w.endDirectRead(i, notApplied, result{})
 	default:
 		w.forgetMessages(i)
-		a.operation = operation{position: a.position, kind: opRead}
+		a.operation = operation{tasks: a.tasks}
 		if w.hasRound(a.node, i) { // A node runs one round per key. The coordinator would queue the read.
-			w.endOperation(i, notApplied)
+			w.endDirectRead(i, notApplied, result{})
 			return
 		}
 		w.runRound(i)
 	}
+}
+
+func (w *world) endDirectRead(i int, outcome outcome, res result) {
+	w.history.finish(int(w.actors[i].tasks[0].position), outcome, res)
+	w.endOperation(i)
 }
 
 // hasRound reports whether an actor other than the given one runs a round on a node.

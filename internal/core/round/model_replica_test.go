@@ -240,7 +240,7 @@ func (w *world) restart(i int, losesUnsynced bool) {
 	n.confirmed = confirmations{}
 	for j := range w.actors {
 		if a := &w.actors[j]; a.isBusy && a.node == i {
-			w.endOperation(j, inDoubt)
+			w.endOperation(j)
 		}
 	}
 	for k := w.count - 1; k >= 0; k-- {

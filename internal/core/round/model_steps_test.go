@@ -35,6 +35,7 @@ const (
 	wake       // An actor's backoff or pause ends
 	release    // A held message arrives
 	timeOut    // An actor stops waiting for a held message; a request may still arrive
+	abandon    // A client stops waiting for one operation of a round; the target is actor*maxRoundSize + task
 	publish    // All nodes adopt the newest topology, or else the next one
 	learnOnly  // Only one node does; a deviation
 	learnRest  // All but one do; a deviation
@@ -51,7 +52,7 @@ const (
 
 var stepNames = [...]string{
 	"deliver", "holdRequest", "holdResponse", "holdAll", "refuse", "deliverToPaused", "startOp", "wake", "release", "timeOut",
-	"publish", "learnOnly", "learnRest", "stayBehind",
+	"abandon", "publish", "learnOnly", "learnRest", "stayBehind",
 	"copyKey", "sweep", "sweepAll", "purgeKey", "repair", "restart", "losePower", "fillDisks",
 }
 
@@ -61,7 +62,7 @@ func (s step) isDeviation() bool {
 
 // events limits the background events of an execution.
 type events struct {
-	sweeps, otherPurges, repairs, restarts, fills int
+	sweeps, otherPurges, repairs, restarts, fills, abandons int
 }
 
 // nextMessage returns the index of the oldest message that is not held, or -1 if the world is idle.
@@ -104,6 +105,9 @@ func (w *world) appendIdleSteps(steps []step) []step {
 		case a.isBusy && (isPaused || a.round.Action() == round.BackOff):
 			steps = append(steps, step{wake, i})
 		}
+		if w.remaining.abandons > 0 && i != copier && !a.isDirectRead {
+			steps = a.appendAbandonSteps(steps, i)
+		}
 	}
 	for i := range w.count {
 		m := &w.messages[i]
@@ -120,6 +124,15 @@ func (w *world) appendIdleSteps(steps []step) []step {
 	}
 	if w.remaining.fills > 0 {
 		steps = append(steps, step{kind: fillDisks})
+	}
+	return steps
+}
+
+func (a *actor) appendAbandonSteps(steps []step, i int) []step {
+	for k := range a.tasks {
+		if a.tasks[k].isWaiting {
+			steps = append(steps, step{abandon, i*maxRoundSize + k})
+		}
 	}
 	return steps
 }
@@ -197,6 +210,10 @@ func (w *world) take(s step) {
 		w.startOperation(s.target)
 	case wake:
 		w.wake(s.target)
+	case abandon:
+		w.remaining.abandons--
+		a := &w.actors[s.target/maxRoundSize]
+		w.abandon(a, &a.tasks[s.target%maxRoundSize])
 	case publish, learnOnly, learnRest, stayBehind:
 		w.spreadTopology(s)
 	case copyKey:

@@ -11,10 +11,10 @@ import (
 )
 
 // These files are a model checker for one strong key. It runs the real Round and Read against the real acceptor,
-// purge rule, flush rule, quorums and topologies. It has no protocol logic of its own, only:
+// commands, purge rule, flush rule, quorums and topologies. It has no protocol logic of its own, only:
 //
 //   - a network, and replicas that store what package register decides (model_replica_test.go);
-//   - a driver that executes actions, like the coordinator (model_driver_test.go);
+//   - a driver that executes actions, like the coordinator (model_driver_test.go, model_operations_test.go);
 //   - the steps that a scheduler can choose (model_steps_test.go);
 //   - a check of the clients' history for linearizability (model_history_test.go).
 //
@@ -25,6 +25,8 @@ const (
 	maxClients  = 3
 	maxMessages = 24
 	maxScript   = 4
+	// maxRoundSize is the most operations in one round. Three have a first, a middle and a last one.
+	maxRoundSize = 3
 	// copier is the actor that runs the rounds of a migration. The other actors are clients.
 	copier = maxClients
 	// noActor marks a request whose response is no longer awaited.
@@ -139,6 +141,7 @@ func (w *world) hash() uint64 {
 		h.Write(bytesOf(&a.client))
 		if a.isBusy {
 			h.Write(bytesOf(&a.operation))
+			h.Write(bytesOfAll(a.saved[:a.savedCount]))
 		}
 	}
 	return h.Sum64()
@@ -161,6 +164,7 @@ func (w *world) copyFrom(from *world) {
 		a := &w.actors[i]
 		if a.isBusy || from.actors[i].isBusy {
 			a.operation = from.actors[i].operation
+			copy(a.saved[:a.savedCount], from.actors[i].saved[:])
 		}
 		a.client = from.actors[i].client
 	}

@@ -32,8 +32,8 @@ func (r *Round) omissibleVersion() Version {
 // omittedVersion returns Request.ValueOf for an accept. A write-back sends a value that the driver has, because some
 // replica lacks it.
 func (r *Round) omittedVersion() Version {
-	isOmissible := r.effect.IsChanged && r.base.Version == r.omissibleVersion()
-	if r.effect.KeepsValue && (r.effect.LacksValue || isOmissible) {
+	isOmissible := r.effect.isChanged && r.base.Version == r.omissibleVersion()
+	if r.effect.keepsValue && (r.effect.lacksValue || isOmissible) {
 		return r.base.Version
 	}
 	return Version{}

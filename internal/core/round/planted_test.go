@@ -31,9 +31,10 @@ var boundsForBug = map[string]string{
 // lateTopology is a bug of the driver, so the model needs its own version of it.
 var lateTopology = mutation.Bug{Name: roundbugs.LateTopology, Edits: []mutation.Edit{mutation.Replace(
 	"internal/core/round/model_driver_test.go",
-	"		_, a.result = opRead.apply(a.responses[member], 0, 0)\n",
-	"		if PLANTED && w.view(a.node).IsFlushed(a.read.Route.Epoch) {\n			a.responses[member] = item{}\n		}\n"+
-		"		_, a.result = opRead.apply(a.responses[member], 0, 0)\n",
+	"	case round.ApplyRead:\n",
+	"	case round.ApplyRead:\n"+
+		"		if PLANTED && w.view(a.node).IsFlushed(a.read.Route.Epoch) {\n"+
+		"			a.responses[member] = item{}\n		}\n",
 )}}
 
 func TestSearchFindsPlantedBugs(t *testing.T) {

@@ -75,7 +75,7 @@ func (r *Round) onAppliedToPromised() Action {
 	case r.IsInDoubt():
 		// An attempt that was not chosen can still be, until a value with a higher ballot is.
 		return r.accept()
-	case !r.effect.IsChanged && !r.base.needsWriteBack:
+	case !r.effect.isChanged && !r.base.needsWriteBack:
 		// Safety: the promises are also the responses of a read; see onVersions.
 		return r.succeed()
 	case r.lacksSpace():

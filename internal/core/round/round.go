@@ -63,7 +63,7 @@ const (
 	forShortcut purpose = iota // The base is the local record, and phase 1 may be skipped
 	forPrepare                 // The base is the newest record of a prepare quorum
 	forFullRead                // See readFullReplicas
-	forEviction                // See canEvict
+	forEviction                // See eviction.go
 )
 
 // localRecord is the result of ReadLocal.
@@ -118,6 +118,14 @@ func (r *Round) Promised() unkai.Ballot { return r.promised }
 // Outcome returns how the round has ended, once its action is Finish.
 func (r *Round) Outcome() Outcome { return r.outcome }
 
+// OutcomeOf returns the Outcome for one operation. An operation that has modified nothing is never in doubt.
+func (r *Round) OutcomeOf(op OpState) Outcome {
+	if r.outcome == InDoubt && !op.isModified {
+		return NotApplied
+	}
+	return r.outcome
+}
+
 // Cause returns the reason for the round's last failure.
 func (r *Round) Cause() Cause { return r.cause }
 
@@ -125,7 +133,7 @@ func (r *Round) Cause() Cause { return r.cause }
 func (r *Round) Memory() Memory { return r.memory }
 
 // MayTakeEffect reports whether a change may take effect, given that the driver has started the current action.
-// If so, a client that stops waiting for its change is in doubt.
+// If so, an operation that its client abandons is in doubt if it [OpState.IsModified].
 func (r *Round) MayTakeEffect() bool { return r.IsInDoubt() || r.isProposing() }
 
 // isProposing reports whether the action sends accept requests or awaits further responses. Offer requires
@@ -219,7 +227,7 @@ func (r *Round) fail(cause Cause) Action {
 // The outcome Split therefore reports that each may succeed in its own round.
 func (r *Round) refuse(cause Cause) Action {
 	r.fail(cause)
-	if r.outcome == NotApplied && r.effect.IsChanged && r.ops.Count > 1 {
+	if r.outcome == NotApplied && r.effect.isChanged && r.ops.Count > 1 {
 		r.outcome = Split
 	}
 	return Finish

@@ -274,13 +274,14 @@ func generateScripts(alphabet string, lengths ...int) iter.Seq[[]string] {
 }
 
 // setClients gives the scripts to clients at the given nodes.
-func (w *world) setClients(scripts []string, nodes []int) {
+func (w *world) setClients(scripts []string, nodes []int, roundSize uint8) {
 	for i := range maxClients {
 		w.actors[i].client = client{}
 	}
 	for i, script := range scripts {
 		a := &w.actors[i]
 		a.node = nodes[i]
+		a.roundSize = roundSize
 		for k := range script {
 			a.script[k] = opKind(script[k])
 		}

@@ -105,9 +105,9 @@ func (r *Round) apply(p purpose) Action {
 // OnEffect continues after Apply.
 func (r *Round) OnEffect(effect *Effect) {
 	r.expect(r.action == Apply)
-	hadWrite := r.IsInDoubt() && r.effect.HasWrite // An attempt of that write may still be chosen
+	hadWrite := r.IsInDoubt() && r.effect.hasWrite // An attempt of that write may still be chosen
 	r.effect = *effect
-	r.effect.HasWrite = effect.HasWrite || hadWrite
+	r.effect.hasWrite = effect.hasWrite || hadWrite
 	switch r.purpose {
 	case forShortcut:
 		r.action = r.onAppliedToLocal()
@@ -122,10 +122,10 @@ func (r *Round) OnEffect(effect *Effect) {
 
 func (r *Round) onAppliedToLocal() Action {
 	switch {
-	case !r.effect.IsChanged && r.view.HasOneReplica():
+	case !r.effect.isChanged && r.view.HasOneReplica():
 		// The only replica's durable record is chosen. It was read in the view's epoch, after all operations began.
 		return r.succeed()
-	case !r.effect.IsChanged:
+	case !r.effect.isChanged:
 		return r.confirm() // Checks with the replicas that the local record is chosen
 	case r.effect.storesValue() && r.ballot.Counter() > MaxValueCounter:
 		return r.refuse(OutOfBallots)
@@ -221,9 +221,9 @@ func (r *Round) ownsKey(local *Response) bool {
 
 // canWriteBlindly reports whether the proposal needs no promise.
 //
-// Safety: the item does not depend on its base, so it may follow any value with a lower ballot. A replica that
-// has promised or accepted a higher ballot rejects it.
-func (r *Round) canWriteBlindly() bool { return r.effect.IsBlind }
+// Safety: the item and the results do not depend on the base, so they may follow any value with a lower ballot.
+// A replica that has promised or accepted a higher ballot rejects the proposal.
+func (r *Round) canWriteBlindly() bool { return r.effect.isBlind() }
 
 // canOffer reports whether the prepare of a new key can travel with its accept. Two accepts must suffice, so the
 // namespace must not require more than a write quorum (MinReplicas).

@@ -17,7 +17,8 @@ var (
 )
 
 // A random walk takes the steps of the exhaustive search, without its bounds: it has up to six nodes, three clients
-// with four operations each, several changes of the topology, arbitrary beliefs and any number of deviations.
+// with four operations each, rounds of any size, several changes of the topology, arbitrary beliefs and any number of
+// deviations.
 
 // gambler has random beliefs.
 type gambler struct{ *rand.Rand }
@@ -48,7 +49,7 @@ func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choic
 // walkClusters returns the clusters of the random walks. Three replicas are the most common.
 func walkClusters() (clusters []*cluster) {
 	five := shape{replicas: 5, attached: 5, size: 5}
-	cache := shape{replicas: 3, attached: 3, size: 3, isCache: true}
+	cache := threeReplicas.asCache()
 	readsOne := shape{replicas: 3, attached: 3, size: 3, readsOne: true}
 	writesAll := shape{replicas: 3, attached: 3, size: 3, minReplicas: 3}
 	oldLevel := shape{replicas: 3, attached: 3, size: 3, level: 5}
@@ -78,8 +79,9 @@ func newWalk(r *rand.Rand, clusters []*cluster) *world {
 		repairs:     pick(r, 0, 0, 3),
 		restarts:    pick(r, 0, 0, 0, 1, 2),
 		fills:       pick(r, 0, 0, 0, 0, 0, 1),
+		abandons:    pick(r, 0, 0, 1, 3),
 	}
-	alphabet := pick(r, allOps, "a", "aar", "adr", "ndr", "attr", "asr")
+	alphabet := pick(r, allOps, "a", "aar", "adr", "ndr", "attr", "asr", "asx")
 	scripts := make([]string, 2+r.IntN(2))
 	nodes := make([]int, len(scripts))
 	for i := range scripts {
@@ -88,7 +90,7 @@ func newWalk(r *rand.Rand, clusters []*cluster) *world {
 			scripts[i] += string(alphabet[r.IntN(len(alphabet))])
 		}
 	}
-	w.setClients(scripts, nodes)
+	w.setClients(scripts, nodes, pick[uint8](r, 1, 1, 2, maxRoundSize))
 	return w
 }
 
@@ -129,7 +131,7 @@ func pickIdleStep(r *rand.Rand, steps []step, holdOdds int) step {
 			odds = holdOdds
 		case timeOut:
 			odds = 2 * holdOdds
-		case restart, learnOnly, learnRest, fillDisks:
+		case abandon, restart, learnOnly, learnRest, fillDisks:
 			odds = 10
 		}
 		if r.IntN(odds) == 0 {

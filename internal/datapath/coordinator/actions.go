@@ -53,6 +53,8 @@ func (c *Coordinator) startAction(w *worker, d *driver) bool {
 		return c.resumePhase(w, d)
 	case round.AcceptAlone:
 		return c.acceptAlone(d)
+	case round.Save:
+		return d.saveAttempt()
 	case round.Restore:
 		return d.restoreAttempt()
 	case round.Retry, round.BackOff:

@@ -17,8 +17,8 @@ import (
 // item. The key's driver calls apply after the round has selected a base, which is the record to start from.
 // If the round later selects another base, it may apply the same tasks again.
 //
-// apply runs the tasks in order and writes their results. It then reports a round.Effect, from which the round
-// chooses its next step. A task is a plain command, a program (Redis commands or a script), or an operation on a
+// apply runs the tasks in order and writes their results. A round.Effect classifies them, and the round chooses its
+// next step from that. A task is a plain command, a program (Redis commands or a script), or an operation on a
 // group (one record for the keys with the same hash tag).
 //
 // The base may lack its value if no task needs it, as for a touch. base.ValueLen still has the stored length.
@@ -31,8 +31,6 @@ type application struct {
 	effect round.Effect
 	// isFlushed means that the key is absent because of a flush.
 	isFlushed bool
-	// followsOnlyReads means that no task so far has done more than remove an expired item.
-	followsOnlyReads bool
 	// addsData means that a task has done more than remove data or change TTLs.
 	addsData bool
 	// freeBuffer is the index of the scratch buffer that item does not alias.
@@ -45,11 +43,11 @@ func (c *Coordinator) apply(w *worker, d *driver) bool {
 	if d.serving == nil { // All tasks have timed out
 		return d.abort(nil)
 	}
-	a := application{base: d.loadBase(), followsOnlyReads: true}
+	a := application{base: d.loadBase()}
 	a.isFlushed = loadVisibleItem(&a.item, &d.state.View().Visibility, &a.base.Record)
 	a.fetched = a.base.Fetched
 	a.accessed = a.base.LastAccess
-	a.effect.KeepsValue = a.item.Exists()
+	a.effect.Start(&d.state, &a.item, a.base.ValueLen)
 	if d.serving.next != nil {
 		d.appliedAt = Uptime() // For limitApplyTime and planDelay, which ignore a round with one task
 	}
@@ -60,16 +58,14 @@ func (c *Coordinator) apply(w *worker, d *driver) bool {
 	}
 
 	effect := &a.effect
-	effect.HasItem = a.item.Exists()
-	effect.LacksValue = len(a.base.Record.Item.Value) < a.base.ValueLen
 	effect.Grows = a.base.Record.Kind() != store.KindItem || len(a.item.Value) > a.base.ValueLen
 	effect.OnlyRemoves = !effect.Grows && !a.addsData
 	// valueBytes extends the batch's timeout. The value may be much larger than the request.
 	w.valueBytes = max(w.valueBytes, len(a.item.Value))
-	if effect.KeepsValue {
+	if effect.KeepsValue() {
 		w.valueBytes = max(w.valueBytes, a.base.ValueLen) // A replica may still need it
 	}
-	if effect.IsChanged && count > 1 {
+	if effect.IsChanged() && count > 1 {
 		c.counters.shared.Add(int64(count - 1))
 	}
 	d.proposal = a.proposal
@@ -105,9 +101,9 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	// delete of an absent key then leaves a tombstone, which makes an Add with UnlessDeleted miss.
 	env.RecordsDeletes = top.DataLoss.RecordsDeletes(d.place.bucket)
 	if t.op.UnlessDeleted {
-		env.ChangedSinceLoss = a.effect.IsChanged || top.IsChangedSinceLoss(d.key, a.base.Record.Epoch)
+		env.ChangedSinceLoss = a.effect.IsChanged() || top.IsChangedSinceLoss(d.key, a.base.Record.Epoch)
 	}
-	if a.effect.KeepsValue {
+	if a.effect.KeepsValue() {
 		env.UnseenBytes = a.base.ValueLen - len(a.item.Value)
 	}
 	existed := a.item.Exists()
@@ -127,9 +123,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	if t.op.Kind == unkai.Program || t.op.UsesGroup() {
 		c.limitApplyTime(d, t) // It may requeue the remaining tasks for a later round
 	}
-	// In a round that is in doubt, the task's change from an earlier proposal may still take effect.
-	t.modified = effect.Changed || (t.modified && d.state.IsInDoubt())
-	a.recordKind(t, effect, t == d.serving)
+	a.effect.Record(&t.opState, t.op, t.result, effect, a.item.Exists())
 	if !effect.KeepsValue(t.op) && !keepsMemberValues {
 		a.recordNewValue(t.op, oldValue, oldExpiry)
 	}
@@ -140,7 +134,6 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 		if hasExpired {
 			c.counters.expired.Add(1)
 		}
-		a.effect.IsChanged = true
 		a.isFlushed = false
 		if len(*buffer) > 0 {
 			a.freeBuffer = 1 - a.freeBuffer
@@ -154,7 +147,7 @@ func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs co
 	top := d.state.View().Topology()
 	env := groupcmd.Env{Env: inputs, Topology: top, Programs: c.cfg.Programs}
 	if env.RecordsDeletes {
-		env.ChangedSinceLoss = a.effect.IsChanged || top.IsChangedSinceLoss(d.key, a.base.Record.Epoch)
+		env.ChangedSinceLoss = a.effect.IsChanged() || top.IsChangedSinceLoss(d.key, a.base.Record.Epoch)
 	}
 	oldSize := len(a.item.Value)
 	buffer := &d.scratch[a.freeBuffer]
@@ -165,26 +158,6 @@ func (c *Coordinator) applyToGroup(d *driver, a *application, t *task, inputs co
 		c.cfg.OnGroupSize(d.key, d.hash, oldSize, len(a.item.Value))
 	}
 	return effect
-}
-
-// recordKind adds to the round's effect what kind of operation a task has turned out to be.
-// A blind write does not depend on the base, so a round that starts with one may skip Paxos phase 1.
-// IsBlindAfterReads matters if a flush leaves the outcome of a cache write unknown. A blind write may then count as
-// stored and evicted, because clients cannot tell the difference (round.Round.canEvict).
-// A get with Result.Won is not a plain read: it marks the item, so that just one client recomputes the value.
-func (a *application) recordKind(t *task, effect command.Effect, isFirst bool) {
-	// A set that a limit has refused leaves the item of the base.
-	isBlind := command.IsBlindWrite(t.op) && t.result.Status == unkai.OK
-	isReadOnly := command.IsReadOnly(t.op)
-	if isFirst {
-		a.effect.IsBlind = isBlind
-	}
-	if a.followsOnlyReads {
-		a.effect.IsBlindAfterReads = isBlind
-		a.followsOnlyReads = isReadOnly && !t.result.Won
-	}
-	a.effect.HasWrite = a.effect.HasWrite || (effect.Changed && !isReadOnly)
-	a.effect.KeepsValue = a.effect.KeepsValue && a.item.Exists() && effect.KeepsValue(t.op)
 }
 
 // recordNewValue records whether op, which has replaced the item, has added data. Programs such as HDEL and
@@ -216,7 +189,7 @@ func (a *application) completeResult(t *task) {
 		res.Accessed = a.accessed
 	}
 	// The result omits a value that the task's router already has.
-	res.HasKnownValue = a.effect.KeepsValue && res.Status == unkai.OK && t.knowsValueOf(a.base)
+	res.HasKnownValue = a.effect.KeepsValue() && res.Status == unkai.OK && t.knowsValueOf(a.base)
 }
 
 func (a *application) recordAccess(t *task, effect command.Effect, now int64) {

@@ -1,39 +1,33 @@
 package coordinator
 
-import "unkai"
+import (
+	"unkai"
+	"unkai/internal/core/invariants"
+)
 
-// An attempt is a proposal that changes the key and has missed its quorum, but may still take effect; see
-// round/doubt.go. A later try overwrites the tasks' results, so the driver saves them for each attempt.
-//
-// A driver runs the CASPaxos rounds of one key, and a task is one operation that a round serves (driver.go). An
-// attempt has survived if a later try finds that it is the newest value in a quorum. The tasks must then not
-// be applied a second time.
+// This file executes round.Save and round.Restore. A later try overwrites the tasks' results, so the driver keeps a
+// copy for each attempt. Both functions return true, so that runDriver continues with the round's next action.
 
-// savedResults holds the results that a round's tasks return if one of its attempts has survived.
-type savedResults []savedResult
+// savedResults holds the result of each task in each attempt. An abandoned task is never reused, so its entries
+// cannot match another task.
+type savedResults map[taskInAttempt]unkai.Result
 
-type savedResult struct {
-	task   *task
-	result unkai.Result
+type taskInAttempt struct {
+	task    *task
+	attempt int
 }
 
-// saveAttempt keeps d.attempts in step with round.Round.Attempts.
-func (d *driver) saveAttempt() {
-	count := d.state.Attempts()
-	if count <= len(d.attempts) {
-		d.attempts = d.attempts[:count]
-		return
+func (d *driver) saveAttempt() bool {
+	if d.saved == nil {
+		d.saved = savedResults{}
 	}
-	var results savedResults
 	for t := d.serving; t != nil; t = t.next {
-		results = append(results, savedResult{t, *t.result})
+		d.saved[taskInAttempt{t, d.state.Attempt()}] = *t.result
 	}
-	d.attempts = append(d.attempts, results)
+	d.state.OnSaved()
+	return true
 }
 
-// restoreAttempt gives the remaining tasks the results of the attempt that has survived. The tasks stay modified,
-// because a later attempt may take effect instead if the round fails.
-// It returns true, so that runDriver continues with the round's next action.
 func (d *driver) restoreAttempt() bool {
 	if d.serving == nil { // All tasks have timed out
 		return d.abort(nil)
@@ -42,11 +36,13 @@ func (d *driver) restoreAttempt() bool {
 	loadVisibleItem(&d.proposal.item, &d.state.View().Visibility, &found.Record)
 	d.proposal.fetched = found.Fetched
 	d.proposal.accessed = found.LastAccess
-	t := d.serving
-	for _, saved := range d.attempts[d.state.Survivor()] { // The remaining tasks are in the same order
-		if saved.task == t {
-			*t.result = saved.result
-			t = t.next
+	for t := d.serving; t != nil; t = t.next {
+		result, ok := d.saved[taskInAttempt{t, d.state.Attempt()}]
+		if invariants.Enabled && !ok {
+			invariants.Fail("a task has joined the round of key %q after an attempt", d.key)
+		}
+		if d.state.Restores(t.opState) {
+			*t.result = result
 		}
 	}
 	d.state.OnRestored()

@@ -63,8 +63,8 @@ type runningRound struct {
 	// These belong to the view of the current try.
 	place     placeInView
 	proposal  proposal
-	attempts  []savedResults // Indexed like the attempts of state
-	lastPhase *quorumCall    // Nil once its responses are no longer needed
+	saved     savedResults
+	lastPhase *quorumCall // Nil once its responses are no longer needed
 	failure   failure
 
 	sendsValue bool // See stripe.laggingKey

@@ -30,8 +30,7 @@ type failure struct {
 // It reports whether w leads the key's next round.
 //
 // Split means that a replica could not store the item that several tasks produced together. Superseded means that
-// another coordinator or a flush has hidden whether an earlier attempt to write took effect. A task is modified if
-// its operation changed the item, in the last attempt or in one that is in doubt.
+// another coordinator or a flush has hidden whether an earlier attempt to write took effect.
 func (c *Coordinator) finishRound(w *worker, d *driver) bool {
 	outcome := d.state.Outcome()
 	switch {
@@ -41,10 +40,10 @@ func (c *Coordinator) finishRound(w *worker, d *driver) bool {
 	case outcome == round.Split:
 		d.taskLimit = 1
 		c.requeueTasks(d, d.serving)
-	case d.state.Cause() == round.Superseded && !d.hasModifiedTask():
+	case d.state.Cause() == round.Superseded && !d.hasTaskInDoubt():
 		c.requeueTasks(d, d.serving) // The writes in doubt have timed out, and the other tasks can run again
 	default:
-		d.failTasks(outcome == round.InDoubt, d.describeFailure())
+		d.failTasks(d.describeFailure())
 	}
 	return c.endRound(w, d)
 }
@@ -58,20 +57,20 @@ func (d *driver) reportPromise() {
 	}
 }
 
-func (d *driver) hasModifiedTask() bool {
+func (d *driver) hasTaskInDoubt() bool {
 	for t := d.serving; t != nil; t = t.next {
-		if t.modified {
+		if d.state.OutcomeOf(t.opState) == round.InDoubt {
 			return true
 		}
 	}
 	return false
 }
 
-// failTasks gives every task an error. A task that has modified nothing is never in doubt.
-func (d *driver) failTasks(isInDoubt bool, err error) {
+// failTasks gives every task an error.
+func (d *driver) failTasks(err error) {
 	for t := d.serving; t != nil; t = t.next {
 		*t.result = unkai.Result{Status: unkai.Failed, Err: err}
-		if isInDoubt && t.modified {
+		if d.state.OutcomeOf(t.opState) == round.InDoubt {
 			t.result.Status = unkai.InDoubt
 		}
 	}

@@ -144,6 +144,5 @@ func (d *driver) onTally() bool {
 		d.failure.isFenced = q.examined.IsFenced()
 		d.failure.isOutbid = q.examined.IsOutbid(d.state.Ballot())
 	}
-	d.saveAttempt() // Keeps the operations' results if the proposal is in doubt, because it may still take effect
 	return true
 }

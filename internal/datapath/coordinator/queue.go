@@ -30,9 +30,8 @@ type task struct {
 	state  uint32 // Atomic once another goroutine can reach the task
 	next   *task  // In a driver's queue or round
 
-	// modified means that the task has changed the item in the last Apply, or in an earlier proposal that is
-	// in doubt.
-	modified bool
+	// opState belongs to package round.
+	opState round.OpState
 	// mayTakeEffect, in state taskInFlight, means that the task is in doubt if its batch abandons it.
 	mayTakeEffect bool
 	// promised is set for the tasks of EnsureReplicated. It receives round.Round.Promised.
@@ -121,7 +120,7 @@ func (c *Coordinator) dequeueTasks(d *driver) (needs localReadNeeds) {
 	var last *task
 	for t := d.queueHead; t != nil && remaining > 0; t = t.next {
 		needs.addTask(t, d.place.now)
-		t.modified = false
+		t.opState = round.OpState{}
 		t.mayTakeEffect = false
 		atomic.StoreUint32(&t.state, taskInFlight)
 		last = t
@@ -197,7 +196,7 @@ func (c *Coordinator) withdrawTask(t *task) bool {
 func (d *driver) markInFlight() {
 	mayTakeEffect := d.state.MayTakeEffect()
 	for t := d.serving; t != nil; t = t.next {
-		t.mayTakeEffect = mayTakeEffect && t.modified
+		t.mayTakeEffect = mayTakeEffect && t.opState.IsModified()
 		atomic.StoreUint32(&t.state, taskInFlight)
 	}
 }

@@ -35,7 +35,7 @@ func (d *roundDelay) countArrival() bool {
 func (d *driver) countWriters() (n int) {
 	var last *worker
 	for t := d.serving; t != nil; t = t.next {
-		if t.modified && t.worker != last {
+		if t.opState.IsModified() && t.worker != last {
 			last = t.worker
 			n++
 		}
