@@ -26,6 +26,17 @@ var boundsForBug = map[string]string{
 	"a later value confirms a purge":                       "purge after failed writes",
 	"the full replicas need not be a quorum":               "full replicas",
 	"a ballot outranks an epoch":                           "flush after a failed write",
+
+	"a value of a later epoch proves that an attempt has vanished": "three clients",
+	"a later set makes the whole round blind":                      "shared round",
+	"a refused set is blind":                                       "shared round",
+	"only the last operation changes the item":                     "shared round",
+	"a round forgets which operations are in an attempt":           "several attempts",
+	"a round returns the results of its last attempt":              "several attempts",
+	"attempts with different results are evicted":                  "several attempts on a cache",
+	"an evicted round returns a read from before the flush":        "shared round on a cache",
+	"a write that depends on its base is evicted":                  "shared round on a cache",
+	roundbugs.EvictedRoundRunsAgain:                                "shared round on a cache",
 }
 
 // lateTopology is a bug of the driver, so the model needs its own version of it.

@@ -2,7 +2,8 @@
 //
 // A round is one run of CASPaxos, and its driver performs the I/O. An attempt is a proposal that missed its
 // quorum but may be on some replica. It is flushed if a flush, such as flush_all, has hidden it. An offer
-// combines the prepare and the accept of a new key.
+// combines the prepare and the accept of a new key. A round is evicted if its flushed attempt on a cache counts as
+// stored.
 package roundbugs
 
 import "unkai/internal/test/mutation"
@@ -17,10 +18,15 @@ const (
 	LateTopology = "a read is judged by a later topology"
 )
 
+// EvictedRoundRunsAgain was in release 0.7.0.
+const EvictedRoundRunsAgain = "an evicted round returns the results of a second Apply"
+
 const (
 	accept   = "internal/core/round/accept.go"
 	confirm  = "internal/core/round/confirm.go"
 	doubt    = "internal/core/round/doubt.go"
+	effect   = "internal/core/round/effect.go"
+	eviction = "internal/core/round/eviction.go"
 	full     = "internal/core/round/full_replicas.go"
 	omitted  = "internal/core/round/omitted_value.go"
 	prepare  = "internal/core/round/prepare.go"
@@ -102,5 +108,35 @@ func InCore() []mutation.Bug {
 		bug("a ballot outranks an epoch", acceptor,
 			"	return s.Epoch > e ||",
 			"	if PLANTED {\n		return s.Accepted > b\n	}\n	return s.Epoch > e ||"),
+		bug("a value of a later epoch proves that an attempt has vanished", doubt,
+			"&& t.newest.Epoch <= r.doubt.epoch",
+			"&& (PLANTED || t.newest.Epoch <= r.doubt.epoch)"),
+		bug("a later set makes the whole round blind", effect,
+			"&& !e.readsBase",
+			"&& (PLANTED || !e.readsBase)"),
+		bug("a refused set is blind", effect,
+			"&& res.Status == unkai.OK",
+			"&& (PLANTED || res.Status == unkai.OK)"),
+		bug("only the last operation changes the item", effect,
+			"	if change.Changed {\n",
+			"	if PLANTED {\n		e.isChanged = false\n	}\n	if change.Changed {\n"),
+		bug("a round forgets which operations are in an attempt", effect,
+			"state.isModified = state.isModified ||",
+			"state.isModified = !PLANTED && state.isModified ||"),
+		bug("a round returns the results of its last attempt", doubt,
+			"r.doubt.selected = uint8(survivor)",
+			"r.doubt.selected = uint8(survivor)\n	if PLANTED {\n		r.doubt.selected = r.doubt.count - 1\n	}"),
+		bug(EvictedRoundRunsAgain, doubt,
+			"|| op.isIndependent",
+			"|| !PLANTED && op.isIndependent"),
+		bug("an evicted round returns a read from before the flush", doubt,
+			"{ return r.purpose != forEviction ||",
+			"{ return PLANTED || r.purpose != forEviction ||"),
+		bug("a write that depends on its base is evicted", eviction,
+			"if r.effect.hasDependentWrite {",
+			"if !PLANTED && r.effect.hasDependentWrite {"),
+		bug("attempts with different results are evicted", eviction,
+			"&& !r.doubt.isReapplied",
+			"&& (PLANTED || !r.doubt.isReapplied)"),
 	}
 }
