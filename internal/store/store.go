@@ -275,8 +275,8 @@ type Engine interface {
 	// Watermark returns the bucket's most recently set watermark, or zero if it has none.
 	Watermark(b unkai.Bucket) unkai.Watermark
 
-	// SetWatermark durably sets a bucket's watermark. The watermark becomes durable no earlier than
-	// all previously applied writes.
+	// SetWatermark sets a bucket's watermark. It fsyncs it and all previously applied writes under every sync
+	// policy.
 	SetWatermark(b unkai.Bucket, w unkai.Watermark) error
 
 	// SetIndexer makes the engine index every record that is applied from now on, through any write

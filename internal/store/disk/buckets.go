@@ -55,6 +55,9 @@ func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 		if err := e.commits.commitKey(key, encodeWatermark(key, w)); err != nil {
 			return err
 		}
+		if err := e.commits.forceSync(); err != nil {
+			return err
+		}
 		e.buckets.watermarks[b].Store(&w) // Publish only when durable, and before a drop can run
 		return nil
 	})

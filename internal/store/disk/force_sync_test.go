@@ -20,6 +20,7 @@ func TestForcedSyncSurvivesPowerLoss(t *testing.T) {
 			return done.wait()
 		},
 		"minimum ballot": func(e *Engine) error { return e.RaiseMinBallot(0, unkai.MakeBallot(1, 1)) },
+		"watermark":      func(e *Engine) error { return e.SetWatermark(0, unkai.Watermark{Counter: 1, Seat: 1}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			mem := vfs.NewCrashableMem()
