@@ -35,6 +35,7 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 		ReserveBallot:   p.Coordinator.ReserveBallot,
 		IsStarting:      n.members.HasJustStarted,
 		OnConflict:      p.KeyCounter.RecordConflict,
+		Rand:            n.cfg.Rand,
 		Log:             n.cfg.Log,
 		Retries:         &n.retries,
 	})
@@ -60,8 +61,8 @@ type localBuckets struct {
 	indexes  *indexes.Maintainer
 }
 
-func (h localBuckets) Drop(b unkai.Bucket) error {
+func (h localBuckets) Drop(b unkai.Bucket, changed unkai.Epoch) error {
 	h.eventual.OnRecordsDropped(b)
 	h.indexes.BeforeDrop(b)
-	return h.Local.Drop(b)
+	return h.Local.Drop(b, changed)
 }

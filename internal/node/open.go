@@ -33,7 +33,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 	p.Migrator = &transfer.Migrator{
 		Client:         client,
 		Buckets:        localBuckets{p.Replica, p.Eventual, p.Indexes},
-		StoreHint:      p.Eventual.StoreHint,
+		Hints:          p.Eventual,
 		RecordHintLoss: n.hintLoss.Record,
 		MayDrop:        n.data.mayDropBucket,
 	}

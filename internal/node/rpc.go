@@ -81,11 +81,9 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 		r.HandoffPending = top != nil && top.MayHaveEventualRecords() // Unknown until the store is open
 		return r, nil
 	}
-	if self, ok := top.Node(n.id); ok && top.MayHaveEventualRecords() {
+	if _, isMember := top.Node(n.id); isMember && top.MayHaveEventualRecords() {
 		r.HintStoreClosed = p.Eventual.Hints() == nil
-		// Dropping a bucket creates hints, so check the hints last.
-		hasUndroppedBuckets := len(p.Migrator.DroppedBuckets()) < len(top.PendingDeletes(self.Seat))
-		r.HandoffPending = hasUndroppedBuckets || p.Eventual.HasHints()
+		r.HandoffPending = p.Eventual.HasUnsentWrites()
 	}
 	s := p.Engine.Stats()
 	r.Items = s.Items

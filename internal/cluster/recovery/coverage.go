@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
@@ -135,7 +136,7 @@ func (c *Coverage) sendRecord(top *topology.Topology, e *store.Entry) error {
 		}
 		done := make(callDone)
 		call := replica.Call{Epoch: route.Epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: done}
-		call.Causal = &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff}
+		call.Causal = &replica.CausalArgs{Record: e.Record, Reason: causal.MergeHandoff}
 		if !c.Remotes.Get(id).Merge(&call) { // The call completes asynchronously
 			<-done
 		}

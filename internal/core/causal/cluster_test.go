@@ -91,7 +91,7 @@ type cluster struct {
 	flushEpoch        unkai.Epoch
 	seats             unkai.Seat
 	round             round
-	rounds            causal.WatermarkRounds
+	lastRound         round // The last completed one
 	trace             *traceLine
 	violation         string
 }

@@ -113,7 +113,7 @@ func (c *cluster) fingerprint(positions []int) uint64 {
 		maphash.WriteComparable(&h, e.acked)
 	}
 	maphash.WriteComparable(&h, c.round)
-	maphash.WriteComparable(&h, c.rounds)
+	maphash.WriteComparable(&h, c.lastRound)
 	return h.Sum64()
 }
 

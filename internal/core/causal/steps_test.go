@@ -212,13 +212,14 @@ func (c *cluster) stepWatermarkRound() bool {
 		return c.syncReplica(&c.members[i], f, &r.pushed, i)
 	}
 	r.active = false
-	before := c.rounds
-	w := c.rounds.Complete(c.epoch, r.watermark)
+	last := c.lastRound
+	c.lastRound = round{epoch: c.epoch, watermark: r.watermark}
+	var w unkai.Watermark
 	switch {
 	case c.oneRound:
 		w = r.watermark
-	case c.allowLowerRound:
-		w = before.Complete(c.epoch, unkai.Watermark{Counter: 1 << 40, Seat: 1 << 15})
+	case last.epoch == c.epoch && (c.allowLowerRound || r.watermark.Max(last.watermark) == r.watermark):
+		w = last.watermark
 	}
 	if w != (unkai.Watermark{}) {
 		c.logEvent("all may store %v", w)

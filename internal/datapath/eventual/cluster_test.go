@@ -128,6 +128,13 @@ func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 	if !n.OpenHints() {
 		t.Fatal("no hints")
 	}
+	for b := range unkai.Bucket(c.top.Buckets) { // As the migrator does at the start
+		if n.cfg.Local.HasFormerCopy(b) {
+			if err := n.cfg.Local.Drop(b, c.top.Route(b).ChangedEpoch); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
 	return n
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -59,6 +60,8 @@ type Config struct {
 	ReserveBallot func(unkai.Ballot) error
 	// MinCounter is the highest ballot counter that this node may have used before it restarted.
 	MinCounter uint64
+	// Rand draws the ID of this process. The default is math/rand.
+	Rand func() uint64
 	// Retries receives the results of background work. It may be nil.
 	Retries *retries.Tracker
 	Log     *slog.Logger
@@ -66,13 +69,6 @@ type Config struct {
 
 // Coordinator runs operations on always-writable keys. It is safe for concurrent use, but a Batch
 // must not be shared.
-//
-// This file holds its state, starts its background loops and assigns dots. A dot is a ballot that
-// identifies one change of a key. Do is in batch.go, and the package comment lists its steps.
-//
-// A dot consists of a counter and the node's seat, which is its proposer ID. A watermark is a counter below which
-// all replicas have merged all writes to a bucket. A node that has promised one assigns only higher dots
-// (watermark.go).
 type Coordinator struct {
 	cfg        Config
 	batches    sync.Pool
@@ -84,6 +80,7 @@ type Coordinator struct {
 	handedOff  handedOffContexts // Lets a set replace the hints that this node has delivered
 	rejected   rejectedHints     // Delays the hints that a replica found too large to merge
 
+	processID  uint64           // See PromiseResponse.Process
 	running    batchTracker     // A promise of a watermark waits for these batches
 	watermarks []watermarkState // Per bucket
 	promiseSeq atomic.Uint32    // Shows whether a replica comparison started after a watermark's promises
@@ -129,8 +126,12 @@ func New(cfg Config) *Coordinator {
 	if cfg.Silence == nil {
 		cfg.Silence = func(unkai.NodeID) (time.Duration, bool) { return 0, false }
 	}
+	if cfg.Rand == nil {
+		cfg.Rand = rand.Uint64
+	}
 	top := cfg.Topology()
 	c := &Coordinator{cfg: cfg, buckets: make([]bucketState, top.Buckets), watermarks: make([]watermarkState, top.Buckets)}
+	c.processID = cfg.Rand()
 	c.order.current.Store(newCoordinatorOrder(top))
 	c.running.waiterSlot = make(chan struct{}, 1)
 	c.batches.New = func() any { return newBatch(c) }

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/causal"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
@@ -23,9 +24,9 @@ const (
 	// handoffInterval is about a second. Like watermarkInterval, it is not a whole number of seconds, so that it
 	// does not keep coinciding with the loops that run every second.
 	handoffInterval = 1013 * time.Millisecond
-	// handoffBatchSize is the number of hints that are delivered concurrently. Their values are in memory
-	// together.
-	handoffBatchSize = 64
+	// concurrentHandoffs is the number of buckets that are delivered together, so that small ones share fsyncs. Each
+	// has one replica.HintBatch in flight.
+	concurrentHandoffs = 8
 )
 
 // RunHandoff calls HandOffHints periodically until ctx is done.
@@ -41,14 +42,17 @@ func (c *Coordinator) HandOffHints(ctx context.Context) {
 	if hints == nil {
 		return
 	}
-	for b := range c.buckets {
-		if ctx.Err() != nil {
-			return
-		}
-		if b := unkai.Bucket(b); hints.HasHints(b) {
-			c.handOffBucket(ctx, hints, b)
+	var buckets []unkai.Bucket
+	for i := range c.buckets {
+		if b := unkai.Bucket(i); hints.HasHints(b) {
+			buckets = append(buckets, b)
 		}
 	}
+	wait.ForEachIndex(len(buckets), concurrentHandoffs, func(i int) {
+		if ctx.Err() == nil {
+			c.handOffBucket(ctx, hints, buckets[i])
+		}
+	})
 }
 
 // handOffBucket delivers the hints of one bucket, if any of its replicas is reachable.
@@ -57,87 +61,105 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b
 	if !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isLivePeer(id) }) {
 		return
 	}
-	var entries []store.Entry
+	var batch replica.HintBatch
 	var failure error
-	flush := func() {
-		errs := make([]error, len(entries))
-		wait.ForEachIndex(len(entries), handoffBatchSize, func(i int) { errs[i] = c.handOffHint(hints, b, &entries[i]) })
-		failure = cmp.Or(failure, cmp.Or(errs...))
-		entries = entries[:0]
-	}
 	for e, err := range hints.EventualEntries(b) {
 		if err != nil || ctx.Err() != nil {
 			failure = cmp.Or(ctx.Err(), err)
 			break // The next handoff retries
 		}
-		entries = append(entries, e)
-		if len(entries) == handoffBatchSize {
-			flush()
+		if c.rejected.isWaiting(e.Hash) { // Back off after a replica has found the hint too large to merge
+			failure = fmt.Errorf("key %q: %w", e.Key, replica.ErrTooManySiblings)
+			continue
+		}
+		batch.Add(e)
+		if batch.IsFull() {
+			failure = cmp.Or(failure, c.handOffBatch(hints, b, batch.Entries))
+			batch.Reset()
 		}
 	}
-	flush()
+	failure = cmp.Or(failure, c.handOffBatch(hints, b, batch.Entries))
 	c.cfg.Retries.Record(retries.Handoff, int(b), failure)
 	hints.RefreshHasHints(b)
 }
 
-// handOffHint delivers one hint, and deletes it if W replicas confirm and it has not changed.
-// Repair reaches the other replicas. It is no error if too few replicas are reachable.
-func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store.Entry) error {
-	if c.rejected.isWaiting(e.Hash) { // Back off after a replica has found the hint too large to merge
-		return fmt.Errorf("key %q: %w", e.Key, replica.ErrTooManySiblings)
-	}
+// handOffBatch delivers hints, and deletes those that W replicas confirm and that have not changed. Repair reaches
+// the other replicas. It is no error if too few replicas are reachable.
+func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries []store.Entry) (failure error) {
 	top := c.cfg.Topology()
 	route := top.Route(b)
-	_, want := top.KeyQuorum(e.Key)
-	want = min(want, len(route.CurrentReplicas()))
-	done := make(callChan, len(route.Members))
-	sent, acks := 0, 0
+	var receivers []Peer
 	for _, id := range route.Members {
-		if id != c.cfg.Self && !c.isLivePeer(id) {
+		if id == c.cfg.Self {
+			receivers = append(receivers, c.cfg.Local)
+		} else if c.isLivePeer(id) {
+			receivers = append(receivers, c.cfg.Remote(id))
+		}
+	}
+	args := replica.CausalArgs{Reason: causal.MergeHandoff}
+	var delivered []store.Entry
+	for i, calls := range mergeAll(receivers, b, route.Epoch, entries, args) {
+		e := &entries[i]
+		_, want := top.KeyQuorum(e.Key)
+		want = min(want, len(route.CurrentReplicas()))
+		acks, err := countAcks(calls)
+		if acks < max(want, 1) {
+			if errors.Is(err, replica.ErrTooManySiblings) {
+				c.rejected.add(e.Hash)
+			}
+			failure = cmp.Or(failure, err)
 			continue
 		}
-		call := &replica.Call{
-			Epoch: route.Epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: done,
-			Causal: &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff},
-		}
-		merge := c.cfg.Local.Merge
-		if id != c.cfg.Self {
-			merge = c.cfg.Remote(id).Merge
-		}
-		sent++
-		if merge(call) { // The call has completed synchronously, without notifying Done
-			done <- call
-		}
+		// Keep the hint's causal context. If this node stands in for the replicas again, its next set then replaces
+		// these writes instead of becoming their sibling.
+		c.handedOff.remember(e)
+		delivered = append(delivered, *e)
 	}
-	var failure error
-	for range sent {
-		call := <-done
-		if call.Status == replica.OK {
-			acks++
-		} else if call.Err != nil {
-			failure = fmt.Errorf("key %q: %w", e.Key, call.Err)
-		}
-	}
-	if acks < max(want, 1) {
-		if errors.Is(failure, replica.ErrTooManySiblings) {
-			c.rejected.add(e.Hash)
-		}
+	if len(delivered) == 0 {
 		return failure
 	}
-	// Keep the hint's causal context. If this node stands in for the replicas again, its next set then replaces
-	// these writes instead of becoming their sibling.
-	c.handedOff.remember(e)
 	// A new write may claim to have seen this node's earlier writes, because the local records include them.
 	// OnRecordsDropped ends that claim for the bucket's writes so far, so it must precede the delete.
 	c.OnRecordsDropped(b)
-	err := hints.DeleteHint(b, e)
-	if errors.Is(err, store.ErrConflict) { // The hint has changed, and the next handoff delivers it
-		return nil
+	deleted, err := hints.DeleteHints(b, delivered)
+	c.counters.handedOff.Add(int64(deleted))
+	return cmp.Or(failure, err)
+}
+
+// mergeAll sends every entry to every receiver before it waits, so that each receiver needs few fsyncs. It returns
+// the completed calls of each entry.
+func mergeAll(receivers []Peer, b unkai.Bucket, epoch unkai.Epoch, entries []store.Entry, args replica.CausalArgs) [][]*replica.Call {
+	calls := make([][]*replica.Call, len(entries))
+	done := make(callChan, len(entries)*len(receivers))
+	pending := 0
+	for i := range entries {
+		e := &entries[i]
+		for _, receiver := range receivers {
+			own := args
+			own.Record = e.Record
+			call := &replica.Call{Epoch: epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: done, Causal: &own}
+			calls[i] = append(calls[i], call)
+			if isDone := receiver.Merge(call); !isDone {
+				pending++
+			}
+		}
 	}
-	if err == nil {
-		c.counters.handedOff.Add(1)
+	for range pending {
+		<-done
 	}
-	return err
+	return calls
+}
+
+// countAcks returns the number of successful calls, and an error of the others.
+func countAcks(calls []*replica.Call) (acks int, failure error) {
+	for _, call := range calls {
+		if call.Status == replica.OK {
+			acks++
+		} else if call.Err != nil {
+			failure = fmt.Errorf("key %q: %w", call.Key, call.Err)
+		}
+	}
+	return acks, failure
 }
 
 // DropCorruptHints deletes the corrupt records of the open hint store. The caller must have reported
@@ -149,41 +171,34 @@ func (c *Coordinator) DropCorruptHints() (err error) {
 	return err
 }
 
-// StoreHint stores an always-writable record of a bucket that this node drops as a hint for its replicas.
-func (c *Coordinator) StoreHint(b unkai.Bucket, epoch unkai.Epoch, e *store.Entry) error {
+// StoreHints stores the records of a former copy as hints for the bucket's replicas.
+func (c *Coordinator) StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *replica.HintBatch) error {
+	if len(batch.Entries) == 0 {
+		return nil
+	}
 	hints := c.hints.Load()
 	if hints == nil {
 		return errNoHints
 	}
-	done := make(callChan, 1)
-	call := &replica.Call{
-		Epoch: epoch, Bucket: b, Hash: e.Hash, Key: e.Key, Done: done,
-		Causal: &replica.CausalArgs{Record: e.Record, Reason: replica.MergeHandoff, IsFromDroppedBucket: true},
-	}
-	if !hints.Merge(call) {
-		<-done
-	}
-	if call.Status != replica.OK {
-		return fmt.Errorf("store a hint: %w", errors.Join(call.Err, errNoHints))
+	args := replica.CausalArgs{Reason: causal.MergeHandoff, IsFromDroppedBucket: true}
+	for _, calls := range mergeAll([]Peer{hints}, b, epoch, batch.Entries, args) {
+		if acks, err := countAcks(calls); acks == 0 {
+			return fmt.Errorf("store a hint: %w", cmp.Or(err, errNoHints))
+		}
 	}
 	return nil
 }
 
-var errNoHints = errors.New("the hint store is unavailable")
-
-// HasHints reports whether this node may have writes that their replicas lack.
-func (c *Coordinator) HasHints() bool {
+// SyncHints fsyncs the hint store whatever the sync policy.
+func (c *Coordinator) SyncHints() error {
 	hints := c.hints.Load()
 	if hints == nil {
-		return true // The closed store may hold hints from before a restart
+		return nil // StoreHints has stored nothing
 	}
-	for b := range c.buckets {
-		if hints.HasHints(unkai.Bucket(b)) {
-			return true
-		}
-	}
-	return false
+	return hints.Sync()
 }
+
+var errNoHints = errors.New("the hint store is unavailable")
 
 // callChan receives completed calls. It must have capacity for all of them.
 type callChan chan *replica.Call

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/datapath/replica"
 )
 
@@ -80,7 +81,7 @@ func (o *opState) readRepair() {
 		default:
 			// The replica rejects the merge if its watermark has changed since the fetch, because it may have purged
 			// a later delete.
-			o.sendMerge(req.to, replica.MergeRepair, req.args.Watermark)
+			o.sendMerge(req.to, causal.MergeRepair, req.args.Watermark)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -24,7 +25,7 @@ import (
 func (o *opState) replicateWrite() {
 	for _, id := range o.route.Members {
 		if o.batch.coord.isLivePeer(id) {
-			o.sendMerge(id, replica.MergeWrite, unkai.Watermark{})
+			o.sendMerge(id, causal.MergeWrite, unkai.Watermark{})
 		} else if o.batch.isStarting && id != 0 && id != o.batch.coord.cfg.Self {
 			o.retryTo = append(o.retryTo, id)
 		}
@@ -34,14 +35,14 @@ func (o *opState) replicateWrite() {
 }
 
 // sendMerge sends the local record to a node.
-func (o *opState) sendMerge(id unkai.NodeID, reason replica.MergeReason, watermark unkai.Watermark) {
+func (o *opState) sendMerge(id unkai.NodeID, reason causal.MergeReason, watermark unkai.Watermark) {
 	bt := o.batch
 	req := bt.newRequest(o, id)
 	req.args.Record = o.localReq.args.Record
 	req.args.Reason = reason
 	req.args.Watermark = watermark
 	isLocalCopyEnough := o.writeQuorum <= 1 && !bt.repairOnly && !bt.allReplicas
-	req.args.Relaxed = reason == replica.MergeWrite && isLocalCopyEnough // The receiver may delay its fsync
+	req.args.Relaxed = reason == causal.MergeWrite && isLocalCopyEnough // The receiver may delay its fsync
 	req.Optional = !bt.repairOnly && !o.needsSlowReplicas && o.canAvoid(id, o.writeQuorum)
 	o.pendingMerges++
 	req.isPreferred = o.isPreferred(id)
@@ -49,7 +50,7 @@ func (o *opState) sendMerge(id unkai.NodeID, reason replica.MergeReason, waterma
 		o.pendingPreferred++
 		req.args.Relaxed = false
 	}
-	if reason == replica.MergeWrite && !req.isPreferred && o.mayOmitValue() {
+	if reason == causal.MergeWrite && !req.isPreferred && o.mayOmitValue() {
 		req.OmitValue(o.localReq.args.UnchangedValue)
 	}
 	if bt.coord.cfg.Remote(id).Merge(&req.Call) && !req.tryResendWithValue() {
@@ -69,11 +70,11 @@ func (o *opState) handleMergeResponse(req *request) {
 		if !slices.Contains(o.acked, req.to) { // A former replica can also be a fallback node
 			o.acked = append(o.acked, req.to)
 		}
-	case req.Status == replica.Rejected && req.args.Reason == replica.MergeWrite && !o.batch.draining:
+	case req.Status == replica.Rejected && req.args.Reason == causal.MergeWrite && !o.batch.draining:
 		// The replica promised a watermark above this write. Resend it as a handoff, which skips that check.
 		// This is safe because the watermark also needs this node's promise, and HandlePromise waits for the
 		// running batches.
-		o.sendMerge(req.to, replica.MergeHandoff, unkai.Watermark{})
+		o.sendMerge(req.to, causal.MergeHandoff, unkai.Watermark{})
 	case req.Status == replica.Failed && req.Optional:
 		o.dropped = append(o.dropped, req.to)
 	case req.Status == replica.Fenced, o.batch.isStarting && !errors.Is(req.Err, store.ErrFull):
@@ -124,7 +125,7 @@ func (o *opState) sendHints() {
 	storesHints := func(id unkai.NodeID) bool { return c.isLivePeer(id) && !top.IsDrained(id) }
 	fallbacks := top.Fallbacks(o.bucket, missing, storesHints)
 	for _, id := range fallbacks {
-		o.sendMerge(id, replica.MergeHandoff, unkai.Watermark{})
+		o.sendMerge(id, causal.MergeHandoff, unkai.Watermark{})
 		c.counters.hinted.Add(1)
 	}
 	o.mergesOverdue = true

@@ -4,8 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"unkai/internal/core/causal"
+
 	"unkai"
-	"unkai/internal/datapath/replica"
 )
 
 // A replica that is in another epoch, or is starting along with this node, is not down. An operation
@@ -90,7 +91,7 @@ func (o *opState) retryMerges() {
 	o.retryTo = nil
 	for _, id := range targets {
 		if o.batch.coord.isLivePeer(id) {
-			o.sendMerge(id, replica.MergeWrite, unkai.Watermark{})
+			o.sendMerge(id, causal.MergeWrite, unkai.Watermark{})
 		} else {
 			o.retryTo = append(o.retryTo, id)
 		}

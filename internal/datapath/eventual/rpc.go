@@ -7,11 +7,7 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// This file names the RPCs that call a Coordinator on another node. watermark.go explains promises and
-// watermarks. Records travel through package replica instead.
-//
-// A watermark is a counter below which all replicas have merged all writes to a bucket, so that they can purge its
-// older tombstones. Every node first promises to introduce no more writes below it.
+// This file names the RPCs that call a Coordinator on another node. Records travel through package replica instead.
 
 const (
 	// PromiseMethod calls Coordinator.HandlePromise on a node.

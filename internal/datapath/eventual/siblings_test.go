@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/datapath/replica"
 )
 
@@ -94,7 +95,7 @@ func testSiblingLimit(t *testing.T, valueSize int) {
 	written := 0
 	for i, id := range replicas {
 		standIn, holder := c.nodes[others[i]-1], c.nodes[id-1]
-		for !standIn.HasHints() {
+		for !standIn.HasUnsentWrites() {
 			if written++; written > 1000 {
 				t.Fatal("the replica accepts any number of siblings")
 			}
@@ -116,12 +117,12 @@ func testSiblingLimit(t *testing.T, valueSize int) {
 	}
 	c.set(t, 0, "k", "merged")
 	c.heal(t, "k")
-	if !slices.ContainsFunc(c.nodes, (*node).HasHints) {
+	if !slices.ContainsFunc(c.nodes, (*node).HasUnsentWrites) {
 		t.Error("a rejected hint was sent again at once")
 	}
 	time.Sleep(rejectedHintDelay)
 	c.heal(t, "k")
-	if got := len(c.siblings(t, coordinator, "k")); got > 1+len(others) || slices.ContainsFunc(c.nodes, (*node).HasHints) {
+	if got := len(c.siblings(t, coordinator, "k")); got > 1+len(others) || slices.ContainsFunc(c.nodes, (*node).HasUnsentWrites) {
 		t.Errorf("after a set there are %d siblings, or hints are left", got)
 	}
 	if keys := coordinator.cfg.Local.CrowdedKeys(); len(keys) > 0 {
@@ -132,7 +133,7 @@ func testSiblingLimit(t *testing.T, valueSize int) {
 // A later merge would inherit the arguments of a pooled request, such as the limit for hints.
 func TestPooledRequestKeepsNoArguments(t *testing.T) {
 	req := new(request)
-	req.args = replica.CausalArgs{Reason: replica.MergeHandoff, Relaxed: true, MergesHints: true, ReplaceCorrupt: true}
+	req.args = replica.CausalArgs{Reason: causal.MergeHandoff, Relaxed: true, MergesHints: true, ReplaceCorrupt: true}
 	req.clearForReuse()
 	if !reflect.ValueOf(req.args).IsZero() {
 		t.Errorf("the request keeps %+v", req.args)

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/datapath/replica"
 )
 
@@ -58,7 +59,7 @@ func (o *opState) repeatDroppedMergesIfNeeded() {
 	targets := o.dropped
 	o.dropped = nil
 	for _, id := range targets {
-		o.sendMerge(id, replica.MergeWrite, unkai.Watermark{})
+		o.sendMerge(id, causal.MergeWrite, unkai.Watermark{})
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -54,7 +55,7 @@ func TestTombstonesArePurged(t *testing.T) {
 		for key, rec := range late {
 			h := c.top.Space().Hash([]byte(key))
 			b := c.top.Space().Bucket(h)
-			for reason := replica.MergeWrite; reason <= replica.MergeRepair; reason++ {
+			for reason := causal.MergeWrite; reason <= causal.MergeRepair; reason++ {
 				call := replica.Call{
 					Epoch: c.top.Route(b).Epoch, Bucket: b, Hash: h, Key: []byte(key),
 					Causal: &replica.CausalArgs{Record: rec, Reason: reason},

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/store"
 )
 
@@ -109,7 +110,7 @@ func (a *BulkInstall) queueSingle(t *store.Entry) {
 	if len(t.Record.CausalMeta) > 0 {
 		// CausalArgs.Watermark stays zero, so the merge is rejected if this replica has a watermark. A migration
 		// sends the watermark after the records.
-		c.Causal = &CausalArgs{Record: t.Record, Reason: MergeRepair}
+		c.Causal = &CausalArgs{Record: t.Record, Reason: causal.MergeRepair}
 	}
 	a.singleCalls = append(a.singleCalls, c)
 }

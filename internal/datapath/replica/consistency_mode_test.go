@@ -46,7 +46,7 @@ func TestReplicaEnforcesConsistencyMode(t *testing.T) {
 	replay := func(c *replica.Call) *replica.Call {
 		old := h.call("cart:1")
 		if c.Causal != nil {
-			old.Causal = &replica.CausalArgs{Record: c.Causal.Record, Reason: replica.MergeRepair}
+			old.Causal = &replica.CausalArgs{Record: c.Causal.Record, Reason: causal.MergeRepair}
 		} else {
 			old.Ballot, old.Item, old.RecordEpoch = c.Ballot, c.Item, c.Epoch
 		}

@@ -11,13 +11,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file changes always-writable records without letting a delayed message restore a deleted value. The local
-// coordinator calls Update. Other nodes send their records with Merge, and read this one with Fetch. The hint store
-// is a second Local, which has r.hints set.
-//
-// A bucket's watermark is a bound on ballots below which all replicas have merged all writes, so tombstones below
-// it can be purged. Package eventual advances it in rounds: every node calls PromiseWatermark, and repair compares
-// the replicas. They call SetWatermark after a second round, which also renews a promise lost in a restart.
+// This file changes always-writable records. The local coordinator calls Update. Other nodes send their records
+// with Merge, and read this one with Fetch. The hint store is a second Local, which has r.hints set.
 
 // CausalArgs holds the arguments of a Call for an always-writable key. Such keys need no Paxos
 // promises, because any two records can be merged. See docs/decisions/always-writable-keys.md.
@@ -28,7 +23,7 @@ type CausalArgs struct {
 	UnchangedValue Version
 	// Reason is the cause of a Merge. For MergeRepair, Watermark is the replica's watermark at the
 	// time of the comparison, as returned by Fetch.
-	Reason    MergeReason
+	Reason    causal.MergeReason
 	Watermark unkai.Watermark
 	// Relaxed means that enough other replicas have the record, so no client waits for this Merge.
 	Relaxed bool
@@ -50,16 +45,6 @@ type CausalArgs struct {
 // Reset clears the arguments and results for another call. It keeps the buffer.
 func (a *CausalArgs) Reset() { *a = CausalArgs{metaBuf: a.metaBuf} }
 
-// MergeReason is the cause of a Merge.
-type MergeReason uint8
-
-// Merge reasons.
-const (
-	MergeWrite   MergeReason = iota // The sender has just changed the record
-	MergeHandoff                    // The sender stored the record as a hint
-	MergeRepair                     // The sender is a replica and found this one out of date
-)
-
 // Update applies c.Causal.Mutate to an always-writable key. It reports whether the call has
 // completed; if not, c.Done is notified later. Unless the call fails, the change is applied and the
 // key and value are copied before Update returns.
@@ -70,7 +55,7 @@ func (r *Local) Update(c *Call) bool { return r.retryOnConflict(c, (*Local).tryU
 func (r *Local) tryUpdate(c *Call) bool {
 	l := r.lockKey(c)
 	// If the key has become strong, a hint or repair succeeds without effect, whereas a new write fails.
-	isReplay := c.Causal.Mutate == nil && c.Causal.Reason != MergeWrite
+	isReplay := c.Causal.Mutate == nil && c.Causal.Reason != causal.MergeWrite
 	if !r.admitChange(c, topology.Eventual, isReplay) {
 		l.Unlock()
 		return true
@@ -152,6 +137,9 @@ func (r *Local) tryUpdate(c *Call) bool {
 // Rejected if the record arrives too late.
 func (r *Local) Merge(c *Call) bool {
 	c.Causal.Mutate = nil
+	if c.Causal.Reason.NeedsSync() && r.hints == nil { // The sender to a hint store keeps its own copy
+		return r.mergeAndSync(c)
+	}
 	return r.Update(c)
 }
 
@@ -163,30 +151,14 @@ func (r *Local) mergeIncoming(c *Call, stored causal.Record) (causal.Record, boo
 	if err != nil {
 		return stored, false, err
 	}
-	watermark := r.engine.Watermark(c.Bucket)
-	// WithWatermark treats a version below the watermark as deleted if stored lacks it, so a late write or
-	// hint cannot resurrect a value. Repair omits that step, because this replica may have lost the record.
-	// Hints are exempt from the promised watermark: a node grants no promise until it has handed off the
-	// bucket's hints. causal/purge.go has the safety argument.
-	switch c.Causal.Reason {
-	case MergeWrite:
-		if !incoming.IsNewerThan(r.PromisedWatermark(c.Bucket)) {
-			return stored, false, errWriteTooLate
-		}
-		stored = stored.WithWatermark(watermark) // Versions below the watermark may have been deleted
-	case MergeHandoff:
-		stored = stored.WithWatermark(watermark)
-	case MergeRepair:
-		if watermark != c.Causal.Watermark {
-			return stored, false, errWriteTooLate
-		}
+	receiver := causal.Receiver{Watermark: r.engine.Watermark(c.Bucket), Promised: r.PromisedWatermark(c.Bucket)}
+	if len(stored.Versions) == 0 { // Receive needs the flush only then, and the lookup searches the prefixes
+		receiver.Flush = r.topology().FlushOf(c.Key)
 	}
-	next := causal.Merge(stored, incoming)
-	// Do not restore tombstones that this replica has purged and others still hold.
-	if len(stored.Versions) == 0 {
-		if remaining, _ := next.Purge(watermark, r.topology().FlushOf(c.Key)); len(remaining.Versions) == 0 {
-			return stored, false, nil
-		}
+	in := causal.Incoming{Record: incoming, Reason: c.Causal.Reason, Compared: c.Causal.Watermark}
+	next, ok := receiver.Receive(stored, in)
+	if !ok {
+		return stored, false, errWriteTooLate
 	}
 	return next, next.Digest() != stored.Digest(), nil
 }
@@ -202,11 +174,8 @@ func (r *Local) Fetch(c *Call) bool {
 	return r.Read(c)
 }
 
-// PromiseWatermark makes the replica reject replicated writes that have nothing newer than w. The
-// tombstones that supersede such writes may be purged. Use WaitForInFlight to wait for merges in
-// progress.
-// This rejection lasts only until the process exits. The caller separately reserves a ballot, so that this
-// node's own writes exceed w after a restart.
+// PromiseWatermark makes the replica reject replicated writes that have nothing newer than w, until the process
+// exits. Use WaitForInFlight to wait for merges in progress.
 func (r *Local) PromiseWatermark(b unkai.Bucket, w unkai.Watermark) {
 	atomicutil.StoreMax(&r.promisedWatermarks[b], uint64(unkai.MakeBallot(w.Counter, w.Seat)))
 }

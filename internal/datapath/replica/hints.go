@@ -94,13 +94,24 @@ func (h *Hints) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
-// DeleteHint removes an always-writable record. It returns store.ErrConflict if the record has
-// changed or is not always-writable.
-func (h *Hints) DeleteHint(b unkai.Bucket, e *store.Entry) error {
-	if err := h.engine.PurgeEventual(b, e.Hash, e.Key, e.Record.Ballot, e.Record.Promise); err != nil {
-		return fmt.Errorf("delete a hint: %w", err)
+// DeleteHints removes always-writable records with one fsync, and returns their number. It skips those that have
+// changed.
+func (h *Hints) DeleteHints(b unkai.Bucket, entries []store.Entry) (deleted int, err error) {
+	requests := make([]store.PurgeRequest, len(entries))
+	for i := range entries {
+		e := &entries[i]
+		requests[i] = store.PurgeRequest{Hash: e.Hash, Key: e.Key, Ballot: e.Record.Ballot, Digest: e.Record.Promise}
 	}
-	return nil
+	h.engine.PurgeAll(b, requests)
+	for i := range requests {
+		switch purgeErr := requests[i].Err; {
+		case purgeErr == nil:
+			deleted++
+		case !errors.Is(purgeErr, store.ErrConflict):
+			err = fmt.Errorf("delete a hint: %w", purgeErr)
+		}
+	}
+	return deleted, err
 }
 
 // VerifyHints is VerifyBucket for a hint store. StoreStats also counts the corruption that it finds.

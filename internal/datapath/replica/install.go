@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -115,6 +116,18 @@ func (r *Local) Get(b unkai.Bucket, hash uint64, key, dst []byte) (store.ReadRes
 // Sync waits until all writes applied so far are fsynced, whatever the sync policy. A replica calls it before
 // it reports state on whose account another node purges a tombstone or drops a bucket.
 func (r *Local) Sync() error { return r.StartSync()() }
+
+// SyncContext is like Sync, but stops waiting when ctx ends.
+func (r *Local) SyncContext(ctx context.Context) error {
+	done := make(doneChan, 1)
+	r.engine.Barrier(&store.Write{ForceSync: true, Callback: done})
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
 
 // StartSync starts a Sync and returns a function that waits for it.
 func (r *Local) StartSync() (wait func() error) {

@@ -39,6 +39,7 @@ type Local struct {
 	topology           func() *topology.View
 	locks              [NumKeyLocks]keyLock
 	dropping           []atomic.Bool   // Per bucket: Drop is running, or Checkpoint has run
+	droppedEpochs      []atomic.Uint32 // Per bucket: the route's ChangedEpoch when Drop last succeeded
 	drainedEpoch       atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
 	promisedWatermarks []atomic.Uint64 // Per bucket, encoded as a ballot
 	watermarkLock      chan struct{}   // Held during an fsync, where a mutex would stop a simulation's clock
@@ -83,6 +84,7 @@ func New(engine store.Engine, self unkai.NodeID, top func() *topology.View) *Loc
 		self:               self,
 		topology:           top,
 		dropping:           make([]atomic.Bool, buckets),
+		droppedEpochs:      make([]atomic.Uint32, buckets),
 		promisedWatermarks: make([]atomic.Uint64, buckets),
 		watermarkLock:      make(chan struct{}, 1),
 	}
@@ -394,8 +396,19 @@ func (r *Local) WaitForInFlight() {
 // errDropping means that the bucket was reassigned to this node before the old copy was dropped.
 var errDropping = errors.New("the replica is about to drop its old copy of the bucket")
 
-// Drop deletes all data of a bucket. It does nothing if this node is a replica of the bucket.
-func (r *Local) Drop(b unkai.Bucket) error {
+// HasFormerCopy reports whether this node is not a replica of a bucket, and has not dropped the bucket since its
+// replicas last changed. The node may have been a replica in between, or before a restart.
+func (r *Local) HasFormerCopy(b unkai.Bucket) bool {
+	route := r.topology().Route(b)
+	return !r.isMember(route) && unkai.Epoch(r.droppedEpochs[b].Load()) != route.ChangedEpoch
+}
+
+// ErrReplicasChanged means that a bucket was not dropped, because its replicas have changed since the caller looked.
+var ErrReplicasChanged = errors.New("the bucket's replicas have changed")
+
+// Drop deletes all data of a bucket of which this node is not a replica. changed is the route's ChangedEpoch in which
+// the caller has saved the writes that exist only here.
+func (r *Local) Drop(b unkai.Bucket, changed unkai.Epoch) error {
 	r.dropping[b].Store(true)
 	defer r.dropping[b].Store(false)
 	// A node admits no writes for buckets of which it is not a replica, so one wait per epoch
@@ -404,8 +417,8 @@ func (r *Local) Drop(b unkai.Bucket) error {
 		r.WaitForInFlight()
 		r.drainedEpoch.Store(epoch)
 	}
-	if r.isMember(r.topology().Route(b)) {
-		return nil
+	if route := r.topology().Route(b); r.isMember(route) || route.ChangedEpoch != changed {
+		return ErrReplicasChanged
 	}
 	t := &r.Trees.buckets[b]
 	if err := r.engine.DropBucket(b); err != nil {
@@ -414,6 +427,7 @@ func (r *Local) Drop(b unkai.Bucket) error {
 	}
 	t.resetToEmpty(r.Trees.bucketBits(), r.Trees.minTreeDepth())
 	r.Corrupt.clearBucket(b)
+	r.droppedEpochs[b].Store(uint32(changed))
 	return nil
 }
 

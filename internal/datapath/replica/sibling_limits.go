@@ -66,7 +66,7 @@ func (r *Local) hintLimit(b unkai.Bucket) RecordSize {
 func (r *Local) admitSiblings(c *Call, stored, next *causal.Record) error {
 	limit := maxRecordSize
 	// A hint arrives in a plain merge from hinted handoff, or in a local update whose Mutate function merges it.
-	isHandoff := c.Causal.Mutate == nil && c.Causal.Reason == MergeHandoff
+	isHandoff := c.Causal.Mutate == nil && c.Causal.Reason == causal.MergeHandoff
 	mergesHint := isHandoff || c.Causal.MergesHints
 	// A former replica must be able to pass a whole record to its hint store, and from there to a replica
 	// that lacks the key. r.hints is set if r is itself a hint store.

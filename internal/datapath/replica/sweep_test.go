@@ -69,7 +69,7 @@ func TestDropClearsCorruptKeys(t *testing.T) {
 	}
 	r := New(e, 2, func() *topology.View { return &top.View }) // Node 2 stores no bucket
 	r.Corrupt.markKey(3, []byte("key"), 1)
-	if err := r.Drop(3); err != nil || r.Corrupt.Count() != 0 {
+	if err := r.Drop(3, top.Route(3).ChangedEpoch); err != nil || r.Corrupt.Count() != 0 {
 		t.Errorf("%v, %d corrupt keys", err, r.Corrupt.Count())
 	}
 }

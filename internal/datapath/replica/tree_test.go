@@ -270,7 +270,7 @@ func testDroppedBucket(t *testing.T, h *harness) {
 	}
 	original := h.top.Load()
 	h.top.Store(&top)
-	if err := h.Drop(b); err != nil {
+	if err := h.Drop(b, top.Route(b).ChangedEpoch); err != nil {
 		t.Fatal(err)
 	}
 	h.top.Store(original)

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/wire"
 	"unkai/internal/store"
@@ -208,8 +209,8 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 		c.WantLineage = msg == msgRead && flags&flagLineage != 0
 	case msgMerge:
 		reason := r.U8()
-		c.Causal = &CausalArgs{Reason: MergeReason(reason &^ flagRelaxed), Relaxed: reason&flagRelaxed != 0, Watermark: readWatermark(r)}
-		if c.Causal.Reason > MergeRepair {
+		c.Causal = &CausalArgs{Reason: causal.MergeReason(reason &^ flagRelaxed), Relaxed: reason&flagRelaxed != 0, Watermark: readWatermark(r)}
+		if c.Causal.Reason > causal.MergeRepair {
 			r.Fail()
 		}
 		if !r.Failed() {

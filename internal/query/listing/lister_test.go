@@ -328,7 +328,10 @@ func (w *modelCluster) advanceMigrations() {
 	w.SetTopology(w.t, top.AdvanceMigrations(copied, released, top.Buckets, nil))
 	for _, b := range released {
 		for _, n := range w.Nodes {
-			if err := n.Local.Drop(b); err != nil {
+			if !n.Local.HasFormerCopy(b) {
+				continue
+			}
+			if err := n.Local.Drop(b, w.View().Route(b).ChangedEpoch); err != nil {
 				w.t.Fatal(err)
 			}
 		}

@@ -12,10 +12,8 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/retries"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/throttle"
-	"unkai/internal/store"
 )
 
 // Migrator transfers the migrating buckets of which this node is a current replica, and drops the
@@ -31,8 +29,8 @@ type Migrator struct {
 	*bucketrpc.Client
 	// Buckets is the local replica.
 	Buckets LocalBuckets
-	// StoreHint stores the record of an always-writable key as a hint for the bucket's replicas.
-	StoreHint func(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
+	// Hints keeps the always-writable records of dropped buckets. It may be nil if there are none.
+	Hints HintStore
 	// RecordHintLoss, if set, is called before a bucket with unreadable always-writable records is dropped.
 	RecordHintLoss func(reason string) error
 	// MayDrop, if set, reports whether the former copy of a bucket may be dropped now. That copy may be the last
@@ -62,8 +60,9 @@ type Migrator struct {
 type LocalBuckets interface {
 	// WaitForInFlight waits for the requests that were admitted under an earlier topology.
 	WaitForInFlight()
-	// Drop deletes the local copy of a bucket of which the node is not a replica.
-	Drop(b unkai.Bucket) error
+	// HasFormerCopy and Drop are the methods of replica.Local.
+	HasFormerCopy(b unkai.Bucket) bool
+	Drop(b unkai.Bucket, changed unkai.Epoch) error
 }
 
 const (
@@ -220,81 +219,14 @@ func (m *Migrator) jobRateLimit(b unkai.Bucket, startEpoch unkai.Epoch) (int64, 
 
 func isJobPaused(top *topology.Topology) bool { return top.Job != nil && top.Job.Paused }
 
-// dropUnownedBuckets drops the buckets of which this node is not a replica. It may have stored them
-// under an earlier topology or before a restart.
-func (m *Migrator) dropUnownedBuckets(ctx context.Context, top *topology.Topology) {
-	m.mu.Lock()
-	if m.states == nil {
-		m.states = make([]bucketState, top.Buckets)
-	}
-	m.mu.Unlock()
-	if top.MayHaveEventualRecords() {
-		m.Buckets.WaitForInFlight() // so that the handoff includes writes admitted earlier
-	}
-	for b := range top.Buckets {
-		r := top.Route(unkai.Bucket(b))
-		// Compare epochs: the node may have been a replica in a topology that the Migrator never
-		// saw.
-		if slices.Contains(r.Members, m.Self) || m.states[b].droppedEpoch == r.ChangedEpoch {
-			continue
-		}
-		if m.MayDrop != nil && !m.MayDrop(top, unkai.Bucket(b)) {
-			continue
-		}
-		var err error
-		if top.MayHaveEventualRecords() && m.StoreHint != nil {
-			// With W=1, this node may have the only copy of a write. The handoff keeps such records as hints.
-			err = m.handOffBucket(ctx, unkai.Bucket(b), r)
-		}
-		if err == nil {
-			err = m.Buckets.Drop(unkai.Bucket(b))
-		}
-		m.Retries.Record(retries.BucketDrop, b, err)
-		if err != nil {
-			m.Log.Warn("failed to drop a bucket that moved to other nodes; retrying", "bucket", b, "err", err)
-			continue
-		}
-		m.mu.Lock()
-		m.states[b].droppedEpoch = r.ChangedEpoch
-		m.mu.Unlock()
-	}
-}
-
 // isIdle reports whether no bucket has a joining set or is waiting to be dropped. Only a topology change can
 // then create work.
 func (m *Migrator) isIdle() bool {
 	top := m.Topology()
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	for b := range top.Buckets {
-		r := top.Route(unkai.Bucket(b))
-		if r.Joining {
-			return false
-		}
-		if !slices.Contains(r.Members, m.Self) && m.states[b].droppedEpoch != r.ChangedEpoch {
+		if top.Route(unkai.Bucket(b)).Joining || m.Buckets.HasFormerCopy(unkai.Bucket(b)) {
 			return false
 		}
 	}
-	return m.states != nil
-}
-
-// DroppedBuckets returns the buckets that the topology expects this node to delete and that it has
-// deleted.
-func (m *Migrator) DroppedBuckets() (out []unkai.Bucket) {
-	top := m.Topology()
-	self, ok := top.Node(m.Self)
-	if !ok {
-		return nil
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.states == nil {
-		return nil
-	}
-	for _, b := range top.PendingDeletes(self.Seat) {
-		if m.states[b].droppedEpoch == top.Route(b).ChangedEpoch {
-			out = append(out, b)
-		}
-	}
-	return out
+	return true
 }

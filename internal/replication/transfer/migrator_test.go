@@ -22,15 +22,26 @@ type fakeBuckets struct {
 	mu      sync.Mutex
 	dropped []unkai.Bucket
 	err     error
+
+	topology      func() *topology.Topology
+	droppedEpochs [16]unkai.Epoch
 }
 
 func (fake *fakeBuckets) WaitForInFlight() {}
 
-func (fake *fakeBuckets) Drop(b unkai.Bucket) error {
+func (fake *fakeBuckets) HasFormerCopy(b unkai.Bucket) bool {
+	fake.mu.Lock()
+	defer fake.mu.Unlock()
+	route := fake.topology().Route(b)
+	return !slices.Contains(route.Members, 1) && fake.droppedEpochs[b] != route.ChangedEpoch
+}
+
+func (fake *fakeBuckets) Drop(b unkai.Bucket, changed unkai.Epoch) error {
 	fake.mu.Lock()
 	defer fake.mu.Unlock()
 	if fake.err == nil {
 		fake.dropped = append(fake.dropped, b)
+		fake.droppedEpochs[b] = changed
 	}
 	return fake.err
 }
@@ -45,6 +56,7 @@ func newTestMigrator(t *testing.T, fake *fakeBuckets, send func(context.Context,
 		defer mu.Unlock()
 		return current
 	}}}
+	fake.topology = m.Topology
 	return m, func(top topology.Topology, err error) topology.Topology {
 		t.Helper()
 		if err == nil {

@@ -59,7 +59,7 @@ type transferTask struct {
 func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 	m.init()
 	top := m.Topology()
-	m.dropUnownedBuckets(ctx, top)
+	m.dropFormerCopies(ctx, top)
 	if isJobPaused(top) {
 		return false
 	}
@@ -95,6 +95,9 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 func (m *Migrator) collectTasks(top *topology.View) (todo []transferTask) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.states == nil {
+		m.states = make([]bucketState, top.Buckets)
+	}
 	for b := range top.Buckets {
 		bucket := unkai.Bucket(b)
 		r := top.Route(bucket)
@@ -131,7 +134,7 @@ func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool
 		}
 		if latest := m.Topology(); latest != top {
 			top = latest // other buckets have switched; this one may still be migrating
-			m.dropUnownedBuckets(ctx, top)
+			m.dropFormerCopies(ctx, top)
 		}
 		if ctx.Err() != nil || isJobPaused(top) {
 			m.releaseSlot(task.bucket)

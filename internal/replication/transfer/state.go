@@ -14,8 +14,7 @@ import (
 
 // bucketState is the Migrator's state of one bucket. Migrator.mu guards it.
 type bucketState struct {
-	droppedEpoch unkai.Epoch // the route's ChangedEpoch when the bucket was last dropped here
-	sending      bool        // a goroutine is sending the bucket
+	sending bool // a goroutine is sending the bucket
 	migration
 }
 

@@ -161,7 +161,7 @@ func (c *cart) startBackgroundWork() {
 
 // handOffHints skips a node that is known to have none, because the search takes most of a history's time.
 func (p *process) handOffHints() {
-	if p.eventual.HasHints() || p.hintDisk.hasRecord() {
+	if p.eventual.Hints().HasHints(p.run.bucket) || p.hintDisk.hasRecord() {
 		p.eventual.HandOffHints(p.ctx)
 	}
 }

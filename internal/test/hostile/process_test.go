@@ -167,7 +167,7 @@ func (p *process) startReplication() {
 		client.EnsureReplicated = p.eventual.EnsureReplicated
 		p.repairer.OnBucketEqual = p.eventual.OnBucketEqual
 		p.repairer.Timestamp = p.eventual.Timestamp
-		p.migrator.StoreHint = p.eventual.StoreHint
+		p.migrator.Hints = p.eventual
 	}
 	p.mux = bucketrpc.Mux{}
 	p.repairer.RegisterHandlers(p.mux)
@@ -197,11 +197,11 @@ type localBuckets struct {
 	process *process
 }
 
-func (l localBuckets) Drop(b unkai.Bucket) error {
+func (l localBuckets) Drop(b unkai.Bucket, changed unkai.Epoch) error {
 	if l.process.eventual != nil {
 		l.process.eventual.OnRecordsDropped(b)
 	}
-	return l.Local.Drop(b)
+	return l.Local.Drop(b, changed)
 }
 
 // fetchTopology gets a newer topology from another node, after a delay.

@@ -176,7 +176,7 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	})
 	n.Lister = &listing.Lister{Client: n.Client, Now: c.Now.Load, RunBatch: c.runBatch, Indexes: n.Indexes}
 	c.Nodes = append(c.Nodes, n)
-	c.Migrators = append(c.Migrators, &transfer.Migrator{Client: n.Client, Buckets: n.Local, StoreHint: n.Eventual.StoreHint})
+	c.Migrators = append(c.Migrators, &transfer.Migrator{Client: n.Client, Buckets: n.Local, Hints: n.Eventual})
 }
 
 func (c *Cluster) roundTrip(from, to unkai.NodeID) time.Duration {

@@ -116,12 +116,12 @@ var plantedBugs = []plantedBug{
 		{
 			"internal/replication/transfer/scheduler.go",
 			"		m.markTransferred(b, bytes)",
-			"		m.markTransferred(b, bytes)\n		if r := m.Topology().Route(b); PLANTED && !slices.ContainsFunc(r.Members, func(id unkai.NodeID) bool {\n			return id == m.Self && r.Write.Joining.Members.Has(slices.Index(r.Members, id))\n		}) {\n			_ = m.Replica.Drop(b)\n		}",
+			"		m.markTransferred(b, bytes)\n		if r := m.Topology().Route(b); PLANTED && !slices.ContainsFunc(r.Members, func(id unkai.NodeID) bool {\n			return id == m.Self && r.Write.Joining.Members.Has(slices.Index(r.Members, id))\n		}) {\n			_ = m.Replica.Drop(b, r.ChangedEpoch)\n		}",
 		},
 		{
 			"internal/datapath/replica/replica.go",
-			"	if r.isMember(r.topology().Route(b)) {\n		return nil",
-			"	if route := r.topology().Route(b); r.isMember(route) && !(PLANTED && route.Joining) {\n		return nil",
+			"r.isMember(route) || route.ChangedEpoch != changed {",
+			"r.isMember(route) && !(PLANTED && route.Joining) || route.ChangedEpoch != changed {",
 		},
 	}, randomFaults},
 	{"a bulk write overwrites newer records", 40, []edit{{

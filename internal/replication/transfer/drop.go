@@ -1,0 +1,194 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"unkai"
+	"unkai/internal/base/wait"
+	"unkai/internal/core/merkle"
+	"unkai/internal/core/purge"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
+	"unkai/internal/monitor/retries"
+	"unkai/internal/store"
+)
+
+// This file executes [purge.DropSteps] for the buckets of which this node is not a replica.
+
+// HintStore takes over the always-writable records of a former copy, and delivers them to the replicas later.
+type HintStore interface {
+	// StoreHints returns once the records are as durable as the sync policy makes them.
+	StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *replica.HintBatch) error
+	SyncHints() error
+}
+
+// dropGroupSize is the number of buckets that go through the steps together, and so share their fsyncs. Each has one
+// replica.HintBatch in memory.
+const dropGroupSize = 16
+
+// dropFormerCopies drops the buckets that this node may have stored under an earlier topology or before a restart.
+func (m *Migrator) dropFormerCopies(ctx context.Context, top *topology.Topology) {
+	var buckets []unkai.Bucket
+	for i := range top.Buckets {
+		b := unkai.Bucket(i)
+		if !slices.Contains(top.Route(b).Members, m.Self) && m.Buckets.HasFormerCopy(b) {
+			buckets = append(buckets, b)
+		}
+	}
+	if len(buckets) > 0 && top.MayHaveEventualRecords() {
+		m.Buckets.WaitForInFlight() // so that the hints include writes admitted earlier
+	}
+	for group := range slices.Chunk(buckets, dropGroupSize) {
+		if ctx.Err() != nil {
+			return
+		}
+		m.dropGroup(ctx, top, group)
+	}
+}
+
+func (m *Migrator) dropGroup(ctx context.Context, top *topology.Topology, group []unkai.Bucket) {
+	if m.MayDrop != nil {
+		group = slices.DeleteFunc(group, func(b unkai.Bucket) bool { return !m.MayDrop(top, b) })
+	}
+	errs := make([]error, len(group))
+	for _, step := range purge.DropSteps() {
+		m.runDropStep(ctx, top, step, group, errs)
+	}
+	for i, b := range group {
+		if errors.Is(errs[i], replica.ErrReplicasChanged) { // The next pass has the new topology
+			continue
+		}
+		m.Retries.Record(retries.BucketDrop, int(b), errs[i])
+		if errs[i] != nil {
+			m.Log.Warn("failed to drop a bucket that moved to other nodes; retrying", "bucket", b, "err", errs[i])
+		}
+	}
+}
+
+// runDropStep runs a step for the buckets that have no error yet, and sets their errors.
+func (m *Migrator) runDropStep(ctx context.Context, top *topology.Topology, step purge.Step, group []unkai.Bucket, errs []error) {
+	needsHints := m.Hints != nil && top.MayHaveEventualRecords() && slices.Contains(errs, nil)
+	switch {
+	case step == purge.StoreHints && needsHints:
+		wait.ForEach(group, func(i int, b unkai.Bucket) { errs[i] = m.storeHints(ctx, b, top.Route(b)) })
+	case step == purge.SyncHints && needsHints:
+		err := m.Hints.SyncHints()
+		for i := range errs {
+			errs[i] = cmp.Or(errs[i], err)
+		}
+	case step == purge.DeleteCopy:
+		for i, b := range group {
+			if errs[i] == nil {
+				errs[i] = m.Buckets.Drop(b, top.Route(b).ChangedEpoch)
+			}
+		}
+	}
+}
+
+// storeHints stores hints for the always-writable records of a former copy. With W=1 this node may have the only copy
+// of the latest writes.
+func (m *Migrator) storeHints(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
+	tree, err := m.ensureTree(ctx, b, 0 /* level */)
+	if err != nil {
+		return err
+	}
+	if tree.Records == 0 && m.Replica.StoreStats().Corrupt == 0 { // the tree omits corrupt records
+		return nil
+	}
+	isReplicated, err := m.compareWithReplica(ctx, b, route, min(tree.Depth, maxLevel))
+	if err != nil {
+		return err
+	}
+	var batch replica.HintBatch
+	var hintErr error
+	latest := m.Topology()
+	hasLoss := false
+	storeHint := func(e *store.Entry, corrupt bool) bool {
+		if corrupt {
+			hasLoss = hasLoss || latest.IsEventual(e.Key)
+			return true
+		}
+		if len(e.Record.CausalMeta) > 0 && !isReplicated(e.Hash) && !sweep.IsFlushed(&latest.View, e.Key, &e.Record) {
+			batch.Add(e.Clone())
+		}
+		if batch.IsFull() {
+			hintErr = m.Hints.StoreHints(b, route.Epoch, &batch)
+			batch.Reset()
+		}
+		return hintErr == nil
+	}
+	err = m.Replica.Scan(b, replica.ScanOptions{Purpose: replica.ScanForMigration, OnCorrupt: replica.YieldCorrupt}, storeHint)
+	if errors.Is(err, store.ErrCorrupt) {
+		hasLoss = true
+		err = m.scanAroundCorruption(b, storeHint)
+	}
+	err = errors.Join(err, hintErr)
+	if err == nil {
+		err = m.Hints.StoreHints(b, route.Epoch, &batch)
+	}
+	if err == nil && hasLoss && m.RecordHintLoss != nil {
+		err = m.RecordHintLoss(fmt.Sprintf("bucket %d had corrupt records when it moved to other nodes", b))
+	}
+	if err != nil {
+		return fmt.Errorf("hand off always-writable keys: %w", err)
+	}
+	return nil
+}
+
+// compareWithReplica compares one level of the bucket's Merkle tree with the fsynced digests of a reachable replica.
+// isReplicated reports whether the tree node of a key's hash is equal on both.
+func (m *Migrator) compareWithReplica(
+	ctx context.Context, b unkai.Bucket, route *topology.Route, level int,
+) (isReplicated func(hash uint64) bool, err error) {
+	reachable := slices.IndexFunc(route.CurrentReplicas(), func(id unkai.NodeID) bool { return id != 0 && m.isUp(id) })
+	if reachable < 0 {
+		return nil, errUnreachable
+	}
+	level, remote, err := m.fetchDigests(ctx, route.Members[reachable], b, route.Epoch, level)
+	if err != nil {
+		return nil, err
+	}
+	_, local, err := m.localDigests(ctx, b, level)
+	if err != nil {
+		return nil, err
+	}
+	for len(remote) > len(local) {
+		remote = foldDigests(remote)
+		level--
+	}
+	bucketBits := m.bucketBits()
+	return func(hash uint64) bool {
+		n := merkle.NodeIndex(hash, bucketBits, level)
+		return local[n] == remote[n]
+	}, nil
+}
+
+// scanAroundCorruption scans a bucket in small ranges, because an unreadable block ends a scan.
+func (m *Migrator) scanAroundCorruption(b unkai.Bucket, yield func(e *store.Entry, corrupt bool) bool) (err error) {
+	const level = 8 // 256 ranges
+	for n, more := uint32(0), true; n < 1<<level && more && err == nil; n++ {
+		first, last := merkle.HashRange(uint64(b), m.bucketBits(), level, n)
+		opts := replica.ScanOptions{Purpose: replica.ScanForMigration, Ranges: []store.HashRange{{First: first, Last: last}}, OnCorrupt: replica.SkipCorrupt}
+		err = m.Replica.Scan(b, opts, func(e *store.Entry, corrupt bool) bool {
+			more = yield(e, corrupt)
+			return more
+		})
+	}
+	return err
+}
+
+// DroppedBuckets returns the buckets that the topology expects this node to delete and that it has
+// deleted.
+func (m *Migrator) DroppedBuckets() []unkai.Bucket {
+	top := m.Topology()
+	self, ok := top.Node(m.Self)
+	if !ok {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(top.PendingDeletes(self.Seat)), m.Buckets.HasFormerCopy)
+}
