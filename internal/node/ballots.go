@@ -83,7 +83,7 @@ func (r *ballotReserver) write(upTo uint64) error {
 func findHighestCounter(ctx context.Context, engine store.Engine, buckets int) (highest uint64, err error) {
 	for i := range buckets {
 		b := unkai.Bucket(i)
-		highest = max(highest, engine.MinBallot(b).Counter(), engine.Watermark(b).Counter)
+		highest = max(highest, store.ReadBounds(engine, b).MaxCounter())
 		for e, err := range engine.ScanHeads(b, []store.HashRange{{Last: math.MaxUint64}}) {
 			switch {
 			case errors.Is(err, store.ErrCorrupt):

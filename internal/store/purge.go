@@ -1,6 +1,9 @@
 package store
 
-import "unkai"
+import (
+	"unkai"
+	"unkai/internal/core/purge"
+)
 
 // PurgeRequest holds the arguments and the result of Engine.Purge or Engine.PurgeEventual.
 // Both remove a key's record if it still has the given ballot. The sweeper passes many requests to
@@ -23,4 +26,15 @@ func PurgeEach(e Engine, b unkai.Bucket, requests []PurgeRequest) {
 			r.Err = e.Purge(b, r.Hash, r.Key, r.Ballot)
 		}
 	}
+}
+
+// BoundsReader is the part of a store that has the purge.Bounds of its buckets.
+type BoundsReader interface {
+	MinBallot(b unkai.Bucket) unkai.Ballot
+	Watermark(b unkai.Bucket) unkai.Watermark
+}
+
+// ReadBounds returns the bounds of a bucket.
+func ReadBounds(r BoundsReader, b unkai.Bucket) purge.Bounds {
+	return purge.Bounds{MinBallot: r.MinBallot(b), Watermark: r.Watermark(b)}
 }

@@ -92,7 +92,7 @@ func (s *source) takeCopy(key *store.Entry, isWanted bool, copies *keyCopies) {
 	}
 	if !s.isHints {
 		// These bound the tombstones that the store may have purged, which helps to tell a delete from a missed write.
-		c.Summary = disaster.Summary{MinBallot: s.reader.MinBallot(s.bucket), Watermark: s.reader.Watermark(s.bucket)}
+		c.Summary = disaster.Summary{Bounds: store.ReadBounds(s.reader, s.bucket)}
 	}
 	if c.Condition <= disaster.Outdated && s.dir.top != nil {
 		c.WitnessUpTo = s.dir.top.Epoch // The last epoch for which a missing record can prove a delete

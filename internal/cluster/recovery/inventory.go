@@ -132,8 +132,8 @@ func (p *Participant) scanStore(ctx context.Context, engine store.Engine) (store
 }
 
 func (s *storeScan) addBucket(ctx context.Context, engine store.Engine, b unkai.Bucket) error {
-	sum := disaster.Summary{MinBallot: engine.MinBallot(b), Watermark: engine.Watermark(b)}
-	s.counter = max(s.counter, sum.MinBallot.Counter(), sum.Watermark.Counter)
+	sum := disaster.Summary{Bounds: store.ReadBounds(engine, b)}
+	s.counter = max(s.counter, sum.MaxCounter())
 	for e, err := range engine.Scan(b) {
 		switch {
 		case errors.Is(err, store.ErrCorrupt):

@@ -82,10 +82,9 @@ func (m *merger) mergeBucket(ctx context.Context, b unkai.Bucket) error {
 		more = last != math.MaxUint64
 	}
 	// The bounds rise last: they claim that a replica has seen every delete below them.
-	req := message{action: actionWrite, requestID: m.requestID, bucket: b}
-	req.minBallot, req.watermark = bucket.Bounds()
+	req := message{action: actionWrite, requestID: m.requestID, bucket: b, bounds: bucket.Bounds()}
 	for _, c := range bucket.Copies {
-		if c.IsReplica && (c.MinBallot != req.minBallot || c.Watermark != req.watermark) {
+		if c.IsReplica && !c.Covers(req.bounds) {
 			if _, err := m.records.call(ctx, c.Node, req); err != nil {
 				return err
 			}

@@ -137,8 +137,7 @@ func (s *servedStore) readPage(req *message) (page message, err error) {
 }
 
 // writePage durably replaces records. It can be repeated.
-// It also raises the bucket's minimum ballot and watermark. They stand for the purged tombstones of strong and
-// always-writable keys respectively.
+// It also raises the bucket's bounds.
 func (s *servedStore) writePage(req *message) error {
 	entries, err := decodeEntries(req.entries)
 	b, w := req.bucket, newWriter(s.Engine)
@@ -146,11 +145,13 @@ func (s *servedStore) writePage(req *message) error {
 		err = s.replaceRecord(w, b, &entries[i])
 	}
 	err = errors.Join(err, w.finish())
-	if err == nil && req.minBallot > s.MinBallot(b) {
-		err = s.RaiseMinBallot(b, req.minBallot)
+	stored := store.ReadBounds(s.Engine, b)
+	raised := stored.Merge(req.bounds)
+	if err == nil && raised.MinBallot != stored.MinBallot {
+		err = s.RaiseMinBallot(b, raised.MinBallot)
 	}
-	if err == nil && req.watermark.Max(s.Watermark(b)) != s.Watermark(b) {
-		err = s.SetWatermark(b, req.watermark)
+	if err == nil && raised.Watermark != stored.Watermark {
+		err = s.SetWatermark(b, raised.Watermark)
 	}
 	return err
 }

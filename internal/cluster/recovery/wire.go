@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"unkai"
+	"unkai/internal/core/purge"
 	"unkai/internal/core/wire"
 	"unkai/internal/store"
 )
@@ -23,21 +24,18 @@ type message struct {
 	requestID uint64 // disaster.Request.ID, or 0 for a verification outside a recovery
 	bucket    unkai.Bucket
 	// hash is the first hash of a page in a request, and the last that it covers in a response.
-	hash uint64
-	// minBallot and watermark are the bounds that actionWrite raises.
-	// They stand for the bucket's purged tombstones, of strong and of always-writable keys respectively.
-	minBallot unkai.Ballot
-	watermark unkai.Watermark
-	entries   []byte // See appendEntry
+	hash    uint64
+	bounds  purge.Bounds // The bounds that actionWrite raises
+	entries []byte       // See appendEntry
 }
 
 func (m *message) encode() []byte {
 	b := wire.AppendU64([]byte{byte(m.action)}, m.requestID)
 	b = wire.AppendU16(b, uint16(m.bucket))
 	b = wire.AppendU64(b, m.hash)
-	b = wire.AppendU64(b, uint64(m.minBallot))
-	b = wire.AppendU64(b, m.watermark.Counter)
-	b = wire.AppendU16(b, uint16(m.watermark.Seat))
+	b = wire.AppendU64(b, uint64(m.bounds.MinBallot))
+	b = wire.AppendU64(b, m.bounds.Watermark.Counter)
+	b = wire.AppendU16(b, uint16(m.bounds.Watermark.Seat))
 	return wire.AppendBytes(b, m.entries)
 }
 
@@ -48,9 +46,11 @@ func decodeMessage(b []byte) (message, error) {
 		requestID: in.U64(),
 		bucket:    unkai.Bucket(in.U16()),
 		hash:      in.U64(),
-		minBallot: unkai.Ballot(in.U64()),
-		watermark: unkai.Watermark{Counter: in.U64(), Seat: unkai.Seat(in.U16())},
-		entries:   in.Bytes(),
+		bounds: purge.Bounds{
+			MinBallot: unkai.Ballot(in.U64()),
+			Watermark: unkai.Watermark{Counter: in.U64(), Seat: unkai.Seat(in.U16())},
+		},
+		entries: in.Bytes(),
 	}
 	return m, in.Finish()
 }

@@ -16,6 +16,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/paxos"
+	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
 )
 
@@ -103,10 +104,8 @@ type Inventory struct {
 }
 
 // Summary describes a node's copy of a bucket.
-// MinBallot and Watermark bound the tombstones that the node may have purged, for strong and always-writable
-// keys respectively. They help to distinguish a deleted key from a missed write (resolve.go).
+// Its bounds help to distinguish a deleted key from a missed write (resolve.go).
 type Summary struct {
-	Digest    uint64          `json:"digest,omitempty"` // 0 if there are no records
-	MinBallot unkai.Ballot    `json:"min_ballot,omitempty"`
-	Watermark unkai.Watermark `json:"watermark,omitzero"`
+	Digest uint64 `json:"digest,omitempty"` // 0 if there are no records
+	purge.Bounds
 }

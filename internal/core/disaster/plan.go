@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/core/paxos"
+	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
 )
 
@@ -305,14 +306,12 @@ func (b *Bucket) Differs() bool {
 	return slices.ContainsFunc(b.Copies, func(c Copy) bool { return c.Digest != b.Copies[0].Digest })
 }
 
-// Bounds returns the highest minimum ballot and watermark of the copies. A watermark covers the writes to
-// always-writable keys that every replica has merged.
-func (b *Bucket) Bounds() (minBallot unkai.Ballot, watermark unkai.Watermark) {
+// Bounds returns the merged bounds of the copies.
+func (b *Bucket) Bounds() (merged purge.Bounds) {
 	for _, c := range b.Copies {
-		minBallot = max(minBallot, c.MinBallot)
-		watermark = watermark.Max(c.Watermark)
+		merged = merged.Merge(c.Bounds)
 	}
-	return minBallot, watermark
+	return merged
 }
 
 // Merger returns the survivor that merges bucket b, or 0 if none of its replicas takes part.

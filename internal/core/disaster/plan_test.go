@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/paxos"
+	"unkai/internal/core/purge"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 )
@@ -108,7 +109,7 @@ func TestNewestTopologyMayBeOnlyAccepted(t *testing.T) {
 func TestMissingRecordProvesDelete(t *testing.T) {
 	outdated := disaster.Copy{Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}}
 	purgedUpTo := func(ballot unkai.Ballot, epoch unkai.Epoch) disaster.Copy {
-		return disaster.Copy{Node: 2, Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}, Summary: disaster.Summary{MinBallot: ballot}, WitnessUpTo: epoch}
+		return disaster.Copy{Node: 2, Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}, Summary: disaster.Summary{Bounds: purge.Bounds{MinBallot: ballot}}, WitnessUpTo: epoch}
 	}
 	for name, c := range map[string]struct {
 		holder, other disaster.Copy
@@ -121,7 +122,7 @@ func TestMissingRecordProvesDelete(t *testing.T) {
 		"absent from a quorum":       {holder: outdated, quorum: 1, want: true},
 		"the holder is intact":       {quorum: 1},
 		"absent after a loss":        {holder: outdated},
-		"purged by a quorum":         {other: disaster.Copy{Summary: disaster.Summary{MinBallot: 60}, WitnessUpTo: 5}, quorum: 1, want: true},
+		"purged by a quorum":         {other: disaster.Copy{Summary: disaster.Summary{Bounds: purge.Bounds{MinBallot: 60}}, WitnessUpTo: 5}, quorum: 1, want: true},
 		"purged before the write":    {holder: outdated, other: purgedUpTo(40, 5)},
 		"purged at an equal ballot":  {holder: purgedUpTo(60, 5), other: purgedUpTo(60, 5), want: true},
 		"written after the snapshot": {holder: outdated, other: purgedUpTo(60, 4)},

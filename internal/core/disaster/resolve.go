@@ -92,7 +92,7 @@ func QuorumOf(top *topology.Topology, b unkai.Bucket) int {
 // ResolveEventual merges the records of an always-writable key, of which there is one per copy. The
 // result has no versions if the key was deleted and its tombstone was purged.
 //
-// Every replica has merged the acknowledged changes below a watermark (causal/purge.go). So an intact holder
+// Every replica has merged the acknowledged changes below a watermark (package purge). So an intact holder
 // already reflects the purged deletes, but another holder may predate those of a witness with a higher watermark.
 // The merge with WithWatermark drops the holder's versions below that watermark that the witness lacks.
 func (b *Bucket) ResolveEventual(records []causal.Record) (merged causal.Record) {

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/merkle"
+	"unkai/internal/core/purge"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
@@ -169,6 +170,19 @@ func (r *Local) DurableMinBallot(b unkai.Bucket) unkai.Ballot {
 
 // MinBallot is like DurableMinBallot, but may return a higher ballot that is not durable yet.
 func (r *Local) MinBallot(b unkai.Bucket) unkai.Ballot { return r.engine.MinBallot(b) }
+
+// Bounds returns the bucket's bounds. The minimum ballot may not be durable yet.
+func (r *Local) Bounds(b unkai.Bucket) purge.Bounds { return store.ReadBounds(r.engine, b) }
+
+// RaiseBounds merges another replica's bounds into those of a bucket, and fsyncs them.
+func (r *Local) RaiseBounds(b unkai.Bucket, bounds purge.Bounds) error {
+	if bounds.MinBallot != 0 {
+		if err := r.RaiseMinBallot(b, bounds.MinBallot); err != nil {
+			return err
+		}
+	}
+	return r.SetWatermark(b, bounds.Watermark)
+}
 
 // RaiseMinBallot adopts another replica's minimum ballot for a bucket, as if this replica had done
 // the same purges. Too high a value is safe: keys without a record just need higher ballots.

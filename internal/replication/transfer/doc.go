@@ -19,7 +19,7 @@
 //  4. Run a CASPaxos round for each key below a tree node that still differs. Compare digests and
 //     do that once more, because a new replica may have rejected a proposal. A new replica that
 //     rejects the copy of a result runs a round itself.
-//  5. Send the bucket's minimum ballot, and then its watermark.
+//  5. Send the bucket's purge.Bounds.
 //
 // # Invariants
 //

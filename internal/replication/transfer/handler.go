@@ -9,8 +9,7 @@ import (
 
 // These requests copy a migrating bucket to its joining replicas, the nodes that will store it. MsgPending
 // checks whether another replica is about to send the bucket. MsgSummary and MsgLevelDigests compare Merkle
-// trees, and MsgTransfer carries the records. The minimum ballot (min_ballot.go) and the watermark
-// (handoff.go) stand for the bucket's purged tombstones. A seat is a Paxos proposer ID (unkai.Seat).
+// trees, and MsgTransfer carries the records. MsgMinBallot and MsgWatermark carry the bucket's purge.Bounds.
 
 // Request formats, with sizes in bytes. A request starts with its kind. All but MsgPending and
 // MsgSummary continue with a bucket and its epoch. A list starts with a 4-byte length.

@@ -129,10 +129,8 @@ func (m *Migrator) TransferredBuckets() (buckets []unkai.Bucket, bytes []int64) 
 	return buckets, bytes
 }
 
-// transferBucket sends a bucket's records, minimum ballot and watermark for the migration that
-// started in startEpoch. It returns the size of the local copy.
-// The minimum ballot (min_ballot.go) and the watermark (handoff.go) stand for the purged tombstones.
-// They must follow the records, because a replica does not install a missing record that they cover.
+// transferBucket sends a bucket's records and bounds for the migration that started in startEpoch. It returns the
+// size of the local copy.
 func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
 	top := m.Topology()
 	route := top.Route(b)
@@ -160,10 +158,7 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 		},
 	}
 	if err = s.transferRecords(ctx); err == nil {
-		err = s.sendMinBallot(ctx)
-	}
-	if err == nil {
-		err = s.sendWatermark(ctx)
+		err = s.sendBounds(ctx)
 	}
 	m.records.Add(s.recordsSent)
 	if err == nil { // failed attempts must not look like progress
@@ -172,15 +167,15 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 	return s.bytes, err
 }
 
-// transferWatermark replaces transferBucket if the joining replicas already have the records and the minimum ballot.
-// Their sender may have stopped before it sent the watermark.
-func (m *Migrator) transferWatermark(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
+// transferBounds replaces transferBucket if the joining replicas already have the records. Their sender may have had
+// lower bounds, or may have stopped before it sent them.
+func (m *Migrator) transferBounds(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
 	route := m.Topology().Route(b)
 	if route.ChangedEpoch != startEpoch {
 		return 0, errStopped
 	}
 	s := &sender{Migrator: m, bucket: b, route: route}
-	return unknownSize, s.sendWatermark(ctx)
+	return unknownSize, s.sendBounds(ctx)
 }
 
 // isUp reports whether a member of a route is this node or usable.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/purge"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
@@ -361,7 +362,7 @@ func TestLargeBucketListsAreSplit(t *testing.T) {
 	if got := m.fetchSendStatuses(t.Context(), 2, &top.View, list); string(got) != strings.Repeat(string(rune(sendPending)), len(list)) {
 		t.Errorf("got %d statuses, want %d that are all pending", len(got), len(list))
 	}
-	if all := m.fetchSummaries(t.Context(), 2, &top.View, list, indexes); len(all) != len(list) || all[len(list)-1] != (bucketSummary{true, 7, 8}) {
+	if all := m.fetchSummaries(t.Context(), 2, &top.View, list, indexes); len(all) != len(list) || all[len(list)-1] != (bucketSummary{true, 7, purge.Bounds{MinBallot: 8}}) {
 		t.Errorf("got %d summaries, want %d", len(all), len(list))
 	}
 }

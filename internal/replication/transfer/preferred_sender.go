@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/purge"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -20,8 +21,7 @@ import (
 // They cannot just skip the bucket: reads switch to the joining set once enough current replicas have each confirmed
 // that their records are durable on a quorum of it (Topology.IsCopied).
 //
-// The joining set is the replica set to which the bucket migrates. A bucket's minimum ballot is a replica's
-// Paxos promise for all keys that have no record.
+// The joining set is the replica set to which the bucket migrates.
 
 // preferredSender returns the current replica that should send a bucket first. It returns false if
 // that is this node or there is none.
@@ -142,13 +142,14 @@ func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
 
 // skipUpToDate marks as transferred the buckets that need no copying, and returns the rest. A
 // bucket needs none if each member of the joining set that is new or reachable durably has the same
-// root digest as this node and at least its minimum ballot. One request per node covers many
-// buckets. The response lacks the watermark, so a bucket that has one remains, with needsOnlyWatermark.
+// root digest as this node. It remains with needsOnlyBounds unless their bounds also cover this node's. One request
+// per node covers many buckets.
 func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []transferTask) (remaining []transferTask) {
 	local := make([]replica.TreeInfo, len(todo))
 	matching := make([]quorum.Mask, len(todo)) // the members that are up to date
 	required := make([]quorum.Mask, len(todo)) // the members that must be
-	joining := map[unkai.NodeID][]int{}        // by member, the indexes in todo to ask it about
+	lacksBounds := make([]bool, len(todo))
+	joining := map[unkai.NodeID][]int{} // by member, the indexes in todo to ask it about
 	for i, task := range todo {
 		route := top.Route(task.bucket)
 		local[i] = m.Replica.Trees.TreeInfo(task.bucket)
@@ -173,7 +174,8 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []
 	})
 	for k, id := range members {
 		for n, r := range summaries[k] {
-			if i := joining[id][n]; r.valid && r.root == local[i].Root && r.minBallot >= m.Replica.MinBallot(todo[i].bucket) {
+			if i := joining[id][n]; r.valid && r.root == local[i].Root {
+				lacksBounds[i] = lacksBounds[i] || !r.bounds.Covers(m.Replica.Bounds(todo[i].bucket))
 				matching[i] = matching[i].With(slices.Index(top.Route(todo[i].bucket).Members, id))
 			}
 		}
@@ -188,8 +190,8 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []
 		switch {
 		case err != nil || !isValid || !isUpToDate:
 			remaining = append(remaining, task)
-		case m.Replica.Watermark(task.bucket) != unkai.Watermark{}:
-			task.needsOnlyWatermark = true
+		case lacksBounds[i]:
+			task.needsOnlyBounds = true
 			remaining = append(remaining, task)
 		default:
 			m.markTransferred(task.bucket, unknownSize)
@@ -200,9 +202,9 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []
 
 // bucketSummary is one entry of a MsgSummary response. It describes durable data.
 type bucketSummary struct {
-	valid     bool
-	root      uint64
-	minBallot unkai.Ballot
+	valid  bool
+	root   uint64
+	bounds purge.Bounds // A lower bound, because the message omits the watermark
 }
 
 // fetchSummaries returns another member's summaries of the buckets at the given indexes of list.
@@ -214,7 +216,9 @@ func (m *Migrator) fetchSummaries(ctx context.Context, to unkai.NodeID, top *top
 	})
 	for in.Len() > 0 {
 		status := bucketrpc.Status(in.U8())
-		out = append(out, bucketSummary{valid: status == bucketrpc.StatusOK, root: in.U64(), minBallot: unkai.Ballot(in.U64())})
+		root := in.U64()
+		bounds := purge.Bounds{MinBallot: unkai.Ballot(in.U64())}
+		out = append(out, bucketSummary{valid: status == bucketrpc.StatusOK, root: root, bounds: bounds})
 	}
 	return out
 }

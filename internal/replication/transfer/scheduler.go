@@ -48,9 +48,8 @@ type transferTask struct {
 	bucket     unkai.Bucket
 	startEpoch unkai.Epoch // identifies the migration
 	rank       int         // see rankAsSender
-	// needsOnlyWatermark means that the joining replicas already have the records and the minimum ballot.
-	// The watermark covers writes to always-writable keys that every replica has merged (unkai.Watermark).
-	needsOnlyWatermark bool
+	// needsOnlyBounds means that the joining replicas already have the records.
+	needsOnlyBounds bool
 }
 
 // runPass drops unowned buckets and starts the transfers that can start now. It does not wait for
@@ -187,8 +186,8 @@ func (m *Migrator) attemptTransfer(ctx context.Context, task transferTask) {
 	switch {
 	case m.testTransfer != nil:
 		send = m.testTransfer
-	case task.needsOnlyWatermark:
-		send = m.transferWatermark
+	case task.needsOnlyBounds:
+		send = m.transferBounds
 	}
 	bytes, err := send(ctx, b, startEpoch)
 	m.Retries.Record(retries.Migration, int(b), err)
