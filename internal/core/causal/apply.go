@@ -9,13 +9,6 @@ import (
 
 // This file applies a client's operation to the Record of an always-writable key. The node that coordinates
 // the operation calls Env.Apply on its own record, and then replicates the result.
-//
-// A record may hold several concurrent values, which are its siblings. The operation sees only one of them,
-// the winner. Each change gets a unique ID, its dot. A dot consists of a proposer ID (seat) and a ballot
-// counter. A record's context (Record.Seen) is the set of dots that it has seen. Version.Counter is a different
-// kind of counter: a CRDT that adds up concurrent increments. Each of its entries is the sum that one proposer
-// has added over an interval of dots (counter.go). A watermark covers the dots that all replicas have merged
-// (purge.go). record.go defines the other terms.
 
 // Env holds the inputs of an operation other than the record.
 type Env struct {
@@ -126,11 +119,12 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 		case v.Tombstone:
 			v.Removal = env.collectRemoval(&r, live)
 		case len(live) == 0:
-			v.Counter = env.startCounter(&r, op, out.Item.Value)
-			// A new number inherits the removal. A partitioned node's further increments of the removed
-			// counter then add up with it (removal.go).
-			if m := env.collectRemoval(&r, nil); m != nil && v.asCounter() != nil {
-				v.Removal = m
+			// A new counter inherits the removal. A partitioned node's further increments of the removed
+			// counter can then add up with it (removal.go).
+			removal := env.collectRemoval(&r, nil)
+			v.Counter = env.startCounter(&r, removal, op, out.Item.Value)
+			if v.Counter != nil {
+				v.Removal = removal
 			}
 		case op.Kind == unkai.Increment || op.Kind == unkai.Decrement:
 			env.applyArithmetic(&v, &winner, &r.Seen, op, &outcome.Result)
@@ -208,7 +202,9 @@ func (env *Env) expireValues(versions []Version, live []sibling) []Version {
 			return !v.Tombstone && slices.ContainsFunc(live, func(s sibling) bool { return env.isExpired(s) && s.hasVersion(&v, env.Flush) })
 		}
 		if slices.ContainsFunc(first, isExpiredVersion) {
-			out = append(out, Version{Dot: env.Dot, ValueDot: first[0].ValueDot, Epoch: first[0].Epoch, Tombstone: true})
+			tombstone := first[0].asTombstone()
+			tombstone.Dot, tombstone.Removal = env.Dot, first[0].Removal // The next counter inherits the removal
+			out = append(out, tombstone)
 		} else {
 			out = append(out, first...)
 		}

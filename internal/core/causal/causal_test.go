@@ -25,7 +25,7 @@ func (n *node) applyOp(op unkai.Op) unkai.Result {
 	*n.counter += unkai.Stride
 	out, _ := causal.Env{
 		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch},
-		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable, StartsAnyCounter: true,
+		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable, StartsAnyCounter: true, RecordsRemovals: true,
 	}.Apply(n.record, &op, nil)
 	n.record = out.Record
 	return out.Result
@@ -98,8 +98,19 @@ func TestMergeAfterPartition(t *testing.T) {
 		{"both begin at 1", nil, ops{add("1"), incr(5)}, ops{add("1"), incr(5)}, "11", 1},
 		{"both begin with an increment", nil, ops{hit, incr(5)}, ops{hit, incr(5)}, "12", 1},
 		{"both begin with the same stock", nil, ops{add("100"), decr(5)}, ops{add("100"), decr(7)}, "88", 1},
-		{"both begin with different numbers", ops{set("7"), del}, ops{add("3"), incr(5)}, ops{add("0"), incr(20)}, "28", 1},
-		{"one only begins", nil, ops{add("1"), incr(5)}, ops{add("3")}, "8", 1},
+		{"both begin with different numbers", ops{set("7"), del}, ops{add("3"), incr(5)}, ops{add("0"), incr(20)}, "20", 2},
+		{"one only begins", nil, ops{add("1"), incr(5)}, ops{add("1")}, "6", 1},
+		{"a stand-in reloads", nil, ops{add("0"), incr(1000)}, ops{add("1001")}, "1001", 2},
+		{"a stand-in reloads 1", nil, ops{add("0"), incr(1)}, ops{add("1")}, "1", 2},
+		{"a stand-in resets", nil, ops{add("100"), decr(1)}, ops{set("0")}, "0", 2},
+		{"one deletes and starts again", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del, add("0")}, "5", 1},
+		{"one deletes and starts lower", ops{set("10")}, ops{incr(5)}, ops{del, add("1")}, "6", 1},
+		{"one deletes and restocks", ops{add("100"), decr(9)}, ops{decr(5)}, ops{del, add("100")}, "95", 1},
+		{"one deletes and reloads", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del, add("14")}, "14", 2},
+		{"one deletes and reloads 1", ops{add("0")}, ops{incr(1)}, ops{del, add("1")}, "1", 2},
+		{"one deletes and reloads 0", ops{add("10"), decr(9)}, ops{decr(1)}, ops{del, add("0")}, "0", 2},
+		{"one deletes and reloads the first value", ops{add("10"), decr(5)}, ops{incr(5)}, ops{del, add("10")}, "10", 2},
+		{"one deletes and reloads with set", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del, set("14")}, "14", 2},
 		{"both add numbers that are no counters", nil, ops{add("17")}, ops{add("42")}, "42", 2},
 		{"a set does not join an unseen counter", nil, ops{add("100"), decr(5)}, ops{set("100")}, "100", 2},
 		{"both decrement past zero", ops{set("10")}, ops{decr(8)}, ops{decr(8)}, "0", 1},
@@ -109,6 +120,7 @@ func TestMergeAfterPartition(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a, b := partitionedPair(c.before...)
+			a.clock, b.clock = unkai.Stride, 2*unkai.Stride
 			for _, op := range c.a {
 				a.applyOp(op)
 			}

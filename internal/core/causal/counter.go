@@ -8,23 +8,21 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
-	"unkai/internal/core/register"
 	"unkai/internal/core/terms"
 )
 
-// This file makes concurrent increments and decrements of an always-writable key add up. Without it, each side
-// of a partition would leave its number as a separate sibling (a concurrent value).
+// This file makes concurrent increments and decrements of a number add up. For example, a key holds 10, and nodes A
+// and B concurrently add 2 and 3. Both counters have the same origin and the base 10, so a read returns 10+2+3.
 //
-// Env.Apply calls startCounter for a write to an absent key, and applyArithmetic for an incr or decr of a value.
-// They record each proposer's additions under its seat (proposer ID) and its dots (change IDs). A read merges
-// those entries (read.go). For example, a key holds 10, and nodes A and B concurrently add 2 and 3. Both counters
-// have the same origin and the base 10, so the read returns 10+2+3.
+// The rule: two numbers add up only if neither's first value can include an increment of the other. Otherwise they
+// stay siblings. The rule holds if both continue the same write, or if both have started on an absent key with the same
+// first value (counter_start.go). removal.go applies it to a counter that was deleted and created again.
 
 // Counter is a CRDT counter. Concurrent counters with the same origin add up.
 type Counter struct {
 	// Origin is the change that wrote Base, the plain number from which counting started. If the
-	// counter has started on an absent key, Origin is derived from the key's previous state and from
-	// Base instead, so that counters started on both sides of a partition merge; see startCounter.
+	// counter has started on an absent key, Origin is a hash (hashBit) of Base and of the key's last
+	// delete or flush instead, so that counters started on both sides of a partition merge.
 	Origin Dot
 	Base   int64
 	// Entries holds the changes since Base, sorted by (Seat, First).
@@ -95,129 +93,6 @@ func saturatingAdd(a, b uint64) uint64 {
 		return math.MaxUint64
 	}
 	return a + b
-}
-
-// startCounter returns the counter for a value that op has written to an absent key, or nil if the value
-// stays plain. A set of a number other than 0 stays plain. Its node may only have missed the key, and
-// the set must then replace the counter instead of joining it.
-// Env.StartsAnyCounter means that the cluster's feature level allows a first value other than 0.
-func (env *Env) startCounter(r *Record, op *unkai.Op, value []byte) *Counter {
-	_, value = terms.SplitRawValue(value)
-	if string(value) == "0" {
-		return env.newZeroCounter(r)
-	}
-	createsOnly := op.Kind == unkai.Add || op.Kind == unkai.Increment || op.Kind == unkai.Decrement
-	if !env.StartsAnyCounter || !createsOnly {
-		return nil
-	}
-	n, ok := command.ParseNumber(value)
-	if !ok || n > math.MaxInt64 || string(value) != strconv.FormatUint(n, 10) {
-		return nil
-	}
-	if op.Kind == unkai.Increment && op.Delta == n { // The first value is the first increment
-		return env.addDelta(env.newZeroCounter(r), &r.Seen, int64(n))
-	}
-	return env.newZeroCounter(r).withBase(int64(n))
-}
-
-// baseStride spreads the origins of a family. It is odd, so each base has its own origin.
-const baseStride = 0x9e3779b97f4a7c15
-
-// withBase returns the counter of the same family that starts at base. c must start at 0.
-func (c *Counter) withBase(base int64) *Counter {
-	return &Counter{Origin: (c.Origin + Dot(uint64(base)*baseStride)) | hashBit, Base: base, Entries: c.Entries}
-}
-
-// family identifies the counters that have started on the same absent key, whatever their first values.
-// Any other counter is alone in its family.
-// hashBit marks an origin that is a hash instead of the dot of a change.
-func (c *Counter) family() Dot {
-	if c.Origin&hashBit == 0 {
-		return c.Origin
-	}
-	return (c.Origin - Dot(uint64(c.Base)*baseStride)) | hashBit
-}
-
-// hasCounted reports whether the number was incremented or decremented.
-func (c *Counter) hasCounted() bool {
-	return len(c.Entries) > 0 && c.Entries[len(c.Entries)-1].Seat != startSeat
-}
-
-// joinFamilies adds up the siblings of each family in which one has counted. The highest first value
-// counts once, because it may be an initial quantity, such as a stock level, and not an increment.
-// Numbers that were only stored stay siblings.
-func joinFamilies(all []sibling) []sibling {
-	for i := 0; i < len(all)-1; i++ {
-		s := &all[i]
-		if s.counter == nil {
-			continue
-		}
-		family := s.counter.family()
-		isRelated := func(o sibling) bool { return o.counter != nil && o.counter.family() == family }
-		if !slices.ContainsFunc(all[i:], func(o sibling) bool { return isRelated(o) && o.counter.hasCounted() }) {
-			continue
-		}
-		for j := len(all) - 1; j > i; j-- {
-			if isRelated(all[j]) {
-				s.joinCounter(&all[j])
-				all = slices.Delete(all, j, j+1)
-			}
-		}
-	}
-	return all
-}
-
-// joinCounter adds the counter of o, which has the same family, to s. s.absorbed keeps the origin that the sum
-// drops, so that hasVersion still matches its versions. s.oldest need not be the lowest dot: by differing from
-// newest.ValueDot, it marks a sum of several values.
-func (s *sibling) joinCounter(o *sibling) {
-	higher, lower := s.counter, o.counter
-	if lower.Base > higher.Base {
-		higher, lower = lower, higher
-	}
-	s.counter = higher.mergedWith(lower)
-	s.absorbed = append(s.absorbed, lower.Origin)
-	s.removal = s.removal.mergedWith(o.removal)
-	s.oldest = o.oldest
-	s.item.Value = formatNumber(s.counter.total(), s.item.Value)
-	s.item.Expiry = laterExpiry(s.item.Expiry, o.item.Expiry)
-}
-
-// newZeroCounter returns the counter that starts at 0 on an absent key.
-func (env *Env) newZeroCounter(r *Record) *Counter {
-	for _, v := range slices.Backward(r.Versions) {
-		if v.Epoch >= env.Flush.Epoch {
-			return &Counter{Origin: Dot(mixHash(0, uint64(v.ValueDot)) | hashBit)}
-		}
-	}
-	c := &Counter{Origin: env.Flush.zeroOrigin()}
-	if env.Clock != 0 { // It is 0 until the cluster's feature level allows write times
-		c.Entries = []CounterEntry{{Interval: Interval{startSeat, env.Clock, env.Clock}}}
-	}
-	return c
-}
-
-// startSeat marks an entry that adds nothing, and whose interval is the time at which a counter got a
-// zeroOrigin. Dots cannot give that time, because a restart moves them ahead of the clock. No node has
-// this seat, so the earliest start is the first entry.
-const startSeat unkai.Seat = 0
-
-// zeroOrigin returns the origin of a counter that starts on a key without versions since the flush.
-func (f Flush) zeroOrigin() Dot { return Dot(mixHash(mixHash(1, uint64(f.Epoch)), 0) | hashBit) }
-
-// counterOf returns the counter of a visible version, or nil. A node that missed the flush writes with an earlier
-// epoch, and derives another origin for a new counter. Its writes after the time of the flush, f.Late.After, can
-// survive (flush.go). A counter that started then gets the flush's origin, so that it adds up with the other nodes'.
-func (f Flush) counterOf(v *Version) *Counter {
-	c := v.Counter
-	if c == nil || v.Epoch >= f.Epoch || len(c.Entries) == 0 {
-		return c
-	}
-	if start := &c.Entries[0]; start.Seat != startSeat || start.First <= register.ClockCounter(f.Late.After) {
-		return c
-	}
-	restarted := Counter{Origin: f.zeroOrigin(), Entries: c.Entries}
-	return restarted.withBase(c.Base)
 }
 
 // asCounter returns the version's counter, or the one that an increment would start. It returns nil if

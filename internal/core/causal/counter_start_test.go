@@ -10,14 +10,14 @@ import (
 	"unkai/internal/core/causal"
 )
 
-// Nodes create a counter with any first values, count, and merge in any order. The result is the highest
-// first value plus every increment.
-func TestCountersKeepIncrementsWhateverTheirFirstValue(t *testing.T) {
+// Without a clock, counters have no mark, like those of release 0.7.0. Nodes create them with any first values, count,
+// and merge in any order. As in that release, the result is the highest first value plus every increment.
+func TestUnmarkedCountersKeepTheirValues(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		nodes, dots := make([]node, 4), new(uint64)
 		for i := range nodes {
-			nodes[i] = node{seat: unkai.Seat(i + 1), counter: dots, now: 1000, epoch: 1, clock: seed % 2}
+			nodes[i] = node{seat: unkai.Seat(i + 1), counter: dots, now: 1000, epoch: 1}
 		}
 		var highestFirst, added uint64
 		for range 20 {

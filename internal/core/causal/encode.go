@@ -34,7 +34,8 @@ type Head struct {
 func (r *Record) Head() Head {
 	h := Head{Ballot: r.MaxDot(), Digest: r.Digest()}
 	var buf [4]sibling
-	if all := r.groupVersions(buf[:0], Flush{}); len(all) > 0 { // A flush may hide a removed counter
+	// Every release must compute the same head, so it ignores restarts, families and removals.
+	if all := r.groupVersions(buf[:0], Flush{}, 0); len(all) > 0 {
 		h.Epoch, h.Item = all[0].epoch, all[0].item
 		return h
 	}

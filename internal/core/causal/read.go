@@ -10,14 +10,10 @@ import (
 // Concurrent writes leave several versions in a Record. This file turns them into the values that clients read, the
 // siblings. A plain read returns the newest, the winner. Env.Apply and Record.Siblings both take these steps:
 //
-//  1. Skip tombstones and the values that the key's last flush, such as flush_all, hides. Those are the values of
-//     earlier topology epochs, except for later writes by nodes that had missed the flush (flush.go).
-//  2. Group the versions of each value. A touch makes a new version, but keeps the ValueDot, which identifies the
-//     write. Also merge the counters with the same origin, which identifies the number from which they started.
-//  3. Add up each family: the counters that started on the same absent key, whose origins differ if their first
-//     values do. The highest first value counts once. They stay apart until one is incremented or decremented.
-//  4. Add a removed counter's concurrent increments to the number that has replaced it. For example, a client deletes
-//     a counter at 5 and creates it again at 0, while a partitioned node raises it to 7. The merged record reads as 2.
+//  1. Skip tombstones and the values that the key's last flush hides (flush.go).
+//  2. Group the versions of each value, and the counters with the same origin (counter.go).
+//  3. Add up the families of counters that release 0.7.0 has written (family.go).
+//  4. Add a removed counter's concurrent increments to the number that has replaced it (removal.go).
 
 // sibling is one readable value: all versions of a value, or all values of a counter.
 type sibling struct {
@@ -29,12 +25,13 @@ type sibling struct {
 	counter   *Counter // Merged entries; nil if the value is not a counter
 	removal   *Removal // The counters that deletes and flushes have removed from the key (removal.go)
 	absorbed  []Dot    // The origins of the other counters whose increments it includes
+	restart   restart  // Of the record
 }
 
 // hasVersion reports whether v belongs to s. If a node missed the flush and started a counter after it, counterOf
 // gives that counter the origin that the other nodes use.
 func (s *sibling) hasVersion(v *Version, flush Flush) bool {
-	if s.counter != nil && v.Counter != nil {
+	if s.counter != nil && v.Counter != nil && !s.restart.separates(s.counter, v.Counter) {
 		if origin := flush.counterOf(v).Origin; origin == s.counter.Origin || slices.Contains(s.absorbed, origin) {
 			return true
 		}
@@ -50,14 +47,14 @@ func (s sibling) compare(o sibling) int {
 
 // appendSiblings appends the live siblings, winner first. It skips flushed values.
 func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
-	out := r.groupVersions(dst, flush)
+	out := r.groupVersions(dst, flush, r.lastRestart(flush))
 	added := joinFamilies(out[len(dst):]) // Both calls shorten the slice in place
 	added = absorbRemoved(added)
 	return out[:len(dst)+len(added)]
 }
 
 // groupVersions is appendSiblings without steps 3 and 4.
-func (r *Record) groupVersions(dst []sibling, flush Flush) []sibling {
+func (r *Record) groupVersions(dst []sibling, flush Flush, at restart) []sibling {
 	start := len(dst)
 next:
 	for i := range r.Versions {
@@ -79,6 +76,7 @@ next:
 			item:      v.Item,
 			counter:   flush.counterOf(v),
 			removal:   v.Removal,
+			restart:   at,
 		})
 	}
 	all := dst[start:]

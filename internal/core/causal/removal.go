@@ -8,10 +8,8 @@ import (
 	"unkai/internal/core/register"
 )
 
-// This file handles increments that are concurrent with the delete or flush of a number. A counter's origin
-// identifies the number from which it started. Each entry is the sum that one proposer (seat) has added
-// (counter.go). The watermark covers the changes that all replicas have merged. It passes a delete after they
-// have also merged the changes concurrent with it (purge.go).
+// This file handles increments that are concurrent with the delete or flush of a number. For example, a client deletes
+// a counter at 5 and creates it again at 0, while a partitioned node raises it to 7. The merged record reads as 2.
 
 // Removal describes the counters that deletes and flushes have removed from a key. The tombstone holds it,
 // and then the next number. If a partitioned node has continued such a counter, the increments that the
@@ -105,6 +103,24 @@ func (env *Env) collectRemoval(r *Record, live []sibling) (m *Removal) {
 	return m
 }
 
+// canAbsorb reports whether the counter c of s may take over the concurrent increments of a removed one. It must not
+// if the client may have reloaded c from a total that includes them. A first value counts as a fresh start if it is 0, 1
+// or the old first value, and the old counter has only moved away from it.
+func (s *sibling) canAbsorb(c, old *Counter) bool {
+	if !c.isMarked() {
+		return true // The record keeps the value that it had in earlier releases
+	}
+	hasRisen, hasFallen := false, false
+	for _, e := range slices.Concat(s.removal.Entries, s.removal.subtractFrom(old)) {
+		hasRisen = hasRisen || e.Sum > 0
+		hasFallen = hasFallen || e.Sum < 0
+	}
+	isUsualStart := c.Base <= 1 || c.Base == old.Base
+	mayHaveRisenTo := hasRisen && (hasFallen || c.Base > old.Base)
+	mayHaveFallenTo := hasFallen && c.Base < old.Base
+	return isUsualStart && !mayHaveRisenTo && !mayHaveFallenTo && !s.restart.separates(c, old)
+}
+
 // absorbRemoved adds each continuation of a removed counter to the number that has replaced it.
 // It iterates backward because it deletes the continuations from all.
 //
@@ -119,7 +135,7 @@ func absorbRemoved(all []sibling) []sibling {
 			if j == i || old == nil || s.removal == nil || !slices.Contains(s.removal.Origins, old.Origin) {
 				continue
 			}
-			if c := s.asCounter(); c != nil {
+			if c := s.asCounter(); c != nil && s.canAbsorb(c, old) {
 				s.counter = c.mergedWith(&Counter{Entries: s.removal.subtractFrom(old)})
 				s.item.Value = formatNumber(s.counter.total(), s.item.Value)
 				s.absorbed = slices.Concat(s.absorbed, all[i].absorbed, []Dot{old.Origin})

@@ -24,10 +24,11 @@ func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 		apply := func(i int, op unkai.Op) {
 			counter++
 			env := causal.Env{MaxValueLen: 30, Dot: unkai.MakeBallot(counter, unkai.Seat(i+1)), RecordsRemovals: true}
+			env.StartsAnyCounter, env.Clock = true, counter
 			out, _ := env.Apply(nodes[i].record, &op, nil)
 			nodes[i].record = out.Record
 		}
-		base := seed % 2 // Only 0 starts as a counter
+		base := seed % 2
 		create := unkai.Op{Kind: unkai.Add, Value: strconv.AppendUint(nil, base, 10)}
 		apply(0, create)
 		nodes[1], nodes[2] = nodes[0], nodes[0]
@@ -43,7 +44,7 @@ func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 				apply(i, unkai.Op{Kind: unkai.Increment, Delta: 1 << step})
 				n.seen |= 1 << step
 			case action < 5:
-				apply(i, unkai.Op{Kind: unkai.Touch, Expiry: int64(step)})
+				apply(i, unkai.Op{Kind: unkai.Touch, Expiry: 1<<42 + int64(step)})
 			default:
 				from := nodes[rng.IntN(len(nodes))]
 				*n = node{causal.Merge(n.record, from.record), n.seen | from.seen, n.removed | from.removed}

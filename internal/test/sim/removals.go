@@ -79,7 +79,8 @@ func (r *removalRun) checkDeletedCounters() {
 // writes expired items (Expiry 1) under other keys, which hash to most of the simulation's 16 buckets. The random
 // pause before the partition varies how far the watermarks advance.
 func (r *removalRun) checkCounters(remove func()) {
-	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: fmt.Append(nil, 1000*r.rng.IntN(2))})
+	oldBase := 1000 * r.rng.IntN(2)
+	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: fmt.Append(nil, oldBase)})
 	for range r.rng.IntN(3) {
 		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Increment, Delta: 100})
 	}
@@ -89,7 +90,7 @@ func (r *removalRun) checkCounters(remove func()) {
 	time.Sleep(time.Duration(1+r.rng.IntN(120)) * time.Second)
 	r.isolateNode()
 	time.Sleep(time.Duration(r.rng.IntN(2)) * detectionTime)
-	base := r.rng.IntN(2)
+	base := min(r.rng.IntN(2), oldBase) // A higher first value could be a reloaded total, and would become a sibling
 	for range 1 + r.rng.IntN(2) {
 		remove()
 		time.Sleep(time.Duration(1+r.rng.IntN(4)) * detectionTime)
