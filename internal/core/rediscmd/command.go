@@ -54,7 +54,8 @@ type Command struct {
 	// Run applies the command to k. All keys of the request must be equal. A command that returns an
 	// error changes nothing. The reply and k's new value may alias the request and the old value.
 	Run RunFunc
-	// Merge combines the replies to the requests from Split. It is nil if the command cannot be split.
+	// Merge combines the replies to the requests from Split, none of which may be an error.
+	// It is nil if the command cannot be split.
 	Merge func(replies []resp.Value) resp.Value
 	// Handle serves a request that Run and Merge cannot, and adds one reply to the session.
 	Handle func(s Session, args [][]byte)

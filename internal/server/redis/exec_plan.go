@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 )
@@ -55,7 +56,20 @@ func (c *conn) restoreDatabase(db int) { c.db = db }
 type plannedReply struct {
 	fixed resp.Value // For a request without a key
 	calls []callIndex
-	merge func([]resp.Value) resp.Value // For several calls
+	split *rediscmd.Command // Set if the request runs as one call per key
+}
+
+// merge returns the reply to a split request, given the reply to each call. As outside a transaction, the first
+// error is the reply. All calls have run, so a write with any other result is partly applied.
+func (r *plannedReply) merge(results []resp.Value) resp.Value {
+	isError := func(v resp.Value) bool { return v.IsError() }
+	switch failed := sliceutil.Count(results, isError); {
+	case failed == 0:
+		return r.split.Merge(results)
+	case failed < len(results) && r.split.Writes():
+		return partlyApplied(results[slices.IndexFunc(results, isError)])
+	}
+	return results[slices.IndexFunc(results, isError)]
 }
 
 type callIndex struct {
@@ -120,7 +134,7 @@ func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, fail
 		case cmd.Merge == nil:
 			return reply, notSplit
 		}
-		requests, reply.merge, p.hasSplit = cmd.Split(args), cmd.Merge, true
+		requests, reply.split, p.hasSplit = cmd.Split(args), cmd, true
 	}
 	for _, request := range requests {
 		var op unkai.Op

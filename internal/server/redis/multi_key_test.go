@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/server/frontend"
 )
 
 func TestCacheNamespacesAllowSeveralKeys(t *testing.T) {
@@ -188,4 +189,25 @@ func TestRenameKeepsOldKeyIfCopyExpires(t *testing.T) {
 	})
 	c.Want("RENAME a b", "-INDOUBT...")
 	c.Want("GET a", `$"v"`)
+}
+
+// A command in a transaction has the same error as outside one, although each key runs in another part.
+func TestTransactionReportsErrorOfSplitCommand(t *testing.T) {
+	s := newTestServer(t, allowNonAtomic).enablePrograms()
+	c := s.pipe()
+	c.Want("SET text v; SADD set m", ":1")
+	for _, request := range []string{"SUNION text set", "SUNION set text"} {
+		c.Want(request, "-WRONGTYPE...")
+		c.Want("MULTI; "+request+"; EXEC", "*[ -WRONGTYPE...")
+	}
+
+	// The port accepts the value, and the coordinator has a lower limit.
+	s.programs = newTestServer(t, func(front *frontend.Config, _ *Config) { front.MaxValueLen = 1024 }).enablePrograms().programs
+	large := strings.Repeat("x", 1025)
+	c.Want("MULTI", "+OK")
+	c.Do("MSET", "small", "1", "large", large)
+	if got := c.Do("EXEC"); !strings.HasPrefix(got, "*[ -INDOUBT") || !strings.Contains(got, "--max-value") {
+		t.Errorf("EXEC returns %.200q", got)
+	}
+	c.Want("MGET small large", `*[ $"1" $nil ]`)
 }
