@@ -14,14 +14,11 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// An unfinished upgrade is visible, and the new reports tolerate processes of the last release.
+// An unfinished upgrade is visible, and the new reports tolerate processes of 0.6.0, which lack them.
 func TestReportsDuringUpgrade(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.All[len(release.All)-1:], func(t *testing.T, old string) {
-		if !release.HasLowerFeatureLevel(old) {
-			t.Skip("an upgrade from this release needs no finishing")
-		}
+	release.ForEach(t, release.LastLevel8, func(t *testing.T, old string) {
 		c := &harness.Cluster{T: t}
 		for i := range 2 {
 			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
@@ -46,7 +43,7 @@ func TestReportsDuringUpgrade(t *testing.T) {
 			t.Errorf("added a user that the old node cannot decode: %v: %s", err, out)
 		}
 
-		// The last release restores a snapshot.
+		// The earlier release restores a snapshot.
 		backups := t.TempDir()
 		c.WriteKeys(10)
 		c.MustRunCLI(first, "backup", backups, "--keep", "1")

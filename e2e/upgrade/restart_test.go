@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"unkai/e2e/internal/harness"
@@ -9,11 +10,12 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// Nodes of the last release cannot confirm that a restart is safe. They must not block a rolling upgrade.
+// Nodes of 0.6.0 cannot confirm that a restart is safe, and those of 0.7.0 cannot try new connections for it. They
+// must not block a rolling upgrade.
 func TestRestartIsSafeBesideEarlierRelease(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.All[len(release.All)-1:], func(t *testing.T, old string) {
+	release.ForEach(t, slices.Concat(release.LastLevel8, release.All[len(release.All)-1:]), func(t *testing.T, old string) {
 		c := &harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}
 		for i := range 3 {
 			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
