@@ -136,8 +136,9 @@ func describeLaunch(app *app, f *pflag.FlagSet) stats.Launch {
 	return launch
 }
 
-// openLog returns the server's logger.
+// openLog returns the server's logger. The server keeps serving if the log's reader hangs or exits.
 func (s *serverFlags) openLog(app *app) (*slog.Logger, error) {
+	surviveBrokenPipes()
 	app.logs = logqueue.New(app.err)
 	log, err := s.logs.newLogger(app.logs, app.terminal)
 	if err != nil {

@@ -27,6 +27,10 @@ func notifyStopSignals() (caught <-chan os.Signal, release func()) {
 	return distinct, sync.OnceFunc(func() { close(released) })
 }
 
+// surviveBrokenPipes makes a write to a closed standard error fail with EPIPE. By default, Go ends the process.
+// Unlike signal.Ignore, it does not affect child processes.
+func surviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
+
 // forwardDistinctSignals runs until released is closed. It always completes a signal's window,
 // because an unhandled duplicate would kill a command that is about to exit cleanly.
 func forwardDistinctSignals(in <-chan os.Signal, out chan<- os.Signal, released <-chan struct{}) {

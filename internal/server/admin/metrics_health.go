@@ -18,7 +18,7 @@ var healthMetrics = []metric{
 	newGauge("nodes_slow", "Cluster members that requests avoid because they are slow.", func(s *api.Status) int64 { return int64(len(s.NodeHealth.Slow)) }),
 	newGauge("overloaded", "1 while requests wait long for admission or are rejected, else 0.", func(s *api.Status) int64 { return boolToInt(s.Overload != nil) }),
 	newGauge("admission_waiting", "Batches of requests that wait for admission.", func(s *api.Status) int64 { return s.Operations.Waiting }),
-	newCounter("log_lines_dropped", "Log lines that were dropped because the log was blocked.", func(s *api.Status) int64 { return s.DroppedLogLines }),
+	newCounter("log_lines_dropped", "Log lines that were dropped because the log was blocked or closed.", func(s *api.Status) int64 { return s.DroppedLogLines }),
 }
 
 func collectHealth(ch chan<- prometheus.Metric, s *api.Status) {
