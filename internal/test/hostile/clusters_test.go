@@ -26,6 +26,8 @@ type cluster struct {
 type shape struct {
 	replicas, attached, size int
 	migrates                 bool
+	// detaches makes the migration detach the last node instead.
+	detaches bool
 	// namespace, unless it is zero, is the namespace of the key.
 	namespace topology.Namespace
 }
@@ -74,7 +76,9 @@ func newCluster(s shape) *cluster {
 	}
 	c := &cluster{first: must(next, err)}
 	target := c.first
-	if s.migrates {
+	if s.detaches {
+		target = must(c.first.Detach(unkai.NodeID(s.size)))
+	} else if s.migrates {
 		target = must(c.first.Attach(nodeIDs(s.attached, s.size)...))
 	}
 	for i := 0; c.key == nil || (s.migrates && !target.Route(c.bucket).Joining); i++ {

@@ -17,6 +17,8 @@ type disk struct {
 	run *run
 	// syncScale is the scale of the fsync's duration; see run.delay.
 	syncScale time.Duration
+	// isLazy selects a weak sync policy, under which most writes complete without an fsync.
+	isLazy bool
 
 	mu sync.Mutex
 	// durable is what a power loss keeps.
@@ -35,7 +37,7 @@ type contents struct {
 	watermark unkai.Watermark
 }
 
-func (r *run) openDisk(c contents, syncScale time.Duration) *disk {
+func (r *run) openDisk(c contents, n *node) *disk {
 	engine := r.engines.take(r.t)
 	r.check(engine.RaiseMinBallot(r.bucket, c.minBallot))
 	r.check(engine.SetWatermark(r.bucket, c.watermark))
@@ -44,7 +46,7 @@ func (r *run) openDisk(c contents, syncScale time.Duration) *disk {
 		engine.Write(&w)
 		r.check(w.Err)
 	}
-	return &disk{Engine: engine, run: r, syncScale: syncScale, durable: c}
+	return &disk{Engine: engine, run: r, syncScale: n.syncScale, isLazy: n.isLazy, durable: c}
 }
 
 // enginePool keeps stores for later runs, because a new one takes longer than a history.
@@ -110,8 +112,9 @@ func (d *disk) setFull(isFull bool) {
 	d.isFull = isFull
 }
 
-// sync completes w once the current contents are durable.
+// sync completes w once the current contents are as durable as the sync policy and w.ForceSync require.
 func (d *disk) sync(w *store.Write) {
+	isSkipped := d.isLazy && !w.ForceSync && d.run.intN(4) > 0 // The operating system writes some data back
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	synced := d.current()
@@ -121,7 +124,9 @@ func (d *disk) sync(w *store.Write) {
 	time.AfterFunc(wait, func() {
 		d.mu.Lock()
 		d.unsynced--
-		d.durable = synced
+		if !isSkipped {
+			d.durable = synced
+		}
 		w.Err = d.failure()
 		d.mu.Unlock()
 		w.Callback.WriteDone(w)
@@ -137,12 +142,12 @@ func (d *disk) failure() error {
 }
 
 // awaitSync makes a change durable, unless it has failed.
-func (d *disk) awaitSync(err error) error {
+func (d *disk) awaitSync(err error, isForced bool) error {
 	if err != nil {
 		return err
 	}
 	done := make(chan struct{})
-	w := &store.Write{Callback: onDone(func() { close(done) })}
+	w := &store.Write{ForceSync: isForced, Callback: onDone(func() { close(done) })}
 	d.sync(w)
 	<-done
 	return w.Err
@@ -196,7 +201,7 @@ func (d *disk) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w 
 
 func (d *disk) Barrier(w *store.Write) {
 	d.mu.Lock()
-	isSynced := d.unsynced == 0
+	isSynced := d.unsynced == 0 && (!d.isLazy || !w.ForceSync)
 	w.Err = d.failure()
 	d.mu.Unlock()
 	if isSynced {
@@ -208,7 +213,7 @@ func (d *disk) Barrier(w *store.Write) {
 
 func (d *disk) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 	d.Engine.PurgeAll(b, requests)
-	if err := d.awaitSync(nil); err != nil {
+	if err := d.awaitSync(nil, false); err != nil {
 		for i := range requests {
 			requests[i].Err = err
 		}
@@ -216,18 +221,18 @@ func (d *disk) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 }
 
 func (d *disk) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
-	return d.awaitSync(d.Engine.PurgeEventual(b, hash, key, at, promised))
+	return d.awaitSync(d.Engine.PurgeEventual(b, hash, key, at, promised), false)
 }
 
 func (d *disk) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
-	return d.awaitSync(d.Engine.RaiseMinBallot(b, at))
+	return d.awaitSync(d.Engine.RaiseMinBallot(b, at), true)
 }
 
 func (d *disk) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
-	return d.awaitSync(d.Engine.SetWatermark(b, w))
+	return d.awaitSync(d.Engine.SetWatermark(b, w), true)
 }
 
-func (d *disk) DropBucket(b unkai.Bucket) error { return d.awaitSync(d.Engine.DropBucket(b)) }
+func (d *disk) DropBucket(b unkai.Bucket) error { return d.awaitSync(d.Engine.DropBucket(b), false) }
 
 func (d *disk) hasRecord() bool {
 	stored := d.current().record

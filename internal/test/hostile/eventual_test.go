@@ -28,15 +28,19 @@ func eventualClusters() []*cluster {
 		shape{replicas: 2, attached: 3, size: 3, namespace: writesOne},
 		shape{replicas: 3, attached: 3, size: 4, migrates: true, namespace: writesOne},
 		shape{replicas: 3, attached: 3, size: 4, migrates: true, namespace: writesTwo},
+		shape{replicas: 3, attached: 4, size: 4, migrates: true, detaches: true, namespace: writesOne},
 	)
 }
 
 // Each history has one of three workloads, with its own guarantee. In all of them, the replicas must converge.
 func TestAlwaysWritableKeyLosesNoWrite(t *testing.T) {
-	acknowledged, changes := 0, 0
+	acknowledged, changes, purged := 0, 0, 0
 	total := runHistories(t, testenv.Reduce(2000, 50), eventualClusters(), func(r *run) {
 		c := &cart{run: r}
 		pick(r, c.testTokens, c.testOverwrites, c.testCounter)()
+		if r.hasWatermark() {
+			purged++
+		}
 		for _, change := range c.changes {
 			changes++
 			if change.isAcknowledged {
@@ -45,6 +49,10 @@ func TestAlwaysWritableKeyLosesNoWrite(t *testing.T) {
 		}
 	})
 	t.Logf("%d of %d changes in %d histories were acknowledged", acknowledged, changes, total)
+	t.Logf("a watermark has advanced in %d histories", purged)
+	if total >= 1000 && purged < total/50 {
+		t.Error("too few watermarks advance")
+	}
 	if total >= 50 && acknowledged < changes/2 {
 		t.Error("the histories are too hostile")
 	}
@@ -69,19 +77,25 @@ type change struct {
 
 const never = math.MaxInt
 
-// do runs an operation at a node, or at the next ones if that node leaves it to a replica, as a router does.
-func (c *cart) do(home *node, op unkai.Op) (res unkai.Result) {
+func (c *cart) do(home *node, op unkai.Op) unkai.Result {
+	res, _ := c.route(home, op)
+	return res
+}
+
+// route runs an operation at a node, or at the next ones if that node leaves it to a replica, as a router does. It
+// also returns the node that has responded.
+func (c *cart) route(home *node, op unkai.Op) (res unkai.Result, at *node) {
 	r := c.run
 	op.Key = r.key
 	for i := range r.nodes {
-		p := r.nodes[(int(home.id)-1+i)%len(r.nodes)].process.Load()
-		res = p.do(op)[0]
-		r.logf("node %d: %v %q: %s, siblings %d", p.id, op.Kind, op.Value, formatResult(&res), len(res.Siblings))
+		at = r.nodes[(int(home.id)-1+i)%len(r.nodes)]
+		res = at.process.Load().do(op)[0]
+		r.logf("node %d: %v %q: %s, siblings %d", at.id, op.Kind, op.Value, formatResult(&res), len(res.Siblings))
 		if !errors.Is(res.Err, coordinator.ErrNotReplica) {
 			break
 		}
 	}
-	return res
+	return res, at
 }
 
 func (c *cart) change(home *node, op unkai.Op, ch *change) {
@@ -91,16 +105,16 @@ func (c *cart) change(home *node, op unkai.Op, ch *change) {
 	c.changes = append(c.changes, ch)
 	c.mu.Unlock()
 
-	res := c.do(home, op)
+	res, at := c.route(home, op)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock++
-	switch res.Status {
-	case unkai.OK:
+	switch {
+	case res.Status == unkai.InDoubt, res.Status == unkai.OK && at.isLazy: // No node may have fsynced it
+		ch.ended = never
+	case res.Status == unkai.OK:
 		ch.ended = c.clock
 		ch.isAcknowledged = true
-	case unkai.InDoubt:
-		ch.ended = never
 	}
 }
 
@@ -127,8 +141,18 @@ func (c *cart) read(home *node) (values []string, res unkai.Result) {
 func (c *cart) runClients(action func(home *node)) []string {
 	r := c.run
 	var setup sync.Once
+	hasLongPartition := r.migration != nil && r.intN(2) == 0
+	if hasLongPartition {
+		r.cutOffLeavingReplica()
+	}
+	if r.intN(2) == 0 {
+		r.slowTask.Store(int32(pick(r, dropTask, handoffTask, sweepTask)))
+	}
 	r.withFaults(3, func() {
 		setup.Do(c.startBackgroundWork)
+		if hasLongPartition {
+			defer r.awaitMigration()
+		}
 		for range 4 {
 			time.Sleep(r.delay(pick(r, time.Millisecond, 20*time.Millisecond, 200*time.Millisecond)))
 			home := pick(r, r.nodes...)
@@ -138,13 +162,22 @@ func (c *cart) runClients(action func(home *node)) []string {
 			}
 		}
 	})
+	r.reconnect()
+	if c.hasTombstone() {
+		r.runPurgeRounds()
+	}
+	r.removeDrainedNode()
+	r.cutPowerOfLazyNodes()
+	r.slowTask.Store(0)
 	return c.converge()
 }
 
 func (c *cart) startBackgroundWork() {
 	r := c.run
 	r.repeat(1, 60*time.Millisecond, func() {
-		pick(r, r.nodes...).process.Load().handOffHints()
+		if r.isDue(handoffTask) {
+			pick(r, r.nodes...).process.Load().handOffHints()
+		}
 	})
 	r.repeat(1, 40*time.Millisecond, func() {
 		p := r.pickReplica()
@@ -175,7 +208,7 @@ func (c *cart) converge() []string {
 			r.t.Error("the replicas have not converged")
 			break
 		}
-		for _, n := range r.nodes {
+		for _, n := range r.members() {
 			n.process.Load().handOffHints()
 		}
 		for _, id := range c.listJoiningWithNewWrites() { // The migration has stopped, so the test sends these writes
@@ -202,7 +235,7 @@ func (c *cart) converge() []string {
 func (c *cart) hasConverged() bool {
 	r := c.run
 	route := r.newest.Load().Route(r.bucket)
-	for _, n := range r.nodes {
+	for _, n := range r.members() {
 		p := n.process.Load()
 		hasFormerCopy := !slices.Contains(route.Members, n.id) && p.disk.hasRecord()
 		if hasFormerCopy || p.hintDisk.hasRecord() {
@@ -242,6 +275,12 @@ func (c *cart) storedRecord(id unkai.NodeID) causal.Record {
 	record, err := store.DecodeCausal(&stored)
 	c.run.check(err)
 	return record
+}
+
+func (c *cart) hasTombstone() bool {
+	return slices.ContainsFunc(c.run.nodes, func(n *node) bool {
+		return slices.ContainsFunc(c.storedRecord(n.id).Versions, func(v causal.Version) bool { return v.Tombstone })
+	})
 }
 
 func liveDots(record causal.Record) (dots []causal.Dot) {
@@ -298,7 +337,10 @@ func (c *cart) testOverwrites() {
 				c.run.t.Errorf("the deleted value %s is in %q", value, final)
 			}
 		}
-		mayReplace := func(other *change) bool { return other != ch && other.ended > ch.started }
+		mayReplace := func(other *change) bool {
+			mayCover := other.written != "" || slices.Contains(other.deleted, ch.written)
+			return other != ch && other.ended > ch.started && mayCover
+		}
 		if ch.written != "" && !slices.Contains(final, ch.written) && !slices.ContainsFunc(c.changes, mayReplace) {
 			c.run.t.Errorf("the last written value %s is missing from %q", ch.written, final)
 		}

@@ -35,6 +35,7 @@ type node struct {
 	skew     int64 // Of its clock, in milliseconds
 	// syncScale and pauseScale are the scales of its fsyncs and of the pauses of its goroutines.
 	syncScale, pauseScale time.Duration
+	isLazy                bool // See disk.isLazy
 }
 
 // process is one life of a node, with the real components of its data path.
@@ -72,7 +73,7 @@ func (p *process) linkTo(id unkai.NodeID) link { return p.run.link(p.id, id) }
 func (p *process) isSlow(id unkai.NodeID) bool { return p.linkTo(id).seemsSlow }
 
 func (r *run) startProcess(n *node, stored, hints contents) {
-	p := &process{node: n, run: r, disk: r.openDisk(stored, n.syncScale)}
+	p := &process{node: n, run: r, disk: r.openDisk(stored, n)}
 	p.ctx, p.cancel = context.WithCancel(r.ctx)
 	p.local = replica.New(p.disk, n.id, n.view)
 	remotes := &replica.Remotes{Network: endpoint{process: p}, Timeout: callTimeout}
@@ -80,7 +81,7 @@ func (r *run) startProcess(n *node, stored, hints contents) {
 	p.server = &replica.Server{Replica: p.local}
 	p.dispatcher = &router.Dispatcher{Topology: n.view, Strong: p.strong}
 	if r.isEventual {
-		p.hintDisk = r.openDisk(hints, n.syncScale)
+		p.hintDisk = r.openDisk(hints, n)
 		p.startEventual(remotes)
 	}
 	p.startReplication()
@@ -141,6 +142,7 @@ func (p *process) startEventual(remotes *replica.Remotes) {
 		Timeout:         batchTimeout,
 		ReserveBallot:   p.strong.ReserveBallot,
 		MinCounter:      p.reserved.Load(),
+		Rand:            p.run.uint64,
 		Log:             discardLog,
 	})
 	if !p.eventual.OpenHints() {
@@ -167,7 +169,7 @@ func (p *process) startReplication() {
 		client.EnsureReplicated = p.eventual.EnsureReplicated
 		p.repairer.OnBucketEqual = p.eventual.OnBucketEqual
 		p.repairer.Timestamp = p.eventual.Timestamp
-		p.migrator.Hints = p.eventual
+		p.migrator.Hints = slowHints{p}
 	}
 	p.mux = bucketrpc.Mux{}
 	p.repairer.RegisterHandlers(p.mux)
@@ -186,6 +188,9 @@ func (p *process) startReplication() {
 	}
 	if p.run.migration != nil {
 		p.run.background.Go(func() { p.migrator.Run(p.ctx) })
+	} else if p.eventual != nil && p.local.HasFormerCopy(p.run.bucket) { // It is empty, and a migrator costs more
+		changed := p.view().Route(p.run.bucket).ChangedEpoch
+		p.run.background.Go(func() { _ = p.local.Drop(p.run.bucket, changed) }) // A crash fails the drop
 	}
 }
 
@@ -210,6 +215,9 @@ func (p *process) fetchTopology(from unkai.NodeID) {
 }
 
 func (n *node) learn(top *topology.Topology) {
+	if n.process.Load().run.isCutOff(n.id) {
+		return
+	}
 	for current := n.topology.Load(); current.Epoch < top.Epoch; current = n.topology.Load() {
 		if n.topology.CompareAndSwap(current, top) {
 			n.process.Load().migrator.NotifyChange()

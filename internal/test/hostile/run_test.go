@@ -47,6 +47,10 @@ type run struct {
 	// hasRepair is false in most runs with a strong key, because building the Merkle trees is slow.
 	hasRepair bool
 	repairID  atomic.Uint64
+	// cutOff is a node that no other node reaches and that learns no topology, or 0.
+	cutOff atomic.Uint64
+	// slowTask holds the task that runs slowFactor times slower than usual, or 0.
+	slowTask atomic.Int32
 
 	mu    sync.Mutex
 	rng   *rand.Rand
@@ -109,6 +113,9 @@ func (r *run) execute(workload func(*run)) {
 		n := &node{id: id, skew: pick[int64](r, 0, 0, 30, 500), syncScale: r.pickScale(), pauseScale: r.pickScale()}
 		n.topology.Store(r.first)
 		r.nodes = append(r.nodes, n)
+	}
+	if r.isEventual && r.intN(3) == 0 {
+		pick(r, r.nodes...).isLazy = true
 	}
 	r.resetLinks()
 	for _, n := range r.nodes {
@@ -174,7 +181,12 @@ func (r *run) isLost(rarity int) bool {
 	return roll < r.lossPercent
 }
 
+func (r *run) isCutOff(id unkai.NodeID) bool { return unkai.NodeID(r.cutOff.Load()) == id }
+
 func (r *run) link(from, to unkai.NodeID) link {
+	if from != to && (r.isCutOff(from) || r.isCutOff(to)) {
+		return link{scale: time.Millisecond, isCut: true, seemsDown: true}
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.links[from-1][to-1]
@@ -298,7 +310,12 @@ func (r *run) startFaults() {
 }
 
 func (r *run) sweep() {
-	p := r.pickReplica()
+	if r.isDue(sweepTask) {
+		r.sweepAt(r.pickReplica())
+	}
+}
+
+func (r *run) sweepAt(p *process) {
 	if stored := p.disk.current().record; !stored.Tombstone && stored.Epoch >= p.view().FlushEpoch && stored.Ballot != 0 {
 		return // A sweep would find nothing
 	}
@@ -318,14 +335,19 @@ func (r *run) publish(top *topology.Topology, isReady func(informed []unkai.Seat
 	route := top.Route(r.bucket)
 	r.logf("epoch %d: members %d, joining %t, migrating %t, flushed %d", route.Epoch, route.Members, route.Joining, route.Migrating, top.FlushEpoch)
 	learned := make(chan unkai.Seat, len(r.nodes))
+	reachable := 0
 	for i, n := range r.nodes {
+		if r.isCutOff(n.id) {
+			continue
+		}
+		reachable++
 		time.AfterFunc(r.delay(pick[time.Duration](r, 2, 10, 100)*time.Millisecond), func() {
 			n.learn(top)
 			learned <- top.Nodes[i].Seat
 		})
 	}
 	var informed []unkai.Seat
-	for len(informed) < len(r.nodes) && !isReady(informed) {
+	for len(informed) < reachable && !isReady(informed) {
 		informed = append(informed, <-learned)
 	}
 }
