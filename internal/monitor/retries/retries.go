@@ -7,10 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"sync"
 	"time"
+
+	"unkai/internal/monitor/failures"
 )
 
 // Task is the work of a background loop.
@@ -107,12 +108,9 @@ type Failure struct {
 	Err   error // The latest error on the subject that has failed longest
 }
 
-var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
-
-// Describe returns a sentence whose subject is the process. It hides quoted text, because errors quote keys,
-// and users who may not read keys can read the status.
+// Describe returns a sentence whose subject is the process. It quotes no key.
 func (f Failure) Describe() string {
-	cause := quotedText.ReplaceAllLiteralString(f.Err.Error(), `"…"`)
+	cause := failures.HideQuoted(f.Err.Error())
 	return fmt.Sprintf("it has failed to %s for %v: %s", f.Task.Action, time.Since(f.Since).Round(time.Second), cause)
 }
 

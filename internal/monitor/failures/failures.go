@@ -1,0 +1,129 @@
+// Package failures detects that a process keeps failing its clients' requests, whatever the cause. A request
+// that succeeds does not touch a [Meter].
+package failures
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// Window is how long a failure counts. It holds minSlots failures of a client that sends a request every
+	// five seconds.
+	Window = 15 * time.Second
+	// Failures are lasting if they fall into minSlots slots that span minSpan. The errors of a failover end
+	// sooner, because requests time out after two seconds by default.
+	slotLength = time.Second
+	minSlots   = 3
+	minSpan    = 3 * time.Second
+	// minQuiet is the shortest time without a failure that ends a series.
+	minQuiet = 4 * time.Second
+	// maxCauses limits the distinct errors of one slot. Further ones count only as failures.
+	maxCauses = 16
+	// maxCauseLen limits the text of an error, because reports carry it to other nodes.
+	maxCauseLen = 160
+)
+
+// Meter counts the recent failures of one class of requests. The zero value is ready for concurrent use.
+type Meter struct {
+	mu    sync.Mutex
+	slots []slot // Oldest first; only those with a failure
+}
+
+// slot holds the failures of up to slotLength, starting with one failure.
+type slot struct {
+	first, last time.Time
+	failed      int64
+	totalBefore int64 // The requests before the first failure
+	causes      map[string]int64
+}
+
+// Record counts one failure. total returns the number of requests so far, including this one. Record calls it at
+// most once per second, while it holds the meter's lock.
+func (m *Meter) Record(err error, total func() int64) {
+	cause := HideQuoted(err.Error())
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Now()
+	if n := len(m.slots); n == 0 || now.Sub(m.slots[n-1].first) >= slotLength {
+		m.dropOldSlots(now)
+		m.slots = append(m.slots, slot{first: now, totalBefore: total() - 1, causes: map[string]int64{}})
+	}
+	s := &m.slots[len(m.slots)-1]
+	s.last = now
+	s.failed++
+	if len(s.causes) < maxCauses || s.causes[cause] > 0 {
+		s.causes[cause]++
+	}
+}
+
+func (m *Meter) dropOldSlots(now time.Time) {
+	m.slots = slices.DeleteFunc(m.slots, func(s slot) bool { return now.Sub(s.first) > Window })
+}
+
+// IsFailing reports whether the failures are lasting, and have not ended.
+func (m *Meter) IsFailing() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.isFailing(time.Now())
+}
+
+// isFailing expects the next failure within twice the longest gap between the recent ones. m.mu must be held.
+func (m *Meter) isFailing(now time.Time) bool {
+	m.dropOldSlots(now)
+	if len(m.slots) < minSlots {
+		return false
+	}
+	quiet := minQuiet
+	for i := 1; i < len(m.slots); i++ {
+		quiet = max(quiet, 2*m.slots[i].first.Sub(m.slots[i-1].last))
+	}
+	last := m.slots[len(m.slots)-1].last
+	return last.Sub(m.slots[0].first) >= minSpan && now.Sub(last) < quiet
+}
+
+// Summary describes the requests since the first recent failure.
+type Summary struct {
+	Failed, Total int64
+	Period        time.Duration
+	Cause         string // The most frequent error, without quoted text
+}
+
+// Summarize returns nil unless IsFailing is true. total is as for Record.
+func (m *Meter) Summarize(total func() int64) *Summary {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Now()
+	if !m.isFailing(now) {
+		return nil
+	}
+	out := &Summary{Period: now.Sub(m.slots[0].first).Round(time.Second)}
+	causes := map[string]int64{}
+	for _, s := range m.slots {
+		out.Failed += s.failed
+		for cause, n := range s.causes {
+			causes[cause] += n
+		}
+	}
+	out.Total = max(total()-m.slots[0].totalBefore, out.Failed) // A batch is counted before its failures are
+	cause := slices.MaxFunc(slices.Sorted(maps.Keys(causes)), func(a, b string) int { return cmp.Compare(causes[a], causes[b]) })
+	out.Cause = strings.ToValidUTF8(cause[:min(len(cause), maxCauseLen)], "")
+	return out
+}
+
+// quotedText also matches a quotation that was cut off.
+var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*(?:"|\\?$)`)
+
+// HideQuoted removes the quoted parts of an error's text. Errors quote keys, and users who may not read keys can
+// read the status.
+func HideQuoted(text string) string {
+	if !strings.Contains(text, `"`) {
+		return text
+	}
+	return quotedText.ReplaceAllLiteralString(text, `"…"`)
+}
