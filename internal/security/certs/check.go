@@ -2,6 +2,7 @@ package certs
 
 import (
 	"crypto/x509"
+	"fmt"
 
 	"unkai/internal/base/setting"
 )
@@ -14,6 +15,44 @@ func (s *Store) CheckNodeCertificate() error {
 	current := s.current.Load()
 	if err := current.verifyOwnCert(current.cert, x509.ExtKeyUsageAny); err != nil {
 		return setting.Errorf("tls-cert", "nodes that trust %s would reject %s: %w", s.settings.CA, s.settings.Cert, err)
+	}
+	return nil
+}
+
+// CheckFiles returns an error if a restart could not use the files as they are now. s may be nil.
+// CheckHost explains the arguments.
+func (s *Store) CheckFiles(host string, otherHosts []string) error {
+	if s == nil {
+		return nil
+	}
+	b, err := s.settings.load()
+	if err != nil {
+		return err
+	}
+	if b.hasExpired() {
+		return fmt.Errorf("%s %w", b.describeFirstToExpire(), expiredError(b.firstToExpire))
+	}
+	return s.checkHost(b, host, otherHosts)
+}
+
+// CheckHost returns an error if the current certificate was issued for one of otherHosts instead of host. Nodes may
+// share a certificate that names none of them, so it applies only if the first certificate named host. s may be nil.
+func (s *Store) CheckHost(host string, otherHosts []string) error {
+	if s == nil {
+		return nil
+	}
+	return s.checkHost(s.current.Load(), host, otherHosts)
+}
+
+func (s *Store) checkHost(b *bundle, host string, otherHosts []string) error {
+	leaf := b.cert.Leaf
+	if s.firstLeaf.VerifyHostname(host) != nil || leaf.VerifyHostname(host) == nil {
+		return nil
+	}
+	for _, other := range otherHosts {
+		if leaf.VerifyHostname(other) == nil {
+			return fmt.Errorf("%s is for %s, not for %s", s.settings.Cert, other, host)
+		}
 	}
 	return nil
 }

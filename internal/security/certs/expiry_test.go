@@ -37,7 +37,7 @@ func encodeCAs(all []*authority) (out []byte) {
 
 func TestEarliestExpiryOfTheChainCounts(t *testing.T) {
 	root, expiredRoot, shortRoot := newCA(t, "root", 900, nil), newCA(t, "expired", -1, nil), newCA(t, "short", 3, nil)
-	shortMiddle, expiredMiddle := newCA(t, "middle", 30, root), newCA(t, "middle", -2, root)
+	shortMiddle, expiredMiddle := newCA(t, "middle", 31, root), newCA(t, "middle", -2, root)
 	crossSigned := root.reissue("root", -1, expiredRoot)
 	for _, test := range []struct {
 		name                   string
@@ -48,10 +48,11 @@ func TestEarliestExpiryOfTheChainCounts(t *testing.T) {
 		first, problem         string
 	}{
 		{"leaf", root, 365, nil, []*authority{root}, 365, "the certificate", ""},
+		{"leaf in its last month", root, 29, nil, []*authority{root}, 29, "the certificate", "expires on"},
 		{"expired leaf", root, -1, nil, []*authority{root}, -1, "the certificate", "expired on"},
 		{"CA", shortRoot, 365, nil, []*authority{shortRoot, root}, 3, "the CA certificate CN=short", "expires on"},
 		{"expired CA", expiredRoot, 365, nil, []*authority{root, expiredRoot}, -1, "the CA certificate CN=expired", "expired on"},
-		{"intermediate", shortMiddle, 365, []*authority{shortMiddle}, []*authority{root}, 30, "the intermediate certificate CN=middle", ""},
+		{"intermediate", shortMiddle, 365, []*authority{shortMiddle}, []*authority{root}, 31, "the intermediate certificate CN=middle", ""},
 		{"expired intermediate without a CA file", expiredMiddle, 365, []*authority{expiredMiddle}, nil, -2, "the intermediate certificate CN=middle", "expired on"},
 		{"an unused CA has expired", root, 365, nil, []*authority{expiredRoot, root}, 365, "the certificate", ""},
 		{"renewed CA", expiredRoot, 365, nil, []*authority{expiredRoot, expiredRoot.reissue("expired", 900, nil)}, 365, "the certificate", ""},

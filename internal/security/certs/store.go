@@ -25,6 +25,7 @@ const pollInterval = 5 * time.Second
 type Store struct {
 	settings     Settings
 	log          *slog.Logger
+	firstLeaf    *x509.Certificate // The certificate with which the process has started
 	current      atomic.Pointer[bundle]
 	problem      atomic.Pointer[string] // Why the current files were rejected, or ""
 	usedForPeers atomic.Bool            // The certificate must also be valid between nodes
@@ -43,7 +44,7 @@ func Open(settings Settings, log *slog.Logger) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{settings: settings, log: log}
+	s := &Store{settings: settings, log: log, firstLeaf: b.cert.Leaf}
 	s.current.Store(b)
 	s.problem.Store(new(string))
 	ctx, stop := context.WithCancel(context.Background())
@@ -189,9 +190,8 @@ type Status struct {
 }
 
 // expiryWarningPeriod is how long before a certificate expires Status reports that as a problem.
-// A week leaves time to renew it, and does not flag a 90-day certificate that is renewed 30 days
-// early.
-const expiryWarningPeriod = 7 * 24 * time.Hour
+// A month outlasts an operator's vacation.
+const expiryWarningPeriod = 30 * 24 * time.Hour
 
 // Status describes the current certificate. It returns nil for a nil Store.
 func (s *Store) Status() *Status {
