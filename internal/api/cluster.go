@@ -25,6 +25,8 @@ type ClusterInspector interface {
 
 // NodeList is the JSON of /v1/nodes.
 type NodeList struct {
+	// Verdict includes the findings that the other nodes have about themselves.
+	Verdict
 	Cluster   string   `json:"cluster"`
 	Epoch     uint32   `json:"epoch"`
 	Quorum    Quorum   `json:"quorum"`

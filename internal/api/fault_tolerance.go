@@ -64,8 +64,8 @@ type FaultTolerance struct {
 	// RestartSafe reports whether any one node can stop without making keys unavailable, and can then
 	// return.
 	RestartSafe bool `json:"restart_safe"`
-	// RestartUnconfirmed is set if RestartSafe is false only because a node has not confirmed it. It
-	// names the node and the reason. Only /v1/status?confirm queries the nodes.
+	// RestartUnconfirmed is set if RestartSafe is false only because a node or gateway has not confirmed it.
+	// It names that process and the reason. Only /v1/status?confirm queries the nodes.
 	RestartUnconfirmed string        `json:"restart_unconfirmed,omitempty"`
 	Managers           ManagerQuorum `json:"managers"`
 	Buckets            int           `json:"buckets"`
@@ -136,6 +136,15 @@ func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID
 		ft.discountNodes(atRisk, computeFaultTolerance(top, isReliable, isFull, faults))
 	}
 	return ft
+}
+
+// CountAsReadable raises the availability of reads to that of withStalled, which counts the stalled nodes as up. Such
+// nodes cannot acknowledge writes in time, but still serve reads. They add no fault tolerance.
+func (ft *FaultTolerance) CountAsReadable(withStalled *FaultTolerance) {
+	ft.Reads.WithoutQuorum, ft.Reads.Buckets = withStalled.Reads.WithoutQuorum, withStalled.Reads.Buckets
+	if ft.Reads.WithoutQuorum == 0 {
+		ft.Reads.Nodes = max(ft.Reads.Nodes, 0)
+	}
 }
 
 // computeFaultTolerance is NewFaultTolerance for one set of live nodes. It ignores impairments.
@@ -241,61 +250,39 @@ func (ft *FaultTolerance) DownNodes() []string {
 // or -1 if a bucket has already lost it.
 func (ft *FaultTolerance) ToleratedFailures() int { return min(ft.Writes.Nodes, ft.Reads.Nodes) }
 
-// Describe returns a summary for operators. Each line is a label and a text. An upper-case label marks a
-// problem.
+// MinToleratedFailures is like ToleratedFailures, but covers every namespace.
+func (ft *FaultTolerance) MinToleratedFailures() int {
+	n := ft.ToleratedFailures()
+	for i := range ft.Namespaces {
+		n = min(n, ft.Namespaces[i].Nodes)
+	}
+	return n
+}
+
+// DescribeTolerance returns a phrase such as "tolerates 1 node failure".
+func (ft *FaultTolerance) DescribeTolerance() string {
+	return "tolerates " + humanize.Plural(max(0, ft.MinToleratedFailures()), "node failure")
+}
+
+// Describe returns the details of the fault tolerance, which ListFindings omits. Each line is a label and a text.
 func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	addLine := func(cond bool, label, format string, args ...any) {
 		if cond {
 			lines = append(lines, [2]string{label, fmt.Sprintf(format, args...)})
 		}
 	}
-	for _, n := range ft.Damaged {
-		addLine(true, "DAMAGED", "node %s: %s", n.Node, n.Reason)
-	}
-	for _, n := range ft.Corrupt {
-		addLine(true, "CORRUPT", "node %s: %s", n.Node, n.Describe())
-	}
-	for _, p := range ft.ListProblems() {
-		addLine(true, p.Label, "node %s: %s", p.Node, p.Text)
-	}
 	for _, i := range ft.Impaired {
 		addLine(i.Key != "", "KEY", "node %s: the key is %q", i.Node, i.Key)
-	}
-	for _, text := range ft.GatewayProblems {
-		addLine(true, "GATEWAY", "%s", text)
-	}
-	usable := "reachable"
-	if len(ft.Corrupt)+len(ft.Damaged) > 0 {
-		usable = "reachable and intact"
-	}
-	addNoQuorum := func(buckets int, verb string) {
-		addLine(buckets > 0, "NO QUORUM", "%s of %d buckets cannot be %s: too few of their replicas are %s", ft.formatBucketCount(buckets), ft.Buckets, verb, usable)
-	}
-	if ft.Writes.WithoutQuorum == ft.Reads.WithoutQuorum {
-		addNoQuorum(ft.Writes.WithoutQuorum, "read or written")
-	} else {
-		addNoQuorum(ft.Writes.WithoutQuorum, "written")
-		addNoQuorum(ft.Reads.WithoutQuorum, "read")
 	}
 	for _, text := range ft.describeRecoveries() {
 		addLine(true, "recover", "%s", text)
 	}
-	down := ft.DownNodes()
-	lacksManagers := ft.Managers.Spare < 0 && len(down) > 0
-	addLine(lacksManagers, "NO MAJORITY", "%d of %d managers are available, so the topology cannot change", ft.Managers.Alive, len(ft.Managers.Nodes))
-	addLine(ft.LostBuckets > 0, "LOST", "%d buckets have no quorum even if all nodes return: too many of their replicas lost their data", ft.LostBuckets)
-	if h := ft.UnderReplicated; h != nil && h.Buckets > ft.LostBuckets {
-		addLine(true, "REPLICAS LOST", "%d buckets are under-replicated because a replica lost its data", h.Buckets)
-	}
-	addLine(len(down) > 0, "down", "%s", strings.Join(down, ", "))
 	for _, id := range ft.HandoffPending {
 		addLine(true, "retired", "%s", ft.DescribeRetired(id))
 	}
 	addLine(true, "tolerates", "%s", ft.describeNodeFailures())
-	if g := ft.GrowingWrites; g != nil {
-		fullNodes := strings.Join(ft.Full, ", ")
-		addLine(g.WithoutQuorum > 0, "FULL", "%s: %d of %d buckets reject new data until space is freed", fullNodes, g.WithoutQuorum, ft.Buckets)
-		addLine(g.WithoutQuorum == 0, "FULL", "%s: writes of new data tolerate %s", fullNodes, humanize.Plural(g.Nodes, "node failure"))
+	if g := ft.GrowingWrites; g != nil && g.WithoutQuorum == 0 {
+		addLine(true, "space", "writes of new data tolerate %s", humanize.Plural(g.Nodes, "node failure"))
 	}
 	if ft.Writes.Zones != nil && ft.Unavailable == 0 {
 		addLine(true, "zones", "%s", ft.describeZoneFailures())
@@ -314,7 +301,7 @@ func (ft *FaultTolerance) describeRecoveries() (lines []string) {
 	var sufficient []string // The nodes that each end the outage
 	for _, r := range ft.Recoveries {
 		switch {
-		case ft.IsDamaged(r.Node), slices.Contains(ft.ImpairedNodes(EffectDown), r.Node): // A restart would not help
+		case ft.IsDamaged(r.Node), ft.IsStalled(r.Node), slices.Contains(ft.ImpairedNodes(EffectDown), r.Node): // A restart would not help
 		case r.Recovered == ft.Unavailable && r.Recovered > 0:
 			sufficient = append(sufficient, r.Node)
 		case r.Recovered == r.Buckets:
@@ -341,6 +328,9 @@ func (ft *FaultTolerance) formatBucketCount(n int) string {
 
 // DescribeUnavailable returns a sentence with the number of unavailable buckets.
 func (ft *FaultTolerance) DescribeUnavailable() string {
+	if ft.Reads.WithoutQuorum == 0 && ft.Writes.WithoutQuorum > 0 {
+		return fmt.Sprintf("%s of %d buckets can be read, but not written", ft.formatBucketCount(ft.Unavailable), ft.Buckets)
+	}
 	return fmt.Sprintf("%s of %d buckets are unavailable", ft.formatBucketCount(ft.Unavailable), ft.Buckets)
 }
 
@@ -405,6 +395,8 @@ func (ft *FaultTolerance) describeRestartSafety() string {
 	switch {
 	case ft.Unavailable > 0 && len(ft.Damaged)+ft.CorruptBuckets > 0:
 		return "not safe: first recover the damaged or corrupt stores"
+	case len(ft.Recoveries) > 0 && len(ft.DownNodes()) == 0:
+		return "not safe: first fix the nodes that cannot serve"
 	case len(ft.Recoveries) > 0:
 		return "not safe: first recover the nodes that are down"
 	case ft.Unavailable > 0:

@@ -52,19 +52,19 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 		}, []string{"NO QUORUM", "down", "recover", "migrating", "FULL"}},
 		{"one is full", nil, []unkai.NodeID{4}, []string{
 			"tolerates: 1 node failure with all buckets still available",
-			"FULL: 0000000000000004: writes of new data tolerate 0 node failures",
+			"FULL: node 0000000000000004: it rejects", "space: writes of new data tolerate 0 node failures",
 			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes",
 		}, []string{"NO QUORUM", "down"}},
 		{"two are full", nil, []unkai.NodeID{1, 2}, []string{
-			"tolerates: 1 node failure", "FULL: 0000000000000001, 0000000000000002: ", "of 64 buckets reject new data until space is freed",
+			"tolerates: 1 node failure", "FULL: node 0000000000000001", "FULL: node 0000000000000002", "of 64 buckets reject new data until space is freed",
 			"restart: safe",
 		}, []string{"NO QUORUM", "down"}},
 		{"one is down", []unkai.NodeID{4}, nil, []string{
-			"down: 0000000000000004", "tolerates: 0 node failures", "zones: cannot tolerate the failure of a, b, c; tolerates the failure of any one of d",
+			"DOWN: node 0000000000000004", "tolerates: 0 node failures", "zones: cannot tolerate the failure of a, b, c; tolerates the failure of any one of d",
 			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes", "managers: 4 of 5 reachable; 1 more can fail",
 		}, []string{"NO QUORUM", "recover"}},
 		{"two are down", []unkai.NodeID{1, 2}, nil, []string{
-			"NO QUORUM: ", "of 64 buckets cannot be read or written: too few of their replicas are reachable\n",
+			"NO QUORUM: ", "of 64 buckets cannot be read or written: too few of their replicas are reachable;",
 			"recover: node 0000000000000001 or 0000000000000002: makes all keys available", "tolerates: no further failures",
 			"restart: not safe: first recover the nodes that are down", "managers: 3 of 5 reachable: one more failure would block topology changes",
 		}, []string{"zones:", "LOST"}},
@@ -72,7 +72,7 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 	} {
 		s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(test.down, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) }, nil)
 		var text strings.Builder
-		for _, l := range s.Describe() {
+		for _, l := range describeAll(s) {
 			text.WriteString(l[0] + ": " + l[1] + "\n")
 		}
 		for _, want := range test.want {
@@ -102,7 +102,7 @@ func TestDescribeRareStates(t *testing.T) {
 		"not safe: every live node is needed for a quorum":               {CriticalNodes: []string{"1"}, Unreachable: []string{"2"}, Nodes: 2},
 		"3 buckets have no quorum even if all nodes return":              {LostBuckets: 3},
 		"not safe: some buckets are LOST, and no returning node":         {LostBuckets: 3, Unavailable: 3},
-		"not safe: first recover the nodes that are down":                {LostBuckets: 3, Unavailable: 4, Recoveries: []NodeRecovery{{"n", 1, 1}}},
+		"not safe: first recover the nodes that are down":                {LostBuckets: 3, Unavailable: 4, Unreachable: []string{"n"}, Recoveries: []NodeRecovery{{"n", 1, 1}}},
 		"of 3 zones, writes tolerate the failure of any 1 and reads of any 2": {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Nodes: 1, Zones: &one}, Reads: Tolerance{Nodes: 1, Zones: &two}},
 		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {
@@ -111,7 +111,7 @@ func TestDescribeRareStates(t *testing.T) {
 		"node n: makes 1 buckets available again; 2 more also need other nodes": {Recoveries: []NodeRecovery{{"n", 3, 1}}},
 	} {
 		found := false
-		for _, l := range s.Describe() {
+		for _, l := range describeAll(&s) {
 			found = found || strings.Contains(l[1], want)
 		}
 		if !found {
@@ -190,7 +190,7 @@ func TestRemediesForLostReplicas(t *testing.T) {
 		t.Fatalf("%+v", s)
 	}
 	description := ""
-	for _, l := range s.Describe() {
+	for _, l := range describeAll(s) {
 		description += l[0] + ": " + l[1] + "\n"
 	}
 	if !strings.Contains(description, "REPLICAS LOST: ") || (&Situation{FaultTolerance: s}).ChooseNextStep().Command != "unkai attach 0000000000000005" {
@@ -234,4 +234,12 @@ func TestDescribeNamespaceTolerance(t *testing.T) {
 	if got, want := many.describeTolerance(), "a, b, c, d and 2 more (strong): some keys are unavailable"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
+}
+
+// describeAll returns a label and a text for each finding and each detail.
+func describeAll(ft *FaultTolerance) (lines [][2]string) {
+	for _, f := range ft.ListFindings() {
+		lines = append(lines, [2]string{f.Label(), f.Describe()})
+	}
+	return append(lines, ft.Describe()...)
 }

@@ -3,6 +3,7 @@ package api
 import (
 	"time"
 
+	"unkai"
 	"unkai/internal/monitor/activity"
 )
 
@@ -22,6 +23,12 @@ func (g *Gateway) Name() string {
 	}
 	return g.Address
 }
+
+// Limits on the lists in a GatewayReport, which goes to every node.
+const (
+	MaxProcessFindings  = 16
+	MaxUnreachableNodes = 8
+)
 
 // GatewayReport is what a gateway periodically sends to every node.
 type GatewayReport struct {
@@ -51,6 +58,13 @@ type GatewayReport struct {
 	Latencies Latencies `json:"latencies,omitzero"`
 	// Stopping marks the last report before a graceful shutdown.
 	Stopping bool `json:"stopping,omitempty"`
+
+	// Gateways before release 0.8.0 omit the remaining fields.
+
+	// Findings is never nil in a report of a later gateway. It holds at most [MaxProcessFindings].
+	Findings []Finding `json:"findings,omitzero"`
+	// Unreachable lists the first nodes to which the gateway has no connection.
+	Unreachable []string `json:"unreachable,omitempty"`
 }
 
 // GatewayMessage is what a gateway sends to a node. The admin API's list of gateways shows only the report.
@@ -61,6 +75,8 @@ type GatewayMessage struct {
 	SlowOperations []activity.SlowOp `json:"slow,omitempty"`
 	// Diagnostics responds to GatewayReply.WantsDiagnostics.
 	Diagnostics *Diagnostics `json:"diagnostics,omitempty"`
+	// ProbeResult responds to GatewayReply.Probe.
+	ProbeResult *ProbeResult `json:"probe_result,omitempty"`
 }
 
 // GatewayReply is a node's reply to a GatewayMessage.
@@ -68,4 +84,19 @@ type GatewayReply struct {
 	// SlowThreshold is the threshold of the slow log, if an operator has set it on this node.
 	SlowThreshold    time.Duration `json:"slow_above,omitempty"`
 	WantsDiagnostics bool          `json:"wants_diagnostics,omitempty"`
+	// Probe is sent only to a gateway that reports Findings.
+	Probe *ProbeRequest `json:"probe,omitempty"`
+}
+
+// ProbeRequest makes a gateway try new connections to the nodes, before one of them restarts.
+type ProbeRequest struct {
+	ID uint64 `json:"id"`
+	// Skip lists the nodes that are down or will restart.
+	Skip []unkai.NodeID `json:"skip,omitempty"`
+}
+
+// ProbeResult is the outcome of the [ProbeRequest] with the same ID.
+type ProbeResult struct {
+	ID    uint64 `json:"id"`
+	Error string `json:"error,omitempty"`
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // Impairment is something that a running node cannot do. For example, the node cannot write to its data
@@ -21,6 +22,54 @@ type Impairment struct {
 	Key string `json:"key,omitempty"`
 }
 
+// The kinds for the impairments that more than one package reports, and for those of package membership.
+var (
+	CertificateUnusable = NewFindingKind(AtRisk(FindingKind{
+		Code: "certificate_unusable", Tasks: []string{"certificate"},
+		Remedy: "replace the files, which are reloaded automatically",
+	}))
+	// TaskFailing also covers the tasks of later releases.
+	TaskFailing = NewFindingKind(FindingKind{
+		Code: "task_failing", Severity: SeverityDegraded,
+		Remedy: "fix the other findings first; then check its disk and its log",
+	})
+	_ = NewFindingKind(FindingKind{
+		Code: "topology_stale", Tasks: []string{"topology"},
+		Severity: SeverityCritical, Label: "NOT SERVING", Condition: "not serving",
+		Remedy: "check its disk and its log",
+	})
+	DirectoryUnwritable = NewFindingKind(AtRisk(FindingKind{
+		Code: "directory_unwritable", Tasks: []string{"data_directory", "votes", "ballots"},
+		Remedy: "check the disk's health, free space and permissions",
+	}))
+	LinkBroken = NewFindingKind(AtRisk(FindingKind{
+		Code: "link_broken", Tasks: []string{"peers"},
+		Remedy: "check the network and the log of both",
+	}))
+)
+
+// AtRisk completes the kind of an impairment that has [EffectAtRisk].
+func AtRisk(kind FindingKind) FindingKind {
+	kind.Severity, kind.Label, kind.Condition = SeverityCritical, "AT RISK", "at risk"
+	return kind
+}
+
+// NewImpairment returns an impairment with the kind's first task.
+func (k *FindingKind) NewImpairment(node string, effect Effect, fact string) Impairment {
+	return Impairment{Node: node, Task: k.Tasks[0], Effect: effect, Reason: fact + "; " + k.Remedy}
+}
+
+// Finding converts the impairment. The finding omits Key.
+func (i Impairment) Finding() Finding {
+	kind := TaskFailing
+	for _, k := range findingKinds {
+		if slices.Contains(k.Tasks, i.Task) {
+			kind = k
+		}
+	}
+	return kind.About(NodeProcess(i.Node), "%s", strings.TrimSuffix(i.Reason, "; "+kind.Remedy))
+}
+
 // Effect is what an Impairment means for the cluster.
 type Effect string
 
@@ -34,17 +83,6 @@ const (
 	// EffectDegraded means that the node serves, but needs an operator's attention.
 	EffectDegraded Effect = "degraded"
 )
-
-// Label returns the heading of the effect in a status.
-func (e Effect) Label() string {
-	switch e {
-	case EffectDown:
-		return "NOT SERVING"
-	case EffectAtRisk:
-		return "AT RISK"
-	}
-	return "DEGRADED"
-}
 
 // rank is higher for a more severe effect.
 func (e Effect) rank() int {

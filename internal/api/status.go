@@ -29,6 +29,7 @@ type Status struct {
 	Version string  `json:"version"`
 	Uptime  float64 `json:"uptime_seconds"`
 	Node    string  `json:"node"`
+	Verdict
 
 	// Damage is why the node cannot use its store, or "". Such a node does not serve, but reports
 	// FaultTolerance if it knows the topology.
@@ -65,7 +66,7 @@ type Status struct {
 	DataLoss *DataLoss `json:"data_loss,omitempty"`
 	// HintLoss describes all reachable nodes. An entry stays until an operator acknowledges it.
 	HintLoss []HintLoss `json:"hint_loss,omitempty"`
-	// Warnings describes risks that do not affect the cluster yet.
+	// Warnings has the texts of the findings with [SeverityWarning].
 	Warnings []string `json:"warnings,omitempty"`
 	// IncarnationsUsed counts the incarnations of all nodes in the life of the cluster.
 	IncarnationsUsed int `json:"incarnations_used,omitempty"`
@@ -85,6 +86,10 @@ type Status struct {
 
 	// NodeHealth is also set at a gateway, which has no FaultTolerance.
 	NodeHealth NodeHealth `json:"-"`
+	// Host is a gateway's host name.
+	Host string `json:"-"`
+	// SplitProblem describes ForeignAddresses, and ends with the remedy.
+	SplitProblem string `json:"-"`
 	// DroppedLogLines counts the lines that a blocked log has lost.
 	DroppedLogLines int64 `json:"-"`
 	// RejectReason is why new clients should use another node although this one is ready, or "".
@@ -130,6 +135,8 @@ type TLSStatus struct {
 	// certificate SUBJECT" or "the CA certificate SUBJECT".
 	FirstToExpire string `json:"first_to_expire,omitempty"`
 	Problem       string `json:"problem,omitempty"`
+	// IsUnusable means that others reject the certificate now, or may do so after a restart.
+	IsUnusable bool `json:"-"`
 }
 
 // Quorum is the effective replication factor, read quorum and write quorum.

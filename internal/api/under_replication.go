@@ -16,6 +16,13 @@ type UnderReplication struct {
 	Remedy string `json:"remedy"`
 }
 
+func (u *UnderReplication) describeRemedy() string {
+	if strings.HasPrefix(u.Remedy, "unkai ") {
+		return "run '" + u.Remedy + "'"
+	}
+	return u.Remedy
+}
+
 // findUnderReplication returns nil if top has no under-replicated buckets.
 func findUnderReplication(top *topology.Topology, isAlive func(unkai.NodeID) bool) *UnderReplication {
 	out := &UnderReplication{Buckets: top.CountUnderReplicated()}

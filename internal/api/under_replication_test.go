@@ -18,7 +18,7 @@ func noneIsFull(unkai.NodeID) bool { return false }
 
 func TestAdviceWithoutManagerQuorum(t *testing.T) {
 	s := FaultTolerance{Unreachable: []string{"a", "b"}, Managers: ManagerQuorum{Nodes: []string{"a", "b", "c"}, Spare: -1}}
-	if text := fmt.Sprint(s.Describe(), (&Situation{FaultTolerance: &s}).ChooseNextStep()); !strings.Contains(text, "NO MAJORITY") || !strings.Contains(text, "unkai recover --lost a,b") {
+	if text := fmt.Sprint(describeAll(&s), (&Situation{FaultTolerance: &s}).ChooseNextStep()); !strings.Contains(text, "NO MAJORITY") || !strings.Contains(text, "unkai recover --lost a,b") {
 		t.Errorf("want advice to recover, got %s", text)
 	}
 }
@@ -46,7 +46,7 @@ func TestStoreFaultsReduceFaultTolerance(t *testing.T) {
 		{"corrupt and damaged", ClusterFaults{a: corruptIn(9), b: {Damage: "no store"}}, b, 1, "DAMAGED node " + b.String() + ": no store", "down"},
 	} {
 		ft := NewFaultTolerance(top, allExcept(c.down), noneIsFull, c.faults)
-		text := fmt.Sprint(ft.Describe(), (&Situation{FaultTolerance: ft}).ChooseNextStep())
+		text := fmt.Sprint(describeAll(ft), (&Situation{FaultTolerance: ft}).ChooseNextStep())
 		if ft.Unavailable != c.unavailable || !strings.Contains(text, c.want) || strings.Contains(text, c.absent) {
 			t.Errorf("%s: %d buckets are unavailable, want %d, with %q and without %q:\n%s", c.name, ft.Unavailable, c.unavailable, c.want, c.absent, text)
 		}
@@ -86,7 +86,9 @@ func TestWarnings(t *testing.T) {
 	} {
 		top := newFiveNodeTopology(t)
 		c.change(top)
-		if got := fmt.Sprint(FindWarnings(&top.View, NewFaultTolerance(top, allExcept(), noneIsFull, nil))); !strings.HasPrefix(got, c.want) {
+		top.RaisedLevel = topology.MaxFeatureLevel
+		warnings := FindWarnings(&top.View, NewFaultTolerance(top, allExcept(), noneIsFull, nil))
+		if got := fmt.Sprint(ListWarnings(warnings, "")); !strings.HasPrefix(got, c.want) {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}

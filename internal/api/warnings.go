@@ -7,27 +7,45 @@ import (
 	"slices"
 	"strings"
 
-	"unkai"
 	"unkai/internal/core/topology"
 )
 
-// FindWarnings describes the risks to a cluster that do not affect it yet. These are a zone that the
-// cluster cannot lose, and counters that never restart and are half used. docs/reference/LIMITS.md gives
-// the lifetime of each counter. A node starts a new incarnation when it joins or has lost its data. Each
-// topology change uses one epoch.
-func FindWarnings(top *topology.View, ft *FaultTolerance) (out []string) {
+var (
+	zoneCritical = NewFindingKind(FindingKind{
+		Code: "zone_critical", Severity: SeverityWarning,
+		Remedy: "keep a replica in each of at least three zones; see docs/ZONES.md",
+	})
+	incarnationsLow = NewFindingKind(FindingKind{
+		Code: "incarnations_low", Severity: SeverityWarning,
+		Remedy: "stop any node that restarts repeatedly with --store memory, and restore a backup into a new cluster before the limit",
+	})
+	epochsLow = NewFindingKind(FindingKind{
+		Code: "epochs_low", Severity: SeverityWarning,
+		Remedy: "flush less often, and restore a backup into a new cluster before the limit",
+	})
+	upgradeUnfinished = NewFindingKind(FindingKind{
+		Code: "upgrade_unfinished", Severity: SeverityWarning,
+		Remedy: "run 'unkai upgrade' for the next step",
+	})
+)
+
+// FindWarnings returns the risks that a topology shows. docs/reference/LIMITS.md gives the lifetime of the
+// counters that never restart.
+func FindWarnings(top *topology.View, ft *FaultTolerance) (out []Finding) {
 	if len(ft.CriticalZones) > 0 && ft.Unavailable == 0 {
 		out = append(out, ft.describeCriticalZones())
 	}
-	if used := int(top.MaxSeat); used > topology.MaxSeats/2 { // Each incarnation uses up one seat (proposer ID)
-		out = append(out, fmt.Sprintf("the cluster has used %d of its %d node incarnations; at the limit, no node can join or rejoin empty. "+
-			"Stop any node that restarts repeatedly with --store memory, and restore a backup into a new cluster before the limit", used, topology.MaxSeats))
+	if used := int(top.MaxSeat); used > topology.MaxSeats/2 { // Each incarnation uses up one seat
+		const fact = "the cluster has used %d of its %d node incarnations; at the limit, no node can join or rejoin empty"
+		out = append(out, incarnationsLow.New(fact, used, topology.MaxSeats))
 	}
 	if top.Epoch > math.MaxUint32/2 {
-		out = append(out, "the cluster has used half of its epochs; at the limit, flushes and all other topology changes fail. "+
-			"Flush less often, and restore a backup into a new cluster before the limit")
+		out = append(out, epochsLow.New("the cluster has used half of its epochs; at the limit, flushes and all other topology changes fail"))
 	}
-	return out
+	if top.FeatureLevel() < topology.MaxFeatureLevel {
+		out = append(out, upgradeUnfinished.New("the upgrade is not finished, so some features and fixes are off"))
+	}
+	return Attribute(WholeCluster, out)
 }
 
 // DescribeBallotUsage returns the problem of a node with this RoundsStatus.BallotsUsed, or "". Every write
@@ -42,17 +60,19 @@ func DescribeBallotUsage(used float64) string {
 	return ""
 }
 
-// ListBallotWarnings returns the warnings of all nodes but self, which reports its own as a problem.
-func (c ClusterFaults) ListBallotWarnings(self unkai.NodeID) (out []string) {
+// ListBallotWarnings returns a finding for each node that is running out of ballots.
+func (c ClusterFaults) ListBallotWarnings() (out []Finding) {
 	for _, id := range slices.Sorted(maps.Keys(c)) {
-		if text := c[id].BallotWarning; text != "" && id != self {
-			out = append(out, fmt.Sprintf("node %v: %s", id, text))
+		if text := c[id].BallotWarning; text != "" {
+			f := ballotsLow.withOwnRemedy(text)
+			f.Process = NodeProcess(id.String())
+			out = append(out, f)
 		}
 	}
 	return out
 }
 
-func (ft *FaultTolerance) describeCriticalZones() string {
+func (ft *FaultTolerance) describeCriticalZones() Finding {
 	var parts []string
 	if zones := mergeZones(ft.Writes.CriticalZones, ft.Reads.CriticalZones); len(zones) > 0 {
 		parts = append(parts, "the loss of zone "+strings.Join(zones, " or ")+" would make keys unavailable")
@@ -60,8 +80,9 @@ func (ft *FaultTolerance) describeCriticalZones() string {
 	if zones := ft.Managers.CriticalZones; len(zones) > 0 {
 		parts = append(parts, "the loss of zone "+strings.Join(zones, " or ")+" would leave the managers without a majority")
 	}
-	if len(ft.Unreachable)+len(ft.Corrupt) == 0 && ft.UnderReplicated == nil { // Otherwise the placement may be fine
-		parts = append(parts, "keep a replica in each of at least three zones; see docs/ZONES.md")
+	f := zoneCritical.New("%s", strings.Join(parts, "; "))
+	if len(ft.Unreachable)+len(ft.Corrupt) > 0 || ft.UnderReplicated != nil { // The placement may be fine
+		return f.WithRemedy("fix the other findings first")
 	}
-	return strings.Join(parts, "; ")
+	return f
 }

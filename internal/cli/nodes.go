@@ -51,7 +51,7 @@ func newNodesCommand(app *app) *cobra.Command {
 			err = app.printf("%s", render.NodeList(&n, app.terminal))
 		}
 		if err == nil {
-			err = checkAvailable(render.FaultToleranceOf(&n))
+			err = checkAvailable(n.FaultTolerance)
 		}
 		return err
 	})

@@ -35,9 +35,12 @@ func TestDefaultOutputFitsTerminal(t *testing.T) {
 	for command, want := range map[string]string{
 		"status": `1 of 3 nodes is down: 10.0.0.2:11011
 all keys are available; tolerates 0 node failures
-restart    not safe: every live node is needed for a quorum
+DOWN       node 10.0.0.2:11011: it does not serve; start it, or repair the
+           network [node_down]
 automatic  node 10.0.0.2:11011 will be replaced by node 10.0.0.4:11011
-           automatically in 1m15s
+           automatically in 1m15s; watch it with 'unkai jobs'
+           [change_pending]
+restart    not safe: every live node is needed for a quorum
 next step: start 10.0.0.2:11011; if it is permanently lost, start an empty node
   with --join to replace it
 `,

@@ -22,7 +22,11 @@ import (
 type restartCheck struct {
 	enabled, wait bool
 	timeout       time.Duration
+	node          string // Empty for any one node
 }
+
+// restartRetryInterval is longer than retryInterval, because a check can make every node open connections.
+const restartRetryInterval = time.Second
 
 type restartReport struct {
 	RestartSafe bool   `json:"restart_safe"`
@@ -33,13 +37,16 @@ func (c *restartCheck) addFlags(f *pflag.FlagSet) {
 	f.BoolVar(&c.enabled, "restart-safe", false, "exit with 0 only if restarting a node is known to be safe")
 	f.BoolVar(&c.wait, "wait", false, "with --restart-safe, wait until a restart is safe")
 	f.DurationVar(&c.timeout, "timeout", 0, "with --wait, fail after this long; 0 waits forever")
-	markCommandLineOnly(f, "restart-safe", "timeout")
+	f.StringVar(&c.node, "node", "", "with --restart-safe, check only the restart of this node")
+	markCommandLineOnly(f, "restart-safe", "timeout", "node")
 }
 
 func (c *restartCheck) validate() error {
 	switch {
 	case c.wait && !c.enabled:
 		return errors.New("wait: requires --restart-safe")
+	case c.node != "" && !c.enabled:
+		return errors.New("node: requires --restart-safe")
 	case c.timeout < 0:
 		return errors.New("timeout: must not be negative")
 	case c.timeout > 0 && !c.wait:
@@ -49,12 +56,16 @@ func (c *restartCheck) validate() error {
 }
 
 func (c *restartCheck) run(ctx context.Context, app *app, opts *clientOptions) error {
-	err := checkRestartSafe(ctx, opts.client)
+	err := c.check(ctx, opts.client)
 	if c.wait {
 		err = c.waitUntilSafe(ctx, app, opts, err)
 	}
 	if err == nil {
-		return app.printResult(opts.json, restartReport{RestartSafe: true}, "a restart is safe, one node at a time\n")
+		text := "a restart is safe, one node at a time\n"
+		if c.node != "" {
+			text = "a restart is safe for " + humanize.Printable(c.node) + "\n"
+		}
+		return app.printResult(opts.json, restartReport{RestartSafe: true}, text)
 	}
 	if opts.json {
 		return errors.Join(err, app.printJSON(restartReport{Reason: err.Error()}))
@@ -76,26 +87,23 @@ func (c *restartCheck) waitUntilSafe(ctx context.Context, app *app, opts *client
 			reportedAt = time.Now()
 			app.printErr("%s\n", render.Wrap(fmt.Sprintf("waiting: %v", err), "  "))
 		}
-		if wait.Sleep(ctx, retryInterval) != nil {
+		if wait.Sleep(ctx, restartRetryInterval) != nil {
 			return ctx.Err()
 		}
 		if !isConflict(err) {
 			next := slices.Index(opts.adminAddrs, client.Address) + 1
 			client = client.At(opts.adminAddrs[next%len(opts.adminAddrs)])
 		}
-		err = checkRestartSafe(ctx, client)
+		err = c.check(ctx, client)
 	}
 	return err
 }
 
-// checkRestartSafe returns nil only if a serving node reports that a restart is safe, and every node
-// that it counts on responds now. It returns a conflictError if the node reports otherwise.
-//
-// ConfirmedStatus makes the node query the other nodes first. If one does not confirm that a restart is safe,
-// RestartUnconfirmed has the reason.
-func checkRestartSafe(ctx context.Context, client adminclient.Client) error {
+// check returns nil only if a serving node reports that a restart is safe, and every node that it counts on
+// responds now. It returns a conflictError if the node reports otherwise.
+func (c *restartCheck) check(ctx context.Context, client adminclient.Client) error {
 	const unknown = "cannot tell whether a restart is safe"
-	s, _, err := client.ConfirmedStatus(ctx)
+	s, _, err := client.ProbedStatus(ctx, c.node)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", unknown, err)
@@ -110,21 +118,25 @@ func checkRestartSafe(ctx context.Context, client adminclient.Client) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", unknown, err)
 	}
-	if reason := explainUnsafeRestart(s.FaultTolerance, &list); reason != "" {
+	if reason := c.explainUnsafeRestart(&s, &list); reason != "" {
 		return conflictError{fmt.Errorf("a restart is not safe: %s", humanize.Printable(reason))}
 	}
 	return nil
 }
 
 // explainUnsafeRestart returns "" if a restart is safe.
-func explainUnsafeRestart(ft *api.FaultTolerance, list *api.NodeList) string {
-	if ft.RestartUnconfirmed != "" {
-		return ft.RestartUnconfirmed
-	}
-	names := render.NamesOf(list.Nodes)
-	if !ft.RestartSafe {
-		headline := strings.TrimPrefix(render.Headline(ft, names), "healthy: ")
-		return strings.ReplaceAll(headline, "\n", "; ") + "; run 'unkai status' for details"
+func (c *restartCheck) explainUnsafeRestart(s *api.Status, list *api.NodeList) string {
+	ft, names := s.FaultTolerance, render.NamesOf(list.Nodes)
+	switch {
+	case ft.RestartUnconfirmed != "":
+		return names.ReplaceIDs(ft.RestartUnconfirmed)
+	case !ft.RestartSafe && s.Healthy:
+		return "the cluster " + ft.DescribeTolerance()
+	case !ft.RestartSafe:
+		summary := names.ReplaceIDs(strings.Join(s.Summary, "; "))
+		return summary + "; run 'unkai status' for details; if restarting one node is the remedy, name it with --node"
+	case c.node != "": // Its report may be missing because it hangs
+		return ""
 	}
 	for i := range list.Nodes {
 		// A failure detector can lag behind a crash. RestartSafe already accounts for the nodes in ft.Unreachable.

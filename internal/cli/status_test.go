@@ -19,7 +19,10 @@ const (
 	unverifiedStatus  = `{"ready":true,"state":"serving","repair":{"oldest_seconds":100,"oldest_bucket":17,"unreconciled":6}}`
 	nonVerifierStatus = `{"ready":true,"state":"serving","repair":{"oldest_seconds":0,"oldest_bucket":null}}`
 	forecastStatus    = `{"ready":true,"state":"serving","auto_replace_seconds":1800,"prospects":[{"node":"ab","do":"replace","seconds":61},{"node":"cd","do":"attach","why":"no room"}]}`
-	noQuorumStatus    = `{"ready":true,"state":"serving","survival":{"writes":{"nodes":-1,"without_quorum":5,"buckets":[1,2,3,4,5]},"buckets":64,"unavailable":5}}`
+	noSpaceStatus     = `{"ready":true,"state":"serving","survival":{"nodes":1,"buckets":64,"full":["a"],"growth":{"nodes":-1,"without_quorum":64}}}`
+	laterStatus       = `{"ready":true,"state":"serving","survival":{},"summary":["1 gateway is lost: g"],
+"findings":[{"code":"later","severity":"critical","process":"gateway g","fact":"a fact","remedy":"a remedy"}]}`
+	noQuorumStatus = `{"ready":true,"state":"serving","survival":{"writes":{"nodes":-1,"without_quorum":5,"buckets":[1,2,3,4,5]},"buckets":64,"unavailable":5}}`
 )
 
 func TestStatus(t *testing.T) {
@@ -48,9 +51,11 @@ func TestStatus(t *testing.T) {
 		{"stray", serveRoute(t, "/v1/status", 200, `{"ready":true,"state":"serving","version":"1","problem":"of another cluster"}`), 0, []string{"PROBLEM", "of another cluster"}, nil},
 		{"survives", serveRoute(t, "/v1/status", 200, tolerantStatus), 0, []string{"tolerates 1 node failure with all buckets", "safe, one node at a time", "3 of 3 reachable; 1 more can fail", "since 2023-11-14T22:13:20Z", "job 4", "2.0 KiB/s",
 			"within the last 2s", "3 records received, 4 sent, 5 keys"}, nil},
-		{"unverified", serveRoute(t, "/v1/status", 200, unverifiedStatus), 0, []string{"NOT VERIFIED: bucket 17", "for 1m40s; 6 keys differed"}, nil},
+		{"unverified", serveRoute(t, "/v1/status", 200, unverifiedStatus), 0, []string{"NOT VERIFIED", "bucket 17", "for 1m40s; 6 keys differed"}, nil},
 		{"compares nothing", serveRoute(t, "/v1/status", 200, nonVerifierStatus), 0, []string{"other nodes verify this node's buckets"}, nil},
-		{"no quorum", serveRoute(t, "/v1/status", 200, noQuorumStatus), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "not safe"}, []string{"5 of 64 buckets are unavailable"}},
+		{"no quorum", serveRoute(t, "/v1/status", 200, noQuorumStatus), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "not safe"}, []string{"5 of 64 buckets can be read, but not written"}},
+		{"all disks are full", serveRoute(t, "/v1/status", 200, noSpaceStatus), 4, []string{"[store_full]", "[no_space]"}, []string{"64 of 64 buckets reject new data"}},
+		{"a later release", serveRoute(t, "/v1/status", 200, laterStatus), 0, []string{"1 gateway is lost: g", "CRITICAL gateway g: a fact; a remedy [later]"}, nil},
 		{"forecasts", serveRoute(t, "/v1/status", 200, forecastStatus), 0, []string{"after 30m0s", "node ab will be replaced automatically in 1m1s", "node cd cannot be attached automatically: no room"}, nil},
 		{"error", serveRoute(t, "/v1/status", 500, "oops"), 1, nil, []string{"500"}},
 		{"another server", serveRoute(t, "/v1/status", 200, "<html>"), 1, nil, []string{"is not from an Unkai node"}},

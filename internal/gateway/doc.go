@@ -20,8 +20,8 @@
 // # Concurrency
 //
 // A lifecycle.Process runs the goroutines: the topology watcher, the accept loops, the router, the
-// health monitor, the fetch loop of statsCache, and the senders of reports, audit events and
-// diagnostics. Shutdown drains the clients, stops these goroutines, sends a last report, and closes
+// health monitor, the fetch loop of statsCache, and the senders of reports, audit events,
+// probe results and diagnostics. Shutdown drains the clients, stops these goroutines, sends a last report, and closes
 // the transport and then the admin server. The only lock is statsCache.mu, which is not held during a
 // fetch.
 package gateway

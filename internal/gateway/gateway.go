@@ -137,6 +137,7 @@ type Gateway struct {
 	slowLogReported     int // The position in slowLog of the last report
 	usage               stats.UsageMeter
 	diagnosticsRequests chan unkai.NodeID // The nodes that wait for diagnostics
+	probeRequests       chan probeRequest
 	clusterStats        *statsCache
 }
 
@@ -156,6 +157,7 @@ func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 func newGateway(cfg Config) *Gateway {
 	gw := &Gateway{cfg: cfg, startedAt: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache()}
 	gw.diagnosticsRequests = make(chan unkai.NodeID, maxDiagnosticsRequests)
+	gw.probeRequests = make(chan probeRequest, maxProbeRequests)
 	gw.memory = account.New(cfg.BufferBytes)
 	gw.events = audit.New(cfg.Log, gw.clock.Now)
 	gw.unreported = make(chan api.Event, maxUnreportedEvents)
@@ -208,6 +210,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	}
 	gw.process.Go(gw.runReporter)
 	gw.process.Go(gw.serveDiagnostics)
+	gw.process.Go(gw.serveProbes)
 	gw.process.Go(func(ctx context.Context) {
 		gw.health.Run(ctx, health.Sources{RequestTimeout: gw.cfg.RequestTimeout, Topology: gw.watcher.Placement})
 	})
@@ -493,7 +496,7 @@ func (gw *Gateway) close(ctx context.Context) error {
 	if gw.router.Load() != nil { // report the last operations
 		last := gw.newReport(&api.GatewayReport{})
 		last.Stopping = true
-		gw.sendReport(ctx, last)
+		gw.sendReport(context.WithoutCancel(ctx), last) // Otherwise the nodes would report this gateway as lost
 	}
 	if gw.transport != nil {
 		errs = append(errs, gw.transport.Close())

@@ -3,7 +3,6 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"os"
 	"time"
 
 	"unkai"
@@ -42,7 +41,7 @@ func (gw *Gateway) runReporter(ctx context.Context) {
 
 // newReport returns the current counters, and the rates since the previous report.
 func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
-	host, _ := os.Hostname() // On error, the nodes still know the IP address.
+	status := gw.ownStatus()
 	uptime := time.Since(gw.startedAt)
 	gw.usage.Sample(uptime)
 	process := gw.usage.Describe(gw.cfg.Version, uptime, &gw.cfg.Launch, gw.certs.Status())
@@ -53,13 +52,17 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 		FeatureLevel:  topology.MaxFeatureLevel,
 		Process:       &process,
 		Latencies:     stats.ClientLatencies(gw.clients),
-		Host:          host,
+		Host:          status.Host,
 		Listen:        gw.clientListener.Addr().String(),
 		Version:       gw.cfg.Version,
 		Uptime:        uptime.Seconds(),
 		Connections:   gw.clients.OpenConnections(),
-		Problem:       gw.describeProblem(),
+		Findings:      api.SelectShared(gw.listFindings(&status)),
+		Unreachable:   gw.listUnreachableNodes(),
 		RedisProblems: gw.clients.ListRedisProblems(),
+	}
+	if len(r.Findings) > 0 && r.Findings[0].Severity.IsProblem() { // For nodes before release 0.8.0
+		r.Problem = r.Findings[0].Text()
 	}
 	r.Reads, r.Writes, r.Failures = stats.CountOperations(gw.clients)
 	if seconds := r.Uptime - previous.Uptime; seconds > 0 {
@@ -88,6 +91,9 @@ func (gw *Gateway) sendReport(ctx context.Context, r *api.GatewayReport) {
 		if result.Reply.WantsDiagnostics && len(gw.diagnosticsRequests) < maxDiagnosticsRequests {
 			gw.diagnosticsRequests <- result.Node
 		}
+		if result.Reply.Probe != nil && len(gw.probeRequests) < cap(gw.probeRequests) {
+			gw.probeRequests <- probeRequest{result.Node, result.Reply.Probe}
+		}
 	}
 	if hasReply {
 		gw.slowLog.SetThreshold(threshold)
@@ -106,7 +112,7 @@ func (gw *Gateway) serveDiagnostics(ctx context.Context) {
 			return
 		case id := <-gw.diagnosticsRequests:
 			d := admin.CollectDiagnostics(ctx, gw.status, gw.cfg.Launch.Settings, gw.events.Recent())
-			if err := gw.watcher.SendDiagnostics(ctx, id, d); err != nil {
+			if err := gw.watcher.SendResult(ctx, id, &api.GatewayMessage{Diagnostics: d}); err != nil {
 				gw.cfg.Log.Info("failed to send diagnostics to a node", "err", err)
 			}
 		}
@@ -131,17 +137,6 @@ func (gw *Gateway) recordDelay(op *unkai.Op, res *unkai.Result, took time.Durati
 func (gw *Gateway) logOperation(op *unkai.Op, res *unkai.Result, took time.Duration) {
 	whole := unkai.Op{Kind: op.Kind, Key: append([]byte(gw.cfg.Prefix), op.Key...)}
 	gw.slowLog.Record(&whole, res, took, activity.Timings{})
-}
-
-// describeProblem returns the problem that the gateway reports to the nodes, or "".
-func (gw *Gateway) describeProblem() string {
-	if o := gw.describeOverload(); o != nil {
-		return "overloaded: " + o.Describe()
-	}
-	if gw.router.Load().Load().Failing {
-		return "requests of its clients fail; check its log and its network"
-	}
-	return ""
 }
 
 func (gw *Gateway) describeOverload() *api.Overload { return stats.Overload(gw.gate, "nodes") }

@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -71,10 +73,11 @@ func (gw *Gateway) countReachableNodes() int {
 	return sliceutil.Count(gw.watcher.Topology().NodeIDs(), gw.network.IsAlive)
 }
 
-// status returns the gateway's status for /v1/status and the metrics.
-func (gw *Gateway) status() api.Status {
+// ownStatus returns the parts of a status from which the gateway's own findings follow.
+func (gw *Gateway) ownStatus() api.Status {
 	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certs.Status())
 	s.Gateway = true
+	s.Host, _ = os.Hostname() // On error, the nodes still know the IP address
 	s.Addresses = api.Addresses{Listen: gw.cfg.Listen, HTTP: listen.FormatAddr(gw.httpListener), Redis: listen.FormatAddr(gw.redisListener)}
 	if !s.Ready {
 		if s.TLS != nil {
@@ -83,27 +86,62 @@ func (gw *Gateway) status() api.Status {
 		return s
 	}
 	s.Addresses.Listen = gw.ClientAddr().String() // The configured port may be 0
+	s.Clock = new(gw.clock.Status())
+	s.ForeignAddresses = gw.watcher.ForeignAddresses()
+	s.SplitProblem = gw.watcher.Problem()
+	s.Problem = stats.JoinProblems(&s)
+	s.Overload = gw.describeOverload()
+	return s
+}
+
+// listFindings returns the findings about this gateway. Its reports carry them to the nodes.
+//
+// To add a finding, declare its kind with [api.NewFindingKind], add its check here, and give the code an entry in
+// docs/TROUBLESHOOTING.md.
+func (gw *Gateway) listFindings(s *api.Status) []api.Finding {
+	out := slices.Concat(s.ProcessFindings(), gw.clientServer().ListFindings())
+	if s.Ready {
+		out = append(out, stats.CheckLookups(gw.transport)...)
+	}
+	for _, f := range gw.retries.ListPersistent() {
+		out = append(out, api.TaskFailing.New("%s", f.Describe()))
+	}
+	return api.Attribute(s.Process(), out)
+}
+
+// status returns the gateway's status for /v1/status and the metrics.
+func (gw *Gateway) status() api.Status {
+	s := gw.ownStatus()
+	findings := gw.listFindings(&s)
+	if s.Ready {
+		s.NodeHealth = stats.NodeHealth(gw.health.Findings())
+		findings = append(findings, s.NodeHealth.ListFindings()...)
+		gw.fillReadyStatus(&s)
+	}
+	s.Verdict = api.NewVerdict(nil, findings)
+	s.Warnings = api.ListWarnings(s.Findings, s.Process())
+	return s
+}
+
+func (gw *Gateway) fillReadyStatus(s *api.Status) {
 	top := gw.watcher.Topology()
 	n, r, w := top.Quorum()
 	s.Epoch = uint32(top.Epoch)
 	s.Buckets = top.Buckets
 	s.Quorum = &api.Quorum{N: n, R: r, W: w}
 	s.ConfiguredN = top.N
-	s.Clock = new(gw.clock.Status())
-	s.ForeignAddresses = gw.watcher.ForeignAddresses()
-	s.Problem = stats.JoinProblems(gw.watcher.Problem(), &s)
 	s.Clients = stats.Clients(gw.clients, gw.cfg.MaxConns)
 	s.Operations = stats.Operations(gw.router.Load())
 	s.Links = stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport)
-	s.NodeHealth = stats.NodeHealth(gw.health.Findings())
 	for _, f := range gw.retries.ListPersistent() {
 		s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, api.Impairment{Node: "gateway", Task: f.Task.Name, Effect: api.EffectDegraded, Reason: f.Describe()})
 		s.Problem = strings.TrimPrefix(s.Problem+"; "+f.Describe(), "; ")
 	}
+	// A node stays ready at its limit. A load balancer would close its connections, and overload the other nodes.
+	if gw.clients.IsRejectingClients() {
+		s.RejectReason = "new clients are rejected at the connection limit; raise --max-connections"
+	}
 	s.LacksQuorum = top.LacksMostQuorums(new(top.Health(gw.network.IsAlive)))
-	s.Warnings = gw.clients.ListWarnings()
 	s.ClientLatencies = stats.ClientLatencies(gw.clients)
-	s.Overload = gw.describeOverload()
 	s.ZoneTraffic = stats.ZoneTraffic(gw.transport, "" /* ownZone */)
-	return s
 }

@@ -16,6 +16,7 @@ type keyService struct {
 	cluster *clusterServices
 
 	components atomic.Pointer[components] // Nil until all components are open
+	inProcess  inProcessCalls
 }
 
 // servingComponents returns nil while the node is starting or stopping.

@@ -53,6 +53,8 @@ func (n *instance) openNetwork() error {
 		Certs:         n.servers.certs,
 		Retries:       &n.retries,
 		CheckPeerKey:  n.servers.checkPeerKey,
+		CheckFiles:    n.data.checkFiles,
+		Address:       n.servers.peerAddress,
 		LoopbackNames: n.servers.describeLoopbackNames(),
 		Log:           n.cfg.Log,
 	}
@@ -164,7 +166,7 @@ func (n *instance) openStatus() {
 		Phase:            n.process.Phase,
 		RejectReason:     n.servers.rejectReason,
 		ServesStrongKeys: n.listeners.servesStrongKeys,
-		SettingWarnings:  n.listSettingWarnings,
+		ListFindings:     n.listFindings,
 		Sources:          n.keys.statusSources,
 	}
 	n.status.CollectDiagnostics = n.collectDiagnostics

@@ -33,7 +33,7 @@ func (n *Node) ID() unkai.NodeID { return n.current.Load().id }
 // Do executes operations for an in-process client. Each call appends at least one result to b.
 // The caller must repeat the call until every operation has a result.
 func (n *Node) Do(b *unkai.Batch) {
-	if err := n.withOpenInstance(func(in *instance) { in.keys.Do(b) }); err != nil {
+	if err := n.withOpenInstance(func(in *instance) { in.keys.doInProcess(b) }); err != nil {
 		b.Reject(err)
 	}
 }

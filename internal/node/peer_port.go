@@ -107,7 +107,7 @@ func (s *servers) checkPeerKey() error {
 	}
 	isRotating := s.cfg.TLS.AllowsPlaintext(certs.PortPeers)
 	if !isRotating && !bytes.Equal(bytes.TrimSpace(text), bytes.TrimSpace(s.peerKey)) {
-		return fmt.Errorf("the peer key in %s has changed; put the old key back, and see docs/TLS.md#add-or-rotate-the-peer-key", s.cfg.PeerKeyFile)
+		return fmt.Errorf("the peer key in %s has changed", s.cfg.PeerKeyFile)
 	}
 	return nil
 }

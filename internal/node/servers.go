@@ -243,22 +243,22 @@ func (n *instance) openAdmin() {
 	}
 	if s.http != nil {
 		cfg := n.cfg.ConfigureAdmin(admin.Config{
-			Status:         n.status.Status,
-			ConfirmRestart: n.status.ConfirmRestart,
-			Cluster:        n.status,
-			Processes:      n.status,
-			Operator:       n.jobs,
-			Recoverer:      n.keys.recoveryOperator(),
-			Audit:          n.process.events.Record,
-			FormatNode:     s.eventReporter.FormatNode,
-			Events:         s.eventReporter.Events,
-			Clients:        n.keys.clientServer,
-			Deleter:        n.keys.servingDeleter,
-			Backup:         n.keys.backupSource,
-			Authenticator:  s.authenticator,
-			OpenPeerPort:   s.isPeerPortUnprotected(),
-			RecordBackup:   n.status.RecordBackup,
-			ListenAddrs:    nodeAddrs,
+			Status:        n.status.Status,
+			Confirm:       n.status.Confirm,
+			Cluster:       n.status,
+			Processes:     n.status,
+			Operator:      n.jobs,
+			Recoverer:     n.keys.recoveryOperator(),
+			Audit:         n.process.events.Record,
+			FormatNode:    s.eventReporter.FormatNode,
+			Events:        s.eventReporter.Events,
+			Clients:       n.keys.clientServer,
+			Deleter:       n.keys.servingDeleter,
+			Backup:        n.keys.backupSource,
+			Authenticator: s.authenticator,
+			OpenPeerPort:  s.isPeerPortUnprotected(),
+			RecordBackup:  n.status.RecordBackup,
+			ListenAddrs:   nodeAddrs,
 		})
 		l := s.certs.WrapListener(s.http, certs.PortHTTP, admin.MaxConns)
 		s.admin = admin.Start(l, cfg, n.process.Fail)

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"unkai/internal/api"
 	"unkai/internal/core/topology"
 )
 
@@ -35,10 +36,8 @@ func (s *servers) describeLoopbackNames() string {
 	if len(found) == 0 {
 		return ""
 	}
-	return strings.Join(found, "; ") + ", so other hosts cannot connect; " + loopbackHint
+	return strings.Join(found, "; ") + ", so other hosts cannot connect"
 }
-
-const loopbackHint = "map the name to this host's network address in /etc/hosts, or configure that address, and restart the node"
 
 // hasRemoteHostName reports whether an address has a host name that does not stand for loopback.
 func hasRemoteHostName(address string) bool {
@@ -55,7 +54,7 @@ func hasRemoteHostName(address string) bool {
 func (s *servers) warnLoopbackNames() {
 	if text := s.describeLoopbackNames(); text != "" {
 		s.cfg.Log.Warn("a host name resolves to a loopback address", "details", text,
-			"hint", "ignore this if all nodes and clients run on this host")
+			"hint", "unless all nodes and clients run on this host, correct the name in /etc/hosts and restart the node")
 	}
 }
 
@@ -98,12 +97,17 @@ func (s *clusterServices) warnIgnoredSettings() {
 	}
 }
 
-// listSettingWarnings returns the warnings for the status. It omits a default value, which the operator
-// may never have set.
-func (s *clusterServices) listSettingWarnings() (out []string) {
+var settingIgnored = api.NewFindingKind(api.FindingKind{
+	Code: "setting_ignored", Severity: api.SeverityWarning,
+	Remedy: "run that command, or change the setting",
+})
+
+// checkIgnoredSettings omits a default value, which the operator may never have set.
+func (s *clusterServices) checkIgnoredSettings() (out []api.Finding) {
 	for _, i := range s.listIgnoredSettings(s.members.Topology()) {
 		if !i.isDefault {
-			out = append(out, fmt.Sprintf("%s %s is ignored, because this node is a member with %s; run '%s', or change the setting", i.flag, i.configured, i.actual, i.command))
+			const fact = "%s %s is ignored, because this node is a member with %s, until you run '%s'"
+			out = append(out, settingIgnored.New(fact, i.flag, i.configured, i.actual, i.command))
 		}
 	}
 	return out

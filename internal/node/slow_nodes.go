@@ -17,7 +17,7 @@ func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
 	src := health.Sources{
 		RequestTimeout: n.cfg.RequestTimeout,
 		Topology:       n.members.Placement,
-		Load:           p.Router.Load,
+		Load:           n.keys.describeLoad,
 		IsServing:      n.members.HasReportedServing,
 		// Writes wait for the handover permits of a busy node. Requesting them all at once keeps that period short.
 		OnBusyFailover: p.Turns.NotifyChange,

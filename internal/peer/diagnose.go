@@ -1,28 +1,113 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"net"
+	"os"
 	"slices"
+	"time"
 
 	"unkai"
 )
 
-// ProbeHandshake opens a new connection to a node and closes it. An open connection does not show that a new
-// one would succeed, because it outlives certificates, firewall rules and limits on open files.
-// laneDiscover tells the listener that no calls will follow the handshake.
-func (t *Transport) ProbeHandshake(ctx context.Context, id unkai.NodeID) error {
+const (
+	// probeBytes fills several packets even with jumbo frames, so a probe fails on a path that drops large packets.
+	probeBytes = 32 << 10
+	// echoTimeout is how long a probe waits for its response. TCP retransmits a lost packet several times within it.
+	echoTimeout = 2 * time.Second
+	// MaxProbedNodes bounds the cost of [Transport.ProbeNodes].
+	MaxProbedNodes = 8
+)
+
+// Probe opens a new connection to a node, exchanges a large message and closes the connection. An open connection
+// does not show that a new one would succeed, because it outlives certificates, firewall rules and limits on open
+// files. Releases before 0.8.0 respond with an empty message.
+//
+// A node may announce an address that belongs to another node. That node reports the mistake itself, and its peers find it
+// through --join. Probe then tries the address of the last connection.
+func (t *Transport) Probe(ctx context.Context, id unkai.NodeID) error {
 	r := (*t.peers.Load())[id]
 	if r == nil {
 		return ErrUnreachable
 	}
-	c, err := t.dial(ctx, r.currentAddr(), laneDiscover, id)
+	addr := r.currentAddr()
+	c, err := t.dial(ctx, addr, laneBulk, id)
+	isOtherNode := errors.Is(err, errWrongNode) || errors.Is(err, errSelfDial)
+	if last := r.connectedAddr.Load(); isOtherNode && last != nil && *last != addr {
+		c, err = t.dial(ctx, *last, laneBulk, id)
+	}
 	if err != nil {
 		return err
 	}
+	defer c.Close()
+	if err := t.resolver.lastError(addr); err != nil { // A new process would have no earlier result to use
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, echoTimeout+dialRoundTrips*c.roundTrip)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
+	err = exchangeProbe(c)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return fmt.Errorf("the handshake succeeds, but a message of %d KiB gets no response; check the MTU", probeBytes>>10)
+	}
+	return err
+}
+
+// exchangeProbe sends one large request, and skips heartbeats until the response arrives.
+func exchangeProbe(c net.Conn) error {
+	if _, err := c.Write(appendFrame(nil, frame{typ: frameRequest, kind: msgProbe, body: make([]byte, probeBytes)})); err != nil {
+		return err
+	}
+	var r frameReader
+	for {
+		f, ok, err := r.next()
+		switch {
+		case err != nil:
+			return err
+		case ok && f.typ != frameHeartbeat: // Early releases reject the request, which also shows that it has arrived
+			return nil
+		case ok:
+			continue
+		}
+		n, err := c.Read(r.freeSpace())
+		if n == 0 && err != nil {
+			return err
+		}
+		r.recordRead(n)
+	}
+}
+
+// ProbeNodes probes up to MaxProbedNodes of nodes concurrently, and returns the first failure. It selects those whose
+// IDs follow its own, so each node is probed about equally often if all processes call it.
+func (t *Transport) ProbeNodes(ctx context.Context, nodes []unkai.NodeID, timeout time.Duration) error {
+	results := FanOut(ctx, selectSuccessors(t.cfg.Self, nodes), timeout, func(ctx context.Context, id unkai.NodeID) error {
+		if err := t.Probe(ctx, id); err != nil {
+			return fmt.Errorf("a new connection to node %v fails: %w", id, err)
+		}
+		return nil
+	})
+	return cmp.Or(results...)
+}
+
+func selectSuccessors(self unkai.NodeID, nodes []unkai.NodeID) []unkai.NodeID {
+	ring := slices.DeleteFunc(slices.Sorted(slices.Values(nodes)), func(id unkai.NodeID) bool { return id == self })
+	next, _ := slices.BinarySearch(ring, self)
+	ring = slices.Concat(ring[next:], ring[:next])
+	return ring[:min(len(ring), MaxProbedNodes)]
+}
+
+// FindOtherNode returns the node that listens at addr, or 0 if that is this process or cannot be determined.
+func (t *Transport) FindOtherNode(ctx context.Context, addr string) unkai.NodeID {
+	c, err := t.dial(ctx, addr, laneDiscover, 0)
+	if err != nil {
+		return 0
+	}
 	_ = c.Close() // The handshake is complete
-	return nil
+	return c.remoteHello.self
 }
 
 // DialError returns why the last dial of an unreachable node has failed, or nil if there is no such node.

@@ -113,7 +113,7 @@ func (i *inbound) dispatchRequest(f frame) error {
 	case err != nil:
 		req.RejectError(err)
 	case f.kind == msgProbe:
-		req.Respond(nil)
+		req.Respond(req.Body[:min(len(req.Body), probeBytes)])
 	case h == nil:
 		req.Reject("unsupported request type")
 	case i.gateway && !isAllowedForGateways(f.kind):

@@ -49,8 +49,9 @@ type remote struct {
 	stoppingBootID atomic.Uint64 // See Transport.MarkStopping
 	detector       *failureDetector
 
-	unreachableCalls atomic.Int64          // Calls that failed for lack of a connection
-	lastDialError    atomic.Pointer[error] // nil if the last dial has succeeded
+	unreachableCalls atomic.Int64           // Calls that failed for lack of a connection
+	connectedAddr    atomic.Pointer[string] // Of the last dial that has succeeded
+	lastDialError    atomic.Pointer[error]  // nil if the last dial has succeeded
 
 	mu          sync.Mutex // Guards the fields below; also held while opening small or bulk
 	maintaining bool       // A maintainConn goroutine is running
@@ -193,6 +194,7 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 	start := time.Now()
 	if err == nil {
 		r.lastDialError.Store(nil)
+		r.connectedAddr.Store(&addr)
 	} else {
 		r.lastDialError.Store(new(err))
 	}

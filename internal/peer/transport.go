@@ -84,6 +84,7 @@ type Transport struct {
 	serverTLS        *tls.Config // Config.TLS, extended to accept gateways; nil without TLS
 	bootID           uint64      // Random; identifies this process
 	clock            *clock
+	resolver         *resolver
 	localDelay       failureDetector                          // Tracks this process's own scheduling delays
 	handlers         [256]Handler                             // By Kind; constant after Start
 	requests         sync.Pool                                // Of *Request
@@ -125,10 +126,6 @@ func Open(cfg Config) (*Transport, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	if cfg.Dial == nil {
-		var d net.Dialer
-		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return d.DialContext(ctx, "tcp", addr) }
-	}
 	if cfg.OnConnChange == nil {
 		cfg.OnConnChange = func() {}
 	}
@@ -163,6 +160,10 @@ func Open(cfg Config) (*Transport, error) {
 	}
 	t.peers.Store(&map[unkai.NodeID]*remote{})
 	t.ctx, t.cancel = context.WithCancel(context.Background())
+	t.resolver = newResolver(t.ctx, net.DefaultResolver.LookupHost)
+	if cfg.Dial == nil {
+		t.cfg.Dial = t.resolver.dial
+	}
 	t.wg.Go(t.monitorConns)
 	return t, nil
 }

@@ -52,9 +52,3 @@ func formatStatusStep(s *api.Status, names Names, terminal bool) string {
 	}
 	return formatStep(step, names, terminal)
 }
-
-// describeReplacedStore advises on the old files that a node kept when it started again with an empty store.
-func describeReplacedStore(path string) string {
-	return "a replaced store on this node may hold keys that the cluster lacks; read them with 'unkai export --data " + path +
-		"', and then delete that directory"
-}

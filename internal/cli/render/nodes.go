@@ -21,7 +21,7 @@ import (
 func NodeList(n *api.NodeList, terminal bool) string {
 	var b strings.Builder
 	names := NamesOf(n.Nodes)
-	b.WriteString(Headline(FaultToleranceOf(n), names))
+	b.WriteString(Headline(&n.Verdict, names))
 	if n.Gateways > 0 {
 		fmt.Fprintf(&b, "; gateways: %d", n.Gateways)
 	}
@@ -66,7 +66,7 @@ func NodeList(n *api.NodeList, terminal bool) string {
 // the same address.
 func formatRetired(n *api.NodeList) (notes string) {
 	for i := range n.Retired {
-		notes += "\nRetired: " + humanize.Printable(FaultToleranceOf(n).DescribeRetired(n.Retired[i].ID)) + ".\n"
+		notes += "\nRetired: " + humanize.Printable(n.FaultTolerance.DescribeRetired(n.Retired[i].ID)) + ".\n"
 	}
 	return notes
 }
@@ -151,7 +151,7 @@ func VerboseNodeList(n *api.NodeList) string {
 	if n.Gateways > 0 {
 		fmt.Fprintf(&b, ", gateways: %d", n.Gateways)
 	}
-	fmt.Fprintf(&b, ": %s\n", formatTolerance(minToleratedFailures(FaultToleranceOf(n))))
+	fmt.Fprintf(&b, ": %s\n", n.FaultTolerance.DescribeTolerance())
 	if n.Job != nil {
 		b.WriteString(RunningJob(n.Job, NamesOf(n.Nodes)))
 	}

@@ -42,7 +42,8 @@ func TestWrap(t *testing.T) {
 
 // A healthy cluster takes one line. Otherwise the first line names the failed nodes by address.
 func TestHeadline(t *testing.T) {
-	names := NewNames([]string{"aa", "bb", "cc"}, []string{"10.0.0.1:11011", "10.0.0.2:11011", "10.0.0.3:11011"})
+	a, b, c := strings.Repeat("a", 16), strings.Repeat("b", 16), strings.Repeat("c", 16)
+	names := NewNames([]string{a, b, c}, []string{"10.0.0.1:11011", "10.0.0.2:11011", "10.0.0.3:11011"})
 	one, none := api.Tolerance{Nodes: 1}, api.Tolerance{}
 	for _, test := range []struct {
 		s    api.FaultTolerance
@@ -50,15 +51,15 @@ func TestHeadline(t *testing.T) {
 	}{
 		{api.FaultTolerance{Nodes: 3, Writes: one, Reads: one}, "healthy: 3 nodes, tolerates 1 node failure"},
 		{api.FaultTolerance{Nodes: 1, Writes: none, Reads: one}, "healthy: 1 node, tolerates 0 node failures"},
-		{api.FaultTolerance{Nodes: 3, Unreachable: []string{"bb"}}, "1 of 3 nodes is down: 10.0.0.2:11011\nall keys are available; tolerates 0 node failures"},
-		{api.FaultTolerance{Nodes: 3, Unreachable: []string{"aa", "bb"}, Writes: api.Tolerance{Nodes: -1}, Unavailable: 5, Buckets: 64}, "2 of 3 nodes are down: 10.0.0.1:11011, 10.0.0.2:11011\n5 of 64 buckets are unavailable"},
-		{api.FaultTolerance{Nodes: 9, Unreachable: []string{"1", "2", "3", "4", "5"}, Full: []string{"cc"}, HasEventual: true, Writes: one, Reads: one},
-			"5 of 9 nodes are down: 1, 2, 3 and 2 more\n1 of 9 nodes is full: 10.0.0.3:11011\nall strong keys are available; tolerates 1 node failure"},
+		{api.FaultTolerance{Nodes: 3, Unreachable: []string{b}}, "1 of 3 nodes is down: 10.0.0.2:11011\nall keys are available; tolerates 0 node failures"},
+		{api.FaultTolerance{Nodes: 3, Unreachable: []string{a, b}, Writes: api.Tolerance{Nodes: -1}, Unavailable: 5, Buckets: 64}, "2 of 3 nodes are down: 10.0.0.1:11011, 10.0.0.2:11011\n5 of 64 buckets are unavailable"},
+		{api.FaultTolerance{Nodes: 9, Unreachable: []string{"1", "2", "3", "4", "5"}, Full: []string{c}, HasEventual: true, Writes: one, Reads: one},
+			"1 of 9 nodes is full: 10.0.0.3:11011\n5 of 9 nodes are down: 1, 2, 3 and 2 more\nall strong keys are available; tolerates 1 node failure"},
 		{api.FaultTolerance{Nodes: 3, Writes: one, Reads: one, Namespaces: []api.NamespaceTolerance{{Nodes: 2}, {Nodes: 0}}}, "healthy: 3 nodes, tolerates 0 node failures"},
-		{api.FaultTolerance{Nodes: 3, Unreachable: []string{"bb"}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "1 of 3 nodes is down: 10.0.0.2:11011\nsome keys are unavailable"},
+		{api.FaultTolerance{Nodes: 3, Unreachable: []string{b}, Namespaces: []api.NamespaceTolerance{{Nodes: -1}}}, "1 of 3 nodes is down: 10.0.0.2:11011\nsome keys are unavailable"},
 		{api.FaultTolerance{Nodes: 3, Buckets: 64, UnderReplicated: &api.UnderReplication{Buckets: 7}, Writes: one, Reads: one}, "7 of 64 buckets have lost a replica\nall keys are available; tolerates 1 node failure"},
 	} {
-		if got := Headline(&test.s, names); got != test.want {
+		if got := Headline(new(api.NewVerdict(&test.s, test.s.ListFindings())), names); got != test.want {
 			t.Errorf("%q, want %q", got, test.want)
 		}
 	}
@@ -80,6 +81,7 @@ func TestNames(t *testing.T) {
 // Unprintable characters are quoted, so they cannot break a table.
 func TestTablesQuote(t *testing.T) {
 	n := &api.NodeList{Nodes: []api.Node{{ID: "01", Zone: "a\nb"}, {ID: "02", Zone: "Köln 1"}, {ID: "03", Zone: "\xff"}}}
+	n.EnsureVerdict()
 	got := VerboseNodeList(n)
 	if strings.Count(got, "\n") != 6 || !strings.Contains(got, `"a\nb"  `) || !strings.Contains(got, " Köln 1  ") || !strings.Contains(got, `"\xff"  `) {
 		t.Errorf("%s", got)
@@ -94,6 +96,7 @@ func TestMixedStoresAreShown(t *testing.T) {
 	n := &api.NodeList{Nodes: []api.Node{
 		{ID: "01", Alive: true, Manager: true, Store: "disk", Sync: "always"}, {ID: "02"}, {ID: "03", Alive: true, Store: "disk", Sync: "always"},
 	}}
+	n.EnsureVerdict()
 	if got := VerboseNodeList(n); strings.Contains(got, "disk") {
 		t.Errorf("%s", got)
 	}

@@ -25,7 +25,7 @@ const (
 func summarizeStatus(s *api.Status, names Names) string {
 	switch {
 	case !s.Ready && s.FaultTolerance != nil:
-		return "this node is not serving\n" + Headline(s.FaultTolerance, names)
+		return "this node is not serving\n" + Headline(&s.Verdict, names)
 	case !s.Ready:
 		return s.State
 	case s.Gateway:
@@ -34,45 +34,37 @@ func summarizeStatus(s *api.Status, names Names) string {
 	case s.FaultTolerance == nil:
 		return s.State
 	}
-	return Headline(s.FaultTolerance, names)
+	return Headline(&s.Verdict, names)
 }
 
 // headlineLabels lists the fault tolerance lines that the headline makes redundant.
-var headlineLabels = []string{"down", "tolerates", "zones", "managers", "migrating"}
+var headlineLabels = []string{"tolerates", "zones", "managers", "migrating"}
 
-// Status formats a node's status: a summary, its problems and, if verbose, all details. It wraps the labeled
+// Status formats a node's status: a summary, its findings and, if verbose, all details. It wraps the labeled
 // lines only for a terminal, because scripts search them for phrases.
 func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	var b strings.Builder
 	w := &statusWriter{table: tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0), names: names, terminal: terminal, verbose: verbose}
 	w.addProcess(s)
-	w.addDataProblems(s)
+	for _, f := range s.Findings {
+		w.write(f.Label(), names.ReplaceIDs(f.Describe())+" ["+f.Code+"]")
+	}
 	w.addSettings(s)
 	w.addStore(s)
 	w.addClients(s)
-	w.addFaultTolerance(s.FaultTolerance)
-	for _, text := range s.Warnings {
-		w.write("WARNING", text)
-	}
+	w.addFaultTolerance(s)
 	w.addNamespaces(s)
 	w.addAutoReplace(s)
 	w.addRepair(s)
 	if d := s.Manager; d != nil && d.IsLeader {
 		w.detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
 	}
-	for _, path := range s.ReplacedStores {
-		w.write("KEPT FILES", describeReplacedStore(path))
-	}
 	_ = w.table.Flush() // Writes to memory cannot fail
 	if s.Job != nil {
 		b.WriteString(RunningJob(s.Job, names))
 	}
 	b.WriteString(formatStatusStep(s, names, terminal))
-	first := summarizeStatus(s, names)
-	if w.hasProblem {
-		first = strings.TrimPrefix(first, "healthy: ")
-	}
-	return Wrap(first, "  ") + "\n" + b.String()
+	return Wrap(summarizeStatus(s, names), "  ") + "\n" + b.String()
 }
 
 // statusWriter writes the labeled lines below the summary of a status.
@@ -80,7 +72,6 @@ type statusWriter struct {
 	table             *tabwriter.Writer
 	names             Names
 	terminal, verbose bool
-	hasProblem        bool // A line reports a problem, so the summary must not say "healthy"
 }
 
 // write adds a line that is always shown.
@@ -102,12 +93,6 @@ func (w *statusWriter) detail(label, format string, args ...any) {
 	}
 }
 
-// problem adds a line that is always shown, and marks the status as not healthy.
-func (w *statusWriter) problem(label, format string, args ...any) {
-	w.hasProblem = true
-	w.write(label, w.names.ReplaceIDs(fmt.Sprintf(format, args...)))
-}
-
 func (w *statusWriter) addProcess(s *api.Status) {
 	up := time.Duration(s.Uptime * float64(time.Second)).Round(time.Second)
 	w.detail("state", "%s, up %v", s.State, up)
@@ -115,22 +100,6 @@ func (w *statusWriter) addProcess(s *api.Status) {
 		w.detail("gateway", "unkai %s", s.Version)
 	} else {
 		w.detail("node", "%s, unkai %s", s.Node, s.Version)
-	}
-	if s.Problem != "" {
-		w.problem("PROBLEM", "%s", s.Problem)
-	}
-}
-
-func (w *statusWriter) addDataProblems(s *api.Status) {
-	// The lines about fault tolerance may already report the damage.
-	if s.Damage != "" && (s.FaultTolerance == nil || !s.FaultTolerance.IsDamaged(s.Node)) {
-		w.problem("DAMAGED", "node %s: %s", s.Node, s.Damage)
-	}
-	if l := s.DataLoss; l != nil {
-		w.problem("DATA LOSS", "a recovery left %s, which may lack writes, and %s", humanize.Plural(len(l.Suspect), "suspect bucket"), humanize.Plural(len(l.Lost), "lost bucket"))
-	}
-	for _, l := range s.HintLoss {
-		w.problem("DATA LOSS", "node %s may have lost hints (writes to always-writable keys): %s", l.Node, l.Reason)
 	}
 }
 
@@ -176,26 +145,9 @@ func (w *statusWriter) addStore(s *api.Status) {
 	} else {
 		w.detail("space", "%s used", humanize.Bytes(st.Used))
 	}
-	if st.Full {
-		advice := "free up disk space or delete keys"
-		if st.Kind == node.StoreMemory {
-			advice = "delete keys"
-		}
-		w.problem("FULL", "this node rejects writes that need more space, but serves reads and deletes; %s", advice)
-	}
-	if st.Corrupt > 0 {
-		isRestored := s.Repair != nil && s.Repair.CorruptKeys <= 0
-		if !isRestored {
-			w.hasProblem = true
-		}
-		w.write("CORRUPT", fmt.Sprintf("corrupt records were detected %d times on this node; check its disk and log%s", st.Corrupt, formatRestored(s.Repair)))
-	}
 }
 
 func (w *statusWriter) addClients(s *api.Status) {
-	if s.Overload != nil {
-		w.problem("OVERLOADED", "%s", s.Overload.Describe())
-	}
 	c := s.Clients
 	if c == nil {
 		return
@@ -212,16 +164,14 @@ func (w *statusWriter) addClients(s *api.Status) {
 	}
 }
 
-func (w *statusWriter) addFaultTolerance(ft *api.FaultTolerance) {
-	if ft == nil {
+func (w *statusWriter) addFaultTolerance(s *api.Status) {
+	if s.FaultTolerance == nil {
 		return
 	}
-	for _, line := range ft.Describe() {
+	for _, line := range s.FaultTolerance.Describe() {
 		label, text := line[0], line[1]
-		if slices.Contains(headlineLabels, label) || IsHealthy(ft) {
-			w.detail(label, "%s", w.names.ReplaceIDs(text))
-		} else {
-			w.problem(label, "%s", text)
+		if w.verbose || (!s.Healthy && !slices.Contains(headlineLabels, label)) {
+			w.write(label, w.names.ReplaceIDs(text))
 		}
 	}
 }
@@ -242,13 +192,9 @@ func (w *statusWriter) addNamespaces(s *api.Status) {
 	}
 }
 
-// addAutoReplace adds the setting, and what the cluster will do about nodes automatically.
 func (w *statusWriter) addAutoReplace(s *api.Status) {
 	if s.AutoReplaceSeconds != nil {
 		w.detail("auto-replace", "%s", AutoReplace(*s.AutoReplaceSeconds))
-	}
-	for _, p := range s.Forecasts {
-		w.problem("automatic", "node %s %s", p.Node, p.Describe())
 	}
 }
 
@@ -257,12 +203,7 @@ func (w *statusWriter) addRepair(s *api.Status) {
 	if r == nil {
 		return
 	}
-	isOutage := s.FaultTolerance != nil && s.FaultTolerance.Unavailable > 0 // It explains unverified buckets.
-	if r.OldestSeconds > maxUnverifiedSeconds && !isOutage {
-		w.problem("replicas", "%s", formatLastVerified(r))
-	} else {
-		w.detail("replicas", "%s", formatLastVerified(r))
-	}
+	w.detail("replicas", "%s", formatLastVerified(r))
 	for _, backlog := range r.PurgeBacklog {
 		w.detail("tombstones", "%d (%s) cannot be purged yet: %s", backlog.Items, humanize.Bytes(backlog.Bytes), w.names.ReplaceIDs(formatPurgeBlocker(&backlog)))
 	}
@@ -271,13 +212,6 @@ func (w *statusWriter) addRepair(s *api.Status) {
 
 func formatRefusal(r api.Refusal) string {
 	return fmt.Sprintf("%s, last %s ago: %s", r.Describe(), Duration(max(1, r.SecondsAgo)), r.Remedy)
-}
-
-func formatRestored(r *api.RepairStatus) string {
-	if r == nil {
-		return ""
-	}
-	return fmt.Sprintf("; %d restored from replicas, %d keys remaining", r.Restored, r.CorruptKeys)
 }
 
 // formatPurgeBlocker explains why tombstones cannot be purged yet.
@@ -299,22 +233,12 @@ func formatPurgeBlocker(w *api.PurgeBacklog) string {
 	return fmt.Sprintf("node %s may store an older version; repair will update it", w.Node)
 }
 
-// maxUnverifiedSeconds is how long a bucket may go unverified before Status reports a problem.
-// A bucket is verified when anti-entropy repair finds it identical on all replicas.
-const maxUnverifiedSeconds = 60
-
 func formatLastVerified(r *api.RepairStatus) string {
-	differ := ""
-	if r.Unreconciled > 0 {
-		differ = fmt.Sprintf("; %d keys differed in the last comparison", r.Unreconciled)
-	}
-	switch {
-	case r.OldestBucket == nil:
+	if r.OldestBucket == nil {
 		return "other nodes verify this node's buckets"
-	case r.OldestSeconds > maxUnverifiedSeconds:
-		return fmt.Sprintf("NOT VERIFIED: bucket %d has not been found identical on all replicas for %s%s", *r.OldestBucket, Duration(r.OldestSeconds), differ)
 	}
-	return fmt.Sprintf("all buckets that this node verifies were identical on all replicas within the last %s%s", Duration(max(1, r.OldestSeconds)), differ)
+	const format = "all buckets that this node verifies were identical on all replicas within the last %s%s"
+	return fmt.Sprintf(format, Duration(max(1, r.OldestSeconds)), r.DescribeDifferences())
 }
 
 func formatHitRate(hits, misses int64) string {

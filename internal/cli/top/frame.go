@@ -177,9 +177,8 @@ func buildFrame(prev, cur *Sample, v view, width, height int) frame {
 	if v.pollError != "" {
 		add(v.pollError)
 	}
-	s := render.FaultToleranceOf(&cur.nodes)
-	add(render.Headline(s, names))
-	if !render.IsHealthy(s) || v.pollError != "" {
+	add(render.Headline(&cur.nodes.Verdict, names))
+	if !cur.nodes.Healthy || v.pollError != "" {
 		p.alarmLines = len(p.lines)
 	}
 	if j := cur.jobs.Running; j != nil && v.page == pageNodes {

@@ -21,17 +21,42 @@ const usersPath = "/v1/users"
 
 // Status returns the status of the node or gateway.
 func (c Client) Status(ctx context.Context) (api.Status, []byte, error) {
-	return get[api.Status](ctx, c, "/v1/status")
+	return c.getStatus(ctx, "/v1/status")
 }
 
-// ConfirmedStatus is like Status, but a node first checks with the other nodes that a restart is safe.
+// ConfirmedStatus is like Status, but a node first collects the findings of the other nodes, and their view of a restart.
 func (c Client) ConfirmedStatus(ctx context.Context) (api.Status, []byte, error) {
-	return get[api.Status](ctx, c, "/v1/status?confirm")
+	return c.getStatus(ctx, "/v1/status?confirm")
+}
+
+// ProbedStatus is like ConfirmedStatus, but every node and gateway also tries new connections. node names the node
+// that would restart, or is "" for any one.
+func (c Client) ProbedStatus(ctx context.Context, node string) (api.Status, []byte, error) {
+	path := "/v1/status?confirm&probe"
+	if node != "" {
+		path += "&node=" + url.QueryEscape(node)
+	}
+	ctx, cancel := context.WithTimeout(ctx, api.ConfirmTimeout)
+	defer cancel()
+	return c.getStatus(ctx, path)
+}
+
+// getStatus adds the verdict that an earlier release omits.
+func (c Client) getStatus(ctx context.Context, path string) (api.Status, []byte, error) {
+	s, raw, err := get[api.Status](ctx, c, path)
+	if err == nil {
+		s.EnsureVerdict()
+	}
+	return s, raw, err
 }
 
 // Nodes lists the nodes of the cluster.
 func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
-	return get[api.NodeList](ctx, c, "/v1/nodes")
+	list, raw, err := get[api.NodeList](ctx, c, "/v1/nodes")
+	if err == nil {
+		list.EnsureVerdict()
+	}
+	return list, raw, err
 }
 
 // GetJSON returns the response of any route that serves JSON.

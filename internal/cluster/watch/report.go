@@ -45,9 +45,9 @@ func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayMessage) []
 	})
 }
 
-// SendDiagnostics sends a gateway's diagnostics to the node that requested them.
-func (w *Watcher) SendDiagnostics(ctx context.Context, to unkai.NodeID, d *api.Diagnostics) error {
-	body, err := w.encodeReport(&api.GatewayMessage{Diagnostics: d})
+// SendResult sends diagnostics or a probe result to the node that requested them.
+func (w *Watcher) SendResult(ctx context.Context, to unkai.NodeID, result *api.GatewayMessage) error {
+	body, err := w.encodeReport(result)
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func (v Verdict) IsSlow() bool { return v.Cause != None }
 // Load describes how a node's own clients are served.
 type Load struct {
 	Overloaded bool // The node rejects or delays requests
-	Failing    bool // Requests fail for another reason
+	Failing    bool // Requests or connections of its clients keep failing
 }
 
 // Finding is what a process knows about a node that is not healthy.

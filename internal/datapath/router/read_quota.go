@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
@@ -210,3 +211,5 @@ func (f *fanout) storeResult(i int, res unkai.Result) {
 	}
 	b.Results[i] = res
 }
+
+func isOverload(err error) bool { return errcode.Of(err) == errcode.Overloaded }

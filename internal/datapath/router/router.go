@@ -34,9 +34,8 @@ type Coordinator interface{ Do(*unkai.Batch) }
 type Router struct {
 	cfg         Config
 	classify    func(unkai.NodeID) nodeState // classifyNode, bound once
-	failures    failureHistory
-	forwarded   atomic.Int64 // See Stats
-	retried     atomic.Int64 // See Stats
+	forwarded   atomic.Int64                 // See Stats
+	retried     atomic.Int64                 // See Stats
 	stopped     atomic.Bool
 	fanouts     sync.Pool              // *fanout
 	clients     sync.Pool              // *admission.Client, for batches without a sender
@@ -137,7 +136,6 @@ func (r *Router) Do(b *unkai.Batch) {
 		r.clients.Put(c)
 	}
 	restoreKeys(b.Ops[first:], memberKeys)
-	r.failures.recordResults(b.Results[first:])
 }
 
 // maxRequeues limits how often an operation that another node has rejected waits in this process again.

@@ -56,7 +56,7 @@ func TestOverloadIsRejected(t *testing.T) {
 		b := newBatch(30)
 		rt.Do(b)
 		checkRejected(t, b, "overloaded")
-		if st := rt.Stats(); st.Rejected != 30 || st.Running != 1000 || !rt.Load().Overloaded {
+		if st := rt.Stats(); st.Rejected != 30 || st.Running != 1000 {
 			t.Errorf("%+v", st)
 		}
 		close(s.release)

@@ -1,7 +1,13 @@
 package status
 
 import (
+	"context"
+	"net"
 	"net/netip"
+	"slices"
+
+	"unkai"
+	"unkai/internal/api"
 )
 
 // memberCounts counts the other members by their peer addresses. The counts show whether a listen address
@@ -22,12 +28,42 @@ func (c *SelfCheck) countMembers() (counts memberCounts) {
 	return counts
 }
 
-// listAddressWarnings returns LoopbackNames while this node has no peers. Peers on other hosts make it an
+var loopbackAddress = api.NewFindingKind(api.FindingKind{
+	Code: "loopback_address", Severity: api.SeverityDegraded, Tasks: []string{"address"},
+	Remedy: "map the name to this host's network address in /etc/hosts, or configure that address, and restart the node",
+})
+
+// listAddressWarnings reports LoopbackNames while this node has no peers. Peers on other hosts make it an
 // impairment, and peers on this host show that it is intended.
-// An impairment is something that a running node cannot do. SelfCheck.ListImpairments reports that case.
-func (c *SelfCheck) listAddressWarnings() []string {
-	if c.LoopbackNames == "" || c.countMembers() != (memberCounts{}) {
+func (c *SelfCheck) listAddressWarnings(isReady bool) []api.Finding {
+	if c.LoopbackNames == "" || (isReady && c.countMembers() != (memberCounts{})) {
 		return nil
 	}
-	return []string{c.LoopbackNames}
+	f := loopbackAddress.New("%s", c.LoopbackNames)
+	f.Severity = api.SeverityWarning
+	return []api.Finding{f}
+}
+
+// listHosts returns the host in this node's peer address, and those in the other members' addresses.
+func (c *SelfCheck) listHosts() (own string, others []string) {
+	own, _, _ = net.SplitHostPort(c.Address()) // An invalid address has no host
+	for id, address := range c.Members.MemberAddrs() {
+		if host, _, err := net.SplitHostPort(address); err == nil && id != c.Self.String() {
+			others = append(others, host)
+		}
+	}
+	slices.Sort(others)
+	return own, others
+}
+
+// findAddressOwner returns the other node to which this node's peer address leads, or 0. It dials only if
+// another member announces the same address, because a node behind NAT may be unable to reach itself.
+func (c *SelfCheck) findAddressOwner(ctx context.Context) unkai.NodeID {
+	own := c.Address()
+	for id, address := range c.Members.MemberAddrs() {
+		if address == own && id != c.Self.String() {
+			return c.Port.FindOtherNode(ctx, own)
+		}
+	}
+	return 0
 }

@@ -94,7 +94,9 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 	case len(s.HintLoss) > 0:
 		return &api.NextStep{Text: "check the disk of each node that has lost hints, and then accept the loss", Command: api.AcknowledgeCommand}
 	case len(s.NodeHealth.Impaired) > 0:
-		return &api.NextStep{Text: "fix the cause on each impaired node; see docs/TROUBLESHOOTING.md#a-node-is-impaired"}
+		return &api.NextStep{Text: "fix the cause on each impaired node; see docs/TROUBLESHOOTING.md#findings"}
+	case 2*len(s.NodeHealth.Slow) > attached:
+		return &api.NextStep{Text: "find the cause that the slow nodes share, such as their storage; keep them running"}
 	case len(s.NodeHealth.Slow) > 0:
 		return &api.NextStep{Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it"}
 	case s.FaultTolerance != nil && len(s.FaultTolerance.Unreachable) > 0:

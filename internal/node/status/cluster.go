@@ -50,7 +50,12 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	processes := make(chan []*processReport, 1)
 	go func() { processes <- processMethod.CallAll(ctx, s.RPC, top.NodeIDs(), nil, callTimeout, rpc.Empty{}) }()
 	out.Nodes = peer.FanOut(ctx, top.NodeIDs(), callTimeout, s.fetchNode)
-	addProcesses(out.Nodes, <-processes)
+	reports := <-processes
+	addProcesses(out.Nodes, reports)
+	status := s.unjudgedStatus()
+	status.FaultTolerance = out.FaultTolerance
+	s.judge(&status, s.collectFindings(top.NodeIDs(), reports))
+	out.Verdict = status.Verdict
 	coordinated := map[unkai.NodeID]int{}
 	for b := range top.Buckets {
 		coordinated[top.Route(unkai.Bucket(b)).Members[0]]++
@@ -105,9 +110,9 @@ func describeProblem(n *api.Node, ft *api.FaultTolerance) string {
 			return strings.TrimPrefix(n.Problem+"; CORRUPT: "+c.Describe(), "; ")
 		}
 	}
-	for _, p := range ft.ListProblems() {
-		if p.Node == n.ID && (n.Problem == "" || !n.Alive) {
-			return p.Label + ": " + p.Text
+	for _, f := range ft.NodeHealth.ListFindings() {
+		if f.Process == api.NodeProcess(n.ID) && (n.Problem == "" || !n.Alive) {
+			return f.Label() + ": " + f.Text()
 		}
 	}
 	return n.Problem

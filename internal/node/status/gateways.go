@@ -2,7 +2,6 @@ package status
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -21,10 +20,17 @@ const (
 	baselineTTL = time.Minute
 	// Limits for the reports, which come from other processes.
 	// The table ignores further gateways and truncates longer texts, which bounds its memory.
-	maxGateways        = 8192
-	maxReportText      = 255
-	maxGatewayProblems = 4 // In a status
+	maxGateways    = 8192
+	maxReportText  = 255
+	maxFindingText = 1024
+	// minBrokenLinkAge exceeds the time in which a gateway reconnects to a node that has restarted.
+	minBrokenLinkAge = 3 * time.Second
 )
+
+var gatewayLinkBroken = api.NewFindingKind(api.FindingKind{
+	Code: "gateway_link_broken", Severity: api.SeverityDegraded, Label: "GATEWAY", Condition: "cut off from a node",
+	Remedy: "check the network, the certificates and its log",
+})
 
 // gatewayTable holds the last report of each gateway, and the history of their sum. Gateways report
 // to every node, so each node's table covers the whole cluster. The zero value is ready to use.
@@ -41,10 +47,14 @@ type gatewayTable struct {
 type receivedReport struct {
 	api.GatewayReport
 	at time.Time
+	// brokenSince holds since when the gateway has reported each node as unreachable, although that node served.
+	brokenSince map[string]time.Time
 }
 
 // record stores a report and counts the operations since the gateway's previous one.
-func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport) {
+func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport, isServing func(node string) bool) {
+	r.Unreachable = slices.Clone(r.Unreachable[:min(len(r.Unreachable), api.MaxUnreachableNodes)])
+	broken := slices.DeleteFunc(slices.Clone(r.Unreachable), func(node string) bool { return !isServing(node) })
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	previous, isKnown := t.reports[id]
@@ -71,16 +81,41 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport) {
 	for i := range r.RedisProblems {
 		texts = append(texts, &r.RedisProblems[i])
 	}
+	for i := range r.Unreachable {
+		texts = append(texts, &r.Unreachable[i])
+	}
 	for _, text := range texts {
 		*text = limitText(*text)
 	}
 	if t.reports == nil {
 		t.reports = map[unkai.NodeID]receivedReport{}
 	}
-	t.reports[id] = receivedReport{r, time.Now()}
+	r.Findings = limitFindings(r.Findings, api.GatewayProcess(r.Host, r.Listen))
+	received := receivedReport{GatewayReport: r, at: time.Now(), brokenSince: map[string]time.Time{}}
+	for _, node := range broken {
+		received.brokenSince[node] = cmp.Or(previous.brokenSince[node], received.at)
+	}
+	t.reports[id] = received
 }
 
-func limitText(text string) string { return strings.Clone(text[:min(len(text), maxReportText)]) }
+func limitText(text string) string { return truncate(text, maxReportText) }
+
+// truncate returns valid UTF-8, which the labels of metrics require.
+func truncate(text string, limit int) string {
+	return strings.Clone(strings.ToValidUTF8(text[:min(len(text), limit)], ""))
+}
+
+// limitFindings returns a bounded copy of a gateway's findings, all of which concern process. nil stays nil.
+func limitFindings(findings []api.Finding, process string) []api.Finding {
+	findings = slices.Clone(findings[:min(len(findings), api.MaxProcessFindings)])
+	for i, f := range findings {
+		findings[i] = api.Finding{
+			Code: limitText(f.Code), Severity: api.Severity(limitText(string(f.Severity))), Process: process,
+			Fact: truncate(f.Fact, maxFindingText), Remedy: truncate(f.Remedy, maxFindingText),
+		}
+	}
+	return findings
+}
 
 // recordSlowOperations stores the new entries of a gateway's slow log.
 func (t *gatewayTable) recordSlowOperations(id unkai.NodeID, m *api.GatewayMessage) {
@@ -109,11 +144,51 @@ func (t *gatewayTable) list(connected map[unkai.NodeID]string) []api.Gateway {
 	return out
 }
 
-// listProblems describes the first connected gateways that have reported a problem.
-func (t *gatewayTable) listProblems(connected map[unkai.NodeID]string) (out []string) {
-	for _, g := range t.list(connected) {
-		if r := g.Report; r != nil && r.Problem != "" && len(out) < maxGatewayProblems {
-			out = append(out, fmt.Sprintf("gateway %s (%s): %s", cmp.Or(r.Host, g.Address), r.Listen, r.Problem))
+// activeGateway is a gateway that is connected and has reported recently.
+type activeGateway struct {
+	id unkai.NodeID
+	receivedReport
+}
+
+func (g *activeGateway) process() string { return api.GatewayProcess(g.Host, g.Listen) }
+
+// listActive returns the gateways that are neither lost nor stopping, sorted by ID.
+func (t *gatewayTable) listActive(connected map[unkai.NodeID]string) (out []activeGateway) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(connected)) {
+		if r, ok := t.reports[id]; ok && time.Since(r.at) < lostAfter && !r.Stopping {
+			out = append(out, activeGateway{id, r})
+		}
+	}
+	return out
+}
+
+// listFindings returns what the gateways report about themselves, and the nodes that they cannot reach.
+func (t *gatewayTable) listFindings(connected map[unkai.NodeID]string) (out []api.Finding) {
+	for _, g := range t.listActive(connected) {
+		out = append(out, g.Findings...)
+		if g.Findings == nil {
+			out = append(out, g.listLegacyFindings()...)
+		}
+		for _, node := range g.Unreachable {
+			if since, ok := g.brokenSince[node]; ok && g.at.Sub(since) >= minBrokenLinkAge {
+				out = append(out, gatewayLinkBroken.About(g.process(), "it cannot reach node %s, which is running", node))
+			}
+		}
+	}
+	return out
+}
+
+// listLegacyFindings derives the findings of a gateway before release 0.8.0.
+func (g *activeGateway) listLegacyFindings() (out []api.Finding) {
+	if g.Problem != "" {
+		out = append(out, api.LegacyProblem.About(g.process(), "%s", g.Problem))
+	}
+	if g.Process != nil {
+		expires, err := time.Parse(time.RFC3339, g.Process.CertificateExpires)
+		if err == nil && expires.Before(time.Now()) {
+			out = append(out, api.CertificateUnusable.About(g.process(), "the certificate expired on %s", expires.Format(time.DateOnly)))
 		}
 	}
 	return out
@@ -152,27 +227,36 @@ func (t *gatewayTable) totals() *api.OperationHistory {
 	return out
 }
 
-// RecordGatewayReport stores the report or the diagnostics of a gateway.
+// RecordGatewayReport stores the report, the diagnostics or the probe result of a gateway.
 func (s *Reporter) RecordGatewayReport(id unkai.NodeID, m *api.GatewayMessage) api.GatewayReply {
+	if m.ProbeResult != nil {
+		s.gatewayProbes.finish(id, m.ProbeResult)
+		return api.GatewayReply{}
+	}
 	reply := api.GatewayReply{WantsDiagnostics: s.gatewayRequests.exchange(id, m.Diagnostics)}
 	if m.Diagnostics != nil {
 		return reply
 	}
-	s.gateways.record(id, m.GatewayReport)
+	s.gateways.record(id, m.GatewayReport, s.isServing)
 	s.gateways.recordSlowOperations(id, m)
-	if m.Stopping {
-		s.gatewayTargets.remove(id)
-	}
+	s.roster.record(id, &m.GatewayReport, func() string { return s.connectedGateways()[id] })
+	reply.Probe = s.gatewayProbes.takeRequest(id, m.Stopping)
 	if sources := s.Sources(); sources != nil {
 		reply.SlowThreshold = sources.SlowLog.CustomThreshold()
 	}
 	return reply
 }
 
+// isServing reports whether a node serves, given its ID as text.
+func (s *Reporter) isServing(node string) bool {
+	id, err := unkai.ParseNodeID(node)
+	top := s.Members.Topology()
+	return err == nil && top != nil && s.Members.ServingFunc(top)(id)
+}
+
 // EndSample ends a sample of the gateways' history and of the CPU usage, at a time in Unix milliseconds.
 func (s *Reporter) EndSample(endedAt int64) {
 	s.gateways.endSample(s.connectedGateways(), endedAt)
-	s.gatewayTargets.refresh(s.ConnectedGateways())
 	s.usage.Sample(s.uptime())
 }
 

@@ -15,14 +15,14 @@ func TestGatewayOperationsAreCountedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var table gatewayTable
 		connected := map[unkai.NodeID]string{1: "10.0.0.1", 2: "10.0.0.2"}
-		table.record(1, api.GatewayReport{Uptime: 2, Reads: 5, Writes: 1, Latencies: api.Latencies{Reads: &api.Latency{P99: 0.25}}})
-		table.record(2, api.GatewayReport{Uptime: 3600, Reads: 1000}) // Only a baseline
-		table.record(1, api.GatewayReport{Uptime: 6, Reads: 9, Writes: 3, Failures: 1})
-		table.record(1, api.GatewayReport{Uptime: 4, Reads: 7, Writes: 2}) // Delayed
+		table.record(1, api.GatewayReport{Uptime: 2, Reads: 5, Writes: 1, Latencies: api.Latencies{Reads: &api.Latency{P99: 0.25}}}, nil)
+		table.record(2, api.GatewayReport{Uptime: 3600, Reads: 1000}, nil) // Only a baseline
+		table.record(1, api.GatewayReport{Uptime: 6, Reads: 9, Writes: 3, Failures: 1}, nil)
+		table.record(1, api.GatewayReport{Uptime: 4, Reads: 7, Writes: 2}, nil) // Delayed
 		table.endSample(connected, 1)
 
 		time.Sleep(reportTTL) // Gateway 2 stops reporting
-		table.record(1, api.GatewayReport{Uptime: 30, Reads: 10, Writes: 3, Failures: 1, Host: strings.Repeat("h", 1000)})
+		table.record(1, api.GatewayReport{Uptime: 30, Reads: 10, Writes: 3, Failures: 1, Host: strings.Repeat("h", 1000)}, nil)
 		table.endSample(connected, 2)
 		list := table.list(connected)
 		if len(list) != 2 || len(list[0].Report.Host) != maxReportText || list[1].Address != "10.0.0.2" || list[1].Report != nil {

@@ -11,10 +11,28 @@ import (
 	"unkai/internal/api"
 )
 
-// A probe opens a new connection to a peer, runs the handshake and closes the connection. Open connections
-// outlive certificates and firewall rules, so such a fault would otherwise show only after a restart. The
-// prober reports it as an impairment: something that a running node cannot do. SelfCheck.Run calls step once
-// per second.
+// The prober finds the faults that would otherwise show only after a restart; see [peer.Transport.Probe].
+// SelfCheck.Run calls step once per second.
+
+var (
+	newConnectionsFail = api.NewFindingKind(api.AtRisk(api.FindingKind{
+		Code: "new_connections_fail", Tasks: []string{"connections"},
+		Remedy: "check firewalls, certificates, DNS and the limit on open files",
+	}))
+	peerKeyChanged = api.NewFindingKind(api.AtRisk(api.FindingKind{
+		Code: "peer_key_unusable", Tasks: []string{"peer_key"},
+		Remedy: "put the old key back, and see docs/TLS.md#add-or-rotate-the-peer-key",
+	}))
+	certificateMisplaced = api.NewFindingKind(api.AtRisk(api.FindingKind{
+		Code: "certificate_misplaced", Tasks: []string{"certificate_name"},
+		Remedy: "copy this host's own certificate and settings to it",
+	}))
+	// A wrong address is not a risk, because only a restart can correct it.
+	addressWrong = api.NewFindingKind(api.FindingKind{
+		Code: "address_wrong", Severity: api.SeverityDegraded, Tasks: []string{"advertised_address"},
+		Remedy: "correct --advertise-peer, and restart the node",
+	})
+)
 
 const (
 	// probeInterval is the time between probes while they succeed. Otherwise each step probes.
@@ -26,7 +44,8 @@ const (
 
 // probeResults holds what the prober has found. The zero value is empty.
 type probeResults struct {
-	impairments atomic.Pointer[[]api.Impairment]
+	impairments     atomic.Pointer[[]api.Impairment]
+	hasWrongAddress atomic.Bool
 }
 
 func (r *probeResults) list() []api.Impairment {
@@ -46,25 +65,37 @@ type prober struct {
 	failures int          // Consecutive failed probes of suspect
 }
 
-// step checks the peer key and probes one peer, if that is due. It publishes the impairments that it finds.
+// step checks the credentials and probes one peer, if that is due. It publishes the impairments that it finds.
 func (p *prober) step(ctx context.Context) {
 	if p.Port == nil || time.Now().Before(p.dueAt) {
 		return
 	}
-	var found []api.Impairment
-	report := func(node unkai.NodeID, task, reason string) {
-		found = append(found, api.Impairment{Node: node.String(), Task: task, Effect: api.EffectAtRisk, Reason: reason})
-	}
-	if err := p.CheckPeerKey(); err != nil {
-		report(p.Self, taskPeerKey, fmt.Sprintf("it could not restart: %v", err))
-	}
+	found := p.checkCredentials(ctx)
 	if node, reason := p.probeConnection(ctx); node != 0 {
-		report(node, taskConnections, reason)
+		found = append(found, newConnectionsFail.NewImpairment(node.String(), api.EffectAtRisk, reason))
 	}
 	p.probes.impairments.Store(&found)
 	if p.suspect == 0 && len(found) == 0 {
 		p.dueAt = time.Now().Add(probeInterval)
 	}
+}
+
+// checkCredentials checks that the peer key, the address and the certificate belong to this node.
+func (p *prober) checkCredentials(ctx context.Context) (found []api.Impairment) {
+	self := p.Self.String()
+	if err := p.CheckPeerKey(); err != nil {
+		found = append(found, peerKeyChanged.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf("it could not restart: %v", err)))
+	}
+	owner := p.findAddressOwner(ctx)
+	p.probes.hasWrongAddress.Store(owner != 0)
+	if owner != 0 {
+		fact := fmt.Sprintf("it advertises the address %s, which leads to node %v", p.Address(), owner)
+		return append(found, addressWrong.NewImpairment(self, api.EffectDegraded, fact))
+	}
+	if err := p.Certs.CheckHost(p.listHosts()); err != nil {
+		found = append(found, certificateMisplaced.NewImpairment(self, api.EffectAtRisk, err.Error()))
+	}
+	return found
 }
 
 // probeConnection returns the node that keeps new connections from opening, or 0.
@@ -80,7 +111,7 @@ func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, rea
 	if target == 0 {
 		target = p.nextPeer(peers)
 	}
-	err := p.Port.ProbeHandshake(ctx, target)
+	err := p.Port.Probe(ctx, target)
 	if err == nil || ctx.Err() != nil {
 		p.suspect, p.failures = 0, 0
 		return 0, ""
@@ -92,7 +123,7 @@ func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, rea
 	}
 	// A successful probe of another peer shows that the fault is the target's.
 	others := slices.DeleteFunc(peers, func(id unkai.NodeID) bool { return id == target })
-	if len(others) > 0 && p.Port.ProbeHandshake(ctx, p.nextPeer(others)) == nil {
+	if len(others) > 0 && p.Port.Probe(ctx, p.nextPeer(others)) == nil {
 		return target, fmt.Sprintf("it accepts no new connection from node %v: %v", p.Self, err)
 	}
 	return p.Self, fmt.Sprintf("it cannot open a new connection to node %v: %v", target, err)

@@ -36,6 +36,8 @@ type processReport struct {
 	ServedRate float64 `json:"served"`
 	// Down holds how long this node has seen other nodes down, by ID.
 	Down map[string]time.Duration `json:"down,omitempty"`
+	// Findings holds those about the node itself. Releases before 0.8.0 omit it.
+	Findings []api.Finding `json:"findings,omitempty"`
 }
 
 func (s *Reporter) registerProcessHandlers() {
@@ -54,6 +56,7 @@ func (s *Reporter) uptime() time.Duration {
 
 func (s *Reporter) handleProcess(unkai.NodeID, rpc.Empty) (*processReport, error) {
 	r := &processReport{Process: s.usage.Describe(s.Version, s.uptime(), &s.Launch, s.Certs.Status()), Down: s.outages.durations()}
+	r.Findings = s.listSharedFindings()
 	if s.Metrics != off {
 		r.Process.Metrics = s.Metrics
 	}
@@ -61,6 +64,16 @@ func (s *Reporter) handleProcess(unkai.NodeID, rpc.Empty) (*processReport, error
 		r.ServedRate = sources.HotKeys.TotalRate()
 	}
 	return r, nil
+}
+
+// collectFindings returns the findings in the reports of other nodes. A report may be nil.
+func (s *Reporter) collectFindings(ids []unkai.NodeID, reports []*processReport) (out []api.Finding) {
+	for i, r := range reports {
+		if r != nil && ids[i] != s.Self {
+			out = append(out, r.Findings...)
+		}
+	}
+	return out
 }
 
 // off is the address of a disabled port.

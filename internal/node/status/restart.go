@@ -1,50 +1,124 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 )
 
-// restartMethod requests a node's own view of whether a restart is safe. Nodes before release 0.7.0
-// reject it. A restart is safe if any one node can stop without making keys unavailable, and can then return.
-const restartMethod rpc.Method[rpc.Empty, restartView] = "restart_safe"
+// restartMethod requests a node's own view of whether a restart is safe. Nodes before release 0.7.0 reject it, and
+// those before 0.8.0 ignore its arguments. See docs/decisions/health.md.
+const restartMethod rpc.Method[restartRequest, restartView] = "restart_safe"
+
+const (
+	// maxRestartChecks limits the concurrent checks at one node.
+	maxRestartChecks = 8
+	// nodeProbeTimeout leaves time for the response within the timeout of the call.
+	nodeProbeTimeout = peer.DefaultCallTimeout - callTimeout
+	// The compiler checks that a client waits long enough for all phases of Confirm.
+	_ = uint64(api.ConfirmTimeout - 2*callTimeout - peer.DefaultCallTimeout - gatewayProbeTimeout)
+)
+
+type restartRequest struct {
+	Node  unkai.NodeID `json:"node,omitempty"` // The node that would restart, or 0 for any one
+	Probe bool         `json:"probe,omitempty"`
+}
 
 // restartView is what one node knows when it serves restartMethod.
 type restartView struct {
 	Epoch  unkai.Epoch `json:"epoch"`
 	IsSafe bool        `json:"safe"`
+	// Objection explains a false IsSafe, unless the node's status does.
+	Objection string `json:"objection,omitempty"`
 }
 
-func (s *Reporter) handleRestart(unkai.NodeID, rpc.Empty) (restartView, error) {
-	if s.notReadyReason() != "" {
-		return restartView{}, nil
+// Confirm completes a status with requests to the other nodes. It adds their findings, and clears RestartSafe unless
+// every node and gateway confirms it now. A node knows its own faults at once, but the others learn of them
+// only from its next heartbeat.
+func (s *Reporter) Confirm(ctx context.Context, status *api.Status, c api.Confirmation) error {
+	if !status.Ready {
+		return nil
 	}
-	s.Members.RefreshOwnStatus() // The store may have become full since the last heartbeat
-	top := s.Members.Topology()
-	return restartView{Epoch: top.Epoch, IsSafe: s.faultTolerance(top).RestartSafe}, nil
+	top, ft := s.Members.Topology(), status.FaultTolerance
+	req := restartRequest{Probe: c.Probe || c.Node != ""}
+	if c.Node != "" {
+		var err error
+		if req.Node, err = s.Jobs.ResolveNode(top, c.Node); err != nil {
+			return err
+		}
+	}
+	ids := top.NodeIDs()
+	reports := processMethod.CallAll(ctx, s.RPC, ids, s.Members.IsReachable, callTimeout, rpc.Empty{})
+	s.judge(status, s.collectFindings(ids, reports))
+	if req.Node != 0 || ft.RestartSafe {
+		ft.RestartUnconfirmed = s.findObjection(ctx, top, status, req)
+		ft.RestartSafe = ft.RestartUnconfirmed == ""
+	}
+	return nil
 }
 
-// ConfirmRestart clears ft.RestartSafe unless every node that ft counts on confirms it now. A node
-// knows its own faults at once, but the others learn of them only from its next heartbeat.
-func (s *Reporter) ConfirmRestart(ctx context.Context, ft *api.FaultTolerance) {
-	if !ft.RestartSafe {
-		return
+// findObjection runs the cheap checks first, because a script repeats the request until it succeeds.
+func (s *Reporter) findObjection(ctx context.Context, top *topology.Topology, status *api.Status, req restartRequest) string {
+	down := slices.Concat(status.FaultTolerance.Unreachable, status.FaultTolerance.HandoffPending)
+	var up, skip []unkai.NodeID
+	for _, id := range top.NodeIDs() {
+		isDown := slices.Contains(down, id.String())
+		if !isDown || id == s.Self {
+			up = append(up, id)
+		}
+		if isDown || id == req.Node {
+			skip = append(skip, id)
+		}
 	}
-	top := s.Members.Topology()
-	down := slices.Concat(ft.Unreachable, ft.HandoffPending)
-	up := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return slices.Contains(down, id.String()) })
-	objections := peer.FanOut(ctx, up, callTimeout, func(ctx context.Context, id unkai.NodeID) string {
-		view, err := restartMethod.Call(ctx, s.RPC, id, rpc.Empty{})
+	// A node that does not serve is no loss to the gateways. Its peers must still agree that it does not serve.
+	isIdle := req.Node != 0 && !s.servingFunc(top, s.Members.StoreFaults())(req.Node)
+	if objection := findBlockingFinding(status.Findings, req.Node); objection != "" && !isIdle {
+		return objection
+	}
+	if objection := s.queryNodes(ctx, top, up, restartRequest{Node: req.Node}, callTimeout); objection != "" || !req.Probe {
+		return objection
+	}
+	if objection := s.queryNodes(ctx, top, up, req, peer.DefaultCallTimeout); objection != "" || isIdle {
+		return objection
+	}
+	return s.gatewayProbes.run(ctx, s.gateways.listActive(s.connectedGateways()), skip)
+}
+
+// findBlockingFinding returns a finding that the quorums do not reflect, or "". Failing requests show that the checks
+// have missed something, unless the node that would restart has a problem that may explain them.
+func findBlockingFinding(findings []api.Finding, node unkai.NodeID) string {
+	mayBeRemedy := node != 0 && slices.ContainsFunc(findings, func(f api.Finding) bool {
+		return f.Process == api.NodeProcess(node.String()) && f.Severity.IsProblem()
+	})
+	for _, f := range findings {
+		isFailing := f.Kind() == api.RequestsFailing && !mayBeRemedy
+		if isFailing || (f.Kind() == api.CertificateUnusable && f.IsAboutGateway()) {
+			return f.Describe()
+		}
+	}
+	return ""
+}
+
+// queryNodes returns the first objection of a node, or "".
+func (s *Reporter) queryNodes(ctx context.Context, top *topology.Topology, ids []unkai.NodeID, req restartRequest, timeout time.Duration) string {
+	return cmp.Or(peer.FanOut(ctx, ids, timeout, func(ctx context.Context, id unkai.NodeID) string {
+		view, err := s.callRestart(ctx, id, req)
 		switch {
 		case isUnknownMethod(err): // The node runs 0.6.0 or earlier, and has responded
+			return ""
+		case view.Objection != "":
+			return fmt.Sprintf("node %v: %s", id, view.Objection)
+		case id == req.Node: // Its restart may be the remedy for anything else
 			return ""
 		case err != nil:
 			return fmt.Sprintf("node %v does not respond", id)
@@ -54,14 +128,111 @@ func (s *Reporter) ConfirmRestart(ctx context.Context, ft *api.FaultTolerance) {
 			return fmt.Sprintf("node %v does not have the current topology yet", id)
 		}
 		return ""
-	})
-	for _, objection := range objections {
-		if objection != "" {
-			ft.RestartSafe = false
-			ft.RestartUnconfirmed = objection
-			return
+	})...)
+}
+
+// callRestart observes ctx also for this node, whose handler may wait for a disk that hangs.
+func (s *Reporter) callRestart(ctx context.Context, id unkai.NodeID, req restartRequest) (restartView, error) {
+	if id != s.Self {
+		return restartMethod.CallRemote(ctx, s.RPC, id, req)
+	}
+	if s.localChecks.Add(1) > maxRestartChecks {
+		s.localChecks.Add(-1)
+		return restartView{}, errors.New("too many checks are running")
+	}
+	views := make(chan restartView, 1)
+	go func() {
+		defer s.localChecks.Add(-1)
+		views <- s.viewRestart(req)
+	}()
+	select {
+	case view := <-views:
+		return view, nil
+	case <-ctx.Done():
+		return restartView{}, ctx.Err()
+	}
+}
+
+func (s *Reporter) handleRestart(_ unkai.NodeID, req restartRequest) (restartView, error) {
+	return s.viewRestart(req), nil
+}
+
+func (s *Reporter) viewRestart(req restartRequest) restartView {
+	if s.notReadyReason() != "" {
+		return restartView{}
+	}
+	s.Members.RefreshOwnStatus() // The store may have become full since the last heartbeat
+	top := s.Members.Topology()
+	ft := s.faultTolerance(top)
+	view := restartView{Epoch: top.Epoch}
+	if req.Node == 0 && !ft.RestartSafe {
+		return view
+	}
+	if err := s.checkRestart(top, ft, req); err != nil {
+		view.Objection = err.Error()
+	}
+	view.IsSafe = view.Objection == ""
+	return view
+}
+
+// checkRestart returns this node's objection to a restart.
+func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, req restartRequest) error {
+	isServing := s.servingFunc(top, s.Members.StoreFaults())
+	if req.Node == 0 || req.Node == s.Self {
+		if err := cmp.Or(s.SelfCheck.checkStart(), findUnwritableDirectory(ft, s.Self)); err != nil {
+			return fmt.Errorf("it could not start again: %w", err)
 		}
 	}
+	if req.Node != 0 && !isServing(req.Node) {
+		return nil
+	}
+	remaining := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool {
+		return id == req.Node || slices.Contains(ft.Unreachable, id.String()) || !isServing(id)
+	})
+	if req.Node == s.Self && len(remaining) > 0 { // The remaining nodes decide, because this one's view may be at fault
+		return nil
+	}
+	if req.Node != 0 && !s.keepsQuorums(top, ft, remaining) {
+		return fmt.Errorf("the nodes that it can rely on have no quorum without node %v", req.Node)
+	}
+	for _, g := range s.gateways.listActive(s.connectedGateways()) {
+		for _, id := range remaining {
+			if slices.Contains(g.Unreachable, id.String()) {
+				return fmt.Errorf("%s cannot reach node %v", g.process(), id)
+			}
+		}
+	}
+	if req.Probe && s.Port != nil {
+		return s.Port.ProbeNodes(context.Background(), remaining, nodeProbeTimeout)
+	}
+	return nil
+}
+
+func findUnwritableDirectory(ft *api.FaultTolerance, self unkai.NodeID) error {
+	for _, i := range ft.Impaired {
+		if f := i.Finding(); i.Node == self.String() && f.Kind() == api.DirectoryUnwritable {
+			return errors.New(f.Fact)
+		}
+	}
+	return nil
+}
+
+// keepsQuorums reports whether the remaining nodes that are not at risk can serve every key. It disregards failed
+// connections, which may be the fault of the node that restarts. The probes test those between the remaining nodes.
+func (s *Reporter) keepsQuorums(top *topology.Topology, ft *api.FaultTolerance, remaining []unkai.NodeID) bool {
+	isReliable := map[string]bool{}
+	for _, id := range remaining {
+		isReliable[id.String()] = true
+	}
+	for _, i := range ft.Impaired {
+		kind := i.Finding().Kind()
+		if i.Effect == api.EffectAtRisk && kind != newConnectionsFail && kind != api.LinkBroken {
+			delete(isReliable, i.Node)
+		}
+	}
+	isUp := func(id unkai.NodeID) bool { return isReliable[id.String()] }
+	after := api.NewFaultTolerance(top, isUp, s.Members.IsFull, s.Members.StoreFaults())
+	return after.Unavailable == 0 && after.MinToleratedFailures() >= 0 && (!after.LacksSpace() || ft.LacksSpace())
 }
 
 // isUnknownMethod reports whether a node has rejected a call because its release lacks the method.

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -18,15 +19,24 @@ import (
 	"unkai/internal/security/certs"
 )
 
-// The values of api.Impairment.Task that this package reports, besides those of package retries.
-const (
-	taskCertificate  = "certificate"
-	taskPeerKey      = "peer_key"
-	taskConnections  = "connections"
-	taskIdentity     = "identity"
-	taskAddress      = "address"
-	taskSiblings     = "siblings"
-	taskRedisAddress = "redis_address"
+// The kinds of the impairments that this file reports.
+var (
+	duplicateNode = api.NewFindingKind(api.AtRisk(api.FindingKind{
+		Code: "duplicate_node", Tasks: []string{"identity"},
+		Remedy: "stop the process that runs on a copy of the data directory",
+	}))
+	filesMissing = api.NewFindingKind(api.AtRisk(api.FindingKind{
+		Code: "files_missing", Tasks: []string{"files"},
+		Remedy: "keep it running, take a backup now, and then replace the node",
+	}))
+	redisAddressUnreachable = api.NewFindingKind(api.FindingKind{
+		Code: "redis_address_unreachable", Severity: api.SeverityDegraded, Tasks: []string{"redis_address"},
+		Remedy: "check the client network or --advertise-redis",
+	})
+	tooManySiblings = api.NewFindingKind(api.FindingKind{
+		Code: "too_many_siblings", Severity: api.SeverityDegraded, Tasks: []string{"siblings"},
+		Remedy: "merge them with 'unkai get --siblings' and 'unkai set'",
+	})
 )
 
 // SelfCheck finds the impairments that the membership does not see itself. An impairment is something
@@ -40,6 +50,9 @@ type SelfCheck struct {
 	Retries *retries.Tracker
 	// CheckPeerKey returns an error if a restart could not load the peer key.
 	CheckPeerKey func() error
+	// CheckFiles returns an error if a restart would not find the node's data. It may wait for the disk.
+	CheckFiles func() error
+	Address    func() string // The address for other nodes
 	// CheckRedisAddress returns an error if Sentinel clients cannot reach this node. It is nil without a Sentinel port.
 	CheckRedisAddress func() error
 	// LoopbackNames describes the listen addresses whose host names resolve to loopback addresses.
@@ -48,39 +61,56 @@ type SelfCheck struct {
 
 	probes  probeResults
 	crowded atomic.Pointer[replica.CrowdedKey] // The crowded key with the most bytes, or nil
+	// filesError is the last error of CheckFiles, or nil.
+	filesError atomic.Pointer[error]
 }
 
 // ListImpairments returns what this node cannot do, and what it has found that a peer cannot do.
 func (c *SelfCheck) ListImpairments() []api.Impairment {
 	out := c.probes.list()
-	add := func(node unkai.NodeID, task string, effect api.Effect, reason string) {
-		out = append(out, api.Impairment{Node: node.String(), Task: task, Effect: effect, Reason: reason})
+	self := c.Self.String()
+	if err := c.filesError.Load(); err != nil {
+		out = append(out, filesMissing.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf("a restart would lose its data: %v", *err)))
 	}
 	if cert := c.Certs.Status(); cert != nil && cert.IsUnusable {
-		add(c.Self, taskCertificate, api.EffectAtRisk, cert.Problem+"; replace the files, which are reloaded automatically")
+		out = append(out, api.CertificateUnusable.NewImpairment(self, api.EffectAtRisk, cert.Problem))
 	}
 	if c.Port != nil {
 		for _, d := range c.Port.Duplicates() {
-			add(d.Node, taskIdentity, api.EffectAtRisk, fmt.Sprintf(
-				"two processes use its ID: the one at %s serves, and the one at %s is rejected; "+
-					"stop the process that runs on a copy of the data directory", d.Accepted, d.Rejected))
+			fact := fmt.Sprintf("two processes use its ID: the one at %s serves, and the one at %s is rejected", d.Accepted, d.Rejected)
+			out = append(out, duplicateNode.NewImpairment(d.Node.String(), api.EffectAtRisk, fact))
 		}
 	}
 	if c.LoopbackNames != "" && c.countMembers().onOtherHosts > 0 {
-		add(c.Self, taskAddress, api.EffectDegraded, c.LoopbackNames)
+		out = append(out, loopbackAddress.NewImpairment(self, api.EffectDegraded, c.LoopbackNames))
+	}
+	addDegraded := func(task, reason, key string) {
+		out = append(out, api.Impairment{Node: self, Task: task, Effect: api.EffectDegraded, Reason: reason, Key: key})
 	}
 	if c.CheckRedisAddress != nil {
 		if err := c.CheckRedisAddress(); err != nil {
-			add(c.Self, taskRedisAddress, api.EffectDegraded, err.Error())
+			addDegraded(redisAddressUnreachable.Tasks[0], err.Error(), "")
 		}
 	}
 	if key := c.crowded.Load(); key != nil {
-		out = append(out, api.Impairment{Node: c.Self.String(), Task: taskSiblings, Effect: api.EffectDegraded, Reason: key.Describe(), Key: key.Key})
+		addDegraded(tooManySiblings.Tasks[0], key.Describe(), key.Key)
 	}
 	for _, f := range c.Retries.ListPersistent() {
-		add(c.Self, f.Task.Name, api.EffectDegraded, f.Describe())
+		addDegraded(f.Task.Name, f.Describe(), "")
 	}
 	return out
+}
+
+// checkStart returns an error if this node could not start again. Unlike ListImpairments, it reads the files now.
+func (c *SelfCheck) checkStart() error {
+	if err := c.CheckFiles(); err != nil {
+		return err
+	}
+	host, others := c.listHosts()
+	if c.probes.hasWrongAddress.Load() { // The certificate should not name that host
+		others = nil
+	}
+	return cmp.Or(c.Certs.CheckFiles(host, others), c.CheckPeerKey())
 }
 
 // Run probes the connections and logs each change of the impairments, until ctx ends.
@@ -103,11 +133,15 @@ func (c *SelfCheck) Run(ctx context.Context) {
 	}
 }
 
-// WatchSiblings looks for crowded keys, which have many or large siblings, until ctx ends. It is separate from
-// Run, because it reads from a disk that may hang.
-// Siblings are the conflicting versions of an always-writable (eventually consistent) key.
-func (c *SelfCheck) WatchSiblings(ctx context.Context, local *replica.Local) {
+// WatchDisk looks for missing files, and for keys with many or large siblings, until ctx ends. It is separate from
+// Run, because the disk may hang.
+func (c *SelfCheck) WatchDisk(ctx context.Context, local *replica.Local) {
 	for range wait.Ticks(ctx.Done(), time.Second) {
+		if err := c.CheckFiles(); err != nil {
+			c.filesError.Store(&err)
+		} else {
+			c.filesError.Store(nil)
+		}
 		var largest *replica.CrowdedKey
 		if keys := local.CrowdedKeys(); len(keys) > 0 {
 			largest = &keys[0]

@@ -4,7 +4,7 @@
 // A cluster-wide report sends an RPC to the nodes and waits up to a second. Nodes that do not
 // respond are listed in the report or left out, and do not fail it. The lock of the history
 // cache is held during the RPCs, so concurrent callers share one result. The gateway table has its
-// own lock, under which only its history is locked.
+// own lock, under which only its history is locked. The other locks are never held together.
 package status
 
 import (
@@ -56,8 +56,8 @@ type Reporter struct {
 	Phase            func() string // why a starting or stopping node does not serve, or ""
 	RejectReason     func() string // why a running node rejects new clients, or ""
 	ServesStrongKeys func() bool
-	SettingWarnings  func() []string // the settings that a member ignores
-	Sources          func() *Sources // nil until the store is open
+	ListFindings     func() []api.Finding // what the components of a serving node report
+	Sources          func() *Sources      // nil until the store is open
 	// CollectDiagnostics returns this node's part of a bug report.
 	CollectDiagnostics func(context.Context) *api.Diagnostics
 
@@ -65,10 +65,12 @@ type Reporter struct {
 	routes           routesCache
 	gateways         gatewayTable
 	gatewayRequests  gatewayRequests
-	gatewayTargets   gatewayTargets
+	gatewayProbes    gatewayProbes
+	roster           gatewayRoster
 	metricsAddresses metricsAddresses
 	outages          outageTable
 	usage            stats.UsageMeter
+	localChecks      atomic.Int32 // Running calls of viewRestart for this node
 	lastBackupAt     atomic.Int64 // Unix milliseconds; 0 if unknown
 }
 
@@ -102,7 +104,8 @@ func (s *Reporter) RegisterHandlers() {
 	slowLogMethod.Handle(s.RPC, s.handleSlowLog)
 	historyMethod.Handle(s.RPC, s.handleHistory)
 	lastBackupMethod.Handle(s.RPC, s.handleLastBackup)
-	restartMethod.Handle(s.RPC, s.handleRestart)
+	restartMethod.HandleBlocking(s.RPC, maxRestartChecks, s.handleRestart)
+	rosterMethod.Handle(s.RPC, s.handleRoster)
 	s.registerProcessHandlers()
 }
 
@@ -130,17 +133,35 @@ func (s *Reporter) notReadyReason() string {
 	return reason
 }
 
-// Status returns the node's status for /v1/status and the metrics.
+// Status returns the node's status for /v1/status and the metrics. It sends no request.
 func (s *Reporter) Status() api.Status {
+	out := s.unjudgedStatus()
+	s.judge(&out, nil)
+	return out
+}
+
+func (s *Reporter) unjudgedStatus() api.Status {
+	out := s.ownStatus()
+	if out.Ready {
+		s.fillReadyStatus(&out)
+	} else {
+		s.fillNotReadyStatus(&out)
+	}
+	return out
+}
+
+// ownStatus returns the parts of a status that describe this process.
+func (s *Reporter) ownStatus() api.Status {
 	out := stats.NewStatus(s.Version, s.uptime(), s.notReadyReason(), s.Certs.Status())
 	out.Node = s.Self.String()
 	out.StoreKind = s.Store
 	out.Sync = s.Sync
 	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP, Redis: s.Redis, Sentinel: s.Sentinel}
+	out.ReplacedStores = s.Advisor.ReplacedStores()
 	if out.Ready {
-		s.fillReadyStatus(&out)
-	} else {
-		s.fillNotReadyStatus(&out)
+		s.Sources().FillStatus(&out)
+		out.Clock = new(s.Clock.Status())
+		s.fillProblems(&out)
 	}
 	return out
 }
@@ -157,18 +178,14 @@ func (s *Reporter) fillNotReadyStatus(out *api.Status) {
 	if out.TLS != nil {
 		out.Problem = out.TLS.Problem
 	}
-	if text := s.SelfCheck.LoopbackNames; text != "" {
-		out.Warnings = []string{text}
-	}
 	out.RecoveryAdvice = s.Advisor.advise(out)
 }
 
-// fillReadyStatus adds the counters and the view of the cluster. Later steps read what earlier ones
+// fillReadyStatus adds the view of the cluster. Later steps read what earlier ones
 // have set.
 func (s *Reporter) fillReadyStatus(out *api.Status) {
 	m := s.Members
 	top, sources := m.Topology(), s.Sources()
-	sources.FillStatus(out)
 	out.AwaitingReplicas = top.IsAwaitingReplicas(s.Self)
 	out.LacksQuorum = !s.ServesStrongKeys()
 	out.Recoveries = top.Recovery.Number
@@ -186,8 +203,6 @@ func (s *Reporter) fillReadyStatus(out *api.Status) {
 	n, r, w := top.Quorum()
 	out.Quorum = &api.Quorum{N: n, R: r, W: w}
 	out.ConfiguredN = top.N
-	out.Clock = new(s.Clock.Status())
-	s.fillProblems(out)
 
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job = jobList.Running
@@ -196,17 +211,6 @@ func (s *Reporter) fillReadyStatus(out *api.Status) {
 	out.FaultTolerance = s.faultTolerance(top)
 	out.Links = s.peerLinks(&top.View)
 	out.NodeHealth.Impaired = out.FaultTolerance.Impaired
-
-	out.Warnings = slices.Concat(
-		api.FindWarnings(&top.View, out.FaultTolerance),
-		m.StoreFaults().ListBallotWarnings(s.Self),
-		out.Warnings,
-		s.SettingWarnings(),
-		s.SelfCheck.listAddressWarnings(),
-	)
-	if top.FeatureLevel() < topology.MaxFeatureLevel {
-		out.Warnings = append(out.Warnings, "the upgrade is not finished, so some features and fixes are off; run 'unkai upgrade' for the next step")
-	}
 	out.RecoveryAdvice = s.Advisor.advise(out)
 
 	out.IncarnationsUsed = int(top.MaxSeat)
@@ -231,20 +235,21 @@ func (s *Reporter) fillReadyStatus(out *api.Status) {
 func (s *Reporter) fillProblems(out *api.Status) {
 	splits := s.Members.SplitDetector
 	out.ForeignAddresses = splits.ForeignAddresses()
-	problem := splits.Problem()
+	out.SplitProblem = splits.Problem()
 	out.RejectReason = s.RejectReason()
 	if out.RejectReason == "" && splits.IsOutnumbered() {
-		out.RejectReason = problem
+		out.RejectReason = out.SplitProblem
 	}
 	out.NodeHealth = stats.NodeHealth(s.Health.Findings())
-	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) {
-		out.RejectReason = "this node is slow: " + out.NodeHealth.Slow[0].Describe() // Its own entry is first
+	// If the quorums need a stalled node, writes fail through every node. Its clients then stay, because reads work.
+	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) && s.Health.CanSkip(s.Self) {
+		out.RejectReason = "this node is slow: " + out.NodeHealth.Slow[0].Finding().Text() // Its own entry is first
 	}
-	out.Problem = stats.JoinProblems(problem, out)
+	out.Problem = stats.JoinProblems(out)
 }
 
 // faultTolerance computes how many more failures the cluster tolerates. A node that is too slow to
-// acknowledge writes counts as down.
+// acknowledge writes counts as down, except for the availability of reads.
 func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 	faults := s.Members.StoreFaults()
 	nodes, isServing := stats.NodeHealth(s.Health.Findings()), s.servingFunc(top, faults)
@@ -252,9 +257,11 @@ func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 		return isServing(id) && (nodes.Slow == nil || !nodes.IsStalled(id.String()))
 	}
 	ft := api.NewFaultTolerance(top, acknowledgesWrites, s.Members.IsFull, faults)
+	if ft.Reads.WithoutQuorum > 0 && nodes.Slow != nil {
+		ft.CountAsReadable(api.NewFaultTolerance(top, isServing, s.Members.IsFull, faults))
+	}
 	nodes.Impaired = ft.Impaired
 	ft.NodeHealth = nodes
-	ft.GatewayProblems = s.gateways.listProblems(s.connectedGateways())
 	return ft
 }
 

@@ -3,12 +3,10 @@ package status
 import (
 	"cmp"
 	"context"
-	"maps"
 	"net"
 	"slices"
 	"strconv"
 	"sync"
-	"time"
 
 	"unkai"
 	"unkai/internal/api"
@@ -18,10 +16,6 @@ import (
 
 // A target is the address of a metrics port that Prometheus scrapes. This file lists the targets of nodes
 // and gateways for Prometheus's HTTP service discovery.
-
-// lostGatewayTTL is how long a gateway stays a target after it disappears without a graceful shutdown,
-// so that Prometheus can alert on it.
-const lostGatewayTTL = time.Hour
 
 // metricsAddresses caches the listen address of each member's metrics port.
 type metricsAddresses struct {
@@ -112,53 +106,5 @@ func (s *Reporter) GatewayTargets(context.Context) ([]api.TargetGroup, error) {
 	if s.Members.Topology() == nil {
 		return nil, jobs.ErrNoTopology
 	}
-	s.gatewayTargets.refresh(s.ConnectedGateways())
-	return s.gatewayTargets.list(), nil
-}
-
-// gatewayTargets holds the gateways that have reported a metrics port. The zero value is ready to use.
-type gatewayTargets struct {
-	mu        sync.Mutex
-	byAddress map[string]gatewayTarget
-}
-
-type gatewayTarget struct {
-	id, host string
-	seenAt   time.Time
-}
-
-// refresh records the connected gateways, and drops those that are lost for too long.
-func (t *gatewayTargets) refresh(connected []api.Gateway) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	maps.DeleteFunc(t.byAddress, func(_ string, g gatewayTarget) bool { return time.Since(g.seenAt) > lostGatewayTTL })
-	if t.byAddress == nil {
-		t.byAddress = map[string]gatewayTarget{}
-	}
-	for _, g := range connected {
-		if g.Report == nil || g.Report.Process == nil || g.Report.Stopping {
-			continue
-		}
-		address := resolveTarget(g.Report.Process.Metrics, g.Address)
-		_, isListed := t.byAddress[address]
-		if address != "" && (isListed || len(t.byAddress) < maxGateways) {
-			t.byAddress[address] = gatewayTarget{g.ID, g.Report.Host, time.Now()}
-		}
-	}
-}
-
-func (t *gatewayTargets) remove(id unkai.NodeID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	maps.DeleteFunc(t.byAddress, func(_ string, g gatewayTarget) bool { return g.id == id.String() })
-}
-
-func (t *gatewayTargets) list() []api.TargetGroup {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	groups := []api.TargetGroup{}
-	for _, address := range slices.Sorted(maps.Keys(t.byAddress)) {
-		groups = append(groups, api.TargetGroup{Targets: []string{address}, Labels: map[string]string{api.LabelName: t.byAddress[address].host}})
-	}
-	return groups
+	return s.roster.listTargets(), nil
 }

@@ -1,9 +1,12 @@
 package stats
 
 import (
+	"time"
+
 	"unkai/internal/api"
 	"unkai/internal/core/slowness"
 	"unkai/internal/datapath/admission"
+	"unkai/internal/peer"
 )
 
 // NodeHealth lists the nodes that a health monitor has found slow, overloaded or failing.
@@ -34,4 +37,19 @@ func Overload(gate *admission.Gate, resource string) *api.Overload {
 		resource = "memory"
 	}
 	return &api.Overload{Resource: resource, Clients: gate.BusiestClients()}
+}
+
+var lookupsSlow = api.NewFindingKind(api.FindingKind{
+	Code: "dns_slow", Severity: api.SeverityWarning,
+	Remedy: "check the name servers in /etc/resolv.conf",
+})
+
+// CheckLookups reports slow lookups of the nodes' host names. port may be nil.
+func CheckLookups(port *peer.Transport) []api.Finding {
+	slow, ok := port.SlowLookup()
+	if !ok {
+		return nil
+	}
+	const fact = "a lookup of %s took %v, which delays a restart"
+	return []api.Finding{lookupsSlow.New(fact, slow.Host, slow.Took.Round(time.Second))}
 }

@@ -29,15 +29,17 @@ func NewStatus(version string, uptime time.Duration, notReady string, cert *cert
 			ExpiresUnix:   cert.Expires.Unix(),
 			FirstToExpire: cert.FirstToExpire,
 			Problem:       cert.Problem,
+			IsUnusable:    cert.IsUnusable,
 		}
 	}
 	return out
 }
 
-// JoinProblems combines a problem with the problems of the clock, the ballots and the certificate in s.
+// JoinProblems returns the released key "problem": a split, and the problems of the clock, the ballots and the
+// certificate.
 // Without any, it returns the reason why s rejects clients.
-func JoinProblems(problem string, s *api.Status) string {
-	all := []string{problem, s.Clock.Problem}
+func JoinProblems(s *api.Status) string {
+	all := []string{s.SplitProblem, s.Clock.Problem}
 	if s.Rounds != nil {
 		all = append(all, api.DescribeBallotUsage(s.Rounds.BallotsUsed))
 	}
@@ -76,13 +78,7 @@ func Clients(server *frontend.Server, maxConns int) *api.ClientsStatus {
 // CountOperations returns the reads, writes and failures of a server's clients since it started.
 // Each operation is either a read or a write, even if it failed.
 func CountOperations(server *frontend.Server) (reads, writes, failures int64) {
-	for kind, durations := range server.Durations() {
-		if unkai.Kind(kind) == unkai.Get {
-			reads = int64(durations.Count())
-		} else {
-			writes += int64(durations.Count())
-		}
-	}
+	reads, writes = server.CountOperations()
 	return reads, writes, server.Stats().Failures
 }
 

@@ -61,6 +61,7 @@ func (c degradedCluster) Nodes(context.Context) (api.NodeList, error) {
 	list.Nodes[1].DownSeconds = 125
 	list.Nodes[0].ClientAddresses.Redis = "<i>db:6379"
 	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5, RedisProblems: []string{"refused Redis <i>MSET (several keys), 3 times: use SET"}}}, {Address: "10.0.1.2"}}
+	list.EnsureVerdict()
 	return list, nil
 }
 
@@ -253,8 +254,8 @@ func testOverview(t *testing.T, b *browser) {
 		job      *api.Job
 		wantText []string
 	}{
-		{3, "0", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75}, []string{"25 %", "300 MiB", "4,321", "About 1m15s in total", "1 of 3 nodes is down: 10.0.0.2:11011", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▲ 10.0.0.1:11011", "▲ " + longName, "12 buckets: 2 of 3", "version 1.2.3", "version unknown"}},
-		{256, "256", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75, SecondsLeft: 62}, []string{"\n1m2s\n", "1 of 256 nodes is down: 10.0.0.2:11011", "any 1 of 253 nodes", "safe to restart: 253", "1.2.3 on 1 node"}},
+		{3, "0", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75}, []string{"25 %", "300 MiB", "4,321", "About 1m15s in total", "1 of 3 nodes is down", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▲ 10.0.0.1:11011", "▲ " + longName, "12 buckets: 2 of 3", "version 1.2.3", "version unknown"}},
+		{256, "256", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75, SecondsLeft: 62}, []string{"\n1m2s\n", "1 of 256 nodes is down", "any 1 of 253 nodes", "safe to restart: 253", "1.2.3 on 1 node"}},
 	} {
 		b.open(t, startPageSite(t, degradedCluster{nodes: c.nodes, job: c.job}, "ops").url)
 		b.waitForText(t, append(c.wantText, "<b>c", "<i>MSET", "3,003", "down for 2m5s", "3h0m ago", "Expired", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
@@ -269,17 +270,13 @@ func testOverview(t *testing.T, b *browser) {
 
 func testDisasters(t *testing.T, b *browser) {
 	b.open(t, startPageSite(t, degradedCluster{nodes: 3, damage: "<i>no store"}, "ops").url)
-	visible := b.waitForText(t, "1 of 3 nodes has damaged or corrupt data", "10.0.0.2:11011: DAMAGED: <i>no store", "A node cannot use its store")
-	if strings.Contains(visible, "again, or replace it") {
-		t.Errorf("the page advises a restart:\n%s", visible)
-	}
-	got := b.evaluate(t, `summarizeHealth(feeds.get('/v1/nodes').data, {data_loss: {suspect_buckets: [1, 2], lost_buckets: null}, warnings: ['zone a']}).join()`)
-	if !strings.Contains(got, "DATA LOSS: a recovery left 2 suspect buckets") || !strings.Contains(got, "Warning: zone a") {
-		t.Errorf("the summary lacks the data loss or the warning: %s", got)
-	}
-	got = b.evaluate(t, `(d => summarizeHealth({...d, survival: {...d.survival, damaged: [], impaired: [{node: 'n2', effect: 'down'}]}}, {}).join())(feeds.get('/v1/nodes').data)`)
-	if !strings.Contains(got, "1 of 3 nodes cannot serve") || strings.Contains(got, "again, or replace it") {
-		t.Errorf("the summary of a node that runs but cannot serve is %s", got)
+	b.waitForText(t, "1 of 3 nodes is damaged", "<i>no store; keep its files", "[store_damaged]", "A node cannot use its store")
+
+	// The page shows any finding and the next step as the server has sent them.
+	const verdict = `{healthy: true, summary: ['healthy'], findings: [{code: 'later', severity: 'warning', process: 'gateway g', fact: 'a fact', remedy: 'a remedy'}]}`
+	got := b.evaluate(t, `summarizeHealth(`+verdict+`, {next_step: {text: 'a step', command: 'unkai detach n2'}}).join('|')`)
+	if want := "warn|Healthy|Gateway g: a fact; a remedy [later].|Next step: a step: unkai detach n2"; !strings.Contains(got, want) {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 

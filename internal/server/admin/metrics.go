@@ -182,7 +182,7 @@ var labeledCounts = []struct {
 
 // collector derives metrics from a status at scrape time, so requests do not update a second set of
 // counters. While the process is not serving, the collector exports only unkai_ready, unkai_info,
-// unkai_node_impaired and unkai_store_unusable, because zeros would look like data loss.
+// unkai_finding, unkai_node_impaired and unkai_store_unusable, because zeros would look like data loss.
 type collector func() api.Status
 
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
@@ -196,6 +196,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- scannedDesc
 	ch <- slowNodeDesc
 	ch <- impairedDesc
+	ch <- findingDesc
 	ch <- requestDurationDesc
 	ch <- fsyncDurationDesc
 	ch <- tlsExpiresDesc
@@ -230,6 +231,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for _, i := range s.NodeHealth.Impaired {
 		send(impairedDesc, prometheus.GaugeValue, 1, i.Node, i.Task, string(i.Effect))
 	}
+	collectFindings(ch, s.Findings)
 	if !s.Ready {
 		return
 	}

@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"strings"
+
 	"unkai/internal/api"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -12,6 +14,19 @@ import (
 var slowNodeDesc = prometheus.NewDesc("unkai_node_slow", "1 for each node that requests avoid, or 2 if it cannot acknowledge writes. The cause is disk, cpu or link.", []string{"peer", "cause"}, nil)
 
 var impairedDesc = prometheus.NewDesc("unkai_node_impaired", "1 for each task that a running node cannot do. The effect is down, at_risk or degraded.", []string{"peer", "task", "effect"}, nil)
+
+var findingDesc = prometheus.NewDesc("unkai_finding", "1 for each finding that this process reports. The severity is critical, degraded, warning or info. docs/TROUBLESHOOTING.md explains each code.", []string{"code", "severity", "process"}, nil)
+
+// collectFindings runs also while the process does not serve.
+func collectFindings(ch chan<- prometheus.Metric, findings []api.Finding) {
+	isSent := map[[3]string]bool{}
+	for _, f := range findings {
+		if labels := [3]string{f.Code, string(f.Severity), strings.ToValidUTF8(f.Process, "")}; !isSent[labels] {
+			isSent[labels] = true
+			ch <- prometheus.MustNewConstMetric(findingDesc, prometheus.GaugeValue, 1, labels[:]...)
+		}
+	}
+}
 
 // healthMetrics are exported by nodes and gateways that serve.
 var healthMetrics = []metric{

@@ -24,6 +24,9 @@ func allSeries(t *testing.T) series {
 	node.TLS, node.LastBackupAt = &api.TLSStatus{}, 1
 	node.NodeHealth.Slow = []api.SlowNode{{}}
 	node.NodeHealth.Impaired = []api.Impairment{{Effect: api.EffectDegraded}}
+	for _, severity := range []api.Severity{api.SeverityCritical, api.SeverityDegraded, api.SeverityWarning} {
+		node.Findings = append(node.Findings, api.Finding{Severity: severity})
+	}
 	all := series{"up": {}} // Prometheus generates this metric.
 	label := regexp.MustCompile(`([a-z_]+)="((?:[^"\\]|\\.)*)"`)
 	for _, s := range []api.Status{node, gateway} {

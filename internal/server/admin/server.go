@@ -49,8 +49,8 @@ type Config struct {
 	// Status is called concurrently from New until Shutdown has returned, also while the
 	// process starts or stops.
 	Status func() api.Status
-	// ConfirmRestart, if set, checks the RestartSafe of a status with the other nodes.
-	ConfirmRestart func(context.Context, *api.FaultTolerance)
+	// Confirm, if set, completes a status with requests to the other nodes.
+	Confirm func(context.Context, *api.Status, api.Confirmation) error
 	// Cluster is called under the same conditions. If it is nil, the cluster routes do not exist.
 	Cluster api.ClusterInspector
 	// Processes is called under the same conditions. If it is nil, its routes do not exist.
@@ -277,8 +277,8 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	if status.Problem != "" {
 		problems = append(problems, status.Problem)
 	}
-	for _, p := range status.NodeHealth.ListProblems() {
-		problems = append(problems, fmt.Sprintf("node %s is %s: %s", p.Node, strings.ToLower(p.Label), p.Text))
+	for _, f := range status.NodeHealth.ListFindings() { // The route needs no login, so it omits the clients' errors
+		problems = append(problems, fmt.Sprintf("%s is %s: %s", f.Process, strings.ToLower(f.Label()), f.Text()))
 	}
 	switch {
 	case !status.Ready || status.RejectReason != "":
@@ -299,9 +299,12 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 func (s *Server) handleStatus(w http.ResponseWriter, r *http.Request) {
 	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
 		status := s.cfg.Status()
-		canConfirm := s.cfg.ConfirmRestart != nil && status.FaultTolerance != nil
-		if canConfirm && r.URL.Query().Has("confirm") {
-			s.cfg.ConfirmRestart(r.Context(), status.FaultTolerance)
+		if query := r.URL.Query(); s.cfg.Confirm != nil && query.Has("confirm") {
+			confirmation := api.Confirmation{Probe: query.Has("probe"), Node: query.Get("node")}
+			s.setDeadlines(w, api.ConfirmTimeout, api.ConfirmTimeout) // An expired read deadline would cancel the request
+			if err := s.cfg.Confirm(r.Context(), &status, confirmation); err != nil {
+				return nil, err
+			}
 		}
 		status.FaultTolerance = redactImpairments(status.FaultTolerance, hide)
 		return status, nil

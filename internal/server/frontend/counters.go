@@ -140,6 +140,7 @@ func (s *Server) RecordFailure(t *CommandCounts, op *unkai.Op, res *unkai.Result
 		t[StoreNoMemory]++
 	}
 	res.Err = s.NameNodes(res.Err)
+	s.meterFailure(op, res.Err)
 	return full
 }
 

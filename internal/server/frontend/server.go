@@ -40,6 +40,7 @@ type Server struct {
 	// Latencies times the same operations as durations, finely enough for a p99.
 	Latencies latency.Recorder
 	refusals  refusalCounts
+	failures  clientFailures
 
 	largeCollection largeRecord
 	largeGroup      largeRecord
@@ -119,6 +120,7 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 			return fmt.Errorf("accept a connection: %w", err)
 		}
 		// Most likely out of file descriptors, which resolves when a client disconnects.
+		s.meterRejection(err)
 		s.cfg.Log.Warn("failed to accept a connection", "err", err, "hint", "check the limit on open files")
 		time.Sleep(backoff.Next())
 	}
@@ -140,6 +142,7 @@ func (s *Server) Admit(nc net.Conn) *Conn {
 func (c *Conn) rejectAtLimit() {
 	c.s.total.rejected.Add(1)
 	c.s.total.rejectedAt.Store(int64(c.s.Uptime()) + 1)
+	c.s.meterRejection(fmt.Errorf("the limit of %d connections is reached", c.s.cfg.MaxConns))
 	if c.LimitNotice != "" && c.nc.SetWriteDeadline(time.Now().Add(drainIdleTime)) == nil {
 		_, _ = io.WriteString(c.nc, c.LimitNotice) // The client notices the close in any case
 	}

@@ -70,35 +70,59 @@ func (l *largeRecord) loadRecent() (key string, hash uint64, percent int) {
 	return l.key, l.hash, l.percent
 }
 
+var (
+	connectionsRejected = api.NewFindingKind(api.FindingKind{
+		Code: "connection_limit_reached", Severity: api.SeverityWarning,
+		Remedy: "raise --max-connections",
+	})
+	collectionLarge = api.NewFindingKind(api.FindingKind{
+		Code: "collection_large", Severity: api.SeverityWarning,
+		Remedy: "find it with 'redis-cli --memkeys', and shrink it or raise the limit",
+	})
+	groupLarge = api.NewFindingKind(api.FindingKind{
+		Code: "hash_tag_large", Severity: api.SeverityWarning,
+		Remedy: "shrink them, use more tags or raise the limit",
+	})
+)
+
 // describeLargeGroup omits the tag, which is a part of the keys. The listing of the group's hash shows each
 // user the keys that they may read.
-func describeLargeGroup(name string, hash uint64, percent int) string {
+func describeLargeGroup(name string, hash uint64, percent int) api.Finding {
 	keys := "the keys of one hash tag"
 	if scope, ok := hashtag.CutScope([]byte(name)); ok && len(scope) > 0 {
 		keys += fmt.Sprintf(" under %q", scope)
 	}
-	return fmt.Sprintf("%s have reached %d%% of --max-value together; list them with GET /v1/keys?after=%016x-%016x, "+
-		"and shrink them, use more tags or raise the limit", keys, percent, hash, hash)
+	f := groupLarge.New("%s have reached %d%% of --max-value together", keys, percent)
+	return f.WithRemedy(fmt.Sprintf("list them with GET /v1/keys?after=%016x-%016x, and %s", hash, hash, f.Remedy))
 }
 
-// ListWarnings describes the risks to this server's clients. It omits keys, which need the read permission.
-func (s *Server) ListWarnings() (warnings []string) {
-	if at := s.total.rejectedAt.Load(); at != 0 && s.Uptime()-time.Duration(at) < problemTTL {
-		warnings = append(warnings, fmt.Sprintf("clients were rejected at the limit of %d connections in the last hour; raise --max-connections", s.cfg.MaxConns))
+// ListFindings returns the lasting failures of this server's clients, and the risks to them. s may be nil.
+func (s *Server) ListFindings() []api.Finding {
+	if s == nil {
+		return nil
+	}
+	return append(s.listFailures(), s.listWarnings()...)
+}
+
+func (s *Server) listWarnings() (out []api.Finding) {
+	at := s.total.rejectedAt.Load()
+	hasRejected := at != 0 && s.Uptime()-time.Duration(at) < problemTTL
+	if hasRejected && !s.failures.connections.IsFailing() { // listFailures reports the present
+		const fact = "clients were rejected at the limit of %d connections in the last hour"
+		out = append(out, connectionsRejected.New(fact, s.cfg.MaxConns))
 	}
 	if _, _, percent := s.largeCollection.loadRecent(); percent > 0 {
-		warnings = append(warnings, fmt.Sprintf("a Redis hash or collection has reached %d%% of --max-value; "+
-			"find it with 'redis-cli --memkeys', and shrink it or raise the limit", percent))
+		out = append(out, collectionLarge.New("a Redis hash or collection has reached %d%% of --max-value", percent))
 	}
 	if name, hash, percent := s.largeGroup.loadRecent(); percent > 0 {
-		warnings = append(warnings, describeLargeGroup(name, hash, percent))
+		out = append(out, describeLargeGroup(name, hash, percent))
 	}
-	return warnings
+	return out
 }
 
 // ListRedisProblems describes the warnings and the latest refusals, for the reports about the whole cluster.
 func (s *Server) ListRedisProblems() []string {
-	problems := s.ListWarnings()
+	problems := api.ListWarnings(s.listWarnings(), "" /* self */)
 	for _, r := range s.Refusals() {
 		if len(problems) < api.MaxRedisProblems && r.SecondsAgo < problemTTL.Seconds() {
 			problems = append(problems, api.RefusalPrefix+r.Describe()+": "+r.Remedy)

@@ -37,7 +37,7 @@ func TestCollectionNearTheLimitCausesAWarning(t *testing.T) {
 		{"HDEL h a", "[]"},
 	} {
 		c.Want(step[0], ":...")
-		if got := fmt.Sprint(s.front.ListWarnings()); !strings.Contains(got, step[1]) {
+		if got := fmt.Sprint(s.front.ListFindings()); !strings.Contains(got, step[1]) {
 			t.Errorf("%.10s: got %s", step[0], got)
 		}
 	}

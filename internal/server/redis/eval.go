@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/monitor/activity"
+	"unkai/internal/server/frontend"
 )
 
 // This file implements EVAL and SCRIPT. A script is atomic because it runs on one record: a key, or the
@@ -213,7 +214,7 @@ func (s *scriptCall) usesOtherKey(cmd *rediscmd.Command, args [][]byte) bool {
 	return !bytes.Equal(args[1], s.keyName) || cmd.HasSeveralKeys(args)
 }
 
-var errNotStrong = errors.New("a script cannot change an always-writable key")
+var errNotStrong = frontend.ClientError("a script cannot change an always-writable key")
 
 // describeViolation returns the reply to a script that runScript has stopped.
 func describeViolation(err error) resp.Value {

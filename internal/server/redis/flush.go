@@ -38,7 +38,7 @@ func (c *conn) RunFlushAll(args [][]byte) resp.Value {
 	return c.flushKeys(args, event, prefix, func() error { return c.s.shared.FlushAll(0 /* at: now */) })
 }
 
-var errOutsideFlushPrefix = errors.New("this database has no keys within --flush-prefix")
+var errOutsideFlushPrefix = frontend.ClientError("this database has no keys within --flush-prefix")
 
 func (c *conn) RunFlushDB(args [][]byte) resp.Value {
 	prefix, allowed := []byte(rediskey.Prefix(c.db)), c.s.shared.FlushPrefix

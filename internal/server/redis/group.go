@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/topology"
+	"unkai/internal/server/frontend"
 )
 
 // A procedure on a group (package hashtag) may use any key of that group. A script chooses its keys while it
@@ -24,7 +25,7 @@ import (
 // Errors for a key that a procedure on a group may not use.
 var (
 	errOtherRecord = errors.New("the key is no longer in the group of its hash tag; try again")
-	errKeyDenied   = errors.New("this user may not use one of the script's keys")
+	errKeyDenied   = frontend.ClientError("this user may not use one of the script's keys")
 )
 
 // keyContext is the part of a connection's state that turns a key's name into a member of a group.

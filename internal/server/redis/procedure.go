@@ -20,7 +20,7 @@ import (
 const maxProcedureWork = 256 << 20
 
 var (
-	errTooMuchWork = errors.New("the transaction has too many commands for a value of this size; split it")
+	errTooMuchWork = frontend.ClientError("the transaction has too many commands for a value of this size; split it")
 	errRunTimeout  = errors.New("the script or transaction timed out")
 	errPanic       = errors.New("internal error; see the server's log")
 )

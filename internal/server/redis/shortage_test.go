@@ -140,8 +140,8 @@ func TestClosedConnectionLosesItsSlot(t *testing.T) {
 	if err := tcp.CloseWrite(); err != nil { // It may still read
 		t.Fatal(err)
 	}
-	if out, err := io.ReadAll(s.dial().Conn); err != nil || string(out) != limitNotice || len(s.front.ListWarnings()) != 1 {
-		t.Errorf("got %q, %v and the warnings %q", out, err, s.front.ListWarnings())
+	if out, err := io.ReadAll(s.dial().Conn); err != nil || string(out) != limitNotice || len(s.front.ListFindings()) != 1 {
+		t.Errorf("got %q, %v and the warnings %q", out, err, s.front.ListFindings())
 	}
 	if err := errors.Join(tcp.SetLinger(0), c.Close()); err != nil {
 		t.Fatal(err)

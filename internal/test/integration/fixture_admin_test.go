@@ -85,8 +85,8 @@ func fetchStatusAt(t *testing.T, httpAddr net.Addr) (s api.Status) {
 	return s
 }
 
-// awaitStatus polls until want accepts a node's status. It also returns the fault tolerance summary
-// as text.
+// awaitStatus polls until want accepts a node's status. It also returns the findings and the fault
+// tolerance as text.
 func awaitStatus(t *testing.T, n *node.Node, want func(*api.Status) bool) (s api.Status, summary string) {
 	t.Helper()
 	for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
@@ -95,6 +95,9 @@ func awaitStatus(t *testing.T, n *node.Node, want func(*api.Status) bool) (s api
 			t.Fatal(err)
 		}
 		if s.FaultTolerance != nil && want(&s) {
+			for _, f := range s.Findings {
+				summary += f.Label() + ": " + f.Describe() + "\n"
+			}
 			for _, l := range s.FaultTolerance.Describe() {
 				summary += l[0] + ": " + l[1] + "\n"
 			}

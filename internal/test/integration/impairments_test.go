@@ -21,7 +21,6 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/cli/render"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
 	"unkai/internal/security/certs"
@@ -299,10 +298,10 @@ func testNodeFault(t *testing.T, fault nodeFault) {
 	s, summary := awaitStatus(t, observer, func(s *api.Status) bool {
 		return slices.ContainsFunc(s.FaultTolerance.Impaired, func(i api.Impairment) bool { return i.Node == want.Node && i.Task == want.Task })
 	})
-	checkContains(t, summary, want.Effect.Label()+": node "+want.Node, want.Reason)
+	checkContains(t, summary, want.Finding().Label()+": node "+want.Node, want.Reason)
 	checkContains(t, fetchBody(t, observer, "/metrics"), fmt.Sprintf("unkai_node_impaired{effect=%q,peer=%q,task=%q} 1", want.Effect, want.Node, want.Task))
 	isHarmless := want.Effect == api.EffectDegraded
-	if ft := s.FaultTolerance; render.IsHealthy(ft) || ft.Unavailable > 0 || (ft.ToleratedFailures() == 1) != isHarmless {
+	if ft := s.FaultTolerance; s.Healthy || ft.Unavailable > 0 || (ft.ToleratedFailures() == 1) != isHarmless {
 		t.Errorf("the fault tolerance is:\n%s", summary)
 	}
 	if isSafe := c.restartIfSafe(); isSafe != isHarmless {
@@ -312,7 +311,7 @@ func testNodeFault(t *testing.T, fault nodeFault) {
 
 	heal()
 	pollUntil(t, "a restart is safe", c.restartIfSafe)
-	awaitStatus(t, observer, func(s *api.Status) bool { return render.IsHealthy(s.FaultTolerance) })
+	awaitStatus(t, observer, func(s *api.Status) bool { return s.Healthy })
 }
 
 // A node that has missed a flush serves no flushed key, and sends its clients to other nodes.

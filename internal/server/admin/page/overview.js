@@ -27,61 +27,14 @@ function describeJob(job, verbose) {
   return `${job.kind} ${targets}`
 }
 
-// summarizeHealth returns the severity, the headline and lines of detail.
+// summarizeHealth presents the server's verdict. It returns the severity, the headline and lines of detail.
 function summarizeHealth(d, status) {
-  let [level, title, ...lines] = summarizeAvailability(d)
-  const loss = status.data_loss, warnings = [...status.warnings || [], ...d.survival.gateway_problems || []].map(text => `Warning: ${text}.`)
-  if (level === 'healthy' && d.survival.gateway_problems) title = 'A gateway is overloaded or fails requests'
-  for (const l of status.hint_loss || []) warnings.push(`DATA LOSS: node ${l.node} may have lost hints: ${l.reason}. Check its disk, then run unkai recover --acknowledge.`)
-  if (level === 'healthy' && (loss || status.hint_loss)) title = 'The cluster is serving after a data loss'
-  if (level === 'healthy' && (loss || warnings.length)) level = 'warn'
-  return [level, title, ...lines, ...describeStoreFaults(d), loss && describeDataLoss(loss), ...warnings]
-}
-
-function describeDataLoss(loss) {
-  const suspect = loss.suspect_buckets?.length || 0, lost = loss.lost_buckets?.length || 0
-  return `DATA LOSS: a recovery left ${pluralize(suspect, 'suspect bucket')}, which may lack writes, and ${pluralize(lost, 'lost bucket')}. ` +
-    (suspect ? 'List the keys to check with unkai keys --suspect. ' : '') +
-    (loss.backup_merged ? '' : 'Merge the newest backup with unkai restore BACKUP --merge. ') +
-    'Then run unkai recover --acknowledge.'
-}
-
-const faultyNodeIDs = s => [...s.damaged || [], ...s.corrupt || []].map(n => n.node)
-
-const notServingIDs = s => [...new Set((s.impaired || []).filter(i => i.effect === 'down').map(i => i.node))]
-
-// describeStoreFaults returns a line for each of the first nodes that are damaged, corrupt or cannot serve.
-function describeStoreFaults(d) {
-  const ids = [...faultyNodeIDs(d.survival), ...notServingIDs(d.survival)].slice(0, 4)
-  return d.nodes.filter(n => ids.includes(n.id)).map(n => `${nodeName(n.id)}: ${n.problem}.`)
-}
-
-function summarizeAvailability(d) {
-  const faulty = faultyNodeIDs(d.survival), slow = d.survival.slow || [], notServing = notServingIDs(d.survival)
-  const isDown = id => !faulty.includes(id) && !notServing.includes(id) && !slow.some(n => n.node === id)
-  const s = d.survival, away = s.away.filter(isDown).map(id => nodeName(id)), lost = d.nodes.filter(n => n.alive && n.problem)
-  const served = s.mixed ? 'Every strong key can be read and written.' : 'Every key can be read and written.'
-  const dead = away.length && `${away.length} of ${pluralize(s.nodes, 'node')} ${away.length === 1 ? 'is' : 'are'} down: ${abbreviateList(away)}`
-  const outages = d.nodes.filter(n => n.down_seconds).slice(0, 3).map(n => `${nodeName(n.id)} has been down for ${formatDuration(n.down_seconds)}.`).join(' ')
-  const recover = 'If nodes are permanently lost, run unkai recover --lost NODE,…'
-  if (s.unavailable) {
-    const back = (s.back || []).filter(r => isDown(r.node)).map(r => nodeName(r.node))
-    const stuck = s.lost + (s.corrupt_buckets || 0)
-    const next = stuck ? `${pluralize(stuck, 'bucket')} will stay unavailable even when all nodes are up. Run unkai status for the next step.` : back.length && `Restart ${abbreviateList(back)}. ${recover}`
-    return ['bad', 'Some keys cannot be read or written', `${number(s.unavailable)} of ${pluralize(s.buckets, 'bucket')} have no quorum.`, dead && (outages && away.length <= 3 ? outages : `${dead}.`), next]
-  }
-  if (away.length && s.managers.spare < 0) return ['warn', dead, outages, served, `The managers have no majority. Restart the nodes. ${recover}`]
-  if (away.length) {
-    const zones = [...new Set(d.nodes.filter(n => !n.alive && n.zone).map(n => n.zone))]
-    return ['warn', dead, outages, `${zones.length ? `In ${abbreviateList(zones)}. ` : ''}${served}`, !d.job && !d.nodes.some(n => n.prospect && !n.prospect.why) && `Start ${away[0]} again, or replace it with a new node: unkai replace ${away[0]} NEW`]
-  }
-  if (faulty.length) return ['warn', `${faulty.length} of ${pluralize(s.nodes, 'node')} ${faulty.length === 1 ? 'has' : 'have'} damaged or corrupt data`, served]
-  if (notServing.length) return ['warn', `${notServing.length} of ${pluralize(s.nodes, 'node')} cannot serve`, served]
-  if (slow.length) return ['warn', `${abbreviateList(slow.map(n => `${nodeName(n.node)} is slow (${n.cause})`))}`, served, 'Requests avoid a slow node until it recovers.']
-  if (s.full) return ['warn', `${s.full.length} of ${pluralize(s.nodes, 'node')} ${s.full.length === 1 ? 'is' : 'are'} full: ${abbreviateList(s.full.map(id => nodeName(id)))}`, 'Reads and deletes work; writes that need more space are rejected. Add nodes or free space.']
-  if (s.holes) return ['warn', `${pluralize(s.holes.buckets, 'bucket')} ${s.holes.buckets === 1 ? 'has' : 'have'} lost a replica`, served, `To fix it: ${replaceNodeIDs(s.holes.remedy)}.`]
-  if (lost.length) return ['warn', `${nodeName(lost[0].id)}: ${replaceNodeIDs(lost[0].problem)}`, !s.overloaded && !s.failing && served, lost.length > 1 && `${lost.length - 1} more nodes report problems; see below.`]
-  return ['healthy', 'The cluster is healthy', `${s.nodes === 1 ? 'The node is up' : `All ${s.nodes} nodes are up`}. ${served} Each key has ${pluralize(d.quorum.n, 'replica')}.`]
+  const toSentence = text => replaceNodeIDs(text[0].toUpperCase() + text.slice(1))
+  const describeFinding = f => `${toSentence(f.process === 'cluster' ? f.fact : `${f.process}: ${f.fact}`)}; ${replaceNodeIDs(f.remedy)} [${f.code}].`
+  const severities = d.findings.map(f => f.severity), step = status.next_step
+  const level = severities.includes('critical') ? 'bad' : d.healthy && !severities.includes('warning') ? 'healthy' : 'warn'
+  const [title, ...rest] = d.summary.map(toSentence)
+  return [level, title, ...rest.map(line => `${line}.`), ...d.findings.map(describeFinding), step && `Next step: ${replaceNodeIDs(step.text)}${step.command ? `: ${step.command}` : '.'}`]
 }
 
 function describeFaultTolerance(d) {

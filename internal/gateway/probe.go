@@ -1,0 +1,59 @@
+package gateway
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+)
+
+const (
+	// maxProbeRequests limits the requests that wait. A node calls a restart unsafe if its request is dropped.
+	maxProbeRequests = 4
+	// probeTimeout covers a dial, its handshakes and the exchange of a large message.
+	probeTimeout = 4 * time.Second
+)
+
+// probeRequest is a node's request to try new connections before a restart.
+type probeRequest struct {
+	from unkai.NodeID
+	*api.ProbeRequest
+}
+
+// serveProbes responds to the nodes' requests for 'unkai status --restart-safe' until ctx ends.
+func (gw *Gateway) serveProbes(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case req := <-gw.probeRequests:
+			result := &api.ProbeResult{ID: req.ID}
+			if err := gw.probeNodes(ctx, req.Skip); err != nil {
+				result.Error = err.Error()
+			}
+			if err := gw.watcher.SendResult(ctx, req.from, &api.GatewayMessage{ProbeResult: result}); err != nil {
+				gw.cfg.Log.Debug("failed to send a probe result to a node", "err", err) // That node reports the timeout
+			}
+		}
+	}
+}
+
+func (gw *Gateway) probeNodes(ctx context.Context, skip []unkai.NodeID) error {
+	if gw.transport == nil {
+		return nil
+	}
+	nodes := slices.DeleteFunc(gw.watcher.Topology().NodeIDs(), func(id unkai.NodeID) bool { return slices.Contains(skip, id) })
+	return gw.transport.ProbeNodes(ctx, nodes, probeTimeout)
+}
+
+// listUnreachableNodes returns the first members to which the gateway has no connection.
+func (gw *Gateway) listUnreachableNodes() (out []string) {
+	for _, id := range gw.watcher.Topology().NodeIDs() {
+		if len(out) < api.MaxUnreachableNodes && !gw.network.IsAlive(id) {
+			out = append(out, id.String())
+		}
+	}
+	return out
+}

@@ -1,0 +1,60 @@
+package node
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/slowness"
+	"unkai/internal/monitor/failures"
+	"unkai/internal/process/stats"
+	"unkai/internal/server/frontend"
+)
+
+// listFindings returns what a serving node's components report about it. Every status includes the result, also that of
+// another node. The checks must be quick, and must not wait for the disk or the network.
+//
+// To add a finding, declare its kind with [api.NewFindingKind], add its check here, and give the code an entry in
+// docs/TROUBLESHOOTING.md.
+func (n *instance) listFindings() []api.Finding {
+	p := n.keys.components.Load()
+	return slices.Concat(
+		p.Frontend.ListFindings(),
+		n.keys.inProcess.listFindings(),
+		n.checkIgnoredSettings(),
+		stats.CheckLookups(n.port),
+	)
+}
+
+// inProcessCalls meters the operations of a program that embeds the node. They bypass the frontend.
+type inProcessCalls struct {
+	total    atomic.Int64
+	failures failures.Meter
+}
+
+func (c *inProcessCalls) listFindings() []api.Finding {
+	if summary := c.failures.Summarize(c.total.Load); summary != nil {
+		return []api.Finding{frontend.NewFailureFinding(api.RequestsFailing, "in-process operations", summary)}
+	}
+	return nil
+}
+
+// doInProcess is Do for a program that embeds the node.
+func (k *keyService) doInProcess(b *unkai.Batch) {
+	first := len(b.Results)
+	k.Do(b)
+	k.inProcess.total.Add(int64(len(b.Results) - first))
+	for i := first; i < len(b.Results); i++ {
+		if err := b.Results[i].Err; err != nil && !frontend.IsClientMistake(err) {
+			k.inProcess.failures.Record(err, k.inProcess.total.Load)
+		}
+	}
+}
+
+// describeLoad returns the flags that health reports spread to all nodes. The components must be open.
+func (k *keyService) describeLoad() slowness.Load {
+	p := k.components.Load()
+	isFailing := k.inProcess.failures.IsFailing() || (p.Frontend != nil && p.Frontend.IsFailing())
+	return slowness.Load{Overloaded: p.Gate.IsOverloaded(), Failing: isFailing}
+}

@@ -1,0 +1,102 @@
+package status
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+)
+
+func reportTo(r *gatewayRoster, id unkai.NodeID, host string, isStopping bool) {
+	report := &api.GatewayReport{Host: host, Listen: ":1", Process: &api.Process{Metrics: ":11091"}, Stopping: isStopping}
+	r.record(id, report, func() string { return host })
+}
+
+// expectRoster checks the severities of the findings, and the targets.
+func expectRoster(t *testing.T, r *gatewayRoster, want string) {
+	t.Helper()
+	var got []string
+	for _, f := range r.listFindings() {
+		got = append(got, string(f.Severity))
+	}
+	for _, group := range r.listTargets() {
+		got = append(got, group.Targets...)
+	}
+	if fmt.Sprint(got) != want {
+		t.Errorf("got %v, want %s", got, want)
+	}
+}
+
+func TestLostGatewayStaysVisible(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, restarted := new(gatewayRoster), new(gatewayRoster)
+		reportTo(first, 1, "lost", false)
+		reportTo(first, 2, "stopped", false)
+		reportTo(first, 2, "stopped", true)
+		expectRoster(t, first, "[lost:11091]")
+		time.Sleep(lostAfter)
+		restarted.merge(first.export())
+		expectRoster(t, restarted, "[critical lost:11091]")
+		time.Sleep(lostWarningAfter)
+		expectRoster(t, restarted, "[warning lost:11091]")
+		time.Sleep(lostGatewayTTL)
+		expectRoster(t, restarted, "[]")
+	})
+}
+
+func TestLostGatewayEnds(t *testing.T) {
+	for name, end := range map[string]func(r *gatewayRoster){
+		"it returns":  func(r *gatewayRoster) { reportTo(r, 1, "app", false) },
+		"it restarts": func(r *gatewayRoster) { reportTo(r, 2, "app", false) },
+		"a peer has seen it stop": func(r *gatewayRoster) {
+			other := new(gatewayRoster)
+			reportTo(other, 1, "app", true)
+			r.merge(other.export())
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, stale := new(gatewayRoster), new(gatewayRoster)
+			reportTo(r, 1, "app", false)
+			reportTo(stale, 1, "app", false)
+			time.Sleep(lostAfter)
+			end(r)
+			r.merge(stale.export())
+			if findings := r.listFindings(); len(findings) > 0 {
+				t.Errorf("%s: %v", name, findings)
+			}
+		})
+	}
+}
+
+func TestThousandGatewaysProbeOnceEach(t *testing.T) {
+	for failure, want := range map[string]string{"": "", "no route": "gateway app (:1): no route", "silent": "gateway app (:1) does not respond"} {
+		synctest.Test(t, func(t *testing.T) {
+			gateways := []activeGateway{{id: 5000}} // An earlier release
+			for id := range unkai.NodeID(1000) {
+				report := api.GatewayReport{Host: "app", Listen: ":1", Findings: []api.Finding{}}
+				gateways = append(gateways, activeGateway{id, receivedReport{GatewayReport: report}})
+			}
+			var q gatewayProbes
+			outcome := make(chan string)
+			go func() { outcome <- q.run(t.Context(), gateways, nil) }()
+			synctest.Wait()
+			for id := range unkai.NodeID(1000) {
+				req := q.takeRequest(id, false)
+				if req == nil || q.takeRequest(id, false) != nil {
+					t.Fatalf("gateway %d does not get exactly one request", id)
+				}
+				if id < 999 {
+					q.finish(id, &api.ProbeResult{ID: req.ID})
+				} else if failure != "silent" {
+					q.finish(id, &api.ProbeResult{ID: req.ID, Error: failure})
+				}
+			}
+			if got := <-outcome; got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+}

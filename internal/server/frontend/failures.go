@@ -1,0 +1,111 @@
+package frontend
+
+import (
+	"errors"
+	"fmt"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/errcode"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+	"unkai/internal/monitor/failures"
+)
+
+// clientFailures has a meter for each class, so that many reads cannot hide that all writes fail.
+type clientFailures struct{ reads, writes, connections failures.Meter }
+
+// ClientError is an error that only the client can avoid. It does not affect the server's health.
+type ClientError string
+
+func (e ClientError) Error() string { return string(e) }
+
+// clientMistakes holds the errors of other packages that a [ClientError] would describe.
+var clientMistakes = []error{resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, ErrFlushDisabled}
+
+// IsClientMistake reports whether a request would have failed on any server.
+func IsClientMistake(err error) bool {
+	var denied PermissionError
+	var invalid ClientError
+	if errors.As(err, &denied) || errors.As(err, &invalid) {
+		return true
+	}
+	for _, mistake := range clientMistakes {
+		if errors.Is(err, mistake) {
+			return true
+		}
+	}
+	code := errcode.Of(err)
+	return code == errcode.ValueTooLarge || code == errcode.FlushDisabled
+}
+
+// meterFailure counts a failed operation. op is nil for flush_all.
+func (s *Server) meterFailure(op *unkai.Op, err error) {
+	switch {
+	case IsClientMistake(err):
+	case op != nil && op.Kind == unkai.Get:
+		s.failures.reads.Record(err, s.countReads)
+	default:
+		s.failures.writes.Record(err, s.countWrites)
+	}
+}
+
+// meterRejection counts a connection that the server could not serve.
+func (s *Server) meterRejection(err error) { s.failures.connections.Record(err, s.countConnections) }
+
+func (s *Server) countReads() int64 {
+	reads, _ := s.CountOperations()
+	return reads
+}
+
+func (s *Server) countWrites() int64 {
+	_, writes := s.CountOperations()
+	return writes
+}
+
+func (s *Server) countConnections() int64 { return s.total.opened.Load() + s.total.rejected.Load() }
+
+// CountOperations returns the reads and writes since the server started, including those that have failed.
+func (s *Server) CountOperations() (reads, writes int64) {
+	for kind, durations := range s.Durations() {
+		if unkai.Kind(kind) == unkai.Get {
+			reads = int64(durations.Count())
+		} else {
+			writes += int64(durations.Count())
+		}
+	}
+	return reads, writes
+}
+
+// IsFailing reports whether the server keeps failing requests or connections.
+func (s *Server) IsFailing() bool {
+	f := &s.failures
+	return f.reads.IsFailing() || f.writes.IsFailing() || f.connections.IsFailing()
+}
+
+// IsRejectingClients reports whether the server keeps rejecting connections, and still has no free slot.
+func (s *Server) IsRejectingClients() bool {
+	return s.failures.connections.IsFailing() && s.OpenConnections() >= int64(s.cfg.MaxConns)
+}
+
+func (s *Server) listFailures() (out []api.Finding) {
+	add := func(kind *api.FindingKind, class string, summary *failures.Summary) {
+		if summary != nil {
+			out = append(out, NewFailureFinding(kind, class, summary))
+		}
+	}
+	add(api.RequestsFailing, "writes", s.failures.writes.Summarize(s.countWrites))
+	add(api.RequestsFailing, "reads", s.failures.reads.Summarize(s.countReads))
+	add(api.ConnectionsFailing, "new connections", s.failures.connections.Summarize(s.countConnections))
+	return out
+}
+
+// NewFailureFinding describes the failures of a class of requests, such as "writes".
+func NewFailureFinding(kind *api.FindingKind, class string, s *failures.Summary) api.Finding {
+	share := fmt.Sprintf("%d%%", 100*s.Failed/s.Total)
+	if 100*s.Failed < s.Total {
+		share = "below 1%"
+	}
+	const fact = "%d of %d %s (%s) failed in the last %v, most often with: %s"
+	return kind.New(fact, s.Failed, s.Total, class, share, s.Period, s.Cause)
+}
