@@ -14,14 +14,33 @@ groups:
           summary: "{{ $labels.job }}: no process is serving clients"
           description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs."
 
-      - alert: UnkaiKeysUnavailable
-        expr: min by (job) (unkai_survives_writes_nodes) < 0 or min by (job) (unkai_survives_reads_nodes) < 0
-        for: 30s
+      # These three rules present the findings of `unkai status`. Route or silence one by its code label.
+      # max_over_time keeps a finding that comes and goes from resetting the timer.
+      - alert: UnkaiCritical
+        expr: max by (job, code, process) (max_over_time(unkai_finding{severity="critical"}[30s]))
+        for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: some keys are unavailable"
-          description: "Some buckets have no read or write quorum. `unkai status` lists the nodes to recover."
+          summary: "{{ $labels.job }}: {{ $labels.process }} has the finding {{ $labels.code }}"
+          description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
 
+      - alert: UnkaiDegraded
+        expr: max by (job, code, process) (max_over_time(unkai_finding{severity="degraded"}[1m]))
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.process }} has the finding {{ $labels.code }}"
+          description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+
+      - alert: UnkaiWarning
+        expr: max by (job, code, process) (max_over_time(unkai_finding{severity="warning"}[1m]))
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.process }} has the finding {{ $labels.code }}"
+          description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
+
+      # The remaining rules need a history, or what only Prometheus sees.
       # A cluster of one or two nodes never tolerates a failure. The manager count excludes it.
       - alert: UnkaiNoNodeMayFail
         expr: min by (job) (unkai_survives_writes_nodes) == 0 and max by (job) (unkai_managers) >= 3
@@ -39,37 +58,6 @@ groups:
           summary: "{{ $labels.instance }} is not serving clients"
           description: "The process is down or not ready. Check GET /readyz and the log."
 
-      - alert: UnkaiClusterSplit
-        expr: unkai_join_foreign_addresses > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} has a --join address that belongs to another cluster"
-          description: "The clusters do not share keys. `unkai status` on that instance says how to merge them."
-
-      # Nodes of earlier releases have no clock metrics, so their peers report them.
-      - alert: UnkaiClockSkew
-        expr: unkai_clock_offset_seconds > 1 or unkai_clock_offset_seconds < -1 or unkai_clock_skewed_peers > 0
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} reports a wrong system clock"
-          description: "`unkai status` on that instance names the clock. Synchronize it before a majority of the clocks is wrong."
-
-      - alert: UnkaiClockUnverified
-        expr: unkai_clock_verified == 0
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} finds no majority of clocks that agree"
-          description: "Keys may expire late. Start the nodes that are down, synchronize all clocks, and finish any rolling upgrade."
-
-      - alert: UnkaiFull
-        expr: unkai_store_full == 1
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} is full and rejects writes that need more space"
-          description: "Reads and deletes still work. Add nodes, delete keys, or give the node more disk space or memory."
-
       - alert: UnkaiNearlyFull
         expr: unkai_store_used_bytes / (unkai_store_limit_bytes > 0) > 0.85
         for: 10m
@@ -85,72 +73,12 @@ groups:
           summary: "{{ $labels.instance }} has detected corrupt records"
           description: "The node restores them from other replicas, if there are any. Check its disk and memory for hardware faults."
 
-      - alert: UnkaiStoreUnusable
-        expr: unkai_store_unusable == 1
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "The store of {{ $labels.instance }} is damaged, missing or outdated"
-          description: "Keep its files. `unkai status` gives the reason and the next step. See docs/RECOVERY.md."
-
-      - alert: UnkaiDataLoss
-        expr: max by (job) (unkai_buckets_suspect + unkai_buckets_lost) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.job }}: {{ $value }} buckets may lack data after a recovery"
-          description: "Follow the steps in `unkai status`, then run `unkai recover --acknowledge`."
-
-      - alert: UnkaiHintsLost
-        expr: max by (job) (unkai_nodes_lost_hints) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.job }}: writes to always-writable keys may be lost"
-          description: "Check the disk of the node that `unkai status` names, then run `unkai recover --acknowledge`."
-
-      - alert: UnkaiIncarnationsLow
-        expr: max by (job) (unkai_incarnations_used) > 32767
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.job }} has used {{ $value }} of its 65535 node incarnations"
-          description: "At the limit, no node can join. `unkai status` says what to do."
-
       - alert: UnkaiPanicked
         expr: increase(unkai_connections_panicked_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} closed client connections after a panic"
           description: "This is a bug. Please report it with the stack trace from the log."
-
-      - alert: UnkaiCertificateExpires
-        expr: (unkai_tls_expires_seconds > 0) - time() < 7 * 86400
-        labels: {severity: warning}
-        annotations:
-          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: "Clients and nodes reject an expired certificate. Replace the file; it is reloaded automatically."
-
-      - alert: UnkaiOperationsFail
-        expr: rate(unkai_operations_failed_total[5m]) > 0
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has been failing client operations for 10 minutes"
-          description: "Run `unkai slow` and check the log for the cause."
-
-      - alert: UnkaiConnectionsRejected
-        expr: rate(unkai_connections_rejected_total[5m]) > 0
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has been rejecting client connections for 10 minutes"
-          description: "The connection limit is reached. Raise --max-connections, or find the clients that hold connections open."
-
-      - alert: UnkaiHighErrorRate
-        expr: sum by (job) (rate(unkai_operations_failed_total[5m])) / (sum by (job) (rate(unkai_request_duration_seconds_count[5m])) > 0) > 0.01
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of client operations fail"
-          description: "Run `unkai status` and `unkai slow` for the cause."
 
       # Set the threshold to your latency objective.
       - alert: UnkaiHighLatency
@@ -160,38 +88,6 @@ groups:
         annotations:
           summary: "The p99 latency of {{ $labels.instance }} is above 250 ms"
           description: "`unkai slow` shows where operations spend their time."
-
-      - alert: UnkaiNodeSlow
-        expr: max by (job, peer, cause) (unkai_node_slow) > 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "Node {{ $labels.peer }} is slow ({{ $labels.cause }})"
-          description: "Requests avoid it. `unkai status` shows whether the cluster still tolerates a failure."
-
-      - alert: UnkaiNodeImpaired
-        expr: max by (job, peer, task) (unkai_node_impaired{effect!="degraded"}) > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "Node {{ $labels.peer }} does not count towards fault tolerance ({{ $labels.task }})"
-          description: "Do not restart any node. `unkai status` gives the cause."
-
-      - alert: UnkaiNodeDegraded
-        expr: max by (job, peer, task) (unkai_node_impaired{effect="degraded"}) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "Node {{ $labels.peer }} is degraded ({{ $labels.task }})"
-          description: "The node still serves. `unkai status` gives the cause."
-
-      - alert: UnkaiOverloaded
-        expr: avg_over_time(unkai_overloaded[5m]) > 0.2
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} is overloaded"
-          description: "`unkai status` names the limiting resource and the busiest clients."
 
       - alert: UnkaiSlowFsync
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(unkai_fsync_duration_seconds_bucket[5m]))) > 0.1
