@@ -6,7 +6,7 @@ import "unkai"
 
 // IsNewerThan reports whether the record has a version that w does not cover. A node that has
 // promised w rejects other writes, which are so delayed that the replicas have moved past them. It
-// still accepts hints and repairs, which a round needs.
+// still accepts handoffs and repairs, which a round needs.
 func (r *Record) IsNewerThan(w unkai.Watermark) bool {
 	for i := range r.Versions {
 		if !w.Covers(r.Versions[i].Dot) {

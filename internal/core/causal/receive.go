@@ -8,8 +8,8 @@ type MergeReason uint8
 // The reasons. Their numbers are part of the peer protocol.
 const (
 	MergeWrite   MergeReason = iota // The sender has just changed the record
-	MergeHandoff                    // The record is a hint
-	MergeRepair                     // The sender is a replica and found the receiver out of date
+	MergeHandoff                    // The record is a hint, or becomes one
+	MergeRepair                     // The sender is or was a replica, and found the receiver out of date
 )
 
 // NeedsSync reports whether a replica must fsync the record before it responds, whatever its sync policy. The sender
@@ -29,17 +29,19 @@ type Receiver struct {
 	// Watermark is the one that the store has, and Promised the highest that its process has promised.
 	Watermark, Promised unkai.Watermark
 	Flush               Flush
+	IsHintStore         bool
 }
 
 // Receive merges in with the stored record. It returns false if in has arrived too late.
 func (r Receiver) Receive(stored Record, in Incoming) (next Record, ok bool) {
 	base := stored.WithWatermark(r.Watermark)
 	switch in.Reason {
-	case MergeWrite:
-		if !in.Record.IsNewerThan(r.Promised) {
+	case MergeWrite, MergeHandoff:
+		// A replica must accept any handoff, because its sender grants no promise while it has the hint.
+		isNewWrite := in.Reason == MergeWrite || r.IsHintStore
+		if isNewWrite && !in.Record.IsNewerThan(r.Promised) {
 			return stored, false
 		}
-	case MergeHandoff: // Its sender grants no promise while it has the hint
 	case MergeRepair:
 		if in.Compared != r.Watermark {
 			return stored, false
@@ -54,4 +56,18 @@ func (r Receiver) Receive(stored Record, in Incoming) (next Record, ok bool) {
 		}
 	}
 	return next, true
+}
+
+// Fetched holds the records that a coordinator has read from other nodes, each merged.
+type Fetched struct{ FromReplicas, FromHints Record }
+
+// MergeFetched returns the record to which a coordinator applies an operation. It follows the rules of Receive: the
+// watermark w applies to hints, but not to the records of replicas.
+func MergeFetched(stored Record, fetched *Fetched, w unkai.Watermark) Record {
+	merged := Merge(stored, fetched.FromReplicas)
+	withHints := Merge(merged.WithWatermark(w), fetched.FromHints)
+	if len(withHints.Versions) == 0 && len(merged.Versions) == 0 {
+		return merged // An absent record may have been lost, so it must not claim to have seen anything
+	}
+	return withHints
 }

@@ -13,7 +13,7 @@ const (
 	// RejectOldWrites makes both stores reject replicated writes that have nothing newer than the watermark, until
 	// the process exits.
 	RejectOldWrites
-	// AwaitBatches waits for the batches that the node is coordinating.
+	// AwaitBatches waits for the running batches of operations, and for those of hints that are being delivered.
 	AwaitBatches
 	// CheckFormerCopy fails if the node may have a former copy of the bucket.
 	CheckFormerCopy
@@ -41,8 +41,9 @@ func PromiseSteps() []Step {
 	return slices.Concat(stopWrites, unsentChecks, makeDurable)
 }
 
-// DropSteps returns the steps by which a node drops a former copy.
-func DropSteps() []Step { return []Step{StoreHints, SyncHints, DeleteCopy} }
+// DropSteps returns the steps by which a node drops a former copy. A running handoff may have delivered a hint to that
+// very copy. The drop waits for it, or it would delete the hint that StoreHints has stored again.
+func DropSteps() []Step { return []Step{AwaitBatches, StoreHints, SyncHints, DeleteCopy} }
 
 // HasUnsentWrites reports whether a node may hold a write that no replica has. passes runs one check on the node.
 func HasUnsentWrites(passes func(check Step) bool) bool {

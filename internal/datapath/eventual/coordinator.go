@@ -80,10 +80,11 @@ type Coordinator struct {
 	handedOff  handedOffContexts // Lets a set replace the hints that this node has delivered
 	rejected   rejectedHints     // Delays the hints that a replica found too large to merge
 
-	processID  uint64           // See PromiseResponse.Process
-	running    batchTracker     // A promise of a watermark waits for these batches
-	watermarks []watermarkState // Per bucket
-	promiseSeq atomic.Uint32    // Shows whether a replica comparison started after a watermark's promises
+	processID    uint64           // See PromiseResponse.Process
+	running      batchTracker     // See purge.AwaitBatches
+	awaitedEpoch unkai.Epoch      // Of the last AwaitBatches
+	watermarks   []watermarkState // Per bucket
+	promiseSeq   atomic.Uint32    // Shows whether a replica comparison started after a watermark's promises
 
 	counters counters
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // This file reads a key's record from other nodes. Each such read is a fetch. The operation merges the fetched
-// records into opState.peerRecord (op_state.go), and later into the local record (local_update.go).
+// records into opState.peerRecords (op_state.go), and later into the local record (local_update.go).
 //
 // A fallback node is not a replica of the key. It stores records as hints for unreachable replicas. A record's
 // context holds the dots of the changes that the record has seen (package causal).
@@ -59,8 +59,12 @@ func (o *opState) mergeFetched(req *request) {
 	if req.Status != replica.OK {
 		return
 	}
+	merged := &o.peerRecords.FromHints
+	if slices.Contains(o.route.Members, req.to) {
+		merged = &o.peerRecords.FromReplicas
+	}
 	if record, err := store.DecodeCausal(&req.Found.Record); err == nil {
-		o.peerRecord = causal.Merge(o.peerRecord, record)
+		*merged = causal.Merge(*merged, record)
 	}
 }
 

@@ -86,6 +86,8 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b
 // handOffBatch delivers hints, and deletes those that W replicas confirm and that have not changed. Repair reaches
 // the other replicas. It is no error if too few replicas are reachable.
 func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries []store.Entry) (failure error) {
+	running := c.running.registerBatch() // Precedes the read of the topology; see AwaitBatches
+	defer running.Add(-1)
 	top := c.cfg.Topology()
 	route := top.Route(b)
 	var receivers []Peer
@@ -171,6 +173,19 @@ func (c *Coordinator) DropCorruptHints() (err error) {
 	return err
 }
 
+// AwaitBatches waits until no batch uses a topology before epoch, which this node must have reached. Calls must not
+// overlap.
+func (c *Coordinator) AwaitBatches(ctx context.Context, epoch unkai.Epoch) error {
+	if epoch <= c.awaitedEpoch {
+		return nil
+	}
+	if err := c.running.waitForRunning(ctx); err != nil {
+		return err
+	}
+	c.awaitedEpoch = epoch
+	return nil
+}
+
 // StoreHints stores the records of a former copy as hints for the bucket's replicas.
 func (c *Coordinator) StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *replica.HintBatch) error {
 	if len(batch.Entries) == 0 {
@@ -180,7 +195,7 @@ func (c *Coordinator) StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *repli
 	if hints == nil {
 		return errNoHints
 	}
-	args := replica.CausalArgs{Reason: causal.MergeHandoff, IsFromDroppedBucket: true}
+	args := replica.CausalArgs{Reason: causal.MergeRepair, IsFromDroppedBucket: true}
 	for _, calls := range mergeAll([]Peer{hints}, b, epoch, batch.Entries, args) {
 		if acks, err := countAcks(calls); acks == 0 {
 			return fmt.Errorf("store a hint: %w", cmp.Or(err, errNoHints))

@@ -119,16 +119,16 @@ func (o *opState) mutateRecord(old causal.Record) (causal.Record, bool) {
 	if req.args.WasCorrupt { // The record had writes of this node that other nodes may still hold
 		c.OnRecordsDropped(o.bucket)
 	}
-	record := old
+	record, watermark := old, o.localStore.Watermark(o.bucket)
 	if o.fetched {
-		record = causal.Merge(old, o.peerRecord)
+		record = causal.MergeFetched(old, &o.peerRecords, watermark)
 		if len(record.Versions) == 0 && !command.IsBlindWrite(o.op) && o.mayBeHiddenByCorruption() {
 			o.err = errOnlyCorruptCopies
 			return old, false
 		}
 	}
 	if len(record.Versions) > 0 { // An empty record may have been lost, not deleted
-		record = record.WithWatermark(o.localStore.Watermark(o.bucket))
+		record = record.WithWatermark(watermark)
 	}
 	env := o.newEnv(&record)
 	if bt.repairOnly {

@@ -38,11 +38,11 @@ type opState struct {
 	trustsLocalRecord       bool           // See canTrustLocalRecord
 
 	// Fetches from other nodes.
-	fetched        bool          // The operation has tried to fetch its key
-	peerRecord     causal.Record // Merge of the fetched records
-	fetchResponses []*request    // Including failures; reset returns them to the pool
-	pendingFetches int           // Fetches without a response
-	replicaFetches int           // Fetches sent to replicas, as opposed to fallback nodes
+	fetched        bool // The operation has tried to fetch its key
+	peerRecords    causal.Fetched
+	fetchResponses []*request // Including failures; reset returns them to the pool
+	pendingFetches int        // Fetches without a response
+	replicaFetches int        // Fetches sent to replicas, as opposed to fallback nodes
 
 	// The local read or update.
 	local    localState

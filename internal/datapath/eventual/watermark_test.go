@@ -103,3 +103,47 @@ func (c *cluster) record(t *testing.T, n *node, key string) store.Record {
 	}
 	return f.Record
 }
+
+// A hint can reach its fallback node after the tombstone was purged. That node rejects it, unless it runs an earlier
+// release. A replica that fetches the hint must not restore the value either way.
+func TestFetchedHintRestoresNoDeletedKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, 1, 1)
+		c.set(t, 0, "key", "value")
+		first := c.coordinatorOf("key", 0)
+		late := c.record(t, first, "key")
+		c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte("key")})
+		for range 4 {
+			time.Sleep(time.Minute)
+			for _, n := range c.nodes {
+				n.HandOffHints(t.Context())
+			}
+			c.sweep(t)
+			first.AdvanceWatermarks(t.Context(), c)
+			c.repair(t, 0, nil)
+		}
+		if c.sweep(t); first.store.Stats().Tombstones > 0 {
+			t.Fatal("the tombstone was not purged")
+		}
+
+		h := c.top.Space().Hash([]byte("key"))
+		b := c.top.Space().Bucket(h)
+		fallback := c.top.Fallbacks(b, 1, func(unkai.NodeID) bool { return true })[0]
+		call := replica.Call{
+			Epoch: c.top.Route(b).Epoch, Bucket: b, Hash: h, Key: []byte("key"),
+			Causal: &replica.CausalArgs{Record: late, Reason: causal.MergeHandoff},
+		}
+		hints := c.nodes[fallback-1].Hints()
+		if hints.Merge(&call); call.Status != replica.Rejected {
+			t.Errorf("the fallback node returns %v and %v", call.Status, call.Err)
+		}
+		call.Causal.Reason = causal.MergeRepair // Skips that check
+		if hints.Merge(&call); call.Status != replica.OK {
+			t.Fatalf("the fallback node returns %v and %v", call.Status, call.Err)
+		}
+		first.watch.disruptions.Add(1) // The next read fetches the key
+		if got := c.get(t, 0, "key"); got != "(none)" {
+			t.Errorf("the deleted key reads %q", got)
+		}
+	})
+}

@@ -152,6 +152,7 @@ func (r *Local) mergeIncoming(c *Call, stored causal.Record) (causal.Record, boo
 		return stored, false, err
 	}
 	receiver := causal.Receiver{Watermark: r.engine.Watermark(c.Bucket), Promised: r.PromisedWatermark(c.Bucket)}
+	receiver.IsHintStore = r.hints != nil
 	if len(stored.Versions) == 0 { // Receive needs the flush only then, and the lookup searches the prefixes
 		receiver.Flush = r.topology().FlushOf(c.Key)
 	}

@@ -22,6 +22,8 @@ import (
 
 // HintStore takes over the always-writable records of a former copy, and delivers them to the replicas later.
 type HintStore interface {
+	// AwaitBatches waits until no batch uses a topology before epoch.
+	AwaitBatches(ctx context.Context, epoch unkai.Epoch) error
 	// StoreHints returns once the records are as durable as the sync policy makes them.
 	StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *replica.HintBatch) error
 	SyncHints() error
@@ -60,7 +62,7 @@ func (m *Migrator) dropGroup(ctx context.Context, top *topology.Topology, group 
 		m.runDropStep(ctx, top, step, group, errs)
 	}
 	for i, b := range group {
-		if errors.Is(errs[i], replica.ErrReplicasChanged) { // The next pass has the new topology
+		if ctx.Err() != nil || errors.Is(errs[i], replica.ErrReplicasChanged) { // The next pass has the new topology
 			continue
 		}
 		m.Retries.Record(retries.BucketDrop, int(b), errs[i])
@@ -73,20 +75,27 @@ func (m *Migrator) dropGroup(ctx context.Context, top *topology.Topology, group 
 // runDropStep runs a step for the buckets that have no error yet, and sets their errors.
 func (m *Migrator) runDropStep(ctx context.Context, top *topology.Topology, step purge.Step, group []unkai.Bucket, errs []error) {
 	needsHints := m.Hints != nil && top.MayHaveEventualRecords() && slices.Contains(errs, nil)
+	var groupErr error
 	switch {
+	case step == purge.AwaitBatches && needsHints:
+		groupErr = m.Hints.AwaitBatches(ctx, top.Epoch)
 	case step == purge.StoreHints && needsHints:
-		wait.ForEach(group, func(i int, b unkai.Bucket) { errs[i] = m.storeHints(ctx, b, top.Route(b)) })
+		wait.ForEach(group, func(i int, b unkai.Bucket) {
+			if errs[i] == nil {
+				errs[i] = m.storeHints(ctx, b, top.Route(b))
+			}
+		})
 	case step == purge.SyncHints && needsHints:
-		err := m.Hints.SyncHints()
-		for i := range errs {
-			errs[i] = cmp.Or(errs[i], err)
-		}
+		groupErr = m.Hints.SyncHints()
 	case step == purge.DeleteCopy:
 		for i, b := range group {
 			if errs[i] == nil {
 				errs[i] = m.Buckets.Drop(b, top.Route(b).ChangedEpoch)
 			}
 		}
+	}
+	for i := range errs {
+		errs[i] = cmp.Or(errs[i], groupErr)
 	}
 }
 

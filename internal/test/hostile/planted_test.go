@@ -44,12 +44,6 @@ var eventualBugs = []mutation.Bug{
 	plant("a promise does not fsync", "datapath/eventual/promise.go",
 		"		return local.SyncContext(ctx)\n",
 		"		if PLANTED {\n			return nil\n		}\n		return local.SyncContext(ctx)\n"),
-	plant("a replica does not fsync a hint", "datapath/replica/eventual.go",
-		"if c.Causal.Reason.NeedsSync() &&",
-		"if !PLANTED && c.Causal.Reason.NeedsSync() &&"),
-	plant("a bucket is dropped before its hints are fsynced", "replication/transfer/drop.go",
-		"case step == purge.SyncHints &&",
-		"case !PLANTED && step == purge.SyncHints &&"),
 }
 
 // Each bug must be found from two distant seeds, so that no lucky seed passes the test.

@@ -1,6 +1,7 @@
 package hostile_test
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -39,6 +40,10 @@ func (h slowHints) StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *replica.
 		}
 	}
 	return h.eventual.StoreHints(b, epoch, batch)
+}
+
+func (h slowHints) AwaitBatches(ctx context.Context, epoch unkai.Epoch) error {
+	return h.eventual.AwaitBatches(ctx, epoch)
 }
 
 func (h slowHints) SyncHints() error { return h.eventual.SyncHints() }
