@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"maps"
 	"math/rand/v2"
@@ -36,12 +35,9 @@ type fakeCluster struct {
 	failAfter func() int
 	// oneSlice makes each response fail after one slice.
 	oneSlice bool
-	// justStarted makes a failing node report all keys as changed, as after a restart.
-	justStarted bool
-	noDigests   bool // the Merkle trees are not built yet
-	requests    int
-	// journal holds the keys as of each backup run. Nil disables journaling.
-	journal map[ID]map[uint64]unkai.Listed
+	// ignoresFingerprints makes a response report all keys as changed, as a node of release 0.7.0 does.
+	ignoresFingerprints func() bool
+	requests            int
 }
 
 const parts = 16
@@ -69,58 +65,19 @@ func (c *fakeCluster) writeResponse(q *Request, w io.Writer) error {
 	c.requests++
 	const width, slice = 1 << 60, 1 << 57
 	first := uint64(q.Part) * width
-	digests := Digests{Range: Range{first, first + width - 1}, Values: make([]uint64, 8)}
 	hashes := slices.Sorted(maps.Keys(c.keys))
-	for _, h := range hashes {
-		if h >= first && h <= digests.Last {
-			k := c.keys[h]
-			digests.Values[(h-first)/slice] += h * uint64(crc32.ChecksumIEEE(k.Item.Value)|1)
-		}
-	}
 	out, err := NewWriter(w, &Header{Format: Format, Cluster: c.id, Part: q.Part, Parts: parts})
 	if err != nil {
-		return err
-	}
-	sent := digests
-	if c.noDigests {
-		sent.Values = nil
-	}
-	if err := out.WriteDigests(&sent); err != nil {
 		return err
 	}
 	left := -1
 	if c.failAfter != nil {
 		left = c.failAfter()
 	}
-	before, ok := c.journal[ID{ID: q.BackupID.ID, Run: q.BackupID.PrevRun}]
-	if c.journal != nil && q.FirstHash == 0 {
-		c.journal[ID{ID: q.BackupID.ID, Run: q.BackupID.Run}] = maps.Clone(c.keys)
-		if q.BackupID.ID == 0 || len(q.PrevDigests) == 0 {
-			ok = false
-		}
-	}
-	if ok && q.FirstHash == 0 {
-		both := maps.Clone(before)
-		maps.Copy(both, c.keys)
-		for _, h := range slices.Sorted(maps.Keys(both)) {
-			if current, exists := c.keys[h]; h>>60 == uint64(q.Part) && !reflect.DeepEqual(current, before[h]) {
-				if left--; left == 0 {
-					return out.CloseWithError(errors.New("a node has died"))
-				}
-				k := both[h]
-				if err := out.WriteChange(&k, !exists); err != nil {
-					return err
-				}
-			}
-		}
-		return out.Close(1)
-	}
-	for i, s := range digests.Values {
-		if len(q.PrevDigests) == 1 && len(q.PrevDigests[0].Values) > 0 && q.PrevDigests[0].Values[i] == s && (!c.justStarted || left <= 0) {
-			continue
-		}
+	sendsAll := c.ignoresFingerprints != nil && c.ignoresFingerprints()
+	for i := range 8 {
 		r := Range{first + uint64(i)*slice, first + uint64(i+1)*slice - 1}
-		if r.Last < q.FirstHash {
+		if r.Last < q.FirstHash || (!sendsAll && c.matches(q, r)) {
 			continue
 		}
 		if err := out.WriteRange(Range{max(r.First, q.FirstHash), r.Last}); err != nil {
@@ -138,7 +95,7 @@ func (c *fakeCluster) writeResponse(q *Request, w io.Writer) error {
 				return err
 			}
 		}
-		if i == len(digests.Values)-1 {
+		if i == 7 {
 			break
 		}
 		if err := out.WriteProgress(r.Last + 1); err != nil {
@@ -149,6 +106,18 @@ func (c *fakeCluster) writeResponse(q *Request, w io.Writer) error {
 		}
 	}
 	return out.Close(1)
+}
+
+// matches reports whether a request has the fingerprints of exactly the keys in a range.
+func (c *fakeCluster) matches(q *Request, r Range) bool {
+	var want []Fingerprint
+	for _, h := range slices.Sorted(maps.Keys(c.keys)) {
+		if k := c.keys[h]; r.Contains(h) && bytes.HasPrefix(k.Key, q.Prefix) {
+			want = append(want, newFingerprint(&k))
+		}
+	}
+	got := slices.DeleteFunc(slices.Clone(q.Fingerprints), func(f Fingerprint) bool { return !r.Contains(f.Hash) })
+	return slices.Equal(got, want)
 }
 
 func (c *fakeCluster) source() *Source {
@@ -186,7 +155,7 @@ func (c *fakeCluster) backUp(ctx context.Context, path, prefix string) (keys int
 		return 0, err
 	}
 	r := &Updater{Source: c.source(), Dir: d, Prefix: []byte(prefix), Settings: c.settings, Workers: 1}
-	err = r.UpdateOnce(ctx)
+	err = r.Update(ctx)
 	_, _, keys, _ = r.Progress()
 	return keys, errors.Join(err, d.Close())
 }
@@ -256,14 +225,12 @@ func TestIncrementalUpdate(t *testing.T) {
 	}
 }
 
-// Individually changed keys replace exactly their older versions, even if nodes fail or lose their
-// journals, or runs are interrupted.
-func TestUpdateFromChangeJournal(t *testing.T) {
+// Changed keys replace exactly their older versions, even if nodes fail or runs are interrupted.
+func TestUpdateDespiteFailures(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		for seed := range uint64(4) {
 			c, path, rng := newCluster(600), t.TempDir(), rand.New(rand.NewPCG(seed, 1))
-			c.journal = map[ID]map[uint64]unkai.Listed{}
 			c.mustBackUp(t, path)
 			for range 12 {
 				for range rng.IntN(50) {
@@ -284,39 +251,13 @@ func TestUpdateFromChangeJournal(t *testing.T) {
 				if _, err := c.backUp(ctx, path, ""); err != nil && ctx.Err() == nil {
 					t.Fatal(err)
 				}
-				if c.failAfter = nil; rng.IntN(4) == 0 {
-					clear(c.journal)
-				}
+				c.failAfter = nil
 				c.mustBackUp(t, path)
 				c.checkBackup(t, path)
 				stop()
 			}
 		}
 	})
-}
-
-// Update makes a second pass for keys written during the first, unless there are no digests and it
-// would reread everything.
-func TestSecondPassRequiresDigests(t *testing.T) {
-	for _, noDigests := range []bool{false, true} {
-		c := newCluster(100)
-		c.noDigests = noDigests
-		d, err := Open(t.TempDir(), true)
-		if err != nil {
-			t.Fatal(err)
-		}
-		run := &Updater{Source: c.source(), Dir: d, Workers: 1}
-		if err := errors.Join(run.Update(t.Context()), d.Close()); err != nil {
-			t.Fatal(err)
-		}
-		want := 2 * parts
-		if noDigests {
-			want = parts
-		}
-		if _, _, keys, _ := run.Progress(); c.requests != want || keys != 100 {
-			t.Errorf("noDigests %v: got %d requests, want %d; got %d keys", noDigests, c.requests, want, keys)
-		}
-	}
 }
 
 // An interrupted run leaves a usable backup. The next run resumes it and includes later changes.
@@ -384,11 +325,12 @@ func TestFailoverResumesAfterLastKey(t *testing.T) {
 	}
 }
 
-// A range that a failed node started is read to its end, even if the next node finds it unchanged.
-func TestFailoverFinishesStartedRange(t *testing.T) {
+// A range that a failed node has started must not delete the keys that the next node finds unchanged.
+func TestFailoverKeepsRestOfStartedRange(t *testing.T) {
 	c, path := newCluster(1000), t.TempDir()
 	c.mustBackUp(t, path)
-	c.justStarted, c.failAfter = true, func() int { return 30 * (c.requests % 2) }
+	c.ignoresFingerprints = func() bool { return c.requests%2 == 1 }
+	c.failAfter = func() int { return 30 * (c.requests % 2) }
 	c.mustBackUp(t, path)
 	c.checkBackup(t, path)
 }
@@ -498,7 +440,7 @@ func TestPartsAreReadWhileOthersAreSynced(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join((&Updater{Source: from, Dir: to, Workers: 1}).UpdateOnce(t.Context()), to.Close()); err != nil {
+		if err := errors.Join((&Updater{Source: from, Dir: to, Workers: 1}).Update(t.Context()), to.Close()); err != nil {
 			t.Fatal(err)
 		}
 		c.checkBackup(t, path)
@@ -517,7 +459,7 @@ func FuzzReader(f *testing.F) {
 	var b bytes.Buffer
 	w, err := NewWriter(&b, &Header{Format: Format})
 	if err == nil {
-		err = errors.Join(w.WriteChange(&unkai.Listed{Hash: 1, Key: []byte("a")}, true), w.WriteChange(&unkai.Listed{Hash: 2, Key: []byte("b")}, false), w.Close(0))
+		err = errors.Join(writeChange(w, &unkai.Listed{Hash: 1, Key: []byte("a")}, true), writeChange(w, &unkai.Listed{Hash: 2, Key: []byte("b")}, false), w.Close(0))
 	}
 	if err != nil {
 		f.Fatal(err)
@@ -529,7 +471,40 @@ func FuzzReader(f *testing.F) {
 			_, err = r.Next()
 		}
 		readAll(NewStreamIterator("stream", bytes.NewReader(file)))
+		_, _ = DecodeRequest(url.Values{"part": {"0"}}, bytes.NewReader(file)) // It must not panic
 	})
+}
+
+// A node of release 0.7.0 sends all keys. The update still writes only the changes, and counts them.
+func TestUpdateWritesOnlyChanges(t *testing.T) {
+	c, path := newCluster(1000), t.TempDir()
+	c.mustBackUp(t, path)
+	before := snapshot(t, path)
+	c.ignoresFingerprints = func() bool { return true }
+	c.set(1, "changed")
+	c.set(1000, "new")
+	delete(c.keys, hashOf(2))
+	d, err := Open(path, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := &Updater{Source: c.source(), Dir: d, Workers: 1}
+	if err := errors.Join(run.Update(t.Context()), d.Close()); err != nil {
+		t.Fatal(err)
+	}
+	c.checkBackup(t, path)
+	if got, want := run.KeyCounts(), (KeyCounts{Previous: 1000, Total: 1000, Changed: 2, Removed: 1}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	written := 0
+	for name, data := range snapshot(t, path) {
+		if before[name] == nil {
+			written += len(data)
+		}
+	}
+	if written > 3*400 {
+		t.Errorf("the update has written %d bytes for three changes", written)
+	}
 }
 
 // Keys with terms use their own frame kind. The first build of 0.2.0 rejects it instead of treating the

@@ -15,7 +15,7 @@ func TestPartMixesKeysWithAndWithoutCAS(t *testing.T) {
 	var part bytes.Buffer
 	w, err := NewWriter(&part, &Header{Format: Format})
 	for _, unique := range uniques {
-		err = errors.Join(err, w.WriteChange(&unkai.Listed{Key: []byte("changed"), Item: unkai.Item{CAS: unique}}, false))
+		err = errors.Join(err, writeChange(w, &unkai.Listed{Key: []byte("changed"), Item: unkai.Item{CAS: unique}}, false))
 	}
 	err = errors.Join(err, w.WriteRange(Range{}))
 	for _, unique := range uniques {
@@ -42,7 +42,7 @@ func TestSalvageKeysWithCAS(t *testing.T) {
 	const count = 3
 	for name, write := range map[string]func(*Writer, *unkai.Listed) error{
 		"keys":    (*Writer).WriteKey,
-		"changes": func(w *Writer, k *unkai.Listed) error { return w.WriteChange(k, false) },
+		"changes": func(w *Writer, k *unkai.Listed) error { return writeChange(w, k, false) },
 	} {
 		var stream bytes.Buffer
 		w, err := NewWriter(&stream, &Header{Format: casFormat, Parts: 1, ID: 1})

@@ -1,139 +1,191 @@
 package backup
 
 import (
-	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
-	"hash/maphash"
 	"io"
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/ring"
 )
 
-// This file counts the keys that an update of a backup directory has changed or removed. The Updater reads
-// each part, which is a range of hashes, from the directory before and after it updates that part. It
-// compares hashes of the keys and their contents, so that it need not keep the values in memory.
+// This file writes a change file. It compares a part's stored keys with the cluster's, one window of hashes at a
+// time. A node omits the keys that match their fingerprints, but need not. The comparison here decides what is
+// written, so an update through a node of an earlier release also writes only the changes.
 
 // KeyCounts compares the keys of a directory before and after an update.
 type KeyCounts struct {
 	Previous int64 // before the update
 	Total    int64 // after it
-	Changed  int64 // new, or with another value, flags, expiration time or siblings
-	Removed  int64
+	// Changed counts the keys that are new, or have another value, flags, expiration time or siblings. It includes
+	// all keys of a part that had to be rewritten.
+	Changed int64
+	Removed int64
 }
 
 // HasLostMostKeys reports whether fewer than half as many keys remain. Keys that expire while others
 // replace them do not count as a loss.
 func (c KeyCounts) HasLostMostKeys() bool { return 2*c.Total < c.Previous }
 
-// fingerprint identifies a key and its contents within one process.
-type fingerprint struct{ key, contents uint64 }
-
-var fingerprintSeed = maphash.MakeSeed()
-
-func newFingerprint(k *unkai.Listed) fingerprint {
-	contents := hashItem(&k.Item)
-	for i := range k.Siblings {
-		contents += hashItem(&k.Siblings[i]) // A sum ignores their order.
-	}
-	return fingerprint{maphash.Bytes(fingerprintSeed, k.Key), contents}
+// storedKey is what an update remembers of a key while its window is compared.
+type storedKey struct {
+	Fingerprint
+	name           uint64 // A digest of the key
+	headWithoutCAS uint64
 }
 
-func hashItem(item *unkai.Item) uint64 {
-	var fields [20]byte
-	binary.LittleEndian.PutUint64(fields[0:], maphash.Bytes(fingerprintSeed, item.Value))
-	binary.LittleEndian.PutUint64(fields[8:], uint64(item.Expiry))
-	binary.LittleEndian.PutUint32(fields[16:], item.Flags)
-	return maphash.Bytes(fingerprintSeed, fields[:])
+func newStoredKey(k *unkai.Listed) storedKey {
+	return storedKey{Fingerprint: newFingerprint(k), name: ring.Digest(k.Key), headWithoutCAS: digestHead(k, 0)}
 }
 
-// readFingerprints returns the fingerprints of a part's readable keys, sorted by key. It ignores
-// corruption, which verifyPart reports.
-func (d *Directory) readFingerprints(part int, files []manifestEntry) ([]fingerprint, error) {
-	it := d.newPartIterator(part, files)
-	defer func() { _ = it.Close() }() // only read
-	var all []fingerprint
+// changeWriter is the receiver of an update. It writes the hashes whose keys differ from the stored ones.
+type changeWriter struct {
+	out      *Writer
+	progress *partProgress
+	counts   KeyCounts
+	hasRange bool // A range was written, so the file is needed
+
+	stored []storedKey // The keys of the window that the response has not passed yet
+	// Changes without an unchanged key between them share a range. The range must precede its keys in the file, so
+	// they wait here.
+	pendingRange *Range
+	pendingKeys  []*unkai.Listed
+	pendingBytes int
+}
+
+// compare fetches and writes all changes of a part.
+func (c *changeWriter) compare(ctx context.Context, from *Source, q Request, stored *partScanner) error {
+	hashes := partRange(q.Part, from.Parts)
+	q.FirstHash = hashes.First
+	var window []storedKey
 	for {
-		k, err := it.Next()
-		if errors.Is(err, io.EOF) || errors.As(err, new(*CorruptionError)) {
-			break
+		k, err := stored.next()
+		if errors.Is(err, io.EOF) {
+			q.LastHash = hashes.Last
+			return c.compareWindow(ctx, from, q, window)
 		}
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, newFingerprint(k))
-	}
-	slices.SortFunc(all, func(a, b fingerprint) int { return cmp.Compare(a.key, b.key) })
-	return all, nil
-}
-
-// compareFingerprints compares two lists that are sorted by key.
-func compareFingerprints(before, after []fingerprint) KeyCounts {
-	c := KeyCounts{Previous: int64(len(before)), Total: int64(len(after))}
-	var inBoth, unchanged int64
-	for len(before) > 0 && len(after) > 0 {
-		switch {
-		case before[0].key < after[0].key:
-			before = before[1:]
-		case before[0].key > after[0].key:
-			after = after[1:]
-		default:
-			inBoth++
-			if before[0].contents == after[0].contents {
-				unchanged++
-			}
-			before = before[1:]
-			after = after[1:]
-		}
-	}
-	c.Changed = c.Total - unchanged
-	c.Removed = c.Previous - inBoth
-	return c
-}
-
-// updateAndCountPart calls updatePart, and compares the part's keys before and after it.
-//
-// Updater.Update may go over all parts twice. The second pass fetches what clients wrote while the first one
-// was reading. It corrects only the total, so that no key counts twice.
-func (u *Updater) updateAndCountPart(ctx context.Context, part int) (err error) {
-	isFirstPass := !u.verified // UpdateOnce sets it after a pass over all parts
-	oldFiles := u.Dir.Manifest.Files[part]
-	var before []fingerprint
-	if isFirstPass {
-		before, err = u.Dir.readFingerprints(part, oldFiles)
 		if err != nil {
 			return err
 		}
-		u.counts[part] = compareFingerprints(before, before)
+		// A LastHash of 0 would mean the end of the part.
+		endsWindow := len(window) >= from.windowSize() && k.Hash > window[len(window)-1].Hash && k.Hash > 1
+		if endsWindow {
+			q.LastHash = k.Hash - 1
+			if err := c.compareWindow(ctx, from, q, window); err != nil {
+				return err
+			}
+			q.FirstHash, window = k.Hash, window[:0]
+		}
+		window = append(window, newStoredKey(k))
 	}
-	if err := u.updatePart(ctx, part); err != nil {
+}
+
+func (c *changeWriter) compareWindow(ctx context.Context, from *Source, q Request, window []storedKey) error {
+	c.stored = window
+	c.counts.Previous += int64(len(window))
+	c.counts.Total += int64(len(window))
+	q.Fingerprints = make([]Fingerprint, len(window))
+	for i := range window {
+		q.Fingerprints[i] = window[i].Fingerprint
+	}
+	if err := from.fetch(ctx, q, c); err != nil {
 		return err
 	}
-	newFiles := u.Dir.Manifest.Files[part]
-	if slices.Equal(oldFiles, newFiles) {
+	return c.flush()
+}
+
+// WriteGap rejects the gap. A change file cannot have one.
+func (c *changeWriter) WriteGap(*Gap) error { return errHasGaps }
+
+// replace implements receiver.
+func (c *changeWriter) replace(hashes Range, keys []*unkai.Listed) error {
+	if unchanged := c.takeStored(func(hash uint64) bool { return hash < hashes.First }); len(unchanged) > 0 {
+		if err := c.flush(); err != nil {
+			return err
+		}
+	}
+	old := c.takeStored(hashes.Contains)
+	if len(old) == 0 && len(keys) == 0 {
 		return nil
 	}
-	after, err := u.Dir.readFingerprints(part, newFiles)
-	if err != nil {
+	current := make([]storedKey, len(keys))
+	for i, k := range keys {
+		c.progress.addKey(k)
+		current[i] = newStoredKey(k)
+	}
+	if slices.Equal(old, current) {
+		return c.flush()
+	}
+	c.count(old, current)
+	if c.pendingRange == nil {
+		c.pendingRange = &Range{First: hashes.First}
+	}
+	c.pendingRange.Last = hashes.Last
+	c.pendingKeys = append(c.pendingKeys, keys...)
+	for _, k := range keys {
+		c.pendingBytes += sizeOf(k)
+	}
+	if c.pendingBytes < targetFrameSize {
+		return nil
+	}
+	return c.flush()
+}
+
+// takeStored removes and returns the leading stored keys whose hashes satisfy matches.
+func (c *changeWriter) takeStored(matches func(hash uint64) bool) []storedKey {
+	n := 0
+	for n < len(c.stored) && matches(c.stored[n].Hash) {
+		n++
+	}
+	taken := c.stored[:n]
+	c.stored = c.stored[n:]
+	return taken
+}
+
+// count records that the keys current replace the keys old.
+func (c *changeWriter) count(old, current []storedKey) {
+	byName := make(map[uint64]*storedKey, len(current))
+	for i := range current {
+		byName[current[i].name] = &current[i]
+	}
+	c.counts.Total += int64(len(current) - len(old))
+	c.counts.Changed += int64(len(current))
+	for i := range old {
+		k := byName[old[i].name]
+		delete(byName, old[i].name)
+		switch {
+		case k == nil:
+			c.counts.Removed++
+		case k.headWithoutCAS == old[i].headWithoutCAS && k.Values == old[i].Values:
+			c.counts.Changed--
+		}
+	}
+}
+
+// flush writes the pending range with its keys.
+func (c *changeWriter) flush() error {
+	if c.pendingRange == nil {
+		return nil
+	}
+	c.hasRange = true
+	if err := c.out.WriteRange(*c.pendingRange); err != nil {
 		return err
 	}
-	if isFirstPass {
-		u.counts[part] = compareFingerprints(before, after)
-	} else {
-		u.counts[part].Total = int64(len(after))
+	for _, k := range c.pendingKeys {
+		if err := c.out.WriteKey(k); err != nil {
+			return err
+		}
 	}
+	c.pendingRange, c.pendingKeys, c.pendingBytes = nil, nil, 0
 	return nil
 }
 
-// KeyCounts compares the directory's keys with those that it had before. Call it after Update.
-func (u *Updater) KeyCounts() (sum KeyCounts) {
-	for _, c := range u.counts {
-		sum.Previous += c.Previous
-		sum.Total += c.Total
-		sum.Changed += min(c.Changed, c.Total)
-		sum.Removed += c.Removed
+// sizeOf returns the size of a key and all of its values.
+func sizeOf(k *unkai.Listed) int {
+	size := len(k.Key) + len(k.Item.Value)
+	for i := range k.Siblings {
+		size += len(k.Siblings[i].Value)
 	}
-	return sum
+	return size
 }

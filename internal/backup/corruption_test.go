@@ -106,7 +106,6 @@ func (c *fakeCluster) mutate(rng *rand.Rand, n int) {
 // backups: earlier versions, a fork, another backup of the cluster, and one of another cluster.
 func newHistory(t *testing.T, rng *rand.Rand) (c *fakeCluster, current files, others []files) {
 	c, path := newCluster(300), t.TempDir()
-	c.journal = map[ID]map[uint64]unkai.Listed{}
 	for i := range 4 {
 		c.mutate(rng, 25)
 		c.settings = &Settings{N: 3, Throttle: int64(i)}
@@ -285,17 +284,18 @@ func TestCorruptStream(t *testing.T) {
 
 // One bad byte costs the keys of one frame, not those of the whole file.
 func TestSalvageWithinFile(t *testing.T) {
-	c, path := newCluster(1000), t.TempDir()
-	c.mustBackUp(t, path)
-	const name = "part-00003.00001"
-	intact := snapshot(t, path)
+	c, path := newCluster(300), t.TempDir()
 	inPart := 0
-	for h := range c.keys {
-		if h>>60 == 3 {
+	for i := range 300 {
+		if hashOf(i)>>60 == 3 {
+			c.set(i, strings.Repeat("v", targetFrameSize/2))
 			inPart++
 		}
 	}
-	for at := 0; at < len(intact[name]); at += 37 {
+	c.mustBackUp(t, path)
+	const name = "part-00003.00001"
+	intact := snapshot(t, path)
+	for at := 0; at < len(intact[name]); at += 37 + at/2 {
 		data := bytes.Clone(intact[name])
 		data[at] ^= 4
 		if err := os.WriteFile(filepath.Join(path, name), data, 0o600); err != nil {

@@ -187,30 +187,6 @@ func (d *Directory) readHeader(name string) (*Header, error) {
 	return &r.Header, nil
 }
 
-// readDigests returns the digests at the start of a file. It does not read the ranges that follow. Digests
-// summarize the keys of a part, so that the next run can find what has changed.
-func (d *Directory) readDigests(name string) (out []Digests, err error) {
-	f, err := os.Open(d.pathOf(name))
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	r, err := NewReader(bufio.NewReader(f))
-	if err != nil {
-		return nil, err
-	}
-	done := errors.New("end of the digests")
-	r.OnDigests = func(s *Digests) error {
-		out = append(out, *s)
-		return nil
-	}
-	r.OnRange = func(Range) error { return done }
-	if _, err := r.Next(); err != nil && !errors.Is(err, done) && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	return out, nil
-}
-
 // removeFiles deletes files of the backup. A missing file is not an error.
 func (d *Directory) removeFiles(names []string) (err error) {
 	for _, name := range names {

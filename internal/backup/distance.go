@@ -20,8 +20,7 @@ const (
 	concurrencyStep = 5 * time.Millisecond
 	// maxConcurrency leaves each part at least 512 KiB of readAheadBytes.
 	maxConcurrency = 64
-	// maxPartsPerNode matches maxBufferedParts in package source. A node that serves more parts at once stops
-	// buffering their keys, and lists them page by page.
+	// maxPartsPerNode matches listing.MaxBackupPages. Further parts would wait at the node.
 	maxPartsPerNode = 8
 	// minPartRate is the bytes per second that a rate limit must leave for each part, so that no
 	// connection looks idle.

@@ -1,13 +1,11 @@
 package backup
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,102 +14,7 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// This file downloads the parts of a backup from the cluster. A part holds the keys of one range of hashes,
-// and any node can serve it (package source). Digests summarize the keys that the backup already has, so
-// that the node sends only changes. A gap is a range of hashes whose keys the cluster cannot supply.
-
-// Request is a request for a part, or for the rest of one.
-type Request struct {
-	Part      int
-	FirstHash uint64 // the hash at which to resume
-	Prefix    []byte
-	// PrevDigests has the digests of the stored part. The node sends only what differs from them.
-	PrevDigests []Digests
-	// RawValue asks for client-supplied index terms before each value. The first build of 0.2.0 does
-	// not set it.
-	RawValue bool
-	// WantsCAS asks for the CAS unique of each key. Releases up to 0.4.0 do not set it.
-	WantsCAS bool
-	// BackupID asks the nodes to journal changes for this directory, and to send only those.
-	BackupID ID
-	// AllowGaps asks the node to send a Gap for keys that it cannot read, without waiting for their
-	// replicas. Nodes up to 0.3.0 ignore it.
-	AllowGaps bool
-	// KnowsDataLoss confirms that the client knows of the part's suspect and lost buckets.
-	// A suspect bucket may lack acknowledged writes, and a lost bucket has restarted empty.
-	// Without the confirmation, the node ends such a part with an error.
-	KnowsDataLoss bool
-}
-
-// ID identifies the directory that is being updated. The first build of 0.2.0 does not send it.
-type ID struct {
-	ID      uint64 // 0: none
-	PrevRun uint32 // the run that last read the part
-	Run     uint32 // the current run
-}
-
-// Encode encodes the request as an HTTP path, with the digests in the body.
-func (q *Request) Encode() (path string, body []byte, err error) {
-	v := url.Values{"part": {strconv.Itoa(q.Part)}, "prefix": {string(q.Prefix)}, "from": {fmt.Sprintf("%x", q.FirstHash)}, "terms": {"1"}}
-	if c := q.BackupID; c.ID != 0 {
-		v.Set("copy", fmt.Sprintf("%x.%x.%x", c.ID, c.PrevRun, c.Run))
-	}
-	if q.WantsCAS {
-		v.Set("cas", "1")
-	}
-	if q.AllowGaps {
-		v.Set("gaps", "1")
-	}
-	if q.KnowsDataLoss {
-		v.Set("data_loss", "1")
-	}
-	var b bytes.Buffer
-	w, err := NewWriter(&b, &Header{Format: Format, Part: q.Part})
-	for i := 0; i < len(q.PrevDigests) && err == nil; i++ {
-		err = w.WriteDigests(&q.PrevDigests[i])
-	}
-	if err == nil {
-		err = w.Close(0)
-	}
-	return "/v1/backup?" + v.Encode(), b.Bytes(), err
-}
-
-// DecodeRequest decodes a request that Encode produced.
-func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
-	if q.Part, err = strconv.Atoi(query.Get("part")); err != nil {
-		return q, fmt.Errorf("part: %q is not a number", query.Get("part"))
-	}
-	if from := query.Get("from"); from != "" {
-		if q.FirstHash, err = strconv.ParseUint(from, 16, 64); err != nil {
-			return q, fmt.Errorf("from: %q is not a hexadecimal hash", from)
-		}
-	}
-	if c := query.Get("copy"); c != "" {
-		if _, err := fmt.Sscanf(c, "%x.%x.%x", &q.BackupID.ID, &q.BackupID.PrevRun, &q.BackupID.Run); err != nil {
-			return q, fmt.Errorf("copy: %q is not ID.SINCE.RUN", c)
-		}
-	}
-	q.Prefix = []byte(query.Get("prefix"))
-	q.RawValue = query.Has("terms")
-	q.WantsCAS = query.Has("cas")
-	q.AllowGaps = query.Has("gaps")
-	q.KnowsDataLoss = query.Has("data_loss")
-	r, err := NewReader(body)
-	if errors.Is(err, io.EOF) { // no digests: send everything
-		return q, nil
-	}
-	if err != nil {
-		return q, err
-	}
-	r.OnDigests = func(s *Digests) error {
-		q.PrevDigests = append(q.PrevDigests, *s)
-		return nil
-	}
-	if _, err := r.Next(); !errors.Is(err, io.EOF) {
-		return q, fmt.Errorf("read the digests: %w", err)
-	}
-	return q, nil
-}
+// This file downloads the parts of a backup from the cluster, and retries at other nodes.
 
 // PartCount returns the number of parts in a backup of a cluster. Many small parts leave little to
 // reread after an interruption or corruption.
@@ -131,6 +34,8 @@ type Source struct {
 	Limiter    *RateLimiter
 	// WithCAS stores the CAS unique of each key, which release 0.4.0 cannot read.
 	WithCAS bool
+	// WindowSize, if not 0, replaces maxFingerprints. Tests use it to get several requests for a small part.
+	WindowSize int
 	// DataLoss has a gap for each bucket that a recovery left suspect or lost.
 	DataLoss []Gap
 	// Gaps summarizes the gaps that were written.
@@ -149,19 +54,22 @@ type Source struct {
 	streamedKeys atomic.Int64
 }
 
-// Sink receives a part: first digests, then ranges with their keys.
+// Sink receives the keys of a part in hash order, and its gaps.
 type Sink interface {
-	WriteDigests(*Digests) error
-	WriteRange(Range) error
 	WriteKey(*unkai.Listed) error
+	WriteGap(*Gap) error
 }
 
-// IncrementalSink is a Sink that updates an existing backup. It receives individually changed keys
-// between the digests and the ranges. After a failover, some of those keys and digests are
-// repeated.
-type IncrementalSink interface {
-	Sink
-	WriteChange(k *unkai.Listed, deleted bool) error
+// sinkReceiver passes the response to a request without fingerprints to a Sink.
+type sinkReceiver struct{ Sink }
+
+func (s sinkReceiver) replace(_ Range, keys []*unkai.Listed) error {
+	for _, k := range keys {
+		if err := s.WriteKey(k); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // PermanentError is an error that a retry cannot fix.
@@ -173,11 +81,18 @@ func (e PermanentError) Error() string { return e.Err.Error() }
 func (e PermanentError) Unwrap() error { return e.Err }
 
 // FetchPart sends each key of a part to a Sink once. If a node fails, it resumes at another node.
-// A GapSink receives a gap for the keys that stay unavailable. With other sinks, FetchPart fails.
+// The Sink receives a gap for the keys that stay unavailable.
 func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
-	keys := keyWriter{sink: sink, request: &q}
+	return s.fetch(ctx, q, sinkReceiver{sink})
+}
+
+// fetch sends q to nodes until one completes its response. A retry is the same request from a later hash.
+func (s *Source) fetch(ctx context.Context, q Request, to receiver) error {
+	hashes := q.Hashes(s.Parts)
+	keys := &assembler{to: to, next: hashes.First, last: hashes.Last}
+	q.FirstHash = hashes.First
 	q.WantsCAS = s.WithCAS
-	gaps := newGapFilter(s, &q, sink)
+	gaps := &gapFilter{source: s, request: &q, to: to}
 	if err := gaps.writeDataLoss(); err != nil {
 		return err
 	}
@@ -185,7 +100,8 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 	for isRetry := false; ; isRetry = true {
 		from := q.FirstHash
 		node := gaps.prepareAttempt(isRetry)
-		err := s.fetchFromNode(ctx, node, &q, sink, &keys, gaps)
+		err := s.fetchFromNode(ctx, node, &q, keys, gaps)
+		q.FirstHash = max(q.FirstHash, keys.next)
 		var permanent PermanentError
 		switch {
 		case err == nil:
@@ -215,10 +131,8 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 // A node that waits for its throttle sends progress frames more often (package source).
 const idleTimeout = 20 * time.Second
 
-// fetchFromNode sends q to a node and writes the response to sink. It advances
-// q.FirstHash, so that a retry resumes there. Errors from sink are
-// returned as PermanentError.
-func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sink Sink, keys *keyWriter, gaps *gapFilter) error {
+// fetchFromNode sends q to a node and passes the response to keys.
+func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, keys *assembler, gaps *gapFilter) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	idle := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, idleTimeout)) })
@@ -238,102 +152,38 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sin
 	if r.Header.Cluster != s.Cluster {
 		return fmt.Errorf("%s belongs to another cluster", node)
 	}
-	asPermanent := func(err error) error {
-		if err != nil {
-			return PermanentError{err}
-		}
-		return nil
-	}
-	if q.FirstHash == 0 { // digests taken on a resumed request could mark outdated keys as current
-		r.OnDigests = func(s *Digests) error { return asPermanent(sink.WriteDigests(s)) }
-	}
 	keys.startResponse()
-	r.OnRange = func(x Range) error {
-		q.PrevDigests = nil // after a failover, the rest of this range is needed even if its digest matches
-		if err := keys.flush(); err != nil {
-			return err
-		}
-		return asPermanent(sink.WriteRange(x))
-	}
+	r.OnRange = keys.addRange
+	r.OnProgress = keys.settleBelow
 	if q.AllowGaps {
 		r.OnGap = func(g *Gap) error {
-			if err := keys.flush(); err != nil {
+			if err := keys.settleBelow(g.First); err != nil {
 				return err
 			}
 			return gaps.handleGap(node, g)
 		}
 	}
-	r.OnProgress = func(next uint64) error {
-		err := keys.flush()
-		q.FirstHash = max(q.FirstHash, next)
-		return err
-	}
-	for {
+	// A node of 0.7.0 or earlier continues to the end of the part. The request for that end reads the whole
+	// response, whose last frame may report a loss of data.
+	mayStopEarly := keys.last < partRange(q.Part, s.Parts).Last
+	for !keys.isDone || !mayStopEarly {
 		k, err := r.Next()
 		switch {
 		case errors.Is(err, io.EOF):
-			return keys.flush()
+			return keys.finish()
 		case err != nil:
 			return err
 		case r.IsChange:
-			incremental, ok := sink.(IncrementalSink)
-			if !ok {
-				return fmt.Errorf("%s sent changes instead of all keys", node)
-			}
-			err = asPermanent(incremental.WriteChange(k, r.Deleted))
-		default:
-			err = keys.add(k)
+			return fmt.Errorf("%s sent changes instead of all keys", node)
 		}
-		if err != nil {
+		if err := keys.addKey(k); err != nil {
 			return err
 		}
 	}
-}
-
-// keyWriter passes the keys of a part to a sink. The keys with one hash all come from the same response. The keys
-// of a hash tag have one hash, so a failover cannot mix two states of their group.
-type keyWriter struct {
-	sink    Sink
-	request *Request
-	// pending has the latest keys of the current response, which all have one hash. Any frame other than a key
-	// with that hash shows that they are complete.
-	pending []*unkai.Listed
-	// written is the last key that the sink has received.
-	written *unkai.Listed
-}
-
-// startResponse drops the pending keys of a failed response. The next one repeats them.
-func (w *keyWriter) startResponse() { w.pending = nil }
-
-// add takes the next key of a response. A node repeats keys after a failover, and when it lists a
-// part again to skip an unreadable bucket.
-func (w *keyWriter) add(k *unkai.Listed) error {
-	if len(w.pending) > 0 {
-		first := w.pending[0]
-		if first.Hash != k.Hash || bytes.Equal(first.Key, k.Key) {
-			if err := w.flush(); err != nil {
-				return err
-			}
-		}
-	}
-	if w.written == nil || k.Hash > w.written.Hash {
-		w.pending = append(w.pending, k)
-	}
 	return nil
 }
 
-// flush writes the pending keys, and lets a retry resume at their hash. Its errors are permanent.
-func (w *keyWriter) flush() error {
-	for _, k := range w.pending {
-		if err := w.sink.WriteKey(k); err != nil {
-			return PermanentError{err}
-		}
-		w.written = k
-		w.request.FirstHash = k.Hash
-	}
-	w.pending = w.pending[:0]
-	return nil
-}
+func (s *Source) windowSize() int { return cmp.Or(s.WindowSize, maxFingerprints) }
 
 func (s *Source) chooseFormat() int {
 	if s.WithCAS {

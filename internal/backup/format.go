@@ -9,7 +9,6 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
-	"slices"
 
 	"unkai"
 	"unkai/internal/core/terms"
@@ -20,13 +19,13 @@ import (
 // serves for a node's response, for a file in a backup directory, and for a stream. doc.go lists the
 // releases that introduced the formats.
 //
-// An incremental backup receives changes in two forms. A range is followed by all of its current keys. An
-// individually changed key comes from a replica's journal of the keys that changed since the previous run.
+// A range is followed by all of its keys, and replaces that range in older files. Releases up to 0.7.0 also wrote
+// individually changed keys, and digests that no reader needs any more.
 
 // A part is a sequence of frames (see frames.go) of these kinds. A kind must satisfy isFrameKind.
 const (
 	kindHeader     = 'H' // Header as JSON; the first frame
-	kindDigests    = 'S' // Digests of a bucket
+	kindDigests    = 'S' // digests of a bucket's Merkle tree; skipped
 	kindRange      = 'R' // first and last hash, 8 bytes each; the following keys are all keys in that range
 	kindKeys       = 'K' // keys; see WriteRange for their order
 	kindTerms      = 'T' // like K, with index terms before values; the first build of 0.2.0 rejects it
@@ -75,6 +74,8 @@ type Header struct {
 	AuthRequired bool `json:"auth_required,omitempty"`
 	// Settings is set only in a stream's manifest.
 	Settings *Settings `json:"settings,omitempty"`
+	// Fingerprints is set only in the body of a Request.
+	Fingerprints []byte `json:"fingerprints,omitempty"`
 }
 
 // identity holds the header fields that all parts of one backup share.
@@ -110,13 +111,8 @@ func partRange(part, parts int) Range {
 // Range is an inclusive range of hashes.
 type Range struct{ First, Last uint64 }
 
-// Digests holds one digest for each slice of a bucket's hash range, taken when the bucket was read.
-// A slice whose digest is the same later has not changed.
-type Digests struct {
-	Range
-	FenceEpoch uint32 // of the last flush or mode change; digests of different epochs are not comparable
-	Values     []uint64
-}
+// Contains reports whether hash is in the range.
+func (r Range) Contains(hash uint64) bool { return r.First <= hash && hash <= r.Last }
 
 // Writer writes a part.
 type Writer struct {
@@ -163,25 +159,8 @@ func (w *Writer) flushFrame() error {
 	return err
 }
 
-// WriteDigests writes the digests of a bucket. Digests precede the ranges and their keys.
-func (w *Writer) WriteDigests(s *Digests) error {
-	if err := w.flushFrame(); err != nil { // a retry at another node sends digests after keys
-		return err
-	}
-	w.startFrame(kindDigests)
-	frame := slices.Grow(w.frame, 8*len(s.Values)+24)
-	frame = wire.AppendU64(frame, s.First)
-	frame = wire.AppendU64(frame, s.Last)
-	frame = wire.AppendU32(frame, s.FenceEpoch)
-	for _, n := range s.Values {
-		frame = wire.AppendU64(frame, n)
-	}
-	w.frame = frame
-	return w.flushFrame()
-}
-
-// WriteRange starts a range. The keys that follow must lie within it. A node sends keys in hash order, so
-// that a client can resume at a hash. A file that the Updater builds from earlier files is not sorted.
+// WriteRange starts a range. The keys that follow must lie within it. Ranges and keys are in hash order,
+// except in a file with gaps and in some files of 0.7.0 and earlier.
 func (w *Writer) WriteRange(r Range) error {
 	if err := w.flushFrame(); err != nil {
 		return err
@@ -212,21 +191,10 @@ func (w *Writer) WriteGap(g *Gap) error {
 
 // WriteKey adds a key.
 func (w *Writer) WriteKey(k *unkai.Listed) error {
-	if err := w.prepareFrame(k, kindKeys, kindKeysCAS); err != nil {
+	if err := w.prepareFrame(k); err != nil {
 		return err
 	}
-	return w.appendKey(k, 1+len(k.Siblings))
-}
-
-// WriteChange adds an individually changed or deleted key. Such keys come before all ranges.
-func (w *Writer) WriteChange(k *unkai.Listed, deleted bool) error {
-	if err := w.prepareFrame(k, kindChanges, kindChangesCAS); err != nil {
-		return err
-	}
-	if deleted {
-		return w.appendKey(k, 0)
-	}
-	return w.appendKey(k, 1+len(k.Siblings))
+	return w.appendKey(k)
 }
 
 func hasCAS(kind byte) bool { return kind == kindKeysCAS || kind == kindChangesCAS }
@@ -239,30 +207,29 @@ func (w *Writer) chooseCAS(k *unkai.Listed) uint64 {
 }
 
 // prepareFrame starts a frame, unless the unfinished one can hold k.
-func (w *Writer) prepareFrame(k *unkai.Listed, kind, kindWithCAS byte) error {
+func (w *Writer) prepareFrame(k *unkai.Listed) error {
 	needsCAS := w.chooseCAS(k) != 0
 	if len(w.frame) > 0 && (!needsCAS || hasCAS(w.frame[0])) {
 		return nil
 	}
+	kind := byte(kindKeys)
 	if needsCAS {
-		kind = kindWithCAS
+		kind = kindKeysCAS
 	}
 	err := w.flushFrame()
 	w.startFrame(kind)
 	return err
 }
 
-func (w *Writer) appendKey(k *unkai.Listed, values int) error {
+func (w *Writer) appendKey(k *unkai.Listed) error {
 	w.frame = wire.AppendKey(wire.AppendU64(w.frame, k.Hash), k.Key)
 	if hasCAS(w.frame[0]) {
 		w.frame = wire.AppendU64(w.frame, w.chooseCAS(k))
 	}
-	w.frame = binary.AppendUvarint(w.frame, uint64(values))
-	if values > 0 {
-		w.appendItem(&k.Item)
-		for i := range k.Siblings {
-			w.appendItem(&k.Siblings[i])
-		}
+	w.frame = binary.AppendUvarint(w.frame, uint64(1+len(k.Siblings)))
+	w.appendItem(&k.Item)
+	for i := range k.Siblings {
+		w.appendItem(&k.Siblings[i])
 	}
 	w.footer.Keys++
 	w.footer.Bytes += int64(len(k.Key))
@@ -304,8 +271,8 @@ func (w *Writer) CloseWithError(cause error) error {
 type Reader struct {
 	Header Header
 	Footer Footer // set once Next has returned io.EOF
-	// OnDigests, OnRange and OnProgress, if set, receive the frames between the keys.
-	OnDigests  func(*Digests) error
+	// OnRange and OnProgress, if set, receive the frames between the keys. Next returns their errors, and
+	// can then be called again.
 	OnRange    func(Range) error
 	OnProgress func(next uint64) error
 	// OnGap receives the gaps. If it is nil, a gap is an error.
@@ -319,6 +286,9 @@ type Reader struct {
 	keysHaveCAS bool
 	computed    Footer // computed from the frames read, to compare with Footer
 	ended       bool   // the footer was read
+	// reusesKey makes Next return the field key, whose bytes are valid only until the next call.
+	reusesKey bool
+	key       unkai.Listed
 }
 
 var errNotBackup = errors.New("corrupt, or not an Unkai backup: it does not start with a valid header")
@@ -386,15 +356,7 @@ func (r *Reader) Next() (*unkai.Listed, error) {
 		in := wire.NewReader(body)
 		switch kind {
 		case kindDigests:
-			s := Digests{Range: Range{in.U64(), in.U64()}, FenceEpoch: in.U32()}
-			encoded := in.Next(in.Len() &^ 7)
-			s.Values = make([]uint64, len(encoded)/8)
-			for i := range s.Values {
-				s.Values[i] = binary.LittleEndian.Uint64(encoded[8*i:])
-			}
-			if r.OnDigests != nil {
-				err = r.OnDigests(&s)
-			}
+			in.Next(in.Len())
 		case kindRange:
 			r.keyRange = Range{in.U64(), in.U64()}
 			if r.OnRange != nil {
@@ -464,8 +426,12 @@ func (r *Reader) skipToValidFrame() bool {
 
 func (r *Reader) decodeKey() (*unkai.Listed, error) {
 	in := r.keys
-	k := &unkai.Listed{Hash: in.U64()}
-	k.Key = append([]byte(nil), in.Key()...)
+	k := &r.key
+	if !r.reusesKey {
+		k = new(unkai.Listed)
+	}
+	*k = unkai.Listed{Hash: in.U64()}
+	k.Key = r.retain(in.Key())
 	var unique uint64
 	if r.keysHaveCAS {
 		unique = in.U64()
@@ -473,7 +439,7 @@ func (r *Reader) decodeKey() (*unkai.Listed, error) {
 	n := in.Uvarint()
 	for i := uint64(0); i < n && !in.Failed(); i++ {
 		it := unkai.Item{Flags: in.U32(), Expiry: int64(in.U64())}
-		it.Value = append([]byte{}, in.Next(int(min(in.Uvarint(), maxFrame)))...)
+		it.Value = r.retain(in.Next(int(min(in.Uvarint(), maxFrame))))
 		r.computed.Bytes += int64(len(it.Value))
 		if i == 0 {
 			k.Item, k.Size = it, len(it.Value)
@@ -487,11 +453,18 @@ func (r *Reader) decodeKey() (*unkai.Listed, error) {
 		return nil, wire.ErrMalformed
 	}
 	// Only an individually changed key may be deleted or lie outside the current range.
-	isInRange := k.Hash >= r.keyRange.First && k.Hash <= r.keyRange.Last
-	if !r.IsChange && (r.Deleted || !isInRange) {
+	if !r.IsChange && (r.Deleted || !r.keyRange.Contains(k.Hash)) {
 		return nil, wire.ErrMalformed
 	}
 	r.computed.Keys++
 	r.computed.Bytes += int64(len(k.Key))
 	return k, nil
+}
+
+// retain returns bytes of the current frame in a form that the caller of Next may use.
+func (r *Reader) retain(b []byte) []byte {
+	if r.reusesKey {
+		return b
+	}
+	return append([]byte{}, b...)
 }

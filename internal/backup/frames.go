@@ -126,3 +126,9 @@ func (f *frameReader) scanToHeader() (found bool) {
 		f.pos += frameHeader + int(binary.LittleEndian.Uint32(f.buf[f.pos+1:])) + frameTrailer
 	}
 }
+
+// isAtEnd reports whether no byte is left.
+func (f *frameReader) isAtEnd() bool {
+	_, _, err := f.peekFrame(0)
+	return errors.Is(err, io.EOF)
+}

@@ -68,12 +68,6 @@ func (rs Ranges) overlaps(r Range) bool {
 	return i < len(rs) && rs[i].First <= r.Last
 }
 
-// GapSink is a Sink that accepts an incomplete part.
-type GapSink interface {
-	Sink
-	WriteGap(*Gap) error
-}
-
 // maxExampleKeys limits GapGroup.ExampleKeys. A failing disk can make any number of keys unreadable.
 const maxExampleKeys = 10
 

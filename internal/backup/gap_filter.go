@@ -24,18 +24,12 @@ var errUnconfirmedGap = errors.New("another node may be able to read these keys"
 type gapFilter struct {
 	source  *Source
 	request *Request
-	sink    GapSink // nil if the sink accepts no gaps
+	to      receiver
 
 	failingSince time.Time // of the first clusterError since the last progress
 	bucket       int       // of the last gap that a node sent
 	witnesses    []string  // the nodes that could not read that bucket
 	nextNode     string    // the node that is to confirm the gap
-}
-
-func newGapFilter(s *Source, q *Request, sink Sink) *gapFilter {
-	f := &gapFilter{source: s, request: q}
-	f.sink, _ = sink.(GapSink)
-	return f
 }
 
 // dataLossOf returns the suspect and lost buckets of a part. They result from 'unkai recover' or
@@ -50,15 +44,12 @@ func (s *Source) dataLossOf(part int) (gaps []Gap) {
 	return gaps
 }
 
-// writeDataLoss passes the part's suspect and lost buckets to the sink.
+// writeDataLoss passes the part's suspect and lost buckets to the receiver.
 // It also sets KnowsDataLoss, without which a node ends such a part with an error.
 func (f *gapFilter) writeDataLoss() error {
-	if f.sink == nil {
-		return nil
-	}
 	for _, g := range f.source.dataLossOf(f.request.Part) {
 		f.request.KnowsDataLoss = true
-		if err := f.sink.WriteGap(&g); err != nil {
+		if err := f.to.WriteGap(&g); err != nil {
 			return err
 		}
 	}
@@ -69,7 +60,7 @@ func (f *gapFilter) writeDataLoss() error {
 func (f *gapFilter) prepareAttempt(isRetry bool) (node string) {
 	s := f.source
 	timedOut := !f.failingSince.IsZero() && time.Since(f.failingSince) >= s.GapTimeout
-	f.request.AllowGaps = f.sink != nil && s.GapTimeout > 0 && (timedOut || s.hasSkipped.Load())
+	f.request.AllowGaps = s.GapTimeout > 0 && (timedOut || s.hasSkipped.Load())
 	if f.nextNode != "" {
 		node = f.nextNode
 		f.nextNode = ""
@@ -97,11 +88,9 @@ func (f *gapFilter) recordFailure(node string, err error, madeProgress bool) {
 	s.unreachableAt[node] = time.Now()
 }
 
-// handleGap writes a gap to the sink, or returns errUnconfirmedGap. A single unreadable key needs no
+// handleGap writes a gap to the receiver, or returns errUnconfirmedGap. A single unreadable key needs no
 // confirmation, because the node has reached a quorum of its bucket.
 func (f *gapFilter) handleGap(node string, g *Gap) error {
-	// The next attempt resumes at FirstHash.
-	f.request.FirstHash = max(f.request.FirstHash, g.First)
 	if g.Cause != GapUnreadableKey {
 		if g.Bucket != f.bucket {
 			f.bucket, f.witnesses = g.Bucket, nil
@@ -113,11 +102,11 @@ func (f *gapFilter) handleGap(node string, g *Gap) error {
 		}
 	}
 	f.source.hasSkipped.Store(true)
-	if err := f.sink.WriteGap(g); err != nil {
+	if err := f.to.WriteGap(g); err != nil {
 		return PermanentError{err}
 	}
-	partEnd := partRange(f.request.Part, f.source.Parts).Last
-	f.request.FirstHash = min(g.Last, partEnd-1) + 1 // stay within the part
+	last := f.request.Hashes(f.source.Parts).Last
+	f.request.FirstHash = min(g.Last, last-1) + 1 // stay within the request
 	return nil
 }
 

@@ -45,6 +45,8 @@ type Iterator struct {
 	Prefix  []byte
 	// StartedAt is when the last run started, in Unix milliseconds; 0 if unknown.
 	StartedAt int64
+	// TakenAt is StartedAt, unless that run was interrupted. It is then the start of the last complete run, or 0.
+	TakenAt int64
 	// Settings is nil for formats 1 and 2, and if no data matches the manifest.
 	Settings *Settings
 	// Interrupted reports that the last update did not finish.
@@ -60,6 +62,7 @@ type Iterator struct {
 	OnGap func(*Gap)
 
 	input       input
+	readLock    *os.File // set by OpenIterator
 	done, parts int
 	corruption  CorruptionError
 
@@ -85,8 +88,14 @@ type input interface {
 // Progress returns the number of parts before the current one, and the number of all parts.
 func (it *Iterator) Progress() (done, all int) { return it.done, it.parts }
 
-// Close closes the current file.
-func (it *Iterator) Close() error { return it.input.Close() }
+// Close closes the current file, and lets runs delete the backup again.
+func (it *Iterator) Close() error {
+	err := it.input.Close()
+	if it.readLock != nil {
+		err = errors.Join(err, it.readLock.Close())
+	}
+	return err
+}
 
 // Next returns the next key, which the caller may keep. After the last key it returns io.EOF if
 // the backup is intact, and a *CorruptionError otherwise.
@@ -175,6 +184,10 @@ func (d *Directory) NewIterator() *Iterator {
 	it := &Iterator{
 		Cluster: m.Cluster, Prefix: m.Prefix, StartedAt: m.StartedAt, Settings: m.Settings, Interrupted: m.isInterrupted(), Ignored: d.ignored,
 		input: &directoryInput{dir: d, part: -1, remaining: m.Files}, parts: m.Parts,
+	}
+	it.TakenAt = m.StartedAt
+	if it.Interrupted {
+		it.TakenAt = m.LastCompleteAt
 	}
 	it.corruption.Problems = slices.Clone(d.problems)
 	// From format 3 on, the header of at least one file must match the manifest.
@@ -287,7 +300,7 @@ func (in *directoryInput) finishFile(it *Iterator) {
 // checkEnd checks that nothing follows the footer. It also checks that a full part in format 1 or 2,
 // which has no checksum over its frames, covers all its hashes.
 func (in *directoryInput) checkEnd(it *Iterator) {
-	if _, _, err := it.reader.frames.peekFrame(0); !errors.Is(err, io.EOF) {
+	if !it.reader.frames.isAtEnd() {
 		it.addProblem(in.name, "has extra data after its end") // no key is lost
 	}
 	want, have := partRange(in.part, in.dir.Manifest.Parts), mergeRanges(nil, it.ranges)

@@ -36,10 +36,12 @@ type Manifest struct {
 	Parts     int    `json:"parts"`
 	Prefix    []byte `json:"prefix,omitempty"`
 	Run       int    `json:"run"`
-	ID        uint64 `json:"id,omitempty"` // nodes journal changes under this ID
+	ID        uint64 `json:"id,omitempty"` // also in the header of each file
 	Complete  bool   `json:"complete"`     // the last run finished without gaps
 	StartedAt int64  `json:"began"`        // Unix milliseconds
 	EndedAt   int64  `json:"ended,omitempty"`
+	// LastCompleteAt is when the last complete run before this one started, or 0 if that is unknown.
+	LastCompleteAt int64 `json:"last_complete,omitempty"`
 	// Keys is the number of keys after the last run that ended, or 0 if 0.6.0 or earlier wrote the manifest.
 	Keys int64 `json:"keys,omitempty"`
 	// LacksSettings means that Settings is incomplete or may be outdated.
@@ -170,8 +172,9 @@ func (d *Directory) saveManifest() error {
 // loadManifest chooses the manifest that describes the directory, or reconstructs one.
 // names lists the parts' files that exist in the directory. With write, a directory without a backup is valid.
 func (d *Directory) loadManifest(names []string, write bool) error {
-	main, mainErr := readManifest(d.pathOf(manifestName))
+	// A concurrent update replaces the mirror last. In this order, the mirror is never the newer copy.
 	mirror, mirrorErr := readManifest(d.pathOf(mirrorName))
+	main, mainErr := readManifest(d.pathOf(manifestName))
 	if mirrorErr == nil && mirror.Format < storedFormat {
 		mirror, mirrorErr = nil, errForeign
 	}

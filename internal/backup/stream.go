@@ -42,6 +42,9 @@ func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, se
 		if err != nil {
 			return err
 		}
+		if err := out.WriteRange(partRange(part, s.Parts)); err != nil {
+			return err
+		}
 		if err := s.FetchPart(ctx, Request{Part: part, Prefix: prefix}, streamSink{out, s}); err != nil {
 			return err
 		}
@@ -77,6 +80,7 @@ func NewStreamIterator(name string, r io.Reader) *Iterator {
 		it.Prefix = in.first.Prefix
 		it.Settings = in.first.Settings
 		it.StartedAt = in.first.StartedAt
+		it.TakenAt = it.StartedAt
 	}
 	return it
 }

@@ -14,14 +14,6 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// This file runs a backup into a directory. A run updates each part, which holds the keys of one range of
-// hashes. It sends the digests of the stored part to a node, and stores the keys that differ as a change
-// file. doc.go describes the steps and their invariants. partial.go handles the gaps, which are keys that
-// the cluster cannot supply.
-//
-// Digests summarize the keys of a bucket, so that a later run can find the ranges that have changed. The manifest
-// lists a part's files newest first: its change files, and then one full part with all keys.
-
 // Updater creates or updates a backup directory.
 type Updater struct {
 	*Source
@@ -35,11 +27,9 @@ type Updater struct {
 
 	done, parts, keys, bytes atomic.Int64
 
-	needsSecondPass atomic.Bool         // a range with digests was read
-	verified        bool                // an earlier pass has checked all files
-	slots           chan struct{}       // a semaphore for the Workers parts that may write at once
-	hasGaps         [maxParts]bool      // by part
-	counts          [maxParts]KeyCounts // by part
+	slots   chan struct{}       // a semaphore for the Workers parts that may write at once
+	hasGaps [maxParts]bool      // by part
+	counts  [maxParts]KeyCounts // by part
 
 	mu         sync.Mutex // guards the following, and the manifest while parts are read
 	dirty      bool       // the manifest has unsaved changes
@@ -51,6 +41,17 @@ type Updater struct {
 // Progress returns how many of the parts are done, and the keys and bytes read from the cluster.
 func (u *Updater) Progress() (done, parts, keys, bytes int64) {
 	return u.done.Load(), u.parts.Load(), u.keys.Load(), u.bytes.Load()
+}
+
+// KeyCounts compares the directory's keys with those that it had before. Call it after Update.
+func (u *Updater) KeyCounts() (sum KeyCounts) {
+	for _, c := range u.counts {
+		sum.Previous += c.Previous
+		sum.Total += c.Total
+		sum.Changed += c.Changed
+		sum.Removed += c.Removed
+	}
+	return sum
 }
 
 // Repaired returns the problems that the run found in the directory and fixed.
@@ -79,31 +80,10 @@ const (
 // errUnchanged abandons a change file that would be empty.
 var errUnchanged = errors.New("nothing has changed")
 
-// Update calls UpdateOnce, and calls it again if full ranges were read. The second pass fetches the keys
-// that were created during the first.
-//
-// The stored digests must count every stored key. Otherwise they would match again after that key is deleted
-// and purged, and the backup would keep the key. A node therefore omits the newer keys from the ranges that it has
-// scanned. A retried response, and one of release 0.6.0 or earlier, can include them. The second pass then corrects
-// the digests. docs/decisions/backup-and-import.md lists the remaining cases.
-// Ranges without digests are reread by every run.
+// Update compares every part with the cluster, and stores the differences. The package comment lists the steps.
 //
 // Gaps are not errors. The caller must check Source.Gaps.
 func (u *Updater) Update(ctx context.Context) error {
-	err := u.UpdateOnce(ctx)
-	if err != nil || !u.needsSecondPass.Load() {
-		return err
-	}
-	keys, bytes := u.keys.Load(), u.bytes.Load()
-	u.done.Store(0)
-	err = u.UpdateOnce(ctx)
-	u.keys.Store(keys) // do not count keys twice
-	u.bytes.Store(bytes)
-	return err
-}
-
-// UpdateOnce updates every part, including those that an interrupted run has read.
-func (u *Updater) UpdateOnce(ctx context.Context) error {
 	if err := u.startRun(); err != nil {
 		return err
 	}
@@ -111,7 +91,6 @@ func (u *Updater) UpdateOnce(ctx context.Context) error {
 		return err
 	}
 	d := u.Dir
-	u.verified = true
 	d.Manifest.Complete = !slices.Contains(u.hasGaps[:], true)
 	d.Manifest.Reconstructed = false
 	d.Manifest.Keys = u.KeyCounts().Total
@@ -120,7 +99,7 @@ func (u *Updater) UpdateOnce(ctx context.Context) error {
 		return err // an unlisted file may hold keys of a gap
 	}
 	names, err := d.listFiles()
-	return errors.Join(err, d.removeFiles(d.Manifest.unlistedFiles(names)))
+	return errors.Join(err, d.removeUnlessRead(d.Manifest.unlistedFiles(names)))
 }
 
 // startRun records a new run in the manifest, so that its number is never used again.
@@ -146,6 +125,9 @@ func (u *Updater) startRun() error {
 	m.Format = max(m.Format, u.chooseFormat())
 	m.Settings = u.Settings
 	m.Run = max(m.Run, lastRun(names)) + 1
+	if m.Complete {
+		m.LastCompleteAt = m.StartedAt
+	}
 	m.Complete = false
 	m.StartedAt = time.Now().UnixMilli()
 	m.EndedAt = 0
@@ -172,7 +154,7 @@ func (u *Updater) updateParts(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return
 			}
-			if err := u.updateAndCountPart(ctx, part); err != nil {
+			if err := u.updatePart(ctx, part); err != nil {
 				stop(err)
 				return
 			}
@@ -199,7 +181,7 @@ func (u *Updater) saveCheckpoint() error {
 	}
 	obsolete := u.obsolete
 	u.dirty, u.obsolete = false, nil
-	return u.Dir.removeFiles(obsolete)
+	return u.Dir.removeUnlessRead(obsolete)
 }
 
 // commitPart sets a part's files in the manifest. The next saveCheckpoint saves that, and deletes the
@@ -219,49 +201,40 @@ func (u *Updater) commitPart(part int, files, obsolete []manifestEntry) {
 
 // updatePart brings one part up to date, as far as the cluster allows.
 func (u *Updater) updatePart(ctx context.Context, part int) error {
-	if u.hasGaps[part] { // it has no digests, and so needs no second pass
-		return nil
-	}
 	existing := u.Dir.Manifest.Files[part] // only this goroutine changes them
-	trusted, problems := u.verifyPart(ctx, part, existing)
-	err := u.updateCompletePart(ctx, part, existing, trusted)
-	replaced := err == nil
-	if errors.Is(err, errHasGaps) {
-		replaced, err = u.updatePartWithGaps(ctx, part, existing)
-	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if replaced {
-		u.repaired = append(u.repaired, problems...)
-	} else {
-		u.unrepaired = append(u.unrepaired, problems...)
+	err := u.writeChanges(ctx, part, existing)
+	if errors.Is(err, errMustRewrite) || errors.Is(err, errHasGaps) {
+		return u.rewritePart(ctx, part, existing)
 	}
 	return err
 }
 
-// updateCompletePart reads a part's changes, or the full part if its files are not trusted or have no
-// digests. It returns errHasGaps and changes nothing if some keys are unavailable.
-func (u *Updater) updateCompletePart(ctx context.Context, part int, existing []manifestEntry, trusted bool) (err error) {
-	run := u.Dir.Manifest.Run
-	var prevDigests []Digests
-	if trusted {
-		if prevDigests, err = u.Dir.readDigests(existing[0].Name); err != nil {
-			return fmt.Errorf("%s: %w", u.Dir.pathOf(existing[0].Name), err)
-		}
+// writeChanges adds a change file to a part, unless nothing differs. It then merges the part's files if they need it.
+func (u *Updater) writeChanges(ctx context.Context, part int, existing []manifestEntry) error {
+	if len(existing) == 0 {
+		return errMustRewrite
 	}
-	if len(prevDigests) == 0 {
-		f, err := u.downloadPart(ctx, fileName{part: part, run: run}, Request{Part: part})
-		if err == nil {
-			u.commitPart(part, []manifestEntry{f}, existing)
+	name := fileName{part: part, run: u.Dir.Manifest.Run, after: parseName(existing[0].Name).run}
+	changes := changeWriter{progress: &partProgress{updater: u}}
+	f, err := u.writeFile(name, func(out *Writer) error {
+		stored, err := u.Dir.openScanner(part, existing)
+		defer stored.close()
+		if err != nil {
+			return err
+		}
+		changes.out = out
+		err = changes.compare(ctx, u.Source, Request{Part: part, Prefix: u.Prefix}, stored)
+		if err == nil && !changes.hasRange {
+			return errUnchanged
 		}
 		return err
-	}
-	after := parseName(existing[0].Name).run
-	f, err := u.downloadPart(ctx, fileName{part, run, after}, Request{Part: part, PrevDigests: prevDigests, BackupID: ID{PrevRun: uint32(after)}})
-	if errors.Is(err, errUnchanged) {
+	})
+	u.counts[part] = changes.counts
+	switch {
+	case errors.Is(err, errUnchanged):
 		return nil
-	}
-	if err != nil {
+	case err != nil:
+		changes.progress.undo()
 		return err
 	}
 	all := append([]manifestEntry{f}, existing...)
@@ -269,30 +242,10 @@ func (u *Updater) updateCompletePart(ctx context.Context, part int, existing []m
 	if merge, err := u.Dir.needsMerge(all); !merge {
 		return err
 	}
-	if f, err = u.mergeFiles(fileName{part: part, run: run}, all); err == nil {
+	if f, err = u.mergeFiles(part, all); err == nil {
 		u.commitPart(part, []manifestEntry{f}, all)
 	}
 	return err
-}
-
-// verifyPart reads a part's files, and reports whether an incremental update may build on them.
-// Files in formats 1 and 2 never qualify: release 0.2.0 could lose keys without changing the digests.
-// Neither do the files of a manifest that was lost and then reconstructed from file headers.
-func (u *Updater) verifyPart(ctx context.Context, part int, files []manifestEntry) (ok bool, problems []Problem) {
-	if u.verified {
-		return true, nil
-	}
-	ok = len(files) > 0 && !u.Dir.Manifest.Reconstructed
-	for _, f := range files {
-		hasOldFormat := f.ID == 0 && f.Problem == ""
-		if hasOldFormat || ctx.Err() != nil {
-			ok = false
-		} else if corruption := u.Dir.verifyFile(part, f); corruption != nil {
-			ok = false
-			problems = append(problems, corruption.Problems...)
-		}
-	}
-	return ok, problems
 }
 
 // writeFile creates a file with a new ID.
@@ -313,48 +266,19 @@ func (u *Updater) writeFile(name fileName, fill func(*Writer) error) (manifestEn
 	})
 }
 
-// downloadPart writes a node's response to a file. It returns errUnchanged or errHasGaps instead of
-// creating a file that is empty or incomplete.
-func (u *Updater) downloadPart(ctx context.Context, name fileName, q Request) (manifestEntry, error) {
-	q.Prefix = u.Prefix
-	// Replicas keep a change journal for each backup ID. It lists the keys that changed between PrevRun and
-	// Run.
-	q.BackupID.ID = u.Dir.Manifest.ID
-	q.BackupID.Run = uint32(name.run)
-	return u.writeFile(name, func(out *Writer) error {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		sink := &countingSink{Writer: out, updater: u, prevDigests: q.PrevDigests}
-		if err := u.FetchPart(ctx, q, sink); err != nil {
+// mergeFiles writes the current keys of a part's files as one full part.
+func (u *Updater) mergeFiles(part int, files []manifestEntry) (manifestEntry, error) {
+	return u.writeFile(fileName{part: part, run: u.Dir.Manifest.Run}, func(out *Writer) error {
+		stored, err := u.Dir.openScanner(part, files)
+		defer stored.close()
+		if err != nil {
 			return err
 		}
-		if !sink.changed {
-			return errUnchanged
-		}
-		return nil
-	})
-}
-
-// mergeFiles writes the current keys of a part's files as one full part, with the newest digests.
-func (u *Updater) mergeFiles(name fileName, files []manifestEntry) (manifestEntry, error) {
-	digests, err := u.Dir.readDigests(files[0].Name)
-	if err != nil {
-		return manifestEntry{}, fmt.Errorf("%s: %w", u.Dir.pathOf(files[0].Name), err)
-	}
-	it := u.Dir.newPartIterator(name.part, files)
-	defer func() { _ = it.Close() }() // only read
-	return u.writeFile(name, func(out *Writer) error {
-		for i := range digests {
-			if err := out.WriteDigests(&digests[i]); err != nil {
-				return err
-			}
-		}
-		if err := out.WriteRange(partRange(name.part, u.Parts)); err != nil {
+		if err := out.WriteRange(partRange(part, u.Parts)); err != nil {
 			return err
 		}
 		for {
-			k, err := it.Next()
+			k, err := stored.next()
 			if errors.Is(err, io.EOF) {
 				return nil
 			}
@@ -368,64 +292,22 @@ func (u *Updater) mergeFiles(name fileName, files []manifestEntry) (manifestEntr
 	})
 }
 
-// countingSink updates the progress counters, and tracks whether the part has changed.
-type countingSink struct {
-	*Writer
+// partProgress adds the keys that one attempt has read to the Updater's progress.
+type partProgress struct {
 	updater     *Updater
-	prevDigests []Digests
-	hasDigests  bool
-	changed     bool
-	keys        int64
-	bytes       int64
+	keys, bytes int64
 }
 
-// WriteDigests records digests that changed even if no key with the prefix did. Otherwise the next run
-// would scan the same ranges again.
-func (c *countingSink) WriteDigests(s *Digests) error {
-	// Values is empty if a replica has not built its Merkle tree yet.
-	c.hasDigests = c.hasDigests || len(s.Values) > 0
-	c.changed = c.changed || !slices.ContainsFunc(c.prevDigests, func(o Digests) bool {
-		// A flush or a change of consistency mode raises FenceEpoch, which invalidates earlier digests.
-		return o.Range == s.Range && o.FenceEpoch == s.FenceEpoch && slices.Equal(o.Values, s.Values)
-	})
-	return c.Writer.WriteDigests(s)
+func (p *partProgress) addKey(k *unkai.Listed) {
+	size := int64(len(k.Key) + len(k.Item.Value))
+	p.keys++
+	p.bytes += size
+	p.updater.keys.Add(1)
+	p.updater.bytes.Add(size)
 }
 
-func (c *countingSink) WriteRange(x Range) error {
-	c.changed = true
-	if c.hasDigests {
-		c.updater.needsSecondPass.Store(true)
-	}
-	return c.Writer.WriteRange(x)
-}
-
-func (c *countingSink) WriteKey(k *unkai.Listed) error {
-	c.countKey(k)
-	return c.Writer.WriteKey(k)
-}
-
-func (c *countingSink) WriteChange(k *unkai.Listed, deleted bool) error {
-	c.changed = true
-	if !deleted {
-		c.countKey(k)
-	}
-	return c.Writer.WriteChange(k, deleted)
-}
-
-// WriteGap rejects the gap. The part is read again, so its keys must not be counted twice.
-func (c *countingSink) WriteGap(*Gap) error {
-	c.updater.keys.Add(-c.keys)
-	c.updater.bytes.Add(-c.bytes)
-	return errHasGaps
-}
-
-func (c *countingSink) countKey(k *unkai.Listed) {
-	c.keys++
-	c.bytes += int64(len(k.Key) + len(k.Item.Value))
-	c.updater.countKey(k)
-}
-
-func (u *Updater) countKey(k *unkai.Listed) {
-	u.keys.Add(1)
-	u.bytes.Add(int64(len(k.Key) + len(k.Item.Value)))
+// undo keeps the keys of an abandoned attempt from being counted twice.
+func (p *partProgress) undo() {
+	p.updater.keys.Add(-p.keys)
+	p.updater.bytes.Add(-p.bytes)
 }

@@ -50,7 +50,7 @@ code 1.`,
 }
 
 // exportWriter receives the parts of a backup, and writes their keys as JSON Lines. It collects the
-// gaps, which are ranges that the cluster could not supply, and ignores what only a backup needs.
+// gaps, which are ranges that the cluster could not supply.
 type exportWriter struct {
 	w    io.Writer
 	line []byte // Reused for each key
@@ -61,10 +61,6 @@ func (e *exportWriter) WriteGap(g *backup.Gap) error {
 	e.gaps.Add(g)
 	return nil
 }
-
-func (e *exportWriter) WriteDigests(*backup.Digests) error { return nil }
-
-func (e *exportWriter) WriteRange(backup.Range) error { return nil }
 
 func (e *exportWriter) WriteKey(k *unkai.Listed) error {
 	e.line = records.AppendJSON(e.line[:0], &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings})

@@ -95,7 +95,7 @@ func TestBackupAcrossZones(t *testing.T) {
 			t.Fatal(err)
 		}
 		start, run := time.Now(), &backup.Updater{Source: s, Dir: dir, Workers: s.Concurrency()}
-		if err := errors.Join(run.UpdateOnce(t.Context()), dir.Close()); err != nil {
+		if err := errors.Join(run.Update(t.Context()), dir.Close()); err != nil {
 			t.Fatal(err)
 		}
 		checkDuration("the directory", start)

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -12,30 +13,16 @@ import (
 	"unkai/internal/store"
 )
 
-// This file serves a part of a backup from a damaged cluster. A gap is a range of hashes whose keys the
-// cluster cannot supply. If the request allows gaps, the node reports each one and continues with the next
-// keys. A bucket is suspect or lost if a recovery may have left it without some or all of its keys.
-//
-// A part is the keys of a range of buckets. A group is the keys with one Redis hash tag, which share a hash.
-// partWriter.position is the hash at which the client would resume the part.
+// This file serves a part from a damaged cluster. If the request allows gaps, the node reports each
+// [backup.Gap] and continues with the next keys.
 
-// writePart writes the keys of a part's buckets. If the request allows gaps, it continues after an
+// writePart writes the requested keys of a part's buckets. If the request allows gaps, it continues after an
 // error with whatever is readable.
-//
-// writeBuckets sends the digests and the changes since the previous backup, and stops at the first error.
-// writeReadableBuckets sends all remaining keys and no digests, which is also what a resuming client needs.
 func (p *partWriter) writePart(ctx context.Context, space ring.Space, first, buckets int) (err error) {
-	switch {
-	case !p.AllowGaps:
-		err = p.writeBuckets(ctx, space, first, buckets)
-	case p.FirstHash > 0: // The client resumes the part
-		err = p.writeReadableBuckets(ctx, space, first, buckets)
-	default:
-		err = p.writeBuckets(listing.WithoutRetries(ctx), space, first, buckets)
-		if err != nil {
-			// The progress frame completes the last group, so the client cannot mix it with its repetition.
-			err = errors.Join(p.sendProgress(), p.writeReadableBuckets(ctx, space, first, buckets))
-		}
+	if !p.AllowGaps {
+		err = p.writeDifferences(ctx)
+	} else if p.writeDifferences(listing.WithoutRetries(ctx)) != nil {
+		err = p.writeReadableBuckets(ctx, space)
 	}
 	if err != nil {
 		return err
@@ -43,12 +30,12 @@ func (p *partWriter) writePart(ctx context.Context, space ring.Space, first, buc
 	return p.checkDataLoss(first, buckets)
 }
 
-// writeReadableBuckets writes the buckets from p.position on. For keys that it cannot read, it writes a
+// writeReadableBuckets writes all keys from p.position on. For keys that it cannot read, it writes a
 // backup.Gap.
-func (p *partWriter) writeReadableBuckets(ctx context.Context, space ring.Space, first, buckets int) error {
-	for b := max(first, int(space.Bucket(p.position))); b < first+buckets; b++ {
+func (p *partWriter) writeReadableBuckets(ctx context.Context, space ring.Space) error {
+	for b := int(space.Bucket(p.position)); b <= int(space.Bucket(p.last)); b++ {
 		p.position = max(p.position, space.FirstHash(unkai.Bucket(b)))
-		if err := p.writeReadableKeys(ctx, b, space.LastHash(unkai.Bucket(b))); err != nil {
+		if err := p.writeReadableKeys(ctx, b, min(p.last, space.LastHash(unkai.Bucket(b)))); err != nil {
 			return err
 		}
 	}
@@ -70,25 +57,29 @@ func (p *partWriter) checkDataLoss(first, buckets int) error {
 }
 
 // writeReadableKeys writes a bucket from p.position to the hash last, with gaps for what it cannot
-// read.
+// read. If too few replicas of always-writable keys respond, a gap precedes the keys that those replicas have.
 func (p *partWriter) writeReadableKeys(ctx context.Context, bucket int, last uint64) error {
-	var prefixes [][]byte
-	if len(p.Prefix) > 0 {
-		prefixes = [][]byte{p.Prefix}
-	}
 	if err := p.out.WriteRange(backup.Range{First: p.position, Last: last}); err != nil {
 		return err
 	}
+	hasGap := false
 	for {
 		if err := p.sendProgress(); err != nil {
 			return err
 		}
-		page, err := p.ListReadable(ctx, store.HashRange{First: p.position, Last: last}, prefixes, p.sendProgress)
+		page, err := p.ListReadable(ctx, store.HashRange{First: p.position, Last: last}, p.prefixes(), p.sendProgress)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+		if cause := cmp.Or(err, page.Doubt); cause != nil && !hasGap {
+			hasGap = true
+			gap := backup.Gap{First: p.position, Last: last, Bucket: bucket, Cause: backup.GapUnavailable, Error: cause.Error()}
+			if err := p.out.WriteGap(&gap); err != nil {
+				return err
+			}
+		}
 		if err != nil {
-			return p.out.WriteGap(&backup.Gap{First: p.position, Last: last, Bucket: bucket, Cause: backup.GapUnavailable, Error: err.Error()})
+			return nil // The gap reports the error
 		}
 		if err := p.writeReadablePage(ctx, bucket, page.Keys); err != nil || page.Covered >= last {
 			return err
@@ -101,9 +92,6 @@ func (p *partWriter) writeReadablePage(ctx context.Context, bucket int, keys []u
 	size := 0
 	for i := range keys {
 		k := &keys[i]
-		if !p.RawValue {
-			listing.StripTerms(k)
-		}
 		// ListReadable omits deleted keys. A key without an item is one that it could not read.
 		if k.Item.Exists() {
 			err = p.writeKey(k)

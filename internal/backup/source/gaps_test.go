@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,6 +21,8 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
+	"unkai/internal/core/errcode"
+	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
 )
@@ -218,4 +222,60 @@ func TestUnawareClientCannotReplaceLostBuckets(t *testing.T) {
 		}
 		c.checkBackup(t, it, "old", "")
 	})
+}
+
+// A node that reaches no other replica must not replace a backup's always-writable keys with its own copy.
+func TestMinorityOfReplicasIsGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, path := &gapCluster{Cluster: nodetest.New(t, 3, 16)}, t.TempDir()
+		top := *c.Topology.Load()
+		top.RaisedLevel = topology.MaxFeatureLevel
+		top.Namespaces = []topology.Namespace{{R: 1, W: 1}}
+		c.SetTopology(t, top)
+		c.Nodes[2].Unreachable.Store(true)
+		c.setAll(t, "old")
+		if _, err := c.update(t, path); err != nil {
+			t.Fatal(err)
+		}
+		for i, n := range c.Nodes {
+			n.Unreachable.Store(i != 2)
+		}
+		c.Nodes[2].Eventual.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("only here")}}})
+		d, err := backup.Open(path, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		run := &backup.Updater{Source: c.newSource(), Dir: d, Workers: 1}
+		run.Nodes = []string{"2"}
+		if err := errors.Join(run.Update(t.Context()), d.Close()); err != nil {
+			t.Fatal(err)
+		}
+		gaps := run.Gaps.Groups()
+		if len(gaps) != 1 || len(gaps[0].Buckets) != 16 || !gaps[0].HasEarlierData {
+			t.Errorf("the gaps are %+v", gaps)
+		}
+		if total := run.KeyCounts().Total; total != gapKeys+1 {
+			t.Errorf("the backup has %d keys, want the %d earlier ones and the new one", total, gapKeys)
+		}
+	})
+}
+
+// Release 0.6.0 would save the keys of the namespace, but not its setting.
+func TestOldCommandCannotDropHashTags(t *testing.T) {
+	c := nodetest.New(t, 1, 16)
+	top := *c.Topology.Load()
+	top.RaisedLevel = topology.MaxFeatureLevel
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("limit:"), R: 1, W: 1}}
+	top.Namespaces[0].HashTags = true
+	c.SetTopology(t, top)
+	for prefix, isRefused := range map[string]bool{"": true, "limit:a": true, "cart:": false} {
+		q, err := backup.DecodeRequest(url.Values{"part": {"0"}, "prefix": {prefix}, "terms": {"1"}}, http.NoBody)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = (&source.Server{Lister: c.Nodes[0].Lister}).WritePart(t.Context(), &q, io.Discard)
+		if (errcode.Of(err) == errcode.BadRequest) != isRefused {
+			t.Errorf("prefix %q: got %v", prefix, err)
+		}
+	}
 }

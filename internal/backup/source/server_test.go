@@ -49,13 +49,13 @@ func TestIncrementalBackupMatchesCluster(t *testing.T) {
 				t.Fatal(err)
 			}
 			top := c.Nodes[0].Lister.Topology()
-			source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID), Parts: backup.PartCount(buckets), Nodes: []string{"0", "1", "2"}, RetryTimeout: time.Minute, Send: func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
+			source := &backup.Source{Cluster: fmt.Sprintf("%016x", top.ClusterID), Parts: backup.PartCount(buckets), Nodes: []string{"0", "1", "2"}, RetryTimeout: time.Minute, WithCAS: true, Send: func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
 				var b bytes.Buffer
 				err := (&source.Server{Lister: c.Nodes[node[0]-'0'].Lister}).WritePart(ctx, q, &b)
 				return io.NopCloser(&b), err
 			}}
 			run := &backup.Updater{Source: source, Dir: to, Workers: 1}
-			if err := errors.Join(run.UpdateOnce(t.Context()), to.Close()); err != nil {
+			if err := errors.Join(run.Update(t.Context()), to.Close()); err != nil {
 				t.Fatal(err)
 			}
 			_, _, keys, _ = run.Progress()
@@ -100,8 +100,7 @@ func TestIncrementalBackupMatchesCluster(t *testing.T) {
 	})
 }
 
-// A client that does not request raw values gets them without terms, from both the buffered and the
-// listed path.
+// A client that does not request raw values gets them without terms.
 func TestOldClientsGetValuesWithoutTerms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, 3, 16)
@@ -200,7 +199,7 @@ func TestPartResumesOnAnotherNode(t *testing.T) {
 				found = append(found, k.Hash)
 			}
 		}
-		all, resumePoints := read(0, 1) // From 0, the digest scan would buffer all keys and send them at once
+		all, resumePoints := read(0, 1)
 		if len(all) != keys || len(resumePoints) < 2 {
 			t.Fatalf("got %d keys and %d resume points", len(all), len(resumePoints))
 		}

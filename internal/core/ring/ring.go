@@ -37,6 +37,9 @@ func NewSpace(seed uint64, buckets int) Space {
 // Hash returns the hash of key.
 func (s Space) Hash(key []byte) uint64 { return xxh3.HashSeed(key, s.seed) }
 
+// Digest returns a hash of data that is the same in every cluster. Nodes and backups compare values by it.
+func Digest(data []byte) uint64 { return xxh3.Hash(data) }
+
 // Bucket returns the bucket of a hash, which is given by its upper bits.
 func (s Space) Bucket(hash uint64) unkai.Bucket { return unkai.Bucket(hash >> s.shift) }
 

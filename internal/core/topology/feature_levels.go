@@ -27,9 +27,8 @@ const (
 
 // Level 3, release 0.2.0 from commit 2b6d454.
 const (
-	ChangeJournalLevel = 3 // Nodes track changed keys for incremental backups
-	GossipLevel        = 3 // Large clusters use gossip instead of heartbeats between all nodes
-	TermsLevel         = 3 // Values are stored with client-supplied index terms
+	GossipLevel = 3 // Large clusters use gossip instead of heartbeats between all nodes
+	TermsLevel  = 3 // Values are stored with client-supplied index terms
 )
 
 // Level 4, release 0.3.0.

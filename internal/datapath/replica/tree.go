@@ -12,21 +12,19 @@ import (
 	"unkai/internal/store"
 )
 
-// Trees summarizes a replica's buckets: their Merkle trees, their usage per namespace, and their
-// changes since each backup.
+// Trees summarizes a replica's buckets: their Merkle trees and their usage per namespace.
 //
 // Repair and migration compare the Merkle trees of two replicas to find the keys that differ. This file
-// keeps a tree up to date as records change. tree_rebuild.go builds it from a scan, usage.go has the usage
-// counters, and backup_journal.go the changes.
+// keeps a tree up to date as records change. tree_rebuild.go builds it from a scan, and usage.go has the usage
+// counters.
 type Trees struct {
 	// Presize gives small buckets deeper Merkle trees than they need, so that they can grow without a
 	// scan. It must be set before the replica's first call.
 	Presize bool
 
-	replica      *Local // The source of rebuilds
-	buckets      []tree
-	journalBytes atomic.Int64 // Memory used by all backup journals
-	usage        usageTracker
+	replica *Local // The source of rebuilds
+	buckets []tree
+	usage   usageTracker
 }
 
 // tree holds the Merkle tree and the usage counters of one bucket. One scan builds both, and every
@@ -44,7 +42,7 @@ type tree struct {
 	// The fields that a write touches share one cache line.
 	mu          sync.Mutex
 	built       bool // digests is valid
-	tracking    bool // duringSnapshot, afterSnapshot, journal or omitted is set
+	tracking    bool // duringSnapshot, afterSnapshot or omitted is set
 	countsUsage bool // usage follows the writes
 	blockPurges bool // A snapshot is being taken, or Local.Checkpoint has saved the tree for a shutdown
 	// skippedCorrupt means that the last rebuild left out corrupt records.
@@ -72,10 +70,9 @@ type tree struct {
 	corrections atomic.Int64 // Rebuilds that found the tree or the counters wrong
 	rebuilding  atomic.Bool  // Admits one rebuild at a time
 	hasOmitted  atomic.Bool  // Lets a promise skip mu when omitted is empty
-	journal     *journal     // Nil if no backup tracks changes
 	usage       bucketUsage
 	surveyed    rediskey.DatabaseSet // The databases that were written during that scan
-	_           [38]byte             // Pads the struct to whole cache lines
+	_           [46]byte             // Pads the struct to whole cache lines
 }
 
 type hashSet map[uint64]struct{}
@@ -135,18 +132,14 @@ func (t *tree) applyChangeLocked(hash uint64, key []byte, old, next unkai.Ballot
 	}
 }
 
-// trackChange records a change for a running rebuild and for the backup journal. A change to an
-// omitted record invalidates the tree.
+// trackChange records a change for a running rebuild. A change to an omitted
+// record invalidates the tree.
 func (t *tree) trackChange(hash uint64, key []byte, old, next unkai.Ballot) {
 	t.invalidateIfOmitted(hash)
 	if t.duringSnapshot != nil {
 		t.duringSnapshot[string(key)] = keyVersion{hash: hash, ballot: next}
 	} else if t.afterSnapshot != nil {
 		t.afterSnapshot.Update(hash, old, next)
-	}
-	if t.journal != nil && !t.journal.recordChange(hash, key, old, next, t.digests.Records()) {
-		t.journal = nil
-		t.updateTracking()
 	}
 }
 
@@ -161,7 +154,7 @@ func (t *tree) invalidateIfOmitted(hash uint64) {
 
 func (t *tree) updateTracking() {
 	t.hasOmitted.Store(len(t.omitted) > 0)
-	t.tracking = t.duringSnapshot != nil || t.afterSnapshot != nil || t.journal != nil || len(t.omitted) > 0
+	t.tracking = t.duringSnapshot != nil || t.afterSnapshot != nil || len(t.omitted) > 0
 }
 
 // tryBeginPurge registers a purge, unless a snapshot or bulk install is in progress. A purge and a
@@ -228,7 +221,6 @@ func (t *tree) invalidateLocked() {
 	t.digests = merkle.Tree{}
 	t.afterSnapshot = nil
 	t.setCounters(nil, false /* counted */)
-	t.dropJournal()
 	t.updateTracking()
 	t.generation++
 }

@@ -247,9 +247,6 @@ func (job *rebuild) install() error {
 	}
 	job.digests.Merge(t.afterSnapshot)
 	wasWrong := t.built && t.digests.Root() != job.digests.Root()
-	if wasWrong {
-		t.dropJournal() // Its changes do not explain the new digests
-	}
 	t.digests = *job.digests
 	t.built = true
 	t.afterSnapshot = nil

@@ -194,7 +194,7 @@ func (e *fullEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []i
 	return store.WriteEach(e, b, entries, skipped, w)
 }
 
-// A growing bucket is not scanned again until repair has listed as many records, or a backup or
+// A growing bucket is not scanned again until repair has listed as many records, or a
 // migration needs the depth. A tree takes at most two bytes for each record.
 func TestTreeGrowsOnDemand(t *testing.T) {
 	h := open(t)

@@ -1,5 +1,5 @@
 // Package listing lists and queries the keys of the whole cluster, also while keys are written and
-// buckets migrate. It also computes the digests for incremental backups. The design is described in
+// buckets migrate. Backups read the keys through it too. The design is described in
 // docs/decisions/listing-and-indexes.md.
 //
 // # Terms
@@ -10,8 +10,6 @@
 //   - A read is an ordinary get of one key through the router, as a client would send it.
 //   - A group is the one record that holds all keys with the same hash tag. Those keys are its members.
 //   - A candidate is a key that may match a query, according to one node.
-//   - A slice is one of the equal parts of a bucket's hash range. Each slice has a digest.
-//   - A change journal is a replica's list of the keys that changed since a backup's last run.
 //   - The distance factor enlarges requests to distant replicas (bucketrpc.Client.DistanceFactor).
 //
 // # Listing
@@ -35,7 +33,7 @@
 //
 //   - A replica returns a bucket's records only if it is a member in the requested epoch, both before
 //     and after the scan.
-//   - A replica returns records and digests only after they are as durable as the sync policy makes a write.
+//   - A replica returns records only after they are as durable as the sync policy makes a write.
 //
 // # Concurrency
 //

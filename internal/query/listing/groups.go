@@ -45,7 +45,7 @@ func readWholeGroup(top *topology.View, op *unkai.Op) {
 
 // expandGroups replaces each group among keys with its members that match the query's prefixes. It retains a
 // group without an item, which is one that could not be read. ListReadable returns it as an unreadable key.
-func expandGroups(top *topology.View, query *unkai.List, keys []unkai.Listed) ([]unkai.Listed, error) {
+func expandGroups(top *topology.View, query *unkai.List, content Content, keys []unkai.Listed) ([]unkai.Listed, error) {
 	isGroup := func(k unkai.Listed) bool { return k.Item.Exists() && top.IsGroupName(k.Key) }
 	if !top.HasHashTags() || !slices.ContainsFunc(keys, isGroup) {
 		return keys, nil
@@ -69,6 +69,9 @@ func expandGroups(top *topology.View, query *unkai.List, keys []unkai.Listed) ([
 			_, value := terms.SplitRawValue(m.Item.Value)
 			if !query.Values {
 				m.Item.Value = nil
+			}
+			if content == ValueDigests {
+				m.Item.Value = digestValue(m.Item.Value)
 			}
 			out = append(out, unkai.Listed{Key: m.Key, Hash: k.Hash, Item: m.Item, Size: len(value)})
 		}

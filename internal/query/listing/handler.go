@@ -58,8 +58,7 @@ func (l *Lister) Close() {
 func (l *Lister) RegisterHandlers(mux bucketrpc.Mux) {
 	mux[bucketrpc.MsgQuery] = l.trackRequests(l.handleQuery)
 	mux[bucketrpc.MsgListKeys] = l.trackRequests(l.fenceScan(l.handleListKeys))
-	mux[bucketrpc.MsgKeyDigests] = l.trackRequests(l.fenceScan(l.handleKeyDigests))
-	mux[bucketrpc.MsgChanges] = l.trackRequests(l.fenceScan(l.handleChanges))
+	mux[bucketrpc.MsgKeyDigests] = handleKeyDigests
 }
 
 // trackRequests counts the running calls of handle, and rejects requests once the lister is closed.
@@ -96,7 +95,7 @@ func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error)
 	}
 	s := listScan{listRequest: q, flags: flags}
 	opts := replica.ScanOptions{Purpose: replica.ScanForListing, Ranges: ranges, OnCorrupt: replica.YieldCorrupt}
-	if len(q.prefixes) > 0 || s.wantsOnlyVersions() {
+	if len(q.prefixes) > 0 || s.wantsOnlyVersions() || flags&wantDigests != 0 {
 		opts.NeedsValue = s.selectValue
 	}
 	err = l.runScan(&s, func() error { return l.Replica.Scan(b, opts, s.addRecord) })
@@ -149,7 +148,7 @@ func (l *Lister) isMember(b unkai.Bucket, e unkai.Epoch) bool {
 	return route.Epoch == e && slices.Contains(route.Members, l.Self)
 }
 
-// listScan builds a replica's response to MsgListKeys or MsgChanges.
+// listScan builds a replica's response to MsgListKeys.
 // A group is the one record that holds all keys with the same hash tag (groups.go). A raw value is the index
 // terms that a client supplied, followed by the value (package terms).
 //
@@ -178,12 +177,18 @@ func (s *listScan) wantsOnlyVersions() bool {
 // selectValue reports whether addRecord needs the whole of the next record. A value's size excludes its index
 // terms, so it cannot be taken from the header.
 func (s *listScan) selectValue(e *store.HeadEntry) bool {
-	headerSuffices := s.wantsOnlyVersions() && e.CausalMetaLen == 0 && !s.top.IsGroupName(e.Key)
+	omitsValue := s.wantsOnlyVersions() || s.omitsDigest(&e.Record)
+	headerSuffices := omitsValue && e.CausalMetaLen == 0 && !s.top.IsGroupName(e.Key)
 	if headerSuffices || !hasAnyPrefix(e.Key, s.prefixes) {
 		s.skippedLen = e.ValueLen
 		return false
 	}
 	return true
+}
+
+// omitsDigest reports whether the sender has asked for digests, and needs none of this strong record.
+func (s *listScan) omitsDigest(r *store.Record) bool {
+	return s.flags&wantDigests != 0 && isIdentifiedByCAS(r, s.top.VisibleCAS(r.Epoch, r.Item.CAS))
 }
 
 // addRecord adds a record to the response. If the response is full, it stops the scan at the next
@@ -228,6 +233,9 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 		}
 	}
 	isGroup := s.top.IsGroupName(e.Key) // Its value lists its keys
+	if s.flags&wantDigests != 0 && !isGroup {
+		replaceWithDigests(r.items, r.flags&flagEventual == 0 && s.omitsDigest(&e.Record))
+	}
 	s.out = appendRecord(s.out, &r, s.flags&wantValues != 0 || isGroup)
 	s.n++
 	s.size += len(e.Key) + keyOverhead
@@ -235,6 +243,18 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 		s.size += storedLen // The byte limit then ends all responses at the same key
 	}
 	return true
+}
+
+func replaceWithDigests(items []item, omitsDigest bool) {
+	for i := range items {
+		it := &items[i]
+		if omitsDigest {
+			it.Value = nil
+		} else {
+			it.Value = digestValue(it.Value)
+		}
+		it.size, it.isDigest = len(it.Value), true
+	}
 }
 
 func (s *listScan) appendResponse(out []byte) []byte {

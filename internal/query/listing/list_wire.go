@@ -32,6 +32,7 @@ const (
 	wantValues  = 1 << iota // Include the values in the response
 	countValues             // Count the values against the byte limit, even if they are omitted. Their lengths may then be 0.
 	omitSizes               // The lengths of the values may be 0. 0.3.0 and earlier ignore this flag.
+	wantDigests             // With wantValues: send ValueDigests, except for groups. 0.7.0 and earlier ignore this flag.
 )
 
 // Flags of a record.
@@ -47,6 +48,7 @@ const (
 	itemStale = 1 << iota
 	itemWon
 	itemHasValue
+	itemIsDigest // The value is a digest (ValueDigests). Only a request with wantDigests gets this flag.
 )
 
 const (
@@ -104,6 +106,7 @@ type item struct {
 	unkai.Item
 	size     int  // Length of the value, even if that is omitted
 	hasValue bool // The response includes the value
+	isDigest bool
 }
 
 func appendRecord(b []byte, r *record, values bool) []byte {
@@ -120,6 +123,7 @@ func appendRecord(b []byte, r *record, values bool) []byte {
 		flags := wire.FlagIf(it.Stale, itemStale)
 		flags |= wire.FlagIf(it.Won, itemWon)
 		flags |= wire.FlagIf(values, itemHasValue)
+		flags |= wire.FlagIf(it.isDigest, itemIsDigest)
 		b = wire.AppendU64(wire.AppendU64(wire.AppendU32(b, it.Flags), uint64(it.Expiry)), it.CAS)
 		b = binary.AppendUvarint(append(b, flags), uint64(it.size))
 		if values {
@@ -162,6 +166,7 @@ func (r *record) decode(in *wire.Reader) {
 		it.Stale = flags&itemStale != 0
 		it.Won = flags&itemWon != 0
 		it.hasValue = flags&itemHasValue != 0
+		it.isDigest = flags&itemIsDigest != 0
 		if size > unkai.MaxValueLen+maxTermsLen {
 			in.Fail()
 			return

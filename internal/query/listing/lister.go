@@ -32,17 +32,16 @@ type Lister struct {
 	Now      func() int64 // Unix milliseconds
 	// Indexes are this node's secondary indexes, or nil.
 	Indexes Indexes
-	// ActiveBackupParts counts the backup parts that this node is streaming.
-	ActiveBackupParts atomic.Int64
 
-	activePages    atomic.Int64 // Pages being built
-	activeScans    atomic.Int64 // Store scans in progress
-	waitingScans   atomic.Int64 // Scans that wait for a slot
-	activeRequests atomic.Int64 // Handler calls in progress
-	closed         atomic.Bool
-	broadQueries   broadQueryCache
-	localMux       bucketrpc.Mux // Serves this node's own requests
-	localMuxOnce   sync.Once
+	activePages       atomic.Int64 // Pages being built for clients
+	activeBackupPages atomic.Int64
+	activeScans       atomic.Int64 // Store scans in progress
+	waitingScans      atomic.Int64 // Scans that wait for a slot
+	activeRequests    atomic.Int64 // Handler calls in progress
+	closed            atomic.Bool
+	broadQueries      broadQueryCache
+	localMux          bucketrpc.Mux // Serves this node's own requests
+	localMuxOnce      sync.Once
 }
 
 const (
@@ -86,21 +85,11 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	if err != nil {
 		return unkai.Page{}, fmt.Errorf("%w: %w", unkai.ErrQuestion, err)
 	}
-	for start := time.Now(); l.activePages.Add(1) > maxPages; {
-		l.activePages.Add(-1)
-		if time.Since(start) > maxWait {
-			return unkai.Page{}, ErrBusy
-		}
-		if err := wait.Sleep(ctx, retryInterval); err != nil {
-			return unkai.Page{}, ErrBusy
-		}
+	if err := acquirePage(ctx, &l.activePages, maxPages); err != nil {
+		return unkai.Page{}, err
 	}
 	defer l.activePages.Add(-1)
-	p := pager{
-		Lister: l, query: *q, space: l.View().Space(),
-		limit: clampLimit(q.Limit, defaultLimit, maxLimit), bytes: clampLimit(q.Bytes, defaultBytes, maxBytes),
-	}
-	p.query.Last = cmp.Or(p.query.Last, math.MaxUint64)
+	p := l.newPager(q)
 	var page unkai.Page
 	if len(where) > 0 {
 		page, err = (&queryPager{pager: p, where: where}).buildPage(ctx)
@@ -118,6 +107,29 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 		}
 	}
 	return page, err
+}
+
+// acquirePage increments active, and waits while that would exceed limit.
+func acquirePage(ctx context.Context, active *atomic.Int64, limit int64) error {
+	for start := time.Now(); active.Add(1) > limit; {
+		active.Add(-1)
+		if time.Since(start) > maxWait {
+			return ErrBusy
+		}
+		if err := wait.Sleep(ctx, retryInterval); err != nil {
+			return ErrBusy
+		}
+	}
+	return nil
+}
+
+func (l *Lister) newPager(q *unkai.List) pager {
+	p := pager{
+		Lister: l, query: *q, space: l.View().Space(),
+		limit: clampLimit(q.Limit, defaultLimit, maxLimit), bytes: clampLimit(q.Bytes, defaultBytes, maxBytes),
+	}
+	p.query.Last = cmp.Or(p.query.Last, math.MaxUint64)
+	return p
 }
 
 // StripTerms removes the client-supplied index terms from the front of a key's values.
@@ -145,6 +157,7 @@ func clampLimit(n, fallback, limit int) int {
 // (bucketrpc.Client.DistanceFactor).
 type pager struct {
 	*Lister
+	purpose
 	query          unkai.List
 	space          ring.Space
 	limit, bytes   int // Remaining budget of the page
@@ -165,7 +178,10 @@ func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
 		deadline = time.Now().Add(briefPageTimeout)
 	}
 	cursor := p.query.First
-	buckets := 1 // Number of buckets in the next step
+	buckets := 1    // Number of buckets in the next step
+	if p.isBackup { // It lists a few buckets per request, so growing steps would each cost a round trip
+		buckets = min(p.distanceFactor, maxBuckets)
+	}
 	canSearch := p.canSearch()
 	for {
 		ranges := p.bucketRanges(cursor, buckets)
@@ -249,7 +265,7 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 		}
 		// listBucket merges the replicas' lists. If their records do not decide a key's value, it reads the key as a
 		// client would (merge.go).
-		results[i] = p.listBucket(ctx, &p.query, &req)
+		results[i] = p.listBucket(ctx, &req)
 		if results[i].err != nil {
 			cancel()
 		}

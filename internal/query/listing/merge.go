@@ -37,28 +37,37 @@ type bucketListing struct {
 	last  uint64 // Last hash to list
 }
 
-func (l *Lister) newBucketListing(query *unkai.List, q *listRequest) *bucketListing {
+func (l *Lister) newBucketListing(query *unkai.List, q *listRequest, use purpose) *bucketListing {
 	request := *q
 	call := l.newQuorumCall(bucketrpc.MsgListKeys, l.View().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
-		flags := byte(0)
-		if query.Values {
-			flags = countValues
-			if values {
-				flags |= wantValues
-			}
-		} else if query.KeysOnly {
-			flags = omitSizes
-		}
-		return request.appendTo(nil, flags)
+		return request.appendTo(nil, chooseFlags(query, use.content, values))
 	})
 	request.prefixes = call.top.RecordPrefixes(q.prefixes)
 	call.needsAll = query.AllReplicas
+	call.purpose = use
 	return &bucketListing{quorumCall: call, query: query, last: q.hashes.Last}
 }
 
-func (l *Lister) listBucket(ctx context.Context, query *unkai.List, q *listRequest) (out bucketResult) {
+// chooseFlags returns the flags of a request. isValueSource is true for the replica that is to return the values.
+func chooseFlags(query *unkai.List, content Content, isValueSource bool) byte {
+	switch {
+	case content == ValueDigests && isValueSource:
+		return wantValues | wantDigests
+	case content == ValueDigests:
+		return omitSizes
+	case query.Values && isValueSource:
+		return countValues | wantValues
+	case query.Values:
+		return countValues
+	case query.KeysOnly:
+		return omitSizes
+	}
+	return 0
+}
+
+func (p *pager) listBucket(ctx context.Context, q *listRequest) (out bucketResult) {
 	out.err = withRetries(ctx, func(ctx context.Context) (err error) {
-		out.keys, out.covered, err = l.newBucketListing(query, q).listKeys(ctx)
+		out.keys, out.covered, err = p.newBucketListing(&p.query, q, p.purpose).listKeys(ctx)
 		return err
 	})
 	return out
@@ -265,7 +274,17 @@ func (bl *bucketListing) fillItem(listed *unkai.Listed, items []item) (exists, c
 	for i := 1; i < len(items) && bl.query.Siblings; i++ {
 		listed.Siblings = append(listed.Siblings, items[i].Item)
 	}
+	if !items[0].isDigest {
+		bl.convertValues(listed)
+	}
 	return true, true
+}
+
+// convertValues gives a key the Content that the listing returns. A group keeps its value for expandGroups.
+func (bl *bucketListing) convertValues(listed *unkai.Listed) {
+	if bl.content == ValueDigests && !bl.top.IsGroupName(listed.Key) {
+		digestValues(listed)
+	}
 }
 
 // finalizeKeys reads the uncertain keys, removes the keys that do not exist, and replaces groups with their
@@ -275,7 +294,7 @@ func (bl *bucketListing) finalizeKeys(m *mergeResult) (err error) {
 		return err
 	}
 	m.keys = slices.DeleteFunc(m.keys, func(k unkai.Listed) bool { return !k.Item.Exists() && !bl.listsWithoutItem(k.Key) })
-	m.keys, err = expandGroups(bl.top, bl.query, m.keys)
+	m.keys, err = expandGroups(bl.top, bl.query, bl.content, m.keys)
 	return err
 }
 
@@ -316,6 +335,7 @@ func (bl *bucketListing) readKeys(keys []unkai.Listed, indexes []int, onFailure 
 		switch r.Status {
 		case unkai.OK:
 			listed.Item, listed.Size, listed.Siblings = r.Item, r.Size, r.Siblings
+			bl.convertValues(listed)
 		case unkai.Miss:
 		default:
 			onFailure(listed.Key, r.Err)

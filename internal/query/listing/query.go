@@ -230,7 +230,7 @@ func (f *queryPager) readBatch(keys []candidate) ([]unkai.Listed, error) {
 			return nil, fmt.Errorf("cannot read a candidate key: %w", r.Err)
 		}
 	}
-	return expandGroups(top, &f.query, existing)
+	return expandGroups(top, &f.query, RawValues, existing)
 }
 
 // addIfMatches adds a key to the page if it matches all conditions. It omits values and siblings

@@ -40,6 +40,7 @@ var (
 // replica. The members of a bucket are its current replicas, followed by those to or from which it migrates.
 type quorumCall struct {
 	*Lister
+	purpose
 	// body encodes the request after the bucket and its epoch. values is true for the replica that
 	// is to return the values.
 	body      func(values bool) []byte
@@ -53,10 +54,8 @@ type quorumCall struct {
 	tried     quorum.Mask // Members that were called
 	responded quorum.Mask // Those of them that succeeded
 	hasValues bool        // A replica has returned the values
-	// journals marks the replicas that have a change journal for the backup.
-	journals quorum.Mask
-	replies  [][]byte // By member, without the status byte
-	errs     []error  // By member
+	replies   [][]byte    // By member, without the status byte
+	errs      []error     // By member
 }
 
 func (l *Lister) newQuorumCall(k bucketrpc.Kind, b unkai.Bucket, prefixes [][]byte, body func(values bool) []byte) *quorumCall {
@@ -104,8 +103,8 @@ func consistencyModes(top *topology.View, prefixes [][]byte) (strong, eventual b
 	return strong, eventual
 }
 
-// collectResponses calls replicas until enough have responded: max(R, W) for strong keys, one for
-// always-writable keys, and every member with needsAll. It calls and waits for every reachable member not yet
+// collectResponses calls replicas until enough have responded: requiredResponses, or
+// every member with needsAll. It calls and waits for every reachable member not yet
 // tried if callAll is set, the bucket is migrating, or the request may cover always-writable keys.
 func (p *quorumCall) collectResponses(ctx context.Context, callAll bool) error {
 	for {
@@ -156,10 +155,13 @@ func (p *quorumCall) nextTargets(callAll bool) (m quorum.Mask) {
 // For strong keys, R responses include every acknowledged write. W matching responses also show that a record is
 // chosen, so that its key needs no further read.
 func (p *quorumCall) requiredResponses() int {
-	if !p.strong {
-		return 1
+	switch {
+	case p.strong:
+		return max(p.route.Read.Current.Required, p.route.Write.Current.Required)
+	case p.isBackup:
+		return (len(p.route.CurrentReplicas()) + 1) / 2
 	}
-	return max(p.route.Read.Current.Required, p.route.Write.Current.Required)
+	return 1
 }
 
 // pickReplica returns the index of the nearest current replica in m, or -1 if there is none. Among

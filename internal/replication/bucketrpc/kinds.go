@@ -29,12 +29,12 @@ const (
 	MsgPending
 	MsgSummary
 	MsgTransferCompressed
-	MsgWatermark // sent only if there are always-writable keys
-	MsgListKeys  // 0.1.0 rejects this kind and the next as malformed
-	MsgKeyDigests
-	MsgQuery   // covers all buckets of a node; needs feature level 2
-	MsgChanges // needs feature level 3
-	MsgPurge   // needs feature level 4
+	MsgWatermark  // sent only if there are always-writable keys
+	MsgListKeys   // 0.1.0 rejects this kind and the next as malformed
+	MsgKeyDigests // sent only by 0.7.0 and earlier
+	MsgQuery      // covers all buckets of a node; needs feature level 2
+	_             // 0.7.0 and earlier send this kind only to each other
+	MsgPurge      // needs feature level 4
 )
 
 // Status says whether a replica could serve a request about a bucket.
@@ -44,7 +44,7 @@ type Status uint8
 const (
 	StatusOK       Status = iota
 	StatusFenced          // the node has another epoch of the bucket, or is not a replica
-	StatusUnknown         // a Merkle tree, index or change journal is not available, or a scan met corruption
+	StatusUnknown         // a Merkle tree or an index is not available, or a scan met corruption
 	StatusTooLarge        // the response would be too large; request less
 )
 

@@ -45,7 +45,7 @@ func (r *Repairer) runTreeRebuilder(ctx context.Context) {
 }
 
 // needsTree reports whether a bucket's Merkle tree is built in the background. A sole replica has
-// nothing to compare, so backups and migrations build its tree on demand. With namespaces it does
+// nothing to compare, so migrations build its tree on demand. With namespaces it does
 // need the scan, for the usage counters and to purge always-writable keys.
 func needsTree(top *topology.View, route *topology.Route) bool {
 	return len(route.Members) > 1 || top.HasNamespaces()

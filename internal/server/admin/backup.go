@@ -22,10 +22,9 @@ const (
 /v1/backup     POST: one part of a backup, in the format of unkai backup
 /v1/backup/completed  POST: record a completed backup for the metrics
 `
-	// maxDigestBytes limits the request body, which holds the digests of an earlier backup.
-	// An incremental backup sends them so that the node can skip unchanged keys. The node holds them in memory,
-	// and rejects a larger body as a bad request.
-	maxDigestBytes = 64 << 20
+	// maxBackupRequestBytes limits the request body, which the node holds in memory. An update sends a few hundred
+	// KiB of fingerprints. Releases up to 0.7.0 send digests, which grow with the number of keys.
+	maxBackupRequestBytes = 64 << 20
 	// backupStallTimeout is how long a backup transfer may make no progress.
 	// It frees the connection of a client that has stopped, without limiting the duration of a backup.
 	backupStallTimeout = time.Minute
@@ -44,7 +43,7 @@ func (s *Server) handleBackup(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.setDeadlines(w, backupStallTimeout, backupStallTimeout)
-	req, err := backup.DecodeRequest(r.URL.Query(), http.MaxBytesReader(w, r.Body, maxDigestBytes))
+	req, err := backup.DecodeRequest(r.URL.Query(), http.MaxBytesReader(w, r.Body, maxBackupRequestBytes))
 	if err != nil {
 		s.writeError(w, httpError{errcode.BadRequest, err.Error()})
 		return

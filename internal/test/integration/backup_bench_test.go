@@ -75,7 +75,7 @@ func (p *preloadedCluster) updateBackup(b *testing.B, dir string) (took, cpu tim
 		b.Fatal(err)
 	}
 	run := backup.Updater{Source: from, Dir: to, Workers: 3}
-	if err := errors.Join(run.UpdateOnce(b.Context()), to.Close()); err != nil {
+	if err := errors.Join(run.Update(b.Context()), to.Close()); err != nil {
 		b.Fatal(err)
 	}
 	return time.Since(start), child.SelfCPUTime() - before

@@ -1,0 +1,121 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"strconv"
+)
+
+// Request is a request for the keys of a part, or for some of them. Any node can serve it (package source).
+type Request struct {
+	Part int
+	// FirstHash and LastHash limit the request to a range of the part. A LastHash of 0 means the end of the part.
+	// Nodes up to 0.7.0 ignore LastHash.
+	FirstHash, LastHash uint64
+	Prefix              []byte
+	// Fingerprints describes all keys that the client has in that range, in hash order. The node may omit the
+	// hashes whose keys match. Nodes up to 0.7.0 omit none.
+	Fingerprints []Fingerprint
+	// RawValue asks for client-supplied index terms before each value. The first build of 0.2.0 does
+	// not set it.
+	RawValue bool
+	// WantsCAS asks for the CAS unique of each key. Releases up to 0.4.0 do not set it.
+	WantsCAS bool
+	// AllowGaps asks the node to send a Gap for keys that it cannot read, without waiting for their
+	// replicas. Nodes up to 0.3.0 ignore it.
+	AllowGaps bool
+	// KnowsDataLoss confirms that the client knows of the part's suspect and lost buckets.
+	// Without the confirmation, the node ends such a part with an error.
+	KnowsDataLoss bool
+	// MayDropHashTags means that the client has not confirmed that it saves the namespace setting HashTags. Release
+	// 0.6.0 drops the setting, and the requests of 0.7.0 look the same.
+	MayDropHashTags bool
+}
+
+// Hashes returns the requested range in a backup with the given number of parts.
+func (q *Request) Hashes(parts int) Range {
+	hashes := partRange(q.Part, parts)
+	hashes.First = max(hashes.First, q.FirstHash)
+	if q.LastHash != 0 {
+		hashes.Last = min(hashes.Last, q.LastHash)
+	}
+	return hashes
+}
+
+// Encode encodes the request as an HTTP path and a body. The body is an empty part whose header has the
+// fingerprints, because earlier releases ignore unknown JSON keys but reject unknown frames.
+func (q *Request) Encode() (path string, body []byte, err error) {
+	v := url.Values{
+		"part":      {strconv.Itoa(q.Part)},
+		"prefix":    {string(q.Prefix)},
+		"from":      {fmt.Sprintf("%x", q.FirstHash)},
+		"terms":     {"1"},
+		"hash_tags": {"1"},
+	}
+	if q.LastHash != 0 {
+		v.Set("to", fmt.Sprintf("%x", q.LastHash))
+	}
+	if q.WantsCAS {
+		v.Set("cas", "1")
+	}
+	if q.AllowGaps {
+		v.Set("gaps", "1")
+	}
+	if q.KnowsDataLoss {
+		v.Set("data_loss", "1")
+	}
+	var b bytes.Buffer
+	w, err := NewWriter(&b, &Header{Format: Format, Part: q.Part, Fingerprints: encodeFingerprints(q.Fingerprints)})
+	if err == nil {
+		err = w.Close(0)
+	}
+	return "/v1/backup?" + v.Encode(), b.Bytes(), err
+}
+
+// DecodeRequest decodes a request that Encode produced, in this release or an earlier one.
+func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
+	if q.Part, err = strconv.Atoi(query.Get("part")); err != nil {
+		return q, fmt.Errorf("part: %q is not a number", query.Get("part"))
+	}
+	if q.FirstHash, err = parseHash(query, "from"); err != nil {
+		return q, err
+	}
+	if q.LastHash, err = parseHash(query, "to"); err != nil {
+		return q, err
+	}
+	q.Prefix = []byte(query.Get("prefix"))
+	q.RawValue = query.Has("terms")
+	q.WantsCAS = query.Has("cas")
+	q.AllowGaps = query.Has("gaps")
+	q.KnowsDataLoss = query.Has("data_loss")
+	q.MayDropHashTags = !query.Has("hash_tags")
+	r, err := NewReader(body)
+	if errors.Is(err, io.EOF) {
+		return q, nil
+	}
+	if err != nil {
+		return q, err
+	}
+	if _, err := r.Next(); !errors.Is(err, io.EOF) {
+		return q, errors.Join(errors.New("the body is not an empty part"), err)
+	}
+	if q.Fingerprints, err = decodeFingerprints(r.Header.Fingerprints); err != nil {
+		return q, fmt.Errorf("read the fingerprints: %w", err)
+	}
+	return q, nil
+}
+
+func parseHash(query url.Values, name string) (uint64, error) {
+	text := query.Get(name)
+	if text == "" {
+		return 0, nil
+	}
+	hash, err := strconv.ParseUint(text, 16, 64)
+	if err != nil {
+		return 0, fmt.Errorf("%s: %q is not a hexadecimal hash", name, text)
+	}
+	return hash, nil
+}
