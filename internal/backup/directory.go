@@ -113,6 +113,9 @@ func (d *Directory) lockForWriting() error {
 	if info, err := os.Stat(d.path); err == nil && !info.IsDir() {
 		return errors.New("not a directory; to write a backup to one file, use 'unkai backup - > FILE'")
 	}
+	if err := rejectSnapshot(d.path); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return err
 	}

@@ -10,7 +10,6 @@
 //   - A run is one pass of an Updater over all parts. Runs are numbered from 1.
 //   - A full part is a file with all keys of a part. A change file holds what a later run found changed.
 //   - The manifest lists the files of a directory. The mirror is its second copy.
-//   - Digests summarize the keys of a bucket, so that the next run can find the ranges that have changed.
 //   - A gap is a range of hashes whose keys a run could not read from the cluster.
 //   - A bucket is suspect or lost if a recovery or --give-up-lost may have left it without some or all of its keys.
 //   - Formats 1 and 2 are those of release 0.2.0. They have no file IDs and no list of files. Format 3 is
@@ -19,24 +18,30 @@
 // # Updating a directory
 //
 //  1. Record a new run number in the manifest.
-//  2. Verify each part's files. If they are intact, send their digests to a node and store its response
-//     as a change file. Otherwise download the full part.
+//  2. Read each part's files in hash order (partScanner), and send a [Fingerprint] of each key to a node. Store
+//     the hashes that differ as a change file (changeWriter). If the files cannot be read that way, or the part
+//     has gaps, download the full part instead (rewrite.go).
 //  3. Merge a part's files once its change files are too many or too large.
 //  4. Unless a part has gaps, mark the manifest complete and delete the files that it does not list.
 //
 // # Invariants
 //
+//   - A run compares the cluster only with what it has just read from the files. A directory stores nothing about
+//     the cluster that a later run trusts.
 //   - A file gets its name only after an fsync, and is never modified.
 //   - A file is durable before the manifest lists it. It is deleted only after both copies of the
 //     manifest have stopped listing it. A crash therefore leaves each part in its old or its new state.
 //   - Keys that the cluster cannot supply are a Gap. An update keeps the earlier keys of a gap. Only
-//     full parts without digests have gaps, so no change file builds on one.
+//     full parts have gaps, and no change file builds on one.
 //   - Iterator returns io.EOF only for an intact backup. After a corrupt change file it skips the
 //     part's older files unless AllowStale is set, because they may hold deleted keys.
 //
 // # Concurrency
 //
-// An flock on the directory's lock file excludes other writers. An update runs Workers + maxSyncing
+// An flock on the directory's lock file excludes other writers. Another lock keeps them from deleting the
+// files that a restore reads (readers.go).
+//
+// An update runs Workers + maxSyncing
 // goroutines, each of which handles one part at a time. A semaphore lets only Workers of them write a
 // file at once, while the others may wait for fsync. The calling goroutine saves the manifest every
 // checkpointInterval. Updater.mu guards the manifest during that time. Source.mu guards the record

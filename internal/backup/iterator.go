@@ -238,8 +238,13 @@ func (in *directoryInput) startNextPart(it *Iterator) {
 	it.replacedRanges = nil
 	it.replacedKeys = map[string]struct{}{}
 	if len(in.files) == 0 {
-		it.addProblem(fmt.Sprintf("part-%05d.*", in.part), errMissing.Error())
+		missing := missingPart(in.part)
+		it.addProblem(missing.File, missing.Reason)
 	}
+}
+
+func missingPart(part int) Problem {
+	return Problem{File: fmt.Sprintf("part-%05d.*", part), Reason: errMissing.Error()}
 }
 
 // openFile returns nil if nothing in the file can be used.

@@ -18,10 +18,6 @@ import (
 // The manifest is the file that lists which files make up a backup directory. The directory holds it twice,
 // so that one corrupt file loses nothing. The second copy is the mirror. This file saves both copies, and
 // chooses between them when a directory is opened.
-//
-// A part holds the keys of one range of hashes. A run is one update of all parts. A gap is a range whose keys
-// a run could not read from the cluster. doc.go lists the formats. storedFormat is format 3.
-// casFormat is the newest one.
 
 const (
 	manifestName = "backup.json"

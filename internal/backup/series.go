@@ -41,6 +41,9 @@ func OpenSeries(path string) (*Series, error) {
 	if info, err := os.Stat(path); err == nil && !info.IsDir() {
 		return nil, fmt.Errorf("%s is not a directory", path)
 	}
+	if err := rejectSnapshot(path); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, err
 	}
@@ -87,7 +90,10 @@ func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 	if isWhole {
 		err = s.remove(d.path)
 	} else {
-		err = s.rename(d.path, s.findFreePath(m.StartedAt, incompleteSuffix))
+		err = unlessRead(d.path, func() error { return s.rename(d.path, s.findFreePath(m.StartedAt, incompleteSuffix)) })
+	}
+	if errors.Is(err, errBeingRead) {
+		err = fmt.Errorf("%s has a backup of another cluster, and %w; repeat the command afterwards", d.path, err)
 	}
 	if err := errors.Join(err, d.Close()); err != nil {
 		return nil, err
@@ -111,7 +117,7 @@ func (s *Series) Save(d *Directory) (string, error) {
 	}
 	scratch := s.pathOf(scratchName)
 	path := s.findFreePath(d.Manifest.EndedAt, "")
-	err = linkBackup(d.path, scratch)
+	err = linkBackup(d, scratch)
 	if err == nil {
 		err = s.rename(scratch, path)
 	}
@@ -145,39 +151,77 @@ func (s *Series) findFreePath(at int64, suffix string) string {
 	}
 }
 
-// Prune keeps the snapshot at newest and the n-1 latest others of its cluster and prefix. It returns
-// the paths that it deleted, and the number of snapshots of other clusters or prefixes.
-func (s *Series) Prune(newest string, n int) (deleted []string, foreign int, err error) {
+// PruneResult describes what Prune has done.
+type PruneResult struct {
+	Deleted []string
+	// DeletedDespiteHold has those of Deleted that were held, but exceeded MaxHeld.
+	DeletedDespiteHold []string
+	Held               []Snapshot // All that remain, oldest first
+	BeingRead          []string   // Kept only because a restore is reading them
+	Foreign            int        // The number of snapshots of other clusters or prefixes
+}
+
+// Prune keeps the snapshot at newest, the n-1 latest others of its cluster and prefix, and the held ones.
+func (s *Series) Prune(newest string, n int) (result PruneResult, err error) {
 	all, err := ListSnapshots(s.path)
 	if err != nil {
-		return nil, 0, err
+		return result, err
 	}
 	i := slices.IndexFunc(all, func(x Snapshot) bool { return x.Path == newest })
 	if i < 0 {
-		return nil, 0, fmt.Errorf("%s is not a complete backup, so no older backup was deleted", newest)
+		return result, fmt.Errorf("%s is not a complete backup, so no older backup was deleted", newest)
 	}
-	want := all[i].Manifest
-	kept := 1
-	for _, x := range slices.Backward(all) {
-		switch {
-		case x.Path == newest: // A clock that stepped back can make it look old.
-		case !x.Manifest.hasSameSource(&want):
-			foreign++
-		case kept < n:
-			kept++
-		default:
-			if err := s.remove(x.Path); err != nil {
-				return deleted, foreign, err
+	last := all[i]
+	others := slices.Delete(all, i, i+1)
+	own := slices.DeleteFunc(slices.Clone(others), func(x Snapshot) bool { return !x.Manifest.hasSameSource(&last.Manifest) })
+	result.Foreign = len(others) - len(own)
+	own = append(own, last) // A clock that stepped back can make the newest snapshot look old
+	findHolds(own)
+	var expired, held []Snapshot
+	for i, x := range own {
+		isExpired := i < len(own)-n
+		if x.IsHeld {
+			if err := addMark(x.Path, heldName); err != nil {
+				return result, err
 			}
-			deleted = append(deleted, x.Path)
+			result.Held = append(result.Held, x)
+		}
+		switch {
+		case isExpired && x.IsHeld:
+			held = append(held, x)
+		case isExpired:
+			expired = append(expired, x)
 		}
 	}
-	return deleted, foreign, nil
+	for _, x := range slices.Concat(expired, findExcessHolds(held)) {
+		if err := result.record(x, s.remove(x.Path)); err != nil {
+			return result, err
+		}
+	}
+	return result, nil
 }
 
-// remove renames a backup before it deletes the files, so that a crash leaves no partial snapshot.
+// record adds the outcome of a snapshot's removal. It returns an error that must stop Prune.
+func (r *PruneResult) record(x Snapshot, removeErr error) error {
+	if errors.Is(removeErr, errBeingRead) {
+		r.BeingRead = append(r.BeingRead, x.Path)
+		return nil
+	}
+	if removeErr != nil {
+		return removeErr
+	}
+	r.Deleted = append(r.Deleted, x.Path)
+	if x.IsHeld {
+		r.DeletedDespiteHold = append(r.DeletedDespiteHold, x.Path)
+		r.Held = slices.DeleteFunc(r.Held, func(other Snapshot) bool { return other.Path == x.Path })
+	}
+	return nil
+}
+
+// remove renames a backup before it deletes the files, so that a crash leaves no partial snapshot. It returns
+// errBeingRead during a restore of that backup.
 func (s *Series) remove(path string) error {
-	if err := s.rename(path, s.pathOf(scratchName)); err != nil {
+	if err := unlessRead(path, func() error { return s.rename(path, s.pathOf(scratchName)) }); err != nil {
 		return err
 	}
 	return os.RemoveAll(s.pathOf(scratchName))
@@ -190,27 +234,27 @@ func (s *Series) rename(from, to string) error {
 	return syncDir(s.path)
 }
 
-// linkBackup creates a durable directory with the files of a backup. The files are never modified, so
+// linkBackup creates a durable directory with the listed files of a backup. The files are never modified, so
 // the directories can share them.
-func linkBackup(from, to string) error {
-	entries, err := os.ReadDir(from)
-	if err != nil {
-		return err
+func linkBackup(from *Directory, to string) error {
+	names := []string{manifestName, mirrorName}
+	for _, f := range slices.Concat(from.Manifest.Files...) {
+		names = append(names, f.Name)
 	}
 	if err := os.Mkdir(to, 0o700); err != nil {
 		return err
 	}
 	target := &Directory{path: to}
-	for _, e := range entries {
-		if !isBackupFile(e.Name()) {
+	for _, name := range names {
+		source := from.pathOf(name)
+		if !exists(from.path, name) { // A check of the snapshot reports a missing file
 			continue
 		}
-		source := filepath.Join(from, e.Name())
-		if link(source, target.pathOf(e.Name())) == nil {
+		if link(source, target.pathOf(name)) == nil {
 			continue
 		}
 		// Some file systems have no hard links.
-		if err := target.createFile(e.Name(), nil, func(w io.Writer) error { return copyFile(w, source) }); err != nil {
+		if err := target.createFile(name, nil, func(w io.Writer) error { return copyFile(w, source) }); err != nil {
 			return err
 		}
 	}

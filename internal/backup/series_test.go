@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"testing"
 )
@@ -47,8 +48,8 @@ func TestPruneKeepsNewestAfterClockStepsBack(t *testing.T) {
 	oldest := saveRun(t, s, "a", 50_000, true)
 	saveRun(t, s, "a", 60_000, true)
 	newest := saveRun(t, s, "a", 10_000, true)
-	if deleted, _, err := s.Prune(newest, 2); err != nil || !slices.Equal(deleted, []string{oldest}) {
-		t.Errorf("deleted %q, want %s (%v)", deleted, oldest, err)
+	if pruned, err := s.Prune(newest, 2); err != nil || !slices.Equal(pruned.Deleted, []string{oldest}) {
+		t.Errorf("deleted %q, want %s (%v)", pruned.Deleted, oldest, err)
 	}
 }
 
@@ -57,8 +58,8 @@ func TestIncompleteBackupOfEarlierClusterIsKept(t *testing.T) {
 	s := openTestSeries(t)
 	saveRun(t, s, "a", 1000, false)
 	newest := saveRun(t, s, "b", 2000, true)
-	if deleted, _, err := s.Prune(newest, 1); err != nil || len(deleted) > 0 {
-		t.Errorf("deleted %q (%v)", deleted, err)
+	if pruned, err := s.Prune(newest, 1); err != nil || len(pruned.Deleted) > 0 {
+		t.Errorf("deleted %q (%v)", pruned.Deleted, err)
 	}
 	if _, err := os.Stat(filepath.Join(s.pathOf("1970-01-01T000001Z-incomplete"), manifestName)); err != nil {
 		t.Error(err)
@@ -78,5 +79,97 @@ func TestSnapshotWithoutHardLinks(t *testing.T) {
 func TestSeriesExcludesOtherWriters(t *testing.T) {
 	if _, err := OpenSeries(openTestSeries(t).path); err == nil {
 		t.Error("opened a locked series")
+	}
+}
+
+// runWithKeys saves a run with a number of keys, prunes the series, and returns the key counts that remain.
+func runWithKeys(t *testing.T, s *Series, keys int64, keep int) (remaining []int64) {
+	t.Helper()
+	d, err := s.OpenCurrent("a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := d.Manifest.Run + 1
+	d.Manifest = Manifest{
+		Format: storedFormat, Cluster: "a", Parts: 1, Files: make([][]manifestEntry, 1),
+		ID: 1, Run: run, Complete: true, EndedAt: int64(run) * 1000, Keys: keys,
+	}
+	if err := d.saveManifest(); err != nil {
+		t.Fatal(err)
+	}
+	path, err := s.Save(d)
+	_, pruneErr := s.Prune(path, keep)
+	all, listErr := ListSnapshots(s.path)
+	if err := errors.Join(err, pruneErr, listErr, d.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for _, x := range all {
+		remaining = append(remaining, x.Manifest.Keys)
+	}
+	return remaining
+}
+
+func TestPruneHoldsBackupsBeforeDrops(t *testing.T) {
+	for name, c := range map[string]struct {
+		keep       int
+		runs, want []int64
+	}{
+		"steady":                 {2, []int64{100, 60, 110, 90}, []int64{110, 90}},
+		"flush":                  {3, []int64{1001, 1000, 0, 0, 0, 0, 0}, []int64{1000, 0, 0, 0}},
+		"flush and refill":       {1, []int64{1000, 0, 900, 2000, 2001}, []int64{1000, 2001}},
+		"run during a flush":     {2, []int64{1000, 600, 0, 0, 0}, []int64{1000, 600, 0, 0}},
+		"drop over several runs": {2, []int64{1000, 600, 400, 401, 402}, []int64{1000, 401, 402}},
+		"size often changes":     {1, []int64{100, 1, 101, 1, 500, 1, 102, 1, 103, 1, 104, 1}, []int64{100, 500, 104, 1}},
+	} {
+		s := openTestSeries(t)
+		var got []int64
+		for _, keys := range c.runs {
+			got = runWithKeys(t, s, keys, c.keep)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: the backups have %v keys, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestPruneSkipsBackupThatIsBeingRead(t *testing.T) {
+	s := openTestSeries(t)
+	runWithKeys(t, s, 10, 1)
+	it, err := OpenIterator(s.pathOf("1970-01-01T000001Z"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	during := runWithKeys(t, s, 11, 1)
+	if err := it.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if after := runWithKeys(t, s, 12, 1); !slices.Equal(during, []int64{10, 11}) || !slices.Equal(after, []int64{12}) {
+		t.Errorf("the backups have %v keys during the restore, and %v after it", during, after)
+	}
+}
+
+// An update replaces all files of a directory while a restore reads it.
+func TestUpdateKeepsFilesThatAreBeingRead(t *testing.T) {
+	c, path := newCluster(200), t.TempDir()
+	c.mustBackUp(t, path)
+	it, err := OpenIterator(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	clear(c.keys)
+	for i := range 400 {
+		c.set(1000+i, "new")
+	}
+	c.mustBackUp(t, path)
+	if got := mustReadAll(t, it); !reflect.DeepEqual(got, newCluster(200).keys) {
+		t.Errorf("the restore has read %d keys, want the 200 old ones", len(got))
+	}
+	if err := it.Close(); err != nil {
+		t.Fatal(err)
+	}
+	c.mustBackUp(t, path)
+	c.checkBackup(t, path)
+	if left := openIterator(t, path).Ignored; len(left) > 0 {
+		t.Errorf("the next update has left %q", left)
 	}
 }

@@ -2,7 +2,9 @@ package backup
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +19,7 @@ import (
 type Snapshot struct {
 	Path     string
 	Manifest Manifest
+	IsHeld   bool // See holds.go
 }
 
 // ListSnapshots returns the complete snapshots in a directory, oldest first. It omits those that Open
@@ -28,17 +31,13 @@ func ListSnapshots(path string) ([]Snapshot, error) {
 
 // scanSnapshots is ListSnapshots, and also returns the paths of the snapshots that it omits.
 func scanSnapshots(path string) (all []Snapshot, damaged []string, err error) {
-	entries, err := os.ReadDir(path)
+	paths, err := listSnapshotPaths(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, e := range entries {
-		if !e.IsDir() || !snapshotName.MatchString(e.Name()) {
-			continue
-		}
-		dir := filepath.Join(path, e.Name())
+	for _, dir := range paths {
 		if d, err := Open(dir, false /* write */); err == nil && d.Manifest.Complete {
-			all = append(all, Snapshot{dir, d.Manifest})
+			all = append(all, Snapshot{Path: dir, Manifest: d.Manifest})
 		} else {
 			damaged = append(damaged, dir)
 		}
@@ -46,23 +45,23 @@ func scanSnapshots(path string) (all []Snapshot, damaged []string, err error) {
 	slices.SortFunc(all, func(a, b Snapshot) int {
 		return cmp.Or(cmp.Compare(a.Manifest.EndedAt, b.Manifest.EndedAt), strings.Compare(a.Path, b.Path))
 	})
+	findHolds(all)
 	return all, damaged, nil
 }
 
-// FindNewestSnapshot returns the path of the newest snapshot in a directory, and the number of snapshots. If there
-// is none, both are zero.
+// ListSnapshotsForRestore is ListSnapshots for a command that uses the newest snapshot.
 //
 // It fails if the operator must choose. A damaged snapshot may be the newest. After the loss of a cluster, the
 // newest snapshot may be that of its empty replacement.
-func FindNewestSnapshot(path string) (newest string, count int, err error) {
+func ListSnapshotsForRestore(path string) ([]Snapshot, error) {
 	all, damaged, err := scanSnapshots(path)
 	if err != nil || len(all) == 0 {
-		return "", 0, err
+		return nil, err
 	}
-	newest = all[len(all)-1].Path
+	newest := all[len(all)-1].Path
 	for _, dir := range damaged {
 		if dir > newest {
-			return "", 0, fmt.Errorf("the newest backup %s is damaged or unreadable\nname that backup, or the earlier one %s", dir, newest)
+			return nil, fmt.Errorf("the newest backup %s is damaged or unreadable\nname that backup, or the earlier one %s", dir, newest)
 		}
 	}
 	var choices []Snapshot // The newest of each source, which is a cluster and a key prefix
@@ -73,11 +72,38 @@ func FindNewestSnapshot(path string) (newest string, count int, err error) {
 		}
 	}
 	if len(choices) == 1 {
-		return newest, len(all), nil
+		return all, nil
 	}
 	var list strings.Builder
 	for _, x := range choices {
 		fmt.Fprintf(&list, "\n%s (cluster %s)", x.Path, x.Manifest.Cluster)
 	}
-	return "", 0, fmt.Errorf("%s holds backups of several clusters or prefixes; name one, such as the newest of each:%s", path, list.String())
+	return nil, fmt.Errorf("%s holds backups of several clusters or prefixes; name one, such as the newest of each:%s", path, list.String())
+}
+
+// rejectSnapshot returns an error if path is a snapshot of a series. A run would overwrite the state that it
+// preserves, and the operator has probably meant to restore it.
+func rejectSnapshot(path string) error {
+	resolved, err := filepath.Abs(path)
+	if err == nil {
+		resolved, err = filepath.EvalSymlinks(resolved)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	// A script may give its own backups such names. Only a snapshot lacks the lock file.
+	isSnapshot := snapshotName.MatchString(filepath.Base(resolved)) && exists(resolved, manifestName) && !exists(resolved, lockName)
+	if isSnapshot {
+		return fmt.Errorf("this is a saved backup, which never changes\n"+
+			"to restore it, use 'unkai restore'; to add a backup, run 'unkai backup %s --keep N'", filepath.Dir(resolved))
+	}
+	return nil
+}
+
+func exists(dir, name string) bool {
+	_, err := os.Lstat(filepath.Join(dir, name))
+	return err == nil
 }

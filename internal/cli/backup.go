@@ -42,17 +42,18 @@ func newBackupCommand(app *app) *cobra.Command {
 while the cluster runs. Each key is saved as it was at some time during the
 backup. If DIR is -, the backup goes to standard output as one stream.
 
-If DIR already has a backup, the command checks every file, rereads corrupt
-parts, and otherwise reads only what changed. An interrupted update leaves a
-restorable backup; run the same command to resume. An update replaces the
-previous version.
+If DIR already has a backup, the command compares its files with the cluster,
+and writes only what differs. The result equals a full backup. An interrupted
+update leaves a restorable backup; run the same command to resume. An update
+replaces the previous version.
 
 --keep N keeps earlier versions. The command updates DIR/current, saves it as
 DIR/TIME if it is complete, and then deletes all but the last N of those. They
 share unchanged files. Backups of another cluster are never deleted.
 
 The command prints the total, changed and removed keys. If fewer than half as
-many keys remain, it warns, and --keep keeps at least the previous backup.
+many keys remain, it warns. --keep then holds the last backup before the drop
+until you pass --release. It holds up to three backups in addition to N.
 
 If buckets are unavailable, the command saves all others and names the rest. DIR
 keeps its earlier data of those buckets, and of buckets that 'unkai recover' has
@@ -61,6 +62,7 @@ reported as suspect or lost.
 The command requires the backup or operate permission. A backup contains
 password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 		Example: `  unkai backup /backup/unkai --keep 7
+  unkai backup /backup/unkai --list
   unkai backup /backup/carts --prefix cart: --throttle 20MiB
   (set -o pipefail; umask 077; unkai backup - | zstd > unkai.zst)`,
 		Args: cobra.ExactArgs(1),
@@ -71,11 +73,20 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 		if opts.sources["keep"] != "" && b.keep < 1 {
 			return usageError{opts.sources.addSource(setting.Errorf("keep", "must be at least 1"))}
 		}
+		if cmd.Flags().Changed("release") && b.release == "" {
+			return usageError{errors.New("release: must be the name of a backup, as --list shows it")}
+		}
+		if b.list || b.release != "" {
+			return manageSeries(app, &b)
+		}
 		return runBackup(ctx, app, &b)
 	})
 	cmd.Flags().IntVar(&b.keep, "keep", 0, "keep this many complete backups in DIR, named by their times")
 	cmd.Flags().StringVar(&b.prefix, "prefix", "", "back up only keys with this prefix")
 	cmd.Flags().Var(&b.throttle, "throttle", "maximum bytes to read per second, such as 20MiB")
+	cmd.Flags().BoolVar(&b.list, "list", false, "only list the backups that --keep has saved in DIR")
+	cmd.Flags().StringVar(&b.release, "release", "", "only end the hold of the backup with this `name`")
+	markCommandLineOnly(cmd.Flags(), "list", "release")
 	return cmd
 }
 
@@ -85,6 +96,8 @@ type backupOptions struct {
 	scope        string // the prefix and its origin, for the summary
 	throttle     byteSize
 	keep         int // 0 without --keep
+	list         bool
+	release      string
 }
 
 // formatPrefix returns a summary line for --prefix. The line names the environment variable,
@@ -117,6 +130,10 @@ type backupSummary struct {
 	// SavedAs and Deleted are the snapshots that --keep created and deleted.
 	SavedAs string   `json:"saved_as,omitempty"`
 	Deleted []string `json:"deleted,omitempty"`
+	// Held lists the snapshots that wait for --release, because most keys were gone afterwards.
+	Held []string `json:"held,omitempty"`
+	// Damaged lists the earlier snapshots that still have a file in Repaired.
+	Damaged []backup.DamagedSnapshot `json:"damaged,omitempty"`
 	// Repaired lists the corrupt files that this run replaced.
 	Repaired []backup.Problem `json:"repaired,omitempty"`
 	// UsersWithoutHash lists the users that a restore cannot recreate.
@@ -252,28 +269,14 @@ func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backu
 	if series != nil && to.Manifest.IsWhole() {
 		err = saveSnapshot(app, series, to, b.keep, summary)
 	}
+	if series != nil {
+		err = errors.Join(err, findSharedDamage(ctx, app, b.path, summary))
+	}
 	printErr := app.printResult(b.json, summary, formatBackupSummary(summary)+b.scope+formatClusterSettings(settings))
 	if summary.LostMostKeys {
 		warnAboutLostKeys(app, summary, series != nil)
 	}
 	return errors.Join(err, printErr)
-}
-
-// saveSnapshot saves a complete backup, deletes the oldest ones, and records both in summary.
-func saveSnapshot(app *app, series *backup.Series, current *backup.Directory, keep int, summary *backupSummary) (err error) {
-	summary.SavedAs, err = series.Save(current)
-	if err != nil {
-		return err
-	}
-	if summary.LostMostKeys {
-		keep = max(keep, 2) // The previous backup may be the last one that has those keys
-	}
-	var foreign int
-	summary.Deleted, foreign, err = series.Prune(summary.SavedAs, keep)
-	if foreign > 0 {
-		app.printNote("also keeping %s of another cluster or prefix; --keep never deletes those", humanize.Plural(foreign, "backup"))
-	}
-	return err
 }
 
 func formatBackupSummary(s *backupSummary) string {
@@ -291,10 +294,9 @@ func formatBackupSummary(s *backupSummary) string {
 func warnAboutLostKeys(app *app, s *backupSummary, keepsEarlier bool) {
 	advice := "This backup has replaced the previous one; --keep keeps earlier backups."
 	if keepsEarlier {
-		advice = "If that is a mistake, restore an earlier backup before later runs delete it."
+		advice = "If that is a mistake, restore the held backup, which --list shows."
 	}
-	text := fmt.Sprintf("Warning: most keys have gone: the previous backup had %d, and this one has %d. %s", s.PreviousKeys, s.TotalKeys, advice)
-	app.printErr("%s\n", render.Wrap(text, "  "))
+	printWarning(app, fmt.Sprintf("most keys have gone: the previous backup had %d, and this one has %d. %s", s.PreviousKeys, s.TotalKeys, advice))
 }
 
 // updateDirectory runs the update, shows its progress, and reports the corrupt files that it found.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,8 +57,6 @@ func TestBackupKeepsLastBackups(t *testing.T) {
 	checkSnapshots(t, dir, second.SavedAs, third.SavedAs)
 	checkContains(t, "the dry run", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "98 keys", third.SavedAs)
 
-	// A run may rewrite an unchanged part, for example before the node has built its Merkle trees. So only the
-	// newest snapshot is certain to share a file.
 	parts, err := filepath.Glob(filepath.Join(dir, "current", "part-*"))
 	if err != nil || len(parts) == 0 {
 		t.Fatal(parts, err)
@@ -70,14 +69,71 @@ func TestBackupKeepsLastBackups(t *testing.T) {
 	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, httpFlag(n)), "pass --keep")
 }
 
-func TestBackupAfterFlushWarnsAndKeepsPreviousBackup(t *testing.T) {
+func TestLastBackupBeforeFlushIsHeldUntilReleased(t *testing.T) {
 	n, dir := startNode(t), t.TempDir()
 	storeNumberedKeys(t, n, 100)
 	full, _ := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
 	sendMemcached(t, n.ClientAddr().String(), "flush_all", "OK")
 	checkContains(t, "the output", runExpecting(t, exitOK, "backup", dir, "--keep=1", httpFlag(n)),
 		"0 keys in total, 0 changed, 100 removed", "Warning: most keys have gone")
-	checkContains(t, "the earlier backup", runExpecting(t, exitOK, "restore", full.SavedAs, "--dry-run"), "100 keys")
+	empty, stderr := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
+	if checkContains(t, "the note", stderr, "--release"); !slices.Equal(empty.Held, []string{full.SavedAs}) {
+		t.Errorf("%+v", empty)
+	}
+	checkContains(t, "the list", runExpecting(t, exitOK, "backup", dir, "--list"), "100   yes")
+	checkContains(t, "the error", runExpecting(t, exitFailed, "restore", dir, httpFlag(n)), full.SavedAs, empty.SavedAs)
+	checkContains(t, "the check", runExpecting(t, exitOK, "restore", dir, "--dry-run"), full.SavedAs)
+
+	// The operator types backup instead of restore.
+	for _, keep := range [][]string{nil, {"--keep=1"}} {
+		args := append([]string{"backup", full.SavedAs + "/", httpFlag(n)}, keep...)
+		checkContains(t, "the error", runExpecting(t, exitFailed, args...), "never changes")
+	}
+	checkContains(t, "the held backup", runExpecting(t, exitOK, "restore", full.SavedAs, "--dry-run"), "100 keys")
+
+	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, "--release", empty.SavedAs), "not held")
+	runExpecting(t, exitOK, "backup", dir, "--release", filepath.Base(full.SavedAs))
+	runExpecting(t, exitOK, "restore", dir, httpFlag(n))
+	last, _ := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
+	checkSnapshots(t, dir, last.SavedAs)
+}
+
+func TestCorruptSharedFileNamesEveryBackup(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	storeNumberedKeys(t, n, 100)
+	first, _ := runBackupJSON(t, dir, "--keep=3", httpFlag(n))
+	second, _ := runBackupJSON(t, dir, "--keep=3", httpFlag(n))
+	checkContains(t, "the check", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "1 other backup checked")
+	if err := os.Truncate(filepath.Join(first.SavedAs, "part-00003.00001"), 200); err != nil {
+		t.Fatal(err)
+	}
+	third, stderr := runBackupJSON(t, dir, "--keep=3", httpFlag(n))
+	if checkContains(t, "the warning", stderr, "repaired", first.SavedAs, second.SavedAs); len(third.Damaged) != 2 {
+		t.Errorf("%+v", third)
+	}
+	checkContains(t, "the check", runExpecting(t, exitFailed, "restore", dir, "--dry-run"),
+		"2 damaged", first.SavedAs+"/part-00003.00001", second.SavedAs+"/part-00003.00001")
+	runExpecting(t, exitOK, "restore", third.SavedAs, "--dry-run")
+}
+
+func TestCheckReportsTimeOfLastCompleteRun(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	check := func() (s dryRunSummary) {
+		stdout, _ := newTestApp().mustRun(t, exitOK, "restore", dir, "--dry-run", "--json")
+		if err := json.Unmarshal([]byte(stdout), &s); err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	runBackupJSON(t, dir, httpFlag(n))
+	complete := check()
+	failing := startRejectingProxy(t, n, func(r *http.Request) bool { return r.URL.Path == "/v1/backup" })
+	for range 2 {
+		runExpecting(t, exitFailed, "backup", dir, failing)
+		if got := check(); !got.TakenAt.Equal(complete.TakenAt) || !got.Interrupted || complete.Interrupted {
+			t.Errorf("got %+v after %+v", got, complete)
+		}
+	}
 }
 
 // The run that empties "current" saves no snapshot, because it gets the settings only from a stalled node.

@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"strings"
 	"time"
 
 	"unkai/internal/api"
@@ -30,6 +29,7 @@ import (
 type restoreOptions struct {
 	clientOptions
 	prefix                       string
+	keys                         []string
 	dryRun, keysOnly, allowStale bool
 	lostBuckets                  bool
 	suspectBuckets               bool
@@ -48,20 +48,24 @@ func newRestoreCommand(app *app) *cobra.Command {
 		Short: "Restore keys and settings from a backup",
 		Long: `Restore a backup into any cluster. BACKUP is a backup directory, a file written
 by 'unkai backup -', or - for standard input. In a directory of
-'unkai backup --keep', the command uses the newest complete backup.
+'unkai backup --keep', the command uses the newest complete backup. If that has
+fewer than half the keys of a held backup, you must name one.
 
 The command first creates missing namespaces, indexes, users and settings, which
 requires the operate permission. It never changes an existing namespace or user.
 If the backed-up cluster required authentication, the target requires it before
-the first key is stored. With --prefix, only the namespaces and indexes for that
-prefix are created.
+the first key is stored.
+
+--prefix and --key select keys, and only their namespaces and indexes are
+created. The exit code is 1 if the prefix or a named key matches nothing.
 
 Existing keys are kept unless you pass --overwrite, so you can repeat the
 command after an interruption. Expired keys are skipped.
 
 Every file is checked against the backup's manifest. If the backup is corrupt,
 the command restores what is readable, names the bad files, and exits with
-code 1. --dry-run runs the same checks without connecting to a cluster.
+code 1. --dry-run runs the same checks without connecting to a cluster. In a
+directory of 'unkai backup --keep', it checks every backup.
 
 After 'unkai recover', --merge adds the keys that the suspect and lost buckets
 lack, and replaces the values that are older than the backup's. It keeps
@@ -73,6 +77,7 @@ whose value in the backup may be newer.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite
+  unkai restore /backup/unkai --key user:1 --overwrite
   unkai restore /backup/unkai --merge
   zstdcat unkai.zst | unkai restore -`,
 		Args: cobra.ExactArgs(1),
@@ -84,6 +89,8 @@ whose value in the backup may be newer.`,
 	})
 	f := cmd.Flags()
 	f.StringVar(&r.prefix, "prefix", "", "restore only keys with this prefix")
+	f.StringArrayVar(&r.keys, "key", nil, "restore only this `key`; repeat it for several keys")
+	markCommandLineOnly(f, "key")
 	f.BoolVar(&r.dryRun, "dry-run", false, "check the backup and store nothing")
 	f.BoolVar(&r.keysOnly, "keys-only", false, "skip namespaces, indexes, users and settings")
 	f.BoolVar(&r.allowStale, "allow-stale", false, "also use files whose later changes are lost; this\nmay restore old values and deleted keys")
@@ -98,7 +105,7 @@ whose value in the backup may be newer.`,
 		case err != nil || from.merger == nil:
 			return err
 		}
-		coversAllKeys := r.prefix == "" && len(from.Prefix) == 0 && !isPrinting(cmd)
+		coversAllKeys := r.prefix == "" && len(r.keys) == 0 && len(from.Prefix) == 0 && !isPrinting(cmd)
 		// Finish fails if some keys need the operator's decision. It records a complete merge in the cluster.
 		err := from.merger.Finish(cmd.Context(), coversAllKeys)
 		if err == nil && coversAllKeys {
@@ -111,14 +118,14 @@ whose value in the backup may be newer.`,
 
 // startRestore opens a backup and restores its settings. The caller stores the keys.
 func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (*restoreSource, error) {
-	from, err := openBackup(ctx, app, path)
+	from, err := openBackup(ctx, app, path, r.dryRun)
 	if err != nil {
 		return nil, err
 	}
 	if ctx.Err() != nil {
 		return nil, errors.Join(errors.New("the backup was not read"), from.Close())
 	}
-	from.prefix, from.AllowStale = r.prefix, r.allowStale
+	from.keys, from.AllowStale = newKeySelection(r.prefix, r.keys), r.allowStale
 	app.printErr("%s", formatPrefix(cmd, r.prefix))
 	printBackupNotes(app, from.Iterator)
 	from.OnGap = from.recordGap
@@ -154,6 +161,7 @@ func newRestoreTarget(app *app, r *restoreOptions, cfg *loader.Config) *restore.
 		Loader: cfg,
 		Client: r.client,
 		Prefix: r.prefix,
+		Keys:   r.keys,
 		Report: func(line string) { app.printErr("%s\n", render.Wrap(line, "  ")) },
 	}
 	// UNKAI_HTTP may name the backed-up cluster. An --endpoint from a higher-ranking source may override it.
@@ -170,7 +178,7 @@ func (b *restoreSource) selectDamagedBuckets(ctx context.Context, app *app, r *r
 		return usageError{errors.New("overwrite: cannot be used with --lost-buckets or --suspect-buckets, because it would replace newer values; use --merge")}
 	}
 	target := newRestoreTarget(app, r, cfg)
-	loss, buckets, err := target.ReadDataLoss(ctx, b.Cluster)
+	loss, err := target.ReadDataLoss(ctx, b.Iterator)
 	if err != nil {
 		return err
 	}
@@ -188,7 +196,8 @@ func (b *restoreSource) selectDamagedBuckets(ctx context.Context, app *app, r *r
 	case len(loss.Suspect) > 0:
 		app.printNote("not filling %s; see --merge", suspect)
 	}
-	b.selected = new(backup.BucketRanges(selected, buckets))
+	b.selected = new(backup.BucketRanges(selected, loss.Buckets))
+	b.placement = loss.Placement
 	if r.merge {
 		b.merger = &restore.Merger{Target: target, Next: b.read, PreferBackup: cfg.Overwrite}
 		b.read = func() (*records.Record, error) { return b.merger.Read(ctx) }
@@ -198,7 +207,8 @@ func (b *restoreSource) selectDamagedBuckets(ctx context.Context, app *app, r *r
 	return nil
 }
 
-func openBackup(ctx context.Context, app *app, path string) (*restoreSource, error) {
+// openBackup opens a stream, a backup directory or a series. isCheck means that the command stores nothing.
+func openBackup(ctx context.Context, app *app, path string, isCheck bool) (*restoreSource, error) {
 	if path == "-" {
 		if in, ok := app.in.(*os.File); ok && isTerminal(in) {
 			return nil, usageError{errors.New("standard input is a terminal: pipe a backup into the command, or name a file or directory")}
@@ -213,7 +223,7 @@ func openBackup(ctx context.Context, app *app, path string) (*restoreSource, err
 	case err != nil:
 		return nil, err
 	case info.IsDir():
-		return openBackupDirectory(app, path)
+		return openBackupDirectory(app, path, isCheck)
 	}
 	f, err := openInterruptibly(ctx, func() (*os.File, error) { return os.Open(path) })
 	if err != nil {
@@ -224,17 +234,19 @@ func openBackup(ctx context.Context, app *app, path string) (*restoreSource, err
 }
 
 // openBackupDirectory opens a backup, or the newest snapshot of a series.
-func openBackupDirectory(app *app, path string) (*restoreSource, error) {
-	d, err := backup.Open(path, false /* write */)
+func openBackupDirectory(app *app, path string, isCheck bool) (*restoreSource, error) {
+	it, err := backup.OpenIterator(path)
 	if err == nil {
-		return &restoreSource{Iterator: d.NewIterator(), path: path}, nil
+		return &restoreSource{Iterator: it, path: path}, nil
 	}
-	newest, count, findErr := backup.FindNewestSnapshot(path)
-	if count == 0 {
+	newest, findErr := chooseSnapshot(app, path, isCheck)
+	if newest == "" {
 		return nil, cmp.Or(findErr, err)
 	}
-	app.printNote("using %s, the newest of %s", newest, humanize.Plural(count, "backup"))
-	return openBackupDirectory(app, newest)
+	if it, err = backup.OpenIterator(newest); err != nil {
+		return nil, err
+	}
+	return &restoreSource{Iterator: it, path: newest, series: path}, nil
 }
 
 func printBackupNotes(app *app, c *backup.Iterator) {
@@ -255,16 +267,20 @@ func printBackupNotes(app *app, c *backup.Iterator) {
 // restoreSource is the recordSource of a restore: the selected keys of a backup.
 type restoreSource struct {
 	*backup.Iterator
-	path, prefix string
-	file         *os.File        // of a saved stream
-	target       *restore.Target // nil if no settings are restored
+	path   string
+	series string // the directory from which the command has chosen path, or ""
+	keys   *keySelection
+	file   *os.File        // of a saved stream
+	target *restore.Target // nil if no settings are restored
 
-	selected *backup.Ranges                  // the buckets to fill after a recovery; nil for all keys
-	merger   *restore.Merger                 // nil without --merge
-	read     func() (*records.Record, error) // readBackup, or the merger's Read
+	selected  *backup.Ranges                  // the buckets to fill after a recovery; nil for all keys
+	placement *restore.Placement              // set with selected
+	merger    *restore.Merger                 // nil without --merge
+	read      func() (*records.Record, error) // readBackup, or the merger's Read
 
 	corruption *backup.CorruptionError // set at the end of a corrupt backup
 	gaps       backup.GapReport        // the selected ranges that the backup lacks
+	unmatched  error                   // what --prefix or --key has not restored
 }
 
 // recordGap records a gap that affects the restored keys. A gap is a range of hashes that the backup could not
@@ -272,8 +288,9 @@ type restoreSource struct {
 // has earlier data, because that is the data to restore.
 func (b *restoreSource) recordGap(g *backup.Gap) {
 	switch {
-	case b.selected != nil && (g.HasEarlierData || !b.selected.Contains(g.First)):
-	case g.Cause == backup.GapUnreadableKey && !strings.HasPrefix(string(g.Key), b.prefix):
+	case b.selected != nil && g.HasEarlierData:
+	case b.selected != nil && !b.placement.HasChanged && !b.selected.Contains(g.First):
+	case g.Cause == backup.GapUnreadableKey && !b.keys.mayContain(g.Key):
 	default:
 		b.gaps.Add(g)
 	}
@@ -290,12 +307,18 @@ func (b *restoreSource) readBackup(ctx context.Context) (*records.Record, error)
 			return nil, ctx.Err()
 		}
 		if errors.As(err, &b.corruption) {
-			return nil, io.EOF
+			err = io.EOF
+		}
+		if errors.Is(err, io.EOF) {
+			b.unmatched = b.keys.check()
 		}
 		if err != nil {
 			return nil, err
 		}
-		if strings.HasPrefix(string(k.Key), b.prefix) && (b.selected == nil || b.selected.Contains(k.Hash)) {
+		if !b.keys.take(k.Key) {
+			continue
+		}
+		if b.selected == nil || b.selected.Contains(b.placement.Hash(k)) {
 			return &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings}, nil
 		}
 	}
@@ -308,6 +331,10 @@ func (b *restoreSource) Progress() (done, all int64) {
 
 func (b *restoreSource) CountSkipped(summary *importSummary) {
 	summary.Gaps = b.gaps.Groups()
+	if b.keys.namesKeys() && summary.Expired > 0 {
+		b.unmatched = errors.Join(b.unmatched, fmt.Errorf("did not restore %s, whose expiration time has passed; --print shows the values",
+			humanize.Plural(summary.Expired, "named key")))
+	}
 	if b.merger != nil {
 		summary.Existing += b.merger.Skipped
 		summary.DeletedSinceLoss = b.merger.Deleted
@@ -319,7 +346,7 @@ func (b *restoreSource) CountSkipped(summary *importSummary) {
 
 // Close implements recordSource. It returns an error for everything that was not restored.
 func (b *restoreSource) Close() error {
-	errs := []error{b.Iterator.Close()}
+	errs := []error{b.Iterator.Close(), b.unmatched}
 	if b.file != nil {
 		errs = append(errs, b.file.Close())
 	}
@@ -342,18 +369,23 @@ func (b *restoreSource) Close() error {
 }
 
 type dryRunSummary struct {
-	Keys     int               `json:"keys"` // readable, including expired ones
-	Cluster  string            `json:"cluster,omitempty"`
-	TakenAt  time.Time         `json:"taken_at,omitzero"` // when the last run started
-	Problems []backup.Problem  `json:"problems"`
-	Gaps     []backup.GapGroup `json:"gaps,omitempty"`
+	Keys    int       `json:"keys"` // readable, including expired ones
+	Cluster string    `json:"cluster,omitempty"`
+	TakenAt time.Time `json:"taken_at,omitzero"` // see backup.Iterator.TakenAt
+	// Interrupted means that a later run did not finish, so some keys may be newer than TakenAt.
+	Interrupted bool              `json:"interrupted,omitempty"`
+	Problems    []backup.Problem  `json:"problems"`
+	Gaps        []backup.GapGroup `json:"gaps,omitempty"`
+	// OtherBackups is the number of further backups in the directory that were checked. Damaged lists the bad ones.
+	OtherBackups int                      `json:"other_backups,omitempty"`
+	Damaged      []backup.DamagedSnapshot `json:"damaged,omitempty"`
 }
 
 // checkBackup implements --dry-run. It reads all keys, and prints what it has found.
 func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool) (err error) {
-	result := dryRunSummary{Cluster: from.Cluster, Problems: []backup.Problem{}}
-	if from.StartedAt != 0 {
-		result.TakenAt = time.UnixMilli(from.StartedAt).UTC()
+	result := dryRunSummary{Cluster: from.Cluster, Interrupted: from.Interrupted, Problems: []backup.Problem{}}
+	if from.TakenAt != 0 {
+		result.TakenAt = time.UnixMilli(from.TakenAt).UTC()
 	}
 	var lastProgress time.Time
 	for start := time.Now(); ; result.Keys++ {
@@ -390,5 +422,26 @@ func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool
 		summary += formatClusterSettings(s)
 		incomplete = checkHashes(s) // Fails if the backup lacks a user's password hash
 	}
+	if from.series != "" {
+		line, err := checkOtherBackups(ctx, app, from, &result)
+		summary += line
+		incomplete = errors.Join(incomplete, err)
+	}
 	return errors.Join(app.printResult(asJSON, result, summary), incomplete)
+}
+
+// checkOtherBackups checks the rest of a series, and returns a line for the summary.
+func checkOtherBackups(ctx context.Context, app *app, from *restoreSource, result *dryRunSummary) (line string, err error) {
+	app.showProgress("checking the other backups")
+	defer app.showProgress("")
+	result.OtherBackups, result.Damaged, err = new(backup.SeriesCheck).Run(ctx, from.series, from.path)
+	others := humanize.Plural(result.OtherBackups, "other backup")
+	switch {
+	case err != nil || result.OtherBackups == 0:
+		return "", err
+	case len(result.Damaged) == 0:
+		return others + " checked, no damage found\n", nil
+	}
+	line = fmt.Sprintf("%s checked, %d damaged\n", others, len(result.Damaged))
+	return line, fmt.Errorf("%s\n%s: earlier backups are corrupt", formatDamage(result.Damaged), humanize.Printable(from.series))
 }

@@ -47,7 +47,7 @@ func TestRestoreAppliesLimitsAfterKeys(t *testing.T) {
 
 	// A restore that is killed has restored the settings and some keys.
 	target = startNode(t)
-	from, err := openBackup(t.Context(), nil, dir)
+	from, err := openBackup(t.Context(), nil, dir, false)
 	if err != nil {
 		t.Fatal(err)
 	}

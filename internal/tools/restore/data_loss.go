@@ -10,8 +10,15 @@ import (
 	"unkai/internal/backup"
 )
 
-// ReadDataLoss returns the target's suspect and lost buckets, and the number of all its buckets. It
-// fails unless a backup of backupCluster can fill them safely. After a recovery, a suspect bucket may lack
+// DataLoss has the target's suspect and lost buckets, and what is needed to select their keys.
+type DataLoss struct {
+	*api.DataLoss
+	Buckets   int // The number of all buckets
+	Placement *Placement
+}
+
+// ReadDataLoss returns the target's suspect and lost buckets. It
+// fails unless the backup can fill them safely. After a recovery, a suspect bucket may lack
 // writes, and a lost one has restarted empty.
 //
 // The target is the cluster that receives the backup. A recovery is a run of 'unkai recover' after nodes were
@@ -19,35 +26,39 @@ import (
 //
 // A detach or rebalance with --give-up-lost can also leave suspect and lost buckets. The cluster lists them
 // until an operator runs 'unkai recover --acknowledge'.
-func (t *Target) ReadDataLoss(ctx context.Context, backupCluster string) (loss *api.DataLoss, buckets int, err error) {
+func (t *Target) ReadDataLoss(ctx context.Context, from *backup.Iterator) (*DataLoss, error) {
 	cluster, err := t.connect(ctx)
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
-	if cluster != backupCluster {
-		return nil, 0, fmt.Errorf("the backup is of another cluster (%q, not %q), whose buckets hold other keys", backupCluster, cluster)
+	if cluster != from.Cluster {
+		return nil, fmt.Errorf("the backup is of another cluster (%q, not %q), whose buckets hold other keys", from.Cluster, cluster)
 	}
 	status, _, err := t.admin.Status(ctx)
 	switch {
 	case err != nil:
-		return nil, 0, err
+		return nil, err
 	case status.Buckets == 0:
-		return nil, 0, fmt.Errorf("the node at %s is not serving: %s", t.admin.Address, status.State)
+		return nil, fmt.Errorf("the node at %s is not serving: %s", t.admin.Address, status.State)
 	case status.DataLoss == nil:
-		return nil, 0, errors.New("the cluster reports no lost or suspect buckets: it lists them only between 'unkai recover' and 'unkai recover --acknowledge'; " +
+		return nil, errors.New("the cluster reports no lost or suspect buckets: it lists them only between 'unkai recover' and 'unkai recover --acknowledge'; " +
 			"without this flag, the command adds all keys that the cluster lacks")
 	}
 	namespaces, _, err := t.admin.Namespaces(ctx)
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	settings := &backup.Settings{Namespaces: convertNamespaces(&namespaces)}
-	settings = selectSettings(settings, "", t.Prefix)
+	placement, err := t.newPlacement(ctx, from, settings.Namespaces)
+	if err != nil {
+		return nil, err
+	}
+	settings = t.selectSettings(settings, "")
 	t.reportMaxTTLs(settings)
 	if slices.ContainsFunc(settings.Namespaces, func(ns backup.Namespace) bool { return ns.AlwaysWritable }) {
 		err = t.checkReplicasAreUp(ctx)
 	}
-	return status.DataLoss, status.Buckets, err
+	return &DataLoss{status.DataLoss, status.Buckets, placement}, err
 }
 
 // checkReplicasAreUp returns an error if a node with replicas is down. It may have the only copy of an

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/topology"
 )
 
 // This file restores the settings of namespaces. A namespace is a key prefix with its own settings, and a
@@ -65,10 +66,13 @@ func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req 
 		t.placeholders[ns.Prefix] = placeholder
 		return nil
 	}
-	// Release 0.2.0 rejects limits, but can still keep the consistency mode.
+	// A repeated restore leaves an existing namespace alone, so it could not add what this one omits.
+	if ns.HashTags || t.featureLevel >= topology.SettingsLevel {
+		return err
+	}
+	// Release 0.2.0 has no limits, but can still keep the consistency mode.
 	t.skipped = append(t.skipped, err)
 	req.MaxBytes = nil
-	req.HashTags = nil
 	if req.R == 0 && !req.HasSettings() { // The default namespace needs nothing else.
 		return nil
 	}
@@ -86,7 +90,7 @@ func (t *Target) restoreNamespaceSettings(ctx context.Context, want, have *backu
 			t.placeholders[ns.Prefix] = ns.MaxBytes
 		}
 	}
-	t.reportMaxTTLs(selectSettings(have, "", t.Prefix))
+	t.reportMaxTTLs(t.selectSettings(have, ""))
 	for _, saved := range want.Namespaces {
 		if t.placeholders[saved.Prefix] != 0 {
 			t.applyNamespaceSettings(ctx, saved)

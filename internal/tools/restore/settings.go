@@ -24,12 +24,12 @@ import (
 // adds a temporary user if it lacks the credentials to continue.
 
 // RestoreSettings creates the settings that the target lacks. It returns an error if the keys must
-// not be restored, because a namespace would get another consistency mode, or the keys would lose their
-// password protection. Other failures go to t.skipped.
+// not be restored, because a namespace would lack its consistency mode or settings, or the keys would lose
+// their password protection. Other failures go to t.skipped.
 //
-// If the target is the backed-up cluster, or t.Prefix is set, it restores only namespaces and indexes.
+// If the target is the backed-up cluster, or the restore is partial, it restores only namespaces and indexes.
 func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) error {
-	want := selectSettings(from.Settings, string(from.Prefix), t.Prefix)
+	want := t.selectSettings(from.Settings, string(from.Prefix))
 	t.placeholders = map[string]int64{}
 	t.temporaryUser = nameTemporaryUser(from)
 	if want.ManifestLost { // Only AuthRequired is known
@@ -54,6 +54,9 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 		}
 		return t.checkAuth(ctx, want, false /* confirmed */)
 	}
+	if err := t.checkNoChangeIsPending(ctx, want); err != nil {
+		return err
+	}
 	if err := t.restoreNamespaces(ctx, want, have); err != nil {
 		return err
 	}
@@ -65,12 +68,12 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 		return t.checkAuth(ctx, have, true /* confirmed */)
 	}
 	t.restoreJobSettings(ctx, want, have)
-	if t.Prefix == "" && findUser(have, t.temporaryUser) != nil { // left by a restore that was killed
+	if !t.isPartial() && findUser(have, t.temporaryUser) != nil { // left by a restore that was killed
 		t.skipped = append(t.skipped, t.removeTemporaryUser(ctx))
 	}
 	hasAllUsers := t.restoreUsers(ctx, want, have)
 	lacksAuth := want.AuthRequired && !have.AuthRequired
-	if hasAllUsers && lacksAuth && t.Prefix == "" {
+	if hasAllUsers && lacksAuth && !t.isPartial() {
 		if err := t.requireAuth(ctx); err != nil {
 			return err
 		}
@@ -79,8 +82,26 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 	return t.checkAuth(ctx, want, have.AuthRequired)
 }
 
-// selectSettings returns the settings that apply to the restored keys. A restore with its own
-// prefix is partial, and leaves users and cluster-wide settings alone.
+// selectSettings returns the settings that apply to the restored keys.
+func (t *Target) selectSettings(all *backup.Settings, backupPrefix string) *backup.Settings {
+	s := selectSettings(all, backupPrefix, t.Prefix)
+	if len(t.Keys) == 0 {
+		return s
+	}
+	s.Users, s.Throttle, s.AutoReplace = nil, 0, 0
+	s.Namespaces = slices.DeleteFunc(s.Namespaces, func(ns backup.Namespace) bool {
+		return !slices.ContainsFunc(t.Keys, func(key string) bool {
+			own := findNamespace(all.Namespaces, key)
+			return own != nil && own.Prefix == ns.Prefix
+		})
+	})
+	s.Indexes = slices.DeleteFunc(s.Indexes, func(x backup.Index) bool {
+		return !slices.ContainsFunc(t.Keys, func(key string) bool { return strings.HasPrefix(key, x.Prefix) })
+	})
+	return s
+}
+
+// selectSettings returns the settings that apply to the keys with both prefixes.
 func selectSettings(all *backup.Settings, backupPrefix, restorePrefix string) *backup.Settings {
 	s, prefix := *all, backupPrefix
 	if restorePrefix != "" {
@@ -133,6 +154,8 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		switch {
 		case current != nil && current.AlwaysWritable != ns.AlwaysWritable:
 			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", formatNamespace(saved), formatNamespace(*current)))
+		case current != nil && saved.HashTags && !current.HashTags:
+			conflicts = append(conflicts, fmt.Errorf("the backup has namespace %q with --hash-tags, but the cluster has it without", ns.Prefix))
 		case current != nil:
 			if current.R != ns.R || current.W != ns.W || current.Siblings != ns.Siblings {
 				t.notef("keeping %s; the backup has %s", formatNamespace(*current), formatNamespace(saved))
@@ -150,6 +173,7 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 	if len(conflicts) > 0 {
 		return errors.Join(conflicts...)
 	}
+	var failures []error // The other namespaces are still created, in case the operator continues with --keys-only
 	for _, ns := range missing {
 		req := api.NamespaceRequest{Action: "set", Prefix: ns.Prefix, R: ns.R, W: ns.W}
 		// ClusterQuorum means that the namespace followed its cluster's R and W. A request with 0 preserves that.
@@ -162,11 +186,21 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		if ns.Siblings {
 			req.Siblings = &ns.Siblings
 		}
-		if err := t.createNamespace(ctx, &ns, req); err != nil {
-			return err
+		failures = append(failures, t.createNamespace(ctx, &ns, req))
+	}
+	return errors.Join(failures...)
+}
+
+// checkNoChangeIsPending fails if the mode or the hash tags of a restored namespace are changing. The change can
+// still be cancelled, and the first key would prevent it.
+func (t *Target) checkNoChangeIsPending(ctx context.Context, want *backup.Settings) error {
+	list, _, err := t.admin.Namespaces(ctx)
+	for _, ns := range list.Namespaces {
+		if ns.ModeChanging && findSavedNamespace(want, ns.Prefix) != nil {
+			return fmt.Errorf("namespace %q is still changing; check that all nodes are up", ns.Prefix)
 		}
 	}
-	return nil
+	return err
 }
 
 // hasDefaultMode reports whether ns is the default namespace, with the target's quorums and without siblings.

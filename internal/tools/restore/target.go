@@ -35,12 +35,14 @@ type Target struct {
 	Client adminclient.Client
 	// AddressIsOptional means that the endpoints take precedence over the address of Client.
 	AddressIsOptional bool
-	// Prefix restricts the restore to the settings of these keys.
+	// Prefix and Keys, unless they are empty, restrict the restore to the settings of these keys.
 	Prefix string
+	Keys   []string
 	// Report receives a line for each restored setting and each note.
 	Report func(line string)
 
 	admin         adminclient.Client // Client, but without a login whose user does not exist yet
+	featureLevel  int                // of the target; set by connect
 	skipped       []error            // settings that could not be restored, and that the keys do not depend on
 	cleanUp       func() error       // removes the temporary user; nil if there is none
 	temporaryUser string             // the same for each repetition of a restore
@@ -49,6 +51,9 @@ type Target struct {
 }
 
 func (t *Target) notef(format string, args ...any) { t.Report("note: " + fmt.Sprintf(format, args...)) }
+
+// isPartial reports whether the restore selects keys. It then leaves users and cluster-wide settings alone.
+func (t *Target) isPartial() bool { return t.Prefix != "" || len(t.Keys) > 0 }
 
 // Finish cleans up, and returns an error if some settings were not restored.
 func (t *Target) Finish() error {
@@ -123,6 +128,7 @@ func (t *Target) tryConnect(ctx context.Context) (cluster string, err error) {
 	if !same {
 		return "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and UNKAI_HTTP", t.Client.Address)
 	}
+	t.featureLevel = all.FeatureLevel
 	return all.Cluster, nil
 }
 
