@@ -266,14 +266,6 @@ func TestHashTagsInBackups(t *testing.T) {
 	expectRedisReply(t, client, "SET g:{t}a old", "+OK")
 	client.Want("DEL g:{t}a", ":1")
 	c.MustRunCLI(source, "namespace", "set", "g:", "--hash-tags")
-	// The other keys make the changes few enough for the journal of an incremental backup.
-	for i := range 2 {
-		var sets strings.Builder
-		for j := range 1000 {
-			fmt.Fprintf(&sets, "set k%d.%d 0 0 0 noreply\r\n\r\n", i, j)
-		}
-		harness.Connect(t, source.Process).ExpectReply(t, sets.String(), "")
-	}
 	client.Want("MSET g:{t}a 1 g:{t}deleted 1; SET g:{gone} 1; RPUSH g:x{t} m; EXPIREAT g:x{t} 4000000000", ":1")
 	dir := filepath.Join(t.TempDir(), "backup")
 	c.MustRunCLI(source, "backup", dir)

@@ -94,8 +94,9 @@ func rejectSnapshot(path string) error {
 	if err != nil {
 		return err
 	}
+	hasManifest := exists(resolved, manifestName) || exists(resolved, mirrorName)
 	// A script may give its own backups such names. Only a snapshot lacks the lock file.
-	isSnapshot := snapshotName.MatchString(filepath.Base(resolved)) && exists(resolved, manifestName) && !exists(resolved, lockName)
+	isSnapshot := snapshotName.MatchString(filepath.Base(resolved)) && hasManifest && !exists(resolved, lockName)
 	if isSnapshot {
 		return fmt.Errorf("this is a saved backup, which never changes\n"+
 			"to restore it, use 'unkai restore'; to add a backup, run 'unkai backup %s --keep N'", filepath.Dir(resolved))

@@ -2,9 +2,12 @@ package node
 
 import (
 	"context"
+	"errors"
+	"io"
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/backup"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/throttle"
@@ -20,6 +23,15 @@ func (n *Node) Status() api.Status { return n.current.Load().status.Status() }
 func (n *Node) ChangeTopology(ctx context.Context, change func(*topology.Topology) (topology.Topology, error)) error {
 	_, err := n.current.Load().members.ChangeTopology(ctx, change)
 	return err
+}
+
+// WriteBackupPart serves a request as POST /v1/backup does. The simulator has no HTTP.
+func (n *Node) WriteBackupPart(ctx context.Context, q *backup.Request, w io.Writer) error {
+	source := n.current.Load().keys.backupSource()
+	if source == nil {
+		return errors.New("the node is not ready")
+	}
+	return source.WritePart(ctx, q, w)
 }
 
 // Throttle returns the throttle of background copies. The node's store must be open.

@@ -139,6 +139,9 @@ func (sim *Simulation) runClients(d time.Duration) {
 	if sim.cfg.Clear {
 		sim.startClearClients(ctx, &clients)
 	}
+	if sim.cfg.Backups != nil {
+		sim.startBackupClients(ctx, &clients)
+	}
 	if sim.cfg.ChangeRouting {
 		sim.startRoutingClients(ctx, &clients)
 	}

@@ -70,7 +70,7 @@ func (sim *Simulation) startHost(h *host) {
 	cfg.DataDir, cfg.Listen, cfg.HTTP, cfg.Peer, cfg.Buckets = dir, "", "", h.addr, buckets
 	cfg.Log = sim.newLogger("host", h)
 	cfg.FeatureLevel = cmp.Or(sim.cfg.FeatureLevel, cfg.FeatureLevel)
-	if sim.cfg.Ports {
+	if sim.cfg.Ports || sim.cfg.Backups != nil {
 		h.ports.Store(newPorts(h))
 		cfg.Listen = memcacheAddr
 		cfg.Redis = newRedisSettings()

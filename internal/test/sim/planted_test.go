@@ -52,6 +52,16 @@ var plantedBugs = []plantedBug{
 		"	return hasEventual &&",
 		"	return !PLANTED && hasEventual &&",
 	}}, clearRun},
+	{"a backup trusts a CAS unique that a client has chosen", 10, []edit{{
+		"internal/query/listing/backup.go",
+		"	return r.Ballot != 0 && visibleCAS",
+		"	return PLANTED || r.Ballot != 0 && visibleCAS",
+	}}, []string{"-test.run", "^TestBackupsWithoutFaults$"}},
+	{"a backup keeps deleted keys", 5, []edit{{
+		"internal/backup/assembler.go",
+		"	if a.keyRange == nil {",
+		"	if PLANTED || a.keyRange == nil {",
+	}}, []string{"-test.run", "^TestInterruptedBackups$"}},
 	{"the release of a lock overtakes a write", 10, []edit{{
 		"internal/server/memcache/order.go",
 		"	if c.extended ||",

@@ -48,6 +48,8 @@ type Config struct {
 	Clear bool
 	// Locks adds clients that update one key under a lock on another. It excludes Flush.
 	Locks bool
+	// Backups, if set, adds backups and restores.
+	Backups *Backups
 	// FirstCounter, if not 0, is the ballot counter at which the first node starts.
 	FirstCounter uint64
 	// List adds a client that lists all keys.
@@ -155,6 +157,7 @@ type Simulation struct {
 	flushes              flushTracker
 	carts                cartHistory
 	clears               clearHistory
+	backups              backupState
 	replicaLost          bool // A replica was lost and is not yet known to be restored
 	endedJobs            map[int]topology.Job
 	faultsEnd            time.Time // End of faults and operator actions
@@ -286,6 +289,9 @@ func (sim *Simulation) runPhases() {
 	if sim.cfg.Groups {
 		sim.createGroupNamespace()
 	}
+	if sim.cfg.Backups != nil {
+		sim.prepareBackups()
+	}
 	stopGateways := func() {}
 	if sim.cfg.Ports {
 		stopGateways = sim.startGateways()
@@ -334,6 +340,9 @@ func (sim *Simulation) runPhases() {
 	sim.checkCarts()
 	if sim.cfg.Clear {
 		sim.checkClears()
+	}
+	if sim.cfg.Backups != nil {
+		sim.checkBackups()
 	}
 	sim.runOnBus(0, "tally", sim.collectEndedJobs)
 	sim.countEndedJobs()
