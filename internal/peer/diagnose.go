@@ -23,30 +23,50 @@ const (
 	MaxProbedNodes = 8
 )
 
-// Probe opens a new connection to a node, exchanges a large message and closes the connection. An open connection
-// does not show that a new one would succeed, because it outlives certificates, firewall rules and limits on open
-// files. Releases before 0.8.0 respond with an empty message.
+// ProbeHandshake opens a new connection to a node and closes it. An open connection does not show that a new
+// one would succeed, because it outlives certificates, firewall rules and limits on open files.
+func (t *Transport) ProbeHandshake(ctx context.Context, id unkai.NodeID) error {
+	c, err := t.dialProbe(ctx, id, laneDiscover)
+	if err != nil {
+		return err
+	}
+	_ = c.Close() // The handshake is complete
+	return nil
+}
+
+// dialProbe opens a connection as a new process would.
 //
-// A node may announce an address that belongs to another node. That node reports the mistake itself, and its peers find it
-// through --join. Probe then tries the address of the last connection.
-func (t *Transport) Probe(ctx context.Context, id unkai.NodeID) error {
+// A node may announce an address that belongs to another node. It reports that mistake itself, and its peers find it
+// through --join. dialProbe then tries the address of the last connection.
+func (t *Transport) dialProbe(ctx context.Context, id unkai.NodeID, l lane) (*establishedConn, error) {
 	r := (*t.peers.Load())[id]
 	if r == nil {
-		return ErrUnreachable
+		return nil, ErrUnreachable
 	}
 	addr := r.currentAddr()
-	c, err := t.dial(ctx, addr, laneBulk, id)
+	c, err := t.dial(ctx, addr, l, id)
 	isOtherNode := errors.Is(err, errWrongNode) || errors.Is(err, errSelfDial)
 	if last := r.connectedAddr.Load(); isOtherNode && last != nil && *last != addr {
-		c, err = t.dial(ctx, *last, laneBulk, id)
+		c, err = t.dial(ctx, *last, l, id)
 	}
+	if err != nil {
+		return nil, err
+	}
+	if err := t.resolver.lastError(addr); err != nil { // A new process would have no earlier result to use
+		_ = c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// probeLargeMessage is like ProbeHandshake, but also exchanges a large message. Releases before 0.8.0 respond with an
+// empty one.
+func (t *Transport) probeLargeMessage(ctx context.Context, id unkai.NodeID) error {
+	c, err := t.dialProbe(ctx, id, laneBulk)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if err := t.resolver.lastError(addr); err != nil { // A new process would have no earlier result to use
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, echoTimeout+dialRoundTrips*c.roundTrip)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
@@ -81,11 +101,11 @@ func exchangeProbe(c net.Conn) error {
 	}
 }
 
-// ProbeNodes probes up to MaxProbedNodes of nodes concurrently, and returns the first failure. It selects those whose
-// IDs follow its own, so each node is probed about equally often if all processes call it.
+// ProbeNodes exchanges a large message with up to MaxProbedNodes of nodes on new connections, and returns the first
+// failure. It selects those whose IDs follow its own, so all processes together probe each node about equally often.
 func (t *Transport) ProbeNodes(ctx context.Context, nodes []unkai.NodeID, timeout time.Duration) error {
 	results := FanOut(ctx, selectSuccessors(t.cfg.Self, nodes), timeout, func(ctx context.Context, id unkai.NodeID) error {
-		if err := t.Probe(ctx, id); err != nil {
+		if err := t.probeLargeMessage(ctx, id); err != nil {
 			return fmt.Errorf("a new connection to node %v fails: %w", id, err)
 		}
 		return nil

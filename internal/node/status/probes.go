@@ -11,7 +11,7 @@ import (
 	"unkai/internal/api"
 )
 
-// The prober finds the faults that would otherwise show only after a restart; see [peer.Transport.Probe].
+// The prober finds the faults that would otherwise show only after a restart; see [peer.Transport.ProbeHandshake].
 // SelfCheck.Run calls step once per second.
 
 var (
@@ -111,7 +111,7 @@ func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, rea
 	if target == 0 {
 		target = p.nextPeer(peers)
 	}
-	err := p.Port.Probe(ctx, target)
+	err := p.Port.ProbeHandshake(ctx, target)
 	if err == nil || ctx.Err() != nil {
 		p.suspect, p.failures = 0, 0
 		return 0, ""
@@ -123,7 +123,7 @@ func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, rea
 	}
 	// A successful probe of another peer shows that the fault is the target's.
 	others := slices.DeleteFunc(peers, func(id unkai.NodeID) bool { return id == target })
-	if len(others) > 0 && p.Port.Probe(ctx, p.nextPeer(others)) == nil {
+	if len(others) > 0 && p.Port.ProbeHandshake(ctx, p.nextPeer(others)) == nil {
 		return target, fmt.Sprintf("it accepts no new connection from node %v: %v", p.Self, err)
 	}
 	return p.Self, fmt.Sprintf("it cannot open a new connection to node %v: %v", target, err)

@@ -46,7 +46,7 @@ func TestStatusTracksNodeFailures(t *testing.T) {
 
 		stop(t, all[2])
 		_, summary = awaitStatus(t, first, func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == 1 })
-		checkContains(t, summary, "down: "+ids[2], "tolerates: 0 node failures", "tolerates 0 failures of 2 zones", "not safe: every live node is needed", "one more failure")
+		checkContains(t, summary, "DOWN: node "+ids[2], "tolerates: 0 node failures", "tolerates 0 failures of 2 zones", "not safe: every live node is needed", "one more failure")
 		if strings.Contains(summary, "NO QUORUM") {
 			t.Error(summary)
 		}
