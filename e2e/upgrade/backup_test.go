@@ -2,14 +2,18 @@ package upgrade
 
 import (
 	"errors"
+	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"unkai/e2e/internal/harness"
 	"unkai/e2e/internal/release"
+	"unkai/internal/test/testenv"
 )
 
 // Backups of the previous release restore and can be updated. That release refuses the new format,
@@ -77,5 +81,105 @@ func TestBackupsOfEarlierRelease(t *testing.T) {
 		dir = filepath.Join(t.TempDir(), "backup")
 		harness.RunProgram(t, 0, current, "backup", dir, "--http", target.HTTPAddr)
 		expectContains(harness.RunProgram(t, 1, current, "restore", dir, "--endpoint", start(old).Addr), "runs an older release")
+	})
+}
+
+// backupSubject is a cluster whose keys a test changes between backups.
+type backupSubject struct {
+	t    *testing.T
+	node *harness.Process
+	want map[string]string
+}
+
+// changeKeys sets or deletes every step-th key.
+func (s *backupSubject) changeKeys(step int, value string) {
+	s.t.Helper()
+	var requests strings.Builder
+	for i := 0; i < 600; i += step {
+		key := fmt.Sprint("k", i)
+		if s.want[key] = value; value == "" {
+			delete(s.want, key)
+			fmt.Fprintf(&requests, "delete %s noreply\r\n", key)
+		} else {
+			fmt.Fprintf(&requests, "set %s 0 0 %d noreply\r\n%s\r\n", key, len(value), value)
+		}
+	}
+	harness.Connect(s.t, s.node).ExpectReply(s.t, requests.String(), "")
+}
+
+// backUp updates a directory with one program, and checks that each of the readers finds the cluster's keys in it.
+func (s *backupSubject) backUp(program, dir string, readers ...string) {
+	s.t.Helper()
+	harness.RunProgram(s.t, 0, program, "backup", dir, "--http", s.node.HTTPAddr)
+	for _, reader := range readers {
+		got := map[string]string{}
+		for _, match := range printedKey.FindAllStringSubmatch(harness.RunProgram(s.t, 0, reader, "restore", dir, "--print"), -1) {
+			got[match[1]] += match[2]
+		}
+		if !maps.Equal(got, s.want) {
+			s.t.Fatalf("%s reads %v, want %v", reader, got, s.want)
+		}
+	}
+}
+
+var printedKey = regexp.MustCompile(`"key":"(\w+)","value":"(\w+)"`)
+
+// The directory of each release restores, and this release updates it through that release's node.
+func TestBackupsOfEveryRelease(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	release.ForEach(t, release.All[1:] /* 0.1.0 has no backups */, func(t *testing.T, old string) {
+		current, dir := harness.BinaryPath(t), filepath.Join(t.TempDir(), "backup")
+		config := harness.NewServerConfig(t, "memory", "--buckets", "16")
+		config.Program = old
+		s := &backupSubject{t: t, node: config.Start(t), want: map[string]string{}}
+		s.changeKeys(1, "first")
+		s.backUp(old, dir, current)
+		s.changeKeys(50, "second")
+		s.changeKeys(70, "")
+		s.backUp(old, dir, current)
+
+		target := &backupSubject{t: t, node: harness.NewServerConfig(t, "memory", "--buckets", "16").Start(t), want: s.want}
+		harness.RunProgram(t, 0, current, "restore", dir, "--endpoint", target.node.Addr)
+		target.backUp(current, t.TempDir(), current)
+
+		for _, value := range []string{"third", ""} {
+			s.changeKeys(30, value)
+			s.backUp(current, dir, current)
+		}
+	})
+}
+
+// The commands of both releases take turns on one directory, while the nodes are upgraded one at a time.
+func TestBackupsDuringUpgrade(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	release.ForEach(t, release.LastWithBackupDigests, func(t *testing.T, old string) {
+		current, dir := harness.BinaryPath(t), filepath.Join(t.TempDir(), "backup")
+		c := &harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}
+		for range 3 {
+			c.Members = append(c.Members, &harness.Member{Dir: filepath.Join(t.TempDir(), "data"), Program: old})
+			c.StartNode(len(c.Members)-1, c.Members[0].Peer)
+		}
+		c.AwaitStable(3)
+		s := &backupSubject{t: t, node: c.Members[0].Process, want: map[string]string{}}
+		s.changeKeys(1, "first")
+		for upgraded := 0; upgraded <= 3; upgraded++ {
+			if upgraded > 0 {
+				c.SwitchBinary(upgraded-1, "")
+				c.AwaitStable(3)
+				s.node = c.Members[0].Process
+			}
+			for i, program := range []string{old, old, current, current} {
+				s.changeKeys(31+i, fmt.Sprint("v", upgraded, "x", i))
+				s.changeKeys(41+4*upgraded+i, "")
+				s.backUp(program, dir, old, current)
+			}
+		}
+		c.MustRunCLI(c.Members[0], "namespace", "set", "g:", "--hash-tags")
+		if out := harness.RunProgram(t, 1, old, "backup", dir, "--http", s.node.HTTPAddr); !strings.Contains(out, "release 0.8.0 or later") {
+			t.Errorf("the old command has printed %q", out)
+		}
+		s.backUp(current, dir, current)
 	})
 }

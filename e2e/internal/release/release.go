@@ -47,6 +47,8 @@ var (
 	LastLevel7 = All[6:7]
 	// LastLevel8 lacks hash tags.
 	LastLevel8 = All[7:8]
+	// LastWithBackupDigests updates a backup by the digests of Merkle trees.
+	LastWithBackupDigests = All[8:9]
 	// ForMixedClusters are tested in one cluster with nodes of this version.
 	ForMixedClusters = []string{All[0], All[len(All)-1]}
 )
