@@ -84,6 +84,11 @@ type Call struct {
 	next     *Call  // Links calls that are about to complete
 }
 
+// IsBulk reports whether the call uses the bulk connection.
+func (c *Call) IsBulk() bool {
+	return c.Kind == MsgBucketRPC || c.Kind == MsgRecovery || len(c.Body) > LargeBodyLen
+}
+
 // Callback is notified when a Call completes. CallDone runs exactly once, on any goroutine,
 // possibly before Network.Call returns. It must not block, because other responses wait behind it.
 // It may start new calls.

@@ -104,11 +104,16 @@ func (o *outbound) startCall(c *Call) bool {
 // callsInFlight returns the number of calls that have not completed. o.mu must be held.
 func (o *outbound) callsInFlight() int { return len(o.slots) - len(o.free) }
 
+// AcceptsOptional reports whether an optional call may start on a connection that has this much in flight.
+func AcceptsOptional(calls, bytes int) bool {
+	return calls < maxCallsForOptional && bytes < maxBytesForOptional
+}
+
 // hasSpaceFor reports whether c may start. o.mu must be held.
 func (o *outbound) hasSpaceFor(c *Call) bool {
 	calls := o.callsInFlight()
 	if c.Optional {
-		return calls < maxCallsForOptional && o.callBytes+o.queuedBytes < maxBytesForOptional
+		return AcceptsOptional(calls, o.callBytes+o.queuedBytes)
 	}
 	return calls < maxCalls && !o.isQueueFull(len(c.Body))
 }

@@ -101,7 +101,6 @@ func (r *remote) currentAddr() string {
 // openSmall starts a dial if maintainConn is not running. It returns nil while maintainConn redials a lost
 // connection, so calls on both lanes fail immediately during an outage.
 func (r *remote) routeCall(c *Call) bool {
-	large := c.Kind == MsgBucketRPC || c.Kind == MsgRecovery || len(c.Body) > LargeBodyLen
 	for {
 		o := r.small.Load()
 		if o == nil {
@@ -110,7 +109,7 @@ func (r *remote) routeCall(c *Call) bool {
 		switch {
 		case o == nil:
 			return false
-		case large:
+		case c.IsBulk():
 			return r.routeBulkCall(c)
 		case o.startCall(c):
 			return true

@@ -12,9 +12,11 @@ import (
 
 // Every error needs a cause. A request may fail or end in doubt only if one of these overlaps it:
 //
-//   - A fault disturbed the client's host or a replica of the key: a crash, a stall, a partition, a slow
-//     resource, or a lost or late message. A crash disturbs only the requests of that moment.
-//   - The key had no quorum without its replicas that were down, full or corrupt.
+//   - A fault disturbed the client's host or a replica of the key: a crash, a stall, a partition, or a lost or
+//     late message. A crash disturbs only the requests of that moment.
+//   - The keys of a slow replica were failing over or returning, or the other nodes disagreed about it.
+//   - The client's host was severely slow ([SlowFault.isSevere]), or a replica was and some node had not detected it.
+//   - The key had no quorum without its replicas that were down, full, corrupt or severely slow.
 //   - An in-process client's own node was starting or stopping.
 //
 // Purges, expiry, repair, wrong clocks, graceful restarts, upgrades and jobs explain nothing.
@@ -42,7 +44,9 @@ type causeLog struct {
 type hostCauses struct {
 	disturbedAt time.Time
 	downAt      time.Time
-	unableAt    [buckets]time.Time // It was down, full or corrupt
+	severeAt    time.Time          // It was severely slow
+	avoidedBy   uint64             // The hosts whose nodes last found it slow, by number
+	unableAt    [buckets]time.Time // It was down, full, corrupt or severely slow
 	replicaAt   [buckets]time.Time
 }
 
@@ -91,9 +95,7 @@ func (sim *Simulation) observeCauses() {
 func (sim *Simulation) observeHost(h *host) {
 	now := time.Now()
 	h.markDisturbed(h.stalledUntil)
-	if f := h.slow.Load(); f != nil && now.Before(f.end) {
-		h.markDisturbed(now.Add(f.Delay))
-	}
+	isSevere := sim.observeSlowness(h)
 	if slices.ContainsFunc(sim.hosts, func(o *host) bool { return sim.cut[h.number][o.number] || sim.cut[o.number][h.number] }) {
 		h.markDisturbed(now)
 	}
@@ -103,10 +105,41 @@ func (sim *Simulation) observeHost(h *host) {
 		h.causes.downAt = now
 	}
 	for b := range unkai.Bucket(buckets) {
-		if isDown || h.engine.isFull() || h.wasCorrupted && h.hasCorruption(b) {
+		if isDown || isSevere || h.engine.isFull() || h.wasCorrupted && h.hasCorruption(b) {
 			h.causes.unableAt[b] = now
 		}
 	}
+}
+
+// observeSlowness records when a slow host explains errors, and reports whether it is severely slow.
+func (sim *Simulation) observeSlowness(h *host) (isSevere bool) {
+	now := time.Now()
+	f := h.slow.Load()
+	if f != nil && f.isSevere() && now.Before(f.end.Add(f.Delay)) { // Its last messages arrive after its end
+		isSevere = true
+		h.causes.severeAt = now
+	}
+	if h.endpoint == nil {
+		return isSevere
+	}
+	var observers, avoidedBy uint64
+	for _, o := range sim.hosts {
+		if n, _ := o.runningNode(); n != nil {
+			observers |= 1 << o.number
+			if n.IsSlow(h.endpoint.id) {
+				avoidedBy |= 1 << o.number
+			}
+		}
+	}
+	others := observers &^ (1 << h.number)
+	hasChanged := (avoidedBy^h.causes.avoidedBy)&observers != 0
+	isUnknownToSome := others&^avoidedBy != 0
+	isDisputed := isUnknownToSome && others&avoidedBy != 0
+	if hasChanged || isDisputed || isSevere && isUnknownToSome {
+		h.markDisturbed(now)
+	}
+	h.causes.avoidedBy = avoidedBy
+	return isSevere
 }
 
 func (sim *Simulation) observeQuorums(top *topology.Topology) {
@@ -137,6 +170,9 @@ func (sim *Simulation) hasCause(req request) bool {
 	since := req.start.Add(-aftermath)
 	b := sim.causes.topology.LocateKey(sim.causes.topology.RecordOf([]byte(req.key)), new(unkai.Placement)).Bucket
 	if sim.causes.noQuorumAt[b].After(since) || req.isInProcess && req.host.causes.downAt.After(since) {
+		return true
+	}
+	if req.host.causes.severeAt.After(since) {
 		return true
 	}
 	return slices.ContainsFunc(sim.hosts, func(h *host) bool {

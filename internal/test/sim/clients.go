@@ -133,6 +133,10 @@ func (sim *Simulation) runClients(d time.Duration) {
 			clients.Go(func() { sim.runPortClient(ctx, i) })
 		}
 	}
+	if sim.cfg.Degraded != nil {
+		clients.Go(func() { sim.runBurstClient(ctx) })
+		clients.Go(func() { sim.runBucketListClient(ctx) })
+	}
 	if sim.cfg.Locks {
 		clients.Go(func() { sim.runLockClients(ctx) })
 	}

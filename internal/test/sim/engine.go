@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"unkai"
 	"unkai/internal/base/wait"
@@ -77,8 +78,9 @@ type Engine struct {
 	syncs             syncTimer
 	stats             store.Stats
 	notify            func(order []byte, done func())
-	onBulkWrite       func() // Called for each WriteNew that writes a record
-	onBulkInterrupted func() // Called when a crash interrupts a WriteNew
+	onBulkWrite       func()        // Called for each WriteNew that writes a record
+	onBulkInterrupted func()        // Called when a crash interrupts a WriteNew
+	openDelay         time.Duration // How long TakeCheckpoint takes
 	indexer           *store.Indexer
 	versions          *store.TermVersions
 }

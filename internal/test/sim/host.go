@@ -32,6 +32,7 @@ type host struct {
 	endpoint     *endpoint // Nil while down; owned by the bus goroutine
 	stalledUntil time.Time
 	slow         atomic.Pointer[runningSlowFault]
+	hidesVerdict atomic.Bool   // See Degraded.HidesVerdicts
 	skew         time.Duration // Clock offset
 	backup       hostBackup    // Latest backup
 	backups      int           // Number of backups taken
@@ -109,6 +110,9 @@ func (sim *Simulation) startHost(h *host) {
 	})
 	engine.onBulkWrite = func() {
 		sim.bus.submitEvent(&event{name: "schedule bulk write fault", from: unkai.NodeID(h.number), schedule: func(*event) { sim.onBulkWrite(h) }})
+	}
+	if sim.cfg.Degraded != nil && h.boot > 1 {
+		engine.openDelay = degradedOpenDelay
 	}
 	engine.onBulkInterrupted = func() { sim.countAction("bulk write interrupted") }
 	if !sim.cfg.Memory {

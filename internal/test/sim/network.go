@@ -23,7 +23,7 @@ type NetworkFaults struct {
 }
 
 // endpoint is the peer.Network of one boot of a node. Only the bus goroutine may call its
-// unexported methods, except register.
+// unexported methods, except register and addInFlight.
 //
 // The bus is the simulation's event scheduler (bus.go). Other goroutines pass events to it with submitEvent. The bus
 // calls an event's schedule function, which picks a virtual time or drops the event. It calls do at that time.
@@ -45,17 +45,31 @@ type endpoint struct {
 	stopping map[unkai.NodeID]uint64 // See MarkStopping
 	dead     bool
 	pending  []*call // In sending order
+	inFlight map[connection]connectionLoad
 
 	lastInput map[unkai.NodeID]time.Time // Guarded by mu
 }
+
+// connection is one of an endpoint's two connections to a node.
+type connection struct {
+	to     unkai.NodeID
+	isBulk bool
+}
+
+// connectionLoad is what a connection has in flight.
+type connectionLoad struct{ calls, bytes int }
 
 // call is an RPC in flight.
 type call struct {
 	from *endpoint
 	to   unkai.NodeID
 	c    *peer.Call
+	kind peer.Kind
 	seq  uint64 // Sending order
 	done bool
+
+	connection connection
+	bytes      int
 
 	isDelivered bool
 	hasResponse bool
@@ -74,6 +88,7 @@ func (sim *Simulation) newEndpoint(h *host) *endpoint {
 		addrs:    map[unkai.NodeID]string{},
 		up:       map[unkai.NodeID]uint64{},
 		stopping: map[unkai.NodeID]uint64{},
+		inFlight: map[connection]connectionLoad{},
 	}
 }
 
@@ -178,16 +193,38 @@ func (e *endpoint) Discover(ctx context.Context, addr string) (unkai.NodeID, err
 
 // Call implements peer.Network.
 func (e *endpoint) Call(to unkai.NodeID, c *peer.Call) {
-	e.mu.Lock()
-	down := e.dead || e.up[to] == 0 || e.up[to] == e.stopping[to]
-	e.mu.Unlock()
-	if down {
-		c.Err = peer.ErrUnreachable
+	q := &call{from: e, to: to, c: c, kind: c.Kind, connection: connection{to, c.IsBulk()}, bytes: len(c.Body)}
+	if err := e.addInFlight(q); err != nil {
+		c.Err = err
 		c.Done.CallDone(c)
 		return
 	}
-	q := &call{from: e, to: to, c: c}
-	e.sim.bus.submitEvent(&event{name: "request", from: e.id, to: to, kind: c.Kind, body: bytes.Clone(c.Body), schedule: func(ev *event) { e.sendRequest(q, ev) }})
+	ev := &event{name: "request", from: e.id, to: to, kind: c.Kind, body: e.host.copyMessage(c.Kind, c.Body)}
+	ev.schedule = func(ev *event) { e.sendRequest(q, ev) }
+	e.sim.bus.submitEvent(ev)
+}
+
+// addInFlight counts a call against its connection, or returns why peer.Transport would not send it.
+func (e *endpoint) addInFlight(q *call) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.dead || e.up[q.to] == 0 || e.up[q.to] == e.stopping[q.to] {
+		return peer.ErrUnreachable
+	}
+	load := e.inFlight[q.connection]
+	if q.c.Optional && !peer.AcceptsOptional(load.calls, load.bytes) {
+		e.sim.countAction("optional request dropped")
+		return peer.ErrBusy
+	}
+	e.inFlight[q.connection] = connectionLoad{load.calls + 1, load.bytes + q.bytes}
+	return nil
+}
+
+func (e *endpoint) removeInFlight(q *call) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	load := e.inFlight[q.connection]
+	e.inFlight[q.connection] = connectionLoad{load.calls - 1, load.bytes - q.bytes}
 }
 
 // sendRequest schedules the timeout of a request, and its delivery unless it is lost.
@@ -260,7 +297,8 @@ type responder struct {
 
 // SendResponse implements peer.Responder.
 func (a responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
-	e, body := a.server, bytes.Clone(reply)
+	e := a.server
+	body := e.host.copyMessage(a.q.kind, reply)
 	e.sim.bus.submitEvent(&event{name: "RPC response", from: e.id, to: a.q.from.id, body: body, requestSeq: a.q.seq, schedule: func(ev *event) {
 		e.sim.bus.messages++
 		if e.dead || e.losesMessage(a.q.from.id) {
@@ -295,6 +333,7 @@ func (e *endpoint) finishCall(q *call, reply []byte, err error) {
 		return
 	}
 	q.done = true
+	e.removeInFlight(q)
 	if i := slices.Index(e.pending, q); i >= 0 {
 		e.pending = slices.Delete(e.pending, i, i+1)
 	}

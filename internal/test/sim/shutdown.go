@@ -38,7 +38,7 @@ func (sim *Simulation) stopAndRestart(h *host, n *node.Node, stopped chan struct
 		sim.closeGracefully(h.endpoint)
 		sim.endProcess(h)
 		maxDowntime := 10 * time.Second
-		if sim.cfg.PlannedWork {
+		if sim.cfg.PlannedWork || sim.cfg.Degraded != nil {
 			maxDowntime = maxPlannedPause
 		}
 		sim.scheduleRestart(h, maxDowntime)
@@ -55,8 +55,11 @@ func (e *Engine) SaveCheckpoint(data []byte) error {
 	}, change{scope: scopeBarrier, do: func(d *Disk) { d.checkpoint = data }})
 }
 
-// TakeCheckpoint implements store.Checkpointer.
+// TakeCheckpoint implements store.Checkpointer. A node calls it while it opens the store.
 func (e *Engine) TakeCheckpoint() ([]byte, error) {
+	if e.openDelay > 0 {
+		time.Sleep(e.openDelay)
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err := e.checkAlive(); err != nil {

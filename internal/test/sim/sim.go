@@ -72,6 +72,8 @@ type Config struct {
 	Groups bool
 	// PlannedWork replaces the random faults with graceful restarts and an upgrade. It requires Ports.
 	PlannedWork bool
+	// Degraded, if set, replaces the random faults and the operator with slow nodes that stay slow.
+	Degraded *Degraded
 	// FeatureLevel, if not 0, is the level at which the cluster starts.
 	FeatureLevel int
 	// Removals runs the scenarios of runRemovals before the clients start. It requires EventualW.
@@ -305,6 +307,9 @@ func (sim *Simulation) runPhases() {
 		if sim.cfg.PlannedWork {
 			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
 			sim.schedulePlannedWork()
+		} else if sim.cfg.Degraded != nil {
+			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
+			sim.startDegrading()
 		} else if !sim.cfg.NoFaults {
 			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
 			sim.scheduleFaults()
@@ -318,6 +323,9 @@ func (sim *Simulation) runPhases() {
 	}})
 	sim.runClients(sim.cfg.Length)
 	stopGateways()
+	if sim.cfg.Degraded != nil {
+		sim.checkBackgroundWork()
+	}
 	if sim.cfg.MigrationFault.Required {
 		sim.awaitStepFault()
 	}

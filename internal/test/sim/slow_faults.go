@@ -1,8 +1,12 @@
 package sim
 
 import (
+	"bytes"
 	"math/rand/v2"
 	"time"
+
+	"unkai/internal/core/slowness"
+	"unkai/internal/peer"
 )
 
 // SlowKind is the resource that a SlowFault affects.
@@ -30,6 +34,13 @@ const (
 	// diskPollInterval is how soon a slow fsync notices that the fault has ended.
 	diskPollInterval = 10 * time.Millisecond
 )
+
+// maxMildDelay lets a request finish within its timeout although it needs the slow node. It can take five round
+// trips: two behind an earlier round, one for a permit, and two of its own. A slow CPU delays both directions.
+const maxMildDelay = 120 * time.Millisecond
+
+// isSevere reports whether a request that needs the slow node may time out.
+func (f SlowFault) isSevere() bool { return f.Delay > maxMildDelay || f.Kind == NoLargePackets }
 
 func randomSlowFault(r *rand.Rand) SlowFault {
 	kinds := []SlowKind{SlowDisk, SlowDisk, SlowCPU, SlowInbound, SlowOutbound, NoLargePackets}
@@ -70,6 +81,19 @@ func slowMessageDelay(from, to *host) time.Duration {
 
 func isDroppedForSize(from, to *host, body []byte) bool {
 	return len(body) > maxPacketBytes && from.slowDelay(NoLargePackets)+to.slowDelay(NoLargePackets) > 0
+}
+
+// copyMessage returns the body of a request or response from h, as its receiver gets it. Any goroutine may call it.
+func (h *host) copyMessage(kind peer.Kind, body []byte) []byte {
+	if kind != peer.MsgHealth || !h.hidesVerdict.Load() {
+		return bytes.Clone(body)
+	}
+	report, err := slowness.DecodeReport(body)
+	if err != nil { // A rejection
+		return bytes.Clone(body)
+	}
+	report.Self = slowness.Verdict{}
+	return report.AppendTo(nil)
 }
 
 // syncTimer delays and measures the fsyncs of an Engine. Engine.mu guards it.
