@@ -13,6 +13,8 @@ type noNetwork struct{ self unkai.NodeID }
 
 func (noNetwork) Handle(peer.Kind, peer.Handler) {}
 
+func (noNetwork) WatchLiveness(func()) {}
+
 func (noNetwork) SetAddr(unkai.NodeID, string) {}
 
 func (noNetwork) Call(_ unkai.NodeID, c *peer.Call) {

@@ -95,6 +95,7 @@ type framedConn struct {
 	pingedAt      atomic.Int64 // Backdated tick of the outstanding ping; 0 if none
 
 	up           atomic.Bool  // Connected and not closed
+	onUpChange   func()       // May be nil
 	readingSince atomic.Int64 // Tick since which the reader has waited for input; 0 if it is busy
 	lastRead     atomic.Int64 // Tick
 	writingSince atomic.Int64 // Tick at which a blocking write started; 0 if none
@@ -459,7 +460,7 @@ func (fc *framedConn) run(c net.Conn, read func() error) error {
 		_ = c.Close()
 		return fc.cause
 	}
-	fc.up.Store(true)
+	fc.setUp(true)
 	fc.clock.wakeMonitor() // The other side may expect heartbeats
 	done := make(chan struct{})
 	go func() {
@@ -475,9 +476,15 @@ func (fc *framedConn) run(c net.Conn, read func() error) error {
 	return fc.cause
 }
 
+func (fc *framedConn) setUp(isUp bool) {
+	if fc.up.Swap(isUp) != isUp && fc.onUpChange != nil {
+		fc.onUpChange()
+	}
+}
+
 // closeWithError closes the connection without blocking and records err if it is the first cause.
 func (fc *framedConn) closeWithError(err error) {
-	fc.up.Store(false)
+	fc.setUp(false)
 	fc.mu.Lock()
 	defer fc.mu.Unlock()
 	if !fc.closed {

@@ -62,10 +62,15 @@ func (t *Transport) SetPresumedBootID(id unkai.NodeID, bootID uint64) {
 	}
 	r.liveness = reported
 	if !r.maintaining {
-		r.presumedBootID.Store(bootID)
+		r.setPresumedBootID(bootID)
 		return
 	}
 	r.redial.Notify() // Has an effect only while disconnected
+}
+
+func (r *remote) setPresumedBootID(bootID uint64) {
+	r.presumedBootID.Store(bootID)
+	r.transport.notifyLiveness()
 }
 
 // openSmall returns the small connection and starts maintainConn if needed. It returns nil if the
@@ -96,8 +101,9 @@ func (r *remote) closeIfIdle(o *outbound) {
 	if unused {
 		o.retired, o.closedIdle = true, true
 		r.maintaining = false
-		r.presumedBootID.Store(r.liveness.bootID)
+		r.setPresumedBootID(r.liveness.bootID)
 		r.small.Store(nil) // Under o.mu, so that routeCall sees nil after it finds o retired
+		r.transport.notifyLiveness()
 	}
 	o.mu.Unlock()
 	if unused {

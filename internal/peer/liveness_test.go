@@ -2,10 +2,12 @@ package peer_test
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"unkai"
 	"unkai/internal/peer"
 )
 
@@ -300,6 +302,39 @@ func TestBulkConnectionOpensOnDemand(t *testing.T) {
 			time.Sleep(time.Minute)
 			if s := a.Stats(); s.OutgoingConns != 1 {
 				t.Errorf("a minute later: %+v", s)
+			}
+		}
+	})
+}
+
+// A watcher that reads IsAlive only when it is notified never has an outdated result.
+func TestLivenessChangesAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		at := n.addHost("b")
+		a := startOnHost(t, n.addHost("a"), 1, nil)
+		b := startOnHost(t, at, 2, nil)
+		var seemsAlive atomic.Bool
+		a.WatchLiveness(func() { seemsAlive.Store(a.IsAlive(2)) })
+		for _, step := range []struct {
+			name    string
+			do      func()
+			isAlive bool
+		}{
+			{"connect", func() { a.SetAddr(2, "b") }, true},
+			{"freeze", at.freeze, false},
+			{"thaw", at.thaw, true},
+			{"announce a stop", func() { a.MarkStopping(2, b.BootID(2)) }, false},
+			{"cancel the stop", func() { a.MarkStopping(2, 0) }, true},
+			{"close as idle", func() { a.SetPresumedBootID(2, b.BootID(2)); a.KeepConnected([]unkai.NodeID{}) }, true},
+			{"declare dead", func() { a.SetPresumedBootID(2, 0) }, false},
+			{"declare alive", func() { a.SetPresumedBootID(2, b.BootID(2)) }, true},
+			{"remove", func() { a.SetAddr(2, "") }, false},
+		} {
+			step.do()
+			time.Sleep(10 * time.Minute)
+			if a.IsAlive(2) != step.isAlive || seemsAlive.Load() != step.isAlive {
+				t.Errorf("%s: alive %t, last seen alive %t", step.name, a.IsAlive(2), seemsAlive.Load())
 			}
 		}
 	})

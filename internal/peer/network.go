@@ -107,6 +107,9 @@ type Network interface {
 	Call(to unkai.NodeID, c *Call)
 	// IsAlive reports whether a node is reachable. A failure normally shows in under a second.
 	IsAlive(unkai.NodeID) bool
+	// WatchLiveness sets the function to call after each event that may change a result of IsAlive. The function
+	// must take no lock. WatchLiveness must be called before the first connection.
+	WatchLiveness(onChange func())
 	// BootID identifies the process of a node that is connected or presumed reachable, and is otherwise
 	// 0. It changes when that node restarts, after which anything the node reported about
 	// itself may be stale. For the local node it returns the current boot ID.

@@ -59,6 +59,7 @@ func newOutbound(to *remote) *outbound {
 	t := to.transport
 	o := &outbound{remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick(), probedAt: t.clock.currentTick()}
 	o.init(t, to.detector)
+	o.onUpChange = t.notifyLiveness
 	return o
 }
 
@@ -304,7 +305,7 @@ func (o *outbound) failCalls() {
 func (o *outbound) readResponses() error {
 	o.mu.Lock()
 	if !o.bulk && !o.closedIdle { // closeIfIdle may already have set presumedBootID
-		o.remote.presumedBootID.Store(0) // The connection now determines liveness
+		o.remote.setPresumedBootID(0) // The connection now determines liveness
 	}
 	o.mu.Unlock()
 	err := o.readFrames(func(f frame) error {

@@ -220,14 +220,15 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 			r.transport.pingNode(r.id) // Detects soon whether the node's other connections have failed too
 		}
 	} else if l == laneSmall {
-		r.presumedBootID.Store(0) // Before any call fails, so that its retry avoids this node
+		r.setPresumedBootID(0) // Before any call fails, so that its retry avoids this node
 	}
 	holder.CompareAndSwap(o, nil)
+	r.transport.notifyLiveness()
 	o.failCalls()
 	r.transport.unregisterOutbound(o)
 	r.untrackConn(o)
 	if l == laneSmall && !o.closedIdle {
-		r.presumedBootID.Store(0)
+		r.setPresumedBootID(0)
 		if !predatesCluster {
 			r.logOutage(addr, err)
 		} else if errors.Is(err, ErrOtherCluster) {

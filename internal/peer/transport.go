@@ -80,17 +80,19 @@ type Config struct {
 // A lane is the purpose of a connection: small calls, bulk data or discovery. A boot ID identifies one run of a
 // node, and is new for each Transport.
 type Transport struct {
-	cfg              Config
-	serverTLS        *tls.Config // Config.TLS, extended to accept gateways; nil without TLS
-	bootID           uint64      // Random; identifies this process
-	clock            *clock
-	resolver         *resolver
-	localDelay       failureDetector                          // Tracks this process's own scheduling delays
-	handlers         [256]Handler                             // By Kind; constant after Start
-	requests         sync.Pool                                // Of *Request
-	peersMu          sync.Mutex                               // Serializes updates of peers and keepConnected
-	peers            atomic.Pointer[map[unkai.NodeID]*remote] // Copy-on-write
-	keepConnected    atomic.Pointer[map[unkai.NodeID]bool]    // See KeepConnected; nil means all
+	cfg           Config
+	serverTLS     *tls.Config // Config.TLS, extended to accept gateways; nil without TLS
+	bootID        uint64      // Random; identifies this process
+	clock         *clock
+	resolver      *resolver
+	localDelay    failureDetector                          // Tracks this process's own scheduling delays
+	handlers      [256]Handler                             // By Kind; constant after Start
+	requests      sync.Pool                                // Of *Request
+	peersMu       sync.Mutex                               // Serializes updates of peers and keepConnected
+	peers         atomic.Pointer[map[unkai.NodeID]*remote] // Copy-on-write
+	keepConnected atomic.Pointer[map[unkai.NodeID]bool]    // See KeepConnected; nil means all
+
+	onLivenessChange atomic.Pointer[func()] // See WatchLiveness
 	unreachableCalls atomic.Int64
 	lastClientCall   atomic.Int64 // Tick; see recordClientCall
 
@@ -197,6 +199,15 @@ func (t *Transport) Call(to unkai.NodeID, c *Call) {
 // A node whose idle connection was closed is presumed reachable until a dial fails or gossip declares it dead.
 func (t *Transport) IsAlive(id unkai.NodeID) bool { return t.BootID(id) != 0 }
 
+// WatchLiveness implements Network.
+func (t *Transport) WatchLiveness(onChange func()) { t.onLivenessChange.Store(&onChange) }
+
+func (t *Transport) notifyLiveness() {
+	if onChange := t.onLivenessChange.Load(); onChange != nil {
+		(*onChange)()
+	}
+}
+
 // BootID implements Network.
 func (t *Transport) BootID(id unkai.NodeID) uint64 {
 	if id == t.cfg.Self {
@@ -281,6 +292,7 @@ func (t *Transport) SetAddr(id unkai.NodeID, addr string) {
 		peers[id] = r
 	}
 	t.peers.Store(&peers)
+	t.notifyLiveness()
 }
 
 // Discover implements Network. If addr is this node's own address, it returns this node's ID.
@@ -302,7 +314,9 @@ func (t *Transport) Discover(ctx context.Context, addr string) (unkai.NodeID, er
 // clears the mark.
 func (t *Transport) MarkStopping(id unkai.NodeID, bootID uint64) {
 	if r := (*t.peers.Load())[id]; r != nil {
-		r.stoppingBootID.Store(bootID)
+		if r.stoppingBootID.Swap(bootID) != bootID {
+			t.notifyLiveness()
+		}
 		if bootID != 0 {
 			t.clock.wakeMonitor()
 		}

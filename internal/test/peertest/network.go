@@ -125,6 +125,9 @@ func completeCall(c *peer.Call, reply []byte, err error) {
 // IsAlive implements peer.Network.
 func (n *Network) IsAlive(id unkai.NodeID) bool { return n.Nodes[id] != nil }
 
+// WatchLiveness does nothing. Use PeersOf to observe changes of Nodes.
+func (*Network) WatchLiveness(func()) {}
+
 // BootID implements peer.Network.
 func (n *Network) BootID(id unkai.NodeID) uint64 { return n.findNode(id).BootID }
 

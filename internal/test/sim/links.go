@@ -106,6 +106,7 @@ func (sim *Simulation) updateLink(e *endpoint, id unkai.NodeID) {
 	e.mu.Lock()
 	oldBootID := e.up[id]
 	e.up[id] = bootID
+	e.onLivenessChange()
 	e.mu.Unlock()
 	if oldBootID != 0 && bootID == 0 {
 		e.failCalls(id)

@@ -28,12 +28,13 @@ type NetworkFaults struct {
 // The bus is the simulation's event scheduler (bus.go). Other goroutines pass events to it with submitEvent. The bus
 // calls an event's schedule function, which picks a virtual time or drops the event. It calls do at that time.
 type endpoint struct {
-	sim      *Simulation
-	host     *host
-	id       unkai.NodeID
-	addr     string
-	bootID   uint64
-	handlers [256]peer.Handler
+	sim              *Simulation
+	host             *host
+	id               unkai.NodeID
+	addr             string
+	bootID           uint64
+	handlers         [256]peer.Handler
+	onLivenessChange func()
 
 	isGateway bool
 
@@ -89,6 +90,8 @@ func (sim *Simulation) newEndpoint(h *host) *endpoint {
 		up:       map[unkai.NodeID]uint64{},
 		stopping: map[unkai.NodeID]uint64{},
 		inFlight: map[connection]connectionLoad{},
+
+		onLivenessChange: func() {},
 	}
 }
 
@@ -110,6 +113,9 @@ func (e *endpoint) SetParticipant(p *recovery.Participant) { e.participant.Store
 
 // IsAlive implements peer.Network.
 func (e *endpoint) IsAlive(id unkai.NodeID) bool { return id != e.id && e.BootID(id) != 0 }
+
+// WatchLiveness implements peer.Network.
+func (e *endpoint) WatchLiveness(onChange func()) { e.onLivenessChange = onChange }
 
 // SupportsReads implements gateway.Network.
 func (e *endpoint) SupportsReads(id unkai.NodeID) bool { return e.IsAlive(id) }
@@ -142,6 +148,7 @@ func (e *endpoint) MarkStopping(id unkai.NodeID, bootID uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.stopping[id] = bootID
+	e.onLivenessChange()
 }
 
 // SetAddr implements peer.Network.
@@ -174,6 +181,7 @@ func (e *endpoint) Discover(ctx context.Context, addr string) (unkai.NodeID, err
 				e.addrs[o.id] = addr
 				if o != e {
 					e.up[o.id] = o.bootID
+					e.onLivenessChange()
 				}
 				e.mu.Unlock()
 				result <- discovery{id: o.id}
