@@ -1,0 +1,132 @@
+package peers
+
+import (
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+)
+
+// asCoordinator returns the state by which routers rank a node. All routers must choose alike, and a gateway
+// cannot tell that a node is starting. Such a node rejects the request, and the router tries the next one.
+func (s State) asCoordinator() State {
+	if s == Starting {
+		return Healthy
+	}
+	return s
+}
+
+// Coordinator returns the node that runs the operations on a key, or 0 if all candidates are down. The candidates
+// are the current replicas that are not in tried. It prefers a healthy one to a slow one, and a slow one to a stalled
+// one. Among equals, it returns the first in the key's home zone, or else the first. An empty zone prefers none.
+func (v *View) Coordinator(top *topology.View, zone string, route *topology.Route, tried []unkai.NodeID) unkai.NodeID {
+	var best unkai.NodeID
+	bestState, isBestInZone := Down, true
+	for _, id := range route.CurrentReplicas() {
+		state := v.State(id).asCoordinator()
+		if state > bestState || slices.Contains(tried, id) {
+			continue
+		}
+		isInZone := zone == "" || top.ZoneOf(id) == zone
+		if state == Healthy && isInZone {
+			return id
+		}
+		if state < bestState || isInZone && !isBestInZone {
+			best, bestState, isBestInZone = id, state, isInZone
+		}
+	}
+	return best
+}
+
+// KeyCoordinator is Coordinator for a key's place. The keys of a local namespace have one coordinator per zone instead.
+func (v *View) KeyCoordinator(top *topology.View, place topology.Place) unkai.NodeID {
+	return v.Coordinator(top, top.HomeZone(place.Namespace), place.Route, nil)
+}
+
+// Equals returns the current replicas that rank with a node as coordinators, except for those in tried.
+func (v *View) Equals(route *topology.Route, id unkai.NodeID, tried []unkai.NodeID) (m quorum.Mask) {
+	state := v.State(id).asCoordinator()
+	for i, other := range route.CurrentReplicas() {
+		if v.State(other).asCoordinator() == state && !slices.Contains(tried, other) {
+			m = m.With(i)
+		}
+	}
+	return m
+}
+
+// Leader returns the node that runs a bucket's background work, as node self sees it. It is 0 if there is none.
+//
+// The current replicas are in the order of coordinators for zone. The leader is the first healthy one. However, node
+// self gives way only to a node in a better state, and only once all later replicas know that it is slow.
+//
+// Some replica therefore leads, whatever the nodes believe about each other's speed. The first replica that has not
+// given way is known to follow only nodes that have. It finds those slow, so it leads. Two nodes may lead at once,
+// which is safe.
+func (v *View) Leader(top *topology.View, zone string, route *topology.Route, self unkai.NodeID) unkai.NodeID {
+	var buf [maxInlineReplicas]unkai.NodeID
+	order := appendInOrder(buf[:0], top, zone, route)
+	first := v.findFirstInLine(order, self)
+	if first < 0 {
+		return 0
+	}
+	leader := order[first]
+	if leader != self {
+		return leader
+	}
+	for _, id := range order[first+1:] {
+		switch p := v.Peer(id); {
+		case p.State == Down || p.State == Starting:
+		case p.Unaware:
+			return self
+		case p.State < v.State(leader):
+			leader = id
+		}
+	}
+	return leader
+}
+
+// IsFirstInLine reports whether node self leads a bucket, or would if it were healthy.
+func (v *View) IsFirstInLine(top *topology.View, zone string, route *topology.Route, self unkai.NodeID) bool {
+	var buf [maxInlineReplicas]unkai.NodeID
+	order := appendInOrder(buf[:0], top, zone, route)
+	first := v.findFirstInLine(order, self)
+	return first >= 0 && order[first] == self
+}
+
+// maxInlineReplicas covers the usual replication factors. The order of more replicas is allocated.
+const maxInlineReplicas = 8
+
+// findFirstInLine returns the index of the first node that is healthy or is self, or -1.
+func (v *View) findFirstInLine(order []unkai.NodeID, self unkai.NodeID) int {
+	return slices.IndexFunc(order, func(id unkai.NodeID) bool { return id == self || v.State(id) == Healthy })
+}
+
+// appendInOrder appends the current replicas, starting with those in zone.
+func appendInOrder(order []unkai.NodeID, top *topology.View, zone string, route *topology.Route) []unkai.NodeID {
+	if zone == "" {
+		return append(order, route.CurrentReplicas()...)
+	}
+	for _, wantsZone := range [...]bool{true, false} {
+		for _, id := range route.CurrentReplicas() {
+			if isInZone := top.ZoneOf(id) == zone; isInZone == wantsZone {
+				order = append(order, id)
+			}
+		}
+	}
+	return order
+}
+
+// AwaitsRounds reports whether a coordinator waits until another node has finished its rounds in a bucket (package
+// handover). Rounds that compete can leave a write in doubt. It waits for a required replica, whose response it needs
+// anyway. It also waits for a slow node that is busy, because that node has many rounds in progress.
+func (v *View) AwaitsRounds(route *topology.Route, id unkai.NodeID) bool {
+	p := v.Peer(id)
+	if !p.State.IsSlow() {
+		return p.State != Down
+	}
+	replicas := v.Replicas(route)
+	i := slices.Index(route.Members, id)
+	isRequired := i >= 0 && !replicas.Optional(route, replicas.Full).Has(i)
+	return isRequired || p.State == Slow && p.Busy
+}

@@ -1,0 +1,57 @@
+package peers_test
+
+import (
+	"slices"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/peers"
+)
+
+// Each of three running replicas finds each replica healthy, slow or stalled. In all combinations some replica leads,
+// and exactly one if all agree and one is healthy.
+func TestBucketAlwaysHasLeader(t *testing.T) {
+	c := newCluster(t, 3, []string{"a", "b", "c"})
+	states := []peers.State{peers.Healthy, peers.Slow, peers.Stalled}
+	const combinations = 3 * 3 * 3 * 3 * 3 * 3 * 3 * 3 * 3
+	for code := range combinations {
+		var beliefs [3][3]peers.State // By observer and subject
+		for i, rest := 0, code; i < 9; i, rest = i+1, rest/3 {
+			beliefs[i/3][i%3] = states[rest%3]
+		}
+		allAgree := beliefs[0] == beliefs[1] && beliefs[1] == beliefs[2]
+		wantsOne := allAgree && slices.Contains(beliefs[0][:], peers.Healthy)
+		for _, zone := range []string{"", "b"} {
+			if leaders := c.listLeaders(beliefs, zone); len(leaders) == 0 || wantsOne && len(leaders) > 1 {
+				t.Fatalf("with zone %q and the beliefs %v, the leaders are %v", zone, beliefs, leaders)
+			}
+		}
+	}
+}
+
+func (c *cluster) listLeaders(beliefs [3][3]peers.State, zone string) (leaders []unkai.NodeID) {
+	for self, id := range c.route.Members {
+		var list []peers.Peer
+		for other, state := range beliefs[self] {
+			isUnaware := beliefs[self][self].IsSlow() && !beliefs[other][self].IsSlow()
+			list = append(list, peers.Peer{ID: c.route.Members[other], State: state, Unaware: isUnaware})
+		}
+		if peers.New(nil, list).Leader(&c.top.View, zone, c.route, id) == id {
+			leaders = append(leaders, id)
+		}
+	}
+	return leaders
+}
+
+func TestChoicesDoNotAllocate(t *testing.T) {
+	c := newCluster(t, 3, []string{"a", "b", "c"})
+	view := peers.New(&c.top.Placement, []peers.Peer{{ID: 1, State: peers.Slow}, {ID: 2}, {ID: 3}})
+	allocs := testing.AllocsPerRun(10, func() {
+		view.Coordinator(&c.top.View, "c", c.route, nil)
+		view.Leader(&c.top.View, "c", c.route, 1)
+		view.Replicas(c.route).Optional(c.route, 0)
+	})
+	if allocs != 0 {
+		t.Errorf("got %v allocations", allocs)
+	}
+}
