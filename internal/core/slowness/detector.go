@@ -277,6 +277,29 @@ func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	return out
 }
 
+// Awareness lists the measured peers by whether they find this node slow, according to their reports.
+type Awareness struct{ Aware, Unaware []unkai.NodeID }
+
+// Includes reports whether a peer finds this node slow. A peer that is not measured counts once any other does,
+// because that one relays this node's notice.
+func (a Awareness) Includes(id unkai.NodeID) bool {
+	return len(a.Aware) > 0 && !slices.Contains(a.Unaware, id)
+}
+
+// Awareness returns which peers share this node's verdict that it is slow. It is empty without such a verdict.
+func (d *Detector) Awareness() (a Awareness) {
+	for _, p := range d.peers {
+		switch {
+		case !p.isUp || !d.verdict.IsSlow():
+		case p.knowsVerdict && d.now-p.reportedAt <= reportLifetime || d.findAccusation(p.id) >= 0:
+			a.Aware = append(a.Aware, p.id)
+		default:
+			a.Unaware = append(a.Unaware, p.id)
+		}
+	}
+	return a
+}
+
 // IsAvoided reports whether some node routes this node's keys to another coordinator.
 func (d *Detector) IsAvoided() bool { return len(d.accusations) > 0 || d.verdict.IsSlow() }
 
@@ -348,7 +371,12 @@ func (d *Detector) RecordReport(now Millis, from unkai.NodeID, r Report) {
 		p.report = r
 		p.report.Notices = nil
 		p.reportedAt = now
+		p.knowsVerdict = r.Receiver.IsSlow() || slices.ContainsFunc(r.Notices, d.isOwnSlowNotice)
 	}
+}
+
+func (d *Detector) isOwnSlowNotice(n Notice) bool {
+	return n.Node == d.self && n.IsSlow() && n.matches(d.describe(d.self).BootID)
 }
 
 func (d *Detector) recordNotice(now Millis, n Notice) {

@@ -61,8 +61,9 @@ type peerState struct {
 	waited        Millis // For that response
 	latency       Millis // Of the last response
 
-	report     Report
-	reportedAt Millis
+	report       Report
+	reportedAt   Millis
+	knowsVerdict bool // The report shows that the peer finds this node slow
 }
 
 func newPeerState(now Millis, id unkai.NodeID, bootID uint64) peerState {
