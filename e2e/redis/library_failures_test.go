@@ -97,7 +97,6 @@ func (s *faultyStore) serve(t *testing.T) (addrs []string) {
 	})
 	redisServer := redis.New(front, redis.Config{
 		Settings: redis.Settings{NonAtomic: true, Scripts: script.NewEngine()},
-		Self:     1,
 		Topology: func() *topology.View { return &top.View },
 		Timeout:  harness.WaitTimeout,
 	})

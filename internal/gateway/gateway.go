@@ -212,7 +212,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.process.Go(gw.serveDiagnostics)
 	gw.process.Go(gw.serveProbes)
 	gw.process.Go(func(ctx context.Context) {
-		gw.health.Run(ctx, health.Sources{RequestTimeout: gw.cfg.RequestTimeout, Topology: gw.watcher.Placement})
+		gw.health.Run(ctx, health.Sources{RequestTimeout: gw.cfg.RequestTimeout})
 	})
 	gw.process.Go(gw.router.Load().Run)
 	top := gw.watcher.Topology()
@@ -286,11 +286,13 @@ func (gw *Gateway) openWatcher() error {
 	gw.health = health.New(gw.id, gw.network, gw.cfg.Log)
 	gw.watcher = watch.NewWatcher(watch.WatcherConfig{
 		Join:    gw.cfg.Join,
-		Network: watchNetwork{gw.network, gw.health},
+		Network: gw.network,
+		Peers:   gw.health.Peers,
 		Clock:   gw.clock,
 		Retries: &gw.retries,
 		Log:     gw.cfg.Log,
 	})
+	gw.health.SetMembers(health.Members{Topology: gw.watcher.Topology, IsAlive: gw.network.IsAlive})
 	watcher.Store(gw.watcher)
 	return nil
 }
@@ -302,14 +304,18 @@ func (gw *Gateway) openRouter() {
 	reader := coordinator.New(coordinator.Config{
 		Self:      gw.id,
 		Topology:  gw.watcher.View,
-		Alive:     gw.network.SupportsReads,
-		Slow:      gw.health.IsSlow,
+		Peers:     gw.health.Peers,
 		RoundTrip: gw.network.RoundTrip,
 		Now:       gw.clock.Now,
 		MaxValue:  gw.cfg.MaxValue,
 		Timeout:   gw.cfg.RequestTimeout,
 		SlowLog:   &gw.slowLog,
-		Remote:    func(id unkai.NodeID) coordinator.Replica { return replicas.Get(id) },
+		Remote: func(id unkai.NodeID) coordinator.Replica {
+			if !gw.network.SupportsReads(id) {
+				return nil
+			}
+			return replicas.Get(id)
+		},
 	})
 	gw.gate = admission.New(admission.Config{
 		IsGateway:   true,
@@ -327,7 +333,7 @@ func (gw *Gateway) openRouter() {
 		Self:     gw.id,
 		Topology: gw.watcher.View,
 		Network:  gw.health.Sample(gw.network),
-		Slow:     gw.health.IsSlow,
+		Peers:    gw.health.Peers,
 		Timeout:  gw.cfg.RequestTimeout,
 		Gate:     gw.gate,
 		SlowLog:  &gw.slowLog,
@@ -368,16 +374,6 @@ func (gw *Gateway) openNetwork(watcher *atomic.Pointer[watch.Watcher]) (err erro
 	}
 	gw.network = gw.transport
 	return nil
-}
-
-// watchNetwork keeps polls, flushes and listings away from slow nodes.
-type watchNetwork struct {
-	Network
-	health *health.Monitor
-}
-
-func (n watchNetwork) IsAlive(id unkai.NodeID) bool {
-	return n.Network.IsAlive(id) && !n.health.CanSkip(id)
 }
 
 // configurePeerTLS sets up TLS to the nodes, using the gateway key if there is one and otherwise

@@ -29,8 +29,8 @@ func (gw *Gateway) serveRedis() error {
 	}
 	server := redis.New(gw.clients, redis.Config{
 		Settings:        gw.cfg.Redis,
-		Self:            gw.id,
-		Network:         gw.health.SkipSlow(gw.network),
+		Network:         gw.network,
+		Peers:           gw.health.Peers,
 		AcceptsPrograms: gw.network.SupportsPrograms,
 		Topology:        gw.watcher.View,
 		ClearPrefix:     gw.ClearPrefix,

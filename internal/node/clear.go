@@ -45,7 +45,7 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 		flushEpoch = max(flushEpoch, f.Epoch)
 	}
 	ids := top.NodeIDs()
-	isFast := func(id unkai.NodeID) bool { return !k.cluster.health.CanSkip(id) }
+	isFast := func(id unkai.NodeID) bool { return !k.cluster.health.Peers().CanSkip(id) }
 	for i, r := range controller.ReportMethod.CallAll(ctx, k.cluster.rpc, ids, isFast, k.cfg.RequestTimeout, controller.NodeReport{}) {
 		if r == nil {
 			s.Unreachable = append(s.Unreachable, ids[i])

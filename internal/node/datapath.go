@@ -42,7 +42,7 @@ func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
 	if !slices.Contains(place.Route.Members, n.id) {
 		return 0
 	}
-	if n.health.IsSlow(n.id) {
+	if n.health.Peers().IsSlow(n.id) {
 		return n.cfg.MaxValue
 	}
 	return local.PeekSize(place.Bucket, placement.Hash, key)
@@ -60,8 +60,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Self:     n.id,
 		Network:  network,
 		Topology: n.members.View,
-		Slow:     n.health.IsSlow,
-		Busy:     n.health.IsBusy,
+		Peers:    n.health.Peers,
 		Timeout:  n.cfg.RequestTimeout / 3, // Leaves the coordinator time for its round
 	})
 	p.Coordinator = coordinator.New(coordinator.Config{
@@ -69,9 +68,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Local:           p.Replica,
 		Prefetch:        p.Engine.Prefetch,
 		Topology:        n.members.View,
-		Alive:           network.IsAlive,
-		Slow:            n.health.IsSlow,
-		Stalled:         n.health.IsStalled,
+		Peers:           n.health.Peers,
 		Turns:           p.Turns,
 		Programs:        n.newInterpreter(p.Frontend),
 		OnGroupSize:     groupSizeRecorder(p.Frontend),
@@ -85,14 +82,12 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Reserve:         reserve,
 		Rand:            n.cfg.Rand,
 		SlowLog:         &p.SlowLog,
-		// A full memory store still accepts values that fit into its free slots.
-		Full: func(id unkai.NodeID) bool { return n.cfg.Store != StoreMemory && n.members.IsFull(id) },
 	})
 	p.Replica.EnableVolatilePromises(minCounter, p.Coordinator.IsReserved)
 	p.KeyCounter = nsstats.New(nsstats.Config{
 		Replica:       p.Replica,
 		Topology:      n.members.View,
-		IsCoordinator: n.isCoordinator,
+		IsCoordinator: n.countsKeys,
 		Now:           n.process.clock.Earliest,
 	})
 	p.Eventual = n.newEventual(p, minCounter)
@@ -130,7 +125,7 @@ func (n *instance) openRouter(p *components) {
 		Self:     n.id,
 		Topology: n.members.View,
 		Network:  n.clientNetwork(),
-		Slow:     n.health.IsSlow,
+		Peers:    n.health.Peers,
 		Timeout:  n.cfg.RequestTimeout,
 		Gate:     p.Gate,
 		SlowLog:  &p.SlowLog,

@@ -4,41 +4,32 @@ import (
 	"errors"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 )
 
 // The sweeper finds expired items in the local store. One replica of each bucket expires them, by
 // running a read that replaces the item with a tombstone on all replicas.
 
-// isCoordinator reports whether this node is the first reachable replica of a bucket. Only the namespace
-// statistics use it. Expiration uses shouldExpire.
-func (s *clusterServices) isCoordinator(b unkai.Bucket) bool {
-	for _, id := range s.members.Topology().Route(b).Members {
-		if id == s.id {
-			return true
-		}
-		if s.members.IsReachable(id) {
-			return false
-		}
-	}
-	return false
+// countsKeys reports whether this node counts a bucket's keys for the namespace statistics. The leader of the
+// bucket's repair does, because it is the first to have the writes that it has missed.
+func (s *clusterServices) countsKeys(b unkai.Bucket) bool {
+	top := s.members.View()
+	return s.health.Peers().Leader(top, "", top.Route(b), s.id) == s.id
 }
 
-// shouldExpire reports whether this node expires the items of a bucket. It follows the cluster's home
-// zone, because a tombstone from another node would cost the coordinator's next write a prepare.
-// The home zone is the zone whose replicas coordinate the keys (topology.NamespaceTable.HomeZone).
-func (s *clusterServices) shouldExpire(b unkai.Bucket) bool {
-	top := s.members.Topology()
-	isUsable := func(id unkai.NodeID) bool { return s.members.IsReachable(id) && !s.health.CanSkip(id) }
-	return top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), isUsable) == s.id
+// findExpiryLeader returns the node that expires the items of a bucket. It follows the cluster's home zone, because
+// a tombstone from another node would cost the coordinator's next write a prepare.
+func (s *clusterServices) findExpiryLeader(b unkai.Bucket) peers.Peer {
+	top, view := s.members.View(), s.health.Peers()
+	return view.Peer(view.Leader(top, top.HomeZone(nil), top.Route(b), s.id))
 }
 
-// isCoordinatorFull reports whether the node that expires the items of a bucket is full. That node
+func (s *clusterServices) shouldExpire(b unkai.Bucket) bool { return s.findExpiryLeader(b).ID == s.id }
+
+// isExpiryLeaderFull reports whether the node that expires the items of a bucket is full. That node
 // lacks the items that it has rejected, so this node's sweeper then expires the overdue ones itself.
-func (s *clusterServices) isCoordinatorFull(b unkai.Bucket) bool {
-	top := s.members.Topology()
-	return s.members.IsFull(top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), s.members.IsReachable))
-}
+func (s *clusterServices) isExpiryLeaderFull(b unkai.Bucket) bool { return s.findExpiryLeader(b).Full }
 
 // expireKeys reads expired keys, which makes their coordinator replace them with tombstones.
 func (n *instance) expireKeys(keys [][]byte) {

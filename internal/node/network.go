@@ -46,6 +46,13 @@ func (n *instance) openNetwork() error {
 		return err
 	}
 	n.members = m
+	n.health.SetMembers(health.Members{
+		Topology:    m.Topology,
+		IsAlive:     m.Network().IsAlive,
+		IsServing:   m.HasReportedServing,
+		IsFull:      m.IsFull,
+		ReusesSpace: n.cfg.Store == StoreMemory,
+	})
 	n.selfCheck = &status.SelfCheck{
 		Self:          n.id,
 		Members:       m,
@@ -101,7 +108,8 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		Dir:              n.data.dir,
 		Network:          network,
 		RPC:              n.rpc,
-		CanSkip:          n.health.CanSkip,
+		Peers:            n.health.Peers,
+		OnPeerChange:     n.health.NotifyChange,
 		IsReady:          n.keys.isReady,
 		IsServing:        n.inbound.isOpen.Load,
 		Report:           n.keys.membershipReport,

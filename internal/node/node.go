@@ -72,7 +72,7 @@ func (n *Node) Reachable(id unkai.NodeID) bool { return n.current.Load().members
 func (n *Node) IsReady() bool { return n.current.Load().keys.isReady() }
 
 // IsSlow reports whether this node's requests avoid node id.
-func (n *Node) IsSlow(id unkai.NodeID) bool { return n.current.Load().health.IsSlow(id) }
+func (n *Node) IsSlow(id unkai.NodeID) bool { return n.current.Load().health.Peers().IsSlow(id) }
 
 // Now returns the cluster time in Unix milliseconds.
 func (n *Node) Now() int64 { return n.current.Load().cfg.Now() }

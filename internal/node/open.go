@@ -40,7 +40,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 	p.Controller = controller.New(controller.Config{
 		Self:           n.id,
 		Managers:       n.members,
-		CanSkip:        n.health.CanSkip,
+		Peers:          n.health.Peers,
 		Nodes:          controller.Client{Members: n.members, RPC: n.rpc},
 		DrainTimeout:   n.cfg.DrainTimeout,
 		MinAutoReplace: n.cfg.MinAutoReplace,

@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/setting"
+	"unkai/internal/core/peers"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
 )
@@ -51,7 +52,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		}
 		return ""
 	}
-	cfg.IsStalled = func() bool { return isWired.Load() && n.health.IsStalled(n.id) }
+	cfg.IsStalled = func() bool { return isWired.Load() && n.health.Peers().State(n.id) == peers.Stalled }
 	cfg.OnConnChange = func() {
 		if p := n.keys.components.Load(); p != nil && p.Controller != nil {
 			p.Controller.NotifyChange()

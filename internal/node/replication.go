@@ -28,27 +28,21 @@ func (s *clusterServices) newPacer(p *components) *throttle.Pacer {
 			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
 		},
 		PollReceivers: func(ctx context.Context) throttle.Ratios {
-			return throttle.FetchReceiverRatios(ctx, s.rpc, s.members.View(), s.id, func(id unkai.NodeID) bool {
-				return s.members.IsReachable(id) && !s.health.CanSkip(id)
-			})
+			return throttle.FetchReceiverRatios(ctx, s.rpc, s.members.View(), s.id, s.health.Peers().IsUsable)
 		},
 	}
 }
 
 // newBucketClient creates the client through which migration, repair and listings reach the replicas of
 // a bucket.
-// CanSkip reports a slow node that no bucket needs. A stalled node is too slow to acknowledge writes.
 // EnsureReplicated stores a strong key's chosen value on a quorum, and merges an always-writable key's replicas.
 func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 	network := s.members.Network()
 	return &bucketrpc.Client{
-		Self:     s.id,
-		Topology: s.members.Topology,
-		Replica:  p.Replica,
-		Reachable: func(id unkai.NodeID) bool {
-			return network.IsAlive(id) && (!s.health.CanSkip(id) || !s.health.IsStalled(id))
-		},
-		CanSkip:         s.health.CanSkip,
+		Self:            s.id,
+		Topology:        s.members.Topology,
+		Replica:         p.Replica,
+		Peers:           s.health.Peers,
 		RoundTrip:       network.RoundTrip,
 		Throttle:        p.Throttle,
 		RebuildThrottle: &p.Throttle.Rebuild,
@@ -70,9 +64,6 @@ func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 //
 // p.Eventual coordinates always-writable keys. It requests extra comparisons with NeedsComparison. OnBucketEqual
 // reports equal replicas to it, with the logical Timestamp at which the comparison started.
-//
-// A bucket's coordinator normally expires its items. A full coordinator lacks the items that it has rejected, so
-// ShouldTakeOver then lets this node expire the overdue ones.
 func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 	p.Repairer = &repair.Repairer{
 		Gate:            p.Gate,
@@ -97,9 +88,9 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		Now:             n.process.clock.Earliest,
 		CheckPurge:      p.Repairer.CanPurge,
 		PurgeOnPeers:    p.Repairer.PurgeOnPeers,
-		Alive:           n.members.Network().IsAlive,
+		Peers:           n.health.Peers,
 		RefreshTopology: n.members.RefreshTopology,
-		ShouldTakeOver:  n.isCoordinatorFull,
+		ShouldTakeOver:  n.isExpiryLeaderFull,
 		OnError: func(b unkai.Bucket, err error) {
 			n.retries.Record(retries.Sweep, int(b), err)
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)

@@ -68,7 +68,7 @@ func (n *instance) assessFitness() sentinel.Fitness {
 	if !n.listeners.servesStrongKeys() || n.servers.redis.IsPaused() || n.members.SplitDetector.IsOutnumbered() {
 		return sentinel.Unfit
 	}
-	if self, _ := n.members.Topology().Node(n.id); self.State == topology.Leaving || n.health.IsSlow(n.id) {
+	if self, _ := n.members.Topology().Node(n.id); self.State == topology.Leaving || n.health.Peers().IsSlow(n.id) {
 		return sentinel.LastResort
 	}
 	return sentinel.Fit

@@ -150,8 +150,8 @@ func (n *instance) serveClients() {
 	if s.redis != nil {
 		server := redis.New(s.frontend, redis.Config{
 			Settings:         n.cfg.Redis,
-			Self:             n.id,
-			Network:          n.health.SkipSlow(n.members.Network()),
+			Network:          n.members.Network(),
+			Peers:            n.health.Peers,
 			Topology:         n.members.View,
 			AcceptsPrograms:  n.acceptsPrograms,
 			ClearPrefix:      n.keys.ClearPrefix,

@@ -16,9 +16,7 @@ import (
 func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
 	src := health.Sources{
 		RequestTimeout: n.cfg.RequestTimeout,
-		Topology:       n.members.Placement,
 		Load:           n.keys.describeLoad,
-		IsServing:      n.members.HasReportedServing,
 		// Writes wait for the handover permits of a busy node. Requesting them all at once keeps that period short.
 		OnBusyFailover: p.Turns.NotifyChange,
 	}
@@ -41,8 +39,8 @@ type flusher interface {
 // commitFlush runs a flush on this node. A slow node first tries the others, because a flush writes to
 // the disk of the node that commits it.
 func (s *clusterServices) commitFlush(flush func(flusher) error) error {
-	if s.health.CanSkip(s.id) {
-		others := slices.DeleteFunc(s.members.Topology().NodeIDs(), s.health.IsSlow)
+	if view := s.health.Peers(); view.CanSkip(s.id) {
+		others := slices.DeleteFunc(s.members.Topology().NodeIDs(), view.IsSlow)
 		if err := flush(watch.Flusher{Network: s.members.Network(), Nodes: others}); !errors.Is(err, watch.ErrNotSent) {
 			return err
 		}

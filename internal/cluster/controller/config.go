@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
 )
@@ -43,15 +44,15 @@ type Nodes interface {
 	IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, timedOut bool) bool
 }
 
-// Config configures a Controller. All fields but CanSkip and Retries are required.
+// Config configures a Controller. All fields but Peers and Retries are required.
 // A Controller changes the topology automatically: it attaches new nodes, advances jobs and replaces dead nodes.
 // Every node runs one, and the leader's makes the changes.
 type Config struct {
 	Self     unkai.NodeID
 	Managers Managers
 	Nodes    Nodes
-	// CanSkip reports whether a node is slow and not needed; see health.Monitor. It may be nil.
-	CanSkip func(unkai.NodeID) bool
+	// Peers identifies the slow nodes that count as down (peers.View.CanSkip). It may be nil.
+	Peers peers.Source
 	// DrainTimeout limits how long the clients of a drained node delay its removal. A drained node
 	// is a leaving node whose buckets have all moved to others.
 	DrainTimeout time.Duration

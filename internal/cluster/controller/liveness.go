@@ -123,7 +123,7 @@ func (ctl *Controller) addMissingManagers(ctx context.Context, top *topology.Top
 
 // isSkipped reports whether jobs treat a slow node as down. Slowness never starts a replacement.
 func (ctl *Controller) isSkipped(id unkai.NodeID) bool {
-	return ctl.cfg.CanSkip != nil && ctl.cfg.CanSkip(id)
+	return ctl.cfg.Peers.Load().CanSkip(id)
 }
 
 // isUsable reports whether jobs wait for a node.

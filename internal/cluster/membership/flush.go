@@ -83,7 +83,7 @@ func (f *Flusher) awaitEpoch(ctx context.Context, top *topology.View, timeout ti
 		}
 		n, _ := top.Node(id)
 		isRetry := timeout != stragglerTimeout
-		if skip.Has(n.Seat) || (!isRetry && f.cfg.CanSkip(id)) {
+		if skip.Has(n.Seat) || (!isRetry && f.cfg.Peers.Load().CanSkip(id)) {
 			return false
 		}
 		for delay := 2 * time.Millisecond; ; delay *= 2 {

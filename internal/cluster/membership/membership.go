@@ -10,6 +10,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
@@ -53,8 +54,11 @@ type Config struct {
 	// IsReady reports whether this node serves clients, and IsServing whether it serves other
 	// nodes. During shutdown, IsServing stays true for longer.
 	IsReady, IsServing func() bool
-	// CanSkip reports whether to treat a slow node as down; see health.Monitor. It may be nil.
-	CanSkip func(unkai.NodeID) bool
+	// Peers identifies the slow nodes that count as down (peers.View.CanSkip). It may be nil.
+	Peers peers.Source
+	// OnPeerChange is called when a node's store becomes full or has space again, when a node starts or stops serving,
+	// and when the quarantine starts or ends. It must take no lock, and may be nil.
+	OnPeerChange func()
 	// Report returns the status to send in heartbeats. Run and RefreshOwnStatus call it, possibly concurrently.
 	Report func() Report
 	// StoreFaults returns the faults of this node's store. It is also called before Run, and may be nil.
@@ -140,10 +144,11 @@ func New(cfg Config) (*Membership, error) {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
 	}
-	if cfg.CanSkip == nil {
-		cfg.CanSkip = func(unkai.NodeID) bool { return false }
+	if cfg.OnPeerChange == nil {
+		cfg.OnPeerChange = func() {}
 	}
 	m := connectParts(cfg)
+	m.peers.onChange = cfg.OnPeerChange
 	m.managerHandler = peer.NewLimitedHandler(m.serveManagers)
 	heartbeatMethod.Handle(cfg.RPC, m.Heartbeater.onHeartbeat)
 	joinMethod.HandleBlocking(cfg.RPC, maxJoins, m.admitter.onJoin)

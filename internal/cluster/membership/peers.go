@@ -13,8 +13,9 @@ import (
 
 // peerTable holds each node's last reported status. The zero value is empty.
 type peerTable struct {
-	mu   sync.Mutex
-	byID map[unkai.NodeID]peerState
+	mu       sync.Mutex
+	byID     map[unkai.NodeID]peerState
+	onChange func() // Config.OnPeerChange, or nil
 }
 
 // peerState is what this node knows about one node, which may be itself.
@@ -50,9 +51,14 @@ func (t *peerTable) updatePeer(id unkai.NodeID, f func(*peerState)) {
 	if t.byID == nil {
 		t.byID = map[unkai.NodeID]peerState{}
 	}
-	p := t.byID[id]
+	old := t.byID[id]
+	p := old
 	f(&p)
 	t.byID[id] = p
+	hasChanged := p.readiness != old.readiness || p.storeFull != old.storeFull
+	if hasChanged && t.onChange != nil {
+		t.onChange()
+	}
 }
 
 func (t *peerTable) get(id unkai.NodeID) peerState {
@@ -142,7 +148,7 @@ func (l *liveness) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool {
 func (l *liveness) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	others := l.ServingFunc(top)
 	return func(id unkai.NodeID) bool {
-		if l.cfg.CanSkip(id) {
+		if l.cfg.Peers.Load().CanSkip(id) {
 			return false
 		}
 		if id == l.cfg.Self.ID {

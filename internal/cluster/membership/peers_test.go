@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/store/datadir"
 	"unkai/internal/test/peertest"
@@ -82,7 +83,7 @@ func TestLeaderIsFirstServingManager(t *testing.T) {
 	ready := false
 	m := connectParts(Config{Self: topology.Node{ID: 2}, IsReady: func() bool { return ready }})
 	var slow unkai.NodeID
-	m.cfg.CanSkip = func(id unkai.NodeID) bool { return id == slow }
+	m.cfg.Peers = peertest.PeersWith(3, peers.Slow, func(id unkai.NodeID) bool { return id == slow })
 	m.network.Network = &peertest.Network{Nodes: map[unkai.NodeID]*peertest.Node{1: {BootID: 11}, 3: {BootID: 13}}}
 	top := new(topology.Topology)
 	top.Epoch, top.Managers = 5, []unkai.NodeID{1, 2, 3}

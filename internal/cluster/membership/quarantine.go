@@ -160,6 +160,7 @@ func (hb *Heartbeater) leaveQuarantine(confirmedBy unkai.NodeID) {
 	}
 	hb.markStarted()
 	if hb.network.active.Swap(false) {
+		hb.cfg.OnPeerChange()
 		hb.cfg.Log.Info("the data directory is current; participating in the cluster", "asked", confirmedBy.String())
 	}
 }

@@ -123,6 +123,7 @@ func (st *Starter) checkDirectory(ctx context.Context) error {
 			"hint", "start another node; if all addresses have changed, pass a new one with --join; "+
 				"if the other nodes will never return, run 'unkai recover --lost NODE,…'")
 		st.network.active.Store(true) // starts the quarantine; st.network is a wrapper of type quarantine
+		st.cfg.OnPeerChange()
 		// A new announcement would hide that the directory is stale, so the node keeps its old one.
 		st.addrs.book.KeepSelfEntry()
 		return nil

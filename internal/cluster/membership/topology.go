@@ -22,7 +22,7 @@ import (
 //
 // Every node has a manager.Manager, but "the managers" are the nodes that vote (Topology.Managers). A data
 // directory is stale if it is an older copy, which may lack Paxos promises. A node that reaches no peer at a
-// restart is quarantined until a peer confirms that its directory is current (quarantine.go). Config.CanSkip
+// restart is quarantined until a peer confirms that its directory is current (quarantine.go). Config.Peers
 // reports whether a node is slow and no bucket needs it.
 //
 // The methods that use manager without a nil check require that Topology is not nil.
@@ -60,7 +60,7 @@ func (s *topologySource) View() *topology.View {
 // LatestTopology is like Topology, but first fetches from the reachable managers, so that an
 // operator sees the changes that were committed through other nodes.
 func (s *topologySource) LatestTopology(ctx context.Context) *topology.Topology {
-	if s.Topology() != nil && !s.cfg.CanSkip(s.cfg.Self.ID) { // a newer topology would wait for the disk
+	if s.Topology() != nil && !s.cfg.Peers.Load().CanSkip(s.cfg.Self.ID) { // a newer topology would wait for the disk
 		s.RefreshTopology(ctx)
 	}
 	return s.Topology()
@@ -229,7 +229,7 @@ func (s *topologySource) loadStoredTopology() {
 func (s *topologySource) RefreshTopology(ctx context.Context) bool {
 	managers := s.Topology().Managers
 	fetched := peer.FanOut(ctx, managers, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
-		if id == s.cfg.Self.ID || !s.live.IsReachable(id) || s.cfg.CanSkip(id) {
+		if id == s.cfg.Self.ID || !s.live.IsReachable(id) || s.cfg.Peers.Load().CanSkip(id) {
 			return id == s.cfg.Self.ID
 		}
 		err := s.manager.Load().FetchTopology(ctx, id)

@@ -22,7 +22,7 @@ func (w *Watcher) ReportEvent(ctx context.Context, e *api.Event) bool {
 	defer cancel()
 	attempts := 0
 	for id := range w.cloneAddrs() {
-		if !w.cfg.Network.IsAlive(id) {
+		if !w.isUsable(id) {
 			continue
 		}
 		// NoWait requests an immediate reply instead of a long poll. If the reply is lost, the next node may

@@ -147,7 +147,7 @@ func (w *Watcher) callList(ctx context.Context, req request) (resp listResponse,
 	defer cancel()
 	err = errNoReachableNode
 	for id := range w.cloneAddrs() {
-		if !w.cfg.Network.IsAlive(id) {
+		if !w.isUsable(id) {
 			continue
 		}
 		var reply []byte

@@ -26,7 +26,7 @@ func (w *Watcher) OnMismatch(m peer.Mismatch) {
 	if top := w.Topology(); top != nil {
 		known = append(known, top.Recovery.Fenced...)
 	}
-	isConnected := slices.ContainsFunc(slices.Collect(maps.Keys(w.addrs)), w.cfg.Network.IsAlive)
+	isConnected := slices.ContainsFunc(slices.Collect(maps.Keys(w.addrs)), w.isUsable)
 	isRecoveredMember := m.IsMember && m.Fences(w.ClusterID())
 	isRestoredCluster := !isConnected && slices.ContainsFunc(known, m.Fences)
 	isSuccessor := isRecoveredMember || isRestoredCluster

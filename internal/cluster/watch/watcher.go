@@ -17,6 +17,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
@@ -27,7 +28,9 @@ type WatcherConfig struct {
 	// Join lists the seed addresses, which are used while no node is connected.
 	Join    []string
 	Network Network
-	Log     *slog.Logger
+	// Peers keeps polls, flushes and listings away from slow nodes. It may be nil.
+	Peers peers.Source
+	Log   *slog.Logger
 	// Clock is set to the cluster time that the nodes report. If it is nil, the watcher keeps its
 	// own.
 	Clock *clock.Clock
@@ -95,9 +98,6 @@ func NewWatcher(cfg WatcherConfig) *Watcher {
 
 // Topology returns the newest known topology, or nil if there is none yet.
 func (w *Watcher) Topology() *topology.Topology { return w.current.Load() }
-
-// Placement returns the Placement of the current topology, which must exist.
-func (w *Watcher) Placement() *topology.Placement { return &w.Topology().Placement }
 
 // View returns the data path's view of Topology, or nil if there is no topology yet.
 func (w *Watcher) View() *topology.View {
@@ -190,6 +190,12 @@ func (w *Watcher) LastError() error {
 	return nil
 }
 
+// isUsable reports whether to send a request to a node. Unlike peers.View.IsUsable, it accepts a node that the
+// current topology does not list.
+func (w *Watcher) isUsable(id unkai.NodeID) bool {
+	return w.cfg.Network.IsAlive(id) && !w.cfg.Peers.Load().CanSkip(id)
+}
+
 // acquireNode reserves a connected node that is not being polled, or returns 0. It chooses at
 // random to spread the gateways over the nodes.
 func (w *Watcher) acquireNode() unkai.NodeID {
@@ -197,7 +203,7 @@ func (w *Watcher) acquireNode() unkai.NodeID {
 	defer w.mu.Unlock()
 	var candidates []unkai.NodeID
 	for id := range w.addrs {
-		if w.cfg.Network.IsAlive(id) && !slices.Contains(w.polled, id) {
+		if w.isUsable(id) && !slices.Contains(w.polled, id) {
 			candidates = append(candidates, id)
 		}
 	}
@@ -366,7 +372,8 @@ func (w *Watcher) FlushPrefix(prefix []byte, at int64) error {
 }
 
 func (w *Watcher) newFlusher() Flusher {
-	return Flusher{w.cfg.Network, slices.Collect(maps.Keys(w.cloneAddrs()))}
+	nodes := slices.Collect(maps.Keys(w.cloneAddrs()))
+	return Flusher{w.cfg.Network, slices.DeleteFunc(nodes, w.cfg.Peers.Load().CanSkip)}
 }
 
 // CheckFlush returns nil if a node would accept Flush, and otherwise ErrFlushDisabled or ErrNotSent.
@@ -375,7 +382,7 @@ func (w *Watcher) CheckFlush(ctx context.Context) error {
 	defer cancel()
 	result := ErrNotSent
 	for id := range w.cloneAddrs() {
-		if !w.cfg.Network.IsAlive(id) {
+		if !w.isUsable(id) {
 			continue
 		}
 		switch resp, err := callNode(ctx, w.cfg.Network, id, request{CheckFlush: true}); {

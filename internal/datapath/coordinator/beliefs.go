@@ -1,24 +1,17 @@
 package coordinator
 
 import (
-	"slices"
-
 	"unkai"
 	"unkai/internal/base/atomicutil"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
 )
 
-// A CASPaxos round loses time if it picks a ballot that replicas reject, or waits for an unhealthy replica. Each time
-// a round loads the topology, the coordinator therefore passes it this node's beliefs about the other nodes.
-// Beliefs can also make the round refuse a write, but safety depends on none of them; see round.Beliefs.
-//
-// collectBeliefs first estimates the ballot counter to exceed. The estimate is higher on the key's primary, which
-// precedes the fallbacks in the key's order of coordinators. It then classifies the replicas. A slow one responds
-// much later than the others, and a stalled one is too slow to acknowledge writes (health.Monitor).
-
+// collectBeliefs returns what a round should assume about the other nodes. It runs each time that the round loads the
+// topology. Wrong beliefs cost time or make the round refuse a write, but safety depends on none of them.
 func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs {
 	// If a replica has lacked the key's value, the round does not omit an unchanged value from its accepts.
 	d.sendsValue = d.sendsValue || c.stripeFor(d.hash).takeLaggingKey(d.hash)
@@ -35,94 +28,32 @@ func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs 
 	if view.HasOneReplica() && view.Self == 0 { // Self is this node's index in the route, or -1
 		return beliefs
 	}
-	beliefs.Live = c.liveMembers(view.Route)
-	beliefs.Avoided = c.avoidedMembers(view.Route)
-	beliefs.Full = c.fullMembers(view, d.place.now)
-	if view.MinReplicas > 0 { // The namespace requires more replicas than a write quorum
-		beliefs.Stalled = selectMembers(view.Route, c.isStalled)
-	}
+	replicas := c.replicasOf(view.Route)
+	beliefs.Live = replicas.Up
+	beliefs.Avoided = findOptional(replicas, view.Route)
+	beliefs.Full = replicas.Full
+	beliefs.Stalled = replicas.Stalled
 	return beliefs
 }
 
-// selectMembers returns the members of a route that meet a condition.
-func selectMembers(route *topology.Route, isSelected func(unkai.NodeID) bool) (m quorum.Mask) {
-	for i, id := range route.Members {
-		if isSelected(id) {
-			m = m.With(i)
-		}
-	}
-	return m
+func (c *Coordinator) replicasOf(route *topology.Route) peers.Replicas {
+	return c.cfg.Peers.Load().Replicas(route)
 }
 
-func (c *Coordinator) isAlive(id unkai.NodeID) bool {
-	return id != 0 && (c.cfg.Alive == nil || c.cfg.Alive(id))
+// findOptional returns the members that a round or a direct read does not wait for. A full replica cannot replace a
+// slow one. It rejects writes, and so it also lacks the versions on which a read needs a quorum to agree.
+func findOptional(replicas peers.Replicas, route *topology.Route) quorum.Mask {
+	return replicas.Optional(route, replicas.Full)
 }
-
-func (c *Coordinator) isUp(id unkai.NodeID) bool { return id == c.cfg.Self || c.isAlive(id) }
-
-func (c *Coordinator) isSlow(id unkai.NodeID) bool { return c.cfg.Slow != nil && c.cfg.Slow(id) }
-
-func (c *Coordinator) isFull(id unkai.NodeID) bool { return c.cfg.Full != nil && c.cfg.Full(id) }
 
 func (c *Coordinator) isStalled(id unkai.NodeID) bool {
-	return c.cfg.Stalled != nil && c.cfg.Stalled(id)
-}
-
-// liveMembers returns the members of a route that appear to be alive.
-func (c *Coordinator) liveMembers(route *topology.Route) quorum.Mask {
-	return selectMembers(route, c.isUp)
-}
-
-// avoidedMembers returns the slow members of a route, or none if a quorum needs one of them. An avoided replica
-// serves no direct read. A round waits for it only if another replica fails, or if the namespace has a higher W
-// than the cluster. The replica still receives each write for which its connection has space, and its response
-// counts if it arrives.
-func (c *Coordinator) avoidedMembers(route *topology.Route) quorum.Mask {
-	slow := selectMembers(route, c.isSlow)
-	if slow == 0 {
-		return 0
-	}
-	others := c.liveMembers(route) &^ slow &^ selectMembers(route, c.isFull)
-	if !route.Write.IsMet(others) || !route.Read.IsMet(others) {
-		return 0
-	}
-	return slow
-}
-
-// fullNodes caches Config.Full, so that writes take no lock for it.
-type fullNodes struct {
-	updatedAt int64 // Unix milliseconds
-	ids       []unkai.NodeID
-}
-
-// fullNodesTTL, in milliseconds, is well below the interval of the heartbeats that report a full node.
-const fullNodesTTL = 50
-
-func (c *Coordinator) fullMembers(view *round.View, now int64) quorum.Mask {
-	if c.cfg.Full == nil {
-		return 0
-	}
-	full := c.fullCache.Load()
-	if full == nil || max(now-full.updatedAt, full.updatedAt-now) > fullNodesTTL {
-		full = &fullNodes{updatedAt: now}
-		for _, id := range view.Topology().NodeIDs() {
-			if c.cfg.Full(id) {
-				full.ids = append(full.ids, id)
-			}
-		}
-		c.fullCache.Store(full)
-	}
-	return selectMembers(view.Route, func(id unkai.NodeID) bool { return slices.Contains(full.ids, id) })
+	return c.cfg.Peers.Load().State(id) == peers.Stalled
 }
 
 // isCoordinator reports whether this node currently coordinates the key.
 func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 	top := c.cfg.Topology()
-	place := top.LocateKey(key, cache)
-	if id := top.Coordinator(place, func(id unkai.NodeID) bool { return c.isUp(id) && !c.isSlow(id) }); id != 0 {
-		return id == c.cfg.Self
-	}
-	return top.Coordinator(place, c.isUp) == c.cfg.Self
+	return c.cfg.Peers.Load().KeyCoordinator(top, top.LocateKey(key, cache)) == c.cfg.Self
 }
 
 // mayHaveRival reports whether another node may coordinate the round's key. If so, the round prepares first, unless
@@ -136,7 +67,7 @@ func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 func (c *Coordinator) mayHaveRival(d *driver) bool {
 	isFallback := !d.place.isPrimary && !c.isCoordinator(d.key, &d.placement)
 	// A contested turn lacks the permit of a reachable node.
-	if isFallback || d.turn.IsContested() || c.isSlow(c.cfg.Self) {
+	if isFallback || d.turn.IsContested() || c.cfg.Peers.Load().IsSlow(c.cfg.Self) {
 		return true
 	}
 	// The remaining candidate is the node that last proposed or prepared the local replica's record.
@@ -148,7 +79,8 @@ func (c *Coordinator) mayHaveRival(d *driver) bool {
 	view := d.state.View()
 	for _, id := range view.Route.Members {
 		if n, ok := view.Topology().Node(id); ok && n.Seat == last.Seat() {
-			return c.isAlive(id) && !c.isSlow(id)
+			state := c.cfg.Peers.Load().State(id)
+			return state != peers.Down && !state.IsSlow()
 		}
 	}
 	return true

@@ -13,10 +13,12 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/test/peertest"
 	"unkai/internal/tools/check"
 )
 
@@ -105,9 +107,11 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 		var mu sync.Mutex
 		c.nodes = append(c.nodes, coordinator.New(coordinator.Config{
 			Self: id, Local: c.locals[i], Topology: viewOf(c.tops[i].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
-			Remote:  func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
-			Full:    func(id unkai.NodeID) bool { return c.reportedFull[id-1].Load() },
-			Stalled: func(id unkai.NodeID) bool { return c.reportedStalled[id-1].Load() },
+			Remote: func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
+			Peers: peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer {
+				state := peertest.StateIf(c.reportedStalled[id-1].Load(), peers.Stalled)
+				return peers.Peer{State: state, Full: c.reportedFull[id-1].Load()}
+			}),
 			Rand: func() uint64 {
 				mu.Lock()
 				defer mu.Unlock()

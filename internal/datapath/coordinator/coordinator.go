@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
@@ -49,11 +50,7 @@ type Config struct {
 	// Remote returns another node's replica, or nil if there is no connection to it. A single-node
 	// cluster may leave it unset.
 	Remote func(unkai.NodeID) Replica
-	// Alive reports whether a node appears reachable. If nil, all nodes do.
-	Alive func(unkai.NodeID) bool
-	// Slow and Stalled are the methods of health.Monitor. They may be nil.
-	Slow    func(unkai.NodeID) bool
-	Stalled func(unkai.NodeID) bool
+	Peers  peers.Source
 	// Turns keeps this node's rounds apart from those of other nodes. If it is nil, they may compete.
 	Turns *handover.Table
 	// Programs runs the operations of kind unkai.Program. If it is nil, they are refused.
@@ -63,8 +60,6 @@ type Config struct {
 	OnGroupSize func(name []byte, hash uint64, oldSize, size int)
 	// RoundTrip returns the network round trip to a node, or 0 if it is unknown. It may be nil.
 	RoundTrip func(unkai.NodeID) time.Duration
-	// Full reports whether a node rejects every write that needs more space. Nil: unknown.
-	Full func(unkai.NodeID) bool
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
 	Topology        func() *topology.View
@@ -107,8 +102,7 @@ type Coordinator struct {
 	reserved       reservation
 	wantedBallots  chan unkai.Ballot // See IsReserved
 	peerCeiling    atomic.Uint64     // See observeRejection
-	fullCache      atomic.Pointer[fullNodes]
-	salt           uint64 // Makes the backoff jitter differ between coordinators
+	salt           uint64            // Makes the backoff jitter differ between coordinators
 
 	counters counters
 }

@@ -148,8 +148,9 @@ func (w *worker) continueRead(t *task, served bool) {
 // startQuorumRead reads the item from the nearest replica, and only versions from the rest of a quorum.
 func (c *Coordinator) startQuorumRead(w *worker, t *task) bool {
 	route := t.read.Route
-	avoided := c.avoidedMembers(route)
-	live := c.liveMembers(route) &^ avoided
+	replicas := c.replicasOf(route)
+	avoided := findOptional(replicas, route)
+	live := replicas.Up &^ avoided
 	source := c.pickValueSource(route, live&route.Write.Current.Members)
 	if source < 0 && c.selfIndex(route) >= 0 {
 		return false

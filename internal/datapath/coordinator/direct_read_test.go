@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/test/peertest"
 )
 
 type unresponsiveReplica struct{ coordinator.Replica }
@@ -24,7 +26,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		var unresponsive, dead unkai.NodeID
 		reader := coordinator.New(coordinator.Config{
 			Self: 99, Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second,
-			Alive: func(id unkai.NodeID) bool { return id != dead },
+			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == dead }),
 			Remote: func(id unkai.NodeID) coordinator.Replica {
 				if requests++; id == unresponsive {
 					return unresponsiveReplica{}
@@ -82,7 +84,8 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		}
 		reader = coordinator.New(coordinator.Config{
 			Self: 99, Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second,
-			Alive: func(unkai.NodeID) bool { return false }, Remote: c.localReplica,
+			Peers:  peertest.PeersWith(clusterSize, peers.Down, func(unkai.NodeID) bool { return true }),
+			Remote: c.localReplica,
 		})
 		read("elsewhere", 0)
 	})
@@ -116,7 +119,7 @@ func TestReadingWithoutAReplicaTakesOneRoundTrip(t *testing.T) {
 		distant := func(id unkai.NodeID) coordinator.Replica { return distantReplica{c.localReplica(id), trip} }
 		reader := coordinator.New(coordinator.Config{
 			Self: 99, Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second,
-			Alive: func(unkai.NodeID) bool { return true }, Remote: distant,
+			Remote: distant,
 		})
 		owner := coordinator.New(coordinator.Config{
 			Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second, Remote: distant,

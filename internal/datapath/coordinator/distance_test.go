@@ -10,8 +10,10 @@ import (
 
 	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/test/peertest"
 )
 
 // site is a process at given distances from the nodes of a cluster.
@@ -25,7 +27,7 @@ type site struct {
 func (s *site) newCoordinator(self unkai.NodeID) *coordinator.Coordinator {
 	cfg := coordinator.Config{
 		Self: self, Topology: viewOf(s.cluster.tops[0].Load), Now: s.cluster.now.Load, MaxValue: 1 << 20, Timeout: 1500 * time.Millisecond,
-		Alive:     func(id unkai.NodeID) bool { return id != s.down },
+		Peers:     peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == s.down }),
 		RoundTrip: func(id unkai.NodeID) time.Duration { return s.roundTrips[id] },
 		Remote:    func(id unkai.NodeID) coordinator.Replica { return siteLink{s, id} },
 	}

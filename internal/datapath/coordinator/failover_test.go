@@ -105,8 +105,6 @@ func newTurnTables(tops []atomic.Pointer[topology.Topology]) []*handover.Table {
 			Self:     self,
 			Network:  network,
 			Topology: viewOf(tops[i].Load),
-			Slow:     func(unkai.NodeID) bool { return false },
-			Busy:     func(unkai.NodeID) bool { return false },
 			Timeout:  time.Second / 3,
 		})
 	}

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
+	"unkai/internal/test/peertest"
 )
 
 // setNamespaceW requires writes to keys with the prefix to reach w replicas.
@@ -65,7 +67,7 @@ func TestTooFewReplicasForANamespace(t *testing.T) {
 	down := false
 	node := coordinator.New(coordinator.Config{
 		Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
-		Alive: func(id unkai.NodeID) bool { return id != 3 || !down },
+		Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id == 3 && down }),
 		Remote: func(id unkai.NodeID) coordinator.Replica {
 			if id == 3 && down {
 				return nil

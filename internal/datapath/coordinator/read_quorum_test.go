@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/peertest"
 )
 
 // The choice does not depend on the order of the members, prefers near ones, and avoids dead ones if
@@ -31,7 +33,8 @@ func TestPickReadQuorum(t *testing.T) {
 		{10, 2, nil, ids{20}, ids{10, 30}},
 		{10, 2, ids{30}, ids{20}, ids{10, 20}},
 	} {
-		coord := &Coordinator{cfg: Config{Self: c.self, Alive: func(id unkai.NodeID) bool { return !slices.Contains(c.dead, id) }}}
+		isDead := func(id unkai.NodeID) bool { return slices.Contains(c.dead, id) }
+		coord := &Coordinator{cfg: Config{Self: c.self, Peers: peertest.PeersWith(30, peers.Down, isDead)}}
 		coord.cfg.RoundTrip = func(id unkai.NodeID) time.Duration {
 			if slices.Contains(c.far, id) {
 				return 60 * time.Millisecond
@@ -43,7 +46,7 @@ func TestPickReadQuorum(t *testing.T) {
 			route.Write.Current = quorum.Group{Members: quorum.FirstN(len(members)), Required: c.need}
 			var got ids
 			for i, id := range members {
-				if coord.pickReadQuorum(route, coord.liveMembers(route), coord.selfIndex(route), 0).Has(i) {
+				if coord.pickReadQuorum(route, coord.replicasOf(route).Up, coord.selfIndex(route), 0).Has(i) {
 					got = append(got, id)
 				}
 			}

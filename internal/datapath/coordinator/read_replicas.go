@@ -87,7 +87,7 @@ func (c *Coordinator) planMoreReads(q *quorumCall, wantValue bool) (members, wit
 	if !wantValue {
 		return members, 0
 	}
-	candidates := members & c.liveMembers(q.route) & q.route.Write.Current.Members
+	candidates := members & c.replicasOf(q.route).Up & q.route.Write.Current.Members
 	if i := c.pickValueSource(q.route, candidates); i >= 0 {
 		withValue = withValue.With(i)
 	}

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/test/peertest"
 )
 
 // newFirstNode returns a new coordinator for node 1, whose replicas respond after the given delays.
@@ -21,8 +23,12 @@ func (c *cluster) newFirstNode(slow unkai.NodeID, delays ...time.Duration) *coor
 		Remote: func(to unkai.NodeID) coordinator.Replica {
 			return slowReplica{Local: c.locals[to-1], after: delays[to-1]}
 		},
-		Slow:     func(id unkai.NodeID) bool { return id == slow },
-		Stalled:  func(id unkai.NodeID) bool { return c.reportedStalled[id-1].Load() },
+		Peers: peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer {
+			if c.reportedStalled[id-1].Load() {
+				return peers.Peer{State: peers.Stalled}
+			}
+			return peers.Peer{State: peertest.StateIf(id == slow, peers.Slow)}
+		}),
 		Topology: viewOf(c.tops[0].Load),
 		Now:      c.now.Load,
 		MaxValue: 1 << 20,
@@ -193,7 +199,7 @@ func (c *cluster) newNodeWithRefusals(delay time.Duration, node2Refuses func(*re
 		Self:     1,
 		Local:    c.locals[0],
 		Remote:   func(to unkai.NodeID) coordinator.Replica { return replicas[to] },
-		Slow:     func(id unkai.NodeID) bool { return id == 3 },
+		Peers:    peertest.PeersWith(clusterSize, peers.Slow, func(id unkai.NodeID) bool { return id == 3 }),
 		Topology: viewOf(c.tops[0].Load),
 		Now:      c.now.Load,
 		MaxValue: 1 << 20,

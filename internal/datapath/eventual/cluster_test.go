@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/peertest"
 )
 
 // cluster is a set of nodes without a real network. Nodes on different sides of a partition cannot
@@ -27,6 +29,7 @@ type cluster struct {
 }
 
 type node struct {
+	slowPeer unkai.NodeID
 	*Coordinator
 	id      unkai.NodeID
 	latency time.Duration // Delay of its responses
@@ -119,8 +122,13 @@ func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 	n.store = engine()
 	n.Coordinator = New(Config{
 		Self: id, Local: replica.New(countingStore{n.store, &n.writtenBytes}, id, view), OpenHintStore: func() (store.Engine, error) { return engine(), nil }, MaxHintBytes: 1 << 20,
-		Remote:          func(to unkai.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
-		Alive:           func(to unkai.NodeID) bool { return c.side[id-1].Load() == c.side[to-1].Load() },
+		Remote: func(to unkai.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
+		Peers: peertest.Peers(len(c.top.Nodes), func(to unkai.NodeID) peers.Peer {
+			if c.side[id-1].Load() != c.side[to-1].Load() {
+				return peers.Peer{State: peers.Down}
+			}
+			return peers.Peer{State: peertest.StateIf(to == n.slowPeer, peers.Slow)}
+		}),
 		OnNewerTopology: func(unkai.NodeID) {},
 		Topology:        view, Now: now, MaxValue: 1 << 20, Timeout: time.Second,
 		ReserveBallot: func(unkai.Ballot) error { return nil },

@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -35,9 +36,8 @@ type Config struct {
 	MaxHintBytes  int64
 	// Remote returns the client for another node.
 	Remote func(unkai.NodeID) Peer
-	Alive  func(unkai.NodeID) bool
-	// Slow and SlowDisruptions are the methods IsSlow and Disruptions of health.Monitor. They may be nil.
-	Slow            func(unkai.NodeID) bool
+	Peers  peers.Source
+	// SlowDisruptions is health.Monitor.Disruptions. It may be nil.
 	SlowDisruptions func() uint32
 	// RoundTrip and Silence are the methods of peer.Network. Nil means that the values are unknown.
 	RoundTrip func(unkai.NodeID) time.Duration

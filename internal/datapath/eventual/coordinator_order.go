@@ -104,17 +104,14 @@ func (c *Coordinator) endTransitionIfDue() {
 }
 
 // NeedsComparison reports whether this node coordinates keys of a bucket for their home zone, and
-// must fetch them until repair has compared the bucket. Repair otherwise leaves a bucket to its first replica that
-// is reachable and not slow.
+// must fetch them until repair has compared the bucket. Repair otherwise leaves a bucket to its leader.
 func (c *Coordinator) NeedsComparison(b unkai.Bucket) bool {
 	top := c.cfg.Topology()
 	route, homes := top.Route(b), c.observeOrder(top).homes
 	if c.order.inTransition.Load() || c.isVerified(b, route.Epoch) {
 		return false
 	}
-	return slices.ContainsFunc(homes, func(zone string) bool {
-		return top.CoordinatorInZone(zone, route, c.mayCoordinate) == c.cfg.Self
-	})
+	return slices.ContainsFunc(homes, func(zone string) bool { return c.coordinates(top, zone, route) })
 }
 
 // canSkipFetch reports whether the local record is enough for the operation.
@@ -133,7 +130,7 @@ func (o *opState) canTrustLocalRecord() bool {
 	if c.order.inTransition.Load() || !c.isVerified(o.bucket, o.route.Epoch) {
 		return false
 	}
-	return o.batch.top.CoordinatorInZone(o.home, o.route, c.mayCoordinate) == c.cfg.Self
+	return c.coordinates(o.batch.top, o.home, o.route)
 }
 
 // isPreferred reports whether routers prefer a replica to this node, or may still do so during a
@@ -141,7 +138,7 @@ func (o *opState) canTrustLocalRecord() bool {
 // waits until that replica has either stored it or counted it as missed, whatever W is.
 func (o *opState) isPreferred(id unkai.NodeID) bool {
 	c := o.batch.coord
-	if o.isLocal || c.isSlow(id) || !slices.Contains(o.route.CurrentReplicas(), id) {
+	if o.isLocal || c.cfg.Peers.Load().IsSlow(id) || !slices.Contains(o.route.CurrentReplicas(), id) {
 		return false
 	}
 	if c.order.inTransition.Load() {

@@ -117,7 +117,7 @@ func (o *opState) resolveRoute() {
 }
 
 func (c *Coordinator) isLivePeer(id unkai.NodeID) bool {
-	return id != 0 && id != c.cfg.Self && c.cfg.Alive(id)
+	return id != c.cfg.Self && c.cfg.Peers.Load().IsUp(id)
 }
 
 // handleResponse processes a completed request and reports whether the caller may return it to the

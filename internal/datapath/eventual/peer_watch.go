@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/peers"
 )
 
 // A key's first reachable coordinator has made all writes to it, unless a failover happened. Until then
@@ -74,7 +75,7 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 				wasAlive[n.ID] = alive
 				changed = true
 			}
-			if !c.mayCoordinate(n.ID) {
+			if c.cfg.Peers.Load().State(n.ID) != peers.Healthy {
 				lastOutage = now
 			}
 			if alive {

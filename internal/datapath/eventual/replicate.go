@@ -43,7 +43,7 @@ func (o *opState) sendMerge(id unkai.NodeID, reason causal.MergeReason, watermar
 	req.args.Watermark = watermark
 	isLocalCopyEnough := o.writeQuorum <= 1 && !bt.repairOnly && !bt.allReplicas
 	req.args.Relaxed = reason == causal.MergeWrite && isLocalCopyEnough // The receiver may delay its fsync
-	req.Optional = !bt.repairOnly && !o.needsSlowReplicas && o.canAvoid(id, o.writeQuorum)
+	req.Optional = !bt.repairOnly && !o.needsSlowReplicas && o.isOptional(id, o.writeQuorum, 0)
 	o.pendingMerges++
 	req.isPreferred = o.isPreferred(id)
 	if req.isPreferred {

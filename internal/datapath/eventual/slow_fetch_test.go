@@ -57,7 +57,7 @@ func TestLaggingReplicaLimitsWaitForSlowReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		n := c.nodes[0]
-		n.cfg.Slow = func(id unkai.NodeID) bool { return id == 3 }
+		n.slowPeer = 3
 		n.cfg.Remote = func(to unkai.NodeID) Peer {
 			peer := link{c, n, c.nodes[to-1]}
 			if to == 2 {

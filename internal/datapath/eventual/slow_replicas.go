@@ -5,41 +5,38 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 )
 
-// A slow node is reachable, but responds much later than the others (package slowness). Ordinary reads and writes
-// do not wait for it as long as enough other replicas remain.
-//
-// A fetch reads a replica's record of a key, and a merge sends it this node's record. A write's merge to a slow
-// replica is optional if enough others remain for W. It then fails at once if many calls to that node are in flight.
-// A draining batch is processing its last responses, which must not trigger new requests.
+// Reads and writes do not wait for an optional replica ([peers.Replicas.Optional]). A read sends it no fetch, and
+// the transport may drop a write's merge. Both turn to that replica if the required ones fail.
 
-func (c *Coordinator) isSlow(id unkai.NodeID) bool { return c.cfg.Slow != nil && c.cfg.Slow(id) }
-
-func (c *Coordinator) isFastPeer(id unkai.NodeID) bool { return c.isLivePeer(id) && !c.isSlow(id) }
-
-// mayCoordinate reports whether routers send operations to a node.
-func (c *Coordinator) mayCoordinate(id unkai.NodeID) bool {
-	return (id == c.cfg.Self || c.isLivePeer(id)) && !c.isSlow(id)
+// isFastPeer reports whether another node is up and not slow.
+func (c *Coordinator) isFastPeer(id unkai.NodeID) bool {
+	return c.isLivePeer(id) && !c.cfg.Peers.Load().IsSlow(id)
 }
 
-// canAvoid reports whether a node is slow, and the required number of other replicas are not.
-func (o *opState) canAvoid(id unkai.NodeID, required int) bool {
-	c := o.batch.coord
-	if !c.isSlow(id) || o.batch.allReplicas {
+// coordinates reports whether routers send this node the keys with a home zone, and it is not slow.
+func (c *Coordinator) coordinates(top *topology.View, zone string, route *topology.Route) bool {
+	view := c.cfg.Peers.Load()
+	return view.Coordinator(top, zone, route, nil) == c.cfg.Self && !view.IsSlow(c.cfg.Self)
+}
+
+// isOptional reports whether the operation gets a number of copies without a node, which is slow.
+// The members in failed supply no copy.
+func (o *opState) isOptional(id unkai.NodeID, copies int, failed quorum.Mask) bool {
+	view := o.batch.coord.cfg.Peers.Load()
+	if !view.IsSlow(id) || o.batch.allReplicas {
 		return false
 	}
 	// Repair must reach a slow replica, and a migration its new replicas.
 	if o.batch.repairOnly && (!o.route.Migrating || !slices.Contains(o.route.CurrentReplicas(), id)) {
 		return false
 	}
-	for _, other := range o.route.CurrentReplicas() {
-		if c.mayCoordinate(other) {
-			required--
-		}
-	}
-	return required <= 0
+	i := slices.Index(o.route.Members, id) // A fallback node gets a hint only if copies are missing
+	return i >= 0 && view.Replicas(o.route).OptionalForCopies(o.route, copies, failed).Has(i)
 }
 
 // repeatDroppedMergesIfNeeded repeats the optional merges that have failed, if the write cannot reach W without
@@ -69,7 +66,7 @@ func (o *opState) minReadReplicas() int { return max(o.readQuorum, 2) }
 
 // shouldFetchFrom reports whether to read a replica's record before any fetch has failed.
 func (o *opState) shouldFetchFrom(id unkai.NodeID) bool {
-	return o.batch.coord.isLivePeer(id) && !o.canAvoid(id, o.minReadReplicas())
+	return o.batch.coord.isLivePeer(id) && !o.isOptional(id, o.minReadReplicas(), 0)
 }
 
 // fetchSkippedIfNeeded fetches from the slow replicas if failed fetches leave too few others. It does
@@ -78,14 +75,14 @@ func (o *opState) fetchSkippedIfNeeded() {
 	if len(o.skipped) == 0 || o.newerEpoch != 0 || o.batch.draining {
 		return
 	}
-	working := 0
-	for _, id := range o.route.CurrentReplicas() {
-		isFailure := func(req *request) bool { return req.to == id && req.Status != replica.OK }
-		if o.batch.coord.mayCoordinate(id) && !slices.ContainsFunc(o.fetchResponses, isFailure) {
-			working++
+	var failed quorum.Mask
+	for _, req := range o.fetchResponses {
+		if i := slices.Index(o.route.Members, req.to); i >= 0 && req.Status != replica.OK {
+			failed = failed.With(i)
 		}
 	}
-	if working < o.minReadReplicas() {
+	isRequired := func(id unkai.NodeID) bool { return !o.isOptional(id, o.minReadReplicas(), failed) }
+	if slices.ContainsFunc(o.skipped, isRequired) {
 		o.fetchSkipped()
 	}
 }

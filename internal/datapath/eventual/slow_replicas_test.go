@@ -36,7 +36,7 @@ func TestWriteUsesSlowReplicaOnlyIfAnotherFails(t *testing.T) {
 				3: func(call *replica.Call) bool { return call.Optional },
 			}
 			n := c.nodes[0]
-			n.cfg.Slow = func(id unkai.NodeID) bool { return id == 3 }
+			n.slowPeer = 3
 			n.cfg.IsStarting = func() bool { return tc.isStarting }
 			n.cfg.Remote = func(to unkai.NodeID) Peer { return refusingPeer{link{c, n, c.nodes[to-1]}, refuses[to]} }
 
@@ -88,7 +88,7 @@ func (c *cluster) useFaultyPeers(slowIndex int, slowDelay time.Duration, others 
 	members := c.top.Route(space.Bucket(space.Hash([]byte("key")))).Members
 	first = c.nodes[members[0]-1]
 	slow = c.nodes[members[slowIndex]-1]
-	first.cfg.Slow = func(id unkai.NodeID) bool { return id == slow.id }
+	first.slowPeer = slow.id
 	first.cfg.Remote = func(to unkai.NodeID) Peer {
 		p := others
 		if to == slow.id {

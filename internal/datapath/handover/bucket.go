@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
 
@@ -51,7 +52,7 @@ type bucket struct {
 type claim struct {
 	bucket  *bucket
 	scope   scope
-	members []unkai.NodeID // The bucket's replicas when the claim was last used
+	route   *topology.Route // Of the bucket when the claim was last used
 	permits []permit
 	running int     // Rounds that hold a turn
 	waiting []*Turn // Rounds that wait for one
@@ -82,15 +83,15 @@ type effects struct {
 // findClaim returns the claim for a scope, and creates it if necessary.
 // Two scopes overlap if a key may be in both. Different scopes overlap if they come from topologies that assign
 // home zones differently (scope.go).
-func (b *bucket) findClaim(s scope, members []unkai.NodeID) *claim {
+func (b *bucket) findClaim(s scope, route *topology.Route) *claim {
 	for _, c := range b.claims {
 		if c.scope == s {
-			c.members = members
+			c.route = route
 			return c
 		}
 	}
 	b.claims = slices.DeleteFunc(b.claims, func(c *claim) bool { return c.scope.overlaps(s) && !c.isBusy() })
-	c := &claim{bucket: b, scope: s, members: members}
+	c := &claim{bucket: b, scope: s, route: route}
 	b.claims = append(b.claims, c)
 	return c
 }
@@ -132,7 +133,7 @@ func (b *bucket) tryGrant(in inboundRequest, out *effects) bool {
 		}
 	}
 	b.grantee = to
-	if b.table.cfg.Slow(to) {
+	if b.table.cfg.Peers.Load().IsSlow(to) {
 		b.slowGrantee = to
 	} else if b.slowGrantee == to {
 		b.slowGrantee = 0
@@ -187,8 +188,8 @@ func (c *claim) startTurn(turn *Turn, isContested bool) {
 
 // collectPermits requests the missing permits of reachable nodes. It repeats a failed request only with
 // shouldRetry. isReady means that rounds need not wait, and isContested that such a permit is missing.
-// Rounds do not wait after a failed request, or for a slow node that is neither busy nor slowGrantee. Their turn
-// is then contested, so the coordinator must expect a competing round.
+// Rounds wait for the nodes that peers.View.AwaitsRounds selects and for slowGrantee, until a request fails. A turn
+// without a permit is contested, so the coordinator must expect a competing round.
 func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isContested bool) {
 	b, cfg := c.bucket, &c.bucket.table.cfg
 	isReady = true
@@ -197,7 +198,11 @@ func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isConte
 			return
 		}
 		p := c.findPermit(id)
-		if p.isHeld || !cfg.Network.IsAlive(id) {
+		if p.isHeld {
+			return
+		}
+		view := cfg.Peers.Load()
+		if !view.IsUp(id) {
 			return
 		}
 		isContested = true
@@ -205,11 +210,11 @@ func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isConte
 			p.request = c.newRequest(id)
 			out.requests = append(out.requests, p.request)
 		}
-		if !p.hasFailed && (!cfg.isFaulty(id) || id == b.slowGrantee) {
+		if !p.hasFailed && (view.AwaitsRounds(c.route, id) || id == b.slowGrantee) {
 			isReady = false
 		}
 	}
-	for _, id := range c.members {
+	for _, id := range c.route.Members {
 		collect(id)
 	}
 	collect(b.grantee)
@@ -224,7 +229,7 @@ func (c *claim) findPermit(id unkai.NodeID) *permit {
 		}
 	}
 	c.permits = slices.DeleteFunc(c.permits, func(p permit) bool {
-		return p.from != c.bucket.grantee && !slices.Contains(c.members, p.from)
+		return p.from != c.bucket.grantee && !slices.Contains(c.route.Members, p.from)
 	})
 	c.permits = append(c.permits, permit{from: id})
 	return &c.permits[len(c.permits)-1]

@@ -19,8 +19,8 @@
 //     gives up the receiver's, and ignores the responses to its earlier requests.
 //   - A node grants a permit only while none of its rounds runs in the scope.
 //   - The earliest ticket goes first, so no node starves and no two nodes wait for each other.
-//   - A round does not wait for a node that is down, or whose last response timed out. It waits for a slow node
-//     only if that node is busy (Config.Busy), or has taken the turn while it was slow (bucket.slowGrantee).
+//   - A round waits for the nodes that [peers.View.AwaitsRounds] selects, and for one that has taken the turn while
+//     it was slow (bucket.slowGrantee). It does not wait for a node whose last response timed out.
 //   - Nothing is persisted. A new process holds no permits.
 //
 // # Goroutines and locks

@@ -41,7 +41,7 @@ type message struct {
 // timeoutRoundTrips allows for the request, and for rounds of three phases on two other nodes.
 const timeoutRoundTrips = 8
 
-// slowTimeoutDivisor shortens the wait for a node that is slow but not busy. Rounds wait for such a node only if it
+// slowTimeoutDivisor shortens the wait for an optional replica that is not busy. Rounds wait for such a node only if it
 // has taken the turn while it was slow (bucket.slowGrantee). Its fault may persist, and the full timeout would then
 // delay writes by a third of the request timeout.
 const slowTimeoutDivisor = 6
@@ -75,9 +75,9 @@ type outboundRequest struct {
 
 func (c *claim) newRequest(to unkai.NodeID) *outboundRequest {
 	cfg := &c.bucket.table.cfg
-	farthest := distance.Farthest(c.members, quorum.FirstN(len(c.members)), cfg.Network.RoundTrip)
+	farthest := distance.Farthest(c.route.Members, quorum.FirstN(len(c.route.Members)), cfg.Network.RoundTrip)
 	timeout := cfg.Timeout
-	if to == c.bucket.slowGrantee && cfg.isFaulty(to) {
+	if to == c.bucket.slowGrantee && !cfg.Peers.Load().AwaitsRounds(c.route, to) {
 		timeout /= slowTimeoutDivisor
 	}
 	r := &outboundRequest{claim: c, to: to}

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -17,17 +18,10 @@ type Config struct {
 	Self     unkai.NodeID
 	Network  peer.Network
 	Topology func() *topology.View
-	// Slow reports whether requests avoid a node, which may be this one.
-	Slow func(unkai.NodeID) bool
-	// Busy reports whether another node waits long for a CPU, but is neither starved nor stalled.
-	Busy func(unkai.NodeID) bool
+	Peers    peers.Source
 	// Timeout limits the wait for a nearby node's permit.
 	Timeout time.Duration
 }
-
-// isFaulty reports whether a node is slow for a reason other than its load. A busy node has many rounds in
-// progress and will finish them, so the next coordinator waits for it as for a healthy one.
-func (cfg *Config) isFaulty(id unkai.NodeID) bool { return cfg.Slow(id) && !cfg.Busy(id) }
 
 // Table holds a node's turns for all buckets. It is the peer.Handler for peer.MsgHandover.
 //
@@ -98,7 +92,7 @@ func (t *Table) Acquire(turn *Turn, top *topology.View, place topology.Place, w 
 	if t.isClosed.Load() {
 		return false, ErrClosed
 	}
-	c := b.findClaim(s, place.Route.Members)
+	c := b.findClaim(s, place.Route)
 	c.drawTicket()
 	isReady, isContested := c.collectPermits(true /* shouldRetry */, &out)
 	if isReady && len(c.waiting) == 0 && !c.mustYield() {
@@ -170,20 +164,16 @@ func (t *Table) prefetchPermits(b *bucket) {
 	top := t.cfg.Topology()
 	layout, route := t.layoutOf(top), top.Route(b.id)
 	for _, home := range layout.homes {
-		if len(route.Members) == 1 || top.CoordinatorInZone(home, route, t.isUsable) != t.cfg.Self {
+		if len(route.Members) == 1 || t.cfg.Peers.Load().Coordinator(top, home, route, nil) != t.cfg.Self {
 			continue
 		}
 		var out effects
 		b.mu.Lock()
-		c := b.findClaim(layout.scopeOf(home), route.Members)
+		c := b.findClaim(layout.scopeOf(home), route)
 		c.drawTicket()
 		c.collectPermits(true /* shouldRetry */, &out)
 		b.unlockAndRun(&out)
 	}
-}
-
-func (t *Table) isUsable(id unkai.NodeID) bool {
-	return (id == t.cfg.Self || t.cfg.Network.IsAlive(id)) && !t.cfg.Slow(id)
 }
 
 // Close refuses new rounds, and waits until the others have ended or ctx ends. Other nodes may then treat

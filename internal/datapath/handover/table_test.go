@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
@@ -66,9 +67,13 @@ func newCluster(t *testing.T) *cluster {
 			Self:     id,
 			Network:  endpoint{new(peertest.Network), c, id},
 			Topology: func() *topology.View { return &c.top.View },
-			Slow:     func(other unkai.NodeID) bool { return c.slow[id][other] },
-			Busy:     func(other unkai.NodeID) bool { return c.busy[other] },
-			Timeout:  time.Second,
+			Peers: peertest.Peers(3, func(other unkai.NodeID) peers.Peer {
+				if c.down[other] && other != id {
+					return peers.Peer{State: peers.Down}
+				}
+				return peers.Peer{State: peertest.StateIf(c.slow[id][other], peers.Slow), Busy: c.busy[other]}
+			}),
+			Timeout: time.Second,
 		})
 	}
 	return c

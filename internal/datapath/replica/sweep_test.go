@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/peertest"
 )
 
 func newEmptyEngine(t *testing.T) *memory.Engine {
@@ -123,7 +125,8 @@ func TestSweepBackoffEndsWhenReplicaReturns(t *testing.T) {
 		}
 		var alive atomic.Bool
 		s := &sweep.Sweeper{
-			Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 1 << 40 }, Alive: func(id unkai.NodeID) bool { return id != 2 || alive.Load() },
+			Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 1 << 40 },
+			Peers: peertest.PeersWith(3, peers.Down, func(id unkai.NodeID) bool { return id == 2 && !alive.Load() }),
 			CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 				if alive.Load() {
 					return make([]sweep.PurgeBlocker, len(tombstones))

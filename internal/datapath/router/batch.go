@@ -80,12 +80,13 @@ func (r *Router) canReadDirectly(reads []unkai.Op) bool {
 // have one consistency mode, because the dispatcher waits at each change of mode.
 func (r *Router) isAllLocal(top *topology.View, ops []unkai.Op, readOnly, direct bool) bool {
 	eventual := top.Locate(&ops[0]).IsEventual
+	view := r.cfg.Peers.Load()
 	for i := range ops {
 		if i > 0 && top.Locate(&ops[i]).IsEventual != eventual {
 			return false
 		}
 		needsCoordinator := eventual || !direct
-		if needsCoordinator && r.pickNode(top, &ops[i], nil, readOnly, r.classify) != r.cfg.Self {
+		if needsCoordinator && r.pickNode(top, view, &ops[i], nil, readOnly) != r.cfg.Self {
 			return false
 		}
 	}

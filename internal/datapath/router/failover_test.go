@@ -31,7 +31,7 @@ func TestQuorumFailureIsRetriedOnLiveReplicas(t *testing.T) {
 		for _, kind := range []unkai.Kind{unkai.Set, unkai.Get} {
 			m := peertest.New(peertest.Node{}, want...)
 			rt := router.New(router.Config{
-				Local: noQuorumCoordinator{}, Self: self, Network: m, Timeout: time.Second,
+				Local: noQuorumCoordinator{}, Self: self, Network: m, Peers: m.PeersOf(self), Timeout: time.Second,
 				Topology: func() *topology.View { return &top.View },
 			})
 			b := newBatch(1)
@@ -61,7 +61,7 @@ func TestRetryUsesRemainingTimeout(t *testing.T) {
 		top, members := threeNodes(t)
 		m := peertest.New(peertest.Node{}, members[1:]...)
 		rt := router.New(router.Config{
-			Local: slowNoQuorumCoordinator{}, Self: members[0], Network: m, Timeout: time.Second,
+			Local: slowNoQuorumCoordinator{}, Self: members[0], Network: m, Peers: m.PeersOf(members[0]), Timeout: time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})
 		if rt.Do(newBatch(1)); len(m.Traffic().Called) == 0 || m.Traffic().MaxTimeout > 300*time.Millisecond {

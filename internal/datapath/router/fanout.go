@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/coordinator"
@@ -45,7 +46,7 @@ type fanout struct {
 	direct        bool                   // Strong reads try this node first, to save a hop (canReadDirectly)
 	tried         map[int][]unkai.NodeID // Per operation: nodes that could not run it
 	inDoubt       map[int]unkai.Result   // Per operation: the first in-doubt result
-	liveness      []nodeLiveness         // Of the current pass
+	peers         *peers.View            // Fixed for one pass, so that all operations on a key go to the same node
 	known         []knownValue           // Local values that responses may omit (known_value.go)
 	notBefore     time.Time              // Retries wait until an unresponsive node can no longer start its writes
 
@@ -56,13 +57,6 @@ type fanout struct {
 	isHedge           bool // The batch repeats reads of another fanout
 	hedgeTimer        *time.Timer
 	hasAbandonedCalls bool // A call may still be in flight, so the fanout must not be reused
-}
-
-// nodeLiveness caches a node's liveness for one pass, so that all operations on a key go to the
-// same node.
-type nodeLiveness struct {
-	id    unkai.NodeID
-	state nodeState
 }
 
 // group holds the operations of one pass that go to the same node.
@@ -169,7 +163,6 @@ func (f *fanout) reset() {
 		groups:     f.groups[:0],
 		freeGroups: f.freeGroups,
 		completed:  f.completed,
-		liveness:   f.liveness[:0],
 		known:      f.known[:0],
 		hedgeTimer: f.hedgeTimer,
 	}
@@ -184,18 +177,6 @@ func (f *fanout) newGroup(to unkai.NodeID) *group {
 	f.freeGroups = slices.Delete(f.freeGroups, last, last+1)
 	gr.to = to
 	return gr
-}
-
-// classifyNode returns a node's state. The result is stable within a pass.
-func (f *fanout) classifyNode(id unkai.NodeID) nodeState {
-	for _, j := range f.liveness {
-		if j.id == id {
-			return j.state
-		}
-	}
-	j := nodeLiveness{id, f.router.classifyNode(id)}
-	f.liveness = append(f.liveness, j)
-	return j.state
 }
 
 // markTried records that a node could not run operation i, so that the next pass picks another.
@@ -285,18 +266,11 @@ func (f *fanout) sleepBackoff() {
 func (f *fanout) pickNode(top *topology.View, i int) unkai.NodeID {
 	switch op := &f.batch.Ops[i]; {
 	case f.isHedge:
-		usable := func(id unkai.NodeID) bool {
-			return !slices.Contains(f.tried[i], id) && f.classifyNode(id) == nodeHealthy
-		}
-		place := top.Locate(op)
-		if place.IsEventual {
-			return f.router.pickNearbyReplica(top, place.Route, usable)
-		}
-		return top.Coordinator(place, usable)
+		return f.router.pickHedgeNode(top, f.peers, op, f.tried[i])
 	case f.direct && len(f.tried[i]) == 0 && !top.Locate(op).IsEventual:
 		return f.router.cfg.Self
 	default:
-		return f.router.pickNode(top, op, f.tried[i], f.readOnly, f.classifyNode)
+		return f.router.pickNode(top, f.peers, op, f.tried[i], f.readOnly)
 	}
 }
 
@@ -308,7 +282,7 @@ func (f *fanout) shouldGiveUp(i int, node unkai.NodeID, pass int) bool {
 	}
 	res := &f.batch.Results[i]
 	needsLiveNode := lacksQuorum(*res) || res.Status == unkai.InDoubt
-	if needsLiveNode && f.classifyNode(node) == nodeDown {
+	if needsLiveNode && !f.peers.IsUp(node) {
 		return true
 	}
 	if pass > maxPasses {
@@ -322,7 +296,7 @@ func (f *fanout) shouldGiveUp(i int, node unkai.NodeID, pass int) bool {
 func (f *fanout) groupOps(top *topology.View, pendingOps []int, pass int) (postponed []int) {
 	clear(f.groups)
 	f.groups = f.groups[:0]
-	f.liveness = f.liveness[:0]
+	f.peers = f.router.cfg.Peers.Load()
 	for _, i := range pendingOps {
 		res := &f.batch.Results[i]
 		isRetry := pass > 0 || res.Status != unkai.Unanswered

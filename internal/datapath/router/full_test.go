@@ -41,7 +41,7 @@ func TestFullReplicaIsNotReplacedByFallback(t *testing.T) {
 	key := []byte("k")
 	m := peertest.New(peertest.Node{}, 4)
 	rt := router.New(router.Config{
-		Local: fullReplica{}, Self: members[0], Network: m, Timeout: time.Second,
+		Local: fullReplica{}, Self: members[0], Network: m, Peers: m.PeersOf(members[0]), Timeout: time.Second,
 		Topology: func() *topology.View { return &top.View },
 	})
 	b := &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key}}}

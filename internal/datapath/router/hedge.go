@@ -35,7 +35,7 @@ const slowCheckInterval = 50 * time.Millisecond
 func (gr *group) scheduleHedges(top *topology.View) {
 	if f := gr.fanout; f.readOnly && !f.isHedge {
 		gr.hedgeAfter = gr.hedgeDelay(top)
-		gr.hedgesIfSlow = f.router.cfg.Slow != nil
+		gr.hedgesIfSlow = true
 	}
 }
 
@@ -44,7 +44,9 @@ func (gr *group) cancelHedges() {
 	gr.hedgesIfSlow = false
 }
 
-func (gr *group) awaitsSlowNode() bool { return gr.hedgesIfSlow && gr.fanout.router.cfg.Slow(gr.to) }
+func (gr *group) awaitsSlowNode() bool {
+	return gr.hedgesIfSlow && gr.fanout.router.cfg.Peers.Load().IsSlow(gr.to)
+}
 
 // hedgeDelay returns the silence after which the group's reads are hedged, or 0 if it reads a strong key.
 func (gr *group) hedgeDelay(top *topology.View) time.Duration {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/router"
 	"unkai/internal/monitor/activity"
@@ -56,7 +57,9 @@ func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
 				SlowLog:  new(activity.SlowLog),
 				Timeout:  timeout - time.Millisecond,
 				Topology: func() *topology.View { return &top.View },
-				Slow:     func(id unkai.NodeID) bool { return id == members[0] && time.Since(start) >= test.slowAfter },
+				Peers: peertest.PeersWith(len(members), peers.Slow, func(id unkai.NodeID) bool {
+					return id == members[0] && time.Since(start) >= test.slowAfter
+				}),
 			}
 			if test.isReplica {
 				cfg.Self = members[1]

@@ -50,7 +50,7 @@ func (f *fanout) readKnownValue(top *topology.View, i int) replica.Version {
 		return v.version
 	}
 	place := top.Locate(op)
-	if place.IsEventual || !slices.Contains(place.Route.Members, cfg.Self) || f.classifyNode(cfg.Self) != nodeHealthy {
+	if place.IsEventual || !slices.Contains(place.Route.Members, cfg.Self) || f.peers.IsSlow(cfg.Self) {
 		return replica.Version{}
 	}
 	if op.Quota > 0 && cfg.Replica.PeekSize(place.Bucket, op.Placement.Hash, op.Key) > op.Quota {

@@ -60,7 +60,7 @@ func TestInDoubtWriteIsRetriedOnlyIfSafe(t *testing.T) {
 	} {
 		network, local := peertest.New(peertest.Node{Err: peer.ErrConnLost}, members[0]), &stubCoordinator{status: c.retryStatus}
 		rt := router.New(router.Config{
-			Local: local, Self: members[1], Network: network, Timeout: time.Second,
+			Local: local, Self: members[1], Network: network, Peers: network.PeersOf(members[1]), Timeout: time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})
 		b := new(unkai.Batch)

@@ -12,6 +12,7 @@ import (
 	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
@@ -33,9 +34,8 @@ type Coordinator interface{ Do(*unkai.Batch) }
 // unkai.Batch.Held until the router has repeated it.
 type Router struct {
 	cfg         Config
-	classify    func(unkai.NodeID) nodeState // classifyNode, bound once
-	forwarded   atomic.Int64                 // See Stats
-	retried     atomic.Int64                 // See Stats
+	forwarded   atomic.Int64 // See Stats
+	retried     atomic.Int64 // See Stats
 	stopped     atomic.Bool
 	fanouts     sync.Pool              // *fanout
 	clients     sync.Pool              // *admission.Client, for batches without a sender
@@ -54,8 +54,7 @@ type Config struct {
 	Replica ValueSource
 	// Network connects to the other nodes' coordinators. It may be nil in a single-node cluster.
 	Network peer.Network
-	// Slow reports whether to prefer other nodes to a node, which may be this one. It may be nil.
-	Slow func(unkai.NodeID) bool
+	Peers   peers.Source
 	// Timeout applies to each fanout, and excludes the wait for admission. Large values, long batches and distant
 	// replicas get more time (fanout.run).
 	Timeout time.Duration
@@ -86,7 +85,6 @@ func New(cfg Config) *Router {
 	}
 	r := &Router{cfg: cfg}
 	r.clients.New = func() any { return &admission.Client{Memory: cfg.Gate.Memory.NewHolder(account.Shared, nil)} }
-	r.classify = r.classifyNode
 	r.lastWriteID.Store(cfg.Rand())
 	return r
 }

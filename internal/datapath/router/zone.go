@@ -1,12 +1,12 @@
 package router
 
 import (
-	"slices"
+	"math/bits"
 	"time"
 
 	"unkai"
 	"unkai/internal/core/distance"
-	"unkai/internal/core/quorum"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 )
 
@@ -14,24 +14,19 @@ import (
 // leave its zone. This file chooses that coordinator. A hedged read of any always-writable key uses the
 // same choice.
 
-// pickNearbyReplica returns the usable replica that serves this router's zone, or 0 if there is
+// pickNearbyReplica returns the replica that serves this router's zone, or 0 if there is
 // none. That is the zone's first replica, or else the first of the nearest ones, so all routers in
 // the zone make the same choice.
-func (r *Router) pickNearbyReplica(top *topology.View, route *topology.Route, usable func(unkai.NodeID) bool) unkai.NodeID {
+func (r *Router) pickNearbyReplica(
+	top *topology.View, view *peers.View, route *topology.Route, tried []unkai.NodeID,
+) unkai.NodeID {
 	zone := r.ownZone(top)
-	id := top.CoordinatorInZone(zone, route, usable)
+	id := view.Coordinator(top, zone, route, tried)
 	if id == 0 || zone == "" || top.ZoneOf(id) == zone {
 		return id
 	}
-	var candidates quorum.Mask
-	for i, id := range route.CurrentReplicas() {
-		if id != 0 && usable(id) {
-			candidates = candidates.With(i)
-		}
-	}
-	nearest := distance.Nearest(route.Members, candidates, r.cfg.Network.RoundTrip)
-	isNearest := func(id unkai.NodeID) bool { return nearest.Has(slices.Index(route.Members, id)) }
-	return top.CoordinatorInZone("", route, isNearest)
+	nearest := distance.Nearest(route.Members, view.Equals(route, id, tried), r.cfg.Network.RoundTrip)
+	return route.Members[bits.TrailingZeros64(uint64(nearest))]
 }
 
 // ownZone returns the zone of this node. For a gateway it returns the nearest zone, which Run refreshes.

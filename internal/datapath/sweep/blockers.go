@@ -103,7 +103,7 @@ func (s *Sweeper) isCleared(b unkai.Bucket, blocker PurgeBlocker) bool {
 	member := slices.Contains(route.Members, blocker.Node)
 	switch blocker.Reason {
 	case BlockedByUnreachable:
-		return !member || s.Alive == nil || s.Alive(blocker.Node)
+		return !member || s.Peers.Load().Responds(blocker.Node)
 	case BlockedByMigration:
 		return !route.Migrating
 	case BlockedByDataLoss:

@@ -33,6 +33,7 @@ import (
 	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/peers"
 	"unkai/internal/store"
 )
 
@@ -72,8 +73,8 @@ type Sweeper struct {
 	// PurgeOnPeers makes the other replicas purge tombstones that passed CheckPurge in the given
 	// epoch of the bucket. If it is nil or fails, each replica purges them in its own sweep.
 	PurgeOnPeers func(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []Tombstone)
-	// Alive reports whether a node appears to be up. Nil means true.
-	Alive func(unkai.NodeID) bool
+	// Peers shows when a replica that has blocked a purge responds again. It may be nil.
+	Peers peers.Source
 	// RefreshTopology fetches the newest topology within a short time, and reports whether it
 	// succeeded. It may be nil.
 	RefreshTopology func(context.Context) bool

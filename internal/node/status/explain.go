@@ -22,8 +22,7 @@ import (
 // group.
 
 // Locate implements api.ClusterInspector.
-// It returns a key's bucket, replicas and coordinator without a request to another node. The choice of the
-// coordinator skips unreachable replicas, but unlike the router's, it does not skip slow ones.
+// It returns a key's bucket, replicas and coordinator without a request to another node.
 func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	top := s.Members.Topology()
 	if top == nil {
@@ -48,7 +47,7 @@ func (s *Reporter) locateRecord(top *topology.View, key []byte) api.Location {
 	if ns := top.Namespace(key); ns != nil && ns.Local {
 		zone = top.ZoneOf(s.Self)
 	}
-	if id := top.CoordinatorInZone(zone, r, s.Members.IsReachable); id != 0 {
+	if id := s.Health.Peers().Coordinator(top, zone, r, nil); id != 0 {
 		out.Coordinator = id.String()
 	}
 	for i, id := range r.Members {

@@ -119,7 +119,7 @@ func listNamespaces(top *topology.View) []routes.Namespace {
 
 // describeNodes returns the members' client addresses. It sends a request only to processes that it
 // has not seen before. s.routes.mu must be held.
-// A slow node counts as down if no bucket needs it (Health.CanSkip).
+// A slow node counts as down if no bucket needs it (peers.View.CanSkip).
 func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 	isServing, bootID := s.Members.ServingFunc(top), s.Members.Network().BootID
 	listens := map[unkai.NodeID]listenAddress{}
@@ -128,7 +128,7 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 		listens[id] = s.routes.listens[id]
 		if id == s.Self {
 			listens[id] = listenAddress{addr: s.Listen}
-		} else if isServing(id) && !s.Health.CanSkip(id) && listens[id].bootID != bootID(id) {
+		} else if isServing(id) && !s.Health.Peers().CanSkip(id) && listens[id].bootID != bootID(id) {
 			unknown = append(unknown, id)
 		}
 	}
@@ -150,7 +150,7 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 			peerAddr = s.Address()
 		}
 		n := resolveClientAddress(listens[id].addr, peerAddr, s.Members.HostName(id))
-		n.Live = n.Port != 0 && isServing(id) && !s.Health.CanSkip(id)
+		n.Live = n.Port != 0 && isServing(id) && !s.Health.Peers().CanSkip(id)
 		n.Zone = top.ZoneOf(id)
 		nodes = append(nodes, n)
 	}

@@ -242,7 +242,7 @@ func (s *Reporter) fillProblems(out *api.Status) {
 	}
 	out.NodeHealth = stats.NodeHealth(s.Health.Findings())
 	// If the quorums need a stalled node, writes fail through every node. Its clients then stay, because reads work.
-	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) && s.Health.CanSkip(s.Self) {
+	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) && s.Health.Peers().CanSkip(s.Self) {
 		out.RejectReason = "this node is slow: " + out.NodeHealth.Slow[0].Finding().Text() // Its own entry is first
 	}
 	out.Problem = stats.JoinProblems(out)

@@ -1,14 +1,10 @@
-// Package health finds slow nodes. It times a sample of the clients' requests, probes the peers that
-// respond late, and passes the measurements to core/slowness.
+// Package health publishes a process's [peers.View]. To find slow nodes, it times a sample of the clients'
+// requests, probes the peers that respond late, and passes the measurements to package slowness.
 //
-// A step is one run of the detector. Its findings are the nodes that are not healthy. Requests avoid a
-// slow node. A stalled node is a slow one that cannot acknowledge writes in time. Package slowness
-// defines the other terms, such as probe, report and neighbor.
+// A step is one run of that package's detector. Its results also guide admission control and the node's status.
 //
-// The results guide the choice among replicas, admission control and the node's status. They never change the
-// size of a quorum. Reading them takes no lock.
 // Run is one goroutine, and a second one writes the disk probes. Monitor.mu guards the detector, and
-// is never held during I/O.
+// is never held during I/O. Monitor.viewMu serializes the updates of the view. Neither is held with the other.
 package health
 
 import (
@@ -22,6 +18,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/slowness"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -48,12 +45,9 @@ type Disk interface {
 // Sources are the inputs of a running Monitor.
 type Sources struct {
 	RequestTimeout time.Duration
-	Topology       func() *topology.Placement
 	Disk           Disk                 // nil without a disk store
 	Load           func() slowness.Load // nil at a gateway
-	// IsServing reports whether a peer has finished starting and is not stopping. It is nil at a gateway.
-	IsServing func(unkai.NodeID) bool
-	// OnBusyFailover runs when a node becomes both slow and busy (Monitor.IsBusy). It must not block, and is nil
+	// OnBusyFailover runs when a node becomes both slow and busy (peers.Peer.Busy). It must not block, and is nil
 	// at a gateway.
 	OnBusyFailover func()
 }
@@ -70,8 +64,12 @@ type Monitor struct {
 	samplers   atomic.Pointer[map[unkai.NodeID]*sampler] // Copy-on-write
 	hasSamples atomic.Bool                               // A sampler has been in use since the last step
 	lateAfter  atomic.Int64                              // The latency from which a sampled request is late
-	view       atomic.Pointer[view]                      // The latest findings, and the nodes that requests avoid
-	busyPeers  atomic.Pointer[[]unkai.NodeID]            // See IsBusy
+
+	members  Members
+	verdicts atomic.Pointer[verdicts]
+	view     atomic.Pointer[publishedView]
+	changes  atomic.Uint64 // Counts the calls of NotifyChange
+	viewMu   sync.Mutex
 
 	diskLatency atomic.Int64 // In milliseconds
 	lacksCPU    atomic.Bool
@@ -79,10 +77,9 @@ type Monitor struct {
 
 	slowBusyPeers []unkai.NodeID // Of the last step; only Run uses it
 
-	mu        sync.Mutex
-	detector  *slowness.Detector
-	top       *topology.Placement     // Of the last step; only Run writes it
-	isServing func(unkai.NodeID) bool // Set without mu before the first step; the detector calls it only later
+	mu       sync.Mutex
+	detector *slowness.Detector
+	top      *topology.Placement // Of the last step; only Run writes it
 }
 
 // New returns a Monitor that responds to probes. Call it before the network starts.
@@ -96,8 +93,9 @@ func New(self unkai.NodeID, network peer.Network, log *slog.Logger) *Monitor {
 	}
 	m.detector = slowness.NewDetector(self, m.describePeer)
 	m.samplers.Store(&map[unkai.NodeID]*sampler{})
-	m.view.Store(&view{})
-	m.busyPeers.Store(new([]unkai.NodeID))
+	m.verdicts.Store(&verdicts{})
+	m.view.Store(&publishedView{View: &peers.View{}})
+	network.WatchLiveness(m.NotifyChange)
 	network.Handle(peer.MsgHealth, m)
 	return m
 }
@@ -120,7 +118,6 @@ func (m *Monitor) wakeIfIdle() {
 
 // Run updates the findings until ctx ends.
 func (m *Monitor) Run(ctx context.Context, src Sources) {
-	m.isServing = src.IsServing
 	defer m.stopDetector()
 	diskProbes := wait.NewSignal()
 	defer close(diskProbes)
@@ -187,15 +184,18 @@ func (m *Monitor) stopDetector() {
 
 // step runs the detector once.
 func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
-	top := src.Topology()
+	top := &m.members.Topology().Placement
 	m.measure(src, top, in)
 	m.mu.Lock()
 	m.top = top
 	plan := m.detector.Step(*in)
-	findings := m.detector.Findings()
+	next := &verdicts{
+		findings:  m.detector.Findings(),
+		absentees: m.detector.Absentees(),
+		busy:      m.detector.BusyPeers(),
+		awareness: m.detector.Awareness(),
+	}
 	isAvoided := m.detector.IsAvoided() // Some node routes around this one
-	absentees := m.detector.Absentees() // Disconnected nodes that count as slow if they return now
-	m.busyPeers.Store(new(m.detector.BusyPeers()))
 	m.lacksCPU.Store(m.detector.LacksCPU())
 	m.diskLatency.Store(m.detector.EstimateDiskLatency())
 	m.mu.Unlock()
@@ -203,11 +203,10 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	// plan.Distance is the longest normal round trip to a measured peer, in milliseconds. A forwarded
 	// operation takes up to three round trips: to the coordinator, and for its two Paxos phases.
 	m.lateAfter.Store(int64(time.Millisecond) * (slowness.MinDelay + 3*plan.Distance))
-	hasChanged := m.publish(top, findings, absentees)
-	if hasChanged || isAvoided {
+	if isAvoided {
 		m.disruptions.Add(1)
 	}
-	isBusyFailover := m.hasNewBusyFailover()
+	isBusyFailover := m.publish(next)
 	if isBusyFailover && src.OnBusyFailover != nil {
 		src.OnBusyFailover()
 	}
@@ -244,7 +243,7 @@ func (m *Monitor) describePeer(id unkai.NodeID) slowness.Peer {
 		BootID:    m.network.BootID(id), // Identifies the peer's process; 0 if it is unreachable
 		RoundTrip: -1,
 		SameZone:  m.top.ZoneOf(id) == m.top.ZoneOf(m.self),
-		Inactive:  m.isServing != nil && !m.isServing(id),
+		Inactive:  !m.isServing(id),
 	}
 	// The detector excuses the round trip as normal delay. The route between zones can change, so the
 	// current round trip applies there. Within a zone, any delay above the minimum is a fault.

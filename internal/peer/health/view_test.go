@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/slowness"
 	"unkai/internal/core/topology"
 	"unkai/internal/test/peertest"
 )
 
-// newPlacement returns a cluster whose nodes 1, 2 and 3 each store all buckets.
-func newPlacement(t *testing.T) *topology.Placement {
+// newTopology returns a cluster whose nodes 1, 2 and 3 each store all buckets.
+func newTopology(t *testing.T) *topology.Topology {
 	t.Helper()
 	const buckets = 16
 	top := topology.New(42, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
@@ -35,45 +36,106 @@ func newPlacement(t *testing.T) *topology.Placement {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	return &top.Placement
+	return &top
 }
 
-// A node is connected while it opens its store, but rejects requests. Listings and queries then need the slow node.
-func TestSlowNodeIsNeededWhileAnotherStarts(t *testing.T) {
-	top := newPlacement(t)
-	findings := []slowness.Finding{{Node: 3, Verdict: slowness.Verdict{Cause: slowness.Link}}}
+// inputs holds what the Monitor of node 1 knows about the others. Each field names one node, or none.
+type inputs struct {
+	top                  *topology.Topology
+	down, starting, full unkai.NodeID
+}
+
+func newMonitor(in *inputs) *Monitor {
 	m := New(1, peertest.New(peertest.Node{}, 2, 3), slog.New(slog.DiscardHandler))
-	for _, hasStarted := range []bool{false, true} {
-		m.isServing = func(id unkai.NodeID) bool { return id != 2 || hasStarted }
-		m.publish(top, findings, nil)
-		if got := m.CanSkip(3); got != hasStarted {
-			t.Errorf("node 2 has started: %v; node 3 can be skipped: %v", hasStarted, got)
+	m.SetMembers(Members{
+		Topology:  func() *topology.Topology { return in.top },
+		IsAlive:   func(id unkai.NodeID) bool { return id != in.down },
+		IsServing: func(id unkai.NodeID) bool { return id != in.starting },
+		IsFull:    func(id unkai.NodeID) bool { return id == in.full },
+	})
+	return m
+}
+
+var (
+	slow    = slowness.Verdict{Cause: slowness.Link}
+	stalled = slowness.Verdict{Cause: slowness.Link, Stalled: true}
+)
+
+func findingsOf(id unkai.NodeID, v slowness.Verdict) []slowness.Finding {
+	return []slowness.Finding{{Node: id, Verdict: v}}
+}
+
+func TestViewCombinesItsInputs(t *testing.T) {
+	for name, c := range map[string]struct {
+		inputs
+		verdicts
+		want peers.Peer // Node 2
+	}{
+		"healthy":          {},
+		"down":             {inputs: inputs{down: 2}, want: peers.Peer{State: peers.Down}},
+		"starting":         {inputs: inputs{starting: 2}, want: peers.Peer{State: peers.Starting}},
+		"full":             {inputs: inputs{full: 2}, want: peers.Peer{Full: true}},
+		"slow":             {verdicts: verdicts{findings: findingsOf(2, slow)}, want: peers.Peer{State: peers.Slow}},
+		"stalled":          {verdicts: verdicts{findings: findingsOf(2, stalled)}, want: peers.Peer{State: peers.Stalled}},
+		"slow and down":    {inputs{down: 2}, verdicts{findings: findingsOf(2, slow)}, peers.Peer{State: peers.Down}},
+		"absentee is back": {verdicts: verdicts{absentees: []unkai.NodeID{2}}, want: peers.Peer{State: peers.Slow}},
+		"unaware":          {verdicts: verdicts{findings: findingsOf(1, slow)}, want: peers.Peer{Unaware: true}},
+		"aware": {verdicts: verdicts{
+			findings:  findingsOf(1, slow),
+			awareness: slowness.Awareness{Aware: []unkai.NodeID{2}},
+		}},
+	} {
+		c.top = newTopology(t)
+		c.want.ID = 2
+		m := newMonitor(&c.inputs)
+		m.publish(&c.verdicts)
+		if got := m.Peers().Peer(2); got != c.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}
 }
 
-func TestBusyFailoverIsReportedOnce(t *testing.T) {
-	top := newPlacement(t)
-	m := New(1, peertest.New(peertest.Node{}, 2, 3), slog.New(slog.DiscardHandler))
-	slow := slowness.Verdict{Cause: slowness.Link}
-	stalled := slowness.Verdict{Cause: slowness.Link, Stalled: true}
+// Requests see a change at once, and do not wait for the next step. An earlier view does not change.
+func TestViewFollowsChanges(t *testing.T) {
+	in := &inputs{}
+	m := newMonitor(in)
+	m.Peers()
+	in.top = newTopology(t)
+	before := m.Peers()
+	if got := len(before.Peers()); got != 3 {
+		t.Fatalf("the view has %d members, want 3", got)
+	}
+	in.down = 2
+	m.NotifyChange()
+	if m.Peers().IsUp(2) || !before.IsUp(2) {
+		t.Errorf("node 2 is %v, and %v in the earlier view", m.Peers().State(2), before.State(2))
+	}
+	if allocs := testing.AllocsPerRun(10, func() { m.Peers() }); allocs != 0 {
+		t.Errorf("loading an unchanged view allocates %v times", allocs)
+	}
+}
+
+func TestFailoversAreReportedOnce(t *testing.T) {
+	m := newMonitor(&inputs{top: newTopology(t)})
 	for _, step := range []struct {
-		name    string
-		verdict slowness.Verdict // On node 3
-		busy    unkai.NodeID
-		want    bool
+		name                         string
+		verdict                      slowness.Verdict // On node 3
+		busy                         unkai.NodeID
+		isDisruption, isBusyFailover bool
 	}{
-		{"only busy", slowness.Verdict{}, 3, false},
-		{"also slow", slow, 3, true},
-		{"unchanged", slow, 3, false},
-		{"only slow", slow, 2, false},
-		{"stalled", stalled, 3, false},
-		{"busy again", slow, 3, true},
+		{"only busy", slowness.Verdict{}, 3, false, false},
+		{"also slow", slow, 3, true, true},
+		{"unchanged", slow, 3, false, false},
+		{"only slow", slow, 2, false, false},
+		{"stalled", stalled, 3, true, false},
+		{"busy again", slow, 3, true, true},
+		{"recovered", slowness.Verdict{}, 2, true, false},
 	} {
-		m.busyPeers.Store(&[]unkai.NodeID{step.busy})
-		m.publish(top, []slowness.Finding{{Node: 3, Verdict: step.verdict}}, nil)
-		if got := m.hasNewBusyFailover(); got != step.want {
-			t.Errorf("%s: got %t, want %t", step.name, got, step.want)
+		before := m.Disruptions()
+		isBusyFailover := m.publish(&verdicts{findings: findingsOf(3, step.verdict), busy: []unkai.NodeID{step.busy}})
+		isDisruption := m.Disruptions() != before
+		if isDisruption != step.isDisruption || isBusyFailover != step.isBusyFailover {
+			t.Errorf("%s: disruption %t, busy failover %t", step.name, isDisruption, isBusyFailover)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 	}
 	replies, waiting := make(chan reply, len(top.Nodes)), 0
 	for _, n := range top.Nodes {
-		if !f.IsUsable(n.ID) {
+		if !f.Peers.Load().IsUsable(n.ID) {
 			v.recordFailure(n.ID, errUnreachable)
 			continue
 		}

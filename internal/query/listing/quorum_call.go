@@ -133,11 +133,15 @@ func (p *quorumCall) collectResponses(ctx context.Context, callAll bool) error {
 
 // nextTargets returns the members to call next. It prefers the nearest replicas.
 func (p *quorumCall) nextTargets(callAll bool) (m quorum.Mask) {
+	view := p.Peers.Load()
 	var untried quorum.Mask
 	for i, id := range p.route.Members {
-		if !p.tried.Has(i) && p.IsUsable(id) {
+		if !p.tried.Has(i) && view.Responds(id) {
 			untried = untried.With(i)
 		}
+	}
+	if !p.needsAll {
+		untried &^= view.Replicas(p.route).Optional(p.route, p.tried&^p.responded)
 	}
 	if callAll || p.needsAll || p.eventual || p.route.Migrating {
 		return untried

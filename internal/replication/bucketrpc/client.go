@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
@@ -25,10 +26,7 @@ type Client struct {
 	Self     unkai.NodeID
 	Topology func() *topology.Topology
 	Replica  *replica.Local
-	// Reachable is false for a node that is down, or is stalled and not needed. That includes this node.
-	Reachable func(unkai.NodeID) bool
-	// CanSkip reports whether a node is slow and not needed; see health.Monitor. It may be nil.
-	CanSkip func(unkai.NodeID) bool
+	Peers    peers.Source
 	// RoundTrip returns the network round trip to a node. Nil means that all nodes are near.
 	RoundTrip func(unkai.NodeID) time.Duration
 	// Send performs one RPC, with a timeout of a few seconds.
@@ -50,13 +48,6 @@ type Client struct {
 
 // View returns the part of the current topology that locates keys.
 func (c *Client) View() *topology.View { return &c.Topology().View }
-
-// IsUsable reports whether a caller should wait for a member of a route, which may be this node. The
-// ID 0 stands for a lost replica.
-func (c *Client) IsUsable(id unkai.NodeID) bool {
-	isUp := id == c.Self || (id != 0 && c.Reachable(id))
-	return isUp && (c.CanSkip == nil || !c.CanSkip(id))
-}
 
 // Throttle limits background copying so that it does not slow clients down.
 type Throttle interface {

@@ -39,7 +39,7 @@ func (c *Client) RoundTripTo(id unkai.NodeID) time.Duration {
 func (c *Client) DistanceFactor(ids []unkai.NodeID) int {
 	var farthest time.Duration
 	for _, id := range ids {
-		if d := c.RoundTripTo(id); d > farthest && c.Reachable(id) {
+		if d := c.RoundTripTo(id); d > farthest && c.Peers.Load().Responds(id) {
 			farthest = d
 		}
 	}
@@ -50,7 +50,7 @@ func (c *Client) DistanceFactor(ids []unkai.NodeID) int {
 // delay that distance explains, so that a distant node does not count as slow. It ignores a node that
 // is down, because a lower rate would only delay the rebuild.
 func (c *Client) RecordResponse(from unkai.NodeID, latency time.Duration, rejected bool) {
-	if c.Throttle != nil && c.Reachable(from) {
+	if c.Throttle != nil && c.Peers.Load().Responds(from) {
 		distanceDelay := min(slowStartRoundTrips*c.RoundTripTo(from), maxDistanceDelay)
 		c.Throttle.RecordResponse(latency-distanceDelay, rejected)
 	}

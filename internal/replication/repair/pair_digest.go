@@ -135,7 +135,7 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.View) {
 		p.lastDigest = digest
 		p.matchedThisPass = false
 		switch {
-		case !known || !unchanged || !r.Reachable(p.peer):
+		case !known || !unchanged || !r.Peers.Load().Responds(p.peer):
 			p.matchedAt = time.Time{}
 		case !p.hasValidMatch(digest, timestamp, now):
 			due = append(due, p)

@@ -15,9 +15,8 @@ import (
 )
 
 // comparison is the work of one pass on one bucket. The pass compares the root digests of the replicas'
-// Merkle trees. If they differ, it runs a session, which finds and repairs the differing records. A bucket's
-// leader is its first reachable current replica that is not skipped as slow. Normally only the leader
-// compares it.
+// Merkle trees. If they differ, it runs a session, which finds and repairs the differing records.
+// Normally only the bucket's leader compares it.
 type comparison struct {
 	bucket          unkai.Bucket
 	route           *topology.Route
@@ -32,6 +31,7 @@ type comparison struct {
 
 	timestamp   uint64 // Repairer.Timestamp at the start
 	follower    bool   // another replica leads the bucket; see Repairer.NeedsComparison
+	onlyRoots   bool   // run no session; see roleObserver
 	requested   bool   // a requested repair includes the bucket
 	thorough    bool   // repair leaves even if they keep changing
 	skipReason  reason // set if complete is false
@@ -69,6 +69,9 @@ func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) 
 		}
 		if !c.rootsDiffer {
 			r.recordResult(c, c.complete)
+			continue
+		}
+		if c.onlyRoots {
 			continue
 		}
 		// At most maxSessions sessions hold version lists of the full size.
@@ -138,17 +141,19 @@ func (r *Repairer) startComparisons(top *topology.View, requestedOnly bool) []co
 	for b := range top.Buckets {
 		route := top.Route(unkai.Bucket(b))
 		requested, thorough := r.requests.isRequested(unkai.Bucket(b))
-		leads := r.isLeader(route)
-		if requested {
-			leads = r.leadsRequestedRepair(route)
-		}
-		if !leads {
+		if role := r.findRole(top, route, requested); role != roleLeader {
 			r.verified[b].resetLeadership()
-			if !requestedOnly && r.NeedsComparison != nil && r.NeedsComparison(unkai.Bucket(b)) {
-				if c := r.newComparison(unkai.Bucket(b), route); c.local.Built {
-					c.follower = true
-					out = append(out, c)
-				}
+			if requestedOnly {
+				continue
+			}
+			isNeeded := r.NeedsComparison != nil && r.NeedsComparison(unkai.Bucket(b))
+			if !isNeeded && role != roleObserver {
+				continue
+			}
+			if c := r.newComparison(unkai.Bucket(b), route); c.local.Built {
+				c.follower = true
+				c.onlyRoots = !isNeeded
+				out = append(out, c)
 			}
 			continue
 		}

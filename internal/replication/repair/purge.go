@@ -45,7 +45,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 		if id == 0 {
 			return blockAll(sweep.BlockedByLostReplica, 0)
 		}
-		if id != r.Self && !r.Reachable(id) {
+		if id != r.Self && !r.Peers.Load().Responds(id) {
 			return blockAll(sweep.BlockedByUnreachable, id) // skip the RPCs to the other replicas
 		}
 	}

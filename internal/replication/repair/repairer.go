@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -21,7 +22,7 @@ import (
 // Repairer runs anti-entropy repair for the buckets that this node leads, and serves the repair
 // requests of other nodes. Set the exported fields, then call Run.
 //
-// A bucket's leader is its first reachable current replica that is not skipped as slow. In each pass, the
+// [peers.View.Leader] chooses a bucket's leader. In each pass, the
 // Repairer compares the root digests of the replicas' Merkle trees (pass.go). For a bucket whose roots
 // differ, it runs a session, which finds and copies the differing records (session.go).
 type Repairer struct {
@@ -141,28 +142,34 @@ func (r *Repairer) waitForNextPass(ctx context.Context, worked time.Duration, ti
 	return true
 }
 
-// isLeader reports whether this node is the bucket's first current replica that is reachable and not
-// skipped as slow. The leader compares the bucket.
-func (r *Repairer) isLeader(route *topology.Route) bool {
-	for _, id := range route.CurrentReplicas() {
-		if r.IsUsable(id) {
-			return id == r.Self
-		}
-	}
-	return false
-}
+// role is this node's part in the repair of a bucket.
+type role uint8
 
-// leadsRequestedRepair is like isLeader, but this node does not skip itself as slow. The other replicas may
-// not find it slow, and then no node would compare the bucket. Two nodes may compare it instead, which is safe.
-// A stalled node still skips itself, because it might never finish.
-func (r *Repairer) leadsRequestedRepair(route *topology.Route) bool {
-	for _, id := range route.CurrentReplicas() {
-		isWorkingSelf := id == r.Self && r.Reachable(id)
-		if isWorkingSelf || r.IsUsable(id) {
-			return id == r.Self
-		}
+const (
+	roleNone role = iota
+	roleLeader
+	// roleObserver is the role of a slow node that would otherwise lead. It compares the roots, because a watermark
+	// advances only after its first replica has found the bucket equal. It runs no session, whose rounds would delay
+	// the bucket's clients.
+	roleObserver
+)
+
+// findRole returns this node's role for a bucket. The order of the replicas ignores the home zones, so that all nodes
+// share the work.
+//
+// A node that becomes slow keeps the buckets of a requested repair, because the next replica may have finished its
+// part already. A stalled node does not, because the operator would wait for its report.
+func (r *Repairer) findRole(top *topology.View, route *topology.Route, isRequested bool) role {
+	view := r.Peers.Load()
+	switch {
+	case view.Leader(top, "", route, r.Self) == r.Self:
+		return roleLeader
+	case view.State(r.Self) != peers.Slow || !view.IsFirstInLine(top, "", route, r.Self):
+		return roleNone
+	case isRequested:
+		return roleLeader
 	}
-	return false
+	return roleObserver
 }
 
 // callReplica sends a request about the session's bucket, counts its bytes, and returns the

@@ -13,8 +13,8 @@ import (
 // This file tracks the repairs that an operator requests with "unkai repair". A request does no work
 // itself. It makes the passes run more often, and collects their results until each of its buckets is
 // equal on all replicas or has timed out.
-// A pass compares the buckets that this node leads with their other replicas (pass.go). A bucket's leader is
-// normally its first reachable current replica; see leadsRequestedRepair. A round is a CASPaxos round on one
+// A pass compares the buckets that this node leads with their other replicas (pass.go).
+// A round is a CASPaxos round on one
 // key, or a merge for an always-writable key.
 
 // Report is one node's progress in a requested repair. It covers the buckets that the node leads.
@@ -301,7 +301,7 @@ func (r *Repairer) finishRequests() {
 		}
 		req.report.Running = req.recordCorruption(corrupt, r.Replica.Corrupt.RestoredCount())
 		for b := range req.buckets {
-			if req.buckets[b].pending && r.leadsRequestedRepair(top.Route(unkai.Bucket(b))) {
+			if req.buckets[b].pending && r.findRole(top, top.Route(unkai.Bucket(b)), true) == roleLeader {
 				req.report.Running = true
 				break
 			}

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/repair"
+	"unkai/internal/test/peertest"
 )
 
 // startRepair requests a repair on all reachable nodes.
@@ -248,8 +250,9 @@ func TestRequestsAreBounded(t *testing.T) {
 func TestRequestedRepairCoversBucketsOfSlowNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		slow := c.Nodes[0].Repairer
-		slow.CanSkip = func(id unkai.NodeID) bool { return id == slow.Self }
+		c.Nodes[0].Describe = func(id unkai.NodeID) peers.Peer {
+			return peers.Peer{State: peertest.StateIf(id == 1, peers.Slow)}
+		}
 		accepted := c.divergeReplicas(t, rand.New(rand.NewPCG(7, 1)), 200)
 		stop := c.startRepairers(t)
 		defer stop()
@@ -265,9 +268,10 @@ func TestRequestedRepairCoversBucketsOfSlowNode(t *testing.T) {
 func TestStalledNodeLeadsNoRequestedRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		stalled := c.Nodes[0].Repairer
-		stalled.CanSkip = func(id unkai.NodeID) bool { return id == stalled.Self }
-		stalled.Reachable = func(id unkai.NodeID) bool { return id != stalled.Self }
+		stalled := c.Nodes[0]
+		stalled.Describe = func(id unkai.NodeID) peers.Peer {
+			return peers.Peer{State: peertest.StateIf(id == 1, peers.Stalled)}
+		}
 		stop := c.startRepairers(t)
 		defer stop()
 		c.startRepair(t, 1, nil)

@@ -30,7 +30,7 @@ func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 			if id == r.Self {
 				continue
 			}
-			if id == 0 || !r.Reachable(id) {
+			if !r.Peers.Load().Responds(id) {
 				comparisons[i].markIncomplete(reasonUnreachable, id)
 				continue
 			}
@@ -72,7 +72,7 @@ func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison)
 	for i := range comparisons {
 		c := &comparisons[i]
 		differed := c.rootsDiffer && !c.provedEqual
-		succeeded := c.complete && c.err == nil && c.failed == 0
+		succeeded := !c.onlyRoots && c.complete && c.err == nil && c.failed == 0
 		if differed && succeeded {
 			again := r.newComparison(c.bucket, c.route)
 			again.follower = c.follower

@@ -37,7 +37,7 @@ type passSchedule struct {
 // are likely to differ.
 func (r *Repairer) advanceSchedule(top *topology.View) (due, catchingUp bool) {
 	s, timestamp := &r.schedule, r.currentTimestamp()
-	reachable := slices.DeleteFunc(r.listPeers(top), func(id unkai.NodeID) bool { return !r.Reachable(id) })
+	reachable := slices.DeleteFunc(r.listPeers(top), func(id unkai.NodeID) bool { return !r.Peers.Load().Responds(id) })
 	if top.Epoch != s.epoch || timestamp != s.timestamp || !slices.Equal(reachable, s.reachable) {
 		s.epoch = top.Epoch
 		s.timestamp = timestamp

@@ -52,7 +52,7 @@ func (r *Repairer) Stats() Stats {
 	top := r.View()
 	oldest := int64(math.MaxInt64)
 	for b := range r.verified {
-		if !r.isLeader(top.Route(unkai.Bucket(b))) {
+		if r.findRole(top, top.Route(unkai.Bucket(b)), false) != roleLeader {
 			continue
 		}
 		v := &r.verified[b]

@@ -179,7 +179,7 @@ func (m *Migrator) transferBounds(ctx context.Context, b unkai.Bucket, startEpoc
 }
 
 // isUp reports whether a member of a route is this node or usable.
-func (m *Migrator) isUp(id unkai.NodeID) bool { return id == m.Self || m.IsUsable(id) }
+func (m *Migrator) isUp(id unkai.NodeID) bool { return id == m.Self || m.Peers.Load().IsUsable(id) }
 
 // bucketBits returns the number of hash bits that select the bucket.
 func (m *Migrator) bucketBits() uint { return uint(bits.TrailingZeros(uint(m.Topology().Buckets))) }

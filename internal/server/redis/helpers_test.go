@@ -70,7 +70,7 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 		MaxConns:    100,
 		MaxValueLen: 1 << 20,
 	}
-	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Self: 1, Topology: s.view, ClearPrefix: s.clearPrefix, Timeout: time.Minute}
+	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Topology: s.view, ClearPrefix: s.clearPrefix, Timeout: time.Minute}
 	cfg.Network = new(peertest.Network)
 	cfg.AcceptsPrograms = func(unkai.NodeID) bool { return false }
 	for _, option := range options {

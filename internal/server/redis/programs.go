@@ -89,7 +89,7 @@ func (s *Server) canRunInRound(procedures []*procedure) bool {
 	if place.IsEventual || !slices.ContainsFunc(procedures, (*procedure).mayWrite) || slices.ContainsFunc(procedures, (*procedure).isHuge) {
 		return false
 	}
-	id := top.Coordinator(place, func(id unkai.NodeID) bool { return id == s.Self || s.Network.IsAlive(id) })
+	id := s.Peers.Load().KeyCoordinator(top, place)
 	if bootID, ok := s.withoutScripts.Load(id); ok && bootID == s.Network.BootID(id) && slices.ContainsFunc(procedures, (*procedure).hasScript) {
 		return false
 	}

@@ -42,6 +42,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/setting"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
@@ -88,8 +89,8 @@ func (s *Settings) Validate() error {
 // Config connects the Redis port to its process.
 type Config struct {
 	Settings
-	Self     unkai.NodeID
 	Network  peer.Network
+	Peers    peers.Source
 	Topology func() *topology.View
 	// AcceptsPrograms reports whether a node runs a release that knows programs. It is used until the
 	// feature level shows that all do.

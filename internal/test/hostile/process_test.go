@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/eventual"
@@ -18,6 +19,7 @@ import (
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/transfer"
 	"unkai/internal/store"
+	"unkai/internal/test/peertest"
 )
 
 const (
@@ -70,7 +72,15 @@ func (p *process) now() int64 { return p.run.now() + p.skew }
 
 func (p *process) linkTo(id unkai.NodeID) link { return p.run.link(p.id, id) }
 
-func (p *process) isSlow(id unkai.NodeID) bool { return p.linkTo(id).seemsSlow }
+// peersOf returns the views that an endpoint supplies. No node is busy in them, which lets more rounds compete.
+func (p *process) peersOf(e endpoint) peers.Source {
+	return peertest.Peers(len(p.run.first.Nodes), func(id unkai.NodeID) peers.Peer {
+		if id != p.id && !e.IsAlive(id) {
+			return peers.Peer{State: peers.Down}
+		}
+		return peers.Peer{State: peertest.StateIf(p.linkTo(id).seemsSlow, peers.Slow)}
+	})
+}
 
 func (r *run) startProcess(n *node, stored, hints contents) {
 	p := &process{node: n, run: r, disk: r.openDisk(stored, n)}
@@ -94,16 +104,14 @@ func (p *process) startStrong(remotes *replica.Remotes) {
 		Self:     p.id,
 		Network:  endpoint{process: p, isForHandover: true},
 		Topology: p.view,
-		Slow:     p.isSlow,
-		Busy:     func(unkai.NodeID) bool { return false }, // Lets more rounds compete
+		Peers:    p.peersOf(endpoint{process: p, isForHandover: true}),
 		Timeout:  batchTimeout / 3,
 	})
 	p.strong = coordinator.New(coordinator.Config{
 		Self:            p.id,
 		Local:           pausingReplica{p.local, p},
 		Remote:          func(id unkai.NodeID) coordinator.Replica { return remotes.Get(id) },
-		Alive:           endpoint{process: p}.IsAlive,
-		Slow:            p.isSlow,
+		Peers:           p.peersOf(endpoint{process: p}),
 		Turns:           p.turns,
 		OnNewerTopology: p.fetchTopology,
 		Topology:        p.view,
@@ -133,8 +141,7 @@ func (p *process) startEventual(remotes *replica.Remotes) {
 		OpenHintStore:   func() (store.Engine, error) { return p.hintDisk, nil },
 		MaxHintBytes:    1 << 20,
 		Remote:          func(id unkai.NodeID) eventual.Peer { return remotes.Get(id) },
-		Alive:           endpoint{process: p}.IsAlive,
-		Slow:            p.isSlow,
+		Peers:           p.peersOf(endpoint{process: p}),
 		OnNewerTopology: p.fetchTopology,
 		Topology:        p.view,
 		Now:             p.now,
@@ -154,11 +161,12 @@ func (p *process) startEventual(remotes *replica.Remotes) {
 }
 
 func (p *process) startReplication() {
+	isCut := func(id unkai.NodeID) bool { return id != p.id && p.linkTo(id).isCut }
 	client := &bucketrpc.Client{
 		Self:             p.id,
 		Topology:         p.topology.Load,
 		Replica:          p.local,
-		Reachable:        func(id unkai.NodeID) bool { return !p.linkTo(id).isCut },
+		Peers:            peertest.PeersWith(len(p.run.first.Nodes), peers.Down, isCut),
 		Send:             p.sendBucketRPC,
 		EnsureReplicated: p.strong.EnsureReplicated,
 		Log:              discardLog,

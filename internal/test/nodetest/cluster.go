@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -29,6 +30,7 @@ import (
 	"unkai/internal/replication/transfer"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/peertest"
 )
 
 // Cluster is a set of nodes that share one topology and call each other directly.
@@ -60,6 +62,8 @@ type Node struct {
 	// OnLostAccept, if set, makes this node lose the responses to its remote accepts. It is called
 	// for each one.
 	OnLostAccept atomic.Pointer[func()]
+	// Describe, if set, supplies this node's view of the reachable nodes.
+	Describe func(unkai.NodeID) peers.Peer
 }
 
 // New returns a cluster of size nodes, each a replica of every bucket. The optional wrap function
@@ -107,6 +111,21 @@ func (c *Cluster) SetTopology(t testing.TB, top topology.Topology) {
 	c.Topology.Store(&top)
 }
 
+// maxNodes exceeds the size of every test's cluster.
+const maxNodes = 12
+
+func (c *Cluster) newPeerSource(n *Node) peers.Source {
+	return peertest.Peers(maxNodes, func(id unkai.NodeID) peers.Peer {
+		switch {
+		case id != n.ID && (int(id) > len(c.Nodes) || c.Nodes[id-1].Unreachable.Load()):
+			return peers.Peer{State: peers.Down}
+		case n.Describe != nil:
+			return n.Describe(id)
+		}
+		return peers.Peer{}
+	})
+}
+
 // addNode appends a node with in-memory stores to c.Nodes and c.Migrators. Its RPCs are direct
 // calls to c.Nodes[to-1]. Restart passes an existing id and moves the new node into place.
 func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
@@ -121,10 +140,11 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 		n.Engine = c.WrapEngine(n.Engine)
 	}
 	n.Local = replica.New(n.Engine, id, c.View)
+	view := c.newPeerSource(n)
 	n.Coordinator = coordinator.New(coordinator.Config{
 		Self: id, Local: n.Local, Topology: c.View, Now: c.Now.Load, MaxValue: 1 << 20, Timeout: time.Second,
 		Remote: func(to unkai.NodeID) coordinator.Replica { return link{n, c.Nodes[to-1]} },
-		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
+		Peers:  view,
 	})
 	hintStore, err := memory.Open(memory.Config{Buckets: buckets})
 	if err != nil {
@@ -135,7 +155,7 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 		Self: id, Local: n.Local, OpenHintStore: func() (store.Engine, error) { return hintStore, nil }, MaxHintBytes: 1 << 20, Topology: c.View, Now: c.Now.Load,
 		MaxValue: 1 << 20, Timeout: time.Second, OnNewerTopology: func(unkai.NodeID) {}, ReserveBallot: n.Coordinator.ReserveBallot,
 		Remote: func(to unkai.NodeID) eventual.Peer { return link{n, c.Nodes[to-1]} },
-		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
+		Peers:  view,
 	})
 	if !n.Eventual.OpenHints() {
 		t.Fatal("failed to open the hint store")
@@ -154,7 +174,7 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 			return router.EnsureReplicated(c.View(), n.Coordinator, n.Eventual, keys)
 		},
 		Log:       slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
-		Reachable: func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
+		Peers:     view,
 		RoundTrip: func(to unkai.NodeID) time.Duration { return c.roundTrip(id, to) },
 		Send: func(_ context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
 			if oneWay := c.roundTrip(id, to) / 2; oneWay > 0 {

@@ -107,7 +107,7 @@ func (sim *Simulation) runBucketListClient(ctx context.Context) {
 	for waitForTurn(ctx, r, sim.cfg.ClientPause) {
 		h := sim.hosts[r.IntN(sim.cfg.Nodes)]
 		n, _ := h.runningNode()
-		if n == nil {
+		if n == nil || h.slowDelay(SlowDisk) > maxMildDelay { // A listing waits for its node's own disk
 			continue
 		}
 		key := fmt.Sprint("listed", r.IntN(burstLen))

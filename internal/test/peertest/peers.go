@@ -1,0 +1,51 @@
+package peertest
+
+import (
+	"slices"
+	"sync"
+
+	"unkai"
+	"unkai/internal/core/peers"
+)
+
+// Peers returns a source of views of nodes 1 to count. Each load calls describe for every node, so a test can change
+// the results at any time. describe need not set the ID. No bucket needs a slow node in these views.
+func Peers(count int, describe func(unkai.NodeID) peers.Peer) peers.Source {
+	var mu sync.Mutex
+	var view *peers.View
+	return func() *peers.View {
+		list := make([]peers.Peer, 0, maxNodes)
+		for id := unkai.NodeID(1); int(id) <= count; id++ {
+			p := describe(id)
+			p.ID = id
+			list = append(list, p)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if view == nil || !slices.Equal(list, view.Peers()) { // Tests count the allocations of requests
+			view = peers.New(nil, slices.Clone(list))
+		}
+		return view
+	}
+}
+
+// maxNodes exceeds the IDs that tests give to members.
+const maxNodes = 32
+
+// PeersWith is Peers for nodes that have the given state while hasState is true, and are otherwise healthy.
+func PeersWith(count int, state peers.State, hasState func(unkai.NodeID) bool) peers.Source {
+	return Peers(count, func(id unkai.NodeID) peers.Peer { return peers.Peer{State: StateIf(hasState(id), state)} })
+}
+
+// StateIf returns state if the condition holds, and otherwise peers.Healthy.
+func StateIf(condition bool, state peers.State) peers.State {
+	if condition {
+		return state
+	}
+	return peers.Healthy
+}
+
+// PeersOf returns the views of node self, in which the nodes that the network lacks are down.
+func (n *Network) PeersOf(self unkai.NodeID) peers.Source {
+	return PeersWith(maxNodes, peers.Down, func(id unkai.NodeID) bool { return id != self && !n.IsAlive(id) })
+}
