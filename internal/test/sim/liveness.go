@@ -79,7 +79,12 @@ func (sim *Simulation) runSlowNode(cfg SlowNode) {
 		slow.slowDown(cfg.SlowFault, slowLength)
 		time.AfterFunc(secondFaultDelay, func() { healthy[1].slowDown(cfg.Second, slowLength-secondFaultDelay) })
 		time.Sleep(slowLength / 2)
-		sim.expectSlowNodes(healthy, slowID)
+		if cfg.Second.Kind == "" {
+			sim.expectSlowNodes(healthy, slowID)
+		} else {
+			second, _ := healthy[1].runningNode()
+			sim.expectSlowNodes(healthy, min(slowID, second.ID()), max(slowID, second.ID()))
+		}
 		sim.expectPromptListing(healthy[0])
 		time.Sleep(slowLength/2 + recoveryBound)
 		sim.expectSlowNodes(hosts)
