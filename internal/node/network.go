@@ -72,7 +72,7 @@ func (n *instance) openNetwork() error {
 	isWired.Store(true)
 	m.ConnectPeers()
 	// A replica call gets less time than its coordinator, which has 3/4 of RequestTimeout.
-	n.remotes = &replica.Remotes{Network: n.clientNetwork(), Timeout: n.cfg.RequestTimeout / 2}
+	n.remotes = &replica.Remotes{Network: n.clientNetwork(), Peers: n.health.Peers, Timeout: n.cfg.RequestTimeout / 2}
 	n.openJobs()
 	n.registerHandlers()
 	n.openStatus()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 )
 
 // Kind is the message type. It selects the Handler on the receiving node.
@@ -65,7 +66,7 @@ func MayHaveExecuted(err error) bool {
 	return !errors.As(err, &rejected) && !errors.Is(err, ErrUnreachable) && !errors.Is(err, ErrBusy) && !errors.Is(err, ErrTooLarge)
 }
 
-// Call is one RPC to another node. The caller sets the first five fields and must not touch the
+// Call is one RPC to another node. The caller sets the fields above Reply and must not touch the
 // Call until Done is invoked. After that, the Call may be reused.
 type Call struct {
 	Kind    Kind
@@ -74,19 +75,28 @@ type Call struct {
 	Done    Callback
 	// Optional makes the call fail with ErrBusy unless few calls to the node are in flight.
 	Optional bool
+	// Peers, if set, starts the timeout again while the node is busy ([peers.View.IsBusy]). A call sets it if a timeout
+	// could leave a write in doubt.
+	Peers peers.Source
 
 	Reply []byte // The buffer is reused when the Call is reused
 	Err   error  // nil, an error of this package, or a *RemoteError
 
-	deadline int64  // On the scale of clock.now
-	bytes    int    // Of Body
-	batch    uint64 // The write batch that holds the request; see failCalls
-	next     *Call  // Links calls that are about to complete
+	deadline   int64  // On the scale of clock.now
+	extensions int    // Of deadline
+	bytes      int    // Of Body
+	batch      uint64 // The write batch that holds the request; see failCalls
+	next       *Call  // Links calls that are about to complete
 }
 
 // IsBulk reports whether the call uses the bulk connection.
 func (c *Call) IsBulk() bool {
 	return c.Kind == MsgBucketRPC || c.Kind == MsgRecovery || len(c.Body) > LargeBodyLen
+}
+
+// ShouldExtend reports whether a call to a node continues after a timeout, given its earlier extensions.
+func (c *Call) ShouldExtend(to unkai.NodeID, extensions int) bool {
+	return extensions < peers.MaxExtensions && c.Peers.Load().IsBusy(to)
 }
 
 // Callback is notified when a Call completes. CallDone runs exactly once, on any goroutine,

@@ -94,6 +94,7 @@ func (o *outbound) startCall(c *Call) bool {
 		o.addAwaited(o.lastUsed)
 	}
 	c.deadline, c.batch = deadline, o.batch
+	c.extensions = 0
 	id := o.allocSlot(c)
 	o.queueFrame(frame{typ: frameRequest, kind: c.Kind, id: id, body: c.Body}, body)
 	o.flushQueue(o.numAwaited <= 1) // With other calls in flight, more are likely, so let the writer batch
@@ -218,6 +219,10 @@ func (o *outbound) expireCalls(now int64) {
 		for index := range o.slots {
 			switch c := o.slots[index].call; {
 			case c == nil:
+			case c.deadline <= now && c.ShouldExtend(o.remote.id, c.extensions): // A view takes no lock of this package
+				c.extensions++
+				c.deadline = now + int64(c.Timeout)
+				o.nextDeadline = min(o.nextDeadline, c.deadline)
 			case c.deadline <= now:
 				o.freeSlot(uint32(index))
 				c.next = list

@@ -1,11 +1,15 @@
 package peer_test
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
 
 // connectToHungNode returns a transport whose peer 2 never completes a replica request.
@@ -51,6 +55,27 @@ func TestOptionalCallsAreBounded(t *testing.T) {
 			}
 			if got := cap(done) - len(done); got != want {
 				t.Errorf("%d calls of %d bytes are in flight, want %d", got, size, want)
+			}
+		})
+	}
+}
+
+func TestTimeoutStartsAgainWhileNodeIsBusy(t *testing.T) {
+	for busyFor, want := range map[time.Duration]time.Duration{
+		0:                       time.Second,
+		2500 * time.Millisecond: 3 * time.Second,
+		time.Hour:               (1 + peers.MaxExtensions) * time.Second,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, done := connectToHungNode(t), make(callChan, 1)
+			start := time.Now()
+			view := peertest.Peers(2, func(unkai.NodeID) peers.Peer {
+				return peers.Peer{Busy: time.Since(start) < busyFor}
+			})
+			a.Call(2, &peer.Call{Kind: peer.MsgReplica, Timeout: time.Second, Peers: view, Done: done})
+			err := (<-done).Err
+			if waited := time.Since(start).Round(time.Second); !errors.Is(err, peer.ErrTimeout) || waited != want {
+				t.Errorf("busy for %v: got %v after %v, want a timeout after %v", busyFor, err, waited, want)
 			}
 		})
 	}

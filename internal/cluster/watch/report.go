@@ -30,7 +30,8 @@ type ReportResult struct {
 // A report holds the gateway's client statistics, which the nodes show in their list of gateways. A reply can
 // set the threshold of the gateway's slow log, or request diagnostics for 'unkai debug'.
 func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayMessage) []ReportResult {
-	nodes := slices.DeleteFunc(slices.Collect(maps.Keys(w.cloneAddrs())), func(id unkai.NodeID) bool { return !w.isUsable(id) })
+	nodes := slices.Collect(maps.Keys(w.cloneAddrs()))
+	nodes = slices.DeleteFunc(nodes, func(id unkai.NodeID) bool { return !w.isUsable(id) })
 	body, encodeErr := w.encodeReport(report)
 	return peer.FanOut(ctx, nodes, reportTimeout, func(ctx context.Context, id unkai.NodeID) ReportResult {
 		if encodeErr != nil {

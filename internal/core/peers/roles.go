@@ -32,7 +32,7 @@ func (v *View) Coordinator(top *topology.View, zone string, route *topology.Rout
 		if state == Healthy && isInZone {
 			return id
 		}
-		if state < bestState || isInZone && !isBestInZone {
+		if state < bestState || (isInZone && !isBestInZone) {
 			best, bestState, isBestInZone = id, state, isInZone
 		}
 	}
@@ -121,12 +121,11 @@ func appendInOrder(order []unkai.NodeID, top *topology.View, zone string, route 
 // handover). Rounds that compete can leave a write in doubt. It waits for a required replica, whose response it needs
 // anyway. It also waits for a slow node that is busy, because that node has many rounds in progress.
 func (v *View) AwaitsRounds(route *topology.Route, id unkai.NodeID) bool {
-	p := v.Peer(id)
-	if !p.State.IsSlow() {
-		return p.State != Down
+	if !v.IsSlow(id) {
+		return v.IsUp(id)
 	}
 	replicas := v.Replicas(route)
 	i := slices.Index(route.Members, id)
 	isRequired := i >= 0 && !replicas.Optional(route, replicas.Full).Has(i)
-	return isRequired || p.State == Slow && p.Busy
+	return isRequired || v.IsBusy(id)
 }

@@ -47,7 +47,8 @@ func (s State) IsSlow() bool { return s == Slow || s == Stalled }
 type Peer struct {
 	ID    unkai.NodeID
 	State State
-	// Busy means that load may be the only reason why the node is slow. It will then finish its rounds.
+	// Busy means that load may explain any delay of the node, which will then finish the work that it has started.
+	// See [View.IsBusy].
 	Busy bool
 	// Full means that the node's store rejects writes that need more space. With ReusesSpace, the store still
 	// accepts the values that fit into its free slots.
@@ -116,6 +117,17 @@ func (v *View) IsUp(id unkai.NodeID) bool { return v.State(id) != Down }
 // IsSlow reports whether a node is slow or stalled.
 func (v *View) IsSlow(id unkai.NodeID) bool { return v.State(id).IsSlow() }
 
+// MaxExtensions is how often the timeout of a write starts again while a node is busy. The work that a cluster
+// admits at its minimum limits then has time to finish on a small part of one CPU.
+const MaxExtensions = 7
+
+// IsBusy reports whether a node is busy, and neither stalled nor down. A write that times out is in doubt, so it waits
+// longer for such a node. Admission control limits the work that waits.
+func (v *View) IsBusy(id unkai.NodeID) bool {
+	p := v.Peer(id)
+	return p.Busy && p.State < Stalled
+}
+
 // CanSkip reports whether a node is slow, and optional in each of its buckets. Work that spans many buckets then
 // treats the node as down. A migration cannot finish without its receiver, so a receiver must also be stalled.
 func (v *View) CanSkip(id unkai.NodeID) bool { return slices.Contains(v.skippable, id) }
@@ -132,7 +144,7 @@ func (v *View) Responds(id unkai.NodeID) bool {
 
 func (v *View) findSkippable(top *topology.Placement) (ids []unkai.NodeID) {
 	for _, p := range v.peers {
-		if p.State == Stalled || p.State == Slow && !isReceiver(top, p.ID) {
+		if p.State == Stalled || (p.State == Slow && !isReceiver(top, p.ID)) {
 			ids = append(ids, p.ID)
 		}
 	}

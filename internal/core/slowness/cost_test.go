@@ -149,7 +149,7 @@ func TestBusyNodeCanHaveSlowLink(t *testing.T) {
 	m := newModel(3)
 	m.machines[0].conditions = conditions{queue: 30, link: 200}
 	m.run(1500)
-	expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Cause: Link}})
+	expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Cause: Link}, Load: Load{Overloaded: true}})
 }
 
 func TestSlowNodeIsBusyOnlyWhileItRespondsAndWaitsForItsOwnWork(t *testing.T) {

@@ -43,6 +43,7 @@ type Detector struct {
 	budget      probeBudget
 
 	cpu             cpuGauge
+	busyUntil       Millis // A request from the last lack of CPU time may be in flight until then
 	disk            gauge
 	diskDelay       Millis // Input.Disk of the last step
 	diskRequestedAt Millis // By a peer that needs a reference for its own disk
@@ -93,6 +94,9 @@ func (d *Detector) Step(in Input) Plan {
 	d.steps++
 	d.members = in.Members
 	d.cpu.update(elapsed, in.Scheduling)
+	if d.LacksCPU() {
+		d.busyUntil = d.now + in.RequestTimeout
+	}
 	d.budget.refill(elapsed, d.cpu.isStarved())
 	d.diskDelay = in.Disk
 	d.disk.peak = decayPeak(d.disk.peak, in.Disk, elapsed)
@@ -110,9 +114,12 @@ func (d *Detector) Step(in Input) Plan {
 			p.gauge.update(elapsed, in.RequestTimeout, d.samplePeer(p))
 		}
 	}
-	if verdict := d.judgeSelf(); verdict != d.verdict || in.Load != d.load {
+	verdict, load := d.judgeSelf(), in.Load
+	hasBacklog := verdict.Cause == Link && d.now < d.busyUntil // See BusyPeers
+	load.Overloaded = load.Overloaded || hasBacklog
+	if verdict != d.verdict || load != d.load {
 		d.verdict = verdict
-		d.load = in.Load
+		d.load = load
 		d.hasNews = true
 	}
 	return d.planProbes(in.IsActive)
@@ -262,18 +269,30 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 	return out
 }
 
-// BusyPeers returns the measured peers that wait long for a CPU but are not starved, according to their
-// reports. The threshold is that of LacksCPU, and a report is valid for reportLifetime.
+// BusyPeers returns the members whose delays may be due to load alone. Such a node can be slow without a fault. Writes
+// do not wait for it while the other replicas form a quorum, so they pile up on its connection and delay the probes.
 //
-// Such a peer can be slow without a fault. Writes do not wait for it while the other replicas form a quorum, so
-// they pile up on its connection and delay the probes.
+// A measured peer is busy if it reports a long wait for a CPU, unless it is both starved and slow. Any other peer is
+// busy if its notice shows such a backlog: it has the cause Link, and is overloaded. If this process has lacked CPU
+// time within the request timeout, all members are busy. It cannot tell a peer's fault from a shortage that they share.
+// The result is sorted, and the caller must not modify it.
 func (d *Detector) BusyPeers() (out []unkai.NodeID) {
+	if d.now < d.busyUntil {
+		return d.members
+	}
 	for _, p := range d.peers {
-		isBusy := p.report.Wait > MinDelay && !p.report.Starved
-		if p.isUp && isBusy {
+		isSlow := p.measuredVerdict().IsSlow() || d.notices.lookUp(p.id).IsSlow()
+		hasCPUFault := p.report.Starved && isSlow
+		if p.isUp && p.report.Wait > MinDelay && !hasCPUFault {
 			out = append(out, p.id)
 		}
 	}
+	for _, n := range d.notices {
+		if n.Cause == Link && n.Overloaded && d.findPeer(n.Node) == nil {
+			out = append(out, n.Node)
+		}
+	}
+	slices.Sort(out)
 	return out
 }
 
@@ -289,9 +308,10 @@ func (a Awareness) Includes(id unkai.NodeID) bool {
 // Awareness returns which peers share this node's verdict that it is slow. It is empty without such a verdict.
 func (d *Detector) Awareness() (a Awareness) {
 	for _, p := range d.peers {
+		hasConfirmed := p.knowsVerdict && d.now-p.reportedAt <= reportLifetime
 		switch {
 		case !p.isUp || !d.verdict.IsSlow():
-		case p.knowsVerdict && d.now-p.reportedAt <= reportLifetime || d.findAccusation(p.id) >= 0:
+		case hasConfirmed || d.findAccusation(p.id) >= 0:
 			a.Aware = append(a.Aware, p.id)
 		default:
 			a.Unaware = append(a.Unaware, p.id)

@@ -54,7 +54,7 @@ func (v Verdict) IsSlow() bool { return v.Cause != None }
 
 // Load describes how a node's own clients are served.
 type Load struct {
-	Overloaded bool // The node rejects or delays requests
+	Overloaded bool // The node rejects or delays requests, or a backlog has made it slow
 	Failing    bool // Requests or connections of its clients keep failing
 }
 

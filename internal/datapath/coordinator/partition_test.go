@@ -21,7 +21,9 @@ func TestPartitionedCoordinatorLeavesNoDoubt(t *testing.T) {
 		partitioned := false
 		node := coordinator.New(coordinator.Config{
 			Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
-			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool { return id != 1 && partitioned }),
+			Peers: peertest.PeersWith(clusterSize, peers.Down, func(id unkai.NodeID) bool {
+				return id != 1 && partitioned
+			}),
 			Remote: func(id unkai.NodeID) coordinator.Replica {
 				if partitioned {
 					return nil

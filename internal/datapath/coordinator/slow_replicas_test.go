@@ -255,3 +255,38 @@ func TestDeleteUsesReservedSpaceBesideBusySlowReplica(t *testing.T) {
 		time.Sleep(2 * time.Minute) // Let delayed messages arrive
 	})
 }
+
+// The other replicas need three times the timeout for each request.
+func TestWriteWaitsLongerForBusyReplicas(t *testing.T) {
+	for others, isStored := range map[peers.Peer]bool{
+		{}:                                 false,
+		{Busy: true}:                       true,
+		{State: peers.Slow, Busy: true}:    true,
+		{State: peers.Stalled, Busy: true}: false,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 1, 0)
+			node := coordinator.New(coordinator.Config{
+				Self:  1,
+				Local: c.locals[0],
+				Remote: func(to unkai.NodeID) coordinator.Replica {
+					return slowReplica{Local: c.locals[to-1], after: 3 * time.Second}
+				},
+				Peers: peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer {
+					if id == 1 {
+						return peers.Peer{}
+					}
+					return others
+				}),
+				Topology: viewOf(c.tops[0].Load),
+				Now:      c.now.Load,
+				MaxValue: 1 << 20,
+				Timeout:  time.Second,
+			})
+			if res := runOps(node, set(c.keyOfFirstNode(), "v"))[0]; (res.Status == unkai.OK) != isStored {
+				t.Errorf("beside %+v: got %s", others, formatResult(res))
+			}
+			time.Sleep(time.Minute) // Let delayed messages arrive
+		})
+	}
+}

@@ -1,13 +1,16 @@
 package coordinator
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/command"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/quorum"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -152,6 +155,7 @@ func (w *worker) waitForTasks(started int) bool {
 		return at
 	}
 	deadline, timedOut := nextDeadline(), false
+	extensions := 0
 	for {
 		for _, e := range w.drainEvents() {
 			w.handleEvent(e)
@@ -177,7 +181,11 @@ func (w *worker) waitForTasks(started int) bool {
 			w.flushReads()
 		}
 		if waited >= timeout {
-			timeout = w.extendedTimeout(started)
+			timeout = w.extendedTimeout(started) + time.Duration(extensions)*w.c.cfg.Timeout
+			if waited >= timeout && !timedOut && extensions < peers.MaxExtensions && w.awaitsBusyReplica(started) {
+				extensions++
+				timeout = max(timeout+w.c.cfg.Timeout, waited+applyGrace)
+			}
 		}
 		deadline = nextDeadline()
 		if timeout <= waited {
@@ -207,6 +215,21 @@ func (w *worker) extendedTimeout(started int) time.Duration {
 		farthest = max(farthest, c.farthestRoundTrip(route, quorum.FirstN(len(route.Members))))
 	}
 	return c.cfg.Timeout + replica.ExtraTimeout(w.valueBytes) + LongBatchTimeout(started) + TimeoutRoundTrips*farthest
+}
+
+// awaitsBusyReplica reports whether an unfinished write has a busy replica, which may be this node.
+func (w *worker) awaitsBusyReplica(started int) bool {
+	view, top := w.c.cfg.Peers.Load(), w.c.cfg.Topology()
+	for i := range started {
+		t := &w.tasks[i]
+		if atomic.LoadUint32(&t.state) == taskDone || command.IsReadOnly(t.op) {
+			continue
+		}
+		if slices.ContainsFunc(top.Route(w.c.space.Bucket(t.hash)).Members, view.IsBusy) {
+			return true
+		}
+	}
+	return false
 }
 
 // applyGrace is how long a timed-out batch waits for a leader to finish applying one of its tasks

@@ -86,6 +86,7 @@ func (c *claim) newRequest(to unkai.NodeID) *outboundRequest {
 		Body:    message{c.bucket.id, c.ticket, c.scope}.encode(),
 		Timeout: timeout + timeoutRoundTrips*farthest,
 		Done:    r,
+		Peers:   cfg.Peers,
 	}
 	return r
 }

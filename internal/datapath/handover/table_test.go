@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/peers"
+	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
@@ -99,7 +100,10 @@ type round struct {
 
 func (r *round) OnTurn() { r.isRunning = true }
 
-var testRoute = &topology.Route{Members: []unkai.NodeID{1, 2, 3}}
+var testRoute = &topology.Route{
+	Members: []unkai.NodeID{1, 2, 3},
+	Write:   quorum.Rule{Current: quorum.Group{Members: quorum.FirstN(3), Required: 2}},
+}
 
 func (c *cluster) startRound(id unkai.NodeID) *round { return c.startRoundIn(id, nil) }
 
@@ -184,6 +188,16 @@ func TestRoundWaitsForSlowNodeOnlyAfterItTakesTheTurn(t *testing.T) {
 		later.Release()
 		c.expectRunning(r, true)
 	}
+}
+
+func TestRoundWaitsForSlowNodeThatItsQuorumNeeds(t *testing.T) {
+	c := newCluster(t)
+	first := c.expectRunning(c.startRound(1), true)
+	c.slow[2][1] = true
+	c.down[3] = true
+	second := c.expectRunning(c.startRound(2), false)
+	first.Release()
+	c.expectRunning(second, true)
 }
 
 func TestRoundWaitsForSlowNodeThatIsBusy(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/wire"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/peer"
@@ -25,6 +26,7 @@ import (
 // Otherwise they notify Call.Done later.
 type Remote struct {
 	network peer.Network
+	peers   peers.Source
 	to      unkai.NodeID
 	timeout time.Duration
 	kind    peer.Kind
@@ -94,6 +96,10 @@ func (r *Remote) sendRequest(msg msgType, c *Call) bool {
 	out.Timeout = r.callTimeout(len(out.Body))
 	out.Done = out
 	out.Optional = c.Optional
+	out.Peers = nil
+	if msg == msgPrepare || msg == msgAccept {
+		out.Peers = r.peers
+	}
 	c.stage.Store(stageStarted)
 	r.network.Call(r.to, &out.Call)
 	return c.isDoneOrDefer()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/peer"
 )
 
@@ -14,6 +15,7 @@ type Remotes struct {
 	Network peer.Network
 	Timeout time.Duration // RPC timeout; see also ExtraTimeout
 	Kind    peer.Kind     // RPC kind; 0 means peer.MsgReplica
+	Peers   peers.Source  // Extends the timeouts of prepares and accepts; see peer.Call.Peers
 
 	clients sync.Map // unkai.NodeID → *Remote
 }
@@ -23,6 +25,8 @@ func (r *Remotes) Get(id unkai.NodeID) *Remote {
 	if cached, ok := r.clients.Load(id); ok {
 		return cached.(*Remote)
 	}
-	client, _ := r.clients.LoadOrStore(id, &Remote{network: r.Network, to: id, timeout: r.Timeout, kind: cmp.Or(r.Kind, peer.MsgReplica)})
+	kind := cmp.Or(r.Kind, peer.MsgReplica)
+	remote := &Remote{network: r.Network, peers: r.Peers, to: id, timeout: r.Timeout, kind: kind}
+	client, _ := r.clients.LoadOrStore(id, remote)
 	return client.(*Remote)
 }

@@ -61,7 +61,8 @@ func TestRetryUsesRemainingTimeout(t *testing.T) {
 		top, members := threeNodes(t)
 		m := peertest.New(peertest.Node{}, members[1:]...)
 		rt := router.New(router.Config{
-			Local: slowNoQuorumCoordinator{}, Self: members[0], Network: m, Peers: m.PeersOf(members[0]), Timeout: time.Second,
+			Local: slowNoQuorumCoordinator{}, Self: members[0], Network: m,
+			Peers: m.PeersOf(members[0]), Timeout: time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})
 		if rt.Do(newBatch(1)); len(m.Traffic().Called) == 0 || m.Traffic().MaxTimeout > 300*time.Millisecond {

@@ -420,6 +420,10 @@ func (gr *group) sendRequest() {
 	gr.Body = append(gr.Body[:0], wireVersion)
 	gr.sentAt = time.Now()
 	gr.Timeout = max(gr.fanout.deadline.Sub(gr.sentAt), time.Millisecond)
+	gr.Peers = nil
+	if !gr.fanout.readOnly {
+		gr.Peers = gr.fanout.router.cfg.Peers
+	}
 	top := gr.fanout.router.cfg.Topology()
 	var deadline timestamp
 	gr.expiresAt = time.Time{}

@@ -33,7 +33,8 @@ func TestRetryDoesNotReorderWrites(t *testing.T) {
 	route := top.Route(space.Bucket(space.Hash([]byte("k"))))
 	m := peertest.New(peertest.Node{}, route.Members...)
 	rt := router.New(router.Config{
-		Local: recoveringCoordinator{}, Self: route.Members[0], Network: m, Peers: m.PeersOf(route.Members[0]), Timeout: time.Second,
+		Local: recoveringCoordinator{}, Self: route.Members[0], Network: m,
+		Peers: m.PeersOf(route.Members[0]), Timeout: time.Second,
 		Topology: func() *topology.View { return &top.View },
 	})
 	b := newBatch(1)

@@ -17,7 +17,8 @@ func TestLargeValuesExtendTimeout(t *testing.T) {
 			top, members := threeNodes(t)
 			m := peertest.New(peertest.Node{}, members[1:]...)
 			rt := router.New(router.Config{
-				Local: noQuorumCoordinator{}, Self: members[0], Network: m, Peers: m.PeersOf(members[0]), Timeout: time.Second,
+				Local: noQuorumCoordinator{}, Self: members[0], Network: m,
+				Peers: m.PeersOf(members[0]), Timeout: time.Second,
 				Topology: func() *topology.View { return &top.View },
 			})
 			b := newBatch(1)

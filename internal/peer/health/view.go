@@ -27,7 +27,7 @@ type Members struct {
 type verdicts struct {
 	findings  []slowness.Finding
 	absentees []unkai.NodeID // See slowness.Detector.Absentees
-	busy      []unkai.NodeID // See slowness.Detector.BusyPeers
+	busy      []unkai.NodeID // Sorted; see slowness.Detector.BusyPeers
 	awareness slowness.Awareness
 }
 
@@ -93,10 +93,11 @@ func (m *Monitor) describeMembers(top *topology.Topology) []peers.Peer {
 	ids := top.NodeIDs()
 	list := make([]peers.Peer, len(ids))
 	for i, id := range ids {
+		_, isBusy := slices.BinarySearch(v.busy, id)
 		list[i] = peers.Peer{
 			ID:          id,
 			State:       m.findState(v, id),
-			Busy:        slices.Contains(v.busy, id),
+			Busy:        isBusy,
 			Full:        m.members.IsFull != nil && m.members.IsFull(id),
 			ReusesSpace: m.members.ReusesSpace,
 			Unaware:     isSelfSlow && id != m.self && !v.awareness.Includes(id),

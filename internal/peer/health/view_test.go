@@ -76,7 +76,7 @@ func TestViewCombinesItsInputs(t *testing.T) {
 		"starting":         {inputs: inputs{starting: 2}, want: peers.Peer{State: peers.Starting}},
 		"full":             {inputs: inputs{full: 2}, want: peers.Peer{Full: true}},
 		"slow":             {verdicts: verdicts{findings: findingsOf(2, slow)}, want: peers.Peer{State: peers.Slow}},
-		"stalled":          {verdicts: verdicts{findings: findingsOf(2, stalled)}, want: peers.Peer{State: peers.Stalled}},
+		"stalled":          {inputs{}, verdicts{findings: findingsOf(2, stalled)}, peers.Peer{State: peers.Stalled}},
 		"slow and down":    {inputs{down: 2}, verdicts{findings: findingsOf(2, slow)}, peers.Peer{State: peers.Down}},
 		"absentee is back": {verdicts: verdicts{absentees: []unkai.NodeID{2}}, want: peers.Peer{State: peers.Slow}},
 		"unaware":          {verdicts: verdicts{findings: findingsOf(1, slow)}, want: peers.Peer{Unaware: true}},

@@ -244,7 +244,7 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 	q.seq = e.sim.bus.scheduled
 	e.sim.bus.messages++
 	e.pending = append(e.pending, q)
-	e.sim.bus.scheduleAfter(q.c.Timeout, &event{name: "timeout", from: e.id, to: q.to, kind: ev.kind, do: func() { e.finishCall(q, nil, peer.ErrTimeout) }})
+	e.scheduleTimeout(q, 0)
 	arrive := func(respond bool) func() { return func() { e.deliverRequest(q, ev, respond) } }
 	if !e.losesMessage(q.to) {
 		ev.do = arrive(true)
@@ -261,6 +261,16 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 		copied.name, copied.do = "duplicate", arrive(false)
 		e.sim.bus.scheduleAfter(e.sim.delayBetween(e, q.to)+time.Duration(e.sim.bus.rng.IntN(int(2*time.Second))), &copied)
 	}
+}
+
+func (e *endpoint) scheduleTimeout(q *call, extensions int) {
+	e.sim.bus.scheduleAfter(q.c.Timeout, &event{name: "timeout", from: e.id, to: q.to, kind: q.kind, do: func() {
+		if !q.done && q.c.ShouldExtend(q.to, extensions) {
+			e.scheduleTimeout(q, extensions+1)
+			return
+		}
+		e.finishCall(q, nil, peer.ErrTimeout)
+	}})
 }
 
 // deliverRequest passes a request to its handler. respond is false for a duplicate.
