@@ -23,6 +23,7 @@ func (n *instance) listFindings() []api.Finding {
 		p.Frontend.ListFindings(),
 		n.keys.inProcess.listFindings(),
 		n.checkIgnoredSettings(),
+		checkHints(p.Eventual.HintBacklog()),
 		stats.CheckLookups(n.port),
 	)
 }

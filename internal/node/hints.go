@@ -6,6 +6,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
@@ -113,15 +114,17 @@ func (d *localData) salvageHints(cfg disk.Config) error {
 	return err
 }
 
-// watchHints reports and removes the corruption that any read finds in the open hint store. A corrupt
-// block also hides the hints after it. Only a closed store can be rebuilt, so the node restarts.
+// watchHints logs a full hint store. It also reports and removes the corruption that any read finds there.
+// A corrupt block also hides the hints after it. Only a closed store can be rebuilt, so the node restarts.
 func (n *instance) watchHints(ctx context.Context, p *components) {
 	var reported int64 // The hint store's count of corrupt records when the loss was last recorded
+	wasFull := false
 	for range wait.Ticks(ctx.Done(), time.Second) {
 		hints := p.Eventual.Hints()
 		if hints == nil {
 			continue
 		}
+		wasFull = n.logHintSpace(hints, wasFull)
 		if found := hints.StoreStats().Corrupt; found > reported {
 			err := n.hintLoss.Record(corruptHintsReason)
 			if err == nil && !n.data.hasHintsOnDisk() {
@@ -144,6 +147,19 @@ func (n *instance) watchHints(ctx context.Context, p *components) {
 			return
 		}
 	}
+}
+
+// logHintSpace logs when the hint store fills up or has space again. It reports whether the store is full.
+func (n *instance) logHintSpace(hints *replica.Hints, wasFull bool) (isFull bool) {
+	isFull = hints.IsFull()
+	if isFull && !wasFull {
+		n.cfg.Log.Warn("the hint store is full; rejecting writes whose replicas are unreachable",
+			"bytes", hints.StoreStats().Bytes, "limit", n.data.hintLimit(),
+			"hint", "start the nodes that are down, or fix the network partition")
+	} else if wasFull && !isFull {
+		n.cfg.Log.Info("the hint store has space again")
+	}
+	return isFull
 }
 
 // canRestart reports whether a restart is safe, or at least cannot become safer.

@@ -78,7 +78,8 @@ type Coordinator struct {
 	hints      atomic.Pointer[replica.Hints] // Nil until OpenHints succeeds
 	hintEngine store.Engine
 	handedOff  handedOffContexts // Lets a set replace the hints that this node has delivered
-	rejected   rejectedHints     // Delays the hints that a replica found too large to merge
+	handoffs   handoffMeter
+	rejected   rejectedHints // Delays the hints that a replica found too large to merge
 
 	processID    uint64           // See PromiseResponse.Process
 	running      batchTracker     // See purge.AwaitBatches

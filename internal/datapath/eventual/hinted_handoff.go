@@ -42,6 +42,8 @@ func (c *Coordinator) HandOffHints(ctx context.Context) {
 	if hints == nil {
 		return
 	}
+	c.handoffs.start(countHints(hints) > 0)
+	defer func() { c.handoffs.end(countHints(hints) > 0) }()
 	var buckets []unkai.Bucket
 	for i := range c.buckets {
 		if b := unkai.Bucket(i); hints.HasHints(b) {
@@ -125,6 +127,7 @@ func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries
 	c.OnRecordsDropped(b)
 	deleted, err := hints.DeleteHints(b, delivered)
 	c.counters.handedOff.Add(int64(deleted))
+	c.handoffs.addDelivered(deleted)
 	return cmp.Or(failure, err)
 }
 

@@ -48,7 +48,8 @@ func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View,
 // Those records are safe, because the node reports a pending handoff until it has dropped the buckets.
 // A node is drained if it is leaving the cluster and is a replica of no bucket, or has been removed.
 func (h *Hints) admitHint(c *Call) error {
-	if h.engine.Stats().Bytes > h.maxBytes {
+	freesSpace := c.Causal.Record.Tombstone && c.Found.Record.Item.Exists()
+	if !freesSpace && h.engine.Stats().Bytes > h.maxBytes {
 		return store.ErrFull
 	}
 	isRejected := func() bool { return h.topology().IsDrained(h.self) && !c.Causal.IsFromDroppedBucket }
@@ -62,6 +63,12 @@ func (h *Hints) admitHint(c *Call) error {
 		return ErrDrained
 	}
 	return nil
+}
+
+// IsFull reports whether the store rejects hints that need more space.
+func (h *Hints) IsFull() bool {
+	stats := h.engine.Stats()
+	return stats.Full || stats.Bytes > h.maxBytes
 }
 
 // HasHints reports whether there may be hints for a bucket.

@@ -1,0 +1,44 @@
+package node
+
+import (
+	"fmt"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/base/humanize"
+	"unkai/internal/datapath/eventual"
+)
+
+var (
+	hintStoreFull = api.NewFindingKind(api.FindingKind{
+		Code: "hint_store_full", Severity: api.SeverityDegraded,
+		Remedy: "start the nodes that are down, or fix the network partition",
+	})
+	handoffRunning = api.NewFindingKind(api.FindingKind{
+		Code: "handoff", Severity: api.SeverityInfo, Label: "handoff",
+		Remedy: "keep the node running until it has delivered them",
+	})
+)
+
+func checkHints(backlog eventual.HintBacklog) (findings []api.Finding) {
+	if backlog.IsFull {
+		findings = append(findings, hintStoreFull.New(
+			"its hint store is full, so it rejects writes to always-writable keys whose replicas it cannot reach"))
+	}
+	if backlog.IsLasting {
+		findings = append(findings, handoffRunning.New("%s", describeHandoff(backlog)))
+	}
+	return findings
+}
+
+func describeHandoff(backlog eventual.HintBacklog) string {
+	text := fmt.Sprintf("it holds %s for other nodes", humanize.Plural(backlog.Hints, "write"))
+	if backlog.FormerCopies > 0 {
+		text += fmt.Sprintf(", and has yet to read %s", humanize.Plural(backlog.FormerCopies, "bucket"))
+	}
+	if backlog.PerSecond < 1 {
+		return text + "; it is waiting for their replicas"
+	}
+	left := time.Duration(1+float64(backlog.Hints)/backlog.PerSecond) * time.Second
+	return fmt.Sprintf("%s; it delivers %.0f per second, and needs about %v for these", text, backlog.PerSecond, left)
+}
