@@ -49,6 +49,8 @@ var (
 	LastLevel8 = All[7:8]
 	// LastWithBackupDigests updates a backup by the digests of Merkle trees.
 	LastWithBackupDigests = All[8:9]
+	// LastLevel9 adds up counters with different first values.
+	LastLevel9 = All[8:9]
 	// ForMixedClusters are tested in one cluster with nodes of this version.
 	ForMixedClusters = []string{All[0], All[len(All)-1]}
 )
