@@ -86,8 +86,8 @@ func (b Ballot) Heir() Ballot { return MakeBallot(b.Counter()+Stride, b.Seat()) 
 
 // Watermark is a per-bucket bound on the ballots of always-writable keys. It covers the ballots
 // whose counter and seat are both at most its own. Every replica of the bucket has merged the
-// writes that it covers. A watermark only advances, and it covers everything that earlier
-// watermarks covered.
+// writes that it covers. The seat excludes nodes that join later, whose clocks may be slow.
+// A watermark only advances, and it covers everything that earlier watermarks covered.
 type Watermark struct {
 	Counter uint64
 	Seat    Seat

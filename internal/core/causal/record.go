@@ -11,7 +11,7 @@
 //   - A value is what one write has stored. A touch or an expiration makes a new version of the same value.
 //   - A sibling is a value as a client reads it. Concurrent counters can add up to one sibling (counter.go).
 //   - The winner is the sibling that a plain read returns (read.go).
-//   - A watermark covers the dots that all replicas have merged, so that no context needs to list them (purge.go).
+//   - No context needs to list the dots that a [unkai.Watermark] covers.
 //   - A late write follows a flush that its node had missed, and survives that flush (flush.go).
 package causal
 

@@ -11,9 +11,6 @@ import (
 // node may have applied it, with a dot that no other node knows. A later delete would not cover
 // that dot, and the value would return when the first node does. So the retry records in the
 // context that it cancels the earlier attempts, and Merge turns their values into tombstones.
-//
-// A dot identifies one change of a key, and the context holds the dots that a record has seen (context.go). A
-// watermark covers the dots that all replicas have merged (purge.go).
 
 // Attempt identifies one attempt at a write. Its low byte counts the earlier attempts, and the
 // other bits identify the write.
@@ -68,7 +65,7 @@ func unionRetries(a, b []Retry) []Retry {
 }
 
 // retriesAbove omits the retries that w covers. Every replica has merged their earlier attempts by
-// then; see the invariant in purge.go.
+// then; see the invariant of package purge.
 func retriesAbove(retries []Retry, w unkai.Watermark) []Retry {
 	isCovered := func(r Retry) bool { return w.Covers(r.Dot) }
 	if !slices.ContainsFunc(retries, isCovered) {

@@ -14,23 +14,21 @@
 //
 // # Terms
 //
-//   - A dot identifies one change of a key, and a sibling is one of several concurrent values (package causal).
+// Package causal defines dots and siblings. Package purge explains watermarks, promises and former copies.
+//
 //   - A fetch reads another node's record. A merge sends the local record to another node.
 //   - A fallback node is not a replica of the key, and stands in for an unreachable one. It stores the record as a
 //     hint, and later hands it off to the replicas (hinted_handoff.go).
 //   - A local namespace has a coordinator in each zone. Its keys are local keys.
 //   - A bucket is verified if repair has found its reachable replicas identical since the last possible failover
 //     (peer_watch.go).
-//   - A watermark is a ballot counter below which all replicas have merged all writes to a bucket (watermark.go).
 //
 // # Invariants
 //
 //   - A dot is reserved durably before it is used, so it never repeats after a restart.
 //   - A node that is not a replica coordinates a key only while no replica is reachable.
 //   - A drained node stores no new writes as hints, because it can be removed without learning of it.
-//   - An intact hint is deleted only after W replicas have confirmed it.
-//   - A watermark advances only after every node has promised it and repair has then found all
-//     replicas identical. Tombstones below the watermark can be purged.
+//   - An intact hint is deleted only after W replicas have fsynced it.
 //
 // # Goroutines and locks
 //
@@ -39,5 +37,5 @@
 // three background loops: WatchPeers, RunHandoff and RunWatermarks.
 //
 // opState.mutateRecord runs under the replica's key lock and acquires bucketState.mu. No lock is
-// acquired under bucketState.mu, batch.mu, orderWatch.mu or watermarkState.mu.
+// acquired under bucketState.mu, batch.mu, orderWatch.mu, handoffMeter.mu or watermarkState.mu.
 package eventual

@@ -15,9 +15,8 @@ import (
 // A change of an always-writable key starts in this node's replica or hint store, and is then replicated.
 // batch.runOps calls applyLocally for each operation in order, after any fetch from other nodes (fetch.go).
 //
-// Under the key lock, mutateRecord merges the fetched records into the local one. It adds the bucket's watermark, the
-// counter below which all replicas have merged all writes. The record then treats a version below it that it lacks as
-// deleted. applyOp applies the operation with a new dot, which identifies the change.
+// Under the key lock, mutateRecord merges the fetched records into the local one. It adds the bucket's
+// [unkai.Watermark]. applyOp then applies the operation with a new dot.
 //
 // A write claims to have seen this node's writes of the key from the counter Env.CompleteSince on. A corrupt record
 // has lost those writes, so the update calls OnRecordsDropped, which raises that counter.

@@ -14,9 +14,6 @@ import (
 // merges them into its own, and sends the result to each replica that differs. A client's operation does
 // that after a fetch (readRepair). Anti-entropy repair and migration request it for a list of keys
 // (EnsureReplicated).
-//
-// A joining replica is one to which the bucket is migrating. A watermark is a counter below which all replicas
-// have merged all writes to a bucket, so that they can purge its older tombstones (watermark.go).
 
 // EnsureReplicated makes the records of keys identical on all reachable replicas and all joining
 // replicas. It returns the first error, after which the caller should retry.

@@ -18,7 +18,6 @@ import (
 // reserved space. IsNewKey means that the coordinator has no value for the key. Relaxed marks a Merge for which no
 // client waits. Fetched means that the item has been read before.
 //
-// A watermark is a bound up to which every replica of a bucket has merged the writes to always-writable keys.
 // It is encoded like a ballot, as a counter and a seat, which is a proposer ID.
 
 // msgType is the first byte of a request. In the formats below, numbers are field sizes in bytes,
