@@ -104,8 +104,8 @@ func (env *Env) collectRemoval(r *Record, live []sibling) (m *Removal) {
 }
 
 // canAbsorb reports whether the counter c of s may take over the concurrent increments of a removed one. It must not
-// if the client may have reloaded c from a total that includes them. A first value counts as a fresh start if it is 0, 1
-// or the old first value, and the old counter has only moved away from it.
+// if the client may have reloaded c from a total that includes them. A first value counts as a fresh start if it is
+// 0, 1 or the old first value, and the old counter has only moved away from it.
 func (s *sibling) canAbsorb(c, old *Counter) bool {
 	if !c.isMarked() {
 		return true // The record keeps the value that it had in earlier releases

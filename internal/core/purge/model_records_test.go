@@ -55,7 +55,7 @@ func intern(r causal.Record) recordID {
 	}
 	head := r.Head()
 	meta := r.AppendCausalMeta(nil, &head)
-	key := fmt.Sprint(head, meta)
+	key := fmt.Sprint(head) + string(meta)
 	if id, ok := table.ids[key]; ok {
 		return id
 	}

@@ -133,7 +133,9 @@ func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries
 
 // mergeAll sends every entry to every receiver before it waits, so that each receiver needs few fsyncs. It returns
 // the completed calls of each entry.
-func mergeAll(receivers []Peer, b unkai.Bucket, epoch unkai.Epoch, entries []store.Entry, args replica.CausalArgs) [][]*replica.Call {
+func mergeAll(
+	receivers []Peer, b unkai.Bucket, epoch unkai.Epoch, entries []store.Entry, args replica.CausalArgs,
+) [][]*replica.Call {
 	calls := make([][]*replica.Call, len(entries))
 	done := make(callChan, len(entries)*len(receivers))
 	pending := 0

@@ -55,7 +55,9 @@ func (c *Coordinator) HandlePromise(ctx context.Context, req *WatermarkRequest) 
 }
 
 // runPromiseStep runs a step for the granted buckets. It clears the flags of those that fail a check.
-func (c *Coordinator) runPromiseStep(ctx context.Context, step purge.Step, req *WatermarkRequest, granted []bool) error {
+func (c *Coordinator) runPromiseStep(
+	ctx context.Context, step purge.Step, req *WatermarkRequest, granted []bool,
+) error {
 	local, hints := c.cfg.Local, c.hints.Load()
 	switch step {
 	case purge.ReserveDots:

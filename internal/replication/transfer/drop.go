@@ -73,7 +73,9 @@ func (m *Migrator) dropGroup(ctx context.Context, top *topology.Topology, group 
 }
 
 // runDropStep runs a step for the buckets that have no error yet, and sets their errors.
-func (m *Migrator) runDropStep(ctx context.Context, top *topology.Topology, step purge.Step, group []unkai.Bucket, errs []error) {
+func (m *Migrator) runDropStep(
+	ctx context.Context, top *topology.Topology, step purge.Step, group []unkai.Bucket, errs []error,
+) {
 	needsHints := m.Hints != nil && top.MayHaveEventualRecords() && slices.Contains(errs, nil)
 	var groupErr error
 	switch {
@@ -131,7 +133,8 @@ func (m *Migrator) storeHints(ctx context.Context, b unkai.Bucket, route *topolo
 		}
 		return hintErr == nil
 	}
-	err = m.Replica.Scan(b, replica.ScanOptions{Purpose: replica.ScanForMigration, OnCorrupt: replica.YieldCorrupt}, storeHint)
+	opts := replica.ScanOptions{Purpose: replica.ScanForMigration, OnCorrupt: replica.YieldCorrupt}
+	err = m.Replica.Scan(b, opts, storeHint)
 	if errors.Is(err, store.ErrCorrupt) {
 		hasLoss = true
 		err = m.scanAroundCorruption(b, storeHint)
@@ -182,7 +185,8 @@ func (m *Migrator) scanAroundCorruption(b unkai.Bucket, yield func(e *store.Entr
 	const level = 8 // 256 ranges
 	for n, more := uint32(0), true; n < 1<<level && more && err == nil; n++ {
 		first, last := merkle.HashRange(uint64(b), m.bucketBits(), level, n)
-		opts := replica.ScanOptions{Purpose: replica.ScanForMigration, Ranges: []store.HashRange{{First: first, Last: last}}, OnCorrupt: replica.SkipCorrupt}
+		ranges := []store.HashRange{{First: first, Last: last}}
+		opts := replica.ScanOptions{Purpose: replica.ScanForMigration, Ranges: ranges, OnCorrupt: replica.SkipCorrupt}
 		err = m.Replica.Scan(b, opts, func(e *store.Entry, corrupt bool) bool {
 			more = yield(e, corrupt)
 			return more

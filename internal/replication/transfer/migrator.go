@@ -169,7 +169,7 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 
 // transferBounds replaces transferBucket if the joining replicas already have the records. Their sender may have had
 // lower bounds, or may have stopped before it sent them.
-func (m *Migrator) transferBounds(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
+func (m *Migrator) transferBounds(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (int64, error) {
 	route := m.Topology().Route(b)
 	if route.ChangedEpoch != startEpoch {
 		return 0, errStopped
