@@ -114,7 +114,9 @@ func (d *disk) setFull(isFull bool) {
 
 // sync completes w once the current contents are as durable as the sync policy and w.ForceSync require.
 func (d *disk) sync(w *store.Write) {
-	isSkipped := d.isLazy && !w.ForceSync && d.run.intN(4) > 0 // The operating system writes some data back
+	// The operating system writes some values back. It is worst if that happens just before a delete.
+	isWrittenBack := d.isLazy && w.Record.Item.Exists() && d.run.intN(2) == 0
+	isSkipped := d.isLazy && !w.ForceSync && !isWrittenBack
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	synced := d.current()

@@ -130,6 +130,9 @@ func (p *process) RequestPromise(ctx context.Context, to unkai.NodeID, req *even
 
 // SetWatermark implements eventual.WatermarkClient.
 func (p *process) SetWatermark(_ context.Context, to unkai.NodeID, req *eventual.WatermarkRequest) error {
+	if p.run.intN(3) == 0 { // Also on a healthy network, because a replica without the watermark is the harder case
+		return peer.ErrTimeout
+	}
 	_, err := p.call(to, func(receiver *process) ([]byte, error) { return nil, receiver.eventual.HandleWatermark(req) })
 	return err
 }
