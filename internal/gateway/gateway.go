@@ -407,7 +407,7 @@ func (gw *Gateway) openFrontend() {
 		OnFailure:     gw.recordFailure,
 		OnDelay:       gw.recordDelay,
 		Stats:         gw.statsSection,
-		Now:           gw.clock.Now,
+		Now:           gw.clock.TTLBase,
 		MaxKeyLen:     unkai.MaxKeyLen - len(gw.cfg.Prefix),
 		Memory:        gw.memory,
 		NodeAddress:   func(id unkai.NodeID) string { return gw.watcher.PeerAddr(id) },

@@ -20,7 +20,7 @@ func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 		Engine:         p.Engine,
 		NamespaceBytes: p.Replica.Trees.NamespaceBytes,
 		Route:          func(b *unkai.Batch) { p.Router.Do(b) }, // The router does not exist yet.
-		Now:            s.process.clock.Now,
+		Now:            s.process.clock.TTLBase,
 		Earliest:       s.process.clock.Earliest,
 		FetchAccesses:  s.fetchAccesses,
 		OnEvict:        p.KeyCounter.RecordEviction,

@@ -75,7 +75,7 @@ func (n *Node) IsReady() bool { return n.current.Load().keys.isReady() }
 func (n *Node) IsSlow(id unkai.NodeID) bool { return n.current.Load().health.Peers().IsSlow(id) }
 
 // Now returns the cluster time in Unix milliseconds.
-func (n *Node) Now() int64 { return n.current.Load().cfg.Now() }
+func (n *Node) Now() int64 { return n.current.Load().process.clock.TTLBase() }
 
 // AuthRequired reports whether clients must authenticate.
 func (n *Node) AuthRequired() bool { return n.current.Load().servers.authenticator.AuthRequired() }

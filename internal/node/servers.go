@@ -99,7 +99,7 @@ func (n *instance) newFrontend() *frontend.Server {
 		FlushAll:      n.keys.flushForClient,
 		Audit:         n.process.events.Record,
 		Stats:         n.status.Stats,
-		Now:           n.cfg.Now,
+		Now:           n.process.clock.TTLBase,
 		Guard:         n.servers.authenticator,
 		OnFailure:     n.keys.recordFailure,
 		OnDelay:       n.keys.recordDelay,

@@ -34,6 +34,7 @@ type Clock struct {
 	log      *slog.Logger
 	started  time.Time
 	estimate atomic.Pointer[clocksync.Estimate] // a copy of state.Estimate for readers without mu
+	lead     atomic.Int64                       // see TTLBase
 	steps    atomic.Uint64                      // see Steps
 
 	// Go's monotonic clock stops while the machine is suspended, so that time is added.
@@ -69,6 +70,17 @@ func New(system func() int64, log *slog.Logger) *Clock {
 // Now returns the cluster time. While clocks disagree it returns the latest plausible time, so an
 // expiration time that is computed from it is never too early.
 func (c *Clock) Now() int64 { return c.Monotonic() + c.estimate.Load().Hi }
+
+// TTLBase returns the time from which a TTL counts. It equals Now, unless the system clock of a single node has jumped
+// ahead. That node ignores the jump, but adopts it when it restarts, which must not shorten the TTLs set since the jump.
+func (c *Clock) TTLBase() int64 { return c.Now() + c.lead.Load() }
+
+// setLead counts a change as a step, so that gateways learn of it.
+func (c *Clock) setLead(lead int64) {
+	if abs(c.lead.Swap(lead)-lead) > clocksync.Tolerance {
+		c.steps.Add(1)
+	}
+}
 
 // Earliest returns a time that has certainly passed. It equals Now if the clocks are synchronized.
 // Decisions that remove data use it.
@@ -130,6 +142,11 @@ func (c *Clock) updateLocked() {
 	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool { return now-cl.at > sampleLifetime || !c.isMember(id) })
 	if !c.isFollowing {
 		c.publishState(c.state.Vote(now, own, len(c.members), slices.Collect(maps.Values(c.samples))))
+		lead := int64(0)
+		if len(c.members) == 1 && own > c.state.Hi+clocksync.Tolerance {
+			lead = own - c.state.Hi
+		}
+		c.setLead(lead)
 	}
 	if c.state.Confidence == clocksync.Verified {
 		c.lastVerified = now

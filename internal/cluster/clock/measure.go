@@ -18,6 +18,8 @@ type Reading struct {
 	Earliest int64 `json:"earliest,omitempty"`
 	Latest   int64 `json:"latest"`
 	Verified bool  `json:"verified,omitempty"`
+	// Lead is how far Clock.TTLBase is ahead of Latest. Releases before 0.8.0 omit it.
+	Lead int64 `json:"lead,omitempty"`
 }
 
 // Read returns the current reading.
@@ -26,6 +28,7 @@ func (c *Clock) Read() *Reading {
 	e := c.estimate.Load()
 	now := c.Monotonic()
 	r := &Reading{System: now + own, Latest: now + e.Hi, Verified: e.Confidence == clocksync.Verified}
+	r.Lead = c.lead.Load()
 	if e.Confidence != clocksync.Unknown {
 		r.Earliest = now + e.Lo
 	}
@@ -96,6 +99,7 @@ func (c *Clock) SyncToNode(sent, waited int64, r *Reading) (precise bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.isFollowing = true
+	c.setLead(r.Lead)
 	c.publishState(c.state.Follow(c.measureSystem(), s))
 	c.updateLocked()
 	return s.System.IsPrecise()

@@ -94,15 +94,28 @@ func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
 	}
 }
 
+// The jump may be a mistake, so no key expires. It may also follow a pause, so a restart must not shorten later TTLs.
 func TestSingleNodeIgnoresAClockJump(t *testing.T) {
 	t.Parallel()
 	var system skewedClock
-	n := startWith(t, func(c *node.Config) { c.Now = system.now })
-	c := dial(t, n)
-	storeWithTTL(c, "k")
+	cfg := testConfig(t, node.StoreDisk)
+	cfg.Now = system.now
+	n := start(t, cfg)
+	c, gateway := dial(t, n), dialAddr(t, startGateway(t, n, "").ClientAddr())
+	storeWithTTL(c, "before")
 	system.set(time.Hour)
-	checkTTLs(c, "k")
+	pollUntil(t, "the node and the gateway have noticed the jump", func() bool {
+		return strings.HasPrefix(gateway.roundTrip("mg before0 t\r\n"), "HD t0")
+	})
 	awaitStatus(t, n, func(s *api.Status) bool { return strings.Contains(s.Problem, "restart the node") })
+	checkContains(t, c.roundTrip("mg before0\r\n"), "HD")
+	storeWithTTL(c, "node")
+	storeWithTTL(gateway, "gateway")
+
+	stop(t, n)
+	c = dial(t, start(t, cfg))
+	checkTTLs(c, "node")
+	checkTTLs(c, "gateway")
 }
 
 // The gateway's system clock is correct here. It is the one that disagrees with the cluster.
