@@ -41,6 +41,12 @@ func (s *seedAddresses) record(name string, addrs []string) {
 	s.byName[name] = addrs
 }
 
+func (s *seedAddresses) lookup(name string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byName[name]
+}
+
 // findName returns the first of names that resolves to addr, or "".
 func (s *seedAddresses) findName(names []string, addr string) string {
 	s.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"unkai"
@@ -33,6 +34,9 @@ func (l *locator) discoverSeeds(ctx context.Context) []seed {
 		var errs []error
 		for _, f := range peer.FanOut(ctx, l.resolveSeed(ctx, name), discoverTimeout, func(ctx context.Context, addr string) found {
 			id, err := l.network.Discover(ctx, addr)
+			if err != nil && l.isOwnAddress(name, addr) {
+				return found{id: l.cfg.Self.ID}
+			}
 			return found{id, err}
 		}) {
 			if f.err != nil {
@@ -46,6 +50,15 @@ func (l *locator) discoverSeeds(ctx context.Context) []seed {
 		}
 		return s
 	})
+}
+
+// isOwnAddress reports whether addr, which belongs to the seed name, is this node's advertised address. A node behind
+// NAT may be unable to connect to that address.
+func (l *locator) isOwnAddress(name, addr string) bool {
+	own := l.cfg.Address()
+	machine := l.seedAddrs.lookup(name) // Empty unless the name belongs to one machine
+	isOwnName := strings.EqualFold(name, own) && len(machine) > 0
+	return strings.EqualFold(addr, own) || isOwnName || slices.Contains(machine, own)
 }
 
 // resolveSeed returns the addresses of name, or name itself unless it has several. It records them
