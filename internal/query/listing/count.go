@@ -10,44 +10,81 @@ import (
 )
 
 const (
-	// sampleSize keys give an estimate that is accurate to 2%.
+	// sampleSize independent keys give an estimate that is accurate to 2%.
 	sampleSize = 10_000
+	// maxSampleKeys ends a sample whose keys share few hashes.
+	maxSampleKeys = 10 * sampleSize
 	// countTimeout is the time after which an estimate uses the sample that it has.
 	// A rare prefix would otherwise need a scan of all keys. A smaller sample widens the reported margin.
 	countTimeout = 4 * time.Second
 )
 
-// EstimateCount estimates how many keys start with one of the prefixes. Hashes are uniform, so it
-// lists a sample from a random hash on and extrapolates. The count is exact if the sample covers
-// all hashes.
+// EstimateCount estimates how many keys start with one of the prefixes. See [Estimate].
 func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+	return Estimate(ctx, l.ListPage, unkai.List{Prefixes: prefixes, KeysOnly: true})
+}
+
+// Estimate estimates how many keys a listing has. Hashes are uniform, so it lists a sample from a random hash on and
+// extrapolates. The count is exact if the sample covers all hashes.
+func Estimate(
+	ctx context.Context, listPage func(context.Context, *unkai.List) (unkai.Page, error), q unkai.List,
+) (unkai.Count, error) {
 	deadline := time.Now().Add(countTimeout)
 	start := rand.Uint64() | 2 // At least 2, because start-1 becomes q.Last, where 0 means no bound
-	q := unkai.List{First: start, Prefixes: prefixes, KeysOnly: true}
-	n, wrapped := int64(0), false // wrapped is set once the scan has passed the last hash
+	q.First = start
+	var sample countSample
+	wrapped := false // Set once the scan has passed the last hash
 	for {
-		p, err := l.ListPage(ctx, &q)
+		p, err := listPage(ctx, &q)
 		if err != nil {
 			return unkai.Count{}, err
 		}
-		n += int64(len(p.Keys))
+		sample.add(p.Keys)
 		switch {
 		case p.Done && wrapped:
-			return unkai.Count{Keys: n}, nil
+			return unkai.Count{Keys: int64(sample.keys)}, nil
 		case p.Done:
 			q.First, q.Last = 0, start-1
 			wrapped = true
 		default:
 			q.First = p.Next
 		}
-		if n >= sampleSize || time.Now().After(deadline) {
-			return extrapolateCount(n, float64(q.First-start)/math.Pow(2, 64)), nil
+		if sample.isSufficient() || time.Now().After(deadline) {
+			return sample.extrapolate(float64(q.First-start) / math.Pow(2, 64)), nil
 		}
 	}
 }
 
-// extrapolateCount estimates the total from n keys found in a fraction of the hash space.
-func extrapolateCount(n int64, fraction float64) unkai.Count {
-	margin := 2 * math.Sqrt(float64(n+1)*(1-fraction)) / fraction // Two standard deviations
-	return unkai.Count{Keys: int64(math.Round(float64(n) / fraction)), Within: int64(math.Ceil(margin))}
+// countSample holds the keys found so far. The keys of one hash tag share a hash, so a sample has either all or none of
+// them. The variance of the count therefore grows with the square of their number.
+type countSample struct {
+	keys    float64
+	squares float64 // The sum, over all hashes, of the squared number of keys
+	largest float64 // The most keys of one hash
+}
+
+// add counts a page, which has all the keys of each of its hashes.
+func (s *countSample) add(keys []unkai.Listed) {
+	perHash := map[uint64]float64{}
+	for i := range keys {
+		perHash[keys[i].Hash]++
+	}
+	for _, n := range perHash {
+		s.keys += n
+		s.squares += n * n
+		s.largest = max(s.largest, n)
+	}
+}
+
+func (s *countSample) isSufficient() bool {
+	isAccurate := s.keys > 0 && s.keys*s.keys >= sampleSize*s.squares
+	return isAccurate || s.keys >= maxSampleKeys
+}
+
+// extrapolate estimates the total from a sample of a fraction of the hash space. The margin is two standard
+// deviations, and allows for one more hash.
+func (s *countSample) extrapolate(fraction float64) unkai.Count {
+	next := max(s.largest, 1)
+	margin := 2 * math.Sqrt((s.squares+next*next)*(1-fraction)) / fraction
+	return unkai.Count{Keys: int64(math.Round(s.keys / fraction)), Within: int64(math.Ceil(margin))}
 }
