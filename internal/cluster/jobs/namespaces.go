@@ -309,7 +309,8 @@ func (o *Operator) countExpectingEmpty(ctx context.Context, top *topology.Topolo
 	}
 	if maxKeys > 0 {
 		return counts, fmt.Errorf("%w: at least %d keys %s, and the consistency mode and --hash-tags of existing keys cannot change. "+
-			"Delete them or choose an unused prefix", api.ErrConflict, maxKeys, describePrefix(countReq.Prefix))
+			"Choose an unused prefix, or export the keys and import them again; see docs/HASH-TAGS.md#convert-existing-keys",
+			api.ErrConflict, maxKeys, describePrefix(countReq.Prefix))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("%w: %w", api.ErrConflict, err)

@@ -26,7 +26,7 @@ type exchange struct {
 func (c *conn) respond(request [][]byte, reply *resp.Value) {
 	if reply.IsError() {
 		c.recordRefusal(request, reply)
-		c.writeError(request, *reply)
+		c.writeError(request, c.explainError(request, *reply))
 	} else {
 		c.writeReply(reply)
 	}

@@ -59,7 +59,7 @@ func TestOtherGroupsAreRefused(t *testing.T) {
 			"UNWATCH; MULTI; SET a:{1} 1; SELECT 1; SET a:{1} 1; EXEC",
 		} {
 			replies := c.Send(request)
-			if got := replies[len(replies)-1]; !strings.HasPrefix(got, "-CROSSSLOT") || !strings.Contains(got, "'unkai namespace set PREFIX --hash-tags'") {
+			if got := replies[len(replies)-1]; !strings.HasPrefix(got, "-CROSSSLOT") || strings.Contains(got, "PREFIX") {
 				t.Errorf("%s: got %s", request, got)
 			}
 		}

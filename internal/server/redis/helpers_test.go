@@ -224,7 +224,8 @@ func (s *testServer) ListPage(_ context.Context, q *unkai.List) (page unkai.Page
 	for key, it := range s.listItems() {
 		hash := crc64.Checksum([]byte(key), crc64.MakeTable(crc64.ECMA))
 		hasPrefix := func(prefix []byte) bool { return strings.HasPrefix(key, string(prefix)) }
-		if hash >= q.First && (len(q.Prefixes) == 0 || slices.ContainsFunc(q.Prefixes, hasPrefix)) {
+		inRange := hash >= q.First && (q.Last == 0 || hash <= q.Last)
+		if inRange && (len(q.Prefixes) == 0 || slices.ContainsFunc(q.Prefixes, hasPrefix)) {
 			page.Keys = append(page.Keys, unkai.Listed{Key: []byte(key), Hash: hash, Item: it})
 		}
 	}

@@ -160,7 +160,7 @@ func TestScriptWithSeveralKeysStopsAfterFailedCall(t *testing.T) {
 
 func TestScriptWithSeveralKeysIsChecked(t *testing.T) {
 	const setBoth = "redis.call('set','a',1);redis.call('set','b',1)"
-	newTestServer(t).pipe().Want("EVAL "+setBoth+" 0", "-"+string(notAtomic.Bytes))
+	newTestServer(t).pipe().Want("EVAL "+setBoth+" 0", matchCrossSlot(notAtomic))
 	c := newTestServer(t, allowNonAtomic).pipe()
 	for script, want := range map[string]string{
 		"EVAL " + setBoth + ";return(redis.call('get','a'))":                "-CROSSSLOT...",

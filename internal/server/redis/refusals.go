@@ -14,8 +14,9 @@ const (
 	reasonUnknown     = "unknown_command"
 	remedyUnknown     = "see docs/REDIS.md for the supported commands"
 	remedyNonAtomic   = "put the keys in a cache namespace or pass --redis-non-atomic"
-	remedyOneKey      = hashTagHint + "; or use one key per request"
-	remedySeveralKeys = remedyNonAtomic + "; or " + hashTagHint
+	remedyHashTags    = "give the keys one {tag} and turn on --hash-tags; see docs/HASH-TAGS.md"
+	remedyOneKey      = remedyHashTags + "; or use one key per request"
+	remedySeveralKeys = remedyNonAtomic + "; or " + remedyHashTags
 )
 
 // refusal describes an error for a request that Redis would serve. Such an error can pass through a script
@@ -50,7 +51,9 @@ var refusals = []refusal{
 // recordRefusal reports an error reply to the operator if Redis would have served the request.
 // It skips probes, which libraries send when they connect and whose errors they ignore.
 func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
-	i := slices.IndexFunc(refusals, func(r refusal) bool { return bytes.HasPrefix(reply.Bytes, r.start.Bytes) })
+	i := slices.IndexFunc(refusals, func(r refusal) bool {
+		return bytes.HasPrefix(reply.Bytes, bytes.TrimSuffix(r.start.Bytes, []byte(hashTagHint)))
+	})
 	if i < 0 || c.Client.NeedsLogin() {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
+	"unkai/internal/query/listing"
 	"unkai/internal/server/frontend"
 )
 
@@ -130,14 +131,15 @@ func (c *conn) RunDBSize([][]byte) resp.Value {
 	if !ok {
 		return c.deny("read these keys")
 	}
-	all, err := c.s.shared.Lister.EstimateCount(context.Background(), prefixes)
-	var hidden unkai.Count
-	prefixes, ok = c.Grant.ReadablePrefixes([]byte(rediskey.ReservedPrefix))
-	if ok && c.db == 0 && err == nil {
-		hidden, err = c.s.shared.Lister.EstimateCount(context.Background(), prefixes)
+	listPage := func(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+		page, err := c.s.shared.Lister.ListPage(ctx, q)
+		isInOtherDB := func(k unkai.Listed) bool { return c.db == 0 && rediskey.IsReserved(k.Key) }
+		page.Keys = slices.DeleteFunc(page.Keys, isInOtherDB)
+		return page, err
 	}
+	count, err := listing.Estimate(context.Background(), listPage, c.newListing(prefixes))
 	if err != nil {
 		return notApplied(c.s.front.NameNodes(err))
 	}
-	return resp.Int(max(all.Keys-hidden.Keys, 0))
+	return resp.Int(count.Keys)
 }

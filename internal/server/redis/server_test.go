@@ -22,18 +22,18 @@ import (
 
 func TestSeveralKeysAreRefused(t *testing.T) {
 	c := newTestServer(t).dial()
-	c.Want("MSET a 1 b 2", "-"+string(notAtomic.Bytes))
-	c.Want("MULTI; SET a 1; SET b 2; EXEC", "-"+string(notAtomic.Bytes))
+	c.Want("MSET a 1 b 2", matchCrossSlot(notAtomic))
+	c.Want("MULTI; SET a 1; SET b 2; EXEC", matchCrossSlot(notAtomic))
 	c.Want("MULTI; MGET a b; EXEC", "-CROSSSLOT...")
 	c.Want("EXISTS a b", ":0")
 
 	c = newTestServer(t, allowNonAtomic).dial()
 	c.Want("MSETNX a 1 b 2", "-CROSSSLOT...")
-	c.Want("WATCH a; MULTI; SET b 1; EXEC", "-"+string(secondKey.Bytes))
-	c.Want("WATCH a b", "-"+string(secondKey.Bytes))
+	c.Want("WATCH a; MULTI; SET b 1; EXEC", matchCrossSlot(secondKey))
+	c.Want("WATCH a b", matchCrossSlot(secondKey))
 	c.Want("MULTI; SET a 1; EXEC", "-EXECABORT...")
-	c.Want("EVAL redis.call('set','a',1);pcall(redis.pcall,'set','b',1) 2 a b", "-"+string(secondKey.Bytes))
-	c.Want("EVAL return(redis.call('mset','a',1,'b',1)) 1 a", "-"+string(secondKey.Bytes))
+	c.Want("EVAL redis.call('set','a',1);pcall(redis.pcall,'set','b',1) 2 a b", matchCrossSlot(secondKey))
+	c.Want("EVAL return(redis.call('mset','a',1,'b',1)) 1 a", matchCrossSlot(secondKey))
 	c.Want("EXISTS a b", ":0")
 }
 

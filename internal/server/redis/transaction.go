@@ -7,6 +7,7 @@ import (
 
 	"unkai/internal/core/access"
 	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
 )
@@ -44,6 +45,19 @@ type watch struct {
 	recordID []byte // Of all keys
 	keys     []watchedKey
 	failed   bool // A key could not be watched, so EXEC must not run unprotected
+}
+
+// listNames returns the watched keys of a database as the client has named them. w may be nil.
+func (w *watch) listNames(db int) (names [][]byte) {
+	if w == nil {
+		return nil
+	}
+	for _, k := range w.keys {
+		if name, ok := rediskey.Decode(db, k.key); ok {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 func (c *conn) HandleMulti([][]byte) {
@@ -160,7 +174,7 @@ func (c *conn) HandleExec([][]byte) {
 	// requests. With WATCH there is one part, which compares the versions atomically with its requests.
 	switch p, failure := c.planExec(tx, w); {
 	case failure.IsError():
-		c.addReply(failure)
+		c.addReply(c.explainCrossSlot(failure, append(listKeyNames(tx.requests...), w.listNames(c.db)...)))
 	case p.isOneProcedure():
 		c.addProcedure(p.parts[0].procedure) // The usual case, which can share a stage with other requests
 	default:
