@@ -71,8 +71,15 @@ func (d *localData) hasLostMemory() bool {
 	return d.cfg.Store == StoreMemory && !d.dir.IsNew() && !d.carried.hasStore.Load()
 }
 
-// checkFiles returns an error if a restart would not find this node's data. The store must be open.
-func (d *localData) checkFiles() error { return d.dir.CheckFiles(d.hasStoreOnDisk()) }
+// checkFiles returns an error if a restart would not find this node's data. The store, which must be open, then
+// acknowledges no further write.
+func (d *localData) checkFiles() error {
+	err := d.dir.CheckFiles(d.hasStoreOnDisk())
+	if engine, ok := d.store.engine.(*disk.Engine); ok {
+		engine.SetFilesMissing(err != nil)
+	}
+	return err
+}
 
 // hasStoreOnDisk reports whether the store's files are in the data directory.
 func (d *localData) hasStoreOnDisk() bool { return d.cfg.Store != StoreMemory && d.cfg.Engine == nil }

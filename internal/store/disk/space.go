@@ -29,6 +29,9 @@ import (
 // (reclaim.go). In step 3, the monitor also rejects all writes while deletes have outrun that pass
 // (awaitsRewrite). In steps 1 and 2, it still admits writes that may use the reserve (admitReserved).
 type spaceMonitor struct {
+	// areFilesMissing rejects all writes; see [Engine.SetFilesMissing].
+	areFilesMissing atomic.Bool
+
 	fs           vfs.FS
 	dir          string
 	reserve      uint64 // See Config.ReserveBytes
@@ -144,6 +147,9 @@ func (m *spaceMonitor) pendingLimit() int64 {
 
 // admitAny returns ErrFull if no record may be written, not even a tombstone.
 func (m *spaceMonitor) admitAny() error {
+	if m.areFilesMissing.Load() {
+		return fmt.Errorf("%w: its files were deleted", store.ErrFull)
+	}
 	if m.rejectAll.Load() {
 		return fmt.Errorf("%w: the space reserved for deletes is used up", store.ErrFull)
 	}
@@ -238,3 +244,7 @@ func defaultReserve(fs vfs.FS, dir string) uint64 {
 	}
 	return max(min(minReserve, d.TotalBytes/4), d.TotalBytes/100)
 }
+
+// SetFilesMissing makes the engine reject all writes as if it were full, because a restart would not find them. The
+// engine keeps serving reads from its open files, which may be the last copy.
+func (e *Engine) SetFilesMissing(areMissing bool) { e.space.areFilesMissing.Store(areMissing) }

@@ -221,6 +221,17 @@ var nodeFaults = []nodeFault{
 		return heal
 	}, api.Impairment{Task: "ballots", Effect: api.EffectAtRisk, Reason: "is a directory"}},
 
+	{"the node's files are deleted", func(c *faultyCluster) func() {
+		path, saved := filepath.Join(c.configs[faultyNode].DataDir, "node"), filepath.Join(c.t.TempDir(), "node")
+		rename := func(from, to string) {
+			if err := os.Rename(from, to); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+		rename(path, saved)
+		return func() { rename(saved, path) }
+	}, api.Impairment{Task: "files", Effect: api.EffectAtRisk, Reason: "a restart would lose its data"}},
+
 	{"the CA expires", func(c *faultyCluster) func() {
 		c.ca.WriteRoot(c.configs[faultyNode].TLS.CA, 10*time.Second)
 		return func() { c.ca.WriteRoot(c.configs[faultyNode].TLS.CA, year) }
