@@ -49,8 +49,18 @@ func (o *Operator) isOneAddress(found []unkai.NodeID, name string) bool {
 		if !o.hasAddress(id, name) {
 			return true
 		}
-		return nodes.PeerAddr(id) != name && !strings.EqualFold(nodes.HostName(id), nodes.HostName(found[0]))
+		addr := nodes.PeerAddr(id)
+		if hasIP(addr, name) {
+			return addr != nodes.PeerAddr(found[0])
+		}
+		return addr != name && !strings.EqualFold(nodes.HostName(id), nodes.HostName(found[0]))
 	})
+}
+
+// hasIP reports whether name is the IP address of addr without a port.
+func hasIP(addr, name string) bool {
+	ip, _, err := net.SplitHostPort(addr)
+	return err == nil && ip == strings.Trim(name, "[]")
 }
 
 // selectForJob chooses the node for req.Nodes[i] among nodes that share an address.
@@ -108,14 +118,17 @@ func (o *Operator) findMembers(top *topology.View, name string) []unkai.NodeID {
 	return byPrefix
 }
 
-// hasAddress reports whether name is a node's peer address or host name. The port and the domain of
-// a host name are optional.
+// hasAddress reports whether name is a node's peer address or host name. The port, and the domain of
+// a host name, are optional.
 func (o *Operator) hasAddress(id unkai.NodeID, name string) bool {
 	if name == "" {
 		return false
 	}
-	// Nodes do not advertise the name localhost.
-	if addr := o.cfg.Nodes.PeerAddr(id); addr == name || addr == strings.Replace(name, "localhost:", "127.0.0.1:", 1) {
+	addr := o.cfg.Nodes.PeerAddr(id)
+	if addr == name || addr == strings.Replace(name, "localhost:", "127.0.0.1:", 1) { // Nodes do not advertise localhost
+		return true
+	}
+	if hasIP(addr, name) {
 		return true
 	}
 	host, port, err := net.SplitHostPort(o.cfg.Nodes.HostName(id))

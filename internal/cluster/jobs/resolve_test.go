@@ -84,3 +84,17 @@ func TestResolveLocalhost(t *testing.T) {
 		t.Errorf("localhost:11012 resolves to %v, %v; want node 2", id, err)
 	}
 }
+
+func TestResolveIPAddressWithoutPort(t *testing.T) {
+	var top topology.Topology
+	top.Nodes = []topology.Node{{ID: 1, State: topology.Attached}, {ID: 2, State: topology.Recognised}}
+	request := api.JobRequest{Kind: "replace", Nodes: []string{"10.0.0.2", "10.0.0.2"}}
+	o := New(Config{Nodes: fakeNodes{peers: map[unkai.NodeID]string{1: "10.0.0.2:11011", 2: "10.0.0.2:11011"}}})
+	if ids, err := o.resolveNodes(&top, request); err != nil || len(ids) != 2 || ids[0] != 1 || ids[1] != 2 {
+		t.Errorf("the nodes are %v, %v; want the attached node and then the empty one", ids, err)
+	}
+	o = New(Config{Nodes: fakeNodes{peers: map[unkai.NodeID]string{1: "10.0.0.2:11011", 2: "10.0.0.2:11012"}}})
+	if ids, err := o.resolveNodes(&top, request); !errors.Is(err, api.ErrBadRequest) {
+		t.Errorf("with two ports, the nodes are %v, %v", ids, err)
+	}
+}
