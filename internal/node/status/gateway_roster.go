@@ -204,25 +204,32 @@ func (s *Reporter) SyncGateways(ctx context.Context) {
 		return
 	}
 	peers := prober{SelfCheck: s.SelfCheck}
-	wanted := startupRosters
-	var syncedAt time.Time
+	for range startupRosters {
+		s.mergePeerRoster(ctx, &peers)
+	}
+	syncedAt := time.Now()
 	for range wait.Ticks(ctx.Done(), time.Second) {
 		hasAny, hasNew := s.roster.findDoubts()
 		if hasNew || (hasAny && time.Since(syncedAt) >= rosterSyncInterval) {
-			wanted = max(wanted, 1)
-		}
-		if wanted == 0 {
-			continue
-		}
-		serving := peers.listServingPeers()
-		if len(serving) == 0 {
-			continue
-		}
-		other, err := rosterMethod.CallRemote(ctx, s.RPC, peers.nextPeer(serving), rpc.Empty{})
-		if err == nil || isUnknownMethod(err) {
-			s.roster.merge(other)
-			wanted--
+			s.mergePeerRoster(ctx, &peers)
 			syncedAt = time.Now()
+		}
+	}
+}
+
+// mergePeerRoster returns once it has merged the roster of the next peer, or ctx ends. Its first retries come quickly,
+// because the next node of a rolling restart may stop soon after this one has started.
+func (s *Reporter) mergePeerRoster(ctx context.Context, peers *prober) {
+	for delay := 10 * time.Millisecond; ; delay = min(2*delay, time.Second) {
+		if serving := peers.listServingPeers(); len(serving) > 0 {
+			other, err := rosterMethod.CallRemote(ctx, s.RPC, peers.nextPeer(serving), rpc.Empty{})
+			if err == nil || isUnknownMethod(err) {
+				s.roster.merge(other)
+				return
+			}
+		}
+		if wait.Sleep(ctx, delay) != nil {
+			return
 		}
 	}
 }
