@@ -144,7 +144,7 @@ func (ft *FaultTolerance) describeMissingQuorums() string {
 	}
 	switch {
 	case len(parts) > 0:
-		return strings.Join(parts, ", and ") + ": " + ft.DescribeQuorumCause()
+		return strings.Join(parts, ", and ") + " through this node: " + ft.DescribeQuorumCause()
 	case ft.Unavailable > 0 || ft.MinToleratedFailures() < 0:
 		return "some keys are unavailable: " + ft.DescribeQuorumCause()
 	}

@@ -64,7 +64,7 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes", "managers: 4 of 5 reachable; 1 more can fail",
 		}, []string{"NO QUORUM", "recover"}},
 		{"two are down", []unkai.NodeID{1, 2}, nil, []string{
-			"NO QUORUM: ", "of 64 buckets cannot be read or written: too few of their replicas are reachable;",
+			"NO QUORUM: ", "of 64 buckets cannot be read or written through this node: too few of their replicas are reachable;",
 			"recover: node 0000000000000001 or 0000000000000002: makes all keys available", "tolerates: no further failures",
 			"restart: not safe: first recover the nodes that are down", "managers: 3 of 5 reachable: one more failure would block topology changes",
 		}, []string{"zones:", "LOST"}},

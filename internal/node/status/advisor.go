@@ -97,6 +97,8 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 		return &api.NextStep{Text: "fix the cause on each impaired node; see docs/TROUBLESHOOTING.md#findings"}
 	case 2*len(s.NodeHealth.Slow) > attached:
 		return &api.NextStep{Text: "find the cause that the slow nodes share, such as their storage; keep them running"}
+	case len(s.NodeHealth.Slow) > 0 && len(s.NodeHealth.Failing) > 0:
+		return &api.NextStep{Text: "check the disks and the load of all nodes, because requests fail despite the other replicas"}
 	case len(s.NodeHealth.Slow) > 0:
 		return &api.NextStep{Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it"}
 	case s.FaultTolerance != nil && len(s.FaultTolerance.Unreachable) > 0:

@@ -26,7 +26,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	m := s.Members
 	top := m.Topology()
 	if top == nil {
-		return api.NodeList{}, jobs.ErrNoTopology
+		return api.NodeList{}, fmt.Errorf("%w: %s", jobs.ErrNoTopology, s.notReadyReason())
 	}
 	out := api.NodeList{
 		Cluster:        fmt.Sprintf("%016x", top.PublicID()),

@@ -21,6 +21,8 @@ const (
 	// problemTTL is how long reports show a problem after its last occurrence. An operator can then still see
 	// a brief problem after it has ended.
 	problemTTL = time.Hour
+	// rejectionTTL is how long a rejected connection is reported, so that a brief burst reaches a scrape.
+	rejectionTTL = time.Minute
 )
 
 // largeRecord is the last collection or group that a command has left near the size limit.
@@ -106,9 +108,9 @@ func (s *Server) ListFindings() []api.Finding {
 
 func (s *Server) listWarnings() (out []api.Finding) {
 	at := s.total.rejectedAt.Load()
-	hasRejected := at != 0 && s.Uptime()-time.Duration(at) < problemTTL
+	hasRejected := at != 0 && s.Uptime()-time.Duration(at) < rejectionTTL
 	if hasRejected && !s.failures.connections.IsFailing() { // listFailures reports the present
-		const fact = "clients were rejected at the limit of %d connections in the last hour"
+		const fact = "clients were rejected at the limit of %d connections in the last minute"
 		out = append(out, connectionsRejected.New(fact, s.cfg.MaxConns))
 	}
 	if _, _, percent := s.largeCollection.loadRecent(); percent > 0 {
