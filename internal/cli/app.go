@@ -26,15 +26,18 @@ type app struct {
 	in            io.Reader
 	out, err      io.Writer
 	env           func(string) (string, bool)
-	terminal      bool // Whether err is a terminal
-	progressLines int  // Number of lines that showProgress wrote last
+	environ       func() []string // All variables, as NAME=VALUE
+	terminal      bool            // Whether err is a terminal
+	progressLines int             // Number of lines that showProgress wrote last
 	// notifySignals delivers SIGINT and SIGTERM on caught until release is called.
 	notifySignals func() (caught <-chan os.Signal, release func())
 	// notifyHangups delivers SIGHUP until the process exits.
 	notifyHangups func() <-chan os.Signal
 	// memoryLimit returns the cgroup's memory limit in bytes, or 0 if there is none.
 	memoryLimit func() int64
-	startNode   func(context.Context, node.Config) (server, error)
+	// physicalMemory is the machine's memory in bytes, or 0 if it is unknown.
+	physicalMemory func() int64
+	startNode      func(context.Context, node.Config) (server, error)
 }
 
 // Main runs the command that args name and returns the exit code.
@@ -44,6 +47,7 @@ func Main(args []string) int {
 		out:           os.Stdout,
 		err:           os.Stderr,
 		env:           os.LookupEnv,
+		environ:       os.Environ,
 		terminal:      isTerminal(os.Stderr),
 		notifySignals: notifyStopSignals,
 		notifyHangups: func() <-chan os.Signal {
@@ -51,7 +55,8 @@ func Main(args []string) int {
 			signal.Notify(c, syscall.SIGHUP)
 			return c
 		},
-		memoryLimit: func() int64 { return resources.ReadCgroupMemoryLimit(os.DirFS("/")) },
+		memoryLimit:    func() int64 { return resources.ReadCgroupMemoryLimit(os.DirFS("/")) },
+		physicalMemory: func() int64 { return resources.ReadPhysicalMemory(os.DirFS("/")) },
 		startNode: func(ctx context.Context, cfg node.Config) (server, error) {
 			n, err := node.Start(ctx, cfg)
 			if err != nil {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -44,6 +45,7 @@ func TestCheckFindsProblems(t *testing.T) {
 	if _, err := provision.Run(old); err != nil {
 		t.Fatal(err)
 	}
+	gateway := filepath.Join(dir, "app1", "gateway")
 	serve := func(dir string, args ...string) []string {
 		return append([]string{"serve", "--data", t.TempDir(), "--config", filepath.Join(dir, "db1", "node.toml")}, args...)
 	}
@@ -57,6 +59,7 @@ func TestCheckFindsProblems(t *testing.T) {
 		{serve(dir, "--initial-users", filepath.Join(dir, "admin.login")), "must be NAME:PERMISSIONS"},
 		{serve(dir, "--advertise-peer", ":11011"), "advertise-peer"},
 		{serve(dir, "--cache", "1GiB"), "more memory"},
+		{serve(dir, "--tls-cert", gateway+".crt", "--tls-key", gateway+".key"), "which is a gateway"},
 		{serve(dir, "--redis", "127.0.0.1:11211"), "conflicts with --listen"},
 		{serve(dir, "--http", ":99999"), "cannot listen"},
 		{serve(expired), "expired"},
@@ -73,5 +76,34 @@ func TestCheckFindsProblems(t *testing.T) {
 		if err := json.Unmarshal([]byte(stdout), &report); err != nil || report.Valid || len(report.Errors) == 0 {
 			t.Errorf("%q printed %s (%v)", c.args, stdout, err)
 		}
+	}
+}
+
+func TestCheckReportsLikelyMistakes(t *testing.T) {
+	check := func(env map[string]string, args ...string) string {
+		app := newTestApp()
+		app.env = env
+		app.run(append([]string{"serve", "--check", "--data", t.TempDir()}, args...)...)
+		return app.out.String() + app.err.String()
+	}
+	checkContains(t, "the output", check(nil, "--cache", "1000GiB"), "more memory")
+	checkContains(t, "the output", check(nil, "--advertise-peer", "db1..invalid:11011"), "does not resolve")
+	checkContains(t, "the output", check(map[string]string{"UNKAI_PEERKEY": "key"}), "UNKAI_PEERKEY", "UNKAI_PEER_KEY")
+	unrelated := map[string]string{"UNKAI_VERSION": "1", "UNKAI_PEER_PORT": "tcp://10.0.0.1:11011", "UNKAI_YES": "true"}
+	if output := check(unrelated); strings.Contains(output, "variable") {
+		t.Errorf("the check warns of variables that are no mistake:\n%s", output)
+	}
+}
+
+func TestInitWarnsAboutHosts(t *testing.T) {
+	dir := t.TempDir()
+	initNodes := func(nodes string) string {
+		stdout, stderr := newTestApp().mustRun(t, exitOK, "init", dir, "--nodes", nodes)
+		return strings.Join(strings.Fields(stdout+stderr), " ")
+	}
+	checkContains(t, "the output", initNodes("db1,db_2,db3"), "reject the underscore in db_2")
+	checkContains(t, "the output", initNodes("db1,db2,db3"), "still have the node db_2", "--remove db_2")
+	if output := initNodes("db4"); strings.Contains(output, "earlier run") {
+		t.Errorf("adding a node causes a warning: %s", output)
 	}
 }

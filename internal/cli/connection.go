@@ -64,6 +64,7 @@ func (o *clientOptions) loadSettings(app *app, flags *pflag.FlagSet) (settingSou
 	if o.connectionOnly {
 		names = slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(connectionSettings, name) })
 	}
+	app.noteIgnoredVariables(flags, names)
 	sources, err := applySettings(flags, names, app.env, file)
 	if err != nil || slices.ContainsFunc(addressSettings, func(name string) bool { return sources[name] != "" }) {
 		return sources, err

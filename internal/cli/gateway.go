@@ -57,6 +57,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 		if shared.check.enabled {
 			return runCheck(app, shared, load, func(log, memoryLog *slog.Logger) (*certs.Status, error) {
 				cfg.Log = log
+				app.warnAboutUnknownVariables(log, cmd)
 				filesErr := resources.ReserveGatewayFiles(cfg.MaxConns, &cfg.TLS)
 				app.describeMemory(nil).FitGateway(memoryLog, &cfg.ClientLimits)
 				cert, err := gateway.Check(cfg)
@@ -72,6 +73,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 			return err
 		}
 		cfg.Log, cfg.Version = log, version
+		app.warnAboutUnknownVariables(log, cmd)
 		stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
 		defer stopReloading()
 		if err := resources.ReserveGatewayFiles(cfg.MaxConns, &cfg.TLS); err != nil {

@@ -49,10 +49,17 @@ func (s *testApp) mustRun(t *testing.T, want int, args ...string) (stdout, stder
 func (s *testApp) run(args ...string) int {
 	o := &app{
 		in: strings.NewReader(s.in), out: &s.out, err: &s.err, env: fakeEnv(s.env), terminal: s.terminal,
-		notifySignals: func() (<-chan os.Signal, func()) { return s.signals, func() {} },
-		notifyHangups: func() <-chan os.Signal { return s.hangups },
-		memoryLimit:   func() int64 { return s.memoryLimit },
-		startNode:     s.start,
+		notifySignals:  func() (<-chan os.Signal, func()) { return s.signals, func() {} },
+		notifyHangups:  func() <-chan os.Signal { return s.hangups },
+		memoryLimit:    func() int64 { return s.memoryLimit },
+		startNode:      s.start,
+		physicalMemory: func() int64 { return 64 << 30 },
+		environ: func() (all []string) {
+			for name, value := range s.env {
+				all = append(all, name+"="+value)
+			}
+			return all
+		},
 	}
 	return o.run(args)
 }

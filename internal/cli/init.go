@@ -57,6 +57,7 @@ line that you edited must change, it writes FILE.new and warns.`,
 	// Other commands have settings of the same name, such as flush-prefix, which must not apply here.
 	markCommandLineOnly(f, settingNames(f)...)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		app.noteIgnoredVariables(f, nil)
 		if err := rejectEmptyFlags(cmd, "nodes", "gateways", "remove"); err != nil {
 			return err
 		}

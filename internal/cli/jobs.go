@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
+	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 )
@@ -17,23 +20,30 @@ import (
 // job runs at a time. It runs in the cluster, so it continues if the command that waits for it is interrupted.
 
 func newJobsCommand(app *app) *cobra.Command {
-	wait, verbose := false, false
+	follow, verbose := false, false
 	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "jobs",
 		Short: "Show the running job and recent jobs",
 		Long: "Show the running job and recent jobs. For the running job, this shows its\n" +
 			"progress, what it is waiting for, and the time left at the rate of the last 30\n" +
 			"seconds. --verbose adds what was planned for each finished job.\n\n" +
-			"With --wait, the command follows the running job until it ends. The exit code\n" +
-			"is 1 if the job was cancelled.",
+			"With --wait, the command follows the running job until it ends. If a new node\n" +
+			"is about to be attached automatically, it waits for that job. The exit code is 1\n" +
+			"if the job was cancelled, or cannot start.",
 		Example: "  unkai jobs\n  unkai jobs --wait\n  unkai jobs --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
 		j, body, err := opts.client.Jobs(ctx)
+		if err == nil && follow && j.Running == nil {
+			if err := waitForAttach(ctx, app, opts.client); err != nil {
+				return err
+			}
+			j, body, err = opts.client.Jobs(ctx)
+		}
 		switch {
 		case err != nil:
 			return err
-		case wait && j.Running != nil:
+		case follow && j.Running != nil:
 			done, err := waitForJob(ctx, app, opts.client, j.Running.ID)
 			if err != nil {
 				return err
@@ -49,8 +59,36 @@ func newJobsCommand(app *app) *cobra.Command {
 		return app.printf("%s", render.JobList(&j, names, verbose))
 	})
 	addVerboseFlag(cmd, &verbose)
-	cmd.Flags().BoolVar(&wait, "wait", false, "follow the running job until it ends")
+	cmd.Flags().BoolVar(&follow, "wait", false, "follow the running job until it ends")
 	return cmd
+}
+
+// waitForAttach returns once a job runs, or no node waits to be attached automatically.
+func waitForAttach(ctx context.Context, app *app, client adminclient.Client) error {
+	isWaiting := func(n api.Node) bool { return n.Alive && n.State == "recognised" && !n.Manual }
+	for isFirst := true; ; isFirst = false {
+		list, _, err := client.Nodes(ctx)
+		if err != nil {
+			return err
+		}
+		at := slices.IndexFunc(list.Nodes, isWaiting)
+		if list.Job != nil || at < 0 {
+			return nil
+		}
+		n, names := &list.Nodes[at], render.NamesOf(list.Nodes)
+		switch {
+		case n.Forecast != nil && n.Forecast.BlockedReason != "":
+			return errors.New(names.ReplaceIDs(humanize.Printable("node " + n.ID + " " + n.Forecast.Describe())))
+		case list.FaultTolerance.Managers.Spare < 0:
+			const text = "node %s cannot be attached, because the managers have no majority; run 'unkai status'"
+			return fmt.Errorf(text, names.Lookup(n.ID))
+		case isFirst:
+			app.printErr("waiting until node %s is attached automatically\n", names.Lookup(n.ID))
+		}
+		if err := wait.Sleep(ctx, retryInterval); err != nil {
+			return err
+		}
+	}
 }
 
 // printEndedJob prints a job's summary, and returns an error unless the job completed.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 )
@@ -113,9 +114,32 @@ func TestJobsWait(t *testing.T) {
 		checkContains(t, "stderr", s.err.String(), "job 4, running: detach 00000000000000bb", "50 %", "1m30s left", "\n  waiting for 5 buckets", "\n  slowed: node 00000000000000dd", "\x1b[8A\r\x1b[J")
 	}
 	s := newTestApp()
-	if code := s.run("jobs", "--wait", "--http", serveRoute(t, "/v1/jobs", 200, `{"ended":[]}`)); code != 0 || s.out.String() != "no job is running\n" {
+	idle := startFakeNode(t, func(string, string, int) (int, string) { return 200, `{}` })
+	if code := s.run("jobs", "--wait", "--http", idle.address); code != 0 || s.out.String() != "no job is running\n" {
 		t.Errorf("%d %s", code, s.out.String())
 	}
+}
+
+func TestJobsWaitAwaitsAutomaticAttach(t *testing.T) {
+	var hasStarted atomic.Bool
+	f := startFakeNode(t, func(path, body string, before int) (int, string) {
+		switch {
+		case path == "GET /v1/nodes" && before < 2:
+			return 200, `{"nodes":[{"id":"00000000000000bb","alive":true,"state":"recognised"}]}`
+		case path == "GET /v1/nodes":
+			hasStarted.Store(true)
+			return 200, `{"job":{"id":4}}`
+		case !hasStarted.Load():
+			return 200, `{}`
+		}
+		return serveDetachJob(path, body, before-1)
+	})
+	s := newTestApp()
+	if code := s.run("jobs", "--wait", "--http", f.address); code != 0 {
+		t.Errorf("exit code %d: %s", code, s.err.String())
+	}
+	checkContains(t, "stderr", s.err.String(), "is attached automatically")
+	checkContains(t, "stdout", s.out.String(), "job 4 is done")
 }
 
 // An error during --wait is printed on its own line, after the progress is cleared.

@@ -9,6 +9,7 @@ func (a *app) describeMemory(given settingSources) resources.Memory {
 	heapLimit, _ := a.env("GOMEMLIMIT")
 	return resources.Memory{
 		Limit:         a.memoryLimit(),
+		Physical:      a.physicalMemory(),
 		KeepStoreSize: given["memory"] != "",
 		KeepCacheSize: given["cache"] != "",
 		KeepHeapLimit: heapLimit != "",

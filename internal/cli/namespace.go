@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 
 	"github.com/spf13/cobra"
@@ -87,14 +88,17 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		req.Prefix = args[0]
-		req.Siblings = ifChanged(cmd, "siblings", siblings)
-		req.MaxTTLSeconds = ifChanged(cmd, "max-ttl", settings.MaxTTLSeconds)
-		req.MaxBytes = ifChanged(cmd, "max-bytes", settings.MaxBytes)
-		req.Evict = ifChanged(cmd, "evict", settings.Evict)
-		req.Home = ifChanged(cmd, "home", settings.Home)
-		req.Local = ifChanged(cmd, "local", settings.Local)
-		req.HashTags = ifChanged(cmd, "hash-tags", settings.HashTags)
-		switch {
+		req.Siblings = ifGiven(cmd, opts, "siblings", siblings)
+		req.MaxTTLSeconds = ifGiven(cmd, opts, "max-ttl", settings.MaxTTLSeconds)
+		req.MaxBytes = ifGiven(cmd, opts, "max-bytes", settings.MaxBytes)
+		req.Evict = ifGiven(cmd, opts, "evict", settings.Evict)
+		req.Home = ifGiven(cmd, opts, "home", settings.Home)
+		req.Local = ifGiven(cmd, opts, "local", settings.Local)
+		req.HashTags = ifGiven(cmd, opts, "hash-tags", settings.HashTags)
+		switch before, after, namesDatabase0 := strings.Cut(req.Prefix, rediskey.ReservedPrefix+"0:"); {
+		case namesDatabase0:
+			const text = "the keys of Redis database 0 have no prefix, so this namespace would be empty: use %q"
+			return usageError{fmt.Errorf(text, before+after)}
 		case cmd.Flags().Changed("r") && req.R < 1, cmd.Flags().Changed("w") && req.W < 1:
 			return usageError{errors.New("--r and --w must be at least 1")}
 		case req.HasSettings() && opts.sources["r"] != "--r" && opts.sources["w"] != "--w":
@@ -136,9 +140,9 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 	return cmd
 }
 
-// ifChanged returns a pointer to value if the flag was passed, and otherwise nil.
-func ifChanged[T any](cmd *cobra.Command, flag string, value T) *T {
-	if !cmd.Flags().Changed(flag) {
+// ifGiven returns a pointer to value if its flag or variable has set it, and otherwise nil.
+func ifGiven[T any](cmd *cobra.Command, opts *clientOptions, flag string, value T) *T {
+	if !cmd.Flags().Changed(flag) && opts.sources[flag] == "" {
 		return nil
 	}
 	return &value

@@ -70,3 +70,17 @@ func TestRestoreNamespaceSettings(t *testing.T) {
 		t.Errorf("the restore capped the TTLs of existing keys:\n%s", list)
 	}
 }
+
+func TestNamespaceVariablesAreAppliedOrReported(t *testing.T) {
+	n := startNode(t)
+	app := newTestApp()
+	app.env = map[string]string{"UNKAI_HASH_TAGS": "true", "UNKAI_EVICT": "true"}
+	_, stderr := app.mustRun(t, exitOK, "namespace", "set", "p:", "--max-ttl", "2h", "--yes", httpFlag(n))
+	checkContains(t, "stderr", stderr, "ignoring UNKAI_EVICT")
+	checkContains(t, "the namespaces", runExpecting(t, exitOK, "namespace", "list", "--json", httpFlag(n)), `"hash_tags": true`)
+}
+
+func TestNamespaceRejectsPrefixOfDatabaseZero(t *testing.T) {
+	output := runExpecting(t, exitUsage, "namespace", "set", "@redis:0:cart:", "--hash-tags", httpFlag(startNode(t)))
+	checkContains(t, "the error", output, `"cart:"`)
+}

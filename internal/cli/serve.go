@@ -94,6 +94,7 @@ func newServeCommand(app *app) *cobra.Command {
 		if shared.check.enabled {
 			return runCheck(app, shared, load, func(log, memoryLog *slog.Logger) (*certs.Status, error) {
 				cfg.Log = log
+				app.warnAboutUnknownVariables(log, cmd)
 				filesErr := resources.ReserveNodeFiles(&cfg)
 				app.describeMemory(shared.sources).FitNode(memoryLog, &cfg)
 				warnAboutSettings(log, &cfg)
@@ -110,6 +111,7 @@ func newServeCommand(app *app) *cobra.Command {
 			return err
 		}
 		cfg.Log, cfg.Version = log, version
+		app.warnAboutUnknownVariables(log, cmd)
 		stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
 		defer stopReloading()
 		if err := resources.ReserveNodeFiles(&cfg); err != nil {

@@ -6,11 +6,16 @@ package cli
 func closestName(typed string, names []string) string {
 	best, score := "", 0.5
 	for _, n := range names {
-		if s := 2 * float64(commonSubsequenceLen(typed, n)) / float64(len(typed)+len(n)); s > score {
+		if s := similarity(typed, n); s > score {
 			best, score = n, s
 		}
 	}
 	return best
+}
+
+// similarity returns the share of the letters of a and b that match in order.
+func similarity(a, b string) float64 {
+	return 2 * float64(commonSubsequenceLen(a, b)) / float64(len(a)+len(b))
 }
 
 // commonSubsequenceLen returns the length of the longest common subsequence of a and b. It keeps one row

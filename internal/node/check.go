@@ -1,6 +1,10 @@
 package node
 
 import (
+	"context"
+	"net"
+	"time"
+
 	"unkai/internal/base/setting"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -31,7 +35,32 @@ func Check(cfg Config) (*certs.Status, error) {
 	if err := datadir.Check(cfg.DataDir, cfg.Store); err != nil {
 		return nil, setting.Errorf("data", "%w", err)
 	}
-	return store.Status(), nil
+	if err := datadir.CheckCreatable(cfg.DataDir); err != nil {
+		cfg.Log.Warn("this user cannot create the data directory", "err", err,
+			"hint", "create it for the node's user; the packaged service creates /var/lib/unkai itself")
+	}
+	return store.Status(), cfg.checkAdvertisedPeer()
+}
+
+// lookupTimeout outlasts a first name server that does not respond.
+const lookupTimeout = 10 * time.Second
+
+// checkAdvertisedPeer only warns of a name that does not resolve, because only other hosts need to resolve it.
+func (c *Config) checkAdvertisedPeer() error {
+	host, _, err := net.SplitHostPort(c.AdvertisePeer)
+	if err != nil {
+		return nil // The setting is empty, because Validate has checked it
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	defer cancel()
+	if _, err := net.DefaultResolver.LookupHost(ctx, host); err != nil {
+		c.Log.Warn("the host in --advertise-peer does not resolve", "err", err,
+			"hint", "correct the name, unless all other nodes and gateways can resolve it")
+	}
+	if err := datadir.CheckAddress(c.DataDir, c.Store, c.AdvertisePeer); err != nil {
+		return setting.Errorf("advertise-peer", "%w", err)
+	}
+	return nil
 }
 
 // addInitialUsers adds users to the first topology of a cluster, and requires authentication if there

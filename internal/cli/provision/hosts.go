@@ -78,12 +78,31 @@ func (r *run) selectHosts() error {
 			return err
 		}
 	}
+	r.warnAboutHosts("node", r.state.Nodes, nodes)
+	r.warnAboutHosts("gateway", r.state.Gateways, gateways)
 	r.state.Nodes = appendMissing(r.state.Nodes, nodes)
 	r.state.Gateways = appendMissing(r.state.Gateways, gateways)
 	if r.FlushPrefix != nil {
 		r.state.FlushPrefix = *r.FlushPrefix
 	}
 	return r.checkHosts()
+}
+
+// warnAboutHosts reports the likely mistakes in the hosts that a run names. A run only adds hosts. A list that repeats
+// some of the earlier ones was probably meant to replace them.
+func (r *run) warnAboutHosts(role string, earlier, named []string) {
+	omitted := slices.DeleteFunc(slices.Clone(earlier), func(host string) bool { return slices.Contains(named, host) })
+	if len(omitted) > 0 && len(omitted) < len(earlier) {
+		list := strings.Join(omitted, ",")
+		r.warnf("the settings still have the %s %s from an earlier run: "+
+			"if that is a mistake, run 'unkai init %s --remove %s'", role, list, r.Dir, list)
+	}
+	for _, host := range named {
+		if strings.Contains(host, "_") && role == "node" {
+			r.warnf("Java and some other TLS clients reject the underscore in %s: "+
+				"name the host with a hyphen or by its IP address, and add '--remove %s' to that run", host, host)
+		}
+	}
 }
 
 func (r *run) removeHost(host string) error {

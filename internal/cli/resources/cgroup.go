@@ -1,6 +1,7 @@
 package resources
 
 import (
+	"fmt"
 	"io/fs"
 	"path"
 	"slices"
@@ -97,4 +98,17 @@ func listMemoryLimitFiles(cgroups, mounts string) (files []string) {
 // isWithin reports whether the path name is dir or is below it.
 func isWithin(name, dir string) bool {
 	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
+}
+
+// ReadPhysicalMemory returns the machine's memory in bytes, or 0 if it is unknown. root is the file system's root.
+func ReadPhysicalMemory(root fs.FS) int64 {
+	text, err := fs.ReadFile(root, "proc/meminfo")
+	if err != nil {
+		return 0
+	}
+	var kib int64
+	if _, err := fmt.Sscanf(string(text), "MemTotal: %d kB", &kib); err != nil {
+		return 0
+	}
+	return kib << 10
 }

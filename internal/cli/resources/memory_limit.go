@@ -45,6 +45,7 @@ const (
 // Memory is a process's memory limit, and the sizes that the operator set explicitly.
 type Memory struct {
 	Limit         int64 // Of the cgroup, in bytes; 0 if there is none
+	Physical      int64 // Of the machine, in bytes; 0 if it is unknown
 	KeepStoreSize bool  // --memory is set
 	KeepCacheSize bool  // --cache is set
 	KeepHeapLimit bool  // GOMEMLIMIT is set
@@ -161,8 +162,13 @@ func (m Memory) FitNode(log *slog.Logger, cfg *node.Config) {
 	}
 	plan := fitNodeMemory(cfg, m, isCgoBuild())
 	store := slog.String("cache", humanize.ExactBytes(cfg.CacheBytes))
+	size := cfg.CacheBytes
 	if cfg.Store == node.StoreMemory {
-		store = slog.String("memory", humanize.ExactBytes(cfg.MemoryBytes))
+		store, size = slog.String("memory", humanize.ExactBytes(cfg.MemoryBytes)), cfg.MemoryBytes
+	}
+	if m.Physical > 0 && size > m.Physical {
+		log.Warn("the settings need more memory than this machine has; the kernel may kill this process", store,
+			"machine", humanize.Bytes(m.Physical), "hint", "lower --cache or --memory")
 	}
 	m.applyPlan(log, plan, &cfg.ClientLimits, store)
 }

@@ -10,7 +10,12 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"unkai"
 )
+
+// errIsNew stops loadOrCreateIdentity, which requests a node ID before it writes anything.
+var errIsNew = errors.New("the directory has no identity")
 
 // Check returns an error if Open would reject the contents of a directory. It takes no lock and changes
 // nothing. A missing directory passes, because Open creates it.
@@ -26,8 +31,11 @@ func Check(path, kind string) (err error) {
 	if err := unix.Access(path, unix.W_OK); err != nil {
 		return &fs.PathError{Op: "write to", Path: path, Err: err}
 	}
-	// loadOrCreateIdentity requests a node ID before it writes anything.
-	errIsNew := errors.New("the directory has no identity")
+	for _, dir := range []string{filepath.Join(path, storeDir), filepath.Join(path, hintsDir)} {
+		if err := unix.Access(dir, unix.W_OK); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return &fs.PathError{Op: "write to", Path: dir, Err: err}
+		}
+	}
 	d := &Directory{path: path}
 	err = d.loadOrCreateIdentity(kind, func() (uint64, error) { return 0, errIsNew })
 	if errors.Is(err, errIsNew) {
@@ -59,6 +67,45 @@ func (d *Directory) CheckFiles(hasStore bool) error {
 	hasManifest := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), "MANIFEST-") })
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && !hasManifest) {
 		return fmt.Errorf("the files in %s are missing", d.StorePath())
+	}
+	return nil
+}
+
+// CheckAddress returns an error if the directory's node would announce the address of another member. It takes no lock.
+func CheckAddress(path, kind, address string) error {
+	d := &Directory{path: path}
+	if err := d.loadOrCreateIdentity(kind, func() (uint64, error) { return 0, errIsNew }); err != nil {
+		return nil // The directory is new, or Check reports the error
+	}
+	book, err := d.OpenAddressBook("", func(unkai.NodeID, string) {})
+	if err != nil {
+		return err
+	}
+	own := book.addrs[d.NodeID()]
+	for other, a := range book.addrs {
+		if other != d.NodeID() && a.Peer == address && own.Peer != address {
+			const text = "%s is the address of node %v, and this node has %s; these may be another host's settings"
+			return fmt.Errorf(text, address, other, own.Peer)
+		}
+	}
+	return nil
+}
+
+// CheckCreatable returns an error if a directory is missing, and this user could not create it.
+func CheckCreatable(path string) error {
+	parent, err := filepath.Abs(path)
+	if err != nil {
+		return err
+	}
+	for {
+		_, err := os.Stat(parent)
+		if !errors.Is(err, fs.ErrNotExist) || parent == filepath.Dir(parent) {
+			break
+		}
+		parent = filepath.Dir(parent)
+	}
+	if err := unix.Access(parent, unix.W_OK); err != nil {
+		return &fs.PathError{Op: "write to", Path: parent, Err: err}
 	}
 	return nil
 }
