@@ -72,6 +72,26 @@ func TestProductionGuide(t *testing.T) {
 	s.runUnderLoad(t, "restart the nodes", redis, func(t *testing.T) {
 		s.run(t, readShellBlocks(t, "CLUSTER.md", "## Restart nodes")[0])
 	})
+	t.Run("convert keys to hash tags", func(t *testing.T) {
+		s.expect(t, redis+"hset 'limit:{joe}:a' field 1", "1")
+		s.expect(t, redis+"rename 'limit:{joe}:a' 'limit:{joe}:b'", "run 'unkai namespace set limit: --hash-tags'")
+		s.expect(t, "! unkai namespace set limit: --hash-tags 2>&1", "docs/HASH-TAGS.md#convert-existing-keys")
+		s.run(t, readShellBlocks(t, "HASH-TAGS.md", "## Convert existing keys")[0])
+		s.await(t, redis+"rename 'limit:{joe}:a' 'limit:{joe}:b'", "OK")
+		s.expect(t, redis+"hget 'limit:{joe}:b' field", "1")
+		s.expect(t, redis+"del 'limit:{joe}:b'", "1")
+	})
+	if testenv.IsThorough() {
+		s.runUnderLoad(t, "replace a lost directory", redis, func(t *testing.T) {
+			s.run(t, "mv ~/cluster ~/lost")
+			steps := readShellBlocks(t, "TLS.md", "## Replace a lost directory")
+			s.run(t, strings.Replace(strings.Join(steps, ""), "\n", "\ncp ~/lost/app.login ~/cluster\n", 1))
+			s.awaitCertificate(t, "db1/node", "db1:11080")
+			s.awaitCertificate(t, "app1/gateway", "app1:11091")
+			s.run(t, "unkai status --restart-safe --wait; ssh root@db2 systemctl restart unkai; unkai status --restart-safe --wait")
+			s.run(t, "scp ~/cluster/prometheus/* root@mon:/etc/prometheus/; ssh root@mon systemctl restart prometheus")
+		})
+	}
 
 	s.run(t, "ssh root@db3 systemctl kill unkai")
 	s.expect(t, "! unkai status --restart-safe --http db3:11080 2>&1", "cannot tell")
