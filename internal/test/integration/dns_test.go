@@ -3,21 +3,30 @@ package integration_test
 import (
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
 
 // dnsRecords holds the records of the fake DNS server.
 var dnsRecords sync.Map // string → string, an IPv4 address
+
+// The fake DNS server responds to the queries for slowNames after slowLookupTime, which exceeds the timeout of a dial.
+var slowNames sync.Map
+
+const slowLookupTime = 2 * time.Second
 
 func init() {
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
@@ -44,6 +53,9 @@ func serveDNS(c net.Conn) error {
 	at := 12
 	for ; q[at] != 0; at += 1 + int(q[at]) {
 		labels = append(labels, string(q[at+1:at+1+int(q[at])]))
+	}
+	if _, isSlow := slowNames.Load(strings.Join(labels, ".")); isSlow {
+		time.Sleep(slowLookupTime)
 	}
 	end := at + 5
 	a := append([]byte{q[0], q[1], 0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0}, q[12:end]...)
@@ -95,4 +107,41 @@ func TestPeersAreResolvedAfterAddressChange(t *testing.T) {
 	for _, n := range all {
 		dial(t, n).checkKeys(10)
 	}
+}
+
+func TestSlowLookupsCauseOnlyAWarning(t *testing.T) {
+	testenv.SkipIfShort(t)
+	if runtime.GOOS != "linux" {
+		testenv.SkipOrFailInCI(t, "requires more than one loopback address")
+	}
+	t.Parallel()
+	var all []*node.Node
+	var names []string
+	for i := range 3 {
+		name := fmt.Sprintf("slow%d.unkai.test", i)
+		host, _, _ := strings.Cut(stableAddr(), ":")
+		dnsRecords.Store(name, host)
+		names = append(names, name)
+		all = append(all, startWith(t, func(c *node.Config) {
+			c.Peer, c.AdvertisePeer = host+":11011", name+":11011"
+			if i > 0 {
+				c.Join = []string{names[0] + ":11011"}
+			}
+		}))
+	}
+	awaitSettled(t, 3, all...)
+	for _, name := range names {
+		slowNames.Store(name, true)
+	}
+	pollUntil(t, "the status warns of the lookups", func() bool {
+		var s api.Status
+		if err := json.Unmarshal([]byte(fetchBody(t, all[0], "/v1/status?confirm&probe")), &s); err != nil {
+			t.Fatal(err)
+		}
+		if !s.Healthy || !s.FaultTolerance.RestartSafe {
+			t.Fatalf("the findings are %+v, and the objection to a restart is %q", s.Findings, s.FaultTolerance.RestartUnconfirmed)
+		}
+		time.Sleep(time.Second / 4)
+		return slices.ContainsFunc(s.Findings, func(f api.Finding) bool { return f.Code == "dns_slow" })
+	})
 }

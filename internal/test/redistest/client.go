@@ -58,6 +58,17 @@ func (c *Client) Pipeline(requests ...[]string) (replies []string) {
 	return replies
 }
 
+// Try sends one request, and returns an error if its reply does not arrive by the deadline.
+func (c *Client) Try(deadline time.Time, args ...string) (string, error) {
+	if err := c.SetDeadline(deadline); err != nil {
+		return "", err
+	}
+	if _, err := c.Write(Encode(args)); err != nil {
+		return "", err
+	}
+	return c.readReply()
+}
+
 // Do is Pipeline for one request.
 func (c *Client) Do(args ...string) string { return c.Pipeline(args)[0] }
 

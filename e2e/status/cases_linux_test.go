@@ -1,0 +1,202 @@
+package status
+
+import (
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"unkai/e2e/internal/harness"
+)
+
+// expectTarget checks whether the first node lists the gateway for Prometheus.
+func (s *site) expectTarget(want bool) {
+	s.t.Helper()
+	if _, targets := s.servers[0].HTTPGet(s.t, "/v1/targets/gateways"); strings.Contains(targets, s.ip(gatewayHost)) != want {
+		s.t.Errorf("the targets are %s", targets)
+	}
+}
+
+func TestGatewayWithExpiredCertificate(t *testing.T) {
+	s := startSite(t)
+	heal := s.expireGatewayCertificate()
+	s.expectUnsafeRestart("gateway")
+	s.awaitFinding("certificate_unusable", "gateway")
+
+	t.Log("the operator restarts the nodes anyway")
+	for node := range nodeCount {
+		s.restart(node)
+		harness.Eventually(t, "the nodes are up", func() error {
+			if code, out, _ := s.run("nodes"); code != 0 || strings.Contains(out, "down") {
+				return harness.ErrNotYet
+			}
+			return nil
+		})
+	}
+	s.awaitFinding("gateway_lost", "")
+	s.expectTarget(true)
+	heal()
+	s.awaitNoFindings()
+
+	s.servers[gatewayHost].StopGracefully(t)
+	s.expectTarget(false)
+	for end := time.Now().Add(maxHiddenErrors); time.Now().Before(end); harness.Pause(time.Second) {
+		if status, err := s.readStatus(); err != nil || len(status.Findings) > 0 {
+			t.Fatalf("after a graceful shutdown of the gateway: %+v, %v", status.Findings, err)
+		}
+	}
+}
+
+func TestSlowDisksFailOnlyWrites(t *testing.T) {
+	s := startSite(t)
+	for _, delay := range []time.Duration{950 * time.Millisecond, 1500 * time.Millisecond} {
+		start := time.Now()
+		heal := s.delayFsyncs(delay, 0, 1, 2)
+		s.awaitFinding("requests_failing", "writes")
+		for end := time.Now().Add(maxHiddenErrors); time.Now().Before(end); harness.Pause(time.Second) {
+			if _, out, _ := s.run("status"); strings.Contains(out, "healthy") || strings.Contains(out, "cannot be read") || strings.Contains(out, "replace") {
+				t.Fatalf("each fsync takes %v, and the status is:\n%s", delay, out)
+			}
+		}
+		if err := s.findClient("reads through HAProxy").firstError(start); err != nil {
+			t.Error(err)
+		}
+		heal()
+		s.awaitNoFindings()
+	}
+}
+
+func TestDeletedDataDirectories(t *testing.T) {
+	s := startSite(t)
+	harness.MustRunProgram(t, "find", s.dataDir(1), "-mindepth", "1", "-delete")
+	s.expectUnsafeRestart("")
+	s.expectUnsafeRestart("could not start again", "--node", s.ip(1))
+	s.awaitFinding("files_missing", "is missing")
+	s.expectUnsafeRestart("no quorum without", "--node", s.ip(0))
+	s.awaitClients()
+
+	harness.MustRunProgram(t, "find", s.dataDir(2), "-mindepth", "1", "-delete")
+	s.awaitFinding("requests_failing", "writes")
+	if err := s.findClient("reads through HAProxy").firstError(time.Now().Add(-settleTime)); err != nil {
+		t.Error(err)
+	}
+	if code, _, reason := s.run("backup", "--prefix", "stored", filepath.Join(t.TempDir(), "backup")); code != 0 {
+		t.Errorf("the remedy fails: %s", reason)
+	}
+}
+
+// These faults fail no request until a node restarts.
+func TestRestartTriesNewConnections(t *testing.T) {
+	s := startSite(t)
+	heal := s.dropLargePackets(2)
+	s.expectUnsafeRestart("")
+	s.expectUnsafeRestart("", "--node", s.ip(1))
+	heal()
+	s.awaitNoFindings()
+
+	heal = s.blockGatewayDials()
+	s.expectUnsafeRestart("a new connection to node")
+	heal()
+	s.awaitSafeRestart()
+}
+
+func TestRestartOfHungNodeIsApproved(t *testing.T) {
+	s := startSite(t)
+	s.servers[2].SendSignal(t, syscall.SIGSTOP)
+	s.awaitFinding("node_down", "")
+	s.expectUnsafeRestart("--node")
+	s.expectUnsafeRestart("no quorum without", "--node", s.ip(1))
+	s.awaitSafeRestart("--node", s.ip(2))
+}
+
+func TestGatewayAtItsConnectionLimit(t *testing.T) {
+	s := startSite(t)
+	heal := s.useUpGatewayConnections()
+	s.awaitFinding("connections_failing", "the limit of 20 connections")
+	if code, text := s.servers[gatewayHost].HTTPGet(t, "/readyz"); code != http.StatusServiceUnavailable {
+		t.Errorf("/readyz: %d %s", code, text)
+	}
+	heal()
+	s.awaitNoFindings()
+}
+
+// Behind NAT without hairpinning, a node cannot connect to the address that it advertises.
+func TestNodesThatCannotReachThemselves(t *testing.T) {
+	s := newSite(t)
+	for node := range nodeCount {
+		s.dropPackets(node, "-p tcp --dport 11011 -s "+s.ip(node))
+	}
+	s.startServers()
+	s.awaitSafeRestart()
+}
+
+func TestWaitForNodesGivesTheReason(t *testing.T) {
+	s := newSite(t)
+	s.dropPackets(1, "-p tcp --dport 11011")
+	s.launch(0)
+	s.launch(1)
+	code, _, reason := s.run("nodes", "--wait", "3", "--timeout", "8s")
+	t.Log(reason)
+	if code == 0 || !strings.Contains(reason, s.ip(1)+":11011") {
+		t.Errorf("the exit code is %d, and the reason must name the blocked node", code)
+	}
+}
+
+func TestAllDisksAreFull(t *testing.T) {
+	s := startSite(t)
+	heal := s.fillDisks(0, 1, 2)
+	s.awaitFinding("no_space", "")
+	if code, out, _ := s.run("status"); code != 4 || strings.Contains(out, "are available") {
+		t.Errorf("exit code %d:\n%s", code, out)
+	}
+	heal()
+	s.awaitNoFindings()
+}
+
+func TestFolderOfAnotherHost(t *testing.T) {
+	s := startSite(t)
+	for node := range nodeCount {
+		s.copyFolder(0, node)
+	}
+	s.expectUnsafeRestart("")
+	s.awaitFinding("certificate_misplaced", "")
+	check := append(s.command(1), "--check")
+	if out := harness.RunProgram(t, 2, check[0], check[1:]...); !strings.Contains(out, "advertise-peer") {
+		t.Errorf("--check prints: %s", out)
+	}
+
+	t.Log("the operator restarts the nodes anyway, and then copies the right folders")
+	for node := range nodeCount {
+		s.restart(node)
+		s.awaitClients()
+	}
+	s.awaitFinding("address_wrong", "")
+	for node := range nodeCount {
+		s.copyFolder(node, node)
+	}
+	for node := range nodeCount {
+		s.awaitSafeRestart()
+		s.restart(node)
+	}
+	s.awaitNoFindings()
+}
+
+func TestFullLoadProducesNoFinding(t *testing.T) {
+	s := startSite(t)
+	bench := exec.Command(harness.BinaryPath(t), "bench", "--yes", "--duration", "20s", "--endpoint", s.ip(0)+":11211")
+	bench.Env = append(os.Environ(), "UNKAI_HTTP="+s.servers[0].HTTPAddr)
+	load := harness.StartCommand(t, "bench", bench)
+	for ; !load.HasExited(); harness.Pause(time.Second) {
+		if status, err := s.readStatus(); err != nil || len(status.Findings) > 0 {
+			t.Fatalf("%+v, %v", status.Findings, err)
+		}
+	}
+	if code := load.AwaitExit(t); code != 0 {
+		t.Errorf("the benchmark exits with %d", code)
+	}
+	t.Log(load.Output)
+}

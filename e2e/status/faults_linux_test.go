@@ -1,0 +1,149 @@
+package status
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"unkai/e2e/internal/harness"
+	"unkai/e2e/internal/mount"
+	"unkai/internal/test/testenv"
+)
+
+// fault is something that goes wrong. Two faults can be combined unless they use the same resource.
+type fault struct {
+	name   string
+	uses   []string
+	inject func(s *site) (heal func())
+}
+
+// faults leaves the first node running, because it serves the status.
+var faults = []fault{
+	{"node 2 crashes", []string{"process 2"}, func(s *site) func() {
+		s.servers[2].Kill(s.t)
+		return func() { s.launch(2) }
+	}},
+	{"node 1 is paused", []string{"process 1"}, func(s *site) func() {
+		s.servers[1].SendSignal(s.t, syscall.SIGSTOP)
+		return func() { s.servers[1].SendSignal(s.t, syscall.SIGCONT) }
+	}},
+	{"the disk of node 2 is slow", []string{"process 2"}, func(s *site) func() { return s.delayFsyncs(1500*time.Millisecond, 2) }},
+	{"each fsync takes 0.95 s", []string{"process 1", "process 2"}, func(s *site) func() { return s.delayFsyncs(950*time.Millisecond, 0, 1, 2) }},
+	{"each fsync takes 1.5 s", []string{"process 1", "process 2"}, func(s *site) func() { return s.delayFsyncs(1500*time.Millisecond, 0, 1, 2) }},
+	{"the disk of node 2 is full", []string{"disk 2"}, func(s *site) func() { return s.fillDisks(2) }},
+	{"all disks are full", []string{"disk 2"}, func(s *site) func() { return s.fillDisks(0, 1, 2) }},
+	{"nodes 1 and 2 are partitioned", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(1)) }},
+	{"nodes 0 and 2 are partitioned", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(0)) }},
+	{"large packets to node 2 are lost", nil, func(s *site) func() { return s.dropLargePackets(2) }},
+	{"node 2 accepts no new peer", nil, func(s *site) func() { return s.dropPackets(2, "-p tcp --dport 11011 --syn") }},
+	{"the gateway cannot reach node 2", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(gatewayHost)) }},
+	{"the gateway is cut off", nil, func(s *site) func() { return s.dropPackets(gatewayHost, "-p tcp --sport 11011") }},
+	{"the gateway opens no new connection", nil, (*site).blockGatewayDials},
+	{"the gateway's certificate expires", nil, (*site).expireGatewayCertificate},
+	{"the gateway is at its connection limit", nil, (*site).useUpGatewayConnections},
+}
+
+// dropPackets drops the incoming packets of a host that match an iptables rule.
+func (s *site) dropPackets(host int, match string) (heal func()) {
+	apply := func(action string) {
+		rule := strings.Fields("iptables " + action + " INPUT " + match + " -j DROP")
+		harness.MustRunProgram(s.t, append(s.network.ExecPrefix(host), rule...)...)
+	}
+	apply("-A")
+	return func() { apply("-D") }
+}
+
+// dropLargePackets passes a probe of 1,600 bytes, as a path with jumbo frames would.
+func (s *site) dropLargePackets(node int) (heal func()) {
+	return s.dropPackets(node, "-p tcp -m multiport --ports 11011 -m length --length 4000:65535")
+}
+
+func (s *site) blockGatewayDials() (heal func()) {
+	return s.dropPackets(gatewayHost, "-p tcp --sport 11011 --tcp-flags SYN SYN")
+}
+
+// delayFsyncs attaches strace to the nodes.
+func (s *site) delayFsyncs(delay time.Duration, nodes ...int) (heal func()) {
+	strace := testenv.RequireProgram(s.t, "strace", "strace")
+	var tracers []*harness.Process
+	for _, node := range nodes {
+		inject := fmt.Sprint("inject=fsync,fdatasync:delay_exit=", delay.Microseconds())
+		pid := fmt.Sprint(s.servers[node].Cmd.Process.Pid)
+		p := harness.StartProcess(s.t, "strace", strace, "-f", "-o", os.DevNull, "-e", "trace=fsync,fdatasync", "-e", inject, "-p", pid)
+		(&harness.Member{Process: p}).AwaitLog(s.t, "attached")
+		tracers = append(tracers, p)
+	}
+	return func() {
+		for _, p := range tracers {
+			if !p.HasExited() { // Its node may have restarted
+				p.SendSignal(s.t, syscall.SIGINT)
+			}
+			p.AwaitExit(s.t)
+		}
+	}
+}
+
+func (s *site) fillDisks(nodes ...int) (heal func()) {
+	for _, node := range nodes {
+		mount.Fill(s.t, s.disks[node], filepath.Join(s.disks[node], "filler"), 20<<20)
+	}
+	return func() {
+		for _, node := range nodes {
+			harness.MustRunProgram(s.t, "rm", filepath.Join(s.disks[node], "filler"))
+		}
+	}
+}
+
+// expireGatewayCertificate returns once the gateway uses a certificate that has expired.
+func (s *site) expireGatewayCertificate() (heal func()) {
+	load := func(base string) tls.Certificate {
+		pair, err := tls.LoadX509KeyPair(base+".crt", base+".key")
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		return pair
+	}
+	base := filepath.Join(s.etc[gatewayHost], "gateway")
+	ca, leaf := load(filepath.Join(s.source, "ca")), load(base).Leaf
+	leaf.NotAfter = time.Now().Add(4 * time.Second)
+	der, err := x509.CreateCertificate(rand.Reader, leaf, ca.Leaf, leaf.PublicKey, ca.PrivateKey)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	if err := os.WriteFile(base+".crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600); err != nil {
+		s.t.Fatal(err)
+	}
+	s.servers[gatewayHost].SendSignal(s.t, syscall.SIGHUP)
+	harness.Pause(time.Until(leaf.NotAfter))
+	return func() { s.copyFolder(gatewayHost, gatewayHost) }
+}
+
+// useUpGatewayConnections opens more idle connections than fit, in case another client frees a slot.
+func (s *site) useUpGatewayConnections() (heal func()) {
+	var conns []net.Conn
+	for range 3 * gatewayConns {
+		c, err := net.Dial("tcp", s.redisAddr(gatewayHost))
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		conns = append(conns, c)
+		// At its limit, the gateway would evict a connection that has sent nothing.
+		if _, err := c.Write([]byte("PING\r\n")); err != nil {
+			s.t.Log(err) // The gateway has rejected it
+		}
+		harness.Pause(requestInterval / 10)
+	}
+	return func() {
+		for _, c := range conns {
+			_ = c.Close()
+		}
+	}
+}
