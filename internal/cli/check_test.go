@@ -91,7 +91,7 @@ func TestCheckReportsLikelyMistakes(t *testing.T) {
 	checkContains(t, "the output", check(map[string]string{"UNKAI_PEERKEY": "key"}), "UNKAI_PEERKEY", "UNKAI_PEER_KEY")
 	unrelated := map[string]string{"UNKAI_VERSION": "1", "UNKAI_PEER_PORT": "tcp://10.0.0.1:11011", "UNKAI_YES": "true"}
 	if output := check(unrelated); strings.Contains(output, "variable") {
-		t.Errorf("the check warns of variables that are no mistake:\n%s", output)
+		t.Errorf("the check warns of unrelated variables:\n%s", output)
 	}
 }
 

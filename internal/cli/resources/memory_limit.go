@@ -167,8 +167,8 @@ func (m Memory) FitNode(log *slog.Logger, cfg *node.Config) {
 		store, size = slog.String("memory", humanize.ExactBytes(cfg.MemoryBytes)), cfg.MemoryBytes
 	}
 	if m.Physical > 0 && size > m.Physical {
-		log.Warn("the settings need more memory than this machine has; the kernel may kill this process", store,
-			"machine", humanize.Bytes(m.Physical), "hint", "lower --cache or --memory")
+		log.Warn("the settings need more memory than this machine has; the kernel may kill this process",
+			"machine", humanize.Bytes(m.Physical), "hint", "lower --cache or --memory", store)
 	}
 	m.applyPlan(log, plan, &cfg.ClientLimits, store)
 }
