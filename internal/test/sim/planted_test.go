@@ -191,6 +191,44 @@ var plantedBugs = []plantedBug{
 		"	ts := c.last + timestamp(",
 		"	if PLANTED {\n		extension = 0\n	}\n	ts := c.last + timestamp(",
 	}}, outage("very_slow_links")},
+	{"a write skips a slow replica while another starts", 20, []edit{
+		{
+			"internal/datapath/coordinator/beliefs.go",
+			"	return replicas.Optional(",
+			"	if PLANTED {\n		replicas.Starting = 0\n	}\n	return replicas.Optional(",
+		},
+		{
+			"internal/core/round/tally.go",
+			"	return hasOtherFailed &&",
+			"	return !PLANTED && hasOtherFailed &&",
+		},
+	}, degraded("restarts")},
+	{"a listing skips a slow replica while another starts", 20, []edit{{
+		"internal/query/listing/quorum_call.go",
+		"	if !p.needsAll {\n",
+		"	if PLANTED {\n		untried &^= view.Replicas(p.route).Slow\n	}\n	if !p.needsAll {\n",
+	}}, degraded("restarts")},
+	{"a round does not wait for the permit of a slow replica that it needs", 20, []edit{{
+		"internal/core/peers/roles.go",
+		"	return isRequired ||",
+		"	return !PLANTED && isRequired ||",
+	}}, degraded("restarts")},
+	{"a node that alone finds itself slow verifies no bucket", 3, []edit{{
+		"internal/replication/repair/repairer.go",
+		"	case view.Leader(",
+		"	case PLANTED && view.IsSlow(r.Self):\n		return roleNone\n	case view.Leader(",
+	}}, degraded("disagreement")},
+	{"a slow leader gives way before the other replicas know", 3, []edit{{
+		"internal/core/peers/roles.go",
+		"		case p.Unaware:",
+		"		case !PLANTED && p.Unaware:",
+	}}, degraded("disagreement")},
+	{"a slow replica hides that the leader of expiry is full", 20, []edit{{
+		"internal/node/expiry.go",
+		"{ return s.findExpiryLeader(b).Full }",
+		"{\n	if view := s.health.Peers(); PLANTED {\n		return view.Peer(view.FirstUp(s.members.View().Route(b))).Full\n	}\n" +
+			"	return s.findExpiryLeader(b).Full\n}",
+	}}, degraded("full_disks")},
 	{"a query accepts one response fewer than a quorum", 40, []edit{{
 		"internal/query/listing/query_quorum.go",
 		"; have < need {",
@@ -209,6 +247,11 @@ var (
 // withFrequentFaults selects TestRandomFaults and makes the comma-separated faults more frequent.
 func withFrequentFaults(faults string) []string {
 	return slices.Concat(randomFaults, []string{"-frequent", faults})
+}
+
+// degraded selects one case of TestDegradedCluster.
+func degraded(name string) []string {
+	return []string{"-test.run", "^TestDegradedCluster$/^" + name + "$"}
 }
 
 // outage selects one case of TestOutages.
