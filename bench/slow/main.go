@@ -12,6 +12,7 @@ import (
 	"math/rand/v2"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"unkai/bench/internal/harness"
@@ -62,6 +63,7 @@ type benchmark struct {
 
 func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	only := f.String("only", "unkai-gateway,etcd,valkey", "systems to measure; unkai omits the gateway")
+	baseline := f.String("baseline", "", "path of another unkai binary, for the systems baseline and baseline-gateway")
 	faultNames := f.String("faults", "stop,hang,fsync,cpu,mtu", "faults to inject; there is also loss")
 	f.IntVar(&b.rounds, "rounds", nodes, "runs for each system and fault; each slows the next node")
 	f.Float64Var(&b.rate, "rate", 500, "requests per second")
@@ -78,7 +80,13 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	if b.faults, err = harness.Select(*faultNames, faults); err != nil {
 		return fmt.Errorf("--faults: choose from %v", faults)
 	}
-	b.systems, err = harness.Select(*only, systems)
+	choices := slices.Clone(systems)
+	if *baseline != "" {
+		choices = append(choices,
+			system.Config{Name: "baseline", Kind: system.Unkai, Path: *baseline},
+			system.Config{Name: "baseline-gateway", Kind: system.UnkaiGateway, Path: *baseline})
+	}
+	b.systems, err = harness.Select(*only, choices)
 	return err
 }
 
