@@ -11,11 +11,9 @@ import (
 // The sweeper finds expired items in the local store. One replica of each bucket expires them, by
 // running a read that replaces the item with a tombstone on all replicas.
 
-// countsKeys reports whether this node counts a bucket's keys for the namespace statistics. The leader of the
-// bucket's repair does, because it is the first to have the writes that it has missed.
+// countsKeys reports whether this node counts a bucket's keys for the namespace statistics.
 func (s *clusterServices) countsKeys(b unkai.Bucket) bool {
-	top := s.members.View()
-	return s.health.Peers().Leader(top, "", top.Route(b), s.id) == s.id
+	return s.health.Peers().FirstUp(s.members.View().Route(b)) == s.id
 }
 
 // findExpiryLeader returns the node that expires the items of a bucket. It follows the cluster's home zone, because

@@ -94,6 +94,15 @@ func (v *View) IsFirstInLine(top *topology.View, zone string, route *topology.Ro
 	return first >= 0 && order[first] == self
 }
 
+// FirstUp returns the first current replica that is not down, or 0. It counts a bucket's keys for statistics. Their sum
+// needs exactly one node per bucket, and nodes disagree less about liveness than about speed.
+func (v *View) FirstUp(route *topology.Route) unkai.NodeID {
+	if i := slices.IndexFunc(route.CurrentReplicas(), v.IsUp); i >= 0 {
+		return route.Members[i]
+	}
+	return 0
+}
+
 // maxInlineReplicas covers the usual replication factors. The order of more replicas is allocated.
 const maxInlineReplicas = 8
 
