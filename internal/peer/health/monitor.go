@@ -118,7 +118,7 @@ func (m *Monitor) wakeIfIdle() {
 
 // Run updates the findings until ctx ends.
 func (m *Monitor) Run(ctx context.Context, src Sources) {
-	defer m.stopDetector()
+	defer m.stop()
 	diskProbes := wait.NewSignal()
 	defer close(diskProbes)
 	if src.Disk != nil {
@@ -176,7 +176,11 @@ func readCPUTime() slowness.Millis {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano()).Milliseconds()
 }
 
-func (m *Monitor) stopDetector() {
+// stop ends the detector. No node stays busy, so that a shutdown does not wait for extended timeouts.
+func (m *Monitor) stop() {
+	last := *m.verdicts.Load()
+	last.busy = nil
+	m.publish(&last)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.detector.Stop()
