@@ -135,7 +135,7 @@ type Location struct {
 	Epoch       uint32   `json:"epoch"` // The bucket's epoch
 	Replicas    []string `json:"replicas"`
 	Joining     []string `json:"joining,omitempty"`
-	Coordinator string   `json:"coordinator"` // The first reachable replica, preferring the home zone
+	Coordinator string   `json:"coordinator"` // The replica to which this node sends writes first
 }
 
 // Explanation is the JSON of /v1/explain.

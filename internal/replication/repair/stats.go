@@ -10,7 +10,7 @@ import (
 
 // verification records when a bucket was last found equal on all its current replicas. Such a bucket is
 // verified. Only the bucket's leader keeps the record current, although other replicas may compare the bucket
-// too. The leader is the first current replica that is reachable and is not skipped as slow.
+// too.
 type verification struct {
 	mu              sync.Mutex // guards the fields below
 	verifiedAt      int64      // Unix milliseconds; 0 if never
