@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
+	"unkai/internal/node"
 )
 
 // Every error needs a cause. A request may fail or end in doubt only if one of these overlaps it:
@@ -17,6 +18,7 @@ import (
 //   - The keys of a slow replica were failing over or returning, or the other nodes disagreed about it.
 //   - The client's host was severely slow ([SlowFault.isSevere]), or a replica was and some node had not detected it.
 //   - The key had no quorum without its replicas that were down, full, corrupt or severely slow.
+//   - The request timed out, and another key of its batch had no quorum. A batch has one deadline.
 //   - An in-process client's own node was starting or stopping.
 //
 // Purges, expiry, repair, wrong clocks, graceful restarts, upgrades and jobs explain nothing.
@@ -56,6 +58,7 @@ type request struct {
 	key         string
 	start       time.Time
 	isInProcess bool
+	batch       []unkai.Op // The operations that were sent together, if known
 }
 
 // markDisturbed records a fault that lasts until the given time. h may be nil.
@@ -165,10 +168,18 @@ func (sim *Simulation) observeQuorums(top *topology.Topology) {
 	}
 }
 
+func (l *causeLog) findBucket(key []byte) unkai.Bucket {
+	return l.topology.LocateKey(l.topology.RecordOf(key), new(unkai.Placement)).Bucket
+}
+
 func (sim *Simulation) hasCause(req request) bool {
 	sim.observeCauses()
 	since := req.start.Add(-aftermath)
-	b := sim.causes.topology.LocateKey(sim.causes.topology.RecordOf([]byte(req.key)), new(unkai.Placement)).Bucket
+	b := sim.causes.findBucket([]byte(req.key))
+	hadNoQuorum := func(op unkai.Op) bool { return sim.causes.noQuorumAt[sim.causes.findBucket(op.Key)].After(since) }
+	if time.Since(req.start) >= node.DefaultConfig().RequestTimeout && slices.ContainsFunc(req.batch, hadNoQuorum) {
+		return true
+	}
 	if sim.causes.noQuorumAt[b].After(since) || req.isInProcess && req.host.causes.downAt.After(since) {
 		return true
 	}
@@ -199,7 +210,7 @@ func (sim *Simulation) executeChecked(h *host, n batchDoer, stopped chan struct{
 	results := executeOps(n, stopped, ops)
 	for i, res := range results {
 		if res.Err != nil {
-			req := request{host: h, key: string(ops[i].Key), start: start, isInProcess: true}
+			req := request{host: h, key: string(ops[i].Key), start: start, isInProcess: true, batch: ops}
 			sim.requireCause(req, fmt.Sprintf("%v (in doubt: %t): %v", ops[i].Kind, res.Status == unkai.InDoubt, res.Err))
 		}
 	}

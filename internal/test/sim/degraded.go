@@ -20,6 +20,9 @@ type Degraded struct {
 	Restarts bool
 	// FullDisks fills the disks of the other nodes, one at a time. The last one stays full until items have expired.
 	FullDisks bool
+	// HasBacklog stands for a load that keeps the connections to the slow nodes too full for any optional request.
+	// Simulating that load would take too long.
+	HasBacklog bool
 	// HidesVerdicts removes a slow node's verdict on itself from its reports. With SlowDisk, only that node then
 	// finds itself slow.
 	HidesVerdicts bool

@@ -20,6 +20,7 @@ func TestDegradedCluster(t *testing.T) {
 		sim.Degraded
 	}{
 		{"restarts", 3, sim.Degraded{Slow: []sim.SlowFault{link}, Restarts: true}},
+		{"backlog", 3, sim.Degraded{Slow: []sim.SlowFault{link}, Restarts: true, HasBacklog: true}},
 		{"full disks", 3, sim.Degraded{Slow: []sim.SlowFault{disk}, FullDisks: true}},
 		{"disagreement", 3, sim.Degraded{Slow: []sim.SlowFault{disk}, HidesVerdicts: true}},
 		{"two slow nodes", 5, sim.Degraded{Slow: []sim.SlowFault{link, disk}, Restarts: true, FullDisks: true}},

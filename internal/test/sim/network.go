@@ -220,7 +220,8 @@ func (e *endpoint) addInFlight(q *call) error {
 		return peer.ErrUnreachable
 	}
 	load := e.inFlight[q.connection]
-	if q.c.Optional && !peer.AcceptsOptional(load.calls, load.bytes) {
+	hasBacklog := e.sim.cfg.Degraded != nil && e.sim.cfg.Degraded.HasBacklog
+	if q.c.Optional && (hasBacklog || !peer.AcceptsOptional(load.calls, load.bytes)) {
 		e.sim.countAction("optional request dropped")
 		return peer.ErrBusy
 	}

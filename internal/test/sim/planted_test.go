@@ -202,7 +202,7 @@ var plantedBugs = []plantedBug{
 			"	return hasOtherFailed &&",
 			"	return !PLANTED && hasOtherFailed &&",
 		},
-	}, degraded("restarts")},
+	}, degraded("backlog")},
 	{"a listing skips a slow replica while another starts", 20, []edit{{
 		"internal/query/listing/quorum_call.go",
 		"	if !p.needsAll {\n",
