@@ -164,14 +164,17 @@ func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 		e := c.Entries[at]
 		// The watermark covers the dots that all replicas have merged. If it covers all before e, the previous entry
 		// is final and none is missing in between. The two can then be combined, even if e still grows.
-		if n := len(out); e.Seat == seat && n > 0 && out[n-1].Seat == seat && e.First <= covered+1 {
+		n := len(out)
+		followsOwnEntry := e.Seat == seat && n > 0 && out[n-1].Seat == seat
+		if followsOwnEntry && e.First <= covered+1 && canAddToLast(out, e.Sum) {
 			out[n-1].Last = e.Last
 			out[n-1].Sum += e.Sum
 		} else {
 			out = append(out, e)
 		}
 	}
-	if n := len(out); n > 0 && out[n-1].Seat == seat && env.canExtendEntry(seen, out[n-1].Last) {
+	n := len(out)
+	if n > 0 && out[n-1].Seat == seat && env.canExtendEntry(seen, out[n-1].Last) && canAddToLast(out, delta) {
 		out[n-1].Last = next.Last
 		out[n-1].Sum += delta
 	} else if len(out)+len(c.Entries)-at >= maxEntries {
@@ -180,6 +183,27 @@ func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 		out = append(out, next)
 	}
 	return &Counter{Origin: c.Origin, Base: c.Base, Entries: append(out, c.Entries[at:]...)}
+}
+
+// directions reports whether some entries have raised and whether they have lowered a counter.
+func directions(entries []CounterEntry) (hasRisen, hasFallen bool) {
+	for _, e := range entries {
+		hasRisen = hasRisen || e.Sum > 0
+		hasFallen = hasFallen || e.Sum < 0
+	}
+	return hasRisen, hasFallen
+}
+
+// canAddToLast reports whether delta may be added to the last entry. It must not cancel that entry's sum until the
+// earlier entries show both directions, because sibling.canAbsorb needs to see them.
+func canAddToLast(entries []CounterEntry, delta int64) bool {
+	last := len(entries) - 1
+	sum := entries[last].Sum
+	if isOpposite := sum > 0 && delta < 0 || sum < 0 && delta > 0; !isOpposite {
+		return true
+	}
+	hasRisen, hasFallen := directions(entries[:last])
+	return hasRisen && hasFallen
 }
 
 // extendEntry returns the counter for a touched version. It extends this proposer's entry over the

@@ -29,14 +29,15 @@ func (s increments) withoutFirstValue() increments { return s &^ 3 }
 
 // counterWorld is an application that counts on partitioned nodes, and also counts in its own database.
 type counterWorld struct {
-	t     *testing.T
-	rng   *rand.Rand
-	nodes [3]counterNode
-	now   int64
-	dots  uint64
-	first uint64 // The value with which the application creates the counter
-	ttl   int64
-	made  int // The number of increments so far
+	t       *testing.T
+	rng     *rand.Rand
+	nodes   [3]counterNode
+	now     int64
+	dots    uint64
+	first   uint64 // The value with which the application creates the counter
+	ttl     int64
+	isGauge bool // The values are plain numbers, not sets of increments
+	made    int  // The number of increments so far
 	// database holds the acknowledged increments, and replaced those that an operation has removed knowingly.
 	database, replaced increments
 	log                []string
@@ -69,7 +70,7 @@ func (w *counterWorld) read(r causal.Record) (values []increments) {
 	}
 	for _, it := range decoded.Siblings(nil, causal.Flush{}) {
 		n, err := strconv.ParseUint(strings.TrimSpace(string(it.Value)), 10, 64)
-		if err != nil || increments(n).countsTwice() {
+		if err != nil || !w.isGauge && increments(n).countsTwice() {
 			w.fail("%q (%s in base 4) counts an increment twice", it.Value, strconv.FormatUint(n, 4))
 		}
 		if it.Expiry == 0 || it.Expiry > w.now {
@@ -207,6 +208,42 @@ func TestCounterModelAddsUp(t *testing.T) {
 		}
 		if got := w.read(w.mergeAll()); want != 0 && !slices.Equal(got, []increments{want + increments(w.first)}) {
 			w.fail("seed %d: got %d, want %d", seed, got, want+increments(w.first))
+		}
+	}
+}
+
+// One node moves a counter up and down. At some point another deletes it and reloads the total. The merge must
+// then have the true total, or keep siblings.
+func TestReloadedGaugeCountsNothingTwice(t *testing.T) {
+	for seed := range uint64(5000) {
+		w := newCounterWorld(t, seed)
+		total := w.rng.Uint64N(4)
+		move := func(i int) {
+			delta := 1 + w.rng.Uint64N(2)
+			if w.rng.IntN(2) == 0 || delta > total {
+				w.apply(i, incr(delta))
+				total += delta
+			} else {
+				w.apply(i, decr(delta))
+				total -= delta
+			}
+		}
+		w.isGauge = true
+		w.apply(0, []unkai.Op{add(fmt.Sprint(total)), set(fmt.Sprint(total))}[seed%2])
+		for range w.rng.IntN(3) {
+			move(0)
+		}
+		w.merge(1, 0)
+		for range w.rng.IntN(4) {
+			move(0)
+		}
+		w.apply(1, del)
+		w.apply(1, add(fmt.Sprint(total)))
+		for range w.rng.IntN(4) {
+			move(0)
+		}
+		if got := w.read(w.mergeAll()); len(got) == 1 && uint64(got[0]) != total {
+			w.fail("seed %d: got %d, want %d or siblings", seed, got, total)
 		}
 	}
 }

@@ -110,11 +110,7 @@ func (s *sibling) canAbsorb(c, old *Counter) bool {
 	if !c.isMarked() {
 		return true // The record keeps the value that it had in earlier releases
 	}
-	hasRisen, hasFallen := false, false
-	for _, e := range slices.Concat(s.removal.Entries, s.removal.subtractFrom(old)) {
-		hasRisen = hasRisen || e.Sum > 0
-		hasFallen = hasFallen || e.Sum < 0
-	}
+	hasRisen, hasFallen := directions(slices.Concat(s.removal.Entries, old.Entries, s.removal.subtractFrom(old)))
 	isUsualStart := c.Base <= 1 || c.Base == old.Base
 	mayHaveRisenTo := hasRisen && (hasFallen || c.Base > old.Base)
 	mayHaveFallenTo := hasFallen && c.Base < old.Base
