@@ -32,13 +32,10 @@ func checkHints(backlog eventual.HintBacklog) (findings []api.Finding) {
 }
 
 func describeHandoff(backlog eventual.HintBacklog) string {
-	text := fmt.Sprintf("it holds %s for other nodes", humanize.Plural(backlog.Hints, "write"))
-	if backlog.FormerCopies > 0 {
-		text += fmt.Sprintf(", and has yet to read %s", humanize.Plural(backlog.FormerCopies, "bucket"))
-	}
+	text := fmt.Sprintf("it holds up to %s that other nodes lack", humanize.Plural(backlog.Records, "write"))
 	if backlog.PerSecond < 1 {
 		return text + "; it is waiting for their replicas"
 	}
-	left := time.Duration(1+float64(backlog.Hints)/backlog.PerSecond) * time.Second
-	return fmt.Sprintf("%s; it delivers %.0f per second, and needs about %v for these", text, backlog.PerSecond, left)
+	left := time.Duration(1+float64(backlog.Records)/backlog.PerSecond) * time.Second
+	return fmt.Sprintf("%s; it delivers %.0f per second, and needs about %v", text, backlog.PerSecond, left)
 }

@@ -13,7 +13,7 @@
 //	future writes     The node reserves its dots above the watermark, so a restart does not lower them.
 //	the network       The node rejects delayed copies of writes below the watermark.
 //	running batches   The node waits for them. They may have read a record that has since been deleted.
-//	a former copy     It must have been dropped. The drop turns its unreplicated writes into hints.
+//	a former copy     It must have been dropped. The drop moves its writes to the replicas or to hints.
 //	the hint store    It must have no hint for the bucket. The handoff moves hints to the replicas.
 //	the replica       Repair compares it with the other replicas after all nodes have promised.
 //

@@ -282,7 +282,7 @@ func (w *world) runStep(n int, step purge.Step) bool {
 		w.sync(n, mainStore)
 	case purge.SyncHints:
 		w.sync(n, hintStore)
-	case purge.StoreHints:
+	case purge.HandOffCopy: // expandDrop also tries a replica that confirms the record
 		r := w.recordAt(n, mainStore)
 		return r == 0 || w.receive(hintStore, message{record: r, to: uint8(n), reason: uint8(causal.MergeRepair)})
 	case purge.DeleteCopy:
@@ -296,22 +296,32 @@ func (w *world) runStep(n int, step purge.Step) bool {
 	return true
 }
 
+// expandDrop runs a drop in which one replica confirms the record, or none.
 func (x *expansion) expandDrop(n int) {
-	if x.from.hasFormerCopy(n) || x.from.nodes[n].dropStep != 0 {
-		x.expandSteps("node %d runs steps %d to %d of a drop", n, dropSteps, procedure{
-			next: func(w *world) *uint8 { return &w.nodes[n].dropStep },
-			run: func(w *world, step purge.Step) bool {
-				if step == dropSteps[0] {
-					w.nodes[n].dropEpoch = w.viewOf(n).changed
-				}
-				isDone := w.runStep(n, step)
-				if !isDone {
-					w.nodes[n].dropEpoch = 0
-				}
-				return isDone
-			},
-			end: func(*world) {},
-		})
+	if !x.from.hasFormerCopy(n) && x.from.nodes[n].dropStep == 0 {
+		return
+	}
+	stored := x.from.recordAt(n, mainStore)
+	for to := range x.nodes {
+		isDelivered := to != n
+		if isDelivered && (stored == 0 || !x.from.viewOf(n).members().has(to)) {
+			continue
+		}
+		run := func(w *world, step purge.Step) bool {
+			if step == dropSteps[0] {
+				w.nodes[n].dropEpoch = w.viewOf(n).changed
+			}
+			if step == purge.HandOffCopy && isDelivered && w.deliver(w.newMessage(n, to, stored, causal.MergeHandoff)) {
+				return true
+			}
+			isDone := w.runStep(n, step)
+			if !isDone {
+				w.nodes[n].dropEpoch = 0
+			}
+			return isDone
+		}
+		next := func(w *world) *uint8 { return &w.nodes[n].dropStep }
+		x.expandSteps("node %d runs steps %d to %d of a drop", n, dropSteps, procedure{next, run, func(*world) {}})
 	}
 }
 

@@ -26,7 +26,7 @@ func omitSteps(name, bounds, steps string, omitted ...string) plantedBug {
 
 const (
 	promiseList = "slices.Concat(stopWrites, unsentChecks, makeDurable)"
-	dropList    = "[]Step{AwaitBatches, StoreHints, SyncHints, DeleteCopy}"
+	dropList    = "[]Step{AwaitBatches, HandOffCopy, SyncHints, DeleteCopy}"
 )
 
 var plantedBugs = []plantedBug{

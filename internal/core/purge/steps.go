@@ -22,8 +22,9 @@ const (
 	// SyncStore and SyncHints fsync the main store and the hint store.
 	SyncStore
 	SyncHints
-	// StoreHints copies the records of a former copy to the hint store. It may omit those that a replica has fsynced.
-	StoreHints
+	// HandOffCopy delivers the records of a former copy to the replicas. It stores as hints those that the replicas
+	// do not confirm, and may omit those that a replica has fsynced.
+	HandOffCopy
 	// DeleteCopy deletes a former copy. It fails if the bucket's replicas have changed since the first step, because
 	// the node may have accepted more writes in between.
 	DeleteCopy
@@ -42,8 +43,8 @@ func PromiseSteps() []Step {
 }
 
 // DropSteps returns the steps by which a node drops a former copy. A running handoff may have delivered a hint to that
-// very copy. The drop waits for it, or it would delete the hint that StoreHints has stored again.
-func DropSteps() []Step { return []Step{AwaitBatches, StoreHints, SyncHints, DeleteCopy} }
+// very copy. The drop waits for it, or it would delete the hint that HandOffCopy has stored again.
+func DropSteps() []Step { return []Step{AwaitBatches, HandOffCopy, SyncHints, DeleteCopy} }
 
 // HasUnsentWrites reports whether a node may hold a write that no replica has. passes runs one check on the node.
 func HasUnsentWrites(passes func(check Step) bool) bool {

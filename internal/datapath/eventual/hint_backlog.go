@@ -5,72 +5,86 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/datapath/replica"
 )
 
 // HintBacklog describes the writes that this node holds for other nodes.
 type HintBacklog struct {
-	Hints int64
-	// FormerCopies counts the buckets that may still add hints.
-	FormerCopies int
-	// PerSecond is the rate of the running or last handoff. It is 0 if that has delivered nothing.
+	// Records counts the hints and the records of former copies. The replicas may already have some of them.
+	Records int64
+	// PerSecond is the recent rate of deliveries. It is 0 if they have stopped.
 	PerSecond float64
-	// IsLasting means that the hints have outlasted an interval between handoffs.
+	// IsLasting means that the backlog has outlasted an interval between handoffs.
 	IsLasting bool
 	// IsFull means that the node rejects further hints.
 	IsFull bool
 }
 
-// handoffMeter measures the calls of HandOffHints. The zero value has seen none.
+// rateWindow is the shortest time over which a rate is measured. It spans the pause between two handoffs.
+const rateWindow = 2 * handoffInterval
+
+// handoffMeter measures the deliveries. The zero value has seen none.
 type handoffMeter struct {
 	mu sync.Mutex
-	// backlogSince is when a handoff first found the hints that have not run out since, or zero.
+	// backlogSince is when a handoff first found the backlog that has not run out since, or zero.
 	backlogSince time.Time
-	// The running or last handoff. endedAt is zero while it runs.
-	startedAt, endedAt time.Time
-	delivered          int
+	// The rate covers both windows.
+	previous, current deliveries
 }
 
-func (m *handoffMeter) start(hasHints bool) {
+type deliveries struct {
+	since time.Time
+	count int
+}
+
+func (m *handoffMeter) observeBacklog(exists bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.startedAt, m.endedAt, m.delivered = time.Now(), time.Time{}, 0
-	if hasHints && m.backlogSince.IsZero() {
-		m.backlogSince = m.startedAt
+	if !exists {
+		m.backlogSince = time.Time{}
+	} else if m.backlogSince.IsZero() {
+		m.backlogSince = time.Now()
 	}
 }
 
 func (m *handoffMeter) addDelivered(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.delivered += n
+	m.advance()
+	m.current.count += n
 }
 
-func (m *handoffMeter) end(hasHints bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.endedAt = time.Now()
-	if !hasHints {
-		m.backlogSince = time.Time{}
+// advance starts a new window if the current one is complete. The caller must hold mu.
+func (m *handoffMeter) advance() {
+	age := time.Since(m.current.since)
+	if age < rateWindow {
+		return
+	}
+	m.previous, m.current = m.current, deliveries{since: time.Now()}
+	if age >= 2*rateWindow || m.previous.count == 0 {
+		m.previous = m.current
 	}
 }
 
 func (m *handoffMeter) read() (perSecond float64, isLasting bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	elapsed := m.endedAt.Sub(m.startedAt)
-	if m.endedAt.IsZero() {
-		elapsed = time.Since(m.startedAt)
-	}
-	if elapsed > 0 {
-		perSecond = float64(m.delivered) / elapsed.Seconds()
+	m.advance()
+	if elapsed := time.Since(m.previous.since); elapsed > 0 {
+		perSecond = float64(m.previous.count+m.current.count) / elapsed.Seconds()
 	}
 	return perSecond, !m.backlogSince.IsZero() && time.Since(m.backlogSince) > handoffInterval
 }
 
-func countHints(hints *replica.Hints) int64 {
-	stats := hints.StoreStats()
-	return stats.Items + stats.Tombstones
+// countBacklog returns HintBacklog.Records. The hint store must be open.
+func (c *Coordinator) countBacklog() int64 {
+	stats := c.hints.Load().StoreStats()
+	count := stats.Items + stats.Tombstones
+	for i := range c.buckets {
+		if b := unkai.Bucket(i); c.cfg.Local.HasFormerCopy(b) {
+			count += c.cfg.Local.Trees.TreeInfo(b).Records
+		}
+	}
+	return count
 }
 
 // HintBacklog does not wait for the disk. It returns the zero value while the hint store is closed.
@@ -79,15 +93,9 @@ func (c *Coordinator) HintBacklog() HintBacklog {
 	if hints == nil {
 		return HintBacklog{}
 	}
-	backlog := HintBacklog{Hints: countHints(hints), IsFull: hints.IsFull()}
-	if backlog.Hints == 0 {
-		return backlog
-	}
-	backlog.PerSecond, backlog.IsLasting = c.handoffs.read()
-	for b := range c.buckets {
-		if c.cfg.Local.HasFormerCopy(unkai.Bucket(b)) {
-			backlog.FormerCopies++
-		}
+	backlog := HintBacklog{Records: c.countBacklog(), IsFull: hints.IsFull()}
+	if backlog.Records > 0 {
+		backlog.PerSecond, backlog.IsLasting = c.handoffs.read()
 	}
 	return backlog
 }

@@ -42,8 +42,9 @@ func (c *Coordinator) HandOffHints(ctx context.Context) {
 	if hints == nil {
 		return
 	}
-	c.handoffs.start(countHints(hints) > 0)
-	defer func() { c.handoffs.end(countHints(hints) > 0) }()
+	observeBacklog := func() { c.handoffs.observeBacklog(c.countBacklog() > 0) }
+	observeBacklog()
+	defer observeBacklog()
 	var buckets []unkai.Bucket
 	for i := range c.buckets {
 		if b := unkai.Bucket(i); hints.HasHints(b) {
@@ -85,11 +86,23 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b
 	hints.RefreshHasHints(b)
 }
 
-// handOffBatch delivers hints, and deletes those that W replicas confirm and that have not changed. Repair reaches
-// the other replicas. It is no error if too few replicas are reachable.
-func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries []store.Entry) (failure error) {
+// handOffBatch delivers hints, and deletes those that were confirmed and have not changed.
+func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries []store.Entry) error {
 	running := c.running.registerBatch() // Precedes the read of the topology; see AwaitBatches
 	defer running.Add(-1)
+	delivered, _, failure := c.deliver(b, entries)
+	if len(delivered) == 0 {
+		return failure
+	}
+	// A new write may claim to have seen this node's earlier writes, because the local records include them.
+	// OnRecordsDropped ends that claim for the bucket's writes so far, so it must precede the delete.
+	c.OnRecordsDropped(b)
+	return cmp.Or(failure, hints.DeleteHints(b, delivered))
+}
+
+// deliver merges records into the reachable replicas. A record is delivered once W of them have fsynced it, and repair
+// reaches the others. It is no error if too few replicas are reachable.
+func (c *Coordinator) deliver(b unkai.Bucket, entries []store.Entry) (delivered, left []store.Entry, failure error) {
 	top := c.cfg.Topology()
 	route := top.Route(b)
 	var receivers []Peer
@@ -101,7 +114,6 @@ func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries
 		}
 	}
 	args := replica.CausalArgs{Reason: causal.MergeHandoff}
-	var delivered []store.Entry
 	for i, calls := range mergeAll(receivers, b, route.Epoch, entries, args) {
 		e := &entries[i]
 		_, want := top.KeyQuorum(e.Key)
@@ -112,6 +124,7 @@ func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries
 				c.rejected.add(e.Hash)
 			}
 			failure = cmp.Or(failure, err)
+			left = append(left, *e)
 			continue
 		}
 		// Keep the hint's causal context. If this node stands in for the replicas again, its next set then replaces
@@ -119,16 +132,9 @@ func (c *Coordinator) handOffBatch(hints *replica.Hints, b unkai.Bucket, entries
 		c.handedOff.remember(e)
 		delivered = append(delivered, *e)
 	}
-	if len(delivered) == 0 {
-		return failure
-	}
-	// A new write may claim to have seen this node's earlier writes, because the local records include them.
-	// OnRecordsDropped ends that claim for the bucket's writes so far, so it must precede the delete.
-	c.OnRecordsDropped(b)
-	deleted, err := hints.DeleteHints(b, delivered)
-	c.counters.handedOff.Add(int64(deleted))
-	c.handoffs.addDelivered(deleted)
-	return cmp.Or(failure, err)
+	c.counters.handedOff.Add(int64(len(delivered)))
+	c.handoffs.addDelivered(len(delivered))
+	return delivered, left, failure
 }
 
 // mergeAll sends every entry to every receiver before it waits, so that each receiver needs few fsyncs. It returns
@@ -191,9 +197,11 @@ func (c *Coordinator) AwaitBatches(ctx context.Context, epoch unkai.Epoch) error
 	return nil
 }
 
-// StoreHints stores the records of a former copy as hints for the bucket's replicas.
-func (c *Coordinator) StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *replica.HintBatch) error {
-	if len(batch.Entries) == 0 {
+// HandOffCopy delivers records of a former copy, and stores those that are left as hints. The copy can be far larger
+// than the hint store.
+func (c *Coordinator) HandOffCopy(b unkai.Bucket, batch *replica.HintBatch) error {
+	_, left, _ := c.deliver(b, batch.Entries) // The handoff of the hints reports a lasting failure
+	if len(left) == 0 {
 		return nil
 	}
 	hints := c.hints.Load()
@@ -201,7 +209,7 @@ func (c *Coordinator) StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *repli
 		return errNoHints
 	}
 	args := replica.CausalArgs{Reason: causal.MergeRepair, IsFromDroppedBucket: true}
-	for _, calls := range mergeAll([]Peer{hints}, b, epoch, batch.Entries, args) {
+	for _, calls := range mergeAll([]Peer{hints}, b, c.cfg.Topology().Route(b).Epoch, left, args) {
 		if acks, err := countAcks(calls); acks == 0 {
 			return fmt.Errorf("store a hint: %w", cmp.Or(err, errNoHints))
 		}
@@ -213,7 +221,7 @@ func (c *Coordinator) StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *repli
 func (c *Coordinator) SyncHints() error {
 	hints := c.hints.Load()
 	if hints == nil {
-		return nil // StoreHints has stored nothing
+		return nil // HandOffCopy has stored nothing
 	}
 	return hints.Sync()
 }

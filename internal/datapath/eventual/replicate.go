@@ -15,9 +15,6 @@ import (
 //
 // An opState is the state of one operation (op_state.go). A fallback node is not a replica of the key, and stores
 // the record as a hint. A merge to a slow replica can be optional, and is dropped if it fails (slow_replicas.go).
-//
-// A watermark is a counter below which all replicas have merged all writes, so tombstones below it can be purged.
-// Before it advances, every node must promise to introduce no more writes below it (watermark.go).
 
 // replicateWrite sends the new record to the live replicas.
 // On a node that has just started (isStarting), a replica that appears to be down may only lack a connection.

@@ -101,9 +101,8 @@ func (h *Hints) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
-// DeleteHints removes always-writable records with one fsync, and returns their number. It skips those that have
-// changed.
-func (h *Hints) DeleteHints(b unkai.Bucket, entries []store.Entry) (deleted int, err error) {
+// DeleteHints removes always-writable records with one fsync. It skips those that have changed.
+func (h *Hints) DeleteHints(b unkai.Bucket, entries []store.Entry) error {
 	requests := make([]store.PurgeRequest, len(entries))
 	for i := range entries {
 		e := &entries[i]
@@ -111,14 +110,11 @@ func (h *Hints) DeleteHints(b unkai.Bucket, entries []store.Entry) (deleted int,
 	}
 	h.engine.PurgeAll(b, requests)
 	for i := range requests {
-		switch purgeErr := requests[i].Err; {
-		case purgeErr == nil:
-			deleted++
-		case !errors.Is(purgeErr, store.ErrConflict):
-			err = fmt.Errorf("delete a hint: %w", purgeErr)
+		if err := requests[i].Err; err != nil && !errors.Is(err, store.ErrConflict) {
+			return fmt.Errorf("delete a hint: %w", err)
 		}
 	}
-	return deleted, err
+	return nil
 }
 
 // VerifyHints is VerifyBucket for a hint store. StoreStats also counts the corruption that it finds.

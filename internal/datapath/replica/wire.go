@@ -17,8 +17,7 @@ import (
 // ValueOf identifies a stored record whose value the message or its response can omit. Reserved lets a write use
 // reserved space. IsNewKey means that the coordinator has no value for the key. Relaxed marks a Merge for which no
 // client waits. Fetched means that the item has been read before.
-//
-// It is encoded like a ballot, as a counter and a seat, which is a proposer ID.
+// A watermark is encoded like a ballot.
 
 // msgType is the first byte of a request. In the formats below, numbers are field sizes in bytes,
 // and integers are little-endian.

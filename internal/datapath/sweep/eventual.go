@@ -10,7 +10,7 @@ import (
 // classifyEventual decides what the sweep does with the record of an always-writable key.
 // Tombstones below the bucket's watermark need no confirmation from other replicas.
 //
-// The watermark is the point below which all replicas have merged all writes. The pass queues a record for
+// The pass queues a record for
 // expiration if one of its versions has expired and this node expires the bucket's items. Otherwise it drops
 // the flushed versions and the tombstones below the watermark, and purges the record if nothing remains.
 //

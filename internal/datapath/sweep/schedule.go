@@ -134,7 +134,6 @@ func (s *Schedule) DelayPurge(b unkai.Bucket) {
 
 // PendingTombstones returns the number of always-writable tombstones and retry entries (causal.Retry) that were
 // waiting for a watermark at the bucket's last sweep.
-// A watermark is the point below which all replicas have merged all writes.
 func (s *Schedule) PendingTombstones(b unkai.Bucket) int64 {
 	return s.buckets[b].pendingTombstones.Load()
 }

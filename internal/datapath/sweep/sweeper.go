@@ -18,7 +18,6 @@
 //     that it holds that tombstone, or has no value and rejects older ballots.
 //   - A record is hidden if a flush or a change of consistency mode has made it invisible.
 //   - A pass is one sweep of one bucket (purge.go). A cycle is one iteration of a loop over all buckets.
-//   - A watermark is the point below which all replicas have merged the writes of always-writable keys.
 package sweep
 
 import (

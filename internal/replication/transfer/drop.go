@@ -20,12 +20,12 @@ import (
 
 // This file executes [purge.DropSteps] for the buckets of which this node is not a replica.
 
-// HintStore takes over the always-writable records of a former copy, and delivers them to the replicas later.
+// HintStore takes over the always-writable records of a former copy, and delivers them to the replicas.
 type HintStore interface {
 	// AwaitBatches waits until no batch uses a topology before epoch.
 	AwaitBatches(ctx context.Context, epoch unkai.Epoch) error
-	// StoreHints returns once the records are as durable as the sync policy makes them.
-	StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *replica.HintBatch) error
+	// HandOffCopy returns once each record is fsynced on replicas, or stored as a hint under the sync policy.
+	HandOffCopy(b unkai.Bucket, batch *replica.HintBatch) error
 	SyncHints() error
 }
 
@@ -81,10 +81,10 @@ func (m *Migrator) runDropStep(
 	switch {
 	case step == purge.AwaitBatches && needsHints:
 		groupErr = m.Hints.AwaitBatches(ctx, top.Epoch)
-	case step == purge.StoreHints && needsHints:
+	case step == purge.HandOffCopy && needsHints:
 		wait.ForEach(group, func(i int, b unkai.Bucket) {
 			if errs[i] == nil {
-				errs[i] = m.storeHints(ctx, b, top.Route(b))
+				errs[i] = m.handOffCopy(ctx, b, top.Route(b))
 			}
 		})
 	case step == purge.SyncHints && needsHints:
@@ -101,9 +101,9 @@ func (m *Migrator) runDropStep(
 	}
 }
 
-// storeHints stores hints for the always-writable records of a former copy. With W=1 this node may have the only copy
+// handOffCopy hands off the always-writable records of a former copy. With W=1 this node may have the only copy
 // of the latest writes.
-func (m *Migrator) storeHints(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
+func (m *Migrator) handOffCopy(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
 	tree, err := m.ensureTree(ctx, b, 0 /* level */)
 	if err != nil {
 		return err
@@ -119,7 +119,7 @@ func (m *Migrator) storeHints(ctx context.Context, b unkai.Bucket, route *topolo
 	var hintErr error
 	latest := m.Topology()
 	hasLoss := false
-	storeHint := func(e *store.Entry, corrupt bool) bool {
+	addRecord := func(e *store.Entry, corrupt bool) bool {
 		if corrupt {
 			hasLoss = hasLoss || latest.IsEventual(e.Key)
 			return true
@@ -128,20 +128,20 @@ func (m *Migrator) storeHints(ctx context.Context, b unkai.Bucket, route *topolo
 			batch.Add(e.Clone())
 		}
 		if batch.IsFull() {
-			hintErr = m.Hints.StoreHints(b, route.Epoch, &batch)
+			hintErr = m.Hints.HandOffCopy(b, &batch)
 			batch.Reset()
 		}
 		return hintErr == nil
 	}
 	opts := replica.ScanOptions{Purpose: replica.ScanForMigration, OnCorrupt: replica.YieldCorrupt}
-	err = m.Replica.Scan(b, opts, storeHint)
+	err = m.Replica.Scan(b, opts, addRecord)
 	if errors.Is(err, store.ErrCorrupt) {
 		hasLoss = true
-		err = m.scanAroundCorruption(b, storeHint)
+		err = m.scanAroundCorruption(b, addRecord)
 	}
 	err = errors.Join(err, hintErr)
 	if err == nil {
-		err = m.Hints.StoreHints(b, route.Epoch, &batch)
+		err = m.Hints.HandOffCopy(b, &batch)
 	}
 	if err == nil && hasLoss && m.RecordHintLoss != nil {
 		err = m.RecordHintLoss(fmt.Sprintf("bucket %d had corrupt records when it moved to other nodes", b))

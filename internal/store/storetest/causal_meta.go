@@ -11,9 +11,8 @@ import (
 )
 
 // This file holds the conformance tests for the records of always-writable keys. Such a record has causal
-// metadata, which an engine stores unchanged, and its Promise is not a Paxos promise. A watermark is a
-// per-bucket value below which their tombstones may be purged. Run (storetest.go) runs the tests on each
-// engine.
+// metadata, which an engine stores unchanged, and its Promise is not a Paxos promise. Run (storetest.go) runs the
+// tests on each engine.
 //
 // In production, that Promise is a checksum of the merged changes, so it identifies the record's state together
 // with Ballot. A bucket's minimum ballot preserves the Paxos promises of purged strong keys.

@@ -32,14 +32,14 @@ func (r *run) isDue(t task) bool { return !r.isSlow(t) || r.intN(slowFactor) == 
 // slowHints delays the drop of the key's bucket while dropTask is slow.
 type slowHints struct{ *process }
 
-func (h slowHints) StoreHints(b unkai.Bucket, epoch unkai.Epoch, batch *replica.HintBatch) error {
+func (h slowHints) HandOffCopy(b unkai.Bucket, batch *replica.HintBatch) error {
 	const usualStep = 40 * time.Millisecond
 	for i := 0; i < slowFactor && h.run.isSlow(dropTask); i++ {
 		if err := wait.Sleep(h.ctx, usualStep); err != nil {
 			return err
 		}
 	}
-	return h.eventual.StoreHints(b, epoch, batch)
+	return h.eventual.HandOffCopy(b, batch)
 }
 
 func (h slowHints) AwaitBatches(ctx context.Context, epoch unkai.Epoch) error {

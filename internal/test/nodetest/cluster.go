@@ -51,6 +51,7 @@ type Node struct {
 	*repair.Repairer
 	ID                unkai.NodeID
 	Engine            store.Engine
+	HintEngine        *SwappableEngine
 	Local             *replica.Local
 	Coordinator       *coordinator.Coordinator
 	Eventual          *eventual.Coordinator // for always-writable keys
@@ -65,6 +66,9 @@ type Node struct {
 	// Describe, if set, supplies this node's view of the reachable nodes.
 	Describe func(unkai.NodeID) peers.Peer
 }
+
+// SwappableEngine lets a test wrap a store that is already open, while no other goroutine uses it.
+type SwappableEngine struct{ store.Engine }
 
 // New returns a cluster of size nodes, each a replica of every bucket. The optional wrap function
 // sets WrapEngine.
@@ -151,8 +155,9 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = hintStore.Close() })
+	n.HintEngine = &SwappableEngine{hintStore}
 	n.Eventual = eventual.New(eventual.Config{
-		Self: id, Local: n.Local, OpenHintStore: func() (store.Engine, error) { return hintStore, nil }, MaxHintBytes: 1 << 20, Topology: c.View, Now: c.Now.Load,
+		Self: id, Local: n.Local, OpenHintStore: func() (store.Engine, error) { return n.HintEngine, nil }, MaxHintBytes: 1 << 20, Topology: c.View, Now: c.Now.Load,
 		MaxValue: 1 << 20, Timeout: time.Second, OnNewerTopology: func(unkai.NodeID) {}, ReserveBallot: n.Coordinator.ReserveBallot,
 		Remote: func(to unkai.NodeID) eventual.Peer { return link{n, c.Nodes[to-1]} },
 		Peers:  view,
