@@ -199,7 +199,8 @@ func directions(entries []CounterEntry) (hasRisen, hasFallen bool) {
 func canAddToLast(entries []CounterEntry, delta int64) bool {
 	last := len(entries) - 1
 	sum := entries[last].Sum
-	if isOpposite := sum > 0 && delta < 0 || sum < 0 && delta > 0; !isOpposite {
+	isOpposite := (sum > 0 && delta < 0) || (sum < 0 && delta > 0)
+	if !isOpposite {
 		return true
 	}
 	hasRisen, hasFallen := directions(entries[:last])
