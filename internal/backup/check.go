@@ -31,11 +31,12 @@ type DamagedSnapshot struct {
 
 // Run checks all snapshots in a directory except the one at the path skip. It returns the number that it has
 // checked, and the damaged ones in the order of their names.
-func (c *SeriesCheck) Run(ctx context.Context, series, skip string) (checked int, damaged []DamagedSnapshot, err error) {
+func (c *SeriesCheck) Run(ctx context.Context, series, skip string) (checked int, _ []DamagedSnapshot, _ error) {
 	paths, err := listSnapshotPaths(series)
 	if err != nil {
 		return 0, nil, err
 	}
+	var damaged []DamagedSnapshot
 	c.results = map[manifestEntry][]fileResult{}
 	for _, path := range paths {
 		if path == skip {

@@ -90,7 +90,8 @@ func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 	if isWhole {
 		err = s.remove(d.path)
 	} else {
-		err = unlessRead(d.path, func() error { return s.rename(d.path, s.findFreePath(m.StartedAt, incompleteSuffix)) })
+		aside := s.findFreePath(m.StartedAt, incompleteSuffix)
+		err = unlessRead(d.path, func() error { return s.rename(d.path, aside) })
 	}
 	if errors.Is(err, errBeingRead) {
 		err = fmt.Errorf("%s has a backup of another cluster, and %w; repeat the command afterwards", d.path, err)
@@ -173,7 +174,8 @@ func (s *Series) Prune(newest string, n int) (result PruneResult, err error) {
 	}
 	last := all[i]
 	others := slices.Delete(all, i, i+1)
-	own := slices.DeleteFunc(slices.Clone(others), func(x Snapshot) bool { return !x.Manifest.hasSameSource(&last.Manifest) })
+	isForeign := func(x Snapshot) bool { return !x.Manifest.hasSameSource(&last.Manifest) }
+	own := slices.DeleteFunc(slices.Clone(others), isForeign)
 	result.Foreign = len(others) - len(own)
 	own = append(own, last) // A clock that stepped back can make the newest snapshot look old
 	findHolds(own)

@@ -99,7 +99,8 @@ func rejectSnapshot(path string) error {
 	isSnapshot := snapshotName.MatchString(filepath.Base(resolved)) && hasManifest && !exists(resolved, lockName)
 	if isSnapshot {
 		return fmt.Errorf("this is a saved backup, which never changes\n"+
-			"to restore it, use 'unkai restore'; to add a backup, run 'unkai backup %s --keep N'", filepath.Dir(resolved))
+			"to restore it, use 'unkai restore'; to add a backup, run 'unkai backup %s --keep N'",
+			filepath.Dir(resolved))
 	}
 	return nil
 }

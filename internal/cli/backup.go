@@ -76,10 +76,13 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 		if cmd.Flags().Changed("release") && b.release == "" {
 			return usageError{errors.New("release: must be the name of a backup, as --list shows it")}
 		}
-		if b.list || b.release != "" {
-			return manageSeries(app, &b)
+		switch {
+		case !b.list && b.release == "":
+			return runBackup(ctx, app, &b)
+		case cmd.Flags().Changed("keep"): // A scheduled job would otherwise stop taking backups
+			return usageError{errors.New("keep: cannot be used with --list or --release, which take no backup")}
 		}
-		return runBackup(ctx, app, &b)
+		return manageSeries(app, &b)
 	})
 	cmd.Flags().IntVar(&b.keep, "keep", 0, "keep this many complete backups in DIR, named by their times")
 	cmd.Flags().StringVar(&b.prefix, "prefix", "", "back up only keys with this prefix")
@@ -296,7 +299,8 @@ func warnAboutLostKeys(app *app, s *backupSummary, keepsEarlier bool) {
 	if keepsEarlier {
 		advice = "If that is a mistake, restore the held backup, which --list shows."
 	}
-	printWarning(app, fmt.Sprintf("most keys have gone: the previous backup had %d, and this one has %d. %s", s.PreviousKeys, s.TotalKeys, advice))
+	printWarning(app, fmt.Sprintf("most keys have gone: the previous backup had %d, and this one has %d. %s",
+		s.PreviousKeys, s.TotalKeys, advice))
 }
 
 // updateDirectory runs the update, shows its progress, and reports the corrupt files that it found.

@@ -189,6 +189,8 @@ func TestBackupKeepRejectsBadInput(t *testing.T) {
 	unused := filepath.Join(t.TempDir(), "unused")
 	checkContains(t, "the error", runExpecting(t, exitUsage, "backup", unused, "--keep=0", httpFlag(n)), "must be at least 1")
 	checkContains(t, "the error", runExpecting(t, exitUsage, "backup", "-", "--keep=2", httpFlag(n)), "needs a directory")
+	checkContains(t, "the error", runExpecting(t, exitUsage, "backup", unused, "--keep=2", "--release=x"), "take no backup")
+	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", single, "--list"), "no complete backups")
 	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", writeTempFile(t, "x"), "--keep=2", httpFlag(n)), "not a directory")
 	runExpecting(t, exitOK, "backup", single, httpFlag(n))
 	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", single, "--keep=2", httpFlag(n)), "contains a single backup")

@@ -47,7 +47,8 @@ func manageSeries(app *app, b *backupOptions) error {
 	table.AddRow("BACKUP", "CLUSTER", "KEYS", "HELD")
 	for _, x := range all {
 		m := &x.Manifest
-		result.Backups = append(result.Backups, savedBackup{x.Path, time.UnixMilli(m.StartedAt).UTC(), m.Cluster, m.Keys, x.IsHeld})
+		takenAt := time.UnixMilli(m.StartedAt).UTC()
+		result.Backups = append(result.Backups, savedBackup{x.Path, takenAt, m.Cluster, m.Keys, x.IsHeld})
 		held := "no"
 		if x.IsHeld {
 			held = "yes, most keys were gone afterwards"
@@ -67,8 +68,9 @@ func saveSnapshot(app *app, series *backup.Series, current *backup.Directory, ke
 	summary.Deleted = pruned.Deleted
 	for _, x := range pruned.Held {
 		summary.Held = append(summary.Held, x.Path)
-		app.printNote("holding %s, the last backup before a large drop from %s; to let it go, add --release %s",
-			x.Path, humanize.Plural(x.Manifest.Keys, "key"), filepath.Base(x.Path))
+		app.printNote("holding %s, the last backup before a large drop from %s; "+
+			"to release it, run 'unkai backup %s --release %s'",
+			x.Path, humanize.Plural(x.Manifest.Keys, "key"), filepath.Dir(x.Path), filepath.Base(x.Path))
 	}
 	for _, path := range pruned.DeletedDespiteHold {
 		printWarning(app, fmt.Sprintf("deleted the held backup %s, because --keep holds at most %d extra ones. "+
@@ -78,7 +80,8 @@ func saveSnapshot(app *app, series *backup.Series, current *backup.Directory, ke
 		app.printNote("keeping %s until a later run, because a restore is reading it", path)
 	}
 	if pruned.Foreign > 0 {
-		app.printNote("also keeping %s of another cluster or prefix; --keep never deletes those", humanize.Plural(pruned.Foreign, "backup"))
+		app.printNote("also keeping %s of another cluster or prefix; --keep never deletes those",
+			humanize.Plural(pruned.Foreign, "backup"))
 	}
 	return err
 }
@@ -95,7 +98,8 @@ func findSharedDamage(ctx context.Context, app *app, path string, summary *backu
 	}}
 	_, summary.Damaged, err = check.Run(ctx, path, summary.SavedAs)
 	if len(summary.Damaged) > 0 {
-		app.printErr("Warning: the repair does not extend to these earlier backups:\n%s\n", formatDamage(summary.Damaged))
+		app.printErr("Warning: the repair does not extend to these earlier backups:\n%s\n",
+			formatDamage(summary.Damaged))
 	}
 	return err
 }
@@ -120,16 +124,18 @@ func chooseSnapshot(app *app, path string, isCheck bool) (string, error) {
 	newest := all[len(all)-1]
 	var choices []string
 	for _, x := range all {
+		keys := humanize.Plural(x.Manifest.Keys, "key")
 		switch {
 		case !x.IsHeld:
 		case x.HasMostKeysLostIn(&newest.Manifest) && !isCheck:
-			choices = append(choices, fmt.Sprintf("%s (%s)", x.Path, humanize.Plural(x.Manifest.Keys, "key")))
+			choices = append(choices, fmt.Sprintf("%s (%s)", x.Path, keys))
 		default:
-			app.printNote("%s is the last backup before a large drop from %s", x.Path, humanize.Plural(x.Manifest.Keys, "key"))
+			app.printNote("%s is the last backup before a large drop from %s", x.Path, keys)
 		}
 	}
 	if len(choices) > 0 {
-		choices = append(choices, fmt.Sprintf("%s (%s, the newest)", newest.Path, humanize.Plural(newest.Manifest.Keys, "key")))
+		keys := humanize.Plural(newest.Manifest.Keys, "key")
+		choices = append(choices, fmt.Sprintf("%s (%s, the newest)", newest.Path, keys))
 		return "", errors.New("most keys were gone before the newest backup was taken; name the backup to restore:\n" +
 			strings.Join(choices, "\n"))
 	}

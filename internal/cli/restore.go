@@ -332,8 +332,8 @@ func (b *restoreSource) Progress() (done, all int64) {
 func (b *restoreSource) CountSkipped(summary *importSummary) {
 	summary.Gaps = b.gaps.Groups()
 	if b.keys.namesKeys() && summary.Expired > 0 {
-		b.unmatched = errors.Join(b.unmatched, fmt.Errorf("did not restore %s, whose expiration time has passed; --print shows the values",
-			humanize.Plural(summary.Expired, "named key")))
+		b.unmatched = errors.Join(b.unmatched, fmt.Errorf("did not restore %s, whose expiration time has passed; "+
+			"--print shows the values", humanize.Plural(summary.Expired, "named key")))
 	}
 	if b.merger != nil {
 		summary.Existing += b.merger.Skipped
@@ -443,5 +443,6 @@ func checkOtherBackups(ctx context.Context, app *app, from *restoreSource, resul
 		return others + " checked, no damage found\n", nil
 	}
 	line = fmt.Sprintf("%s checked, %d damaged\n", others, len(result.Damaged))
-	return line, fmt.Errorf("%s\n%s: earlier backups are corrupt", formatDamage(result.Damaged), humanize.Printable(from.series))
+	return line, fmt.Errorf("%s\n%s: earlier backups are corrupt",
+		formatDamage(result.Damaged), humanize.Printable(from.series))
 }

@@ -60,16 +60,18 @@ func (s *keySelection) take(key []byte) bool {
 
 // check returns an error if a named key or the prefix has matched nothing. Call it after the backup's last key.
 func (s *keySelection) check() error {
+	const advice = "check the spelling, or name an earlier backup"
 	missing := slices.DeleteFunc(slices.Sorted(maps.Keys(s.isFound)), func(key string) bool { return s.isFound[key] })
 	switch {
 	case len(missing) > 0:
-		text := fmt.Sprintf("the backup lacks %s: %q", humanize.Plural(len(missing), "named key"), missing[:min(len(missing), maxNamedExamples)])
+		examples := missing[:min(len(missing), maxNamedExamples)]
+		text := fmt.Sprintf("the backup lacks %s: %q", humanize.Plural(len(missing), "named key"), examples)
 		if len(s.prefix) > 0 {
 			text += fmt.Sprintf(", or prefix %q excludes them", s.prefix)
 		}
-		return errors.New(text + "\ncheck the spelling, or name an earlier backup")
+		return errors.New(text + "\n" + advice)
 	case len(s.prefix) > 0 && s.matches == 0:
-		return fmt.Errorf("the backup has no key with prefix %q\ncheck the spelling, or name an earlier backup", s.prefix)
+		return fmt.Errorf("the backup has no key with prefix %q\n%s", s.prefix, advice)
 	}
 	return nil
 }

@@ -73,7 +73,8 @@ func (p *partWriter) writeReadableKeys(ctx context.Context, bucket int, last uin
 		}
 		if cause := cmp.Or(err, page.Doubt); cause != nil && !hasGap {
 			hasGap = true
-			gap := backup.Gap{First: p.position, Last: last, Bucket: bucket, Cause: backup.GapUnavailable, Error: cause.Error()}
+			gap := backup.Gap{First: p.position, Last: last, Bucket: bucket, Cause: backup.GapUnavailable}
+			gap.Error = cause.Error()
 			if err := p.out.WriteGap(&gap); err != nil {
 				return err
 			}

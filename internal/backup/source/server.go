@@ -67,7 +67,8 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 			out.ConvertCAS = func(uint64) uint64 { return 0 }
 		}
 		hashes := q.Hashes(parts)
-		p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush, position: hashes.First, last: hashes.Last}
+		p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush}
+		p.position, p.last = hashes.First, hashes.Last
 		err = p.writePart(ctx, top.Space(), q.Part*top.Buckets/parts, top.Buckets/parts)
 	}
 	if err != nil {
@@ -89,8 +90,8 @@ func checkRequest(q *backup.Request, top *topology.Topology, parts int) error {
 		ns := &top.Namespaces[i]
 		overlaps := bytes.HasPrefix(ns.Prefix, q.Prefix) || bytes.HasPrefix(q.Prefix, ns.Prefix)
 		if q.MayDropHashTags && ns.HashTags && overlaps {
-			return errcode.New(errcode.BadRequest, fmt.Sprintf(
-				"namespace %q has --hash-tags, which older commands may omit: use the command of release 0.8.0 or later", ns.Prefix))
+			return errcode.New(errcode.BadRequest, fmt.Sprintf("namespace %q has --hash-tags, which older commands "+
+				"may omit: use the command of release 0.8.0 or later", ns.Prefix))
 		}
 	}
 	return nil

@@ -52,7 +52,8 @@ func (t *Target) newPlacement(ctx context.Context, from *backup.Iterator, namesp
 	if from.Settings != nil {
 		saved = from.Settings.Namespaces
 	}
-	p := &Placement{namespaces: namespaces, HasChanged: !slices.Equal(describeLayout(saved), describeLayout(namespaces))}
+	p := &Placement{namespaces: namespaces}
+	p.HasChanged = !slices.Equal(describeLayout(saved), describeLayout(namespaces))
 	var err error
 	p.space, err = t.findHashSpace(ctx, from.Cluster)
 	if err != nil && p.HasChanged {
@@ -71,8 +72,8 @@ type layoutEntry struct {
 // describeLayout returns the namespaces with hash tags, and those within them.
 func describeLayout(namespaces []backup.Namespace) (layout []layoutEntry) {
 	for _, ns := range namespaces {
-		isNested := slices.ContainsFunc(layout, func(outer layoutEntry) bool { return strings.HasPrefix(ns.Prefix, outer.prefix) })
-		if ns.HashTags || isNested {
+		encloses := func(outer layoutEntry) bool { return strings.HasPrefix(ns.Prefix, outer.prefix) }
+		if ns.HashTags || slices.ContainsFunc(layout, encloses) {
 			layout = append(layout, layoutEntry{ns.Prefix, ns.HashTags})
 		}
 	}

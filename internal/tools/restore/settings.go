@@ -155,7 +155,8 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		case current != nil && current.AlwaysWritable != ns.AlwaysWritable:
 			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", formatNamespace(saved), formatNamespace(*current)))
 		case current != nil && saved.HashTags && !current.HashTags:
-			conflicts = append(conflicts, fmt.Errorf("the backup has namespace %q with --hash-tags, but the cluster has it without", ns.Prefix))
+			conflicts = append(conflicts,
+				fmt.Errorf("the backup has namespace %q with --hash-tags, but the cluster has it without", ns.Prefix))
 		case current != nil:
 			if current.R != ns.R || current.W != ns.W || current.Siblings != ns.Siblings {
 				t.notef("keeping %s; the backup has %s", formatNamespace(*current), formatNamespace(saved))
