@@ -77,21 +77,30 @@ func TestBurstLeavesNoWriteInDoubt(t *testing.T) {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			c := &harness.Cluster{T: t, UseDefaultTimeout: true}
 			c.GrowTo(nodes)
+			const strong, alwaysWritable = 8000, 8001 // Keys are named after their size
+			prefix := fmt.Sprintf("k%d.", alwaysWritable)
+			c.MustRunCLI(c.Members[0], "namespace", "set", prefix, "--r", "1", "--w", "2", "--yes")
+			addrs := append(c.Endpoints(), c.StartGateway(c.Members[0].Peer).Addr)
 			occupyCPUs(t)
 			for range harness.EnvInt("UNKAI_E2E_BURSTS", 3) {
-				start := time.Now()
-				counts := countReplies(t, setBurst(28, 100, 8000), c.Endpoints())
-				t.Logf("%d of 2800 stored in %v", counts["STORED"], time.Since(start).Round(time.Millisecond))
-				for _, reply := range slices.Sorted(maps.Keys(counts)) {
-					switch {
-					case reply == "STORED":
-					case strings.Contains(reply, "not applied"):
-						t.Logf("%d times: %s", counts[reply], reply)
-					default:
-						t.Errorf("%d times: %s", counts[reply], reply)
-					}
-				}
+				expectNoDoubt(t, setBurst(28, 100, strong), addrs)
+				expectNoDoubt(t, setBurst(28, 100, alwaysWritable), addrs)
 			}
 		})
+	}
+}
+
+func expectNoDoubt(t *testing.T, b burst, addrs []string) {
+	start := time.Now()
+	counts := countReplies(t, b, addrs)
+	t.Logf("%s: %d of %d stored in %v", b.name, counts["STORED"], b.clients*b.replies, time.Since(start))
+	for _, reply := range slices.Sorted(maps.Keys(counts)) {
+		switch {
+		case reply == "STORED":
+		case strings.Contains(reply, "not applied"):
+			t.Logf("%d times: %s", counts[reply], reply)
+		default:
+			t.Errorf("%d times: %s", counts[reply], reply)
+		}
 	}
 }
