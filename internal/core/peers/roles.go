@@ -138,3 +138,17 @@ func (v *View) AwaitsRounds(route *topology.Route, id unkai.NodeID) bool {
 	isRequired := i >= 0 && !replicas.Optional(route, replicas.Full).Has(i)
 	return isRequired || v.IsBusy(id)
 }
+
+// ExtendsTimeout reports whether a round's timeout starts again. It does if a replica is busy, and the replicas that
+// may still respond form a write quorum.
+func (v *View) ExtendsTimeout(route *topology.Route) bool {
+	var busy quorum.Mask
+	for i, id := range route.Members {
+		if v.IsBusy(id) {
+			busy = busy.With(i)
+		}
+	}
+	replicas := v.Replicas(route)
+	responsive := replicas.Up &^ replicas.Stalled
+	return busy != 0 && route.Write.IsMet(responsive|busy)
+}

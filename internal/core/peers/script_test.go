@@ -22,6 +22,7 @@ import (
 //	leader [zone=Z]                  prints the bucket's leader as each running replica sees it.
 //	replicas [failed=N,…] [copies=K] prints the replicas of a request. With copies, its key is always-writable.
 //	handover                         prints the replicas whose rounds a new coordinator waits for.
+//	timeout                          prints what a round does when its time is up.
 //	cluster-wide                     prints how work on all buckets treats each node that is not healthy.
 //
 // The commands other than leader use the view of node 3.
@@ -97,6 +98,8 @@ func (c *cluster) execute(cmd script.Command) string {
 	case "handover":
 		isAwaited := func(id unkai.NodeID) bool { return id != 3 && view.AwaitsRounds(c.route, id) }
 		return "3 waits for " + c.formatMembers(c.selectMembers(isAwaited))
+	case "timeout":
+		return map[bool]string{true: "the write waits longer", false: "the write times out"}[view.ExtendsTimeout(c.route)]
 	case "cluster-wide":
 		return formatClusterWide(view)
 	default:

@@ -121,11 +121,11 @@ func (v *View) IsSlow(id unkai.NodeID) bool { return v.State(id).IsSlow() }
 // admits at its minimum limits then has time to finish on a small part of one CPU.
 const MaxExtensions = 7
 
-// IsBusy reports whether a node is busy, and neither stalled nor down. A write that times out is in doubt, so it waits
+// IsBusy reports whether a node is busy and not down. A write that times out is in doubt, so it waits
 // longer for such a node. Admission control limits the work that waits.
 func (v *View) IsBusy(id unkai.NodeID) bool {
 	p := v.Peer(id)
-	return p.Busy && p.State < Stalled
+	return p.Busy && p.State != Down
 }
 
 // CanSkip reports whether a node is slow, and optional in each of its buckets. Work that spans many buckets then

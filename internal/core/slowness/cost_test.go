@@ -185,7 +185,7 @@ func TestSlowNodeIsBusyOnlyWhileItRespondsAndWaitsForItsOwnWork(t *testing.T) {
 func TestNodeWithBacklogStaysBusy(t *testing.T) {
 	for name, c := range map[string]conditions{
 		"short wait":   {queue: 18, link: 400},
-		"late reports": {queue: 30, link: 1100},
+		"late reports": {queue: 30, link: 850}, // It is almost stalled
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newModel(3)

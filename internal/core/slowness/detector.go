@@ -43,7 +43,7 @@ type Detector struct {
 	budget      probeBudget
 
 	cpu             cpuGauge
-	busyUntil       Millis // A request from the last lack of CPU time may be in flight until then
+	busyUntil       Millis // A request from the last CPU shortage may be in flight until then
 	disk            gauge
 	diskDelay       Millis // Input.Disk of the last step
 	diskRequestedAt Millis // By a peer that needs a reference for its own disk
@@ -94,7 +94,7 @@ func (d *Detector) Step(in Input) Plan {
 	d.steps++
 	d.members = in.Members
 	d.cpu.update(elapsed, in.Scheduling)
-	if d.LacksCPU() {
+	if d.LacksCPU() || d.doMostPeersLackCPU() {
 		d.busyUntil = d.now + in.RequestTimeout
 	}
 	d.budget.refill(elapsed, d.cpu.isStarved())
@@ -272,17 +272,17 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 // BusyPeers returns the members whose delays may be due to load alone. Such a node can be slow without a fault. Writes
 // do not wait for it while the other replicas form a quorum, so they pile up on its connection and delay the probes.
 //
-// A measured peer is busy if it reports a long wait for a CPU, unless it is both starved and slow. Any other peer is
-// busy if its notice shows such a backlog: it has the cause Link, and is overloaded. If this process has lacked CPU
-// time within the request timeout, all members are busy. It cannot tell a peer's fault from a shortage that they share.
-// The result is sorted, and the caller must not modify it.
+// During a CPU shortage, and for one request timeout after it, the Detector cannot tell a fault from load. All
+// members are then busy, unless their disk has stalled. At other times, a stalled node is not busy. A measured peer is
+// busy if it reports a long wait for a CPU, unless it is both starved and slow. Any other peer is busy if its notice
+// shows a backlog: it has the cause Link, and is overloaded. The result is sorted.
 func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	if d.now < d.busyUntil {
-		return d.members
+		hasHungDisk := func(id unkai.NodeID) bool { return d.verdictOn(id) == Verdict{Disk, true} }
+		return slices.DeleteFunc(slices.Clone(d.members), hasHungDisk)
 	}
 	for _, p := range d.peers {
-		isSlow := p.measuredVerdict().IsSlow() || d.notices.lookUp(p.id).IsSlow()
-		hasCPUFault := p.report.Starved && isSlow
+		hasCPUFault := p.report.Starved && d.verdictOn(p.id).IsSlow()
 		if p.isUp && p.report.Wait > MinDelay && !hasCPUFault {
 			out = append(out, p.id)
 		}
@@ -293,7 +293,31 @@ func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 		}
 	}
 	slices.Sort(out)
-	return out
+	return slices.DeleteFunc(out, func(id unkai.NodeID) bool { return d.verdictOn(id).Stalled })
+}
+
+// verdictOn combines a member's notice with this process's measurements.
+func (d *Detector) verdictOn(id unkai.NodeID) Verdict {
+	if id == d.self {
+		return d.verdict
+	}
+	verdict := d.notices.lookUp(id).Verdict
+	if p := d.findPeer(id); p != nil {
+		return mergeVerdicts(verdict, p.measuredVerdict())
+	}
+	return verdict
+}
+
+// doMostPeersLackCPU reports a CPU shortage that this process may not notice, because it only waits for responses.
+func (d *Detector) doMostPeersLackCPU() bool {
+	var reports, waiting int
+	for _, p := range d.peers {
+		if d.now-p.reportedAt <= reportLifetime {
+			reports++
+			waiting += countIf(p.report.Wait > MinDelay)
+		}
+	}
+	return waiting >= minAccusers && 2*waiting > reports
 }
 
 // Awareness lists the measured peers by whether they find this node slow, according to their reports.

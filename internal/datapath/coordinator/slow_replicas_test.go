@@ -259,10 +259,10 @@ func TestDeleteUsesReservedSpaceBesideBusySlowReplica(t *testing.T) {
 // The other replicas need three times the timeout for each request.
 func TestWriteWaitsLongerForBusyReplicas(t *testing.T) {
 	for others, isStored := range map[peers.Peer]bool{
-		{}:                                 false,
-		{Busy: true}:                       true,
-		{State: peers.Slow, Busy: true}:    true,
-		{State: peers.Stalled, Busy: true}: false,
+		{}:                              false,
+		{Busy: true}:                    true,
+		{State: peers.Slow, Busy: true}: true,
+		{State: peers.Stalled}:          false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 0)

@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -217,7 +216,7 @@ func (w *worker) extendedTimeout(started int) time.Duration {
 	return c.cfg.Timeout + replica.ExtraTimeout(w.valueBytes) + LongBatchTimeout(started) + TimeoutRoundTrips*farthest
 }
 
-// awaitsBusyReplica reports whether an unfinished write has a busy replica, which may be this node.
+// awaitsBusyReplica reports whether an unfinished write should wait longer for its replicas.
 func (w *worker) awaitsBusyReplica(started int) bool {
 	view, top := w.c.cfg.Peers.Load(), w.c.cfg.Topology()
 	for i := range started {
@@ -225,7 +224,7 @@ func (w *worker) awaitsBusyReplica(started int) bool {
 		if atomic.LoadUint32(&t.state) == taskDone || command.IsReadOnly(t.op) {
 			continue
 		}
-		if slices.ContainsFunc(top.Route(w.c.space.Bucket(t.hash)).Members, view.IsBusy) {
+		if view.ExtendsTimeout(top.Route(w.c.space.Bucket(t.hash))) {
 			return true
 		}
 	}

@@ -216,10 +216,7 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 		o.sendHints()
 	}
 	bt.waitUntil(timeout, done)
-	// The local write gets the full timeout.
-	isLocalPending := func(o *opState) bool { return o.local == localPending }
-	localTimeout := bt.coord.cfg.Timeout + replica.ExtraTimeout(valueBytes)
-	bt.waitUntil(localTimeout, func() bool { return !slices.ContainsFunc(states, isLocalPending) })
+	bt.awaitLocalWrites(states, bt.coord.cfg.Timeout+replica.ExtraTimeout(valueBytes))
 	for _, o := range states {
 		o.setFinalStatus()
 	}

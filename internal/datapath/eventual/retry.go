@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"unkai/internal/core/causal"
+	"unkai/internal/core/peers"
 
 	"unkai"
 )
@@ -70,6 +71,19 @@ func (bt *batch) awaitMerges(states []*opState, timeout time.Duration, done func
 		bt.adoptTopology()
 		for _, o := range states {
 			o.retryMerges()
+		}
+	}
+}
+
+// awaitLocalWrites waits for the local store. The timeout starts again while this node is busy, because it would
+// leave the writes in doubt.
+func (bt *batch) awaitLocalWrites(states []*opState, timeout time.Duration) {
+	isPending := func(o *opState) bool { return o.local == localPending }
+	done := func() bool { return !slices.ContainsFunc(states, isPending) }
+	for range 1 + peers.MaxExtensions {
+		bt.waitUntil(timeout, done)
+		if done() || !bt.coord.cfg.Peers.Load().IsBusy(bt.coord.cfg.Self) {
+			return
 		}
 	}
 }

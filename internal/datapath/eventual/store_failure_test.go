@@ -5,12 +5,15 @@ import (
 	"math"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/test/peertest"
 )
 
 // stalledEngine simulates a stalled disk: records are unsynced and barriers do not complete.
@@ -39,6 +42,40 @@ func (c *cluster) useStalledEngine(key string) (n *node, stalled *bool, barriers
 	n, stalled, barriers = c.coordinatorOf(key, 0), new(bool), new([]*store.Write)
 	n.cfg.Local = replica.New(stalledEngine{n.store, stalled, barriers}, n.id, func() *topology.View { return &c.top.View })
 	return n, stalled, barriers
+}
+
+// lateEngine completes each write after five seconds.
+type lateEngine struct{ store.Engine }
+
+type lateCallback struct {
+	original store.Write
+	write    *store.Write
+}
+
+func (e lateEngine) Write(w *store.Write) {
+	c := &lateCallback{*w, w}
+	c.original.Callback = c
+	e.Engine.Write(&c.original)
+}
+
+func (c *lateCallback) WriteDone(*store.Write) {
+	time.AfterFunc(5*time.Second, func() { c.write.Callback.WriteDone(c.write) })
+}
+
+func TestBusyNodeWaitsLongerForItsStore(t *testing.T) {
+	for isBusy, want := range map[bool]unkai.Status{false: unkai.InDoubt, true: unkai.OK} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3, 1, 1)
+			n := c.coordinatorOf("key", 0)
+			n.cfg.Local = replica.New(lateEngine{n.store}, n.id, func() *topology.View { return &c.top.View })
+			n.cfg.Peers = peertest.Peers(3, func(unkai.NodeID) peers.Peer { return peers.Peer{Busy: isBusy} })
+			b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("key")}}}
+			if n.Do(&b); b.Results[0].Status != want {
+				t.Errorf("busy %t: got %+v", isBusy, b.Results[0])
+			}
+			time.Sleep(time.Minute) // Lets the write complete
+		})
+	}
 }
 
 // An expired request is rejected, and its barrier may complete after the batch has ended.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
@@ -156,4 +157,24 @@ func threeNodes(t *testing.T) (*topology.Topology, []unkai.NodeID) {
 	top := newTopology(t, 3)
 	space := top.Space()
 	return top, top.Route(space.Bucket(space.Hash([]byte("k")))).Members
+}
+
+func TestWriteToBusyNodeGetsFullTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		top, members := threeNodes(t)
+		m := peertest.New(peertest.Node{}, members[1:]...)
+		rt := router.New(router.Config{
+			Local:    slowNoQuorumCoordinator{},
+			Self:     members[0],
+			Network:  m,
+			Peers:    peertest.Peers(len(members), func(unkai.NodeID) peers.Peer { return peers.Peer{Busy: true} }),
+			Timeout:  time.Second,
+			Topology: func() *topology.View { return &top.View },
+		})
+		b := newBatch(1)
+		b.Ops[0].Kind = unkai.Set
+		if rt.Do(b); m.Traffic().MaxTimeout != time.Second {
+			t.Errorf("called %v with timeouts up to %v", m.Traffic().Called, m.Traffic().MaxTimeout)
+		}
+	})
 }

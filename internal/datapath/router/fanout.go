@@ -419,11 +419,7 @@ func (gr *group) sendRequest() {
 	gr.Done = gr
 	gr.Body = append(gr.Body[:0], wireVersion)
 	gr.sentAt = time.Now()
-	gr.Timeout = max(gr.fanout.deadline.Sub(gr.sentAt), time.Millisecond)
-	gr.Peers = nil
-	if !gr.fanout.readOnly {
-		gr.Peers = gr.fanout.router.cfg.Peers
-	}
+	gr.setTimeout()
 	top := gr.fanout.router.cfg.Topology()
 	var deadline timestamp
 	gr.expiresAt = time.Time{}
@@ -459,6 +455,21 @@ func (gr *group) sendRequest() {
 		gr.Body = appendOp(gr.Body, &attempt, true, deadline)
 	}
 	gr.fanout.router.cfg.Network.Call(gr.to, &gr.Call)
+}
+
+// setTimeout gives the group's call the rest of the batch's time. A write that is sent to a busy node shortly before
+// the deadline would end in doubt, so it gets the full timeout, and may extend it.
+func (gr *group) setTimeout() {
+	f, cfg := gr.fanout, &gr.fanout.router.cfg
+	gr.Timeout = max(f.deadline.Sub(gr.sentAt), time.Millisecond)
+	gr.Peers = nil
+	if f.readOnly {
+		return
+	}
+	gr.Peers = cfg.Peers
+	if f.peers.IsBusy(gr.to) {
+		gr.Timeout = max(gr.Timeout, cfg.Timeout)
+	}
 }
 
 // readResponse processes the node's response. more reports that the response was partial, so the

@@ -130,6 +130,8 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 	}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	overdue := time.AfterFunc(idleInterval, m.assumeShortage)
+	overdue.Stop()
 	in := slowness.Input{RequestTimeout: src.RequestTimeout.Milliseconds()}
 	cpuTime := readCPUTime()
 	due := m.now()
@@ -142,7 +144,9 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 		case <-m.wakeup:
 		}
 		wokenAt := m.now()
+		overdue.Reset(time.Duration(slowness.MinDelay)*time.Millisecond - max(wokenAt-due, 0))
 		runtime.Gosched() // A timer's goroutine skips the run queue, in which requests wait
+		overdue.Stop()
 		// These three let the detector tell a local lack of CPU time from a slow peer.
 		in.Lag = max(wokenAt-due, 0).Milliseconds()
 		in.QueueTime = (m.now() - wokenAt).Milliseconds()

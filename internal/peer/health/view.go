@@ -148,12 +148,23 @@ func (m *Monitor) publish(next *verdicts) (isBusyFailover bool) {
 	previous := m.slowBusyPeers
 	m.slowBusyPeers = nil
 	for _, p := range m.Peers().Peers() {
-		if p.State == peers.Slow && p.Busy {
+		if p.State.IsSlow() && p.Busy {
 			m.slowBusyPeers = append(m.slowBusyPeers, p.ID)
 			isBusyFailover = isBusyFailover || !slices.Contains(previous, p.ID)
 		}
 	}
 	return isBusyFailover
+}
+
+// assumeShortage makes all members busy until the next step. It runs when that step waits for a CPU. The step could
+// otherwise report the shortage only after writes have timed out.
+func (m *Monitor) assumeShortage() {
+	last := m.verdicts.Load()
+	next := *last
+	next.busy = m.members.Topology().NodeIDs()
+	if m.verdicts.CompareAndSwap(last, &next) {
+		m.NotifyChange()
+	}
 }
 
 func (m *Monitor) logChanges(old, next *verdicts) {

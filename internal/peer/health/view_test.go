@@ -127,7 +127,7 @@ func TestFailoversAreReportedOnce(t *testing.T) {
 		{"also slow", slow, 3, true, true},
 		{"unchanged", slow, 3, false, false},
 		{"only slow", slow, 2, false, false},
-		{"stalled", stalled, 3, true, false},
+		{"stalled", stalled, 2, true, false},
 		{"busy again", slow, 3, true, true},
 		{"recovered", slowness.Verdict{}, 2, true, false},
 	} {
@@ -137,5 +137,18 @@ func TestFailoversAreReportedOnce(t *testing.T) {
 		if isDisruption != step.isDisruption || isBusyFailover != step.isBusyFailover {
 			t.Errorf("%s: disruption %t, busy failover %t", step.name, isDisruption, isBusyFailover)
 		}
+	}
+}
+
+func TestOverdueStepMakesAllMembersBusy(t *testing.T) {
+	m := newMonitor(&inputs{top: newTopology(t)})
+	m.publish(&verdicts{findings: findingsOf(2, slow)})
+	m.assumeShortage()
+	if view := m.Peers(); !view.IsBusy(2) || !view.IsSlow(2) {
+		t.Errorf("while the step waits, node 2 is %+v", view.Peer(2))
+	}
+	m.publish(&verdicts{})
+	if m.Peers().IsBusy(2) {
+		t.Error("node 2 is still busy after the step")
 	}
 }
