@@ -272,14 +272,13 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 // BusyPeers returns the members whose delays may be due to load alone. Such a node can be slow without a fault. Writes
 // do not wait for it while the other replicas form a quorum, so they pile up on its connection and delay the probes.
 //
-// During a CPU shortage, and for one request timeout after it, the Detector cannot tell a fault from load. All
-// members are then busy, unless their disk has stalled. At other times, a stalled node is not busy. A measured peer is
-// busy if it reports a long wait for a CPU, unless it is both starved and slow. Any other peer is busy if its notice
-// shows a backlog: it has the cause Link, and is overloaded. The result is sorted.
+// During a CPU shortage, and for one request timeout after it, all members are busy. The shortage can look like any
+// fault, even like a hung disk. At other times, a stalled node is not busy. A measured peer is busy if it reports a
+// long wait for a CPU, unless it is both starved and slow. Any other peer is busy if its notice shows a backlog: it
+// has the cause Link, and is overloaded. The result is sorted, and the caller must not modify it.
 func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	if d.now < d.busyUntil {
-		hasHungDisk := func(id unkai.NodeID) bool { return d.verdictOn(id) == Verdict{Disk, true} }
-		return slices.DeleteFunc(slices.Clone(d.members), hasHungDisk)
+		return d.members
 	}
 	for _, p := range d.peers {
 		hasCPUFault := p.report.Starved && d.verdictOn(p.id).IsSlow()
@@ -296,11 +295,8 @@ func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	return slices.DeleteFunc(out, func(id unkai.NodeID) bool { return d.verdictOn(id).Stalled })
 }
 
-// verdictOn combines a member's notice with this process's measurements.
+// verdictOn combines a peer's notice with this process's measurements.
 func (d *Detector) verdictOn(id unkai.NodeID) Verdict {
-	if id == d.self {
-		return d.verdict
-	}
 	verdict := d.notices.lookUp(id).Verdict
 	if p := d.findPeer(id); p != nil {
 		return mergeVerdicts(verdict, p.measuredVerdict())
