@@ -124,6 +124,34 @@ func TestGatewayAtItsConnectionLimit(t *testing.T) {
 	s.awaitNoFindings()
 }
 
+func TestFirewallForgetsIdleGateway(t *testing.T) {
+	s := newSite(t)
+	s.startServers()
+	s.storeKeys()
+	conn := &connection{addr: s.redisAddr(gatewayHost)}
+	defer conn.close()
+	const reconnectTime = 6 * time.Second // For a report, its timeout and a ping
+
+	t.Log("a read that finds the dead connections waits for a new one")
+	harness.Pause(2 * time.Second)
+	s.forgetGatewayConnections()
+	for i := range storedKeys {
+		if err := conn.do([]string{"GET", storedKey(i)}); err != nil {
+			t.Error(err)
+		}
+	}
+
+	t.Log("without clients, the gateway finds them itself")
+	harness.Pause(2 * time.Second)
+	s.forgetGatewayConnections()
+	harness.Pause(reconnectTime)
+	for i := range storedKeys {
+		if err := conn.do([]string{"SET", storedKey(i), "value"}); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 // Behind NAT without hairpinning, a node cannot connect to the address that it advertises.
 func TestNodesThatCannotReachThemselves(t *testing.T) {
 	s := newSite(t)
@@ -139,11 +167,9 @@ func TestWaitForNodesGivesTheReason(t *testing.T) {
 	s.dropPackets(1, "-p tcp --dport 11011")
 	s.launch(0)
 	s.launch(1)
-	code, _, reason := s.run("nodes", "--wait", "3", "--timeout", "8s")
-	t.Log(reason)
-	if code == 0 || !strings.Contains(reason, s.ip(1)+":11011") {
-		t.Errorf("the exit code is %d, and the reason must name the blocked node", code)
-	}
+	wait := harness.StartProcess(t, "nodes --wait", harness.BinaryPath(t), "nodes", "--wait", "3", "--http", s.servers[0].HTTPAddr)
+	(&harness.Member{Process: wait}).AwaitLog(t, s.ip(1)+":11011")
+	t.Log(wait.Output)
 }
 
 func TestAllDisksAreFull(t *testing.T) {
@@ -187,7 +213,7 @@ func TestFolderOfAnotherHost(t *testing.T) {
 
 func TestFullLoadProducesNoFinding(t *testing.T) {
 	s := startSite(t)
-	bench := exec.Command(harness.BinaryPath(t), "bench", "--yes", "--duration", "20s", "--endpoint", s.ip(0)+":11211")
+	bench := exec.Command(harness.BinaryPath(t), "bench", "--yes", "--duration", "20s", "--keys", "1000", "--endpoint", s.ip(0)+":11211")
 	bench.Env = append(os.Environ(), "UNKAI_HTTP="+s.servers[0].HTTPAddr)
 	load := harness.StartCommand(t, "bench", bench)
 	for ; !load.HasExited(); harness.Pause(time.Second) {

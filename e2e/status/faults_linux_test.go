@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"time"
@@ -145,5 +146,20 @@ func (s *site) useUpGatewayConnections() (heal func()) {
 		for _, c := range conns {
 			_ = c.Close()
 		}
+	}
+}
+
+// forgetGatewayConnections drops the packets of the connections that the gateway has now, as a firewall does after it
+// has lost their state.
+func (s *site) forgetGatewayConnections() {
+	command := append(s.network.ExecPrefix(gatewayHost), "ss", "-Htn", "state", "established", "dport", "=", ":11011")
+	sockets := harness.RunProgram(s.t, 0, command[0], command[1:]...)
+	var ports []string
+	for _, match := range regexp.MustCompile(s.ip(gatewayHost)+`:(\d+)`).FindAllStringSubmatch(sockets, -1) {
+		ports = append(ports, match[1])
+	}
+	for _, chain := range []string{"OUTPUT", "INPUT"} {
+		rule := "iptables -A " + chain + " -p tcp -m multiport --ports " + strings.Join(ports, ",") + " -j DROP"
+		harness.MustRunProgram(s.t, append(s.network.ExecPrefix(gatewayHost), strings.Fields(rule)...)...)
 	}
 }

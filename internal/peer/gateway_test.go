@@ -1,9 +1,11 @@
 package peer_test
 
 import (
+	"context"
 	"errors"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -178,4 +180,56 @@ func TestGatewayKeyAuthenticatesOnlyGateways(t *testing.T) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
+}
+
+// forgottenConn drops all data once isForgotten is set, as a firewall does that has lost a connection's state.
+type forgottenConn struct {
+	net.Conn
+	isForgotten atomic.Bool
+}
+
+func (c *forgottenConn) Write(b []byte) (int, error) {
+	if c.isForgotten.Load() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+func TestGatewayReplacesForgottenConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		nodeAt(t, n.addHost("b"), 2, allowGateways(2))
+		host := n.addHost("g")
+		var latest atomic.Pointer[forgottenConn]
+		dial := func(ctx context.Context, addr string) (net.Conn, error) {
+			conn, err := host.dial(ctx, addr)
+			if err != nil {
+				return nil, err
+			}
+			latest.Store(&forgottenConn{Conn: conn})
+			return latest.Load(), nil
+		}
+		g := startTransport(t, peer.Config{Gateway: true, Self: 99, ClusterID: cluster(0), Dial: dial}, nil)
+		g.SetAddr(2, "b")
+		call := func(kind peer.Kind, want error) {
+			t.Helper()
+			if _, err := callSync(g, 2, kind, "x", time.Second); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		}
+		forget := func() {
+			time.Sleep(2 * time.Minute) // The failure detector returns to its shortest timeout
+			latest.Load().isForgotten.Store(true)
+		}
+		call(peer.MsgOperations, nil)
+
+		forget()
+		call(peer.MsgOperations, peer.ErrConnLost)
+		call(peer.MsgOperations, nil) // Waits for the new connection
+
+		forget()
+		call(peer.MsgWatch, peer.ErrTimeout) // Like a report
+		time.Sleep(time.Second)
+		call(peer.MsgOperations, nil)
+	})
 }

@@ -34,6 +34,8 @@ type outbound struct {
 	remoteBootID uint64 // Set before up
 	// hasFinalFrame means that the remaining calls were not executed. Only the reader goroutine uses it.
 	hasFinalFrame bool
+	// successor is the connection that remote.maintainConn must dial next, or nil. Only that goroutine uses it.
+	successor *outbound
 
 	probeSentAt atomic.Int64 // Of the outstanding probe, on the scale of clock.now; 0 if none
 	probedAt    int64        // Tick of the last probe; only the monitor goroutine uses it
@@ -234,6 +236,11 @@ func (o *outbound) expireCalls(now int64) {
 		}
 	}
 	o.mu.Unlock()
+	// An idle gateway makes only calls that expect no prompt response. It must still find a dead connection before
+	// its next client does.
+	if list != nil && o.up.Load() && o.gateway {
+		o.sendPing()
+	}
 	failAll(list, ErrTimeout)
 }
 

@@ -9,6 +9,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"unkai"
@@ -162,6 +163,10 @@ func (r *remote) maintainConn(o *outbound) {
 		if o.closedIdle {
 			return
 		}
+		if o.successor != nil {
+			o = o.successor
+			continue
+		}
 		delay := backoff.Next()
 		timer := time.NewTimer(delay/2 + rand.N(delay/2))
 		select {
@@ -219,6 +224,9 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 			r.detector.recordTimeout(r.transport.clock.currentTick(), o.remoteBootID)
 			r.transport.pingNode(r.id) // Detects soon whether the node's other connections have failed too
 		}
+		if o.gateway && l == laneSmall && time.Since(start) > maxRedialBackoff {
+			r.prepareSuccessor(o, err)
+		}
 	} else if l == laneSmall {
 		r.setPresumedBootID(0) // Before any call fails, so that its retry avoids this node
 	}
@@ -237,6 +245,20 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 		r.transport.cfg.OnConnChange()
 	}
 	return time.Since(start)
+}
+
+// prepareSuccessor replaces a gateway's connection that a firewall may have forgotten. All its connections then fail
+// together, although the nodes accept new ones. Calls therefore wait for the next dial instead of failing. The node
+// counts as down until then, so the router prefers any other.
+func (r *remote) prepareSuccessor(o *outbound, err error) {
+	if !errors.Is(err, errUnresponsive) && !errors.Is(err, syscall.ECONNRESET) {
+		return
+	}
+	next := newOutbound(r)
+	if r.transport.registerOutbound(next, func() {}) { // maintainConn runs the connection
+		o.successor = next
+		r.small.CompareAndSwap(o, next)
+	}
 }
 
 func (r *remote) recordConnect(addr string, l lane, bootID uint64) {
