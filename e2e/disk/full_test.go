@@ -27,8 +27,11 @@ func awaitDiskFull(c *harness.Cluster, m *harness.Member, full bool) {
 	c.T.Helper()
 	harness.Eventually(c.T, fmt.Sprintf("the store of %s is full: %v", m.Name, full), func() error {
 		out, err := c.RunCLI(m, "status")
-		if err == nil && strings.Contains(out, "FULL") != full {
-			err = errors.New(out)
+		switch isFull := strings.Contains(out, "FULL"); {
+		case isFull != full:
+			return errors.New(out)
+		case isFull: // The exit code is 4 if the other nodes cannot accept the writes either
+			return nil
 		}
 		return err
 	})
