@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,7 +17,8 @@ import (
 // expectTarget checks whether the first node lists the gateway for Prometheus.
 func (s *site) expectTarget(want bool) {
 	s.t.Helper()
-	if _, targets := s.servers[0].HTTPGet(s.t, "/v1/targets/gateways"); strings.Contains(targets, s.ip(gatewayHost)) != want {
+	_, targets := s.servers[0].HTTPGet(s.t, "/v1/targets/gateways")
+	if strings.Contains(targets, s.ip(gatewayHost)) != want {
 		s.t.Errorf("the targets are %s", targets)
 	}
 }
@@ -53,12 +55,13 @@ func TestGatewayWithExpiredCertificate(t *testing.T) {
 
 func TestSlowDisksFailOnlyWrites(t *testing.T) {
 	s := startSite(t)
+	wrongClaim := regexp.MustCompile("healthy|cannot be read|replace")
 	for _, delay := range []time.Duration{950 * time.Millisecond, 1500 * time.Millisecond} {
 		start := time.Now()
 		heal := s.delayFsyncs(delay, 0, 1, 2)
 		s.awaitFinding("requests_failing", "writes")
 		for end := time.Now().Add(maxHiddenErrors); time.Now().Before(end); harness.Pause(time.Second) {
-			if _, out, _ := s.run("status"); strings.Contains(out, "healthy") || strings.Contains(out, "cannot be read") || strings.Contains(out, "replace") {
+			if _, out, _ := s.run("status"); wrongClaim.MatchString(out) {
 				t.Fatalf("each fsync takes %v, and the status is:\n%s", delay, out)
 			}
 		}
@@ -167,7 +170,8 @@ func TestWaitForNodesGivesTheReason(t *testing.T) {
 	s.dropPackets(1, "-p tcp --dport 11011")
 	s.launch(0)
 	s.launch(1)
-	wait := harness.StartProcess(t, "nodes --wait", harness.BinaryPath(t), "nodes", "--wait", "3", "--http", s.servers[0].HTTPAddr)
+	args := []string{"nodes", "--wait", "3", "--http", s.servers[0].HTTPAddr}
+	wait := harness.StartProcess(t, "nodes --wait", harness.BinaryPath(t), args...)
 	(&harness.Member{Process: wait}).AwaitLog(t, s.ip(1)+":11011")
 	t.Log(wait.Output)
 }
@@ -213,7 +217,8 @@ func TestFolderOfAnotherHost(t *testing.T) {
 
 func TestFullLoadProducesNoFinding(t *testing.T) {
 	s := startSite(t)
-	bench := exec.Command(harness.BinaryPath(t), "bench", "--yes", "--duration", "20s", "--keys", "1000", "--endpoint", s.ip(0)+":11211")
+	args := []string{"bench", "--yes", "--duration", "20s", "--keys", "1000", "--endpoint", s.ip(0) + ":11211"}
+	bench := exec.Command(harness.BinaryPath(t), args...)
 	bench.Env = append(os.Environ(), "UNKAI_HTTP="+s.servers[0].HTTPAddr)
 	load := harness.StartCommand(t, "bench", bench)
 	for ; !load.HasExited(); harness.Pause(time.Second) {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -26,6 +27,8 @@ type fault struct {
 	inject func(s *site) (heal func())
 }
 
+func (f fault) needs(resource string) bool { return slices.Contains(f.uses, resource) }
+
 // faults leaves the first node running, because it serves the status.
 var faults = []fault{
 	{"node 2 crashes", []string{"process 2"}, func(s *site) func() {
@@ -36,9 +39,15 @@ var faults = []fault{
 		s.servers[1].SendSignal(s.t, syscall.SIGSTOP)
 		return func() { s.servers[1].SendSignal(s.t, syscall.SIGCONT) }
 	}},
-	{"the disk of node 2 is slow", []string{"process 2"}, func(s *site) func() { return s.delayFsyncs(1500*time.Millisecond, 2) }},
-	{"each fsync takes 0.95 s", []string{"process 1", "process 2"}, func(s *site) func() { return s.delayFsyncs(950*time.Millisecond, 0, 1, 2) }},
-	{"each fsync takes 1.5 s", []string{"process 1", "process 2"}, func(s *site) func() { return s.delayFsyncs(1500*time.Millisecond, 0, 1, 2) }},
+	{"the disk of node 2 is slow", []string{"process 2"}, func(s *site) func() {
+		return s.delayFsyncs(1500*time.Millisecond, 2)
+	}},
+	{"each fsync takes 0.95 s", []string{"process 1", "process 2"}, func(s *site) func() {
+		return s.delayFsyncs(950*time.Millisecond, 0, 1, 2)
+	}},
+	{"each fsync takes 1.5 s", []string{"process 1", "process 2"}, func(s *site) func() {
+		return s.delayFsyncs(1500*time.Millisecond, 0, 1, 2)
+	}},
 	{"the disk of node 2 is full", []string{"disk 2"}, func(s *site) func() { return s.fillDisks(2) }},
 	{"all disks are full", []string{"disk 2"}, func(s *site) func() { return s.fillDisks(0, 1, 2) }},
 	{"nodes 1 and 2 are partitioned", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(1)) }},
@@ -78,7 +87,8 @@ func (s *site) delayFsyncs(delay time.Duration, nodes ...int) (heal func()) {
 	for _, node := range nodes {
 		inject := fmt.Sprint("inject=fsync,fdatasync:delay_exit=", delay.Microseconds())
 		pid := fmt.Sprint(s.servers[node].Cmd.Process.Pid)
-		p := harness.StartProcess(s.t, "strace", strace, "-f", "-o", os.DevNull, "-e", "trace=fsync,fdatasync", "-e", inject, "-p", pid)
+		args := []string{"-f", "-o", os.DevNull, "-e", "trace=fsync,fdatasync", "-e", inject, "-p", pid}
+		p := harness.StartProcess(s.t, "strace", strace, args...)
 		(&harness.Member{Process: p}).AwaitLog(s.t, "attached")
 		tracers = append(tracers, p)
 	}
@@ -119,7 +129,8 @@ func (s *site) expireGatewayCertificate() (heal func()) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	if err := os.WriteFile(base+".crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600); err != nil {
+	encoded := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	if err := os.WriteFile(base+".crt", encoded, 0o600); err != nil {
 		s.t.Fatal(err)
 	}
 	s.servers[gatewayHost].SendSignal(s.t, syscall.SIGHUP)

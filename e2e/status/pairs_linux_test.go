@@ -27,7 +27,7 @@ func TestStatusUnderRandomPairsOfFaults(t *testing.T) {
 	for pairs := harness.EnvInt("UNKAI_E2E_PAIRS", 10); pairs > 0 && !t.Failed(); {
 		order := random.Perm(len(faults))
 		first, second := faults[order[0]], faults[order[1]]
-		if slices.ContainsFunc(first.uses, func(resource string) bool { return slices.Contains(second.uses, resource) }) {
+		if slices.ContainsFunc(first.uses, second.needs) {
 			continue
 		}
 		pairs--
@@ -56,7 +56,7 @@ func TestStatusUnderRandomPairsOfFaults(t *testing.T) {
 
 // isUsedBy reports whether a fault needs the process of a node to stay as it is.
 func (s *site) isUsedBy(node int, faults ...fault) bool {
-	return slices.ContainsFunc(faults, func(f fault) bool { return slices.Contains(f.uses, fmt.Sprint("process ", node)) })
+	return slices.ContainsFunc(faults, func(f fault) bool { return f.needs(fmt.Sprint("process ", node)) })
 }
 
 // judgeStatus compares one status with the outcomes of the clients.

@@ -71,7 +71,8 @@ func startSite(t *testing.T) *site {
 		s.startClients(s.entryName(host), s.redisAddr(host))
 	}
 	s.startClients("HAProxy", s.haproxy)
-	s.clients = append(s.clients, startClient(t, "new connections to the gateway", s.redisAddr(gatewayHost), reconnects))
+	reconnecting := startClient(t, "new connections to the gateway", s.redisAddr(gatewayHost), reconnects)
+	s.clients = append(s.clients, reconnecting)
 	s.awaitClients()
 	s.awaitNoFindings()
 	s.awaitSafeRestart()
@@ -127,13 +128,15 @@ func (s *site) startHAProxy() {
 		s.t.Fatal(err)
 	}
 	s.haproxy = harness.FreeAddr(s.t)
-	addresses := strings.NewReplacer("127.0.0.1:6379", s.haproxy, "10.0.0.1", s.ip(0), "10.0.0.2", s.ip(1), "10.0.0.3", s.ip(2))
+	addresses := strings.NewReplacer("127.0.0.1:6379", s.haproxy,
+		"10.0.0.1", s.ip(0), "10.0.0.2", s.ip(1), "10.0.0.3", s.ip(2))
 	path := harness.WriteTempConfig(s.t, "haproxy.cfg", addresses.Replace(string(config)))
 	harness.StartProcess(s.t, "haproxy", testenv.RequireProgram(s.t, "haproxy", "haproxy"), "-db", "-f", path)
 }
 
 func (s *site) startClients(entry, addr string) {
-	s.clients = append(s.clients, startClient(s.t, "writes through "+entry, addr, writes), startClient(s.t, "reads through "+entry, addr, reads))
+	s.clients = append(s.clients, startClient(s.t, "writes through "+entry, addr, writes))
+	s.clients = append(s.clients, startClient(s.t, "reads through "+entry, addr, reads))
 }
 
 func (s *site) findClient(name string) *client {
