@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -24,12 +25,12 @@ func TestIgnoredZoneAndWeightAreReported(t *testing.T) {
 	c.StartNode(0, "")
 	c.AwaitStable(1)
 	readStatus := func() string { return harness.RunProgram(t, 0, harness.BinaryPath(t), "status", "--http", m.HTTPAddr) }
-	for _, command := range []string{"rezone " + id + " rack7", "weigh " + id + " 3"} {
-		advice := "unkai " + command
-		if status := readStatus(); !strings.Contains(status, advice) {
-			t.Fatalf("the status does not name %q: %s", advice, status)
+	for _, format := range []string{"rezone %s rack7", "weigh %s 3"} {
+		command := fmt.Sprintf(format, m.Peer)
+		if status := readStatus(); !strings.Contains(status, "unkai "+command) {
+			t.Fatalf("the status does not name %q: %s", command, status)
 		}
-		m.AwaitLog(t, advice)
+		m.AwaitLog(t, "unkai "+fmt.Sprintf(format, id))
 		c.MustRunCLI(m, append(strings.Fields(command), "--yes", "--wait")...)
 	}
 	if status := readStatus(); strings.Contains(status, "is ignored") {
