@@ -155,7 +155,7 @@ func TestHungDisk(t *testing.T) {
 	}
 	for _, command := range []string{"status", "nodes"} {
 		out, _ := c.RunCLI(healthy, command) // The exit code reports the problem
-		if t.Log(out); !strings.Contains(out, "is slow (disk)") {
+		if t.Log(out); !strings.Contains(out, "its disk is slow") {
 			t.Errorf("%s does not name the slow disk", command)
 		}
 	}

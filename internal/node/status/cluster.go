@@ -115,6 +115,11 @@ func describeProblem(n *api.Node, ft *api.FaultTolerance) string {
 			return f.Label() + ": " + f.Text()
 		}
 	}
+	for _, slow := range ft.Slow { // The slowness may be the cause of the node's own problem
+		if f := slow.Finding(); slow.Node == n.ID && !strings.Contains(n.Problem, f.Fact) {
+			return n.Problem + "; " + f.Label() + ": " + f.Text()
+		}
+	}
 	return n.Problem
 }
 
