@@ -74,18 +74,37 @@ func addMark(snapshot, name string) error {
 	return syncDir(snapshot)
 }
 
-// findExcessHolds returns the held snapshots beyond MaxHeld. It spares the first, which has waited longest for the
-// operator, and the last. Of the others it spares those with the most keys.
+// findExcessHolds returns the held snapshots beyond MaxHeld.
 func findExcessHolds(held []Snapshot) (excess []Snapshot) {
 	kept := slices.Clone(held)
 	for len(kept) > MaxHeld {
-		smallest := slices.MinFunc(kept[1:len(kept)-1], func(a, b Snapshot) int {
-			return cmp.Compare(a.Manifest.Keys, b.Manifest.Keys)
-		})
-		excess = append(excess, smallest)
-		kept = slices.DeleteFunc(kept, func(x Snapshot) bool { return x.Path == smallest.Path })
+		i := findLeastUsefulHold(kept)
+		excess = append(excess, kept[i])
+		kept = slices.Delete(kept, i, i+1)
 	}
 	return excess
+}
+
+// findLeastUsefulHold prefers a snapshot that was taken during a drop whose start is held too. Otherwise it spares
+// the first, which has waited longest for the operator, and the last. Of the others it spares the newest large one,
+// so that the small drops of an emptied store cannot displace it.
+func findLeastUsefulHold(held []Snapshot) int {
+	for i := len(held) - 1; i > 0; i-- {
+		before, m := &held[i-1].Manifest, &held[i].Manifest
+		if m.ID == before.ID && m.Run == before.Run+1 && m.Keys < before.Keys {
+			return i
+		}
+	}
+	middle := held[1 : len(held)-1]
+	largest := slices.MaxFunc(middle, func(a, b Snapshot) int { return cmp.Compare(a.Manifest.Keys, b.Manifest.Keys) })
+	spared := len(middle) - 1
+	for largest.HasMostKeysLostIn(&middle[spared].Manifest) {
+		spared--
+	}
+	if spared == 0 {
+		return 2
+	}
+	return 1
 }
 
 // Release ends the hold of the snapshot with the given name in a series. Later runs delete it in its turn.

@@ -80,7 +80,11 @@ func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 	m := &d.Manifest
 	isWhole := m.IsWhole() && len(d.problems) == 0
 	if isWhole {
-		if _, err := s.Save(d); err != nil {
+		err := d.addMissingKeyCount()
+		if err == nil {
+			_, err = s.Save(d)
+		}
+		if err != nil {
 			return nil, errors.Join(err, d.Close())
 		}
 	}
@@ -100,6 +104,24 @@ func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 		return nil, err
 	}
 	return Open(s.pathOf(currentName), true /* write */)
+}
+
+// addMissingKeyCount counts the readable keys of a backup of 0.6.0 or earlier. A snapshot without a count could never
+// be held.
+func (d *Directory) addMissingKeyCount() error {
+	m := &d.Manifest
+	if m.Keys > 0 {
+		return nil
+	}
+	for part, files := range m.Files {
+		existing := partWriter{dir: d, part: part, existing: files}
+		existing.inspectExisting()
+		m.Keys += existing.counts.Previous
+	}
+	if m.Keys == 0 {
+		return nil
+	}
+	return d.saveManifest()
 }
 
 // Save creates a snapshot of a complete backup unless one exists, and returns its path.

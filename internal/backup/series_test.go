@@ -114,12 +114,14 @@ func TestPruneHoldsBackupsBeforeDrops(t *testing.T) {
 		keep       int
 		runs, want []int64
 	}{
-		"steady":                 {2, []int64{100, 60, 110, 90}, []int64{110, 90}},
-		"flush":                  {3, []int64{1001, 1000, 0, 0, 0, 0, 0}, []int64{1000, 0, 0, 0}},
-		"flush and refill":       {1, []int64{1000, 0, 900, 2000, 2001}, []int64{1000, 2001}},
-		"run during a flush":     {2, []int64{1000, 600, 0, 0, 0}, []int64{1000, 600, 0, 0}},
-		"drop over several runs": {2, []int64{1000, 600, 400, 401, 402}, []int64{1000, 401, 402}},
-		"size often changes":     {1, []int64{100, 1, 101, 1, 500, 1, 102, 1, 103, 1, 104, 1}, []int64{100, 500, 104, 1}},
+		"steady":                     {2, []int64{100, 60, 110, 90}, []int64{110, 90}},
+		"flush":                      {3, []int64{1001, 1000, 0, 0, 0, 0, 0}, []int64{1000, 0, 0, 0}},
+		"flush and refill":           {1, []int64{1000, 0, 900, 2000, 2001}, []int64{1000, 2001}},
+		"run during a flush":         {2, []int64{1000, 600, 0, 0, 0}, []int64{1000, 600, 0, 0}},
+		"drop over several runs":     {2, []int64{1000, 600, 400, 401, 402}, []int64{1000, 401, 402}},
+		"flush after harmless drops": {3, []int64{1100, 500, 1100, 500, 1000, 600, 0, 0, 0}, []int64{1100, 1100, 1000, 0, 0, 0}},
+		"tiny drop after a flush":    {3, []int64{1100, 500, 1100, 500, 1000, 0, 3, 1, 1, 1}, []int64{1100, 1000, 3, 1, 1, 1}},
+		"size often changes":         {1, []int64{100, 1, 101, 1, 500, 1, 102, 1, 103, 1, 104, 1}, []int64{100, 500, 104, 1}},
 	} {
 		s := openTestSeries(t)
 		var got []int64
