@@ -84,6 +84,8 @@ type partWriter struct {
 	neverSaved []Gap     // gaps of the existing files that have no earlier data
 
 	gaps []Gap
+	// copiedGaps is the length of gaps when preferEarlierKeys last copied.
+	copiedGaps int
 	// settled has the hashes whose keys are in the new file, from the first gap on. The keys of a hash come from the
 	// cluster or from the existing files, so that a group has one of its real states.
 	settled map[uint64]struct{}
@@ -119,6 +121,9 @@ func (p *partWriter) WriteGap(g *Gap) error {
 
 func (p *partWriter) WriteKey(k *unkai.Listed) error {
 	p.progress.addKey(k)
+	if err := p.preferEarlierKeys(k.Hash); err != nil {
+		return err
+	}
 	continuesHash := p.accepted != nil && p.accepted.Hash == k.Hash
 	if _, isSettled := p.settled[k.Hash]; isSettled && !continuesHash {
 		return nil
@@ -130,6 +135,21 @@ func (p *partWriter) WriteKey(k *unkai.Listed) error {
 		p.settled[k.Hash] = struct{}{}
 	}
 	return p.out.WriteKey(k)
+}
+
+// preferEarlierKeys copies the earlier keys of the last gap, if that is unavailable and includes the hash of a key from
+// the cluster. Such a key comes from too few replicas, so the backup may have a newer value.
+func (p *partWriter) preferEarlierKeys(hash uint64) error {
+	if len(p.gaps) == p.copiedGaps {
+		return nil
+	}
+	last := p.gaps[len(p.gaps)-1:]
+	ranges := gapRanges(last)
+	if last[0].Cause != GapUnavailable || !ranges.Contains(hash) {
+		return nil
+	}
+	p.copiedGaps = len(p.gaps)
+	return p.copyEarlierKeys(ranges)
 }
 
 // copyEarlierKeys copies the keys in ranges from the existing files, except those with a settled hash.

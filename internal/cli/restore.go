@@ -281,6 +281,7 @@ type restoreSource struct {
 	corruption *backup.CorruptionError // set at the end of a corrupt backup
 	gaps       backup.GapReport        // the selected ranges that the backup lacks
 	unmatched  error                   // what --prefix or --key has not restored
+	unselected int64                   // The matching keys that were skipped for their bucket
 }
 
 // recordGap records a gap that affects the restored keys. A gap is a range of hashes that the backup could not
@@ -321,6 +322,7 @@ func (b *restoreSource) readBackup(ctx context.Context) (*records.Record, error)
 		if b.selected == nil || b.selected.Contains(b.placement.Hash(k)) {
 			return &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings}, nil
 		}
+		b.unselected++
 	}
 }
 
@@ -334,6 +336,10 @@ func (b *restoreSource) CountSkipped(summary *importSummary) {
 	if b.keys.namesKeys() && summary.Expired > 0 {
 		b.unmatched = errors.Join(b.unmatched, fmt.Errorf("did not restore %s, whose expiration time has passed; "+
 			"--print shows the values", humanize.Plural(summary.Expired, "named key")))
+	}
+	if b.keys.namesKeys() && b.unselected > 0 {
+		b.unmatched = errors.Join(b.unmatched, fmt.Errorf("did not restore %s outside the selected buckets; "+
+			"repeat the command with only --key", humanize.Plural(b.unselected, "named key")))
 	}
 	if b.merger != nil {
 		summary.Existing += b.merger.Skipped

@@ -232,6 +232,7 @@ func TestMinorityOfReplicasIsGap(t *testing.T) {
 		top.RaisedLevel = topology.MaxFeatureLevel
 		top.Namespaces = []topology.Namespace{{R: 1, W: 1}}
 		c.SetTopology(t, top)
+		c.setAll(t, "outdated")
 		c.Nodes[2].Unreachable.Store(true)
 		c.setAll(t, "old")
 		if _, err := c.update(t, path); err != nil {
@@ -256,6 +257,13 @@ func TestMinorityOfReplicasIsGap(t *testing.T) {
 		}
 		if total := run.KeyCounts().Total; total != gapKeys+1 {
 			t.Errorf("the backup has %d keys, want the %d earlier ones and the new one", total, gapKeys)
+		}
+		it := d.NewIterator()
+		it.OnGap = func(*backup.Gap) {}
+		for k, err := it.Next(); !errors.Is(err, io.EOF); k, err = it.Next() {
+			if err != nil || string(k.Item.Value) == "outdated" {
+				t.Fatalf("got %+v and %v, want the backup's own value", k, err)
+			}
 		}
 	})
 }

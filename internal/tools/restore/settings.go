@@ -40,7 +40,7 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 	if err == nil {
 		have, err = ReadNodeSettings(ctx, t.admin)
 	}
-	if err != nil && t.isCluster(ctx, from.Cluster) {
+	if err != nil && !hasHashTags(want) && t.isCluster(ctx, from.Cluster) {
 		t.notef("restoring only keys, because this is the backed-up cluster and its settings cannot be read: %v", err)
 		return nil
 	}
@@ -80,6 +80,11 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 		have.AuthRequired = true
 	}
 	return t.checkAuth(ctx, want, have.AuthRequired)
+}
+
+// hasHashTags reports whether some keys would be stored in the wrong records if their namespace had been removed.
+func hasHashTags(s *backup.Settings) bool {
+	return slices.ContainsFunc(s.Namespaces, func(ns backup.Namespace) bool { return ns.HashTags })
 }
 
 // selectSettings returns the settings that apply to the restored keys.
