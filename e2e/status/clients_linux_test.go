@@ -151,13 +151,15 @@ func (c *client) firstError(since time.Time) error {
 	return nil
 }
 
-// hasFailedThroughout reports whether errors began before a period, and have recurred in each third of it.
-func (c *client) hasFailedThroughout(start, end time.Time) bool {
+// hasFailedThroughout reports whether errors began before a period, and have recurred in each third of it. It ignores
+// the errors before notBefore, which belong to earlier faults.
+func (c *client) hasFailedThroughout(start, end, notBefore time.Time) bool {
 	third := end.Sub(start) / 3
 	earliest := start.Add(-third)
 	var hasFailed [4]bool
 	for _, o := range c.since(earliest) {
-		if part := int(o.end.Sub(earliest) / third); o.err != nil && part < len(hasFailed) {
+		part := int(o.end.Sub(earliest) / third)
+		if o.err != nil && part < len(hasFailed) && o.end.After(notBefore) {
 			hasFailed[part] = true
 		}
 	}

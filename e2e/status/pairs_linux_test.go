@@ -32,12 +32,13 @@ func TestStatusUnderRandomPairsOfFaults(t *testing.T) {
 		}
 		pairs--
 		t.Logf("%s, and %s", first.name, second.name)
+		injectedAt := time.Now()
 		heals := []func(){first.inject(s), second.inject(s)}
 		if node := 1 + random.IntN(2); !s.isUsedBy(node, first, second) {
 			s.restartIfApproved(node) // Before the periodic checks have found the faults
 		}
 		for end := time.Now().Add(faultDuration); time.Now().Before(end); harness.Pause(time.Second) {
-			s.judgeStatus()
+			s.judgeStatus(injectedAt)
 		}
 		if node := 1 + random.IntN(2); !s.isUsedBy(node, first, second) {
 			s.restartIfApproved(node, "--node", s.ip(node))
@@ -60,7 +61,7 @@ func (s *site) isUsedBy(node int, faults ...fault) bool {
 }
 
 // judgeStatus compares one status with the outcomes of the clients.
-func (s *site) judgeStatus() {
+func (s *site) judgeStatus(injectedAt time.Time) {
 	s.t.Helper()
 	start := time.Now()
 	status, err := s.readStatus()
@@ -68,7 +69,7 @@ func (s *site) judgeStatus() {
 		s.t.Fatal(err)
 	}
 	for _, c := range s.clients {
-		if status.Healthy && c.hasFailedThroughout(start.Add(-maxHiddenErrors), start) {
+		if status.Healthy && c.hasFailedThroughout(start.Add(-maxHiddenErrors), start, injectedAt) {
 			s.t.Errorf("the status is healthy, but %v", c.firstError(start.Add(-maxHiddenErrors)))
 		}
 	}
