@@ -149,7 +149,7 @@ func (d *drill) followAdvice() {
 				d.t.Fatalf("%s has exited", m.Name)
 			}
 			out, _ := d.RunCLI(m, "status")
-			if strings.Count(out, "next step") > 1 {
+			if strings.Count(out, "next step:") > 1 {
 				d.t.Fatalf("the status has several next steps:\n%s", out)
 			}
 			if !strings.HasPrefix(out, "healthy: 3 nodes") || strings.Contains(out, "next step") {
