@@ -138,7 +138,10 @@ func (d *drill) launchReplacement() {
 	}
 }
 
-var advisedCommand = regexp.MustCompile(`(?m)^    unkai (.*)$`)
+var (
+	advisedCommand    = regexp.MustCompile(`(?m)^    unkai (.*)$`)
+	adviceToFreeSpace = regexp.MustCompile(`free disk space|free up (disk )?space`)
+)
 
 // followAdvice does only what the status and the advised commands print, until the cluster is healthy.
 // Like an operator, it knows where the backup is, when it was taken, and which machines are lost.
@@ -163,7 +166,7 @@ func (d *drill) followAdvice() {
 
 func (d *drill) followOutput(out string) {
 	text := strings.Join(strings.Fields(out), " ")
-	if strings.Contains(text, "free disk space") || strings.Contains(text, "free up disk space") {
+	if adviceToFreeSpace.MatchString(text) {
 		d.freeDisk()
 		return
 	}
