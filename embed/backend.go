@@ -57,7 +57,7 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 			return
 		}
 		if op.Expiry < 0 { // A TTL; see client.Backend
-			op.Expiry = b.node.Now() - op.Expiry
+			op.Expiry = b.node.TTLBase() - op.Expiry
 		}
 		readOnly = readOnly && op.Kind == unkai.Get
 	}

@@ -74,8 +74,8 @@ func (n *Node) IsReady() bool { return n.current.Load().keys.isReady() }
 // IsSlow reports whether this node's requests avoid node id.
 func (n *Node) IsSlow(id unkai.NodeID) bool { return n.current.Load().health.Peers().IsSlow(id) }
 
-// Now returns the cluster time in Unix milliseconds.
-func (n *Node) Now() int64 { return n.current.Load().process.clock.TTLBase() }
+// TTLBase returns the time from which a TTL counts, in Unix milliseconds.
+func (n *Node) TTLBase() int64 { return n.current.Load().process.clock.TTLBase() }
 
 // AuthRequired reports whether clients must authenticate.
 func (n *Node) AuthRequired() bool { return n.current.Load().servers.authenticator.AuthRequired() }

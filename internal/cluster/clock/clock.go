@@ -73,7 +73,11 @@ func (c *Clock) Now() int64 { return c.Monotonic() + c.estimate.Load().Hi }
 
 // TTLBase returns the time from which a TTL counts. It equals Now, unless the system clock of a single node has jumped
 // ahead. That node ignores the jump, but adopts it when it restarts, which must not shorten the TTLs set since the jump.
-func (c *Clock) TTLBase() int64 { return c.Now() + c.lead.Load() }
+// It must not decide whether a time has passed, because the jump may be wrong.
+func (c *Clock) TTLBase() int64 { return c.Now() + c.TTLLead() }
+
+// TTLLead returns how far TTLBase is ahead of Now.
+func (c *Clock) TTLLead() int64 { return c.lead.Load() }
 
 // setLead counts a change as a step, so that gateways learn of it.
 func (c *Clock) setLead(lead int64) {

@@ -70,7 +70,7 @@ type Command struct {
 // RunFunc is the type of Command.Run.
 type RunFunc func(k *Key, args [][]byte) resp.Value
 
-type opFunc func(op *unkai.Op, args [][]byte, now func() int64) bool
+type opFunc func(op *unkai.Op, args [][]byte, now func() Time) bool
 
 var byName = func() map[string]*Command {
 	commands := map[string]*Command{}
@@ -151,7 +151,7 @@ func (c *Command) Split(args [][]byte) (requests [][][]byte) {
 // ToOp fills in a zero Op, except for its key, so that it has the request's effect. It returns false
 // if no operation has. The caller checks the length of op.Value.
 // The zero Op is a Get, which serves any read: Reply computes the command's reply from the item.
-func (c *Command) ToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
+func (c *Command) ToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
 	if c.Writes() {
 		return c.toOp != nil && c.toOp(op, args, now)
 	}

@@ -61,7 +61,7 @@ func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
 		t.Errorf("%q on %s: %q and %s after %d changes", args, before, reply, after, k.Changes)
 	}
 	var op unkai.Op
-	now := func() int64 { return testNow }
+	now := func() Time { return Time{Now: testNow} }
 	if !cmd.ToOp(&op, args, now) {
 		return
 	}

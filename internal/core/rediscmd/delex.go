@@ -59,6 +59,6 @@ func runDelEx(k *Key, args [][]byte) resp.Value {
 	return runDel(k, args[:2])
 }
 
-func delExToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
+func delExToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
 	return len(args) == 2 && delToOp(op, args, now)
 }

@@ -26,18 +26,21 @@ var (
 )
 
 // parseExpiry converts an argument of at least minimum to an expiration time, which is never 0.
-func (u timeUnit) parseExpiry(command, arg []byte, minimum, now int64) (expiry int64, failure resp.Value) {
+func (u timeUnit) parseExpiry(command, arg []byte, minimum int64, t Time) (expiry int64, failure resp.Value) {
 	n, ok := ParseInt(arg)
 	if !ok {
 		return 0, NotInteger
 	}
+	base := t.Now
 	if u.isAbsolute {
-		now = 0
+		base = 0
+	} else if n > 0 { // Any other TTL has already ended
+		base += t.TTLLead
 	}
-	if n < minimum || n < math.MinInt64/u.milliseconds || n > (math.MaxInt64-now)/u.milliseconds {
+	if n < minimum || n < math.MinInt64/u.milliseconds || n > (math.MaxInt64-base)/u.milliseconds {
 		return 0, resp.Error("ERR invalid expire time in '" + Keyword(command) + "' command")
 	}
-	return max(now+n*u.milliseconds, 1), resp.Null
+	return max(base+n*u.milliseconds, 1), resp.Null
 }
 
 // expireConditions are the options of EXPIRE.
@@ -80,7 +83,7 @@ func runExpire(unit timeUnit) RunFunc {
 		if failure.IsError() {
 			return failure
 		}
-		expiry, failure := unit.parseExpiry(args[0], args[2], math.MinInt64, k.Now)
+		expiry, failure := unit.parseExpiry(args[0], args[2], math.MinInt64, k.time())
 		if failure.IsError() {
 			return failure
 		}
@@ -95,10 +98,10 @@ func runExpire(unit timeUnit) RunFunc {
 }
 
 func expireToOp(unit timeUnit) opFunc {
-	return func(op *unkai.Op, args [][]byte, clock func() int64) bool {
-		now := clock()
-		expiry, failure := unit.parseExpiry(args[0], args[2], math.MinInt64, now)
-		if expiry <= now {
+	return func(op *unkai.Op, args [][]byte, clock func() Time) bool {
+		t := clock()
+		expiry, failure := unit.parseExpiry(args[0], args[2], math.MinInt64, t)
+		if expiry <= t.Now {
 			op.Kind = unkai.Delete
 		} else {
 			op.Kind, op.Expiry = unkai.Touch, expiry
@@ -131,7 +134,7 @@ func runPersist(k *Key, _ [][]byte) resp.Value {
 	return resp.Bool(hadTTL)
 }
 
-func persistToOp(op *unkai.Op, _ [][]byte, _ func() int64) bool {
+func persistToOp(op *unkai.Op, _ [][]byte, _ func() Time) bool {
 	op.Kind = unkai.Touch
 	return true
 }

@@ -15,6 +15,7 @@ import (
 // Env holds the inputs of a command other than its request and its key.
 type Env struct {
 	Now         int64 // Unix milliseconds
+	TTLLead     int64 // See [Time]
 	Micros      int64 // The result of TIME, in Unix microseconds
 	MaxValueLen int
 	Seed        uint64 // For the commands that choose random members
@@ -23,6 +24,12 @@ type Env struct {
 	// AwaitsBackup means that the cluster has lost data, which the merge of a backup may restore.
 	AwaitsBackup bool
 }
+
+// Time is a reading of the cluster time, in milliseconds. Now decides whether a time has passed. A TTL counts from
+// Now + TTLLead.
+type Time struct{ Now, TTLLead int64 }
+
+func (e *Env) time() Time { return Time{e.Now, e.TTLLead} }
 
 // Key is the state on which commands run. Commands never modify the bytes of Value, so a copy of a
 // Key is a snapshot.
@@ -106,7 +113,7 @@ func runDel(k *Key, _ [][]byte) resp.Value {
 }
 
 // delToOp translates DEL into a native operation, which runs in place of runDel. replyCount converts its result.
-func delToOp(op *unkai.Op, _ [][]byte, _ func() int64) bool {
+func delToOp(op *unkai.Op, _ [][]byte, _ func() Time) bool {
 	op.Kind = unkai.Delete
 	return true
 }

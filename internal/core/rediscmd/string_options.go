@@ -89,11 +89,11 @@ func (o *options) parse(args [][]byte, allowed option) bool {
 func hasAtMostOne(set option) bool { return set&(set-1) == 0 }
 
 // parseExpiry returns the expiration time, or 0 if the options have none.
-func (o *options) parseExpiry(command []byte, now int64) (expiry int64, failure resp.Value) {
+func (o *options) parseExpiry(command []byte, t Time) (expiry int64, failure resp.Value) {
 	if !o.has(timeOptions) {
 		return 0, resp.Null
 	}
-	return o.unit.parseExpiry(command, o.time, 1 /* minimum */, now)
+	return o.unit.parseExpiry(command, o.time, 1 /* minimum */, t)
 }
 
 func runSet(k *Key, args [][]byte) resp.Value {
@@ -101,7 +101,7 @@ func runSet(k *Key, args [][]byte) resp.Value {
 	if !o.parse(args[3:], setOptions) {
 		return SyntaxError
 	}
-	expiry, failure := o.parseExpiry(args[0], k.Now)
+	expiry, failure := o.parseExpiry(args[0], k.time())
 	switch {
 	case failure.IsError():
 		return failure
@@ -124,7 +124,7 @@ func runSet(k *Key, args [][]byte) resp.Value {
 	return k.replace(args[2], expiry, stored)
 }
 
-func setToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
+func setToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
 	op.Kind, op.Value = unkai.Set, args[2]
 	if len(args) == 3 {
 		return true
@@ -152,7 +152,7 @@ func replyOK(res *unkai.Result) resp.Value {
 
 func runSetEx(unit timeUnit) RunFunc {
 	return func(k *Key, args [][]byte) resp.Value {
-		expiry, failure := unit.parseExpiry(args[0], args[2], 1 /* minimum */, k.Now)
+		expiry, failure := unit.parseExpiry(args[0], args[2], 1 /* minimum */, k.time())
 		if failure.IsError() {
 			return failure
 		}
@@ -161,7 +161,7 @@ func runSetEx(unit timeUnit) RunFunc {
 }
 
 func setExToOp(unit timeUnit) opFunc {
-	return func(op *unkai.Op, args [][]byte, now func() int64) bool {
+	return func(op *unkai.Op, args [][]byte, now func() Time) bool {
 		expiry, failure := unit.parseExpiry(args[0], args[2], 1 /* minimum */, now())
 		op.Kind, op.Value, op.Expiry = unkai.Set, args[3], expiry
 		return !failure.IsError()
@@ -179,7 +179,7 @@ func runMSet(k *Key, args [][]byte) resp.Value { return k.replace(args[len(args)
 
 // storeToOp translates a command that stores its last argument.
 func storeToOp(kind unkai.Kind) opFunc {
-	return func(op *unkai.Op, args [][]byte, _ func() int64) bool {
+	return func(op *unkai.Op, args [][]byte, _ func() Time) bool {
 		op.Kind, op.Value = kind, args[len(args)-1]
 		return true
 	}
@@ -194,7 +194,7 @@ func runGetEx(k *Key, args [][]byte) resp.Value {
 	if value.Kind != resp.KindBulk || o.given == 0 {
 		return value
 	}
-	expiry, failure := o.parseExpiry(args[0], k.Now)
+	expiry, failure := o.parseExpiry(args[0], k.time())
 	if failure.IsError() {
 		return failure
 	}
@@ -204,7 +204,7 @@ func runGetEx(k *Key, args [][]byte) resp.Value {
 	return value
 }
 
-func getExToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
+func getExToOp(op *unkai.Op, args [][]byte, now func() Time) bool {
 	var o options
 	if !o.parse(args[2:], getExOptions) {
 		return false

@@ -160,7 +160,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 			return readValueError(err, maxValue)
 		}
 		if op.Expiry != 0 {
-			op.Expiry += clients.Now() // The TTL starts once the value has arrived.
+			op.Expiry += clients.TTLBase() // The TTL starts once the value has arrived.
 		}
 	}
 	if !conditionsInOp {

@@ -55,6 +55,8 @@ type Config struct {
 	Stats func(section string) ([]Stat, bool)
 	// Now returns the time that expiration is checked against, in Unix milliseconds.
 	Now func() int64
+	// TTLLead returns how many milliseconds after Now a TTL starts to count. nil means 0.
+	TTLLead func() int64
 	Log *slog.Logger
 	// Guard authenticates clients. If it is nil, every client may do everything.
 	Guard *auth.Authenticator
@@ -120,6 +122,9 @@ func (s *Server) Lister() Lister { return s.cfg.Lister }
 
 // Now returns the time that expiration is checked against, in Unix milliseconds.
 func (s *Server) Now() int64 { return s.cfg.Now() }
+
+// TTLBase returns the time from which a TTL counts. Only Now decides whether a time has passed.
+func (s *Server) TTLBase() int64 { return s.cfg.Now() + s.cfg.TTLLead() }
 
 // IsEvictable reports whether key belongs to a cache namespace.
 func (s *Server) IsEvictable(key []byte) bool {

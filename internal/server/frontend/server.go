@@ -62,6 +62,9 @@ func New(cfg Config) *Server {
 	if cfg.Memory == nil {
 		cfg.Memory = account.New(0)
 	}
+	if cfg.TTLLead == nil {
+		cfg.TTLLead = func() int64 { return 0 }
+	}
 	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, unkai.MaxKeyLen)
 	cfg.LingerTime = cmp.Or(cfg.LingerTime, defaultLingerTime)
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*Conn]struct{}{}, replyQueues: newReplyQueues()}

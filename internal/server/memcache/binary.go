@@ -183,7 +183,7 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 // parseExtras fills in op from the extras of a binary request. op.Kind and op.CAS must be set.
 func (c *conn) parseExtras(op *unkai.Op, extras []byte) {
 	expiryAt := func(offset int) int64 {
-		return absoluteExpiry(int64(binary.BigEndian.Uint32(extras[offset:])), c.s.cfg.Now())
+		return absoluteExpiry(int64(binary.BigEndian.Uint32(extras[offset:])), c.s.TTLBase())
 	}
 	op.Compare = op.CAS != 0
 	switch op.Kind {

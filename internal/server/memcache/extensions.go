@@ -38,8 +38,8 @@ func (c *conn) parseExtensions(rest []byte) func() {
 }
 
 // parseExpiry parses a time of a meta command into Unix milliseconds. The extensions add the forms
-// @UNIX_MILLISECONDS and 1500ms.
-func (c *conn) parseExpiry(b []byte, now int64) (int64, bool) {
+// @UNIX_MILLISECONDS and 1500ms. A TTL counts from base.
+func (c *conn) parseExpiry(b []byte, base int64) (int64, bool) {
 	if c.extended {
 		if digits, found := bytes.CutPrefix(b, []byte("@")); found {
 			at, ok := parseInt(digits)
@@ -47,11 +47,14 @@ func (c *conn) parseExpiry(b []byte, now int64) (int64, bool) {
 		}
 		if digits, found := bytes.CutSuffix(b, []byte("ms")); found {
 			ttl, ok := parseInt(digits)
-			return max(now+min(ttl, math.MaxInt64-now), alreadyExpired), ok
+			if ttl <= 0 {
+				return alreadyExpired, ok
+			}
+			return base + min(ttl, math.MaxInt64-base), ok
 		}
 	}
 	seconds, ok := parseInt(b)
-	return textExpiry(seconds, now), ok
+	return textExpiry(seconds, base), ok
 }
 
 // appendTime appends an expiration time in the form that parseExpiry accepts.

@@ -32,7 +32,7 @@ func (c *conn) parseFlushAll(rest []byte) func() {
 			return nil
 		}
 		if ok && seconds > 0 {
-			at = c.expiryTime(seconds)
+			at = textExpiry(seconds, c.s.cfg.Now())
 		}
 	}
 	return func() { c.handleFlushAll(&request{quiet: quiet, text: "OK"}, at) }

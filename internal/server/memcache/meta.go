@@ -64,7 +64,7 @@ type metaFlags struct {
 func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 	f.delta = 1
 	var seen [4]uint32 // One bit for each ASCII character
-	now := c.s.cfg.Now()
+	base := c.s.TTLBase()
 	// Each flag needs at least two bytes, so a short line is not counted.
 	if len(flags) > 2*maxMetaFlags && splitFields(flags, &[maxFields][]byte{}) > maxMetaFlags {
 		return f, tooManyFlags
@@ -110,15 +110,15 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 		case 'N':
 			f.vivify = true
 			f.lastVivify = true
-			f.vivifyExpiry, ok = c.parseExpiry(arg, now)
+			f.vivifyExpiry, ok = c.parseExpiry(arg, base)
 		case 'T':
 			f.hasExpiry = true
 			f.lastVivify = false
 			f.lastRecache = false
-			f.expiry, ok = c.parseExpiry(arg, now)
+			f.expiry, ok = c.parseExpiry(arg, base)
 		case 'R':
 			f.lastRecache = true
-			f.recache, ok = c.parseExpiry(arg, now)
+			f.recache, ok = c.parseExpiry(arg, c.s.cfg.Now()) // A threshold for the remaining TTL
 		case 'U':
 			if !c.extended {
 				return f, badFlag
@@ -129,7 +129,7 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 				return f, badFlag
 			}
 			f.hasReadExpiry = true
-			f.readExpiry, ok = c.parseExpiry(arg, now)
+			f.readExpiry, ok = c.parseExpiry(arg, base)
 		case 'C':
 			f.hasCAS = true
 			f.cas, ok = parseUint(arg)

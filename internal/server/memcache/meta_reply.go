@@ -131,7 +131,7 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 			continue
 		case 'N':
 			if res.Created {
-				expiry, _ = c.parseExpiry(f[1:], c.s.cfg.Now()) // Validated by parseMetaFlags
+				expiry, _ = c.parseExpiry(f[1:], c.s.TTLBase()) // Validated by parseMetaFlags
 				expiry = applyMaxTTL(op, res, expiry)
 			}
 			continue

@@ -97,7 +97,7 @@ func (c *conn) expiryTime(seconds int64) int64 {
 	if seconds == 0 {
 		return 0
 	}
-	return textExpiry(seconds, c.s.cfg.Now())
+	return textExpiry(seconds, c.s.TTLBase())
 }
 
 // absoluteExpiry is textExpiry without the year2100 rule. In the binary protocol an exptime is

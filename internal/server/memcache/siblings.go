@@ -21,7 +21,7 @@ const (
 // parseSiblings parses the data block of ms with the V flag into items with raw values (index terms
 // included). If the block is invalid, errText is the error reply.
 func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) {
-	now := c.s.cfg.Now()
+	base := c.s.TTLBase()
 	syntaxErr, maxTokens := badSiblings, 3
 	if c.s.SupportsTerms() {
 		syntaxErr, maxTokens = badTerms, 4
@@ -35,7 +35,7 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 		}
 		length, lengthOK := parseUint(f[0])
 		flags, flagsOK := parseUint(f[1])
-		expiry, expiryOK := c.parseExpiry(f[2], now)
+		expiry, expiryOK := c.parseExpiry(f[2], base)
 		termsLen := uint64(0)
 		if n == 4 {
 			var ok bool

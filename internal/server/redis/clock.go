@@ -3,6 +3,8 @@ package redis
 import (
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/core/rediscmd"
 )
 
 // maxClockLead is how many microseconds a microClock may be ahead before it steps back.
@@ -29,3 +31,7 @@ func (c *microClock) read(now int64) int64 {
 }
 
 func (s *Server) readMicros() int64 { return s.queues.scripts.clock.read(s.shared.Now()) }
+
+func (s *Server) readTime() rediscmd.Time {
+	return rediscmd.Time{Now: s.shared.Now(), TTLLead: s.shared.TTLLead()}
+}

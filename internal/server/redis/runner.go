@@ -31,6 +31,7 @@ func (r *procedureRunner) newEnv() rediscmd.Env {
 	top := r.topology()
 	return rediscmd.Env{
 		Now:               r.shared.Now(),
+		TTLLead:           r.shared.TTLLead(),
 		MaxValueLen:       r.shared.MaxValueLen,
 		Seed:              rand.Uint64(),
 		AllowsCollections: top.FeatureLevel() >= topology.CollectionsLevel,

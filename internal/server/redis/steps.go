@@ -83,7 +83,7 @@ const (
 
 // planCommand checks a command with one key, and fills in a zero Op. Only op.Key is valid for planProcedure.
 func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (_ plan, failure resp.Value) {
-	isOp := cmd.ToOp(op, args, c.s.shared.Now)
+	isOp := cmd.ToOp(op, args, c.s.readTime)
 	required := cmd.Permission
 	if isOp {
 		required = access.RequiredPermissions(op)

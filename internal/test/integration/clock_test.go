@@ -105,10 +105,11 @@ func TestSingleNodeIgnoresAClockJump(t *testing.T) {
 	storeWithTTL(c, "before")
 	system.set(time.Hour)
 	pollUntil(t, "the node and the gateway have noticed the jump", func() bool {
-		return strings.HasPrefix(gateway.roundTrip("mg before0 t\r\n"), "HD t0")
+		gateway.roundTrip("set probe 0 60 1\r\nv\r\n")
+		return len(gateway.roundTrip("mg probe t\r\n")) >= len("HD t3600")
 	})
 	awaitStatus(t, n, func(s *api.Status) bool { return strings.Contains(s.Problem, "restart the node") })
-	checkContains(t, c.roundTrip("mg before0\r\n"), "HD")
+	checkTTLs(c, "before")
 	storeWithTTL(c, "node")
 	storeWithTTL(gateway, "gateway")
 
@@ -116,6 +117,44 @@ func TestSingleNodeIgnoresAClockJump(t *testing.T) {
 	c = dial(t, start(t, cfg))
 	checkTTLs(c, "node")
 	checkTTLs(c, "gateway")
+}
+
+func TestWrongClockJumpOfSingleNodeDeletesNoKey(t *testing.T) {
+	t.Parallel()
+	var system skewedClock
+	cfg := testConfig(t, node.StoreDisk)
+	cfg.Now = system.now
+	enableRedis(&cfg)
+	cfg.Redis.NonAtomic = true
+	n := start(t, cfg)
+	r := dialRedis(t, n)
+	for _, key := range []string{"string", "ended"} {
+		r.Do("SET", key, "v")
+	}
+	r.Do("HSET", "hash", "f", "v")
+	r.Do("SET", "old", "v", "EX", "1800")
+	system.set(time.Hour)
+	pollUntil(t, "TTLs count from the system clock", func() bool {
+		r.Do("SET", "probe", "v", "EX", "60")
+		return len(r.Do("TTL", "probe")) >= len(":3600")
+	})
+
+	in30Minutes := fmt.Sprint(time.Now().Unix() + 1800)
+	r.Do("EXPIREAT", "string", in30Minutes)
+	r.Do("EXPIREAT", "hash", in30Minutes, "NX")
+	r.Do("SET", "set", "v", "EXAT", in30Minutes, "GET")
+	r.Do("RENAME", "old", "renamed")
+	c := dial(t, n)
+	for _, key := range []string{"string", "hash", "set", "renamed"} {
+		if got := r.Do("TTL", key); len(got) != len(":1800") || !strings.HasPrefix(got, ":1") {
+			t.Errorf("%s: got the TTL %q, want about 1800", key, got)
+		}
+	}
+	checkTTL(t, c.roundTrip("mg string t\r\n"))
+	r.Do("EXPIRE", "ended", "0")
+	if got := r.Do("EXISTS", "ended"); got != ":0" {
+		t.Errorf("EXISTS returned %q after a TTL of 0", got)
+	}
 }
 
 // The gateway's system clock is correct here. It is the one that disagrees with the cluster.
