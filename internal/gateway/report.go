@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/cluster/watch"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/process/stats"
@@ -20,6 +21,8 @@ const (
 	reportInterval             = 2 * time.Second
 	largeClusterReportInterval = 5 * time.Second
 	largeClusterNodes          = 32
+	// The compiler checks that the wait for a slow node ends before the next report is due.
+	_ = uint64(reportInterval - watch.ReportTimeout)
 )
 
 // runReporter sends the gateway's counters to the nodes until ctx ends. The nodes add them to the
@@ -27,12 +30,13 @@ const (
 func (gw *Gateway) runReporter(ctx context.Context) {
 	report := gw.newReport(&api.GatewayReport{})
 	for {
+		start := time.Now()
 		gw.sendReport(ctx, report)
 		interval := reportInterval
 		if len(gw.watcher.Topology().Nodes) > largeClusterNodes {
 			interval = largeClusterReportInterval
 		}
-		if wait.Sleep(ctx, interval) != nil {
+		if wait.Sleep(ctx, interval-time.Since(start)) != nil {
 			return
 		}
 		report = gw.newReport(report)
@@ -79,7 +83,7 @@ func (gw *Gateway) sendReport(ctx context.Context, r *api.GatewayReport) {
 	message := &api.GatewayMessage{GatewayReport: *r, SlowOperations: gw.slowLog.Since(&gw.slowLogReported)}
 	var threshold time.Duration // For the slow log; 0 selects the default
 	hasReply := false
-	for _, result := range gw.watcher.SendReport(ctx, message) {
+	for result := range gw.watcher.SendReport(ctx, message) {
 		if result.Err != nil {
 			gw.cfg.Log.Debug("failed to send the gateway's counters to a node", "err", result.Err)
 			continue

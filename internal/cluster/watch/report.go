@@ -3,6 +3,7 @@ package watch
 import (
 	"context"
 	"encoding/json"
+	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -13,9 +14,9 @@ import (
 	"unkai/internal/peer"
 )
 
-// reportTimeout limits the wait for a node to acknowledge a report. The wait can be short, because the
+// ReportTimeout limits the wait for a node to acknowledge a report. The wait can be short, because the
 // next report makes up for a lost one.
-const reportTimeout = time.Second
+const ReportTimeout = time.Second
 
 // ReportResult is one node's response to a report.
 type ReportResult struct {
@@ -24,26 +25,42 @@ type ReportResult struct {
 	Err   error
 }
 
-// SendReport sends a gateway's report to every connected node. It does not retry, because the
-// counters are cumulative and the next report makes up for a lost one.
+// SendReport sends a gateway's report to every connected node, and yields the results as they arrive. It does not
+// retry, because the counters are cumulative and the next report makes up for a lost one. A slow node gets the report
+// too, or it would find the gateway lost.
 //
 // A report holds the gateway's client statistics, which the nodes show in their list of gateways. A reply can
 // set the threshold of the gateway's slow log, or request diagnostics for 'unkai debug'.
-func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayMessage) []ReportResult {
-	nodes := slices.Collect(maps.Keys(w.cloneAddrs()))
-	nodes = slices.DeleteFunc(nodes, func(id unkai.NodeID) bool { return !w.isUsable(id) })
-	body, encodeErr := w.encodeReport(report)
-	return peer.FanOut(ctx, nodes, reportTimeout, func(ctx context.Context, id unkai.NodeID) ReportResult {
-		if encodeErr != nil {
-			return ReportResult{Node: id, Err: encodeErr}
+func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayMessage) iter.Seq[ReportResult] {
+	return func(yield func(ReportResult) bool) {
+		nodes := slices.Collect(maps.Keys(w.cloneAddrs()))
+		nodes = slices.DeleteFunc(nodes, func(id unkai.NodeID) bool { return !w.cfg.Network.IsAlive(id) })
+		body, err := w.encodeReport(report)
+		if err != nil {
+			yield(ReportResult{Err: err})
+			return
 		}
-		var resp response
-		text, err := peer.CallSync(ctx, w.cfg.Network, id, peer.MsgWatch, body)
-		if err == nil {
-			err = json.Unmarshal(text, &resp)
+		ctx, cancel := context.WithTimeout(ctx, ReportTimeout)
+		defer cancel()
+		results := make(chan ReportResult, len(nodes))
+		for _, id := range nodes {
+			go func() { results <- w.callReport(ctx, id, body) }()
 		}
-		return ReportResult{id, resp.Reply, err}
-	})
+		for range nodes {
+			if !yield(<-results) {
+				return
+			}
+		}
+	}
+}
+
+func (w *Watcher) callReport(ctx context.Context, id unkai.NodeID, body []byte) ReportResult {
+	var resp response
+	text, err := peer.CallSync(ctx, w.cfg.Network, id, peer.MsgWatch, body)
+	if err == nil {
+		err = json.Unmarshal(text, &resp)
+	}
+	return ReportResult{id, resp.Reply, err}
 }
 
 // SendResult sends diagnostics or a probe result to the node that requested them.

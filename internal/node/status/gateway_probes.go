@@ -36,16 +36,14 @@ type pendingProbe struct {
 }
 
 // run returns the objection of the first gateway that cannot connect to the nodes outside skip, or "".
-func (q *gatewayProbes) run(ctx context.Context, gateways []activeGateway, skip []unkai.NodeID) string {
+func (q *gatewayProbes) run(ctx context.Context, gateways map[unkai.NodeID]string, skip []unkai.NodeID) string {
 	round := &probeRound{
 		request: api.ProbeRequest{ID: rand.Uint64(), Skip: skip},
 		pending: map[unkai.NodeID]*pendingProbe{},
 		outcome: make(chan string, 1),
 	}
-	for _, g := range gateways {
-		if g.Findings != nil { // Earlier releases cannot probe
-			round.pending[g.id] = &pendingProbe{process: g.process()}
-		}
+	for id, process := range gateways {
+		round.pending[id] = &pendingProbe{process: process}
 	}
 	if len(round.pending) == 0 {
 		return ""

@@ -50,6 +50,8 @@ type knownGateway struct {
 	Host   string `json:"host"`
 	Listen string `json:"listen"`
 	Target string `json:"target,omitempty"` // For Prometheus
+	// CanProbe is false for releases before 0.8.0.
+	CanProbe bool `json:"can_probe,omitempty"`
 	// HasStopped entries remain, so that the roster of a peer that has missed the shutdown cannot bring them back.
 	HasStopped bool `json:"stopped,omitempty"`
 	// Age replaces seenAt between nodes, whose clocks may differ.
@@ -77,6 +79,7 @@ func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findA
 	}
 	g = &knownGateway{Host: limitText(report.Host), Listen: limitText(report.Listen), HasStopped: report.Stopping}
 	g.Target = resolveTarget(limitText(report.Process.Metrics), findAddress())
+	g.CanProbe = report.Findings != nil
 	g.seenAt, g.isDirect = time.Now(), true
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -163,6 +166,20 @@ func (r *gatewayRoster) listRunning() []knownGateway {
 		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Listen, b.Listen), cmp.Compare(a.Target, b.Target))
 	})
 	return running
+}
+
+// listProbed returns the gateways that must confirm a restart, with their names. It omits one that is both lost and
+// disconnected, because a gateway whose host is gone would otherwise block all restarts for a day.
+func (r *gatewayRoster) listProbed(connected map[unkai.NodeID]string) map[unkai.NodeID]string {
+	out := map[unkai.NodeID]string{}
+	for id, g := range r.export() {
+		_, isConnected := connected[id]
+		mayBeRunning := !g.HasStopped && (isConnected || g.Age < lostAfter)
+		if g.CanProbe && mayBeRunning {
+			out[id] = api.GatewayProcess(g.Host, g.Listen)
+		}
+	}
+	return out
 }
 
 func (r *gatewayRoster) listFindings() (out []api.Finding) {

@@ -74,10 +74,9 @@ func TestLostGatewayEnds(t *testing.T) {
 func TestThousandGatewaysProbeOnceEach(t *testing.T) {
 	for failure, want := range map[string]string{"": "", "no route": "gateway app (:1): no route", "silent": "gateway app (:1) does not respond"} {
 		synctest.Test(t, func(t *testing.T) {
-			gateways := []activeGateway{{id: 5000}} // An earlier release
+			gateways := map[unkai.NodeID]string{}
 			for id := range unkai.NodeID(1000) {
-				report := api.GatewayReport{Host: "app", Listen: ":1", Findings: []api.Finding{}}
-				gateways = append(gateways, activeGateway{id, receivedReport{GatewayReport: report}})
+				gateways[id] = api.GatewayProcess("app", ":1")
 			}
 			var q gatewayProbes
 			outcome := make(chan string)
@@ -98,5 +97,20 @@ func TestThousandGatewaysProbeOnceEach(t *testing.T) {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		})
+	}
+}
+
+func TestRestartProbesGatewaysThatMayBeRunning(t *testing.T) {
+	var r gatewayRoster
+	r.merge(map[unkai.NodeID]knownGateway{
+		1: {Host: "known from a peer", CanProbe: true},
+		2: {Host: "connected but overdue", CanProbe: true, Age: lostAfter},
+		3: {Host: "gone", CanProbe: true, Age: lostAfter},
+		4: {Host: "stopped", CanProbe: true, HasStopped: true},
+		5: {Host: "earlier release"},
+	})
+	got := r.listProbed(map[unkai.NodeID]string{2: "", 4: "", 5: ""})
+	if len(got) != 2 || got[1] == "" || got[2] == "" {
+		t.Errorf("got %v, want gateways 1 and 2", got)
 	}
 }

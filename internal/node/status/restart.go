@@ -91,7 +91,7 @@ func (s *Reporter) findObjection(ctx context.Context, top *topology.Topology, st
 	if objection := s.queryNodes(ctx, top, up, req, peer.DefaultCallTimeout); objection != "" || isIdle {
 		return objection
 	}
-	return s.gatewayProbes.run(ctx, s.gateways.listActive(s.connectedGateways()), skip)
+	return s.gatewayProbes.run(ctx, s.roster.listProbed(s.connectedGateways()), skip)
 }
 
 // findBlockingFinding returns a finding that the quorums do not reflect, or "". Failing requests show that the checks
