@@ -3,6 +3,7 @@ package frontend
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"unkai"
 	"unkai/internal/api"
@@ -27,7 +28,7 @@ var clientMistakes = []error{resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, ErrF
 func IsClientMistake(err error) bool {
 	var denied PermissionError
 	var invalid ClientError
-	if errors.As(err, &denied) || errors.As(err, &invalid) {
+	if errors.As(err, &denied) || errors.As(err, &invalid) || exceedsQuota(err) {
 		return true
 	}
 	for _, mistake := range clientMistakes {
@@ -37,6 +38,13 @@ func IsClientMistake(err error) bool {
 	}
 	code := errcode.Of(err)
 	return code == errcode.ValueTooLarge || code == errcode.FlushDisabled
+}
+
+// exceedsQuota reports whether a namespace has reached its --max-bytes, and eviction cannot help. Errors cross the
+// network as text, and the start of this one is part of the protocol.
+func exceedsQuota(err error) bool {
+	var full StoreFullError
+	return errors.As(err, &full) && strings.HasPrefix(err.Error(), `namespace "`)
 }
 
 // meterFailure counts a failed operation. op is nil for flush_all.
