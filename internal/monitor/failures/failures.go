@@ -16,6 +16,9 @@ const (
 	// Window is how long a failure counts. It holds minSlots failures of a client that sends a request every
 	// five seconds.
 	Window = 15 * time.Second
+	// A failure counts beyond Window while no request has succeeded since, and each next one follows within maxGap.
+	// That covers a client that sends a request every minute.
+	maxGap = 90 * time.Second
 	// Failures are lasting if they fall into minSlots slots that span minSpan. The errors of a failover end
 	// sooner, because requests time out after two seconds by default.
 	slotLength = time.Second
@@ -32,7 +35,8 @@ const (
 // Meter counts the recent failures of one class of requests. The zero value is ready for concurrent use.
 type Meter struct {
 	mu    sync.Mutex
-	slots []slot // Oldest first; only those with a failure
+	slots []slot       // Oldest first; only those with a failure
+	total func() int64 // The argument of the last Record
 }
 
 // slot holds the failures of up to slotLength, starting with one failure.
@@ -44,13 +48,14 @@ type slot struct {
 }
 
 // Record counts one failure. total returns the number of requests so far, including this one. Record calls it at
-// most once per second, while it holds the meter's lock.
+// most once per second. The meter keeps it, and holds its lock during each call.
 func (m *Meter) Record(err error, total func() int64) {
 	cause := HideQuoted(err.Error())
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
 	if n := len(m.slots); n == 0 || now.Sub(m.slots[n-1].first) >= slotLength {
+		m.total = total
 		m.dropOldSlots(now)
 		m.slots = append(m.slots, slot{first: now, totalBefore: total() - 1, causes: map[string]int64{}})
 	}
@@ -62,29 +67,53 @@ func (m *Meter) Record(err error, total func() int64) {
 	}
 }
 
+// dropOldSlots makes room for a new slot. It keeps enough slots beyond the window for that one to complete a series.
 func (m *Meter) dropOldSlots(now time.Time) {
-	m.slots = slices.DeleteFunc(m.slots, func(s slot) bool { return now.Sub(s.first) > Window })
+	if n := len(m.slots); n > 0 && now.Sub(m.slots[n-1].last) > maxGap {
+		m.slots = nil
+	}
+	for len(m.slots) >= minSlots && now.Sub(m.slots[0].first) > Window {
+		m.slots = slices.Delete(m.slots, 0, 1)
+	}
+}
+
+// hasSuccessSince reports whether a request has succeeded since the first of slots, which end with the latest one.
+func (m *Meter) hasSuccessSince(slots []slot) bool {
+	requests := m.total() - slots[0].totalBefore
+	for _, s := range slots {
+		requests -= s.failed
+	}
+	return requests > 0
 }
 
 // IsFailing reports whether the failures are lasting, and have not ended.
 func (m *Meter) IsFailing() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.isFailing(time.Now())
+	return m.findSeries(time.Now()) != nil
 }
 
-// isFailing expects the next failure within twice the longest gap between the recent ones. m.mu must be held.
-func (m *Meter) isFailing(now time.Time) bool {
-	m.dropOldSlots(now)
-	if len(m.slots) < minSlots {
-		return false
+// findSeries returns the slots that count, or nil unless their failures are lasting and have not ended. m.mu must be held.
+func (m *Meter) findSeries(now time.Time) []slot {
+	for slots := m.slots; len(slots) >= minSlots && !hasEnded(slots, now); slots = slots[1:] {
+		if now.Sub(slots[0].first) > Window && m.hasSuccessSince(slots) {
+			continue
+		}
+		if slots[len(slots)-1].last.Sub(slots[0].first) < minSpan {
+			return nil
+		}
+		return slots
 	}
+	return nil
+}
+
+// hasEnded expects the next failure within twice the longest gap between the slots.
+func hasEnded(slots []slot, now time.Time) bool {
 	quiet := minQuiet
-	for i := 1; i < len(m.slots); i++ {
-		quiet = max(quiet, 2*m.slots[i].first.Sub(m.slots[i-1].last))
+	for i := 1; i < len(slots); i++ {
+		quiet = max(quiet, 2*slots[i].first.Sub(slots[i-1].last))
 	}
-	last := m.slots[len(m.slots)-1].last
-	return last.Sub(m.slots[0].first) >= minSpan && now.Sub(last) < quiet
+	return now.Sub(slots[len(slots)-1].last) >= quiet
 }
 
 // Summary describes the requests since the first recent failure.
@@ -99,18 +128,19 @@ func (m *Meter) Summarize(total func() int64) *Summary {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
-	if !m.isFailing(now) {
+	slots := m.findSeries(now)
+	if slots == nil {
 		return nil
 	}
-	out := &Summary{Period: now.Sub(m.slots[0].first).Round(time.Second)}
+	out := &Summary{Period: now.Sub(slots[0].first).Round(time.Second)}
 	causes := map[string]int64{}
-	for _, s := range m.slots {
+	for _, s := range slots {
 		out.Failed += s.failed
 		for cause, n := range s.causes {
 			causes[cause] += n
 		}
 	}
-	out.Total = max(total()-m.slots[0].totalBefore, out.Failed) // A batch is counted before its failures are
+	out.Total = max(total()-slots[0].totalBefore, out.Failed) // A batch is counted before its failures are
 	cause := slices.MaxFunc(slices.Sorted(maps.Keys(causes)), func(a, b string) int { return cmp.Compare(causes[a], causes[b]) })
 	out.Cause = strings.ToValidUTF8(cause[:min(len(cause), maxCauseLen)], "")
 	return out

@@ -90,3 +90,43 @@ func TestHideQuoted(t *testing.T) {
 		}
 	}
 }
+
+func TestFailuresOfInfrequentClientAreLasting(t *testing.T) {
+	for _, interval := range []time.Duration{6 * time.Second, 7 * time.Second, 10 * time.Second, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			c := new(client)
+			c.send(2*interval, interval, always)
+			for range 5 {
+				c.send(time.Second, time.Second, always)
+				for range interval/time.Second - 1 {
+					if !c.IsFailing() {
+						t.Fatalf("one failure per %v: the meter is not failing", interval)
+					}
+					time.Sleep(time.Second)
+				}
+			}
+			if c.send(time.Second, time.Second, never); c.IsFailing() {
+				t.Errorf("one failure per %v: a success has not ended the failures", interval)
+			}
+			c.send(3*interval, interval, always)
+			if time.Sleep(interval); c.IsFailing() {
+				t.Errorf("one failure per %v: the failures have outlasted the client", interval)
+			}
+		})
+	}
+}
+
+func TestRareFailuresAreNotLasting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := new(client)
+		everyTenth := func(i int) error {
+			if i%10 == 0 {
+				return errTimeout
+			}
+			return nil
+		}
+		if c.send(time.Hour, 2*maxGap, always)+c.send(time.Hour, time.Second, everyTenth) != 0 {
+			t.Error("isolated failures count as lasting")
+		}
+	})
+}
