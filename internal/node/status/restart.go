@@ -95,13 +95,16 @@ func (s *Reporter) findObjection(ctx context.Context, top *topology.Topology, st
 }
 
 // findBlockingFinding returns a finding that the quorums do not reflect, or "". Failing requests show that the checks
-// have missed something, unless the node that would restart has a problem that may explain them.
+// have missed something, unless the node that would restart has a problem that may explain them. That node's own
+// failures are a symptom: they do not block its restart, but they explain no others.
 func findBlockingFinding(findings []api.Finding, node unkai.NodeID) string {
-	mayBeRemedy := node != 0 && slices.ContainsFunc(findings, func(f api.Finding) bool {
-		return f.Process == api.NodeProcess(node.String()) && f.Severity.IsProblem()
+	isOwn := func(f api.Finding) bool { return node != 0 && f.Process == api.NodeProcess(node.String()) }
+	mayBeRemedy := slices.ContainsFunc(findings, func(f api.Finding) bool {
+		isSymptom := f.Kind() == api.RequestsFailing || f.Kind() == api.ConnectionsFailing
+		return isOwn(f) && f.Severity.IsProblem() && !isSymptom
 	})
 	for _, f := range findings {
-		isFailing := f.Kind() == api.RequestsFailing && !mayBeRemedy
+		isFailing := f.Kind() == api.RequestsFailing && !isOwn(f) && !mayBeRemedy
 		if isFailing || (f.Kind() == api.CertificateUnusable && f.IsAboutGateway()) {
 			return f.Describe()
 		}
