@@ -43,7 +43,8 @@ type Detector struct {
 	budget      probeBudget
 
 	cpu             cpuGauge
-	busyUntil       Millis // A request from the last CPU shortage may be in flight until then
+	busyUntil       Millis         // A request from the last CPU shortage may be in flight until then
+	stalledBefore   []unkai.NodeID // The members that have been stalled since before that shortage
 	disk            gauge
 	diskDelay       Millis // Input.Disk of the last step
 	diskRequestedAt Millis // By a peer that needs a reference for its own disk
@@ -122,7 +123,24 @@ func (d *Detector) Step(in Input) Plan {
 		d.load = load
 		d.hasNews = true
 	}
+	d.updateStalledBefore()
 	return d.planProbes(in.IsActive)
+}
+
+// updateStalledBefore lists the stalled members. During a CPU shortage, it only removes those that have recovered.
+func (d *Detector) updateStalledBefore() {
+	if d.now >= d.busyUntil {
+		d.stalledBefore = append(d.stalledBefore[:0], d.self)
+		for _, p := range d.peers {
+			d.stalledBefore = append(d.stalledBefore, p.id)
+		}
+		for _, n := range d.notices {
+			if n.Stalled {
+				d.stalledBefore = append(d.stalledBefore, n.Node)
+			}
+		}
+	}
+	d.stalledBefore = slices.DeleteFunc(d.stalledBefore, func(id unkai.NodeID) bool { return !d.verdictOn(id).Stalled })
 }
 
 // Stop makes the detector report that its process is stopping. No step may follow.
@@ -272,13 +290,14 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 // BusyPeers returns the members whose delays may be due to load alone. Such a node can be slow without a fault. Writes
 // do not wait for it while the other replicas form a quorum, so they pile up on its connection and delay the probes.
 //
-// During a CPU shortage, and for one request timeout after it, all members are busy. The shortage can look like any
-// fault, even like a hung disk. At other times, a stalled node is not busy. A measured peer is busy if it reports a
-// long wait for a CPU, unless it is both starved and slow. Any other peer is busy if its notice shows a backlog: it
-// has the cause Link, and is overloaded. The result is sorted, and the caller must not modify it.
+// During a CPU shortage, and for one request timeout after it, all members are busy, except for those that were already
+// stalled. The shortage can look like any fault, even like a hung disk. At other times, a stalled node is not busy. A
+// measured peer is busy if it reports a long wait for a CPU, unless it is both starved and slow. Any other peer is busy
+// if its notice shows a backlog: it has the cause Link, and is overloaded. The result is sorted.
 func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	if d.now < d.busyUntil {
-		return d.members
+		wasStalled := func(id unkai.NodeID) bool { return slices.Contains(d.stalledBefore, id) }
+		return slices.DeleteFunc(slices.Clone(d.members), wasStalled)
 	}
 	for _, p := range d.peers {
 		hasCPUFault := p.report.Starved && d.verdictOn(p.id).IsSlow()
@@ -295,8 +314,11 @@ func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	return slices.DeleteFunc(out, func(id unkai.NodeID) bool { return d.verdictOn(id).Stalled })
 }
 
-// verdictOn combines a peer's notice with this process's measurements.
+// verdictOn combines a member's notice with this process's measurements.
 func (d *Detector) verdictOn(id unkai.NodeID) Verdict {
+	if id == d.self {
+		return d.verdict
+	}
 	verdict := d.notices.lookUp(id).Verdict
 	if p := d.findPeer(id); p != nil {
 		return mergeVerdicts(verdict, p.measuredVerdict())
