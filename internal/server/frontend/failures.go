@@ -1,9 +1,11 @@
 package frontend
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	"unkai"
 	"unkai/internal/api"
@@ -14,7 +16,48 @@ import (
 )
 
 // clientFailures has a meter for each class, so that many reads cannot hide that all writes fail.
-type clientFailures struct{ reads, writes, connections failures.Meter }
+type clientFailures struct {
+	reads, writes, connections failures.Meter
+	listings, flushes          callMeter
+}
+
+// callMeter meters a class of requests that are not operations, and so have no other count.
+type callMeter struct {
+	failures.Meter
+	total atomic.Int64
+}
+
+// record counts a call, whether or not it has failed.
+func (m *callMeter) record(err error) {
+	if err != nil && (IsClientMistake(err) || errors.Is(err, context.Canceled)) {
+		return
+	}
+	m.total.Add(1)
+	if err != nil {
+		m.Record(err, m.total.Load)
+	}
+}
+
+// meteredLister meters the key listings and queries of all protocols.
+type meteredLister struct {
+	inner Lister
+	s     *Server
+}
+
+func (l meteredLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+	page, err := l.inner.ListPage(ctx, q)
+	l.s.failures.listings.record(l.s.NameNodes(err))
+	return page, err
+}
+
+func (l meteredLister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+	count, err := l.inner.EstimateCount(ctx, prefixes)
+	l.s.failures.listings.record(l.s.NameNodes(err))
+	return count, err
+}
+
+// MeterFlush counts the outcome of a flush for the server's health. err is nil after a success.
+func (s *Server) MeterFlush(err error) { s.failures.flushes.record(s.NameNodes(err)) }
 
 // ClientError is an error that only the client can avoid. It does not affect the server's health.
 type ClientError string
@@ -22,7 +65,7 @@ type ClientError string
 func (e ClientError) Error() string { return string(e) }
 
 // clientMistakes holds the errors of other packages that a [ClientError] would describe.
-var clientMistakes = []error{resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, ErrFlushDisabled}
+var clientMistakes = []error{resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, ErrFlushDisabled, unkai.ErrQuestion}
 
 // IsClientMistake reports whether a request would have failed on any server.
 func IsClientMistake(err error) bool {
@@ -47,11 +90,11 @@ func exceedsQuota(err error) bool {
 	return errors.As(err, &full) && strings.HasPrefix(err.Error(), `namespace "`)
 }
 
-// meterFailure counts a failed operation. op is nil for flush_all.
+// meterFailure counts a failed operation. op is nil for flush_all, which MeterFlush counts.
 func (s *Server) meterFailure(op *unkai.Op, err error) {
 	switch {
-	case IsClientMistake(err):
-	case op != nil && op.Kind == unkai.Get:
+	case op == nil || IsClientMistake(err):
+	case op.Kind == unkai.Get:
 		s.failures.reads.Record(err, s.countReads)
 	default:
 		s.failures.writes.Record(err, s.countWrites)
@@ -88,7 +131,9 @@ func (s *Server) CountOperations() (reads, writes int64) {
 // IsFailing reports whether the server keeps failing requests or connections.
 func (s *Server) IsFailing() bool {
 	f := &s.failures
-	return f.reads.IsFailing() || f.writes.IsFailing() || f.connections.IsFailing()
+	operationsFail := f.reads.IsFailing() || f.writes.IsFailing()
+	callsFail := f.listings.IsFailing() || f.flushes.IsFailing()
+	return operationsFail || callsFail || f.connections.IsFailing()
 }
 
 // IsRejectingClients reports whether the server keeps rejecting connections, and still has no free slot.
@@ -104,6 +149,8 @@ func (s *Server) listFailures() (out []api.Finding) {
 	}
 	add(api.RequestsFailing, "writes", s.failures.writes.Summarize(s.countWrites))
 	add(api.RequestsFailing, "reads", s.failures.reads.Summarize(s.countReads))
+	add(api.RequestsFailing, "key listings and queries", s.failures.listings.Summarize(s.failures.listings.total.Load))
+	add(api.RequestsFailing, "flushes", s.failures.flushes.Summarize(s.failures.flushes.total.Load))
 	add(api.ConnectionsFailing, "new connections", s.failures.connections.Summarize(s.countConnections))
 	return out
 }

@@ -68,6 +68,9 @@ func New(cfg Config) *Server {
 	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, unkai.MaxKeyLen)
 	cfg.LingerTime = cmp.Or(cfg.LingerTime, defaultLingerTime)
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*Conn]struct{}{}, replyQueues: newReplyQueues()}
+	if cfg.Lister != nil {
+		s.cfg.Lister = meteredLister{cfg.Lister, s}
+	}
 	s.sessions = map[*Session]struct{}{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	cfg.Memory.OnShortage(s.reclaimMemory)

@@ -58,6 +58,7 @@ func (c *conn) handleFlushAll(req *request, at int64) {
 	}
 	var notApplied frontend.NotAppliedError
 	err := c.s.cfg.FlushAll(at)
+	c.s.MeterFlush(err)
 	switch {
 	case errors.Is(err, frontend.ErrFlushDisabled):
 		c.rejectDisabledFlush(req, at)

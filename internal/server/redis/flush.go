@@ -72,7 +72,9 @@ func (c *conn) flushKeys(args [][]byte, event api.Event, prefix []byte, flush fu
 	case c.Grant != nil && !c.Grant.AllowsKey(access.Write, prefix):
 		reply = c.deny("write all of these keys")
 	default:
-		reply, outcome = describeFlush(flush())
+		err := flush()
+		c.s.front.MeterFlush(err)
+		reply, outcome = describeFlush(err)
 	}
 	if reply.IsError() {
 		_, event.Error, _ = strings.Cut(string(reply.Bytes), " ")

@@ -1,0 +1,49 @@
+package frontend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+)
+
+type failingLister struct{ err error }
+
+func (l failingLister) ListPage(context.Context, *unkai.List) (unkai.Page, error) {
+	return unkai.Page{}, l.err
+}
+
+func (l failingLister) EstimateCount(context.Context, [][]byte) (unkai.Count, error) {
+	return unkai.Count{}, l.err
+}
+
+func TestListingsAndFlushesAreMetered(t *testing.T) {
+	calls := map[string]func(*Server, error){
+		"page":  func(s *Server, _ error) { _, _ = s.Lister().ListPage(t.Context(), &unkai.List{}) },
+		"count": func(s *Server, _ error) { _, _ = s.Lister().EstimateCount(t.Context(), nil) },
+		"flush": (*Server).MeterFlush,
+	}
+	for err, want := range map[error]bool{
+		nil:                            false,
+		errors.New("too few replicas"): true,
+		fmt.Errorf("%w: no index", unkai.ErrQuestion): false,
+		context.Canceled: false,
+	} {
+		for name, call := range calls {
+			synctest.Test(t, func(t *testing.T) {
+				s := New(Config{Lister: failingLister{err}})
+				for range 5 {
+					call(s, err)
+					time.Sleep(time.Second)
+				}
+				if findings := s.listFailures(); s.IsFailing() != want || (len(findings) == 1) != want {
+					t.Errorf("%s with the error %v: got %v, want a finding: %v", name, err, findings, want)
+				}
+			})
+		}
+	}
+}
