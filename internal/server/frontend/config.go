@@ -57,7 +57,7 @@ type Config struct {
 	Now func() int64
 	// TTLLead returns how many milliseconds after Now a TTL starts to count. nil means 0.
 	TTLLead func() int64
-	Log *slog.Logger
+	Log     *slog.Logger
 	// Guard authenticates clients. If it is nil, every client may do everything.
 	Guard *auth.Authenticator
 	// OnFailure, if set, is called for each failed operation.
