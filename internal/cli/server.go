@@ -74,8 +74,9 @@ func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp string) {
 	f.DurationVar(&l.IdleTimeout, "idle-timeout", l.IdleTimeout, "close client connections that are idle for this long; 0 disables")
 	f.BoolVar(&l.DisableFlushAll, "disable-flush-all", l.DisableFlushAll, "reject flush_all, like memcached -F; a node also rejects it from gateways")
 	f.StringVar(&l.FlushPrefix, "flush-prefix", l.FlushPrefix, "make flush_all from this server's clients clear only the keys with this prefix, even with --disable-flush-all")
-	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout, "timeout for an operation, extended for large values and distant replicas; "+
-		"a write can wait up to eight times as long while nodes lack CPU time")
+	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout,
+		"timeout for an operation, extended for large values and distant replicas; "+
+			"a write can wait up to eight times as long while nodes lack CPU time")
 }
 
 const redisNonAtomicHelp = "allow RENAME, and MSET, MULTI and scripts with several keys; they apply key by key"

@@ -93,7 +93,8 @@ func (m *Meter) IsFailing() bool {
 	return m.findSeries(time.Now()) != nil
 }
 
-// findSeries returns the slots that count, or nil unless their failures are lasting and have not ended. m.mu must be held.
+// findSeries returns the slots that count, or nil unless their failures are lasting and have not ended.
+// m.mu must be held.
 func (m *Meter) findSeries(now time.Time) []slot {
 	for slots := m.slots; len(slots) >= minSlots && !hasEnded(slots, now); slots = slots[1:] {
 		if now.Sub(slots[0].first) > Window && m.hasSuccessSince(slots) {

@@ -59,7 +59,11 @@ func TestSlowNodeDoesNotLoseGateways(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer g.Stop(context.Background())
+		defer func() {
+			if err := g.Stop(context.Background()); err != nil {
+				t.Error(err)
+			}
+		}()
 		c := dialAddr(t, g.ClientAddr())
 		time.Sleep(5 * time.Second)
 		latencies[2].Store(int64(200 * time.Millisecond))
@@ -94,7 +98,7 @@ func TestNamespaceAtItsQuotaKeepsClusterHealthy(t *testing.T) {
 		checkContains(t, reply, "--max-bytes")
 		s := fetchReport[api.Status](t, all[1], "/v1/status?confirm&probe")
 		if !s.Healthy || !s.FaultTolerance.RestartSafe {
-			t.Errorf("healthy is %v, and the objection to a restart is %q", s.Healthy, s.FaultTolerance.RestartUnconfirmed)
+			t.Errorf("healthy: %v; objection to a restart: %q", s.Healthy, s.FaultTolerance.RestartUnconfirmed)
 		}
 	})
 }
