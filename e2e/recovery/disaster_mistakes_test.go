@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,6 +23,8 @@ func (c disasterCluster) expectKept(m *harness.Member, version string) {
 	c.t.Helper()
 	status, _ := c.RunCLI(m, "status")
 	commands := replacedStorePattern.FindAllStringSubmatch(status, -1)
+	// The status has the findings of all nodes.
+	commands = slices.DeleteFunc(commands, func(match []string) bool { return !strings.Contains(match[1], m.Dir) })
 	if len(commands) == 0 {
 		c.t.Fatalf("the status names no kept files:\n%s", status)
 	}

@@ -19,7 +19,7 @@ const (
 	lostAfter = 12 * time.Second
 	// From doubtAfter on, a node asks a peer whether it has missed the gateway's last report.
 	doubtAfter = lostAfter / 2
-	// A node cannot tell a gateway that is cut off from one whose host is gone for good. The finding therefore
+	// A node cannot tell a gateway that is cut off from one whose host is gone permanently. The finding therefore
 	// becomes a warning after lostWarningAfter, and ends after lostGatewayTTL.
 	lostWarningAfter = time.Hour
 	lostGatewayTTL   = 24 * time.Hour
