@@ -106,7 +106,7 @@ type env struct {
 type Membership struct {
 	*env
 	*liveness
-	topologySource // Not a pointer, which would slow the race detector; see docs/internals/TESTING.md
+	topologySource // Not a pointer: in Go 1.26, interface calls through one leak frames of the race detector
 	*locator
 
 	gossiper      *gossiper
