@@ -16,12 +16,13 @@ groups:
 
       # These three rules present the findings of `unkai status`. Route or silence one by its code label.
       # max_over_time keeps a finding that comes and goes from resetting the timer.
+      # The process label has a node's ID, so the summary looks up its address, also if the node is down.
       - alert: UnkaiCritical
         expr: max by (job, code, process) (max_over_time(unkai_finding{severity="critical"}[30s]))
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: {{ $labels.process }} has the finding {{ $labels.code }}"
+          summary: "{{ $labels.job }}: {{ $labels.process }}{{ with printf \"last_over_time(unkai_info{node=%q}[1d])\" (reReplaceAll \"^node \" \"\" $labels.process) | query }} at {{ . | first | label \"instance\" }}{{- end }} has the finding {{ $labels.code }}"
           description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
 
       - alert: UnkaiDegraded
@@ -29,7 +30,7 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: {{ $labels.process }} has the finding {{ $labels.code }}"
+          summary: "{{ $labels.job }}: {{ $labels.process }}{{ with printf \"last_over_time(unkai_info{node=%q}[1d])\" (reReplaceAll \"^node \" \"\" $labels.process) | query }} at {{ . | first | label \"instance\" }}{{- end }} has the finding {{ $labels.code }}"
           description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
 
       - alert: UnkaiWarning
@@ -37,7 +38,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: {{ $labels.process }} has the finding {{ $labels.code }}"
+          summary: "{{ $labels.job }}: {{ $labels.process }}{{ with printf \"last_over_time(unkai_info{node=%q}[1d])\" (reReplaceAll \"^node \" \"\" $labels.process) | query }} at {{ . | first | label \"instance\" }}{{- end }} has the finding {{ $labels.code }}"
           description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
 
       # The remaining rules need a history, or what only Prometheus sees.

@@ -34,7 +34,7 @@ var (
 	})
 	noQuorum = NewFindingKind(FindingKind{
 		Code: "no_quorum", Severity: SeverityCritical, Label: "NO QUORUM",
-		Remedy: "fix the findings about their nodes",
+		Remedy: "fix the nodes that the other findings name",
 	})
 	noMajority = NewFindingKind(FindingKind{
 		Code: "no_majority", Severity: SeverityDegraded, Label: "NO MAJORITY",

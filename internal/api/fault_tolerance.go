@@ -275,7 +275,7 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 		addLine(i.Key != "", "KEY", "node %s: the key is %q", i.Node, i.Key)
 	}
 	for _, text := range ft.describeRecoveries() {
-		addLine(true, "recover", "%s", text)
+		addLine(true, "waits for", "%s", text)
 	}
 	for _, id := range ft.HandoffPending {
 		addLine(true, "retired", "%s", ft.DescribeRetired(id))
@@ -305,15 +305,18 @@ func (ft *FaultTolerance) describeRecoveries() (lines []string) {
 		case r.Recovered == ft.Unavailable && r.Recovered > 0:
 			sufficient = append(sufficient, r.Node)
 		case r.Recovered == r.Buckets:
-			lines = append(lines, fmt.Sprintf("node %s: makes %d buckets available again", r.Node, r.Buckets))
+			lines = append(lines, fmt.Sprintf("node %s: its return restores %d buckets", r.Node, r.Buckets))
 		case r.Recovered > 0:
-			lines = append(lines, fmt.Sprintf("node %s: makes %d buckets available again; %d more also need other nodes", r.Node, r.Recovered, r.Buckets-r.Recovered))
+			const text = "node %s: its return restores %d buckets; %d more also need another node"
+			lines = append(lines, fmt.Sprintf(text, r.Node, r.Recovered, r.Buckets-r.Recovered))
 		default:
-			lines = append(lines, fmt.Sprintf("node %s: %d buckets need it and other nodes", r.Node, r.Buckets))
+			const text = "node %s: its %d unavailable buckets also need another node to return"
+			lines = append(lines, fmt.Sprintf(text, r.Node, r.Buckets))
 		}
 	}
 	if len(sufficient) > 0 {
-		lines = slices.Insert(lines, 0, fmt.Sprintf("node %s: makes all keys available again", strings.Join(sufficient, " or ")))
+		const text = "node %s: its return makes all keys available"
+		lines = slices.Insert(lines, 0, fmt.Sprintf(text, strings.Join(sufficient, " or ")))
 	}
 	return lines
 }

@@ -49,7 +49,7 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 		{"all are up", nil, nil, []string{
 			"tolerates: 1 node failure with all buckets still available", "zones: tolerates the failure of any 1 of 4 zones",
 			"restart: safe, one node at a time", "managers: 5 of 5 reachable; 2 more can fail",
-		}, []string{"NO QUORUM", "down", "recover", "migrating", "FULL"}},
+		}, []string{"NO QUORUM", "down", "waits for", "migrating", "FULL"}},
 		{"one is full", nil, []unkai.NodeID{4}, []string{
 			"tolerates: 1 node failure with all buckets still available",
 			"FULL: node 0000000000000004: it rejects", "space: writes of new data tolerate 0 node failures",
@@ -62,13 +62,13 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 		{"one is down", []unkai.NodeID{4}, nil, []string{
 			"DOWN: node 0000000000000004", "tolerates: 0 node failures", "zones: cannot tolerate the failure of a, b, c; tolerates the failure of any one of d",
 			"restart: not safe for 0000000000000001, 0000000000000002, 0000000000000003 (needed for a quorum); safe for the other nodes", "managers: 4 of 5 reachable; 1 more can fail",
-		}, []string{"NO QUORUM", "recover"}},
+		}, []string{"NO QUORUM", "waits for"}},
 		{"two are down", []unkai.NodeID{1, 2}, nil, []string{
 			"NO QUORUM: ", "of 64 buckets cannot be read or written through this node: too few of their replicas are reachable;",
-			"recover: node 0000000000000001 or 0000000000000002: makes all keys available", "tolerates: no further failures",
+			"waits for: node 0000000000000001 or 0000000000000002: its return makes all keys available", "tolerates: no further failures",
 			"restart: not safe: first recover the nodes that are down", "managers: 3 of 5 reachable: one more failure would block topology changes",
 		}, []string{"zones:", "LOST"}},
-		{"one is left", []unkai.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 reachable: the topology cannot change; reads and writes do not need the managers", "and other nodes"}, nil},
+		{"one is left", []unkai.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 reachable: the topology cannot change; reads and writes do not need the managers", "also need another node"}, nil},
 	} {
 		s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(test.down, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) }, nil)
 		var text strings.Builder
@@ -108,7 +108,7 @@ func TestDescribeRareStates(t *testing.T) {
 		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Zones: &one, CriticalZones: []string{"b"}}, Reads: Tolerance{Zones: &one, CriticalZones: []string{"b"}}},
 		"7 of 9 buckets are migrating to other replicas":                        {Migrating: 7, Buckets: 9},
-		"node n: makes 1 buckets available again; 2 more also need other nodes": {Recoveries: []NodeRecovery{{"n", 3, 1}}},
+		"node n: its return restores 1 buckets; 2 more also need another node": {Recoveries: []NodeRecovery{{"n", 3, 1}}},
 	} {
 		found := false
 		for _, l := range describeAll(&s) {

@@ -51,7 +51,9 @@ func RecoverCommand(lost []string) string {
 func NewRecoverStep(down, givenUp []string) *NextStep {
 	command := RecoverCommand(slices.Concat(down, givenUp))
 	if len(down) == 0 {
-		return &NextStep{Text: "keep every store; put the right files back and restart their nodes; if you cannot, recover what is left", Command: command}
+		const text = "keep every store; put each damaged node's original files back and restart it; " +
+			"if they are gone, recover the remaining data"
+		return &NextStep{Text: text, Command: command}
 	}
 	return newGiveUpStep(down, "recover the survivors", command)
 }
@@ -122,7 +124,9 @@ func (s *Situation) ChooseNextStep() *NextStep {
 		if f.Node == s.Self && len(s.ReplacedStores) > 0 {
 			return &NextStep{Text: "move " + strings.Join(s.ReplacedStores, " and ") + " to another disk, so that this node has space for its replicas"}
 		}
-		return &NextStep{Text: fmt.Sprintf("fix what keeps node %s from receiving its replicas: %s; its own status lists any kept files", f.Node, f.BlockedReason)}
+		const text = "node %s cannot receive its replicas: %s; fix that cause; " +
+			"'unkai status' at that node lists any old files that use its disk space"
+		return &NextStep{Text: fmt.Sprintf(text, f.Node, f.BlockedReason)}
 	}
 	return &NextStep{Text: s.UnderReplicated.Remedy}
 }

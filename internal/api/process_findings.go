@@ -16,7 +16,7 @@ var (
 	})
 	foreignCluster = NewFindingKind(FindingKind{
 		Code: "foreign_cluster", Severity: SeverityCritical, Label: "PROBLEM",
-		Remedy: "correct --join",
+		Remedy: "list only the nodes of this cluster in --join",
 	})
 	clockWrong = NewFindingKind(FindingKind{
 		Code: "clock_wrong", Severity: SeverityDegraded, Label: "PROBLEM", Condition: "reporting wrong clocks", IsLocal: true,

@@ -42,7 +42,7 @@ func TestStoreFaultsReduceFaultTolerance(t *testing.T) {
 		{"earlier release", ClusterFaults{a: {CorruptKeys: 3}}, 0, 0, "tolerates 0 node failures", "NO QUORUM"},
 		{"different buckets", ClusterFaults{a: corruptIn(9), b: corruptIn(10)}, 0, 0, "wait for the records", "NO QUORUM"},
 		{"same bucket", ClusterFaults{a: corruptIn(9), b: corruptIn(9)}, 0, 1, "keep every store", "LOST"},
-		{"corrupt and down", ClusterFaults{a: corruptIn(9)}, b, 1, "recover node " + b.String(), "recover node " + a.String()},
+		{"corrupt and down", ClusterFaults{a: corruptIn(9)}, b, 1, "waits for node " + b.String(), "waits for node " + a.String()},
 		{"corrupt and damaged", ClusterFaults{a: corruptIn(9), b: {Damage: "no store"}}, b, 1, "DAMAGED node " + b.String() + ": no store", "down"},
 	} {
 		ft := NewFaultTolerance(top, allExcept(c.down), noneIsFull, c.faults)

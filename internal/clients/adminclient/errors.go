@@ -70,7 +70,8 @@ func explainRequestError(address string, err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED) && IsLoopback(address):
 		return fmt.Errorf("no node is listening at %s (connection refused): start one with 'unkai serve%s', or pass another node's address with --http", address, Client{Address: address}.HTTPFlag())
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("no node is listening at %s (connection refused): check that it is running and that its --http address is not the default, which is loopback only", address)
+		return fmt.Errorf("no node is listening at %s (connection refused): it is stopped or restarting; "+
+			"if it is running, set its --http to an address that other hosts can reach", address)
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the node at %s did not respond in time: it may be stalled or unreachable; pass another node's address with --http", address)
 	case isNotHTTP(err):

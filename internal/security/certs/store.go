@@ -162,7 +162,8 @@ func (s *Store) checkTrust(old, next *bundle) error {
 		return nil
 	}
 	if old.verifyOwnCert(next.cert, x509.ExtKeyUsageAny) != nil && next.verifyOwnCert(old.cert, x509.ExtKeyUsageAny) != nil {
-		return setting.Errorf("tls-ca", "%s and the certificate both changed to %s, which other nodes may not trust: put both CAs in that file on every node first, or restart the node", s.settings.CA, leaf.Issuer)
+		return setting.Errorf("tls-ca", "%s and the certificate both changed to the CA %s, which other nodes may not "+
+			"trust yet; that file must list the old CA and the new CA on every node", s.settings.CA, leaf.Issuer)
 	}
 	if !old.isNode(leaf) {
 		return setting.Errorf("tls-cert", "%s is for %s and shares no DNS name with the old certificate, so other nodes would reject it", path, SubjectNames(leaf))

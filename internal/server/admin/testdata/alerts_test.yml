@@ -196,6 +196,7 @@ tests:
       - {series: 'unkai_finding{job="unkai",instance="b",code="c",severity="critical",process="node n"}', values: 1x80}
       - {series: 'unkai_finding{job="unkai",instance="a",code="brief",severity="critical",process="node n"}', values: 1 stale}
       - {series: 'unkai_finding{job="unkai",instance="a",code="other",severity="info",process="node n"}', values: 1x80}
+      - {series: 'unkai_info{job="unkai",instance="db1:11090",node="n"}', values: 1 stale}
     alert_rule_test:
       - {eval_time: 0m, alertname: UnkaiCritical, exp_alerts: []}
       - eval_time: 2m
@@ -203,7 +204,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: unkai, code: c, process: node n, severity: critical}
             exp_annotations:
-              summary: "unkai: node n has the finding c"
+              summary: "unkai: node n at db1:11090 has the finding c"
               description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
 
   - interval: 15s
@@ -212,6 +213,7 @@ tests:
       - {series: 'unkai_finding{job="unkai",instance="b",code="c",severity="degraded",process="node n"}', values: 1x80}
       - {series: 'unkai_finding{job="unkai",instance="a",code="brief",severity="degraded",process="node n"}', values: 1 stale}
       - {series: 'unkai_finding{job="unkai",instance="a",code="other",severity="info",process="node n"}', values: 1x80}
+      - {series: 'unkai_info{job="unkai",instance="db1:11090",node="n"}', values: 1 stale}
     alert_rule_test:
       - {eval_time: 2m, alertname: UnkaiDegraded, exp_alerts: []}
       - eval_time: 4m
@@ -219,7 +221,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: unkai, code: c, process: node n, severity: warning}
             exp_annotations:
-              summary: "unkai: node n has the finding c"
+              summary: "unkai: node n at db1:11090 has the finding c"
               description: "`unkai status` shows the fact and the remedy. docs/TROUBLESHOOTING.md explains each code."
 
   - interval: 15s
