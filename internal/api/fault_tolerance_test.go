@@ -107,7 +107,7 @@ func TestDescribeRareStates(t *testing.T) {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Nodes: 1, Zones: &one}, Reads: Tolerance{Nodes: 1, Zones: &two}},
 		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Zones: &one, CriticalZones: []string{"b"}}, Reads: Tolerance{Zones: &one, CriticalZones: []string{"b"}}},
-		"7 of 9 buckets are migrating to other replicas":                        {Migrating: 7, Buckets: 9},
+		"7 of 9 buckets are migrating to other replicas":                       {Migrating: 7, Buckets: 9},
 		"node n: its return restores 1 buckets; 2 more also need another node": {Recoveries: []NodeRecovery{{"n", 3, 1}}},
 	} {
 		found := false
