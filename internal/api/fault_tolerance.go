@@ -401,7 +401,7 @@ func (ft *FaultTolerance) describeRestartSafety() string {
 	case len(ft.Recoveries) > 0 && len(ft.DownNodes()) == 0:
 		return "not safe: first fix the nodes that cannot serve"
 	case len(ft.Recoveries) > 0:
-		return "not safe: first recover the nodes that are down"
+		return "not safe: first start or replace the nodes that are down"
 	case ft.Unavailable > 0:
 		return "not safe: some buckets are LOST, and no returning node can recover them"
 	case ft.RestartSafe:

@@ -66,7 +66,7 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 		{"two are down", []unkai.NodeID{1, 2}, nil, []string{
 			"NO QUORUM: ", "of 64 buckets cannot be read or written through this node: too few of their replicas are reachable;",
 			"waits for: node 0000000000000001 or 0000000000000002: its return makes all keys available", "tolerates: no further failures",
-			"restart: not safe: first recover the nodes that are down", "managers: 3 of 5 reachable: one more failure would block topology changes",
+			"restart: not safe: first start or replace the nodes that are down", "managers: 3 of 5 reachable: one more failure would block topology changes",
 		}, []string{"zones:", "LOST"}},
 		{"one is left", []unkai.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 reachable: the topology cannot change; reads and writes do not need the managers", "also need another node"}, nil},
 	} {
@@ -102,7 +102,7 @@ func TestDescribeRareStates(t *testing.T) {
 		"not safe: every live node is needed for a quorum":               {CriticalNodes: []string{"1"}, Unreachable: []string{"2"}, Nodes: 2},
 		"3 buckets have no quorum even if all nodes return":              {LostBuckets: 3},
 		"not safe: some buckets are LOST, and no returning node":         {LostBuckets: 3, Unavailable: 3},
-		"not safe: first recover the nodes that are down":                {LostBuckets: 3, Unavailable: 4, Unreachable: []string{"n"}, Recoveries: []NodeRecovery{{"n", 1, 1}}},
+		"not safe: first start or replace the nodes that are down":       {LostBuckets: 3, Unavailable: 4, Unreachable: []string{"n"}, Recoveries: []NodeRecovery{{"n", 1, 1}}},
 		"of 3 zones, writes tolerate the failure of any 1 and reads of any 2": {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Nodes: 1, Zones: &one}, Reads: Tolerance{Nodes: 1, Zones: &two}},
 		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {

@@ -56,7 +56,7 @@ func TestStatusTracksNodeFailures(t *testing.T) {
 
 		stop(t, all[1])
 		s, summary = awaitStatus(t, first, func(s *api.Status) bool { return s.FaultTolerance.Unavailable > 0 })
-		checkContains(t, summary, "64 of 64 buckets cannot be read or written", "first recover",
+		checkContains(t, summary, "64 of 64 buckets cannot be read or written", "first start or",
 			"waits for: node "+min(ids[1], ids[2])+" or "+max(ids[1], ids[2])+": its return makes all keys available", "the topology cannot change")
 		if v := s.FaultTolerance; v.ToleratedFailures() != -1 || v.LostBuckets != 0 || len(v.Writes.Buckets) != 16 || v.Managers.Alive != 1 {
 			t.Errorf("%+v", v)
