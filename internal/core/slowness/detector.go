@@ -290,17 +290,19 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 // BusyPeers returns the members whose delays may be due to load alone. Such a node can be slow without a fault. Writes
 // do not wait for it while the other replicas form a quorum, so they pile up on its connection and delay the probes.
 //
-// During a CPU shortage, and for one request timeout after it, all members are busy, except for those that were already
-// stalled. The shortage can look like any fault, even like a hung disk. At other times, a stalled node is not busy. A
-// measured peer is busy if it reports a long wait for a CPU, unless it is both starved and slow. Any other peer is busy
-// if its notice shows a backlog: it has the cause Link, and is overloaded. The result is sorted.
+// During a CPU shortage, and for one request timeout after it, all members are busy, because the shortage can look like
+// any fault, even like a hung disk. It does not excuse a member that was already stalled, or one that is halted.
+//
+// At other times, a stalled node is not busy. A measured peer is busy if it reports a long wait for a CPU, unless it
+// is halted, or both starved and slow. Any other peer is busy if its notice shows a backlog: it has the cause Link, and
+// is overloaded. The result is sorted.
 func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	if d.now < d.busyUntil {
-		wasStalled := func(id unkai.NodeID) bool { return slices.Contains(d.stalledBefore, id) }
-		return slices.DeleteFunc(slices.Clone(d.members), wasStalled)
+		hasFault := func(id unkai.NodeID) bool { return slices.Contains(d.stalledBefore, id) || d.isHalted(id) }
+		return slices.DeleteFunc(slices.Clone(d.members), hasFault)
 	}
 	for _, p := range d.peers {
-		hasCPUFault := p.report.Starved && d.verdictOn(p.id).IsSlow()
+		hasCPUFault := (p.report.Starved && d.verdictOn(p.id).IsSlow()) || d.isHalted(p.id)
 		if p.isUp && p.report.Wait > MinDelay && !hasCPUFault {
 			out = append(out, p.id)
 		}
@@ -312,6 +314,23 @@ func (d *Detector) BusyPeers() (out []unkai.NodeID) {
 	}
 	slices.Sort(out)
 	return slices.DeleteFunc(out, func(id unkai.NodeID) bool { return d.verdictOn(id).Stalled })
+}
+
+// isHalted reports whether a measured peer is slow, and gets almost no CPU time although it waits for some. Load cannot
+// explain that, because a shortage that the nodes share gives them similar amounts.
+func (d *Detector) isHalted(id unkai.NodeID) bool {
+	subject := d.findPeer(id)
+	if subject == nil || !d.verdictOn(id).IsSlow() {
+		return false
+	}
+	usages := []int64{d.cpu.usage}
+	for _, p := range d.peers {
+		if p != subject && d.now-p.reportedAt <= reportLifetime {
+			usages = append(usages, p.report.Usage)
+		}
+	}
+	wantsCPU := subject.report.Starved || subject.report.Wait > MinDelay
+	return wantsCPU && subject.report.Usage < min(minBusyUsage, pickReference(usages)/2)
 }
 
 // verdictOn combines a member's notice with this process's measurements.
