@@ -98,6 +98,12 @@ func TestRestartTriesNewConnections(t *testing.T) {
 	heal := s.dropLargePackets(2)
 	s.expectUnsafeRestart("")
 	s.expectUnsafeRestart("", "--node", s.ip(1))
+	s.expectUnsafeRestart("check the MTU", "--node", s.ip(2)) // Its peers would use it again after the restart
+	heal()
+	s.awaitNoFindings()
+
+	heal = s.dropPackets(2, "-s "+s.ip(gatewayHost)+" -p tcp -m length --length 4000:65535")
+	s.expectUnsafeRestart("check the MTU", "--node", s.ip(2))
 	heal()
 	s.awaitNoFindings()
 

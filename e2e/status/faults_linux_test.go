@@ -52,8 +52,7 @@ var faults = []fault{
 	{"all disks are full", []string{"disk 2"}, func(s *site) func() { return s.fillDisks(0, 1, 2) }},
 	{"nodes 1 and 2 are partitioned", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(1)) }},
 	{"nodes 0 and 2 are partitioned", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(0)) }},
-	// If node 2 itself restarts, its peers use it until they find its link slow again; see docs/decisions/health.md.
-	{"large packets to node 2 are lost", []string{"uptime 2"}, func(s *site) func() { return s.dropLargePackets(2) }},
+	{"large packets to node 2 are lost", nil, func(s *site) func() { return s.dropLargePackets(2) }},
 	{"node 2 accepts no new peer", nil, func(s *site) func() { return s.dropPackets(2, "-p tcp --dport 11011 --syn") }},
 	{"the gateway cannot reach node 2", nil, func(s *site) func() { return s.dropPackets(2, "-s "+s.ip(gatewayHost)) }},
 	{"the gateway is cut off", nil, func(s *site) func() { return s.dropPackets(gatewayHost, "-p tcp --sport 11011") }},
@@ -72,7 +71,11 @@ func (s *site) dropPackets(host int, match string) (heal func()) {
 	return func() { apply("-D") }
 }
 
-// dropLargePackets passes a probe of 1,600 bytes, as a path with jumbo frames would.
+// jumboMTU exceeds the packets that dropLargePackets passes. With a smaller MTU, the rule would drop only the segments
+// that the kernel has merged, and TCP would deliver them one by one.
+const jumboMTU = 9001
+
+// dropLargePackets passes a probe of 1,600 bytes.
 func (s *site) dropLargePackets(node int) (heal func()) {
 	return s.dropPackets(node, "-p tcp -m multiport --ports 11011 -m length --length 4000:65535")
 }

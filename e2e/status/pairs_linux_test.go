@@ -57,9 +57,7 @@ func TestStatusUnderRandomPairsOfFaults(t *testing.T) {
 
 // isUsedBy reports whether a fault needs the process of a node to stay as it is.
 func (s *site) isUsedBy(node int, faults ...fault) bool {
-	return slices.ContainsFunc(faults, func(f fault) bool {
-		return f.needs(fmt.Sprint("process ", node)) || f.needs(fmt.Sprint("uptime ", node))
-	})
+	return slices.ContainsFunc(faults, func(f fault) bool { return f.needs(fmt.Sprint("process ", node)) })
 }
 
 // judgeStatus compares one status with the outcomes of the clients.

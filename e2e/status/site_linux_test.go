@@ -41,6 +41,7 @@ type site struct {
 func newSite(t *testing.T) *site {
 	harness.RequireIdleMachine(t)
 	s := &site{t: t, network: netns.New(t, nodeCount+1), source: filepath.Join(t.TempDir(), "cluster")}
+	s.network.SetMTU(t, jumboMTU)
 	s.servers = make([]*harness.Process, nodeCount+1)
 	nodes := strings.Join([]string{s.ip(0), s.ip(1), s.ip(2)}, ",")
 	harness.RunProgram(t, 0, harness.BinaryPath(t), "init", s.source, "--nodes", nodes, "--gateways", s.ip(gatewayHost))

@@ -91,8 +91,10 @@ type GatewayReply struct {
 // ProbeRequest makes a gateway try new connections to the nodes, before one of them restarts.
 type ProbeRequest struct {
 	ID uint64 `json:"id"`
-	// Skip lists the nodes that are down or will restart.
+	// Skip lists the nodes that are down.
 	Skip []unkai.NodeID `json:"skip,omitempty"`
+	// Restarting is the node that would restart, or 0 for any one.
+	Restarting unkai.NodeID `json:"restarting,omitempty"`
 }
 
 // ProbeResult is the outcome of the [ProbeRequest] with the same ID.

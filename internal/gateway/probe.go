@@ -30,7 +30,7 @@ func (gw *Gateway) serveProbes(ctx context.Context) {
 			return
 		case req := <-gw.probeRequests:
 			result := &api.ProbeResult{ID: req.ID}
-			if err := gw.probeNodes(ctx, req.Skip); err != nil {
+			if err := gw.probeNodes(ctx, req.ProbeRequest); err != nil {
 				result.Error = err.Error()
 			}
 			if err := gw.watcher.SendResult(ctx, req.from, &api.GatewayMessage{ProbeResult: result}); err != nil {
@@ -40,12 +40,13 @@ func (gw *Gateway) serveProbes(ctx context.Context) {
 	}
 }
 
-func (gw *Gateway) probeNodes(ctx context.Context, skip []unkai.NodeID) error {
+func (gw *Gateway) probeNodes(ctx context.Context, req *api.ProbeRequest) error {
 	if gw.transport == nil {
 		return nil
 	}
-	nodes := slices.DeleteFunc(gw.watcher.Topology().NodeIDs(), func(id unkai.NodeID) bool { return slices.Contains(skip, id) })
-	return gw.transport.ProbeNodes(ctx, nodes, probeTimeout)
+	isSkipped := func(id unkai.NodeID) bool { return slices.Contains(req.Skip, id) }
+	nodes := slices.DeleteFunc(gw.watcher.Topology().NodeIDs(), isSkipped)
+	return gw.transport.ProbeNodes(ctx, nodes, req.Restarting, probeTimeout)
 }
 
 // listUnreachableNodes returns the first members to which the gateway has no connection.

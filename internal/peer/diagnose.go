@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"os"
 	"slices"
 	"time"
 
@@ -22,6 +21,8 @@ const (
 	// MaxProbedNodes bounds the cost of [Transport.ProbeNodes].
 	MaxProbedNodes = 8
 )
+
+var errLargeMessageLost = fmt.Errorf("the handshake succeeds, but a message of %d KiB gets no response", probeBytes>>10)
 
 // ProbeHandshake opens a new connection to a node and closes it. An open connection does not show that a new
 // one would succeed, because it outlives certificates, firewall rules and limits on open files.
@@ -70,11 +71,10 @@ func (t *Transport) probeLargeMessage(ctx context.Context, id unkai.NodeID) erro
 	ctx, cancel := context.WithTimeout(ctx, echoTimeout+dialRoundTrips*c.roundTrip)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
-	err = exchangeProbe(c)
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("the handshake succeeds, but a message of %d KiB gets no response; check the MTU", probeBytes>>10)
+	if err := exchangeProbe(c); err != nil { // A timeout, or the peer has closed a connection that it finds silent
+		return fmt.Errorf("%w (%w); check the MTU", errLargeMessageLost, err)
 	}
-	return err
+	return nil
 }
 
 // exchangeProbe sends one large request, and skips heartbeats until the response arrives.
@@ -103,12 +103,20 @@ func exchangeProbe(c net.Conn) error {
 
 // ProbeNodes exchanges a large message with up to MaxProbedNodes of nodes on new connections, and returns the first
 // failure. It selects those whose IDs follow its own, so all processes together probe each node about equally often.
-func (t *Transport) ProbeNodes(ctx context.Context, nodes []unkai.NodeID, timeout time.Duration) error {
-	results := FanOut(ctx, selectSuccessors(t.cfg.Self, nodes), timeout, func(ctx context.Context, id unkai.NodeID) error {
-		if err := t.probeLargeMessage(ctx, id); err != nil {
-			return fmt.Errorf("a new connection to node %v fails: %w", id, err)
+//
+// restarting is the node that is about to restart, or 0. It fails only if its link loses large messages. The restart
+// may cure any other failure, but it would make the peers use that link again.
+func (t *Transport) ProbeNodes(
+	ctx context.Context, nodes []unkai.NodeID, restarting unkai.NodeID, timeout time.Duration,
+) error {
+	targets := selectSuccessors(t.cfg.Self, nodes)
+	results := FanOut(ctx, targets, timeout, func(ctx context.Context, id unkai.NodeID) error {
+		err := t.probeLargeMessage(ctx, id)
+		mayBeCured := id == restarting && !errors.Is(err, errLargeMessageLost)
+		if err == nil || mayBeCured {
+			return nil
 		}
-		return nil
+		return fmt.Errorf("a new connection to node %v fails: %w", id, err)
 	})
 	return cmp.Or(results...)
 }

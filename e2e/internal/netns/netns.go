@@ -76,6 +76,16 @@ func New(t testing.TB, hosts int) *Network {
 	return n
 }
 
+// SetMTU sets the maximum packet size between the hosts. Connections that are already open keep theirs.
+func (n *Network) SetMTU(t testing.TB, bytes int) {
+	t.Helper()
+	mtu := fmt.Sprint(bytes)
+	for i := range n.Hosts {
+		harness.MustRunProgram(t, "ip", "-n", n.name, "link", "set", fmt.Sprint("host", i), "mtu", mtu)
+		harness.MustRunProgram(t, "ip", "-n", n.HostName(i), "link", "set", "eth0", "mtu", mtu)
+	}
+}
+
 // claimSlot reserves names and addresses that no other process uses. The lock is an abstract Unix
 // socket, which the kernel releases however the process exits.
 func (n *Network) claimSlot(t testing.TB) {

@@ -35,10 +35,11 @@ type pendingProbe struct {
 	isSent  bool
 }
 
-// run returns the objection of the first gateway that cannot connect to the nodes outside skip, or "".
-func (q *gatewayProbes) run(ctx context.Context, gateways map[unkai.NodeID]string, skip []unkai.NodeID) string {
+// run returns the objection of the first gateway that fails a request, or "". It sets the request's ID.
+func (q *gatewayProbes) run(ctx context.Context, gateways map[unkai.NodeID]string, req api.ProbeRequest) string {
+	req.ID = rand.Uint64()
 	round := &probeRound{
-		request: api.ProbeRequest{ID: rand.Uint64(), Skip: skip},
+		request: req,
 		pending: map[unkai.NodeID]*pendingProbe{},
 		outcome: make(chan string, 1),
 	}

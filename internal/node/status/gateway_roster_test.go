@@ -80,7 +80,7 @@ func TestThousandGatewaysProbeOnceEach(t *testing.T) {
 			}
 			var q gatewayProbes
 			outcome := make(chan string)
-			go func() { outcome <- q.run(t.Context(), gateways, nil) }()
+			go func() { outcome <- q.run(t.Context(), gateways, api.ProbeRequest{}) }()
 			synctest.Wait()
 			for id := range unkai.NodeID(1000) {
 				req := q.takeRequest(id, false)

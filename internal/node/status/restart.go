@@ -76,7 +76,7 @@ func (s *Reporter) findObjection(ctx context.Context, top *topology.Topology, st
 		if !isDown || id == s.Self {
 			up = append(up, id)
 		}
-		if isDown || id == req.Node {
+		if isDown && id != req.Node {
 			skip = append(skip, id)
 		}
 	}
@@ -91,7 +91,8 @@ func (s *Reporter) findObjection(ctx context.Context, top *topology.Topology, st
 	if objection := s.queryNodes(ctx, top, up, req, peer.DefaultCallTimeout); objection != "" || isIdle {
 		return objection
 	}
-	return s.gatewayProbes.run(ctx, s.roster.listProbed(s.connectedGateways()), skip)
+	gateways := s.roster.listProbed(s.connectedGateways())
+	return s.gatewayProbes.run(ctx, gateways, api.ProbeRequest{Skip: skip, Restarting: req.Node})
 }
 
 // findBlockingFinding returns a finding that the quorums do not reflect, or "". Failing requests show that the checks
@@ -187,7 +188,7 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 		}
 	}
 	if req.Node != 0 && !isServing(req.Node) {
-		return nil
+		return s.probeNodes(req, nil)
 	}
 	remaining := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool {
 		return id == req.Node || slices.Contains(ft.Unreachable, id.String()) || !isServing(id)
@@ -205,10 +206,19 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 			}
 		}
 	}
-	if req.Probe && s.Port != nil {
-		return s.Port.ProbeNodes(context.Background(), remaining, nodeProbeTimeout)
+	return s.probeNodes(req, remaining)
+}
+
+// probeNodes tries new connections to the remaining nodes, and to the one that would restart.
+func (s *Reporter) probeNodes(req restartRequest, remaining []unkai.NodeID) error {
+	if !req.Probe || s.Port == nil {
+		return nil
 	}
-	return nil
+	nodes := remaining
+	if req.Node != 0 {
+		nodes = append(nodes, req.Node)
+	}
+	return s.Port.ProbeNodes(context.Background(), nodes, req.Node, nodeProbeTimeout)
 }
 
 func findUnwritableDirectory(ft *api.FaultTolerance, self unkai.NodeID) error {
