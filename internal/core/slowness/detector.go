@@ -6,16 +6,6 @@ import (
 	"unkai"
 )
 
-// Each node and gateway runs one Detector to find slow nodes. Its caller runs Step periodically, sends the
-// probes of the resulting Plan, and records the responses and the peers' reports. Findings returns the
-// result. A suspect is a peer that may be slow, and neighbors are the peers with which it is compared. A gauge
-// turns delays into a verdict. A notice is a node's finding about itself, which probes relay. A starved process
-// lacks CPU time. report.go defines the other terms.
-//
-// A gauge counts a delay as evidence if it far exceeds both the reference and the noise. The reference is the delay
-// of other nodes, and the noise is the delay that waiting for a CPU explains. A stalled node cannot acknowledge
-// writes in time. A boot ID identifies a process, and Peer.BootID is 0 for an unreachable node.
-
 const (
 	// minAccusers is the number of peers that must find a node slow before it agrees. One alone may
 	// have the fault itself.
@@ -25,7 +15,8 @@ const (
 	maxAccusers = 4
 )
 
-// Detector holds one process's evidence. It is not safe for concurrent use.
+// Detector holds one process's evidence. Its caller runs [Detector.Step] periodically, sends the probes of the
+// resulting [Plan], and records the responses and the peers' reports. It is not safe for concurrent use.
 //
 // Its memory and the work of a step do not depend on the size of the cluster. It measures a few
 // neighbors and suspects, and knows the other nodes only from their notices.
@@ -109,7 +100,8 @@ func (d *Detector) Step(in Input) Plan {
 	}
 
 	d.updateDiskEstimate(elapsed)
-	d.disk.update(elapsed, in.RequestTimeout, sample{delay: in.Disk, reference: d.findDiskReference(), noise: d.cpu.noise()})
+	diskSample := sample{delay: in.Disk, reference: d.findDiskReference(), noise: d.cpu.noise()}
+	d.disk.update(elapsed, in.RequestTimeout, diskSample)
 	for _, p := range d.peers {
 		if p.isUp {
 			p.gauge.update(elapsed, in.RequestTimeout, d.samplePeer(p))
@@ -201,7 +193,7 @@ func (d *Detector) samplePeer(subject *peerState) sample {
 		delay:     subject.delay(),
 		reference: pickReference(others),
 		noise:     max(d.cpu.noise(), findOwnQueue(&subject.report, pickReference(usages))),
-		isStale:   !subject.isWaiting && d.now-subject.respondedAt > maxStep,
+		isStale:   !subject.isWaiting && d.now-subject.respondedAt > MaxStep,
 	}
 }
 

@@ -31,8 +31,8 @@ const (
 	// for this long after the last evidence.
 	stallDelay Millis = 1000
 
-	// maxStep limits the time that one step counts, so that a pause of the observer is no evidence.
-	maxStep Millis = 100
+	// MaxStep limits the time that one step counts, so that a pause of the observer is no evidence.
+	MaxStep Millis = 100
 	// peakDecayTime is the time constant with which a peak falls.
 	peakDecayTime Millis = 300
 )
@@ -65,7 +65,7 @@ type sample struct {
 
 // update applies one step's measurement. requestTimeout is the configured timeout of a client's operation.
 func (g *gauge) update(elapsed, requestTimeout Millis, s sample) {
-	step := min(elapsed, maxStep)
+	step := min(elapsed, MaxStep)
 	if s.isStale {
 		step = 0
 	}

@@ -20,7 +20,7 @@ const (
 	relayCost Millis = 100
 )
 
-// Notice is a node's finding about itself. Probes relay it to all processes.
+// Notice is the form in which probes relay a notice.
 type Notice struct {
 	Finding
 	Version

@@ -2,16 +2,10 @@ package slowness
 
 import "unkai"
 
-// This file holds a Detector's measurements of one peer's response time. The peer is a neighbor, with which
-// others are compared, or a suspect, which may be slow (select.go). A probe is the request that takes the
-// measurement. The peer's gauge turns the delays into a verdict (gauge.go).
-// The gauge's score rises while the delay is an outlier. A probe and its response each carry a Report, which
-// describes the sender's own condition and its verdict on the receiver.
-
 const (
 	// reportLifetime is how long a peer's report, and a measurement of the peer, remain valid.
-	// It is twice pollInterval, the longest interval between repeated probes.
-	reportLifetime Millis = 2000
+	// It outlasts one lost probe.
+	reportLifetime = 2 * pollInterval
 	// maxDisconnect is how long the measurements outlive a connection. A link that drops large packets
 	// breaks each new connection. After a longer time the node is down, not slow.
 	maxDisconnect Millis = 1500
@@ -119,7 +113,7 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 		p.distance = conn.RoundTrip
 	}
 	if p.isWaiting {
-		p.waited += min(elapsed, maxStep) // A pause of this process is no evidence
+		p.waited += min(elapsed, MaxStep) // A pause of this process is no evidence
 	}
 	if now-p.respondedAt > reportLifetime {
 		p.latency = 0

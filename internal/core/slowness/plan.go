@@ -7,14 +7,7 @@ import (
 	"unkai"
 )
 
-// This file decides which peers a Detector probes after each step. A probe measures a peer's response time,
-// and carries the sender's findings. Suspects may be slow, and neighbors serve for comparison (select.go).
-// The more a verdict depends on a peer, the more often the peer is probed.
-//
-// A report is the content of a probe or of its response. A gauge accumulates the evidence that one disk or peer is
-// slow. A verdict states whether a node is slow, and why. A finding adds the node's Load, which is zero unless the
-// node is overloaded or its requests fail. A notice is a node's finding about itself, which probes relay to all
-// processes.
+// The more a verdict depends on a peer, the more often a Detector probes that peer.
 
 // The times between two probes of a peer. The nodes of a healthy cluster send no probe.
 // watchInterval follows a suspect or a slow node. relaxedInterval repeats reports and notices before they

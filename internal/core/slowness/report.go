@@ -13,7 +13,9 @@
 //   - A gauge turns the delays of one disk or peer into a score, and the score into a verdict (gauge.go).
 //   - An accusation is a peer's report that this node is slow.
 //   - A notice is a node's finding about itself, which probes relay to all processes (notice.go).
-//   - A stalled node is so slow that it cannot acknowledge writes in time. A starved process lacks CPU time.
+//   - A stalled node is so slow that it cannot acknowledge writes in time.
+//   - A starved process waits for a CPU longer than its own work explains (scheduling.go).
+//   - A boot ID identifies one process of a node.
 package slowness
 
 import (
@@ -87,7 +89,9 @@ type Report struct {
 }
 
 func (r *Report) flags() []*bool {
-	return []*bool{&r.Starved, &r.Self.Stalled, &r.Receiver.Stalled, &r.Overloaded, &r.Failing, &r.Inactive, &r.Confirmed}
+	return []*bool{
+		&r.Starved, &r.Self.Stalled, &r.Receiver.Stalled, &r.Overloaded, &r.Failing, &r.Inactive, &r.Confirmed,
+	}
 }
 
 func (n *Notice) flags() []*bool { return []*bool{&n.Stalled, &n.Overloaded, &n.Failing} }

@@ -1,8 +1,7 @@
 package slowness
 
 // A process that waits for a CPU sees long delays everywhere. Each step of a Detector therefore measures
-// its own wait. The Detector discounts that wait as noise when it judges its disk and its peers. A process
-// is starved if its own work does not explain the wait.
+// its own wait. The Detector discounts that wait as noise when it judges its disk and its peers.
 
 const (
 	// starvedLag is the average starvation from which a process reports a lack of CPU time.

@@ -6,10 +6,8 @@ import (
 	"unkai"
 )
 
-// A Detector measures only a few peers, so that its cost does not grow with the cluster. A suspect is a
-// peer that may be slow, because a request to it was late or another process has named it. Neighbors are
-// peers that the member list determines. Their delays are the reference for a suspect's.
-// A notice is a node's own finding that it is slow, overloaded or failing, which other nodes relay (notice.go).
+// A Detector measures only a few peers, so that its cost does not grow with the cluster. The member list determines
+// the neighbors. A peer becomes a suspect if a request to it was late, or if another process has named it.
 
 const (
 	// A process compares its suspects with numNeighbors peers, and sends its notices to them.

@@ -1,7 +1,7 @@
 // Package health publishes a process's [peers.View]. To find slow nodes, it times a sample of the clients'
 // requests, probes the peers that respond late, and passes the measurements to package slowness.
 //
-// A step is one run of that package's detector. Its results also guide admission control and the node's status.
+// That package defines the terms. Its results also guide admission control and the node's status.
 //
 // Run is one goroutine, and a second one writes the disk probes. Monitor.mu guards the detector, and
 // is never held during I/O. Monitor.viewMu serializes the updates of the view. Neither is held with the other.
@@ -26,9 +26,8 @@ import (
 
 // The times between two steps.
 const (
-	// The first two must not exceed maxStep in package slowness, the most time that one step counts.
-	urgentInterval = 50 * time.Millisecond  // With evidence of a slow node
-	activeInterval = 100 * time.Millisecond // While clients send requests
+	urgentInterval = activeInterval / 2                                 // With evidence of a slow node
+	activeInterval = time.Duration(slowness.MaxStep) * time.Millisecond // While clients send requests
 	idleInterval   = time.Second
 )
 

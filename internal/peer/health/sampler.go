@@ -15,8 +15,7 @@ import (
 //
 // It takes the place of the request's callback, and records the latency if the response is late. A late
 // request makes the monitor suspect the peer, and probe it.
-// A request is late once it is older than Monitor.lateAfter. The monitor collects the latencies in each step,
-// which is one run of its detector of slow nodes.
+// A request is late once it is older than Monitor.lateAfter.
 type sampler struct {
 	monitor    *Monitor
 	sentAt     atomic.Int64  // Of the sampled request; 0 if there is none
