@@ -1,33 +1,59 @@
 package node
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
+	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 )
 
-// describeLoopbackNames describes the ports whose host name has resolved to a loopback address, or
-// returns "". Debian maps the machine's own name to 127.0.1.1, where no other host can connect.
-func (s *servers) describeLoopbackNames() string {
-	var found []string
-	for _, port := range []struct {
-		flag, configured string
-		listener         net.Listener
-	}{
+// listenLookupTimeout leaves a restart check time to respond. A slower lookup would only delay the start.
+const listenLookupTimeout = 250 * time.Millisecond
+
+// namedPort is an open port whose setting has a host name.
+type namedPort struct {
+	flag, configured string
+	listener         net.Listener
+}
+
+func (s *servers) listNamedPorts() []namedPort {
+	all := []namedPort{
 		{"peer", s.cfg.Peer, s.peer},
 		{"listen", s.cfg.Listen, s.listen},
 		{"redis", s.cfg.Redis.Listen, s.redis},
 		{"sentinel", s.cfg.Sentinel.Listen, s.sentinel},
 		{"http", s.cfg.HTTP, s.http},
 		{"metrics", s.cfg.Metrics, s.metrics},
-	} {
-		if port.listener == nil || !hasRemoteHostName(port.configured) {
-			continue
+	}
+	return slices.DeleteFunc(all, func(p namedPort) bool { return p.listener == nil || !hasRemoteHostName(p.configured) })
+}
+
+// checkListenNames returns an error if a restart could not bind a port, because its host name no longer exists.
+func (s *servers) checkListenNames() error {
+	ctx, cancel := context.WithTimeout(context.Background(), listenLookupTimeout)
+	defer cancel()
+	for _, port := range s.listNamedPorts() {
+		host, _, _ := net.SplitHostPort(port.configured) // hasRemoteHostName has parsed it
+		_, err := net.DefaultResolver.LookupHost(ctx, host)
+		if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
+			return fmt.Errorf("--%s %s does not resolve; restore the name or change the setting", port.flag, port.configured)
 		}
+	}
+	return nil
+}
+
+// describeLoopbackNames describes the ports whose host name has resolved to a loopback address, or
+// returns "". Debian maps the machine's own name to 127.0.1.1, where no other host can connect.
+func (s *servers) describeLoopbackNames() string {
+	var found []string
+	for _, port := range s.listNamedPorts() {
 		bound, err := netip.ParseAddrPort(port.listener.Addr().String())
 		if err == nil && bound.Addr().IsLoopback() {
 			found = append(found, fmt.Sprintf("--%s %s resolves to the loopback address %s", port.flag, port.configured, bound.Addr()))

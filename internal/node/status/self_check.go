@@ -52,7 +52,9 @@ type SelfCheck struct {
 	CheckPeerKey func() error
 	// CheckFiles returns an error if a restart would not find the node's data. It may wait for the disk.
 	CheckFiles func() error
-	Address    func() string // The address for other nodes
+	// CheckListenNames returns an error if a restart could not resolve a host name on which the node listens.
+	CheckListenNames func() error
+	Address          func() string // The address for other nodes
 	// CheckRedisAddress returns an error if Sentinel clients cannot reach this node. It is nil without a Sentinel port.
 	CheckRedisAddress func() error
 	// LoopbackNames describes the listen addresses whose host names resolve to loopback addresses.
@@ -110,7 +112,7 @@ func (c *SelfCheck) checkStart() error {
 	if c.probes.hasWrongAddress.Load() { // The certificate should not name that host
 		others = nil
 	}
-	return cmp.Or(c.Certs.CheckFiles(host, others), c.CheckPeerKey())
+	return cmp.Or(c.Certs.CheckFiles(host, others), c.CheckPeerKey(), c.CheckListenNames())
 }
 
 // Run probes the connections and logs each change of the impairments, until ctx ends.

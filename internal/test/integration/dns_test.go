@@ -145,3 +145,26 @@ func TestSlowLookupsCauseOnlyAWarning(t *testing.T) {
 		return slices.ContainsFunc(s.Findings, func(f api.Finding) bool { return f.Code == "dns_slow" })
 	})
 }
+
+// A node keeps its ports after their name is gone, but could not bind them again.
+func TestRestartIsUnsafeWithoutListenName(t *testing.T) {
+	testenv.SkipIfShort(t)
+	if runtime.GOOS != "linux" {
+		testenv.SkipOrFailInCI(t, "requires more than one loopback address")
+	}
+	t.Parallel()
+	const name = "gone.unkai.test"
+	host, _, _ := strings.Cut(stableAddr(), ":")
+	dnsRecords.Store(name, host)
+	first := startWith(t, func(c *node.Config) { c.Listen = name + ":0" })
+	awaitSettled(t, 1, first)
+	dnsRecords.Delete(name)
+	var s api.Status
+	body := fetchBody(t, first, "/v1/status?confirm&node="+first.PeerAddr())
+	if err := json.Unmarshal([]byte(body), &s); err != nil {
+		t.Fatal(err)
+	}
+	if got := s.FaultTolerance.RestartUnconfirmed; !strings.Contains(got, "--listen "+name) {
+		t.Errorf("the objection to the restart is %q", got)
+	}
+}
