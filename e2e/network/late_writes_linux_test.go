@@ -43,6 +43,7 @@ func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
 	})
 }
 
+// Late increments add to a counter that starts again at 0. They must not add to a reloaded total, which includes them.
 func TestLateIncrementsAddToRecreatedCounter(t *testing.T) {
 	harness.RequireFullTier(t)
 	c, network := newCartCluster(t, 3)
@@ -64,17 +65,23 @@ func TestLateIncrementsAddToRecreatedCounter(t *testing.T) {
 	network.SetPartition(t, netns.LinksBetween([]int{2}, []int{0, 1})...)
 	c.MustRunCLI(c.Members[0], "delete", "--prefix", "cart:0:", "--yes")
 	c.AwaitExitCode(4, c.Members[2], "status")
+	totals := map[string]uint64{}
 	for i, key := range keys {
 		if i%2 == 1 {
 			c.check(majority.Delete(key))
 		}
-		c.check(majority.Set(&memcache.Item{Key: key, Value: []byte("1")}))
+		firstValue, total := "0", uint64(50)
+		if isReloaded := i >= len(keys)/2; isReloaded {
+			firstValue, total = "150", 150
+		}
+		totals[key] = total
+		c.check(majority.Add(&memcache.Item{Key: key, Value: []byte(firstValue)}))
 		increment(isolated, key, 50, 150)
 	}
 	network.SetPartition(t)
 	c.AwaitStable(3)
 	c.AwaitReplicasEqual()
 	for _, key := range keys {
-		increment(majority, key, 1, 52)
+		increment(majority, key, 1, totals[key]+1)
 	}
 }
