@@ -18,9 +18,9 @@ const (
 	Kinds                 // The number of the kinds above, which metrics count separately
 )
 
-// Program is the kind of an operation that runs Redis commands or scripts on its key. Op.Value holds the
-// program, and Result.Item.Value its output. Only Unkai's own servers create it. Its number is part of
-// the peer protocol.
+// Program is the kind of an operation that runs a program: a sequence of procedures on one record. A procedure is a
+// Redis command, script or transaction that takes effect atomically. Op.Value holds the program, and
+// Result.Item.Value its output. Only Unkai's own servers create it. Its number is part of the peer protocol.
 const Program Kind = 10
 
 // String returns the name of the kind as it appears in metrics and logs.
@@ -41,8 +41,8 @@ type Op struct {
 
 	Kind Kind
 
-	// WholeGroup means that Key is the name of a group's record, and that the operation reads or replaces
-	// all keys with one hash tag. Only Unkai's own servers set it; see internal/core/hashtag.
+	// WholeGroup means that Key is the name of a group's record (see internal/core/hashtag), and that the
+	// operation reads or replaces all of the group's keys. Only Unkai's own servers set it.
 	WholeGroup bool
 
 	// Allowance is the memory that the sender of a Program has reserved for the key's value and for each
@@ -141,9 +141,8 @@ type Op struct {
 	// Siblings makes a Get of an always-writable key return all conflicting versions.
 	Siblings bool
 
-	// Kept makes Set, Add, Replace and Get use the raw value: the index terms that a client
-	// supplied, followed by the value (see internal/core/terms). Without Kept, a client sees only
-	// the value.
+	// Kept makes Set, Add, Replace and Get use the raw value (see internal/core/terms). Without Kept,
+	// a client sees the value without its explicit index terms.
 	Kept bool
 
 	// State of the data path. A caller leaves these fields zero.

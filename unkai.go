@@ -2,7 +2,7 @@
 // store that speaks the memcached and Redis protocols. It depends on no other package of the module. Go
 // programs use package unkai/client to connect to a cluster, and unkai/embed to run a node.
 //
-// The types fall into three groups:
+// The types fall into three kinds:
 //   - Op, Result, Batch and Item describe operations on single keys.
 //   - List, Page and Count describe key listings and index queries.
 //   - NodeID, Epoch, Bucket, Seat and Ballot identify nodes, topology versions, partitions and
