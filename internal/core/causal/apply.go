@@ -221,9 +221,9 @@ func splitFirstValue(versions []Version) (first, others []Version) {
 	return versions[:n], versions[n:]
 }
 
-// touchValues creates new versions of the live values. The winner gets the expiration time and the Won flag
-// (memcached's right to recache) of the item it. Its siblings get the expiration time if op sets one. Tombstones
-// and flushed values are unchanged, because another node may still touch their values.
+// touchValues creates new versions of the live values. The winner gets the expiration time and the Won flag of the
+// item it. Its siblings get the expiration time if op sets one. Tombstones and flushed values are unchanged,
+// because another node may still touch their values.
 func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, op *unkai.Op, it unkai.Item) []Version {
 	out := make([]Version, 0, len(versions))
 	touchesAll := op.Retouch || op.Kind != unkai.Get

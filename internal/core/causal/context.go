@@ -7,13 +7,6 @@ import (
 	"unkai"
 )
 
-// A dot identifies one change of a key. It consists of a seat, which identifies the proposer of the change,
-// and a counter. Each record has a Context with the dots that it has seen. Merge uses it to distinguish a
-// version that the record has replaced from one that is new to it.
-//
-// A bucket's watermark covers the dots whose seat and counter are both at most its own. Every replica has
-// merged those changes, so a Context need not list them.
-
 // Interval is all dots of one proposer from First to Last, inclusive.
 type Interval struct {
 	Seat        unkai.Seat
@@ -38,8 +31,9 @@ func coveredCounter(w unkai.Watermark, s unkai.Seat) uint64 {
 	return w.Counter
 }
 
-// Context is a causal context: the set of dots covered by the watermark or by an interval. The
-// intervals are sorted, do not overlap or adjoin, and lie above the watermark.
+// Context is a causal context: the set of dots that a record has seen, which its watermark or an interval covers.
+// The intervals are sorted, do not overlap or adjoin, and lie above the watermark. Merge uses it to distinguish a
+// version that the record has replaced from one that is new to it.
 //
 // A version vector, with one counter per proposer, would be unsafe. A node drops a key after hinted
 // handoff, and its later writes must not claim to have seen its earlier ones.
@@ -160,10 +154,10 @@ func (c *Context) mergeInterval(i Interval) {
 	c.Intervals = append(c.Intervals, i)
 }
 
-// withDot returns c with d added; d must be above every dot in c. It extends the proposer's last
-// interval if that adjoins d or ends at or after completeSince (see Env.CompleteSince).
-// From that counter on, the node's records include all of its own changes. The counters in the gap therefore
-// identify no change of this key, and the interval can include them.
+// withDot returns c with d added; d must be above every dot in c. It extends the proposer's last interval if that
+// adjoins d or ends at or after completeSince (see Env.CompleteSince). From that counter on, the node's records
+// include all of its own changes. The skipped counters therefore identify no change of this key, and the interval
+// can include them.
 func (c Context) withDot(d Dot, completeSince uint64) Context {
 	s, n := d.Seat(), d.Counter()
 	at := 0

@@ -9,13 +9,6 @@ import (
 
 // This file decodes the format that encode.go describes. The store keeps an always-writable record in two
 // parts. The Head holds one value, and the causal metadata holds the rest.
-//
-// A dot identifies one change by a counter and a seat, which is the ID of its proposer. Record.Seen holds the
-// dots that the record has seen: all that its watermark covers, and intervals above that (context.go).
-//
-// A version's ValueDot created its value. Its Dot is later if a change such as a touch has kept that value. A Retry
-// cancels the earlier attempts at the same write (retry.go). A Counter is the CRDT state of a number, and a Removal
-// describes the counters that deletes and flushes have removed (removal.go).
 
 // Decode rebuilds a record from its head and causal metadata. The record's values alias both. It
 // accepts only the canonical output of Head and AppendCausalMeta, and returns wire.ErrMalformed

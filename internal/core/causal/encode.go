@@ -7,17 +7,6 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// This file encodes the Record of an always-writable key. A dot identifies one change by a counter and a seat,
-// which is the ID of its proposer. The winner is the value that a plain read returns. A late write comes from
-// a node that had missed a flush. record.go defines the other terms.
-//
-// Record.Seen is the set of dots that the record has seen. It consists of a watermark, which covers the older
-// dots, and intervals of each seat's later dots (context.go). A retry cancels the earlier attempts at the same
-// write (retry.go). A removal describes the CRDT counters that deletes and flushes have removed (removal.go).
-//
-// A version's value dot is the change that wrote its value. A touch gives the version a new dot and keeps the
-// value dot. Its clock is the write time, or 0 if the value dot's counter is close to that time.
-
 // Head is the part of a record that the store keeps in the same form as for a strong key. The rest
 // is the causal metadata. Item ignores flushes, and does not add up all counters. A get must therefore decode a
 // record that has several versions (HasMultipleVersions).

@@ -7,10 +7,9 @@ import (
 	"unkai/internal/core/register"
 )
 
-// A flush (flush_all) removes no always-writable record at once. It starts a new epoch, and the values of
-// earlier epochs become invisible. However, a node that has missed the flush still writes with an earlier
-// epoch. This file recognizes those late writes, so that they survive. It uses the time of a write and its
-// seat, which identifies the proposer.
+// A flush (flush_all) removes no always-writable record at once. It starts a new epoch, and the values of earlier
+// epochs become invisible. However, a node that has missed the flush still writes with an earlier epoch. This file
+// recognizes those late writes, so that they survive. It uses the time of a write and its seat.
 
 // Flush is the last flush that covered a key. It hides the values of earlier epochs, except for the
 // late ones. The zero Flush hides nothing.

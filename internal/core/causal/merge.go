@@ -11,10 +11,6 @@ import (
 // A version that only one side holds survives if the other side has not seen its dot. The exception
 // is a value that the other side has seen and holds no version of. That value was replaced or
 // deleted, and a touch does not resurrect it.
-//
-// A dot identifies one change, and Record.Seen holds the dots that a side has seen (record.go).
-// Version.ValueDot is the change that wrote the value. A touch creates a version with a new Dot and the same
-// ValueDot. A version is canceled, and becomes a tombstone, if Seen has a later attempt at the same write.
 func Merge(a, b Record) Record {
 	r := Record{Versions: mergeVersions(&a, &b), Seen: a.Seen.Union(b.Seen)}
 	r.tombstoneCanceled()

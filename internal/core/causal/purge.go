@@ -4,9 +4,9 @@ import "unkai"
 
 // This file applies a bucket's [unkai.Watermark] to a record. Package purge explains how the watermark advances.
 
-// IsNewerThan reports whether the record has a version that w does not cover. A node that has
-// promised w rejects other writes, which are so delayed that the replicas have moved past them. It
-// still accepts handoffs and repairs, which a round needs.
+// IsNewerThan reports whether the record has a version that w does not cover. A node that has promised w rejects
+// other writes, which are so delayed that the replicas have moved past them. It still accepts handoffs and repairs,
+// which a watermark round needs.
 func (r *Record) IsNewerThan(w unkai.Watermark) bool {
 	for i := range r.Versions {
 		if !w.Covers(r.Versions[i].Dot) {
@@ -31,9 +31,9 @@ func (r Record) WithWatermark(w unkai.Watermark) Record {
 // watermark and the last flush. It reports whether the record changed. The caller
 // must delete a record that has no versions left. Replicas purge without coordination.
 //
-// A tombstone's Removal lists the increments that a delete or flush has removed from a number. A partitioned node
-// may have incremented that number too. The tombstone therefore stays until the watermark also reaches the time of
-// the delete or flush (Removal.Until). The replicas have merged that node's increments by then.
+// A partitioned node may have incremented a number that a delete or flush has removed ([Removal]). The tombstone
+// therefore stays until the watermark also reaches the time of the delete or flush (Removal.Until). The replicas
+// have merged that node's increments by then.
 func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 	isCovered := func(v *Version) bool { return w.Covers(v.Dot) && !flush.removalOf(v).isNeeded(w) }
 	purgeable, hasLive := 0, false

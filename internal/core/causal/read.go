@@ -8,10 +8,10 @@ import (
 )
 
 // Concurrent writes leave several versions in a Record. This file turns them into the values that clients read, the
-// siblings. A plain read returns the newest, the winner. Env.Apply and Record.Siblings both take these steps:
+// siblings. Env.Apply and Record.Siblings both take these steps:
 //
 //  1. Skip tombstones and the values that the key's last flush hides (flush.go).
-//  2. Group the versions of each value, and the counters with the same origin (counter.go).
+//  2. Combine the versions of each value, and the counters with the same origin (counter.go).
 //  3. Add up the families of counters that release 0.7.0 has written (family.go).
 //  4. Add a removed counter's concurrent increments to the number that has replaced it (removal.go).
 
@@ -158,9 +158,8 @@ func (r *Record) CAS() uint64 {
 // HasMultipleVersions reports whether causal metadata has several versions, which may be siblings.
 func HasMultipleVersions(meta []byte) bool { return len(meta) > 0 && meta[0]&metaVersions != 0 }
 
-// NeedsSweep reports whether causal metadata may hold work for the sweeper that the head does not
-// show: expiring siblings, tombstones, or entries that cancel the earlier attempts of a retried write (retry.go).
-// The head is the rest of the stored record, and holds a single value (see Head).
+// NeedsSweep reports whether causal metadata may hold work for the sweeper that the head does not show: expiring
+// siblings, tombstones, or entries that cancel the earlier attempts of a retried write (retry.go).
 func NeedsSweep(meta []byte) bool {
 	hasRetries := len(meta) > 1 && meta[0]&metaExtras != 0 && meta[1]&extraRetries != 0
 	return HasMultipleVersions(meta) || hasRetries

@@ -7,12 +7,16 @@
 //
 // # Terms
 //
-//   - A dot identifies one change. Its seat identifies the proposer, and its counter roughly follows the clock.
-//   - A value is what one write has stored. A touch or an expiration makes a new version of the same value.
-//   - A sibling is a value as a client reads it. Concurrent counters can add up to one sibling (counter.go).
+//   - A [Dot] identifies one change, and a [Context] is the set of dots that a record has seen.
+//   - A value is what one write has stored. A touch or an expiration makes a new [Version] of the same value.
+//   - A sibling is one of a key's concurrent values, as a client reads it. Concurrent counters can add up to one
+//     sibling (counter.go).
 //   - The winner is the sibling that a plain read returns (read.go).
 //   - No context needs to list the dots that a [unkai.Watermark] covers.
 //   - A late write follows a flush that its node had missed, and survives that flush (flush.go).
+//   - A [Retry] cancels the earlier attempts at a set (retry.go).
+//   - A [Removal] describes the counters that deletes and flushes have removed (removal.go).
+//   - A stored record consists of a [Head] and its causal metadata (encode.go).
 package causal
 
 import (
@@ -22,12 +26,12 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// Dot identifies one change of a key. It is a ballot that is used once and is higher than any its
-// coordinator has seen for the key.
+// Dot identifies one change of a key. It is a ballot that is used once and is higher than any its coordinator has
+// seen for the key. Its seat identifies the proposer, and its counter roughly follows the clock.
 type Dot = unkai.Ballot
 
-// Version is one state of a value. A change of the expiration time or of Item.Won (memcached's right to
-// recache) creates a new version of the same value. Any other change creates a new value.
+// Version is one state of a value. A change of the expiration time or of Item.Won creates a new version of the same
+// value. Any other change creates a new value.
 type Version struct {
 	Dot      Dot // The change that created this version
 	ValueDot Dot // The change that created its value
@@ -58,9 +62,8 @@ func (v *Version) asTombstone() Version {
 	return Version{Dot: v.Dot, ValueDot: v.ValueDot, Epoch: v.Epoch, Tombstone: true}
 }
 
-// MaxVersions is the maximum number of versions in a record. Callers must reject a merge that
-// exceeds it.
-// The limit bounds the size of a record and the work of a read. Decode rejects a record with more versions.
+// MaxVersions is the maximum number of versions in a record. Callers must reject a merge that exceeds it. Decode
+// rejects a record with more versions.
 const MaxVersions = 4096
 
 // Record is one node's state of a key. A record without versions is equivalent to no record.

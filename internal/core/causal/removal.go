@@ -23,7 +23,7 @@ type Removal struct {
 }
 
 // maxRemovedOrigins bounds the size of a Removal. A key that is removed more often before the watermark advances
-// drops its earlier counters. Their late increments become siblings (concurrent values) instead of adding up.
+// drops its earlier counters. Their late increments become siblings instead of adding up.
 const maxRemovedOrigins = 64
 
 // isNeeded reports whether the watermark has yet to pass the removal, which may be nil.
@@ -72,9 +72,7 @@ func (m *Removal) subtractFrom(c *Counter) (rest []CounterEntry) {
 	return rest
 }
 
-// removalOf returns the removal that the tombstone of v must hold.
-// v is a version that the flush hides. f.Late describes the writes of nodes that missed the flush, and f.Late.After
-// is the time of the flush (flush.go).
+// removalOf returns the removal that the tombstone of v must hold. v is a version that the flush hides.
 func (f Flush) removalOf(v *Version) *Removal {
 	if v.Tombstone || len(f.Late.Bounds) == 0 { // No node has missed the flush, or the feature level is too low
 		return v.Removal

@@ -14,8 +14,6 @@ import (
 
 const (
 	// Tolerance is the largest difference between two clocks that still agree, in milliseconds.
-	// A larger value would accept clocks that make keys expire earlier or later. A smaller one would treat more
-	// ordinary skew as a fault.
 	Tolerance = 500
 	// jitter is the largest change that is ignored as measurement noise.
 	jitter = 10

@@ -4,12 +4,10 @@
 //
 // # Terms
 //
-//   - A raw value is a value as stored: the index terms that a client supplied, if any, followed by the
-//     value that clients see (package terms). With Op.Kept, an operation reads or stores the raw value.
+//   - Package terms defines raw values. With Op.Kept, an operation reads or stores the raw value.
 //   - A stale item has been invalidated by the meta protocol, but can still be read.
 //   - A client wins the right to recache an item if it is the first to find it stale, absent or about to expire.
-//   - A program is a sequence of Redis commands and scripts that runs as one operation (program.go).
-//   - A group is the keys with one hash tag, which share a record.
+//   - An [Interpreter] runs a [unkai.Program].
 //   - To vivify is to create an absent item. To retouch is to set the expiration time as part of another operation.
 package command
 

@@ -32,7 +32,6 @@ func (env Env) applyLimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, scr
 		return effect, scratch
 	}
 	// UnseenBytes is what the write replaces apart from old.Value: siblings, or a value that was not read.
-	// op.Beside holds the siblings (conflicting versions) that it stores.
 	growth := storedSize(op.Key, it) - storedSize(op.Key, &old) - env.UnseenBytes
 	for i := range op.Beside {
 		growth += len(op.Beside[i].Value)

@@ -2,12 +2,10 @@ package command
 
 import "unkai"
 
-// A program is a sequence of Redis commands and scripts that runs as one atomic operation. An Interpreter
-// runs it on the key's item, and returns its output and at most one ordinary write. It may run only the first
-// commands, and the sender then sends the rest again. The allowance is the size for which the sender has
-// reserved memory.
-// A program whose value or reply exceeds it has no effect. Its result is unkai.NeedsAllowance with a larger
-// allowance to try, or unkai.CannotRun if none would be enough.
+// An Interpreter runs a program on the key's item, and returns its output and at most one ordinary write. It may
+// run only the first commands, and the sender then sends the rest again. A program whose value or reply exceeds
+// [unkai.Op.Allowance] has no effect. Its result is unkai.NeedsAllowance with a larger allowance to try, or
+// unkai.CannotRun if none would be enough.
 
 // DefaultAllowance is the size up to which a program's value and output need no reservation by its sender.
 const DefaultAllowance = 16 << 10

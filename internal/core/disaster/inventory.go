@@ -3,10 +3,11 @@
 // computes the same Plan from the same inventories, so a recovery needs no leader. See
 // docs/decisions/recovery.md.
 //
-// A survivor is a member that takes part in the recovery, and an inventory summarizes its store. A bucket
-// is exact if its surviving copies hold every acknowledged write to a strong key, lost if no copy has survived,
-// and otherwise suspect. In a restore, an exact bucket can still lack the writes that followed the snapshots. A
-// snapshot is a data directory that was copied at an earlier time.
+// A survivor is a member that takes part in the recovery, and an inventory summarizes its store. A bucket is exact
+// if its surviving copies hold every acknowledged write to a strong key, lost if no copy has survived, and
+// otherwise suspect. In a restore, a bucket also counts as exact if enough snapshots agree, or if all its replicas
+// are awaited. It can then still lack the writes that followed the snapshots. A snapshot is a data directory that
+// was copied at an earlier time. An awaited node is a member whose snapshot may still arrive.
 package disaster
 
 import (

@@ -13,12 +13,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file plans the recovery of a cluster that has permanently lost nodes, or that was restored from
-// snapshots. Each survivor runs NewPlan on the same inventories, which summarize the survivors' stores, and
-// gets the same Plan. A bucket is exact if its copies hold every acknowledged write to a strong key, lost if it
-// has no copy, and otherwise suspect. In a restore, it also counts as exact if enough snapshots agree, or if
-// all its replicas are awaited. An awaited node is a member whose snapshot may still arrive. resolve.go merges
-// the copies of each key.
+// This file plans the recovery of a cluster that has permanently lost nodes, or that was restored from snapshots.
+// Each survivor runs NewPlan on the same inventories, which summarize the survivors' stores, and gets the same
+// Plan. resolve.go merges the copies of each key.
 
 // Plan is the outcome of a request.
 type Plan struct {
@@ -39,7 +36,6 @@ type Bucket struct {
 }
 
 // Copy is one survivor's copy of a bucket.
-// The conditions in ascending order are Intact, Outdated (a complete earlier snapshot), Damaged and Empty.
 type Copy struct {
 	Node      unkai.NodeID
 	Condition Condition
@@ -58,10 +54,8 @@ const (
 	// counterGap covers the ballots of a lost node that no survivor has seen.
 	// The survivors skip at least this many ballot counters, so that they do not repeat a CAS unique.
 	counterGap = 1 << 34
-	// MaxFenced limits the handshake IDs that a topology lists as replaced.
-	// It must not exceed maxFenced in package peer, which is the most that a handshake carries.
-	// Above the limit, a recovery drops the oldest IDs.
-	// Two nodes must share a handshake ID to connect, and each recovery assigns a new one.
+	// MaxFenced limits the handshake IDs that a topology lists as replaced. It must not exceed maxFenced in package
+	// peer, which is the most that a handshake carries. Above the limit, a recovery drops the oldest IDs.
 	MaxFenced = 32
 )
 
@@ -93,8 +87,7 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 	s := topology.Survival{Recovery: p.describeRecovery(), Now: req.StartedAt}
 	for _, n := range p.survivors {
 		s.Survivors = append(s.Survivors, n.Node)
-		// The random part separates two restores of the same snapshots. It is a multiple of unkai.Stride,
-		// the range of counters that supplies one round's CAS uniques.
+		// The random part separates two restores of the same snapshots. It is a multiple of unkai.Stride.
 		randomGap := req.ID % counterGap / unkai.Stride * unkai.Stride
 		s.Counter = max(s.Counter, n.Counter+counterGap+randomGap)
 	}

@@ -14,10 +14,6 @@ import (
 // version on another copy must then not return. A holder is a copy that has the key. A witness is a copy
 // whose lack of the key is evidence of a delete. A purge raises the bucket's minimum ballot, or its
 // watermark for always-writable keys.
-//
-// An Intact copy has everything that its node has acknowledged. An Outdated copy is a complete, earlier snapshot.
-// Bucket.Quorum is the number of intact copies that together hold every acknowledged write, or 0 if no number does.
-// Copy.WitnessUpTo is the last epoch for which the copy can be a witness, or 0 if it cannot be one.
 
 // Verdict states whether a key was deleted after its newest version, and its tombstone purged.
 type Verdict uint8
@@ -92,9 +88,9 @@ func QuorumOf(top *topology.Topology, b unkai.Bucket) int {
 // ResolveEventual merges the records of an always-writable key, of which there is one per copy. The
 // result has no versions if the key was deleted and its tombstone was purged.
 //
-// Every replica has merged the acknowledged changes below a watermark (package purge). So an intact holder
-// already reflects the purged deletes, but another holder may predate those of a witness with a higher watermark.
-// The merge with WithWatermark drops the holder's versions below that watermark that the witness lacks.
+// Every replica has merged the acknowledged changes that a watermark covers. So an intact holder already reflects
+// the purged deletes, but another holder may predate those of a witness with a higher watermark. The merge with
+// WithWatermark drops the holder's versions below that watermark that the witness lacks.
 func (b *Bucket) ResolveEventual(records []causal.Record) (merged causal.Record) {
 	for i, holder := range b.Copies {
 		r := records[i]

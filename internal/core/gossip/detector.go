@@ -10,8 +10,6 @@ import (
 // one that is missing. The accusations of two members make it a suspect, which is declared dead unless it
 // refutes them in time. Step also broadcasts the changed entries of the member table. gossip.go holds the
 // intervals, which are in milliseconds, and handles incoming messages.
-//
-// A member's Version is 0 until an entry for it arrives. Such a member can be pinged, but is not accused.
 
 // Step does the work that is due and returns the messages to send. Call it again at NextStepAt.
 func (g *Gossip) Step(now int64) []Message {

@@ -8,9 +8,8 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// This file defines the rows of the table that members gossip, the rule that merges two versions of a row,
-// and the encoding of messages. A monitor is a member that pings another to detect its failure
-// (detector.go).
+// This file defines the rows of the table that members gossip, the rule that merges two versions of a row, and the
+// encoding of messages.
 
 // State is the liveness of a member as the cluster sees it.
 type State uint8

@@ -3,10 +3,10 @@
 // is a pure state machine: the caller supplies the time, in milliseconds, and randomness. See
 // docs/decisions/failure-detection.md.
 //
-// Each member holds a table with one Entry per member. An update is a changed entry, which the member
-// broadcasts to its targets. A member monitors its successors on the Ring, which are its neighbours. It
-// accuses a neighbour that is missing. A member refutes an accusation by publishing its entry with a
-// higher version. In a full sync, two members exchange their whole tables.
+// Each member holds a table with one Entry per member. An update is a changed entry, which the member broadcasts to
+// its targets. A member monitors its next few successors on the [Ring], which are its neighbours, by pinging them.
+// It accuses a neighbour that is missing. A member refutes an accusation by publishing its entry with a higher
+// version. In a full sync, two members exchange their whole tables.
 package gossip
 
 import (
@@ -105,7 +105,7 @@ type Gossip struct {
 	nextBroadcastAt int64
 	lastBroadcastAt int64
 	nextDeadProbeAt int64
-	timeoutFactor   int64 // from 1 to maxTimeoutFactor; halves with each timely round of pings
+	timeoutFactor   int64 // from 1 to maxTimeoutFactor; halves with each timely set of pings
 }
 
 // member is a row of the member table: the gossiped entry plus local bookkeeping. Its Version is 0 until

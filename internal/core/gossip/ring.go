@@ -18,13 +18,10 @@ type Member struct {
 // Ring lists the members in monitoring order. They are sorted by hash, with zones interleaved as
 // evenly as their sizes allow, so that other zones monitor a zone's nodes where possible. Zones are interleaved
 // within arcs of the ring, so a join changes only some members' neighbours.
-//
-// A member's neighbours are its next few successors on the ring. It pings them to detect failures (detector.go).
 type Ring []Member
 
-// minArcSize is the lowest average number of members in an arc. The number of arcs is a power of two, and
-// the upper bits of a member's hash select its arc.
-// Smaller arcs would interleave the zones less evenly. In larger ones, a join would change more neighbours.
+// minArcSize is the lowest average number of members in an arc. The number of arcs is a power of two, and the upper
+// bits of a member's hash select its arc.
 const minArcSize = 64
 
 // NewRing sorts members into monitoring order.

@@ -3,6 +3,8 @@
 //
 // An operation addresses either one member (unkai.Op.Member) or the whole group (unkai.Op.WholeGroup).
 //
+// The layout is the mapping of keys to groups (layout.go).
+//
 // # Invariants
 //
 //   - Every operation first removes the group's expired members. That counts as a change, so no client sees
@@ -23,10 +25,6 @@ import (
 	"unkai/internal/core/hashtag"
 	"unkai/internal/core/topology"
 )
-
-// A group is the keys of a namespace that have the same hash tag. They are its members, and share one record.
-// The layout is the mapping of keys to groups (layout.go). A program is a sequence of Redis commands and
-// scripts that runs as one operation.
 
 // Errors for operations that a change of the setting --hash-tags prevents.
 var (

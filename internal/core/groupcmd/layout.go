@@ -9,10 +9,6 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A group is the keys of a namespace that have the same hash tag and so share one record (package hashtag).
-// The group's name is the key of that record. A program is a sequence of Redis commands and scripts that runs as
-// one operation.
-//
 // A namespace with a longer prefix takes its keys out of the groups of the enclosing namespace, but those groups
 // keep their names. A sender that reads a whole group and concludes that a key is absent therefore depends on its
 // own list of namespaces. It sends a digest of that list in Op.Delta, which such an operation does not otherwise use.

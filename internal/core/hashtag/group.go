@@ -10,11 +10,6 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// This file defines the record of a group. A group is the keys that have the same scope and hash tag (name.go).
-// Its one record holds the items of all those keys, which are its members.
-// One CASPaxos round can therefore change them atomically. A key's scope is the prefix of its namespace or of
-// its Redis database, whichever is longer.
-
 // Flags are the client flags of a group's record.
 const Flags uint32 = 0x52475331 // "RGS1"
 
@@ -29,8 +24,7 @@ const (
 	memberOverhead = 1 + 1 + 8 + 4 + 8 + 4
 )
 
-// The bits of a member. They hold the state of memcached's meta protocol: the value was invalidated (stale), and a
-// client has won the right to recache it.
+// The bits of a member. They hold [unkai.Item.Stale] and [unkai.Item.Won].
 const (
 	bitStale = 1 << iota
 	bitWon
@@ -51,9 +45,8 @@ const TooLargeText = "the keys with this hash tag would exceed --max-value toget
 type Member struct {
 	// Key is the whole stored key, including its scope.
 	Key []byte
-	// Item has a raw value. In a group that replaces a record, a CAS unique of 0 marks a changed member.
-	// The coordinator assigns the unique.
-	// A raw value is the index terms followed by the client's value.
+	// Item has a raw value. In a group that replaces a record, a CAS unique of 0 marks a changed member. The
+	// coordinator assigns the unique.
 	Item unkai.Item
 }
 

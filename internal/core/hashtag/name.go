@@ -6,7 +6,7 @@
 //
 //   - The tag of a key is the part that Redis Cluster hashes (Tag).
 //   - The scope of a key is the prefix of its namespace or of its Redis database, whichever is longer.
-//   - A group is the keys with the same scope and tag. They are its members.
+//   - A group is the keys with the same scope and tag, which share one record ([Group]). They are its members.
 //   - The name of a group is the key of its record (GroupName).
 //
 // Names and values are a storage format. topology.NamespaceTable.GroupOf and topology.View.DecodeGroup

@@ -21,9 +21,6 @@ const (
 const maxQueueing Micros = 200_000
 
 // Limit grows while admitted work is fast, and shrinks while that work queues. Use NewLimit.
-//
-// Package admission has one Limit for each lane. A lane admits either the process's own clients or forwarded
-// requests, and makes the work above its limit wait.
 type Limit struct {
 	scale    int64 // Multiplies MinUnits and maxQueueing
 	units    int64 // The current limit

@@ -24,11 +24,12 @@
 // A write leaves a place only after it is fsynced in the next one. [DropSteps] does that for a former copy, and
 // causal.MergeReason.NeedsSync for a hint.
 //
-// # Rounds
+// # Watermark rounds
 //
-// A bucket's first replica runs the rounds ([Leader]). In a round, every member of the cluster promises the
-// watermark, and repair then finds all replicas identical. A comparison can see writes that are not fsynced yet. It
-// counts only when the same processes have promised again, because each has then fsynced what was compared.
+// A bucket's first replica runs the watermark rounds ([Leader]), which are the only rounds in this package. In
+// each, every member of the cluster promises the watermark, and repair then finds all replicas identical. A
+// comparison can see writes that are not fsynced yet. It counts only when the same processes have promised again,
+// because each has then fsynced what was compared.
 //
 // A watermark needs two such rounds. After the first, all replicas have merged the writes below it. However, a node
 // may have read a value just before the comparison delivered its tombstone, and may touch it afterwards. The second

@@ -5,7 +5,7 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// Round is a watermark that every member of the cluster has promised for a bucket.
+// Round is a watermark round: the watermark that every member of the cluster has promised for a bucket.
 type Round struct {
 	// Placement is the bucket's topology.View.PlacementEpoch.
 	Placement unkai.Epoch
@@ -21,7 +21,7 @@ func (p Promisers) With(node unkai.NodeID, process uint64) Promisers {
 	return Promisers(wire.Mix64(wire.Mix64(uint64(p)^uint64(node)) ^ process))
 }
 
-// Leader is the state of one bucket's rounds. It is not persistent, and the zero value has no round.
+// Leader is the state of one bucket's watermark rounds. It is not persistent, and the zero value has no round.
 type Leader struct {
 	round      Round
 	isCompared bool // Repair has found the replicas identical since the promises of round
@@ -29,12 +29,12 @@ type Leader struct {
 	confirmed unkai.Watermark
 }
 
-// NeedsPromises reports whether the next round can start.
+// NeedsPromises reports whether the next watermark round can start.
 func (l *Leader) NeedsPromises(placement unkai.Epoch) bool {
 	return l.round.Placement != placement || l.isCompared
 }
 
-// OnPromised starts a round. The requests for its promises must have been sent after NeedsPromises returned true.
+// OnPromised starts a watermark round. The requests for its promises must have been sent after NeedsPromises returned true.
 // OnPromised returns the watermark that the replicas may store now, or zero.
 func (l *Leader) OnPromised(next Round) (store unkai.Watermark) {
 	last := *l

@@ -2,8 +2,8 @@ package purge
 
 import "slices"
 
-// Step is one action of a node on a bucket. The node runs the steps of a procedure in order, and abandons the
-// procedure for the bucket at the first step that fails. Other work may run between any two steps.
+// Step is one action of a node on a bucket. The node runs the steps of a list in order, and abandons the list for
+// the bucket at the first step that fails. Other work may run between any two steps.
 type Step uint8
 
 // The steps of a promise and of a drop.
@@ -13,7 +13,7 @@ const (
 	// RejectOldWrites makes both stores reject replicated writes that have nothing newer than the watermark, until
 	// the process exits.
 	RejectOldWrites
-	// AwaitBatches waits for the running batches of operations, and for those of hints that are being delivered.
+	// AwaitBatches waits for the running batches of operations, and for the hint batches that are being delivered.
 	AwaitBatches
 	// CheckFormerCopy fails if the node may have a former copy of the bucket.
 	CheckFormerCopy

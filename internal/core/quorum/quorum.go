@@ -19,7 +19,7 @@ func (m Mask) With(i int) Mask { return m | 1<<i }
 // Count returns the number of members in m.
 func (m Mask) Count() int { return bits.OnesCount64(uint64(m)) }
 
-// Group is a replica set and the number of its members that must agree. The zero Group is always
+// Group is a quorum group: a replica set and the number of its members that must agree. The zero Group is always
 // satisfied.
 type Group struct {
 	Members  Mask

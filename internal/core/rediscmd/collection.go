@@ -8,9 +8,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file holds what the commands for Redis lists, sets and sorted sets share. Such a collection is a
-// single encoded value (rediskey.Collection). A command addresses members by position, and stores a whole
-// new value. table.go maps the command names to the run functions.
+// This file holds what the commands for Redis lists, sets and sorted sets share. Such a collection is a single
+// encoded value (rediskey.Collection). A command addresses members by position, and stores a whole new value.
 
 // maxRepeatedPicks limits a reply whose size does not depend on the collection.
 // Without it, one short request with a negative count could exhaust the memory.

@@ -3,6 +3,10 @@
 //
 // Groups is the table of commands. Command.Run is the definition of an effect. Where one unkai.Op has
 // the same effect, Command.ToOp and Command.Reply offer a cheaper way to the same reply.
+//
+// The table (table.go) gives a command up to three functions. A run function is its Command.Run, whose args start
+// with the command's name and the key. A ToOp function translates a simple request into one unkai.Op, and a reply
+// function converts that operation's result.
 package rediscmd
 
 import (

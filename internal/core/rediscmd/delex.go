@@ -9,9 +9,8 @@ import (
 	"unkai/internal/core/ring"
 )
 
-// This file implements DIGEST, which returns a hash of a string, and DELEX. DELEX deletes a key, optionally
-// only if its value or digest meets a condition. The run functions are Command.Run for their rows in
-// table.go, and delExToOp is Command.ToOp. It translates an unconditional DELEX into one unkai.Op, which is cheaper.
+// This file implements DIGEST, which returns a hash of a string, and DELEX. DELEX deletes a key, optionally only if
+// its value or digest meets a condition.
 
 // digestLen is the number of hexadecimal digits in a digest.
 const digestLen = 16

@@ -8,9 +8,7 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements EXPIRE, TTL, PERSIST and their variants. table.go gives each command up to three
-// functions. A run function defines its effect on a Key. A ToOp function translates a simple request into
-// one unkai.Op, which is cheaper. A reply function converts that operation's result.
+// This file implements EXPIRE, TTL, PERSIST and their variants.
 
 // timeUnit is the meaning of a time in a request or reply.
 type timeUnit struct {

@@ -8,9 +8,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements the commands for Redis hashes, except the increments (numbers.go). A hash is a single
-// value with rediskey.HashFlags, so a write stores all fields again. Each run function is Command.Run for a row
-// in table.go, and its args start with the command's name and the key.
+// This file implements the commands for Redis hashes, except the increments (numbers.go). A hash is a single value
+// with rediskey.HashFlags, so a write stores all fields again.
 
 // checkHash returns an error unless the key is a valid hash or absent.
 func (k *Key) checkHash() (failure resp.Value) {

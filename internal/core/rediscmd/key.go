@@ -8,9 +8,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file defines the in-memory copy of a key on which commands run, and the commands that apply to every
-// type. A command changes only the Key. Its caller then stores the result if Changes has increased.
-// table.go maps the command names to the run functions.
+// This file defines the in-memory copy of a key on which commands run, and the commands that apply to every type. A
+// command changes only the Key. Its caller then stores the result if Changes has increased.
 
 // Env holds the inputs of a command other than its request and its key.
 type Env struct {

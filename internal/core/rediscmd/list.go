@@ -9,11 +9,10 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements the commands for Redis lists. collection.go defines the operations on the encoded
-// members, and table.go maps the command names to the run functions. The direction forward stands for a
-// list's left end, and backward for its right end.
-// A missing key is an empty collection. The methods splice and store write the list, and delete the key if no member
-// is left. They return the given reply, or an error if they refuse the write.
+// This file implements the commands for Redis lists. collection.go defines the operations on the encoded members.
+// The direction forward stands for a list's left end, and backward for its right end. A missing key is an empty
+// collection. The methods splice and store write the list, and delete the key if no member is left. They return the
+// given reply, or an error if they refuse the write.
 
 // runPush returns LPUSH for the direction forward, and RPUSH for backward.
 func runPush(dir direction) RunFunc {

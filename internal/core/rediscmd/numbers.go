@@ -9,8 +9,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements INCR, INCRBYFLOAT and their variants for strings and hash fields. The numbers are
-// stored as decimal text. table.go maps the command names to the run functions.
+// This file implements INCR, INCRBYFLOAT and their variants for strings and hash fields. The numbers are stored as
+// decimal text.
 
 // Redis computes with the long double of x86-64, and prints 17 decimal places.
 // maxFloatLen bounds the cost of parsing. A text of that many bytes or more is not a valid float.

@@ -8,9 +8,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements the commands for Redis sets. A set is a collection (collection.go) with distinct
-// members in the order of insertion. table.go maps the command names to the run functions. mergeSets
-// combines the members of several keys for SUNION.
+// This file implements the commands for Redis sets. A set is a collection (collection.go) with distinct members in
+// the order of insertion. mergeSets combines the members of several keys for SUNION.
 
 func runSAdd(c *collection, args [][]byte) resp.Value {
 	members := args[2:]

@@ -11,9 +11,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements ZADD and the other commands for Redis sorted sets, except those on ranges
-// (range.go). A sorted set is a collection (collection.go) that is stored in the order of its scores.
-// table.go maps the command names to the run functions.
+// This file implements ZADD and the other commands for Redis sorted sets, except those on ranges (range.go). A
+// sorted set is a collection (collection.go) that is stored in the order of its scores.
 
 func parseScore(arg []byte) (float64, bool) {
 	score, err := strconv.ParseFloat(string(arg), 64)

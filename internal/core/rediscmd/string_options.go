@@ -8,9 +8,7 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements SET, its variants and GETEX. table.go gives each command up to three functions. A
-// run function defines its effect on a Key. A ToOp function translates a simple request into one unkai.Op,
-// which is cheaper. A reply function converts that operation's result.
+// This file implements SET, its variants and GETEX.
 
 // option is a set of options of SET and GETEX.
 type option uint16

@@ -9,11 +9,10 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// This file implements GET and other simple commands for Redis strings; string_options.go has SET and its
-// variants. Each run function is Command.Run for a row in table.go, and its args start with the command's name
-// and the key. All keys of such a request are equal, which is why runMGet repeats one value.
-// Key.isString is also true for an absent key. Key.update and Key.replace store a value, and return their last
-// argument or an error. update keeps the flags and the expiration time, and replace resets them.
+// This file implements GET and other simple commands for Redis strings; string_options.go has SET and its variants.
+// All keys of such a request are equal, which is why runMGet repeats one value. Key.isString is also true for an
+// absent key. Key.update and Key.replace store a value, and return their last argument or an error. update keeps
+// the flags and the expiration time, and replace resets them.
 
 func runGet(k *Key, _ [][]byte) resp.Value {
 	switch {

@@ -7,7 +7,7 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// Group is a row of the manual's list of commands.
+// Group is a row of the manual's list of commands. It is unrelated to hash tags.
 type Group struct {
 	Title    string
 	Commands []*Command

@@ -46,9 +46,8 @@ func Prefix(db int) string { return prefixes[db] }
 // If prefix and key together exceed unkai.MaxKeyLen, a digest of both replaces their end.
 func Encode(db int, key []byte) ([]byte, error) { return EncodeUnder("", db, key) }
 
-// EncodeUnder is Encode for a gateway, which is a proxy that may prepend outer to every stored key. The
-// result does not include outer. outer counts toward the length and the digest, so a client without the
-// gateway can address the same record.
+// EncodeUnder is Encode for a gateway that may prepend outer to every stored key. The result does not include outer.
+// outer counts toward the length and the digest, so a client without the gateway can address the same record.
 func EncodeUnder(outer string, db int, key []byte) ([]byte, error) {
 	switch {
 	case db < 0 || db >= Databases:

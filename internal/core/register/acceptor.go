@@ -1,10 +1,6 @@
 // Package register is the acceptor of the CASPaxos register (Rystsov 2018) behind each strong (linearizable) key,
 // with flexible quorums (Howard, Malkhi and Spiegelman 2016). Its rules are pure functions. Package round is the
 // proposer, and its model checker covers both.
-//
-// A ballot is a counter and a seat, which is the proposer's ID. A stride is unkai.Stride counters. The heir of a
-// ballot is the ballot one stride later, which an accept promises to the same proposer. The counters in between
-// supply the CAS uniques of the writes that share a round.
 package register
 
 import "unkai"
@@ -93,8 +89,8 @@ func (s State) ConfirmsPurge(b unkai.Ballot) bool {
 	return s.Accepted == b || (s.Accepted == 0 && s.Promised >= b)
 }
 
-// MaxCounter is seven eighths of the range of ballot counters. Replicas reject higher counters, and
-// coordinators stay below it. The last eighth lets AdvanceBallot add a step without wrapping around.
+// MaxCounter is the highest ballot counter. Replicas reject higher counters, and coordinators stay below it. The
+// rest of the range lets AdvanceBallot add a step without wrapping around.
 const MaxCounter = 7 << 45
 
 // MaxSharedCounter is the highest counter that a node adopts from another one for unrelated keys. A node

@@ -26,7 +26,7 @@ type volatilePromise struct {
 	ballot unkai.Ballot
 }
 
-// IsCeiling reports whether a promise is a ceiling. Its seat (proposer ID) is then 0, which no proposer has.
+// IsCeiling reports whether a promise is a ceiling. Its seat is then 0, which no proposer has.
 func IsCeiling(promised unkai.Ballot) bool { return promised != 0 && promised.Seat() == 0 }
 
 // RaiseCeiling promises all ballots up to a counter. After a restart, the acceptor must pass a counter that

@@ -5,9 +5,6 @@ import "slices"
 // This file holds a late step of PlaceBuckets (placement.go), in which every bucket already has its
 // replicas. A move is a replica on a node that did not hold the bucket in the old placement. Each move
 // makes the cluster copy a bucket.
-//
-// p.sets[b] lists the p.n replicas of bucket b, as indexes into p.nodes. p.retained[b] lists the replicas that
-// were retained from the old placement. The zone rule (canPlace) spreads a bucket's replicas over the zones.
 
 // maxMinimizeSteps bounds the work of minimizeMoves, counted in (replica, node) pairs examined.
 // At the limit, the placement is still valid, but may have more moves than necessary.

@@ -71,7 +71,9 @@ func PlaceBuckets(buckets, n int, nodes []Node, old Placement) Placement {
 	return out
 }
 
-// placer holds the working state of PlaceBuckets. It identifies nodes by their index in nodes.
+// placer holds the working state of PlaceBuckets. It identifies nodes by their index in nodes. n is the replication
+// factor. sets lists the replicas of each bucket, and retained those that it has kept from the old placement. count
+// is the number of replicas that each node holds so far.
 type placer struct {
 	nodes       []Node
 	n           int // Replicas per bucket

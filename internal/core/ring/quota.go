@@ -2,11 +2,9 @@ package ring
 
 import "slices"
 
-// This file holds the two steps of PlaceBuckets (placement.go) that balance the load. computeQuotas decides
-// how many replicas each node should hold, before they are placed. balancePrimaries runs last and reorders
-// each bucket's replicas. The primary is the first replica of a bucket.
-// A placer identifies nodes by their index. Its field n is the replication factor, count is the number of replicas
-// that each node holds so far, and sets lists the nodes of each bucket.
+// This file holds the two steps of PlaceBuckets (placement.go) that balance the load. computeQuotas decides how
+// many replicas each node should hold, before they are placed. balancePrimaries runs last and reorders each
+// bucket's replicas.
 
 // claim is a zone's or a node's claim to a share of the replicas.
 type claim struct {

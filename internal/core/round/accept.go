@@ -2,14 +2,8 @@ package round
 
 import "unkai/internal/core/quorum"
 
-// This file holds Paxos phase 2 of a Round. The round proposes its item, and succeeds if a write quorum
-// accepts it. A change that misses the quorum but may be on some replica becomes an attempt (doubt.go).
-// Each method that returns an Action returns the driver's next step.
-//
-// The driver is the caller that performs the I/O of a Round. A Tally counts the responses of the key's
-// replicas, which are its members. The heir of a ballot is the proposer's next ballot, which an accept
-// promises in advance. The proposer can then skip phase 1 of its next write (ownsKey), unless the ballot is
-// unsettled. A ballot is unsettled if a write quorum or the local replica may lack its proposal.
+// This file holds Paxos phase 2 of a Round. The round proposes its item, and succeeds if a write quorum accepts it.
+// A change that misses the quorum but may be on some replica becomes an attempt (doubt.go).
 
 // accept starts phase 2.
 //
@@ -33,8 +27,7 @@ func (r *Round) remainingMembers() quorum.Mask {
 	return r.view.Route.Write.Current.Members
 }
 
-// requestAccept builds the request. ValueOf names a stored version whose value the replicas reuse
-// (omitted_value.go). UsesReserve lets a full replica use the space that it keeps for deletes.
+// requestAccept builds the request. ValueOf names a stored version whose value the replicas reuse (omitted_value.go).
 func (r *Round) requestAccept(to quorum.Mask) {
 	r.memory.recordSent(r.ballot)
 	r.request = Request{
@@ -49,8 +42,7 @@ func (r *Round) requestAccept(to quorum.Mask) {
 // onAccepts continues after an Offer, an Accept or a CompleteAccept. The driver normally waits until a quorum has
 // accepted, a quorum is impossible, or a CompleteAccept is due (Tally.IsDecided).
 //
-// An Offer combines both phases for a new key: a replica accepts it if it has no value (canOffer in start.go). Once
-// one member has accepted, a CompleteAccept sends the accept to the members that the first request left out.
+// Once one member has accepted, a CompleteAccept sends the accept to the members that the first request left out.
 //
 // Each member in t.sent is ok, refused, unknown or pending. A member that has refused will not apply the accept.
 // The response of an unknown member is lost, so it may apply the accept at any time.

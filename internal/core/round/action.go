@@ -5,18 +5,6 @@ import (
 	"unkai/internal/core/quorum"
 )
 
-// A Round is the CASPaxos proposer for one key, as a state machine without I/O. Its driver (package coordinator)
-// performs the current Action and reports the result, until the action is Finish.
-//
-// A round first applies its operations to the local record. If the key has one replica, a change uses AcceptAlone.
-// With more replicas, an unchanged record needs a Confirm, and a change needs a Prepare and an Accept.
-// Three shortcuts skip the Prepare (start.go):
-//   - This proposer's last accept piggybacked a promise that still holds (ownsKey).
-//   - The new item does not depend on the old one, so it may follow any value with a lower ballot (canWriteBlindly).
-//   - The key is new and has three replicas. PromiseLocally and one accepted Offer form a prepare quorum (canOffer).
-//
-// A change that misses its quorum but may be on some replica is an attempt (doubt.go). doc.go shows all transitions.
-
 // Action is what the driver of a round must do next. Each comment ends with the event that reports the result.
 type Action uint8
 

@@ -1,11 +1,7 @@
 package round
 
-// A round whose operations have changed nothing needs no proposal. It only has to show that the local
-// record is chosen, which means that a write quorum has accepted it. It therefore reads the replicas'
-// versions, and starts phase 1 if they do not show that.
-//
-// A Tally counts the responses, and its holders have the newest version. A fenced replica is in another epoch.
-// The joining set is the target of a bucket's migration.
+// A round whose operations have changed nothing needs no proposal. It only has to show that the local record is
+// chosen. It therefore reads the replicas' versions, and starts phase 1 if they do not show that.
 
 // confirm checks whether the local record is chosen, after operations that have not changed it.
 func (r *Round) confirm() Action {

@@ -8,9 +8,17 @@
 //
 // # Terms
 //
-//   - A member is a replica of the key, identified by its index in the route.
+//   - A round is one run of CASPaxos on one key. It reads the key, applies a list of operations, and replicates the
+//     result.
+//   - A member is a replica of the key, identified by its index in the route. It is fenced if it is in another
+//     epoch than the request. An avoided member is slow, so a phase need not wait for it.
+//   - A full replica rejects writes that need more space, but keeps a reserve for deletes.
+//   - A try is one pass from loading the [View] to the round's end or to a failure.
+//   - A rival is another coordinator that runs a round on the same key.
+//   - A shortcut is a proposal without a separate phase 1.
 //   - A value is chosen when a write quorum has accepted it at one ballot.
-//   - The base is the record to which the operations are applied.
+//   - The base is the record to which the operations are applied. A write-back is an accept of the unchanged base.
+//   - A ballot is unsettled if a write quorum or the local replica may lack its proposal.
 //   - An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
 //     with an attempt is in doubt.
 //

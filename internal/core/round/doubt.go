@@ -5,21 +5,20 @@ import (
 	"unkai/internal/core/quorum"
 )
 
-// A proposal that changes the key and misses its quorum may still be on some replica. Such an attempt may have been
-// chosen without its proposer's knowledge, or another coordinator may have completed it. A plain retry could then
-// apply an increment twice. A round with an attempt is therefore in doubt, and runs phase 1 before it proposes again.
+// An attempt may have been chosen without its proposer's knowledge, or another coordinator may have completed it. A
+// plain retry could then apply an increment twice. A round with an attempt is therefore in doubt, and runs phase 1
+// before it proposes again.
 //
-// After a prepare quorum, onPromises calls resolveAttempts with the Tally of the responses from the key's replicas, its
-// members. An attempt has either
+// After a prepare quorum, onPromises calls resolveAttempts with the Tally of the responses. An attempt has either
 //
-//   - survived (findSurvivor): the newest value is that attempt, so the round completes it. The driver, which
-//     performs the round's I/O, restores that attempt's results; or
+//   - survived (findSurvivor): the newest value is that attempt, so the round completes it. The driver restores
+//     that attempt's results; or
 //   - vanished (isOutranked, isUnseen): no client has seen it, so the round applies the operations again.
 //
-// A flush (flush_all) starts a new epoch and hides earlier values. A flushed attempt does not count as a survivor, but
-// a cache may count it as evicted (eviction.go). Without a proof, the round waits for more responses. It then retries
-// if members have refused because they are in another epoch (Tally.fenced; Tally.ahead if it is later). Otherwise it
-// fails with Superseded, and the outcome of its writes is unknown.
+// A flushed attempt does not count as a survivor, but a cache may count it as evicted (eviction.go). Without a
+// proof, the round waits for more responses. It then retries if members have refused because they are in another
+// epoch (Tally.fenced; Tally.ahead if it is later). Otherwise it fails with Superseded, and the outcome of its
+// writes is unknown.
 
 // MaxAttempts is the most attempts that a round can have: one for the first try, one for each of MaxTries retries,
 // and one for the extra try that uses the space that full replicas keep for deletes (full_replicas.go).

@@ -15,8 +15,7 @@ import (
 type Operations struct {
 	// Count is at most unkai.Stride, because each operation needs a counter for its CAS unique.
 	Count int
-	// Replicates means that the chosen value must also reach the local replica and the joining set,
-	// which is the target of the bucket's migration.
+	// Replicates means that the chosen value must also reach the local replica and the joining set.
 	Replicates bool
 }
 
@@ -40,7 +39,6 @@ type Effect struct {
 	Grows bool
 	// OnlyRemoves means that the operations have only removed data or changed TTLs, also within a group. A Redis
 	// program that shortens the value counts as a removal.
-	// A group is the keys that have the same hash tag and share one record.
 	OnlyRemoves bool
 
 	isChanged bool

@@ -10,9 +10,6 @@ package round
 //  3. If that fails too, a read returns the version on which the full replicas agree, if they are a write quorum.
 //
 // The first two rules only change which messages are sent and refused, so they cannot affect safety.
-//
-// A full replica rejects writes that need more space, but keeps a reserve for deletes. An attempt is a
-// proposal that changes the key, has missed its quorum, and may be on some replica (doubt.go).
 
 // needsFullReplica reports whether the round's item can be chosen only with a full replica.
 func (r *Round) needsFullReplica() bool {

@@ -8,9 +8,6 @@ package round
 //   - An accept refers to that version if the operations have not changed the value.
 //
 // Safety: a version identifies one value, so such an accept has the effect of a complete one, or none.
-//
-// The base is the record to which the operations are applied. A write-back is an accept of the unchanged base.
-// The driver is the caller that performs the I/O of a Round.
 
 // MayOmitValue reports whether ReadLocal may omit a value that no operation needs. After a failure, the round uses
 // whole records. The new replicas of a migrating bucket would lack the value too.

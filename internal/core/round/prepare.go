@@ -1,7 +1,7 @@
 package round
 
-// This file holds Paxos phase 1, which finds the key's newest record and blocks lower ballots. A Round runs it
-// when no shortcut applies (start.go). Each step returns an Action for the driver, which performs the round's I/O.
+// This file holds Paxos phase 1, which finds the key's newest record and blocks lower ballots. A Round runs it when
+// no shortcut applies (start.go).
 //
 //  1. prepare requests promises for a new ballot.
 //  2. onPromises gets a Tally of the responses: t.ok has the replicas that have promised, and t.holders those with
@@ -10,8 +10,7 @@ package round
 //     A base needs one if, for example, it may not be chosen yet, or repair or a migration needs it on the local or
 //     a joining replica (needsReplication).
 //
-// A round is in doubt if it has an attempt: a proposed change that has missed its quorum but may be on some replica.
-// Step 2 then first uses the promises to learn what became of the attempt (doubt.go).
+// If the round is in doubt, step 2 first uses the promises to learn what became of its attempts (doubt.go).
 
 // prepare starts phase 1 with a new ballot, which r.memory records as used. The request can let a replica omit
 // the value that this node has (ValueOf), skip the fsync of a new key's promise (MayStayInMemory), and use the

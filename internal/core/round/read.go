@@ -14,9 +14,7 @@ import (
 // was chosen before the read began. The quorum also shows that the epoch was still current. A later topology may not
 // be current yet, so a Read never adopts one.
 //
-// If the responses show no chosen version, the operation runs in a Round, which is a full CASPaxos proposer. A
-// member is a replica, by its index in the route. An avoided member is slow, and a fenced one is in another
-// epoch.
+// If the responses show no chosen version, the operation runs in a Round.
 type Read struct {
 	Visibility
 	Route *topology.Route

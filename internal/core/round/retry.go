@@ -1,14 +1,10 @@
 package round
 
 // This file decides what a Round does after a failure: try again at once (Retry), try again after a pause
-// (BackOff), or end. A try is one pass from loading the view to the failure. A rival is another coordinator
-// that runs a round on the same key.
+// (BackOff), or end.
 //
-// An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
-// that gives up with an attempt ends as InDoubt. A fenced replica is in another epoch than the request.
-//
-// An avoided member is a slow replica. A request to it is optional, and may be dropped if its connection is busy.
-// Once needsAvoidedMembers is set, no further request of the round is optional.
+// A request to an avoided member is optional, and may be dropped if its connection is busy. Once
+// needsAvoidedMembers is set, no further request of the round is optional.
 
 // MaxTries limits the retries of a round, and so the size of its array of attempts (MaxAttempts). The driver's
 // deadline usually ends a round earlier.

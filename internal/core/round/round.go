@@ -7,18 +7,8 @@ import (
 
 // Round is the state of one coordinator's round on one key. The zero value is a new round, whose action is LoadView.
 //
-// The driver, which is package coordinator or the model checker, calls Action and executes that step. It
-// reports the result to the method that the Action's comment names, and repeats this until the action is
-// Finish. This file holds the state and its accessors. The package comment shows the transitions.
-// Among the actions, Confirm reads the replicas' records, and AcquireTurn waits for other coordinators. Restore
-// returns to the results of an earlier attempt.
-//
-// A round runs CASPaxos for a list of operations. An attempt is a proposal that changes the key, has missed
-// its quorum, and may be on some replica. A round with an attempt is in doubt. A shortcut is a proposal
-// without a separate phase 1 (start.go).
-//
-// A view is what one topology says about the key, such as its replicas (the members). Beliefs are assumptions about
-// other nodes, on which safety does not depend. A Tally collects the responses of one phase.
+// The driver calls Action and executes that step. It reports the result to the method that the Action's comment
+// names, and repeats this until the action is Finish.
 type Round struct {
 	action Action
 	// purpose tells the actions apart that occur at several places.
@@ -151,7 +141,7 @@ func (r *Round) isProposing() bool {
 
 // StartTally returns the Tally for a phase that the current action starts.
 //
-// An avoided member is slow, and the Tally may be decided without its response. If it is also optional, the driver
+// The Tally may be decided without the response of an avoided member. If that member is also optional, the driver
 // may drop its request when the connection is busy.
 func (r *Round) StartTally() Tally {
 	t := Tally{route: r.view.Route, sent: r.request.To}

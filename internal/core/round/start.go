@@ -8,17 +8,6 @@ import (
 // A round first applies its operations to the local record. That shows whether they change the key, and often
 // yields a proposal that needs no phase 1. There are four such shortcuts, and each has its safety argument below:
 // acceptAlone, ownsKey, canWriteBlindly and canOffer.
-//
-// The caller executes r.action, and reports the result to one of the On methods, which sets the next action. The
-// base is the record to which the operations apply. Beliefs are assumptions about other nodes, on which safety does
-// not depend. Memory bounds the ballots that this proposer has used in earlier rounds.
-//
-// A ballot is a counter and a seat, which is the proposer's ID. A stride is unkai.Stride counters. The heir of
-// a ballot is one stride higher, and an accept promises it in advance (the piggybacked promise). Coordinators
-// take turns so that they do not outbid each other. A round is in doubt if one of its changes has missed its
-// quorum, but may be on some replica. That change is an attempt (doubt.go).
-//
-// A full replica rejects writes that need more space, but keeps a reserve for deletes (full_replicas.go).
 
 // MaxValueCounter is the highest ballot counter at which a round stores a value. It leaves a billion strides for
 // reads and deletes.

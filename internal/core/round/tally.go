@@ -17,14 +17,9 @@ const (
 
 // Tally summarizes the responses of one phase. It is separate from Round, so that the goroutines that receive
 // responses can record them and wake the driver only once.
-// The driver is the caller that performs the I/O of a Round. A direct read (Read) needs no Round.
 //
-// A quorum.Mask is a set of members, which are the key's replicas by their index in the route. A member is
-// fenced if it is in another epoch than the request. The fields about attempts supply the proofs in
-// doubt.go. They can show that no client has seen an attempt, so that the round may apply its operations again.
-//
-// An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. An avoided
-// member is slow. A ballot's seat identifies its proposer.
+// The fields about attempts supply the proofs in doubt.go. They can show that no client has seen an attempt, so
+// that the round may apply its operations again.
 type Tally struct {
 	route       *topology.Route
 	phase       phase

@@ -8,8 +8,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file defines what the driver tells a Round about the cluster at the start of each try
-// (Round.OnView). A View holds the facts of one topology. Beliefs are guesses, on which safety does not depend.
+// This file defines what the driver tells a Round about the cluster at the start of each try (Round.OnView).
 
 // Visibility decides what clients see of one key's records under one topology.
 type Visibility struct {

@@ -37,8 +37,7 @@ type Namespace struct {
 	Home string `json:"home,omitempty"`
 	// Local means that each zone has its own coordinator for a key.
 	Local bool `json:"local,omitempty"`
-	// HashTags means that a key is stored under the name of its group; see RecordOf. A group is the keys
-	// with the same hash tag, which share one record.
+	// HashTags means that a key is stored under the name of its group; see RecordOf.
 	HashTags bool `json:"hash_tags,omitempty"`
 }
 

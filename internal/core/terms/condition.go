@@ -6,12 +6,10 @@ import (
 	"strings"
 )
 
-// This file parses and evaluates the conditions of an index query. A scalar is a boolean, number or string
-// in a value, and a term is its key in the index. Different scalars can share a term. A query therefore
-// scans the TermRanges of a condition, and checks each value with Matches.
+// This file parses and evaluates the conditions of an index query. Different scalars can share a term. A query
+// therefore scans the TermRanges of a condition, and checks each value with Matches.
 
 // MaxConditions is the maximum number of conditions in a query.
-// It bounds the work of checking one value.
 const MaxConditions = 16
 
 // Condition matches a value if one of the scalars in Field lies in one of the ranges.
@@ -148,8 +146,6 @@ func (r *scalarRange) containsScalar(s *scalar) bool {
 }
 
 // Matches reports whether a raw value's explicit terms or its JSON satisfy the condition.
-// Explicit terms are FIELD=VALUE pairs that a client supplies with a write. A raw value is the stored form, which
-// includes them.
 func (c *Condition) Matches(rawValue []byte) bool {
 	explicit, json := SplitRawValue(rawValue)
 	if c.path.visitExplicit(explicit, c.matchesScalar) {

@@ -9,11 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// An explicit term is a FIELD=VALUE pair that a client supplies with a write. A secondary index on that field
-// can then find the value even if it is not JSON. A raw value is a value as stored, including those terms.
-
-// magicPrefix starts a raw value that has explicit terms, which a client supplies with a write. The
-// terms are stored in front of the value, so storage and replication need not know of them:
+// magicPrefix starts a raw value that has explicit terms. The terms are stored in front of the value, so storage
+// and replication need not know of them:
 //
 //	magic prefix (16 bytes) | length of terms (2 bytes) | terms as supplied | value
 //

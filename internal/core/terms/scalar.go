@@ -7,8 +7,7 @@ import (
 	"math"
 )
 
-// This file defines the order of the JSON values that an index can hold, and converts them to terms. A Term
-// is the fixed-size key of such a value in an index (terms.go).
+// This file defines the order of the JSON values that an index can hold, and converts them to terms.
 
 // scalarKind is the type of a scalar, in sort order. The before and after values are range bounds.
 type scalarKind byte

@@ -1,6 +1,6 @@
-// Package terms extracts secondary index terms from values, and parses and evaluates query
-// conditions. Terms come from the scalars in a field of a JSON value, or from explicit terms that
-// the client supplies with the write.
+// Package terms extracts secondary index terms from values, and parses and evaluates query conditions. Terms come
+// from the scalars in a field of a JSON value, or from explicit terms. An explicit term is a FIELD=VALUE pair that
+// a client supplies with a write, so that an index can find a value that is not JSON.
 //
 // A scalar is a boolean, number or string. A term is the index key of a scalar. A raw value is a value
 // as it is stored: its explicit terms, if it has any, followed by the client's value.
@@ -14,14 +14,11 @@ import (
 )
 
 const (
-	// MaxTerms is the maximum number of terms that are extracted from one JSON field. A field with
-	// more scalars gets OverflowTerm instead, so every query reads the value. Terms that the client
-	// supplied are kept in both cases.
-	// The limit bounds the index entries of one write.
+	// MaxTerms is the maximum number of terms that are extracted from one JSON field. A field with more scalars gets
+	// OverflowTerm instead, so every query reads the value. Terms that the client supplied are kept in both cases.
 	MaxTerms = 64
-	// maxParsedLen is the longest value that is parsed on write. A longer value that starts like
-	// JSON also gets OverflowTerm.
-	// The limit bounds the CPU time of one write.
+	// maxParsedLen is the longest value that is parsed on write. A longer value that starts like JSON also gets
+	// OverflowTerm.
 	maxParsedLen = 256 << 10
 )
 

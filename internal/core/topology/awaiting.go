@@ -10,9 +10,7 @@ import (
 // holds no replica, is replacing another node, or is being refilled after it lost its data. A node
 // that only receives additional buckets is not awaiting replicas.
 //
-// Replica sets list nodes by seat. A node that loses its data gets a new seat, and its old one is retired.
 // A node counts as being refilled if it receives a bucket that still lists a retired seat, even another node's.
-// ReplicaSet explains the joining, queued and leaving sets.
 func (t *Topology) IsAwaitingReplicas(id unkai.NodeID) bool {
 	node, ok := t.Node(id)
 	isReplacement := t.Job != nil && t.Job.Kind == KindReplace && slices.Index(t.Job.Nodes, id) == 1

@@ -8,15 +8,9 @@ import (
 	"unkai"
 )
 
-// A job migrates buckets after a change of the cluster's nodes (job.go). An operator can cancel a job, unless
-// that would leave no attached node or too few live managers.
-// The leader cancels an automatic one if a node that should receive buckets stays unresponsive, or if the
-// dead node that the job replaces returns. A bucket has switched once its new replicas serve its reads; see
-// ReplicaSet.
-//
-// Before the switch, the new replicas are the joining set. A deferred bucket must start its migration later.
-// An Attached node is to hold buckets, and a Recognised one is a member without any. Replica sets list nodes
-// by seat, which is a proposer ID.
+// An operator can cancel a job, unless that would leave no attached node or too few live managers. The leader
+// cancels an automatic one if a node that should receive buckets stays unresponsive, or if the dead node that the
+// job replaces returns.
 
 // CancelJob cancels the running job. Buckets that have not switched to their new replicas stay on
 // the old ones. Buckets that have switched stay on the new ones, which hold the writes accepted

@@ -7,9 +7,8 @@ import (
 	"unkai"
 )
 
-// This file estimates the buckets and the bytes that each node holds before, during and after a change. A
-// Plan shows the result to the operator, and lists the nodes that would run out of space. Replica sets
-// refer to nodes by seat, which is the proposer ID of a node's current incarnation.
+// This file estimates the buckets and the bytes that each node holds before, during and after a change. A Plan
+// shows the result to the operator, and lists the nodes that would run out of space.
 
 // NodeChange is the effect of a Plan on one node.
 type NodeChange struct {

@@ -14,10 +14,6 @@ import (
 // the nodes' states, computes the placement that the buckets should have, and gives each bucket that differs a
 // joining set (see ReplicaSet). StartJob and Plan both call it. migration.go takes the buckets through the
 // remaining steps.
-//
-// An Attached node is to hold buckets, and a Recognised one is a member without any. The managers are the
-// nodes that vote on the next topology. Replica sets list nodes by seat, which is a proposer ID. A seat is
-// retired when its node is removed or loses its data.
 
 // ChangeKind is the type of a Change.
 type ChangeKind string
@@ -42,10 +38,8 @@ type Change struct {
 	Zone   *string `json:"zone,omitempty"`
 	// Replicas is the new replication factor for KindReplicas.
 	Replicas int `json:"replicas,omitempty"`
-	// GiveUpLost declares the data of the detached nodes and of past incarnations permanently lost.
-	// A node starts a new incarnation when its data is lost, restored or wiped.
-	// Buckets that lack a quorum as a result continue with their remaining replicas. It is valid
-	// for KindDetach and KindRebalance.
+	// GiveUpLost declares the data of the detached nodes and of past incarnations permanently lost. Buckets that lack a
+	// quorum as a result continue with their remaining replicas. It is valid for KindDetach and KindRebalance.
 	GiveUpLost bool `json:"give_up,omitempty"`
 	// DiskLost declares that the disks of the detached or replaced nodes are destroyed, so they have
 	// no writes to hand off. StartJob stores it as GiveUpLost, which has only that meaning in a job

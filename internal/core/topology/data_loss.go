@@ -114,8 +114,7 @@ func (v *View) CoveringReplicas(b unkai.Bucket) int {
 // UncoveredBuckets returns the buckets for which node id may hold the last or the newest copy of a
 // key. isIntact reports whether another node's replica of a bucket is known to be intact.
 //
-// Leaving is a migration's source set, which still accepts writes after the switch. Node ID 0 marks a retired
-// seat, whose node was removed or lost its data.
+// Node ID 0 marks a retired seat.
 func (p *Placement) UncoveredBuckets(id unkai.NodeID, isIntact func(unkai.NodeID, unkai.Bucket) bool) (out []unkai.Bucket) {
 	self, _ := p.Node(id)
 	for i := range p.ReplicaSets {

@@ -8,11 +8,8 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// Nodes compare digests to check that they have the same topology, and a decoder uses the digest to verify
-// its result. The digest combines a hash of the head, which is everything except the replica sets, with one
-// hash per bucket.
-// Replica sets list nodes by seat, which is a proposer ID. Seal computes the digest, and a sealed topology
-// never changes.
+// Nodes compare digests to check that they have the same topology, and a decoder uses the digest to verify its
+// result. The digest combines a hash of the head with one hash per bucket.
 
 // Digest returns a checksum of the entire sealed topology. Topologies with the same epoch and
 // digest are identical.

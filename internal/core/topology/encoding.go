@@ -20,12 +20,8 @@ import (
 //	        and for each the distance from the previous one and its replica set
 //	patch   3, then as delta, but with a patch against the base's head
 //
-// The head is length-prefixed JSON of everything except the replica sets. A replica set is either 0
-// followed by a literal set, or the 1-based index of an earlier literal. Digests are 8 bytes and
-// other numbers are varints.
-//
-// Replica sets list nodes by seat, which is a proposer ID. A topology is sealed once Seal has validated it and
-// computed its routes and digest.
+// The head is length-prefixed JSON. A replica set is either 0 followed by a literal set, or the 1-based index of an
+// earlier literal. Digests are 8 bytes and other numbers are varints.
 const (
 	formatFull  = 1
 	formatDelta = 2

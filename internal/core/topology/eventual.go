@@ -9,9 +9,8 @@ import (
 )
 
 // This file holds the topology's rules for always-writable keys, which identifiers call eventual. While the
-// replicas of such a key are unreachable, other nodes accept its writes and hand them off later. Any node
-// may therefore hold the only copy of a write. A drained node, which no replica set includes any more,
-// stays a member until it has handed off such writes.
+// replicas of such a key are unreachable, other nodes accept its writes and hand them off later. Any node may
+// therefore hold the only copy of a write. A drained node stays a member until it has handed off such writes.
 
 // HasNamespaces reports whether any namespace exists. If none does, all keys are strong. The
 // topology must be sealed.

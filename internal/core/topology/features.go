@@ -3,7 +3,6 @@ package topology
 import "fmt"
 
 // Features reports which formats and messages all nodes understand. feature_levels.go lists the levels.
-// A node uses a new format only once the cluster has reached its level. Until then, nodes can be rolled back.
 type Features struct {
 	// RaisedLevel is the feature level, or 0 for MinFeatureLevel. Release 0.1.0 lacks this field.
 	// It cannot be a member once the field is set, so it cannot drop it.
@@ -57,8 +56,6 @@ func (f *Features) SupportsPrograms() bool { return f.FeatureLevel() >= ProgramL
 // its item, or precedes a write of its key.
 func (f *Features) SupportsDeferredWrites() bool { return f.FeatureLevel() >= ProgramLevel }
 
-// SupportsVolatilePromises reports whether replicas may keep promises in memory. Releases 0.5.0 and
-// earlier would not restore their ceiling after a rollback, and would treat an offer as a plain accept.
-// The ceiling is a ballot that covers the promises lost in a restart. An offer is an accept that requires the
-// key to have no value.
+// SupportsVolatilePromises reports whether replicas may keep promises in memory. Releases 0.5.0 and earlier would
+// not restore their ceiling after a rollback, and would treat an offer as a plain accept.
 func (f *Features) SupportsVolatilePromises() bool { return f.FeatureLevel() >= VolatilePromiseLevel }

@@ -12,9 +12,8 @@ import (
 
 // FlushTable records the past and the scheduled flushes.
 //
-// A flush deletes no record. It starts a new epoch, and hides the records that were accepted in earlier
-// ones until the sweeper removes them. A late write comes from a node that has missed the flush, and must
-// survive it (late_writes.go). Only always-writable keys have late writes.
+// A flush deletes no record. It starts a new epoch, and hides the records that were accepted in earlier ones until
+// the sweeper removes them.
 type FlushTable struct {
 	// FlushEpoch is the epoch of the last flush_all. Records accepted in earlier epochs count as
 	// deleted. Use FlushEpochOf for a key, because its prefix may have been flushed since.

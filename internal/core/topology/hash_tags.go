@@ -10,12 +10,8 @@ import (
 	"unkai/internal/core/hashtag"
 )
 
-// A namespace with the setting HashTags stores all keys with the same tag in one record, a group (package
-// hashtag). This file maps keys to groups and back, and rejects the settings that cannot work with groups.
+// This file maps keys to groups (package hashtag) and back, and rejects the settings that cannot work with groups.
 // The methods that take a key need a sealed topology (Topology.Seal).
-//
-// The keys of a group also have the same scope. A key's scope is the prefix of its namespace or of its Redis
-// database, whichever is longer.
 
 // Errors of hash tags.
 var (

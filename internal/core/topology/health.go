@@ -29,9 +29,8 @@ type Health struct {
 	// CorruptBuckets counts the other buckets that would lack a quorum even if all nodes returned,
 	// because too many replicas have corrupt records.
 	CorruptBuckets int
-	// Managers and ManagersAlive count all managers and live managers. ManagersSpare is how many
-	// more can fail before the topology can no longer change. It is negative if that is already so.
-	// The managers are the nodes that vote on the next topology.
+	// Managers and ManagersAlive count all managers and live managers. ManagersSpare is how many more can fail
+	// before the topology can no longer change. It is negative if that is already so.
 	Managers, ManagersAlive, ManagersSpare int
 	// ManagerZones are the zones whose failure would take the majority from the live managers.
 	ManagerZones []string
@@ -80,14 +79,12 @@ func (h *Health) CountUnavailable() int {
 }
 
 // quorumGroup is a set of seats and the number of them that must be alive.
-// Replica sets list nodes by seat, which is a proposer ID. A seat is retired when its node is removed or loses
-// its data. It then counts as permanently down.
 type quorumGroup struct {
 	seats    []unkai.Seat
 	required int
 }
 
-// appendQuorumGroups appends the groups that reads and writes of a bucket's strong keys need.
+// appendQuorumGroups appends the quorum groups that reads and writes of a bucket's strong keys need.
 // A set of N replicas uses the configured R and W. A set of any other size uses majorities.
 func (p *Placement) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGroup) (_, _ []quorumGroup) {
 	r, w := p.quorumSizes(len(s.Replicas))
@@ -114,7 +111,7 @@ type healthCheck struct {
 	lostBuckets    int
 	corruptBuckets int
 	corrupt        []unkai.Seat // The live seats that count as down for the current bucket
-	zoneCounts     []int        // Scratch space: a group's live members in each zone
+	zoneCounts     []int        // Scratch space: a quorum group's live members in each zone
 }
 
 // Health computes availability and fault tolerance, given which nodes are alive.
@@ -131,8 +128,8 @@ func (p *Placement) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrup
 	hc := p.newHealthCheck(alive)
 	h := Health{Zones: hc.zones}
 	writes, reads := hc.newToleranceBuilder(), hc.newToleranceBuilder()
-	// Always-writable keys need any one node that is not leaving. If their replicas are down, a node that is not a
-	// replica stands in for them. It is called a fallback node.
+	// Always-writable keys need any one node that is not leaving. If their replicas are down, a fallback node
+	// stands in for them.
 	anyNode, strong := p.eventualQuorumGroup(), p.hasStrongKeys()
 	var readGroups, writeGroups []quorumGroup
 	for b := range p.ReplicaSets {
@@ -310,7 +307,7 @@ func (hc *healthCheck) checkZones(tb *toleranceBuilder, g quorumGroup, spare int
 func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
 	var down []unkai.Seat
 	lost, tooCorrupt := false, false
-	maxMissing := 0 // The largest shortfall of any group
+	maxMissing := 0 // The largest shortfall of any quorum group
 	for _, groups := range lists {
 		for _, g := range groups {
 			spare := hc.countSpare(g)
@@ -346,7 +343,7 @@ func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
 	}
 }
 
-// canRecoverAlone reports whether every group would have its quorum if seat s were alive.
+// canRecoverAlone reports whether every quorum group would have its quorum if seat s were alive.
 func (hc *healthCheck) canRecoverAlone(s unkai.Seat, lists [][]quorumGroup) bool {
 	for _, groups := range lists {
 		for _, g := range groups {

@@ -42,8 +42,8 @@ func (t *IndexTable) findIndex(prefix []byte, field string) int {
 	return slices.IndexFunc(t.Indexes, func(index Index) bool { return index.Field == field && bytes.Equal(index.Prefix, prefix) })
 }
 
-// AddIndex adds an index. Nodes start building it when they see the new topology.
-// The prefix must not overlap a namespace that groups keys into one record by hash tag (hash_tags.go).
+// AddIndex adds an index. Nodes start building it when they see the new topology. The prefix must not overlap a
+// namespace with hash tags (hash_tags.go).
 func (t *Topology) AddIndex(prefix []byte, field string) (Topology, error) {
 	index := Index{Number: t.LastIndexNumber + 1, Prefix: append([]byte{}, prefix...), Field: field}
 	switch err := index.validate(); {

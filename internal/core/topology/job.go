@@ -25,12 +25,7 @@ type JobTable struct {
 // continue it.
 //
 // StartJob queues the buckets that must migrate, and AdvanceMigrations takes them through their steps
-// (migration.go). Once no bucket migrates, AdvanceJob queues the deferred buckets, which could not start
-// earlier, or moves the job to the history.
-//
-// Replica sets refer to a node by its seat. A node that loses its data starts a new incarnation, and gets
-// a new seat without buckets. Its retired seat stays in the replica sets until a job replaces it there.
-// The package comment defines the other terms.
+// (migration.go). Once no bucket migrates, AdvanceJob queues the deferred buckets, or moves the job to the history.
 type Job struct {
 	ID int `json:"id"`
 	Change

@@ -9,14 +9,12 @@ import (
 	"unkai/internal/core/causal"
 )
 
-// A node can miss a flush and keep accepting writes to always-writable keys in an earlier epoch. These
-// are late writes: they follow the flush in time, so the flush must not hide them. The node that
-// requests a flush therefore amends it with the seats that have missed it (causal.LateWrites), and
-// confirms it for the seats that know it (FlushTable.WriteBounds). A delayed flush has no response that could
-// wait for confirmations, so it allows late writes from any seat. See docs/decisions/clearing-a-prefix.md.
+// A flush must not hide the late writes of a node that has missed it (package causal). The node that requests a
+// flush therefore amends it with the seats that have missed it (causal.LateWrites), and confirms it for the seats
+// that know it (FlushTable.WriteBounds). A delayed flush has no response that could wait for confirmations, so it
+// allows late writes from any seat. See docs/decisions/clearing-a-prefix.md.
 //
-// A flush starts a new epoch, and hides the values of earlier ones. A seat is a node's proposer ID, which each
-// of its writes carries. The bounds keep a value that an earlier flush has removed from counting as late.
+// The bounds keep a value that an earlier flush has removed from counting as late.
 //
 // In a causal.SeatBound, Epoch is that of the last flush that the seat has confirmed. After and MissedEpoch are the
 // highest time and epoch of the flushes that it may have missed since. A write is not late if it precedes Epoch, or

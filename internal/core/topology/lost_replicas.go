@@ -7,15 +7,11 @@ import (
 	"unkai"
 )
 
-// This file handles replicas that have lost their data. Replica sets list nodes by seat, which is the
-// proposer ID of one incarnation of a node. A seat is retired when its node loses its data or is removed,
-// and then counts as a replica that is permanently down. A bucket that has lost its quorum in that way
-// stays unavailable, unless its survivors have all acknowledged writes or an operator gives up the lost
-// replicas. If all of its seats are retired, the bucket restarts empty on the next replicas that it is assigned.
+// This file handles replicas that have lost their data. A bucket that has lost its quorum in that way stays
+// unavailable, unless its survivors have all acknowledged writes or an operator gives up the lost replicas. If all
+// of its seats are retired, the bucket restarts empty on the next replicas that it is assigned.
 //
-// A migration's target set is first queued, and then joining while it receives the data. After the switch it
-// serves reads, and the old set is leaving (ReplicaSet). PendingDelete lists former replicas, which cannot rejoin
-// the set until they have deleted their copies.
+// PendingDelete lists former replicas, which cannot rejoin the set until they have deleted their copies.
 
 // StartNewIncarnation records that nodes have lost their data. Each gets a new incarnation and a
 // new seat without buckets. The old seat counts as a down replica until its buckets have been

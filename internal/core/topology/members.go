@@ -10,10 +10,7 @@ import (
 	"unkai/internal/base/sliceutil"
 )
 
-// This file adds and removes members, and chooses the managers among them. The managers are the nodes that
-// vote on the next topology. A seat is the proposer ID of one incarnation of a node, by which replica sets
-// refer to it. A leaving node is drained when no replica set includes it.
-// A new node is Recognised and holds no buckets. An attached node has buckets assigned to it.
+// This file adds and removes members, and chooses the managers among them.
 
 // ErrRemoved reports that a node was removed from the cluster. Its data is stale and its ID is
 // never reused.

@@ -7,14 +7,8 @@ import (
 	"unkai/internal/base/sliceutil"
 )
 
-// A job migrates each bucket in steps: queued, joining, switched, released and deleted. The package comment
-// describes them, and ReplicaSet holds their state. This file has the condition for each step, and the
-// changes that take it. The leader collects the nodes' progress, and applies those changes. Replica sets
-// list nodes by seat, and a retired seat belongs to a node that was removed or has lost its data.
-//
-// A queued bucket waits for its copy to start. While it is joining, writes need quorums of the old and the new
-// set. After the switch, the new set serves reads. The release ends writes to the old set, whose former
-// replicas then delete their copies.
+// This file has the condition for each step of a migration, and the changes that take it. The package comment describes
+// the steps, and ReplicaSet holds their state. The leader collects the nodes' progress, and applies those changes.
 
 // CountMigrating returns the number of buckets that are queued, being copied or not yet released.
 func (p *Placement) CountMigrating() (n int) {

@@ -146,7 +146,7 @@ func (t *Topology) SetNamespace(prefix []byte, r, w int, now int64) (Topology, e
 
 // UpdateNamespace creates or changes the namespace with prefix. The update takes effect immediately
 // if the keys keep their consistency mode and their records, and otherwise starts a ModeChange. Keys need other
-// records if they enter or leave the hash tag groups of a namespace (changesLayout).
+// records if they enter or leave the groups of a namespace (changesLayout).
 //
 // A strong namespace's W must be at least the cluster's. A prepare quorum then always overlaps the
 // write quorums of any earlier W, so changing W requires no work on existing keys.

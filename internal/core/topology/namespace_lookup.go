@@ -2,9 +2,8 @@ package topology
 
 import "slices"
 
-// namespaceLookup finds the namespace of a key. Seal builds it, and it is immutable afterwards. It points
-// into NamespaceTable.Namespaces.
-// A namespace holds the settings of the keys with a prefix, and the longest matching prefix applies.
+// namespaceLookup finds the namespace of a key. Seal builds it, and it is immutable afterwards. It points into
+// NamespaceTable.Namespaces.
 type namespaceLookup struct {
 	defaultNS   *Namespace  // The namespace with the empty prefix, or nil
 	prefixed    []Namespace // All other namespaces, sorted by prefix

@@ -9,10 +9,6 @@ import (
 )
 
 // NodeTable lists the members and their seats.
-//
-// A seat is the Paxos proposer ID of one incarnation of a node, and is never reused. A node starts a new
-// incarnation when it loses its data. Replica sets list seats, so an emptied node does not count as its former
-// replica. A recovery also gives its survivors new seats.
 type NodeTable struct {
 	Nodes   []Node     `json:"nodes"` // Sorted by ID
 	MaxSeat unkai.Seat `json:"seats"` // The highest seat ever assigned

@@ -6,14 +6,10 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// A patch is a binary diff. Each entry copies a range of the base (offset and length) and then
-// appends a length-prefixed literal. Patches let a delta carry only the changed parts of the head,
-// which lists all nodes.
-// A delta is the difference between two topologies. The head is the JSON of everything in a topology except
-// its replica sets (encoding.go).
+// A patch is a binary diff. Each entry copies a range of the base (offset and length) and then appends a
+// length-prefixed literal. Patches let a delta carry only the changed parts of the head, which lists all nodes.
 
 // blockSize is the length of the aligned blocks of the base that makePatch looks for.
-// Shorter blocks enlarge the index of the base, and longer ones miss short unchanged runs.
 const blockSize = 16
 
 // makePatch returns a patch that turns base into target.

@@ -49,9 +49,6 @@ func UnreachableNodes(loads []NodeLoad) (ids []unkai.NodeID) {
 }
 
 // Plan is the predicted effect of a Change (a dry run).
-//
-// The joining set of a bucket is the target of its migration (ReplicaSet). Replica sets list nodes by seat,
-// which is a proposer ID.
 type Plan struct {
 	Change
 	Epoch     unkai.Epoch   `json:"-"` // The topology that the plan is based on
@@ -113,8 +110,7 @@ func (t *Topology) Plan(c Change, loads []NodeLoad) (Plan, error) {
 // Quorum returns the effective N, R and W after the change.
 func (p *Plan) Quorum() (n, r, w int) { return p.next.Quorum() }
 
-// afterMigrations returns the topology as it will be once all joining and queued sets have taken
-// over. A queued set is the target of a migration that has not started yet.
+// afterMigrations returns the topology as it will be once all joining and queued sets have taken over.
 func (t *Topology) afterMigrations() Topology {
 	next := t.cloneNext()
 	for b := range next.ReplicaSets {

@@ -105,9 +105,8 @@ type Survival struct {
 	Now     int64
 }
 
-// A recovery skips the epochs and seats that the lost managers may have issued.
-// A seat is a node's proposer ID, and is part of each ballot and CAS unique. The gap for seats is smaller,
-// because they have 16 bits and epochs have 32.
+// A recovery skips the epochs and seats that the lost managers may have issued. It skips fewer seats, because they
+// have 16 bits and epochs have 32.
 const (
 	epochGap   = 1 << 16
 	maxSeatGap = 256

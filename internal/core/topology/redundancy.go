@@ -32,8 +32,6 @@ func (t *JobTable) restoresReplica(s *ReplicaSet, isDown func(unkai.Seat) bool) 
 }
 
 // seatIsDownFunc returns a function that reports whether a seat is retired or its node is down.
-// Replica sets list nodes by seat, which is a proposer ID. A seat is retired when its node is removed or loses
-// its data.
 func (t *NodeTable) seatIsDownFunc(isUp func(unkai.NodeID) bool) func(unkai.Seat) bool {
 	up := make([]bool, t.seatTableLen())
 	for i := range t.Nodes {

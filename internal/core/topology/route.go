@@ -9,15 +9,12 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// This file derives the routes from the replica sets. A replica set lists a bucket's nodes by seat, which
-// is the proposer ID of one incarnation of a node. A route has the node IDs and the quorum rules that a
-// request needs. Seal computes all routes once per topology. A quorum.Mask selects members by their index
-// in Route.Members.
+// This file derives the routes from the replica sets. A route has the node IDs and the quorum rules that a request
+// needs. Seal computes all routes once per topology. A quorum.Mask selects members by their index in Route.Members.
 //
-// A migration has two stages. During the copy, the old replicas are current and the new ones are the joining set.
-// After the switch, the new replicas are current and the old ones are the leaving set. Route.Write.Joining holds
-// the second set in both stages. Writes need the leaving set because old replicas that have missed the switch could
-// otherwise serve a stale value. See docs/decisions/bucket-migration.md.
+// During a migration, Route.Write.Joining holds the joining set, and after the switch the leaving set. Writes need
+// the leaving set because old replicas that have missed the switch could otherwise serve a stale value. See
+// docs/decisions/bucket-migration.md.
 
 // Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {

@@ -129,8 +129,8 @@ func (t *Topology) joinLayoutNodes(l Layout, from, to int) (ids []unkai.NodeID, 
 	return ids, nil
 }
 
-// placeFromScratch attaches ids and places the buckets as a new cluster would.
-// It first assigns all buckets to a retired seat, which is a proposer ID that no node has.
+// placeFromScratch attaches ids and places the buckets as a new cluster would. It first assigns all buckets to a
+// retired seat.
 func (t *Topology) placeFromScratch(ids []unkai.NodeID) (Topology, error) {
 	next := t.cloneNext()
 	for b := range next.ReplicaSets { // A retired seat forces a fresh placement.

@@ -23,8 +23,8 @@ type NamespaceTolerance struct {
 	Disks int
 }
 
-// NamespaceTolerances groups the namespaces whose R and W differ from the cluster's, and returns
-// each group's fault tolerance, sorted by first prefix.
+// NamespaceTolerances combines the namespaces whose R and W differ from the cluster's, and returns
+// the fault tolerance of each pair of R and W, sorted by first prefix.
 func (p *Placement) NamespaceTolerances(alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) (out []NamespaceTolerance) {
 	for i := range p.Namespaces {
 		ns := &p.Namespaces[i]
@@ -121,9 +121,7 @@ func (p *Placement) computeShortfall(c Change, after *Topology) (out Shortfall) 
 	return out
 }
 
-// failureDomains maps a seat to the ID of its failure domain. Each named zone is one domain, and so
-// is each node without a zone. Zero means that the seat holds no data.
-// Replica sets list nodes by seat, which is a proposer ID.
+// failureDomains maps a seat to the ID of its failure domain. Zero means that the seat holds no data.
 type failureDomains []int
 
 func (t *NodeTable) failureDomainsBySeat(hasData func(Node) bool) failureDomains {

@@ -7,9 +7,8 @@ import (
 	"unkai"
 )
 
-// Topology is one immutable version of the cluster's configuration. Its parts answer queries. Methods
-// that change it return a new Topology with the next epoch. Call Seal before routing with it or
-// encoding it. Seal validates it, and computes its routes and digest.
+// Topology is one immutable version of the cluster's configuration. Its parts answer queries. Methods that change
+// it return a new Topology with the next epoch. Call Seal before routing with it or encoding it.
 //
 // The parts are embedded because their fields form one flat JSON object in stored topologies. Named
 // fields would nest that object. Code that only reads one part should take that part.
@@ -24,7 +23,6 @@ type Topology struct {
 }
 
 // Placement adds the managers and each bucket's migration state to a View.
-// A View is the part of a topology that the data path uses to locate keys.
 type Placement struct {
 	View
 	ReplicaSets []ReplicaSet `json:"sets"` // Indexed by bucket
@@ -41,8 +39,6 @@ type Placement struct {
 // the new one. After the copy, Replicas is the new set and Leaving is the old one. Leaving is
 // dropped when so many old replicas know of the switch that the rest cannot serve a read. A read of a value
 // that was written during the migration may need both sets (Route.IsChosen).
-//
-// The lists hold seats. A seat is the proposer ID of a node, which gets a new one if it loses its data.
 type ReplicaSet struct {
 	// Epoch is the epoch in which the set's membership last changed, or in which RenewEpochs renewed it.
 	Epoch    unkai.Epoch  `json:"epoch"`

@@ -72,10 +72,8 @@ func (t *Topology) validate() error {
 	return t.validateUsers(t.FeatureLevel())
 }
 
-// validateSets validates the changed replica sets, or all of them if prev is nil. An unchanged set
-// stays valid, because Epoch and MaxSeat only increase.
-// prev describes an earlier topology that has passed validation. Replica sets list nodes by seat, which is a
-// proposer ID.
+// validateSets validates the changed replica sets, or all of them if prev is nil. An unchanged set stays valid,
+// because Epoch and MaxSeat only increase. prev describes an earlier topology that has passed validation.
 func (p *Placement) validateSets(prev *sealState, changed []unkai.Bucket) error {
 	if prev == nil {
 		for b := range p.ReplicaSets {
@@ -100,9 +98,6 @@ func (p *Placement) validateSet(s *ReplicaSet) error {
 	if len(s.Replicas) == 0 {
 		return fmt.Errorf("no replicas")
 	}
-	// Joining and Leaving are whole replica sets of successive phases of a migration: the new set during the copy,
-	// and the old set after it. Queued is the target of a migration that has not started. PendingDelete lists the
-	// former members that have not confirmed deleting their copies.
 	joinsAndLeaves := len(s.Joining) > 0 && len(s.Leaving) > 0
 	isQueuedWhileMigrating := len(s.Queued) > 0 && !s.isStable()
 	if joinsAndLeaves || isQueuedWhileMigrating {

@@ -8,9 +8,6 @@ import (
 
 // View is the read-only part of a sealed Topology that the data path uses. It locates keys and decides
 // which records are visible: a flush hides older records without deleting them (FlushTable.IsFlushed).
-//
-// A topology is sealed once Seal has validated it and computed its routes. It never changes afterwards.
-// The package comment defines the other terms.
 type View struct {
 	Epoch     unkai.Epoch `json:"epoch"`   // The topology's version, from 1 on
 	ClusterID uint64      `json:"cluster"` // Also the seed of the key hash
