@@ -23,12 +23,10 @@ import (
 	"time"
 )
 
-// DefaultSize is the size of the account in a process without a memory limit. A smaller account makes requests
-// wait sooner. A larger one lets slow clients hold more memory.
+// DefaultSize is the size of the account in a process without a memory limit.
 const DefaultSize = 512 << 20
 
 // reclaimInterval is the time between two calls of the function that OnShortage sets.
-// A longer interval would keep waiters blocked on memory that could be reclaimed.
 const reclaimInterval = 100 * time.Millisecond
 
 // Class is a kind of holder. A holder may wait for the work of a lower class, so each has its own overdraft.

@@ -5,12 +5,6 @@ import (
 	"time"
 )
 
-// An Account is the memory budget that all requests of a process share (account.go). Acquire leaves as many
-// bytes free as its holder has requested since Rest, up to a quarter of the account. Large requests therefore
-// wait while small ones still fit. In each Class, one waiting holder may exceed the budget, so that waiters do
-// not deadlock. That holder is the debtor. The classes are Client, Shared (work that belongs to no single
-// connection) and Forwarded (work for another process).
-
 // Holder is the balance of one connection or request. Only one goroutine may call Acquire and Rest.
 type Holder struct {
 	account *Account

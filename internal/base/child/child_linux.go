@@ -26,8 +26,7 @@ func (p *Process) CPUTime() (time.Duration, error) {
 	return time.Duration(t.Nano()), nil
 }
 
-// batchTimerSlack is how long the kernel may delay a timer to combine wakeups. A larger value saves more
-// wakeups, but makes the children's timers less precise.
+// batchTimerSlack is how long the kernel may delay a timer to combine wakeups.
 const batchTimerSlack = 5 * time.Millisecond
 
 // WithBatchScheduling calls start. The processes that it starts wake less often and do not preempt each

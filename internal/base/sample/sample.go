@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Values holds one value for each round of a benchmark.
+// Values holds one value for each run of a benchmark.
 type Values []float64
 
-// Collect returns one metric of each round.
+// Collect returns one metric of each run.
 func Collect[T any](rounds []T, metric func(T) float64) (v Values) {
 	for _, r := range rounds {
 		v = append(v, metric(r))
@@ -23,7 +23,7 @@ func (v Values) Median() float64 {
 	return (sorted[(len(v)-1)/2] + sorted[len(v)/2]) / 2
 }
 
-// Divide returns each value relative to the base of the same round. It omits rounds whose base is 0.
+// Divide returns each value relative to the base of the same run. It omits runs whose base is 0.
 func (v Values) Divide(base Values) (ratios Values) {
 	for i, b := range base {
 		if b != 0 {
