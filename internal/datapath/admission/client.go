@@ -8,11 +8,8 @@ import (
 	"unkai/internal/base/account"
 )
 
-// This file charges a client's values to the account, which counts the bytes in the buffers of the process.
-// The router reserves memory before it reads values (TryReserve and Gate.Reserve). After the batch has run,
-// it replaces the reservations with the real size (HoldValues).
-//
-// A lane limits the work in flight, and queues the batches that exceed its limit (Lane).
+// This file charges a client's values to the account. The router reserves memory before it reads values (TryReserve
+// and Gate.Reserve). After the batch has run, it replaces the reservations with the real size (HoldValues).
 
 const (
 	// FreeBytes is the size of the values that a batch may hold without a charge. The limit on connections

@@ -11,9 +11,7 @@ import (
 // A rejection takes about a quarter of the CPU time of a write, and a new connection about half. A process
 // that lacks CPU time would spend all of it on them, so it limits both. Any other shortage limits neither.
 //
-// A lane limits the work in flight (Lane). A grant is its permission for a queued request to start. A short
-// request has a few operations, and waits in the light or the streaming queue (queue.go). A unit is the work of one
-// small operation. To pace a listener is to delay each accept.
+// To pace a listener is to delay each accept.
 
 const (
 	// A lane earns one early rejection per grantsPerRejection requests, and saves up to maxRejectionCredit.

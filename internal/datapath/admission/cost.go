@@ -5,9 +5,7 @@ import (
 	"unkai/internal/core/command"
 )
 
-// This file measures the work of a batch, which a Lane limits. A unit of work is one operation, or
-// largeValue bytes of a written value. A slice is the leading part of a batch that a lane admits at one
-// time.
+// This file measures the work of a batch, which a Lane limits.
 
 const (
 	// largeValue is the size from which a value's bytes matter. It is also the size of one unit of work.
@@ -33,8 +31,6 @@ func (c cost) writeBytes() int64 { return int64(c >> opsBits) }
 func (c cost) units() int64 { return c.ops() + c.writeBytes()/largeValue }
 
 // costOf returns the cost of one operation. A program counts with the largest value that it may write.
-// A program runs Redis commands or a script on one record, and op.Allowance is the memory reserved for its value.
-// op.Beside holds the siblings (conflicting versions) that a write stores along with op.Value.
 func costOf(op *unkai.Op) cost {
 	bytes := len(op.Value)
 	for i := range op.Beside {

@@ -11,10 +11,13 @@
 //
 // # Terms
 //
-//   - A unit measures work. It is one operation, or 8 KiB of a large written value (cost.go).
+//   - A unit measures work. It is one operation, or largeValue bytes of a large written value (cost.go).
 //   - The limit of a lane is the number of units that may be in flight. It adapts to their latency (package overload).
 //   - A slice is the leading part of a batch's pending operations that a lane admits at one time.
 //   - A ticket is a request to run a slice. The lane grants it, or rejects the batch (queue.go).
+//   - A ticket is light for a few small operations, or streaming if its client also sends much data. Both are
+//     short. It is heavy for a long batch, a very large value or a sender that expects no replies. It is bulk for
+//     pipelined large writes while the process also serves small requests. Each of these classes has its own queue.
 //   - A queue sheds load by serving its newest ticket first and rejecting old ones early.
 //   - The account counts the bytes in the buffers of the process. Each Client is charged for its values.
 //
@@ -73,7 +76,6 @@ const (
 	// forwardedScale makes the limits of the senders take effect first, where waiting costs least.
 	forwardedScale = 2
 	// smallRequestMemory is how long after a small request the lanes limit bulk writes.
-	// It spans the pauses of an active client, but soon frees a bulk load that runs alone.
 	smallRequestMemory = time.Second
 )
 

@@ -46,17 +46,9 @@ func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTi
 // admits a slice with one atomic instruction (tryAdmit). Otherwise the slice gets a ticket, and its
 // goroutine waits in await. Every goroutine that queues or finishes a slice grants the tickets that then fit.
 //
-// A slice is the leading part of a batch's pending operations, and its work is measured in units (cost.go).
-// Each operation is one unit, and large written values add one unit per 8 KiB. A cost packs the number of
-// operations and the bytes into one integer, so one addition updates both.
-// Its writeBytes omits values below largeValue, so it is 0 for small writes.
-// Tickets wait in four queues: light, streaming, heavy and bulk (queue.go). docs/decisions/admission.md gives the
-// reasons for the rules and their values.
+// docs/decisions/admission.md gives the reasons for the rules and their values.
 //
-// A ticket is a request to run one slice. It is light for a few small operations, and heavy for a long batch, a
-// very large value or a sender that expects no replies (classify). It is bulk for pipelined large writes while
-// the process also serves small requests. It is streaming instead of light if its client sends much data. Light and
-// streaming tickets are short. A batch that waits too long fails with ErrOverloaded (isLate).
+// A batch that waits too long fails with ErrOverloaded (isLate).
 type Lane struct {
 	gate     *Gate
 	inFlight atomic.Uint64 // The total cost of the admitted slices that have not finished

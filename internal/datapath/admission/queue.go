@@ -26,8 +26,6 @@ const (
 func (c class) isShort() bool { return c == light || c == streaming }
 
 // ticket is a request to run one slice of a batch. Lane.mu guards it while it is in a queue.
-// A slice is the leading part of the batch's pending operations. Its work is measured in units, each of
-// which is one operation or largeValue bytes of large writes.
 type ticket struct {
 	class    class
 	ops      []unkai.Op // Valid while it is queued
@@ -44,14 +42,12 @@ type ticket struct {
 
 const (
 	// trafficPeriod is the time over which a queue counts its arrivals and grants.
-	// The queue uses the last complete period, so a longer one would notice an overload later.
 	trafficPeriod = 250 * time.Millisecond
 	// attempts is how often libraries send a request. The next one of that client is a new request.
 	attempts = 3
 )
 
 // queue holds the waiting tickets of one class. Lane.mu guards it.
-// A process has two lanes: one for its own clients, and one for the operations that other routers forward.
 //
 // It normally serves the oldest ticket first. If requests keep arriving faster than the lane can serve
 // them, the queue sheds load. It then serves the newest ticket first, and the lane rejects old ones early,

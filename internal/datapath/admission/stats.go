@@ -11,18 +11,14 @@ import (
 
 // This file decides whether a Gate is overloaded, and which clients send it the most work. The status
 // reports both, and background work slows down during an overload.
-//
-// A Gate has one lane for its own clients and one for forwarded operations. Each lane limits the work in flight,
-// and queues the rest (Lane). A unit is the work of one small operation (cost.go).
 
 const (
 	// A lane is overloaded for overloadMemory after a rejection, or after a wait of standingWait.
 	// Shedding and pacing shorten the queue, so without this memory the state would flap.
 	overloadMemory = 2 * time.Second
 	standingWait   = 500 * time.Millisecond
-	// maxHosts limits the client hosts that a lane counts, and maxBusiest those that it reports.
-	// Any number of hosts can connect, and each count takes memory.
-	// Further hosts are not counted.
+	// maxHosts limits the client hosts that a lane counts, and maxBusiest those that it reports. Further hosts are
+	// not counted.
 	maxHosts   = 1024
 	maxBusiest = 5
 )

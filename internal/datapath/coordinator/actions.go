@@ -9,15 +9,15 @@ import (
 	"unkai/internal/store"
 )
 
-// A round.Round decides the steps of one CASPaxos round, but does no I/O. A driver executes those actions for one
-// key, and reports their results to the round. phases.go has the actions that send messages, and finish.go the last.
+// This file executes the actions of a round.Round, and reports their results to it. phases.go has the actions that
+// send messages, and finish.go the last.
 //
-// One worker at a time, the leader, runs a driver. It calls runDriver when it takes the driver, and after each event
-// that the driver has waited for. Each action's function returns true if the driver can continue at once. It returns
-// false if the driver waits, has ended or has a new leader. The caller must then not touch the driver.
+// The leader calls runDriver when it takes the driver, and after each event that the driver has waited for. Each
+// action's function returns true if the driver can continue at once. It returns false if the driver waits, has
+// ended or has a new leader. The caller must then not touch the driver.
 //
-// A round serves the operations, or tasks, in d.serving. While it waits for replicas, they are marked in flight, and
-// a batch that times out may abandon its tasks. resumeAction drops those, and takes the others back.
+// A round serves the tasks in d.serving. While it waits for replicas, they are marked in flight, and a batch that
+// times out may abandon its tasks. resumeAction drops those, and takes the others back.
 
 // runDriver advances a key's rounds until one must wait, or w no longer leads them.
 func (c *Coordinator) runDriver(w *worker, d *driver) {
@@ -102,8 +102,7 @@ func (d *driver) abort(err error) bool {
 	return true
 }
 
-// loadView gives the round its view, which is the part of the topology that one try uses. It also passes beliefs,
-// which are assumptions about the replicas, such as which are live.
+// loadView gives the round its round.View and round.Beliefs for one try.
 func (c *Coordinator) loadView(w *worker, d *driver) bool {
 	top := c.cfg.Topology()
 	place := top.LocateKey(d.key, &d.placement)
@@ -184,8 +183,8 @@ func (c *Coordinator) onLocalRead(w *worker, d *driver) bool {
 	return true
 }
 
-// acquireTurn obtains the right to prepare and propose, which the round keeps until it ends; see package handover.
-// A round that waits starts again, because the key may change during the wait.
+// acquireTurn obtains the round's turn, which it keeps until it ends. A round that waits starts again, because the
+// key may change during the wait.
 func (c *Coordinator) acquireTurn(d *driver) bool {
 	if c.cfg.Turns != nil && !d.turn.IsHeld() {
 		top := d.state.View().Topology()

@@ -13,13 +13,11 @@ import (
 	"unkai/internal/store"
 )
 
-// One CASPaxos round serves several operations on a key, its tasks, but proposes one item. This file computes that
-// item. The key's driver calls apply after the round has selected a base, which is the record to start from.
-// If the round later selects another base, it may apply the same tasks again.
+// A round serves several tasks, but proposes one item. This file computes that item. The key's driver calls apply
+// after the round has selected a base. If the round later selects another base, it may apply the same tasks again.
 //
 // apply runs the tasks in order and writes their results. A round.Effect classifies them, and the round chooses its
-// next step from that. A task is a plain command, a program (Redis commands or a script), or an operation on a
-// group (one record for the keys with the same hash tag).
+// next step from that. A task is a plain command, a program, or an operation on a group.
 //
 // The base may lack its value if no task needs it, as for a touch. base.ValueLen still has the stored length.
 
@@ -203,10 +201,9 @@ func (a *application) recordAccess(t *task, effect command.Effect, now int64) {
 	}
 }
 
-// copyResultValue copies the value of a Get out of the round's buffers. leader is the worker that runs the driver.
-// Values for its own batch go into that batch, and those for other batches into new memory. A program keeps its
-// output, and any other result has its value cleared.
-// A value that exceeds the batch's read quota is deferred: the router repeats the read with a larger quota.
+// copyResultValue copies the value of a Get out of the round's buffers. Values for the leader's own batch go into
+// that batch, and those for other batches into new memory. A program keeps its output, and any other result has its
+// value cleared. A value that exceeds the batch's quotas is deferred.
 func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
 	t.result.Item.Value = nil

@@ -20,8 +20,9 @@ func (c *Coordinator) collectBeliefs(d *driver, view *round.View) round.Beliefs 
 		PeerCounter:  c.peerCounter(d.place.bucket),
 		SendsValue:   d.sendsValue,
 	}
-	// The primary outbids a ballot just promised to a fallback coordinator. The fallback's new ballot is typically one
-	// Stride of counters above the clock, and its accept promises another Stride (unkai.Ballot.Heir).
+	// The primary starts two strides above the clock, so that it outbids a node that has just coordinated the key
+	// in its place. That node's ballot is typically one stride above the clock, and its accept has promised the
+	// [unkai.Ballot.Heir], which is another stride higher.
 	if d.place.isPrimary {
 		beliefs.ClockCounter += 2 * unkai.Stride
 	}
@@ -60,13 +61,15 @@ func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 // it already holds the key's promise (round.Round.OnTurn). A write that ignores the old value is safe without a
 // prepare, but a rival could leave it in doubt.
 //
-// The round has its turn, which normally means a permit from each other replica (package handover). However, nodes
-// do not always wait for a slow node's permit, and nodes before 0.6.0 request none. Such an old node may be active if
-// it precedes this one as coordinator, or if the local record has its seat (proposer ID). That second check ignores
-// a replica that is down or slow. A slow replica's missing permit makes the turn contested instead.
+// A turn normally excludes rivals (package handover). Four cases remain:
+//   - Another replica precedes this node as the key's coordinator. It requests no permits if it runs a release
+//     before 0.6.0.
+//   - The turn is contested.
+//   - This node is slow, so other nodes may not wait for its permit.
+//   - Another node, which may run such a release, was the last to write or prepare the local record. It does not
+//     count if it is down or slow, because a slow replica's missing permit makes the turn contested instead.
 func (c *Coordinator) mayHaveRival(d *driver) bool {
 	isFallback := !d.place.isPrimary && !c.isCoordinator(d.key, &d.placement)
-	// A contested turn lacks the permit of a reachable node.
 	if isFallback || d.turn.IsContested() || c.cfg.Peers.Load().IsSlow(c.cfg.Self) {
 		return true
 	}
@@ -96,8 +99,7 @@ func (c *Coordinator) peerCounter(b unkai.Bucket) uint64 {
 }
 
 // observeRejection keeps later ballots above a replica's ceiling; see register.VolatilePromises. The other replicas
-// form a quorum, so a replica that has restarted would otherwise miss every new key.
-// The ceiling is a ballot that the replica treats as promised for all keys without a value. One above
+// form a quorum, so a replica that has restarted would otherwise miss every new key. A ceiling above
 // MaxSharedCounter is ignored, so that a replica that runs out of ballots does not use up this node's.
 func (c *Coordinator) observeRejection(promised unkai.Ballot) {
 	if register.IsCeiling(promised) && promised.Counter() <= register.MaxSharedCounter {

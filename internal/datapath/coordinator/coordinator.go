@@ -85,13 +85,9 @@ func Uptime() time.Duration { return time.Since(processStart) }
 // Coordinator runs operations on strong keys. It is safe for concurrent use, but each batch belongs
 // to one goroutine.
 //
-// Do turns each operation into a task. A plain read goes directly to the replicas (direct_read.go), unless
-// its key has a driver. Any other task queues for its key's next CASPaxos round (driver.go). A direct read that
-// finds no chosen version, or changes the item, needs a round too. A gateway's Coordinator has no local replica,
-// and serves only direct reads.
-//
-// A worker is the goroutine of one batch (worker.go). A driver runs the rounds of one key. A stripe is one slot of
-// the hash table of drivers (stripe.go).
+// Do turns each operation into a task. A plain read goes directly to the replicas (direct_read.go), unless its key has
+// a driver. Any other task queues for its key's next round (driver.go). A direct read that finds no chosen version, or
+// changes the item, needs a round too. A gateway's Coordinator has no local replica, and serves only direct reads.
 type Coordinator struct {
 	stripes        [numStripes]stripe // First, so that each stripe is within one cache line
 	cfg            Config
@@ -251,7 +247,7 @@ func (c *Coordinator) runBatch(b *unkai.Batch, promised []unkai.Ballot) {
 
 const (
 	prefetchSize = store.PrefetchSize
-	minPrefetch  = 4 // Smallest group worth prefetching
+	minPrefetch  = 4 // Fewest operations worth prefetching
 )
 
 // prefetchRecords locates the next keys and prefetches their stripes and records.

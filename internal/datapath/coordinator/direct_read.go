@@ -15,16 +15,8 @@ import (
 // This file executes the actions of a round.Read. Its functions return false if the read needs a round, and true if
 // the read has ended or waits for replicas.
 //
-// A round is a CASPaxos round, which can repair or change the key. A task is one operation, and a worker is the
-// goroutine of its batch (worker.go). The quotas of a batch's reads together limit the memory for their values. A
-// read that does not fit is deferred: it returns only the size, and the router repeats it (read_quota.go).
-//
-// A task's follower is the batch's next task on the same key, which waits for the read (read_order.go). The turn is
-// a node's right to run rounds on a key (package handover).
-//
-// A quorumCall collects the replicas' responses. It is decided when a quorum agrees, or when further waiting cannot
-// help. If sendReads decides the call, its caller continues the read. Otherwise the deciding response notifies the
-// call's leader, which is the read's worker.
+// If sendReads decides the read's quorumCall, its caller continues the read. Otherwise the deciding response
+// notifies the call's leader, which is the read's worker.
 
 // startDirectRead serves a read without a round, now or when the replicas respond. Such a direct read
 // succeeds if a write quorum holds the same version. Any node or gateway can run it.

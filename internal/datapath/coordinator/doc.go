@@ -4,13 +4,17 @@
 //
 // # Terms
 //
-//   - A round is one CASPaxos round on one key. It reads the key, applies operations, and replicates the result.
-//   - A batch is the operations of one call to Do.
-//   - A task is one operation of a batch (queue.go).
-//   - A worker is the goroutine that runs a batch (worker.go).
+//   - Package round defines rounds, tries and attempts, and package handover defines turns.
+//   - A task is one operation of an [unkai.Batch] (queue.go).
+//   - A worker is the goroutine that runs a batch (worker.go). It detaches, or stops handling events, if its batch
+//     times out.
 //   - A driver runs the rounds of one key, one at a time. Each round serves the tasks that were queued when it
 //     started, up to a limit (driver.go, actions.go).
-//   - A leader is the worker that currently runs a driver.
+//   - A driver's leader is the worker that currently runs it.
+//   - A stripe is one slot of the hash table of drivers (stripe.go).
+//   - A direct read is a [round.Read]. Its follower is the batch's next task on the same key.
+//   - A read is deferred if its value exceeds the batch's quotas ([unkai.Op.Quota]). It returns only the size, and
+//     the router repeats it.
 //   - A quorum call is the messages of one phase, or of one direct read (quorum_call.go).
 //
 // A plain read needs no round if a quorum holds the same version (direct_read.go). Such reads go to the nearest

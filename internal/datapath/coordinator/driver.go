@@ -15,12 +15,8 @@ import (
 // (round_delay.go). Only its leader's goroutine accesses it, except for wakeLeader, mayBePurged and the fields that
 // the stripe's lock guards.
 //
-// A task is one operation (queue.go). The leader is a worker, which is the goroutine of some batch
-// (worker.go). The worker that queues a key's first task leads its round. After the round, the worker of
-// the next queued task takes over. This file starts and ends rounds, and actions.go runs them.
-//
-// A round is one CASPaxos round. A stripe is the slot of the hash table that holds the driver (stripe.go). A
-// leader detaches if its batch times out, and a new goroutine then finishes the round.
+// The worker that queues a key's first task leads its round. After the round, the worker of the next queued task
+// takes over. This file starts and ends rounds, and actions.go runs them.
 type driver struct {
 	c    *Coordinator
 	hash uint64
@@ -52,8 +48,6 @@ type driver struct {
 }
 
 // runningRound is the part of a driver that belongs to one round. It is zero between rounds.
-// A turn is the right to run a round, which keeps coordinators from competing for a key. Each try of a round
-// loads the topology. An attempt is a proposed change that has missed its quorum, but may be on some replica.
 type runningRound struct {
 	state   round.Round
 	awaited awaitedEvent
@@ -177,7 +171,7 @@ func (d *driver) wakeLeader() {
 func (c *Coordinator) endRound(w *worker, d *driver) bool {
 	d.turn.Release()
 	d.releaseLastPhase()
-	// On a hot key, the next round waits briefly for the writers of this one, so that they share it (group commit).
+	// On a hot key, the next round waits briefly for the writers of this one, so that they share it.
 	delay := d.planDelay()
 	d.completeTasks(w)
 	d.memory.Merge(d.state.Memory())

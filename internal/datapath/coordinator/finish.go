@@ -14,9 +14,8 @@ import (
 // Otherwise the tasks are queued again, or get an error that describes the cause. See round.Outcome and
 // round.Cause.
 //
-// A round is one CASPaxos round on one key, and a task is one of the operations that it serves (queue.go). A task
-// is in doubt if its write may have taken effect. After round.Split, nothing was applied, and each task runs again
-// in its own round.
+// A task is in doubt if its write may have taken effect. After round.Split, nothing was applied, and each task runs
+// again in its own round.
 
 // failure holds the details of a round's last failure. They select the error message and the backoff.
 type failure struct {

@@ -12,9 +12,8 @@ import (
 // A round normally neither reads nor sends a value that its tasks do not need; see round.Round.MayOmitValue. This
 // file decides what the tasks need, and supplies a value that a replica turns out to lack.
 //
-// A round is one CASPaxos round on one key, and a task is one of the operations that it serves (queue.go). A
-// touch, for example, sends only the version of the value that it keeps (replica.Call.ValueOf). The router sends an
-// operation to its coordinator. For a get, it may already have read the value from its own replica.
+// A touch, for example, sends only the version of the value that it keeps (replica.Call.ValueOf). For a get, the
+// router may already have read the value from its own replica.
 
 // needsValue reports whether t needs more than the header of its key's record.
 // t.promised is set for the tasks of EnsureReplicated.

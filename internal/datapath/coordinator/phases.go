@@ -8,16 +8,14 @@ import (
 	"unkai/internal/store"
 )
 
-// A round.Round chooses actions but performs no I/O. This file executes the actions that send messages to the replicas.
-// A driver holds the state of a key's rounds. Its leader, a worker goroutine, calls these functions from actions.go.
-// They return true if the round can continue at once, and false if it must wait.
+// This file executes the actions that send messages to the replicas. The driver's leader calls its functions from
+// actions.go. They return true if the round can continue at once, and false if it must wait.
 //
-// startPhase sends a Prepare or an Accept (the Paxos phases), a Confirm (a read of the replicas' records) or an Offer
-// (an Accept on the condition that the replica has no value). driver.await then records the awaited event without
-// blocking. During the wait, a batch that times out may abandon its operations. If it is the leader's batch, the leader
-// detaches, and a new goroutine finishes the round. Once the responses decide the phase, onTally passes their tally to
-// the round. resumePhase continues the phase if the round needs another response (Await), or sends the Accept to more
-// replicas (CompleteAccept).
+// startPhase sends a Prepare, an Accept, a Confirm or an Offer. driver.await then records the awaited event without
+// blocking. During the wait, a batch that times out may abandon its operations. If it is the leader's batch, the
+// leader detaches, and a new goroutine finishes the round. Once the responses decide the phase, onTally passes
+// their tally to the round. resumePhase continues the phase if the round needs another response (Await), or sends
+// the Accept to more replicas (CompleteAccept).
 
 // startPhase sends the requests of a Confirm, a Prepare, an Offer or an Accept.
 func (c *Coordinator) startPhase(w *worker, d *driver) bool {
@@ -41,8 +39,7 @@ func (c *Coordinator) startPhase(w *worker, d *driver) bool {
 			d.stageValue()
 		}
 	}
-	// The turn is the round's right to run. The bucket's next coordinator learns this ballot in a handover, so
-	// that it can choose higher ones.
+	// The bucket's next coordinator learns this ballot in a handover, so that it can choose higher ones.
 	d.turn.RecordBallot(max(request.Ballot, request.NextBallot))
 
 	previous := d.lastPhase // The proposal's value may be in its buffers
@@ -87,11 +84,9 @@ func (c *Coordinator) resumePhase(w *worker, d *driver) bool {
 	return isDecided
 }
 
-// fillRequest initializes the call to one member for the round's current action.
-// ValueOf identifies a version whose value the messages omit, because the receiver is expected to have it.
-// UsesReserve lets a full replica use the space that it keeps for deletes.
-// IsNewKey means that the coordinator has no value for the key. It lets a replica without a record skip the fsync
-// of its promise, and it turns an Accept into an Offer.
+// fillRequest initializes the call to one member for the round's current action. IsNewKey means that the
+// coordinator has no value for the key. It lets a replica without a record skip the fsync of its promise, and it
+// turns an Accept into an Offer.
 func (d *driver) fillRequest(req *request) {
 	request := d.state.Request()
 	d.addressCall(&req.Call, req.parent.key)

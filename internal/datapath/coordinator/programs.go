@@ -6,12 +6,7 @@ import (
 	"unkai"
 )
 
-// A program is an operation that runs Redis commands or scripts on one record. Unlike other operations, it can keep
-// a round's leader busy for a long time.
-//
-// A round is one CASPaxos round on one key, and its tasks are the operations that it serves. Its leader is the
-// worker, or batch goroutine, that runs it (driver.go). A group is one record that holds the keys with the same
-// hash tag.
+// Unlike other operations, a program can keep a round's leader busy for a long time.
 
 // maxApplyTime is how long a round runs programs before it leaves its other tasks to the next round.
 // The tasks that have already run get no result until the round ends.

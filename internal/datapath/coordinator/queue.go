@@ -13,9 +13,6 @@ import (
 // serves the tasks of many batches, and its leader is the goroutine of only one of them. The others can
 // time out and reuse their memory at any time. A task's state decides whether the leader or the batch may
 // access that memory.
-//
-// A driver runs the CASPaxos rounds of one key (driver.go). Its stripe is the slot of the hash table that holds it
-// (stripe.go). A direct read queries the replicas without a round (direct_read.go).
 
 // task is one operation of a batch. op and result point into the batch, so a leader may access them
 // only in state taskApplying, or in state taskQueued under the stripe's lock.
@@ -41,8 +38,7 @@ type task struct {
 	// while it waits for several.
 	read       round.Read
 	quorumCall *quorumCall
-	// blocksKey is set while the task is a direct read in flight or waits for one. follower is the
-	// batch's next task on the key. See read_order.go.
+	// blocksKey is set while the task is a direct read in flight or waits for one. See read_order.go.
 	blocksKey bool
 	follower  *task
 	// group is set from the end of a direct read of a group until its followers start.

@@ -19,9 +19,6 @@ import (
 // The leader is the worker that runs the round or the read. A tally is decided when a quorum has agreed, or when
 // further waiting cannot help (round.Tally.IsDecided). The slower replicas respond after that, so a call can
 // outlive its round.
-//
-// A phase belongs to a CASPaxos round, and a direct read queries the replicas without a round (direct_read.go). A
-// worker is the goroutine of one batch. It detaches, or stops handling events, if its batch times out.
 type quorumCall struct {
 	c        *Coordinator
 	requests []request // Indexed like the route's members; an entry does not change after its response
@@ -114,9 +111,8 @@ func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (isD
 	return isDecided
 }
 
-// callReplica sends one request and reports whether it completed synchronously.
-// A quota is a read's share of the memory for its batch's values, in bytes. Remote reads with a quota are queued,
-// so that those for one node can share a message.
+// callReplica sends one request and reports whether it completed synchronously. Remote reads with a quota are
+// queued, so that those for one node can share a message.
 func (q *quorumCall) callReplica(req *request) bool {
 	id := q.route.Members[req.member]
 	if t := q.task; t != nil && t.op.Quota > 0 {
@@ -188,9 +184,8 @@ func (q *quorumCall) onResponse(req *request) (decides bool) {
 	return decides
 }
 
-// observeFailure learns from a request that has not succeeded.
-// Rejected means that the replica has promised a higher ballot. Fenced means that the replica has the bucket in
-// another topology epoch, or does not store it. The response has put that epoch in req.Epoch.
+// observeFailure learns from a request that has not succeeded. A Fenced response has put the replica's epoch in
+// req.Epoch.
 func (q *quorumCall) observeFailure(req *request) {
 	id := q.route.Members[req.member]
 	switch {

@@ -14,9 +14,7 @@ import (
 // of the same batch on that key therefore waits as the read's follower. Operations on other keys
 // start without delay.
 //
-// A direct read queries the replicas without a CASPaxos round (direct_read.go). A task is one operation, and the
-// worker is the goroutine of its batch. The worker owns a task's state until the task queues for a round, so
-// the stores in this file need no atomics.
+// The worker owns a task's state until the task queues for a round, so the stores in this file need no atomics.
 
 // hashFilter is a Bloom filter of key hashes. It saves most searches for a repeated key. Each hash sets one
 // of 2,048 bits: its low six bits select the bit, and the next five the word.
@@ -110,8 +108,7 @@ func isSimilarRead(a, b *unkai.Op) bool {
 	return command.IsReadOnly(b) && hasSameRecord && hasSameOutput && hasSameEffect
 }
 
-// sharedGroup is the record of a group that a direct read has found. A group holds all keys with one hash tag, so
-// each follower must look up its own key in it.
+// sharedGroup is the record of a group that a direct read has found. Each follower must look up its own key in it.
 type sharedGroup struct {
 	env    groupcmd.Env
 	record unkai.Item    // Its value is valid until the batch ends

@@ -10,8 +10,7 @@ import (
 // that go to one node share a message, whose budget is the sum of their quotas. Values from the
 // local replica and from rounds count against worker.budget, the sum of all quotas in the batch.
 //
-// A quota is a read's part of the memory that the router has reserved for the batch. A read whose value exceeds
-// the remaining budget returns ErrDeferred. A task is one operation, and the worker is the goroutine of its batch.
+// A read whose value exceeds the remaining budget returns ErrDeferred.
 
 // ErrDeferred means that a value did not fit into the quotas of its batch. Result.Size is the size
 // of the value, or 0 if it is unknown. The router repeats the read with a larger quota, so clients

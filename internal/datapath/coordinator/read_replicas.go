@@ -15,8 +15,7 @@ import (
 // This file chooses the replicas of a direct read by distance, and hedges slow reads. See
 // docs/decisions/distance.md.
 //
-// A direct read needs no CASPaxos round if a quorum holds the same version (direct_read.go). It requests the value
-// from one replica, the value source, and only the version from the others.
+// A direct read requests the value from one replica, the value source, and only the version from the others.
 
 func (c *Coordinator) roundTrip(id unkai.NodeID) time.Duration {
 	if id == c.cfg.Self || c.cfg.RoundTrip == nil {

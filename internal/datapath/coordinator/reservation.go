@@ -10,9 +10,8 @@ import (
 	"unkai/internal/core/round"
 )
 
-// lastCounter is the highest counter of a ballot that this node may send. An accept also promises the
-// ballot one stride later, which must not exceed register.MaxCounter.
-// Ballots advance by strides (unkai.Stride), because the counters in between supply CAS uniques.
+// lastCounter is the highest counter of a ballot that this node may send. An accept also promises the ballot one
+// stride later, which must not exceed register.MaxCounter.
 const lastCounter = register.MaxCounter - unkai.Stride
 
 // reservation persists an upper bound on the ballot counters in use, so that a restarted node never

@@ -8,13 +8,11 @@ const (
 	maxRoundDelay      = 5 * time.Millisecond   // Limits the latency that the delay adds to a write
 )
 
-// roundDelay is the group commit of a hot key. The next round waits for the writers that the last one has
-// served. They would otherwise split into groups that alternate, each with its own messages and fsyncs.
-// The store's commit delay cannot prevent that, because it sees one write per round.
+// roundDelay lets the writers of a hot key share a round. The next round waits for the writers that the last one
+// has served. They would otherwise split into sets that alternate, each with its own messages and fsyncs. The
+// store's commit delay cannot prevent that, because it sees one write per round.
 //
-// A round is one CASPaxos round, which serves the key's queued operations, called tasks. A driver runs the
-// rounds of one key. It has no goroutine: a worker, which is the goroutine of one batch of operations,
-// leads it. See the package comment. The lock of the key's stripe guards roundDelay.
+// The lock of the key's stripe guards roundDelay.
 type roundDelay struct {
 	awaited int         // Tasks that have yet to arrive; 0 if the round does not wait
 	timer   *time.Timer // Nil while the last round still completes its tasks

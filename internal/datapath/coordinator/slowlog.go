@@ -9,8 +9,7 @@ import (
 )
 
 // This file reports slow operations to the slow log. It splits their latency into the time in the key's queue, in
-// the local store and at the replicas. A task is one operation, a worker is the goroutine of its batch, and a
-// round is the CASPaxos round that serves it.
+// the local store and at the replicas.
 
 // timings records where a round spent its time, for the slow log. Times are in Unix milliseconds.
 // They cost an extra clock read only if the local read was asynchronous.

@@ -10,8 +10,8 @@ import (
 
 // stripe holds the drivers of the keys that hash to it. It fills one cache line.
 //
-// The stripes form a hash table of the keys that have a running or queued round. Each such key has a
-// driver, which runs its rounds (driver.go). The stripe's lock also guards the queues of its drivers.
+// The stripes form a hash table of the keys that have a running or queued round. The stripe's lock also guards the
+// queues of its drivers.
 type stripe struct {
 	sync.Mutex
 	numDrivers atomic.Int32 // Length of the drivers list; readable without the lock
@@ -69,9 +69,8 @@ func (s *stripe) takeLaggingKey(hash uint64) bool {
 	return s.laggingKey.Load() == hash && s.laggingKey.CompareAndSwap(hash, 0)
 }
 
-// observePurge records that the local replica agrees to the purge of a key.
-// A purge removes the key's tombstone. A running round must then not conclude from a missing record that the key
-// never had a value.
+// observePurge records that the local replica agrees to the purge of a key. A running round must then not conclude
+// from a missing record that the key never had a value.
 func (c *Coordinator) observePurge(hash uint64) {
 	s := c.stripeFor(hash)
 	s.Lock()

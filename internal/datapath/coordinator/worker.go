@@ -15,14 +15,14 @@ import (
 	"unkai/internal/store"
 )
 
-// worker is the state of a goroutine that runs one batch. The batch's operations, or tasks, wait for replicas
-// concurrently, so the worker is an event loop. Other goroutines notify it through postEvent.
+// worker is the state of a goroutine that runs one batch. The batch's tasks wait for replicas concurrently, so the
+// worker is an event loop. Other goroutines notify it through postEvent.
 //
 // runBatch takes a worker from the pool and starts the tasks. A task either reads the replicas directly
-// (direct_read.go), or joins its key's driver, which runs CASPaxos rounds (driver.go). The worker that runs a driver
-// leads it, and may serve the tasks of other batches too. waitForTasks then handles events until each task is done
-// or has timed out. If a round or a read may still refer to the worker, it detaches instead of returning to the
-// pool. New goroutines then adopt its rounds.
+// (direct_read.go), or joins its key's driver (driver.go). The worker that runs a driver leads it, and may serve
+// the tasks of other batches too. waitForTasks then handles events until each task is done or has timed out. If a
+// round or a read may still refer to the worker, it detaches instead of returning to the pool. New goroutines then
+// adopt its rounds.
 type worker struct {
 	c            *Coordinator
 	batch        *unkai.Batch

@@ -14,8 +14,7 @@ import (
 )
 
 const (
-	// numFallbacks is the number of fallback nodes that a fetch queries for hints, in addition to
-	// the replicas. Each of them adds one request to every fetch.
+	// numFallbacks is the number of fallback nodes that a fetch queries for hints, in addition to the replicas.
 	numFallbacks = 2
 	// maxPooledBuffer keeps the pools from retaining the buffers of large values.
 	maxPooledBuffer = 64 << 10
@@ -23,12 +22,8 @@ const (
 
 // batch is the coordinator's state for one unkai.Batch. Batches are pooled.
 //
-// Each operation has an opState (op_state.go), which sends requests to the local store and to other nodes.
-// A fetch reads another node's record, and a merge sends it the local one. Responses arrive on other
-// goroutines, which queue them. The batch's goroutine processes them while it waits (waitUntil).
-//
-// A fallback node is not a replica of the key. It stores a write as a hint if fewer than W replicas confirm it.
-// A write succeeds once the local copy is durable, even with fewer than W copies.
+// Each operation has an opState (op_state.go), which sends requests to the local store and to other nodes. Responses
+// arrive on other goroutines, which queue them. The batch's goroutine processes them while it waits (waitUntil).
 type batch struct {
 	coord        *Coordinator
 	client       *unkai.Batch

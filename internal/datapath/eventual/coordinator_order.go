@@ -17,10 +17,6 @@ import (
 // times. For a moment the previous coordinator may therefore still serve the key without fetching.
 // A node that has seen the change covers for it during a transition: it fetches before every
 // operation, and each write waits for the live replicas that are not slow. Local namespaces are exempt.
-//
-// To fetch is to read the key's record from the other nodes. The home zone is the zone whose replicas come first
-// in the order. A local namespace has a coordinator in each zone instead. A bucket is verified if repair has found
-// its reachable replicas identical since the last possible failover (peer_watch.go).
 
 // orderTransition is the length of that transition. It allows for a node that missed the
 // announcement of the topology and learns of it from a heartbeat.

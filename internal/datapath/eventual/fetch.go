@@ -11,11 +11,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file reads a key's record from other nodes. Each such read is a fetch. The operation merges the fetched
-// records into opState.peerRecords (op_state.go), and later into the local record (local_update.go).
-//
-// A fallback node is not a replica of the key. It stores records as hints for unreachable replicas. A record's
-// context holds the dots of the changes that the record has seen (package causal).
+// This file reads a key's record from other nodes. The operation merges the fetched records into
+// opState.peerRecords (op_state.go), and later into the local record (local_update.go).
 
 // fetchFromPeers requests the key's record from the live replicas and fallback nodes. It reports
 // whether any response is outstanding.

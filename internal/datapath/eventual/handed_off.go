@@ -12,9 +12,8 @@ const (
 	// handedOffBytes limits each of the two generations of handedOffContexts.
 	// A generation then holds about 10,000 short keys. A dropped entry costs only a sibling.
 	handedOffBytes = 2 << 20
-	// maxHandedOffIntervals limits one context. Each handoff can add an interval.
-	// An interval is a range of one node's writes. Above the limit, only the newest hint's context is kept, if it
-	// fits.
+	// maxHandedOffIntervals limits one context. Each handoff can add an interval. Above the limit, only the newest
+	// hint's context is kept, if it fits.
 	maxHandedOffIntervals = 1024
 	// The approximate memory of an entry and of an interval.
 	handedOffEntryBytes    = 128

@@ -16,9 +16,8 @@ import (
 	"unkai/internal/store"
 )
 
-// A hint is a record that this node stores for a key's replicas, because too few of them confirmed the write, or
-// because this node has dropped the key's bucket. Hinted handoff merges each hint into the reachable replicas, and
-// deletes it once W of them have confirmed it.
+// This node stores a hint if too few replicas have confirmed a write, or if it has dropped the key's bucket. Hinted
+// handoff merges each hint into the reachable replicas, and deletes it once W of them have confirmed it.
 
 const (
 	// handoffInterval is about a second. Like watermarkInterval, it is not a whole number of seconds, so that it

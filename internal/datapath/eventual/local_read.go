@@ -12,8 +12,6 @@ import (
 
 // This file serves a read from the local record, and copies the outcome of any operation to the client's result.
 // A read that has fetched other nodes' records, or finds an expired item, runs as an update (local_update.go).
-//
-// An opState is the state of one operation (op_state.go). Siblings are the concurrent values of one key.
 
 // tryLocalRead serves a plain read from the local record. It returns false if the item has expired,
 // which requires an update.

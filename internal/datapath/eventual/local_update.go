@@ -99,8 +99,8 @@ func (o *opState) prepareRetry(req *request) bool {
 	return false
 }
 
-// needsFetchForCAS reports whether a compare-and-swap failed against the local record alone. A local key has a
-// coordinator in each zone and does not wait for other zones, so its client must read the key again.
+// needsFetchForCAS reports whether a compare-and-swap failed against the local record alone. A local key does not
+// wait for other zones, so its client must read the key again.
 func (o *opState) needsFetchForCAS() bool {
 	status := o.outcome.Result.Status
 	hasMismatch := o.op.Compare && (status == unkai.Exists || status == unkai.Miss)

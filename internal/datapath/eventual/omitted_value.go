@@ -10,9 +10,6 @@ import (
 // lacks the value gets the same record again, with the value. To the protocol that is a delayed
 // message. Hints and repairs always carry whole records. So do the merges for a preferred replica,
 // which trusts its own record and therefore must not miss a write.
-//
-// A dot identifies one change of a key (package causal). A merge sends the local record to another node. A
-// preferred replica is one that routers choose before this node as the key's coordinator (opState.isPreferred).
 
 // mayOmitValue reports whether the replicas are likely to have the value of the write. The new
 // replicas of a migrating bucket would lack it.

@@ -19,11 +19,6 @@ import (
 //  2. applyLocally reads or updates the local record (local_read.go, local_update.go).
 //  3. replicateWrite and sendHints send the new record to other nodes (replicate.go).
 //  4. setFinalStatus replaces the result if the local store has failed.
-//
-// A fetch reads another node's record, and a merge sends it the local one. A fallback node stores hints for
-// unreachable replicas. A node fences a request by rejecting its topology epoch.
-// Two kinds of batch are special. With allReplicas, a prefix delete reads and waits for every replica. With
-// repairOnly, the batch merges the replicas' records and applies no operation.
 type opState struct {
 	batch                   *batch
 	op                      *unkai.Op

@@ -19,7 +19,6 @@ import (
 
 const (
 	// watchInterval is how often WatchPeers checks the other nodes.
-	// It is below pauseThreshold. A longer interval would notice a possible failover later.
 	watchInterval = 50 * time.Millisecond
 	// idleWatchInterval applies while all keys are strong. Wakeups are most of an idle node's CPU time.
 	idleWatchInterval = time.Second
@@ -29,9 +28,9 @@ const (
 	// assumed to be complete.
 	// A counter with many entries may then collapse into a plain number (causal.Env.Stable).
 	stableAfter = 10 * time.Minute
-	// missedWritesRecovery is how long after its store rejected a write a replica fetches local keys.
-	// Repair retries the write more often than that, so the time restarts while the store is full.
-	// A local key has a coordinator in each zone, which normally trusts its own record.
+	// missedWritesRecovery is how long after its store rejected a write a replica fetches local keys. Repair
+	// retries the write more often than that, so the time restarts while the store is full. The coordinator of a
+	// local key normally trusts its own record.
 	missedWritesRecovery = 15 * time.Second
 )
 
@@ -110,10 +109,9 @@ func (c *Coordinator) Timestamp() uint64 {
 	return uint64(c.promiseSeq.Load())<<32 | uint64(c.disruptionCount())
 }
 
-// OnBucketEqual records that a comparison that started at timestamp found a bucket identical on all
-// reachable replicas. allReplicas means that every replica was reachable.
-// Such a complete comparison also lets the bucket's watermark advance, below which tombstones can be purged.
-// promiseSeq shows whether the comparison started after all nodes had promised that watermark (watermark.go).
+// OnBucketEqual records that a comparison that started at timestamp found a bucket identical on all reachable replicas.
+// allReplicas means that every replica was reachable. Such a complete comparison also lets the bucket's watermark
+// advance. promiseSeq shows whether the comparison started after all nodes had promised that watermark (watermark.go).
 func (c *Coordinator) OnBucketEqual(b unkai.Bucket, epoch unkai.Epoch, timestamp uint64, allReplicas bool) {
 	c.buckets[b].verifiedAt.Store(verificationStamp(epoch, uint32(timestamp)))
 	if allReplicas {

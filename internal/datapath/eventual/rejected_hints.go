@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// A hint is a record that this node stores for unreachable replicas (hinted_handoff.go). A replica rejects it if
-// the merged record would exceed the limits on siblings (replica.ErrTooManySiblings). The node keeps such a hint,
-// and this file delays its next delivery.
+// A replica rejects a hint if the merged record would exceed the limits on siblings (replica.ErrTooManySiblings).
+// The node keeps such a hint, and this file delays its next delivery.
 
 const (
 	// rejectedHintDelay is how long a hint waits after a replica has found it too large to merge. Such

@@ -10,11 +10,9 @@ import (
 	"unkai/internal/store"
 )
 
-// This file sends an operation's record to other nodes, and counts the copies. Each such request is a merge,
-// because the receiver merges the record into its own.
+// This file sends an operation's record to other nodes, and counts the copies.
 //
-// An opState is the state of one operation (op_state.go). A fallback node is not a replica of the key, and stores
-// the record as a hint. A merge to a slow replica can be optional, and is dropped if it fails (slow_replicas.go).
+// A merge to a slow replica can be optional, and is dropped if it fails (slow_replicas.go).
 
 // replicateWrite sends the new record to the live replicas.
 // On a node that has just started (isStarting), a replica that appears to be down may only lack a connection.
@@ -55,8 +53,8 @@ func (o *opState) sendMerge(id unkai.NodeID, reason causal.MergeReason, watermar
 	}
 }
 
-// handleMergeResponse counts a node's copy, or arranges to send the record again. A Fenced replica has the bucket in
-// another epoch, or does not store it. A draining batch is abandoning its requests, and must not send new ones.
+// handleMergeResponse counts a node's copy, or arranges to send the record again. A draining batch is abandoning
+// its requests, and must not send new ones.
 func (o *opState) handleMergeResponse(req *request) {
 	o.pendingMerges--
 	if req.isPreferred {

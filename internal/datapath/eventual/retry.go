@@ -12,9 +12,6 @@ import (
 
 // A replica that is in another epoch, or is starting along with this node, is not down. An operation
 // waits briefly for it before it settles for fewer copies.
-//
-// A fetch reads another node's record, and a merge sends it the local one. A node fences either request if it has
-// the bucket in another topology epoch.
 
 // The delay between retries doubles from minRetryDelay to maxRetryDelay. The maximum is well below
 // peerTimeout (peerGrace plus the longest round trip), so that several retries fit into it.

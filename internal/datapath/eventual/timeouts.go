@@ -10,10 +10,8 @@ import (
 
 // This file decides how long an operation waits for the records that it has fetched from other nodes.
 //
-// After the wait, the operation continues with the records that have arrived. A local key belongs to a namespace
-// that has a coordinator in each zone.
-// An operation with R=1 skips the first fetch if this node's record is up to date (canSkipFetch). Fetches go to the
-// other replicas and to fallback nodes, which store writes for unreachable replicas.
+// After the wait, the operation continues with the records that have arrived. An operation with R=1 skips the first
+// fetch if this node's record is up to date (canSkipFetch).
 
 const (
 	// peerGrace is how much longer than a round trip an operation waits for another node. Then it

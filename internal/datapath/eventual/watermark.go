@@ -55,7 +55,7 @@ type WatermarkClient interface {
 type watermarkState struct {
 	mu     sync.Mutex
 	leader purge.Leader
-	// The Coordinator.promiseSeq and the placement epoch of the current round.
+	// The Coordinator.promiseSeq and the placement epoch of the current watermark round.
 	promiseSeq uint32
 	placement  unkai.Epoch
 }
@@ -107,8 +107,8 @@ func (c *Coordinator) RunWatermarks(ctx context.Context, client WatermarkClient)
 	}
 }
 
-// AdvanceWatermarks starts a round for each bucket that has pending tombstones and awaits no comparison. It makes
-// the replicas store the watermarks that those rounds confirm. Calls must not overlap.
+// AdvanceWatermarks starts a watermark round for each bucket that has pending tombstones and awaits no comparison. It makes
+// the replicas store the watermarks that those watermark rounds confirm. Calls must not overlap.
 func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkClient) {
 	top := c.cfg.Topology()
 	req := c.newPromiseRequest(top)
@@ -131,7 +131,7 @@ func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkCli
 	c.setWatermarks(ctx, top, confirmed, client)
 }
 
-// newPromiseRequest selects the buckets and the watermark of the next round.
+// newPromiseRequest selects the buckets and the watermark of the next watermark round.
 func (c *Coordinator) newPromiseRequest(top *topology.View) *WatermarkRequest {
 	now := register.ClockCounter(c.cfg.Now())
 	req := &WatermarkRequest{Counter: register.ClockCounter(c.cfg.Now() - watermarkLagMillis), Seat: top.MaxSeat}
@@ -203,7 +203,7 @@ func (c *Coordinator) setWatermarks(
 	for t, req := range requests {
 		wg.Go(func() {
 			if t.node == c.cfg.Self {
-				_ = c.HandleWatermark(req) // The next round sends it again
+				_ = c.HandleWatermark(req) // The next watermark round sends it again
 				return
 			}
 			_ = client.SetWatermark(ctx, t.node, req)

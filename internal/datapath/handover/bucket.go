@@ -11,13 +11,9 @@ import (
 	"unkai/internal/peer"
 )
 
-// This file holds the mutual exclusion algorithm for one bucket. A node's rounds start once it holds a
-// permit from each other reachable replica. It grants a permit when none of its own rounds runs, and none
-// waits with an earlier ticket. A scope is the bucket's keys with one home zone, and has its own permits.
-// The package comment states the invariants.
-//
-// A round is one CASPaxos round, and a turn is its right to prepare and propose (Turn). Competing rounds are safe,
-// but can leave a write in doubt.
+// This file holds the mutual exclusion algorithm for one bucket. A node's rounds start once it holds a permit from
+// each other reachable replica. It grants a permit when none of its own rounds runs, and none waits with an earlier
+// ticket. The package comment states the invariants.
 
 // ticket orders the nodes that wait for a turn.
 type ticket struct {

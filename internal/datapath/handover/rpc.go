@@ -13,15 +13,10 @@ import (
 	"unkai/internal/peer"
 )
 
-// This file sends and serves the requests for permits. A permit is a replica's consent that the requester
-// runs the rounds of a bucket. The response is the permit itself, so the receiver delays it until its own
-// rounds have ended (bucket.go). Permits keep the CASPaxos rounds of two nodes from competing. Competing rounds
-// are safe, but can leave the outcome of a write unknown.
+// This file sends and serves the requests for permits. The response is the permit itself, so the receiver delays it
+// until its own rounds have ended (bucket.go).
 //
-// A ticket is the logical time that orders competing requests. A scope is the bucket's keys with one home zone,
-// which is the preferred zone of their coordinators. Its layout is a digest of the assignment of keys to home zones
-// (scope.go). A claim holds this node's rounds and permits in one scope. If a request times out, the rounds start
-// without that permit.
+// If a request times out, the rounds start without that permit.
 
 // message is a request for a permit. Its fields have these sizes in bytes:
 //

@@ -14,9 +14,6 @@ import (
 // Each scope has its own permits, because the coordinators of different home zones would otherwise keep
 // taking the bucket from each other. Nodes with different topologies may assign a key to different homes,
 // so a scope also identifies that assignment, which is its layout.
-//
-// A home zone is the zone whose replicas are preferred as a namespace's coordinators. A permit is a replica's
-// consent that this node runs the CASPaxos rounds in a scope (bucket.go).
 type scope struct {
 	layout uint64 // See homeLayout.digest
 	home   string

@@ -25,19 +25,8 @@ type Config struct {
 
 // Table holds a node's turns for all buckets. It is the peer.Handler for peer.MsgHandover.
 //
-// A turn is a round's right to prepare and propose. It keeps the coordinators of different nodes from
-// competing for a key. A node has the turn while it holds a permit from each other replica of the bucket
-// (bucket.go).
-//
-// A permit is that replica's consent, and lasts until the replica requests one itself. It covers one scope, which
-// is the bucket's keys with one home zone. A round normally does not wait for the permit of a node that is down or
-// slow.
-//
-// A claim holds this node's rounds and permits in one scope. Its ticket orders it among the nodes that wait.
-// New rounds yield to a waiting node with an earlier ticket. bucket.deferred holds the permit requests that
-// wait for this node's rounds.
-//
-// Safety does not depend on turns. Competing rounds are safe, but they can leave a write in doubt.
+// New rounds yield to a waiting node with an earlier ticket. bucket.deferred holds the permit requests that wait
+// for this node's rounds.
 type Table struct {
 	cfg      Config
 	buckets  []bucket
@@ -63,7 +52,6 @@ var ErrClosed = errors.New("this node is stopping; use another")
 
 const (
 	// pollInterval is the time between checks of a condition that sends no notification.
-	// It is short because it adds to the time of a handover or a shutdown.
 	pollInterval = 5 * time.Millisecond
 	// Run keeps about maxPrefetches requests in flight, and pauses for prefetchPause after each pass.
 	// A change can affect every bucket, so the limit prevents a burst of requests.

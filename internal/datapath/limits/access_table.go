@@ -40,8 +40,7 @@ type accessEntry uint64
 
 const tagBits = 28
 
-// tagOf returns the tag of a key, which stands for the key in the table and in AccessMethod.
-// That is the RPC with which an evicting node fetches the accesses that other replicas have seen.
+// tagOf returns the fingerprint of a key, which stands for the key in the table and in AccessMethod.
 func tagOf(hash uint64) uint32 { return uint32(hash) & (1<<tagBits - 1) }
 
 func newAccessEntry(tag, now uint32, reads uint8) accessEntry {
@@ -100,9 +99,8 @@ func (s *accessSet) findColdest(now uint32) (slot *atomic.Uint64) {
 // accessTable records the accesses to cache keys on this replica. It is a set-associative table that
 // drops its coldest entries when it is full. It takes no lock, so concurrent updates may be lost.
 //
-// Eviction ranks keys by their last use and their number of reads (sampler.go). The table stores only a
-// part of each key's hash, which is its tag. A collision or a lost update can only change which key is
-// evicted.
+// Eviction ranks keys by their last use and their number of reads (sampler.go). The table stores only a part of each
+// key's hash, which is its fingerprint (tagOf). A collision or a lost update can only change which key is evicted.
 type accessTable struct {
 	sets      atomic.Pointer[[]accessSet] // The length is a power of two
 	displaced atomic.Int64                // Entries dropped since the table last grew

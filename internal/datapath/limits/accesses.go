@@ -9,16 +9,14 @@ import (
 	"unkai/internal/store"
 )
 
-// A cache is a namespace whose keys may be evicted, least useful first. Each replica records the reads and
-// writes that it sees in its accessTable. Normally only one replica records a read, so the evicting node merges the
-// entries of all replicas before it ranks its keys.
+// Each replica records the reads and writes of cache keys that it sees in its accessTable. Normally only one
+// replica records a read, so the evicting node merges the entries of all replicas before it ranks its keys.
 //
-// A tag is the low bits of a key's hash (tagOf). A target is a namespace with a size limit, or the whole store.
 // Writes also update the set of keys from which each target samples its candidates for eviction (keySet).
 
-// AccessMethod returns what a replica has recorded about some cache keys. The request has the 4-byte
-// tag of each key. The response has 4 bytes of idle time and 1 byte of reads for each. Integers are
-// little-endian. Releases up to 0.3.0 reject the request.
+// AccessMethod returns what a replica has recorded about some cache keys. The request has the 4-byte fingerprint of
+// each key. The response has 4 bytes of idle time and 1 byte of reads for each. Integers are little-endian.
+// Releases up to 0.3.0 reject the request.
 const AccessMethod rpc.Method[[]byte, []byte] = "cache_accesses"
 
 // The bytes per key in a request and in a response of AccessMethod.

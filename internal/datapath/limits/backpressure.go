@@ -16,8 +16,7 @@ const headroomSeconds = 8
 // returns only after a compaction. Fast writers would fill the disk before then, and it would reject
 // the writes of all namespaces. The zero value has no limit.
 //
-// A cache is a namespace whose keys may be evicted. The limit applies above the fraction storeLow of the disk's
-// limit.
+// The limit applies above the fraction storeLow of the disk's limit.
 type backpressure struct {
 	rate atomic.Int64 // Bytes per second; 0 means unlimited
 

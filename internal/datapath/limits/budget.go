@@ -41,8 +41,7 @@ const (
 //
 // docs/decisions/namespace-limits.md lists the rules by which the budget shrinks and grows.
 //
-// A cache is a namespace whose keys may be evicted. Limiter.Run evicts the bytes by which the caches exceed the
-// budget.
+// Limiter.Run evicts the bytes by which the caches exceed the budget.
 type storeBudget struct {
 	// peakUsed is the most space in use since the store exceeded storeHigh, or 0 if there is no
 	// budget. peakData is the size of the data that is assumed to need that much space.

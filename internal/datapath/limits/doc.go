@@ -10,7 +10,7 @@
 //   - A cache is a namespace whose keys may be evicted.
 //   - A node's share of a namespace is the part of its MaxBytes that corresponds to the node's buckets.
 //   - A target is something that can lack space: a namespace with MaxBytes, or the whole store.
-//   - A pass is one iteration of Limiter.Run. It removes at most one batch of keys from each target.
+//   - A pass is one iteration of Limiter.Run. It removes at most maxDeletesPerPass keys from each target.
 //   - A victim is a key that a pass has chosen to remove (sampler.go).
 //   - The allowance is the number of bytes that clients may write before they wait for the next pass.
 //

@@ -12,15 +12,8 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
-// This file holds the loop that frees space. A cache is a namespace whose keys may be evicted. A target is
-// a namespace with a size limit, or the whole store. In each pass, the loop chooses one batch of victims
-// from each target that lacks space, and deletes them through the router. A node's share of a namespace is
-// the part of its limit that corresponds to the node's buckets.
-//
-// The allowance is the number of bytes that clients may write before they wait for the next pass (writes.go). The
-// due index is the store's list of records by the time at which they expire or can be purged.
-// A plan is derived from one topology. It lists the caches, the namespaces with a size limit and this node's
-// buckets.
+// This file holds the loop that frees space. In each pass, the loop chooses victims from each target that lacks
+// space, and deletes them through the router.
 
 const (
 	// A cache is evicted from namespaceHigh down to namespaceLow, as fractions of its limit.
@@ -193,8 +186,8 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 	return busy
 }
 
-// removeExpired removes one batch of expired keys of any namespace. A search covers only the keys that
-// had expired when it started, so a steady stream of expirations cannot postpone eviction forever.
+// removeExpired removes one pass's expired keys of any namespace. A search covers only the keys that had expired
+// when it started, so a steady stream of expirations cannot postpone eviction forever.
 func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore bool) {
 	t := &l.expired
 	if t.isBackingOff() {
@@ -240,7 +233,7 @@ func (l *Limiter) logSearchFailure(err error) {
 	l.cfg.Log.Warn("failed to search for keys to evict; retrying", "err", err, "hint", "run 'unkai status' to check this node's store")
 }
 
-// freeSpace removes one batch of keys, of about wanted bytes at most, and returns their size. It
+// freeSpace removes keys of about wanted bytes at most, and returns their size. It
 // makes the target back off if another call would not help.
 func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed int64) {
 	t.failures.Min, t.failures.Max = minFailureBackoff, maxFailureBackoff

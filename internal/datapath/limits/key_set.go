@@ -20,9 +20,8 @@ const (
 // keySet holds the keys of a target in memory, so that a sample needs no scan. It is only a hint. It
 // deactivates itself when the keys do not fit. The zero value is inactive and ignores changes.
 //
-// A target is a cache namespace, or the whole store. Its sampler draws the candidates for eviction from
-// this set (sampler.go). The sampler's scan fills the set, and the replica's writes keep it current
-// (Limiter.OnWrite).
+// The target's sampler draws the candidates for eviction from this set (sampler.go). The sampler's scan fills the
+// set, and the replica's writes keep it current (Limiter.OnWrite).
 type keySet struct {
 	isActive atomic.Bool // Whether keys is not nil
 

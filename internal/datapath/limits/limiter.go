@@ -39,10 +39,8 @@ type Config struct {
 
 // Limiter enforces the namespace limits. It is safe for concurrent use.
 //
-// A namespace can limit its TTLs and its size, and a cache namespace allows eviction. Wrap applies the
-// limits to the writes that this node coordinates (writes.go). Run frees space in passes (evict.go). Each
-// node enforces its share of a size limit, which is the part that corresponds to its buckets.
-// A write that would exceed the share fails with namespaceFullError, unless a pass frees space in time.
+// Wrap applies the limits to the writes that this node coordinates (writes.go). Run frees space in passes (evict.go). A
+// write that would exceed this node's share fails with namespaceFullError, unless a pass frees space in time.
 type Limiter struct {
 	cfg      Config
 	wake     wait.Signal // Starts a pass at once

@@ -20,10 +20,8 @@ import (
 // remembers the keys if they fit in memory. After one cycle it samples those, and scans only slowly
 // for keys that a migration has installed in bulk.
 //
-// A target is a namespace with a size limit, or the whole store. A victim is a key to evict. A cycle is one
-// scan of all of this node's buckets. Redis lists, sets and sorted sets without a TTL go last, because they
-// may list the entries of a cache tag (keyVersion.goesLast).
-// A search describes the keys that one pass of Limiter.Run may remove from a target, and where to look for them.
+// A cycle is one scan of all of this node's buckets. Redis lists, sets and sorted sets without a TTL go last,
+// because they may list the entries of a cache tag (keyVersion.goesLast).
 type sampler struct {
 	// known holds the remembered keys. The scan fills it, and Limiter.OnWrite keeps it current. It empties and
 	// deactivates itself if the keys do not fit. It is the only field that other goroutines use.

@@ -16,8 +16,7 @@ const maxStepRecords = 1 << 14
 
 // search describes the keys that one pass may remove from a target, and where to look for them.
 //
-// A target is a namespace or the whole store, and a pass is one iteration of Limiter.Run. The pass gives
-// its search to an expiredPicker, or to a sampler if live keys may be evicted.
+// A pass gives its search to an expiredPicker, or to a sampler if live keys may be evicted.
 type search struct {
 	matches          func(key []byte) bool // Whether the key belongs to the target
 	expiredOnly      bool                  // No live key may be removed
@@ -99,7 +98,6 @@ func (s *search) isVisible(key []byte, rec *store.Record) bool {
 }
 
 // expiredPicker finds expired keys in the due index, one bucket after another.
-// The due index is the store's list of records by the time at which they expire or can be purged.
 type expiredPicker struct {
 	nextBucket   int // Index in search.buckets
 	emptyBuckets int // Buckets read since the last pick

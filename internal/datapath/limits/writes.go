@@ -12,13 +12,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file applies the namespace limits to the batches that this node coordinates. A write that lacks
-// space asks Limiter.Run to free some, waits for its next pass, and is retried. A cache is a namespace
-// whose keys may be evicted. The allowance is the number of bytes that clients may write to a nearly full
-// store before they wait for a pass.
-//
-// A pass is one iteration of Limiter.Run. A node's share of a namespace is the part of its size limit that
-// corresponds to the node's buckets.
+// This file applies the namespace limits to the batches that this node coordinates. A write that lacks space asks
+// Limiter.Run to free some, waits for its next pass, and is retried.
 
 // Coordinator runs at least one of the operations of a batch that have no result yet.
 type Coordinator interface{ Do(*unkai.Batch) }
@@ -245,7 +240,7 @@ type rejection struct {
 	isOverwritten bool // A later set, add or replace of the key has succeeded
 }
 
-// lacksSpace reports whether a write did not fit into the store, its namespace or the group of its hash tag.
+// lacksSpace reports whether a write did not fit into the store, its namespace or its group.
 func lacksSpace(err error) bool {
 	return errors.Is(err, store.ErrFull) || errors.Is(err, hashtag.ErrTooLarge)
 }

@@ -10,10 +10,9 @@ import (
 
 var errTooHigh = errors.New("ballot out of range")
 
-// ValidateBallots returns an error if a ballot from another node is implausibly high. A replica
-// that promised it would reject all lower ballots, and a purge would make it the bucket's minimum.
-// A purge removes a record from the store. The minimum ballot then acts as the promise of every key without a
-// record, so such a ballot would block all new keys of the bucket.
+// ValidateBallots returns an error if a ballot from another node is implausibly high. A replica that promised it
+// would reject all lower ballots, and a purge would make it the bucket's minimum. Such a ballot would then block
+// all new keys of the bucket.
 func ValidateBallots(ballots ...unkai.Ballot) error {
 	for _, b := range ballots {
 		if b.Counter() > register.MaxCounter {

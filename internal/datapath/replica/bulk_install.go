@@ -21,13 +21,10 @@ const maxBulkRecords = 256
 
 // BulkInstall tracks an InstallAll in progress.
 //
-// To install a record is to store a copy from another replica. A bucket migration sends many records to a
-// replica that has almost none of their keys. One call of the engine writes those, and the few other
-// records take the ordinary path (Local.Install).
+// A bucket migration sends many records to a replica that has almost none of their keys. One call of the engine
+// writes those, and the few other records take the ordinary path (Local.Install).
 //
-// Two bounds keep a copy from resurrecting a key whose tombstone was purged. The bucket's minimum ballot acts as
-// the promise of strong keys without a record. Its watermark covers the purged writes of always-writable keys
-// (eventual.go).
+// The bucket's [purge.Bounds] keep a copy from resurrecting a key whose tombstone was purged.
 type BulkInstall struct {
 	r           *Local
 	bucket      unkai.Bucket

@@ -11,9 +11,6 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// Usage counters count a bucket's keys and bytes per namespace. Their layout assigns the counters to the
-// namespaces (usage.go).
-
 // A node saves a checkpoint at a graceful shutdown, so that its next start need not scan the store.
 //
 // The checkpoint of a replica holds the Merkle trees and the usage counters. Fixed-size integers

@@ -19,7 +19,6 @@ import (
 // the corrupt record. An always-writable key has no promises, and an Update can replace its record at once
 // (CausalArgs.ReplaceCorrupt). See docs/decisions/recovery.md.
 //
-// A bucket's epoch is the version of its route, and admitCall rejects a call from any other epoch.
 // repair.Restorer requests a new epoch for the buckets in this set, and then restores their keys.
 type CorruptSet struct {
 	mu         sync.Mutex                              // Guards full, detectedAt and the changes of count

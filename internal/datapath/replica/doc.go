@@ -13,24 +13,26 @@
 //
 // # Terms
 //
+// Package store defines heads, causal metadata, purges and the minimum ballot.
+//
 //   - A call is one request to one replica, and its response (call.go).
 //   - A call is admitted if this node serves its bucket in the call's epoch. Otherwise it is fenced.
-//   - A head is a record without its value and causal metadata. Only always-writable records have the latter.
 //   - A leftover is a record from before its key's consistency mode changed. It reads as absent.
 //   - To install a record is to store a copy from another replica, for repair or migration (install.go).
-//   - To purge a record is to remove it from the store (purge.go).
 //   - A store is device-bound while many of its lookups wait for the disk (store.Engine.IsDeviceBound).
+//   - Usage counters count a bucket's keys and bytes per namespace. Their layout assigns the counters to the
+//     namespaces (usage.go).
 //
 // # Invariants
 //
 //   - Read and Fetch wait for the fsync of the record that they return, unless the call sets AllowUnsynced or
 //     WantLineage.
-//   - The purge of a strong key raises the bucket's minimum ballot, which acts as the promise of every strong key
-//     that has no record. A delayed write therefore cannot resurrect a purged key.
+//   - The purge of a strong key raises the bucket's minimum ballot. A delayed write therefore cannot resurrect a
+//     purged key.
 //   - A corrupt record is unknown, not absent. Reads of it fail until it is replaced, but a read of the head alone
 //     can miss a corrupt value.
-//   - A Merkle tree is either kept up to date with every change or marked as not built. The same
-//     holds for a bucket's usage counters, which count its keys and bytes per namespace.
+//   - A Merkle tree is either kept up to date with every change or marked as not built. The same holds for a
+//     bucket's usage counters.
 //
 // # Goroutines and locks
 //

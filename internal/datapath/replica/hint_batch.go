@@ -21,12 +21,12 @@ func (b *HintBatch) Add(e store.Entry) {
 	b.bytes += len(e.Key) + e.Record.Len()
 }
 
-// IsFull reports whether the batch has reached a limit.
+// IsFull reports whether the hint batch has reached a limit.
 func (b *HintBatch) IsFull() bool {
 	return len(b.Entries) >= maxBatchHints || b.bytes >= maxBatchHintBytes
 }
 
-// Reset empties the batch.
+// Reset empties the hint batch.
 func (b *HintBatch) Reset() {
 	clear(b.Entries)
 	*b = HintBatch{Entries: b.Entries[:0]}

@@ -43,10 +43,9 @@ func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View,
 
 // admitHint returns an error unless the call may store a hint. The caller must hold the key lock.
 //
-// The leader removes a drained node once it has reported that it has no hints. A later hint would be
-// lost, so a drained node stores only the records of the buckets that it still has to drop.
-// Those records are safe, because the node reports a pending handoff until it has dropped the buckets.
-// A node is drained if it is leaving the cluster and is a replica of no bucket, or has been removed.
+// The leader removes a drained node once it has reported that it has no hints. A later hint would be lost, so a
+// drained node stores only the records of the buckets that it still has to drop. Those records are safe, because
+// the node reports a pending handoff until it has dropped the buckets.
 func (h *Hints) admitHint(c *Call) error {
 	freesSpace := c.Causal.Record.Tombstone && c.Found.Record.Item.Exists()
 	if !freesSpace && h.engine.Stats().Bytes > h.maxBytes {

@@ -16,10 +16,6 @@ import (
 )
 
 // This file holds the methods that repair and migration use to copy records between replicas.
-//
-// A record is chosen once a quorum has accepted it. A purge removes a record from the store. For a strong key, it
-// also raises the bucket's minimum ballot. That ballot acts as the promise of every strong key without a record, so
-// a delayed write cannot resurrect a purged key. A flush hides the records of earlier epochs.
 
 // Install stores a chosen record that this replica lacks. Ballot, Item, RecordEpoch, Fetched and
 // Accessed describe the record, and Epoch is the bucket's epoch. Install completes like Accept, but

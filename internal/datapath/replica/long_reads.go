@@ -10,9 +10,6 @@ import (
 //
 // While the store is device-bound, every request runs in its own goroutine. A connection would
 // otherwise have only one disk read in flight. This can reorder requests, as the network can.
-//
-// A msgReadMany carries the reads of many keys (read_many.go). A store is device-bound while many of its lookups
-// wait for the disk (store.Engine.IsDeviceBound).
 
 const (
 	// ShortBatchOps is the number of operations that the ordinary timeouts allow for.

@@ -11,9 +11,6 @@ import (
 // A write that leaves the value unchanged, such as a touch, can omit the value from its messages. It sends the
 // value's Version in Call.ValueOf instead. A replica that lacks that version fails with ErrValueMissing, and the
 // sender repeats the call with the value (AttachValue).
-//
-// A dot identifies one change of an always-writable key (package causal). A store is device-bound while many of
-// its lookups wait for the disk.
 
 // Version identifies an accepted record of a key, and so its value. For an always-writable key, it
 // holds the dot and the epoch of the value. The zero Version identifies none.

@@ -14,14 +14,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the replica's part of a purge, which removes a tombstone or other garbage from the store. Package
-// sweep decides what to purge. See docs/decisions/deletes-and-expiration.md.
-//
-// A strong key's tombstone that no flush or mode change hides may be purged only if every replica holds that
-// tombstone, or has no value and rejects older ballots (register.State.ConfirmsPurge). A later record is not
-// enough, because its replica may have missed the tombstone, and the record may derive from the deleted value.
-// The purge raises the bucket's minimum ballot, which acts as the promise of keys without a record.
-// Always-writable keys use the bucket's watermark instead, below which all replicas have merged all writes.
+// This file holds the replica's part of a purge. Package sweep decides what to purge, and
+// [register.State.ConfirmsPurge] is the rule for strong keys. See docs/decisions/deletes-and-expiration.md.
 
 // CheckPurge returns whether this replica blocks the purge of another one's tombstone, and why. The state
 // that it has checked may not be durable yet.

@@ -19,7 +19,7 @@ import (
 // its Local and responds. wire.go defines the messages, and read_many.go the message for many reads.
 //
 // A request normally runs on the goroutine that has received it. It gets its own goroutine while the store is
-// device-bound, which means that many lookups wait for the disk (long_reads.go).
+// device-bound (long_reads.go).
 
 // Remote is a client for the replica on another node; see Remotes. It is safe for concurrent use.
 // Read, Prepare, Accept, Merge and Fetch return true if the Call has already completed, successfully or not.

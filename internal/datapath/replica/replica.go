@@ -21,10 +21,6 @@ import (
 // For a strong key, it is the Paxos acceptor: Read, Prepare and Accept apply the rules of package register
 // to the stored record. Each call first passes the epoch fence (admitCall). eventual.go has the calls for
 // always-writable keys, and the package comment lists the steps of a write and the lock order.
-//
-// A purge removes a record from the store. For a strong key, it also raises the bucket's minimum ballot. That
-// ballot acts as the promise of every strong key without a record, so a delayed write cannot resurrect a purged
-// key.
 type Local struct {
 	// Observer is optional. It must be set before the first call.
 	Observer Observer
@@ -439,9 +435,8 @@ func (r *Local) rejectBallot(c *Call, promised unkai.Ballot) bool {
 // isMember reports whether this node is a replica on the route.
 func (r *Local) isMember(route *topology.Route) bool { return slices.Contains(route.Members, r.self) }
 
-// admitCall is the epoch fence. It reports whether this node serves the call's bucket in the call's
-// epoch. If not, it sets c.Status.
-// The epoch is the version of the bucket's route, so the fence rejects a caller with an older or newer route.
+// admitCall is the epoch fence. It reports whether this node serves the call's bucket in the call's epoch. If not,
+// it sets c.Status. The fence rejects a caller with an older or a newer route.
 func (r *Local) admitCall(top *topology.View, c *Call) bool {
 	route := top.Route(c.Bucket)
 	if c.Epoch == route.Epoch && (r.hints != nil || r.isMember(route)) {

@@ -12,10 +12,9 @@ import (
 // before it compares the two.
 const recordsPerLookup, freeLookups = 8, 8
 
-// scanSelected is Engine.ScanHeads, but includes the value and the causal metadata of the records for
-// which needsValue returns true. It looks those up one by one. If there are many, it switches to a
-// scan with values, and then yields all records whole.
-// A head is a record without its value and causal metadata.
+// scanSelected is Engine.ScanHeads, but includes the value and the causal metadata of the records for which
+// needsValue returns true. It looks those up one by one. If there are many, it switches to a scan with values, and
+// then yields all records whole.
 func scanSelected(engine store.Engine, b unkai.Bucket, ranges []store.HashRange, needsValue func(*store.HeadEntry) bool) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var rest []store.HashRange

@@ -12,13 +12,12 @@ import (
 )
 
 // The scrubber (package replication/scrub) slowly reads all buckets, to find corruption before a client
-// needs the record. This file holds the replica's part, which verifies one bucket. A suspect is a key whose
+// needs the record. This file holds the replica's part, which verifies one bucket. A suspect key is one whose
 // record the scan found corrupt. CheckRecord reads it again under its lock, because a write may have
 // replaced it since.
 
 const (
 	// VerifyChunkBytes is how much VerifyBucket reads between two pauses.
-	// A larger chunk would compete with clients for the disk in longer bursts.
 	VerifyChunkBytes = 256 << 10
 	// maxScrubSuspects limits the corrupt keys that one scan collects for CheckRecord.
 	// The scan copies each of them, and a failing disk can corrupt a whole bucket.

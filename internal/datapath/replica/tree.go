@@ -34,8 +34,7 @@ type Trees struct {
 // updates the tree under the key lock, but it holds no key lock while the engine removes the
 // record. It therefore registers with tryBeginPurge first.
 //
-// A rebuild scans a snapshot of the store while writes continue. A bulk install stores many records from another
-// replica at once. A survey is a scan that finds which Redis databases the bucket lacks (scan_databases.go).
+// A rebuild scans a snapshot of the store while writes continue.
 //
 // mu guards all fields that are not atomic.
 type tree struct {
@@ -170,9 +169,8 @@ func (t *tree) tryBeginPurge() bool {
 	return true
 }
 
-// tryBeginBulk registers a bulk install, unless a purge is running. A purge could raise the minimum
-// ballot and remove a record between the install's checks of the two. The minimum ballot is the bucket's
-// promise for keys without a record.
+// tryBeginBulk registers a bulk install, unless a purge is running. A purge could raise the minimum ballot and
+// remove a record between the install's checks of the two.
 func (t *tree) tryBeginBulk() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -8,9 +8,8 @@ import (
 	"unkai/internal/store"
 )
 
-// The scrub (scrub.go) uses this file to verify a bucket's Merkle tree, and the usage counters that count its keys
-// and bytes per namespace (usage.go). Writes update both incrementally, so an error would otherwise persist. Churn
-// is the sum of the absolute changes to the counters.
+// The scrub (scrub.go) uses this file to verify a bucket's Merkle tree and usage counters (usage.go). Writes update
+// both incrementally, so an error would otherwise persist. Churn is the sum of the absolute changes to the counters.
 
 // treeCheck compares a bucket's tree and usage counters with a slow scan. It needs no snapshot and
 // does not block a rebuild, because it ignores the leaves that change during the scan. The counters

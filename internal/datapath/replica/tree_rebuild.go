@@ -21,8 +21,7 @@ import (
 //  2. It scans the snapshot, and uses those versions in place of the snapshot's.
 //  3. It adds the later changes, which have accumulated in tree.afterSnapshot, and replaces the tree.
 //
-// Usage counters count the bucket's keys and bytes per namespace, and a layout assigns them to the namespaces
-// (usage.go). A purge removes a record from the store. A tree is shallow if its bucket has outgrown its leaves.
+// A tree is shallow if its bucket has outgrown its leaves.
 
 var errRebuildAborted = errors.New("the tree was invalidated during the scan")
 
@@ -31,7 +30,6 @@ const (
 	// It is short because new purges are blocked during the wait.
 	purgePollInterval = time.Millisecond
 	// recordsPerCancelCheck is how often a scan checks its context.
-	// It bounds the work after a cancellation, without a check for every record.
 	recordsPerCancelCheck = 1024
 	// maxOmitted is the maximum number of corrupt records that tree.omitted tracks. If an
 	// untracked record changes, the tree is wrong until the next rebuild or scrub.

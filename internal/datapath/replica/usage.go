@@ -146,9 +146,8 @@ func (l *usageLayout) findInheritedSlots(prev *usageState) {
 	l.findFlushedSlots(old)
 }
 
-// findFlushedSlots accounts for the prefixes that were flushed since the previous layout. A slot that
-// has lost only some of its keys must be counted again. Until then, its old count is an upper bound.
-// Late writes survive a flush: they follow it, but their coordinators had missed it.
+// findFlushedSlots accounts for the prefixes that were flushed since the previous layout. A slot that has lost only
+// some of its keys must be counted again. Until then, its old count is an upper bound.
 func (l *usageLayout) findFlushedSlots(old *usageLayout) {
 	since := old.top.LastFlushEpoch()
 	if l.top.LateWritesEpoch > since { // Only a scan finds the keys that remain

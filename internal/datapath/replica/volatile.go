@@ -9,9 +9,8 @@ import (
 // A replica may keep the promise for a new key in memory, which saves the prepare its fsync. After a restart, one
 // ceiling stands in for all such promises; see register.VolatilePromises.
 //
-// The ceiling is a ballot that counts as promised for every key without a value. A promise stays in memory only if
-// the node has already persisted a bound that covers it. The next start uses that bound as the ceiling, so no
-// promise is broken.
+// A promise stays in memory only if the node has already persisted a bound that covers it. The next start uses that
+// bound as the ceiling, so no promise is broken.
 
 // EnableVolatilePromises lets the replica keep promises for keys without a record in memory. isReserved
 // reports, without blocking, whether the node has persisted an upper bound on a ballot's counter.

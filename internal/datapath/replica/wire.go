@@ -13,11 +13,7 @@ import (
 // This file encodes the fields of a Call for Remote and Server (remote.go). Nodes of different releases
 // exchange these messages, so the order of fields and flags is fixed.
 //
-// Read, Prepare and Accept serve strong keys. Merge and Fetch send and read the record of an always-writable key.
-// ValueOf identifies a stored record whose value the message or its response can omit. Reserved lets a write use
-// reserved space. IsNewKey means that the coordinator has no value for the key. Relaxed marks a Merge for which no
-// client waits. Fetched means that the item has been read before.
-// A watermark is encoded like a ballot.
+// [Call] documents the fields. A watermark is encoded like a ballot.
 
 // msgType is the first byte of a request. In the formats below, numbers are field sizes in bytes,
 // and integers are little-endian.

@@ -11,13 +11,8 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// This file chooses how a batch reaches its coordinators. If this process can run all operations, the
-// router calls the local coordinator directly. Otherwise a fanout sends one group of operations to each
-// node (fanout.go).
-//
-// An operation is pending while it has no result. It is rerouted if its result shows that another node must run it
-// (shouldReroute). A quota limits the memory for an operation's value (read_quota.go).
-// On each node, the dispatcher passes the operations to the coordinator for their consistency mode (dispatcher.go).
+// This file chooses how a batch reaches its coordinators. If this process can run all operations, the router calls
+// the local coordinator directly. Otherwise a fanout sends each node its operations (fanout.go).
 
 // routeOps runs at least one pending operation of b, and none from index last on. It calls the local
 // coordinator directly if that can run them all. It uses a fanout otherwise, and for rerouted operations.

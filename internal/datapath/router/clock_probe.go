@@ -11,22 +11,19 @@ import (
 	"unkai/internal/peer"
 )
 
-// A write with a deadline needs an estimate of the receiver's clock (see deadline.go). A clock probe
-// obtains one: it is a read whose deadline has passed, which the receiver rejects with a timestamp.
-// Run keeps the estimates current, so that even a rare write takes one round trip. If an estimate is
-// missing nevertheless, the write waits for a probe instead of sending its value twice.
-// Plain sets and deletes of always-writable keys have a deadline, so that a paused node cannot apply one after the
-// router has retried it at another node.
+// A write with a deadline needs an estimate of the receiver's clock (see deadline.go). A clock probe obtains one:
+// it is a read whose deadline has passed, which the receiver rejects with a timestamp. Run keeps the estimates
+// current, so that even a rare write takes one round trip. If an estimate is missing nevertheless, the write waits
+// for a probe instead of sending its value twice.
 
 const (
-	// refreshInterval is how often Run works. The gate expects one tick per second.
-	// The gate is the admission control of this process (admission.Gate).
+	// refreshInterval is how often Run works. The admission.Gate expects one tick per second.
 	refreshInterval = time.Second
 	// clockRefreshAge is the age at which Run renews an estimate. It exceeds the time after which a
 	// large cluster closes an idle connection, so probes do not keep connections open.
 	clockRefreshAge = time.Minute
-	// maxClockAge is the age at which the allowance for drift takes up half of startWindow.
-	// startWindow is the time within which the receiver must start a write. An older estimate counts as missing.
+	// maxClockAge is the age at which the allowance for drift takes up half of startWindow. An older estimate
+	// counts as missing.
 	maxClockAge = startWindow / 2 * driftDivisor
 	// maxConcurrentProbes limits the probes per refreshInterval.
 	// It prevents a burst in a large cluster. The remaining nodes wait for a later interval.

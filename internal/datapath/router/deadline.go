@@ -19,12 +19,10 @@ import (
 // deadline. The deadline is on the receiver's own monotonic clock, which the router estimates from the
 // timestamps in the receiver's responses. Without a recent timestamp, the router first sends a probe.
 //
-// A group is the operations of one batch that go to the same node (fanout.go). A receiver rejects a write that has
-// missed its deadline with coordinator.ErrRequestExpired.
+// A receiver rejects a write that has missed its deadline with coordinator.ErrRequestExpired.
 
 const (
 	// startWindow is how long after a request's timestamp the receiver may start the write.
-	// A longer window delays the retry at another node, and a shorter one fails writes that were only delayed.
 	startWindow = 500 * time.Millisecond
 	// maxExtension limits the extra time for a slow node. It also delays failover.
 	maxExtension = time.Second

@@ -12,9 +12,9 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
-// Dispatcher runs the operations that this node coordinates, for its own clients and for other
-// routers. It passes each operation to the strong or the eventual coordinator, according to the
-// key's consistency mode. Set the fields before use; Dispatch needs only the first group.
+// Dispatcher runs the operations that this node coordinates, for its own clients and for other routers. It passes
+// each operation to the strong or the eventual coordinator, according to the key's consistency mode. Set the fields
+// before use; Dispatch needs only those before the first blank line.
 type Dispatcher struct {
 	Topology         func() *topology.View
 	Strong, Eventual Coordinator
@@ -43,12 +43,10 @@ const (
 	// After this time, the write fails with replica.ErrModeChanging.
 	modeChangeTimeout = time.Second
 	// modePollInterval is how often such a write checks for a new topology.
-	// It is short because it adds to the latency of the write.
 	modePollInterval = 5 * time.Millisecond
 )
 
 // Do implements Coordinator. It dispatches a batch, and records its latency if a client sent it.
-// A background batch is one that a node started itself, for example to evict keys.
 //
 // An operation is oversized if its stored value exceeds the memory that the router has reserved. Do returns the
 // size instead of running it, so that the router can reserve more and repeat it.

@@ -10,7 +10,7 @@
 //  1. Wait for admission (package admission), which may shorten or reject the batch. Background batches skip this
 //     step.
 //  2. Run it on the local coordinator if every operation belongs there.
-//  3. Otherwise group the operations by node, and send the groups concurrently.
+//  3. Otherwise send each node one request with its operations, concurrently.
 //  4. Repeat step 3 for the operations that must be rerouted, up to maxPasses or the timeout.
 //  5. Hold the results behind an operation whose value exceeded its quota. Reserve its size, and
 //     repeat it (read_quota.go).
@@ -18,12 +18,10 @@
 // # Terms
 //
 //   - An operation is pending while it has no result in unkai.Batch.Results.
-//   - A fanout is the state of steps 3 and 4. A pass is one run of step 3, and a group is its request to one node.
-//   - A quota is an operation's part of the batch's memory. Operations that run together share the sum of their
-//     quotas. An operation is deferred if its value does not fit.
+//   - A fanout is the state of steps 3 and 4. A pass is one run of step 3, and a [nodeCall] is its request to one node.
+//   - Each operation has a quota ([unkai.Op.Quota]). Operations that run together share the sum of their quotas. An
+//     operation is deferred if its value does not fit.
 //   - A hedge repeats a read at another replica while the first request is still in flight.
-//   - A fallback node is not a replica of an always-writable key, and stores its writes as hints.
-//   - A program is a sequence of Redis commands on one record that runs as one operation.
 //
 // # Invariants
 //

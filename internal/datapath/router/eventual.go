@@ -11,10 +11,6 @@ import (
 )
 
 // This file holds the rules of a fanout that apply only to always-writable keys.
-//
-// A fanout sends the operations of one batch to their coordinators, and retries them at other nodes. A group is
-// its request to one node (fanout.go). A fallback node is not a replica of the key, and stores its writes as
-// hints.
 
 // isFullEverywhere reports whether a full replica rejected operation i and next is not a replica.
 // The fanout then returns that error, because a fallback node should coordinate a write only in place of

@@ -22,12 +22,8 @@ import (
 // fanout sends the operations of one batch to their coordinators and collects the results.
 // Operations are identified by their index in the batch. Fanouts are pooled.
 //
-// It works in passes. A pass groups the pending operations by node, sends the groups and waits for all of
-// them. The next pass sends the operations that may be retried to other nodes.
-//
-// A write is in doubt if a node may have applied it (retry.go). An operation is deferred if its value exceeds the
-// memory reserved for it (read_quota.go). A clock probe obtains a node's time, which a write's deadline needs
-// (deadline.go).
+// It works in passes. A pass waits for all of its calls, and the next one sends the operations that may be retried
+// to other nodes.
 //
 // handleResult retries two kinds of write in doubt. One is a compare-and-swap of a strong key that can take effect
 // at most once. The other is a plain set or delete of an always-writable key. That write carries a deadline,

@@ -8,10 +8,6 @@ import (
 // In a namespace with hash tags, a key is stored in the record of its group (package hashtag). The router
 // readdresses each operation on such a key, so the layers below route, order and count it by that record. The
 // coordinator applies it to the member, after it has checked the mapping against its own topology.
-//
-// A hash tag is the part of a key in braces, as in Redis Cluster. Keys with the same tag are the members of one
-// group. They share a record, so that one operation can change several of them atomically. A key without braces
-// is its own tag.
 
 // addressGroups makes the operations on members refer to their groups. It returns the keys that it has
 // replaced, in order.

@@ -23,12 +23,9 @@ import (
 // The router also hedges the reads of any key once their node is known to be slow. New requests already
 // avoid that node, and these reads would otherwise wait for their timeout.
 //
-// A fanout sends the operations of one batch to their coordinators, and a group is its request to one node
-// (fanout.go). A hedge is a second fanout that repeats the reads of some groups. Only a batch without writes is
-// hedged.
+// A hedge is a second fanout that repeats the reads of some nodeCalls. Only a batch without writes is hedged.
 
 // slowCheckInterval is how often a waiting read checks whether its node has become slow.
-// A longer interval would delay the hedge by as much.
 const slowCheckInterval = 50 * time.Millisecond
 
 // scheduleHedges sets the conditions under which the group's call is hedged.

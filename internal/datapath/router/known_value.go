@@ -14,9 +14,6 @@ import (
 // replica of a strong key first reads its own record, and sends that version with the operation. The
 // coordinator omits the value if it applies the operation to the same version. A version identifies one
 // value, so the local record need be neither durable nor chosen when the router reads it.
-//
-// gat is memcached's get-and-touch. A raw value is the key's index terms followed by the client's value (package
-// terms). A fanout sends the operations of one batch to their coordinators (fanout.go).
 
 // ValueSource is this node's replica; see replica.Local.PeekValue.
 type ValueSource interface {

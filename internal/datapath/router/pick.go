@@ -8,10 +8,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// pickNode returns the node to send op to, or 0 if no candidate remains. That is normally the key's coordinator
-// in view. If all replicas are down, a strong key still goes to one of them, and an always-writable key to a
-// fallback node, which stores hints. In a read-only batch, a strong key first goes to this node if it is a current
-// replica. The nodes in tried are not candidates.
+// pickNode returns the node to send op to, or 0 if no candidate remains. That is normally the key's coordinator in
+// view. If all replicas are down, a strong key still goes to one of them, and an always-writable key to a fallback
+// node. In a read-only batch, a strong key first goes to this node if it is a current replica. The nodes in tried
+// are not candidates.
 func (r *Router) pickNode(
 	top *topology.View, view *peers.View, op *unkai.Op, tried []unkai.NodeID, readOnly bool,
 ) unkai.NodeID {

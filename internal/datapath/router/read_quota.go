@@ -20,8 +20,7 @@ import (
 // the later ones in unkai.Batch.Held. The next call reserves the known sizes and repeats the operations.
 //
 // The allowance is a part of the process's buffer memory (admission.Gate.Allowance). A call is one pass of the
-// batch through admission control; see Router.admitBatch. An operation with a quota of 0 has no limit.
-// unkai.Batch.Room, if not 0, is the caller's soft limit on the bytes of values in one call.
+// batch through admission control; see Router.admitBatch.
 
 const (
 	// window limits the values of one call, apart from the first. The batch reserves memory for them, which

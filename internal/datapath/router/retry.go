@@ -10,12 +10,9 @@ import (
 	"unkai/internal/datapath/coordinator"
 )
 
-// This file decides whether a fanout sends an operation again. An operation that was not applied can go to
-// another node. A write is in doubt if a node may have applied it. The router retries such a write only if
-// a second attempt is harmless, and otherwise reports the doubt to the client.
-//
-// A fanout sends the operations of one batch to their coordinators (fanout.go). An operation with a quota can be
-// deferred, which means that it does not run because its value needs more memory (read_quota.go).
+// This file decides whether a fanout sends an operation again. An operation that was not applied can go to another
+// node. The router retries a write in doubt only if a second attempt is harmless, and otherwise reports the doubt
+// to the client.
 
 // isRetryable reports whether an operation that one node may have applied can be sent to another.
 func isRetryable(top *topology.View, op *unkai.Op) bool {

@@ -28,10 +28,6 @@ type Coordinator interface{ Do(*unkai.Batch) }
 // read_quota.go then limits the memory of its values, and batch.go routes it.
 //
 // Router implements frontend.Handler. It is safe for concurrent use, but a Batch must not be shared.
-//
-// The gate admits a batch in slices, each of which is a leading part of its pending operations. An operation is
-// deferred if its value exceeds the memory reserved for it. Its result and the later ones are held in
-// unkai.Batch.Held until the router has repeated it.
 type Router struct {
 	cfg         Config
 	forwarded   atomic.Int64 // See Stats
@@ -119,7 +115,7 @@ func (r *Router) Do(b *unkai.Batch) {
 		r.routeOps(r.cfg.Topology(), b, len(b.Ops))
 		return
 	}
-	// Keys with the same hash tag share a record, called a group. Their operations are routed by the group's name,
+	// The operations on a group's keys are routed by the group's name,
 	// and restoreKeys puts the client's keys back.
 	var memberKeys [][]byte
 	if top := r.cfg.Topology(); top.HasHashTags() {

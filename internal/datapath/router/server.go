@@ -20,10 +20,6 @@ import (
 // Serve must not block its connection, so it passes each request to a worker goroutine. The worker reserves
 // memory for the values, waits for admission, and runs the batch on the local coordinator. A response may
 // cover only the first operations, and the sender then repeats the rest.
-//
-// The gate (package admission) admits a batch in slices, each of which is a leading part of its pending
-// operations. A quota is the memory that the sender has reserved for a value. An operation whose value does not
-// fit is deferred: it has no effect, and returns the size (read_quota.go).
 type Server struct {
 	gate       *admission.Gate
 	local      Coordinator
@@ -93,9 +89,8 @@ func (s *Server) Serve(req *peer.Request) {
 	s.held = append(s.held, req)
 }
 
-// Drain waits for running requests, or until ctx is done. Later requests are held until Close.
-// If they were rejected at once, a node of release 0.5.0 or earlier would run them without a handover.
-// A handover keeps two coordinators from competing for a key, which could leave a write in doubt.
+// Drain waits for running requests, or until ctx is done. Later requests are held until Close. If they were
+// rejected at once, a node of release 0.5.0 or earlier would run them without a handover.
 func (s *Server) Drain(ctx context.Context) {
 	s.mu.Lock()
 	if !s.draining {

@@ -10,10 +10,6 @@ import (
 // A coordinator can defer a plain read of a strong key after it has found the value. That is too late for
 // an operation that changes its item or precedes a write of its key, and for an always-writable key, whose
 // records are merged. The dispatcher therefore compares their quotas with the local records first.
-//
-// A quota is the memory that the router has reserved for an operation's value. The operations of a batch share the
-// sum of their quotas. A deferred operation has no effect and returns the size, so that the router can reserve
-// more and repeat it (read_quota.go).
 
 // findOversized returns the sizes of those operations that exceed their quotas, by index. The later
 // operations on their keys are included, so that they stay in order.

@@ -18,9 +18,7 @@ import (
 // This file encodes the requests that a router forwards to a coordinator (peer.MsgOperations), and their
 // responses. Nodes of different releases exchange them, so the order of fields and flags is fixed.
 //
-// A program runs Redis commands or scripts as one operation, and its allowance is the memory reserved for it.
-// Op.Beside holds the siblings that a write stores along with its value. deadline.go explains the timestamps.
-// Op.Quota is an operation's share of the memory for its batch's values.
+// deadline.go explains the timestamps.
 
 // wireVersion is the first byte of a message, followed by operations or results. Most numbers are
 // varints, so an unset field costs one byte.

@@ -10,9 +10,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A local namespace has always-writable keys with a coordinator in each zone, so that a request need not
-// leave its zone. This file chooses that coordinator. A hedged read of any always-writable key uses the
-// same choice.
+// This file chooses the coordinator of a key in a local namespace, so that a request need not leave its zone. A
+// hedged read of any always-writable key uses the same choice.
 
 // pickNearbyReplica returns the replica that serves this router's zone, or 0 if there is
 // none. That is the zone's first replica, or else the first of the nearest ones, so all routers in

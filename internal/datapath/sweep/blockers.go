@@ -9,12 +9,8 @@ import (
 	"unkai"
 )
 
-// A replica may purge the tombstone of a strong key only after all other replicas have confirmed that they
-// hold the same tombstone, or act as if they had purged it (register.State.ConfirmsPurge). A later record is
-// not enough, because it may be derived from the deleted value.
-//
-// This file records why a sweep did not get those confirmations. The status reports the reasons, and the
-// sweeper tries a bucket again sooner once a reason has cleared.
+// This file records why the other replicas did not confirm the purge of a tombstone. The status reports the
+// reasons, and the sweeper tries a bucket again sooner once a reason has cleared.
 
 // BlockReason is the reason why a tombstone cannot be purged yet.
 type BlockReason uint8
@@ -65,8 +61,8 @@ func (w *blockedByBucket) setBucket(b unkai.Bucket, blocked map[PurgeBlocker]Blo
 	w.buckets[b] = blocked
 }
 
-// BlockedTombstones returns the tombstones that the last sweeps could not purge, grouped by
-// blocker, largest group first.
+// BlockedTombstones returns the tombstones that the last sweeps could not purge, counted by
+// blocker, highest count first.
 func (s *Sweeper) BlockedTombstones() []BlockedTombstones {
 	all := map[PurgeBlocker]BlockedTombstones{}
 	s.blocked.mu.Lock()

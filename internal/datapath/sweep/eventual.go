@@ -13,14 +13,12 @@ import (
 // The pass queues a record for
 // expiration if one of its versions has expired and this node expires the bucket's items. Otherwise it drops
 // the flushed versions and the tombstones below the watermark, and purges the record if nothing remains.
-//
-// A pass is one sweep of one bucket (sweepPass). To purge a record is to remove it from the store.
 func (w *sweepPass) classifyEventual(e *store.Entry) {
 	stored, err := store.DecodeCausal(&e.Record)
 	if err != nil {
 		return // Never purge a corrupt record
 	}
-	// A flush (flush_all) can be amended to spare some writes, so dropping its values needs a current topology.
+	// A flush can be amended to spare some writes, so dropping its values needs a current topology.
 	if !w.confirmFlush(e.Key, &stored) {
 		w.incomplete = true
 		return
@@ -63,8 +61,8 @@ func eventualTombstone(e *store.Entry) Tombstone {
 	return Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, Digest: e.Record.Promise}
 }
 
-// countAwaitingWatermark counts the tombstones and retry entries of a record.
-// A retry entry marks a change that retried a write (causal.Retry). Both stay until the watermark covers them.
+// countAwaitingWatermark counts the tombstones and retry entries (causal.Retry) of a record. Both stay until the
+// watermark covers them.
 func countAwaitingWatermark(r causal.Record) int64 {
 	n := int64(len(r.Seen.Retries))
 	for i := range r.Versions {

@@ -17,11 +17,6 @@ import (
 // It finds the due keys in its index, and reads them through their coordinator, which writes the tombstones on all
 // replicas. The other replicas are followers.
 //
-// The index is the store's due index, which lists records by the time at which they need a sweep. An entry is due
-// once that time has passed. It is stale if its record is now due at another time, for example after a touch. An
-// item is hidden if a flush or a change of consistency mode has made it invisible. A cycle is one iteration of the
-// loop over all buckets.
-//
 // A bucket has two times (schedule.go). expireDue is a lower bound on its entries' due times, in Unix milliseconds
 // (Sweeper.Now). expireAfter is the end of its backoff, in nanoseconds of a monotonic clock (Schedule.now). Entries
 // below store.MinExpiry, such as those of tombstones, are left to the purge loop.

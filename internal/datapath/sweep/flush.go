@@ -10,11 +10,8 @@ import (
 	"unkai/internal/store"
 )
 
-// A flush hides the records of earlier epochs, and the sweeper removes them later. Always-writable keys
-// have an exception. A node that missed the flush keeps accepting writes in the old epoch. From
-// topology.LateWritesLevel on, those late writes must survive. This file keeps the sweeper from removing them.
-//
-// A pass is one sweep of one bucket (sweepPass). The managers are the nodes that decide on the topology.
+// This file keeps the sweeper from removing the late writes (package causal) that must survive a flush from
+// topology.LateWritesLevel on.
 
 // IsFlushed reports whether a flush has made a whole record obsolete. The record of an
 // always-writable key must include its causal metadata.

@@ -14,16 +14,10 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the loop that purges records, which removes them from the store. The tombstone of a
-// strong key is purged only after all other replicas have confirmed that they hold that tombstone, or have no
-// value and reject older ballots (Sweeper.CheckPurge). A later record is not enough, because its replica may have
-// returned the deleted value to a running round, which could restore it after the purge. Other garbage needs no
-// confirmation. The loop finds its records in the due index, which lists them by the time at which they need a
-// sweep. See docs/decisions/deletes-and-expiration.md.
+// This file holds the loop that purges records. The tombstone of a strong key is purged only after all other replicas
+// cover it (Sweeper.CheckPurge). Other garbage needs no confirmation. See docs/decisions/deletes-and-expiration.md.
 //
-// An index entry is stale if its record is now due at another time. A blocker is the reason why a tombstone must
-// stay (blockers.go). The tombstones of always-writable keys wait for the bucket's watermark, below which all
-// replicas have merged all writes (eventual.go).
+// The tombstones of always-writable keys wait for the bucket's watermark (eventual.go).
 
 // blockedProbeBatch is the size of the first batch in a bucket whose last purge was blocked.
 // The purge is probably still blocked, so a full batch would waste reads on every replica.

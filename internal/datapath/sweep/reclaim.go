@@ -14,7 +14,6 @@ const (
 	// request timeout, so that the client still gets the result.
 	reclaimTimeout = 500 * time.Millisecond
 	// reclaimPollInterval is how often it retries while only other goroutines remove records.
-	// It is short because it adds to the latency of the write.
 	reclaimPollInterval = 2 * time.Millisecond
 )
 
@@ -47,9 +46,6 @@ func (s *Sweeper) Reclaim(retry func() (succeeded bool)) {
 // reclaimSome sweeps the next few buckets that have records to remove, and reports whether there were any.
 // It ignores the pauses of the background loops and the delay between a bucket's purges (purgeAfter). It does not
 // repeat a scan or a purge that left records behind, and it respects the backoff of expiration (expireAfter).
-//
-// A bucket needs a scan after a flush or a change of consistency mode. The scan reads the whole bucket, and removes
-// the records that those events have hidden. Expiration turns expired items into tombstones, which a purge removes.
 func (s *Sweeper) reclaimSome(ctx context.Context) bool {
 	// Due times are in Unix milliseconds (s.Now). Schedule.now is a monotonic clock in nanoseconds.
 	now, report := s.Now(), s.errorReporter(ctx)

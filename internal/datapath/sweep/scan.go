@@ -11,12 +11,8 @@ import (
 	"unkai/internal/store"
 )
 
-// The due index lists the records that need a sweep. A flush or a mode change hides records, but does not add
-// them to that index. The loop in this file scans each bucket once after such an event. It also backfills the due
-// index of a store that lacks it.
-//
-// A sweep turns expired items into tombstones, and removes obsolete records from the store. A pass is one sweep of
-// one bucket (sweepPass). A mode change switches a namespace between strong and always writable.
+// A flush or a mode change hides records, but does not add them to the due index. The loop in this file scans each
+// bucket once after such an event. It also backfills the due index of a store that lacks it.
 
 // runScans does the work that reads whole buckets, until ctx is done.
 func (s *Sweeper) runScans(ctx context.Context) {

@@ -15,10 +15,6 @@ import (
 // The replica reports each write to AddRecord, and the sweeper's loops poll the resulting due times. A due
 // time is a Unix time in milliseconds, store.DueNow or store.NeverDue. Delays use the schedule's own
 // monotonic clock (now).
-//
-// The sweeper has three jobs. It expires items, which turns them into tombstones. It purges tombstones, which
-// removes them from the store. It scans a bucket for the records that a flush or a mode change has hidden. The
-// first two use the store's due index, whose entries list records by due time.
 type Schedule struct {
 	engine   store.Engine
 	topology func() *topology.View

@@ -11,11 +11,9 @@
 //
 // # Terms
 //
-//   - The due index is the store's list of records by the time at which they need a sweep. An item is due
-//     when it expires. A tombstone is due at once (store.DueNow).
-//   - An entry of that index is stale if its record is now due at another time.
-//   - To purge a record is to remove it from the store. Another replica covers a tombstone if it has confirmed
-//     that it holds that tombstone, or has no value and rejects older ballots.
+//   - Package store defines purges and the due index. An item is due when it expires. A tombstone is due at once
+//     (store.DueNow). An entry of the index is stale if its record is now due at another time.
+//   - Another replica covers a tombstone if it has confirmed the purge ([register.State.ConfirmsPurge]).
 //   - A record is hidden if a flush or a change of consistency mode has made it invisible.
 //   - A pass is one sweep of one bucket (purge.go). A cycle is one iteration of a loop over all buckets.
 package sweep
