@@ -26,7 +26,7 @@ func WriteEach(e Engine, b unkai.Bucket, entries []Entry, skipped []int, w *Writ
 	return skipped
 }
 
-// writeGroup completes w when all of its members have completed.
+// multiWrite completes w when all of its members have completed.
 type writeGroup struct {
 	w       *Write
 	pending atomic.Int64          // Members that have not completed, plus one until WriteEach returns

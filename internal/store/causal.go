@@ -7,9 +7,8 @@ import (
 	"unkai/internal/core/causal"
 )
 
-// A causal.Record is the state of an always-writable key: its concurrent versions, and the changes that it
-// has seen. Engines store it as an ordinary Record. Item is the winning version, Promise holds a digest of
-// all versions, and CausalMeta encodes the rest.
+// This file converts the [causal.Record] of an always-writable key. Engines store it as an ordinary Record. Item is
+// the winning version, Promise holds a digest of all versions, and CausalMeta encodes the rest.
 
 // EncodeCausal converts a causal record to a store record, whose value and CausalMeta may alias the
 // returned buffer.

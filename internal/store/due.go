@@ -11,11 +11,9 @@ import (
 	"unkai/internal/core/causal"
 )
 
-// An engine's due index lists each bucket's keys by due time. The sweeper therefore finds expired items and
-// tombstones without a scan of the records (Engine.ScanDue).
+// The due index lets the sweeper find expired items and tombstones without a scan of the records (Engine.ScanDue).
 //
-// The sweeper is the node's background garbage collector. A causal record holds the concurrent versions of
-// an always-writable key (causal.go). A bare promise is a record with a Paxos promise but no accepted value.
+// A bare promise is a record with a Paxos promise but no accepted value.
 
 // A due time is when a record next needs garbage collection. It is NeverDue, DueNow, or an
 // expiration time in Unix milliseconds from MinExpiry to MaxDue.

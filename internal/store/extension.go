@@ -5,9 +5,9 @@ import "encoding/binary"
 // Extension holds the fields that the disk engine adds to a record from feature level 6. They
 // describe how the record is stored, and never leave that engine.
 //
-// The due index lists keys by expiration time, and IndexedDue lets a write extend a TTL without moving the
-// key's entry. A split record keeps its large value in a separate body, so that a touch rewrites only the
-// header. record.go shows where the fields are in the encoding.
+// IndexedDue lets a write extend a TTL without moving the key's entry in the due index. A split record keeps its
+// large value in a separate body, so that a touch rewrites only the header. record.go shows where the fields are in
+// the encoding.
 type Extension struct {
 	// IndexedDue is the time of the record's entry in the due index, or 0 if that is its DueTime.
 	// It is in Unix milliseconds.

@@ -6,9 +6,7 @@ import (
 	"unkai"
 )
 
-// Kind classifies a record by its content.
-// A record is a replica's Paxos state for one key, and its promise is the lowest ballot that it may still
-// accept. With CausalMeta, the key is always-writable and Promise is a digest instead.
+// Kind classifies a record by its content. With CausalMeta, the key is always-writable and Promise is a digest instead.
 type Kind uint8
 
 // The kinds of records.

@@ -29,12 +29,7 @@ import (
 // The decoder rejects unknown versions and contradictory fields. Such a record is corrupt, never
 // absent.
 //
-// A seat is the proposer ID within a ballot. A write can promise that proposer's next ballot in advance
-// (unkai.Ballot.Heir), which takes only one bit here. Causal metadata orders the versions of an
-// always-writable key.
-//
-// An Extension holds the disk engine's own fields (extension.go). They let it store a large value separately, and
-// extend a TTL without moving the key's entry in the index of expiration times.
+// A promise of the [unkai.Ballot.Heir] takes only one bit.
 const (
 	versionPlain     = 1 // The only version that release 0.1.0 can read
 	versionCausal    = 2
@@ -46,7 +41,7 @@ const (
 	MaxRecordOverhead = recordHeaderSize + 8 + 8 + 4 + 8 + causalLenSize + checksumSize
 )
 
-// The field bits. Stale and Won are the item's recache flags in memcached's meta protocol.
+// The field bits. Stale and Won are those of [unkai.Item].
 const (
 	fieldTombstone = 1 << iota
 	fieldStale

@@ -7,12 +7,14 @@
 //   - A promise is the lowest Paxos ballot that the replica may still accept for a key.
 //   - Causal metadata is the part of an always-writable key's record that orders its versions.
 //   - A write is applied once reads see it, and durable once it survives a crash under the sync policy.
+//   - A barrier is a write without a record, which only waits for earlier writes.
 //   - A head is a record without its value and causal metadata.
 //   - A purge removes a record, whereas a delete writes a tombstone.
-//   - A bucket's minimum ballot stands in for the promises of its purged records.
-//   - A bucket's watermark tells which always-writable tombstones may be purged; see unkai.Watermark.
+//   - A bucket's minimum ballot counts as the promise of every strong key without a record. A purge raises it to
+//     the record's promise, so that a delayed write cannot resurrect the key.
+//   - A bucket's [unkai.Watermark] tells which always-writable tombstones may be purged.
 //   - A record's due time is when the sweeper must next visit it. The due index lists keys by that time.
-//   - A term is a key of a secondary index. A candidate is a key's hash that is listed under a term.
+//   - A [Term] is a key of a secondary index. A candidate is a key's hash that is listed under a term.
 //   - A corrupt record is one that cannot be read. It is unknown, and never counts as absent.
 package store
 

@@ -47,8 +47,7 @@ type Address struct {
 }
 
 const (
-	// maxAddresses limits the nodes that peers can add to the book.
-	// It bounds the book's memory and file. A full book ignores unknown nodes.
+	// maxAddresses limits the nodes that peers can add to the book. A full book ignores unknown nodes.
 	maxAddresses = 4096
 	// maxAnnouncedAt is the highest accepted timestamp. It leaves room for increments.
 	maxAnnouncedAt = 1 << 53

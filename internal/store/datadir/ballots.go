@@ -5,10 +5,9 @@ import (
 	"strconv"
 )
 
-// BallotFile records the highest ballot counter that this node may have used, so that the node
-// never reuses a counter after a restart.
-// The node reserves the counters of its Paxos ballots before it uses them. The mirror is a second copy of
-// the file, which reveals that the file was lost or replaced (mirror.go).
+// BallotFile records the highest ballot counter that this node may have used, so that the node never reuses a
+// counter after a restart. The node reserves the counters of its Paxos ballots before it uses them. The file has a
+// mirror (mirror.go).
 type BallotFile struct{ file File }
 
 // MinCounter returns the highest reservation in the file or its mirror, or 0 if there is none.

@@ -42,8 +42,7 @@ func checksumLine(b []byte) string {
 // ErrSaveInDoubt means that Save replaced the file, but a crash may still undo that.
 var ErrSaveInDoubt = errors.New("may or may not have been saved")
 
-// Save durably replaces the file. If the disk is full, it uses space from the reserve file.
-// That file exists only to hold space for this purpose (reserve.go).
+// Save durably replaces the file. If the disk is full, it uses space from the reserve file (reserve.go).
 func (f File) Save(b []byte) error {
 	dir := filepath.Dir(string(f))
 	b = append(b[:len(b):len(b)], checksumLine(b)...)
@@ -65,7 +64,6 @@ func (f File) Save(b []byte) error {
 }
 
 // Remove deletes the file and its mirror if they exist.
-// A mirror is a second copy, which reveals that the file was lost or replaced with an older one.
 func (f File) Remove() error {
 	for _, file := range []File{f.Mirror(), f} {
 		if err := os.Remove(string(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -11,10 +11,9 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
-// Pebble cannot rewrite a blob file that has a corrupt block, so the file's garbage would stay
-// forever. An evacuation writes the file's live values again as ordinary writes. A rewrite pass, which
-// compacts all keys, then drops the old references, and Pebble deletes the file. blobRewriter finds
-// such files and pauses Pebble's rewrites after each failed one.
+// Pebble cannot rewrite a blob file that has a corrupt block, so the file's garbage would stay forever. An
+// evacuation writes the file's live values again as ordinary writes. A rewrite pass then drops the old references,
+// and Pebble deletes the file. blobRewriter finds such files and pauses Pebble's rewrites after each failed one.
 
 const (
 	// evacuateBatchBytes limits the values that evacuateBlobFile writes in one batch.

@@ -7,9 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Pebble separates large values: it stores them in blob files, and the SSTables hold only references.
-// This file decides when Pebble separates, copies and rewrites them. See
-// docs/decisions/large-stores.md.
+// This file decides when Pebble separates, copies and rewrites large values. See docs/decisions/large-stores.md.
 
 const (
 	// minSeparatedBytes is the size from which a record is stored in a blob file. Compactions then

@@ -30,8 +30,6 @@ const (
 //   - After a read error it keeps a reference to the input, and panics when it deletes that file or
 //     closes. blobRewriter verifies the input first, and evacuates a corrupt file instead.
 //
-// A blob file holds large values outside the SSTables. An evacuation writes a file's live values again as
-// ordinary writes, so that Pebble can delete the file (blob_evacuate.go).
 // blob_policy.go applies the pause, and reclaim.go starts the evacuation.
 type blobRewriter struct {
 	db          *database

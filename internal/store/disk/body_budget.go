@@ -8,9 +8,8 @@ import (
 	"unkai/internal/store"
 )
 
-// bodyBudget limits the bytes of the large bodies that lookups load at a time. Pebble allocates a
-// body's block before it waits for the device, so a slow device would otherwise hold one per caller.
-// A body is the part of a split record that holds the value; see split.go.
+// bodyBudget limits the bytes of the large bodies that lookups load at a time. Pebble allocates a body's block
+// before it waits for the device, so a slow device would otherwise hold one per caller.
 type bodyBudget struct {
 	limit int64
 	bytes *semaphore.Weighted

@@ -11,9 +11,7 @@ import (
 
 // bucketTable holds the state of each bucket apart from its records. Its slices are indexed by bucket.
 //
-// The minimum ballot stands in for the promises of the bucket's purged records. The watermark tells which
-// always-writable tombstones may be purged. Pebble stores both under metadata keys, and this table is their
-// copy in memory. A drop deletes the whole bucket (drop.go).
+// Pebble stores each bucket's minimum ballot and watermark under metadata keys, and this table is their copy in memory.
 type bucketTable struct {
 	minBallots []atomic.Uint64                   // See store.Engine.MinBallot; only a drop lowers one
 	watermarks []atomic.Pointer[unkai.Watermark] // Nil if the bucket has none
@@ -37,7 +35,6 @@ func (t *bucketTable) hasMetadata(b unkai.Bucket) bool {
 
 // A stored watermark is an 8-byte counter and a 2-byte seat, followed by a checksum. A store has none until
 // always-writable keys are used.
-// A seat is the proposer ID within a ballot; see unkai.Seat.
 const watermarkSize = 8 + 2
 
 // Watermark implements store.Engine.

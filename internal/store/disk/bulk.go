@@ -12,11 +12,10 @@ import (
 	"unkai/internal/store"
 )
 
-// WriteNew stores the records of a bucket migration as runs: sorted batches of new keys that bypass
-// the shards' write buffers. A runBuilder creates a run in three steps. It notes each key's version
-// counter, looks the keys up in Pebble without a lock, and applies those whose counter is unchanged.
-// A version counter counts the writes to the keys that hash to it, so a change means that the lookup may be stale.
-// See sortedRun and shard.versions.
+// WriteNew stores the records of a bucket migration as runs. A runBuilder creates a run in three steps. It notes
+// each key's version counter, looks the keys up in Pebble without a lock, and applies those whose counter is
+// unchanged. A version counter counts the writes to the keys that hash to it, so a change means that the lookup may
+// be stale. See sortedRun and shard.versions.
 
 const (
 	// maxRunEntries is the maximum number of records in a run. They share one Pebble iterator, and an index

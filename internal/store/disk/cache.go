@@ -29,8 +29,7 @@ import (
 //	1  flags
 //	   key, record
 //
-// A split record consists of a header and a body, which holds the value (split.go). An entry may lack the
-// body.
+// The entry of a split record may lack the body.
 type cache struct {
 	memory []byte   // Backs index and ring
 	index  []uint64 // High half: hash tag; low half: offset/8+1; 0 if free

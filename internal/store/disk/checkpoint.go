@@ -26,8 +26,6 @@ import (
 //
 // A checkpoint would hide unreadable records from repair. Open therefore removes the file if a blob
 // file is missing, and no checkpoint is saved after a read has found a corrupt record.
-//
-// The generation is a counter that the store persists; see Engine.Generation.
 const checkpointFile = "CHECKPOINT"
 
 var checkpointKey = metaKey("checkpoint")

@@ -19,20 +19,16 @@ import (
 	"unkai/internal/store"
 )
 
-// maxRetainedBatch is how much batch memory is kept for the next commit group. It fits a group
+// maxRetainedBatch is how much batch memory is kept for the next commit group. It fits a commit group
 // during a bucket transfer, because regrowing the batch copies everything twice.
 const maxRetainedBatch = 16 << 20
 
 // committer writes all batches, one commit group at a time.
 //
-// A commit group is the set of writes that share one Pebble batch and one fsync. Writers add to their
-// shard's active buffer. The committer swaps the buffers, which puts the writes in flight, and
-// completes them once the batch is durable. A barrier is a store.Write without a record that only
-// waits for earlier writes. The package comment lists the four delays before a batch is written.
+// Writers add to their shard's active buffer. The committer swaps the buffers, which puts the writes in flight, and
+// completes them once the batch is durable. The package comment lists the four delays before a batch is written.
 //
-// A run is a sorted batch of new records that bypasses the shards (sorted_run.go). The due index lists keys
-// by the time at which they expire or need a purge (due.go). A term is an indexed value (terms.go). Runs and
-// the entries of both kinds of index share the group's batch.
+// Runs, due index entries and terms share the commit group's batch.
 type committer struct {
 	storage
 	mem     *memoryTier
@@ -55,13 +51,13 @@ type committer struct {
 
 	// Only the committer's goroutine uses these fields.
 	helpers           sync.WaitGroup // See finishInParallel
-	batch             *pebble.Batch  // Reused for every group
+	batch             *pebble.Batch  // Reused for every commit group
 	sortBuf           []sortedEntry  // Reused by sortGroup
 	position          positionTracker
 	total             store.Counts   // Of the records in Pebble and in the batch being built
 	countsBuf         []byte         // Reused by putCounts
 	countsProvisional bool           // The stored counts include a delta; see legacy_ingest.go
-	purgedBuckets     []unkai.Bucket // Buckets whose minimum ballot the current group must store
+	purgedBuckets     []unkai.Bucket // Buckets whose minimum ballot the current commit group must store
 }
 
 func newCommitter(s storage, mem *memoryTier, buckets *bucketTable) *committer {
@@ -121,8 +117,8 @@ func completeWrites(w *store.Write, err error) {
 // pending.
 func (c *committer) wakeCommitter() { c.wakeup.Notify() }
 
-// commitLoop is the committer goroutine. The next group accumulates while the current one is
-// written, so the group size follows the load and a lone write is not delayed.
+// commitLoop is the committer goroutine. The next commit group accumulates while the current one is
+// written, so the commit group size follows the load and a lone write is not delayed.
 func (c *committer) commitLoop() {
 	defer close(c.health.committerDone)
 	for {
@@ -149,7 +145,7 @@ func (c *committer) commitPending() bool {
 	c.yieldToWriters()
 	// A compaction can free replaced records only after this commit.
 	defer c.space.garbage.Add(c.mem.replacedBytes.Swap(0))
-	// Take the barriers and ops before the writes, so that the groups include every write that
+	// Take the barriers and ops before the writes, so that the commit groups include every write that
 	// precedes them.
 	c.mu.Lock()
 	barriers := c.barriers.takeWrites()
@@ -173,7 +169,7 @@ func (c *committer) commitPending() bool {
 			return false
 		}
 		dirtyShards &^= taken
-		hasRuns = false // The first group has taken them
+		hasRuns = false // The first commit group has taken them
 	}
 	if mustForceSync && c.forceSync() != nil {
 		return false
@@ -194,8 +190,8 @@ func (c *committer) forceSync() error {
 	return nil
 }
 
-// yieldToWriters yields up to three times while the group grows. This is free on an idle machine.
-// On a busy one, the larger groups need fewer fsyncs.
+// yieldToWriters yields up to three times while the commit group grows. This is free on an idle machine.
+// On a busy one, the larger commit groups need fewer fsyncs.
 func (c *committer) yieldToWriters() {
 	previous := c.mem.pendingBytes.Load()
 	for range 3 {
@@ -244,7 +240,7 @@ func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
 	b.Reset()
 	c.purgedBuckets = c.purgedBuckets[:0]
 	// Take the runs after the shards, so that a write that replaces a run's record is never in an
-	// earlier group than the run. Put the runs first in the batch, so that the later write wins.
+	// earlier commit group than the run. Put the runs first in the batch, so that the later write wins.
 	for _, r := range c.mem.runs.startCommit() {
 		if err := r.appendTo(b, &c.due); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
@@ -254,8 +250,8 @@ func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
 	if err := c.encodeGroup(b, mask); err != nil {
 		return err
 	}
-	// A bucket's minimum ballot is the Paxos promise for its keys without a record. It preserves the promise of a
-	// purged record, so it must become durable together with the purge.
+	// A bucket's minimum ballot preserves the promise of a purged record, so it must become durable together with
+	// the purge.
 	for _, bucket := range c.purgedBuckets {
 		key := minBallotKey(bucket)
 		if err := b.Set(key, encodeNumbers(nil, key, c.buckets.minBallots[bucket].Load()), nil); err != nil {
@@ -282,12 +278,12 @@ func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
 }
 
 const (
-	// minShardsToSplit corresponds to a group of about 45 writes.
+	// minShardsToSplit corresponds to a commit group of about 45 writes.
 	minShardsToSplit = shardCount / 2
 	shardsPerHelper  = 16 // The committer and three helpers share the 64 shards
 )
 
-// finishInParallel is finishShards. It divides a large group among several goroutines, because the
+// finishInParallel is finishShards. It divides a large commit group among several goroutines, because the
 // committer's CPU time limits the writes of a node with many cores.
 func (c *committer) finishInParallel(mask uint64) {
 	if bits.OnesCount64(mask) >= minShardsToSplit {
@@ -317,14 +313,14 @@ func (c *committer) finishShards(mask uint64) {
 	}
 }
 
-// sortedEntry refers to a live pending entry of a group. sortKey is a prefix of its Pebble key.
+// sortedEntry refers to a live pending entry of a commit group. sortKey is a prefix of its Pebble key.
 type sortedEntry struct {
 	sortKey uint64
 	shard   uint32
 	entry   uint32 // Index in the shard's in-flight buffer
 }
 
-// maxRetainedSortEntries limits the sort buffer that is kept between groups. One large group would
+// maxRetainedSortEntries limits the sort buffer that is kept between commit groups. One large commit group would
 // otherwise hold its memory permanently.
 const maxRetainedSortEntries = 64 << 10
 
@@ -351,7 +347,7 @@ func (c *committer) sortGroup(mask uint64) []sortedEntry {
 }
 
 // encodeGroup appends the in-flight writes of the shards in mask to the batch. It needs no lock,
-// because the bytes of an in-flight group are immutable.
+// because the bytes of an in-flight commit group are immutable.
 func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 	sorted := c.sortGroup(mask)
 	for _, ref := range sorted {
@@ -391,10 +387,10 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 	return c.due.recent.writePages(b)
 }
 
-// recordPurge notes that the current group purges a record of a bucket.
+// recordPurge notes that the current commit group purges a record of a bucket.
 func (c *committer) recordPurge(b unkai.Bucket) {
 	c.space.hasDeletes.Store(true)
-	if n := len(c.purgedBuckets); n == 0 || c.purgedBuckets[n-1] != b { // The group is sorted by bucket
+	if n := len(c.purgedBuckets); n == 0 || c.purgedBuckets[n-1] != b { // The commit group is sorted by bucket
 		c.purgedBuckets = append(c.purgedBuckets, b)
 	}
 }
@@ -479,7 +475,7 @@ func (e *Engine) Barrier(w *store.Write) {
 }
 
 // tryAddKeyBarrier adds w to the write buffer that has the last write of its key, if there is one. A
-// barrier for all keys would also wait for later groups.
+// barrier for all keys would also wait for later commit groups.
 func (c *committer) tryAddKeyBarrier(w *store.Write) bool {
 	id := keyID{mixed: mixHash(w.Bucket, w.Hash), bucket: w.Bucket}
 	s := &c.mem.shards[shardOf(id.mixed)]

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// minWritesForDelay is the smallest number of writers for which a group is delayed. With fewer, a
+	// minWritesForDelay is the smallest number of writers for which a commit group is delayed. With fewer, a
 	// delay gains nothing.
 	minWritesForDelay = 4
 	// The limits of the two kinds of delay. See commitDelay.
@@ -16,22 +16,21 @@ const (
 	maxShortDelay = time.Millisecond
 	maxLongDelay  = 5 * time.Millisecond
 	// A long delay fails if the acknowledged writers do not write again before it ends.
-	// After maxFailures, the next backoffGroups groups get a short delay. Each successful long delay
+	// After maxFailures, the next backoffGroups commit groups get a short delay. Each successful long delay
 	// cancels one failure.
 	maxFailures   = 2
 	backoffGroups = 32
 )
 
-// commitDelay delays a group commit for the writers that the previous group acknowledged. If they write
-// again immediately, they can share one fsync. The delay lasts at most as long as that commit took.
+// commitDelay delays a commit group for the writers that the previous commit group acknowledged. If they write again
+// immediately, they can share one fsync. The delay lasts at most as long as that commit took.
 //
 // A long delay waits for those writers in addition to the ones that are already queued. Otherwise the
 // two sets would alternate, and every write would wait for two fsyncs. It only adds latency if writes
 // arrive independently of the acknowledgments, so the committer then backs off to a short delay. That
-// one ends when the group is about as large as the previous one.
+// one ends when the commit group is about as large as the previous one.
 //
-// A group is the set of writes that share one fsync; see commit.go. Writes with LazySync do not count,
-// because no client waits for them.
+// Writes with LazySync do not count, because no client waits for them.
 type commitDelay struct {
 	pending atomic.Int64 // Writes without LazySync that are not durable yet
 	target  atomic.Int64 // The value of pending at which the delay ends
@@ -39,14 +38,14 @@ type commitDelay struct {
 
 	// Only the committer uses these fields.
 	timer       *time.Timer
-	last        groupSummary // Of the previous group; awaitWriters uses it only once
+	last        groupSummary // Of the previous commit group; awaitWriters uses it only once
 	failures    int          // Failed long delays, from 0 to maxFailures
-	shortGroups int          // Groups until the next long delay
+	shortGroups int          // Commit groups until the next long delay
 }
 
 // groupSummary describes a commit group at the time when it became durable.
 type groupSummary struct {
-	writes   int64 // Writes without LazySync in the group
+	writes   int64 // Writes without LazySync in the commit group
 	queued   int64 // Writes that arrived during the commit
 	duration time.Duration
 	end      time.Time
@@ -69,7 +68,7 @@ func (c *commitDelay) onWrite() {
 	}
 }
 
-// onCommit is called before the writes of a durable group are acknowledged.
+// onCommit is called before the writes of a durable commit group are acknowledged.
 func (c *commitDelay) onCommit(writes int64, start time.Time) {
 	now := time.Now()
 	c.last = groupSummary{
@@ -80,7 +79,7 @@ func (c *commitDelay) onCommit(writes int64, start time.Time) {
 	}
 }
 
-// awaitWriters blocks until the next group should start.
+// awaitWriters blocks until the next commit group should start.
 func (c *commitDelay) awaitWriters() {
 	last := c.last
 	c.last = groupSummary{}
@@ -114,7 +113,7 @@ func (c *commitDelay) awaitWriters() {
 // awaitPending blocks until target writes are pending, or until the timeout.
 func (c *commitDelay) awaitPending(target int64, timeout time.Duration) {
 	select {
-	case <-c.reached: // Discard a signal from an earlier group
+	case <-c.reached: // Discard a signal from an earlier commit group
 	default:
 	}
 	c.target.Store(target)

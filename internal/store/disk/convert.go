@@ -17,9 +17,9 @@ import (
 // Client writes share the limit on pending writes, and fail when it is reached.
 const convertBatchBytes = 1 << 20
 
-// converter splits the large records that were stored whole, before feature level 6, into a header and
-// a body (see split.go). Any write does that for its key. The converter handles the buckets in which
-// ScanHeads or PeekHeads had to read such values. It keeps no state across restarts.
+// converter splits the large records that were stored whole, before feature level 6. Any write does that for its
+// key. The converter handles the buckets in which ScanHeads or PeekHeads had to read such values. It keeps no state
+// across restarts.
 //
 // Its writes carry only keys. rewriteItems stores each key's current record again, so it cannot undo a
 // concurrent client write.

@@ -26,10 +26,8 @@ const (
 	bloomBitsPerKey = 10       // About 1% false positives
 )
 
-// database is Pebble with its files, settings and event handlers. It reads committed records.
-// It also decides which of Pebble's background errors stop the store. The reclaimer frees space with rewrite
-// passes, which compact all keys (reclaim.go). An evacuation writes the live values of a corrupt blob file again,
-// so that Pebble can delete the file.
+// database is Pebble with its files, settings and event handlers. It reads committed records. It also decides which
+// of Pebble's background errors stop the store.
 type database struct {
 	*pebble.DB
 	cfg    *Config

@@ -7,8 +7,8 @@ import (
 	"unkai/internal/store"
 )
 
-// A store is device-bound while many lookups miss the page cache and wait for the disk. Its lookups
-// then run concurrently, so that their waits overlap. See docs/decisions/large-stores.md.
+// While the store is device-bound (store.Engine.IsDeviceBound), its lookups run concurrently, so that their waits
+// overlap. See docs/decisions/large-stores.md.
 
 const (
 	// A lookup that waited for the device adds waitScore to deviceReads.score, and any other lookup

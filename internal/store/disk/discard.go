@@ -15,8 +15,6 @@ import (
 // A node uses it to rejoin empty, and then copies its data from the other replicas.
 //
 // After a crash, the store is intact, damaged or deleted. It never opens with a part of its data.
-//
-// The synced file is Config.SyncedFile, which records the store's last commit outside its directory.
 func Discard(cfg Config) error {
 	if err := discardFiles(&cfg); err != nil {
 		return fmt.Errorf("discarding the store in %s: %w", cfg.Dir, err)

@@ -63,10 +63,8 @@ var (
 type Config struct {
 	// Dir holds the store and nothing else. Open creates it if necessary.
 	Dir string
-	// MinGeneration is the last generation that the caller has stored, or 0 for a new node. A store
-	// with a lower one is damaged, unless it lost power under a weak sync policy. Open then raises
-	// the generation.
-	// The node advances the generation at each start and periodically, so it reveals an outdated store.
+	// MinGeneration is the last generation that the caller has stored, or 0 for a new node. A store with a lower
+	// one is damaged, unless it lost power under a weak sync policy. Open then raises the generation.
 	MinGeneration uint64
 	// SyncedFile is a path outside Dir at which the store records its last acknowledged commit, so
 	// that Open detects lost writes. An empty path disables that.
@@ -87,7 +85,7 @@ type Config struct {
 	CacheBytes int64
 	// MemTableBytes, if not zero, limits the size of each memtable. The default is 32 MiB, or less on
 	// a small disk. The write buffers that the store keeps between commits shrink in proportion.
-	// The committer splits a backlog above this size into several groups.
+	// The committer splits a backlog above this size into several commit groups.
 	MemTableBytes int64
 	// MaxPendingBytes, if not zero, lowers the limit on the writes that wait for the disk. A replica that
 	// falls behind reaches this limit, because the other replicas form the write quorum.
@@ -101,9 +99,8 @@ type Config struct {
 	// ExtendRecords reports whether records may have a store.Extension, which 0.3.0 and earlier cannot
 	// read. It is called before each write until it returns true. The default is never.
 	ExtendRecords func() bool
-	// WriteDuePages reports whether the due index may store entries in pages, which 0.5.0 and earlier would
-	// ignore. It is called before each commit. The default is never.
-	// The due index lists keys by the time at which the sweeper must next visit them.
+	// WriteDuePages reports whether the due index may store entries in pages, which 0.5.0 and earlier would ignore.
+	// It is called before each commit. The default is never.
 	WriteDuePages func() bool
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
 	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.

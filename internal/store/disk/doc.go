@@ -10,12 +10,13 @@
 //
 //   - A write is applied once readers can see it. It is pending until it is durable: first queued,
 //     and then in flight while the committer writes it.
-//   - A commit group is the set of writes that share one Pebble batch and one fsync.
+//   - A commit group is the set of writes that share one Pebble batch and one fsync. In this package, a batch is
+//     always Pebble's.
 //   - An eager write is one without store.Write.LazySync. It wakes the committer at once.
 //   - A shard is one of 64 parts of the key space, with its own lock, write buffers and cache.
 //   - A write buffer holds pending writes. Each shard has one for queued writes and one for those in flight.
 //   - The memory tier is everything in front of Pebble: the shards and the runs.
-//   - A run is a sorted batch of new records from WriteNew, which bypasses the shards' buffers.
+//   - A run is a sorted list of new records from WriteNew, which bypasses the shards' buffers.
 //   - A stored record is the encoding that Pebble and the memory tier hold.
 //   - A split record is stored as a header and a body, which holds the value. See split.go.
 //   - A separated value is one that Pebble stores in a blob file, outside the SSTables.
@@ -27,6 +28,8 @@
 //     every 250 ms, and more often during fast writes.
 //   - Garbage is the space of replaced and deleted values. A rewrite pass compacts all keys to free
 //     it, and a blob file rewrite drops the unreferenced values of one file. See garbage.go.
+//   - An evacuation writes the live values of a corrupt blob file again, so that Pebble can delete the file. See
+//     blob_evacuate.go.
 //   - A record or block is corrupt if it cannot be read. A store is damaged if it may lack a synced
 //     write. See DamageError.
 //
@@ -34,8 +37,8 @@
 //
 //  1. Write locks the key's shard, checks the expected ballots and the free space, and adds the
 //     record to the shard's write buffer. Readers see it immediately, marked as unsynced.
-//  2. The committer takes the shards' buffers as one commit group (takeShards). It
-//     writes them as one Pebble batch with one fsync, while the next group accumulates.
+//  2. The committer takes the shards' buffers as one commit group (takeShards). It writes them as one Pebble batch
+//     with one fsync, while the next commit group accumulates.
 //  3. The committer moves the records into the cache and runs the writes' callbacks.
 //
 // WriteNew queues sorted runs instead, which the committer copies into the same batch.
@@ -48,12 +51,12 @@
 //
 // # The four delays of a commit
 //
-// The committer delays a group on purpose in four places, in this order. The first two make groups
+// The committer delays a commit group on purpose in four places, in this order. The first two make commit groups
 // larger, and the last two let compactions keep up.
 //
-//  1. commitDelay.awaitWriters (commit_delay.go) waits for the writers that the previous group
-//     acknowledged, so that they share the next fsync. It waits for at most 5 ms.
-//  2. committer.yieldToWriters (commit.go) yields the CPU up to three times while the group grows.
+//  1. commitDelay.awaitWriters (commit_delay.go) waits for the writers that the previous commit group acknowledged,
+//     so that they share the next fsync. It waits for at most 5 ms.
+//  2. committer.yieldToWriters (commit.go) yields the CPU up to three times while the commit group grows.
 //  3. spaceMonitor.throttleCommit (space.go) sleeps while the ballast is running out. It sleeps for up
 //     to 50 ms, or up to a second at full pressure.
 //  4. compactionBacklog.paceCommit (write_pacing.go) sleeps while level 0 is deep, for at most 250 ms.
@@ -77,8 +80,8 @@
 //
 // # Goroutines
 //
-//   - commitLoop, the committer, writes all batches after Open. Other goroutines use runExclusive
-//     to run between two commit groups. It starts and awaits helpers for step 3 of a large group.
+//   - commitLoop, the committer, writes all batches after Open. Other goroutines use runExclusive to run between
+//     two commit groups. It starts and awaits helpers for step 3 of a large commit group.
 //   - spaceMonitor.run samples free space, and starts the flushes and compactions that free more.
 //     See reclaimSpace.
 //   - converter.run splits the large records that were written below feature level 6.

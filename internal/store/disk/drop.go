@@ -88,7 +88,7 @@ func (e *Engine) countAndDeleteBucket(b unkai.Bucket) error {
 }
 
 // deleteBucket deletes a bucket's records and metadata. It must run in runExclusive.
-// runExclusive runs it on the goroutine that commits writes, between two group commits.
+// runExclusive runs it on the goroutine that commits writes, between two commit groups.
 func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool) error {
 	if corrupt {
 		// The corrupt bucket cannot be counted, so count all the others.
@@ -100,7 +100,6 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool
 		dropped.Sub(remaining)
 	}
 	from, to := bucketRange(b)
-	// The due index lists keys by the time of their next sweep. DueNow is a constant below all expiration times.
 	dueFrom, dueTo := dueRange(b, store.DueNow, store.MaxDue)
 	batch := e.db.NewBatch()
 	e.commits.total.Sub(dropped)

@@ -15,16 +15,12 @@ import (
 	"unkai/internal/store"
 )
 
-// The due index lists each bucket's keys by the time at which the sweeper must next visit them.
-// It has one entry for each record whose store.DueTime is not NeverDue. The entry is
-// written in the record's batch. Its time is the record's store.Extension.IndexedDue if that is set,
-// and otherwise the due time. See docs/decisions/deletes-and-expiration.md.
+// This file maintains the due index. It has one entry for each record whose store.DueTime is not NeverDue. The
+// entry is written in the record's batch. Its time is the record's store.Extension.IndexedDue if that is set, and
+// otherwise the due time. See docs/decisions/deletes-and-expiration.md.
 //
-// The sweeper is the background task that expires items and purges tombstones. Entries that are due soon are
-// called recent. With Config.WriteDuePages, they stay in memory and are persisted in shared pages
-// (due_recent.go). A backfill rebuilds entries from the records (due_backfill.go).
-//
-// store.DueNow is not the current time. It is a constant below all expiration times, for records such as tombstones.
+// Entries that are due soon are called recent. With Config.WriteDuePages, they stay in memory and are persisted in
+// shared pages (due_recent.go). A backfill rebuilds entries from the records (due_backfill.go).
 
 const (
 	dueKeyPrefixLen = 1 + 2 + 6 + 8 // Key space, bucket, due time and hash

@@ -14,13 +14,9 @@ import (
 	"unkai/internal/store"
 )
 
-// This file repairs the due index, which lists keys by the time at which they expire or need a purge (see
-// due.go). A backfill reads all records of a bucket and adds their entries. It is needed after release 0.2.0
-// or earlier has opened the store, and after corruption. An orphan is an entry that does not match its
-// record.
-//
-// Entries that are due soon are kept in memory (due.recent), and persisted in pages of many entries each. Any
-// other entry has its own Pebble key. runExclusive runs a function between two commits of ordinary writes.
+// This file repairs the due index. A backfill reads all records of a bucket and adds their entries. It is needed
+// after release 0.2.0 or earlier has opened the store, and after corruption. An orphan is an entry that does not
+// match its record.
 
 // dueState is the stored state of the due index: an 8-byte generation, a 4-byte bucket count, a
 // 4-byte epoch and a checksum.

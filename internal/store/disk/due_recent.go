@@ -33,9 +33,6 @@ const (
 // they would take four of the seven memtable inserts of a short-lived key. A commit group persists the
 // entries that it adds here in one Pebble value, a page, which only Open reads. The page is deleted after the
 // last of its entries.
-//
-// The due index lists keys by the time at which they expire or need a purge. A commit group is the set of
-// writes that share one Pebble batch.
 type recentDue struct {
 	buckets []recentBucket
 

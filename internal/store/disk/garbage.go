@@ -10,9 +10,6 @@ import (
 // compaction merges it with the newer record. A separated value is then unreferenced until its blob
 // file is rewritten. Each step starts when its garbage exceeds a share of the data that the step
 // has to copy, so the work is proportional to the garbage.
-//
-// A separated value is a large one that Pebble keeps in a blob file. A rewrite pass compacts all keys
-// (reclaim.go). The reserve is the free space below which the store is full.
 const (
 	busyGarbageDivisor = 5  // A store under load tolerates a fifth
 	idleGarbageDivisor = 16 // An idle store tolerates a sixteenth
@@ -28,8 +25,8 @@ const (
 	idleSamples = 40
 )
 
-// writeActivity tracks how much a store writes. It takes one sample whenever spaceMonitor measures the free
-// space (a space sample). That happens at least every 250 ms, so idleSamples is at most about ten seconds.
+// writeActivity tracks how much a store writes. It takes one sample with each space sample. That happens at least
+// every 250 ms, so idleSamples is at most about ten seconds.
 type writeActivity struct {
 	isIdle       bool
 	recentBytes  int64 // A moving sum over about idleSamples samples

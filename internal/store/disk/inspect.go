@@ -21,8 +21,6 @@ import (
 // list. Open therefore inspects the files before Pebble can change them. It checks that they are
 // consistent with each other. It then compares the store's position with the evidence outside the
 // directory: Config.SyncedFile and Config.MinGeneration. See position.go.
-//
-// A position is a generation, which the node advances at each start and periodically, and a commit number.
 
 // DamageError means that a store may lack a synced write, or that its files cannot be opened. Open
 // has changed nothing, so it succeeds once the right files are back. Discard and Salvage accept the
@@ -265,7 +263,7 @@ func (in *inspection) hasUnlistedFiles() bool {
 	return slices.ContainsFunc(slices.Concat(in.files.Tables, in.files.Blobs), func(file uint64) bool { return !in.manifest.Mentions(file) })
 }
 
-// checkWALs checks that the unflushed batches follow the SSTables without a gap, and applies them
+// checkWALs checks that the unflushed batches follow the SSTables without a hole, and applies them
 // to raw.
 func (in *inspection) checkWALs(raw rawMetadata) error {
 	lastCommit := raw.lastCommit()

@@ -20,11 +20,8 @@ import (
 //	4 | bucket | due time, 6 B | hash | key due index entry
 //	4 | 0, 8 B | page ID, 8 B               page of due index entries
 //
-// Integers in keys are big-endian, so byte order equals numeric order. The bound of an SSTable can
-// also be the key of a trigger, a Pebble tombstone that makes a compaction rewrite an SSTable (pinned.go).
-//
-// A split record keeps its large value in a separate body (split.go). The due index lists keys by the time
-// at which they expire or need a purge (due.go).
+// Integers in keys are big-endian, so byte order equals numeric order. The bound of an SSTable can also be the key
+// of a trigger (pinned.go).
 const (
 	metaSpace   = 1
 	recordSpace = 2

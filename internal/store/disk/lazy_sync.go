@@ -5,12 +5,11 @@ import (
 	"time"
 )
 
-// No client waits for a write with store.Write.LazySync, such as an extra copy of an always-writable key.
-// Such a write normally does not wake the committer, which is the goroutine that writes and fsyncs the batches. It
-// arms a timer instead, and shares the fsync of any write that arrives in the meantime.
+// No client waits for a write with store.Write.LazySync, such as an extra copy of an always-writable key. Such a
+// write normally does not wake the committer. It arms a timer instead, and shares the fsync of any write that
+// arrives in the meantime.
 
-// lazySyncDelay is how long a LazySync write may wait to share an fsync with other writes. A
-// Barrier ends the wait. A longer delay saves more fsyncs, but the write completes later.
+// lazySyncDelay is how long a LazySync write may wait to share an fsync with other writes. A Barrier ends the wait.
 const lazySyncDelay = 5 * time.Millisecond
 
 // lazySyncTimer wakes the committer shortly after the first queued LazySync write.
@@ -30,7 +29,7 @@ func (t *lazySyncTimer) initTimer(wake func()) {
 }
 
 // disarmTimer is called before the committer takes the queued writes. A write that found the timer
-// armed was queued before this call, so it is part of the group.
+// armed was queued before this call, so it is part of the commit group.
 func (t *lazySyncTimer) disarmTimer() {
 	if t.armed.Load() {
 		t.timer.Stop()

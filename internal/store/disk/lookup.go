@@ -8,12 +8,10 @@ import (
 	"unkai/internal/store"
 )
 
-// These functions read one record from Pebble, after the memory tier has missed. A large record may be split
-// into a header and a body under two Pebble keys; see split.go. To avoid allocations, the functions build the
-// Pebble key in the result buffer and then overwrite it with the value.
+// These functions read one record from Pebble, after the memory tier has missed. To avoid allocations, the
+// functions build the Pebble key in the result buffer and then overwrite it with the value.
 //
-// The memory tier holds the pending writes and the record cache (shard.go). d.bodies limits the memory for
-// concurrent loads of large bodies, so its reserve method may block.
+// d.bodies limits the memory for concurrent loads of large bodies, so its reserve method may block.
 
 // lookup describes a read of one record from Pebble.
 type lookup struct {

@@ -21,9 +21,6 @@ import (
 // Open checks them for lost writes before Pebble may change any file, because Pebble treats most corruption of
 // the WAL as its end (inspect.go). Open therefore reads them from the SSTables with
 // readFlushedMetadata, and applies the WAL's batches itself.
-//
-// The position identifies the store's last commit (position.go). A bucket's minimum ballot and watermark
-// make it safe to purge its records (buckets.go). The generation is a counter that reveals an older copy of the store.
 
 // rawMetadata holds the stored values of the metadata keys.
 type rawMetadata map[string][]byte

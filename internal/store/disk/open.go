@@ -23,8 +23,6 @@ const formatVersion = 1
 // Open checks the files before Pebble can change them (inspect.go), and drops the torn tails of its logs
 // (recovery.go). Pebble then replays the WAL. Open finally records the state that the next start must find
 // (position.go), and starts the background goroutines.
-//
-// Open also sets up the ballast: files that the store deletes when it needs space on a full disk (space.go).
 func Open(cfg Config) (*Engine, error) { return openEngine(cfg, false /* acceptLoss */) }
 
 // openEngine opens a store. With acceptLoss, it also opens a consistent store that lacks writes.
@@ -247,10 +245,8 @@ func (e *Engine) finishRecovery(in *inspection) error {
 	return nil
 }
 
-// Generation returns the last number stored by SetGeneration. If it is lower than the caller
-// expects, the store is an older copy or has lost data.
-// The node advances the number at each start, and periodically while it runs. It also records the number
-// outside the store.
+// Generation returns the last number stored by SetGeneration. If it is lower than the caller expects, the store is
+// an older copy or has lost data.
 func (e *Engine) Generation() uint64 { return e.commits.generation.Load() }
 
 // SetGeneration stores a generation number, durably under the sync policy.

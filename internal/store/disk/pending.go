@@ -10,13 +10,7 @@ import (
 )
 
 // writeBuffer holds a shard's writes that are applied but not yet durable: either the queued ones
-// or those of the group being committed. It owns its memory and reuses it for the next group.
-//
-// A group is the set of writes that share one fsync. Each shard has two buffers: writers append to one
-// while the committer writes the other to Pebble (commit.go). Reads search both, so a write is visible as
-// soon as it is applied. A record with a large value may be split into a header and a body, which Pebble stores
-// under separate keys (split.go). A write that keeps the value then replaces just the header. A record's due time
-// is when the sweeper must expire or purge it (due.go).
+// or those of the commit group being committed. It owns its memory and reuses it for the next commit group.
 type writeBuffer struct {
 	data    []byte // Concatenated keys and records
 	entries []pendingEntry
@@ -142,7 +136,7 @@ func (p *writeBuffer) growIndex() {
 	}
 }
 
-// Limits on the memory that a writeBuffer keeps between groups. It frees larger buffers after a
+// Limits on the memory that a writeBuffer keeps between commit groups. It frees larger buffers after a
 // burst.
 const (
 	maxRetainedBytes   = 1 << 20

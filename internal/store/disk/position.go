@@ -22,9 +22,8 @@ import (
 // number under positionKey. Pebble's sequence numbers cannot serve, because its manifest also counts
 // the writes that are only in the WAL.
 //
-// Releases up to 0.3.0 do not count commits, but they advance the generation when they start. The
-// generation therefore takes precedence.
-// The generation is a counter that the node stores with Engine.SetGeneration.
+// Releases up to 0.3.0 do not count commits, but they advance the generation when they start. The generation
+// therefore takes precedence.
 type position struct {
 	generation uint64
 	commit     uint64

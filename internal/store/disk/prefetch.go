@@ -10,8 +10,6 @@ import (
 // cache. Otherwise it loads cached records into the CPU cache: their index slots in a first pass, and
 // the records in a second. Get still does its own lookup. The CPU prefetch saves about 15% of a
 // node's CPU time per get, with pipelines of 16 over 300,000 keys.
-//
-// A store is device-bound while many of its lookups wait for the disk (device_reads.go).
 func (e *Engine) Prefetch(keys []store.Location) {
 	if e.IsDeviceBound() {
 		e.loadConcurrently(keys)

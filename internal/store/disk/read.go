@@ -9,10 +9,8 @@ import (
 	"unkai/internal/store"
 )
 
-// A read first searches its key's shard, which holds the pending writes and the record cache (shard.go).
-// After a miss, it reads Pebble without the shard's lock (lookup.go). A split record stores its large value
-// in a separate body (split.go), which the read may have to load even if the shard has the header.
-// A drop deletes a whole bucket. It increments the bucket's drop count, which invalidates the cached records.
+// A read first searches its key's shard (shard.go). After a miss, it reads Pebble without the shard's lock
+// (lookup.go). It may have to load the body of a split record even if the shard has the header.
 
 // Get implements store.Engine.
 func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
@@ -80,10 +78,9 @@ func (r *recordRead) compactPayload() {
 	r.buf = r.buf[:end]
 }
 
-// readRecord reads a record from the memory tier, and whatever that lacks from Pebble.
-// The memory tier holds the pending writes and the cache. For a split record, it may have only the
-// header. readRecord repeats the read if a write overtook the lookup, or if the cached copy was
-// corrupt.
+// readRecord reads a record from the memory tier, and whatever that lacks from Pebble. For a split record, the
+// memory tier may have only the header. readRecord repeats the read if a write overtook the lookup, or if the
+// cached copy was corrupt.
 func (e *Engine) readRecord(r *recordRead) error {
 	mixed := mixHash(r.at.Bucket, r.at.Hash)
 	s := &e.mem.shards[shardOf(mixed)]

@@ -16,11 +16,9 @@ import (
 	"unkai/internal/store/disk/pebblefmt"
 )
 
-// Reader reads the records of a closed store once, in the order of bucket, hash and key. It changes
-// no file and takes no lock, and it reads whatever is left of a damaged store.
-// It reads the records by parsing the files with pebblefmt. Only its check for damage opens Pebble,
-// read-only. A Pebble key can have several versions in different files. A split record has two keys, one for
-// its header and one for its body.
+// Reader reads the records of a closed store once, in the order of bucket, hash and key. It changes no file and takes
+// no lock, and it reads whatever is left of a damaged store. It reads the records by parsing the files with pebblefmt.
+// Only its check for damage opens Pebble, read-only. A Pebble key can have several versions in different files.
 //
 // Offline backups and the salvage of a damaged store (salvage.go) are among its users.
 type Reader struct {

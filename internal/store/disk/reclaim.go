@@ -14,15 +14,9 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
-// The reclaimer frees the space of replaced and deleted values. A rewrite pass compacts all keys, one
-// range per step. Each step runs as a job on its own goroutine, and only one job runs at a time.
-// garbage.go decides how much garbage a store tolerates. See docs/decisions/space-reclaim.md.
-//
-// The reclaimer acts after each space sample, which is spaceMonitor's reading of the free space. The ballast
-// is a set of files that holds space for deletes on a full disk, and pressure rises as it runs out
-// (space.go). An evacuation moves the live values out of a corrupt blob file (blob_evacuate.go).
-// A pinned value is a replaced value that a compaction kept for an open snapshot. A trigger is a tombstone that
-// deletes nothing, but makes a compaction rewrite an SSTable with such values (pinned.go).
+// The reclaimer frees the space of replaced and deleted values. It acts after each space sample. A rewrite pass
+// compacts one range of keys per step. Each step runs as a job on its own goroutine, and only one job runs at a
+// time. garbage.go decides how much garbage a store tolerates. See docs/decisions/space-reclaim.md.
 
 // flushDeletes flushes the memtable, so that compactions can drop deleted data. A full store
 // rejects most writes, so the memtable would otherwise never fill and the disk would stay full.

@@ -12,9 +12,6 @@ import (
 // state of the record that it replaces (recordState), and then decides how to store the new one
 // (replacement). Engine.applyWrite runs both steps under the shard's lock, but readState releases it during a
 // lookup in Pebble.
-//
-// The due index lists keys by the time at which they expire or need a purge (due.go). A split record keeps
-// its large value in a separate body, which a write can leave in place (split.go).
 
 // recordState is what a write needs to know about the record that it replaces.
 type recordState struct {

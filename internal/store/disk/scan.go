@@ -16,8 +16,7 @@ import (
 )
 
 // Scans read Pebble directly, and not the pending writes or the cache. All but PeekHeads first wait until the
-// pending writes are in Pebble. A large record may be split into a header and a body, which follows under the
-// next Pebble key; see split.go.
+// pending writes are in Pebble.
 
 // Scan implements store.Engine. It sees every write that was applied before it started.
 func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
@@ -231,7 +230,6 @@ func (c *recordCursor) readValue() ([]byte, error) {
 }
 
 // lostValueError means that a record's key is intact, but its separated value is unreadable.
-// Pebble stores a separated value in a blob file. That is distinct from the engine's split records.
 type lostValueError struct {
 	error
 	encodedLen int

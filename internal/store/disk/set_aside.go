@@ -11,10 +11,8 @@ import (
 	"unkai/internal/store/disk/pebblefs"
 )
 
-// A node that replaces its store keeps the old files for the operator if they may hold the last copy of some
-// data. It moves them into a subdirectory named damaged-N. It may use Discard instead only if IsLastUsed is
-// true. The synced file is Config.SyncedFile, which records the last commit of the store that the node has
-// used.
+// A node that replaces its store keeps the old files for the operator if they may hold the last copy of some data.
+// It moves them into a subdirectory named damaged-N. It may use Discard instead only if IsLastUsed is true.
 //
 // The other replicas cover only the store that the node used last. Any other store may hold keys that a recovery
 // gave up, or that the operator wants back.

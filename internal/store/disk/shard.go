@@ -13,9 +13,8 @@ import (
 // shardCount is 64 so that a set of shards fits in one word.
 const shardCount = 64
 
-// memoryTier holds the records in front of Pebble: the pending writes and the cache.
-// Its runs are pending batches of new records that bypass the shards' buffers (sorted_run.go).
-// A write's weight is its approximate size in memory.
+// memoryTier holds the records in front of Pebble: the pending writes and the cache. A write's weight is its
+// approximate size in memory.
 type memoryTier struct {
 	shards        [shardCount]shard
 	cacheIndexes  [shardCount][]uint64 // Each shard's cache.index; Prefetch uses only the addresses
@@ -29,9 +28,8 @@ type memoryTier struct {
 // shard holds the pending writes and cached records for one part of the key space.
 // The committer reads the in-flight buffer without the lock, because its records no longer change.
 //
-// A write is pending from when it is applied until it is durable. Writers append to the active buffer. The
-// committer swaps the two buffers, writes the one in flight to Pebble, and then moves its records into the
-// cache (commit.go).
+// Writers append to the active buffer. The committer swaps the two buffers, writes the one in flight to Pebble, and
+// then moves its records into the cache (commit.go).
 type shard struct {
 	// The fields that every read uses come first, and are prefetched.
 	mu   sync.Mutex // Guards all fields, except as noted above

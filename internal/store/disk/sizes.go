@@ -25,9 +25,9 @@ const minDiskForDefaults = 4 << 30
 
 // sizesForCapacity scales the sizes down for a smaller disk, for two reasons.
 //
-// A compaction's output must fit into the reserve, which is the free space below which the store counts
-// as full. From 1 GiB on, the reserve is 1% of the disk or minReserve (256 MiB), whichever is larger. A
-// compaction rewrites the base level, or one SSTable and about ten that it overlaps in the next level.
+// A compaction's output must fit into the reserve. From 1 GiB on, the reserve is 1% of the disk or minReserve (256
+// MiB), whichever is larger. A compaction rewrites the base level, or one SSTable and about ten that it overlaps in
+// the next level.
 //
 // Below minDiskForDefaults, the WAL and the flushes would use most of the space. The SSTables then start
 // from smaller sizes, and all sizes halve with the capacity. Compactions therefore also fit below 1 GiB,

@@ -18,10 +18,9 @@ import (
 // first.
 //
 // A run is queued before its shards are unlocked. A later write to one of its keys is therefore in
-// the same commit group or a later one. Within a group, runs are written first.
+// the same commit group or a later one. Within a commit group, runs are written first.
 //
-// Engine.WriteNew creates runs for a bucket migration (bulk.go). A commit group is the set of writes that
-// share one Pebble batch and one fsync.
+// Engine.WriteNew creates runs for a bucket migration (bulk.go).
 type sortedRun struct {
 	bucket     unkai.Bucket
 	entries    []runEntry
@@ -85,7 +84,7 @@ type runSet struct {
 
 	mu       sync.Mutex // Acquired after the shards' locks
 	queued   []*sortedRun
-	inFlight []*sortedRun // Part of the group being committed
+	inFlight []*sortedRun // Part of the commit group being committed
 }
 
 // findRecord returns a key's encoded record from any run, or nil. The caller holds the lock of the

@@ -16,18 +16,17 @@ import (
 // spaceMonitor tracks free disk space and decides which writes to admit. It samples periodically
 // and after every few megabytes written, so a write never waits for a sample.
 //
-// Free space includes the ballast: files that the store can delete when it needs space. Its target size
-// is half of the reserve, up to 128 MiB, and Ballast.MinFree is a quarter of that. As free space falls, the
-// monitor restricts writes in these steps:
+// Free space includes the ballast. Its target size is half of the reserve, up to 128 MiB, and Ballast.MinFree is a
+// quarter of that. As free space falls, the monitor restricts writes in these steps:
 //
 //  1. Below the reserve, the store is full. It rejects writes that need more space.
 //  2. At half of the reserve, it rejects all values. Deletes still work.
 //  3. Below three times Ballast.MinFree, pressure rises and throttleCommit slows the deletes.
 //  4. Below half of Ballast.MinFree, or after a second below all of it, it rejects all writes.
 //
-// A delete frees space only after a compaction. A rewrite pass compacts all keys for that purpose
-// (reclaim.go). In step 3, the monitor also rejects all writes while deletes have outrun that pass
-// (awaitsRewrite). In steps 1 and 2, it still admits writes that may use the reserve (admitReserved).
+// A delete frees space only after a compaction. A rewrite pass provides it (reclaim.go). In step 3, the monitor
+// also rejects all writes while deletes have outrun that pass (awaitsRewrite). In steps 1 and 2, it still admits
+// writes that may use the reserve (admitReserved).
 type spaceMonitor struct {
 	// areFilesMissing rejects all writes; see [Engine.SetFilesMissing].
 	areFilesMissing atomic.Bool

@@ -18,11 +18,8 @@ import (
 // consists of a store.Term and the hash of a record's key. Writes only add entries. RemoveTerms removes
 // the stale ones later, and uses termVersions to skip those that were written again.
 //
-// A term is an index number with an indexed value. A candidate is an entry that a scan has found, and its
-// record may no longer have the term.
-//
 // A stale entry outlives its record because the replacing write may be in doubt, and a query must then still find
-// the old value. committer.runExclusive runs a function between two group commits, so no write commits during it.
+// the old value.
 type termIndex struct {
 	storage
 	commits      *committer

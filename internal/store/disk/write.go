@@ -14,12 +14,8 @@ import (
 // condition and the free space. It then adds the new record to the shard's write buffer, where reads see it.
 // The committer later writes the buffer to Pebble and runs the callback (commit.go).
 //
-// Terms are a record's entries in the secondary indexes. Its due entry tells the sweeper when to expire or
-// purge it. No client waits for a lazy write, so the committer may delay it to share an fsync.
-//
-// A key without a record counts as promised to its bucket's minimum ballot. The purge of a strong record raises that
-// ballot, so it preserves the record's Paxos promise and need not compare it. A record with causal metadata belongs
-// to an always-writable key. Its Promise holds its digest, which a purge must match.
+// The purge of a strong record raises the bucket's minimum ballot, so it preserves the record's promise and need
+// not compare it. The Promise of an always-writable record holds its digest, which a purge must match.
 
 // Writes fail with ErrBusy at pendingLimit, which is at most maxPendingBytes. That size fits 10,000
 // connections with 16 small writes, or a few kilobytes, each.
@@ -190,7 +186,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	}
 	if op == opPurge {
 		// Raise the minimum ballot before readers see that the record is gone. It is safe if an
-		// earlier group persists it before the purge.
+		// earlier commit group persists it before the purge.
 		e.buckets.publishMinBallot(w.Bucket, old.promise)
 	}
 	w.Err = nil

@@ -16,9 +16,8 @@ const (
 	maxPacingDelay      = 250 * time.Millisecond // Of one commit, whatever its size
 )
 
-// compactionBacklog describes how far compactions are behind. reclaimer.samplePebble updates debt
-// and sublevels from Pebble's metrics, with each space sample (see the package comment). Only sublevels
-// controls the pacing. Engine.Stats reports all four fields.
+// compactionBacklog describes how far compactions are behind. reclaimer.samplePebble updates debt and sublevels from
+// Pebble's metrics, with each space sample. Only sublevels controls the pacing. Engine.Stats reports all four fields.
 type compactionBacklog struct {
 	debt      atomic.Int64 // Bytes that compactions must rewrite to catch up
 	sublevels atomic.Int64 // Of level 0

@@ -7,11 +7,6 @@ import (
 	"unkai/internal/store"
 )
 
-// A bucket's records are in one or more partitions. Each partition has hash tables that point to the slots
-// of its records, and belongs to a shard, whose lock guards it. A released slot is freed once the earlier
-// pins of its partition are gone. A pin protects a reader that copies records without the lock.
-// doc.go describes this structure.
-
 // DropBucket implements store.Engine. It detaches all records atomically, and then frees their
 // slots one table at a time.
 func (e *Engine) DropBucket(b unkai.Bucket) error {

@@ -12,11 +12,6 @@ import (
 	"unkai/internal/store"
 )
 
-// A record's due time is when the sweeper must next visit it; see store.DueTime. A tag is the part of
-// a key's hash that orders a partition's hash tables.
-// The sweeper is the background task that expires items and purges tombstones. A partition holds the records
-// of a bucket, or of a fraction of one.
-
 // dueSummary is a partition's due index. It divides the tags into a power of two of equal ranges
 // with about recordsPerCell records each, and has one cell per range. It is nil until the partition
 // gets a record with a due time.
@@ -44,8 +39,8 @@ func (c *dueCell) addRecord(due int64) {
 	}
 }
 
-// lowerBound returns a lower bound on the cell's due times that are at least from.
-// DueNow, which a tombstone has, is a constant below all expiration times. A scan can exclude it with from.
+// lowerBound returns a lower bound on the cell's due times that are at least from. A scan can exclude the
+// tombstones, which have store.DueNow, with from.
 func (c *dueCell) lowerBound(from int64) int64 {
 	if c.hasDueNow && from <= store.DueNow {
 		return store.DueNow

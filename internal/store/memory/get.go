@@ -7,10 +7,9 @@ import (
 	"unkai/internal/store"
 )
 
-// This file reads one record by its key. The key's hash selects a partition, the shard whose lock guards
-// it, and a tag, by which the partition's hash table finds the record's slot. A long value is fragmented
-// over several slots. A pin keeps those slots from being reused while Get copies them without the lock.
-// A lookup returns keyUnknown if corruption hides whether the key exists.
+// This file reads one record by its key. The key's hash selects a partition, its shard and a tag. Get copies the
+// fragments of a long value without the lock, under a pin. A lookup returns keyUnknown if corruption hides whether
+// the key exists.
 
 // Head implements store.Engine. It does not verify the checksum of a fragmented value.
 func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (found store.ReadResult, _ error) {

@@ -8,17 +8,12 @@ import (
 	"unkai/internal/store"
 )
 
-// A partition holds the records of a bucket, or of a fraction of one. Its shard provides the lock that guards
-// it, and allocates its memory in pieces called slots (slab.go).
-// A reader without the lock pins the partition. releaseSlot frees a slot once all earlier pins are gone.
-
 // A partition's primary index uses extendible hashing: a directory of tables, each for the tags
 // with one prefix. A table occupies one slot and uses open addressing with linear probing. The home
 // index increases with the tag, so a scan by tag range is unaffected when a table grows or splits.
 //
-// An entry holds a tag (31 bits of the hash), a parity bit and a loc (the address of the record's
-// slot). Zero means empty. The parity bit exposes any single flipped bit to a probe, so a record with a
-// corrupt entry is not mistaken for an absent one.
+// An entry holds a tag, a parity bit and a loc. Zero means empty. The parity bit exposes any single flipped bit to
+// a probe, so a record with a corrupt entry is not mistaken for an absent one.
 const (
 	tagBits   = 31
 	tagMask   = 1<<tagBits - 1

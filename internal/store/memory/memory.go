@@ -11,13 +11,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file creates the Engine and maps a key to its place. A shard is a lock and a slab allocator. A
-// partition holds the hash tables of a bucket, or of a fraction of one if there are more shards than
-// buckets. A tag is the part of a key's hash that locates it in those tables. doc.go describes the whole
-// structure.
-//
-// The Engine also stores two values per bucket. The minimum ballot stands in for the Paxos promises of purged
-// records. The watermark bounds the always-writable tombstones that may be purged; see unkai.Watermark.
+// This file creates the Engine and maps a key to its place.
 
 // MinLimit is the smallest allowed memory limit.
 // It equals one page for each size class of a single shard.
@@ -25,7 +19,7 @@ const MinLimit = 4 << 20
 
 const (
 	maxBuckets = 1 << 16 // the range of unkai.Bucket
-	// Each shard has one lock. More shards reduce contention, but each keeps its own partly used pages.
+	// Each shard has one lock.
 	maxShards = 256
 	// A shard needs pages for many size classes, so a lower limit per shard reduces the shard
 	// count.

@@ -5,10 +5,7 @@ import (
 	"slices"
 )
 
-// Scans, snapshots and reads of long values copy records without their shard's lock. Such a reader first
-// pins the partition, which holds the records of a bucket or of a fraction of one. A slot is the memory of
-// one record or hash table, and a loc is its address. The shard's lock must be held for every function in
-// this file.
+// The shard's lock must be held for every function in this file.
 
 // pinSet protects a partition's records and tables for readers that do not hold the lock. While a
 // pin exists, no record is overwritten in place. A table still changes in place unless a snapshot shares it.

@@ -7,9 +7,8 @@ import (
 	"unkai/internal/store"
 )
 
-// A lookup waits for several cache misses in a row: the shard's lock, the hash table entry, and the record.
-// For a pipeline of keys, Prefetch starts each kind of load for all keys together, so that their waits
-// overlap. A tag is the part of a key's hash that locates its entry (hash_table.go).
+// A lookup waits for several cache misses in a row: the shard's lock, the hash table entry, and the record. For a
+// pipeline of keys, Prefetch starts each kind of load for all keys together, so that their waits overlap.
 
 // prefetchBatch is roughly the number of cache misses that a CPU can have outstanding.
 const prefetchBatch = 16

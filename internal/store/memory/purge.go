@@ -10,13 +10,11 @@ import (
 	"unkai/internal/store"
 )
 
-// A purge removes a record entirely, whereas a delete replaces it with a tombstone. It applies only if the
-// record still has the ballot that the caller has read. The purge of a strong record raises the bucket's
-// minimum ballot, so that the record's Paxos promise stays in force. This file also removes corrupt
-// records. doc.go defines partition, shard, slot, loc and tag.
+// A purge applies only if the record still has the ballot that the caller has read. This file also removes corrupt
+// records.
 //
-// A lookup returns keyUnknown if corruption hides whether the key exists. A snapshot can share a hash table, which
-// unshareTable must copy before a change. A purge can therefore fail for lack of memory.
+// A snapshot can share a hash table, which unshareTable must copy before a change. A purge can therefore fail for
+// lack of memory.
 
 // Purge implements store.Engine.
 func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot) error {
@@ -28,10 +26,8 @@ func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, prom
 	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at, promise: promised, eventual: true})
 }
 
-// purgeTarget describes the record that a purge may remove.
-// An eventual record belongs to an always-writable key, and has causal metadata. Its promise field is a checksum of
-// all merged changes, and not a Paxos promise. Its purge compares that field to detect a merge, and does not raise
-// the minimum ballot.
+// purgeTarget describes the record that a purge may remove. The promise field of an always-writable record is a digest,
+// and not a Paxos promise. Its purge compares that field to detect a merge, and does not raise the minimum ballot.
 type purgeTarget struct {
 	ballot   unkai.Ballot
 	promise  unkai.Ballot // compared only if eventual is set

@@ -8,15 +8,12 @@ import (
 	"unkai/internal/store"
 )
 
-// This file encodes and decodes a store.Record. The ballot and the promise are the key's Paxos state. The next
-// ballot is the one that the same proposer (seat) is promised in advance; see unkai.Ballot.Heir. The due time
-// is when the record next needs garbage collection. Only always-writable keys have causal metadata.
+// This file encodes and decodes a store.Record. The next ballot is the [unkai.Ballot.Heir].
 
-// A slot is a piece of a shard's memory, and a loc is its address (slab.go). Each record has one slot, its
-// header. A long record also has fragments, which are further slots.
+// Each record has one slot, its header. A long record also has fragments, which are further slots.
 //
-// A record's slot has the following layout. Integers are little-endian. The payload is the value
-// followed by the causal metadata. The format has no version, because it never leaves the process.
+// A record's slot has the following layout. Integers are little-endian. The format has no version, because it never
+// leaves the process.
 //
 //	offset size
 //	 0      4  CRC-32C of the bucket number and all bytes from offset 9

@@ -11,13 +11,9 @@ import (
 	"unkai/internal/store"
 )
 
-// This file iterates over a bucket's records. A scan copies them in batches, and may see concurrent writes.
-// A snapshot shows one point in time, because writers copy a hash table before they change it. Both pin the
-// partition, so that they can read its slots without the shard's lock (pins.go). A tag is the part of a
-// key's hash that orders a partition's tables (hash_table.go).
-//
-// A partition holds all or part of a bucket. Each of its tables holds the tags with one prefix of table.depth bits.
-// A tag's home index, at which linear probing starts, increases with the tag.
+// This file iterates over a bucket's records. A scan copies them in chunks, and may see concurrent writes. A
+// snapshot shows one point in time, because writers copy a hash table before they change it. Both pin the
+// partition, so that they can read its slots without the shard's lock (pins.go).
 
 const (
 	// scanEntries is roughly how many table entries a scan reads per lock acquisition.
@@ -36,7 +32,7 @@ type scannedRecord struct {
 	err          error
 }
 
-// scanner copies records in batches, so that no lock is held while the caller uses them.
+// scanner copies records in chunks, so that no lock is held while the caller uses them.
 type scanner struct {
 	started bool    // an earlier batch has reported the current table's corruption, if any
 	entries []entry // hash table entries of the current batch, in tag order

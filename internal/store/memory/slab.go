@@ -7,11 +7,10 @@ import (
 	"unkai/internal/store"
 )
 
-// This file is the engine's memory allocator. A shard takes pages from the pool (pool.go) and divides each
-// into slots of one size. A slot holds a record, a fragment of a long value, or part of an index.
+// This file is the engine's memory allocator.
 //
-// A loc is the 32-bit address of a slot in a shard. The upper bits are the shard's page number, and
-// the lower bits are the offset in units of slotAlign. Page 0 is unused, so no slot has loc 0.
+// A loc has two parts. The upper bits are the shard's page number, and the lower bits are the offset in units of
+// slotAlign. Page 0 is unused, so no slot has loc 0.
 const (
 	slotAlign  = 8
 	offsetBits = 13 // log2(pageSize/slotAlign)
@@ -107,9 +106,8 @@ func (v *memoryView) memoryAt(loc uint32) []byte {
 // sizeOf returns the size of a slot.
 func (s *shard) sizeOf(loc uint32) int { return int(classSizes[s.slabs[loc>>offsetBits].class]) }
 
-// allocSlot allocates a slot in size's class. If that fails and allowLarger is set, it tries larger
-// classes. prio determines how much of the memory limit a new page may use. priorityGrow may not use the pool's
-// reserve, priorityRepair may use half of it, and priorityRewrite may exceed the limit.
+// allocSlot allocates a slot in size's class. If that fails and allowLarger is set, it tries larger classes. prio
+// determines how much of the memory limit a new page may use.
 func (s *shard) allocSlot(size int, prio allocPriority, allowLarger bool) (loc uint32, ok bool) {
 	if prio == priorityRewrite { // It exceeds the limit only as a last resort
 		loc, ok = s.allocSlot(size, priorityRepair, allowLarger)

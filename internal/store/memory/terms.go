@@ -16,17 +16,13 @@ import (
 	"unkai/internal/store"
 )
 
-// A term is a value's key in a secondary index, which a store.Indexer extracts. An index entry consists of a
-// term and the hash of a record's key. A write only adds entries. RemoveTerms removes outdated ones later.
-//
 // Each shard stores the secondary index entries of its own records, so that one lock covers both.
 // The entries form a sorted list of leaves. A write appends to a leaf, and the leaf is sorted only
 // when it is searched or full. A write thus touches one cache line of the leaf and does no search
 // in it.
 
 const (
-	// leafSlot is the size of a leaf in bytes. A full leaf splits. Larger leaves would take longer to sort and
-	// verify under the lock, and smaller ones would lengthen the list that a split shifts.
+	// leafSlot is the size of a leaf in bytes. A full leaf splits.
 	leafSlot    = 8 << 10
 	leafEntries = leafSlot / int(unsafe.Sizeof(versionedTerm{}))
 )
@@ -344,8 +340,8 @@ func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 }
 
 const (
-	// ScanCandidates merges a batch from every shard. The batch size doubles in each round.
-	// A short scan then reads few entries, and a long one rarely locks the shards.
+	// ScanCandidates merges a chunk from every shard. The size of a chunk doubles each time. A short scan then
+	// reads few entries, and a long one rarely locks the shards.
 	minCandidateBatch = 8
 	maxCandidateBatch = 512
 )

@@ -10,15 +10,9 @@ import (
 	"unkai/internal/store"
 )
 
-// This file writes one record, on condition that the stored record has the ballots that the caller expects.
-// A write overwrites the record's slot if it can, and otherwise allocates a new one. A long payload is
-// split into fragments. The record's terms, which are its keys in the secondary indexes, are inserted under
-// the same lock. doc.go defines the other terms.
-//
-// A slot is a piece of a shard's memory (slab.go). A reader without the lock pins a partition, and its
-// records must then not be overwritten (pins.go). The reserve is the part of the memory limit that is kept
-// for deletes and store.Write.UseReserve (pool.go). A write that gets no memory fails with store.ErrFull.
-// A tag is the part of a key's hash that follows the bucket and partition bits (splitHash).
+// This file writes one record, on condition that the stored record has the ballots that the caller expects. A write
+// overwrites the record's slot if it can, and otherwise allocates a new one. The record's terms are inserted under
+// the same lock.
 
 // Write implements store.Engine. It runs the callback before it returns.
 func (e *Engine) Write(w *store.Write) {
@@ -127,10 +121,8 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 	return nil
 }
 
-// priorityOf returns how much of the reserve a write may use. fitsOldPayload means that the write replaces a
-// record whose payload is no shorter.
-// The priorities ascend: grow (no reserve), repair (half of it), move (all of it), rewrite, delete and unlimited.
-// The last three may exceed the memory limit; see allocPriority.
+// priorityOf returns how much of the reserve a write may use. fitsOldPayload means that the write replaces a record
+// whose payload is no shorter.
 func priorityOf(w *store.Write, fitsOldPayload bool) allocPriority {
 	switch {
 	case w.Record.Tombstone:
@@ -308,8 +300,8 @@ func (s *shard) freeRecord(loc uint32, h *header) {
 	s.releaseRecord(&partition{}, loc, h)
 }
 
-// countWrite updates the counts and the due index. old is the replaced record, or nil.
-// due is the time at which the record needs a sweep, for example because it expires (store.DueTime).
+// countWrite updates the counts and the due index. old is the replaced record, or nil. due is the record's
+// store.DueTime.
 func (s *shard) countWrite(p *partition, tag uint32, old *header, w *store.Write, due int64) {
 	if old != nil {
 		s.uncountRecord(p, old)

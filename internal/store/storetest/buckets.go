@@ -11,11 +11,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the conformance tests of the store.Engine methods that scan, snapshot or drop a whole
-// bucket, and of Purge. Run (storetest.go) runs them on each engine. write.go has the helpers.
-//
-// A purge removes a record without leaving a tombstone. It raises the bucket's minimum ballot, which stands in
-// for the Paxos promises of purged records; see store.Engine.Purge.
+// This file holds the conformance tests of the store.Engine methods that scan, snapshot or drop a whole bucket, and
+// of Purge.
 
 // contents holds the records of a bucket by key.
 type contents map[string]store.Record
@@ -295,8 +292,8 @@ func testSnapshot(t *testing.T, open OpenFunc) {
 	}
 }
 
-// A snapshot shows one point in time. A single writer updates the keys in order, round after round,
-// so no key may be ahead of an earlier key or two rounds behind.
+// A snapshot shows one point in time. A single writer updates the keys in order, again and again, so no key may be
+// ahead of an earlier key or two versions behind.
 func testSnapshotIsConsistent(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	const keys = 60

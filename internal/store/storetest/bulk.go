@@ -13,9 +13,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the conformance tests of store.Engine.WriteNew, which writes many records at once and
-// skips the keys that already have one. Run (storetest.go) runs them on each engine. write.go has the
-// helpers.
+// This file holds the conformance tests of store.Engine.WriteNew, which writes many records at once and skips the
+// keys that already have one.
 
 // newEntry returns an entry for keyN(n).
 func newEntry(n int, rec store.Record) store.Entry {

@@ -10,12 +10,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the conformance tests for the records of always-writable keys. Such a record has causal
-// metadata, which an engine stores unchanged, and its Promise is not a Paxos promise. Run (storetest.go) runs the
-// tests on each engine.
-//
-// In production, that Promise is a checksum of the merged changes, so it identifies the record's state together
-// with Ballot. A bucket's minimum ballot preserves the Paxos promises of purged strong keys.
+// This file holds the conformance tests for the records of always-writable keys. Such a record has causal metadata,
+// which an engine stores unchanged, and its Promise is not a Paxos promise.
 
 // causalRecord returns a record with causal metadata, whose promise may be any number.
 func causalRecord(b, promise unkai.Ballot, value, meta string) store.Record {

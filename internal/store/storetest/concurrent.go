@@ -13,9 +13,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the conformance tests of pending and concurrent writes. A write is visible at once, but
-// is durable only when its callback runs. A barrier waits for the earlier writes. Run (storetest.go) runs
-// the tests on each engine.
+// This file holds the conformance tests of pending and concurrent writes.
 
 // A write is visible immediately, and durable after a barrier.
 func testUnsynced(t *testing.T, open OpenFunc) {

@@ -14,10 +14,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the conformance tests of the due index and of PurgeAll. A record is due when the sweeper
-// must visit it, because it expires or is a tombstone or a promise (store.DueTime). ScanDue lists the
-// records by that time. Run (storetest.go) runs the tests on each engine.
-// A causalEngine wraps an engine, so that the tests also cover records with causal metadata.
+// This file holds the conformance tests of the due index and of PurgeAll. A causalEngine wraps an engine, so that
+// the tests also cover records with causal metadata.
 
 func newExpiring(b unkai.Ballot, expiry int64) store.Record {
 	r := newItem(b, "value")

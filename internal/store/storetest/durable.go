@@ -9,9 +9,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the conformance tests for persistent engines. The model (model.go) holds the expected state
-// of each bucket: its records, its minimum ballot and its watermark. Package store defines the last two, which
-// govern purges and must survive a reopen too.
+// This file holds the conformance tests for persistent engines. The model (model.go) holds the expected state of
+// each bucket: its records, its minimum ballot and its watermark.
 
 // RunDurable tests that data survives closing and reopening an engine. newLocation creates an empty
 // location and returns a function that opens the engine there, any number of times.

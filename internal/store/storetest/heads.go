@@ -10,9 +10,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the conformance tests of the store.Engine operations that do not transfer a value. A head
-// is a record without its value, and a write with KeepValue changes only the head. Run (storetest.go) runs
-// the tests on each engine.
+// This file holds the conformance tests of the store.Engine operations that do not transfer a value.
 
 // valueSizes lie on both sides of the sizes at which the engines change a record's layout.
 var valueSizes = []int{0, 2, 100, 600, 1000, 4000, 16 << 10, 300 << 10}

@@ -16,11 +16,6 @@ import (
 
 // This file holds a property test, which applies random operations to an engine and to maps that model it,
 // and compares the two. durable.go uses the same model across reopens.
-//
-// A record is a replica's Paxos state for one key: an item or a tombstone, the ballot at which it was
-// accepted, and a promise to accept no lower ballot. A ballot has a counter in its upper 48 bits, and the
-// proposer's ID (its seat) in the lower 16. A write names the ballot and the promise that it replaces.
-// The record of an always-writable (eventually consistent) key also has causal metadata.
 
 // model is a reference implementation of an engine.
 type model struct {

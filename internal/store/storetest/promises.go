@@ -9,9 +9,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the conformance tests of Head, of Paxos promises and of rejected writes. A record has the
-// ballot at which its value was accepted, and the highest ballot that was promised. A write is conditional
-// on both. Run (storetest.go) runs the tests on each engine.
+// This file holds the conformance tests of Head, of Paxos promises and of rejected writes.
 
 // Head returns what Get returns, without the value, and does not record an access.
 func testHead(t *testing.T, open OpenFunc) {

@@ -9,9 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// checkProperty runs a property test. Outside the full tier it runs few cases from a fixed seed,
-// unless the -rapid flags say otherwise.
-// The full tier is the long test run that UNKAI_FULL=1 selects.
+// checkProperty runs a property test. Outside the full tier it runs few cases from a fixed seed, unless the -rapid
+// flags say otherwise.
 func checkProperty(t *testing.T, property func(*rapid.T)) {
 	t.Helper()
 	if !testenv.IsFull() {

@@ -13,11 +13,8 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// This file holds the conformance tests of reading and writing single records. A write is conditional on
-// the ballot, which is the version, of the stored record. Run (storetest.go) runs the tests on each engine.
-// write.go has the helpers.
-// In calls of mustPut and newWrite, the bucket precedes the key. The expected ballot follows the key, and is 0 for
-// an absent key.
+// This file holds the conformance tests of reading and writing single records. In calls of mustPut and newWrite,
+// the bucket precedes the key. The expected ballot follows the key, and is 0 for an absent key.
 
 func testAbsent(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
@@ -44,8 +41,6 @@ func testAbsent(t *testing.T, open OpenFunc) {
 }
 
 // testFields stores records with every combination of fields.
-// Heir is the ballot that an accept promises for the proposer's next round. Stale and Won are flags of memcached's
-// meta protocol (unkai.Item).
 func testFields(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	n := 0

@@ -1,4 +1,4 @@
-// Package storetest is the conformance suite that every store.Engine must pass.
+// Package storetest is the conformance suite that every store.Engine must pass. [Run] runs its tests on an engine.
 //
 // Package store defines the terms, such as promise, causal metadata, purge, minimum ballot and watermark.
 // Package unkai defines ballots and seats.

@@ -16,9 +16,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the conformance tests of secondary indexes. A term is a value's key in an index. A
-// candidate is an index entry, which pairs a term with the hash of a key. A write only adds entries, so a
-// candidate may be obsolete until RemoveTerms removes it. Run (storetest.go) runs the tests on each engine.
+// This file holds the conformance tests of secondary indexes.
 
 // extractWords indexes a record by the words of its value. Capitalized words go to a second index.
 func extractWords(dst []store.Term, e store.Entry) []store.Term {

@@ -12,8 +12,8 @@ import (
 	"unkai/internal/store"
 )
 
-// Causal metadata is the extra bytes in the record of an always-writable key. Engines store such records
-// differently, so this file lets the conformance suite run a second time on them.
+// Engines store records with causal metadata differently, so this file lets the conformance suite run a second time
+// on them.
 
 // WithCausalMeta wraps an engine so that every accepted record is stored with causal metadata,
 // hidden from the caller. The whole suite then exercises such records.

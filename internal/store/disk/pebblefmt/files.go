@@ -9,8 +9,7 @@ import (
 
 // Files lists the files of a Pebble directory. The file numbers are in ascending order.
 //
-// A marker is an empty file whose name holds a value. Pebble changes the value by creating a marker with a
-// higher serial number.
+// Pebble changes a marker's value by creating one with a higher serial number.
 type Files struct {
 	WALs      []uint64
 	Tables    []uint64

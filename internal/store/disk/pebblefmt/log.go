@@ -18,8 +18,8 @@ import (
 //	8  synced offset
 //	   payload
 //
-// Each group of four types means: whole record, first, middle and last part. A WAL that was
-// closed ends with a trailer: an empty chunk of type 5 with checksum 0 and the next log number.
+// Each set of four types means: whole record, first, middle and last part. A WAL that was closed ends with a
+// trailer: an empty chunk of type 5 with checksum 0 and the next log number.
 const (
 	chunkBlock  = 32 << 10
 	typeOffset  = 6
@@ -29,7 +29,7 @@ const (
 	sectorSize = 512
 )
 
-// chunkHeaderSizes holds the header size for each group of four types.
+// chunkHeaderSizes holds the header size for each set of four types.
 var chunkHeaderSizes = [...]int{7, 11, 19}
 
 // Log is the content of a WAL or a manifest.

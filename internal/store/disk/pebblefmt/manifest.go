@@ -9,9 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// The manifest is Pebble's log of the files that make up the database. Each record is a version edit, which
-// adds or deletes SSTables and blob files. An edit is a sequence of tags, each followed by its fields. The
-// numbers of the tags are Pebble's.
+// A version edit of the manifest is a sequence of tags, each followed by its fields. The numbers of the tags are
+// Pebble's.
 
 // Manifest is the state after the version edits of a manifest file.
 type Manifest struct {
@@ -68,7 +67,7 @@ func (m *Manifest) Mentions(file uint64) bool {
 	return ok
 }
 
-// Tags in a version edit, which is one record of the manifest.
+// Tags in a version edit.
 const (
 	tagMinUnflushedWAL = 2
 	tagLastSeqNum      = 4

@@ -34,9 +34,8 @@ const (
 	minBallastFileSize = 16 << 10 // Bounds the number of files
 )
 
-// OpenBallast finds the existing ballast files. The ballast is half of the reserve and counts as
-// free space, so it does not reduce the store's capacity.
-// The reserve is the free space below which the store counts as full.
+// OpenBallast finds the existing ballast files. The ballast is half of the reserve and counts as free space, so it
+// does not reduce the store's capacity.
 func OpenBallast(fs vfs.FS, dir string, reserve uint64) (*Ballast, error) {
 	const block = 4 << 10 // The usual file system block size
 	b := &Ballast{fs: fs, dir: dir}

@@ -36,9 +36,6 @@ func IsCorruption(err error) bool {
 // BlobFS adds the handling of blob files to Guard. Pebble 2.1 panics if it finds a blob file
 // missing or corrupt. BlobFS detects both first and returns ErrBlobUnreadable, which Pebble passes on
 // to the reader.
-//
-// A blob file holds large values outside the SSTables. Guard is the next layer of the file system, which
-// handles I/O errors and a full disk.
 type BlobFS struct {
 	*Guard
 	createRewrite CreateFunc
@@ -131,9 +128,8 @@ func (b *BlobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 	return w, nil
 }
 
-// blobReadahead is how much is prefetched when blocks are read in order. A bucket scan alternates
-// between all blob files, which defeats Pebble's readahead.
-// A larger value would read more unused bytes when the sequential reads end.
+// blobReadahead is how much is prefetched when blocks are read in order. A bucket scan alternates between all blob
+// files, which defeats Pebble's readahead.
 const blobReadahead = 64 << 10
 
 // blobReader is a blob file opened for reading. It verifies everything that it returns. Pebble

@@ -19,8 +19,7 @@ const (
 // file, or in the sync and close that follow. blobWriter treats the file as critical during those
 // steps: it waits for free space, and fails the store after any other error.
 //
-// A blob file holds large values outside the SSTables. A critical file is one whose I/O errors Pebble cannot
-// survive. A failed store acknowledges no more writes, so hiding the error is safe; see Guard.
+// A failed store acknowledges no more writes, so hiding the error is safe; see Guard.
 type blobWriter struct {
 	vfs.File
 	g         *Guard

@@ -5,6 +5,8 @@
 //
 // # Terms
 //
+// Package disk defines the reserve, and package pebblefmt the kinds of files.
+//
 //   - A critical file is one whose I/O errors Pebble cannot survive: the store's directory and every
 //     file in it except SSTables and blob files.
 //   - The store fails after an error on a critical file, among other causes. Guard then discards all changes.

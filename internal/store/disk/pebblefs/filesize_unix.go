@@ -8,7 +8,6 @@ import (
 )
 
 // reclaimableBytes returns the disk space that removing a file would free.
-// Ballast uses it to measure the files that reserve disk space (ballast.go).
 func reclaimableBytes(f os.FileInfo) int64 {
 	if s, ok := f.Sys().(*syscall.Stat_t); ok {
 		if s.Nlink > 1 { // Another name keeps the data

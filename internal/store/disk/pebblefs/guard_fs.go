@@ -24,8 +24,7 @@ import (
 //
 // Guard also implements the sync policy (walFile) and throttles background work (ThrottleTables).
 //
-// The ballast is a set of files that reserve disk space. If the disk is full, Guard can release some of them and
-// retry the write (out_of_space.go).
+// If the disk is full, Guard can release some of the ballast and retry the write (out_of_space.go).
 type Guard struct {
 	// These fields are set before the first use.
 	vfs.FS

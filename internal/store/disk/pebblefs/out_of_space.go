@@ -8,12 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// A write that finds the disk full deletes files of the Ballast, which only occupy space, and tries
-// again. The WAL, the manifest and flushes may use all of the ballast. Compactions must leave a part, except
-// to finish a blob file (blobWriter).
-//
-// A critical file is one whose I/O errors Pebble cannot survive, such as a WAL or the manifest; see
-// Guard.isCritical.
+// A write that finds the disk full deletes files of the Ballast and tries again. The WAL, the manifest and flushes
+// may use all of the ballast. Compactions must leave a part, except to finish a blob file (blobWriter).
 
 // Divisors for Ballast.ReleaseFile. A compaction must leave part of the ballast, because it can be
 // retried and flushes must be able to run first.
@@ -22,7 +18,6 @@ const (
 	keepAll           = 1  // For files outside the store's directory
 
 	// spaceRetryInterval is the pause between the attempts of a write that waits for space.
-	// It bounds how long the write stays blocked after space becomes free.
 	spaceRetryInterval = 20 * time.Millisecond
 
 	// outOfSpacePrealloc is the extra space that a critical file claims after a write ran out of space. Its next

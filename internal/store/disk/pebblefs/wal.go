@@ -15,9 +15,8 @@ import (
 
 // WALSet tracks Pebble's WAL files: the open ones, and those that await a flush or recycling.
 //
-// Guard wraps each WAL in a walFile, which implements the sync policy and keeps fsyncs cheap. The set lets
-// the store fsync all open WALs, and measure the disk space that they have preallocated.
-// A group is the data of one group commit, which Pebble writes between two sync calls.
+// Guard wraps each WAL in a walFile, which implements the sync policy and keeps fsyncs cheap. The set lets the
+// store fsync all open WALs, and measure the disk space that they have preallocated.
 type WALSet struct {
 	PreallocSize int64 // Bytes that a WAL preallocates at a time
 
@@ -99,7 +98,7 @@ func (s *WALSet) SyncLoop(interval time.Duration, done <-chan struct{}) {
 }
 
 // walFile is an open WAL file. With Guard.SkipsSyncs it ignores Pebble's sync
-// calls, and fsyncs only in WALSet.SyncAll or when it is closed. Pebble still writes every group to the
+// calls, and fsyncs only in WALSet.SyncAll or when it is closed. Pebble still writes every commit group to the
 // OS, so a process crash loses nothing.
 type walFile struct {
 	guardFile
@@ -160,7 +159,7 @@ func (l *walFile) SyncData() error {
 }
 
 const (
-	// MaxPaddedGroup is the largest group for which writing the bytes twice is cheaper than
+	// MaxPaddedGroup is the largest commit group for which writing the bytes twice is cheaper than
 	// fsyncing a file that has grown.
 	MaxPaddedGroup = 64 << 10
 	// maxPadding is the approximate maximum number of zero bytes that one fsync waits for.
@@ -171,7 +170,7 @@ const (
 // every fsync.
 var zeros [16 << 10]byte
 
-// padWithZeros writes zeros after a small group that extended the file. Later groups overwrite
+// padWithZeros writes zeros after a small commit group that extended the file. Later commit groups overwrite
 // them, so their fsyncs need not update the file's metadata, which would double the latency. Pebble
 // treats zeros as the end of the newest WAL, and older WALs end with a trailer.
 func (l *walFile) padWithZeros() error {
@@ -196,7 +195,7 @@ func (l *walFile) padWithZeros() error {
 	return nil
 }
 
-// Close fsyncs and closes the file. Recovery treats gaps in any WAL but the newest as corruption.
+// Close fsyncs and closes the file. Recovery treats holes in any WAL but the newest as corruption.
 func (l *walFile) Close() error {
 	err := l.syncIfDirty()
 	l.mu.Lock()
