@@ -17,12 +17,9 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// This file is the listener's side of a connection. It accepts the connection, checks the dialer's
-// hello (the handshake message), and serves the connection until it closes. The first process that
-// connects with a node ID claims that ID, and others are rejected until its connections have closed.
-//
-// A lane is the purpose of a connection: small calls, bulk data, or only the discovery of the listener's ID
-// (handshake.go). A gateway is a proxy for clients that is not a cluster member.
+// This file is the listener's side of a connection. It accepts the connection, checks the dialer's hello, and
+// serves the connection until it closes. The first process that connects with a node ID claims that ID, and others
+// are rejected until its connections have closed.
 
 // idClaim records which process uses a node ID, and on how many inbound connections.
 type idClaim struct {

@@ -68,9 +68,8 @@ type LimitedHandler struct {
 }
 
 const (
-	// MaxConcurrent is the number of requests that a LimitedHandler handles concurrently.
-	// It bounds the goroutines that other nodes can start. Further requests are queued, or rejected if the queue is
-	// full.
+	// MaxConcurrent is the number of requests that a LimitedHandler handles concurrently. Further requests are
+	// queued, or rejected if the queue is full.
 	MaxConcurrent = 64
 	// The queue is large because all nodes of a large cluster may send a request at the same time.
 	maxQueuedRequests     = 1024

@@ -15,8 +15,8 @@ const maxSleepTicks = int64(250 * time.Millisecond / tick)
 // the monitor goroutine sleeps for many ticks at a time. The count never advances by more than the
 // planned sleep, so a pause of this process does not count as elapsed time.
 //
-// A tick is 10 ms. A node that resumes after a pause therefore does not mistake its own pause for the
-// silence of its peers. Call deadlines use real time instead (now).
+// A node that resumes after a pause therefore does not mistake its own pause for the silence of its peers. Call
+// deadlines use real time instead (now).
 type clock struct {
 	start  time.Time
 	last   atomic.Pointer[clockState]

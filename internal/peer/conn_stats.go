@@ -23,7 +23,6 @@ type ConnStats struct {
 }
 
 // remoteCounters holds the statistics of a remote. It is guarded by remote.mu.
-// A remote is the Transport's state for one other node, and outlives its connections.
 type remoteCounters struct {
 	live     []*outbound // Open or being dialed
 	closed   Stats       // Totals of closed connections

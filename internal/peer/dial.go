@@ -13,11 +13,10 @@ import (
 	"unkai"
 )
 
-// This file is the dialer's side of a new connection: TCP, then TLS if it is configured, and then the
-// exchange of hellos (handshake.go). The lane tells the listener the purpose of the connection. accept.go
-// is the other side.
+// This file is the dialer's side of a new connection: TCP, then TLS if it is configured, and then the exchange of
+// hellos (handshake.go). accept.go is the other side.
 
-// establishedConn is a connection with the hellos (handshake messages) that both sides have sent.
+// establishedConn is a connection with the hellos that both sides have sent.
 type establishedConn struct {
 	net.Conn
 	localHello, remoteHello hello

@@ -6,14 +6,13 @@ import (
 	"time"
 )
 
-// failureDetector computes the adaptive timeout after which an unresponsive node counts as dead: a
-// multiple of the longest recent gap in its traffic. On an overloaded machine all nodes are slow,
-// and a slow node is not dead. Gaps and timeouts exclude the round trip of a ping, so distance is
-// not multiplied. All connections with a node share one detector. Times are in ticks.
+// failureDetector computes the adaptive timeout after which an unresponsive node counts as dead: a multiple of the
+// longest recent silence in its traffic. On an overloaded machine all nodes are slow, and a slow node is not dead.
+// Silences and timeouts exclude the round trip of a ping, so distance is not multiplied. All connections with a
+// node share one detector. Times are in ticks.
 //
-// A gap is a time without input while the node owed some. A tick is 10 ms (see clock), and a boot ID
-// identifies one run of the node's process. framedConn records the gaps, and closes a connection whose gap
-// exceeds the timeout. See docs/decisions/failure-detection.md.
+// A silence is a time without input while the node owed some. framedConn records the silences, and closes a
+// connection whose silence exceeds the timeout. See docs/decisions/failure-detection.md.
 type failureDetector struct {
 	lastSeen  atomic.Int64 // Tick of the last input on any connection
 	lastPing  atomic.Int64 // Tick of the last ping from the node

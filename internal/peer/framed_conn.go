@@ -43,21 +43,19 @@ var (
 	errIdle         = errors.New("the connection was idle")
 )
 
-// framedConn is the part common to inbound and outbound connections. Frames are queued in a buffer,
-// and a writer goroutine writes all that were queued since its last write. It yields once first but
-// never waits for more, so batches grow only with load. Without load, the goroutine that queues a
-// frame writes it directly, which saves waking the writer.
+// framedConn is the part common to inbound and outbound connections. Frames are queued in a buffer, and a writer
+// goroutine writes all that were queued since its last write. It yields once first but never waits for more, so
+// writes grow only with load. Without load, the goroutine that queues a frame writes it directly, which saves
+// waking the writer.
 //
-// It also detects that the other node has failed (checkLiveness). A heartbeat is a frame that only shows
-// that its sender is alive, and a ping is a heartbeat that requests one in return. outbound and inbound add
-// the calls and the requests.
+// It also detects that the other node has failed (checkLiveness). outbound and inbound add the calls and the requests.
 type framedConn struct {
 	clock      *clock           // Shared by the Transport
 	localDelay *failureDetector // Shared by the Transport
 	detector   *failureDetector // For the other node
 	memory     *account.Account // May be nil
 
-	mu            sync.Mutex      // Guards the fields in this group
+	mu            sync.Mutex      // Guards the fields in this block
 	nc            net.Conn        // nil while dialing
 	writerCond    sync.Cond       // The writer waits for frames
 	readerCond    sync.Cond       // The reader waits for capacity
@@ -84,11 +82,9 @@ type framedConn struct {
 	localCluster, remoteCluster uint64 // Cluster IDs from the handshake
 	remoteVersion               uint8  // The other side's highest protocol version
 
-	// A quiet connection has no continuous heartbeats.
-	// The other side can then time out only after a ping. Pings are sent when a
-	// response is overdue and, rarely, when the connection is idle. Idle gateway connections, of
-	// which there may be thousands, get no periodic pings. Connections to nodes older than pingVersion are not
-	// quiet: both sides send heartbeats continuously.
+	// A quiet connection's other side can time out only after a ping. Pings are sent when a response is overdue and,
+	// rarely, when the connection is idle. Idle gateway connections, of which there may be thousands, get no periodic
+	// pings. Connections to nodes older than pingVersion are not quiet: both sides send heartbeats continuously.
 	quiet         bool
 	gateway       bool         // The dialer is a gateway
 	awaitingSince atomic.Int64 // Tick since which a response is due; 0 if none

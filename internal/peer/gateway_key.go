@@ -13,8 +13,7 @@ import (
 // one line: the tag, the gateways' private key, and the nodes' public key, with which a gateway
 // verifies nodes. It is derived from the nodes' shared secret and does not reveal that secret.
 //
-// A gateway routes clients' operations and stores no data, so it need not be trusted with the nodes'
-// secret. shared_key.go derives the nodes' keys.
+// A gateway stores no data, so it need not be trusted with the nodes' secret. shared_key.go derives the nodes' keys.
 const gatewayKeyTag = "unkai-gateway-1"
 
 // gatewayKeyPurpose is an input of deriveKey. Changing it would invalidate all gateway keys.

@@ -62,9 +62,8 @@ func (l lane) isGateway() bool { return l == laneGatewaySmall || l == laneGatewa
 // Later versions may append fields, which readers ignore. The first byte distinguishes this
 // protocol from others on the same port.
 //
-// The lineage lists other IDs of the listener's cluster, whose ID changes in a disaster recovery (lineage.go).
-// Of those, Lineage.Admits accepts only an alias that the listener has set for this dialer. The others tell a
-// rejected dialer that a recovery has fenced it.
+// Of the IDs in the lineage, Lineage.Admits accepts only an alias that the listener has set for this dialer. The
+// others tell a rejected dialer that a recovery has fenced it.
 type hello struct {
 	minVersion, maxVersion uint8
 	lane                   lane

@@ -19,9 +19,9 @@ func (e *HandshakeError) Error() string { return fmt.Sprintf("handshake with %s:
 
 func (e *HandshakeError) Unwrap() error { return e.Err }
 
-// IdentifyListener reports whether a process listens at a peer address, and returns its node ID. It
-// needs no credentials. The ID is 0 if the process requires TLS, or does not respond before ctx ends.
-// It only exchanges hellos, the handshake messages. laneDiscover tells the listener that no calls follow.
+// IdentifyListener reports whether a process listens at a peer address, and returns its node ID. It needs no
+// credentials. The ID is 0 if the process requires TLS, or does not respond before ctx ends. It only exchanges
+// hellos. laneDiscover tells the listener that no calls follow.
 func IdentifyListener(ctx context.Context, addr string) (id unkai.NodeID, isListening bool) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {

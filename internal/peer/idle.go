@@ -6,9 +6,8 @@ import "unkai"
 // connection. Closing an idle connection does not change whether the node counts as alive. Reports
 // from other nodes update that through SetPresumedBootID.
 //
-// A boot ID identifies one run of a node's process. The small connection carries the ordinary calls to
-// a node, and remote.maintainConn redials it. remote.maintaining is true while that goroutine runs. A node without
-// a connection counts as alive if remote.presumedBootID is not 0, unless that process is stopping.
+// remote.maintainConn redials the small connection. remote.maintaining is true while that goroutine runs. A node
+// without a connection counts as alive if remote.presumedBootID is not 0, unless that process is stopping.
 
 // liveness is the latest known state of a node, from a connection or from other nodes' reports.
 type liveness struct {

@@ -46,8 +46,7 @@ func (l *Lineage) Admits(listener, dialer uint64) bool {
 	return listener == 0 || dialer == 0 || dialer == listener || dialer == l.Alias
 }
 
-// maxFenced keeps a hello below maxHelloLen.
-// The hello is the handshake message. It carries only the first maxFenced IDs of a longer list.
+// maxFenced keeps a hello below maxHelloLen. It carries only the first maxFenced IDs of a longer list.
 const maxFenced = 64
 
 // appendTo appends the alias (8), the number of fenced IDs (1) and those IDs (8 each). It omits an empty lineage,

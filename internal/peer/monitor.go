@@ -15,10 +15,8 @@ const summaryCheckTicks = int64(time.Second / tick)
 // monitorConns is the Transport's timer goroutine. On each wakeup it expires calls, sends pings and
 // closes dead or idle connections. It sleeps for several ticks when no deadline is near.
 //
-// A tick is 10 ms; see clock. A ping tests whether a node is alive, and a probe measures the round trip to
-// it. With Transport.KeepConnected, the cluster detects failures by gossip, so pings are rare.
+// With Transport.KeepConnected, the cluster detects failures by gossip, so pings are rare.
 //
-// A node opens a small connection to a peer for ordinary calls, and a bulk connection on demand for large ones.
 // Call deadlines use real time (now). Liveness timeouts use ticks, which exclude the pauses of this process.
 func (t *Transport) monitorConns() {
 	ticker := time.NewTicker(tick)

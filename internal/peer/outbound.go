@@ -23,10 +23,6 @@ const (
 //
 // Each call in flight has a slot. Three events can complete it: its response (handleResponse), its deadline
 // (expireCalls) and the end of the connection (failCalls).
-//
-// A bulk connection carries large calls and transfers, so that they do not delay the others. A node that stops
-// sends a final frame, which means that it has not executed the calls without a response. A probe is an empty
-// request that measures the round trip (round_trip.go). A tick is 10 ms (clock.go).
 type outbound struct {
 	framedConn
 	remote       *remote
@@ -254,7 +250,6 @@ func failAll(list *Call, err error) {
 }
 
 // idleTimeoutTicks is the time without calls after which maybeRetire may close a connection.
-// A shorter time would make more bulk calls wait for a new handshake.
 const idleTimeoutTicks = int64(30 * time.Second / tick)
 
 // maybeRetire closes an idle connection if it is a bulk connection, or if the Transport need not stay

@@ -20,7 +20,6 @@ const (
 	dialTimeout    = time.Second // For the TCP connection, and again for the handshakes
 	dialRoundTrips = 3           // TCP, TLS and hello
 	// The backoff between dials of an unreachable node. A connection that outlasts the maximum resets it.
-	// The minimum restores a broken connection quickly. The maximum bounds the wait for a node that has returned.
 	minRedialBackoff = 50 * time.Millisecond
 	maxRedialBackoff = time.Second
 )
@@ -28,8 +27,8 @@ const (
 // remote is the state for another node. It has a connection for small calls, which stays open
 // unless Transport.KeepConnected excludes the node, and a bulk connection that is opened on demand.
 //
-// These two purposes are called lanes. The bulk lane keeps large messages from delaying small calls. The bulk
-// connection does not decide whether the node is alive. A boot ID identifies one run of the node's process.
+// The bulk lane keeps large messages from delaying small calls. The bulk connection does not decide whether the
+// node is alive.
 type remote struct {
 	transport *Transport
 	id        unkai.NodeID

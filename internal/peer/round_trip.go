@@ -93,11 +93,10 @@ func (t *Transport) recordClientCall(kind Kind, now int64) {
 	}
 }
 
-// maybeProbe sends a probe if one is due. interval is the minimum number of ticks between probes.
-// Gateways and the nodes of a large cluster have many idle connections, so after the initial samples they probe
-// only while they serve clients. They then probe every connected node, because a node that appears too far away
-// receives no calls.
-// A tick is 10 ms. Only the small connection, which carries the ordinary calls, is probed.
+// maybeProbe sends a probe if one is due. interval is the minimum number of ticks between probes. Gateways and the
+// nodes of a large cluster have many idle connections, so after the initial samples they probe only while they
+// serve clients. They then probe every connected node, because a node that appears too far away receives no calls.
+// Only the small connection is probed.
 func (o *outbound) maybeProbe(now, interval int64) {
 	if o.bulk || !o.up.Load() || o.probeSentAt.Load() != 0 {
 		return

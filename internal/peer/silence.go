@@ -6,8 +6,8 @@ import (
 	"unkai"
 )
 
-// Silence implements Network. It returns how long ago this node last received anything from a connected
-// node. Its resolution is one tick (10 ms), and a pause of this process does not count.
+// Silence implements Network. It returns how long ago this node last received anything from a connected node. Its
+// resolution is one tick, and a pause of this process does not count.
 func (t *Transport) Silence(id unkai.NodeID) (d time.Duration, connected bool) {
 	o := t.liveConn(id)
 	if o == nil {

@@ -76,9 +76,6 @@ type Config struct {
 // (remote.go). It accepts the inbound connections on which other nodes send their requests (accept.go). One
 // goroutine handles call deadlines, pings and idle connections (monitor.go). The package comment describes the
 // path of a call.
-//
-// A lane is the purpose of a connection: small calls, bulk data or discovery. A boot ID identifies one run of a
-// node, and is new for each Transport.
 type Transport struct {
 	cfg           Config
 	serverTLS     *tls.Config // Config.TLS, extended to accept gateways; nil without TLS
@@ -247,7 +244,6 @@ func (t *Transport) SupportsRecovery(id unkai.NodeID) bool {
 }
 
 // SupportsPrograms reports whether a node, when it was last connected, accepted operations with programs.
-// A program is Redis commands or a script that the key's coordinator runs as one operation.
 func (t *Transport) SupportsPrograms(id unkai.NodeID) bool {
 	r := (*t.peers.Load())[id]
 	return r != nil && r.maxVersion.Load() >= programsVersion
