@@ -1,9 +1,8 @@
-// Package bucketrpc provides the message kinds, framing and client for RPCs about the records of
-// buckets. Packages repair, transfer and listing define the message bodies.
+// Package bucketrpc provides the message kinds, framing and client for RPCs about the records of buckets. Packages
+// repair, transfer and listing define the message bodies. Package replica defines installs and fences, and package
+// round says when a record is chosen.
 //
-// To install a record is to store a copy from another replica, with its ballot. A replica fences a
-// request by rejecting it unless it stores the bucket in the request's epoch. The distance factor
-// tells senders how many more requests to keep in flight to distant nodes.
+// The distance factor tells senders how many more requests to keep in flight to distant nodes.
 package bucketrpc
 
 import (

@@ -12,7 +12,6 @@ import (
 type Kind uint8
 
 // The message kinds. Their numbers are part of the wire format and must not change.
-// A feature level is the cluster-wide version that an operator raises to finish a rolling upgrade.
 const (
 	// Package repair defines the kinds up to MsgCanPurge, and MsgPurge. Package transfer defines those
 	// from MsgLevelDigests to MsgWatermark, and package listing the rest.

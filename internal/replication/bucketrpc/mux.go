@@ -24,9 +24,8 @@ func (m Mux) Dispatch(request []byte) ([]byte, error) {
 // BucketHandler serves a request about one bucket, after its header.
 type BucketHandler func(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error)
 
-// Fence returns a Handler that reads the bucket and epoch of a request. It calls handle if this node
-// serves them, and responds with StatusFenced otherwise.
-// The epoch is the version of the bucket's route, so the check rejects a sender that assumes other replicas.
+// Fence returns a Handler that reads the bucket and epoch of a request. It calls handle if this node serves them,
+// and responds with StatusFenced otherwise.
 func (c *Client) Fence(serves func(unkai.Bucket, unkai.Epoch) bool, handle BucketHandler) Handler {
 	return func(in *wire.Reader) ([]byte, error) {
 		b, epoch := ReadBucketRef(in)

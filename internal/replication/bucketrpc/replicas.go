@@ -11,8 +11,7 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// These helpers send the bucket RPCs of repair, migration and key listings. The members of a bucket are its
-// replicas, including those to or from which it migrates. Bit i of a quorum.Mask selects member i.
+// These helpers send the bucket RPCs of repair, migration and key listings.
 
 // CallReplicas runs call concurrently for the selected members of a bucket and waits for all calls.
 // It returns their errors, indexed like members.

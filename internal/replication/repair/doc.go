@@ -10,17 +10,18 @@
 //  2. Compare the root digests of the other buckets, with one request per replica for many buckets.
 //  3. Where roots differ, start a session that descends to the differing leaves. Compare those
 //     again after a short delay, to exclude writes in flight.
-//  4. List the record versions below the leaves. Install each chosen record on the replicas that
-//     lack it, and resolve every other difference with a round.
+//  4. List the record versions below the leaves. Install each chosen record on the replicas that lack it, and
+//     replicate the keys with any other difference.
 //  5. Compare the roots of the repaired buckets again.
 //
 // # Terms
 //
 //   - A comparison is the work of one pass on one bucket. It starts a session if the roots differ.
+//   - A pass is one periodic run of the steps above.
 //   - A bucket is verified when a comparison finds it equal on all its current replicas.
-//   - A leaf is busy if a replica's digest of it changes during a session.
-//   - A record is chosen if a write quorum has accepted it. To install it is to copy it with its ballot.
-//   - A round is a CASPaxos round on one key, or a merge for an always-writable key.
+//   - A leaf is busy if a replica's digest of it changes during a session, because clients are writing to it.
+//   - Package round says when a record is chosen, and package replica defines installs.
+//   - To replicate a key is to run a round on it, or a merge if it is always writable.
 //   - A requested repair is one that an operator has started with "unkai repair".
 //   - A replica is catching up after a cluster event, and while passes find records to repair.
 //

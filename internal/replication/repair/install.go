@@ -11,9 +11,8 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// To install a record is to store a copy from another replica, with its ballot. Repair installs only chosen
-// records, which a write quorum has accepted. A replica rejects the copy if it has promised a higher
-// ballot, and the key then needs a CASPaxos round.
+// Repair installs only chosen records. A replica rejects the copy if it has promised a higher ballot, and the key
+// then needs a round.
 
 // handleInstall stores records that the sender knows to be chosen, and returns the result of each.
 func (r *Repairer) handleInstall(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {

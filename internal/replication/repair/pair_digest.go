@@ -13,11 +13,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Two nodes compare one digest over the Merkle tree roots of all the buckets that they share. While it matches
-// and nothing changes, they repeat that only every pairDigestTTL, so idle nodes rarely wake each
-// other. If it differs, they compare the roots individually.
-// A pass compares the buckets that this node leads with their other replicas (pass.go). A bucket is verified
-// when it is found equal on all its current replicas.
+// This file compares pair digests, each of which covers the Merkle tree roots of all the buckets that two nodes
+// share. While the digest matches and nothing changes, the nodes repeat that only every pairDigestTTL, so idle
+// nodes rarely wake each other. If it differs, they compare the roots individually.
 
 // pairDigestTTL is how long a matching digest stays valid if nothing changes. A replica that misses a
 // write unnoticed can lack it for this long.

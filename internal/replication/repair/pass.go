@@ -14,9 +14,7 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
-// comparison is the work of one pass on one bucket. The pass compares the root digests of the replicas'
-// Merkle trees. If they differ, it runs a session, which finds and repairs the differing records.
-// Normally only the bucket's leader compares it.
+// comparison is the work of one pass on one bucket. Normally only the bucket's leader compares it.
 type comparison struct {
 	bucket          unkai.Bucket
 	route           *topology.Route
@@ -43,11 +41,9 @@ type comparison struct {
 	sent, rounds, failed, bytes int64 // see session.totals
 }
 
-// runPass compares and repairs the buckets that this node leads, or only those in a requested
-// repair. Unless catchingUp is set, most differences are writes in flight, and examining them faster
-// would only add traffic.
-// An operator starts a requested repair with "unkai repair" (request.go). passSchedule sets catchingUp when
-// replicas are likely to differ, as after a node returns.
+// runPass compares and repairs the buckets that this node leads, or only those in a requested repair. Unless
+// catchingUp is set, most differences are writes in flight, and examining them faster would only add traffic.
+// passSchedule sets catchingUp when replicas are likely to differ, as after a node returns.
 func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) {
 	top := r.View()
 	comparisons := r.startComparisons(top, requestedOnly)
@@ -106,8 +102,6 @@ func (c *comparison) failure() error {
 }
 
 // recordResult reports a comparison to OnBucketEqual, the requested repairs and the statistics.
-// OnBucketEqual notifies the coordinator of always-writable keys that the reachable replicas are equal. c.timestamp
-// is a logical time that changes when the replicas must be compared again, as after a failover.
 func (r *Repairer) recordResult(c *comparison, equal bool) {
 	r.Retries.Record(retries.Repair, int(c.bucket), c.failure())
 	coversAllRecords := c.local.Built && !c.local.SkippedCorrupt && !c.missedReachable

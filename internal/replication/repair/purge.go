@@ -13,11 +13,9 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// This file asks the other replicas whether the tombstones of strong keys may be purged, that is, removed
-// from the store.
-// Purging one too early would let a replica that missed the delete bring the old value back.
-// A sweep is the background work that finds the tombstones to purge (package sweep). Package indexes also
-// passes live records to CanPurge, before it removes their stale index entries.
+// This file asks the other replicas whether the tombstones of strong keys may be purged. Purging one too early
+// would let a replica that missed the delete bring the old value back. Package indexes also passes live records to
+// CanPurge, before it removes their stale index entries.
 
 // A replica's response for one tombstone of MsgCanPurge.
 const (
@@ -29,10 +27,6 @@ const (
 // CanPurge returns, for each local tombstone, what blocks its purge, if anything. A tombstone may
 // be purged once every other replica has durably confirmed it; see register.State.ConfirmsPurge. All are
 // blocked while the bucket is migrating or a replica does not respond for its current epoch.
-//
-// A replica confirms if it has the tombstone, or has no value and has promised at least the tombstone's ballot.
-// A later record is not enough, because its replica may have returned the deleted value to a running prepare.
-// After a purge, that round would restore the value (docs/decisions/deletes-and-expiration.md).
 func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 	blockAll := func(reason sweep.BlockReason, id unkai.NodeID) []sweep.PurgeBlocker {
 		return slices.Repeat([]sweep.PurgeBlocker{{Reason: reason, Node: id}}, len(tombstones))

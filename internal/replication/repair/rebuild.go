@@ -12,15 +12,14 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
-// Each replica keeps a Merkle tree of every bucket in memory, and repair compares those trees. A tree is
-// missing after a crash, and a scan of the bucket builds it again. This file runs those scans in the
-// background. A pass is one periodic run of those comparisons (pass.go).
+// Each replica keeps a Merkle tree of every bucket in memory, and repair compares those trees. A tree is missing
+// after a crash, and a scan of the bucket builds it again. This file runs those scans in the background.
 
 // rebuildBatchTime is how long trees are rebuilt between pauses. A pause after every bucket would be
 // slow on a loaded machine, where each wake-up waits for a CPU.
 const rebuildBatchTime = 50 * time.Millisecond
 
-// pauseAfter returns the pause after a batch of rebuilds or a pass. Both restore redundancy.
+// pauseAfter returns the pause after a series of rebuilds or a pass. Both restore redundancy.
 // They are therefore urgent, unless admission control (Gate) reports an overload.
 func (r *Repairer) pauseAfter(worked time.Duration) time.Duration {
 	return pace.Pacer{IsUrgent: !r.Gate.IsOverloaded()}.PauseAfter(worked)

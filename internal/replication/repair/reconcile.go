@@ -20,11 +20,8 @@ import (
 )
 
 // This file repairs the records below the differing leaves of a bucket's Merkle trees. A strong key's newest
-// version is chosen if a write quorum holds it, and is then copied directly. Any other difference needs a
-// round: CASPaxos for a strong key, or a merge for an always-writable key.
-// The variables w and from are indexes in session.replicas, where 0 is this node.
-// A session is the repair of one bucket (session.go). A bucket's minimum ballot is a replica's Paxos promise
-// for all keys that have no record. Purging a tombstone raises it.
+// version is chosen if a write quorum holds it, and is then copied directly. Any other difference is resolved by
+// replicating the key. The variables w and from are indexes in session.replicas, where 0 is this node.
 
 // keyDiff describes how the replicas differ on one key.
 type keyDiff struct {

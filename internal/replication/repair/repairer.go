@@ -21,10 +21,6 @@ import (
 
 // Repairer runs anti-entropy repair for the buckets that this node leads, and serves the repair
 // requests of other nodes. Set the exported fields, then call Run.
-//
-// [peers.View.Leader] chooses a bucket's leader. In each pass, the
-// Repairer compares the root digests of the replicas' Merkle trees (pass.go). For a bucket whose roots
-// differ, it runs a session, which finds and copies the differing records (session.go).
 type Repairer struct {
 	*bucketrpc.Client
 	Now func() int64 // Unix time in milliseconds
@@ -41,9 +37,8 @@ type Repairer struct {
 	// them. It repairs their differences too. OnBucketEqual receives the results, but requested repairs and
 	// the verification times do not.
 	NeedsComparison func(unkai.Bucket) bool
-	// ComparePairDigest calls HandlePairDigest on another node. It returns false for a node that
-	// does not support the call. If it is nil, every pass compares roots.
-	// A pair digest covers the buckets that two nodes share. A match saves the comparison of their roots.
+	// ComparePairDigest calls HandlePairDigest on another node. It returns false for a node that does not support
+	// the call. If it is nil, every pass compares roots.
 	ComparePairDigest func(ctx context.Context, to unkai.NodeID, digest uint64) (bool, error)
 
 	once       sync.Once
@@ -60,7 +55,6 @@ type Repairer struct {
 
 const (
 	// passInterval is the minimum time between the starts of full passes. See passSchedule.
-	// A shorter interval finds a missed write sooner, but sends more requests.
 	passInterval = time.Second
 	// maxSessions limits the concurrent sessions. A pass that catches up with a distant replica
 	// multiplies it by the distance factor for small buckets. Each session holds version lists in memory.

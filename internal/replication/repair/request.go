@@ -10,12 +10,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file tracks the repairs that an operator requests with "unkai repair". A request does no work
-// itself. It makes the passes run more often, and collects their results until each of its buckets is
-// equal on all replicas or has timed out.
-// A pass compares the buckets that this node leads with their other replicas (pass.go).
-// A round is a CASPaxos round on one
-// key, or a merge for an always-writable key.
+// This file tracks the repairs that an operator requests with "unkai repair". A request does no work itself. It
+// makes the passes run more often, and collects their results until each of its buckets is equal on all replicas or
+// has timed out.
 
 // Report is one node's progress in a requested repair. It covers the buckets that the node leads.
 type Report struct {
@@ -39,7 +36,7 @@ type Report struct {
 	Corrupt topology.BucketSet `json:"corrupt,omitempty"`
 }
 
-// UnrepairedBuckets groups the buckets that could not be verified for the same reason.
+// UnrepairedBuckets lists the buckets that could not be verified for the same reason.
 type UnrepairedBuckets struct {
 	Reason  string             `json:"why"`
 	Buckets topology.BucketSet `json:"buckets"`
@@ -58,7 +55,7 @@ const (
 	// maxRequests limits the repairs that a node remembers, running or finished. A report stays in memory
 	// until a newer repair replaces it.
 	maxRequests = 4
-	// maxReasons limits Report.Unrepaired. The last group takes all further reasons.
+	// maxReasons limits Report.Unrepaired. The last entry takes all further reasons.
 	maxReasons = 16
 	// thoroughAfterTries is the number of comparisons after which leaves that keep changing are
 	// repaired too.

@@ -11,12 +11,9 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// Restorer replaces this node's corrupt records with the data of the other replicas. It first asks
-// the managers for a new epoch of their buckets, which voids the promises that the corrupt records
-// held. It then runs a round for each key. See docs/decisions/recovery.md. Set the exported fields,
-// then call Run.
-// The managers are the nodes that agree on the topology. A bucket's epoch is the version of its route, and
-// replicas reject requests from an older one.
+// Restorer replaces this node's corrupt records with the data of the other replicas. It first asks the managers for
+// a new epoch of their buckets, which voids the promises that the corrupt records held. It then replicates each
+// key. See docs/decisions/recovery.md. Set the exported fields, then call Run.
 type Restorer struct {
 	Self     unkai.NodeID
 	Topology func() *topology.Placement
@@ -38,7 +35,6 @@ type Restorer struct {
 
 const (
 	// restoreInterval is how often Run checks for known corrupt records.
-	// The check reads only a list in memory, so it can be frequent.
 	restoreInterval = time.Second
 	// renewalDelay precedes the first renewal, so that one new epoch covers the corrupt records
 	// that are found together.

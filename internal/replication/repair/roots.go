@@ -17,11 +17,9 @@ type rootInfo struct {
 	records int64
 }
 
-// compareRoots fetches the roots of the buckets from their other replicas and updates the comparisons. A
-// root is the digest at the top of a bucket's Merkle tree, so equal roots mean equal records. A repair pass
-// does this for the buckets that no matching pair digest covers (pair_digest.go). One request to a replica covers
-// many buckets.
-// A comparison is the work of one pass on one bucket (pass.go). It is incomplete if a replica takes no part.
+// compareRoots fetches the roots of the buckets from their other replicas and updates the comparisons. A repair
+// pass does this for the buckets that no matching pair digest covers (pair_digest.go). One request to a replica
+// covers many buckets. A comparison is incomplete if a replica takes no part.
 func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 	shared := map[unkai.NodeID][]int{} // by replica, the indexes of its comparisons
 	var order []unkai.NodeID

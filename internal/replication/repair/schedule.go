@@ -19,9 +19,8 @@ const (
 	passesAfterEvent = 5
 )
 
-// passSchedule decides on which ticks a full pass runs. Only the goroutine in Repairer.Run uses it, except
-// for unfinished. A full pass compares all the buckets that this node leads with their other replicas, and
-// a tick comes every passInterval.
+// passSchedule decides on which ticks a full pass runs. A tick comes every passInterval. Only the goroutine in
+// Repairer.Run uses it, except for unfinished.
 type passSchedule struct {
 	// The state at the previous tick.
 	epoch     unkai.Epoch

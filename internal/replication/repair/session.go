@@ -20,7 +20,6 @@ import (
 
 const (
 	// levelsPerRequest is how many levels of a Merkle tree each MsgDigests request descends.
-	// Each further level saves round trips, but doubles the digests in a response.
 	levelsPerRequest = 4
 	// recheckDelay is the wait before differing leaves are compared again, so that writes in flight
 	// can reach the other replicas.
@@ -36,9 +35,8 @@ const (
 	targetListBytes = maxListBytes / 4
 )
 
-// session repairs one bucket whose root digests differ. It descends the replicas' Merkle trees to the
-// leaves that differ, and repairs the records below them. A busy leaf is one that clients are writing
-// to. The variable w is an index in replicas.
+// session repairs one bucket whose root digests differ. It descends the replicas' Merkle trees to the leaves that
+// differ, and repairs the records below them. The variable w is an index in replicas.
 type session struct {
 	*Repairer
 	*comparison
@@ -112,9 +110,7 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comp
 	return allEqual || onlyPurgesDiffer, nil
 }
 
-// isRecentlyVerified reports whether the bucket was verified, or first compared, within
-// busyLeafGracePeriod.
-// A bucket is verified when it is found equal on all its current replicas.
+// isRecentlyVerified reports whether the bucket was verified, or first compared, within busyLeafGracePeriod.
 func (s *session) isRecentlyVerified() bool {
 	v := &s.verified[s.bucket]
 	v.mu.Lock()

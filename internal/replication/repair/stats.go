@@ -8,9 +8,8 @@ import (
 	"unkai"
 )
 
-// verification records when a bucket was last found equal on all its current replicas. Such a bucket is
-// verified. Only the bucket's leader keeps the record current, although other replicas may compare the bucket
-// too.
+// verification records when a bucket was last verified. Only the bucket's leader keeps the record current, although
+// other replicas may compare the bucket too.
 type verification struct {
 	mu              sync.Mutex // guards the fields below
 	verifiedAt      int64      // Unix milliseconds; 0 if never

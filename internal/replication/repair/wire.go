@@ -8,9 +8,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file encodes the messages of anti-entropy repair, which handler.go serves. A tree node belongs to a
-// bucket's Merkle tree. A bucket's minimum ballot is a replica's Paxos promise for all keys that have no
-// record.
+// This file encodes the messages of anti-entropy repair, which handler.go serves.
 //
 // MsgInstall makes a replica store records that are known to be chosen. MsgReplicate makes it run a Paxos round
 // for each key whose record the sender cannot install. MsgCanPurge requests its agreement to purge tombstones,

@@ -17,7 +17,6 @@
 //
 // # Terms
 //
-//   - A batch is a group of client operations that a node runs together.
 //   - A sample holds the measurements of one interval.
 //   - The baseline is the clients' median p99 latency while nothing is copied. It has a lower
 //     bound, which is higher outside a job.

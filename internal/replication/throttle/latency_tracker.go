@@ -7,10 +7,7 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
-// This file measures how much a background copy slows clients down, so that rateController can adjust its
-// rate. A batch is a group of client operations that run together. A sample holds the measurements of one
-// interval. A job migrates buckets between nodes. minRate is the lowest copy rate while no receiving node is
-// slow.
+// This file measures how much a background copy slows clients down, so that rateController can adjust its rate.
 
 const (
 	// decayWindow is the period that the p99 covers, so that a short stall has little effect.

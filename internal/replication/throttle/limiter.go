@@ -11,11 +11,8 @@ import (
 // It is well below the timeout of a call, so that the rate falls before messages fail.
 const slowResponseTime = time.Second
 
-// AdaptiveLimiter is the rate limit of one class of copies. Its Pacer adjusts the rate. The zero
-// value has no limit.
-// One class is repair and the migrations that restore a missing replica. The other is all remaining copies. A
-// receiver is a node to which this node copies records. A latency ratio is the clients' p99 latency divided
-// by its baseline from before the copy.
+// AdaptiveLimiter is the rate limit of one class of copies. Its Pacer adjusts the rate. The zero value has no
+// limit. One class is the rebuilds, and the other the ordinary copies.
 type AdaptiveLimiter struct {
 	queue           RateLimiter // enforces controller.rate; its lock is acquired after mu
 	sawSlowReceiver atomic.Bool // since the last sample

@@ -11,11 +11,8 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
-// Pacer limits the rate of background copies according to client latency. Set the exported fields,
-// then call Run. Without Run there is no limit.
-// A sample holds the measurements of one interval, from which a rateController computes the next rate. A batch
-// is a group of client operations that run together. A receiver is a node to which this node copies records. A
-// latency ratio is the clients' p99 latency divided by its baseline from before the copy.
+// Pacer limits the rate of background copies according to client latency. Set the exported fields, then call Run.
+// Without Run there is no limit. A rateController computes the next rate from each sample.
 type Pacer struct {
 	// AdaptiveLimiter limits ordinary copies, whose goal is to at most double client latency.
 	AdaptiveLimiter

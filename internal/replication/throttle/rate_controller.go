@@ -7,8 +7,7 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
-// This file computes the rate limit of background copies, such as migration and repair. A receiver is a node
-// to which this node copies records. A batch is a group of client operations that run together.
+// This file computes the rate limit of background copies, such as migration and repair.
 
 const (
 	// Latency ratios at which the rate changes. The clients' p99 latency may double, but the rate
@@ -41,8 +40,7 @@ const (
 	latencyKinds = gatewayReads + 1
 )
 
-// sample holds the measurements of one interval. A latency ratio is the clients' p99 latency divided by
-// its baseline from before the copy.
+// sample holds the measurements of one interval.
 type sample struct {
 	duration      time.Duration
 	batches       [latencyKinds]latency.Distribution // latencies of completed client batches

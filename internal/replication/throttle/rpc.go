@@ -10,9 +10,8 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// A bucket migration slows down the clients of the receiving nodes too. The sender's Pacer therefore polls
-// those nodes, and lowers its copy rate if their latency ratio is high. A latency ratio is the clients' p99
-// latency divided by its baseline from before the copy.
+// A bucket migration slows down the clients of the receiving nodes too. The sender's Pacer therefore polls those
+// nodes, and lowers its copy rate if their latency ratio is high.
 
 // ReportMethod returns a node's Report. The request is an empty report.
 const ReportMethod rpc.Method[Report, *Report] = "pace"

@@ -13,8 +13,8 @@ import (
 	"unkai/internal/store"
 )
 
-// batcher collects records into one MsgTransfer request per joining replica. The joining replicas are those
-// to which the sender's bucket is migrating. handler.go describes the format of the request.
+// batcher collects records into one MsgTransfer request per joining replica. handler.go describes the format of the
+// request.
 type batcher struct {
 	*sender
 	requests [][]byte // indexed like route.Members

@@ -11,9 +11,8 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// compressor compresses transfer requests for as long as that saves enough space. The zero value is ready
-// to use. It is safe for concurrent use. A transfer request carries the records of a migrating bucket. The
-// format is S2, which detects incompressible data early and so costs little CPU time.
+// compressor compresses transfer requests for as long as that saves enough space. The zero value is ready to use. It is
+// safe for concurrent use. The format is S2, which detects incompressible data early and so costs little CPU time.
 type compressor struct {
 	skip atomic.Int32 // messages to send uncompressed before the next attempt
 }

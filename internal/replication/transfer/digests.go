@@ -16,11 +16,9 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// The sender of a migrating bucket compares one level of the members' Merkle trees to find the records that
-// the new replicas lack. Level n has 2^n tree nodes, and each covers an equal range of key hashes. A
-// parent's digest is the sum of its children's, so a deeper level can be folded into a coarser one.
-// The members are the current replicas and the joining set. The joining set is the replica set to which the
-// bucket migrates.
+// The sender of a migrating bucket compares one level of the members' Merkle trees to find the records that the new
+// replicas lack. Level n has 2^n tree nodes, and each covers an equal range of key hashes. A parent's digest is the
+// sum of its children's, so a deeper level can be folded into a coarser one.
 
 // maxLevel is the deepest Merkle tree level that can be requested. Its digests take 512 KiB.
 const maxLevel = 16
@@ -149,7 +147,6 @@ const (
 	// It is below peer.DefaultCallTimeout, so that the sender still gets the response.
 	rebuildTimeout = 2 * time.Second
 	// rebuildPollInterval is how often ensureTree checks whether a concurrent rebuild has finished.
-	// It is short because a transfer is waiting.
 	rebuildPollInterval = time.Millisecond
 )
 

@@ -7,14 +7,13 @@
 // the first live one, or one in the receiver's zone if zones are far apart. The others wait for it
 // and then usually only have to compare root digests.
 //
-// The current replicas serve a bucket's reads. The joining set is the replica set to which it migrates,
-// and the new replicas are its members that are not current replicas. A record is chosen if a write
-// quorum has accepted it. In this package, a node of a Merkle tree is called a tree node.
+// Package topology describes the steps of a migration. The new replicas are the members of the joining set that are
+// not current replicas. In this package, a node of a Merkle tree is called a tree node.
 //
 // A transfer has these steps:
 //
 //  1. Fetch one level of the Merkle tree from the current and joining replicas.
-//  2. Send the records that are known to be chosen, in batches, to the replicas that lack them.
+//  2. Send the records that are known to be chosen, many per request, to the replicas that lack them.
 //  3. Compare digests again, a few times, so that writes in flight can arrive.
 //  4. Run a CASPaxos round for each key below a tree node that still differs. Compare digests and
 //     do that once more, because a new replica may have rejected a proposal. A new replica that

@@ -7,9 +7,9 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// These requests copy a migrating bucket to its joining replicas, the nodes that will store it. MsgPending
-// checks whether another replica is about to send the bucket. MsgSummary and MsgLevelDigests compare Merkle
-// trees, and MsgTransfer carries the records. MsgMinBallot and MsgWatermark carry the bucket's purge.Bounds.
+// These requests copy a migrating bucket to its joining replicas. MsgPending checks whether another replica is
+// about to send the bucket. MsgSummary and MsgLevelDigests compare Merkle trees, and MsgTransfer carries the
+// records. MsgMinBallot and MsgWatermark carry the bucket's purge.Bounds.
 
 // Request formats, with sizes in bytes. A request starts with its kind. All but MsgPending and
 // MsgSummary continue with a bucket and its epoch. A list starts with a 4-byte length.

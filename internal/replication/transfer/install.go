@@ -14,10 +14,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file is the receiving side of a bucket migration. To install a record is to store a copy from
-// another replica, with its ballot. The sender copies a strong key's record only if it is chosen, which means
-// that a write quorum has accepted it. Always-writable records need no such proof.
-// handler.go describes the message formats.
+// This file is the receiving side of a bucket migration. handler.go describes the message formats.
 
 // minRecordLen is the shortest result of appendRecord: the key's length, a key of one byte, the record's
 // length, and a store record without optional fields.

@@ -19,12 +19,9 @@ import (
 // Migrator transfers the migrating buckets of which this node is a current replica, and drops the
 // buckets that the node no longer stores. Set the exported fields, then call Run.
 //
-// A job in the topology gives a bucket a joining set, which is the replica set to which it migrates. The
-// Migrator copies the local records there (sender.go). The leader of the managers polls TransferredBuckets,
-// and switches reads to the joining set once enough replicas have finished. It polls DroppedBuckets in the
-// same way.
-// The managers are the nodes that agree on the topology. A pass is one iteration of Run (scheduler.go). The
-// preferred sender is the current replica that copies a bucket first, while the others wait.
+// The Migrator copies the local records to the joining set (sender.go). The leader of the managers polls
+// TransferredBuckets, and switches reads to the joining set once enough replicas have finished. It polls
+// DroppedBuckets in the same way. A pass is one iteration of Run (scheduler.go).
 type Migrator struct {
 	*bucketrpc.Client
 	// Buckets is the local replica.
@@ -43,7 +40,7 @@ type Migrator struct {
 	running sync.WaitGroup       // the sender goroutines
 	limiter throttle.RateLimiter // enforces the job's throttle
 
-	mu      sync.Mutex    // guards the fields in this group
+	mu      sync.Mutex    // guards the fields in this block
 	states  []bucketState // by bucket; nil until the first pass
 	sending int           // the number of buckets being sent
 	// The number of failed transfers and the last error since logFailures last ran.

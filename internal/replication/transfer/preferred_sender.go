@@ -20,8 +20,6 @@ import (
 // digests with the joining replicas (skipUpToDate).
 // They cannot just skip the bucket: reads switch to the joining set once enough current replicas have each confirmed
 // that their records are durable on a quorum of it (Topology.IsCopied).
-//
-// The joining set is the replica set to which the bucket migrates.
 
 // preferredSender returns the current replica that should send a bucket first. It returns false if
 // that is this node or there is none.

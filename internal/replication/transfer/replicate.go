@@ -13,13 +13,11 @@ import (
 	"unkai/internal/store"
 )
 
-// This file is the slow path of a bucket migration. The sender copies a strong key's record directly only if
-// it is known to be chosen, which means that a write quorum has accepted it. For each key that still differs
-// afterwards, it runs a CASPaxos round, which stores the value on a quorum of both replica sets. For an
+// This file is the slow path of a bucket migration. The sender runs a round for each key that still differs after
+// the chosen records were copied. The round stores the value on a quorum of both replica sets. For an
 // always-writable key, a merge of the replicas' records replaces the round.
 
 // newReplicas returns the members of the joining set that are not current replicas.
-// The joining set is the replica set to which the bucket migrates.
 func newReplicas(r *topology.Route) quorum.Mask {
 	return r.Write.Joining.Members &^ r.Write.Current.Members
 }

@@ -16,10 +16,9 @@ import (
 	"unkai/internal/store"
 )
 
-// sender is one attempt to copy a migrating bucket to its joining set, the replicas that will store it.
-// It compares the replicas' Merkle trees, sends the records that a write quorum is known to have
-// accepted (the chosen ones), and runs a CASPaxos round for each key that still differs. Always-writable
-// records are sent without that proof, and are merged if they still differ.
+// sender is one attempt to copy a migrating bucket to its joining set. It compares the replicas' Merkle trees,
+// sends the records that are known to be chosen, and runs a CASPaxos round for each key that still differs.
+// Always-writable records are sent without that proof, and are merged if they still differ.
 //
 // During a migration, a write needs quorums of both the current and the joining set. A tree node that has matched
 // once therefore needs no further comparison. A strong key's record must not be copied unless it is chosen. The
@@ -41,13 +40,12 @@ type sender struct {
 }
 
 const (
-	// maxRoundKeys and maxRoundBytes limit a batch of concurrent rounds, which share round trips
+	// maxRoundKeys and maxRoundBytes limit a set of concurrent rounds, which share round trips
 	// and fsyncs.
 	maxRoundKeys  = 256
 	maxRoundBytes = 1 << 20
-	// maxBatchBytes is the size at which a MsgTransfer request is sent. Each bucket has at most one
-	// request in flight per replica.
-	// A larger request saves round trips and fsyncs, but needs more memory for each bucket that is being sent.
+	// maxBatchBytes is the size at which a MsgTransfer request is sent. Each bucket has at most one request in
+	// flight per replica.
 	maxBatchBytes = 256 << 10
 	// maxComparisons is how many times digests are compared before the keys that differ go through
 	// rounds. Writes that were in flight have arrived by then.
@@ -55,12 +53,10 @@ const (
 	compareInterval = 50 * time.Millisecond
 )
 
-// transferRecords makes each local record of the bucket, or a later version, durable on a quorum of
-// the joining set. That includes every new replica, except for writes that a quorum accepted while
-// it was down or that it rejected in both passes of rounds. Other reachable members get the records
-// if possible.
-// A new replica is a member of the joining set that is not a current replica. The rounds run in two passes,
-// because a new replica may reject a proposal of the first pass.
+// transferRecords makes each local record of the bucket, or a later version, durable on a quorum of the joining
+// set. That includes every new replica, except for writes that a quorum accepted while it was down or that it
+// rejected in both passes of rounds. Other reachable members get the records if possible. The rounds run in two
+// passes, because a new replica may reject a proposal of the first pass.
 func (s *sender) transferRecords(ctx context.Context) error {
 	// The first call rebuilds a missing or outgrown tree. The second waits if another goroutine is still building it.
 	if err := s.Replica.Trees.EnsureTree(ctx, s.bucket, maxLevel); err != nil {
@@ -170,12 +166,10 @@ func (s *sender) staleReceivers(digests *replicaDigests, matching quorum.Mask) (
 	return missing
 }
 
-// sendChosenRecords scans the bucket and sends the records that are known to be chosen to the
-// replicas that lack them. A record qualifies if it predates the migration and a quorum of the
-// current replicas had the same digest for its tree node. A record that arrived after the digests
-// were taken either has the bucket's current epoch or was installed, and so was chosen too.
-// Always-writable records need no such proof. To install a record is to store a copy of a chosen one
-// without a round (replica.Local.Install).
+// sendChosenRecords scans the bucket and sends the records that are known to be chosen to the replicas that lack
+// them. A record qualifies if it predates the migration and a quorum of the current replicas had the same digest
+// for its tree node. A record that arrived after the digests were taken either has the bucket's current epoch or
+// was installed, and so was chosen too. Always-writable records need no such proof.
 func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests) error {
 	currentQuorum := quorum.Rule{Current: s.route.Write.Current}
 	s.receiverDigests = newReplicaDigests(s.Self, s.route, digests.level)

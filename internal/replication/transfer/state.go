@@ -7,10 +7,9 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// The Migrator copies migrating buckets to their new replicas, and drops the buckets that have left this node.
-// This file keeps its progress, in memory only. A route's ChangedEpoch is the epoch in which the replica set
-// last changed, so it identifies a migration. The preferred sender is the replica that copies a bucket first.
-// The others stop waiting for it if it cannot send for senderGracePeriod.
+// This file keeps the Migrator's progress, in memory only. A route's ChangedEpoch is the epoch in which the replica
+// set last changed, so it identifies a migration. The other replicas stop waiting for the preferred sender if it
+// cannot send for senderGracePeriod.
 
 // bucketState is the Migrator's state of one bucket. Migrator.mu guards it.
 type bucketState struct {

@@ -8,12 +8,10 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// A sender copies one migrating bucket for a job, which is a cluster change such as attaching a node. The
-// throttle consists of the adaptive limit that protects client latency, and the rate limit that an operator
-// sets.
+// This file throttles a sender. The throttle consists of the adaptive limit that protects client latency, and the
+// rate limit that an operator sets.
 
 // stopCheckInterval is how often a throttled sender checks whether its job has stopped.
-// It bounds how long a sender keeps waiting after a pause or cancellation.
 const stopCheckInterval = 100 * time.Millisecond
 
 // waitToSend blocks until the throttle allows bytes more. It fails early if the job is paused or
