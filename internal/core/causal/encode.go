@@ -24,7 +24,7 @@ func (r *Record) Head() Head {
 	h := Head{Ballot: r.MaxDot(), Digest: r.Digest()}
 	var buf [4]sibling
 	// Every release must compute the same head, so it ignores restarts, families and removals.
-	if all := r.groupVersions(buf[:0], Flush{}, 0); len(all) > 0 {
+	if all := r.combineVersions(buf[:0], Flush{}, 0); len(all) > 0 {
 		h.Epoch, h.Item = all[0].epoch, all[0].item
 		return h
 	}

@@ -47,14 +47,14 @@ func (s sibling) compare(o sibling) int {
 
 // appendSiblings appends the live siblings, winner first. It skips flushed values.
 func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
-	out := r.groupVersions(dst, flush, r.lastRestart(flush))
+	out := r.combineVersions(dst, flush, r.lastRestart(flush))
 	added := joinFamilies(out[len(dst):]) // Both calls shorten the slice in place
 	added = absorbRemoved(added)
 	return out[:len(dst)+len(added)]
 }
 
-// groupVersions is appendSiblings without steps 3 and 4.
-func (r *Record) groupVersions(dst []sibling, flush Flush, at restart) []sibling {
+// combineVersions is appendSiblings without steps 3 and 4.
+func (r *Record) combineVersions(dst []sibling, flush Flush, at restart) []sibling {
 	start := len(dst)
 next:
 	for i := range r.Versions {
