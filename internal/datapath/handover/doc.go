@@ -9,15 +9,10 @@
 // # Terms
 //
 //   - A turn is a node's right to run rounds in one scope of a bucket.
-//
 //   - A permit is another replica's consent to this node's turns.
-//
 //   - A scope is the keys of a bucket that have one home zone. Each scope has its own permits (scope.go).
-//
 //   - A claim is this node's state for one scope: its permits, and its running and waiting rounds (bucket.go).
-//
 //   - A ticket is a logical time. It orders the nodes that want a turn in the same scope.
-//
 //   - A turn is contested if it has started without the permit of a reachable node.
 //
 // # Invariants

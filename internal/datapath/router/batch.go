@@ -99,21 +99,21 @@ func (r *Router) distanceAllowance(ops []unkai.Op) time.Duration {
 	return (replica.HopRoundTrips + coordinator.TimeoutRoundTrips) * farthest
 }
 
-// sortOps orders a group's operations as in the batch, but with the always-writable keys first.
+// sortOps orders a call's operations as in the batch, but with the always-writable keys first.
 // The dispatcher then runs all operations on strong keys concurrently.
-func (gr *group) sortOps(top *topology.View) {
-	slices.Sort(gr.ops)
+func (nc *nodeCall) sortOps(top *topology.View) {
+	slices.Sort(nc.ops)
 	if !top.HasEventualKeys() {
 		return
 	}
 	var strong []int
-	eventual := gr.ops[:0]
-	for _, i := range gr.ops {
-		if top.Locate(&gr.fanout.batch.Ops[i]).IsEventual {
+	eventual := nc.ops[:0]
+	for _, i := range nc.ops {
+		if top.Locate(&nc.fanout.batch.Ops[i]).IsEventual {
 			eventual = append(eventual, i)
 		} else {
 			strong = append(strong, i)
 		}
 	}
-	copy(gr.ops[len(eventual):], strong)
+	copy(nc.ops[len(eventual):], strong)
 }

@@ -109,30 +109,30 @@ func (r *Router) knowsClock(id unkai.NodeID, maxAge time.Duration) bool {
 	return c.last != 0 && c.bootID == bootID && time.Since(c.received) < maxAge
 }
 
-// requestDeadline returns the timestamp for the group's writes, and the local time after which the
+// requestDeadline returns the timestamp for the call's writes, and the local time after which the
 // node can no longer start them. The node gets extra time for distance:
 //
 //   - The estimate of its clock lags by the travel time of a response, and the request must travel.
 //   - A large request may need a new connection, and TCP's slow start.
 //   - It may first fetch the keys from their replicas. Its round trip to the farthest one is
 //     unknown here, and the record may be large, so this counts twice.
-func (gr *group) requestDeadline(top *topology.View) (timestamp, time.Time) {
-	router, bytes := gr.fanout.router, 0
+func (nc *nodeCall) requestDeadline(top *topology.View) (timestamp, time.Time) {
+	router, bytes := nc.fanout.router, 0
 	var farthest time.Duration
-	for _, i := range gr.ops {
-		op := &gr.fanout.batch.Ops[i]
+	for _, i := range nc.ops {
+		op := &nc.fanout.batch.Ops[i]
 		bytes += len(op.Value)
 		farthest = max(farthest, router.farthestReplica(top.Locate(op)))
 	}
-	roundTrip := router.cfg.Network.RoundTrip(gr.to)
+	roundTrip := router.cfg.Network.RoundTrip(nc.to)
 	travel := roundTrip + distance.SlowStart(bytes, roundTrip)
 	if bytes > peer.LargeBodyLen/2 { // Keys and headers add to the size
 		travel += connectRoundTrips * roundTrip
 	}
-	return router.remoteClockFor(gr.to).requestDeadline(gr.sentAt, travel+2*farthest)
+	return router.remoteClockFor(nc.to).requestDeadline(nc.sentAt, travel+2*farthest)
 }
 
-// requestDeadline implements group.requestDeadline for a request that is sent now. A slow node gets
+// requestDeadline implements nodeCall.requestDeadline for a request that is sent now. A slow node gets
 // as much extra time as its last request took, if that exceeds forDistance.
 func (c *remoteClock) requestDeadline(now time.Time, forDistance time.Duration) (timestamp, time.Time) {
 	c.mu.Lock()

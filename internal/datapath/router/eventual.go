@@ -22,12 +22,12 @@ func (f *fanout) isFullEverywhere(top *topology.View, i int, next unkai.NodeID) 
 	return !slices.Contains(top.Locate(&f.batch.Ops[i]).Route.Members, next)
 }
 
-// extendForFailover extends the deadline by half the timeout, once per batch, if the failed group
+// extendForFailover extends the deadline by half the timeout, once per batch, if the failed call
 // has operations on always-writable keys. Detecting the failure may have used up the timeout.
-func (f *fanout) extendForFailover(gr *group) {
+func (f *fanout) extendForFailover(nc *nodeCall) {
 	top := f.router.cfg.Topology()
 	isEventual := func(i int) bool { return top.Locate(&f.batch.Ops[i]).IsEventual }
-	if !f.extended && slices.ContainsFunc(gr.ops, isEventual) {
+	if !f.extended && slices.ContainsFunc(nc.ops, isEventual) {
 		f.deadline = f.deadline.Add(f.router.cfg.Timeout / 2)
 		f.extended = true
 	}

@@ -31,10 +31,10 @@ import (
 type fanout struct {
 	router        *Router
 	batch         *unkai.Batch
-	groups        []*group    // Of the current pass
-	freeGroups    []*group    // Reusable groups from earlier batches
-	completed     chan *group // Receives each group whose call has ended; never full
-	lastCompleted *group      // For the slow log
+	calls         []*nodeCall    // Of the current pass
+	freeCalls     []*nodeCall    // Reusable calls from earlier batches
+	completed     chan *nodeCall // Receives each call that has ended; never full
+	lastCompleted *nodeCall      // For the slow log
 	start         time.Time
 	deadline      time.Time
 	backoff       time.Duration          // Last wait for a newer topology
@@ -55,8 +55,8 @@ type fanout struct {
 	hasAbandonedCalls bool // A call may still be in flight, so the fanout must not be reused
 }
 
-// group holds the operations of one pass that go to the same node.
-type group struct {
+// nodeCall holds the operations of one pass that go to the same node.
+type nodeCall struct {
 	peer.Call
 	fanout    *fanout
 	to        unkai.NodeID
@@ -72,8 +72,8 @@ type group struct {
 	abandoned    bool          // A hedge has answered the operations
 }
 
-// CallDone passes the group to the goroutine that runs its fanout.
-func (gr *group) CallDone(*peer.Call) { gr.fanout.completed <- gr }
+// CallDone passes the call to the goroutine that runs its fanout.
+func (nc *nodeCall) CallDone(*peer.Call) { nc.fanout.completed <- nc }
 
 // shouldReroute reports whether a result indicates that another node should run the operation.
 func shouldReroute(r unkai.Result) bool {
@@ -102,7 +102,7 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	extra := replica.ExtraTimeout(valueBytes) + coordinator.LongBatchTimeout(last-first)
 	f.deadline = f.start.Add(router.cfg.Timeout + 2*extra + router.distanceAllowance(b.Ops[first:last]))
 	if cap(f.completed) < last-first {
-		f.completed = make(chan *group, last-first)
+		f.completed = make(chan *nodeCall, last-first)
 	}
 	pendingOps := make([]int, 0, 16)
 	for i := first; i < last; i++ {
@@ -138,41 +138,41 @@ func (f *fanout) logSlowBatch(first, last int, elapsed time.Duration) {
 // One large batch would otherwise pin its memory for as long as small ones reuse the fanout.
 const maxPooledBuffers = 2 << 20
 
-// reset clears the fanout for reuse. All calls have completed, so the groups are reusable too.
+// reset clears the fanout for reuse. All calls have completed, so they are reusable too.
 func (f *fanout) reset() {
-	for _, gr := range f.groups {
-		gr.ops = gr.ops[:0]
-		gr.Err = nil
-		gr.isProbe = false
-		f.freeGroups = append(f.freeGroups, gr)
+	for _, nc := range f.calls {
+		nc.ops = nc.ops[:0]
+		nc.Err = nil
+		nc.isProbe = false
+		f.freeCalls = append(f.freeCalls, nc)
 	}
-	clear(f.groups)
+	clear(f.calls)
 	size := 0
-	for _, gr := range f.freeGroups {
-		size += cap(gr.Body) + cap(gr.Reply)
+	for _, nc := range f.freeCalls {
+		size += cap(nc.Body) + cap(nc.Reply)
 	}
 	if size > maxPooledBuffers {
-		f.freeGroups = nil
+		f.freeCalls = nil
 	}
 	clear(f.known)
 	*f = fanout{
-		groups:     f.groups[:0],
-		freeGroups: f.freeGroups,
+		calls:      f.calls[:0],
+		freeCalls:  f.freeCalls,
 		completed:  f.completed,
 		known:      f.known[:0],
 		hedgeTimer: f.hedgeTimer,
 	}
 }
 
-func (f *fanout) newGroup(to unkai.NodeID) *group {
-	last := len(f.freeGroups) - 1
+func (f *fanout) newCall(to unkai.NodeID) *nodeCall {
+	last := len(f.freeCalls) - 1
 	if last < 0 {
-		return &group{fanout: f, to: to}
+		return &nodeCall{fanout: f, to: to}
 	}
-	gr := f.freeGroups[last]
-	f.freeGroups = slices.Delete(f.freeGroups, last, last+1)
-	gr.to = to
-	return gr
+	nc := f.freeCalls[last]
+	f.freeCalls = slices.Delete(f.freeCalls, last, last+1)
+	nc.to = to
+	return nc
 }
 
 // markTried records that a node could not run operation i, so that the next pass picks another.
@@ -224,10 +224,10 @@ func (f *fanout) isOvertaken(i int) bool {
 	return false
 }
 
-// repeatReads adds to gr the completed reads that follow the retried operation i on its key. They
+// repeatReads adds to nc the completed reads that follow the retried operation i on its key. They
 // could otherwise miss its write, or return an older version than its read. Reads after the key's
 // next write are left to that write.
-func (f *fanout) repeatReads(gr *group, i int, pendingOps []int) {
+func (f *fanout) repeatReads(nc *nodeCall, i int, pendingOps []int) {
 	op := &f.batch.Ops[i]
 	for j := i + 1; j < len(f.batch.Results); j++ {
 		if !bytes.Equal(op.Key, f.batch.Ops[j].Key) {
@@ -239,8 +239,8 @@ func (f *fanout) repeatReads(gr *group, i int, pendingOps []int) {
 			if pending || f.batch.Results[j].Status != unkai.Failed {
 				return
 			}
-		case !pending && !f.isInGroup(j):
-			gr.ops = append(gr.ops, j)
+		case !pending && !f.isInCall(j):
+			nc.ops = append(nc.ops, j)
 			if f.tried != nil { // If both are sent again, they must choose the same node
 				f.tried[j] = slices.Clone(f.tried[i])
 			}
@@ -248,9 +248,9 @@ func (f *fanout) repeatReads(gr *group, i int, pendingOps []int) {
 	}
 }
 
-// isInGroup reports whether the current pass already sends operation i.
-func (f *fanout) isInGroup(i int) bool {
-	return slices.ContainsFunc(f.groups, func(gr *group) bool { return slices.Contains(gr.ops, i) })
+// isInCall reports whether the current pass already sends operation i.
+func (f *fanout) isInCall(i int) bool {
+	return slices.ContainsFunc(f.calls, func(nc *nodeCall) bool { return slices.Contains(nc.ops, i) })
 }
 
 func (f *fanout) sleepBackoff() {
@@ -287,11 +287,11 @@ func (f *fanout) shouldGiveUp(i int, node unkai.NodeID, pass int) bool {
 	return pass > 0 && laterOf(time.Now(), f.notBefore).After(f.deadline)
 }
 
-// groupOps starts a pass, and fills f.groups. An operation that joins no group keeps its last result.
-// groupOps returns the operations that wait for a newer topology.
-func (f *fanout) groupOps(top *topology.View, pendingOps []int, pass int) (postponed []int) {
-	clear(f.groups)
-	f.groups = f.groups[:0]
+// assignOps starts a pass, and fills f.calls. An operation that joins no call keeps its last result.
+// assignOps returns the operations that wait for a newer topology.
+func (f *fanout) assignOps(top *topology.View, pendingOps []int, pass int) (postponed []int) {
+	clear(f.calls)
+	f.calls = f.calls[:0]
 	f.peers = f.router.cfg.Peers.Load()
 	for _, i := range pendingOps {
 		res := &f.batch.Results[i]
@@ -321,14 +321,14 @@ func (f *fanout) groupOps(top *topology.View, pendingOps []int, pass int) (postp
 			}
 			continue
 		}
-		k := slices.IndexFunc(f.groups, func(gr *group) bool { return gr.to == node })
+		k := slices.IndexFunc(f.calls, func(nc *nodeCall) bool { return nc.to == node })
 		if k < 0 {
-			k = len(f.groups)
-			f.groups = append(f.groups, f.newGroup(node))
+			k = len(f.calls)
+			f.calls = append(f.calls, f.newCall(node))
 		}
-		f.groups[k].ops = append(f.groups[k].ops, i)
+		f.calls[k].ops = append(f.calls[k].ops, i)
 		if isRetry {
-			f.repeatReads(f.groups[k], i, pendingOps)
+			f.repeatReads(f.calls[k], i, pendingOps)
 		}
 	}
 	return postponed
@@ -339,42 +339,42 @@ func (f *fanout) groupOps(top *topology.View, pendingOps []int, pass int) (postp
 func (f *fanout) runPass(pendingOps []int, pass int) (remaining []int) {
 	router := f.router
 	top := router.cfg.Topology()
-	remaining = f.groupOps(top, pendingOps, pass)
+	remaining = f.assignOps(top, pendingOps, pass)
 	awaitTopology := len(remaining) > 0
-	if !f.notBefore.IsZero() && len(f.groups) > 0 {
+	if !f.notBefore.IsZero() && len(f.calls) > 0 {
 		time.Sleep(time.Until(f.notBefore))
 	}
-	// Send the remote groups first, so that they run concurrently with the local one.
-	var localGroup *group
+	// Send the remote calls first, so that they run concurrently with the local one.
+	var localCall *nodeCall
 	waiting := 0
-	for _, gr := range f.groups {
-		gr.sortOps(top) // Batch order, with always-writable keys first
-		if gr.to == router.cfg.Self {
-			localGroup = gr
+	for _, nc := range f.calls {
+		nc.sortOps(top) // Batch order, with always-writable keys first
+		if nc.to == router.cfg.Self {
+			localCall = nc
 			continue
 		}
 		if !isBackground(f.batch) {
-			router.forwarded.Add(int64(len(gr.ops)))
+			router.forwarded.Add(int64(len(nc.ops)))
 		}
-		gr.firstOp = gr.ops[0]
-		gr.sendRequest()
+		nc.firstOp = nc.ops[0]
+		nc.sendRequest()
 		waiting++
 	}
-	if localGroup != nil {
-		remaining = append(remaining, localGroup.runLocally()...)
+	if localCall != nil {
+		remaining = append(remaining, localCall.runLocally()...)
 	}
 	for waiting > 0 {
-		// If awaitGroup hedges, it returns nil and the number of groups that no longer need their response.
-		gr, answered := f.awaitGroup()
+		// If awaitCall hedges, it returns nil and the number of calls that no longer need their response.
+		nc, answered := f.awaitCall()
 		waiting -= answered
-		if gr == nil {
+		if nc == nil {
 			continue
 		}
-		f.lastCompleted = gr
-		more, retry := gr.readResponse()
+		f.lastCompleted = nc
+		more, retry := nc.readResponse()
 		remaining = append(remaining, retry...)
 		if more {
-			gr.sendRequest()
+			nc.sendRequest()
 			continue
 		}
 		waiting--
@@ -386,12 +386,12 @@ func (f *fanout) runPass(pendingOps []int, pass int) (remaining []int) {
 	return remaining
 }
 
-// runLocally runs the group's operations on this node's coordinator, and returns those that must be
+// runLocally runs the call's operations on this node's coordinator, and returns those that must be
 // sent again.
-func (gr *group) runLocally() (remaining []int) {
-	f, b := gr.fanout, &gr.local
+func (nc *nodeCall) runLocally() (remaining []int) {
+	f, b := nc.fanout, &nc.local
 	top := f.router.cfg.Topology()
-	for _, i := range gr.ops {
+	for _, i := range nc.ops {
 		op := b.Add()
 		*op = f.batch.Ops[i]
 		op.Attempt = f.attemptID(top, i)
@@ -399,8 +399,8 @@ func (gr *group) runLocally() (remaining []int) {
 	for len(b.Results) < len(b.Ops) {
 		f.router.cfg.Local.Do(b)
 	}
-	for k, i := range gr.ops {
-		if f.handleResult(i, gr.to, b.Results[k]) {
+	for k, i := range nc.ops {
+		if f.handleResult(i, nc.to, b.Results[k]) {
 			remaining = append(remaining, i)
 		}
 	}
@@ -408,88 +408,88 @@ func (gr *group) runLocally() (remaining []int) {
 	return remaining
 }
 
-// sendRequest starts the group's call. If a write needs a deadline and the node's clock is unknown, it sends
-// a clock probe instead, and the caller sends the group again after the response.
-func (gr *group) sendRequest() {
-	gr.Kind = peer.MsgOperations
-	gr.Done = gr
-	gr.Body = append(gr.Body[:0], wireVersion)
-	gr.sentAt = time.Now()
-	gr.setTimeout()
-	top := gr.fanout.router.cfg.Topology()
+// sendRequest starts the call. If a write needs a deadline and the node's clock is unknown, it sends
+// a clock probe instead, and the caller sends the call again after the response.
+func (nc *nodeCall) sendRequest() {
+	nc.Kind = peer.MsgOperations
+	nc.Done = nc
+	nc.Body = append(nc.Body[:0], wireVersion)
+	nc.sentAt = time.Now()
+	nc.setTimeout()
+	top := nc.fanout.router.cfg.Topology()
 	var deadline timestamp
-	gr.expiresAt = time.Time{}
-	gr.scheduleHedges(top)
-	wasProbe := gr.isProbe
-	gr.isProbe = false
-	for _, i := range gr.ops {
-		op := &gr.fanout.batch.Ops[i]
+	nc.expiresAt = time.Time{}
+	nc.scheduleHedges(top)
+	wasProbe := nc.isProbe
+	nc.isProbe = false
+	for _, i := range nc.ops {
+		op := &nc.fanout.batch.Ops[i]
 		if len(op.Beside) > 0 && !top.Locate(op).IsEventual { // A strong key has no siblings
 			single := *op
 			single.Beside = nil
 			op = &single
 		}
-		if version := gr.fanout.readKnownValue(top, i); !version.IsZero() {
+		if version := nc.fanout.readKnownValue(top, i); !version.IsZero() {
 			known := *op
 			known.KnownBallot, known.KnownEpoch = version.Ballot, version.Epoch
 			op = &known
 		}
 		if !needsDeadline(top, op) {
-			gr.Body = appendOp(gr.Body, op, false, 0)
+			nc.Body = appendOp(nc.Body, op, false, 0)
 			continue
 		}
-		if gr.expiresAt.IsZero() {
-			if !wasProbe && !gr.fanout.router.knowsClock(gr.to, maxClockAge) {
-				gr.Body = appendClockProbe(gr.Body[:0])
-				gr.isProbe = true
+		if nc.expiresAt.IsZero() {
+			if !wasProbe && !nc.fanout.router.knowsClock(nc.to, maxClockAge) {
+				nc.Body = appendClockProbe(nc.Body[:0])
+				nc.isProbe = true
 				break
 			}
-			deadline, gr.expiresAt = gr.requestDeadline(top)
+			deadline, nc.expiresAt = nc.requestDeadline(top)
 		}
 		attempt := *op
-		attempt.Attempt = gr.fanout.attemptID(top, i)
-		gr.Body = appendOp(gr.Body, &attempt, true, deadline)
+		attempt.Attempt = nc.fanout.attemptID(top, i)
+		nc.Body = appendOp(nc.Body, &attempt, true, deadline)
 	}
-	gr.fanout.router.cfg.Network.Call(gr.to, &gr.Call)
+	nc.fanout.router.cfg.Network.Call(nc.to, &nc.Call)
 }
 
-// setTimeout gives the group's call the rest of the batch's time. A write that is sent to a busy node shortly before
+// setTimeout gives the call the rest of the batch's time. A write that is sent to a busy node shortly before
 // the deadline would end in doubt, so it gets the full timeout, and may extend it.
-func (gr *group) setTimeout() {
-	f, cfg := gr.fanout, &gr.fanout.router.cfg
-	gr.Timeout = max(f.deadline.Sub(gr.sentAt), time.Millisecond)
-	gr.Peers = nil
+func (nc *nodeCall) setTimeout() {
+	f, cfg := nc.fanout, &nc.fanout.router.cfg
+	nc.Timeout = max(f.deadline.Sub(nc.sentAt), time.Millisecond)
+	nc.Peers = nil
 	if f.readOnly {
 		return
 	}
-	gr.Peers = cfg.Peers
-	if f.peers.IsBusy(gr.to) {
-		gr.Timeout = max(gr.Timeout, cfg.Timeout)
+	nc.Peers = cfg.Peers
+	if f.peers.IsBusy(nc.to) {
+		nc.Timeout = max(nc.Timeout, cfg.Timeout)
 	}
 }
 
 // readResponse processes the node's response. more reports that the response was partial, so the
-// group must be sent again. retry lists the operations for the next pass.
-func (gr *group) readResponse() (more bool, retry []int) {
-	f := gr.fanout
-	if gr.Err != nil {
-		return false, f.handleCallFailure(gr)
+// call must be sent again. retry lists the operations for the next pass.
+func (nc *nodeCall) readResponse() (more bool, retry []int) {
+	f := nc.fanout
+	if nc.Err != nil {
+		return false, f.handleCallFailure(nc)
 	}
-	if gr.isProbe {
-		if f.router.readClockProbe(gr.to, gr.Reply, gr.sentAt) {
+	if nc.isProbe {
+		if f.router.readClockProbe(nc.to, nc.Reply, nc.sentAt) {
 			return true, nil
 		}
-		gr.Err = wire.ErrMalformed
-		return false, f.handleCallFailure(gr)
+		nc.Err = wire.ErrMalformed
+		return false, f.handleCallFailure(nc)
 	}
-	r := wire.NewReader(gr.Reply)
+	r := wire.NewReader(nc.Reply)
 	if r.U8() != wireVersion {
 		r.Fail()
 	}
 	done, remoteTime := 0, timestamp(0)
 	hasDeferred := false
-	for r.Len() > 0 && done < len(gr.ops) {
-		i := gr.ops[done]
+	for r.Len() > 0 && done < len(nc.ops) {
+		i := nc.ops[done]
 		var res unkai.Result
 		ts := readResult(r, &res)
 		if f.batch.Ops[i].Kind == unkai.Program {
@@ -503,43 +503,43 @@ func (gr *group) readResponse() (more bool, retry []int) {
 		}
 		remoteTime = cmp.Or(ts, remoteTime)
 		hasDeferred = hasDeferred || mustRepeat(res)
-		if f.handleResult(i, gr.to, res) {
+		if f.handleResult(i, nc.to, res) {
 			retry = append(retry, i)
 		}
 		done++
 	}
 	if remoteTime != 0 {
-		f.router.recordTimestamp(gr.to, remoteTime, gr.sentAt)
+		f.router.recordTimestamp(nc.to, remoteTime, nc.sentAt)
 	}
-	gr.ops = slices.Delete(gr.ops, 0, done)
+	nc.ops = slices.Delete(nc.ops, 0, done)
 	if r.Failed() || done == 0 {
-		gr.Err = wire.ErrMalformed
-		return false, append(retry, f.handleCallFailure(gr)...)
+		nc.Err = wire.ErrMalformed
+		return false, append(retry, f.handleCallFailure(nc)...)
 	}
 	if !hasDeferred {
-		return len(gr.ops) > 0, retry
+		return len(nc.ops) > 0, retry
 	}
-	for _, i := range gr.ops { // They must not overtake the deferred operation
-		if f.handleResult(i, gr.to, coordinator.DeferredResult(0)) {
+	for _, i := range nc.ops { // They must not overtake the deferred operation
+		if f.handleResult(i, nc.to, coordinator.DeferredResult(0)) {
 			retry = append(retry, i)
 		}
 	}
 	return false, retry
 }
 
-// handleCallFailure handles a group whose RPC failed. It returns the operations to retry: those
+// handleCallFailure handles a call that has failed. It returns the operations to retry: those
 // that certainly had no effect or are safe to repeat. An earlier result from a coordinator takes
 // precedence over the network error.
-func (f *fanout) handleCallFailure(gr *group) (retry []int) {
-	mayHaveExecuted := !gr.isProbe && peer.MayHaveExecuted(gr.Err)
-	err := fmt.Errorf("node %v: %w", gr.to, gr.Err)
-	if mayHaveExecuted && !gr.expiresAt.IsZero() {
-		f.notBefore = laterOf(f.notBefore, gr.expiresAt.Add(replica.ExtraTimeout(len(gr.Body))))
+func (f *fanout) handleCallFailure(nc *nodeCall) (retry []int) {
+	mayHaveExecuted := !nc.isProbe && peer.MayHaveExecuted(nc.Err)
+	err := fmt.Errorf("node %v: %w", nc.to, nc.Err)
+	if mayHaveExecuted && !nc.expiresAt.IsZero() {
+		f.notBefore = laterOf(f.notBefore, nc.expiresAt.Add(replica.ExtraTimeout(len(nc.Body))))
 	}
-	f.extendForFailover(gr)
-	for _, i := range gr.ops {
+	f.extendForFailover(nc)
+	for _, i := range nc.ops {
 		if mayHaveExecuted && !command.IsReadOnly(&f.batch.Ops[i]) {
-			if f.handleResult(i, gr.to, unkai.Result{Status: unkai.InDoubt, Err: err}) {
+			if f.handleResult(i, nc.to, unkai.Result{Status: unkai.InDoubt, Err: err}) {
 				retry = append(retry, i)
 			}
 			continue
@@ -547,7 +547,7 @@ func (f *fanout) handleCallFailure(gr *group) (retry []int) {
 		if _, inDoubt := f.inDoubt[i]; !inDoubt && !shouldReroute(f.batch.Results[i]) {
 			f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: err}
 		}
-		f.markTried(i, gr.to)
+		f.markTried(i, nc.to)
 		retry = append(retry, i)
 	}
 	return retry

@@ -28,28 +28,28 @@ import (
 // slowCheckInterval is how often a waiting read checks whether its node has become slow.
 const slowCheckInterval = 50 * time.Millisecond
 
-// scheduleHedges sets the conditions under which the group's call is hedged.
-func (gr *group) scheduleHedges(top *topology.View) {
-	if f := gr.fanout; f.readOnly && !f.isHedge {
-		gr.hedgeAfter = gr.hedgeDelay(top)
-		gr.hedgesIfSlow = true
+// scheduleHedges sets the conditions under which the call is hedged.
+func (nc *nodeCall) scheduleHedges(top *topology.View) {
+	if f := nc.fanout; f.readOnly && !f.isHedge {
+		nc.hedgeAfter = nc.hedgeDelay(top)
+		nc.hedgesIfSlow = true
 	}
 }
 
-func (gr *group) cancelHedges() {
-	gr.hedgeAfter = 0
-	gr.hedgesIfSlow = false
+func (nc *nodeCall) cancelHedges() {
+	nc.hedgeAfter = 0
+	nc.hedgesIfSlow = false
 }
 
-func (gr *group) awaitsSlowNode() bool {
-	return gr.hedgesIfSlow && gr.fanout.router.cfg.Peers.Load().IsSlow(gr.to)
+func (nc *nodeCall) awaitsSlowNode() bool {
+	return nc.hedgesIfSlow && nc.fanout.router.cfg.Peers.Load().IsSlow(nc.to)
 }
 
-// hedgeDelay returns the silence after which the group's reads are hedged, or 0 if it reads a strong key.
-func (gr *group) hedgeDelay(top *topology.View) time.Duration {
-	f := gr.fanout
+// hedgeDelay returns the silence after which the call's reads are hedged, or 0 if it reads a strong key.
+func (nc *nodeCall) hedgeDelay(top *topology.View) time.Duration {
+	f := nc.fanout
 	var fetchTime time.Duration
-	for _, i := range gr.ops {
+	for _, i := range nc.ops {
 		place := top.Locate(&f.batch.Ops[i])
 		if !place.IsEventual {
 			return 0
@@ -58,23 +58,23 @@ func (gr *group) hedgeDelay(top *topology.View) time.Duration {
 			fetchTime = max(fetchTime, f.router.farthestReplica(place))
 		}
 	}
-	return distance.HedgeDelay(f.router.cfg.Network.RoundTrip(gr.to) + fetchTime)
+	return distance.HedgeDelay(f.router.cfg.Network.RoundTrip(nc.to) + fetchTime)
 }
 
-// silence returns for how long the group's node has sent nothing since the request.
-func (gr *group) silence() time.Duration {
-	d, _ := gr.fanout.router.cfg.Network.Silence(gr.to)
-	return min(d, time.Since(gr.sentAt))
+// silence returns for how long the call's node has sent nothing since the request.
+func (nc *nodeCall) silence() time.Duration {
+	d, _ := nc.fanout.router.cfg.Network.Silence(nc.to)
+	return min(d, time.Since(nc.sentAt))
 }
 
-// awaitGroup returns the next group whose call has completed. If it hedges first, it returns nil and
-// the number of groups that no longer need their response.
-func (f *fanout) awaitGroup() (gr *group, answered int) {
+// awaitCall returns the next call that has completed. If it hedges first, it returns nil and
+// the number of calls that no longer need their response.
+func (f *fanout) awaitCall() (nc *nodeCall, answered int) {
 	for {
 		var hedgeDue <-chan time.Time
 		if delay, ok := f.timeUntilHedge(); ok {
 			if delay <= 0 && len(f.completed) == 0 {
-				return nil, f.hedgeDueGroups()
+				return nil, f.hedgeDueCalls()
 			}
 			if f.hedgeTimer == nil {
 				f.hedgeTimer = time.NewTimer(delay)
@@ -85,38 +85,38 @@ func (f *fanout) awaitGroup() (gr *group, answered int) {
 		select {
 		case <-hedgeDue:
 			continue
-		case gr = <-f.completed:
+		case nc = <-f.completed:
 		}
 		if hedgeDue != nil {
 			f.hedgeTimer.Stop()
 		}
-		gr.cancelHedges()
-		if !gr.abandoned {
-			return gr, 0
+		nc.cancelHedges()
+		if !nc.abandoned {
+			return nc, 0
 		}
 	}
 }
 
-// timeUntilHedge returns when to check again for a due hedge. ok is false if no group can become due.
+// timeUntilHedge returns when to check again for a due hedge. ok is false if no call can become due.
 func (f *fanout) timeUntilHedge() (delay time.Duration, ok bool) {
 	delay = slowCheckInterval
-	for _, gr := range f.groups {
-		if gr.awaitsSlowNode() {
+	for _, nc := range f.calls {
+		if nc.awaitsSlowNode() {
 			return 0, true
 		}
-		if gr.hedgeAfter > 0 {
-			delay = min(delay, gr.hedgeAfter-gr.silence())
+		if nc.hedgeAfter > 0 {
+			delay = min(delay, nc.hedgeAfter-nc.silence())
 		}
-		ok = ok || gr.hedgeAfter > 0 || gr.hedgesIfSlow
+		ok = ok || nc.hedgeAfter > 0 || nc.hedgesIfSlow
 	}
 	return delay, ok
 }
 
-// addReads adds the reads of gr to the hedge f.
-func (f *fanout) addReads(gr *group) {
-	original := gr.fanout
-	for _, i := range gr.ops {
-		tried := []unkai.NodeID{gr.to}
+// addReads adds the reads of nc to the hedge f.
+func (f *fanout) addReads(nc *nodeCall) {
+	original := nc.fanout
+	for _, i := range nc.ops {
+		tried := []unkai.NodeID{nc.to}
 		// The hedge avoids the nodes in tried. A replica that has redirected the read to its coordinator remains a
 		// candidate, because NoRedirect lets it serve the read.
 		if !errors.Is(original.batch.Results[i].Err, coordinator.ErrNeedsCoordinator) {
@@ -129,24 +129,24 @@ func (f *fanout) addReads(gr *group) {
 	}
 }
 
-// hedgeDueGroups repeats the reads of the groups that are due or nearly due for a hedge, and
-// returns how many groups it answered. It hedges them together, because a zone fails as a whole.
+// hedgeDueCalls repeats the reads of the calls that are due or nearly due for a hedge, and
+// returns how many calls it answered. It hedges them together, because a zone fails as a whole.
 // A deferred read has not failed: it lacked memory for its value, and the router repeats it.
-func (f *fanout) hedgeDueGroups() (answered int) {
+func (f *fanout) hedgeDueCalls() (answered int) {
 	var reads unkai.Batch
-	var due []*group
+	var due []*nodeCall
 	var delays []time.Duration // 0 for a slow node, which need not be silent
 	hedge := &fanout{isHedge: true, batch: &reads, tried: map[int][]unkai.NodeID{}}
-	for _, gr := range f.groups {
-		if gr.awaitsSlowNode() {
-			gr.cancelHedges()
-		} else if gr.hedgeAfter == 0 || gr.silence() < gr.hedgeAfter*3/4 {
+	for _, nc := range f.calls {
+		if nc.awaitsSlowNode() {
+			nc.cancelHedges()
+		} else if nc.hedgeAfter == 0 || nc.silence() < nc.hedgeAfter*3/4 {
 			continue
 		}
-		due = append(due, gr)
-		delays = append(delays, gr.hedgeAfter)
-		gr.hedgeAfter = 0
-		hedge.addReads(gr)
+		due = append(due, nc)
+		delays = append(delays, nc.hedgeAfter)
+		nc.hedgeAfter = 0
+		hedge.addReads(nc)
 	}
 	if len(due) == 0 {
 		return 0
@@ -154,10 +154,10 @@ func (f *fanout) hedgeDueGroups() (answered int) {
 	start := time.Now()
 	reads.Results = make([]unkai.Result, len(reads.Ops))
 	hedge.run(f.router, &reads, 0, len(reads.Ops), true /* readOnly */, f.start)
-	for k, gr := range due {
-		results := reads.Results[:len(gr.ops)]
-		reads.Results = reads.Results[len(gr.ops):]
-		silence, connected := f.router.cfg.Network.Silence(gr.to)
+	for k, nc := range due {
+		results := reads.Results[:len(nc.ops)]
+		reads.Results = reads.Results[len(nc.ops):]
+		silence, connected := f.router.cfg.Network.Silence(nc.to)
 		failed := slices.ContainsFunc(results, func(res unkai.Result) bool { return res.Err != nil && !isDeferred(res) })
 		if failed {
 			continue
@@ -166,15 +166,15 @@ func (f *fanout) hedgeDueGroups() (answered int) {
 		if mustBeSilent && silence < max(delays[k], time.Since(start)) {
 			continue
 		}
-		for j, i := range gr.ops {
+		for j, i := range nc.ops {
 			f.storeResult(i, results[j])
 		}
 		if !isBackground(f.batch) {
-			f.router.retried.Add(int64(len(gr.ops)))
+			f.router.retried.Add(int64(len(nc.ops)))
 		}
-		f.lastCompleted = gr // The slow log names the node that caused the wait
-		gr.cancelHedges()
-		gr.abandoned = true
+		f.lastCompleted = nc // The slow log names the node that caused the wait
+		nc.cancelHedges()
+		nc.abandoned = true
 		f.hasAbandonedCalls = true
 		answered++
 	}

@@ -24,7 +24,7 @@ import (
 const (
 	maxExpirePerBucket = 1024    // Per cycle, so that a large backlog in one bucket delays no other
 	maxExpireBytes     = 4 << 20 // Of the values in one call of Expire, which reads them all
-	// lagPerWorker is the age of the backlog that adds one concurrent batch.
+	// lagPerWorker is the age of the backlog that adds one concurrent chunk.
 	// It exceeds sweepPollInterval, so the wait for the next poll alone adds no worker.
 	lagPerWorker = 2 * time.Second
 	// minUrgentDelay is the shortest pause between two cycles in a nearly full store.
@@ -62,7 +62,7 @@ func (s *Sweeper) retainsItems(b unkai.Bucket) bool {
 	return loss.RecordsDeletes(b) && !loss.BackupMerged && !s.isShortOfSpace()
 }
 
-// isRetained is awaitsBackup for an index entry. It leaves errors and stale entries to expireBatch.
+// isRetained is awaitsBackup for an index entry. It leaves errors and stale entries to expireChunk.
 func (s *Sweeper) isRetained(b unkai.Bucket, entry store.DueEntry) bool {
 	f, matches, _ := s.readDue(b, entry, new([]byte))
 	return matches && s.awaitsBackup(b, &f.Record) && !isHidden(s.Schedule.topology(), entry.Key, &f.Record)
@@ -152,17 +152,17 @@ func (s *Sweeper) isReadyToExpire(b unkai.Bucket, now int64) bool {
 	return isLongOverdue || s.shouldExpire(b)
 }
 
-// expiryCycle expires the due items of some buckets, in batches that span buckets.
+// expiryCycle expires the due items of some buckets, in chunks that span buckets.
 type expiryCycle struct {
 	*Sweeper
 	onError    func(unkai.Bucket, error) // Called concurrently
-	minWorkers int                       // Concurrent batches without a backlog
+	minWorkers int                       // Concurrent chunks without a backlog
 	oldest     *atomic.Int64             // Lowered to the earliest due time that the cycle finds
 
-	queue      []dueKey  // Entries that are in no batch yet
-	inFlight   int       // Batches
-	results    chan bool // Whether a batch has removed any entry
-	progressed bool      // Some batch has removed an entry
+	queue      []dueKey  // Entries that are in no chunk yet
+	inFlight   int       // Chunks
+	results    chan bool // Whether a chunk has removed any entry
+	progressed bool      // Some chunk has removed an entry
 }
 
 // expireBuckets runs the cycle. It reports whether it removed some entries and left others for the
@@ -187,32 +187,32 @@ func (x *expiryCycle) expireBuckets(ctx context.Context, buckets []unkai.Bucket)
 			lowerDueTime(x.oldest, found[0].Due)
 		}
 		more = more || truncated
-		x.startBatches(ctx, sweepBatch)
+		x.startChunks(ctx, sweepChunk)
 	}
-	x.startBatches(ctx, 1)
-	x.awaitBatches(0)
+	x.startChunks(ctx, 1)
+	x.awaitChunks(0)
 	return more && x.progressed
 }
 
-// startBatches starts batches while at least minLen entries are queued. The older the backlog is,
-// the more batches run concurrently.
-func (x *expiryCycle) startBatches(ctx context.Context, minLen int) {
+// startChunks starts chunks while at least minLen entries are queued. The older the backlog is,
+// the more chunks run concurrently.
+func (x *expiryCycle) startChunks(ctx context.Context, minLen int) {
 	for len(x.queue) >= minLen {
 		workers := x.minWorkers
 		if oldest := x.oldest.Load(); oldest != store.NeverDue {
 			lag := max(x.Now()-oldest, 0)
 			workers += int(min(lag/lagPerWorker.Milliseconds(), int64(maxSweepWorkers-workers)))
 		}
-		x.awaitBatches(workers - 1)
-		batch := x.queue[:min(len(x.queue), sweepBatch)]
-		x.queue = x.queue[len(batch):]
+		x.awaitChunks(workers - 1)
+		chunk := x.queue[:min(len(x.queue), sweepChunk)]
+		x.queue = x.queue[len(chunk):]
 		x.inFlight++
-		go func() { x.results <- x.expireBatch(ctx, batch, x.onError) }()
+		go func() { x.results <- x.expireChunk(ctx, chunk, x.onError) }()
 	}
 }
 
-// awaitBatches waits until at most n batches are in flight.
-func (x *expiryCycle) awaitBatches(n int) {
+// awaitChunks waits until at most n chunks are in flight.
+func (x *expiryCycle) awaitChunks(n int) {
 	for ; x.inFlight > n; x.inFlight-- {
 		x.progressed = <-x.results || x.progressed
 	}
@@ -274,17 +274,17 @@ func (s *Sweeper) retryExpiryLater(b unkai.Bucket) {
 	lowerDueTime(&s.Schedule.buckets[b].expireDue, s.Now()+maxSweepBackoff.Milliseconds())
 }
 
-// expireBatch expires the items of some index entries and removes the stale entries. It also purges
+// expireChunk expires the items of some index entries and removes the stale entries. It also purges
 // hidden items, whose entries would block the later ones until a scan reaches their bucket. It
 // reports whether it removed any entry.
-func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(unkai.Bucket, error)) (progressed bool) {
+func (s *Sweeper) expireChunk(ctx context.Context, chunk []dueKey, onError func(unkai.Bucket, error)) (progressed bool) {
 	top := s.Schedule.topology()
 	var buf []byte
 	var expired []dueKey
 	var stale []*staleEntries
 	var hidden []*sweepPass // One per bucket
 	size := 0
-	for _, k := range batch {
+	for _, k := range chunk {
 		if ctx.Err() != nil {
 			lowerDueTime(&s.Schedule.buckets[k.bucket].expireDue, k.Due)
 			continue

@@ -19,9 +19,9 @@ import (
 //
 // The tombstones of always-writable keys wait for the bucket's watermark (eventual.go).
 
-// blockedProbeBatch is the size of the first batch in a bucket whose last purge was blocked.
-// The purge is probably still blocked, so a full batch would waste reads on every replica.
-const blockedProbeBatch = 16
+// blockedProbeChunk is the size of the first chunk in a bucket whose last purge was blocked.
+// The purge is probably still blocked, so a full chunk would waste reads on every replica.
+const blockedProbeChunk = 16
 
 // Tombstone identifies a record to purge.
 type Tombstone struct {
@@ -106,7 +106,7 @@ type sweepPass struct {
 	top           *topology.View
 	now           int64
 	shouldExpire  bool // This node is responsible for expiring the bucket's items
-	batchSize     int
+	chunkSize     int
 	nextDue       int64       // When the next pass is due, or store.NeverDue
 	incomplete    bool        // A record that the index may not list could not be removed
 	refreshFailed bool        // See confirmFlush
@@ -133,10 +133,10 @@ func (s *Sweeper) beginPass(b unkai.Bucket) *sweepPass {
 	sched.purgeDue.Store(store.NeverDue) // Later writes make the bucket due again
 	w := &sweepPass{
 		Sweeper: s, bucket: b, sched: sched, top: s.Schedule.topology(), now: s.Now(), shouldExpire: s.shouldExpire(b),
-		batchSize: sweepBatch, blockers: map[PurgeBlocker]BlockedTombstones{},
+		chunkSize: sweepChunk, blockers: map[PurgeBlocker]BlockedTombstones{},
 	}
 	if sched.purgeBackoff.Load() > 0 {
-		w.batchSize = blockedProbeBatch
+		w.chunkSize = blockedProbeChunk
 	}
 	return w
 }
@@ -152,7 +152,7 @@ func (w *sweepPass) finishPass(err error) error {
 		w.revisitAt(store.DueNow)
 	}
 	// Each pass rereads the records that wait for a watermark, so more than a few of them also cause a backoff.
-	isUnblocked := w.numBlocked == 0 && w.pendingTombstones <= blockedProbeBatch
+	isUnblocked := w.numBlocked == 0 && w.pendingTombstones <= blockedProbeChunk
 	if w.numPurged > 0 || isUnblocked {
 		sched.purgeBackoff.Store(0)
 	} else {
@@ -205,11 +205,11 @@ func (w *sweepPass) sweepIndex(ctx context.Context) error {
 		default:
 			w.revisitAt(store.DueNow)
 		}
-		if err := w.processBatches(ctx, w.batchSize); err != nil {
+		if err := w.processChunks(ctx, w.chunkSize); err != nil {
 			return err
 		}
 	}
-	return errors.Join(w.processBatches(ctx, 1), w.removeStaleDue(w.bucket, stale))
+	return errors.Join(w.processChunks(ctx, 1), w.removeStaleDue(w.bucket, stale))
 }
 
 // isHidden reports whether a flush or a consistency mode change has made a record invisible.
@@ -250,25 +250,25 @@ func (w *sweepPass) queueExpired(e *store.Entry) {
 	w.expiredBytes += e.Record.Len()
 }
 
-// processBatches expires or purges each queue that has at least minBatch records.
-func (w *sweepPass) processBatches(ctx context.Context, minBatch int) error {
-	if len(w.expired) >= minBatch || w.expiredBytes >= maxExpireBytes {
+// processChunks expires or purges each queue that has at least minChunk records.
+func (w *sweepPass) processChunks(ctx context.Context, minChunk int) error {
+	if len(w.expired) >= minChunk || w.expiredBytes >= maxExpireBytes {
 		w.Expire(w.expired)
 		w.expired, w.expiredBytes = w.expired[:0], 0
 		w.revisitAt(store.DueNow) // Come back for the new tombstones
 	}
-	if len(w.garbage) >= minBatch {
+	if len(w.garbage) >= minChunk {
 		if err := w.purgeLocally(w.garbage); err != nil {
 			return err
 		}
 		w.garbage = w.garbage[:0]
 	}
-	if len(w.tombstones) >= minBatch {
+	if len(w.tombstones) >= minChunk {
 		if err := w.purgeTombstones(ctx); err != nil {
 			return err
 		}
 		w.tombstones = w.tombstones[:0]
-		w.batchSize = sweepBatch
+		w.chunkSize = sweepChunk
 	}
 	return ctx.Err()
 }

@@ -88,9 +88,9 @@ func (w *sweepPass) sweepRecords(ctx context.Context) error {
 			return err
 		}
 		w.classifyRecord(&e)
-		if err := w.processBatches(ctx, sweepBatch); err != nil {
+		if err := w.processChunks(ctx, sweepChunk); err != nil {
 			return err
 		}
 	}
-	return w.processBatches(ctx, 1 /* minBatch */)
+	return w.processChunks(ctx, 1 /* minChunk */)
 }

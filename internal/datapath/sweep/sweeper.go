@@ -6,7 +6,7 @@
 //   - runScans reads whole buckets once after a flush or a mode change, and backfills the due index.
 //
 // The first two read only the records that the store's due index lists. Each of them runs up to maxSweepWorkers
-// batches at a time. Sweeper.Reclaim does the same work on a client's goroutine, so two sweeps of one bucket can
+// chunks at a time. Sweeper.Reclaim does the same work on a client's goroutine, so two sweeps of one bucket can
 // overlap.
 //
 // # Terms
@@ -15,6 +15,7 @@
 //     (store.DueNow). An entry of the index is stale if its record is now due at another time.
 //   - Another replica covers a tombstone if it has confirmed the purge ([register.State.ConfirmsPurge]).
 //   - A record is hidden if a flush or a change of consistency mode has made it invisible.
+//   - A chunk is the records that one worker expires or purges together.
 //   - A pass is one sweep of one bucket (purge.go). A cycle is one iteration of a loop over all buckets.
 package sweep
 
@@ -95,8 +96,8 @@ const (
 	maxSweepBackoff = 80 * time.Second
 
 	sweepPollInterval = time.Second // How often each loop looks for due buckets
-	sweepBatch        = 256         // Records per call of Expire, CheckPurge or Engine.PurgeAll
-	maxSweepWorkers   = 16          // Batches in flight per loop; they share fsyncs and hide round trips
+	sweepChunk        = 256         // Records per call of Expire, CheckPurge or Engine.PurgeAll
+	maxSweepWorkers   = 16          // Chunks in flight per loop; they share fsyncs and hide round trips
 
 	// maxSweepPeriod is the pacer's MaxPeriod for expiry and purging, which must keep up with clients.
 	maxSweepPeriod = 5 * time.Second
