@@ -12,9 +12,9 @@ const (
 	// minWriteRate is the rate in bytes per second that a healthy disk exceeds. The time that a large
 	// batch takes at this rate is not latency.
 	minWriteRate = 16 << 20
-	// minProbeGap is how long after a commit ProbeDisk does nothing. A recent commit has already measured the
+	// minProbeInterval is how long after a commit ProbeDisk does nothing. A recent commit has already measured the
 	// disk.
-	minProbeGap = 40 * time.Millisecond
+	minProbeInterval = 40 * time.Millisecond
 	// The disk limits the store after minSlowCommits slow commits in a row. A lack of CPU time delays only some.
 	slowCommit     = 10 * time.Millisecond
 	minSlowCommits = 16
@@ -63,7 +63,7 @@ func (t *commitTimer) read() (latency time.Duration, isRecent bool) {
 	if !t.dueAt.IsZero() {
 		return max(t.latency, time.Since(t.dueAt)), true
 	}
-	return t.latency, time.Since(t.finishedAt) < minProbeGap
+	return t.latency, time.Since(t.finishedAt) < minProbeInterval
 }
 
 // DiskLatency implements store.DiskMeter. It returns the commit latency or the age of the oldest running read,
@@ -80,7 +80,7 @@ func (e *Engine) ProbeDisk() {
 	if isRecent {
 		return
 	}
-	if e.space.full.Load() && latency < minProbeGap/2 { // A probe uses space, so a full disk gets one only if it was slow
+	if e.space.full.Load() && latency < minProbeInterval/2 { // A probe uses space, so a full disk gets one only if it was slow
 		return
 	}
 	// A failed write stops the store, which reports the error.

@@ -283,11 +283,11 @@ func (in *inspection) checkWALs(raw rawMetadata) error {
 			if !ok || err != nil {
 				return &DamageError{Reason: name + " contains an invalid batch", cause: err}
 			}
-			followsGap := commit != lastCommit+1
+			followsHole := commit != lastCommit+1
 			if commit == 0 { // Releases up to 0.3.0 write no commit number
-				followsGap = uint64(header.SeqNum) > nextSeqNum
+				followsHole = uint64(header.SeqNum) > nextSeqNum
 			}
-			if followsGap {
+			if followsHole {
 				return damaged("the writes before " + name + " are missing")
 			}
 			in.hasBatches = true

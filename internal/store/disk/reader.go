@@ -22,11 +22,11 @@ import (
 //
 // Offline backups and the salvage of a damaged store (salvage.go) are among its users.
 type Reader struct {
-	scanner *pebblefmt.Scanner
-	damage  *DamageError // Nil if Open would accept the store
-	meta    metadata
-	next    []pebblefmt.Version   // Of the first key that is not in group
-	group   [][]pebblefmt.Version // Of the remaining keys with the current hash
+	scanner  *pebblefmt.Scanner
+	damage   *DamageError // Nil if Open would accept the store
+	meta     metadata
+	next     []pebblefmt.Version   // Of the first key that is not in sameHash
+	sameHash [][]pebblefmt.Version // Of the remaining keys with the current hash
 }
 
 // StoredRecord is the newest version of a key in a store. Its bytes stay valid.
@@ -151,21 +151,21 @@ func (r *Reader) Watermark(b unkai.Bucket) unkai.Watermark { return r.meta.water
 
 // Next returns the next record, or false at the end.
 func (r *Reader) Next() (rec StoredRecord, ok bool) {
-	r.fillGroup()
-	if len(r.group) == 0 {
+	r.fillSameHash()
+	if len(r.sameHash) == 0 {
 		return rec, false
 	}
-	key := ownerKey(r.group[0])
+	key := ownerKey(r.sameHash[0])
 	rec = StoredRecord{Bucket: bucketOf(key, 0), IsUnreadable: true, pebbleKey: key}
 	rec.Hash, rec.Key, _ = splitRecordKey(key)
 	var x store.Extension
-	if len(r.group[0][0].Key) == len(key) { // Otherwise only the body is left
-		x = r.readHeader(&rec, r.group[0])
-		r.group = r.group[1:]
+	if len(r.sameHash[0][0].Key) == len(key) { // Otherwise only the body is left
+		x = r.readHeader(&rec, r.sameHash[0])
+		r.sameHash = r.sameHash[1:]
 	}
 	var bodies []pebblefmt.Version
-	if len(r.group) > 0 && bytes.Equal(ownerKey(r.group[0]), key) {
-		bodies, r.group = r.group[0], r.group[1:]
+	if len(r.sameHash) > 0 && bytes.Equal(ownerKey(r.sameHash[0]), key) {
+		bodies, r.sameHash = r.sameHash[0], r.sameHash[1:]
 	}
 	if x.ValueLen > 0 {
 		r.readBody(&rec, x, bodies)
@@ -173,21 +173,21 @@ func (r *Reader) Next() (rec StoredRecord, ok bool) {
 	return rec, true
 }
 
-// fillGroup reads the keys with the next hash once the group is empty. It puts each body after its
+// fillSameHash reads the keys with the next hash once sameHash is empty. It puts each body after its
 // header.
-func (r *Reader) fillGroup() {
-	if len(r.group) > 0 {
+func (r *Reader) fillSameHash() {
+	if len(r.sameHash) > 0 {
 		return
 	}
 	for ; r.isBefore(termSpace); r.next = r.scanner.Next() {
-		if len(r.group) > 0 && !bytes.HasPrefix(r.next[0].Key, r.group[0][0].Key[:recordKeyPrefixLen]) {
+		if len(r.sameHash) > 0 && !bytes.HasPrefix(r.next[0].Key, r.sameHash[0][0].Key[:recordKeyPrefixLen]) {
 			break
 		}
 		if _, _, ok := splitRecordKey(r.next[0].Key); ok {
-			r.group = append(r.group, slices.Clone(r.next))
+			r.sameHash = append(r.sameHash, slices.Clone(r.next))
 		}
 	}
-	slices.SortStableFunc(r.group, func(a, b []pebblefmt.Version) int { return bytes.Compare(ownerKey(a), ownerKey(b)) })
+	slices.SortStableFunc(r.sameHash, func(a, b []pebblefmt.Version) int { return bytes.Compare(ownerKey(a), ownerKey(b)) })
 }
 
 // ownerKey returns the Pebble key of the record that some versions are part of.

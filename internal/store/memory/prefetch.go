@@ -10,33 +10,30 @@ import (
 // A lookup waits for several cache misses in a row: the shard's lock, the hash table entry, and the record. For a
 // pipeline of keys, Prefetch starts each kind of load for all keys together, so that their waits overlap.
 
-// prefetchBatch is roughly the number of cache misses that a CPU can have outstanding.
-const prefetchBatch = 16
-
 // Prefetch implements store.Engine. It loads the locks, then the hash table entries, and then
 // the records into the CPU cache. Get repeats the lookup. This saves about 9% of a node's CPU time
 // per get, with pipelines of 16 over 300,000 keys.
 func (e *Engine) Prefetch(keys []store.Location) {
-	var places [prefetchBatch]struct {
+	var places [store.PrefetchSize]struct {
 		p   *partition
 		s   *shard
 		tag uint32
 	}
-	for batch := range slices.Chunk(keys, prefetchBatch) {
-		for i := range batch {
+	for chunk := range slices.Chunk(keys, store.PrefetchSize) {
+		for i := range chunk {
 			at := &places[i]
-			at.p, at.s, at.tag = e.locateKey(batch[i].Bucket, batch[i].Hash)
+			at.p, at.s, at.tag = e.locateKey(chunk[i].Bucket, chunk[i].Hash)
 			store.PrefetchLines(unsafe.Pointer(at.p), 2)
 			store.PrefetchLines(unsafe.Pointer(at.s), 2)
 		}
-		for _, at := range places[:len(batch)] {
+		for _, at := range places[:len(chunk)] {
 			at.s.mu.Lock()
 			if t := at.p.tableFor(at.tag); t != nil {
 				store.PrefetchLine(unsafe.Pointer(&at.s.tableEntries(t)[t.homeIndex(at.tag)]))
 			}
 			at.s.mu.Unlock()
 		}
-		for _, at := range places[:len(batch)] {
+		for _, at := range places[:len(chunk)] {
 			at.s.mu.Lock()
 			if m := at.s.likelyRecord(at.p, at.tag); len(m) > 0 {
 				store.PrefetchLines(unsafe.Pointer(&m[0]), store.RecordCacheLines)

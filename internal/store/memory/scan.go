@@ -34,8 +34,8 @@ type scannedRecord struct {
 
 // scanner copies records in chunks, so that no lock is held while the caller uses them.
 type scanner struct {
-	started bool    // an earlier batch has reported the current table's corruption, if any
-	entries []entry // hash table entries of the current batch, in tag order
+	started bool    // an earlier chunk has reported the current table's corruption, if any
+	entries []entry // hash table entries of the current chunk, in tag order
 	records []scannedRecord
 	buf     []byte // keys and payloads of records
 }
@@ -45,7 +45,7 @@ type scanner struct {
 func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
-		e.scanPositions(&sc, b, position{}, position{e.partitionsPerBucket - 1, tagMask}, func() bool { return sc.yieldBatch(yield) })
+		e.scanPositions(&sc, b, position{}, position{e.partitionsPerBucket - 1, tagMask}, func() bool { return sc.yieldChunk(yield) })
 	}
 }
 
@@ -55,9 +55,9 @@ type position struct {
 	tag  uint32
 }
 
-// scanPositions copies the records between two inclusive positions in batches. It calls onBatch
-// after each batch, and stops if that returns false.
-func (e *Engine) scanPositions(sc *scanner, b unkai.Bucket, from, to position, onBatch func() bool) bool {
+// scanPositions copies the records between two inclusive positions in chunks. It calls onChunk
+// after each chunk, and stops if that returns false.
+func (e *Engine) scanPositions(sc *scanner, b unkai.Bucket, from, to position, onChunk func() bool) bool {
 	parts, first := e.bucketPartitions(b)
 	sc.started = false
 	for i := from.part; i <= to.part; i++ {
@@ -69,8 +69,8 @@ func (e *Engine) scanPositions(sc *scanner, b unkai.Bucket, from, to position, o
 			last = uint64(to.tag)
 		}
 		for tag <= last {
-			tag = sc.copyBatch(e.shardOf(first+i), &parts[i], b, tag, last)
-			if !onBatch() {
+			tag = sc.copyChunk(e.shardOf(first+i), &parts[i], b, tag, last)
+			if !onChunk() {
 				return false
 			}
 		}
@@ -95,7 +95,7 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 					return c.err == nil && (c.entry.Hash < r.First || c.entry.Hash > r.Last)
 				})
 				slices.SortFunc(sc.records, sc.compareRecords)
-				return sc.yieldBatch(yield)
+				return sc.yieldChunk(yield)
 			})
 			if !ok {
 				return
@@ -114,8 +114,8 @@ func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[s
 	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
-// copyBatch copies the records with tags in [first, next), where next is at most last+1.
-func (sc *scanner) copyBatch(s *shard, p *partition, b unkai.Bucket, first, last uint64) (next uint64) {
+// copyChunk copies the records with tags in [first, next), where next is at most last+1.
+func (sc *scanner) copyChunk(s *shard, p *partition, b unkai.Bucket, first, last uint64) (next uint64) {
 	sc.records, sc.buf = sc.records[:0], sc.buf[:0]
 	s.mu.Lock()
 	t := p.tableFor(uint32(first))
@@ -124,7 +124,7 @@ func (sc *scanner) copyBatch(s *shard, p *partition, b unkai.Bucket, first, last
 		return tagMask + 1
 	}
 	// Report known table corruption at the start of the table or of the scan. Report new corruption
-	// in the batch that finds it.
+	// in the chunk that finds it.
 	isTableStart := first&(1<<(tagBits-t.depth)-1) == 0
 	reportCorruption := t.corrupt && (!sc.started || isTableStart)
 	sc.started = true
@@ -139,7 +139,7 @@ func (sc *scanner) copyBatch(s *shard, p *partition, b unkai.Bucket, first, last
 	s.mu.Unlock()
 	corrupt := int64(0)
 	for i, en := range sc.entries {
-		// A batch must not end between entries with the same tag.
+		// A chunk must not end between entries with the same tag.
 		if len(sc.buf) > scanBytes && en.tag() != sc.entries[i-1].tag() {
 			next = uint64(en.tag())
 			break
@@ -194,7 +194,7 @@ func (sc *scanner) collectEntries(es []entry, t *table, first, last uint64) (nex
 	return next
 }
 
-// copyRecord appends an entry's record, or its corruption error, to the batch.
+// copyRecord appends an entry's record, or its corruption error, to the chunk.
 func (sc *scanner) copyRecord(v *memoryView, b unkai.Bucket, en entry) {
 	var c scannedRecord
 	h, ok := parseHeader(v.memoryAt(en.loc()))
@@ -232,8 +232,8 @@ func (sc *scanner) compareRecords(a, b scannedRecord) int {
 	return bytes.Compare(sc.buf[a.key[0]:a.key[1]], sc.buf[b.key[0]:b.key[1]])
 }
 
-// yieldBatch yields the copied records. It returns false if yield does.
-func (sc *scanner) yieldBatch(yield func(store.Entry, error) bool) bool {
+// yieldChunk yields the copied records. It returns false if yield does.
+func (sc *scanner) yieldChunk(yield func(store.Entry, error) bool) bool {
 	for i := range sc.records {
 		c := &sc.records[i]
 		c.entry.Key = sc.buf[c.key[0]:c.key[1]:c.key[1]]
@@ -299,7 +299,7 @@ func (ps *partitionSnapshot) yieldRecords(b unkai.Bucket, sc *scanner, yield fun
 				ps.shard.corruptions++
 				ps.shard.mu.Unlock()
 			}
-			ok = sc.yieldBatch(yield)
+			ok = sc.yieldChunk(yield)
 		}
 	})
 	return ok

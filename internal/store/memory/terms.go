@@ -342,8 +342,8 @@ func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 const (
 	// ScanCandidates merges a chunk from every shard. The size of a chunk doubles each time. A short scan then
 	// reads few entries, and a long one rarely locks the shards.
-	minCandidateBatch = 8
-	maxCandidateBatch = 512
+	minCandidateChunk = 8
+	maxCandidateChunk = 512
 )
 
 // ScanCandidates implements store.Engine.
@@ -351,9 +351,9 @@ func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2
 	return func(yield func(store.Candidate, error) bool) {
 		next, end := from.Term.Entry(from.Hash), last.Entry(math.MaxUint64)
 		var entries []versionedTerm
-		for n := minCandidateBatch; ; n = min(2*n, maxCandidateBatch) {
+		for n := minCandidateChunk; ; n = min(2*n, maxCandidateChunk) {
 			entries = entries[:0]
-			completeUpTo := end // the merged batches have no gaps up to this entry
+			completeUpTo := end // the merged chunks are complete up to this entry
 			for i := range e.shards {
 				s := &e.shards[i]
 				s.mu.Lock()

@@ -30,19 +30,19 @@ var dataColumns = []colblk.DataType{
 
 // tableReader reads an SSTable block by block, and skips the unreadable ones.
 //
-// A Scanner uses it to read what is left of a damaged store. A gap is a sequence of unreadable blocks, and
-// the keys around the gaps bound the table's Loss. If the index is unreadable too, the reader searches the
+// A Scanner uses it to read what is left of a damaged store. A hole is a sequence of unreadable blocks, and
+// the keys around the holes bound the table's Loss. If the index is unreadable too, the reader searches the
 // file for blocks.
 type tableReader struct {
 	Table  // Only File is known if the manifest does not list the table
 	files  *fileCache
 	losses map[*tableReader]*Loss // Shared by all tables
 
-	blocks  []block.Handle        // Not read yet
-	lastKey []byte                // The last key of the blocks that were read
-	loss    *Loss                 // Covers all unreadable blocks so far; nil if there were none
-	isInGap bool                  // The end of the loss is not known yet
-	guesses map[uint64]*blobGuess // By blob reference; see Scanner.ReadValue
+	blocks   []block.Handle        // Not read yet
+	lastKey  []byte                // The last key of the blocks that were read
+	loss     *Loss                 // Covers all unreadable blocks so far; nil if there were none
+	isInHole bool                  // The end of the loss is not known yet
+	guesses  map[uint64]*blobGuess // By blob reference; see Scanner.ReadValue
 }
 
 // open reads the index, and returns the table's range deletions.
@@ -118,20 +118,20 @@ func (t *tableReader) readVersions() (versions []Version) {
 		if d, ok := decodeColumns(data, dataHeaderSize, dataColumns...); err == nil && ok {
 			versions = t.decodeVersions(&d)
 		} else {
-			t.startGap(cmp.Or(err, errCorruptBlock))
+			t.startHole(cmp.Or(err, errCorruptBlock))
 		}
 	}
 	return versions
 }
 
-// startGap records that keys after the last one are lost.
-func (t *tableReader) startGap(err error) {
+// startHole records that keys after the last one are lost.
+func (t *tableReader) startHole(err error) {
 	if t.loss == nil {
 		t.loss = &Loss{File: TableName(t.File), Err: err, First: t.lastKey}
 		t.losses[t] = t.loss
 	}
 	t.loss.Last = t.Largest.UserKey
-	t.isInGap = true
+	t.isInHole = true
 }
 
 // decodeVersions returns the newest version of each key in a data block.
@@ -141,13 +141,13 @@ func (t *tableReader) decodeVersions(d *colblk.BlockDecoder) []Version {
 	versions := make([]Version, 0, d.Rows())
 	for row := range d.Rows() {
 		key, trailer := keys.At(row), pebble.InternalKeyTrailer(trailers.At(row))
-		if t.isInGap {
+		if t.isInHole {
 			t.loss.Last = key
-			t.isInGap = false
+			t.isInHole = false
 		}
-		endsGap := t.loss != nil && bytes.Equal(t.loss.Last, key)
-		if endsGap && t.IsVirtual && bytes.Compare(key, t.Smallest.UserKey) <= 0 {
-			t.loss = nil // The gap is in a part of the file that was cut off
+		endsHole := t.loss != nil && bytes.Equal(t.loss.Last, key)
+		if endsHole && t.IsVirtual && bytes.Compare(key, t.Smallest.UserKey) <= 0 {
+			t.loss = nil // The hole is in a part of the file that was cut off
 			delete(t.losses, t)
 		}
 		if !bytes.Equal(key, t.lastKey) && t.containsKey(key) {
