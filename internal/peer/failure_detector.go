@@ -18,9 +18,9 @@ type failureDetector struct {
 	lastPing  atomic.Int64 // Tick of the last ping from the node
 	roundTrip roundTripEstimator
 
-	mu     sync.Mutex // Guards the fields below
-	maxGap [2]int64   // In the current and the previous window
-	window int64      // Number of the current window
+	mu         sync.Mutex // Guards the fields below
+	maxSilence [2]int64   // In the current and the previous window
+	window     int64      // Number of the current window
 
 	timedOutBootID uint64 // The process that was last disconnected as unresponsive; 0 if none
 	timedOutAt     int64  // Tick of its first timeout in that outage
@@ -29,8 +29,8 @@ type failureDetector struct {
 const (
 	minTimeoutTicks = int64(500 * time.Millisecond / tick) // Allows a failover within a second
 	maxTimeoutTicks = int64(2 * time.Second / tick)        // Equals the default request timeout
-	timeoutFactor   = 3                                    // The timeout is this many times the longest gap
-	windowTicks     = int64(30 * time.Second / tick)       // A gap counts for one to two windows
+	timeoutFactor   = 3                                    // The timeout is this many times the longest silence
+	windowTicks     = int64(30 * time.Second / tick)       // A silence counts for one to two windows
 )
 
 func (d *failureDetector) markSeen(now int64) {
@@ -39,12 +39,12 @@ func (d *failureDetector) markSeen(now int64) {
 	}
 }
 
-// recordGap records a gap in the node's traffic that has just ended.
-func (d *failureDetector) recordGap(now, gap int64) {
+// recordSilence records a silence in the node's traffic that has just ended.
+func (d *failureDetector) recordSilence(now, silence int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.rotateWindow(now)
-	d.maxGap[0] = max(d.maxGap[0], gap)
+	d.maxSilence[0] = max(d.maxSilence[0], silence)
 }
 
 // roundTripTicks returns the network round trip, rounded to the nearest tick.
@@ -69,19 +69,21 @@ func (d *failureDetector) recordReconnect(now int64, bootID uint64) {
 	d.timedOutBootID = 0
 	d.mu.Unlock()
 	if wasSlow {
-		d.recordGap(now, minTimeoutTicks)
+		d.recordSilence(now, minTimeoutTicks)
 	}
 }
 
 // recordLocalDelay records a scheduling delay of this process, which can make other nodes appear
-// slow. It counts as a gap of one heartbeat interval plus the delay.
-func (d *failureDetector) recordLocalDelay(now, delay int64) { d.recordGap(now, heartbeatTicks+delay) }
+// slow. It counts as a silence of one heartbeat interval plus the delay.
+func (d *failureDetector) recordLocalDelay(now, delay int64) {
+	d.recordSilence(now, heartbeatTicks+delay)
+}
 
 func (d *failureDetector) timeoutTicks(now int64) int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.rotateWindow(now)
-	return min(max(timeoutFactor*max(d.maxGap[0], d.maxGap[1]), minTimeoutTicks), maxTimeoutTicks)
+	return min(max(timeoutFactor*max(d.maxSilence[0], d.maxSilence[1]), minTimeoutTicks), maxTimeoutTicks)
 }
 
 func (d *failureDetector) rotateWindow(now int64) {
@@ -90,9 +92,9 @@ func (d *failureDetector) rotateWindow(now int64) {
 	case 0:
 		return
 	case 1:
-		d.maxGap = [2]int64{0, d.maxGap[0]}
+		d.maxSilence = [2]int64{0, d.maxSilence[0]}
 	default:
-		d.maxGap = [2]int64{}
+		d.maxSilence = [2]int64{}
 	}
 	d.window = window
 }

@@ -31,7 +31,7 @@ func TestFailureDetectorTimeout(t *testing.T) {
 	} {
 		var s failureDetector
 		for _, h := range c.gaps {
-			s.recordGap(h.at, h.length)
+			s.recordSilence(h.at, h.length)
 		}
 		if c.localDelay > 0 {
 			s.recordLocalDelay(0, c.localDelay)

@@ -29,7 +29,7 @@ const (
 	maxQueuedBytes = 16 << 20  // Per connection; a single frame may be longer
 	minQueuedBytes = 6 << 20   // With little memory
 	maxSpareBytes  = 1 << 20   // Larger send buffers are not reused
-	maxDirectWrite = 16 << 10  // Larger batches go to the writer goroutine
+	maxDirectWrite = 16 << 10  // Larger bursts go to the writer goroutine
 	writeChunkLen  = 256 << 10 // Per Write, so that progress is visible
 )
 
@@ -68,7 +68,7 @@ type framedConn struct {
 	writingBytes  int             // Taken by the writer
 	openBytes     int             // Of the received requests without a response
 	charged       int             // See updateCharge
-	batch         uint64          // Sequence number of the batch being queued, whose calls are still unsent
+	burst         uint64          // Sequence number of the burst being queued, whose calls are still unsent
 	writerIdle    bool            // The writer is waiting and no direct write is running
 	sender        *socket.Sender  // For direct writes; nil if unsupported
 	directWrite   bool            // A direct write is running
@@ -170,7 +170,7 @@ func (fc *framedConn) flushQueue(direct bool) (written bool) {
 		return false
 	}
 	fc.directWrite = true
-	out, _ := fc.takeBatch() // A large frame would exceed maxDirectWrite
+	out, _ := fc.takeBurst() // A large frame would exceed maxDirectWrite
 	fc.mu.Unlock()
 	fc.lastWrite.Store(fc.clock.currentTick())
 	n := fc.sender.TrySend(out)
@@ -191,15 +191,15 @@ func (fc *framedConn) flushQueue(direct bool) (written bool) {
 	return written
 }
 
-// takeBatch removes and returns all queued frames. fc.mu must be held.
-func (fc *framedConn) takeBatch() (out []byte, large [][]byte) {
+// takeBurst removes and returns all queued frames. fc.mu must be held.
+func (fc *framedConn) takeBurst() (out []byte, large [][]byte) {
 	out, large = fc.sendBuf, fc.largeFrames
 	fc.stats.BytesOut += int64(fc.queuedBytes)
 	fc.sendBuf = fc.spare
 	fc.spare = nil
 	fc.largeFrames = nil
 	fc.queuedBytes = 0
-	fc.batch++
+	fc.burst++
 	fc.wakeReader()
 	return out, large
 }
@@ -254,8 +254,8 @@ func (fc *framedConn) recordInput(waitStart int64, n int) {
 	fc.lastRead.Store(now)
 	fc.readingSince.Store(0)
 	pingedAt := fc.pingedAt.Load()
-	if gap := fc.unexplainedGap(now, waitStart, pingedAt); gap > heartbeatTicks && fc.expectsInput(pingedAt) {
-		fc.detector.recordGap(now, gap)
+	if silence := fc.unexplainedSilence(now, waitStart, pingedAt); silence > heartbeatTicks && fc.expectsInput(pingedAt) {
+		fc.detector.recordSilence(now, silence)
 	}
 	if pingedAt != 0 {
 		fc.pingedAt.Store(0)
@@ -266,9 +266,9 @@ func (fc *framedConn) recordInput(waitStart int64, n int) {
 	fc.mu.Unlock()
 }
 
-// unexplainedGap returns the ticks without input that distance does not explain. The response to a
+// unexplainedSilence returns the ticks without input that distance does not explain. The response to a
 // ping cannot arrive sooner than one round trip after it.
-func (fc *framedConn) unexplainedGap(now, waitStart, pingedAt int64) int64 {
+func (fc *framedConn) unexplainedSilence(now, waitStart, pingedAt int64) int64 {
 	if pingedAt != 0 {
 		pingedAt += fc.detector.roundTripTicks()
 	}
@@ -286,7 +286,7 @@ func (fc *framedConn) writeLoop() error {
 			fc.writerIdle = !fc.directWrite
 			fc.writerCond.Wait()
 			fc.mu.Unlock()
-			runtime.Gosched() // Let other goroutines add frames to this batch
+			runtime.Gosched() // Let other goroutines add frames to this burst
 			fc.mu.Lock()
 		}
 		fc.writerIdle = false
@@ -301,7 +301,7 @@ func (fc *framedConn) writeLoop() error {
 			return cmp.Or(fc.writeAll(final), errDrained)
 		}
 		fc.writingBytes = fc.queuedBytes
-		out, large := fc.takeBatch()
+		out, large := fc.takeBurst()
 		fc.mu.Unlock()
 
 		if err := fc.writeAll(out); err != nil {
@@ -346,7 +346,7 @@ func (fc *framedConn) writeAll(out []byte) error {
 func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err error) {
 	readingSince, pingedAt := fc.readingSince.Load(), fc.pingedAt.Load()
 	if readingSince != 0 && fc.expectsInput(pingedAt) {
-		if fc.exceedsTimeout(now, fc.unexplainedGap(now, readingSince, pingedAt)) {
+		if fc.exceedsTimeout(now, fc.unexplainedSilence(now, readingSince, pingedAt)) {
 			return 0, errUnresponsive
 		}
 	} else if fc.hasWriteTimedOut(now, readingSince) {
@@ -376,10 +376,10 @@ func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err 
 	return untilPing, nil
 }
 
-// exceedsTimeout reports whether a gap in the input is too long, given the recent gaps of the other
+// exceedsTimeout reports whether a silence in the input is too long, given the recent silences of the other
 // node and the scheduling delays of this one. The first test avoids the locks of both detectors.
-func (fc *framedConn) exceedsTimeout(now, gap int64) bool {
-	return gap >= minTimeoutTicks && gap >= fc.detector.timeoutTicks(now) && gap >= fc.localDelay.timeoutTicks(now)
+func (fc *framedConn) exceedsTimeout(now, silence int64) bool {
+	return silence >= minTimeoutTicks && silence >= fc.detector.timeoutTicks(now) && silence >= fc.localDelay.timeoutTicks(now)
 }
 
 // hasWriteTimedOut reports whether a write has blocked for too long while pings cannot reveal a

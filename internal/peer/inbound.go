@@ -154,7 +154,7 @@ func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 	}
 	if f.kind == MsgReplica || f.kind == MsgReads {
 		i.batching = req
-	} else { // Other kinds may be slow, so do not batch them
+	} else { // Other kinds may be slow, so do not delay their responses
 		i.batching = nil
 	}
 	i.flushQueue(false /* direct */) // Earlier responses must not wait for this request

@@ -85,7 +85,7 @@ type Call struct {
 	deadline   int64  // On the scale of clock.now
 	extensions int    // Of deadline
 	bytes      int    // Of Body
-	batch      uint64 // The write batch that holds the request; see failCalls
+	burst      uint64 // The burst that holds the request; see failCalls
 	next       *Call  // Links calls that are about to complete
 }
 

@@ -91,11 +91,11 @@ func (o *outbound) startCall(c *Call) bool {
 	if c.expectsPromptResponse() {
 		o.addAwaited(o.lastUsed)
 	}
-	c.deadline, c.batch = deadline, o.batch
+	c.deadline, c.burst = deadline, o.burst
 	c.extensions = 0
 	id := o.allocSlot(c)
 	o.queueFrame(frame{typ: frameRequest, kind: c.Kind, id: id, body: c.Body}, body)
-	o.flushQueue(o.numAwaited <= 1) // With other calls in flight, more are likely, so let the writer batch
+	o.flushQueue(o.numAwaited <= 1) // With other calls in flight, more are likely, so let the writer collect them
 	o.mu.Unlock()
 	o.clock.wakeBy(deadline)
 	return true
@@ -280,9 +280,8 @@ func (o *outbound) isRemoteStopping() bool {
 	return o.up.Load() && o.remoteBootID == o.remote.stoppingBootID.Load()
 }
 
-// failCalls closes the connection and fails all its calls. A call in the current batch never
+// failCalls closes the connection and fails all its calls. A call in the current burst never
 // reached the writer, so it was certainly not sent and fails with ErrUnreachable.
-// A batch is the frames that the writer takes from the queue at once.
 func (o *outbound) failCalls() {
 	var unsent, lost *Call
 	o.closeWithError(errStopped)
@@ -294,7 +293,7 @@ func (o *outbound) failCalls() {
 		}
 		o.freeSlot(uint32(index))
 		list := &lost
-		if c.batch == o.batch || o.hasFinalFrame {
+		if c.burst == o.burst || o.hasFinalFrame {
 			list = &unsent
 		} else {
 			o.stats.Lost++
