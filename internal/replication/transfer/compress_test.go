@@ -19,7 +19,7 @@ func randomBytes(n int) []byte {
 
 func TestCompressionRoundTrip(t *testing.T) {
 	var p compressor
-	for _, n := range []int{0, 100, minCompressLen, 100 << 10, maxBatchBytes + 1<<20} {
+	for _, n := range []int{0, 100, minCompressLen, 100 << 10, maxRequestBytes + 1<<20} {
 		m := append(bucketrpc.NewRequest(bucketrpc.MsgTransfer, 7, 9), bytes.Repeat([]byte("records "), n/8)...)
 		compressed, ok := p.compressRequest(nil, m)
 		if ok != (len(m) >= minCompressLen) {
@@ -70,7 +70,7 @@ func TestDecompressRejectsInvalidLength(t *testing.T) {
 }
 
 func BenchmarkCompress(b *testing.B) {
-	for name, m := range map[string][]byte{"noise": randomBytes(maxBatchBytes), "text": bytes.Repeat([]byte("some text that comes again, "), maxBatchBytes/28)} {
+	for name, m := range map[string][]byte{"noise": randomBytes(maxRequestBytes), "text": bytes.Repeat([]byte("some text that comes again, "), maxRequestBytes/28)} {
 		b.Run(name, func(b *testing.B) {
 			var buf []byte
 			m := append(bucketrpc.NewRequest(bucketrpc.MsgTransfer, 7, 9), m...)

@@ -29,9 +29,9 @@ type HintStore interface {
 	SyncHints() error
 }
 
-// dropGroupSize is the number of buckets that go through the steps together, and so share their fsyncs. Each has one
+// dropChunkSize is the number of buckets that go through the steps together, and so share their fsyncs. Each has one
 // replica.HintBatch in memory.
-const dropGroupSize = 16
+const dropChunkSize = 16
 
 // dropFormerCopies drops the buckets that this node may have stored under an earlier topology or before a restart.
 func (m *Migrator) dropFormerCopies(ctx context.Context, top *topology.Topology) {
@@ -45,23 +45,23 @@ func (m *Migrator) dropFormerCopies(ctx context.Context, top *topology.Topology)
 	if len(buckets) > 0 && top.MayHaveEventualRecords() {
 		m.Buckets.WaitForInFlight() // so that the hints include writes admitted earlier
 	}
-	for group := range slices.Chunk(buckets, dropGroupSize) {
+	for chunk := range slices.Chunk(buckets, dropChunkSize) {
 		if ctx.Err() != nil {
 			return
 		}
-		m.dropGroup(ctx, top, group)
+		m.dropChunk(ctx, top, chunk)
 	}
 }
 
-func (m *Migrator) dropGroup(ctx context.Context, top *topology.Topology, group []unkai.Bucket) {
+func (m *Migrator) dropChunk(ctx context.Context, top *topology.Topology, buckets []unkai.Bucket) {
 	if m.MayDrop != nil {
-		group = slices.DeleteFunc(group, func(b unkai.Bucket) bool { return !m.MayDrop(top, b) })
+		buckets = slices.DeleteFunc(buckets, func(b unkai.Bucket) bool { return !m.MayDrop(top, b) })
 	}
-	errs := make([]error, len(group))
+	errs := make([]error, len(buckets))
 	for _, step := range purge.DropSteps() {
-		m.runDropStep(ctx, top, step, group, errs)
+		m.runDropStep(ctx, top, step, buckets, errs)
 	}
-	for i, b := range group {
+	for i, b := range buckets {
 		if ctx.Err() != nil || errors.Is(errs[i], replica.ErrReplicasChanged) { // The next pass has the new topology
 			continue
 		}
@@ -74,30 +74,30 @@ func (m *Migrator) dropGroup(ctx context.Context, top *topology.Topology, group 
 
 // runDropStep runs a step for the buckets that have no error yet, and sets their errors.
 func (m *Migrator) runDropStep(
-	ctx context.Context, top *topology.Topology, step purge.Step, group []unkai.Bucket, errs []error,
+	ctx context.Context, top *topology.Topology, step purge.Step, buckets []unkai.Bucket, errs []error,
 ) {
 	needsHints := m.Hints != nil && top.MayHaveEventualRecords() && slices.Contains(errs, nil)
-	var groupErr error
+	var sharedErr error
 	switch {
 	case step == purge.AwaitBatches && needsHints:
-		groupErr = m.Hints.AwaitBatches(ctx, top.Epoch)
+		sharedErr = m.Hints.AwaitBatches(ctx, top.Epoch)
 	case step == purge.HandOffCopy && needsHints:
-		wait.ForEach(group, func(i int, b unkai.Bucket) {
+		wait.ForEach(buckets, func(i int, b unkai.Bucket) {
 			if errs[i] == nil {
 				errs[i] = m.handOffCopy(ctx, b, top.Route(b))
 			}
 		})
 	case step == purge.SyncHints && needsHints:
-		groupErr = m.Hints.SyncHints()
+		sharedErr = m.Hints.SyncHints()
 	case step == purge.DeleteCopy:
-		for i, b := range group {
+		for i, b := range buckets {
 			if errs[i] == nil {
 				errs[i] = m.Buckets.Drop(b, top.Route(b).ChangedEpoch)
 			}
 		}
 	}
 	for i := range errs {
-		errs[i] = cmp.Or(errs[i], groupErr)
+		errs[i] = cmp.Or(errs[i], sharedErr)
 	}
 }
 

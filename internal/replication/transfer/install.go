@@ -34,7 +34,7 @@ func appendRecord(b []byte, e *store.Entry) []byte {
 // readRecords decodes and validates a list of records that ends the message. The entries alias the
 // message.
 func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b unkai.Bucket) ([]store.Entry, error) {
-	n := in.ListLen(minRecordLen, maxBatchBytes/minRecordLen+1)
+	n := in.ListLen(minRecordLen, maxRequestBytes/minRecordLen+1)
 	dst = slices.Grow(dst, n)
 	for range n {
 		key := in.Key()

@@ -48,16 +48,16 @@ func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests,
 		return nil
 	}
 	added := newReplicas(s.route)
-	var batched []unresolvedKey
+	var unresolved []unresolvedKey
 	var flushErr error
-	batchedBytes := 0
+	unresolvedBytes := 0
 	flush := func() bool {
-		if flushErr = s.waitToSend(ctx, batchedBytes); flushErr == nil {
-			flushErr = s.replicateKeys(ctx, batched)
+		if flushErr = s.waitToSend(ctx, unresolvedBytes); flushErr == nil {
+			flushErr = s.replicateKeys(ctx, unresolved)
 		}
-		s.recordsSent += int64(len(batched))
-		s.bytesSent += int64(batchedBytes)
-		batched, batchedBytes = nil, 0
+		s.recordsSent += int64(len(unresolved))
+		s.bytesSent += int64(unresolvedBytes)
+		unresolved, unresolvedBytes = nil, 0
 		return flushErr == nil
 	}
 	err := s.Replica.ScanBucket(s.bucket, func(e *store.Entry) bool {
@@ -66,9 +66,9 @@ func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests,
 			return true
 		}
 		receivers := s.staleReceivers(digests, digests.matchingMembers(n)) & added
-		batched = append(batched, unresolvedKey{hash: e.Hash, key: slices.Clone(e.Key), ballot: e.Record.Ballot, receivers: receivers})
-		batchedBytes += len(e.Key) + len(e.Record.Item.Value)
-		if len(batched) < maxRoundKeys && batchedBytes < maxRoundBytes {
+		unresolved = append(unresolved, unresolvedKey{hash: e.Hash, key: slices.Clone(e.Key), ballot: e.Record.Ballot, receivers: receivers})
+		unresolvedBytes += len(e.Key) + len(e.Record.Item.Value)
+		if len(unresolved) < maxRoundKeys && unresolvedBytes < maxRoundBytes {
 			return true
 		}
 		return flush()
@@ -84,18 +84,18 @@ func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests,
 // round left unchanged is therefore sent directly. If the ballot changed, the new replicas were
 // sent that proposal too, but may have rejected it.
 // transferRecords (sender.go) therefore compares the digests again, and runs a second pass that copies the value.
-func (s *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) error {
-	keys := make([][]byte, len(batched))
-	for i := range batched {
-		keys[i] = batched[i].key
+func (s *sender) replicateKeys(ctx context.Context, unresolved []unresolvedKey) error {
+	keys := make([][]byte, len(unresolved))
+	for i := range unresolved {
+		keys[i] = unresolved[i].key
 	}
 	if err := s.ReplicateKeys(keys); err != nil {
 		return err
 	}
-	bt := s.newBatcher()
+	packer := s.newRecordPacker()
 	var flushErr error
-	for i := range batched {
-		k := &batched[i]
+	for i := range unresolved {
+		k := &unresolved[i]
 		if k.receivers == 0 || k.ballot == 0 || flushErr != nil {
 			continue
 		}
@@ -109,14 +109,14 @@ func (s *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) err
 		if f.Record.Ballot != k.ballot {
 			continue
 		}
-		isFull := bt.addRecord(k.receivers, &store.Entry{Hash: k.hash, Key: k.key, Record: f.Record})
+		isFull := packer.addRecord(k.receivers, &store.Entry{Hash: k.hash, Key: k.key, Record: f.Record})
 		if isFull {
-			flushErr = bt.sendBatch(ctx, false /* isLast */)
+			flushErr = packer.sendRecords(ctx, false /* isLast */)
 		}
 	}
 	if flushErr == nil {
-		flushErr = bt.sendBatch(ctx, true /* isLast */)
+		flushErr = packer.sendRecords(ctx, true /* isLast */)
 	}
-	bt.releaseBuffers(flushErr)
+	packer.releaseBuffers(flushErr)
 	return flushErr
 }

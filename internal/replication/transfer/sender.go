@@ -35,7 +35,7 @@ type sender struct {
 	bytes        int64 // total size of the local keys and values
 	recordsSent  int64 // including those replicated by a round
 	bytesSent    int64 // size of the keys and values counted in recordsSent
-	// receiverDigests holds the digests that the joining replicas return for the last batch.
+	// receiverDigests holds the digests that the joining replicas return for the last request.
 	receiverDigests *replicaDigests
 }
 
@@ -44,9 +44,9 @@ const (
 	// and fsyncs.
 	maxRoundKeys  = 256
 	maxRoundBytes = 1 << 20
-	// maxBatchBytes is the size at which a MsgTransfer request is sent. Each bucket has at most one request in
+	// maxRequestBytes is the size at which a MsgTransfer request is sent. Each bucket has at most one request in
 	// flight per replica.
-	maxBatchBytes = 256 << 10
+	maxRequestBytes = 256 << 10
 	// maxComparisons is how many times digests are compared before the keys that differ go through
 	// rounds. Writes that were in flight have arrived by then.
 	maxComparisons  = 3
@@ -173,7 +173,7 @@ func (s *sender) staleReceivers(digests *replicaDigests, matching quorum.Mask) (
 func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests) error {
 	currentQuorum := quorum.Rule{Current: s.route.Write.Current}
 	s.receiverDigests = newReplicaDigests(s.Self, s.route, digests.level)
-	bt := s.newBatcher()
+	packer := s.newRecordPacker()
 	var sendErr error
 	err := s.Replica.ScanBucket(s.bucket, func(e *store.Entry) bool {
 		size := int64(len(e.Key) + len(e.Record.Item.Value))
@@ -190,15 +190,15 @@ func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests)
 		}
 		s.recordsSent++
 		s.bytesSent += size
-		if bt.addRecord(missing, e) {
-			sendErr = bt.sendBatch(ctx, false /* isLast */)
+		if packer.addRecord(missing, e) {
+			sendErr = packer.sendRecords(ctx, false /* isLast */)
 		}
 		return sendErr == nil
 	})
 	if err == nil && sendErr == nil {
-		sendErr = bt.sendBatch(ctx, true /* isLast */)
+		sendErr = packer.sendRecords(ctx, true /* isLast */)
 	}
-	bt.releaseBuffers(sendErr)
+	packer.releaseBuffers(sendErr)
 	return errors.Join(err, sendErr)
 }
 

@@ -71,7 +71,7 @@ func TestChosenRecordsAreSentInBulk(t *testing.T) {
 		g.StartAttach(t)
 		digestRequests := g.countDigestRequests(4)
 		g.RunMigrators(t, 3*time.Second)
-		if n := digestRequests.Load(); int(n) != len(g.MigratingBuckets()) { // later digests come with the last batch's response
+		if n := digestRequests.Load(); int(n) != len(g.MigratingBuckets()) { // later digests come with the last request's response
 			t.Errorf("got %d digest requests for %d buckets", n, len(g.MigratingBuckets()))
 		}
 		if finished := g.CheckTransferred(t); finished != 3 {
@@ -386,7 +386,7 @@ func TestTransferWaitsForDurability(t *testing.T) {
 	})
 }
 
-// The digests in the last batch's response wait for an fsync, because they may cover other writes.
+// The digests in the last request's response wait for an fsync, because they may cover other writes.
 func TestDigestsWaitForDurability(t *testing.T) {
 	withGrowingCluster(t, 300, func(t *testing.T, g *growingCluster) {
 		disk := &stalledEngine{}
