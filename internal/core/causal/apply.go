@@ -199,7 +199,8 @@ func (env *Env) expireValues(versions []Version, live []sibling) []Version {
 		var first []Version
 		first, versions = splitFirstValue(versions)
 		isExpiredVersion := func(v Version) bool {
-			return !v.Tombstone && slices.ContainsFunc(live, func(s sibling) bool { return env.isExpired(s) && s.hasVersion(&v, env.Flush) })
+			expiresVersion := func(s sibling) bool { return env.isExpired(s) && s.hasVersion(&v, env.Flush) }
+			return !v.Tombstone && slices.ContainsFunc(live, expiresVersion)
 		}
 		if slices.ContainsFunc(first, isExpiredVersion) {
 			tombstone := first[0].asTombstone()

@@ -170,7 +170,8 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 		return v.appendStamp(append(dst, versionTombstone|v.stampFlags()))
 	}
 	flags := wire.FlagIf(v.Item.Stale, versionStale) | wire.FlagIf(v.Item.Won, versionWon) | v.stampFlags() |
-		wire.FlagIf(v.Counter != nil, versionCounter) | wire.FlagIf(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
+		wire.FlagIf(v.Counter != nil, versionCounter) |
+		wire.FlagIf(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
 	dst = append(dst, flags)
 	dst = wire.AppendU32(dst, v.Item.Flags)
 	dst = wire.AppendU64(dst, uint64(v.Item.Expiry))
@@ -187,7 +188,8 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 }
 
 func (v *Version) stampFlags() byte {
-	return wire.FlagIf(v.Attempt != 0, versionAttempt) | wire.FlagIf(v.Clock != 0, versionClock) | wire.FlagIf(v.Removal != nil, versionRemoval)
+	return wire.FlagIf(v.Attempt != 0, versionAttempt) | wire.FlagIf(v.Clock != 0, versionClock) |
+		wire.FlagIf(v.Removal != nil, versionRemoval)
 }
 
 // appendStamp appends the version's attempt, clock and removal, each only if it is set.

@@ -86,6 +86,7 @@ func (r *Record) isNewVersion(v *Version) bool {
 }
 
 func (r *Record) hasValue(value Dot) bool {
-	_, found := slices.BinarySearchFunc(r.Versions, value, func(v Version, d Dot) int { return cmp.Compare(v.ValueDot, d) })
+	byValueDot := func(v Version, d Dot) int { return cmp.Compare(v.ValueDot, d) }
+	_, found := slices.BinarySearchFunc(r.Versions, value, byValueDot)
 	return found
 }

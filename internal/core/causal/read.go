@@ -42,7 +42,8 @@ func (s *sibling) hasVersion(v *Version, flush Flush) bool {
 // compare orders siblings newest first. The epoch takes precedence, so that the winner stays the
 // same when others are flushed.
 func (s sibling) compare(o sibling) int {
-	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.writtenAt, s.writtenAt), cmp.Compare(o.newest.ValueDot, s.newest.ValueDot))
+	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.writtenAt, s.writtenAt),
+		cmp.Compare(o.newest.ValueDot, s.newest.ValueDot))
 }
 
 // appendSiblings appends the live siblings, winner first. It skips flushed values.

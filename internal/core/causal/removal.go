@@ -36,7 +36,9 @@ func (m *Removal) mergedWith(o *Removal) *Removal {
 	}
 	origins := slices.Concat(m.Origins, o.Origins)
 	slices.Sort(origins)
-	out := &Removal{Until: max(m.Until, o.Until), Origins: slices.Compact(origins), Entries: mergeEntries(m.Entries, o.Entries)}
+	out := &Removal{
+		Until: max(m.Until, o.Until), Origins: slices.Compact(origins), Entries: mergeEntries(m.Entries, o.Entries),
+	}
 	if len(out.Origins) > maxRemovedOrigins || len(out.Entries) > maxEntries {
 		return o
 	}

@@ -138,7 +138,8 @@ func (s State) Follow(own int64, node Sample) State {
 
 // moveTo returns the undisputed state with the estimate next. It ignores jitter in a verified time.
 func (s State) moveTo(next Estimate) State {
-	if s.Confidence == Verified && next.Confidence == Verified && abs(s.Lo-next.Lo) <= jitter && abs(s.Hi-next.Hi) <= jitter {
+	bothVerified := s.Confidence == Verified && next.Confidence == Verified
+	if bothVerified && abs(s.Lo-next.Lo) <= jitter && abs(s.Hi-next.Hi) <= jitter {
 		next = s.Estimate
 	}
 	return State{Estimate: next}
@@ -195,7 +196,8 @@ func holdOver(current Estimate, own int64, samples []Sample) Estimate {
 	if current.Confidence == Verified {
 		return current
 	}
-	verified := slices.DeleteFunc(slices.Clone(samples), func(s Sample) bool { return s.Cluster.Confidence != Verified })
+	isUnverified := func(s Sample) bool { return s.Cluster.Confidence != Verified }
+	verified := slices.DeleteFunc(slices.Clone(samples), isUnverified)
 	if len(verified) == 0 {
 		return Estimate{}
 	}

@@ -205,7 +205,8 @@ func NeedsValue(op *unkai.Op) bool {
 
 // KeepsValue reports whether op, which had this effect and left an item, left its value unchanged.
 func (e Effect) KeepsValue(op *unkai.Op) bool {
-	isArithmetic := op.Kind == unkai.Increment || op.Kind == unkai.Decrement // It can change a value without replacing the item
+	// It can change a value without replacing the item.
+	isArithmetic := op.Kind == unkai.Increment || op.Kind == unkai.Decrement
 	return !e.Changed || (!e.Replaced && !isArithmetic)
 }
 
@@ -333,7 +334,9 @@ func (env Env) applyConcat(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai
 
 // applyArithmetic increments or decrements a decimal value. As in memcached, an increment wraps at
 // 64 bits and a decrement stops at 0. The new value is appended to scratch and aliases it.
-func (env Env) applyArithmetic(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]byte) (unkai.Status, Effect) {
+func (env Env) applyArithmetic(
+	it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]byte,
+) (unkai.Status, Effect) {
 	start := len(*scratch)
 	if !it.Exists() {
 		if !op.Vivify {

@@ -27,7 +27,9 @@ type Interpreter interface {
 }
 
 // ApplyProgram is ApplyInPlace for an unkai.Program. in may be nil.
-func (env Env) ApplyProgram(in Interpreter, it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+func (env Env) ApplyProgram(
+	in Interpreter, it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte,
+) (Effect, []byte) {
 	if in == nil {
 		*res = unkai.Result{Status: unkai.CannotRun}
 		return Effect{}, scratch

@@ -96,7 +96,8 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 		bucket := p.listCopies(b)
 		replicas := p.chooseReplicas(b, &bucket)
 		// CoveringReplicas is N-W+1, so that many copies overlap every write quorum.
-		isCovered := sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition == Intact }) >= p.base.CoveringReplicas(b)
+		isIntactCopy := func(c Copy) bool { return c.Condition == Intact }
+		isCovered := sliceutil.Count(bucket.Copies, isIntactCopy) >= p.base.CoveringReplicas(b)
 		awaited := len(replicas) - sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.IsReplica })
 		switch {
 		case isCovered || awaited == len(replicas) || p.isExactSnapshot(b, &bucket, awaited):
@@ -284,7 +285,8 @@ func (p *planner) pickEmptyReplica(b unkai.Bucket) (id unkai.NodeID) {
 func (p *planner) isExactSnapshot(b unkai.Bucket, bucket *Bucket, awaited int) bool {
 	isPreview := p.survivors[0].Buckets == nil // A preview does not read the stores, so it has no digests.
 	complete := sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition <= Outdated })
-	return p.req.Restored && !isPreview && !bucket.Differs() && complete > 0 && complete+awaited >= p.base.CoveringReplicas(b)
+	return p.req.Restored && !isPreview && !bucket.Differs() && complete > 0 &&
+		complete+awaited >= p.base.CoveringReplicas(b)
 }
 
 func (b *Bucket) nodes() (out []unkai.NodeID) {

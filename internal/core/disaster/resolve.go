@@ -74,7 +74,9 @@ func (c *Copy) mayHavePurged(version register.State) bool {
 // isLaterThan reports whether all holders are snapshots of nodes that ran on, and so could have
 // confirmed a purge to c.
 func (c *Copy) isLaterThan(holders []*Copy) bool {
-	return !slices.ContainsFunc(holders, func(h *Copy) bool { return h.Condition != Outdated || !slices.Contains(h.SeenLaterBy, c.Node) })
+	return !slices.ContainsFunc(holders, func(h *Copy) bool {
+		return h.Condition != Outdated || !slices.Contains(h.SeenLaterBy, c.Node)
+	})
 }
 
 // QuorumOf returns the Quorum of bucket b. After a loss, its replicas may all lack an acknowledged write.

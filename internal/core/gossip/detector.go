@@ -13,7 +13,8 @@ import (
 
 // Step does the work that is due and returns the messages to send. Call it again at NextStepAt.
 func (g *Gossip) Step(now int64) []Message {
-	if g.nextStepAt > 0 && now-g.nextStepAt > maxStepDelay { // this process stalled, so the silence of others proves nothing
+	if g.nextStepAt > 0 && now-g.nextStepAt > maxStepDelay {
+		// This process stalled, so the silence of others proves nothing.
 		g.timeoutFactor = maxTimeoutFactor
 		for _, m := range g.members {
 			m.resetTimeouts(now)

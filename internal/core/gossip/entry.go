@@ -45,7 +45,8 @@ func (a *Address) hasValidLength() bool {
 // needsBroadcast reports whether s differs enough from the previous status to be gossiped.
 func (s Status) needsBroadcast(prev Status) bool {
 	clientsChanged := s.Clients > 2*prev.Clients || 2*s.Clients < prev.Clients
-	return clientsChanged || s.Serving != prev.Serving || s.Full != prev.Full || s.Addr.Peer != prev.Addr.Peer || s.Addr.Name != prev.Addr.Name
+	addrChanged := s.Addr.Peer != prev.Addr.Peer || s.Addr.Name != prev.Addr.Name
+	return clientsChanged || s.Serving != prev.Serving || s.Full != prev.Full || addrChanged
 }
 
 // Entry is the gossiped state of one member.
@@ -169,8 +170,12 @@ func decodeMessage(from unkai.NodeID, b []byte) (m message, err error) {
 		bits := r.U8()
 		epoch := r.Uvarint()
 		e.State = State(bits & 3)
-		e.Status = Status{Epoch: unkai.Epoch(epoch), Serving: bits&flagServing != 0, Full: bits&flagFull != 0, Clients: r.Uvarint()}
-		e.Status.Addr = Address{Peer: string(r.Bytes()), Name: string(r.Bytes()), AnnouncedAt: r.Uvarint(), PrevAnnouncedAt: r.Uvarint()}
+		e.Status = Status{
+			Epoch: unkai.Epoch(epoch), Serving: bits&flagServing != 0, Full: bits&flagFull != 0, Clients: r.Uvarint(),
+		}
+		e.Status.Addr = Address{
+			Peer: string(r.Bytes()), Name: string(r.Bytes()), AnnouncedAt: r.Uvarint(), PrevAnnouncedAt: r.Uvarint(),
+		}
 		if e.State == Accused {
 			e.Accuser = unkai.NodeID(r.U64())
 		}

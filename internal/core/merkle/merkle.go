@@ -62,7 +62,12 @@ func New(bucketBits uint, depth int) *Tree {
 // FromLeaves returns the tree with the given leaves, which it keeps. Their number must be a power
 // of two.
 func FromLeaves(bucketBits uint, leaves []uint64, records int64) *Tree {
-	t := &Tree{bucketBits: uint8(bucketBits), depth: uint8(bits.TrailingZeros(uint(len(leaves)))), leaves: leaves, records: records}
+	t := &Tree{
+		bucketBits: uint8(bucketBits),
+		depth:      uint8(bits.TrailingZeros(uint(len(leaves)))),
+		leaves:     leaves,
+		records:    records,
+	}
 	for _, leaf := range leaves {
 		t.root += leaf
 	}

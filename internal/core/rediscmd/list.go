@@ -99,7 +99,8 @@ func runLInsert(k *Key, args [][]byte) resp.Value {
 		if pivot < 0 {
 			return resp.Int(-1)
 		}
-		return c.splice(span{pivot + offset, pivot + offset}, rediskey.AppendMembers(nil, args[4]), resp.Int(int64(c.Len()+1)))
+		inserted := rediskey.AppendMembers(nil, args[4])
+		return c.splice(span{pivot + offset, pivot + offset}, inserted, resp.Int(int64(c.Len()+1)))
 	})
 }
 
@@ -225,6 +226,7 @@ func (k *Key) rotateList(from, to direction) resp.Value {
 		case forward:
 			head = moved.end
 		}
-		return c.store(slices.Concat(c.Slice(head, c.Len()), c.Slice(0, head)), firstOrNull(c.listSpan(moved, from, false)))
+		rotated := slices.Concat(c.Slice(head, c.Len()), c.Slice(0, head))
+		return c.store(rotated, firstOrNull(c.listSpan(moved, from, false)))
 	})
 }

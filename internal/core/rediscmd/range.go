@@ -56,7 +56,9 @@ func parseLexBound(arg []byte, isMax bool) bound {
 
 // withRange parses two bounds, and calls run with the members between them.
 // flags are the item flags of the Redis type that the key must have if it exists.
-func (k *Key) withRange(flags uint32, kind rangeKind, low, high []byte, run func(*collection, span) resp.Value) resp.Value {
+func (k *Key) withRange(
+	flags uint32, kind rangeKind, low, high []byte, run func(*collection, span) resp.Value,
+) resp.Value {
 	if kind == byRank {
 		first, firstOK := ParseInt(low)
 		last, lastOK := ParseInt(high)

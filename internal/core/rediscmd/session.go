@@ -73,5 +73,6 @@ func runPing(_ *Key, args [][]byte) resp.Value {
 }
 
 func runTime(k *Key, _ [][]byte) resp.Value {
-	return resp.Array(resp.String(strconv.FormatInt(k.Micros/1e6, 10)), resp.String(strconv.FormatInt(k.Micros%1e6, 10)))
+	return resp.Array(resp.String(strconv.FormatInt(k.Micros/1e6, 10)),
+		resp.String(strconv.FormatInt(k.Micros%1e6, 10)))
 }

@@ -84,7 +84,9 @@ func runZAdd(defaults zaddOptions) RunFunc {
 			scores = append(scores, score)
 			members = append(members, pair[1])
 		}
-		return k.withCollection(sortedSetType, func(c *collection) resp.Value { return o.addMembers(c, members, scores) })
+		return k.withCollection(sortedSetType, func(c *collection) resp.Value {
+			return o.addMembers(c, members, scores)
+		})
 	}
 }
 

@@ -252,7 +252,8 @@ func (p *placer) fillHoles(holes []int) {
 	for left := len(holes); left > 0; {
 		v := -1
 		for i := range p.nodes {
-			if free := p.quota[i] - p.count[i]; free > 0 && uses[i] > 0 && (v < 0 || free*uses[v] > (p.quota[v]-p.count[v])*uses[i]) {
+			free := p.quota[i] - p.count[i]
+			if free > 0 && uses[i] > 0 && (v < 0 || free*uses[v] > (p.quota[v]-p.count[v])*uses[i]) {
 				v = i
 			}
 		}
@@ -363,7 +364,8 @@ func (p *placer) walkRing(b int) []int {
 		p.ring = buildRing(p.nodes)
 	}
 	start := uint64(b) * (^uint64(0)/uint64(len(p.sets)) + 1)
-	first, _ := slices.BinarySearchFunc(p.ring, start, func(x virtualNode, hash uint64) int { return cmp.Compare(x.hash, hash) })
+	byHash := func(x virtualNode, hash uint64) int { return cmp.Compare(x.hash, hash) }
+	first, _ := slices.BinarySearchFunc(p.ring, start, byHash)
 	out := make([]int, 0, len(p.nodes))
 	seen := make([]bool, len(p.nodes))
 	for k := 0; k < len(p.ring) && len(out) < len(p.nodes); k++ {

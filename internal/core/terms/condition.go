@@ -41,7 +41,8 @@ func ParseConditions(texts []string) ([]Condition, error) {
 		if err != nil {
 			return nil, err
 		}
-		at := slices.IndexFunc(out, func(o Condition) bool { return o.Field == c.Field && !o.isEquality && !c.isEquality })
+		isRangeOnField := func(o Condition) bool { return o.Field == c.Field && !o.isEquality && !c.isEquality }
+		at := slices.IndexFunc(out, isRangeOnField)
 		if at < 0 {
 			out = append(out, c)
 			continue

@@ -15,7 +15,9 @@ import (
 //	magic prefix (16 bytes) | length of terms (2 bytes) | terms as supplied | value
 //
 // A value that happens to start with the magic prefix also gets this header.
-var magicPrefix = [16]byte{0x1c, 0x81, 0xb7, 0xb9, 0x7f, 0x86, 0xdf, 0xa7, 0xaf, 0x46, 0x40, 0xb9, 0x87, 0x00, 0x89, 0x0b}
+var magicPrefix = [16]byte{
+	0x1c, 0x81, 0xb7, 0xb9, 0x7f, 0x86, 0xdf, 0xa7, 0xaf, 0x46, 0x40, 0xb9, 0x87, 0x00, 0x89, 0x0b,
+}
 
 const headerLen = len(magicPrefix) + 2
 
@@ -56,7 +58,8 @@ func ParseExplicit(lines []string) (explicit []byte, err error) {
 	case len(explicit) > MaxExplicitLen:
 		return nil, fmt.Errorf("too long (%d bytes): the limit is %d", len(explicit), MaxExplicitLen)
 	case !utf8.Valid(explicit):
-		return nil, errors.New(`not valid UTF-8; use a quoted JSON escape instead, such as "S\u00e3o Paulo" for São Paulo`)
+		return nil, errors.New(
+			`not valid UTF-8; use a quoted JSON escape instead, such as "S\u00e3o Paulo" for São Paulo`)
 	case bytes.ContainsFunc(explicit, func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }):
 		return nil, errors.New(`control characters are not allowed; use a quoted JSON escape instead, such as "\n"`)
 	}
@@ -86,7 +89,8 @@ func cutTerm(text []byte) (term explicitTerm, rest []byte, err error) {
 		if at < 0 {
 			at = len(text)
 		}
-		return term, nil, fmt.Errorf("invalid term %q: use FIELD=VALUE, and quote a value that contains a comma", text[:at])
+		return term, nil, fmt.Errorf("invalid term %q: use FIELD=VALUE, and quote a value that contains a comma",
+			text[:at])
 	}
 	term.field = bytes.Trim(text[:at], " \t")
 	rest = bytes.TrimLeft(text[at+1:], " \t")
@@ -97,12 +101,14 @@ func cutTerm(text []byte) (term explicitTerm, rest []byte, err error) {
 	}
 	s := scanner{src: rest}
 	if !s.scanString() {
-		return term, nil, fmt.Errorf(`%s: invalid quoted value: close the quotes, and write \" for a quote and \\ for a backslash`, term.field)
+		return term, nil, fmt.Errorf(`%s: invalid quoted value: close the quotes, and write \" for a quote and \\ for a backslash`,
+			term.field)
 	}
 	term.value = rest[:s.pos]
 	rest = bytes.TrimLeft(rest[s.pos:], " \t")
 	if len(rest) > 0 && rest[0] != ',' {
-		return term, nil, fmt.Errorf("%s: unexpected text after the closing quote; separate terms with a comma", term.field)
+		return term, nil, fmt.Errorf("%s: unexpected text after the closing quote; separate terms with a comma",
+			term.field)
 	}
 	return term, bytes.TrimLeft(rest, " \t,"), nil
 }

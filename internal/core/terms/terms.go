@@ -52,14 +52,17 @@ func ParsePath(field string) (Path, error) {
 	case field == RootField:
 		return Path{}, nil
 	case len(field) > MaxFieldLen || !utf8.ValidString(field):
-		return nil, fmt.Errorf("invalid field name of %d bytes: must be at most %d bytes of valid UTF-8", len(field), MaxFieldLen)
-	case strings.ContainsAny(field, "=<>&") || strings.ContainsFunc(field, func(r rune) bool { return r <= ' ' || r == 0x7f }):
+		return nil, fmt.Errorf("invalid field name of %d bytes: must be at most %d bytes of valid UTF-8",
+			len(field), MaxFieldLen)
+	case strings.ContainsAny(field, "=<>&") ||
+		strings.ContainsFunc(field, func(r rune) bool { return r <= ' ' || r == 0x7f }):
 		return nil, fmt.Errorf("invalid field name %q: must not contain spaces or any of = < > &", field)
 	}
 	p := Path(strings.Split(field, "."))
 	for _, key := range p {
 		if key == "" {
-			return nil, fmt.Errorf("invalid field name %q: empty component; write nested fields like address.city", field)
+			return nil, fmt.Errorf("invalid field name %q: empty component; write nested fields like address.city",
+				field)
 		}
 	}
 	return p, nil

@@ -25,14 +25,18 @@ func (t *Topology) CancelJob(dead ...unkai.NodeID) (Topology, error) {
 }
 
 // cancelJob implements CancelJob. The cancellation is automatic if unresponsive or returned is set.
-func (t *Topology) cancelJob(unresponsive []unkai.NodeID, returned unkai.NodeID, dead []unkai.NodeID) (Topology, error) {
+func (t *Topology) cancelJob(
+	unresponsive []unkai.NodeID, returned unkai.NodeID, dead []unkai.NodeID,
+) (Topology, error) {
 	next, err := t.cloneWithRunningJob()
 	if err != nil {
 		return Topology{}, err
 	}
 	for b := range next.ReplicaSets {
 		if s := &next.ReplicaSets[b]; len(s.Joining) > 0 {
-			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Joining)}
+			*s = ReplicaSet{
+				Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Joining),
+			}
 		} else {
 			s.Queued = nil
 		}

@@ -32,7 +32,9 @@ func (p *Plan) computeNodeChanges(before, after *Topology, loads []NodeLoad, siz
 	p.Nodes = make([]NodeChange, len(after.Nodes))
 	bySeat := map[unkai.Seat]*NodeChange{} // Never iterated, so the result is deterministic.
 	for i, n := range after.Nodes {
-		p.Nodes[i] = NodeChange{Node: n.ID, State: n.State, Weight: n.Weight, Zone: n.Zone, IdealAfter: after.idealReplicas(n)}
+		p.Nodes[i] = NodeChange{
+			Node: n.ID, State: n.State, Weight: n.Weight, Zone: n.Zone, IdealAfter: after.idealReplicas(n),
+		}
 		if prev, ok := before.Node(n.ID); ok {
 			p.Nodes[i].IdealBefore = before.idealReplicas(prev)
 		}

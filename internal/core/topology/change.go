@@ -199,7 +199,8 @@ func (t *Topology) detachNodes(ids []unkai.NodeID, giveUp bool) (Topology, error
 		n.State = Leaving
 	}
 	if len(next.AttachedNodes()) == 0 {
-		return Topology{}, errors.New("topology: a cluster needs at least one attached node; to shut the cluster down, stop its nodes")
+		return Topology{}, errors.New(
+			"topology: a cluster needs at least one attached node; to shut the cluster down, stop its nodes")
 	}
 	next.migrateToPlacement()
 	next.chooseManagers(nil /* dead */)
@@ -224,7 +225,8 @@ func (t *Topology) Replace(old, replacement unkai.NodeID) (Topology, error) {
 	case from.State != Attached:
 		return Topology{}, fmt.Errorf("topology: node %v is %v; only an attached node can be replaced", old, from.State)
 	case to.State != Recognised:
-		return Topology{}, fmt.Errorf("topology: node %v is %v; the replacement must be an empty node, so start one with --attach manual", replacement, to.State)
+		return Topology{}, fmt.Errorf("topology: node %v is %v; the replacement must be an empty node, so start one with --attach manual",
+			replacement, to.State)
 	}
 	from.State, to.State = Leaving, Attached
 	to.Weight, to.ManualAttach = from.Weight, false
@@ -285,7 +287,9 @@ func (p *Placement) migrateToPlacement() {
 	var nodes []ring.Node
 	seats := map[unkai.NodeID]unkai.Seat{}
 	for _, n := range p.AttachedNodes() {
-		nodes = append(nodes, ring.Node{ID: n.ID, Weight: n.Weight, Zone: n.Zone, Full: slices.Contains(p.fullNodes, n.ID)})
+		nodes = append(nodes, ring.Node{
+			ID: n.ID, Weight: n.Weight, Zone: n.Zone, Full: slices.Contains(p.fullNodes, n.ID),
+		})
 		seats[n.ID] = n.Seat
 	}
 	if len(nodes) == 0 { // All nodes have lost their data and await reattachment.

@@ -115,7 +115,9 @@ func (v *View) CoveringReplicas(b unkai.Bucket) int {
 // key. isIntact reports whether another node's replica of a bucket is known to be intact.
 //
 // Node ID 0 marks a retired seat.
-func (p *Placement) UncoveredBuckets(id unkai.NodeID, isIntact func(unkai.NodeID, unkai.Bucket) bool) (out []unkai.Bucket) {
+func (p *Placement) UncoveredBuckets(
+	id unkai.NodeID, isIntact func(unkai.NodeID, unkai.Bucket) bool,
+) (out []unkai.Bucket) {
 	self, _ := p.Node(id)
 	for i := range p.ReplicaSets {
 		b, s := unkai.Bucket(i), &p.ReplicaSets[i]

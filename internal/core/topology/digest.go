@@ -52,7 +52,8 @@ func (s *ReplicaSet) seatLists() [5]*[]unkai.Seat {
 
 func (s *ReplicaSet) equal(o *ReplicaSet) bool {
 	return s.Epoch == o.Epoch && equalSeats(s.Replicas, o.Replicas) && equalSeats(s.Joining, o.Joining) &&
-		equalSeats(s.Leaving, o.Leaving) && equalSeats(s.Queued, o.Queued) && equalSeats(s.PendingDelete, o.PendingDelete)
+		equalSeats(s.Leaving, o.Leaving) && equalSeats(s.Queued, o.Queued) &&
+		equalSeats(s.PendingDelete, o.PendingDelete)
 }
 
 // equalSeats is slices.Equal with a fast path for the common case of a shared array.

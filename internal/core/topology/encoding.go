@@ -44,7 +44,8 @@ func (t *Topology) Encode() []byte {
 // EncodeDelta encodes the difference between base and t, which must both be sealed. It returns nil
 // if base cannot be an earlier version of t.
 func (t *Topology) EncodeDelta(base *Topology) []byte {
-	if len(base.ReplicaSets) != len(t.ReplicaSets) || base.ClusterID != t.ClusterID || base.Epoch >= t.Epoch || base.MaxSeat > t.MaxSeat {
+	isOtherCluster := len(base.ReplicaSets) != len(t.ReplicaSets) || base.ClusterID != t.ClusterID
+	if isOtherCluster || base.Epoch >= t.Epoch || base.MaxSeat > t.MaxSeat {
 		return nil
 	}
 	format, head := byte(formatDelta), t.seal.head
@@ -284,7 +285,9 @@ func (r *decoder) readSeats() []unkai.Seat {
 }
 
 // finishAndSeal checks that all input was consumed, seals t and verifies its digest.
-func (r *decoder) finishAndSeal(t *Topology, head []byte, digest uint64, prev *sealState, changed []unkai.Bucket) (*Topology, error) {
+func (r *decoder) finishAndSeal(
+	t *Topology, head []byte, digest uint64, prev *sealState, changed []unkai.Bucket,
+) (*Topology, error) {
 	if r.Finish() != nil {
 		return nil, errCorrupt
 	}

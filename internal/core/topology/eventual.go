@@ -18,7 +18,8 @@ func (t *NamespaceTable) HasNamespaces() bool { return t.lookup != nil }
 
 // hasStrongKeys reports whether any key can be strong. Keys without a namespace are.
 func (t *NamespaceTable) hasStrongKeys() bool {
-	return t.DefaultNamespace() == nil || slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Mode(&ns) == Strong })
+	isStrong := func(ns Namespace) bool { return t.Mode(&ns) == Strong }
+	return t.DefaultNamespace() == nil || slices.ContainsFunc(t.Namespaces, isStrong)
 }
 
 // mayHaveUnreplicatedWrites reports whether node id may hold the only copy of writes to
@@ -57,7 +58,8 @@ func (t *Topology) RetiredNodes() []unkai.NodeID {
 	if !t.HasEventualKeys() {
 		return nil
 	}
-	return slices.DeleteFunc(t.DrainedNodes(), func(id unkai.NodeID) bool { return t.Job != nil && slices.Contains(t.Job.Nodes, id) })
+	isInJob := func(id unkai.NodeID) bool { return t.Job != nil && slices.Contains(t.Job.Nodes, id) }
+	return slices.DeleteFunc(t.DrainedNodes(), isInJob)
 }
 
 // HasMixedModes reports whether the cluster can have both strong and always-writable keys.

@@ -56,8 +56,10 @@ const MaxPrefixFlushes = 4096
 
 // Reasons why a prefix cannot be flushed.
 var (
-	ErrPrefixFlushUnsupported = errors.New("the earlier release cannot flush a prefix: upgrade all nodes and gateways, and run 'unkai upgrade finish'")
-	ErrTooManyPrefixFlushes   = errors.New("the cluster has too many flushed prefixes: flush a shorter prefix that covers some of them")
+	ErrPrefixFlushUnsupported = errors.New(
+		"the earlier release cannot flush a prefix: upgrade all nodes and gateways, and run 'unkai upgrade finish'")
+	ErrTooManyPrefixFlushes = errors.New(
+		"the cluster has too many flushed prefixes: flush a shorter prefix that covers some of them")
 )
 
 // Flush implements flush_all: it starts an epoch in which all earlier records count as deleted.
@@ -143,13 +145,16 @@ func (t *FlushTable) flushAll(epoch unkai.Epoch) {
 // flushPrefix flushes prefix in the given epoch, or schedules that if at is not 0. It replaces the lists
 // instead of modifying them, because earlier topologies share them.
 func (t *FlushTable) flushPrefix(epoch unkai.Epoch, prefix []byte, at int64) {
-	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), func(s ScheduledFlush) bool { return bytes.Equal(s.Prefix, prefix) })
+	isReplaced := func(s ScheduledFlush) bool { return bytes.Equal(s.Prefix, prefix) }
+	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), isReplaced)
 	if at != 0 {
 		t.ScheduledFlushes = append(t.ScheduledFlushes, ScheduledFlush{Prefix: prefix, At: at})
 		return
 	}
-	others := slices.DeleteFunc(slices.Clone(t.FlushedPrefixes), func(f FlushedPrefix) bool { return bytes.HasPrefix(f.Prefix, prefix) })
-	pos, _ := slices.BinarySearchFunc(others, prefix, func(f FlushedPrefix, prefix []byte) int { return bytes.Compare(f.Prefix, prefix) })
+	isCovered := func(f FlushedPrefix) bool { return bytes.HasPrefix(f.Prefix, prefix) }
+	others := slices.DeleteFunc(slices.Clone(t.FlushedPrefixes), isCovered)
+	byPrefix := func(f FlushedPrefix, prefix []byte) int { return bytes.Compare(f.Prefix, prefix) }
+	pos, _ := slices.BinarySearchFunc(others, prefix, byPrefix)
 	t.FlushedPrefixes = slices.Insert(others, pos, FlushedPrefix{Prefix: prefix, Epoch: epoch})
 	t.PrefixFlushEpoch = epoch
 }
@@ -205,7 +210,8 @@ func (t *FlushTable) validateFlushes(epoch unkai.Epoch) error {
 	}
 	var prev []byte
 	for _, f := range t.FlushedPrefixes {
-		if !isValidFlushPrefix(f.Prefix) || bytes.Compare(prev, f.Prefix) >= 0 || f.Epoch <= t.FlushEpoch || f.Epoch > t.PrefixFlushEpoch {
+		hasInvalidEpoch := f.Epoch <= t.FlushEpoch || f.Epoch > t.PrefixFlushEpoch
+		if !isValidFlushPrefix(f.Prefix) || bytes.Compare(prev, f.Prefix) >= 0 || hasInvalidEpoch {
 			return fmt.Errorf("flushed prefix %q is invalid or out of order", f.Prefix)
 		}
 		prev = f.Prefix

@@ -198,9 +198,11 @@ func (v *View) checkHashTags(prefix []byte, mode Mode) error {
 	case v.FeatureLevel() < HashTagLevel:
 		return ErrHashTagsUnsupported
 	case mode != Strong:
-		return fmt.Errorf("namespace %q: --hash-tags requires strong keys; use --hash-tags=false, or quorums with R+W > N and W > N/2", prefix)
+		return fmt.Errorf("namespace %q: --hash-tags requires strong keys; use --hash-tags=false, or quorums with R+W > N and W > N/2",
+			prefix)
 	case len(prefix) > hashtag.MaxPrefixLen:
-		return fmt.Errorf("the prefix is %d bytes long, but the maximum with --hash-tags is %d", len(prefix), hashtag.MaxPrefixLen)
+		return fmt.Errorf("the prefix is %d bytes long, but the maximum with --hash-tags is %d",
+			len(prefix), hashtag.MaxPrefixLen)
 	}
 	return nil
 }

@@ -31,7 +31,8 @@ const MaxIndexes = 64
 // Errors of indexes.
 var (
 	// ErrIndexesUnsupported reports that the cluster's feature level is too low for indexes.
-	ErrIndexesUnsupported = errors.New("the earlier release does not support indexes: upgrade all nodes, run 'unkai upgrade finish' and try again")
+	ErrIndexesUnsupported = errors.New(
+		"the earlier release does not support indexes: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNoIndex reports that the index does not exist.
 	ErrNoIndex = errors.New("no such index; see 'unkai index list'")
 	// ErrIndexExists reports that an index with the same prefix and field exists.
@@ -39,7 +40,9 @@ var (
 )
 
 func (t *IndexTable) findIndex(prefix []byte, field string) int {
-	return slices.IndexFunc(t.Indexes, func(index Index) bool { return index.Field == field && bytes.Equal(index.Prefix, prefix) })
+	return slices.IndexFunc(t.Indexes, func(index Index) bool {
+		return index.Field == field && bytes.Equal(index.Prefix, prefix)
+	})
 }
 
 // AddIndex adds an index. Nodes start building it when they see the new topology. The prefix must not overlap a
@@ -80,8 +83,10 @@ func (t *Topology) RemoveIndex(prefix []byte, field string) (Topology, error) {
 }
 
 func (index *Index) validate() error {
-	if len(index.Prefix) > unkai.MaxKeyLen || slices.ContainsFunc(index.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }) {
-		return fmt.Errorf("invalid key prefix %q: must be at most %d bytes, with no spaces or control characters", index.Prefix, unkai.MaxKeyLen)
+	isSpaceOrControl := func(c byte) bool { return c <= ' ' || c == 0x7f }
+	if len(index.Prefix) > unkai.MaxKeyLen || slices.ContainsFunc(index.Prefix, isSpaceOrControl) {
+		return fmt.Errorf("invalid key prefix %q: must be at most %d bytes, with no spaces or control characters",
+			index.Prefix, unkai.MaxKeyLen)
 	}
 	_, err := terms.ParsePath(index.Field)
 	return err

@@ -81,7 +81,8 @@ var (
 	ErrNoJob = errors.New("topology: no job is running")
 	// ErrDeletePending reports that a change must wait for a node to delete its old copy of a
 	// bucket.
-	ErrDeletePending = errors.New("a receiving node has yet to forget its old copy of the buckets; try again when that node is up")
+	ErrDeletePending = errors.New(
+		"a receiving node has yet to forget its old copy of the buckets; try again when that node is up")
 )
 
 // IsJobSupersededBy reports whether a job for c would replace the running one. A cancelled job that needs lost
@@ -93,7 +94,9 @@ func (t *JobTable) IsJobSupersededBy(c Change) bool {
 // StartJob starts a job for c and queues the buckets that must migrate. size returns a bucket's
 // estimated size in bytes, and is nil if sizes are unknown. dead lists the nodes that the caller
 // believes to be down.
-func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, dead ...unkai.NodeID) (Topology, error) {
+func (t *Topology) StartJob(
+	c Change, size func(unkai.Bucket) int64, now int64, dead ...unkai.NodeID,
+) (Topology, error) {
 	supersedes := t.IsJobSupersededBy(c)
 	if j := t.Job; j != nil && !supersedes {
 		return Topology{}, fmt.Errorf("topology: job %d is running (%s): %w", j.ID, j.Kind, ErrJobRunning)
@@ -150,7 +153,8 @@ func (t *Topology) cloneWithRunningJob() (Topology, error) {
 		return Topology{}, ErrNoJob
 	}
 	if t.Job.Outcome != JobRunning {
-		return Topology{}, fmt.Errorf("topology: job %d is already %s and is finishing the buckets that have switched replicas", t.Job.ID, t.Job.Outcome)
+		return Topology{}, fmt.Errorf("topology: job %d is already %s and is finishing the buckets that have switched replicas",
+			t.Job.ID, t.Job.Outcome)
 	}
 	return t.cloneNext(), nil
 }
@@ -201,7 +205,8 @@ func (t *Topology) retryDeferred(size func(unkai.Bucket) int64, dead []unkai.Nod
 	if t.Job.Kind == KindReplace {
 		// Nodes[0] is the old node, and Nodes[1] is its replacement.
 		to, _ := next.Node(t.Job.Nodes[1])
-		for _, from := range append(slices.Clone(t.Job.RetiredSeats), t.Job.PrevNodes[0].Seat) { // The old node may have a new seat by now.
+		// The old node may have a new seat by now.
+		for _, from := range append(slices.Clone(t.Job.RetiredSeats), t.Job.PrevNodes[0].Seat) {
 			next.reassignBuckets(from, to.Seat)
 		}
 	} else {

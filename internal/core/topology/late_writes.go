@@ -42,7 +42,8 @@ func (t *Topology) ConfirmFlush(flushEpoch unkai.Epoch, informed causal.SeatFilt
 		next.WriteBounds = bounds.Update(informed, func(s unkai.Seat) causal.SeatBound {
 			b := bounds.Find(s)
 			b.Epoch = max(b.Epoch, flushEpoch)
-			if flushEpoch == max(t.FlushEpoch, t.PrefixFlushEpoch) { // The epoch excludes all that any flush has removed
+			if flushEpoch == max(t.FlushEpoch, t.PrefixFlushEpoch) {
+				// The epoch excludes all that any flush has removed.
 				b.After = 0
 				b.MissedEpoch = 0
 			}

@@ -39,8 +39,9 @@ func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 			next.RouteFenceEpoch = next.Epoch
 		}
 		if n.State != Leaving {
-			n.ManualAttach = n.ManualAttach && n.State == Recognised // A node that had buckets is reattached automatically.
-			n.State = Recognised                                     // A member without buckets
+			// A node that had buckets is reattached automatically.
+			n.ManualAttach = n.ManualAttach && n.State == Recognised
+			n.State = Recognised
 		}
 	}
 	next.handleRetiredSeats()
@@ -74,14 +75,22 @@ func (t *Topology) handleRetiredSeats() {
 		allRetired := !t.hasActiveSeat(s.Replicas)
 		switch {
 		case allRetired && len(s.Joining)+len(s.Queued) > 0:
-			*s = ReplicaSet{Epoch: t.Epoch, Replicas: slices.Concat(s.Joining, s.Queued), PendingDelete: s.PendingDelete}
-		case allRetired && t.hasActiveSeat(s.Leaving), len(s.Leaving) > 0 && !t.canFormQuorum(s.Replicas) && t.canFormQuorum(s.Leaving):
+			*s = ReplicaSet{
+				Epoch: t.Epoch, Replicas: slices.Concat(s.Joining, s.Queued), PendingDelete: s.PendingDelete,
+			}
+		case allRetired && t.hasActiveSeat(s.Leaving),
+			len(s.Leaving) > 0 && !t.canFormQuorum(s.Replicas) && t.canFormQuorum(s.Leaving):
 			markDeferred()
 			reverted := ReplicaSet{Epoch: t.Epoch, Replicas: s.Leaving, PendingDelete: s.PendingDelete}
 			reverted.PendingDelete = t.mergePendingDeletes(&reverted, s.Replicas)
 			*s = reverted
 		case s.isStable() && t.isQuorumLost(s.Replicas, t.isRetired) && t.hasAllAckedWrites(s.Replicas, t.isRetired):
-			*s = ReplicaSet{Epoch: t.Epoch, Replicas: slices.DeleteFunc(slices.Clone(s.Replicas), t.isRetired), Queued: s.Queued, PendingDelete: s.PendingDelete}
+			*s = ReplicaSet{
+				Epoch:         t.Epoch,
+				Replicas:      slices.DeleteFunc(slices.Clone(s.Replicas), t.isRetired),
+				Queued:        s.Queued,
+				PendingDelete: s.PendingDelete,
+			}
 		}
 	}
 }
@@ -129,11 +138,13 @@ func (p *Placement) CountLost() (n int) {
 // which only the removed replicas had accepted.
 func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, int, error) {
 	if c.Kind != KindDetach && c.Kind != KindRebalance {
-		return Topology{}, 0, fmt.Errorf("topology: %s does not support --give-up-lost; only detach and rebalance do", c.Kind)
+		return Topology{}, 0, fmt.Errorf("topology: %s does not support --give-up-lost; only detach and rebalance do",
+			c.Kind)
 	}
 	for _, id := range c.Nodes {
 		if !slices.Contains(dead, id) {
-			return Topology{}, 0, fmt.Errorf("topology: node %v is up and can transfer its data; --give-up-lost applies only to dead nodes", id)
+			return Topology{}, 0, fmt.Errorf("topology: node %v is up and can transfer its data; --give-up-lost applies only to dead nodes",
+				id)
 		}
 	}
 	next, err := t.StartNewIncarnation(c.EmptyNodes...)
@@ -148,7 +159,8 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 	for b := range next.ReplicaSets {
 		s := &next.ReplicaSets[b]
 		if len(s.Joining)+len(s.Queued) > 0 {
-			return Topology{}, 0, fmt.Errorf("topology: first cancel the running job with 'unkai job cancel': %w", ErrMigrating)
+			return Topology{}, 0, fmt.Errorf("topology: first cancel the running job with 'unkai job cancel': %w",
+				ErrMigrating)
 		}
 		if len(s.Leaving) > 0 && !next.resolveStuckMigration(s, isGivenUp) {
 			return Topology{}, 0, ErrMigrating
@@ -163,7 +175,8 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 		}
 		prev := s.Replicas
 		survivors := slices.DeleteFunc(slices.Clone(prev), isGivenUp)
-		*s = ReplicaSet{Epoch: next.Epoch, Replicas: survivors, PendingDelete: s.PendingDelete} // If none survive, the change assigns new ones.
+		// If none survive, the change assigns new ones.
+		*s = ReplicaSet{Epoch: next.Epoch, Replicas: survivors, PendingDelete: s.PendingDelete}
 		s.PendingDelete = next.mergePendingDeletes(s, prev)
 	}
 	next.Epoch = t.Epoch // applyChange increments the epoch again, to that of the changed sets.
@@ -226,7 +239,9 @@ func (t *Topology) RenewEpochs(renewals []EpochRenewal) (Topology, bool) {
 		case s.isStable():
 			s.Epoch = next.Epoch
 		case len(s.Joining) > 0 && running:
-			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Joining)}
+			*s = ReplicaSet{
+				Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Joining),
+			}
 			next.Job.HasDeferred = true
 		default:
 			continue

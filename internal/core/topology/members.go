@@ -14,7 +14,8 @@ import (
 
 // ErrRemoved reports that a node was removed from the cluster. Its data is stale and its ID is
 // never reused.
-var ErrRemoved = errors.New("the node was removed from the cluster; to rejoin, start it with an empty data directory and --join")
+var ErrRemoved = errors.New(
+	"the node was removed from the cluster; to rejoin, start it with an empty data directory and --join")
 
 // Join adds n as a member without buckets, along with those of others that are able to join. For an
 // existing member it only updates the weight and zone.
@@ -55,7 +56,8 @@ func (t *NodeTable) seatTableLen() int { return int(t.MaxSeat) + 1 }
 // assignSeat gives n a seat that was never used before.
 func (t *NodeTable) assignSeat(n *Node) error {
 	if int(t.MaxSeat) == MaxSeats {
-		return fmt.Errorf("topology: all %d proposer IDs are used up, so no node can join or rejoin empty; restore a backup into a new cluster", t.MaxSeat)
+		return fmt.Errorf("topology: all %d proposer IDs are used up, so no node can join or rejoin empty; restore a backup into a new cluster",
+			t.MaxSeat)
 	}
 	t.MaxSeat++
 	n.Seat = t.MaxSeat
@@ -82,7 +84,10 @@ func (t *NodeTable) mutableNode(id unkai.NodeID) (*Node, error) {
 // a dead node that may hold the only copy of some writes.
 // Those are writes to always-writable keys that the node accepted during a network partition.
 func (t *Topology) RemoveDrained(dead ...unkai.NodeID) (Topology, bool) {
-	drained := slices.DeleteFunc(t.DrainedNodes(), func(id unkai.NodeID) bool { return slices.Contains(dead, id) && t.mayHaveUnreplicatedWrites(id) })
+	mayStillHoldWrites := func(id unkai.NodeID) bool {
+		return slices.Contains(dead, id) && t.mayHaveUnreplicatedWrites(id)
+	}
+	drained := slices.DeleteFunc(t.DrainedNodes(), mayStillHoldWrites)
 	if len(drained) == 0 {
 		return Topology{}, false
 	}
@@ -172,7 +177,8 @@ func (p *Placement) chooseManagers(dead []unkai.NodeID) {
 		for len(chosen) < want {
 			best := -1
 			for i, n := range nodes {
-				if isEligible(n) && !slices.Contains(chosen, n.ID) && (best < 0 || zones[n.Zone] < zones[nodes[best].Zone]) {
+				if isEligible(n) && !slices.Contains(chosen, n.ID) &&
+					(best < 0 || zones[n.Zone] < zones[nodes[best].Zone]) {
 					best = i
 				}
 			}

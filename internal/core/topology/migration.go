@@ -57,7 +57,8 @@ func (t *Topology) StartableBuckets(limit int, dead ...unkai.NodeID) (out []unka
 	for i := range t.ReplicaSets {
 		b := i * bucketStride % len(t.ReplicaSets)
 		s := &t.ReplicaSets[b]
-		if len(out) < limit && len(s.Queued) > 0 && (t.canFinishMigration(s.Replicas, s.Queued, isDown) || t.isQuorumLost(s.Replicas, t.isRetired)) {
+		if len(out) < limit && len(s.Queued) > 0 &&
+			(t.canFinishMigration(s.Replicas, s.Queued, isDown) || t.isQuorumLost(s.Replicas, t.isRetired)) {
 			out = append(out, unkai.Bucket(b))
 		}
 	}
@@ -108,7 +109,9 @@ func (t *Topology) startQueued(limit int, dead []unkai.NodeID) {
 //
 // For the job's progress, size returns the bytes of a bucket that each new replica received. It is
 // nil if sizes are unknown. A negative result is replaced by the plan's average.
-func (t *Topology) AdvanceMigrations(copied, released []unkai.Bucket, limit int, size func(unkai.Bucket) int64, dead ...unkai.NodeID) Topology {
+func (t *Topology) AdvanceMigrations(
+	copied, released []unkai.Bucket, limit int, size func(unkai.Bucket) int64, dead ...unkai.NodeID,
+) Topology {
 	next := t.cloneNext()
 	for _, b := range copied {
 		if s := &next.ReplicaSets[b]; len(s.Joining) > 0 {
@@ -120,7 +123,9 @@ func (t *Topology) AdvanceMigrations(copied, released []unkai.Bucket, limit int,
 	}
 	for _, b := range released {
 		if s := &next.ReplicaSets[b]; len(s.Leaving) > 0 && s.Epoch != next.Epoch {
-			*s = ReplicaSet{Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Leaving)}
+			*s = ReplicaSet{
+				Epoch: next.Epoch, Replicas: s.Replicas, PendingDelete: next.mergePendingDeletes(s, s.Leaving),
+			}
 		}
 	}
 	next.startQueued(limit, dead)
@@ -148,7 +153,8 @@ func (p *Placement) IsCopied(b unkai.Bucket, finished []unkai.Seat) bool {
 func (p *Placement) CanJoiningSetServe(b unkai.Bucket, available []unkai.Seat) bool {
 	s := &p.ReplicaSets[b]
 	isDown := func(seat unkai.Seat) bool { return !slices.Contains(available, seat) }
-	return p.countSpareReplicas(s.Joining, isDown) >= 0 && !slices.ContainsFunc(addedReplicas(s.Replicas, s.Joining), isDown)
+	return p.countSpareReplicas(s.Joining, isDown) >= 0 &&
+		!slices.ContainsFunc(addedReplicas(s.Replicas, s.Joining), isDown)
 }
 
 // CanRelease reports whether bucket b's leaving set can be dropped. informed are the seats that
@@ -156,7 +162,8 @@ func (p *Placement) CanJoiningSetServe(b unkai.Bucket, available []unkai.Seat) b
 // quorum. The leaving set is kept if the new replicas have permanently lost their quorum.
 func (p *Placement) CanRelease(b unkai.Bucket, informed []unkai.Seat) bool {
 	s := &p.ReplicaSets[b]
-	return len(s.Leaving) > 0 && p.canBlockQuorum(s.Leaving, informed) && (p.canFormQuorum(s.Replicas) || !p.hasActiveSeat(s.Leaving))
+	return len(s.Leaving) > 0 && p.canBlockQuorum(s.Leaving, informed) &&
+		(p.canFormQuorum(s.Replicas) || !p.hasActiveSeat(s.Leaving))
 }
 
 // canFormQuorum reports whether set has enough active seats for its read and write quorums.
@@ -168,7 +175,8 @@ func (p *Placement) canFormQuorum(set []unkai.Seat) bool {
 // Retired seats cannot respond and are not counted.
 func (p *Placement) canBlockQuorum(set, informed []unkai.Seat) bool {
 	read, write := p.quorumSizes(len(set))
-	uninformed := sliceutil.Count(set, func(seat unkai.Seat) bool { return !slices.Contains(informed, seat) && !p.isRetired(seat) })
+	isUninformed := func(seat unkai.Seat) bool { return !slices.Contains(informed, seat) && !p.isRetired(seat) }
+	uninformed := sliceutil.Count(set, isUninformed)
 	return uninformed < min(read, write)
 }
 
@@ -225,7 +233,9 @@ func (t *Topology) ConfirmDeletes(buckets map[unkai.Seat][]unkai.Bucket) Topolog
 	for seat, list := range buckets {
 		for _, b := range list {
 			s := &next.ReplicaSets[b]
-			s.PendingDelete = slices.DeleteFunc(slices.Clone(s.PendingDelete), func(x unkai.Seat) bool { return x == seat })
+			s.PendingDelete = slices.DeleteFunc(slices.Clone(s.PendingDelete), func(x unkai.Seat) bool {
+				return x == seat
+			})
 			if len(s.PendingDelete) == 0 {
 				s.PendingDelete = nil
 			}

@@ -122,16 +122,20 @@ const (
 // Errors of namespaces.
 var (
 	// ErrModeChanging reports that a mode change is already pending.
-	ErrModeChanging = errors.New("a namespace is changing its consistency mode or --hash-tags; wait until that change ends")
+	ErrModeChanging = errors.New(
+		"a namespace is changing its consistency mode or --hash-tags; wait until that change ends")
 	// ErrReplicasChanging reports that a running job is changing N. Cancelling it would restore the
 	// old N, with which the same R and W could imply the other mode.
-	ErrReplicasChanging = errors.New("the replication factor is changing, which affects the consistency mode; wait for that job or cancel it")
+	ErrReplicasChanging = errors.New(
+		"the replication factor is changing, which affects the consistency mode; wait for that job or cancel it")
 	// ErrNoNamespace reports that the namespace does not exist.
 	ErrNoNamespace = errors.New("no such namespace")
 	// ErrNamespacesUnsupported reports that the cluster's feature level is too low for namespaces.
-	ErrNamespacesUnsupported = errors.New("the earlier release does not support namespaces: upgrade all nodes, run 'unkai upgrade finish' and try again")
+	ErrNamespacesUnsupported = errors.New(
+		"the earlier release does not support namespaces: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNamespaceNotEmpty reports that a namespace has keys and so cannot change its mode.
-	ErrNamespaceNotEmpty = errors.New("the namespace contains keys: export and delete them, change the namespace, and then import them")
+	ErrNamespaceNotEmpty = errors.New(
+		"the namespace contains keys: export and delete them, change the namespace, and then import them")
 
 	errNoModeChange = errors.New("topology: no namespace is changing its consistency mode")
 )
@@ -186,7 +190,8 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 	}
 	if !found {
 		if len(t.Namespaces) == MaxNamespaces {
-			return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d namespaces", MaxNamespaces)
+			return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d namespaces",
+				MaxNamespaces)
 		}
 		next.Namespaces = slices.Insert(next.Namespaces, pos, Namespace{Prefix: ns.Prefix})
 	}
@@ -222,7 +227,8 @@ func (t *Topology) RemoveNamespace(prefix []byte, now int64) (Topology, error) {
 		return next, nil
 	}
 	r, w := t.QuorumOf(parent)
-	return next.startModeChange(pos, &t.Namespaces[pos], ModeChange{R: r, W: w, Removed: true, Deadline: now + modeChangeTimeout})
+	removal := ModeChange{R: r, W: w, Removed: true, Deadline: now + modeChangeTimeout}
+	return next.startModeChange(pos, &t.Namespaces[pos], removal)
 }
 
 // SetSiblings sets whether a plain get in the namespace returns all conflicting versions or one.
@@ -254,7 +260,9 @@ func (t *Topology) cloneForNamespaceChange(prefix []byte) (next Topology, pos in
 }
 
 func (t *NamespaceTable) findPrefix(prefix []byte) (pos int, found bool) {
-	return slices.BinarySearchFunc(t.Namespaces, prefix, func(ns Namespace, prefix []byte) int { return bytes.Compare(ns.Prefix, prefix) })
+	return slices.BinarySearchFunc(t.Namespaces, prefix, func(ns Namespace, prefix []byte) int {
+		return bytes.Compare(ns.Prefix, prefix)
+	})
 }
 
 // startModeChange starts a mode change of the namespace at pos, whose keys so far belonged to prev.
@@ -314,7 +322,8 @@ func (t *Topology) CommitModeChange(counts []KeyCount) (Topology, error) {
 	}
 	for _, n := range t.Nodes {
 		if !slices.ContainsFunc(counts, func(c KeyCount) bool { return c.Node == n.ID && c.Epoch >= minEpoch }) {
-			return Topology{}, fmt.Errorf("topology: node %v has not yet reported whether it stores keys of namespace %q", n.ID, ns.Prefix)
+			return Topology{}, fmt.Errorf("topology: node %v has not yet reported whether it stores keys of namespace %q",
+				n.ID, ns.Prefix)
 		}
 	}
 	c := ns.Change
@@ -384,7 +393,8 @@ func (v *View) checkNamespace(ns *Namespace) error {
 	case v.FeatureLevel() < NamespaceLevel:
 		return ErrNamespacesUnsupported
 	case len(ns.Prefix) > unkai.MaxKeyLen:
-		return fmt.Errorf("the prefix is %d bytes long, but the maximum key length is %d", len(ns.Prefix), unkai.MaxKeyLen)
+		return fmt.Errorf("the prefix is %d bytes long, but the maximum key length is %d",
+			len(ns.Prefix), unkai.MaxKeyLen)
 	case slices.ContainsFunc(ns.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }):
 		return fmt.Errorf("invalid key prefix %q: must not contain spaces or control characters", ns.Prefix)
 	case ns.ClusterQuorum && (ns.R != v.R || ns.W != v.W || v.FeatureLevel() < SettingsLevel):
@@ -401,7 +411,8 @@ func (v *View) checkQuorumAndSettings(prefix []byte, r, w int, s NamespaceSettin
 	case r < 1 || r > v.N || w < 1 || w > v.N:
 		return fmt.Errorf("namespace %q: R and W must be from 1 to N (%d), not %d and %d", prefix, v.N, r, w)
 	case ModeOf(v.N, r, w) == Strong && w < v.W:
-		return fmt.Errorf("namespace %q: strong keys need at least the cluster's write quorum; use --w %d or more, not %d", prefix, v.W, w)
+		return fmt.Errorf("namespace %q: strong keys need at least the cluster's write quorum; use --w %d or more, not %d",
+			prefix, v.W, w)
 	}
 	return v.checkSettings(prefix, s, ModeOf(v.N, r, w))
 }

@@ -117,7 +117,8 @@ func (v *View) checkSettings(prefix []byte, s NamespaceSettings, mode Mode) erro
 	case s.MaxBytes < 0:
 		return fmt.Errorf("namespace %q: the maximum size must not be negative", prefix)
 	case s.Local && mode == Strong:
-		return fmt.Errorf("namespace %q: --local requires an always-writable namespace; use --r 1 --w 1, or --local=false for strong keys", prefix)
+		return fmt.Errorf("namespace %q: --local requires an always-writable namespace; use --r 1 --w 1, or --local=false for strong keys",
+			prefix)
 	case s.HashTags:
 		return v.checkHashTags(prefix, mode)
 	}

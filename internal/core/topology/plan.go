@@ -88,7 +88,8 @@ func (t *Topology) Plan(c Change, loads []NodeLoad) (Plan, error) {
 		return Plan{}, err
 	}
 	if next.deferredBuckets > 0 && !c.GiveUpLost { // Giving up can be the only way to clear a pending delete.
-		return Plan{}, fmt.Errorf("topology: %d buckets cannot start migrating yet: %w", next.deferredBuckets, ErrDeletePending)
+		return Plan{}, fmt.Errorf("topology: %d buckets cannot start migrating yet: %w",
+			next.deferredBuckets, ErrDeletePending)
 	}
 	size := t.EstimateBucketSizes(loads)
 	p := Plan{Change: c, Epoch: t.Epoch, next: next}
@@ -115,7 +116,9 @@ func (t *Topology) afterMigrations() Topology {
 	next := t.cloneNext()
 	for b := range next.ReplicaSets {
 		if s := &next.ReplicaSets[b]; len(s.Joining)+len(s.Queued) > 0 {
-			*s = ReplicaSet{Epoch: next.Epoch, Replicas: slices.Concat(s.Joining, s.Queued), PendingDelete: s.PendingDelete}
+			*s = ReplicaSet{
+				Epoch: next.Epoch, Replicas: slices.Concat(s.Joining, s.Queued), PendingDelete: s.PendingDelete,
+			}
 		}
 	}
 	return next
@@ -149,7 +152,8 @@ func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
 func (p *Plan) countBlockedBuckets(t *Topology, isDead func(unkai.Seat) bool) {
 	for b := range t.ReplicaSets {
 		s := &p.next.ReplicaSets[b]
-		if p.next.countSpareReplicas(s.Replicas, isDead) >= 0 && (len(s.Joining) == 0 || p.next.canFinishMigration(s.Replicas, s.Joining, isDead)) {
+		if p.next.countSpareReplicas(s.Replicas, isDead) >= 0 &&
+			(len(s.Joining) == 0 || p.next.canFinishMigration(s.Replicas, s.Joining, isDead)) {
 			continue
 		}
 		if len(s.Joining) > 0 {
@@ -169,7 +173,8 @@ const maxImbalance = 0.05
 // implies, either because of zone constraints or because some buckets are misplaced.
 func (p *Plan) UnevenNodes() (out []NodeChange) {
 	for _, s := range p.Nodes {
-		if deviation := math.Abs(float64(s.ReplicasAfter) - s.IdealAfter); deviation > 1 && deviation > maxImbalance*s.IdealAfter {
+		deviation := math.Abs(float64(s.ReplicasAfter) - s.IdealAfter)
+		if deviation > 1 && deviation > maxImbalance*s.IdealAfter {
 			out = append(out, s)
 		}
 	}
@@ -210,7 +215,9 @@ type Transfer struct {
 }
 
 // planTransfers returns the transfers that the joining sets require, and their total size.
-func (p *Placement) planTransfers(size func(unkai.Bucket) int64, isDead func(unkai.Seat) bool) (transfers []Transfer, total MigrationSize) {
+func (p *Placement) planTransfers(
+	size func(unkai.Bucket) int64, isDead func(unkai.Seat) bool,
+) (transfers []Transfer, total MigrationSize) {
 	for b := range p.ReplicaSets {
 		s := &p.ReplicaSets[b]
 		if len(s.Joining) == 0 {
@@ -235,7 +242,9 @@ func (p *Placement) planTransfers(size func(unkai.Bucket) int64, isDead func(unk
 			}
 		}
 	}
-	slices.SortFunc(transfers, func(a, b Transfer) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
+	slices.SortFunc(transfers, func(a, b Transfer) int {
+		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
+	})
 	return transfers, total
 }
 

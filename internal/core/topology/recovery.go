@@ -137,7 +137,8 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 	for b := range next.ReplicaSets {
 		old := &t.ReplicaSets[b]
 		set := ReplicaSet{Epoch: next.Epoch, Replicas: next.seatsOf(s.Replicas[b])}
-		set.PendingDelete = next.mergePendingDeletes(&set, slices.Concat(next.seatsOf(s.Holders[b]), old.Joining, old.Leaving, old.PendingDelete))
+		formerReplicas := slices.Concat(next.seatsOf(s.Holders[b]), old.Joining, old.Leaving, old.PendingDelete)
+		set.PendingDelete = next.mergePendingDeletes(&set, formerReplicas)
 		next.ReplicaSets[b] = set
 	}
 	next.chooseManagers(awaited)

@@ -21,7 +21,8 @@ func (t *Topology) setReplicationFactor(n int) (Topology, error) {
 		return Topology{}, fmt.Errorf("topology: %w", err)
 	}
 	if oldMajority := t.N/2 + 1; t.R != oldMajority || t.W != oldMajority {
-		return Topology{}, fmt.Errorf("topology: the cluster has R=%d and W=%d, but the replication factor can change only if both are majorities", t.R, t.W)
+		return Topology{}, fmt.Errorf("topology: the cluster has R=%d and W=%d, but the replication factor can change only if both are majorities",
+			t.R, t.W)
 	}
 	for i := range t.Namespaces {
 		ns := &t.Namespaces[i]

@@ -204,7 +204,12 @@ func (r *routeBuilder) newRoute(s *ReplicaSet) *Route {
 	if len(other) == 0 {
 		other = s.Leaving // A bucket never has both.
 	}
-	out := &Route{Epoch: max(s.Epoch, r.minRouteEpoch()), ChangedEpoch: s.Epoch, Migrating: len(other) > 0, Joining: len(s.Joining) > 0}
+	out := &Route{
+		Epoch:        max(s.Epoch, r.minRouteEpoch()),
+		ChangedEpoch: s.Epoch,
+		Migrating:    len(other) > 0,
+		Joining:      len(s.Joining) > 0,
+	}
 	seats := s.Replicas
 	current := quorum.FirstN(len(s.Replicas))
 	var joining quorum.Mask

@@ -48,7 +48,8 @@ func (l Layout) Simulate() ([]SimulationStep, error) {
 		totalWeight += l.makeNode(i).Weight
 	}
 	if totalWeight > maxSimulatedWeight {
-		return nil, fmt.Errorf("topology: the total weight %d exceeds the maximum of %d", totalWeight, maxSimulatedWeight)
+		return nil, fmt.Errorf("topology: the total weight %d exceeds the maximum of %d",
+			totalWeight, maxSimulatedWeight)
 	}
 	t := New(1, l.Buckets, l.N, l.N/2+1, l.N/2+1, l.makeNode(0))
 	if err := t.Seal(); err != nil {

@@ -25,13 +25,17 @@ type NamespaceTolerance struct {
 
 // NamespaceTolerances combines the namespaces whose R and W differ from the cluster's, and returns
 // the fault tolerance of each pair of R and W, sorted by first prefix.
-func (p *Placement) NamespaceTolerances(alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) (out []NamespaceTolerance) {
+func (p *Placement) NamespaceTolerances(
+	alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc,
+) (out []NamespaceTolerance) {
 	for i := range p.Namespaces {
 		ns := &p.Namespaces[i]
 		if ns.R == p.R && ns.W == p.W { // Same as keys without a namespace
 			continue
 		}
-		hasSameQuorum := func(o NamespaceTolerance) bool { return o.Namespaces[0].R == ns.R && o.Namespaces[0].W == ns.W }
+		hasSameQuorum := func(o NamespaceTolerance) bool {
+			return o.Namespaces[0].R == ns.R && o.Namespaces[0].W == ns.W
+		}
 		if pos := slices.IndexFunc(out, hasSameQuorum); pos >= 0 {
 			out[pos].Namespaces = append(out[pos].Namespaces, ns)
 			continue
@@ -41,7 +45,9 @@ func (p *Placement) NamespaceTolerances(alive func(unkai.NodeID) bool, isCorrupt
 	return out
 }
 
-func (p *Placement) namespaceTolerance(ns *Namespace, alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) NamespaceTolerance {
+func (p *Placement) namespaceTolerance(
+	ns *Namespace, alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc,
+) NamespaceTolerance {
 	out := NamespaceTolerance{Namespaces: []*Namespace{ns}, Mode: p.Mode(ns)}
 	uniform := *p // A copy in which all keys use the R and W of ns
 	uniform.Namespaces = nil
@@ -93,7 +99,8 @@ func (p *Plan) DescribeShortfall() string {
 func (p *Placement) computeShortfall(c Change, after *Topology) (out Shortfall) {
 	// The cluster's W applies to keys outside all namespaces, and to namespaces with ClusterQuorum. A default
 	// namespace has the empty prefix, so it leaves no key outside.
-	if p.DefaultNamespace() == nil || slices.ContainsFunc(p.Namespaces, func(ns Namespace) bool { return ns.ClusterQuorum }) {
+	usesClusterQuorum := func(ns Namespace) bool { return ns.ClusterQuorum }
+	if p.DefaultNamespace() == nil || slices.ContainsFunc(p.Namespaces, usesClusterQuorum) {
 		out.W = p.W
 		if c.Kind == KindReplicas { // The change replaces the configured W, which may exceed the one in effect
 			_, _, out.W = p.Quorum()

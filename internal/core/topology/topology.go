@@ -64,7 +64,9 @@ func New(cluster uint64, buckets, n, r, w int, first Node) Topology {
 	first.State = Attached
 	first.ManualAttach = false
 	t := Topology{Placement: Placement{
-		View:        View{Epoch: 1, ClusterID: cluster, Buckets: buckets, NodeTable: NodeTable{Nodes: []Node{first}, MaxSeat: 1}},
+		View: View{
+			Epoch: 1, ClusterID: cluster, Buckets: buckets, NodeTable: NodeTable{Nodes: []Node{first}, MaxSeat: 1},
+		},
 		ReplicaSets: make([]ReplicaSet, buckets),
 		Managers:    []unkai.NodeID{first.ID},
 	}}
@@ -117,12 +119,15 @@ func (t *Topology) SetQuorum(n, r, w int) (Topology, error) {
 	next := t.cloneNext()
 	next.Namespaces = slices.Clone(t.Namespaces)
 	next.setDefaultQuorum(n, r, w)
-	if mode := t.Mode(t.DefaultNamespace()); next.Mode(next.DefaultNamespace()) != mode || t.ChangingNamespace() != nil {
-		return Topology{}, fmt.Errorf("topology: keys are %s, and a new N:R:W must not change their consistency mode", mode)
+	mode := t.Mode(t.DefaultNamespace())
+	if next.Mode(next.DefaultNamespace()) != mode || t.ChangingNamespace() != nil {
+		return Topology{}, fmt.Errorf("topology: keys are %s, and a new N:R:W must not change their consistency mode",
+			mode)
 	}
 	for i := range t.Namespaces {
 		if ns := &t.Namespaces[i]; len(ns.Prefix) > 0 && !ns.ClusterQuorum && next.Mode(ns) != t.Mode(ns) {
-			return Topology{}, fmt.Errorf("topology: N=%d would change the consistency mode of namespace %q; remove the namespace first", n, ns.Prefix)
+			return Topology{}, fmt.Errorf("topology: N=%d would change the consistency mode of namespace %q; remove the namespace first",
+				n, ns.Prefix)
 		}
 	}
 	if err := next.validateNamespaces(); err != nil {
@@ -150,7 +155,8 @@ const MinAutoReplace = 1000
 // SetAutoReplace sets AutoReplaceAfter, in milliseconds. Zero disables automatic replacement.
 func (t *Topology) SetAutoReplace(delay int64) (Topology, error) {
 	if delay != 0 && delay < MinAutoReplace {
-		return Topology{}, fmt.Errorf("topology: invalid auto-replace delay of %d ms: must be at least %d, or 0 to disable", delay, MinAutoReplace)
+		return Topology{}, fmt.Errorf("topology: invalid auto-replace delay of %d ms: must be at least %d, or 0 to disable",
+			delay, MinAutoReplace)
 	}
 	next := t.cloneNext()
 	next.AutoReplaceAfter = delay

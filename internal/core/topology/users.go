@@ -48,7 +48,8 @@ var (
 	// ErrNoUser reports that the user does not exist.
 	ErrNoUser = errors.New("no such user")
 	// ErrLastOperator reports that a change would leave no user who can manage users.
-	ErrLastOperator = errors.New("authentication is required, and no other user has a password and the operate permission; add one first")
+	ErrLastOperator = errors.New(
+		"authentication is required, and no other user has a password and the operate permission; add one first")
 	// ErrNoOperator reports that authentication cannot be required before an operator account
 	// exists.
 	ErrNoOperator = errors.New("no user has a password and the operate permission, so administrators would be locked out; first add one with --can operate")
@@ -63,7 +64,9 @@ func (t *UserTable) User(name string) *User {
 }
 
 func (t *UserTable) findUser(name string) (int, bool) {
-	return slices.BinarySearchFunc(t.Users, name, func(u User, name string) int { return strings.Compare(u.Name, name) })
+	return slices.BinarySearchFunc(t.Users, name, func(u User, name string) int {
+		return strings.Compare(u.Name, name)
+	})
 }
 
 // SetUser adds a user, or replaces the user with the same name.
@@ -114,7 +117,8 @@ func (t *Topology) SetAuthRequired(required bool) (Topology, error) {
 
 // checkOperator returns an error if all administrators would be locked out.
 func (t *UserTable) checkOperator() error {
-	if t.AuthRequired && !slices.ContainsFunc(t.Users, func(u User) bool { return u.Has(access.Operate) && u.PasswordHash != "" }) {
+	canOperate := func(u User) bool { return u.Has(access.Operate) && u.PasswordHash != "" }
+	if t.AuthRequired && !slices.ContainsFunc(t.Users, canOperate) {
 		return fmt.Errorf("topology: %w", ErrLastOperator)
 	}
 	return nil
@@ -135,19 +139,23 @@ func (u *User) validate(level int) error {
 	length := 0
 	for _, p := range u.Prefixes {
 		length += len(p)
-		if len(p) == 0 || len(p) > unkai.MaxKeyLen || slices.ContainsFunc(p, func(c byte) bool { return c <= ' ' || c == 0x7f }) {
-			return fmt.Errorf("user %q: invalid key prefix %q: must be 1 to %d bytes, with no spaces or control characters", u.Name, p, unkai.MaxKeyLen)
+		isSpaceOrControl := func(c byte) bool { return c <= ' ' || c == 0x7f }
+		if len(p) == 0 || len(p) > unkai.MaxKeyLen || slices.ContainsFunc(p, isSpaceOrControl) {
+			return fmt.Errorf("user %q: invalid key prefix %q: must be 1 to %d bytes, with no spaces or control characters",
+				u.Name, p, unkai.MaxKeyLen)
 		}
 	}
 	switch {
 	case !isValidUsername(u.Name):
-		return fmt.Errorf("invalid username %q: must be 1 to %d bytes of UTF-8, with no spaces, colons or leading @", u.Name, maxUsernameLen)
+		return fmt.Errorf("invalid username %q: must be 1 to %d bytes of UTF-8, with no spaces, colons or leading @",
+			u.Name, maxUsernameLen)
 	case u.Permissions == 0:
 		return fmt.Errorf("user %q needs at least one permission", u.Name)
 	case u.Permissions&access.Backup != 0 && level < BackupPermissionLevel:
 		return ErrBackupPermissionUnsupported
 	case len(u.Prefixes) > maxPrefixes || length > maxPrefixBytes:
-		return fmt.Errorf("user %q: %d prefixes totaling %d bytes exceed the maximum of %d prefixes or %d bytes", u.Name, len(u.Prefixes), length, maxPrefixes, maxPrefixBytes)
+		return fmt.Errorf("user %q: %d prefixes totaling %d bytes exceed the maximum of %d prefixes or %d bytes",
+			u.Name, len(u.Prefixes), length, maxPrefixes, maxPrefixBytes)
 	case len(u.PasswordHash) > maxPasswordHashLen:
 		return fmt.Errorf("user %q: invalid password hash", u.Name)
 	}

@@ -18,7 +18,8 @@ func (t *Topology) validate() error {
 	case t.Epoch == 0:
 		return fmt.Errorf("invalid epoch 0")
 	case !ring.IsValidBucketCount(t.Buckets):
-		return fmt.Errorf("%d buckets: must be a power of two from %d to %d", t.Buckets, ring.MinBuckets, ring.MaxBuckets)
+		return fmt.Errorf("%d buckets: must be a power of two from %d to %d",
+			t.Buckets, ring.MinBuckets, ring.MaxBuckets)
 	case len(t.Nodes) == 0:
 		return fmt.Errorf("no nodes")
 	case len(t.Managers) == 0:
@@ -26,9 +27,11 @@ func (t *Topology) validate() error {
 	case len(t.ReplicaSets) != t.Buckets:
 		return fmt.Errorf("%d replica sets for %d buckets", len(t.ReplicaSets), t.Buckets)
 	case len(t.Removed) > maxRemoved || len(t.JobHistory) > maxHistory:
-		return fmt.Errorf("the history of %d removed nodes and %d jobs exceeds its limit", len(t.Removed), len(t.JobHistory))
+		return fmt.Errorf("the history of %d removed nodes and %d jobs exceeds its limit",
+			len(t.Removed), len(t.JobHistory))
 	case t.FeatureLevel() > MaxFeatureLevel:
-		return fmt.Errorf("the cluster has feature level %d, but this release supports only %d; run a newer release", t.FeatureLevel(), MaxFeatureLevel)
+		return fmt.Errorf("the cluster has feature level %d, but this release supports only %d; run a newer release",
+			t.FeatureLevel(), MaxFeatureLevel)
 	case t.Throttle < 0:
 		return fmt.Errorf("invalid throttle of %d bytes per second", t.Throttle)
 	case t.AutoReplaceAfter != 0 && t.AutoReplaceAfter < MinAutoReplace:
