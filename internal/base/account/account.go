@@ -180,7 +180,8 @@ func (a *Account) grantWaiters() {
 // held.
 func (a *Account) tryGrant(q *queue, w *waiter) bool {
 	h := w.holder
-	debts := a.queues[Forwarded].debt() + a.queues[Shared].debt() + a.queues[Client].debt() // They must not delay small requests
+	// They must not delay small requests.
+	debts := a.queues[Forwarded].debt() + a.queues[Shared].debt() + a.queues[Client].debt()
 	if !h.takeIfLeft(w.bytes, w.headroom-debts) {
 		if q.debtor == nil {
 			q.debtor = h
