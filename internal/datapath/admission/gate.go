@@ -87,8 +87,9 @@ type Gate struct {
 
 	cfg        Config
 	start      time.Time
-	writeBytes int64        // Limits the values that a lane writes at a time
-	sawSmall   atomic.Bool  // There was a small request since smallUntil was updated. The flag spares requests a clock read.
+	writeBytes int64 // Limits the values that a lane writes at a time
+	// There was a small request since smallUntil was updated. The flag spares requests a clock read.
+	sawSmall   atomic.Bool
 	smallUntil atomic.Int64 // Until this time, the process counts as serving small requests
 }
 

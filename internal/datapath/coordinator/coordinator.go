@@ -256,7 +256,9 @@ func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
 	ops = ops[:min(len(ops), prefetchSize)]
 	for i := range ops {
 		place := top.Locate(&ops[i])
-		w.locations[i] = store.Location{Bucket: place.Bucket, Hash: ops[i].Placement.Hash, Key: ops[i].Key, HeadOnly: !command.NeedsValue(&ops[i])}
+		w.locations[i] = store.Location{
+			Bucket: place.Bucket, Hash: ops[i].Placement.Hash, Key: ops[i].Key, HeadOnly: !command.NeedsValue(&ops[i]),
+		}
 		// This saves 3% of the CPU time of pipelined gets from the memory store.
 		store.PrefetchLines(unsafe.Pointer(c.stripeFor(ops[i].Placement.Hash)), 1)
 	}

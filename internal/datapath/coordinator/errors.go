@@ -14,7 +14,8 @@ var ErrNotReplica = errcode.New(errcode.NotReplica, "this node is not a replica 
 // ErrNeedsCoordinator means that a read needs a round, for example because the replicas differ or the item has
 // expired. Another node, the key's coordinator, must run that round. Only plain reads return it. Nothing was
 // applied.
-var ErrNeedsCoordinator = errcode.New(errcode.NeedsCoordinator, "the key is being changed; the read must go to its coordinator")
+var ErrNeedsCoordinator = errcode.New(errcode.NeedsCoordinator,
+	"the key is being changed; the read must go to its coordinator")
 
 // ErrTooFewReplicas means that this node reached too few of the key's replicas. Another node may
 // reach more. Nothing was applied, unless the status is InDoubt.
@@ -33,7 +34,8 @@ var (
 )
 
 // errOutOfBallots makes the router try the key's other coordinators, whose counters may be lower.
-var errOutOfBallots = WrapTooFewReplicas(errors.New("the ballot counter is used up; restore a backup into a new cluster"))
+var errOutOfBallots = WrapTooFewReplicas(errors.New(
+	"the ballot counter is used up; restore a backup into a new cluster"))
 
 // WrapTooFewReplicas makes err match ErrTooFewReplicas.
 func WrapTooFewReplicas(err error) error { return errcode.Wrap(errcode.TooFewReplicas, err) }

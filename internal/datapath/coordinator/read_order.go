@@ -103,7 +103,8 @@ func (w *worker) shareRead(t, next *task, group *sharedGroup) bool {
 // with its index terms, and Meta marks a get of memcached's meta protocol.
 func isSimilarRead(a, b *unkai.Op) bool {
 	hasSameRecord := bytes.Equal(a.Key, b.Key) && a.UsesGroup() == b.UsesGroup()
-	hasSameOutput := a.NoValue == b.NoValue && a.NoSize == b.NoSize && a.Kept == b.Kept && (a.Quota > 0) == (b.Quota > 0)
+	hasSameOutput := a.NoValue == b.NoValue && a.NoSize == b.NoSize &&
+		a.Kept == b.Kept && (a.Quota > 0) == (b.Quota > 0)
 	hasSameEffect := a.Meta == b.Meta && a.NoBump == b.NoBump && a.Compare == b.Compare && a.CAS == b.CAS
 	return command.IsReadOnly(b) && hasSameRecord && hasSameOutput && hasSameEffect
 }

@@ -40,7 +40,9 @@ func (w *worker) onTaskDone(t *task) {
 // logSlowTask adds t to the slow log, unless it will be retried on another node.
 // Its latency starts at w.now, the time at which the batch arrived.
 func (w *worker) logSlowTask(t *task) {
-	for _, err := range [...]error{ErrNotReplica, ErrNeedsCoordinator, ErrTooFewReplicas, ErrRequestExpired, ErrDeferred} {
+	for _, err := range [...]error{
+		ErrNotReplica, ErrNeedsCoordinator, ErrTooFewReplicas, ErrRequestExpired, ErrDeferred,
+	} {
 		if errors.Is(t.result.Err, err) {
 			return
 		}

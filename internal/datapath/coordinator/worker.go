@@ -99,7 +99,8 @@ func (w *worker) currentTime() int64 {
 // memory.
 func (w *worker) releaseBatch() {
 	if invariants.Enabled && (w.pendingTasks != 0 || w.directReads != 0) {
-		invariants.Fail("a worker returns to the pool with %d tasks and %d reads pending", w.pendingTasks, w.directReads)
+		invariants.Fail("a worker returns to the pool with %d tasks and %d reads pending",
+			w.pendingTasks, w.directReads)
 	}
 	clear(w.tasks)
 	if !w.waitStart.IsZero() {

@@ -132,7 +132,9 @@ func New(cfg Config) *Coordinator {
 		cfg.Rand = rand.Uint64
 	}
 	top := cfg.Topology()
-	c := &Coordinator{cfg: cfg, buckets: make([]bucketState, top.Buckets), watermarks: make([]watermarkState, top.Buckets)}
+	c := &Coordinator{
+		cfg: cfg, buckets: make([]bucketState, top.Buckets), watermarks: make([]watermarkState, top.Buckets),
+	}
 	c.processID = cfg.Rand()
 	c.order.current.Store(newCoordinatorOrder(top))
 	c.running.waiterSlot = make(chan struct{}, 1)
@@ -198,7 +200,9 @@ func (c *Coordinator) Close() error {
 // Stats returns the current counters.
 func (c *Coordinator) Stats() Stats {
 	n := &c.counters
-	return Stats{n.underReplicated.Load(), n.hinted.Load(), n.handedOff.Load(), n.peerReads.Load(), n.siblingReads.Load()}
+	return Stats{
+		n.underReplicated.Load(), n.hinted.Load(), n.handedOff.Load(), n.peerReads.Load(), n.siblingReads.Load(),
+	}
 }
 
 // OnRecordsDropped must be called when this node drops or loses records of a bucket. Later writes
@@ -214,7 +218,9 @@ func (c *Coordinator) OnRecordsDropped(b unkai.Bucket) {
 // for it. The dot exceeds the counter seen, the promised watermark, and the dots of writes
 // that target may lack. So do the numSiblings counters before it. They become the dots of the siblings
 // that the write also stores (unkai.Op.Beside), for example to restore a backup.
-func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, seen uint64, numSiblings int) (dot causal.Dot, since uint64) {
+func (c *Coordinator) nextDot(
+	b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, seen uint64, numSiblings int,
+) (dot causal.Dot, since uint64) {
 	n := max(register.ClockCounter(now), seen+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
 	state := &c.buckets[b]
 	state.mu.Lock()
@@ -223,7 +229,8 @@ func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.
 		state.lastStore = target
 		state.completeSince = max(state.completeSince, state.maxCounter)
 	}
-	n = min(max(n, state.completeSince+1), register.MaxCounter) + uint64(numSiblings) // ReserveBallot rejects the maximum
+	// ReserveBallot rejects the maximum.
+	n = min(max(n, state.completeSince+1), register.MaxCounter) + uint64(numSiblings)
 	state.maxCounter = max(state.maxCounter, n)
 	return unkai.MakeBallot(n, seat), state.completeSince
 }

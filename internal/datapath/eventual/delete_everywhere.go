@@ -49,7 +49,8 @@ func (c *Coordinator) DeleteEverywhere(keys [][]byte) (deleted int64, err error)
 // checkAllReplicas returns an error unless the operation has read and updated every replica.
 func (o *opState) checkAllReplicas() error {
 	for _, id := range o.route.Members {
-		wasRead := slices.ContainsFunc(o.fetchResponses, func(req *request) bool { return req.to == id && req.Status == replica.OK })
+		isItsRecord := func(req *request) bool { return req.to == id && req.Status == replica.OK }
+		wasRead := slices.ContainsFunc(o.fetchResponses, isItsRecord)
 		if id != o.batch.coord.cfg.Self && (!wasRead || !slices.Contains(o.acked, id)) {
 			return fmt.Errorf("node %v: %w", id, errUnconfirmed)
 		}

@@ -78,7 +78,8 @@ func (o *opState) countFetched() (n int) {
 // hasFetchedHint reports whether a node that is not a replica has returned a record.
 func (o *opState) hasFetchedHint() bool {
 	return slices.ContainsFunc(o.fetchResponses, func(req *request) bool {
-		return req.Status == replica.OK && len(req.Found.Record.CausalMeta) > 0 && !slices.Contains(o.route.Members, req.to)
+		return req.Status == replica.OK && len(req.Found.Record.CausalMeta) > 0 &&
+			!slices.Contains(o.route.Members, req.to)
 	})
 }
 
@@ -113,7 +114,8 @@ func (o *opState) isCoveredByPeers() bool {
 			continue
 		}
 		others++
-		if slices.ContainsFunc(o.fetchResponses, func(req *request) bool { return req.to == id && req.Status == replica.OK }) {
+		isItsRecord := func(req *request) bool { return req.to == id && req.Status == replica.OK }
+		if slices.ContainsFunc(o.fetchResponses, isItsRecord) {
 			intact++
 		}
 	}
@@ -148,7 +150,8 @@ func (o *opState) hasFetchedUnseenVersion(old *causal.Record) bool {
 			continue
 		}
 		record, err := store.DecodeCausal(&req.Found.Record)
-		if err == nil && slices.ContainsFunc(record.Versions, func(v causal.Version) bool { return !old.Seen.Has(v.Dot) }) {
+		isUnseen := func(v causal.Version) bool { return !old.Seen.Has(v.Dot) }
+		if err == nil && slices.ContainsFunc(record.Versions, isUnseen) {
 			return true
 		}
 	}

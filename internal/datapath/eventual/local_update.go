@@ -44,7 +44,8 @@ func (o *opState) applyLocally() {
 			break // Applied; replicate it while the fsync is pending
 		}
 		if req.Status == replica.OK {
-			if o.needsFetchForCAS() && bt.fetchFromPeers(o) { // Another node may have the value that the CAS unique refers to
+			if o.needsFetchForCAS() && bt.fetchFromPeers(o) {
+				// Another node may have the value that the CAS unique refers to.
 				bt.awaitFetches(o)
 				req.returnToPool()
 				continue

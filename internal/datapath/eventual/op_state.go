@@ -158,7 +158,8 @@ func (o *opState) setFinalStatus() {
 	case o.err != nil && o.local != localFailed:
 		*o.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(o.err)}
 	case o.localReq == nil: // resolveRoute has already failed the operation
-	case command.IsReadOnly(o.op) && o.local != localFailed && o.result.Status != unkai.Unanswered: // The read has its result
+	case command.IsReadOnly(o.op) && o.local != localFailed && o.result.Status != unkai.Unanswered:
+		// The read has its result.
 	case o.local == localDurable:
 		// The key is always-writable, so a durable local write succeeds even with fewer than W copies.
 		if !o.batch.repairOnly && o.written && o.countCopies() < o.writeQuorum {
@@ -192,5 +193,12 @@ func (o *opState) reset() {
 	if cap(o.scratch) > maxPooledBuffer {
 		o.scratch = nil
 	}
-	*o = opState{batch: o.batch, mutateFn: o.mutateFn, fetchResponses: o.fetchResponses[:0], acked: o.acked[:0], skipped: o.skipped[:0], scratch: o.scratch[:0]}
+	*o = opState{
+		batch:          o.batch,
+		mutateFn:       o.mutateFn,
+		fetchResponses: o.fetchResponses[:0],
+		acked:          o.acked[:0],
+		skipped:        o.skipped[:0],
+		scratch:        o.scratch[:0],
+	}
 }

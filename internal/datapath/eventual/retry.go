@@ -25,7 +25,8 @@ const (
 // (repairOnly) and DeleteEverywhere (allReplicas) do not wait. They return an error if they miss a required
 // replica, so their callers can retry.
 func (bt *batch) awaitNewerTopology(states []*opState) bool {
-	if bt.repairOnly || bt.allReplicas || !slices.ContainsFunc(states, func(o *opState) bool { return o.newerEpoch != 0 }) {
+	sawNewerEpoch := func(o *opState) bool { return o.newerEpoch != 0 }
+	if bt.repairOnly || bt.allReplicas || !slices.ContainsFunc(states, sawNewerEpoch) {
 		return false
 	}
 	deadline := time.Now().Add(bt.coord.peerTimeout())

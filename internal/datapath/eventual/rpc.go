@@ -28,7 +28,9 @@ type DeleteResponse struct {
 type RPCClient struct{ RPC *rpc.Endpoint }
 
 // RequestPromise implements WatermarkClient.
-func (c RPCClient) RequestPromise(ctx context.Context, to unkai.NodeID, req *WatermarkRequest) (PromiseResponse, error) {
+func (c RPCClient) RequestPromise(
+	ctx context.Context, to unkai.NodeID, req *WatermarkRequest,
+) (PromiseResponse, error) {
 	return PromiseMethod.Call(ctx, c.RPC, to, req)
 }
 

@@ -92,7 +92,8 @@ func (bt *batch) awaitFirstFetches(states []*opState) {
 	}
 	// If every replica is late, this node is probably the slow one, and its own copy may be stale.
 	// The limit leaves half of the time of a batch for the later steps.
-	bt.waitUntil(bt.coord.cfg.Timeout/2-time.Since(start), func() bool { return !slices.ContainsFunc(states, (*opState).awaitsFirstReplica) })
+	haveFirstReplicas := func() bool { return !slices.ContainsFunc(states, (*opState).awaitsFirstReplica) }
+	bt.waitUntil(bt.coord.cfg.Timeout/2-time.Since(start), haveFirstReplicas)
 	bt.abandonRequests()
 }
 

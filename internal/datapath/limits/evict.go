@@ -164,7 +164,8 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 		var mayHaveMore bool
 		freed, mayHaveMore = l.removeExpired(p, excess)
 		if !mayHaveMore {
-			freed += l.freeSpace(p, t, excess, search{matches: p.top.IsEvictable, hasWaitingWrites: requested > 0, now: l.cfg.Earliest()})
+			evictable := search{matches: p.top.IsEvictable, hasWaitingWrites: requested > 0, now: l.cfg.Earliest()}
+			freed += l.freeSpace(p, t, excess, evictable)
 		}
 	case requested > 0 && !t.isBackingOff():
 		t.backOffFor(pollInterval)
@@ -198,7 +199,8 @@ func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore
 		t.expiredPicker = expiredPicker{}
 	}
 	prevRetryAt := t.retryAt.Load()
-	freed = l.freeSpace(p, t, wanted, search{expiredOnly: true, now: l.expiredBy, matches: func([]byte) bool { return true }})
+	expiredKeys := search{expiredOnly: true, now: l.expiredBy, matches: func([]byte) bool { return true }}
+	freed = l.freeSpace(p, t, wanted, expiredKeys)
 	// After the memory store rejects a write, the caches are evicted down to the size relief. The expired bytes
 	// count toward that eviction, so the caches may keep that much more.
 	l.budget.relief += freed
@@ -230,7 +232,8 @@ func (l *Limiter) completeSearch(p *plan, s *search) {
 }
 
 func (l *Limiter) logSearchFailure(err error) {
-	l.cfg.Log.Warn("failed to search for keys to evict; retrying", "err", err, "hint", "run 'unkai status' to check this node's store")
+	l.cfg.Log.Warn("failed to search for keys to evict; retrying", "err", err,
+		"hint", "run 'unkai status' to check this node's store")
 }
 
 // freeSpace removes keys of about wanted bytes at most, and returns their size. It
@@ -262,9 +265,19 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 	var b unkai.Batch
 	for _, v := range victims {
 		if s.hasExpired(v.expiry) { // A read makes the coordinator write the tombstone.
-			*b.Add() = unkai.Op{Kind: unkai.Get, Key: v.key, NoValue: true, NoSize: true, NoBump: true, Background: true}
+			*b.Add() = unkai.Op{
+				Kind: unkai.Get, Key: v.key, NoValue: true, NoSize: true, NoBump: true, Background: true,
+			}
 		} else {
-			*b.Add() = unkai.Op{Kind: unkai.Delete, Key: v.key, Evict: true, Compare: true, CAS: v.cas, Expiry: v.expiry, Background: true}
+			*b.Add() = unkai.Op{
+				Kind:       unkai.Delete,
+				Key:        v.key,
+				Evict:      true,
+				Compare:    true,
+				CAS:        v.cas,
+				Expiry:     v.expiry,
+				Background: true,
+			}
 		}
 	}
 	runAll(l.cfg.Route, &b)

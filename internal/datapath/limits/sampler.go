@@ -255,7 +255,9 @@ func scoreSample(s *search, sample []candidate) {
 			read = append(read, c)
 		}
 	}
-	slices.SortFunc(read, func(a, b *candidate) int { return cmp.Compare(a.access.discountedAge(), b.access.discountedAge()) })
+	slices.SortFunc(read, func(a, b *candidate) int {
+		return cmp.Compare(a.access.discountedAge(), b.access.discountedAge())
+	})
 	for _, c := range read[:min(len(read), len(sample)/2)] {
 		c.score = c.access.discountedAge()
 	}

@@ -48,7 +48,9 @@ type keyVersion struct {
 
 func newKeyVersion(b unkai.Bucket, key []byte, rec *store.Record) keyVersion {
 	goesLast := rec.Item.Expiry == 0 && rediskey.IsCollection(rec.Item.Flags)
-	return keyVersion{key: key, ballot: rec.Ballot, expiry: rec.Item.Expiry, epoch: rec.Epoch, bucket: b, goesLast: goesLast}
+	return keyVersion{
+		key: key, ballot: rec.Ballot, expiry: rec.Item.Expiry, epoch: rec.Epoch, bucket: b, goesLast: goesLast,
+	}
 }
 
 // candidate is a key that may be removed.

@@ -227,7 +227,9 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 	var removals unkai.Batch
 	for _, r := range rejected {
 		if op := &b.Ops[r.index]; command.IsPlainSet(op) && !r.isOverwritten && p.top.IsEvictable(op.Key) {
-			*removals.Add() = unkai.Op{Kind: unkai.Delete, Key: op.Key, Member: op.Member, Evict: true, Limits: op.Limits}
+			*removals.Add() = unkai.Op{
+				Kind: unkai.Delete, Key: op.Key, Member: op.Member, Evict: true, Limits: op.Limits,
+			}
 		}
 	}
 	runAll(c.next.Do, &removals) // If a removal fails too, the client still gets the error of its set.

@@ -21,8 +21,9 @@ import (
 //
 // repair.Restorer requests a new epoch for the buckets in this set, and then restores their keys.
 type CorruptSet struct {
-	mu         sync.Mutex                              // Guards full, detectedAt and the changes of count
-	count      atomic.Int64                            // The keys in detectedAt. It lets callers skip mu when no key is corrupt.
+	mu sync.Mutex // Guards full, detectedAt and the changes of count
+	// The keys in detectedAt. It lets callers skip mu when no key is corrupt.
+	count      atomic.Int64
 	full       bool                                    // A key was not tracked, because count had reached maxCorrupt
 	detectedAt map[unkai.Bucket]map[string]unkai.Epoch // By bucket and key: the bucket's epoch at the detection
 	restored   atomic.Int64
@@ -157,7 +158,9 @@ func (set *CorruptSet) Keys() []CorruptKey {
 		}
 	}
 	set.mu.Unlock()
-	slices.SortFunc(out, func(a, b CorruptKey) int { return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key)) })
+	slices.SortFunc(out, func(a, b CorruptKey) int {
+		return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
+	})
 	return out
 }
 

@@ -198,7 +198,9 @@ func (r *Local) RaiseMinBallot(b unkai.Bucket, ballot unkai.Ballot) error {
 // ScanSubtrees calls yield for each record below the given nodes of a bucket's Merkle tree, until
 // yield returns false. It skips corrupt records. The entry is valid only during the call and may
 // not be durable yet.
-func (r *Local) ScanSubtrees(b unkai.Bucket, level int, nodes map[uint32]struct{}, yield func(*store.Entry) bool) error {
+func (r *Local) ScanSubtrees(
+	b unkai.Bucket, level int, nodes map[uint32]struct{}, yield func(*store.Entry) bool,
+) error {
 	ranges := make([]store.HashRange, 0, len(nodes))
 	for _, n := range slices.Sorted(maps.Keys(nodes)) {
 		first, last := merkle.HashRange(uint64(b), r.Trees.bucketBits(), level, n)
@@ -206,7 +208,8 @@ func (r *Local) ScanSubtrees(b unkai.Bucket, level int, nodes map[uint32]struct{
 	}
 	listed := int64(0)
 	defer func() { r.Trees.buckets[b].countListed(listed) }()
-	return r.Scan(b, ScanOptions{Purpose: ScanForRepair, Ranges: ranges, OnCorrupt: SkipCorrupt}, func(e *store.Entry, _ bool) bool {
+	scanOpts := ScanOptions{Purpose: ScanForRepair, Ranges: ranges, OnCorrupt: SkipCorrupt}
+	return r.Scan(b, scanOpts, func(e *store.Entry, _ bool) bool {
 		listed++
 		return yield(e)
 	})
@@ -223,7 +226,8 @@ func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error 
 	err := r.Scan(b, ScanOptions{Purpose: ScanForMigration}, func(e *store.Entry, _ bool) bool {
 		if !sweep.IsFlushed(top, e.Key, &e.Record) {
 			isComplete = yield(e)
-		} else if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= sweep.MaxPurgedCounter { // Same limit as in the sweeper
+		} else if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= sweep.MaxPurgedCounter {
+			// The sweeper applies the same limit.
 			maxFlushed = max(maxFlushed, e.Record.Promise)
 		}
 		return isComplete

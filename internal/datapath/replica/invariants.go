@@ -23,7 +23,8 @@ func checkWrite(c *Call, l *keyLock, old *store.ReadResult, next *store.Record) 
 	isBelowPromise := next.Ballot != prev.Ballot && next.Ballot < prev.Promise
 	breaksPromise := isBelowPromise && !registerState(old, 0).IsReservedFor(next.Ballot)
 	if next.Promise < prev.Promise || breaksPromise {
-		invariants.Fail("key %q has promised %v, but stores ballot %v and promise %v", c.Key, prev.Promise, next.Ballot, next.Promise)
+		invariants.Fail("key %q has promised %v, but stores ballot %v and promise %v",
+			c.Key, prev.Promise, next.Ballot, next.Promise)
 	}
 }
 

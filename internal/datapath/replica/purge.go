@@ -123,5 +123,6 @@ func (ignoreDone) OnCallDone(*Call) {}
 // ScanForSweep yields all records of a bucket. It may omit the values of strong keys.
 func (r *Local) ScanForSweep(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	isCausal := func(e *store.HeadEntry) bool { return e.CausalMetaLen > 0 }
-	return r.readRecords(b, ScanOptions{Purpose: ScanForSweep, Ranges: []store.HashRange{{Last: math.MaxUint64}}, NeedsValue: isCausal})
+	wholeBucket := []store.HashRange{{Last: math.MaxUint64}}
+	return r.readRecords(b, ScanOptions{Purpose: ScanForSweep, Ranges: wholeBucket, NeedsValue: isCausal})
 }

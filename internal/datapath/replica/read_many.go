@@ -207,7 +207,12 @@ func (s *Server) prefetchReads(r wire.Reader, scratch *Call, budget int) {
 	next := make([]store.Location, 0, store.PrefetchSize)
 	for r.Len() > 0 && len(next) < cap(next) {
 		_, _ = readRequest(r.Next(int(r.U16())), scratch) // countValidReads has checked it
-		next = append(next, store.Location{Bucket: scratch.Bucket, Hash: scratch.Hash, Key: scratch.Key, HeadOnly: scratch.NoValue || budget < TightBudget})
+		next = append(next, store.Location{
+			Bucket:   scratch.Bucket,
+			Hash:     scratch.Hash,
+			Key:      scratch.Key,
+			HeadOnly: scratch.NoValue || budget < TightBudget,
+		})
 	}
 	s.Replica.engine.Prefetch(next)
 }

@@ -299,7 +299,9 @@ func (r *Local) tryAccept(c *Call) bool {
 		return c.completeWith(Failed, ErrValueMissing)
 	}
 	c.write = store.Write{
-		Record:         store.Record{Ballot: s.Accepted, Promise: s.Promised, Epoch: c.Epoch, Tombstone: !c.Item.Exists(), Item: c.Item},
+		Record: store.Record{
+			Ballot: s.Accepted, Promise: s.Promised, Epoch: c.Epoch, Tombstone: !c.Item.Exists(), Item: c.Item,
+		},
 		KeepValue:      keepValue,
 		ReplaceCorrupt: restore,
 		Fetched:        c.Fetched,

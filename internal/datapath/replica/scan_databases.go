@@ -49,7 +49,9 @@ func (t *tree) endSurvey(found rediskey.DatabaseSet) {
 //
 // A flush also applies to always-writable keys, but their late writes can survive it. The scan therefore does not
 // skip such a key because of its epoch.
-func (r *Local) ScanDatabases(b unkai.Bucket, hashes store.HashRange, wanted rediskey.DatabaseSet, yield func(e *store.Entry, corrupt bool) bool) error {
+func (r *Local) ScanDatabases(
+	b unkai.Bucket, hashes store.HashRange, wanted rediskey.DatabaseSet, yield func(e *store.Entry, corrupt bool) bool,
+) error {
 	t := &r.Trees.buckets[b]
 	needsScan, began := t.beginSurvey(wanted)
 	if !needsScan {
@@ -59,7 +61,9 @@ func (r *Local) ScanDatabases(b unkai.Bucket, hashes store.HashRange, wanted red
 	isComplete := hashes.First <= top.Space().FirstHash(b) && hashes.Last >= top.Space().LastHash(b)
 	var found rediskey.DatabaseSet
 	needsValue := func(*store.HeadEntry) bool { return false }
-	opts := ScanOptions{Purpose: ScanForListing, Ranges: []store.HashRange{hashes}, NeedsValue: needsValue, OnCorrupt: YieldCorrupt}
+	opts := ScanOptions{
+		Purpose: ScanForListing, Ranges: []store.HashRange{hashes}, NeedsValue: needsValue, OnCorrupt: YieldCorrupt,
+	}
 	err := r.Scan(b, opts, func(e *store.Entry, corrupt bool) bool {
 		if !corrupt && top.IsFlushed(e.Key, e.Record.Epoch) && !top.IsEventual(e.Key) {
 			return true

@@ -15,12 +15,15 @@ const recordsPerLookup, freeLookups = 8, 8
 // scanSelected is Engine.ScanHeads, but includes the value and the causal metadata of the records for which
 // needsValue returns true. It looks those up one by one. If there are many, it switches to a scan with values, and
 // then yields all records whole.
-func scanSelected(engine store.Engine, b unkai.Bucket, ranges []store.HashRange, needsValue func(*store.HeadEntry) bool) iter.Seq2[store.Entry, error] {
+func scanSelected(
+	engine store.Engine, b unkai.Bucket, ranges []store.HashRange, needsValue func(*store.HeadEntry) bool,
+) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var rest []store.HashRange
 		var e store.HeadEntry
 		var buf []byte
-		credit := freeLookups * recordsPerLookup // In records; negative once the lookups cost more than a scan with values
+		// In records; negative once the lookups cost more than a scan with values.
+		credit := freeLookups * recordsPerLookup
 		for head, err := range engine.ScanHeads(b, ranges) {
 			if err == nil && credit < 0 && head.Hash > e.Hash {
 				rest = store.ClipRanges(ranges, head.Hash, math.MaxUint64)

@@ -23,13 +23,17 @@ const (
 )
 
 // scanPurposeNames are the values of a metric's label, and must not change.
-var scanPurposeNames = [numScanPurposes]string{"rebuild", "scrub", "repair", "migration", "listing", "mode_change", "sweep"}
+var scanPurposeNames = [numScanPurposes]string{
+	"rebuild", "scrub", "repair", "migration", "listing", "mode_change", "sweep",
+}
 
 // scanCounters counts scanned records by purpose.
 type scanCounters [numScanPurposes]atomic.Int64
 
 // countRecords returns records, and counts those that the caller consumes when it has finished.
-func (c *scanCounters) countRecords(p ScanPurpose, records iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, error] {
+func (c *scanCounters) countRecords(
+	p ScanPurpose, records iter.Seq2[store.Entry, error],
+) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		n := int64(0)
 		for e, err := range records {

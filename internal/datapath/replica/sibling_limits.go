@@ -133,7 +133,9 @@ func (r *Local) RecordSiblings(c *Call, record *causal.Record, encoded *store.Re
 		return
 	}
 	if size := r.measureRecord(c.Key, record, encoded.Len()); size.exceeds(threshold) {
-		r.crowded.add(CrowdedKey{Key: string(c.Key), RecordSize: size, bucket: c.Bucket, hash: c.Hash, digest: encoded.Promise})
+		r.crowded.add(CrowdedKey{
+			Key: string(c.Key), RecordSize: size, bucket: c.Bucket, hash: c.Hash, digest: encoded.Promise,
+		})
 	}
 }
 
@@ -155,7 +157,9 @@ func (r *Local) CrowdedKeys() (out []CrowdedKey) {
 		}
 		r.crowded.mu.Unlock()
 	}
-	slices.SortFunc(out, func(a, b CrowdedKey) int { return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Key, b.Key)) })
+	slices.SortFunc(out, func(a, b CrowdedKey) int {
+		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Key, b.Key))
+	})
 	return out
 }
 

@@ -203,7 +203,11 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 		c.WantLineage = msg == msgRead && flags&flagLineage != 0
 	case msgMerge:
 		reason := r.U8()
-		c.Causal = &CausalArgs{Reason: causal.MergeReason(reason &^ flagRelaxed), Relaxed: reason&flagRelaxed != 0, Watermark: readWatermark(r)}
+		c.Causal = &CausalArgs{
+			Reason:    causal.MergeReason(reason &^ flagRelaxed),
+			Relaxed:   reason&flagRelaxed != 0,
+			Watermark: readWatermark(r),
+		}
 		if c.Causal.Reason > causal.MergeRepair {
 			r.Fail()
 		}

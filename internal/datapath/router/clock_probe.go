@@ -58,7 +58,8 @@ func (r *Router) Run(ctx context.Context) {
 // probeClock renews the estimate of a node's clock. After a failure, Run tries again.
 func (r *Router) probeClock(ctx context.Context, id unkai.NodeID) {
 	sentAt := time.Now()
-	reply, err := peer.CallSyncWithTimeout(ctx, r.cfg.Timeout, r.cfg.Network, id, peer.MsgOperations, appendClockProbe(nil))
+	reply, err := peer.CallSyncWithTimeout(ctx, r.cfg.Timeout, r.cfg.Network, id,
+		peer.MsgOperations, appendClockProbe(nil))
 	if err == nil {
 		r.readClockProbe(id, reply, sentAt)
 	}

@@ -80,7 +80,8 @@ func shouldReroute(r unkai.Result) bool {
 	if r.Err == nil || r.Status != unkai.Failed {
 		return false
 	}
-	return errors.Is(r.Err, coordinator.ErrNotReplica) || errors.Is(r.Err, coordinator.ErrNeedsCoordinator) || lacksQuorum(r)
+	return errors.Is(r.Err, coordinator.ErrNotReplica) ||
+		errors.Is(r.Err, coordinator.ErrNeedsCoordinator) || lacksQuorum(r)
 }
 
 // lacksQuorum reports whether the coordinator reached too few replicas. Such an operation is

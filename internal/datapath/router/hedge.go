@@ -158,7 +158,8 @@ func (f *fanout) hedgeDueCalls() (answered int) {
 		results := reads.Results[:len(nc.ops)]
 		reads.Results = reads.Results[len(nc.ops):]
 		silence, connected := f.router.cfg.Network.Silence(nc.to)
-		failed := slices.ContainsFunc(results, func(res unkai.Result) bool { return res.Err != nil && !isDeferred(res) })
+		hasFailed := func(res unkai.Result) bool { return res.Err != nil && !isDeferred(res) }
+		failed := slices.ContainsFunc(results, hasFailed)
 		if failed {
 			continue
 		}

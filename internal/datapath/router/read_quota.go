@@ -80,7 +80,8 @@ func (r *Router) assignQuotas(top *topology.View, c *admission.Client, b *unkai.
 		case !loadsValue(op):
 		case defersAll, top.SupportsReadQuotas() && command.IsReadOnly(op) && !command.WritesKey(ops[i+1:], op.Key):
 			op.Quota = cmp.Or(op.Quota, share)
-		case returnsValue(op) && !c.TryReserve(r.cfg.Gate.MaxValue()): // Releases before 0.6.0 would return a value of any size
+		case returnsValue(op) && !c.TryReserve(r.cfg.Gate.MaxValue()):
+			// Releases before 0.6.0 would return a value of any size.
 			return i
 		default:
 			op.Quota = 0

@@ -189,7 +189,9 @@ func (s *Server) runSlices(c *admission.Client, req *peer.Request, b *unkai.Batc
 
 // awaitMemory reserves memory for the first n operations, once their sender reads its responses. These
 // would otherwise pile up in its queue.
-func (s *Server) awaitMemory(c *admission.Client, req *peer.Request, ops []unkai.Op, deadline time.Duration) (n int, ok bool) {
+func (s *Server) awaitMemory(
+	c *admission.Client, req *peer.Request, ops []unkai.Op, deadline time.Duration,
+) (n int, ok bool) {
 	for {
 		// Look up the real sizes only if the account cannot spare the largest possible ones.
 		n, bytes := measureValues(ops, func([]byte) int { return s.gate.MaxValue() })

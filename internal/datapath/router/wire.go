@@ -38,8 +38,9 @@ const (
 	flagSiblings // Release 0.1.0 ignores it and has no siblings
 	flagDeadline // This flag and the next are for always-writable keys only
 	flagBeside
-	flagRawValue // Op.Kept. Releases without explicit terms ignore it; no value has such terms until Topology.SupportsExplicitTerms
-	flagAttempt  // This flag and the next require feature level 4
+	// Op.Kept. Releases without explicit terms ignore it; no value has such terms until Topology.SupportsExplicitTerms.
+	flagRawValue
+	flagAttempt // This flag and the next require feature level 4
 	flagQuota
 	flagEvict // This flag and the next require feature level 4
 	flagBackground
@@ -332,7 +333,8 @@ func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 		dst = wire.AppendBytes(dst, []byte(text[:min(len(text), maxErrorText)]))
 	}
 	dst = wire.AppendBytes(dst, res.Item.Value)
-	for _, n := range [...]uint64{res.Item.CAS, uint64(res.Item.Flags), uint64(res.Size), number, uint64(res.Accessed)} {
+	numbers := [...]uint64{res.Item.CAS, uint64(res.Item.Flags), uint64(res.Size), number, uint64(res.Accessed)}
+	for _, n := range numbers {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	dst = binary.AppendVarint(dst, res.Item.Expiry)

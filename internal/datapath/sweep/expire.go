@@ -277,7 +277,9 @@ func (s *Sweeper) retryExpiryLater(b unkai.Bucket) {
 // expireChunk expires the items of some index entries and removes the stale entries. It also purges
 // hidden items, whose entries would block the later ones until a scan reaches their bucket. It
 // reports whether it removed any entry.
-func (s *Sweeper) expireChunk(ctx context.Context, chunk []dueKey, onError func(unkai.Bucket, error)) (progressed bool) {
+func (s *Sweeper) expireChunk(
+	ctx context.Context, chunk []dueKey, onError func(unkai.Bucket, error),
+) (progressed bool) {
 	top := s.Schedule.topology()
 	var buf []byte
 	var expired []dueKey

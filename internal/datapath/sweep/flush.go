@@ -27,7 +27,8 @@ func mayHaveLateWrite(flush causal.Flush, rec *store.Record) bool {
 	}
 	decoded, err := store.DecodeCausal(rec)
 	// A tombstone has no write time, and may have replaced a late value.
-	return err != nil || slices.ContainsFunc(decoded.Versions, func(v causal.Version) bool { return v.Tombstone || !flush.Hides(&v) })
+	mustStay := func(v causal.Version) bool { return v.Tombstone || !flush.Hides(&v) }
+	return err != nil || slices.ContainsFunc(decoded.Versions, mustStay)
 }
 
 // maxAmendmentWait limits how long a pass waits for the amendment of a flush. That is the topology change which

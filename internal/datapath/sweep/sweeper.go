@@ -197,7 +197,9 @@ func (s *Sweeper) Backlog() (backlog Backlog) {
 
 // readDue reads the record of an index entry, without the value if it can. It reports whether the
 // entry matches the record. The record aliases buf.
-func (s *Sweeper) readDue(b unkai.Bucket, entry store.DueEntry, buf *[]byte) (f store.ReadResult, matches bool, err error) {
+func (s *Sweeper) readDue(
+	b unkai.Bucket, entry store.DueEntry, buf *[]byte,
+) (f store.ReadResult, matches bool, err error) {
 	f, err = s.Schedule.engine.Head(b, entry.Hash, entry.Key)
 	if err == nil && f.CausalMetaLen > 0 {
 		f, *buf, err = s.Schedule.engine.Get(b, entry.Hash, entry.Key, (*buf)[:0], store.NoAccess)
