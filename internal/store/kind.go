@@ -42,7 +42,8 @@ func (r *Record) Len() int { return len(r.Item.Value) + len(r.CausalMeta) }
 func (r *Record) Validate() error {
 	switch {
 	case len(r.CausalMeta) > MaxCausalMetaLen:
-		return fmt.Errorf("%w: causal metadata of %d bytes exceeds the limit of %d", ErrInvalidRecord, len(r.CausalMeta), MaxCausalMetaLen)
+		return fmt.Errorf("%w: causal metadata of %d bytes exceeds the limit of %d",
+			ErrInvalidRecord, len(r.CausalMeta), MaxCausalMetaLen)
 	case len(r.CausalMeta) > 0 && r.Ballot == 0:
 		return fmt.Errorf("%w: causal metadata without an accepted ballot", ErrInvalidRecord)
 	case r.Promise < r.Ballot && len(r.CausalMeta) == 0:

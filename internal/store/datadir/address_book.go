@@ -63,8 +63,17 @@ var ErrStaleCopy = errors.New("the data directory is an older copy, or two nodes
 
 // openBook loads the address book of node self. onAddress is called for every address that is
 // loaded, merged or removed.
-func openBook(file File, self unkai.NodeID, hostPort string, onAddress func(unkai.NodeID, string)) (*AddressBook, error) {
-	b := &AddressBook{file: file, self: self, hostPort: hostPort, onAddress: onAddress, addrs: map[unkai.NodeID]Address{}, savedAt: map[unkai.NodeID]int64{}}
+func openBook(
+	file File, self unkai.NodeID, hostPort string, onAddress func(unkai.NodeID, string),
+) (*AddressBook, error) {
+	b := &AddressBook{
+		file:      file,
+		self:      self,
+		hostPort:  hostPort,
+		onAddress: onAddress,
+		addrs:     map[unkai.NodeID]Address{},
+		savedAt:   map[unkai.NodeID]int64{},
+	}
 	text, err := file.Load()
 	if errors.Is(err, fs.ErrNotExist) {
 		return b, nil

@@ -64,7 +64,8 @@ func (d *Directory) CheckFiles(hasStore bool) error {
 	}
 	// Other errors, such as too many open files, do not show that files are missing.
 	entries, err := os.ReadDir(d.StorePath())
-	hasManifest := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), "MANIFEST-") })
+	isManifest := func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), "MANIFEST-") }
+	hasManifest := slices.ContainsFunc(entries, isManifest)
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && !hasManifest) {
 		return fmt.Errorf("the files in %s are missing", d.StorePath())
 	}

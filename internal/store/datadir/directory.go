@@ -111,7 +111,8 @@ func addPermissionHint(path string, err error) error {
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
-	return fmt.Errorf("%w: make this user the owner of %s (chown -R), or choose another directory with --data", err, path)
+	return fmt.Errorf("%w: make this user the owner of %s (chown -R), or choose another directory with --data",
+		err, path)
 }
 
 // mkdirAllDurable creates a directory and its missing parents. It calls sync on the parent of each
@@ -146,7 +147,8 @@ func checkNoForeignFiles(path string) error {
 	}
 	for _, e := range entries {
 		if e.Name() != lockFile && e.Name() != "lost+found" && !strings.HasSuffix(e.Name(), tempSuffix) {
-			return fmt.Errorf("%s is not an Unkai data directory: it contains %s but no file named %s; choose an empty directory with --data", path, e.Name(), identityFile)
+			return fmt.Errorf("%s is not an Unkai data directory: it contains %s but no file named %s; choose an empty directory with --data",
+				path, e.Name(), identityFile)
 		}
 	}
 	return nil
@@ -158,7 +160,8 @@ func lockDirectory(path string) (*os.File, error) {
 		return nil, fmt.Errorf("open the data directory's lock file: %w", err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		err = fmt.Errorf("%s is in use by another process or embedded node (%w); stop it, or choose another directory with --data", filepath.Dir(path), err)
+		err = fmt.Errorf("%s is in use by another process or embedded node (%w); stop it, or choose another directory with --data",
+			filepath.Dir(path), err)
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
@@ -186,11 +189,13 @@ func (d *Directory) loadOrCreateIdentity(kind string, random func() (uint64, err
 	}
 	switch {
 	case d.identity.Format > newestFormat:
-		return fmt.Errorf("%s has format %d, but this version supports up to %d: it was written by a newer version; run that version", d.path, d.identity.Format, newestFormat)
+		return fmt.Errorf("%s has format %d, but this version supports up to %d: it was written by a newer version; run that version",
+			d.path, d.identity.Format, newestFormat)
 	case d.identity.Format < oldestFormat:
 		return fmt.Errorf("%s: invalid format %d", filepath.Join(d.path, identityFile), d.identity.Format)
 	case d.identity.Store != kind:
-		return fmt.Errorf("%s belongs to a node with --store %s, not %s; choose another directory with --data", d.path, d.identity.Store, kind)
+		return fmt.Errorf("%s belongs to a node with --store %s, not %s; choose another directory with --data",
+			d.path, d.identity.Store, kind)
 	}
 	d.durableFormat.Store(int64(d.identity.Format))
 	_, err = unkai.ParseNodeID(d.identity.Node)

@@ -25,15 +25,18 @@ func OpenStopped(path string) (*Stopped, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the data directory: %w", err)
 	}
-	if !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == identityFile || e.Name() == storeDir }) {
-		return nil, fmt.Errorf("%s is not an Unkai data directory: it contains neither %s nor %s/", path, identityFile, storeDir)
+	isNodeFile := func(e fs.DirEntry) bool { return e.Name() == identityFile || e.Name() == storeDir }
+	if !slices.ContainsFunc(entries, isNodeFile) {
+		return nil, fmt.Errorf("%s is not an Unkai data directory: it contains neither %s nor %s/",
+			path, identityFile, storeDir)
 	}
 	s := &Stopped{Directory{path: path}}
 	if b, err := s.dir.file(identityFile).Load(); err != nil || json.Unmarshal(b, &s.dir.identity) != nil {
 		s.dir.identity = identity{} // NodeID reports this
 	}
 	if format := s.dir.identity.Format; format > newestFormat {
-		return nil, fmt.Errorf("%s has format %d, but this version supports up to %d: use the newer version that wrote it", path, format, newestFormat)
+		return nil, fmt.Errorf("%s has format %d, but this version supports up to %d: use the newer version that wrote it",
+			path, format, newestFormat)
 	}
 	lock, err := os.Open(filepath.Join(path, lockFile))
 	if errors.Is(err, fs.ErrNotExist) {

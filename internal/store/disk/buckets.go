@@ -74,7 +74,9 @@ func decodeWatermark(key, stored []byte) (unkai.Watermark, error) {
 	if err != nil || len(v) != watermarkSize {
 		return unkai.Watermark{}, errCorruptMeta
 	}
-	return unkai.Watermark{Counter: binary.LittleEndian.Uint64(v), Seat: unkai.Seat(binary.LittleEndian.Uint16(v[8:]))}, nil
+	return unkai.Watermark{
+		Counter: binary.LittleEndian.Uint64(v), Seat: unkai.Seat(binary.LittleEndian.Uint16(v[8:])),
+	}, nil
 }
 
 // MinBallot implements store.Engine.

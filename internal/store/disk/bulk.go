@@ -83,7 +83,9 @@ type runBuilder struct {
 // writeRun writes sorted, mostly new keys of one bucket. As in readState, a lookup made without
 // the shard's lock is valid if the key's version counter has not changed.
 // It appends the entries that it did not write to skipped, as indexes counted from first.
-func (e *Engine) writeRun(b unkai.Bucket, entries []store.Entry, first int, skipped []int, completion *runCompletion) []int {
+func (e *Engine) writeRun(
+	b unkai.Bucket, entries []store.Entry, first int, skipped []int, completion *runCompletion,
+) []int {
 	rb := runBuilderPool.Get().(*runBuilder)
 	*rb = runBuilder{e: e, bucket: b, entries: entries}
 	rb.groupByShard()

@@ -185,7 +185,8 @@ func (d *database) newEventListener() *pebble.EventListener {
 		BlobFileRewriteEnd:   d.rewrites.onEnd,
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			details, _, _ := strings.Cut(info.String(), "\n") // Drop the stack trace
-			d.health.logWarning("found a corrupt block; its keys are restored from other replicas when read", "hint", corruptBlockHint,
+			d.health.logWarning("found a corrupt block; its keys are restored from other replicas when read",
+				"hint", corruptBlockHint,
 				"details", details)
 		},
 		WriteStallBegin: func(pebble.WriteStallBeginInfo) { d.backlog.stalls.Add(1) },
@@ -199,7 +200,8 @@ func (d *database) onBackgroundError(err error) {
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 	case pebblefs.IsCorruption(err):
-		d.health.logWarning("a flush or compaction found a corrupt block", "err", err, "hint", corruptBlockHint) // Pebble retries; see compactionBackoff
+		// Pebble retries; see compactionBackoff.
+		d.health.logWarning("a flush or compaction found a corrupt block", "err", err, "hint", corruptBlockHint)
 	case pebblefs.IsDiskFull(err):
 		d.health.logWarning("a flush or compaction ran out of disk space", "err", err, "hint", "free some disk space")
 		d.space.requestSample()
@@ -229,7 +231,8 @@ func (d *database) onFlushEnd(info pebble.FlushInfo) {
 
 // onOutOfSpace is called while a write to a critical file, such as the WAL, waits for free space.
 func (d *database) onOutOfSpace() {
-	d.health.logWarning("the disk is full and the space reserved for deletes is used up", "hint", "free some disk space; writes wait until then")
+	d.health.logWarning("the disk is full and the space reserved for deletes is used up",
+		"hint", "free some disk space; writes wait until then")
 	d.space.requestSample()
 }
 

@@ -80,7 +80,8 @@ func (e *Engine) ProbeDisk() {
 	if isRecent {
 		return
 	}
-	if e.space.full.Load() && latency < minProbeInterval/2 { // A probe uses space, so a full disk gets one only if it was slow
+	// A probe uses space, so a full disk gets one only if it was slow.
+	if e.space.full.Load() && latency < minProbeInterval/2 {
 		return
 	}
 	// A failed write stops the store, which reports the error.

@@ -203,7 +203,8 @@ func (x *dueIndex) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEn
 			yield(store.DueEntry{}, err)
 			return
 		}
-		for entry, err := range store.SortByDue(plainEntries(x.scanStored(b, allHashes, false /* withBodies */)), last.Due, to) {
+		storedEntries := plainEntries(x.scanStored(b, allHashes, false /* withBodies */))
+		for entry, err := range store.SortByDue(storedEntries, last.Due, to) {
 			wasVisited := err == nil && entry.Due <= last.Due && entry.Hash < last.Hash
 			if !wasVisited && !yield(entry, err) {
 				return

@@ -159,7 +159,8 @@ func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
 			}
 			batch, s := x.db.NewBatch(), x.currentDueState()
 			for _, entry := range entries {
-				if err := x.commits.due.moveEntry(batch, b, entry.Hash, entry.Key, store.NeverDue, entry.Due); err != nil {
+				err := x.commits.due.moveEntry(batch, b, entry.Hash, entry.Key, store.NeverDue, entry.Due)
+				if err != nil {
 					return err
 				}
 			}

@@ -74,7 +74,9 @@ func compareDue(a, b store.DueEntry) int {
 }
 
 func (r *recentBucket) findEntry(entry store.DueEntry) (int, bool) {
-	return slices.BinarySearchFunc(r.entries, entry, func(a recentEntry, b store.DueEntry) int { return compareDue(a.DueEntry, b) })
+	return slices.BinarySearchFunc(r.entries, entry, func(a recentEntry, b store.DueEntry) int {
+		return compareDue(a.DueEntry, b)
+	})
 }
 
 // tryAddEntry adds an entry to the current page, unless the memory is used up.

@@ -26,7 +26,8 @@ func (d *database) exciseRange(from, to []byte) error {
 	for _, tables := range levels {
 		for i := range tables {
 			if err := d.checkNeighbors(&tables[i], from, to); err != nil {
-				d.health.logWarning("cannot remove a corrupt block that also holds other data", "hint", corruptBlockHint, "err", err)
+				d.health.logWarning("cannot remove a corrupt block that also holds other data",
+					"hint", corruptBlockHint, "err", err)
 				return nil
 			}
 		}

@@ -50,7 +50,8 @@ func (a *writeActivity) addSample(written int64) {
 // space, so that garbage is reclaimed before it causes writes to be rejected.
 func (r *reclaimer) garbageLimit(total int64) int64 {
 	memTable := int64(r.db.sizes.memTable)
-	limit := max(total/busyGarbageDivisor, minBusyMemTables*memTable, min(r.activity.recentBytes, maxBusyMemTables*memTable))
+	recentlyWritten := min(r.activity.recentBytes, maxBusyMemTables*memTable)
+	limit := max(total/busyGarbageDivisor, minBusyMemTables*memTable, recentlyWritten)
 	if r.activity.isIdle {
 		limit = max(total/idleGarbageDivisor, memTable/4)
 	}

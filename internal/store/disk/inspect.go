@@ -48,7 +48,8 @@ func damaged(reason string) error { return &DamageError{Reason: reason} }
 // isLostFile reports whether an error is about a file's existence or content. Other errors, such
 // as a lack of permissions or file descriptors, do not indicate damage.
 func isLostFile(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) || errors.Is(err, syscall.EISDIR)
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) ||
+		errors.Is(err, syscall.EBADMSG) || errors.Is(err, syscall.EISDIR)
 }
 
 // classifyFileError converts the error for a lost file to a DamageError.
@@ -260,7 +261,9 @@ func (in *inspection) isSalvageableInPlace() bool {
 
 // hasUnlistedFiles reports whether Pebble would delete files that a lost edit may have added.
 func (in *inspection) hasUnlistedFiles() bool {
-	return slices.ContainsFunc(slices.Concat(in.files.Tables, in.files.Blobs), func(file uint64) bool { return !in.manifest.Mentions(file) })
+	return slices.ContainsFunc(slices.Concat(in.files.Tables, in.files.Blobs), func(file uint64) bool {
+		return !in.manifest.Mentions(file)
+	})
 }
 
 // checkWALs checks that the unflushed batches follow the SSTables without a hole, and applies them
@@ -348,7 +351,10 @@ func (in *inspection) checkPosition(minGeneration uint64) error {
 
 // isLeftoverFile reports whether an interrupted store creation may have left the file.
 func isLeftoverFile(file string) bool {
-	for _, p := range []string{"MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile, pebblefs.BallastPrefix, salvageTemp} {
+	ownPrefixes := []string{
+		"MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile, pebblefs.BallastPrefix, salvageTemp,
+	}
+	for _, p := range ownPrefixes {
 		if strings.HasPrefix(file, p) {
 			return true
 		}

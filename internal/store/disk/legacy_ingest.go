@@ -22,7 +22,8 @@ func (d *database) wasIngested(key []byte) (bool, error) {
 	levels, err := d.SSTables()
 	for _, tables := range levels {
 		for i := range tables {
-			if first := &tables[i].Smallest; first.Kind() == pebble.InternalKeyKindSet && bytes.Equal(first.UserKey, key) {
+			first := &tables[i].Smallest
+			if first.Kind() == pebble.InternalKeyKindSet && bytes.Equal(first.UserKey, key) {
 				return true, nil
 			}
 		}

@@ -73,7 +73,8 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	}
 	if e.cfg.FS == nil {
 		if err := pebblefs.MakePrivate(dir); err != nil {
-			e.health.log.Warn("failed to make the store's files private", "err", err, "hint", "make this user the owner of the directory (chown -R)")
+			e.health.log.Warn("failed to make the store's files private", "err", err,
+				"hint", "make this user the owner of the directory (chown -R)")
 		}
 	}
 	reserve := uint64(e.cfg.ReserveBytes)
@@ -135,7 +136,8 @@ func (e *Engine) openStore(acceptLoss bool) error {
 		}
 		e.mem.cacheIndexes[i] = e.mem.shards[i].cache.index
 	}
-	e.commits.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10), pebble.WithMaxRetainedSizeBytes(maxRetainedBatch>>retainShift))
+	e.commits.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10),
+		pebble.WithMaxRetainedSizeBytes(maxRetainedBatch>>retainShift))
 	e.space.sampleDisk()
 	e.reclaim.ctx, e.reclaim.cancel = context.WithCancel(context.Background())
 	e.db.guard.WaitForSpace.Store(true) // Until here, a full disk makes Open fail instead of blocking it
@@ -146,7 +148,8 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	}
 	go e.commits.commitLoop()
 	go e.db.watchReads(e.db.stopReadWatch)
-	e.health.log.Info("opened the store", "items", e.commits.total.Items, "tombstones", e.commits.total.Tombstones, "promises", e.commits.total.Promises,
+	e.health.log.Info("opened the store", "items", e.commits.total.Items, "tombstones", e.commits.total.Tombstones,
+		"promises", e.commits.total.Promises,
 		"bytes", e.commits.total.Bytes, "sync", e.cfg.Sync.String(), "took", time.Since(start))
 	return nil
 }
@@ -176,7 +179,8 @@ func (e *Engine) prepareFiles(in *inspection) error {
 	}
 	e.db.blobFiles = pebblefs.NewBlobFS(e.db.guard, in.lostBlobs, e.db.rewrites.createOutput)
 	if len(in.lostBlobs) > 0 {
-		e.health.log.Warn("blob files are missing; their keys are restored from other replicas when read", "count", len(in.lostBlobs), "first", in.lostBlobs[0],
+		e.health.log.Warn("blob files are missing; their keys are restored from other replicas when read",
+			"count", len(in.lostBlobs), "first", in.lostBlobs[0],
 			"hint", "check the disk; if the files were moved, stop this node and move them back")
 	}
 	if len(in.lostBlobs) > 0 || in.meta.position.generation < e.cfg.MinGeneration {

@@ -149,7 +149,8 @@ func (p *writeBuffer) reset(retainShift uint8) (*store.Write, int64) {
 	first := p.takeWrites()
 	weight := p.weight
 	p.weight = 0
-	if cap(p.data) > maxRetainedBytes>>retainShift || max(cap(p.entries), cap(p.terms)) > maxRetainedEntries>>retainShift {
+	if cap(p.data) > maxRetainedBytes>>retainShift ||
+		max(cap(p.entries), cap(p.terms)) > maxRetainedEntries>>retainShift {
 		*p = writeBuffer{}
 		return first, weight
 	}

@@ -87,7 +87,8 @@ func (s triggerSet) pruneTriggers(levels [][]pebble.SSTableInfo) triggerSet {
 func (s triggerSet) findMissingTriggers(levels [][]pebble.SSTableInfo, from []byte) triggerSet {
 	missing := triggerSet{}
 	for _, t := range slices.Concat(levels...) {
-		if s[t.FileNum] == nil && t.Properties.SnapshotPinnedValueSize > 0 && bytes.Compare(t.Smallest.UserKey, from) >= 0 {
+		if s[t.FileNum] == nil && t.Properties.SnapshotPinnedValueSize > 0 &&
+			bytes.Compare(t.Smallest.UserKey, from) >= 0 {
 			missing[t.FileNum] = slices.Concat(t.Smallest.UserKey, triggerPadding)
 		}
 	}

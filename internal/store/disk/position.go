@@ -50,7 +50,8 @@ const syncedStateSize = 6*8 + 4
 var syncedLabel = []byte("synced 1")
 
 func (s *syncedState) encode(buf []byte) []byte {
-	return encodeNumbers(buf, syncedLabel, s.storeID, s.boot, s.acked.generation, s.acked.commit, s.durable.generation, s.durable.commit)
+	return encodeNumbers(buf, syncedLabel, s.storeID, s.boot, s.acked.generation, s.acked.commit,
+		s.durable.generation, s.durable.commit)
 }
 
 // requiredPosition returns the position that an intact store has reached.
@@ -87,7 +88,9 @@ func (f syncedFile) load() (s syncedState, err error) {
 		return s, err
 	}
 	for stored := range slices.Chunk(data, syncedStateSize) {
-		if decodeNumbers(syncedLabel, stored, &s.storeID, &s.boot, &s.acked.generation, &s.acked.commit, &s.durable.generation, &s.durable.commit) == nil {
+		err := decodeNumbers(syncedLabel, stored, &s.storeID, &s.boot,
+			&s.acked.generation, &s.acked.commit, &s.durable.generation, &s.durable.commit)
+		if err == nil {
 			break
 		}
 	}
@@ -188,7 +191,8 @@ func (t *positionTracker) writeState() error {
 
 func (t *positionTracker) reportError(err error) {
 	if err != nil && !t.isFailing {
-		t.log.Warn("failed to record the store's position; the next start may not detect lost writes", "err", err, "hint", diskHint)
+		t.log.Warn("failed to record the store's position; the next start may not detect lost writes", "err", err,
+			"hint", diskHint)
 	}
 	t.isFailing = err != nil
 }

@@ -13,7 +13,9 @@ import (
 // (lookup.go). It may have to load the body of a split record even if the shard has the header.
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (e *Engine) Get(
+	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
+) (store.ReadResult, []byte, error) {
 	r := recordRead{at: store.Location{Bucket: b, Hash: hash, Key: key}, access: a, buf: dst, start: len(dst)}
 	if err := e.readRecord(&r); err != nil {
 		return store.ReadResult{}, dst, err

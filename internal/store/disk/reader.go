@@ -187,7 +187,9 @@ func (r *Reader) fillSameHash() {
 			r.sameHash = append(r.sameHash, slices.Clone(r.next))
 		}
 	}
-	slices.SortStableFunc(r.sameHash, func(a, b []pebblefmt.Version) int { return bytes.Compare(ownerKey(a), ownerKey(b)) })
+	slices.SortStableFunc(r.sameHash, func(a, b []pebblefmt.Version) int {
+		return bytes.Compare(ownerKey(a), ownerKey(b))
+	})
 }
 
 // ownerKey returns the Pebble key of the record that some versions are part of.
@@ -252,7 +254,9 @@ func (r *Reader) Losses() (losses []Loss) {
 		if bytes.Compare(l.First, []byte{termSpace}) >= 0 {
 			continue
 		}
-		loss := Loss{Reason: l.File + " is corrupt", First: bucketOf(l.First, 0), Last: bucketOf(l.Last, math.MaxUint16)}
+		loss := Loss{
+			Reason: l.File + " is corrupt", First: bucketOf(l.First, 0), Last: bucketOf(l.Last, math.MaxUint16),
+		}
 		if errors.Is(l.Err, fs.ErrNotExist) {
 			loss.Reason = l.File + " is missing"
 		}

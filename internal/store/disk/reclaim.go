@@ -256,7 +256,9 @@ func (r *reclaimer) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byt
 	tables := slices.DeleteFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool {
 		return bytes.Compare(t.Smallest.UserKey, from) <= 0
 	})
-	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
+	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int {
+		return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey)
+	})
 	for _, t := range tables {
 		tableBytes -= int64(t.Size)
 		if len(t.GetBlobReferenceFiles()) > 0 {

@@ -65,7 +65,8 @@ func dropTail(g *pebblefs.Guard, t tornTail, log *slog.Logger) error {
 	if err := errors.Join(err, dir.remove(checkpointFile), pruneCutFiles(dir, cutPath)); err != nil {
 		return err
 	}
-	log.Warn("dropping the unreadable tail of a log file", "file", path, "offset", t.end.Intact, "dropped_bytes", t.end.Dropped, "kept", cutPath,
+	log.Warn("dropping the unreadable tail of a log file", "file", path, "offset", t.end.Intact,
+		"dropped_bytes", t.end.Dropped, "kept", cutPath,
 		"hint", "this is expected after a crash or power failure; otherwise check the disk")
 	err = guarded.writeFile(temp, data[:t.end.Intact])
 	if err == nil {

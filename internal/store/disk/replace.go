@@ -38,7 +38,9 @@ func decodeState(key, raw []byte, withBody bool) (recordState, error) {
 		kind, n := store.GuessCorruptRecord(key, raw)
 		return recordState{kind: kind, payloadLen: n, mayHaveBody: true}, err
 	}
-	state := recordState{kind: r.Kind(), payloadLen: r.Len() + int(x.ValueLen), due: cmp.Or(x.IndexedDue, store.DueTime(&r))}
+	state := recordState{
+		kind: r.Kind(), payloadLen: r.Len() + int(x.ValueLen), due: cmp.Or(x.IndexedDue, store.DueTime(&r)),
+	}
 	state.mayHaveBody = x.ValueLen > 0
 	if state.mayHaveBody && withBody {
 		if err := attachBody(&r, x, body); err != nil {
@@ -66,7 +68,12 @@ func (s *shard) findState(id keyID, key []byte, state *recordState) bool {
 	}
 	if slot := s.cache.findSlot(id, key); slot >= 0 {
 		entry := s.cache.entryAt(slot)
-		*state = recordState{kind: entry.kind(), payloadLen: entry.payloadLen(), due: store.PeekDueTime(key, entry.record()), isCached: true}
+		*state = recordState{
+			kind:       entry.kind(),
+			payloadLen: entry.payloadLen(),
+			due:        store.PeekDueTime(key, entry.record()),
+			isCached:   true,
+		}
 		state.setRecord(entry.ballot(), entry.promise(), entry.record())
 		return true
 	}
@@ -81,7 +88,9 @@ func (s *shard) findState(id keyID, key []byte, state *recordState) bool {
 //
 // e.mem.runs holds migrated records that are not durable yet. s.absent caches the keys that recent lookups did not
 // find. A write that removes a corrupt record is rejected if the record is intact, so it must check the body too.
-func (e *Engine) readState(s *shard, w *store.Write, op writeOp, mixed uint64, state *recordState) (id keyID, err error) {
+func (e *Engine) readState(
+	s *shard, w *store.Write, op writeOp, mixed uint64, state *recordState,
+) (id keyID, err error) {
 	for {
 		e.buckets.awaitDrop(s, w.Bucket)
 		id = keyID{mixed, e.buckets.dropCounts[w.Bucket].Load(), w.Bucket}

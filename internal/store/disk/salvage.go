@@ -195,7 +195,8 @@ func (s *salvager) moveDamagedFiles() error {
 	if err != nil {
 		return err
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return name == salvageBuilt || name == salvageTemp || outlivesStore(name) })
+	isKept := func(name string) bool { return name == salvageBuilt || name == salvageTemp || outlivesStore(name) }
+	names = slices.DeleteFunc(names, isKept)
 	if len(names) > 0 {
 		target := s.dir.child(salvageBuilt).child(setAsidePrefix)
 		if err := target.create(); err != nil {

@@ -49,7 +49,8 @@ func (c *storeCopier) copyStore() error {
 		c.to.commits.total.Add(count)
 		err := c.setKey(rec.pebbleKey, rec.encoded)
 		if err == nil && rec.body != nil { // A split record has its value under a second key (split.go)
-			err = c.setKey(appendBodyKey(nil, store.Location{Bucket: rec.Bucket, Hash: rec.Hash, Key: rec.Key}), rec.body)
+			location := store.Location{Bucket: rec.Bucket, Hash: rec.Hash, Key: rec.Key}
+			err = c.setKey(appendBodyKey(nil, location), rec.body)
 		}
 		if err != nil {
 			return err
@@ -74,7 +75,8 @@ func (c *storeCopier) setKey(key, value []byte) error {
 	}
 	if time.Since(c.lastLog) >= copyLogInterval {
 		c.lastLog = time.Now()
-		c.to.health.log.Info("copying the readable records of the damaged store", "percent", 100*int(c.bucket)/c.to.cfg.Buckets)
+		c.to.health.log.Info("copying the readable records of the damaged store",
+			"percent", 100*int(c.bucket)/c.to.cfg.Buckets)
 	}
 	c.to.space.recordWritten(int64(c.batch.Len()))
 	c.to.db.guard.Unthrottled.Store(true) // No client competes for the disk; a space sample may clear the flag

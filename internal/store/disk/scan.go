@@ -128,7 +128,9 @@ func (s *snapshot) Close() error { return s.view.Close() }
 
 // iterateRecords yields a bucket's records in the given hash ranges, ordered by hash and key. Without
 // withBodies, split records have no value.
-func (d *database) iterateRecords(view pebble.Reader, b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan {
+func (d *database) iterateRecords(
+	view pebble.Reader, b unkai.Bucket, ranges []store.HashRange, withBodies bool,
+) storedScan {
 	return func(yield func(*storedEntry, error) bool) {
 		from, to := bucketRange(b)
 		it, err := view.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})

@@ -134,7 +134,8 @@ func (r *runSet) unpublishInFlight() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, run := range r.inFlight {
-		all := slices.DeleteFunc(slices.Clone(*r.byBucket[run.bucket].Load()), func(o *sortedRun) bool { return o == run })
+		isThisRun := func(o *sortedRun) bool { return o == run }
+		all := slices.DeleteFunc(slices.Clone(*r.byBucket[run.bucket].Load()), isThisRun)
 		if len(all) == 0 {
 			r.byBucket[run.bucket].Store(nil)
 		} else {
@@ -169,7 +170,8 @@ func (r *sortedRun) appendTo(b *pebble.Batch, due *dueWriter) error {
 		if store.IsSplit(r.recordOf(x)) {
 			change = bodyWritten
 		}
-		if err := putStored(b, store.Location{Bucket: r.bucket, Hash: x.hash, Key: r.keyOf(x)}, r.recordOf(x), change); err != nil {
+		location := store.Location{Bucket: r.bucket, Hash: x.hash, Key: r.keyOf(x)}
+		if err := putStored(b, location, r.recordOf(x), change); err != nil {
 			return err
 		}
 	}

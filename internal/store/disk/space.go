@@ -199,7 +199,8 @@ func (m *spaceMonitor) sampleDisk() {
 	d, err := m.fs.GetDiskUsage(m.dir)
 	if err != nil {
 		if !errors.Is(err, vfs.ErrUnsupported) {
-			m.warn("failed to read disk usage", "err", err, "hint", "check that the data directory is still mounted and readable")
+			m.warn("failed to read disk usage", "err", err,
+				"hint", "check that the data directory is still mounted and readable")
 		}
 		return
 	}

@@ -75,7 +75,9 @@ type uncachedReader struct {
 	buffers *block.BufferPool
 }
 
-func (r uncachedReader) ReadValueBlock(ctx context.Context, env block.ReadEnv, rh objstorage.ReadHandle, h block.Handle) (block.BufferHandle, error) {
+func (r uncachedReader) ReadValueBlock(
+	ctx context.Context, env block.ReadEnv, rh objstorage.ReadHandle, h block.Handle,
+) (block.BufferHandle, error) {
 	if h.Length <= maxUncachedBlock {
 		env.BufferPool = r.buffers
 	}

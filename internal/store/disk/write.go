@@ -44,7 +44,8 @@ func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot)
 
 // PurgeEventual implements store.Engine.
 func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
-	return e.purgeRecord(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}, opPurgeEventual)
+	removal := &store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}
+	return e.purgeRecord(removal, opPurgeEventual)
 }
 
 // PurgeAll implements store.Engine. The purges share an fsync.
@@ -108,7 +109,8 @@ const (
 	opReplace       writeOp = iota // Stores Write.Record
 	opPurge                        // Removes a strong record and raises the minimum ballot to its promise
 	opPurgeEventual                // Removes a record that has causal metadata
-	opRewrite                      // Stores an item again in the current format, and moves its due entry to its due time
+	// Stores an item again in the current format, and moves its due entry to its due time.
+	opRewrite
 )
 
 // removesCorrupt reports whether w may replace or purge a corrupt record.
@@ -202,7 +204,8 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	}
 	if old.kind != store.KindNone {
 		// Estimate the garbage for reclaim.go. A separately stored value that is kept (ValueLen) is not garbage.
-		e.mem.replacedBytes.Add(int64(len(w.Key) + old.payloadLen - int(next.extension.ValueLen) + store.MaxRecordOverhead))
+		replacedLen := len(w.Key) + old.payloadLen - int(next.extension.ValueLen) + store.MaxRecordOverhead
+		e.mem.replacedBytes.Add(int64(replacedLen))
 	}
 	s.mu.Unlock()
 	// Lazy writes must not wait while they approach the limit at which writes are rejected.

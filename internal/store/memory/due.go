@@ -173,7 +173,9 @@ func (d *dueScan) queueCells(s *shard, p *partition, part int) {
 	shift := p.due.tagShift()
 	for i := range p.due {
 		if bound := p.due[i].lowerBound(d.from); bound <= d.to {
-			d.queue = append(d.queue, dueItem{due: bound, ref: uint64(i) << shift, at: uint32(part), shift: uint8(shift), isCell: true})
+			d.queue = append(d.queue, dueItem{
+				due: bound, ref: uint64(i) << shift, at: uint32(part), shift: uint8(shift), isCell: true,
+			})
 		}
 	}
 }

@@ -40,7 +40,9 @@ func corruptLookupError(key []byte) error {
 }
 
 // Get implements store.Engine.
-func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, access store.AccessTime) (found store.ReadResult, _ []byte, _ error) {
+func (e *Engine) Get(
+	b unkai.Bucket, hash uint64, key, dst []byte, access store.AccessTime,
+) (found store.ReadResult, _ []byte, _ error) {
 	p, s, tag := e.locateKey(b, hash)
 	s.mu.Lock()
 	ref, status := s.findRecord(p, tag, b, key)

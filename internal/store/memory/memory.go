@@ -73,10 +73,12 @@ var _ store.Engine = (*Engine)(nil)
 // Open returns an empty engine.
 func Open(cfg Config) (*Engine, error) {
 	if cfg.Buckets < 1 || cfg.Buckets > maxBuckets || bits.OnesCount(uint(cfg.Buckets)) != 1 {
-		return nil, fmt.Errorf("memory: invalid bucket count %d: must be a power of two, at most %d", cfg.Buckets, maxBuckets)
+		return nil, fmt.Errorf("memory: invalid bucket count %d: must be a power of two, at most %d",
+			cfg.Buckets, maxBuckets)
 	}
 	if cfg.LimitBytes != 0 && cfg.LimitBytes < MinLimit {
-		return nil, fmt.Errorf("memory: invalid limit of %d bytes: must be at least %d, or 0 for no limit", cfg.LimitBytes, MinLimit)
+		return nil, fmt.Errorf("memory: invalid limit of %d bytes: must be at least %d, or 0 for no limit",
+			cfg.LimitBytes, MinLimit)
 	}
 	shards := maxShards
 	for cfg.LimitBytes != 0 && shards > 1 && cfg.LimitBytes/int64(shards) < limitPerShard {

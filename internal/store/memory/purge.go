@@ -110,7 +110,9 @@ func (s *shard) purgeCorrupt(p *partition, tag uint32, b unkai.Bucket, hash uint
 // removeCorruptEntries removes key's corrupt records, except the one at keepLoc, from an unshared
 // table. Their slots leak until the process exits, because their headers cannot be trusted. It then
 // recounts the partition, because their contribution to the counts is unknown.
-func (s *shard) removeCorruptEntries(p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte, keepLoc uint32) {
+func (s *shard) removeCorruptEntries(
+	p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte, keepLoc uint32,
+) {
 	for {
 		ref, ok := s.findCorruptEntry(p, tag, b, hash, key, keepLoc)
 		if !ok {
@@ -123,7 +125,9 @@ func (s *shard) removeCorruptEntries(p *partition, tag uint32, b unkai.Bucket, h
 
 // findCorruptEntry finds a corrupt record that matches the tag and also the key or the hash. That
 // many matching bits are not a coincidence.
-func (s *shard) findCorruptEntry(p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte, keepLoc uint32) (recordRef, bool) {
+func (s *shard) findCorruptEntry(
+	p *partition, tag uint32, b unkai.Bucket, hash uint64, key []byte, keepLoc uint32,
+) (recordRef, bool) {
 	t := p.tableFor(tag)
 	es := s.tableEntries(t)
 	for i, n := t.homeIndex(tag), 0; n < len(es) && es[i] != 0; n++ {

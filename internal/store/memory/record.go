@@ -68,7 +68,10 @@ const (
 // list.
 var optionalLen = func() (n [fieldsEnd]uint8) {
 	for f := range n {
-		for field, length := range map[int]uint8{fieldPromise: 8, fieldCAS: 8, fieldFlags: 4, fieldExpiry: 8, fieldDue: 8, fieldCausalMeta: 4} {
+		fieldLengths := map[int]uint8{
+			fieldPromise: 8, fieldCAS: 8, fieldFlags: 4, fieldExpiry: 8, fieldDue: 8, fieldCausalMeta: 4,
+		}
+		for field, length := range fieldLengths {
 			if f&field != 0 {
 				n[f] += length
 			}

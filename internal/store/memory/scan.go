@@ -45,7 +45,8 @@ type scanner struct {
 func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
-		e.scanPositions(&sc, b, position{}, position{e.partitionsPerBucket - 1, tagMask}, func() bool { return sc.yieldChunk(yield) })
+		flushChunk := func() bool { return sc.yieldChunk(yield) }
+		e.scanPositions(&sc, b, position{}, position{e.partitionsPerBucket - 1, tagMask}, flushChunk)
 	}
 }
 
@@ -88,7 +89,8 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 			to.part, to.tag = e.splitHash(r.Last)
 			// The high bits of a hash select its bucket. len(e.minBallots) is the bucket count.
 			if skip := 64 - bits.TrailingZeros(uint(len(e.minBallots))); r.First>>skip != r.Last>>skip {
-				from, to = position{}, position{e.partitionsPerBucket - 1, tagMask} // the range extends beyond one bucket
+				// The range extends beyond one bucket.
+				from, to = position{}, position{e.partitionsPerBucket - 1, tagMask}
 			}
 			ok := e.scanPositions(&sc, b, from, to, func() bool {
 				sc.records = slices.DeleteFunc(sc.records, func(c scannedRecord) bool {

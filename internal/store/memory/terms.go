@@ -261,7 +261,9 @@ func (s *shard) splitLeaf(leafIndex int, x *store.TermEntry, prio allocPriority)
 	if termLess(&es[leafEntries-1].TermEntry, x) {
 		cut = leafEntries - 1
 	}
-	next := termLeaf{first: es[cut].TermEntry, loc: loc, used: uint16(leafEntries - cut), checksum: checksumOf(es[cut:])}
+	next := termLeaf{
+		first: es[cut].TermEntry, loc: loc, used: uint16(leafEntries - cut), checksum: checksumOf(es[cut:]),
+	}
 	next.sorted = next.used
 	copy(s.leafArray(&next)[:], es[cut:])
 	l.used = uint16(cut)
@@ -369,7 +371,9 @@ func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2
 					completeUpTo = entries[len(entries)-1].TermEntry
 				}
 			}
-			slices.SortFunc(entries, func(a, b versionedTerm) int { return bytes.Compare(a.TermEntry[:], b.TermEntry[:]) })
+			slices.SortFunc(entries, func(a, b versionedTerm) int {
+				return bytes.Compare(a.TermEntry[:], b.TermEntry[:])
+			})
 			for i := range entries {
 				x := &entries[i]
 				if bytes.Compare(x.TermEntry[:], completeUpTo[:]) > 0 {
@@ -459,7 +463,8 @@ func (s *shard) dropTerms(index uint32) {
 	for ; end < len(s.leaves) && !termLess(&to, &s.leaves[end].first); end++ {
 		l := s.leaves[end]
 		s.verifyLeaf(&l)
-		remaining := slices.DeleteFunc(s.sortLeaf(&l), func(x versionedTerm) bool { return binary.BigEndian.Uint32(x.TermEntry[:]) == index })
+		isOfIndex := func(x versionedTerm) bool { return binary.BigEndian.Uint32(x.TermEntry[:]) == index }
+		remaining := slices.DeleteFunc(s.sortLeaf(&l), isOfIndex)
 		if len(remaining) == 0 {
 			s.freeSlot(l.loc)
 			continue

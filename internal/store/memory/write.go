@@ -162,7 +162,10 @@ func (s *shard) checkPrecondition(w *store.Write, ref *recordRef, status lookupS
 // relocateRecord writes a record to a new slot, releases the old one and returns true. If memory is
 // short and canOverwrite is true, it does nothing and returns false with no error. canOverwrite means
 // that the old slot is large enough, is not fragmented, and is not in a pinned partition.
-func (s *shard) relocateRecord(p *partition, tag uint32, ref recordRef, l layout, w *store.Write, accessed uint32, prio allocPriority, canOverwrite bool) (bool, error) {
+func (s *shard) relocateRecord(
+	p *partition, tag uint32, ref recordRef, l layout, w *store.Write, accessed uint32, prio allocPriority,
+	canOverwrite bool,
+) (bool, error) {
 	if canOverwrite {
 		// The move is optional, so it leaves the pages above the limit to writes that need a new slot.
 		prio = min(prio, priorityMove)
@@ -195,7 +198,10 @@ func (s *shard) relocateRecord(p *partition, tag uint32, ref recordRef, l layout
 
 // writeFragmented writes a record whose payload needs several slots. It is called and returns with
 // the shard's lock held, but releases the lock while it copies the payload.
-func (e *Engine) writeFragmented(p *partition, s *shard, tag uint32, l layout, w *store.Write, terms *termUpdate, accessed uint32, prio allocPriority) error {
+func (e *Engine) writeFragmented(
+	p *partition, s *shard, tag uint32, l layout, w *store.Write, terms *termUpdate, accessed uint32,
+	prio allocPriority,
+) error {
 	loc, ok := s.allocFragmented(l, w.Record.Len(), prio)
 	if !ok {
 		return errFull

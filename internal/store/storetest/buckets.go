@@ -195,7 +195,8 @@ func churnKeys(e store.Engine, b unkai.Bucket, stable contents, stop <-chan stru
 		}
 		for k, ballot := range current {
 			next := ballot + 1<<16
-			if err := tryWrite(e, newWrite(b, []byte(k), ballot, newItem(next, string(make([]byte, n*37%500))), nil)); err != nil {
+			nextItem := newItem(next, string(make([]byte, n*37%500)))
+			if err := tryWrite(e, newWrite(b, []byte(k), ballot, nextItem, nil)); err != nil {
 				return err
 			}
 			current[k] = next
@@ -304,7 +305,8 @@ func testSnapshotIsConsistent(t *testing.T, open OpenFunc) {
 	go func() {
 		for n := uint64(2); ; n++ {
 			for i := range keys {
-				if err := tryWrite(e, newWrite(3, keyN(i), ballotN(n-1), newItem(ballotN(n), string(make([]byte, n%300))), nil)); err != nil {
+				nextItem := newItem(ballotN(n), string(make([]byte, n%300)))
+				if err := tryWrite(e, newWrite(3, keyN(i), ballotN(n-1), nextItem, nil)); err != nil {
 					failed <- err
 					return
 				}

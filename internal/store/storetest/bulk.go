@@ -96,9 +96,12 @@ func testWriteNew(t *testing.T, open OpenFunc) {
 		}
 	}
 	if st := e.Stats(); st.Items != count.Items || st.Tombstones != count.Tombstones || st.Bytes != count.Bytes {
-		t.Errorf("got %d items, %d tombstones, %d bytes, want %d, %d, %d", st.Items, st.Tombstones, st.Bytes, count.Items, count.Tombstones, count.Bytes)
+		t.Errorf("got %d items, %d tombstones, %d bytes, want %d, %d, %d",
+			st.Items, st.Tombstones, st.Bytes, count.Items, count.Tombstones, count.Bytes)
 	}
-	bad := []store.Entry{newEntry(1, store.Record{Ballot: ballotN(2), Promise: ballotN(1)}), newEntry(2, newItem(ballotN(1), "x"))}
+	bad := []store.Entry{
+		newEntry(1, store.Record{Ballot: ballotN(2), Promise: ballotN(1)}), newEntry(2, newItem(ballotN(1), "x")),
+	}
 	sortEntries(bad)
 	skipped := writeNew(t, e, 4, bad)
 	if len(skipped) != 1 || bad[skipped[0]].Record.Promise != ballotN(1) {
@@ -129,7 +132,8 @@ func testWriteNewThenWrite(t *testing.T, open OpenFunc) {
 		for i, x := range es {
 			switch i % 3 {
 			case 0:
-				if f, v, err := e.Get(b, x.Hash, x.Key, nil, store.NoAccess); err != nil || string(v) != "new" || f.Record.Ballot != ballotN(1) {
+				if f, v, err := e.Get(b, x.Hash, x.Key, nil, store.NoAccess); err != nil ||
+					string(v) != "new" || f.Record.Ballot != ballotN(1) {
 					t.Fatalf("%q, %+v, %v", v, f, err)
 				}
 			case 1:
@@ -137,7 +141,15 @@ func testWriteNewThenWrite(t *testing.T, open OpenFunc) {
 					t.Fatalf("%+v, %v", f, err)
 				}
 			}
-			w := &store.Write{Bucket: b, Hash: x.Hash, Key: x.Key, ExpectedBallot: ballotN(1), ExpectedPromise: ballotN(1), Record: newItem(ballotN(2), "newer"), Callback: d}
+			w := &store.Write{
+				Bucket:          b,
+				Hash:            x.Hash,
+				Key:             x.Key,
+				ExpectedBallot:  ballotN(1),
+				ExpectedPromise: ballotN(1),
+				Record:          newItem(ballotN(2), "newer"),
+				Callback:        d,
+			}
 			if i%5 == 0 {
 				w.Record = newTombstone(ballotN(2))
 			}

@@ -37,7 +37,8 @@ func testCausalMeta(t *testing.T, open OpenFunc) {
 	m := contents{}
 	for n := range 2 * len(lens) * len(lens) {
 		r := newItem(ballotN(uint64(n+1)), "")
-		r.Item.Value, r.CausalMeta = bytes.Clone(value[:lens[n%len(lens)]]), bytes.Clone(meta[:lens[n/len(lens)%len(lens)]])
+		r.Item.Value = bytes.Clone(value[:lens[n%len(lens)]])
+		r.CausalMeta = bytes.Clone(meta[:lens[n/len(lens)%len(lens)]])
 		if r.Promise = promises[n%len(promises)]; n%7 == 0 {
 			r.Promise = r.Ballot.Heir()
 		}
@@ -78,7 +79,12 @@ func testCausalMeta(t *testing.T, open OpenFunc) {
 	for i, r := range []store.Record{
 		{Promise: ballotN(5), CausalMeta: []byte("t")},
 		{Ballot: ballotN(5), Tombstone: true, Item: unkai.Item{CAS: 1}, CausalMeta: []byte("t")},
-		{Ballot: ballotN(5), Promise: ballotN(5), Item: unkai.Item{CAS: 1}, CausalMeta: make([]byte, store.MaxCausalMetaLen+1)},
+		{
+			Ballot:     ballotN(5),
+			Promise:    ballotN(5),
+			Item:       unkai.Item{CAS: 1},
+			CausalMeta: make([]byte, store.MaxCausalMetaLen+1),
+		},
 	} {
 		if err := tryWrite(e, newWrite(0, one, 0, r, nil)); !errors.Is(err, store.ErrInvalidRecord) {
 			t.Errorf("write of record %d: %v, want ErrInvalidRecord", i, err)
@@ -105,7 +111,9 @@ func testPurgeEventual(t *testing.T, open OpenFunc) {
 	mustPut(t, e, 3, k, 0, strong)
 	checkConflict("PurgeEventual of a strong key", purgeEventual(ballotN(1), ballotN(1)), strong)
 	for _, r := range []store.Record{
-		causalRecord(ballotN(5), high, "v", "tail"), causalRecord(ballotN(6), 0, "", "tail"), causalRecord(ballotN(7), ballotN(7), string(make([]byte, 90_000)), "t"),
+		causalRecord(ballotN(5), high, "v", "tail"),
+		causalRecord(ballotN(6), 0, "", "tail"),
+		causalRecord(ballotN(7), ballotN(7), string(make([]byte, 90_000)), "t"),
 		{Ballot: ballotN(9), Promise: 7, Tombstone: true, CausalMeta: []byte("tail")},
 	} {
 		for _, synced := range []bool{false, true} {

@@ -170,7 +170,8 @@ func testRaces(t *testing.T, open OpenFunc) {
 		}
 	}
 	if s := e.Stats(); s.Items != items || s.Tombstones != tombs || s.Promises != promises || s.Bytes != bytes {
-		t.Errorf("counts are %+v; a scan finds %d items, %d tombstones, %d promises, %d bytes", s, items, tombs, promises, bytes)
+		t.Errorf("counts are %+v; a scan finds %d items, %d tombstones, %d promises, %d bytes",
+			s, items, tombs, promises, bytes)
 	}
 }
 

@@ -64,7 +64,8 @@ func checkDue(t tester, e store.Engine, b unkai.Bucket, from, to int64, records 
 	}
 	last := int64(0)
 	for entry, err := range e.ScanDue(b, from, to) {
-		if _, seen := got[string(entry.Key)]; err != nil || seen || entry.Due < last || entry.Hash != hashOf(entry.Key) {
+		if _, seen := got[string(entry.Key)]; err != nil || seen ||
+			entry.Due < last || entry.Hash != hashOf(entry.Key) {
 			t.Fatalf("got key %q due at %d after %d (repeated: %v): %v", entry.Key, entry.Due, last, seen, err)
 		}
 		got[string(entry.Key)], last = entry.Due, entry.Due
@@ -115,8 +116,11 @@ func testDue(t *testing.T, open OpenFunc) {
 		}
 		var purges []store.PurgeRequest
 		for _, key := range slices.Sorted(maps.Keys(records)) {
-			if r := records[key]; round == 30 && rng.IntN(20) > 0 || store.DueTime(&r) <= 1000+int64(round) && rng.IntN(10) == 0 {
-				purges = append(purges, store.PurgeRequest{Hash: hashOf([]byte(key)), Key: []byte(key), Ballot: r.Ballot})
+			if r := records[key]; round == 30 && rng.IntN(20) > 0 ||
+				store.DueTime(&r) <= 1000+int64(round) && rng.IntN(10) == 0 {
+				purges = append(purges, store.PurgeRequest{
+					Hash: hashOf([]byte(key)), Key: []byte(key), Ballot: r.Ballot,
+				})
 				delete(records, key)
 			}
 		}
@@ -146,7 +150,9 @@ func testDueSiblings(t *testing.T, open OpenFunc) {
 		item := unkai.Item{Value: []byte(strings.Repeat("v", valueLen)), CAS: uint64(dot), Expiry: expiry}
 		return causal.Version{Dot: dot, ValueDot: dot, Epoch: 1, Item: item}
 	}
-	deleted := causal.Version{Dot: unkai.MakeBallot(10, 1), ValueDot: unkai.MakeBallot(10, 1), Epoch: 1, Tombstone: true}
+	deleted := causal.Version{
+		Dot: unkai.MakeBallot(10, 1), ValueDot: unkai.MakeBallot(10, 1), Epoch: 1, Tombstone: true,
+	}
 	var old store.Record
 	for i, c := range []struct {
 		versions []causal.Version
@@ -164,7 +170,13 @@ func testDueSiblings(t *testing.T, open OpenFunc) {
 			r.Seen.Intervals = append(r.Seen.Intervals, causal.Interval{Seat: v.Dot.Seat(), First: 10, Last: 10})
 		}
 		h := r.Head()
-		next := store.Record{Ballot: h.Ballot, Promise: unkai.Ballot(h.Digest), Epoch: h.Epoch, Item: h.Item, CausalMeta: r.AppendCausalMeta(nil, &h)}
+		next := store.Record{
+			Ballot:     h.Ballot,
+			Promise:    unkai.Ballot(h.Digest),
+			Epoch:      h.Epoch,
+			Item:       h.Item,
+			CausalMeta: r.AppendCausalMeta(nil, &h),
+		}
 		if due := store.DueTime(&next); due != c.due {
 			t.Errorf("case %d: due at %d, want %d", i, due, c.due)
 		}
@@ -212,7 +224,9 @@ func testPurgeAll(t *testing.T, open OpenFunc) {
 	var requests []store.PurgeRequest
 	for i := range 10 {
 		mustPut(t, e, 3, keyN(i), 0, newTombstone(ballotN(uint64(i+1))))
-		requests = append(requests, store.PurgeRequest{Hash: hashOf(keyN(i)), Key: keyN(i), Ballot: ballotN(uint64(i + 1))})
+		requests = append(requests, store.PurgeRequest{
+			Hash: hashOf(keyN(i)), Key: keyN(i), Ballot: ballotN(uint64(i + 1)),
+		})
 	}
 	requests[9].Ballot = ballotN(1)
 	e.PurgeAll(3, requests)
@@ -221,7 +235,8 @@ func testPurgeAll(t *testing.T, open OpenFunc) {
 			t.Errorf("purge %d: got %+v, %v", i, got, r.Err)
 		}
 	}
-	if err := requests[9].Err; !errors.Is(err, store.ErrConflict) || e.MinBallot(3) != ballotN(9) || e.Stats().Tombstones != 1 {
+	if err := requests[9].Err; !errors.Is(err, store.ErrConflict) ||
+		e.MinBallot(3) != ballotN(9) || e.Stats().Tombstones != 1 {
 		t.Errorf("got %v, minimum ballot %v and %d tombstones", err, e.MinBallot(3), e.Stats().Tombstones)
 	}
 }

@@ -89,7 +89,8 @@ func testKeepValueConflicts(t *testing.T, open OpenFunc) {
 		if err := tryWrite(e, w); !errors.Is(err, store.ErrConflict) {
 			t.Errorf("record %d: got %v, want ErrConflict", i, err)
 		}
-		if err := tryWrite(e, newKeepValue(key, old, newTombstone(ballotN(5)))); !errors.Is(err, store.ErrInvalidRecord) {
+		keptTombstone := newKeepValue(key, old, newTombstone(ballotN(5)))
+		if err := tryWrite(e, keptTombstone); !errors.Is(err, store.ErrInvalidRecord) {
 			t.Errorf("tombstone over record %d: got %v, want ErrInvalidRecord", i, err)
 		}
 		checkRecord(t, e, w.Bucket, key, old)

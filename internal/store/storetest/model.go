@@ -164,7 +164,9 @@ func (m *model) actions(e store.Engine) map[string]func(*rapid.T) {
 		},
 		"watermark": func(t *rapid.T) {
 			m.clock++
-			m.setWatermark(t, e, bucket.Draw(t, "bucket"), unkai.Watermark{Counter: m.clock, Seat: unkai.Seat(rapid.Uint16().Draw(t, "seat"))})
+			m.setWatermark(t, e, bucket.Draw(t, "bucket"), unkai.Watermark{
+				Counter: m.clock, Seat: unkai.Seat(rapid.Uint16().Draw(t, "seat")),
+			})
 		},
 		"drop": func(t *rapid.T) {
 			b := bucket.Draw(t, "bucket")

@@ -73,7 +73,8 @@ func testPromises(t *testing.T, open OpenFunc) {
 	}
 	checkContents(t, "the copy of the bucket", collectScan(t, e.Scan(4)), m)
 	checkCounts(t, e, m, m)
-	if skipped := writeNew(t, e, 3, sortedEntries(contents{string(keyN(0)): newItem(ballotN(1), "v")})); len(skipped) != 1 {
+	oneEntry := sortedEntries(contents{string(keyN(0)): newItem(ballotN(1), "v")})
+	if skipped := writeNew(t, e, 3, oneEntry); len(skipped) != 1 {
 		t.Error("WriteNew overwrote a promise")
 	}
 	if err := e.DropBucket(4); err != nil {
@@ -141,7 +142,8 @@ func testExpectedPromise(t *testing.T, open OpenFunc) {
 			}
 			expected := stored
 			expected.Promise = promised
-			if err := tryWrite(e, newOverwrite(0, k, expected, newItem(ballotN(100), "must not be seen"))); !errors.Is(err, store.ErrConflict) {
+			conflicting := newOverwrite(0, k, expected, newItem(ballotN(100), "must not be seen"))
+			if err := tryWrite(e, conflicting); !errors.Is(err, store.ErrConflict) {
 				t.Fatalf("record %d: write expecting the promise %v ended with %v, want ErrConflict", i, promised, err)
 			}
 			checkRecord(t, e, 0, k, stored)
@@ -180,7 +182,11 @@ func testInvalid(t *testing.T, open OpenFunc) {
 
 func testReplaceCorruptRejectsIntact(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
-	for i, r := range []store.Record{{}, {Promise: ballotN(3)}, newItem(ballotN(3), "v"), newItem(ballotN(3), string(make([]byte, 100_000))), newTombstone(ballotN(3))} {
+	oldRecords := []store.Record{
+		{}, {Promise: ballotN(3)}, newItem(ballotN(3), "v"), newItem(ballotN(3), string(make([]byte, 100_000))),
+		newTombstone(ballotN(3)),
+	}
+	for i, r := range oldRecords {
 		k := keyN(i)
 		if r.Promise != 0 {
 			mustPut(t, e, 0, k, 0, r)

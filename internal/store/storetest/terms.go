@@ -142,7 +142,9 @@ func testTerms(t *testing.T, open OpenFunc) {
 		e := open(t, Options{ExactBuckets: true})
 		defer closeEngine(t, e)
 		outdated := map[string]uint64{}
-		terms := &store.Indexer{Extract: extractWords, OnOutdated: func(hash uint64, key []byte) { outdated[string(key)] = hash }}
+		terms := &store.Indexer{Extract: extractWords, OnOutdated: func(hash uint64, key []byte) {
+			outdated[string(key)] = hash
+		}}
 		e.SetIndexer(terms)
 		m := newModel()
 		stored := map[int]store.Record{}
@@ -277,13 +279,15 @@ func testCandidates(t *testing.T, open OpenFunc) {
 	between := func(from, to string) (want []indexEntry) {
 		for _, x := range all {
 			first, last := wordTerm(from), wordTerm(to)
-			if bytes.Compare(x.term.Value[:], first.Value[:]) >= 0 && bytes.Compare(x.term.Value[:], last.Value[:]) <= 0 {
+			if bytes.Compare(x.term.Value[:], first.Value[:]) >= 0 &&
+				bytes.Compare(x.term.Value[:], last.Value[:]) <= 0 {
 				want = append(want, x)
 			}
 		}
 		return want
 	}
-	for _, c := range [][2]string{{"all", "all"}, {"b", "b"}, {"c", "e"}, {"a", "h"}, {"h", "h"}, {"x", "z"}, {"e", "c"}} {
+	termRanges := [][2]string{{"all", "all"}, {"b", "b"}, {"c", "e"}, {"a", "h"}, {"h", "h"}, {"x", "z"}, {"e", "c"}}
+	for _, c := range termRanges {
 		if got, _ := scanPage(store.Candidate{Term: wordTerm(c[0])}, wordTerm(c[1]), math.MaxInt); !slices.Equal(got, between(c[0], c[1])) {
 			t.Errorf("from %q to %q there are %d candidates, want %d", c[0], c[1], len(got), len(between(c[0], c[1])))
 		}
@@ -322,8 +326,10 @@ func testRemoveTermsKeepsRewritten(t *testing.T, open OpenFunc) {
 	}
 	put(3, "a c")
 	skipped, err := e.RemoveTerms(obsolete)
-	if err != nil || len(obsolete) != 2 || len(skipped) != 1 || skipped[0].Term != wordTerm("a") || len(allCandidates(t, e)) != 2 {
-		t.Errorf("RemoveTerms of %d entries kept %+v, and the index has %d: %v", len(obsolete), skipped, len(allCandidates(t, e)), err)
+	if err != nil || len(obsolete) != 2 || len(skipped) != 1 ||
+		skipped[0].Term != wordTerm("a") || len(allCandidates(t, e)) != 2 {
+		t.Errorf("RemoveTerms of %d entries kept %+v, and the index has %d: %v",
+			len(obsolete), skipped, len(allCandidates(t, e)), err)
 	}
 }
 
@@ -355,7 +361,11 @@ func testUnchangedTerms(t *testing.T, open OpenFunc) {
 	checkIndex(t, e)
 	e.SetIndexer(nil)
 	put(5, newItem(ballotN(5), "unentered"))
-	e.SetIndexer(&store.Indexer{Extract: extractWords, OnOutdated: wordIndexer.OnOutdated, MayBeUnindexed: func(store.Record) bool { return true }})
+	e.SetIndexer(&store.Indexer{
+		Extract:        extractWords,
+		OnOutdated:     wordIndexer.OnOutdated,
+		MayBeUnindexed: func(store.Record) bool { return true },
+	})
 	put(6, newItem(ballotN(6), "unentered"))
 	checkIndex(t, e)
 }

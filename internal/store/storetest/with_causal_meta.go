@@ -60,7 +60,9 @@ func stripSuffix(key []byte, r *store.Record) error {
 }
 
 // Get implements store.Engine.
-func (e causalEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+func (e causalEngine) Get(
+	b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime,
+) (store.ReadResult, []byte, error) {
 	f, dst, err := e.Engine.Get(b, hash, key, dst, a)
 	if err == nil && f.Record.Ballot != 0 {
 		err = stripSuffix(key, &f.Record)

@@ -57,7 +57,9 @@ func newTombstone(b unkai.Ballot) store.Record {
 
 // newWrite returns a write that expects a record whose ballot and promise are both expect.
 func newWrite(b unkai.Bucket, key []byte, expect unkai.Ballot, r store.Record, d completions) *store.Write {
-	return &store.Write{Bucket: b, Hash: hashOf(key), Key: key, ExpectedBallot: expect, ExpectedPromise: expect, Record: r, Callback: d}
+	return &store.Write{
+		Bucket: b, Hash: hashOf(key), Key: key, ExpectedBallot: expect, ExpectedPromise: expect, Record: r, Callback: d,
+	}
 }
 
 // newOverwrite returns a write that replaces old with r.
@@ -135,7 +137,8 @@ func checkRecord(t tester, e store.Engine, b unkai.Bucket, key []byte, r store.R
 		t.Fatalf("bucket %d, key %s: %s", b, quoteBytes(key), d)
 	}
 	h := mustHead(t, e, b, key)
-	if h.Record.Item.Value != nil || h.Record.CausalMeta != nil || h.ValueLen != len(r.Item.Value) || h.CausalMetaLen != len(r.CausalMeta) {
+	if h.Record.Item.Value != nil || h.Record.CausalMeta != nil ||
+		h.ValueLen != len(r.Item.Value) || h.CausalMetaLen != len(r.CausalMeta) {
 		t.Fatalf("bucket %d, key %s: head gives %d bytes and the sizes %d and %d, want nil, %d and %d",
 			b, quoteBytes(key), h.Record.Len(), h.ValueLen, h.CausalMetaLen, len(r.Item.Value), len(r.CausalMeta))
 	}

@@ -127,7 +127,9 @@ func (m *Manifest) applyEdit(edit []byte) error {
 		case tagDeletedTable:
 			delete(m.Tables, n[1])
 		case tagNewPlainTable, tagNewTable:
-			t := Table{File: n[1], Smallest: decodeKey(s[3]), Largest: decodeKey(s[4]), MinSeqNum: n[5], MaxSeqNum: n[6]}
+			t := Table{
+				File: n[1], Smallest: decodeKey(s[3]), Largest: decodeKey(s[4]), MinSeqNum: n[5], MaxSeqNum: n[6],
+			}
 			if tag == tagNewTable {
 				d.readAttributes(&t)
 			}
@@ -156,7 +158,9 @@ func decodeKey(b []byte) pebble.InternalKey {
 	if n < 0 {
 		return pebble.InternalKey{}
 	}
-	return pebble.InternalKey{UserKey: bytes.Clone(b[:n]), Trailer: pebble.InternalKeyTrailer(binary.LittleEndian.Uint64(b[n:]))}
+	return pebble.InternalKey{
+		UserKey: bytes.Clone(b[:n]), Trailer: pebble.InternalKeyTrailer(binary.LittleEndian.Uint64(b[n:])),
+	}
 }
 
 // decoder reads varints and byte strings. After it has run out of input, it returns zero values.

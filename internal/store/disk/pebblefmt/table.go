@@ -89,7 +89,9 @@ func (t *tableReader) readRangeDeletions(r *sstable.Reader) (deletions []rangeDe
 	defer it.Close()
 	span, err := it.First()
 	for ; span != nil; span, err = it.Next() {
-		deletions = append(deletions, rangeDeletion{bytes.Clone(span.Start), bytes.Clone(span.End), uint64(span.LargestSeqNum()), t})
+		deletions = append(deletions, rangeDeletion{
+			bytes.Clone(span.Start), bytes.Clone(span.End), uint64(span.LargestSeqNum()), t,
+		})
 	}
 	return deletions, err
 }
@@ -152,7 +154,12 @@ func (t *tableReader) decodeVersions(d *colblk.BlockDecoder) []Version {
 		}
 		if !bytes.Equal(key, t.lastKey) && t.containsKey(key) {
 			// The sequence number of an ingested table is in the manifest or a WAL, and not in its file.
-			v := Version{Key: key, SeqNum: max(uint64(trailer.SeqNum()), t.MinSeqNum), kind: trailer.Kind(), value: values.At(row)}
+			v := Version{
+				Key:    key,
+				SeqNum: max(uint64(trailer.SeqNum()), t.MinSeqNum),
+				kind:   trailer.Kind(),
+				value:  values.At(row),
+			}
 			if isExternal.At(row) {
 				v.table = t
 			}
