@@ -27,7 +27,9 @@ func CallSync(ctx context.Context, n Network, to unkai.NodeID, kind Kind, body [
 }
 
 // CallSyncWithTimeout is like CallSync, with the given timeout.
-func CallSyncWithTimeout(ctx context.Context, timeout time.Duration, n Network, to unkai.NodeID, kind Kind, body []byte) ([]byte, error) {
+func CallSyncWithTimeout(
+	ctx context.Context, timeout time.Duration, n Network, to unkai.NodeID, kind Kind, body []byte,
+) ([]byte, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline))
 	}

@@ -32,7 +32,8 @@ type clockState struct {
 
 func newClock() *clock {
 	c := &clock{start: time.Now(), wakeup: wait.NewSignal()}
-	c.last.Store(&clockState{ticks: 1 + heartbeatTicks, sleepTicks: 1}) // Start high enough that sendPing's backdated tick is positive
+	// Start high enough that sendPing's backdated tick is positive.
+	c.last.Store(&clockState{ticks: 1 + heartbeatTicks, sleepTicks: 1})
 	return c
 }
 

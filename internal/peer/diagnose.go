@@ -79,7 +79,8 @@ func (t *Transport) probeLargeMessage(ctx context.Context, id unkai.NodeID) erro
 
 // exchangeProbe sends one large request, and skips heartbeats until the response arrives.
 func exchangeProbe(c net.Conn) error {
-	if _, err := c.Write(appendFrame(nil, frame{typ: frameRequest, kind: msgProbe, body: make([]byte, probeBytes)})); err != nil {
+	probeFrame := frame{typ: frameRequest, kind: msgProbe, body: make([]byte, probeBytes)}
+	if _, err := c.Write(appendFrame(nil, probeFrame)); err != nil {
 		return err
 	}
 	var r frameReader

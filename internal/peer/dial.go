@@ -43,7 +43,9 @@ func (t *Transport) dial(ctx context.Context, addr string, l lane, want unkai.No
 
 // dialOnce connects and runs the handshake, in plaintext if tlsConfig is nil. If the handshake
 // fails, it also returns whatever hello it received. If the dial fails, the connection is nil.
-func (t *Transport) dialOnce(ctx context.Context, addr string, l lane, want unkai.NodeID, tlsConfig *tls.Config) (*establishedConn, error) {
+func (t *Transport) dialOnce(
+	ctx context.Context, addr string, l lane, want unkai.NodeID, tlsConfig *tls.Config,
+) (*establishedConn, error) {
 	start, timeout := time.Now(), t.scaleTimeout(dialTimeout)
 	dialCtx, cancelDial := context.WithTimeout(ctx, timeout)
 	defer cancelDial()
@@ -80,13 +82,17 @@ func (t *Transport) explainHangUp(err error, usedTLS bool) error {
 	case !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET):
 		return err
 	case usedTLS:
-		return fmt.Errorf("%w: the node closed the connection; if the cluster does not use TLS between nodes, omit --tls-ca and %s", err, keyFlag)
+		return fmt.Errorf("%w: the node closed the connection; if the cluster does not use TLS between nodes, omit --tls-ca and %s",
+			err, keyFlag)
 	}
-	return fmt.Errorf("%w: the node closed the connection; if it requires TLS, set --tls-ca and --tls-cert, or %s", err, keyFlag)
+	return fmt.Errorf("%w: the node closed the connection; if it requires TLS, set --tls-ca and --tls-cert, or %s",
+		err, keyFlag)
 }
 
 // setUpConn runs the TLS handshake, if any, and exchanges the hellos. Its result is never nil.
-func (t *Transport) setUpConn(ctx context.Context, c net.Conn, l lane, want unkai.NodeID, tlsConfig *tls.Config) (*establishedConn, error) {
+func (t *Transport) setUpConn(
+	ctx context.Context, c net.Conn, l lane, want unkai.NodeID, tlsConfig *tls.Config,
+) (*establishedConn, error) {
 	if tlsConfig != nil {
 		tlsConn := tls.Client(c, tlsConfig)
 		if err := tlsConn.HandshakeContext(ctx); err != nil {

@@ -254,7 +254,8 @@ func (fc *framedConn) recordInput(waitStart int64, n int) {
 	fc.lastRead.Store(now)
 	fc.readingSince.Store(0)
 	pingedAt := fc.pingedAt.Load()
-	if silence := fc.unexplainedSilence(now, waitStart, pingedAt); silence > heartbeatTicks && fc.expectsInput(pingedAt) {
+	silence := fc.unexplainedSilence(now, waitStart, pingedAt)
+	if silence > heartbeatTicks && fc.expectsInput(pingedAt) {
 		fc.detector.recordSilence(now, silence)
 	}
 	if pingedAt != 0 {
@@ -379,7 +380,8 @@ func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err 
 // exceedsTimeout reports whether a silence in the input is too long, given the recent silences of the other
 // node and the scheduling delays of this one. The first test avoids the locks of both detectors.
 func (fc *framedConn) exceedsTimeout(now, silence int64) bool {
-	return silence >= minTimeoutTicks && silence >= fc.detector.timeoutTicks(now) && silence >= fc.localDelay.timeoutTicks(now)
+	return silence >= minTimeoutTicks && silence >= fc.detector.timeoutTicks(now) &&
+		silence >= fc.localDelay.timeoutTicks(now)
 }
 
 // hasWriteTimedOut reports whether a write has blocked for too long while pings cannot reveal a

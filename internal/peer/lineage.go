@@ -33,7 +33,9 @@ type Mismatch struct {
 func (t *Transport) reportMismatch(addr string, h *hello) {
 	if t.cfg.OnMismatch != nil {
 		r := (*t.peers.Load())[h.self]
-		t.cfg.OnMismatch(Mismatch{Node: h.self, Cluster: h.cluster, Lineage: h.lineage, IsMember: r != nil && r.currentAddr() == addr})
+		t.cfg.OnMismatch(Mismatch{
+			Node: h.self, Cluster: h.cluster, Lineage: h.lineage, IsMember: r != nil && r.currentAddr() == addr,
+		})
 	}
 }
 

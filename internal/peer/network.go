@@ -63,7 +63,8 @@ func (e *RemoteError) Error() string {
 // has not executed. LimitedHandler and package rpc do not ensure that: they send every error as a rejection.
 func MayHaveExecuted(err error) bool {
 	var rejected *RemoteError
-	return !errors.As(err, &rejected) && !errors.Is(err, ErrUnreachable) && !errors.Is(err, ErrBusy) && !errors.Is(err, ErrTooLarge)
+	return !errors.As(err, &rejected) && !errors.Is(err, ErrUnreachable) &&
+		!errors.Is(err, ErrBusy) && !errors.Is(err, ErrTooLarge)
 }
 
 // Call is one RPC to another node. The caller sets the fields above Reply and must not touch the

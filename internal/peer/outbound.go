@@ -55,7 +55,9 @@ type slot struct {
 
 func newOutbound(to *remote) *outbound {
 	t := to.transport
-	o := &outbound{remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick(), probedAt: t.clock.currentTick()}
+	o := &outbound{
+		remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick(), probedAt: t.clock.currentTick(),
+	}
 	o.init(t, to.detector)
 	o.onUpChange = t.notifyLiveness
 	return o

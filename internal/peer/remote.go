@@ -144,7 +144,8 @@ func (r *remote) openBulk() *outbound {
 	}
 	o := newOutbound(r)
 	o.bulk = true
-	if !r.transport.registerOutbound(o, func() { r.dialAndRun(o, &r.bulk, laneBulk) }) { // The goroutine first waits for r.mu
+	// The goroutine first waits for r.mu.
+	if !r.transport.registerOutbound(o, func() { r.dialAndRun(o, &r.bulk, laneBulk) }) {
 		return nil
 	}
 	r.bulk.Store(o) // Publish only now that its calls are certain to complete
@@ -209,7 +210,8 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 		o.remoteBootID = c.remoteHello.bootID
 		r.maxVersion.Store(uint32(o.remoteVersion))
 		// If this process is a gateway, the node's hello repeats its gateway lane.
-		o.quiet = c.remoteHello.lane.isGateway() || c.remoteHello.maxVersion >= pingVersion // 0.1.0 expects continuous heartbeats
+		// 0.1.0 expects continuous heartbeats.
+		o.quiet = c.remoteHello.lane.isGateway() || c.remoteHello.maxVersion >= pingVersion
 		o.gateway = r.transport.cfg.Gateway
 		r.detector.roundTrip.addSample(c.roundTrip)
 		r.detector.recordReconnect(r.transport.clock.currentTick(), o.remoteBootID)
@@ -274,7 +276,8 @@ func (r *remote) recordConnect(addr string, l lane, bootID uint64) {
 	r.transport.total.Connects++
 	r.transport.mu.Unlock()
 	if shouldLog {
-		r.transport.cfg.Log.Info("connected to a node", "node", r.id, "addr", addr, "away", downtime.Round(time.Millisecond))
+		r.transport.cfg.Log.Info("connected to a node", "node", r.id, "addr", addr,
+			"away", downtime.Round(time.Millisecond))
 	}
 }
 
@@ -290,7 +293,10 @@ func errorWithoutAddrs(err error) string {
 // unreachable node share one key.
 func outageReason(err error) string {
 	var op *net.OpError
-	for _, target := range []error{errClosedByPeer, errUnresponsive, errWriteTimeout, errPeerStopping, io.EOF, io.ErrUnexpectedEOF, context.DeadlineExceeded} {
+	for _, target := range []error{
+		errClosedByPeer, errUnresponsive, errWriteTimeout, errPeerStopping,
+		io.EOF, io.ErrUnexpectedEOF, context.DeadlineExceeded,
+	} {
 		if errors.Is(err, target) || errors.As(err, &op) {
 			return "away"
 		}
@@ -324,7 +330,8 @@ func (r *remote) logOutageSummary() {
 	count, downtime := r.outages.takeSummary(time.Now())
 	r.mu.Unlock()
 	if count > 0 {
-		r.transport.cfg.Log.Warn("the connection to a node keeps failing", "node", r.id, "times", count, "away", downtime.Round(time.Millisecond),
+		r.transport.cfg.Log.Warn("the connection to a node keeps failing", "node", r.id, "times", count,
+			"away", downtime.Round(time.Millisecond),
 			"hint", "check the network, and whether that node is overloaded or keeps restarting")
 	}
 }

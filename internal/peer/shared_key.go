@@ -35,7 +35,8 @@ func SharedKeyTLS(secret []byte) (*tls.Config, error) {
 	peerKeys := []ed25519.PublicKey{private.Public().(ed25519.PublicKey)}
 	for _, lineEnd := range []string{"", "\n", "\r\n"} {
 		for _, file := range textfile.AllEncodings(append(normalizeSecret(secret), lineEnd...)) {
-			if other, err := deriveKey(nodeKeyPurpose, file); err == nil { // A variant that is too short cannot be any node's key
+			// A variant that is too short cannot be any node's key.
+			if other, err := deriveKey(nodeKeyPurpose, file); err == nil {
 				peerKeys = append(peerKeys, other.Public().(ed25519.PublicKey))
 			}
 		}
@@ -59,7 +60,8 @@ func normalizeSecret(secret []byte) []byte {
 func deriveKey(purpose string, secret []byte) (ed25519.PrivateKey, error) {
 	secret = bytes.TrimSpace(secret)
 	if len(secret) < minSecretLen {
-		return nil, fmt.Errorf("a key of %d bytes is too short: use at least %d random bytes", len(secret), minSecretLen)
+		return nil, fmt.Errorf("a key of %d bytes is too short: use at least %d random bytes",
+			len(secret), minSecretLen)
 	}
 	seed := sha256.Sum256(append([]byte("unkai: key pair "+purpose+"\n"), secret...))
 	return ed25519.NewKeyFromSeed(seed[:]), nil

@@ -31,7 +31,9 @@ type pool struct {
 // NewEndpoint returns an Endpoint that serves the network's control messages.
 // It must be called before the network starts.
 func NewEndpoint(self unkai.NodeID, network peer.Network) *Endpoint {
-	e := &Endpoint{self: self, network: network, handlers: map[string]func(unkai.NodeID, json.RawMessage) ([]byte, error){}}
+	e := &Endpoint{
+		self: self, network: network, handlers: map[string]func(unkai.NodeID, json.RawMessage) ([]byte, error){},
+	}
 	e.shared = peer.NewLimitedHandler(e.dispatch)
 	network.Handle(peer.MsgControl, e)
 	return e

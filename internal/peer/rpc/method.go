@@ -48,7 +48,9 @@ func (m Method[Req, Resp]) Handle(e *Endpoint, f func(from unkai.NodeID, req Req
 // The endpoint rejects further requests from other nodes at once.
 func (m Method[Req, Resp]) HandleBlocking(e *Endpoint, limit int, f func(from unkai.NodeID, req Req) (Resp, error)) {
 	m.Handle(e, f)
-	e.pools = append(e.pools, pool{method: string(m), prefix: []byte(`{"` + m + `":`), slots: make(chan struct{}, limit)})
+	e.pools = append(e.pools, pool{
+		method: string(m), prefix: []byte(`{"` + m + `":`), slots: make(chan struct{}, limit),
+	})
 }
 
 // Call sends a request to a node and waits for the response. If the node is this one, Call runs
@@ -63,12 +65,17 @@ func (m Method[Req, Resp]) Call(ctx context.Context, e *Endpoint, to unkai.NodeI
 
 // CallRemote is Call for a method that a node must never serve for itself.
 func (m Method[Req, Resp]) CallRemote(ctx context.Context, e *Endpoint, to unkai.NodeID, req Req) (Resp, error) {
-	return m.roundTrip(to, req, func(body []byte) ([]byte, error) { return peer.CallSync(ctx, e.network, to, peer.MsgControl, body) })
+	return m.roundTrip(to, req, func(body []byte) ([]byte, error) {
+		return peer.CallSync(ctx, e.network, to, peer.MsgControl, body)
+	})
 }
 
 // CallAll calls nodes concurrently and returns their responses in order. The response is the zero
 // value if the call fails, or if isReachable is not nil and returns false for the node.
-func (m Method[Req, Resp]) CallAll(ctx context.Context, e *Endpoint, nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, timeout time.Duration, req Req) []Resp {
+func (m Method[Req, Resp]) CallAll(
+	ctx context.Context, e *Endpoint, nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, timeout time.Duration,
+	req Req,
+) []Resp {
 	return peer.FanOut(ctx, nodes, timeout, func(ctx context.Context, id unkai.NodeID) (resp Resp) {
 		if isReachable == nil || isReachable(id) {
 			resp, _ = m.Call(ctx, e, id, req) // the zero value reports the failure
