@@ -54,7 +54,10 @@ func CheckResponse(response []byte, err error) (*wire.Reader, error) {
 // CallBuckets sends one node a request about many buckets, split into messages of MaxBuckets.
 // The ref function returns the bucket and epoch of an item. The result reads one entry of entryLen
 // bytes per item. It ends early if a call fails or a response has the wrong length.
-func CallBuckets[T any](ctx context.Context, c *Client, to unkai.NodeID, kind Kind, entryLen int, items []T, ref func(T) (unkai.Bucket, unkai.Epoch)) *wire.Reader {
+func CallBuckets[T any](
+	ctx context.Context, c *Client, to unkai.NodeID, kind Kind, entryLen int, items []T,
+	ref func(T) (unkai.Bucket, unkai.Epoch),
+) *wire.Reader {
 	var entries []byte
 	for chunk := range slices.Chunk(items, MaxBuckets) {
 		request := append(make([]byte, 0, 1+BucketRefLen*len(chunk)), byte(kind))

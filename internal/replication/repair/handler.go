@@ -96,7 +96,9 @@ func (r *Repairer) handleListVersions(in *wire.Reader, b unkai.Bucket, _ unkai.E
 	out := wire.AppendU32(wire.AppendU64([]byte{byte(bucketrpc.StatusOK)}, uint64(r.Replica.DurableMinBallot(b))), 0)
 	n := uint32(0)
 	err := r.Replica.ScanSubtrees(b, level, setOf(nodes), func(e *store.Entry) bool {
-		out = appendVersion(out, e.Key, &version{e.Hash, replica.RecordVersion(&e.Record), e.Record.Epoch, e.Record.Tombstone})
+		out = appendVersion(out, e.Key, &version{
+			e.Hash, replica.RecordVersion(&e.Record), e.Record.Epoch, e.Record.Tombstone,
+		})
 		n++
 		return len(out) < maxListBytes
 	})

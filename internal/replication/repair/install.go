@@ -29,7 +29,9 @@ func (r *Repairer) handleInstall(in *wire.Reader, b unkai.Bucket, epoch unkai.Ep
 }
 
 // readInstallCalls decodes the list of entries that ends a message into install calls.
-func readInstallCalls(in *wire.Reader, space ring.Space, b unkai.Bucket, epoch unkai.Epoch, maxCalls int) ([]replica.Call, error) {
+func readInstallCalls(
+	in *wire.Reader, space ring.Space, b unkai.Bucket, epoch unkai.Epoch, maxCalls int,
+) ([]replica.Call, error) {
 	calls := make([]replica.Call, in.ListLen(minEntryLen, maxCalls))
 	for i := range calls {
 		e, err := readEntry(in, space, b)

@@ -96,7 +96,8 @@ func (c *comparison) failure() error {
 	case c.err != nil:
 		return fmt.Errorf("bucket %d: %w", c.bucket, c.err)
 	case c.failed > 0:
-		return fmt.Errorf("bucket %d: a replica could not store %d records, because its store is full or corrupt", c.bucket, c.failed)
+		return fmt.Errorf("bucket %d: a replica could not store %d records, because its store is full or corrupt",
+			c.bucket, c.failed)
 	}
 	return nil
 }
@@ -170,7 +171,9 @@ func (r *Repairer) startComparisons(top *topology.View, requestedOnly bool) []co
 func (r *Repairer) newComparison(b unkai.Bucket, route *topology.Route) comparison {
 	timestamp := r.currentTimestamp()
 	t := r.Replica.Trees.TreeInfo(b)
-	return comparison{bucket: b, route: route, complete: true, local: t, depth: t.Depth, maxRecords: t.Records, timestamp: timestamp}
+	return comparison{
+		bucket: b, route: route, complete: true, local: t, depth: t.Depth, maxRecords: t.Records, timestamp: timestamp,
+	}
 }
 
 func (r *Repairer) currentTimestamp() uint64 {

@@ -82,7 +82,9 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 }
 
 // fetchCanPurge asks one replica about each tombstone. The result ends early if a call fails.
-func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone) (responses []byte) {
+func (r *Repairer) fetchCanPurge(
+	ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone,
+) (responses []byte) {
 	for chunk := range slices.Chunk(tombstones, maxKeys) {
 		reply, err := r.Call(ctx, to, appendTombstones(bucketrpc.NewRequest(bucketrpc.MsgCanPurge, b, e), chunk))
 		if err != nil || len(reply) != 1+len(chunk) || bucketrpc.Status(reply[0]) != bucketrpc.StatusOK {
@@ -97,7 +99,9 @@ func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.B
 // record. Two more probes detect that. One raises the tombstone's ballot by 1, and the other has the maximum epoch.
 // A replica with a later record confirms just the first, because records are ordered by epoch and then by ballot.
 // A replica with the tombstone refuses the first. A replica without a value ignores the epoch, and confirms the second.
-func (r *Repairer) probeCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone) []byte {
+func (r *Repairer) probeCanPurge(
+	ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone,
+) []byte {
 	responses := r.fetchCanPurge(ctx, to, b, e, tombstones)
 	var probes []sweep.Tombstone
 	for _, t := range tombstones[:len(responses)] {
@@ -121,7 +125,10 @@ func (r *Repairer) probeCanPurge(ctx context.Context, to unkai.NodeID, b unkai.B
 func appendTombstones(request []byte, tombstones []sweep.Tombstone) []byte {
 	request = wire.AppendU32(request, uint32(len(tombstones)))
 	for _, t := range tombstones {
-		request = wire.AppendKey(wire.AppendU32(wire.AppendU64(wire.AppendU64(request, t.Hash), uint64(t.Ballot)), uint32(t.Epoch)), t.Key)
+		request = wire.AppendU64(request, t.Hash)
+		request = wire.AppendU64(request, uint64(t.Ballot))
+		request = wire.AppendU32(request, uint32(t.Epoch))
+		request = wire.AppendKey(request, t.Key)
 	}
 	return request
 }
@@ -129,7 +136,9 @@ func appendTombstones(request []byte, tombstones []sweep.Tombstone) []byte {
 func readTombstones(in *wire.Reader) ([]sweep.Tombstone, error) {
 	tombstones := make([]sweep.Tombstone, in.ListLen(minTombstoneLen, maxKeys))
 	for i := range tombstones {
-		tombstones[i] = sweep.Tombstone{Hash: in.U64(), Ballot: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32()), Key: in.Key()}
+		tombstones[i] = sweep.Tombstone{
+			Hash: in.U64(), Ballot: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32()), Key: in.Key(),
+		}
 	}
 	return tombstones, in.Finish()
 }

@@ -57,7 +57,8 @@ func (r *Repairer) needsRebuildFunc(top *topology.View) func(unkai.Bucket) bool 
 	isCorrupt := stats.MissingFiles > 0 || stats.Corrupt > 0
 	return func(b unkai.Bucket) bool {
 		route := top.Route(b)
-		return slices.Contains(route.Members, r.Self) && (isCorrupt || needsTree(top, route)) && r.Replica.Trees.NeedsRebuild(b)
+		return slices.Contains(route.Members, r.Self) &&
+			(isCorrupt || needsTree(top, route)) && r.Replica.Trees.NeedsRebuild(b)
 	}
 }
 

@@ -219,7 +219,9 @@ func (s *session) installOnReplicas(ctx context.Context, entries []entry, diffs 
 
 // fetchRecords fetches the records of a prefix of diffs, as many as fit in a message, and omits
 // those that have changed. It also returns the length of that prefix.
-func (s *session) fetchRecords(ctx context.Context, from int, diffs []keyDiff) (fetched []entry, consumed int, err error) {
+func (s *session) fetchRecords(
+	ctx context.Context, from int, diffs []keyDiff,
+) (fetched []entry, consumed int, err error) {
 	wanted := make([]recordRef, len(diffs))
 	for i, d := range diffs {
 		wanted[i] = recordRef{d.version.hash, d.version.ballot, []byte(d.key)}
@@ -240,7 +242,9 @@ func (s *session) fetchRecords(ctx context.Context, from int, diffs []keyDiff) (
 	return fetched, at + 1, nil
 }
 
-func (s *session) fetchRemoteRecords(ctx context.Context, from unkai.NodeID, space ring.Space, wanted []recordRef) ([]entry, error) {
+func (s *session) fetchRemoteRecords(
+	ctx context.Context, from unkai.NodeID, space ring.Space, wanted []recordRef,
+) ([]entry, error) {
 	request := wire.AppendU32(s.newRequest(bucketrpc.MsgFetchRecords), uint32(len(wanted)))
 	for _, w := range wanted {
 		request = wire.AppendKey(wire.AppendU64(wire.AppendU64(request, w.hash), uint64(w.ballot)), w.key)
@@ -258,7 +262,9 @@ func (s *session) fetchRemoteRecords(ctx context.Context, from unkai.NodeID, spa
 	return fetched, in.Finish()
 }
 
-func (s *session) installOnReplica(ctx context.Context, w int, toInstall []*entry) (results []bucketrpc.InstallResult, err error) {
+func (s *session) installOnReplica(
+	ctx context.Context, w int, toInstall []*entry,
+) (results []bucketrpc.InstallResult, err error) {
 	if w == 0 {
 		calls := make([]replica.Call, len(toInstall))
 		for i, e := range toInstall {

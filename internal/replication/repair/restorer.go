@@ -103,7 +103,9 @@ func (r *Restorer) Step(ctx context.Context) {
 
 // shouldWaitForMigration reports whether the other replicas can be expected to complete a bucket's
 // migration. It records the migration in migrations.
-func (r *Restorer) shouldWaitForMigration(top *topology.Placement, b unkai.Bucket, migrations map[unkai.Bucket]observedMigration) bool {
+func (r *Restorer) shouldWaitForMigration(
+	top *topology.Placement, b unkai.Bucket, migrations map[unkai.Bucket]observedMigration,
+) bool {
 	m, ok := r.migrations[b]
 	if startEpoch := top.Route(b).ChangedEpoch; !ok || m.startEpoch != startEpoch {
 		m = observedMigration{startEpoch, time.Now()}
@@ -128,7 +130,8 @@ func (r *Restorer) renewEpochsIfDue(ctx context.Context, renewals []topology.Epo
 	if err := r.RenewEpochs(ctx, renewals); err != nil && ctx.Err() == nil {
 		r.pause = 0 // an outage must not delay the restore after it
 		r.nextRenewal = now.Add(minRenewalBackoff)
-		r.Log.Warn("cannot restore corrupt records until the managers renew their buckets' epoch; retrying", "buckets", len(renewals), "err", err,
+		r.Log.Warn("cannot restore corrupt records until the managers renew their buckets' epoch; retrying",
+			"buckets", len(renewals), "err", err,
 			"hint", "if this repeats, run 'unkai status' to check that a majority of the managers is reachable")
 	}
 }

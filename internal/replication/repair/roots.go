@@ -50,7 +50,8 @@ func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 			case responses[n][k].status == bucketrpc.StatusUnknown:
 				c.markIncomplete(reasonRebuilding, id)
 				continue
-			case responses[n][k].status != bucketrpc.StatusOK || responses[n][k].depth < merkle.MinDepth || responses[n][k].depth > merkle.MaxDepth:
+			case responses[n][k].status != bucketrpc.StatusOK || responses[n][k].depth < merkle.MinDepth ||
+				responses[n][k].depth > merkle.MaxDepth:
 				c.markIncomplete(reasonWrongEpoch, id)
 				continue
 			}
@@ -85,13 +86,18 @@ func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison)
 	}
 }
 
-func (r *Repairer) fetchRoots(ctx context.Context, id unkai.NodeID, comparisons []comparison, indexes []int) []rootInfo {
-	in := bucketrpc.CallBuckets(ctx, r.Client, id, bucketrpc.MsgRoots, rootLen, indexes, func(i int) (unkai.Bucket, unkai.Epoch) {
-		return comparisons[i].bucket, comparisons[i].route.Epoch
-	})
+func (r *Repairer) fetchRoots(
+	ctx context.Context, id unkai.NodeID, comparisons []comparison, indexes []int,
+) []rootInfo {
+	in := bucketrpc.CallBuckets(ctx, r.Client, id, bucketrpc.MsgRoots, rootLen, indexes,
+		func(i int) (unkai.Bucket, unkai.Epoch) {
+			return comparisons[i].bucket, comparisons[i].route.Epoch
+		})
 	out := make([]rootInfo, in.Len()/rootLen)
 	for i := range out {
-		out[i] = rootInfo{status: bucketrpc.Status(in.U8()), depth: int(in.U8()), digest: in.U64(), records: int64(in.U32())}
+		out[i] = rootInfo{
+			status: bucketrpc.Status(in.U8()), depth: int(in.U8()), digest: in.U64(), records: int64(in.U32()),
+		}
 	}
 	return out
 }

@@ -200,7 +200,9 @@ func (s *session) newRequest(kind bucketrpc.Kind) []byte {
 // forEachReplica runs call concurrently for each replica index, and then waits for the throttle to
 // cover the bytes exchanged. Repair restores missing copies of keys, so it is paced as a rebuild.
 func (s *session) forEachReplica(ctx context.Context, call func(w int) error) error {
-	errs := bucketrpc.CallReplicas(s.replicas, quorum.FirstN(len(s.replicas)), func(w int, _ unkai.NodeID) error { return call(w) })
+	errs := bucketrpc.CallReplicas(s.replicas, quorum.FirstN(len(s.replicas)), func(w int, _ unkai.NodeID) error {
+		return call(w)
+	})
 	bytes := int(s.unthrottledBytes.Swap(0))
 	throttleErr := s.SelectThrottle(true /* rebuilding */).Wait(ctx, bytes)
 	limiterErr := s.limiter.Wait(ctx, bytes, s.rateLimit)
@@ -230,12 +232,15 @@ func (s *session) fetchVersions(ctx context.Context, leaves []uint32) ([]version
 		if w == 0 {
 			out[0].minBallot = s.Replica.DurableMinBallot(s.bucket)
 			err := s.Replica.ScanSubtrees(s.bucket, s.depth, setOf(leaves), func(e *store.Entry) bool {
-				out[0].versions[string(e.Key)] = version{e.Hash, replica.RecordVersion(&e.Record), e.Record.Epoch, e.Record.Tombstone}
+				out[0].versions[string(e.Key)] = version{
+					e.Hash, replica.RecordVersion(&e.Record), e.Record.Epoch, e.Record.Tombstone,
+				}
 				return true
 			})
 			return errors.Join(err, s.Replica.Sync())
 		}
-		in, err := s.callReplica(ctx, s.replicas[w], appendNodes(s.newRequest(bucketrpc.MsgListVersions), s.depth, leaves))
+		listRequest := appendNodes(s.newRequest(bucketrpc.MsgListVersions), s.depth, leaves)
+		in, err := s.callReplica(ctx, s.replicas[w], listRequest)
 		if err != nil {
 			return err
 		}

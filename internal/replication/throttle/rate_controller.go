@@ -90,7 +90,8 @@ func (c *rateController) adjustRate(s *sample) {
 	}
 	currentRatio := max(c.trackLatency(s), s.receiverRatio)
 	switch {
-	case s.slowReceiver && c.slowRemaining <= slowRateDuration-slowResponseTime: // ignore messages sent before the last decrease
+	case s.slowReceiver && c.slowRemaining <= slowRateDuration-slowResponseTime:
+		// Ignore messages sent before the last decrease.
 		c.slowRemaining = slowRateDuration
 		c.decreaseRate(s.throughput, 0.5)
 	case !c.hasClients && c.receiverRatio == 0:

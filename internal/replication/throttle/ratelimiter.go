@@ -29,14 +29,17 @@ func (l *RateLimiter) Wait(ctx context.Context, bytes int, rate func() (int64, e
 }
 
 // waitInQueue implements Wait. If it has to sleep, it sleeps for at least minSleep.
-func (l *RateLimiter) waitInQueue(ctx context.Context, bytes int, minSleep time.Duration, rate func() (int64, error)) error {
+func (l *RateLimiter) waitInQueue(
+	ctx context.Context, bytes int, minSleep time.Duration, rate func() (int64, error),
+) error {
 	limit, err := rate()
 	if err != nil {
 		return err
 	}
 	position, released := l.advance(limit, bytes)
 	for released < position {
-		delay := time.Duration(min((position-released)/float64(limit), ratePollInterval.Seconds()) * float64(time.Second))
+		seconds := min((position-released)/float64(limit), ratePollInterval.Seconds())
+		delay := time.Duration(seconds * float64(time.Second))
 		if err := wait.Sleep(ctx, max(delay, minSleep)); err != nil {
 			return err
 		}

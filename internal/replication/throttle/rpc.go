@@ -43,13 +43,17 @@ func (p *Pacer) Report() *Report {
 }
 
 // FetchReports returns the reports of nodes in order, with nil for a node that does not respond.
-func FetchReports(ctx context.Context, e *rpc.Endpoint, nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool) []*Report {
+func FetchReports(
+	ctx context.Context, e *rpc.Endpoint, nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool,
+) []*Report {
 	return ReportMethod.CallAll(ctx, e, nodes, isReachable, reportTimeout, Report{})
 }
 
 // FetchReceiverRatios returns the highest client latency ratios among the nodes that receive buckets
 // from self, or 0 if there are none.
-func FetchReceiverRatios(ctx context.Context, e *rpc.Endpoint, top *topology.View, self unkai.NodeID, isReachable func(unkai.NodeID) bool) (highest Ratios) {
+func FetchReceiverRatios(
+	ctx context.Context, e *rpc.Endpoint, top *topology.View, self unkai.NodeID, isReachable func(unkai.NodeID) bool,
+) (highest Ratios) {
 	for _, r := range FetchReports(ctx, e, receiversOf(top, self), isReachable) {
 		if r != nil {
 			highest = Ratios{max(highest.Ordinary, r.ReportedRatio), max(highest.Rebuild, r.RebuildRatio)}

@@ -53,7 +53,9 @@ func foldDigests(digests []uint64) []uint64 {
 
 func newReplicaDigests(self unkai.NodeID, route *topology.Route, level int) *replicaDigests {
 	n := len(route.Members)
-	return &replicaDigests{self: slices.Index(route.Members, self), level: level, digests: make([][]uint64, n), levels: make([]int, n)}
+	return &replicaDigests{
+		self: slices.Index(route.Members, self), level: level, digests: make([][]uint64, n), levels: make([]int, n),
+	}
 }
 
 // collectDigests returns the digests of this node and of the selected members that are reachable. A
@@ -62,10 +64,13 @@ func newReplicaDigests(self unkai.NodeID, route *topology.Route, level int) *rep
 //
 // It reuses the digests in cached, which may be nil, if they are at the requested level. It fetches
 // coarser ones again: a tree that was folded while nearly empty can now provide a deeper level.
-func (m *Migrator) collectDigests(ctx context.Context, b unkai.Bucket, route *topology.Route, selected quorum.Mask, level int, cached *replicaDigests) (*replicaDigests, error) {
+func (m *Migrator) collectDigests(
+	ctx context.Context, b unkai.Bucket, route *topology.Route, selected quorum.Mask, level int, cached *replicaDigests,
+) (*replicaDigests, error) {
 	s := newReplicaDigests(m.Self, route, level)
 	levels := s.levels
-	errs := bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(i int, id unkai.NodeID) (err error) {
+	allMembers := quorum.FirstN(len(route.Members))
+	errs := bucketrpc.CallReplicas(route.Members, allMembers, func(i int, id unkai.NodeID) (err error) {
 		switch {
 		case i == s.self:
 			levels[i], s.digests[i], err = m.localDigests(ctx, b, level)
@@ -93,8 +98,11 @@ func (m *Migrator) collectDigests(ctx context.Context, b unkai.Bucket, route *to
 	return s, nil
 }
 
-func (m *Migrator) fetchDigests(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, level int) (int, []uint64, error) {
-	in, err := bucketrpc.CheckResponse(m.Call(ctx, to, append(bucketrpc.NewRequest(bucketrpc.MsgLevelDigests, b, e), byte(level))))
+func (m *Migrator) fetchDigests(
+	ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, level int,
+) (int, []uint64, error) {
+	levelRequest := append(bucketrpc.NewRequest(bucketrpc.MsgLevelDigests, b, e), byte(level))
+	in, err := bucketrpc.CheckResponse(m.Call(ctx, to, levelRequest))
 	if err != nil {
 		return 0, nil, err
 	}

@@ -47,10 +47,11 @@ type Migrator struct {
 	failures int
 	lastErr  error
 
-	records      atomic.Int64 // see TransferredRecords
-	movedBytes   atomic.Int64 // see TransferredBytes
-	compressor   compressor
-	testTransfer func(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (int64, error) // replaces transferBucket if set
+	records    atomic.Int64 // see TransferredRecords
+	movedBytes atomic.Int64 // see TransferredBytes
+	compressor compressor
+	// Replaces transferBucket if set.
+	testTransfer func(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (int64, error)
 }
 
 // LocalBuckets is the part of the local replica that manages whole buckets.
@@ -128,7 +129,9 @@ func (m *Migrator) TransferredBuckets() (buckets []unkai.Bucket, bytes []int64) 
 
 // transferBucket sends a bucket's records and bounds for the migration that started in startEpoch. It returns the
 // size of the local copy.
-func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (bytes int64, err error) {
+func (m *Migrator) transferBucket(
+	ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch,
+) (bytes int64, err error) {
 	top := m.Topology()
 	route := top.Route(b)
 	if _, err := m.jobRateLimit(b, startEpoch); err != nil {

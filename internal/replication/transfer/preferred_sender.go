@@ -63,7 +63,9 @@ func (m *Migrator) rankAsSender(top *topology.View, r *topology.Route) int {
 
 // fetchFromEach calls fetch concurrently for each node in requests. It returns the nodes in order
 // with their results.
-func fetchFromEach[Request, Result any](requests map[unkai.NodeID]Request, fetch func(unkai.NodeID, Request) Result) ([]unkai.NodeID, []Result) {
+func fetchFromEach[Request, Result any](
+	requests map[unkai.NodeID]Request, fetch func(unkai.NodeID, Request) Result,
+) ([]unkai.NodeID, []Result) {
 	ids := slices.Sorted(maps.Keys(requests))
 	results := make([]Result, len(ids))
 	wait.ForEach(ids, func(i int, id unkai.NodeID) { results[i] = fetch(id, requests[id]) })
@@ -72,7 +74,9 @@ func fetchFromEach[Request, Result any](requests map[unkai.NodeID]Request, fetch
 
 // skipPendingElsewhere returns todo without the buckets that their preferred senders are about to
 // send.
-func (m *Migrator) skipPendingElsewhere(ctx context.Context, top *topology.View, todo []transferTask) (ready []transferTask) {
+func (m *Migrator) skipPendingElsewhere(
+	ctx context.Context, top *topology.View, todo []transferTask,
+) (ready []transferTask) {
 	bySender := map[unkai.NodeID][]transferTask{}
 	for _, task := range todo {
 		if id, ok := m.preferredSender(top, top.Route(task.bucket)); ok {
@@ -80,7 +84,9 @@ func (m *Migrator) skipPendingElsewhere(ctx context.Context, top *topology.View,
 		}
 	}
 	statuses := map[unkai.Bucket]sendStatus{}
-	senders, responses := fetchFromEach(bySender, func(id unkai.NodeID, list []transferTask) []byte { return m.fetchSendStatuses(ctx, id, top, list) })
+	senders, responses := fetchFromEach(bySender, func(id unkai.NodeID, list []transferTask) []byte {
+		return m.fetchSendStatuses(ctx, id, top, list)
+	})
 	for n, id := range senders {
 		for i, status := range responses[n] {
 			statuses[bySender[id][i].bucket] = sendStatus(status)
@@ -112,10 +118,13 @@ const (
 
 // fetchSendStatuses returns another replica's sendStatus for each bucket. The result ends early if
 // a call fails.
-func (m *Migrator) fetchSendStatuses(ctx context.Context, to unkai.NodeID, top *topology.View, list []transferTask) []byte {
-	return bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgPending, 1, list, func(task transferTask) (unkai.Bucket, unkai.Epoch) {
-		return task.bucket, top.Route(task.bucket).Epoch
-	}).Rest()
+func (m *Migrator) fetchSendStatuses(
+	ctx context.Context, to unkai.NodeID, top *topology.View, list []transferTask,
+) []byte {
+	return bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgPending, 1, list,
+		func(task transferTask) (unkai.Bucket, unkai.Epoch) {
+			return task.bucket, top.Route(task.bucket).Epoch
+		}).Rest()
 }
 
 func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
@@ -142,7 +151,9 @@ func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
 // bucket needs none if each member of the joining set that is new or reachable durably has the same
 // root digest as this node. It remains with needsOnlyBounds unless their bounds also cover this node's. One request
 // per node covers many buckets.
-func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []transferTask) (remaining []transferTask) {
+func (m *Migrator) skipUpToDate(
+	ctx context.Context, top *topology.View, todo []transferTask,
+) (remaining []transferTask) {
 	local := make([]replica.TreeInfo, len(todo))
 	matching := make([]quorum.Mask, len(todo)) // the members that are up to date
 	required := make([]quorum.Mask, len(todo)) // the members that must be
@@ -182,7 +193,8 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []
 		route := top.Route(task.bucket)
 		rule := quorum.Rule{Current: route.Write.Joining}
 		wasTreeComplete := local[i].Built && !local[i].SkippedCorrupt
-		isValid := route.ChangedEpoch == task.startEpoch && wasTreeComplete && !m.Replica.Trees.TreeInfo(task.bucket).SkippedCorrupt
+		isValid := route.ChangedEpoch == task.startEpoch && wasTreeComplete &&
+			!m.Replica.Trees.TreeInfo(task.bucket).SkippedCorrupt
 		isUpToDate := matching[i] == required[i] && rule.IsMet(matching[i])
 		_, err := m.jobRateLimit(task.bucket, task.startEpoch) // Fails if the migration is paused or has ended
 		switch {
@@ -207,11 +219,14 @@ type bucketSummary struct {
 
 // fetchSummaries returns another member's summaries of the buckets at the given indexes of list.
 // The result ends early if a call fails.
-func (m *Migrator) fetchSummaries(ctx context.Context, to unkai.NodeID, top *topology.View, list []transferTask, indexes []int) (out []bucketSummary) {
+func (m *Migrator) fetchSummaries(
+	ctx context.Context, to unkai.NodeID, top *topology.View, list []transferTask, indexes []int,
+) (out []bucketSummary) {
 	const entryLen = 1 + 8 + 8
-	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgSummary, entryLen, indexes, func(i int) (unkai.Bucket, unkai.Epoch) {
-		return list[i].bucket, top.Route(list[i].bucket).Epoch
-	})
+	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgSummary, entryLen, indexes,
+		func(i int) (unkai.Bucket, unkai.Epoch) {
+			return list[i].bucket, top.Route(list[i].bucket).Epoch
+		})
 	for in.Len() > 0 {
 		status := bucketrpc.Status(in.U8())
 		root := in.U64()

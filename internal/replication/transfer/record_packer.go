@@ -22,7 +22,9 @@ type recordPacker struct {
 }
 
 func (s *sender) newRecordPacker() *recordPacker {
-	return &recordPacker{sender: s, requests: make([][]byte, len(s.route.Members)), counts: make([]int, len(s.route.Members))}
+	return &recordPacker{
+		sender: s, requests: make([][]byte, len(s.route.Members)), counts: make([]int, len(s.route.Members)),
+	}
 }
 
 // maxPooledBuffer is the capacity of the largest buffer that is returned to bufferPool.

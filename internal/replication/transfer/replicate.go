@@ -66,7 +66,9 @@ func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests,
 			return true
 		}
 		receivers := s.staleReceivers(digests, digests.matchingMembers(n)) & added
-		unresolved = append(unresolved, unresolvedKey{hash: e.Hash, key: slices.Clone(e.Key), ballot: e.Record.Ballot, receivers: receivers})
+		unresolved = append(unresolved, unresolvedKey{
+			hash: e.Hash, key: slices.Clone(e.Key), ballot: e.Record.Ballot, receivers: receivers,
+		})
 		unresolvedBytes += len(e.Key) + len(e.Record.Item.Value)
 		if len(unresolved) < maxRoundKeys && unresolvedBytes < maxRoundBytes {
 			return true

@@ -108,7 +108,9 @@ func (m *Migrator) collectTasks(top *topology.View) (todo []transferTask) {
 			continue
 		}
 		if s.startEpoch != r.ChangedEpoch {
-			s.migration = migration{startEpoch: r.ChangedEpoch, backoff: wait.Backoff{Min: minPollInterval, Max: maxRetryInterval}}
+			s.migration = migration{
+				startEpoch: r.ChangedEpoch, backoff: wait.Backoff{Min: minPollInterval, Max: maxRetryInterval},
+			}
 		}
 		if time.Now().Before(s.retryAt) {
 			continue

@@ -67,7 +67,8 @@ func (s *sender) transferRecords(ctx context.Context) error {
 		return err
 	}
 	write := s.route.Write
-	digests, err := s.collectDigests(ctx, s.bucket, s.route, write.Current.Members|write.Joining.Members, min(tree.Depth, maxLevel), nil)
+	bothSets := write.Current.Members | write.Joining.Members
+	digests, err := s.collectDigests(ctx, s.bucket, s.route, bothSets, min(tree.Depth, maxLevel), nil)
 	if err != nil {
 		return err
 	}
