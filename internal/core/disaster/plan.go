@@ -54,8 +54,8 @@ const (
 	// counterGap covers the ballots of a lost node that no survivor has seen.
 	// The survivors skip at least this many ballot counters, so that they do not repeat a CAS unique.
 	counterGap = 1 << 34
-	// MaxFenced limits the handshake IDs that a topology lists as replaced. It must not exceed maxFenced in package
-	// peer, which is the most that a handshake carries. Above the limit, a recovery drops the oldest IDs.
+	// MaxFenced limits the handshake IDs that a topology lists as replaced. Package peer asserts that a
+	// handshake can carry them. Above the limit, a recovery drops the oldest IDs.
 	MaxFenced = 32
 )
 

@@ -29,7 +29,7 @@ const (
 	reconnectInterval = 250  // between pings to a disconnected neighbour
 	// A neighbour is missing after silenceTimeout without a message, or disconnectTimeout without a
 	// connection.
-	// Each timeout spans several pings, so that one lost ping causes no accusation.
+	// The silence spans several pings, so that one lost ping causes no accusation.
 	silenceTimeout    = 3 * pingInterval
 	disconnectTimeout = 1000
 	refuteTimeout     = 1000 // a suspect that does not refute in time is declared dead
@@ -40,6 +40,7 @@ const (
 	// maxStepDelay is below disconnectTimeout and refuteTimeout, so a shorter stall cannot use up either.
 	maxTimeoutFactor = 8
 	maxStepDelay     = 500
+	_                = uint64(min(disconnectTimeout, refuteTimeout) - maxStepDelay - 1)
 
 	// numExtraTargets is the number of members that receive updates in addition to the monitored
 	// ones. The targets are stable, so few connections are needed.

@@ -25,6 +25,8 @@ const headerLen = len(magicPrefix) + 2
 // The length must fit into the header's two bytes. ParseExplicit rejects longer terms.
 const MaxExplicitLen = 8 << 10
 
+const _ = uint64(1<<16 - 1 - MaxExplicitLen)
+
 // HasMagicPrefix reports whether value starts like a raw value with explicit terms.
 func HasMagicPrefix(value []byte) bool {
 	return len(value) >= headerLen && [len(magicPrefix)]byte(value) == magicPrefix

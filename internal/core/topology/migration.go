@@ -39,6 +39,8 @@ func (p *Placement) queueMigrations(before *Topology) {
 // Adjacent buckets usually have the same sender, and starting them together would leave the other nodes idle.
 const bucketStride = 619
 
+const _ = uint64(bucketStride%2 - 1)
+
 // StartableBuckets returns the queued buckets that can start copying now, if at most limit buckets
 // are copied concurrently. A bucket whose copy cannot finish without the dead nodes stays queued.
 // If such a bucket has already started, it does not count toward the limit.

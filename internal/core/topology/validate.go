@@ -123,6 +123,8 @@ func (p *Placement) validateSet(s *ReplicaSet) error {
 // maxReplicas is the largest N. The two replica sets of a migrating bucket then fit into one quorum.Mask.
 const maxReplicas = 16
 
+const _ = uint64(64 - 2*maxReplicas)
+
 // CheckQuorum returns an error if N, R or W is out of range.
 func CheckQuorum(n, r, w int) error {
 	switch {
