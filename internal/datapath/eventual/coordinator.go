@@ -116,6 +116,8 @@ type Stats struct {
 // siblings must fit in replica.MaxCausalBytes.
 const MaxValue = 4 << 20
 
+const _ = uint64(replica.MaxCausalBytes - 2*MaxValue)
+
 // New returns a Coordinator. The cluster's hash space must not change afterwards.
 func New(cfg Config) *Coordinator {
 	cfg.MaxValue = min(cfg.MaxValue, MaxValue)

@@ -18,8 +18,9 @@ import (
 // (canTrustLocalRecord).
 
 const (
-	// watchInterval is how often WatchPeers checks the other nodes.
+	// watchInterval is how often WatchPeers checks the other nodes. A regular check must not look like a pause.
 	watchInterval = 50 * time.Millisecond
+	_             = uint64(pauseThreshold - watchInterval - 1)
 	// idleWatchInterval applies while all keys are strong. Wakeups are most of an idle node's CPU time.
 	idleWatchInterval = time.Second
 	// pauseThreshold is the shortest pause after which other nodes may have declared this one dead.

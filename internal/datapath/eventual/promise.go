@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/core/purge"
 	"unkai/internal/datapath/sweep"
+	"unkai/internal/peer"
 )
 
 // This file executes a node's part of the rule in package purge.
@@ -17,6 +18,8 @@ import (
 // promiseTimeout limits how long a promise waits for batches and fsyncs. It is below peer.DefaultCallTimeout, so that
 // the caller still gets the error.
 const promiseTimeout = 2 * time.Second
+
+const _ = uint64(peer.DefaultCallTimeout - promiseTimeout - 1)
 
 // PromiseResponse reports, for each requested bucket, whether the node promised the watermark.
 type PromiseResponse struct {

@@ -18,6 +18,7 @@ import (
 const (
 	minRetryDelay = time.Millisecond
 	maxRetryDelay = 32 * time.Millisecond
+	_             = uint64(peerGrace - 4*maxRetryDelay)
 )
 
 // awaitNewerTopology waits for the topology with which other nodes have fenced the fetches. It reports

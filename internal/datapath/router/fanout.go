@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -192,6 +193,7 @@ const (
 	// fanout.retries holds uint8 counts.
 	// After the last pass, an operation fails or stays in doubt.
 	maxPasses = 32
+	_         = uint64(math.MaxUint8 - maxPasses - 1)
 	// These bound the exponential backoff while waiting for a newer topology.
 	// The maximum is far below the default request timeout, so a request gets many attempts.
 	minTopologyBackoff = time.Millisecond

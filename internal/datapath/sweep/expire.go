@@ -26,7 +26,7 @@ const (
 	maxExpireBytes     = 4 << 20 // Of the values in one call of Expire, which reads them all
 	// lagPerWorker is the age of the backlog that adds one concurrent chunk.
 	// It exceeds sweepPollInterval, so the wait for the next poll alone adds no worker.
-	lagPerWorker = 2 * time.Second
+	lagPerWorker = 2 * sweepPollInterval
 	// minUrgentDelay is the shortest pause between two cycles in a nearly full store.
 	// Items that expire continuously would otherwise keep the loop busy.
 	minUrgentDelay = 20 * time.Millisecond
