@@ -21,6 +21,7 @@ const (
 	// maxRunEntries is the maximum number of records in a run. They share one Pebble iterator, and an index
 	// among them fits into one byte.
 	maxRunEntries = 256
+	_             = uint64(1<<8 - maxRunEntries)
 	// maxRunAttempts limits the attempts for keys whose version counter changed during the lookup.
 	// The cause is usually another key that shares the counter.
 	// WriteNew reports the remaining keys as skipped.

@@ -35,6 +35,7 @@ const (
 	// backoffResetAfter is the time without a retry after which the failures are discarded.
 	// It is well above maxCompactionBackoff, so that the wait for a retry never resets the backoff.
 	backoffResetAfter = time.Minute
+	_                 = uint64(backoffResetAfter - 2*maxCompactionBackoff)
 	// maxFailedTables limits the memory of failedTables, which is emptied beyond this size.
 	maxFailedTables = 8 << 10
 )

@@ -16,7 +16,7 @@ const (
 	waitScore = 8
 	// The store is device-bound from deviceBoundScore, which four waits in a row reach. The maximum
 	// limits how long it stays so after the waits have ended.
-	deviceBoundScore = 32
+	deviceBoundScore = 4 * waitScore
 	maxDeviceScore   = 2 * deviceBoundScore
 
 	// maxLoaders limits the goroutines of all loadConcurrently calls, and the values that they hold.

@@ -63,8 +63,8 @@ const (
 	// reserve, so that fast writes cannot use up the reserve between two samples.
 	spaceSampleInterval = 250 * time.Millisecond
 	spaceSampleBytes    = 16 << 20
-	// minReserve is the space that flushes and compactions need.
-	minReserve = 256 << 20
+	// minReserve is the space that flushes and compactions need. The ballast is half of it.
+	minReserve = 2 * pebblefs.MaxBallastSize
 
 	throttleStep = 50 * time.Millisecond // Delay of a commit group at full pressure
 	// The delays add up to one second, which is half of the default request timeout.

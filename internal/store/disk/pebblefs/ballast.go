@@ -29,8 +29,8 @@ const BallastPrefix = "ballast-"
 
 const (
 	ballastFiles = 32 // The ballast shrinks in steps of this fraction
-	// maxBallastSize is half of minReserve in package disk. A larger disk gets no more ballast.
-	maxBallastSize     = 128 << 20
+	// MaxBallastSize limits the ballast of a large disk.
+	MaxBallastSize     = 128 << 20
 	minBallastFileSize = 16 << 10 // Bounds the number of files
 )
 
@@ -39,7 +39,7 @@ const (
 func OpenBallast(fs vfs.FS, dir string, reserve uint64) (*Ballast, error) {
 	const block = 4 << 10 // The usual file system block size
 	b := &Ballast{fs: fs, dir: dir}
-	b.fileSize = int64(min(reserve/2, maxBallastSize) / ballastFiles / block * block)
+	b.fileSize = int64(min(reserve/2, MaxBallastSize) / ballastFiles / block * block)
 	b.target = b.fileSize * ballastFiles
 	names, err := fs.List(dir)
 	if err != nil {

@@ -20,6 +20,7 @@ const (
 	// StallCheckInterval is the time between two calls of CheckStalledReads.
 	// Stalls are timed by counting checks, so it must be a small fraction of ReadStallTimeout.
 	StallCheckInterval = time.Second
+	_                  = uint64(ReadStallTimeout - 5*StallCheckInterval)
 )
 
 // readSlots is the number of reads that can be tracked at once. Further reads are untracked, but a
