@@ -16,6 +16,8 @@ import (
 // It must exceed MaxQueueWait, so that a queued request starts while its caller still waits.
 const DefaultCallTimeout = 5 * time.Second
 
+const _ = uint64(DefaultCallTimeout - MaxQueueWait - 1)
+
 // doneChan is a Callback that closes the channel.
 type doneChan chan struct{}
 

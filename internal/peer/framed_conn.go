@@ -21,6 +21,7 @@ const (
 	tick              = 10 * time.Millisecond
 	heartbeatTicks    = int64(150 * time.Millisecond / tick) // Time without a write before a heartbeat
 	writeTimeoutTicks = int64(5 * time.Second / tick)        // Time that one chunk may block
+	_                 = uint64(minTimeoutTicks - 3*heartbeatTicks)
 )
 
 const (

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/disaster"
 )
 
 // Lineage relates a node's cluster ID to other IDs of the same cluster. A recovery replaces the ID,
@@ -50,6 +51,11 @@ func (l *Lineage) Admits(listener, dialer uint64) bool {
 
 // maxFenced keeps a hello below maxHelloLen. It carries only the first maxFenced IDs of a longer list.
 const maxFenced = 64
+
+const (
+	_ = uint64(maxHelloLen - helloBodyLen - (8 + 1 + 8*maxFenced))
+	_ = uint64(maxFenced - disaster.MaxFenced)
+)
 
 // appendTo appends the alias (8), the number of fenced IDs (1) and those IDs (8 each). It omits an empty lineage,
 // for which hello.appendTo writes a header of zeros if another field follows.
