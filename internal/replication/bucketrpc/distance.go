@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"unkai"
+	"unkai/internal/peer"
 )
 
 // A request to a distant node takes longer, so a sender needs more of them in flight to reach the same
@@ -58,9 +59,9 @@ func (c *Client) RecordResponse(from unkai.NodeID, latency time.Duration, reject
 
 const (
 	// receiveWindow is the bytes that all senders together may have in flight to one node. The node
-	// serves 64 requests of fullMessageBytes at a time, and queues another 4 MiB. Smaller requests
+	// serves peer.MaxConcurrent requests of fullMessageBytes at a time, and queues another 4 MiB. Smaller requests
 	// count four times, because most of them must fit into that queue.
-	receiveWindow    = 64 * fullMessageBytes
+	receiveWindow    = peer.MaxConcurrent * fullMessageBytes
 	fullMessageBytes = 256 << 10
 )
 

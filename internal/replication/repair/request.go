@@ -45,7 +45,7 @@ type UnrepairedBuckets struct {
 const (
 	// requestPause is the pause between passes while a requested repair is running.
 	// It is far below passInterval, because an operator is waiting.
-	requestPause = 100 * time.Millisecond
+	requestPause = passInterval / 10
 	// minRequestDuration keeps a repair open in case this node becomes the leader of buckets whose
 	// leader has just gone down.
 	minRequestDuration = time.Second

@@ -5,11 +5,15 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/peer"
 )
 
 // slowResponseTime is the response time above which a receiver counts as slow.
 // It is well below the timeout of a call, so that the rate falls before messages fail.
 const slowResponseTime = time.Second
+
+const _ = uint64(peer.DefaultCallTimeout - 2*slowResponseTime)
 
 // AdaptiveLimiter is the rate limit of one class of copies. Its Pacer adjusts the rate. The zero value has no
 // limit. One class is the rebuilds, and the other the ordinary copies.

@@ -45,6 +45,7 @@ const (
 	// receiverPollInterval is the minimum time between two calls of PollReceivers.
 	// It is well below receiverReportTTL, so that a report is renewed before it expires.
 	receiverPollInterval = 500 * time.Millisecond
+	_                    = uint64(receiverReportTTL - 3*receiverPollInterval)
 	// backgroundRate is the bytes per second that count as normal load, such as short key listings.
 	backgroundRate = 2 * slowRate
 	// A rebuild adds RequestTimeout/rebuildSlackDivisor to the latency baseline, up to

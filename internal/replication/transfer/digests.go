@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 )
 
@@ -154,6 +155,7 @@ const (
 	// rebuildTimeout limits the rebuild of a Merkle tree for a MsgLevelDigests request.
 	// It is below peer.DefaultCallTimeout, so that the sender still gets the response.
 	rebuildTimeout = 2 * time.Second
+	_              = uint64(peer.DefaultCallTimeout - rebuildTimeout - 1)
 	// rebuildPollInterval is how often ensureTree checks whether a concurrent rebuild has finished.
 	rebuildPollInterval = time.Millisecond
 )
