@@ -14,7 +14,7 @@ import (
 )
 
 // This file plans the recovery of a cluster that has permanently lost nodes, or that was restored from snapshots.
-// Each survivor runs NewPlan on the same inventories, which summarize the survivors' stores, and gets the same
+// Each survivor runs NewPlan on the same inventories, and gets the same
 // Plan. resolve.go merges the copies of each key.
 
 // Plan is the outcome of a request.

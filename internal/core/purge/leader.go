@@ -34,8 +34,8 @@ func (l *Leader) NeedsPromises(placement unkai.Epoch) bool {
 	return l.round.Placement != placement || l.isCompared
 }
 
-// OnPromised starts a watermark round. The requests for its promises must have been sent after NeedsPromises returned true.
-// OnPromised returns the watermark that the replicas may store now, or zero.
+// OnPromised starts a watermark round. The requests for its promises must have been sent after NeedsPromises
+// returned true. OnPromised returns the watermark that the replicas may store now, or zero.
 func (l *Leader) OnPromised(next Round) (store unkai.Watermark) {
 	last := *l
 	*l = Leader{round: next}

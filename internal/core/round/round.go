@@ -22,7 +22,7 @@ type Round struct {
 	// view and beliefs are those of the last OnView. The view's epoch never decreases.
 	view    View
 	beliefs Beliefs
-	// seat is this node's proposer ID. It does not change while the round is in doubt.
+	// seat does not change while the round is in doubt.
 	seat   unkai.Seat
 	memory Memory
 	ops    Operations

@@ -46,7 +46,7 @@ type View struct {
 	// MinReplicas is the number of replicas that must accept a write, if that is more than a write quorum; else 0.
 	MinReplicas int
 
-	seat        unkai.Seat // This node's proposer ID
+	seat        unkai.Seat // This node's
 	bucket      unkai.Bucket
 	isEvictable bool // The key belongs to a cache
 }
