@@ -14,7 +14,7 @@ import (
 // Otherwise the tasks are queued again, or get an error that describes the cause. See round.Outcome and
 // round.Cause.
 //
-// A task is in doubt if its write may have taken effect. After round.Split, nothing was applied, and each task runs
+// After round.Split, nothing was applied, and each task runs
 // again in its own round.
 
 // failure holds the details of a round's last failure. They select the error message and the backoff.

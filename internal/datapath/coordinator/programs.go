@@ -26,8 +26,8 @@ func (c *Coordinator) hasLongProgram(w *worker, d *driver) bool {
 	return false
 }
 
-// limitApplyTime requeues the tasks after t if the round has run for too long. It follows each program, and
-// each operation on a group, whose cost grows with the group. The tasks of a proposal that is in doubt must stay together.
+// limitApplyTime requeues the tasks after t if the round has run for too long. It follows each program, and each
+// operation on a group, whose cost grows with the group. The tasks of a proposal that is in doubt must stay together.
 func (c *Coordinator) limitApplyTime(d *driver, t *task) {
 	if t.next == nil || d.state.IsInDoubt() || Uptime()-d.appliedAt < maxApplyTime {
 		return

@@ -107,8 +107,8 @@ func (c *Coordinator) RunWatermarks(ctx context.Context, client WatermarkClient)
 	}
 }
 
-// AdvanceWatermarks starts a watermark round for each bucket that has pending tombstones and awaits no comparison. It makes
-// the replicas store the watermarks that those watermark rounds confirm. Calls must not overlap.
+// AdvanceWatermarks starts a watermark round for each bucket that has pending tombstones and awaits no comparison.
+// It makes the replicas store the watermarks that those watermark rounds confirm. Calls must not overlap.
 func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkClient) {
 	top := c.cfg.Topology()
 	req := c.newPromiseRequest(top)

@@ -45,7 +45,7 @@ func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View,
 //
 // The leader removes a drained node once it has reported that it has no hints. A later hint would be lost, so a
 // drained node stores only the records of the buckets that it still has to drop. Those records are safe, because
-// the node reports a pending handoff until it has dropped the buckets.
+// the node reports a pending handoff until it has dropped the buckets. A removed node counts as drained.
 func (h *Hints) admitHint(c *Call) error {
 	freesSpace := c.Causal.Record.Tombstone && c.Found.Record.Item.Exists()
 	if !freesSpace && h.engine.Stats().Bytes > h.maxBytes {

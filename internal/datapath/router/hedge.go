@@ -131,7 +131,7 @@ func (f *fanout) addReads(nc *nodeCall) {
 
 // hedgeDueCalls repeats the reads of the calls that are due or nearly due for a hedge, and
 // returns how many calls it answered. It hedges them together, because a zone fails as a whole.
-// A deferred read has not failed: it lacked memory for its value, and the router repeats it.
+// A deferred read has not failed.
 func (f *fanout) hedgeDueCalls() (answered int) {
 	var reads unkai.Batch
 	var due []*nodeCall

@@ -19,8 +19,8 @@ import (
 // is deferred: it has no effect, and returns the size. The router returns the results before it, and holds
 // the later ones in unkai.Batch.Held. The next call reserves the known sizes and repeats the operations.
 //
-// The allowance is a part of the process's buffer memory (admission.Gate.Allowance). A call is one pass of the
-// batch through admission control; see Router.admitBatch.
+// The allowance is a part of the process's buffer memory (admission.Gate.Allowance). Each call takes the batch
+// through admission control; see Router.admitBatch.
 
 const (
 	// window limits the values of one call, apart from the first. The batch reserves memory for them, which
