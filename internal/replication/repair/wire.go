@@ -10,9 +10,9 @@ import (
 
 // This file encodes the messages of anti-entropy repair, which handler.go serves.
 //
-// MsgInstall makes a replica store records that are known to be chosen. MsgReplicate makes it run a Paxos round
-// for each key whose record the sender cannot install. MsgCanPurge requests its agreement to purge tombstones,
-// and MsgPurge makes it purge them.
+// MsgInstall makes a replica store records that are known to be chosen. MsgReplicate makes it replicate each key
+// whose record the sender cannot install. MsgCanPurge requests its agreement to purge tombstones, and MsgPurge
+// makes it purge them.
 
 // Request formats, with sizes in bytes. A request starts with its kind. All but MsgRoots continue
 // with a bucket and its epoch. A list starts with a 4-byte length.

@@ -13,8 +13,8 @@ import (
 	"unkai/internal/store"
 )
 
-// recordPacker collects records into one MsgTransfer request per joining replica. handler.go describes the format of the
-// request.
+// recordPacker collects records into one MsgTransfer request per joining replica. handler.go describes the format
+// of the request.
 type recordPacker struct {
 	*sender
 	requests [][]byte // indexed like route.Members
@@ -60,7 +60,7 @@ func (packer *recordPacker) addRecord(receivers quorum.Mask, e *store.Entry) (fu
 var errNotInstalled = errors.New("a joining replica could not store all the records it was sent")
 
 // sendRecords waits for the throttle, sends each member its records, and waits until they are durable
-// there. The last request also requests the receivers' digests, if receiverDigests is set.
+// there. The last request also asks for the receivers' digests, if receiverDigests is set.
 // The sender compares these Merkle tree digests to find what still differs (compareAgain).
 func (packer *recordPacker) sendRecords(ctx context.Context, isLast bool) error {
 	var receivers quorum.Mask
