@@ -82,6 +82,7 @@ func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
 		c.AwaitStable(2)
 		c.MustRunCLI(c.Members[1], "upgrade", "finish", "--yes")
 		harness.RunUnkaiWithInput(t, line, "import", "json", "-", "--endpoint", c.Members[1].Addr)
+		client = redistest.Dial(t, addr) // Without a quorum during the restart, the node may have closed its clients
 		client.Want("RPUSH l b; LRANGE l 0 -1", `*[ $"a" $"b" ]`)
 	})
 }
@@ -111,7 +112,7 @@ func TestHashTagsExcludeLastRelease(t *testing.T) {
 		c.AwaitReady(node)
 		c.ExpectRejection(node, "release 0.6.0 does not support --hash-tags", enable...)
 
-		// The gateway misses the end of the upgrade, and keeps its connection and its topology.
+		// The gateway misses the end of the upgrade, and keeps its topology.
 		gatewayAddr := harness.FreeAddr(t)
 		args := []string{"gateway", "--join", node.Peer, "--listen", gatewayAddr, "--http", "off"}
 		gateway := harness.StartProcess(t, "old gateway", old, slices.Concat(args, c.TimeoutFlags())...)
@@ -119,12 +120,9 @@ func TestHashTagsExcludeLastRelease(t *testing.T) {
 		gateway.AwaitServing(t)
 		harness.Connect(t, gateway).ExpectServed(t, "set k 0 0 1\r\nv\r\n", "STORED")
 		gateway.SendSignal(t, syscall.SIGSTOP)
-		harness.Eventually(t, "the upgrade is finished", func() error {
-			if out, err := c.RunCLI(node, "upgrade", "finish", "--yes"); err != nil {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		})
+		c.SwitchBinary(0, "") // Ends the gateway's connections, which would block the upgrade
+		c.AwaitReady(node)
+		c.MustRunCLI(node, "upgrade", "finish", "--yes")
 		c.MustRunCLI(node, enable...)
 		c.MustRunCLI(node, "set", "g:{t}a", "member")
 		gateway.SendSignal(t, syscall.SIGCONT)
