@@ -48,8 +48,8 @@ func (c *Client) Close() error {
 	return c.backend.Close()
 }
 
-// Get returns the item of a key, or ErrNotFound. If the key has siblings (conflicting values of an
-// always-writable key), Get returns one of them, normally the one that was written last.
+// Get returns the item of a key, or ErrNotFound. If the key has siblings, Get returns one of them, normally the one
+// that was written last.
 func (c *Client) Get(ctx context.Context, key string) (Item, error) {
 	call := newCall()
 	defer call.release()

@@ -1,10 +1,14 @@
 // Package client is the Go client for Unkai. Dial connects to a cluster, and package embed offers
 // the same Client for a node that runs inside the program.
 //
-// The client normally sends each request to the node that coordinates its key, shares a few pipelined
-// connections between goroutines, follows topology changes and fails over to other nodes. It retries
-// reads, and writes that certainly had no effect. It never repeats a write that may have been
-// applied.
+// The client normally sends each request to the node that coordinates its key, shares a few pipelined connections
+// between goroutines, follows topology changes and fails over to other nodes. It retries reads, and writes that
+// certainly had no effect. It never repeats a write that may have been applied.
+//
+// # Siblings
+//
+// An always-writable key is eventually consistent. Concurrent writes can leave it with several conflicting values,
+// which are its siblings. [Client.Update] merges them.
 //
 // # Errors
 //

@@ -18,12 +18,11 @@ const (
 
 // Update changes a key by read-modify-write, and returns the item that it stored.
 //
-// Update reads the key and calls modify with its current items. There is no item if the key does not exist.
-// There are several if an always-writable key has siblings (conflicting values), and the one that Get returns
-// comes first. The item that modify returns replaces all of them; its Key and CAS are ignored. To keep the
-// flags and the expiration time, modify and return a current item. If modify returns an error, Update writes
-// nothing and returns that error. Like Set, Update removes any index terms that another client supplied with
-// the old value.
+// Update reads the key and calls modify with its current items. There is no item if the key does not exist. There
+// are several if an always-writable key has siblings, and the one that Get returns comes first. The item that
+// modify returns replaces all of them; its Key and CAS are ignored. To keep the flags and the expiration time,
+// modify and return a current item. If modify returns an error, Update writes nothing and returns that error. Like
+// Set, Update removes any index terms that another client supplied with the old value.
 //
 // If another client changes the key first, Update starts again, until ctx ends. modify can
 // therefore run several times, but at most one of its results is stored. Update does not retry
