@@ -87,10 +87,8 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 
 func (b *backend) isStandalone() bool { return len(b.node.Topology().Nodes) == 1 }
 
-// removeOldValue deletes key after a set was rejected, if the key belongs to a cache namespace. The
-// caller gets the error of its set even if the delete fails.
-// As in memcached, readers then miss instead of getting an outdated value. A cache namespace is a key prefix
-// whose keys may be evicted.
+// removeOldValue deletes key after a set was rejected, if the key belongs to a cache namespace. The caller gets the
+// error of its set even if the delete fails. As in memcached, readers then miss instead of getting an outdated value.
 func (b *backend) removeOldValue(ctx context.Context, key []byte) {
 	if b.node.IsEvictable(key) {
 		b.Do(ctx, &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Delete, Key: key, Evict: true}}})
