@@ -1,7 +1,7 @@
 package api
 
-// ClockStatus describes the cluster time of a node or gateway, and the clocks that differ from it. The cluster
-// time is the time on which most nodes' clocks agree. Keys expire by it. See docs/decisions/cluster-time.md.
+// ClockStatus describes the cluster time of a node or gateway, and the clocks that differ from it. See
+// docs/decisions/cluster-time.md.
 type ClockStatus struct {
 	Time int64 `json:"time"` // Unix milliseconds
 	// Verified is true once a majority of the nodes' clocks has agreed on the time.

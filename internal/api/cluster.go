@@ -6,10 +6,6 @@ import (
 	"time"
 )
 
-// This file defines the admin API's reports on the members of a cluster and on the replicas of a key. A bucket
-// is a hash partition of the keys. The epoch is the version number of the topology. The managers are the nodes
-// that decide topology changes by Paxos. docs/CONCEPTS.md defines the other terms.
-
 // ClusterInspector reports on the whole cluster. Its methods may send RPCs to other nodes, and
 // return when ctx ends.
 type ClusterInspector interface {

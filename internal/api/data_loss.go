@@ -7,9 +7,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// DataLoss lists the buckets that a recovery (unkai recover) could not restore exactly, or whose replicas a
-// job gave up (--give-up-lost). A cluster reports it until an operator runs unkai recover --acknowledge. A
-// recovery returns the surviving nodes to service after a permanent loss of replicas.
+// DataLoss lists the buckets that a recovery (unkai recover) could not restore exactly, or whose replicas a job
+// gave up (--give-up-lost). A cluster reports it until an operator runs unkai recover --acknowledge.
 type DataLoss struct {
 	Suspect []int `json:"suspect_buckets"` // May lack acknowledged writes
 	Lost    []int `json:"lost_buckets"`    // Restarted empty

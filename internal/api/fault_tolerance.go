@@ -15,12 +15,8 @@ import (
 // FaultTolerance describes the cluster's current availability and the failures that it tolerates,
 // as seen by the reporting node.
 //
-// Keys are hashed into buckets, and several nodes store each bucket. A bucket is available while a read
-// quorum and a write quorum of those replicas are up. Package topology counts the quorums
-// (topology.Health). This file converts the result to JSON, and to the text of 'unkai status'.
-//
-// Strong keys are linearizable, and always-writable keys are eventually consistent. A damaged node cannot use
-// its store, whereas a corrupt node serves but cannot read some records.
+// Package topology counts the quorums (topology.Health). This file converts the result to JSON, and to the text of
+// 'unkai status'.
 type FaultTolerance struct {
 	// HasEventual reports whether the cluster can have both strong and always-writable keys. If so, Namespaces
 	// describes the latter, and the other tolerances apply to strong keys. It is false if all keys are

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// Forecast describes an automatic action on a node: when it will happen, or why it is blocked. The leader
-// of the managers computes the forecasts, and sends them to all nodes in its heartbeats. The managers are the
-// nodes that decide topology changes by Paxos. To attach a node is to assign data to it.
+// Forecast describes an automatic action on a node: when it will happen, or why it is blocked. The leader computes
+// the forecasts, and sends them to all nodes in its heartbeats.
 type Forecast struct {
 	Node string `json:"node"`
 	// Action is "attach" for a node that has joined, or "replace" for a node that is down.

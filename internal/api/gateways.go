@@ -7,8 +7,7 @@ import (
 	"unkai/internal/monitor/activity"
 )
 
-// Gateway describes a gateway that is connected to the responding node. A gateway is a stateless proxy that
-// routes clients' requests to the nodes. It is not a cluster member.
+// Gateway describes a gateway that is connected to the responding node.
 type Gateway struct {
 	ID      string `json:"id"`      // Changes when the gateway restarts
 	Address string `json:"address"` // The IP address that it connects from

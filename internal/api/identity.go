@@ -8,7 +8,7 @@ type Identity struct {
 	Addresses Addresses `json:"addresses"`
 }
 
-// ClusterHeader is the response header with the cluster's fingerprint in decimal. Responses for
-// single keys and those of releases before 0.4.0 lack it. The fingerprint is a hash of the cluster's ID
-// (package clusterid). It lets a client notice that an address leads to another cluster.
+// ClusterHeader is the response header with the cluster's fingerprint (package clusterid) in decimal. Responses for
+// single keys and those of releases before 0.4.0 lack it. It lets a client notice that an address leads to another
+// cluster.
 const ClusterHeader = "Unkai-Cluster"

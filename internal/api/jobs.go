@@ -2,12 +2,7 @@ package api
 
 import "context"
 
-// A job migrates buckets (hash partitions of the keys) between nodes, for example to add or remove a node. One
-// job runs at a time. A client first requests a Plan, and then starts the job with that plan's epoch, which is
-// the version number of the topology.
-//
-// A job may retire a dead node instead of removing it. A retired node has no buckets, but may return to hand
-// off writes that only it has stored.
+// A client first requests a [Plan], and then starts the job with that plan's epoch.
 
 // Operator performs cluster operations. Its methods may send RPCs to other nodes, and return when
 // ctx ends.

@@ -27,8 +27,7 @@ type ZoneTraffic struct {
 	BytesOut int64  `json:"bytes_out"`
 }
 
-// ManagerStatus describes a node's work as a manager. The managers are the nodes that decide topology changes
-// by Paxos.
+// ManagerStatus describes a node's work as a manager.
 type ManagerStatus struct {
 	IsManager         bool  `json:"manager"`
 	IsLeader          bool  `json:"lead"`       // The leader advances jobs
@@ -38,9 +37,8 @@ type ManagerStatus struct {
 	TopologyChangedAt int64 `json:"since"`      // When the current topology was adopted, in Unix milliseconds
 }
 
-// OperationStats counts operations in flight and operations that left the common path. A key's coordinator is
-// the node that runs its writes. A round is one run of CASPaxos on a key.
-// SiblingReads is an input of the cluster statistics (node/status/cluster_stats.go).
+// OperationStats counts operations in flight and operations that left the common path. SiblingReads is an input of
+// the cluster statistics (node/status/cluster_stats.go).
 type OperationStats struct {
 	Running          int64 `json:"running"`
 	Waiting          int64 `json:"waiting,omitempty"` // Batches that await admission

@@ -18,10 +18,8 @@ type NamespaceList struct {
 	Unresponsive    []string `json:"silent"`
 }
 
-// Namespace describes the keys for which Prefix is the longest matching namespace prefix.
-// Its Mode is strong if R+W > N and W > N/2, and always writable otherwise. Strong keys are linearizable, and
-// always-writable keys are eventually consistent. The conflicting values of an always-writable key are its
-// siblings.
+// Namespace describes the keys for which Prefix is the longest matching namespace prefix. Its Mode is strong if R+W
+// > N and W > N/2, and always writable otherwise.
 type Namespace struct {
 	Prefix string `json:"prefix"`
 	R      int    `json:"r"`

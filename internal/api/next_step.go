@@ -8,10 +8,8 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// This file selects the one action that 'unkai status' recommends after a failure. A recovery (unkai recover)
-// returns the survivors to service without the nodes that are permanently lost. It can lose data, so the
-// advice is to start those nodes first. An attached node is one that is assigned data. A Forecast announces
-// that the cluster will attach or replace a node automatically.
+// This file selects the one action that 'unkai status' recommends after a failure. A recovery can lose data, so the
+// advice is to start the missing nodes first.
 
 // RecoveryAdvice is the part of a Status that guides an operator after a failure. A node sets it even
 // while it does not serve.
@@ -95,8 +93,7 @@ type Situation struct {
 // the order of urgency. Package node/status fills in the Situation. After nil, that package checks for
 // lesser problems, such as lost hints and slow nodes.
 //
-// A damaged node runs but cannot use its store, and DownNodes omits it. A corrupt node serves but cannot read
-// some records.
+// DownNodes omits damaged nodes, because they run.
 func (s *Situation) ChooseNextStep() *NextStep {
 	down := s.DownNodes()
 	switch {

@@ -2,11 +2,6 @@ package api
 
 import "context"
 
-// A recovery (unkai recover) follows a loss of nodes or stores that the cluster cannot repair automatically.
-// The survivors stop serving, merge their stores, and fence the lost nodes so that those cannot rejoin with
-// their data. Each bucket of keys is then exact, suspect or lost. A suspect bucket may lack acknowledged
-// writes, and a lost bucket has restarted empty. See docs/decisions/recovery.md.
-
 // Recoverer returns the surviving nodes of a cluster to service.
 type Recoverer interface {
 	// PlanRecovery previews a recovery without starting it.

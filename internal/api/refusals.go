@@ -8,7 +8,6 @@ import (
 )
 
 // MaxRedisProblems limits Node.RedisProblems and GatewayReport.RedisProblems. Further problems are omitted.
-// The limit keeps the reports that each gateway sends to every node small.
 const MaxRedisProblems = 5
 
 // RefusalPrefix starts the refusals among those problems. The others are warnings.

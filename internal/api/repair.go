@@ -1,7 +1,6 @@
 package api
 
-// RepairRequest is the JSON that starts an anti-entropy repair. The repair compares the replicas of each
-// bucket (a hash partition of the keys), and copies the records that differ.
+// RepairRequest is the JSON that starts an anti-entropy repair.
 type RepairRequest struct {
 	Bucket *int `json:"bucket,omitempty"` // nil means all buckets
 }

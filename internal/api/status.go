@@ -1,16 +1,13 @@
 // Package api defines the JSON types of the admin API and their text descriptions. Nodes, tools and
 // the CLI share them. The JSON keys are released and must not change, so some differ from their fields' names.
 //
-// A node appears as its ID in hexadecimal. docs/CONCEPTS.md defines buckets, replicas, quorums and
-// namespaces. This package also uses these terms:
+// A node appears as its ID in hexadecimal. docs/CONCEPTS.md and docs/internals/ARCHITECTURE.md define the general
+// terms. This package also uses these terms:
 //
-//   - The epoch is the version number of the topology. The managers decide the next topology.
-//   - A job moves buckets between nodes, for example to attach a node.
-//   - A damaged node cannot use its store, and does not serve. A corrupt node serves, but cannot read some
-//     records. An impaired node runs, but cannot do some task.
-//   - A recovery (unkai recover) returns the survivors to service after a permanent loss of replicas or
-//     managers.
-//   - A hint is a write to an always-writable key that a node stores until it can hand it to the replicas.
+//   - A damaged node cannot use its store, and does not serve. A corrupt node serves, but cannot read some records.
+//     An impaired node has an [Impairment].
+//   - A recovery (unkai recover) returns the surviving nodes to service after a loss that the quorums do not
+//     tolerate. Package cluster/recovery implements it, and [DataLoss] lists what it could not restore.
 package api
 
 import (

@@ -7,9 +7,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// UnderReplication describes the buckets that have lost a replica which is not yet replaced. Their
-// fault tolerance is reduced. A replica is lost if its data is gone, not if its node is only down. To attach a
-// node is to assign buckets to it.
+// UnderReplication describes the buckets that have lost a replica which is not yet replaced. Their fault tolerance
+// is reduced. A replica is lost if its data is gone, not if its node is only down.
 type UnderReplication struct {
 	Buckets int `json:"buckets"`
 	// Remedy is the command that restores the replicas, or what the operator should wait for.

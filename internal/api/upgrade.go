@@ -5,9 +5,8 @@ import (
 	"fmt"
 )
 
-// UpgradeStatus is the JSON of /v1/upgrade: the progress of a rolling upgrade. A feature level
-// identifies the formats and messages that a release supports. The cluster keeps its old level, so that nodes
-// can roll back, until an operator finishes the upgrade.
+// UpgradeStatus is the JSON of /v1/upgrade: the progress of a rolling upgrade. The cluster keeps its old level, so
+// that nodes can roll back, until an operator finishes the upgrade.
 type UpgradeStatus struct {
 	FeatureLevel int           `json:"level"` // The level in use
 	NextLevel    int           `json:"next"`  // The level after finishing; equals FeatureLevel once finished

@@ -48,8 +48,8 @@ func FindWarnings(top *topology.View, ft *FaultTolerance) (out []Finding) {
 	return Attribute(WholeCluster, out)
 }
 
-// DescribeBallotUsage returns the problem of a node with this RoundsStatus.BallotsUsed, or "". Every write
-// uses a new ballot, which is a Paxos proposal number with a 48-bit counter.
+// DescribeBallotUsage returns the problem of a node with this RoundsStatus.BallotsUsed, or "". Every write uses a
+// new ballot, whose counter has 48 bits.
 func DescribeBallotUsage(used float64) string {
 	switch {
 	case used >= 1:
