@@ -95,7 +95,7 @@ func (c *changeWriter) compareWindow(ctx context.Context, from *Source, q Reques
 	return c.flush()
 }
 
-// WriteGap rejects the gap. A change file cannot have one.
+// WriteGap rejects the Gap. A change file cannot have one.
 func (c *changeWriter) WriteGap(*Gap) error { return errHasGaps }
 
 // replace implements receiver.

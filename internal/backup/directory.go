@@ -16,8 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A backup is divided by hash into parts. A run is one update of the backup, and the manifest lists the
-// backup's files (manifest.go). This file names, locks, creates and deletes the files.
+// This file names, locks, creates and deletes the files of a backup.
 
 // Directory is a backup in a directory. A file part-PART.RUN holds a full part. A file
 // change-PART.RUN.AFTER holds the changes that run RUN found since run AFTER. Files are never

@@ -9,18 +9,17 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// A backup measures the round trip to each node. It prefers the nearest nodes, and reads more parts at
-// a time if the cluster is far away. See docs/decisions/backup-and-import.md. A part holds the keys of one
-// range of hashes, and any node can serve it.
+// A backup measures the round trip to each node. It prefers the nearest nodes, and reads more parts at a time if
+// the cluster is far away. See docs/decisions/backup-and-import.md.
 
 const (
 	// minConcurrency is the number of parts that are read concurrently within one data center. It
 	// is added again for each concurrencyStep of distance.
 	minConcurrency  = 3
 	concurrencyStep = 5 * time.Millisecond
-	// maxConcurrency leaves each part at least 512 KiB of readAheadBytes.
+	// maxConcurrency limits the parts in flight, which share readAheadBytes.
 	maxConcurrency = 64
-	// maxPartsPerNode matches listing.MaxBackupPages. Further parts would wait at the node.
+	// Parts beyond maxPartsPerNode would wait at the node.
 	maxPartsPerNode = 8
 	// minPartRate is the bytes per second that a rate limit must leave for each part, so that no
 	// connection looks idle.

@@ -1,28 +1,27 @@
 // Package backup stores a cluster's keys and settings in a directory or a stream. It updates a
 // directory incrementally, and checks every file against the backup's manifest.
 //
-// A backup is divided by hash into parts. A part is a sequence of checksummed frames (Writer, Reader).
-// Source fetches parts from the nodes, Updater writes them to a Directory, and Iterator reads the keys
-// of a directory or a stream. A Series keeps snapshots of a Directory.
+// A backup is divided into parts, each of which holds the keys of one range of hashes. A part is a sequence of
+// checksummed frames (Writer, Reader). Source fetches parts from the nodes, Updater writes them to a Directory, and
+// Iterator reads the keys of a directory or a stream. A Series keeps snapshots of a Directory.
 //
 // # Terms
 //
 //   - A run is one pass of an Updater over all parts. Runs are numbered from 1.
 //   - A full part is a file with all keys of a part. A change file holds what a later run found changed.
-//   - The manifest lists the files of a directory. The mirror is its second copy.
-//   - A gap is a range of hashes whose keys a run could not read from the cluster.
-//   - A bucket is suspect or lost if a recovery or --give-up-lost may have left it without some or all of its keys.
+//   - The manifest lists the files of a directory. The mirror is its second copy, so that one corrupt file loses
+//     nothing.
 //   - Formats 1 and 2 are those of release 0.2.0. They have no file IDs and no list of files. Format 3 is
 //     from 0.3.0, and format 4 from 0.5.0.
 //
 // # Updating a directory
 //
 //  1. Record a new run number in the manifest.
-//  2. Read each part's files in hash order (partScanner), and send a [Fingerprint] of each key to a node. Store
-//     the hashes that differ as a change file (changeWriter). If the files cannot be read that way, or the part
-//     has gaps, download the full part instead (rewrite.go).
+//  2. Read each part's files in hash order (partScanner), and send a [Fingerprint] of each key to a node. Store the
+//     hashes that differ as a change file (changeWriter). If the files cannot be read that way, or the part has
+//     Gaps, download the full part instead (rewrite.go).
 //  3. Merge a part's files once its change files are too many or too large.
-//  4. Unless a part has gaps, mark the manifest complete and delete the files that it does not list.
+//  4. Unless a part has Gaps, mark the manifest complete and delete the files that it does not list.
 //
 // # Invariants
 //
@@ -31,8 +30,8 @@
 //   - A file gets its name only after an fsync, and is never modified.
 //   - A file is durable before the manifest lists it. It is deleted only after both copies of the
 //     manifest have stopped listing it. A crash therefore leaves each part in its old or its new state.
-//   - Keys that the cluster cannot supply are a Gap. An update keeps the earlier keys of a gap. Only
-//     full parts have gaps, and no change file builds on one.
+//   - Keys that the cluster cannot supply are recorded as a [Gap]. An update keeps the earlier keys of a Gap. Only
+//     full parts have Gaps, and no change file builds on one.
 //   - Iterator returns io.EOF only for an intact backup. After a corrupt change file it skips the
 //     part's older files unless AllowStale is set, because they may hold deleted keys.
 //

@@ -28,17 +28,17 @@ type Source struct {
 	Send    func(ctx context.Context, node string, q *Request) (io.ReadCloser, error)
 	// RetryTimeout is how long to retry without progress.
 	RetryTimeout time.Duration
-	// GapTimeout is how long to wait for unavailable keys before skipping them. Only the first gap
-	// waits that long. If it is 0, nothing is skipped.
+	// GapTimeout is how long to wait for unavailable keys before skipping them. Only the first Gap waits that long.
+	// If it is 0, nothing is skipped.
 	GapTimeout time.Duration
 	Limiter    *RateLimiter
 	// WithCAS stores the CAS unique of each key, which release 0.4.0 cannot read.
 	WithCAS bool
 	// WindowSize, if not 0, replaces maxFingerprints. Tests use it to get several requests for a small part.
 	WindowSize int
-	// DataLoss has a gap for each bucket that a recovery left suspect or lost.
+	// DataLoss has a Gap for each bucket that a recovery left suspect or lost.
 	DataLoss []Gap
-	// Gaps summarizes the gaps that were written.
+	// Gaps summarizes the Gaps that were written.
 	Gaps GapReport
 
 	hasSkipped atomic.Bool // a gap was written, so later ones do not wait for GapTimeout
@@ -54,7 +54,7 @@ type Source struct {
 	streamedKeys atomic.Int64
 }
 
-// Sink receives the keys of a part in hash order, and its gaps.
+// Sink receives the keys of a part in hash order, and its Gaps.
 type Sink interface {
 	WriteKey(*unkai.Listed) error
 	WriteGap(*Gap) error
@@ -80,8 +80,8 @@ func (e PermanentError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e PermanentError) Unwrap() error { return e.Err }
 
-// FetchPart sends each key of a part to a Sink once. If a node fails, it resumes at another node.
-// The Sink receives a gap for the keys that stay unavailable.
+// FetchPart sends each key of a part to a Sink once. If a node fails, it resumes at another node. The Sink receives
+// a Gap for the keys that stay unavailable.
 func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 	return s.fetch(ctx, q, sinkReceiver{sink})
 }
@@ -128,7 +128,6 @@ func (s *Source) fetch(ctx context.Context, q Request, to receiver) error {
 }
 
 // idleTimeout is how long to wait for data from one node.
-// A node that waits for its throttle sends progress frames more often (package source).
 const idleTimeout = 20 * time.Second
 
 // fetchFromNode sends q to a node and passes the response to keys.

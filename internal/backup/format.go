@@ -15,9 +15,8 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// This file defines the encoding of a part, which holds the keys of one range of hashes. The same encoding
-// serves for a node's response, for a file in a backup directory, and for a stream. doc.go lists the
-// releases that introduced the formats.
+// This file defines the encoding of a part. The same encoding serves for a node's response, for a file in a backup
+// directory, and for a stream.
 //
 // A range is followed by all of its keys, and replaces that range in older files. Releases up to 0.7.0 also wrote
 // individually changed keys, and digests that no reader needs any more.
@@ -159,8 +158,8 @@ func (w *Writer) flushFrame() error {
 	return err
 }
 
-// WriteRange starts a range. The keys that follow must lie within it. Ranges and keys are in hash order,
-// except in a file with gaps and in some files of 0.7.0 and earlier.
+// WriteRange starts a range. The keys that follow must lie within it. Ranges and keys are in hash order, except in
+// a file with Gaps and in some files of 0.7.0 and earlier.
 func (w *Writer) WriteRange(r Range) error {
 	if err := w.flushFrame(); err != nil {
 		return err
@@ -181,7 +180,7 @@ func (w *Writer) WriteProgress(next uint64) error {
 	return w.flushFrame()
 }
 
-// WriteGap marks a range as incomplete. A gap is a range of hashes whose keys the cluster could not supply.
+// WriteGap marks a range as incomplete.
 func (w *Writer) WriteGap(g *Gap) error {
 	if err := w.flushFrame(); err != nil {
 		return err
@@ -275,7 +274,7 @@ type Reader struct {
 	// can then be called again.
 	OnRange    func(Range) error
 	OnProgress func(next uint64) error
-	// OnGap receives the gaps. If it is nil, a gap is an error.
+	// OnGap receives the Gaps. If it is nil, a Gap is an error.
 	OnGap func(*Gap) error
 	// IsChange reports that the last key changed individually, and Deleted that it was deleted.
 	IsChange, Deleted bool

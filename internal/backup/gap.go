@@ -6,10 +6,6 @@ import (
 	"sync"
 )
 
-// A backup continues if the cluster cannot supply some keys, and records a Gap for them. This file defines
-// gaps, and the summary of them that a command prints. A bucket is suspect or lost if a recovery may have
-// left it without some or all of its keys.
-
 // Gap is a range of hashes within one bucket whose keys a backup could not bring up to date.
 type Gap struct {
 	First  uint64   `json:"first"`
@@ -25,8 +21,8 @@ type Gap struct {
 // GapCause is the reason for a Gap.
 type GapCause string
 
-// The causes of gaps. A backup holds the current keys of suspect and lost buckets, but those may be
-// incomplete. If a directory already has a version of such a key, an update keeps that version.
+// The causes of Gaps. A backup holds the current keys of suspect and lost buckets, but those may be incomplete. If
+// a directory already has a version of such a key, an update keeps that version.
 const (
 	GapUnavailable   GapCause = "unavailable"
 	GapUnreadableKey GapCause = "unreadable"
@@ -34,7 +30,7 @@ const (
 	GapLost          GapCause = "lost"
 )
 
-// Range returns the hashes of the gap.
+// Range returns the hashes of the Gap.
 func (g *Gap) Range() Range { return Range{g.First, g.Last} }
 
 // BucketRange returns the hashes of a bucket. The number of buckets is a power of two.
@@ -71,7 +67,7 @@ func (rs Ranges) overlaps(r Range) bool {
 // maxExampleKeys limits GapGroup.ExampleKeys. A failing disk can make any number of keys unreadable.
 const maxExampleKeys = 10
 
-// GapGroup summarizes gaps of one kind. Commands print it as JSON.
+// GapGroup summarizes Gaps of one kind. Commands print it as JSON.
 type GapGroup struct {
 	Cause          GapCause `json:"cause"`
 	HasEarlierData bool     `json:"has_earlier_data"`
@@ -81,13 +77,13 @@ type GapGroup struct {
 	FirstError     string   `json:"first_error,omitempty"`
 }
 
-// GapReport summarizes gaps in bounded memory. It is safe for concurrent use.
+// GapReport summarizes Gaps in bounded memory. It is safe for concurrent use.
 type GapReport struct {
 	mu     sync.Mutex
 	groups []GapGroup
 }
 
-// Add adds a gap to the report.
+// Add adds a Gap to the report.
 func (r *GapReport) Add(g *Gap) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -6,10 +6,9 @@ import (
 	"time"
 )
 
-// Source.FetchPart downloads a part, which is one range of hashes of a backup. If the cluster cannot supply
-// some keys, the backup skips them and records a Gap (gap.go). This file makes sure that it does so only
-// after a timeout, and after several nodes have failed. Once it has skipped keys, later gaps need no
-// timeout. For a single unreadable key, one node's report is enough.
+// If the cluster cannot supply some keys of a part, [Source.FetchPart] skips them and records a [Gap]. This file
+// makes sure that it does so only after a timeout, and after several nodes have failed. Once it has skipped keys,
+// later Gaps need no timeout. For a single unreadable key, one node's report is enough.
 
 // maxGapWitnesses is how many nodes must fail to read a range before it is skipped. One node alone
 // may be on the wrong side of a network partition. If fewer nodes are reachable, the failure of all of them is
@@ -18,9 +17,9 @@ const maxGapWitnesses = 5
 
 var errUnconfirmedGap = errors.New("another node may be able to read these keys")
 
-// gapFilter decides when the fetch of one part skips keys and writes a Gap instead. It allows gaps once
-// the nodes have reported errors for Source.GapTimeout. A node that then sends a gap is a witness. The
-// filter repeats the request at other nodes until the gap has enough witnesses.
+// gapFilter decides when the fetch of one part skips keys and writes a Gap instead. It allows Gaps once the nodes
+// have reported errors for Source.GapTimeout. A node that then sends a Gap is a witness. The filter repeats the
+// request at other nodes until the Gap has enough witnesses.
 type gapFilter struct {
 	source  *Source
 	request *Request
@@ -88,7 +87,7 @@ func (f *gapFilter) recordFailure(node string, err error, madeProgress bool) {
 	s.unreachableAt[node] = time.Now()
 }
 
-// handleGap writes a gap to the receiver, or returns errUnconfirmedGap. A single unreadable key needs no
+// handleGap writes a Gap to the receiver, or returns errUnconfirmedGap. A single unreadable key needs no
 // confirmation, because the node has reached a quorum of its bucket.
 func (f *gapFilter) handleGap(node string, g *Gap) error {
 	if g.Cause != GapUnreadableKey {

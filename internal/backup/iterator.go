@@ -12,9 +12,7 @@ import (
 	"unkai"
 )
 
-// This file reads the keys of a backup directory; stream.go adds the input for a stream. A backup is
-// divided by hash into parts. In a directory, a part consists of a file with all of its keys and of the
-// change files of later updates (directory.go).
+// This file reads the keys of a backup directory; stream.go adds the input for a stream.
 
 // Problem describes a corrupt, missing or misplaced file.
 type Problem struct {
@@ -57,8 +55,7 @@ type Iterator struct {
 	// outdated values and deleted keys. It also reads a file whose start time suggests that it is from
 	// another backup (errWrongTime).
 	AllowStale bool
-	// OnGap receives the gaps of an incomplete backup. If it is nil, they count as corruption.
-	// A gap is a range of hashes whose keys the backup could not bring up to date.
+	// OnGap receives the Gaps of an incomplete backup. If it is nil, they count as corruption.
 	OnGap func(*Gap)
 
 	input       input

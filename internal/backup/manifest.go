@@ -15,9 +15,7 @@ import (
 	"strings"
 )
 
-// The manifest is the file that lists which files make up a backup directory. The directory holds it twice,
-// so that one corrupt file loses nothing. The second copy is the mirror. This file saves both copies, and
-// chooses between them when a directory is opened.
+// This file saves the manifest and its mirror, and chooses between them when a directory is opened.
 
 const (
 	manifestName = "backup.json"

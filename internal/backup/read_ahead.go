@@ -11,15 +11,15 @@ import (
 	"sync"
 )
 
-// A stream or an export must write the parts of the cluster's keys in order. Fetching one part at a time
-// would wait for a round trip before each, so this file fetches later parts concurrently into bounded buffers.
-// A part holds the keys of one range of hashes. The fetch of a part blocks while its buffer is full.
+// A stream or an export must write the parts of the cluster's keys in order. Fetching one part at a time would wait
+// for a round trip before each, so this file fetches later parts concurrently into bounded buffers. The fetch of a
+// part blocks while its buffer is full.
 
 const (
 	// readAheadBytes is the buffer space that the parts in flight share in WriteParts.
 	// The output is in the order of the parts, so later parts must wait in memory.
 	readAheadBytes = 32 << 20
-	// chunkBytes lets each part queue eight chunks at maxConcurrency.
+	// chunkBytes lets each part queue several chunks even at maxConcurrency.
 	chunkBytes = 64 << 10 // the unit in which a part's goroutine passes on its output
 )
 

@@ -7,11 +7,9 @@ import (
 	"slices"
 )
 
-// This file rebuilds the list of a backup directory's files, if both copies of the manifest are lost or if
-// release 0.2.0 wrote the backup (formats 1 and 2). Each part needs a chain of files, from its newest
-// change file back to the file with all of its keys. A file's name holds the run that wrote it and the run
-// that it follows (directory.go). A part holds the keys of one range of hashes, and a run is one numbered
-// update of the backup.
+// This file rebuilds the list of a backup directory's files, if both copies of the manifest are lost or if release
+// 0.2.0 wrote the backup (formats 1 and 2). Each part needs a chain of files, from its newest change file back to the
+// file with all of its keys. A file's name holds the run that wrote it and the run that it follows (directory.go).
 
 // errWrongTime marks a file that is probably from another backup of the same cluster. A clock that
 // was set back has the same effect, so Iterator.AllowStale overrides it.

@@ -12,18 +12,18 @@ import (
 )
 
 // This file downloads a full part. That is needed for a new backup, for files that an update cannot build on, and
-// for a part with gaps. The backup may hold the last copy of the keys in a [Gap], so the new file takes them over
+// for a part with Gaps. The backup may hold the last copy of the keys in a [Gap], so the new file takes them over
 // from the existing ones.
 
 var (
-	// errHasGaps abandons a change file, because only a full part can record a gap.
+	// errHasGaps abandons a change file, because only a full part can record a Gap.
 	errHasGaps = errors.New("the part has gaps")
 	// errKeepFiles abandons a file that could not take over all earlier data.
 	errKeepFiles = errors.New("the part's earlier files are corrupt")
 )
 
 // rewritePart replaces a part's files by one file that has the readable keys from the cluster, and the keys of the
-// gaps from the existing files. It keeps corrupt files instead if they may hold keys of a gap.
+// Gaps from the existing files. It keeps corrupt files instead if they may hold keys of a Gap.
 func (u *Updater) rewritePart(ctx context.Context, part int, existing []manifestEntry) error {
 	p := &partWriter{dir: u.Dir, part: part, existing: existing, progress: partProgress{updater: u}}
 	p.settled = map[uint64]struct{}{}
@@ -84,16 +84,16 @@ type partWriter struct {
 	neverSaved []Gap     // gaps of the existing files that have no earlier data
 
 	gaps []Gap
-	// copiedGaps is the length of gaps when preferEarlierKeys last copied.
+	// copiedGaps is the length of Gaps when preferEarlierKeys last copied.
 	copiedGaps int
-	// settled has the hashes whose keys are in the new file, from the first gap on. The keys of a hash come from the
-	// cluster or from the existing files, so that a group has one of its real states.
+	// settled has the hashes whose keys are in the new file, from the first Gap on. The keys of a hash come from
+	// the cluster or from the existing files, so that a group has one of its real states.
 	settled map[uint64]struct{}
 	// accepted is the last key from the cluster that was written. Further keys with its hash follow it.
 	accepted *unkai.Listed
 }
 
-// inspectExisting counts the keys of the existing files, and records their problems and gaps.
+// inspectExisting counts the keys of the existing files, and records their problems and Gaps.
 func (p *partWriter) inspectExisting() {
 	if len(p.existing) == 0 {
 		return
@@ -137,8 +137,8 @@ func (p *partWriter) WriteKey(k *unkai.Listed) error {
 	return p.out.WriteKey(k)
 }
 
-// preferEarlierKeys copies the earlier keys of the last gap, if that is unavailable and includes the hash of a key from
-// the cluster. Such a key comes from too few replicas, so the backup may have a newer value.
+// preferEarlierKeys copies the earlier keys of the last Gap, if that is unavailable and includes the hash of a key
+// from the cluster. Such a key comes from too few replicas, so the backup may have a newer value.
 func (p *partWriter) preferEarlierKeys(hash uint64) error {
 	if len(p.gaps) == p.copiedGaps {
 		return nil
@@ -185,7 +185,7 @@ func (p *partWriter) copyEarlierKeys(ranges Ranges) error {
 	return nil
 }
 
-// writeGaps records the gaps, and whether the file has earlier data for each.
+// writeGaps records the Gaps, and whether the file has earlier data for each.
 func (p *partWriter) writeGaps() error {
 	isCorrupt := len(p.problems) > 0
 	// A restore may get more from the files, with AllowStale or after a read error has passed.

@@ -9,7 +9,7 @@ import (
 	"unkai"
 )
 
-// errMustRewrite means that an update cannot build on a part's files. They are missing or corrupt, have gaps, or
+// errMustRewrite means that an update cannot build on a part's files. They are missing or corrupt, have Gaps, or
 // are not in hash order.
 var errMustRewrite = errors.New("the part's files cannot be read in hash order")
 

@@ -11,9 +11,8 @@ import (
 	"strings"
 )
 
-// A Series is a directory that keeps several backups, each in a subdirectory that is named after its time
-// (series.go). This file lists those snapshots, and finds the newest one for a command that was given the
-// whole directory.
+// This file lists the snapshots of a [Series], and finds the newest one for a command that was given the whole
+// directory.
 
 // Snapshot is a saved backup of a Series.
 type Snapshot struct {

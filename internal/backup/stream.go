@@ -11,9 +11,8 @@ import (
 	"unkai"
 )
 
-// A stream is a whole backup in one file or pipe: a manifest, and then all parts in order. The manifest
-// identifies the backup and holds the cluster's settings. A part holds the keys of one range of hashes, in
-// checksummed frames (format.go). A gap is a range whose keys the cluster could not supply.
+// A stream is a whole backup in one file or pipe: a manifest, and then all parts in order. The manifest identifies
+// the backup and holds the cluster's settings.
 //
 // After corruption, the reader records a problem and continues at the next valid frame.
 //
@@ -52,7 +51,7 @@ func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, se
 	})
 }
 
-// streamSink writes a part of a stream, counts its keys and reports its gaps.
+// streamSink writes a part of a stream, counts its keys and reports its Gaps.
 type streamSink struct {
 	*Writer
 	source *Source

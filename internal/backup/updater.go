@@ -61,8 +61,8 @@ func (u *Updater) Repaired() []Problem {
 	return slices.Clone(u.repaired)
 }
 
-// Unrepaired returns the problems of the parts that were left unchanged, because their corrupt files
-// may hold the last copy of the keys in a gap.
+// Unrepaired returns the problems of the parts that were left unchanged, because their corrupt files may hold the
+// last copy of the keys in a Gap.
 func (u *Updater) Unrepaired() []Problem {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -13,10 +13,9 @@ import (
 	"unkai/internal/store/disk"
 )
 
-// This file is the first step of Export, which reads the keys in the data directories of stopped nodes. It
-// opens what is readable, and reports the rest as problems. An announcement is a node's timestamped entry
-// in the address book that every node keeps. Announcements show whether a directory is an old copy of its
-// node.
+// This file is the first step of Export, which reads the keys in the data directories of stopped nodes. It opens
+// what is readable, and reports the rest as problems. The announcements in the address books (package membership)
+// show whether a directory is an old copy.
 
 // nodeDir is one data directory. A field is zero if its file is unreadable.
 type nodeDir struct {

@@ -186,8 +186,7 @@ func (x *exporter) exportKey(key *store.Entry, copies *keyCopies) error {
 	return x.writeIfWanted(&unkai.Listed{Key: key.Key, Hash: key.Hash, Item: items[0], Siblings: items[1:]})
 }
 
-// mayBeGroup reports whether a record has the name of a group. Without a topology, its flags must confirm
-// that. A group is one record that holds all keys with the same Redis hash tag (package hashtag).
+// mayBeGroup reports whether a record has the name of a group. Without a topology, its flags must confirm that.
 func (x *exporter) mayBeGroup(record []byte) bool {
 	if x.top != nil {
 		return x.top.IsGroupName(record)

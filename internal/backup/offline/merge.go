@@ -14,11 +14,10 @@ import (
 // selects the value to export, with the rules that a recovery uses (package disaster). It also drops the
 // values that a flush has removed.
 //
-// A strong key is linearizable, so its newest accepted version wins. An always-writable key is eventually
-// consistent, so its versions are merged, and concurrent values remain as siblings.
+// Of a strong key, the newest accepted version wins. The versions of an always-writable key are merged, and
+// concurrent values remain as siblings.
 
-// keyCopies holds the state of one key in each source, which is one store of one node. Copies, records
-// and causal have one element per source.
+// keyCopies holds the state of one key in each source. Copies, records and causal have one element per source.
 type keyCopies struct {
 	disaster.Bucket
 	records       []store.Record // Zero if the source has no readable record

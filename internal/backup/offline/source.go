@@ -12,8 +12,7 @@ import (
 	"unkai/internal/store/disk"
 )
 
-// source reads one store in the data directory of a stopped node, in key order. The store holds either the
-// node's records or its hints, which are writes that it keeps for unreachable replicas.
+// source reads one store in the data directory of a stopped node, in key order.
 //
 // Export merges all sources key by key. Each source also states how far its copy can be trusted, because
 // the lack of a key is evidence of a delete only in a complete replica (package disaster).
@@ -38,15 +37,13 @@ func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
 	s.bucket = b
 	s.hasUnreadable = false
 	isNodeStore := !s.isHints && !s.isMissing && d.id != 0
-	// A repeat holds the same state of its node as an earlier directory. A directory is an old copy if another
-	// one knows a later state of its node.
-	// A node must count once towards a quorum of intact copies. An old copy is not intact, so it may repeat a node.
+	// A repeat holds the same state of its node as an earlier directory. A node must count once towards a quorum of
+	// intact copies. An old copy is not intact, so it may repeat a node.
 	isDuplicate := d.isRepeat && !d.isOldCopy()
 	s.isReplica = isNodeStore && !isDuplicate && d.isAssigned(top, b)
 }
 
-// isAssigned reports whether a topology, which may be nil, assigns a bucket to this incarnation of the node. A
-// node that loses its data starts a new incarnation, which has a new seat (Paxos proposer ID).
+// isAssigned reports whether a topology, which may be nil, assigns a bucket to this incarnation of the node.
 func (d *nodeDir) isAssigned(top *topology.Topology, b unkai.Bucket) bool {
 	if top == nil {
 		return false

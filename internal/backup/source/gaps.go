@@ -13,11 +13,11 @@ import (
 	"unkai/internal/store"
 )
 
-// This file serves a part from a damaged cluster. If the request allows gaps, the node reports each
-// [backup.Gap] and continues with the next keys.
+// This file serves a part from a damaged cluster. If the request allows Gaps, the node reports each [backup.Gap]
+// and continues with the next keys.
 
-// writePart writes the requested keys of a part's buckets. If the request allows gaps, it continues after an
-// error with whatever is readable.
+// writePart writes the requested keys of a part's buckets. If the request allows Gaps, it continues after an error
+// with whatever is readable.
 func (p *partWriter) writePart(ctx context.Context, space ring.Space, first, buckets int) (err error) {
 	if !p.AllowGaps {
 		err = p.writeDifferences(ctx)
@@ -56,8 +56,8 @@ func (p *partWriter) checkDataLoss(first, buckets int) error {
 	return nil
 }
 
-// writeReadableKeys writes a bucket from p.position to the hash last, with gaps for what it cannot
-// read. If too few replicas of always-writable keys respond, a gap precedes the keys that those replicas have.
+// writeReadableKeys writes a bucket from p.position to the hash last, with Gaps for what it cannot read. If too few
+// replicas of always-writable keys respond, a Gap precedes the keys that those replicas have.
 func (p *partWriter) writeReadableKeys(ctx context.Context, bucket int, last uint64) error {
 	if err := p.out.WriteRange(backup.Range{First: p.position, Last: last}); err != nil {
 		return err

@@ -28,8 +28,7 @@ const (
 	// pageBytes limits the keys that are held in memory at once.
 	pageBytes = 2 << 20
 	pageKeys  = 1 << 16
-	// keepAliveInterval is how often a part that waits for the throttle writes to its client, which
-	// gives up on a node after 20 seconds of silence.
+	// keepAliveInterval is how often a part that waits for the throttle writes to its client.
 	keepAliveInterval = 5 * time.Second
 	// busyInterval is the pause before a part asks again for one of the node's listing.MaxBackupPages.
 	busyInterval = 50 * time.Millisecond
