@@ -70,8 +70,8 @@ func selectAddresses(ctx context.Context, app *app, client adminclient.Client, a
 	return usable, nil
 }
 
-// pinEndpoints keeps all connections of cfg with one cluster. It returns an error if the endpoints
-// already lead to several. An endpoint is the memcached address of a node or gateway.
+// pinEndpoints keeps all connections of cfg with one cluster. It returns an error if the endpoints already lead to
+// several.
 func pinEndpoints(ctx context.Context, cfg *netclient.Config, endpoints []string) error {
 	cfg.Cluster = new(netclient.ClusterPin)
 	if len(endpoints) == 1 {

@@ -27,8 +27,8 @@ const (
 	// backupRetryTimeout is how long a backup retries without progress. It allows for the restart of a
 	// node, but ends an unattended backup during a lasting outage.
 	backupRetryTimeout = time.Minute
-	// backupGapTimeout is how long a backup waits for unavailable keys. It then skips them and records their
-	// range as a gap (backup.Gap). The timeout outlasts a failover or a quick restart.
+	// backupGapTimeout is how long a backup waits for unavailable keys. It then skips them and records their range
+	// as a [backup.Gap]. The timeout outlasts a failover or a quick restart.
 	backupGapTimeout = 10 * time.Second
 )
 
@@ -228,8 +228,7 @@ func writeStream(ctx context.Context, app *app, b *backupOptions, from *backup.S
 	return nil
 }
 
-// writeDirectory updates a backup directory or, with --keep, a series. A series is a directory with the
-// current backup and dated snapshots of it. writeDirectory prints a summary.
+// writeDirectory updates a backup directory or, with --keep, a [backup.Series], and prints a summary.
 func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings, hasAllSettings bool) (err error) {
 	var series *backup.Series
 	var to *backup.Directory
@@ -268,7 +267,6 @@ func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backu
 		summary.PreviousKeys = cmp.Or(saved, summary.PreviousKeys)
 	}
 	summary.LostMostKeys = backup.KeyCounts{Previous: summary.PreviousKeys, Total: summary.TotalKeys}.HasLostMostKeys()
-	// A backup is whole if its last run has read all keys and all settings.
 	if series != nil && to.Manifest.IsWhole() {
 		err = saveSnapshot(app, series, to, b.keep, summary)
 	}

@@ -10,10 +10,7 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// A gap is a range of key hashes that a backup or an export could not read from the cluster. After a
-// recovery, a suspect bucket may lack writes, and a lost bucket has restarted empty. Both count as gaps.
-
-// listDataLoss returns a gap for each suspect or lost bucket.
+// listDataLoss returns a [backup.Gap] for each suspect or lost bucket.
 func listDataLoss(loss *api.DataLoss, buckets int) (gaps []backup.Gap) {
 	if loss == nil {
 		return nil

@@ -17,8 +17,8 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-// Each command in this file changes which nodes store which buckets. It requests a plan, lets the operator
-// confirm it, and starts a job. The job moves the data in the background, and one job runs at a time.
+// Each command in this file changes which nodes store which buckets. It requests a plan, lets the operator confirm
+// it, and starts a job.
 
 // changeSpec defines a command that changes the cluster, and its 'unkai plan' subcommand.
 type changeSpec struct {

@@ -16,10 +16,9 @@ import (
 	"unkai/internal/node"
 )
 
-// A client command takes its connection settings from flags, UNKAI_* variables or a TOML file. That file is
-// either a connection file, which has only those settings, or a server's own configuration file. From the
-// latter, the command derives how to reach that server.
-// A flag overrides a variable, and a variable overrides the file. An endpoint is a memcached address.
+// A client command takes its connection settings from flags, UNKAI_* variables or a TOML file. That file is either
+// a connection file, which has only those settings, or a server's own configuration file. From the latter, the
+// command derives how to reach that server. A flag overrides a variable, and a variable overrides the file.
 
 // connectionSettings are the settings that a client command takes from its --config file.
 var connectionSettings = []string{"http", "endpoint", "endpoints", loginFlag, "tls-ca", "tls-cert", "tls-key"}

@@ -8,9 +8,9 @@
 // Most commands are of two kinds:
 //
 //   - Servers (serve and gateway) share their flags, startup and shutdown in server.go.
-//   - Clients share --http, --config, --login, --tls-* and --yes in clientOptions (options.go, connection.go).
-//     They reach a node's HTTP API through package adminclient, which also polls long operations
-//     with failover. Those that use the memcached port find it in endpoints.go.
+//   - Clients share --http, --config, --login, --tls-* and --yes in clientOptions (options.go, connection.go). They
+//     reach a node's HTTP API through package adminclient, which also polls long operations with failover. Those
+//     that send keys use endpoints, which are the memcached addresses of nodes or gateways (endpoints.go).
 //
 // loadSettings fills the flags that are not on the command line from the environment, and then from the
 // configuration file. A client command takes only its connection settings from that file.

@@ -19,9 +19,8 @@ import (
 	"unkai/internal/tools/migrate/loader"
 )
 
-// Commands such as bench, import and restore send keys to memcached ports, which they call endpoints. An
-// operator usually knows only the HTTP address of a node. This file asks that node for its memcached
-// address, so that --http works for every command.
+// Commands such as bench, import and restore send keys to endpoints. An operator usually knows only the HTTP
+// address of a node. This file asks that node for its memcached address, so that --http works for every command.
 
 // bindMemcached adds the connection flags to a command that uses memcached ports. The command has
 // defined the flag endpointFlag, which is endpoint or endpoints, and accepts both spellings.

@@ -46,8 +46,7 @@ func newExplainCommand(app *app) *cobra.Command {
 	})
 }
 
-// highestBallot returns the highest ballot that a replica has accepted, or "". A ballot is COUNTER.SEAT,
-// where the seat is the proposer's ID and breaks ties.
+// highestBallot returns the highest ballot that a replica has accepted, or "". A ballot has the form COUNTER.SEAT.
 func highestBallot(states []api.ReplicaState) string {
 	var best string
 	var bestCounter, bestSeat uint64
@@ -65,7 +64,6 @@ func highestBallot(states []api.ReplicaState) string {
 }
 
 // formatReplicaStates shows the record of a strong key on each replica.
-// A flushed record is still stored, but a flush such as flush_all hides it.
 func formatReplicaStates(e *api.Explanation) string {
 	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n", render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
 	t, best := render.NewTable(), highestBallot(e.States)

@@ -49,8 +49,7 @@ code 1.`,
 	})
 }
 
-// exportWriter receives the parts of a backup, and writes their keys as JSON Lines. It collects the
-// gaps, which are ranges that the cluster could not supply.
+// exportWriter receives the parts of a backup, and writes their keys as JSON Lines. It collects each [backup.Gap].
 type exportWriter struct {
 	w    io.Writer
 	line []byte // Reused for each key

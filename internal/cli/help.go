@@ -55,7 +55,7 @@ func printUsage(cmd *cobra.Command) error {
 	return nil
 }
 
-// formatCommands lists the subcommands of cmd. Those that are in no group come last.
+// formatCommands lists the subcommands of cmd. Those that are in no command group come last.
 func formatCommands(cmd *cobra.Command) string {
 	var groups []commandGroup
 	if !cmd.HasParent() {

@@ -26,8 +26,7 @@ const (
 	// more invalid line stops it. That many suggest that the file has the wrong format.
 	maxBadLines      = 100
 	maxReportedLines = 10
-	// importConnections is the number of connections that store records concurrently. They overlap their waits
-	// for replies. More would compete more with the cluster's other clients.
+	// importConnections is the number of connections that store records concurrently.
 	importConnections = 16
 	// importRetryTimeout is how long an import retries without any success.
 	// It lets a long import continue after a failover or the restart of a node.

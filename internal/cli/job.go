@@ -13,8 +13,7 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// A job migrates buckets (hash partitions of the keys) between nodes, for example to add or remove a node. One
-// job runs at a time. This file controls the running job. change.go starts jobs, and jobs.go lists them.
+// This file controls the running job. change.go starts jobs, and jobs.go lists them.
 
 func newJobCommand(app *app) *cobra.Command {
 	job := newGroupCommand(&cobra.Command{

@@ -16,8 +16,7 @@ import (
 	"unkai/internal/clients/adminclient"
 )
 
-// A job migrates buckets (hash partitions of the keys) between nodes, for example to add or remove a node. One
-// job runs at a time. It runs in the cluster, so it continues if the command that waits for it is interrupted.
+// A job runs in the cluster, so it continues if the command that waits for it is interrupted.
 
 func newJobsCommand(app *app) *cobra.Command {
 	follow, verbose := false, false

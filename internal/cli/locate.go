@@ -56,8 +56,7 @@ func checkKeys(args []string) error {
 	return nil
 }
 
-// formatLocation lists a key's replicas. While its bucket migrates, l.Joining is the future replica set. A
-// bucket is a hash partition of the keys. A group is the record that holds all keys with one Redis hash tag.
+// formatLocation lists a key's replicas. While its bucket migrates, l.Joining is the future replica set.
 func formatLocation(l *api.Location, names render.Names) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: bucket %d\n", humanize.Printable(l.Key), l.Bucket)

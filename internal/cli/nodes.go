@@ -60,8 +60,7 @@ func newNodesCommand(app *app) *cobra.Command {
 	return cmd
 }
 
-// waitReportInterval is how often a command with --wait prints what it is waiting for. It is much longer than
-// retryInterval, so that a long wait does not flood the output.
+// waitReportInterval is how often a command with --wait prints what it is waiting for.
 const waitReportInterval = 10 * time.Second
 
 // waitForNodes waits until want nodes are ready, and periodically reports what is missing.
@@ -92,9 +91,8 @@ func waitForNodes(ctx context.Context, app *app, client adminclient.Client, want
 	return nil
 }
 
-// countReadyNodes counts the nodes that are alive, attached and report no problem. It returns 0
-// while a job runs, buckets migrate or keys are unavailable. A node is attached once the cluster has assigned
-// data to it.
+// countReadyNodes counts the nodes that are alive, attached and report no problem. It returns 0 while a job runs,
+// buckets migrate or keys are unavailable.
 func countReadyNodes(n *api.NodeList) int {
 	if n.Migrating > 0 || n.Unavailable > 0 || n.Job != nil {
 		return 0

@@ -18,8 +18,7 @@ const (
 	changeTimeout  = adminclient.ChangeTimeout
 	// pollInterval is the time between progress updates.
 	pollInterval = adminclient.PollInterval
-	// retryInterval is the time between checks of a condition that a command waits for. Each check sends a
-	// request, so a shorter interval would add load to the node.
+	// retryInterval is the time between checks of a condition that a command waits for.
 	retryInterval = 250 * time.Millisecond
 )
 

@@ -15,10 +15,6 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// This file has the output methods of app. Text from a cluster, such as a key, may contain control
-// characters, so every method escapes them. Results go to standard output, and notes, prompts and progress
-// to standard error.
-
 // printf prints text or JSON on standard output, with control characters escaped.
 func (a *app) printf(format string, args ...any) error {
 	if _, err := io.WriteString(a.out, api.EscapeControls(fmt.Sprintf(format, args...))); err != nil {

@@ -17,13 +17,11 @@ import (
 )
 
 const (
-	// recoveryPollInterval is short, so that the command returns soon after the outage ends.
 	recoveryPollInterval = 200 * time.Millisecond
 	// recoveryDownLimit is how long the node may be unreachable before the command stops waiting and fails.
 	// Short interruptions are normal, because the node closes its ports twice during a recovery.
 	recoveryDownLimit = 30 * time.Second
-	// recoveryNoteInterval is the time between progress lines without a terminal. It keeps a long recovery
-	// from flooding a log.
+	// recoveryNoteInterval is the time between progress lines without a terminal.
 	recoveryNoteInterval = 10 * time.Second
 )
 

@@ -24,8 +24,8 @@ import (
 // restoreOptions holds the flags of 'unkai restore'. The command opens the backup and restores its settings
 // (package restore). It then stores the keys as an import does (import_run.go).
 //
-// The last three fields apply after 'unkai recover' or --give-up-lost, and select only the keys of damaged
-// buckets. A lost bucket has restarted empty, and a suspect one may lack writes.
+// The last three fields apply after 'unkai recover' or --give-up-lost, and select only the keys of suspect or lost
+// buckets.
 type restoreOptions struct {
 	clientOptions
 	prefix                       string
@@ -284,9 +284,8 @@ type restoreSource struct {
 	unselected int64                   // The matching keys that were skipped for their bucket
 }
 
-// recordGap records a gap that affects the restored keys. A gap is a range of hashes that the backup could not
-// read from its cluster. When the restore fills damaged buckets, recordGap ignores a gap for which the backup
-// has earlier data, because that is the data to restore.
+// recordGap records a [backup.Gap] that affects the restored keys. When the restore fills suspect or lost buckets,
+// recordGap ignores a [backup.Gap] for which the backup has earlier data, because that is the data to restore.
 func (b *restoreSource) recordGap(g *backup.Gap) {
 	switch {
 	case b.selected != nil && g.HasEarlierData:

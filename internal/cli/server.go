@@ -36,8 +36,8 @@ type server interface {
 	Stop(context.Context) error
 }
 
-// serverFlags declares the flags that 'unkai serve' and 'unkai gateway' share. The help lists flags in
-// the order of their declaration, so each command adds these groups between its own flags.
+// serverFlags declares the flags that 'unkai serve' and 'unkai gateway' share. The help lists flags in the order of
+// their declaration, so each command adds these sets of flags between its own flags.
 type serverFlags struct {
 	cfg      *serverconfig.Shared
 	maxValue byteSize // load copies it to cfg

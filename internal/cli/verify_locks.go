@@ -14,8 +14,8 @@ type lockSummary struct {
 	Violation string `json:"violation,omitempty"`
 }
 
-// verifyLocks checks that no update is lost when clients increment one key under a lock on another. An update
-// is in doubt if its outcome is unknown. Locks need strong (linearizable) keys.
+// verifyLocks checks that no update is lost when clients increment one key under a lock on another. Locks need
+// strong keys.
 func verifyLocks(ctx context.Context, app *app, cfg verify.Config, asJSON bool) error {
 	ctx, release := prepareVerify(ctx, app, &cfg, asJSON)
 	defer release()

@@ -50,7 +50,7 @@ func lockIfExists(dir string) (unlock func() error, err error) {
 	return f.Close, nil
 }
 
-// batch holds files that are written but not yet renamed.
+// stagedFiles holds files that are written but not yet renamed.
 type batch struct {
 	created []string // Temporary files and new directories, in order of creation
 	temps   []string // By file

@@ -11,9 +11,8 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// JobList formats the throttle, the running job and the job history. A job is a change of the cluster, such
-// as attaching a node, that moves replicas of buckets between nodes in the background. The throttle limits
-// the bytes that each node copies per second.
+// JobList formats the throttle, the running job and the job history. The throttle limits the bytes that each node
+// copies per second.
 func JobList(j *api.JobList, names Names, verbose bool) string {
 	var b strings.Builder
 	if j.Throttle > 0 {

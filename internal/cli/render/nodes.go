@@ -12,10 +12,6 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// This file formats 'unkai nodes'. A recognised node has joined but has no buckets (partitions of the key
-// space) until a job attaches it. A drained node is leaving, and all its buckets have moved to others. A
-// retired node is a drained node that stays a member, because it may store the only copy of some writes.
-
 // NodeList formats a table of nodes, those that need attention first, with notes below it. It wraps
 // the notes only for a terminal, because scripts search them for phrases.
 func NodeList(n *api.NodeList, terminal bool) string {
@@ -107,7 +103,6 @@ const (
 )
 
 // NodeState returns a node's state in one word. j is the running job or nil.
-// A damaged node runs but cannot use its store. A corrupt node has some unreadable records.
 func NodeState(m *api.Node, j *api.Job) string {
 	switch {
 	// Alive is also false for a slow node that did not send its report in time.

@@ -34,8 +34,8 @@ func ReadCgroupMemoryLimit(root fs.FS) int64 {
 	return lowest
 }
 
-// statFile is where cgroup v1 reports the lowest limit of a group and its ancestors, including those that
-// a container cannot see.
+// statFile is where cgroup v1 reports the lowest limit of a cgroup and its ancestors, including those that a
+// container cannot see.
 const statFile = "memory.stat"
 
 // parseMemoryLimit parses the content of one of the files of listMemoryLimitFiles. It fails for "max".

@@ -35,9 +35,9 @@ const (
 	writeBufferFactor   = 5
 	blobReferenceFactor = 4
 
-	// The sizes of the disk store do not limit a value that exceeds them. It holds valueCopies of such a
-	// value: in commit batches, in the batches that await a flush, and in the blocks of blob files.
-	// baseMemory covers values of up to baseValueBytes.
+	// The sizes of the disk store do not limit a value that exceeds them. It holds valueCopies of such a value: in
+	// commit groups, in the Pebble batches that await a flush, and in the blocks of blob files. baseMemory covers
+	// values of up to baseValueBytes.
 	valueCopies    = 8
 	baseValueBytes = 1 << 20
 )

@@ -13,8 +13,7 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// frame is the text of one screen. buildFrame computes it from two consecutive samples of the cluster
-// (poll.go), whose difference gives the rates, and from the view, which the keyboard controls (view.go).
+// frame is the text of one screen.
 type frame struct {
 	lines      []string
 	alarmLines int // Number of leading lines that report problems
@@ -47,8 +46,7 @@ var (
 	writeCounts = []string{"cmd_set", "cmd_touch", "delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses"}
 )
 
-// nodeRates falls back to a node's history if its HTTP address is unreachable. The history holds the
-// last hour of every node, and comes from the node that top polls.
+// nodeRates falls back to a node's history if its HTTP address is unreachable.
 func nodeRates(prev, cur *Sample, m *api.Node) rates {
 	if m.Alive && cur.statuses[m.ID] == nil {
 		return cur.historyRates(m.ID)

@@ -12,8 +12,8 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// Gateways are proxies that are not cluster members, so 'unkai top' does not poll them. Their rates come
-// from the reports that they send to the nodes.
+// 'unkai top' polls only cluster members, and so no gateways. Their rates come from the reports that they send to
+// the nodes.
 
 // sumGateways returns the total rates of the gateways that have reported, and their number.
 func sumGateways(nodes *api.NodeList) (sum rates, reporting int) {

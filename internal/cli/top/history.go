@@ -88,6 +88,5 @@ func (s *Sample) historyCells(id string) (cells [3]string, sortKeys [3]float64) 
 	return cells, [3]float64{totalFailures, totalOperations, maxLatency}
 }
 
-// historyInterval is the minimum time between two requests for the history. It matches
-// activity.SampleSeconds, the interval at which the history gains a sample.
+// historyInterval is the minimum time between two requests for the history. The history gains a sample no more often.
 const historyInterval = 10 * time.Second

@@ -22,8 +22,7 @@ type Sample struct {
 }
 
 const (
-	// FirstInterval is the delay between the first two samples. It is short, so that rates appear
-	// soon.
+	// FirstInterval is the delay between the first two samples.
 	FirstInterval = time.Second
 	// snapshotHotKeys is the number of hot keys in a frame without a height limit.
 	snapshotHotKeys = 5

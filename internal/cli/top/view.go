@@ -5,8 +5,7 @@ import (
 	"strings"
 )
 
-// view is the state that the keyboard controls. The screen loop (screen.go) passes each key press to
-// handleKey, and buildFrame draws the page that the view selects.
+// view is the state that the keyboard controls.
 type view struct {
 	page      string
 	sort      int    // Column index
