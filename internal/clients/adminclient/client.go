@@ -27,7 +27,6 @@ const (
 	// ReadTimeout limits a GET request in fetchOnce, unless its context has a deadline.
 	ReadTimeout = 5 * time.Second
 	// ChangeTimeout is the same limit for the other methods, whose requests may change the cluster.
-	// It exceeds membership.ChangeTimeout, so that the client receives the node's error.
 	ChangeTimeout = 20 * time.Second
 	// maxResponseSize is in bytes. A plan for many nodes is large.
 	// A longer response is an error.

@@ -32,8 +32,8 @@ var (
 	ErrInDoubt = errors.New("in doubt")
 )
 
-// maxKeyResponseSize is in bytes. It allows for several siblings of the largest size, in base64.
-// Siblings are the conflicting values of an always-writable key. A read of a longer response fails.
+// maxKeyResponseSize is in bytes. It allows for several siblings of the largest size, in base64. A read of a longer
+// response fails.
 const maxKeyResponseSize = 1 << 30
 
 // Condition makes a write depend on the key's current state. The zero value always holds.

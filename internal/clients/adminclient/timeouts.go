@@ -4,10 +4,9 @@ import "time"
 
 // Timeouts of the slow routes, which their callers apply.
 const (
-	// NamespaceChangeTimeout allows time for every node to count its keys.
-	// A namespace (a key prefix) must be empty to change its consistency mode, and package jobs counts twice.
+	// NamespaceChangeTimeout allows time for every node to count its keys. Package jobs counts twice before it
+	// changes a consistency mode.
 	NamespaceChangeTimeout = 3 * time.Minute
-	// ListTimeout is for one page of keys. It exceeds the sum of maxWait, pageTimeout and retryTimeout in
-	// package listing.
+	// ListTimeout is for one page of keys.
 	ListTimeout = 20 * time.Second
 )

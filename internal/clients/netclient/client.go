@@ -44,8 +44,7 @@ type Config struct {
 }
 
 const (
-	// defaultTimeout leaves time for retries after a server's request timeout, which defaults to two
-	// seconds.
+	// defaultTimeout leaves time for retries after a server's request has timed out.
 	defaultTimeout = 10 * time.Second
 	// defaultConns is small, because each connection pipelines up to maxRequests requests.
 	defaultConns = 2
@@ -56,9 +55,7 @@ const (
 
 // Client runs operations on a cluster. It is safe for concurrent use.
 //
-// Do groups the operations by node, and retries only reads and the writes that had no effect. A view
-// (routing.go) holds the known nodes and the routing table. A seed is a configured address. A lane (node.go)
-// is a class of requests, such as reads or writes, that has its own connections.
+// Do groups the operations by node, and retries only reads and the writes that had no effect.
 type Client struct {
 	cfg         Config
 	ctx         context.Context // Ends at Close
@@ -262,14 +259,14 @@ func hasUnsupportedOption(op *unkai.Op) bool {
 
 func isRead(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.Retouch }
 
-// group is the part of a batch that one attempt sends to one node.
+// nodeShare is the part of a batch that one attempt sends to one node.
 type group struct {
 	request
 	node    *node
 	indexes []int // Of request.ops in the batch
 }
 
-// groupByNode picks a node for each pending operation, and returns one group per node.
+// groupByNode picks a node for each pending operation, and returns one share per node.
 func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*node) (groups []*group) {
 	v := c.view.Load()
 	var picked map[uint64]*node // Keeps the writes of a key together if a node changes its state
@@ -297,8 +294,8 @@ func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*nod
 	return groups
 }
 
-// collectResults waits for the group's results and stores them in b. It appends the operations that
-// are safe and worthwhile to retry to pending.
+// collectResults waits for the share's results and stores them in b. It appends the operations that are safe and
+// worthwhile to retry to pending.
 func (g *group) collectResults(ctx context.Context, b *unkai.Batch, retry *retrier, pending []int) []int {
 	results, mayHaveRun, err := g.await(ctx)
 	for j, i := range g.indexes {

@@ -21,8 +21,8 @@ const (
 	// Without it, the queue for a stalled server would grow with every call.
 	// At the limit, enqueue waits for a free slot until the caller's context ends.
 	maxRequests = 1024
-	// maxWriteBytes is the size at which the writer stops adding requests to a write.
-	// Larger writes would save few system calls, and each connection retains its buffer.
+	// maxWriteBytes is the size at which the writer stops adding requests to a write. Each connection retains a
+	// buffer of this size.
 	maxWriteBytes = 256 << 10
 	// readBufferLen also limits one line of a reply. Values are not lines, and may be longer.
 	readBufferLen = 16 << 10

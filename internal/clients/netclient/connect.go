@@ -16,9 +16,8 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// This file dials a server's memcached port and logs in. The server's list of SASL mechanisms carries a
-// fingerprint, which is a digest of its cluster's ID. The client can thus reject another cluster before it
-// sends the password; see ClusterPin.
+// This file dials a server's memcached port and logs in. The server's list of SASL mechanisms carries the cluster's
+// fingerprint, so a [ClusterPin] can reject another cluster before the password is sent.
 
 // The parts of the memcached binary protocol that SASL needs.
 const (

@@ -27,10 +27,9 @@ const (
 
 // replyReader parses replies. After any error other than a *ServerError, the connection is unusable.
 //
-// The replies are those of memcached's meta protocol: VA has a value, HD reports success without one, EN
-// and NF report a miss, EX a different CAS unique, and NS a failed precondition. docs/reference/PROTOCOL.md
-// describes Unkai's extensions, such as the V flag for siblings (the conflicting values of an
-// always-writable key).
+// The replies are those of memcached's meta protocol: VA has a value, HD reports success without one, EN and NF
+// report a miss, EX a different CAS unique, and NS a failed precondition. docs/reference/PROTOCOL.md describes
+// Unkai's extensions, such as the V flag for siblings.
 type replyReader struct {
 	*bufio.Reader
 	server serverInfo
@@ -235,7 +234,6 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 }
 
 // toRequestedValue returns the raw value if op asks for it, and otherwise the plain value.
-// A raw value (Op.Kept) starts with the explicit index terms, which the writer supplied; see package terms.
 func toRequestedValue(op *unkai.Op, explicit, value []byte) []byte {
 	if op.Kept && (len(explicit) > 0 || terms.HasMagicPrefix(value)) {
 		return append(terms.AppendExplicit(nil, explicit), value...)

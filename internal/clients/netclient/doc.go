@@ -6,12 +6,11 @@
 // goroutine. A poller goroutine refreshes the routing table, and a monitor goroutine probes (pings)
 // the nodes that failed or stalled.
 //
-// A seed is a configured address, and a discovered node is one from the routing table. A lane is a
-// class of requests that has its own connections. A fingerprint is a digest of a cluster's ID, by
-// which the client stays with the first cluster that it reached (see ClusterPin).
+// A seed is a configured address, and a discovered node is one from the routing table. The client stays with the
+// first cluster that it reached, which it recognizes by its fingerprint ([ClusterPin]).
 //
 // A write is retried only if it was never sent, or if the server reported that it had no effect.
 //
-// Servers of release 0.2.0 lack the protocol extensions (see docs/reference/PROTOCOL.md). They
-// provide no routes, listings or siblings, and expiration times in whole seconds.
+// The extensions are Unkai's additions to the memcached protocol (docs/reference/PROTOCOL.md). Servers of release 0.2.0
+// and memcached lack them. They provide no routes, listings or siblings, and expiration times in whole seconds.
 package netclient

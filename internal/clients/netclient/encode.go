@@ -12,8 +12,7 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// This file encodes operations as memcached meta commands. The extensions are Unkai's additions to that
-// protocol, which docs/reference/PROTOCOL.md describes. Release 0.2.0 and memcached lack them.
+// This file encodes operations as memcached meta commands.
 
 // serverInfo is what the handshake of a connection learns about the server.
 type serverInfo struct {
@@ -53,8 +52,6 @@ func (s *serverInfo) readsClock(op *unkai.Op) bool {
 }
 
 // writesAllValues reports whether a write uses the V flag, which stores siblings and index terms.
-// Op.Beside holds the siblings, which are further conflicting values of the key. Op.Kept means that Op.Value
-// is a raw value, which may start with index terms; see package terms.
 func writesAllValues(op *unkai.Op) bool {
 	return len(op.Beside) > 0 || (op.Kept && terms.HasMagicPrefix(op.Value))
 }

@@ -13,10 +13,7 @@ import (
 	"unkai/internal/api/clusterid"
 )
 
-// This file finds out what the server of a new connection supports, and checks that it belongs to the
-// client's cluster. A fingerprint is a digest of a cluster's ID; see package clusterid.
-// The extensions are Unkai's additions to the memcached protocol. A discovered node is one whose address came
-// from the cluster's routing table instead of the client's configuration.
+// This file finds out what the server of a new connection supports, and checks that it belongs to the client's cluster.
 
 // ErrOtherCluster means that a server does not belong to the cluster that the client first reached.
 var ErrOtherCluster = errors.New("the server belongs to another cluster")

@@ -9,10 +9,8 @@ import (
 	"unkai/internal/base/wait"
 )
 
-// This file has the client's background work. pollRoutes keeps the routing table current. monitorNodes
-// finds the nodes that have failed or stalled and probes (pings) them, so that requests move to other nodes
-// before they time out. A lane is a class of requests with its own connections, and the control lane
-// carries probes.
+// This file has the client's background work. pollRoutes keeps the routing table current. monitorNodes finds the
+// nodes that have failed or stalled and probes them, so that requests move to other nodes before they time out.
 
 const (
 	// monitorInterval is how often the monitor checks for stalled requests. A request is late once the
@@ -22,8 +20,7 @@ const (
 	routesInterval = time.Second
 	// probeTimeout is how long a node may take to answer a ping before requests avoid it.
 	probeTimeout = 600 * time.Millisecond
-	// probeInterval is the minimum time between two probes of a node. A longer interval would keep
-	// requests away from a node that has recovered.
+	// probeInterval is the minimum time between two probes of a node.
 	probeInterval = 500 * time.Millisecond
 	// redialTimeout limits the test of a new connection to an unresponsive node.
 	// It exceeds probeTimeout, because the test includes the handshakes.

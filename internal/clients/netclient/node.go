@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// lane is a class of requests that has its own connections. A server replies in order, so a slow
-// class would delay the others. A server without the extensions also closes the connection when a read
-// fails, which would leave writes in doubt. The extensions are Unkai's additions to the memcached protocol.
+// lane is a class of requests that has its own connections. A server replies in order, so a slow class would delay
+// the others. A server without the extensions also closes the connection when a read fails, which would leave
+// writes in doubt.
 type lane int
 
 const (
@@ -22,9 +22,8 @@ const (
 	numLanes
 )
 
-// node is a server address and its connections.
-// The monitor goroutine (monitor.go) reads its flags to decide when to probe (ping) the server. A discovered
-// node comes from the routing table.
+// node is a server address and its connections. The monitor goroutine (monitor.go) reads its flags to decide when
+// to probe the server.
 type node struct {
 	client *Client
 	addr   string

@@ -17,9 +17,7 @@ import (
 
 // view is an immutable set of nodes, and the routes to them.
 //
-// A key hashes to a bucket, and the routing table names each bucket's replicas. One of them, the
-// coordinator, runs the key's writes. Any node accepts a request for any key, so a correct
-// route only saves a hop.
+// Any node accepts a request for any key, so a correct route only saves a hop.
 type view struct {
 	// nodes starts with the numSeeds configured addresses. The discovered nodes follow.
 	nodes    []*node
@@ -39,9 +37,8 @@ func (v *view) pickNode(key []byte, hash uint64, tried []*node) *node {
 	return v.pickInNamespace(ns, hash, tried)
 }
 
-// pickInNamespace implements pickNode. A key in a local namespace prefers a configured address, because only
-// those indicate the client's zone. ns.Home is the zone whose replicas are preferred as coordinators.
-// A namespace is a key prefix with its own settings. In a local one, each zone has its own coordinator for a key.
+// pickInNamespace implements pickNode. A key in a local namespace prefers a configured address, because only those
+// indicate the client's zone.
 func (v *view) pickInNamespace(ns routes.Namespace, hash uint64, tried []*node) *node {
 	if v.table != nil {
 		i := v.table.PickCoordinator(v.space.Bucket(hash), ns.Home, func(i int) bool {
