@@ -1,6 +1,6 @@
-// Package clock provides the cluster time of a node or gateway: the monotonic clock plus an offset
-// on which the nodes have agreed. Every TTL and expiration decision uses it instead of the system
-// clock. All times are in milliseconds since 1970.
+// Package clock provides the cluster time of a node or gateway: the monotonic clock plus an offset on which the
+// nodes have agreed. The time is verified once a majority of the clocks agrees on it. Every TTL and expiration
+// decision uses it instead of the system clock. All times are in milliseconds since 1970.
 package clock
 
 import (
@@ -26,9 +26,8 @@ const (
 
 // Clock holds the cluster time of one process. It is safe for concurrent use.
 //
-// The Clock collects measurements of the other nodes' clocks (measure.go), and package clocksync computes
-// the offset from them. The offset is an interval, which is wide while the clocks disagree. The time is
-// verified once a majority of the clocks agrees on it. See docs/decisions/cluster-time.md.
+// The Clock collects measurements of the other nodes' clocks (measure.go), and package clocksync computes the offset
+// from them. The offset is an interval, which is wide while the clocks disagree. See docs/decisions/cluster-time.md.
 type Clock struct {
 	system   func() int64
 	log      *slog.Logger

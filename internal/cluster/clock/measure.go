@@ -5,13 +5,11 @@ import (
 	"unkai/internal/core/clocksync"
 )
 
-// A node measures the clocks of other nodes with its heartbeats, and a gateway measures that of a node with
-// its topology requests. The round trip bounds the error of a measurement. A measurement is stored as a
-// clocksync.Sample, whose intervals are offsets from this process's monotonic clock. The samples vote on
-// the cluster time, which TTLs use because a minority of the system clocks may be wrong.
+// A node measures the clocks of other nodes with its heartbeats, and a gateway measures that of a node with its
+// topology requests. The round trip bounds the error of a measurement. A measurement is stored as a
+// clocksync.Sample, whose intervals are offsets from this process's monotonic clock.
 
-// Reading is what a node sends to other nodes and to gateways about its clocks.
-// Times are in Unix milliseconds. Verified means that a majority has agreed on the cluster time.
+// Reading is what a node sends to other nodes and to gateways about its clocks. Times are in Unix milliseconds.
 type Reading struct {
 	System int64 `json:"system"`
 	// Earliest and Latest bound the cluster time. Earliest is 0 while there is no lower bound.

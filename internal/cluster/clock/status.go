@@ -16,8 +16,7 @@ const (
 	// verifyGrace is how many milliseconds the time may be unverified before that is reported.
 	// A starting node first has to measure the other clocks.
 	verifyGrace = 5_000
-	// maxNamed is the number of other nodes that a problem text names. The text then stays short in a large
-	// cluster.
+	// maxNamed is the number of other nodes that a problem text names.
 	maxNamed = 3
 
 	skewHint       = "synchronize the clock, for example with NTP"
@@ -25,9 +24,8 @@ const (
 	unverifiedHint = "start the nodes that are down and synchronize the clocks of all nodes"
 )
 
-// findings is what is wrong with the clocks. The log and the status both report it. Offsets are in
-// milliseconds, and are positive for a clock that is ahead of the cluster time.
-// The cluster time is the time on which the nodes have agreed. Expiration uses it instead of the system clock.
+// findings is what is wrong with the clocks. The log and the status both report it. Offsets are in milliseconds,
+// and are positive for a clock that is ahead of the cluster time.
 type findings struct {
 	offset     int64                  // of the system clock from the cluster time
 	peers      map[unkai.NodeID]int64 // offsets above skewLimit

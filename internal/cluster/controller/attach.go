@@ -22,9 +22,8 @@ func attachDelay(joined int) time.Duration {
 	return max(minAttachDelay, time.Duration(joined)*attachDelayPerNode)
 }
 
-// attachNewNodes starts a job that assigns buckets to new nodes, and reports whether it did. A node that
-// has joined is a member without buckets (topology.Recognised) until such a job attaches it. A node with
-// --attach manual waits for an operator instead.
+// attachNewNodes starts a job that assigns buckets to new nodes, and reports whether it did. A node with --attach
+// manual waits for an operator instead.
 func (ctl *Controller) attachNewNodes(ctx context.Context, top *topology.Topology) bool {
 	c, loads, ok := ctl.planAttach(ctx, top)
 	return ok && ctl.startAutoJob(ctx, top, c, loads)

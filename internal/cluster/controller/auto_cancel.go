@@ -10,9 +10,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// cancelStalledJob cancels an automatic job that has waited too long for an unreachable node, and reports
-// whether it did. The job blocks all others, and no operator may be watching. An automatic job is one that
-// the controller has started itself. The topology calls such a cancellation abandoning the job.
+// cancelStalledJob cancels an automatic job that has waited too long for an unreachable node, and reports whether
+// it did. The job blocks all others, and no operator may be watching. The topology calls such a cancellation
+// abandoning the job.
 func (ctl *Controller) cancelStalledJob(ctx context.Context, top *topology.Topology) bool {
 	overdue := ctl.overdueNodes(top)
 	if len(overdue) == 0 || 2*ctl.countReachableManagers(top) <= len(top.Managers) {

@@ -12,9 +12,7 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
-// This file declares what a Controller needs from its node. The managers are the nodes that vote on the
-// topology, and the leader is normally the first of them that is serving and not slow. A poll is one pass of
-// Controller.Run. A load is a node's report of its storage use and connections.
+// This file declares what a Controller needs from its node.
 
 // Managers reads and changes the topology.
 type Managers interface {
@@ -45,16 +43,13 @@ type Nodes interface {
 }
 
 // Config configures a Controller. All fields but Peers and Retries are required.
-// A Controller changes the topology automatically: it attaches new nodes, advances jobs and replaces dead nodes.
-// Every node runs one, and the leader's makes the changes.
 type Config struct {
 	Self     unkai.NodeID
 	Managers Managers
 	Nodes    Nodes
 	// Peers identifies the slow nodes that count as down (peers.View.CanSkip). It may be nil.
 	Peers peers.Source
-	// DrainTimeout limits how long the clients of a drained node delay its removal. A drained node
-	// is a leaving node whose buckets have all moved to others.
+	// DrainTimeout limits how long the clients of a drained node delay its removal.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. The
 	// controller raises a shorter delay that release 0.1.0 allowed.

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// pollInterval is the usual time between two polls. A poll is one pass of Run.
+	// pollInterval is the usual time between two polls.
 	pollInterval = 250 * time.Millisecond
 	// idlePollInterval applies while there is nothing to do. NotifyChange ends the idle state.
 	idlePollInterval = time.Second
@@ -34,9 +34,7 @@ var errNoChange = errors.New("nothing to change")
 // changeTimeout limits one topology change, so that polls continue while the managers lack a majority.
 const changeTimeout = 10 * time.Second
 
-// Controller advances the topology automatically. Every node runs one, but only the leader acts. The leader
-// is normally the first manager that is serving and not slow. Each poll takes at most one step of a job, which
-// moves buckets between nodes. The package comment lists the steps and defines the terms.
+// Controller advances the topology automatically. Every node runs one, but only the leader's acts.
 type Controller struct {
 	cfg              Config
 	joinedAt         map[unkai.NodeID]time.Time // when each unattached node became reachable
@@ -229,9 +227,8 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 	}
 }
 
-// confirmDeletes records in the topology which former replicas have deleted their bucket copies. It
-// reports whether the topology changed.
-// A seat (unkai.Seat) is the number by which the topology's replica sets refer to a node.
+// confirmDeletes records in the topology which former replicas have deleted their bucket copies. It reports whether
+// the topology changed.
 func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topology) bool {
 	if !ctl.summarizeBuckets(top).pendingDeletes {
 		return false

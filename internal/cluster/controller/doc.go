@@ -17,13 +17,22 @@
 // Before step 2 it also replaces managers that have been unreachable for a long time, and adds
 // missing managers.
 //
-// A node is dead if it has been unreachable for the auto-replace delay. A spare is an empty node that waits to
-// be attached automatically, and can replace a dead one. A receiver is a node that gets new buckets in a job. A
-// wave is the buckets that migrate at the same time.
+// # Terms
 //
-// A job's state is in the topology, so any new leader can continue it. Two nodes may both act as
-// leader, briefly or during a network partition. That is safe: the managers commit one change at a
-// time, and a change is dropped if the topology has moved on since the poll.
+//   - A poll is one pass of [Controller.Run].
+//   - An automatic job is one that the controller has started itself.
+//   - A node is dead if it has been unreachable for the auto-replace delay.
+//   - A spare is an empty node that waits to be attached automatically, and can replace a dead one.
+//   - A receiver is a node that gets new buckets in a job.
+//   - A wave is the buckets that migrate at the same time.
+//   - A drained node is a leaving node whose buckets have all moved to others ([topology.View.IsDrained]).
+//   - A load is a node's report of its storage use and connections ([NodeReport]).
+//
+// # Concurrency
+//
+// A job's state is in the topology, so any new leader can continue it. Two nodes may both act as leader, briefly or
+// during a network partition. That is safe: the managers commit one change at a time, and a change is dropped if
+// the topology has moved on since the poll.
 //
 // The goroutine that calls Run owns all state, so there are no locks. LeaderSince and NotifyChange
 // are safe to call from other goroutines.

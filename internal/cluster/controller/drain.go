@@ -10,9 +10,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// A drained node is a leaving node whose buckets have all moved to others. It stays a member for up to
-// Config.DrainTimeout, because the memcached protocol cannot redirect its clients. It stays longer while it
-// may have always-writable records to hand off. See docs/decisions/jobs.md.
+// A drained node stays a member for up to Config.DrainTimeout, because the memcached protocol cannot redirect its
+// clients. It stays longer while it may have always-writable records to hand off. See docs/decisions/jobs.md.
 
 // drainCheckTimeout limits a poll's wait for the report of a drained node.
 // A node that misses it counts as still draining.

@@ -19,7 +19,7 @@ import (
 func (ctl *Controller) buildForecasts(top *topology.Topology) (out []api.Forecast) {
 	blocked := ctl.blockedReason(top)
 	dead := ctl.soleUnreachableNode(top)
-	// A spare is a node that waits to be attached. ctl.choice holds the one that pickSpare chose as a replacement.
+	// ctl.choice holds the spare that pickSpare chose as a replacement.
 	var spare unkai.NodeID
 	if dead != 0 && dead == ctl.choice.dead && slices.Contains(ctl.spareNodes(top, dead), ctl.choice.spare) {
 		spare = ctl.choice.spare

@@ -9,22 +9,19 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file tracks for how long each member has been unreachable. Automatic replacements and cancellations
-// depend on those times. It also keeps the set of managers complete, which are the nodes that vote on the
-// topology.
-//
-// A node is in service if it is reachable, holds its data, follows the topology and is not skipped as slow.
+// This file tracks for how long each member has been unreachable. Automatic replacements and cancellations depend
+// on those times. It also keeps the set of managers complete.
 
 // managerTimeout is how long a manager may be unreachable before another node replaces it. It is much
 // longer than a restart takes.
 const managerTimeout = 5 * time.Minute
 
-// progressTimeout limits a poll's wait for nodes that do not respond.
-// It is short, because one stalled node can delay the whole poll by this long.
+// progressTimeout limits a poll's wait for nodes that do not respond. One stalled node can delay the whole poll by
+// this long.
 const progressTimeout = time.Second
 
-// maxPollGap is the longest gap between polls after which observations remain valid. A longer gap
-// means that this node may have stalled. The gap runs from the end of one poll to the start of the next.
+// maxPollPause is the longest time from the end of one poll to the start of the next after which observations
+// remain valid. A longer one means that this node may have stalled.
 const maxPollGap = 4*pollInterval + progressTimeout
 
 // trackLiveness records since when each node has been unreachable. It runs on every node, so that a

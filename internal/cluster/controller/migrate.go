@@ -10,11 +10,9 @@ import (
 	"unkai/internal/peer"
 )
 
-// A bucket migrates in three steps, and each step is a topology change. When the bucket starts, writes also
-// go to the new replicas (the joining set), and the current replicas copy their records there. When it
-// switches, reads go to the new replicas, and the old ones become the leaving set. When it is released,
-// writes stop going to the leaving set. A wave is the buckets that migrate at the same time. A seat is the
-// number by which replica sets refer to a node.
+// A bucket migrates in three steps, and each step is a topology change. When the bucket starts, writes also go to the
+// new replicas (the joining set), and the current replicas copy their records there. When it switches, reads go to the
+// new replicas, and the old ones become the leaving set. When it is released, writes stop going to the leaving set.
 
 const (
 	// While nodes have clients, 1/waveDivisor of the buckets migrate at once. Requests to a
@@ -113,8 +111,8 @@ func summarizeClients(top *topology.Topology, reports map[unkai.Seat]*TransferPr
 	return hasClients, missingReport, unreachable
 }
 
-// shouldDelayChange reports whether to wait until more of the migrating buckets are ready. Batching
-// pays because each topology change costs every node some work.
+// shouldDelayChange reports whether to wait until more of the migrating buckets are ready. Combining steps pays
+// because each topology change costs every node some work.
 func (ctl *Controller) shouldDelayChange(buckets, ready, migrating int, hasClients bool) bool {
 	since := time.Since(ctl.epochSeenAt)
 	switch {

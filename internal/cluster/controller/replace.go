@@ -14,10 +14,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// With auto-replace on, the leader replaces a node that has been unreachable for a configured delay. Such a
-// node is dead. A spare is an empty node that has joined and waits to be attached automatically.
-// The leader acts only on a single failure, because several may be a network partition. See
-// docs/decisions/jobs.md.
+// With auto-replace on, the leader replaces a dead node. The leader acts only on a single failure, because several
+// may be a network partition. See docs/decisions/jobs.md.
 
 // replaceDeadNode starts a job that re-replicates a dead node's buckets, either to a spare or to
 // the remaining nodes.
@@ -90,8 +88,8 @@ func (ctl *Controller) planReplacement(ctx context.Context, top *topology.Topolo
 	return topology.Change{}, nil, false
 }
 
-// confirmSingleFailure returns an error unless exactly one node has failed and no node reaches it.
-// loads is indexed like top.Nodes. A Recognised node has joined, but holds no buckets.
+// confirmSingleFailure returns an error unless exactly one node has failed and no node reaches it. loads is indexed
+// like top.Nodes.
 func (ctl *Controller) confirmSingleFailure(top *topology.Topology, dead []unkai.NodeID, loads []topology.NodeLoad) error {
 	for i, l := range loads {
 		switch m := top.Nodes[i]; {

@@ -21,9 +21,9 @@ func (ctl *Controller) rereplicate(ctx context.Context, top *topology.Topology) 
 	return ok
 }
 
-// planRereplication returns the change for rereplicate, if one is needed and safe. It plans once per epoch.
-// It waits while a node that has buckets is unreachable, or while an empty node (topology.Recognised) is
-// about to be attached. A retired node (HandoffPending) has no buckets, so it may be unreachable.
+// planRereplication returns the change for rereplicate, if one is needed and safe. It plans once per epoch. It
+// waits while a node that has buckets is unreachable, or while an empty node is about to be attached. A retired
+// node has no buckets, so it may be unreachable.
 func (ctl *Controller) planRereplication(ctx context.Context, top *topology.Topology) (c topology.Change, loads []topology.NodeLoad, ok bool) {
 	if ctl.rereplicateEpoch == top.Epoch {
 		return c, nil, false

@@ -82,11 +82,10 @@ func (c Client) IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Ep
 	return r.isDraining(e, timedOut, c.Topology().MayHaveEventualRecords())
 }
 
-// isDraining reports whether a drained node must remain a member; r is nil if it did not respond.
-// If always-writable keys may exist, a node that has not reached the epoch must remain even after
-// the drain timeout, because it does not know yet that it has to hand off its records.
-// A drained node is a leaving node whose buckets have all moved to others.
-// checkDraining does not wait for one that it knows to be unreachable or slow.
+// isDraining reports whether a drained node must remain a member; r is nil if it did not respond. If
+// always-writable keys may exist, a node that has not reached the epoch must remain even after the drain timeout,
+// because it does not know yet that it has to hand off its records. checkDraining does not wait for one that it
+// knows to be unreachable or slow.
 func (r *NodeReport) isDraining(e unkai.Epoch, timedOut, mayHaveEventualRecords bool) bool {
 	if r == nil || r.Epoch < uint32(e) {
 		return !timedOut || mayHaveEventualRecords

@@ -10,9 +10,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file makes job requests idempotent. A job carries out a topology.Change by moving buckets between
-// nodes, and only one job runs at a time. A request that gives up lost data (GiveUpLost) asks for more than
-// the running job may do, so it never counts as in progress.
+// This file makes job requests idempotent. A request that gives up lost data (GiveUpLost) asks for more than the
+// running job may do, so it never counts as in progress.
 
 // describeAlreadyApplied returns a message if a change that cannot start is already applied or in
 // progress, and "" otherwise. Repeating a request, or requesting an attach that happened

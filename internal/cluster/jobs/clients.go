@@ -9,9 +9,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A detach or replace job drains a node, which means that it moves all buckets off the node. Its remaining
-// clients then delay its removal for up to Config.DrainTimeout. This file describes that wait to the operator,
-// in the plan and in the progress of the job.
+// The remaining clients of a drained node delay its removal for up to Config.DrainTimeout. This file describes that
+// wait to the operator, in the plan and in the progress of the job.
 
 // drainWaitReasons lists the drained nodes that remain members because they still have clients.
 func (o *Operator) drainWaitReasons(top *topology.Topology) (out []string) {

@@ -14,9 +14,7 @@ import (
 	"unkai/internal/replication/repair"
 )
 
-// This file declares what an Operator needs from its node to serve administrative requests. The managers are
-// the nodes that vote on the topology. A load is a node's report of its storage use and connections. A drained
-// node is a leaving node whose buckets have all moved to others.
+// This file declares what an Operator needs from its node to serve administrative requests.
 
 // Managers reads and changes the topology.
 type Managers interface {

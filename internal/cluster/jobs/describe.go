@@ -14,9 +14,8 @@ import (
 )
 
 // This file converts the plans and jobs of package topology to the types of the admin API, and writes their
-// warnings and wait reasons. A job moves buckets between nodes, and a plan is its preview.
-// A deferred bucket must start its migration later, for example because its target still has an old copy. A
-// retired node has no buckets left, but stays a member because it may store the only copy of some writes.
+// warnings and wait reasons. A deferred bucket must start its migration later, for example because its target still
+// has an old copy.
 
 func (o *Operator) describePlan(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) api.Plan {
 	out := api.Plan{

@@ -18,15 +18,9 @@ import (
 	"unkai/internal/query/nsstats"
 )
 
-// A namespace is a key prefix with its own quorums and limits. Its quorums determine its consistency mode,
-// which is strong or always writable. The modes store different records, so a namespace changes its mode
-// only while it is empty:
-//
-//   - The operator's node counts the keys on all members.
-//   - It commits a topology that blocks writes to the namespace until a deadline.
-//   - It counts again, and then commits or cancels the change.
-//
-// Turning hash tags on or off takes the same steps.
+// A namespace's quorums determine its consistency mode. The modes store different records, so a namespace changes
+// its mode only while it is empty, in the steps that the package comment lists. Turning hash tags on or off takes
+// the same steps.
 
 // precheckTimeout limits the key count that precedes a mode change, while the namespace is still
 // writable. The count during the change is limited by the change's deadline.

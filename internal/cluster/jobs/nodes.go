@@ -39,8 +39,6 @@ func (o *Operator) formatNode(id unkai.NodeID) string {
 }
 
 // FullReceivers returns, in topology order, the nodes that must receive buckets but are full.
-// A replica set refers to a node by its seat (unkai.Seat). Its Joining set holds the replicas that the bucket
-// will have after its migration.
 func FullReceivers(top *topology.Placement, isFull func(unkai.NodeID) bool) (out []unkai.NodeID) {
 	for _, m := range top.Nodes {
 		if isFull(m.ID) && slices.ContainsFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool {

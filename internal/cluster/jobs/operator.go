@@ -25,10 +25,6 @@ var ErrNoTopology = errors.New("this node is not a member of a cluster yet")
 
 // Operator handles administrative requests. Any node can serve them, because the managers commit
 // the changes.
-//
-// This file plans, starts and controls jobs. A job moves buckets between nodes, for example to attach or
-// detach one. The Operator only commits the job to the topology, and package controller advances it.
-// A load is a node's report of its storage use and connections. An empty node is up, but has lost its store.
 type Operator struct {
 	Upgrades
 	cfg     Config

@@ -13,7 +13,7 @@ const (
 	// minSampleGap is the minimum time between samples, in milliseconds.
 	// It bounds the samples in speedWindow, however often RecordProgress runs.
 	minSampleGap = 250
-	// maxSamples is enough for a whole window at that gap, and the sample before it.
+	// maxSamples is enough for a whole window at that interval, and the sample before it.
 	maxSamples = speedWindow/minSampleGap + 2
 )
 

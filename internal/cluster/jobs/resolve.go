@@ -11,9 +11,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// An operator names a node by its ID, a prefix of the ID, its peer address or its host name. Several nodes
-// can have one address, because a machine that has lost its disk joins again with a new ID. A retired node
-// has no buckets left, but stays a member because it may store the only copy of some writes.
+// An operator names a node by its ID, a prefix of the ID, its peer address or its host name. Several nodes can have
+// one address, because a machine that has lost its disk joins again with a new ID.
 
 // resolveNodes returns the nodes that a job request names.
 func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out []unkai.NodeID, err error) {

@@ -11,9 +11,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file is the receiving side of a Manager. The managers choose the topology of each epoch with one
-// instance of Paxos, and handleVote is the acceptor. The other requests spread topologies that are already
-// chosen. proposer.go has the sending side.
+// This file is the receiving side of a Manager. handleVote is the Paxos acceptor. The other requests spread
+// topologies that are already chosen. proposer.go has the sending side.
 
 // These are the actions of requests between managers.
 const (

@@ -11,9 +11,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// announceFanout is the number of nodes to which one node sends a new topology. In a larger
-// cluster, each recipient forwards it to a group of the remaining nodes. No node then has to send the
-// topology to every member.
+// announceFanout is the number of nodes to which one node sends a new topology. In a larger cluster, each recipient
+// forwards it to some of the remaining nodes. No node then has to send the topology to every member.
 const announceFanout = 16
 
 // announceDecision sends a committed topology to all nodes of it and of base. A node that misses it
@@ -50,7 +49,7 @@ func (m *Manager) broadcastUpdate(nodes []unkai.NodeID, upd *update, t *topology
 				if m.sendUpdate(group[0], group[1:], upd, t) {
 					return
 				}
-				// The first node is down or does not forward, so send to its group directly.
+				// The first node is down or does not forward, so send to its branch directly.
 				for _, id := range group[1:] {
 					m.sendUpdate(id, nil, upd, t)
 				}
@@ -60,8 +59,8 @@ func (m *Manager) broadcastUpdate(nodes []unkai.NodeID, upd *update, t *topology
 	return true
 }
 
-// splitIntoGroups splits nodes into at most announceFanout groups. The first node of a group
-// forwards to the rest, and that role rotates with the epoch.
+// splitIntoGroups splits nodes into at most announceFanout branches. The first node of a branch forwards to the
+// rest, and that role rotates with the epoch.
 func splitIntoGroups(nodes []unkai.NodeID, e unkai.Epoch) (out [][]unkai.NodeID) {
 	for i := range min(len(nodes), announceFanout) {
 		group := nodes[i*len(nodes)/announceFanout : (i+1)*len(nodes)/announceFanout]

@@ -1,12 +1,15 @@
-// Package manager stores the topology and agrees on the next one with other nodes. Every node has
-// a Manager and may propose a change. Only the nodes in Topology.Managers vote. Each epoch is one
-// instance of single-decree Paxos (core/paxos). See docs/decisions/topology.md.
+// Package manager stores the topology and agrees on the next one with other nodes. Every node has a Manager and may
+// propose a change. Only the nodes in Topology.Managers vote. Each epoch is one instance of single-decree Paxos
+// (core/paxos). See docs/decisions/topology.md.
+//
+// A topology's version is its epoch and its digest. A delta is the encoded change from one version, its base, to
+// the next epoch. A snapshot is a whole encoded topology.
 //
 // # Steps of a change
 //
 //  1. ChangeTopology derives the next topology and encodes it, as a delta if possible.
-//  2. The proposer runs the prepare and accept phases against the managers of the current topology.
-//     A sole manager skips Paxos unless another node has started a round.
+//  2. The proposer runs the prepare and accept phases against the managers of the current topology. A sole manager
+//     skips Paxos unless another node has started a proposal.
 //  3. The proposer announces the chosen value and installs it. In a large cluster, the recipients
 //     forward the announcement.
 //  4. A node that missed the announcement calls FetchTopology and receives deltas or a snapshot.

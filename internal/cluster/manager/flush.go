@@ -10,17 +10,14 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
-// A flush (flush_all) is a topology change: it records an epoch, and the records of earlier epochs then
-// count as absent. A scheduled flush is stored in the topology until it is due. Late writes are the writes
-// to always-writable keys that a node accepts after a flush which it has missed. The flush must not remove
-// them; see docs/decisions/clearing-a-prefix.md.
+// A flush (flush_all) is a topology change: it records an epoch, and the records of earlier epochs then count as
+// absent. A scheduled flush is stored in the topology until it is due. It must not remove late writes
+// ([causal.LateWrites]); see docs/decisions/clearing-a-prefix.md.
 //
-// causal.LateWrites selects the writes after a time (After) by certain nodes (Seats, their proposer IDs). A nonzero
-// AnySeatFrom adds the other nodes' writes from that epoch on. Config.PredictLateWrites selects the unreachable nodes.
+// Config.PredictLateWrites selects the unreachable nodes.
 
 const (
 	// flushTimeout limits the attempts to commit one flush while the managers lack a majority.
-	// It must stay below flushTimeout in package watch, so that a gateway receives the result.
 	flushTimeout = 10 * time.Second
 	// maxFlushWaitMillis caps the flush timer, because a distant time would overflow a
 	// time.Duration.

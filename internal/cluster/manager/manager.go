@@ -72,11 +72,7 @@ var (
 // Manager stores the topology and takes part in deciding the next one. It is safe for concurrent
 // use.
 //
-// Every node has a Manager, but only the nodes in Topology.Managers vote. This file opens the Manager and
-// installs chosen topologies. The Paxos roles are in proposer.go and acceptor.go.
-//
-// The topology is the cluster's configuration, and its epoch is its version. A flush, such as flush_all, is a
-// topology change that hides the records of earlier epochs.
+// This file opens the Manager and installs chosen topologies. The Paxos roles are in proposer.go and acceptor.go.
 type Manager struct {
 	cfg       Config
 	current   atomic.Pointer[topology.Topology]

@@ -7,10 +7,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// outcome records which topology was chosen for the epoch of the local proposal. The current
-// topology is not enough, because other nodes may commit later epochs before the proposer retries.
-// The Paxos proposer (proposer.go) needs the outcome so that it does not apply its change twice. A delta is
-// the change from one epoch to the next, and names the version (epoch and digest) of its base.
+// outcome records which topology was chosen for the epoch of the local proposal. The current topology is not
+// enough, because other nodes may commit later epochs before the proposer retries. The Paxos proposer (proposer.go)
+// needs the outcome so that it does not apply its change twice.
 type outcome struct {
 	epoch  unkai.Epoch
 	chosen version // zero until the topology of that epoch is known

@@ -183,7 +183,7 @@ func (m *Manager) reserveBallot(epoch unkai.Epoch, b paxos.Ballot) error {
 	return nil
 }
 
-// attempt is a Proposer plus the errors of its current round.
+// attempt is a Proposer plus the errors of its current ballot.
 type attempt struct {
 	paxos.Proposer
 	base      *topology.Topology

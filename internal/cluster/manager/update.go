@@ -10,9 +10,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file brings nodes that have missed a topology change up to date. A delta is the encoded change from
-// one epoch to the next, and a snapshot is a whole encoded topology. A Manager keeps its last deltas, and
-// sends a snapshot to a node that is further behind.
+// This file brings nodes that have missed a topology change up to date. A Manager keeps its last deltas, and sends
+// a snapshot to a node that is further behind.
 //
 // A topology becomes current even if the outcome of its write is uncertain (installTopology). The Manager then sets
 // needsRewrite, and serves no update until ensurePersisted has written the topology again.

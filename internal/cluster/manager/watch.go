@@ -7,9 +7,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A gateway follows the topology without voting on it. It sends its version (epoch and digest) to a node, and
-// receives either one delta per missed epoch or a snapshot of the whole topology; see update.go. errGap means
-// that the deltas do not start at the gateway's version.
+// A gateway follows the topology without voting on it. It sends its version to a node, and receives an [update].
 
 // UpdateSince returns the changes since a version from EncodeVersion, as JSON for ApplyUpdate. It
 // returns nil if there are none. It serves gateways, which have no manager.

@@ -11,9 +11,7 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// locator maps nodes to their addresses and host names. Its address book is a file with the last
-// announcement of each node, which is an address and a timestamp. Heartbeats spread the announcements. The
-// timestamps also reveal an older copy of a data directory, because a peer then knows a later one.
+// locator maps nodes to their addresses and host names. Heartbeats spread the announcements of its address book.
 type locator struct {
 	*env
 	source *topologySource

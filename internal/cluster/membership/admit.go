@@ -15,9 +15,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// admitter serves the requests of nodes that join or need a new incarnation. Any member can admit a node,
-// by proposing a topology change. A member that has lost its data rejoins as a new, empty incarnation
-// (incarnation.go). join.go has the requesting side.
+// admitter serves the requests of nodes that join or need a new incarnation. Any member can admit a node, by
+// proposing a topology change. join.go has the requesting side.
 type admitter struct {
 	*env
 	live   *liveness
@@ -45,9 +44,8 @@ func (a *admitter) onJoin(from unkai.NodeID, req joinMessage) (*joinMessage, err
 // errNoChange aborts a topology change that is not needed.
 var errNoChange = errors.New("nothing to change")
 
-// admitNode adds the requesting node to the topology, or starts a new incarnation of it.
-// With req.NeedsCoverage, it refuses a new incarnation while too few other replicas of the node's buckets
-// serve. A node sets that flag if it has lost its disk, and has no topology with which to check this itself.
+// admitNode adds the requesting node to the topology, or starts a new incarnation of it. With req.NeedsCoverage, it
+// refuses a new incarnation while too few other replicas of the node's buckets serve.
 func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 	node := req.Node
 	if node.ID == 0 || node.Weight < 1 || node.Weight > maxWeight {

@@ -30,8 +30,8 @@ const (
 	// bootstrapDelay is how long a node waits before it proposes a new cluster. If all nodes in
 	// --join have lost their disks, the remaining members contact them within this time.
 	bootstrapDelay = 5 * time.Second
-	// voteTimeout is short, because a round waits for every node, including a stalled one.
-	// A node that misses it counts as not having voted.
+	// voteTimeout is short, because each Paxos phase waits for every node, including a stalled one. A node that
+	// misses it counts as not having voted.
 	voteTimeout = time.Second // for each round of votes
 )
 

@@ -10,12 +10,12 @@ import (
 // file passes to package clock.
 
 const (
-	// announcementAge is the maximum age, in milliseconds, of the timestamp with which a serving
-	// node last announced its address. It is three times the interval between announcements.
+	// announcementAge is the maximum age, in milliseconds, of the timestamp with which a serving node last
+	// announced its address.
 	announcementAge = 3 * announceRounds * 1000
-	// surveyRounds is the number of heartbeat rounds in which a node of a large cluster measures
-	// the clocks of all members, when it has to.
-	// A round normally takes a second, so the first measurement is still valid when the last is taken.
+	// surveyRounds is the number of heartbeat rounds in which a node of a large cluster measures the clocks of all
+	// members, when it has to. A heartbeat round normally takes a second, so the first measurement is still valid
+	// when the last is taken.
 	surveyRounds = 16
 )
 
@@ -45,9 +45,9 @@ func (hb *Heartbeater) updateClock() {
 	}
 }
 
-// surveyClocks sends heartbeats to this round's part of a large cluster if the clock needs a majority.
-// A node of a large cluster normally measures only its few gossip peers, but a majority of all clocks must
-// agree to verify the time. slots limits the heartbeats in flight, and one that finds no free slot is dropped.
+// surveyClocks sends heartbeats to this heartbeat round's part of a large cluster if the clock needs a majority. A
+// node of a large cluster normally measures only its few gossip peers, but a majority of all clocks must agree to
+// verify the time. slots limits the heartbeats in flight, and one that finds no free slot is dropped.
 func (hb *Heartbeater) surveyClocks(ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat) {
 	if !hb.cfg.Clock.NeedsMajority() {
 		return

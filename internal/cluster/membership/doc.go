@@ -6,13 +6,14 @@
 //   - A seed is a node at one of the --join addresses.
 //   - The address book holds each node's last announcement: its address and a timestamp. A node renews its
 //     announcement while it runs.
-//   - A data directory is stale if it is an older copy. A peer then knows a later announcement of the node
-//     than the directory does.
+//   - A data directory is stale if it is an older copy, such as a restored snapshot, and so lacks writes and Paxos
+//     promises. Only a peer can detect that: it knows a later announcement of the node than the directory does.
 //   - A node that reaches no peer at a restart is in quarantine until one has confirmed that its directory is
 //     not stale.
-//   - A boot ID identifies one process of a node. An incarnation is a node's life with one copy of its
-//     data. To rejoin is to start a new, empty incarnation.
+//   - A boot ID identifies one process of a node.
+//   - To rejoin is to start a new, empty incarnation.
 //   - A heartbeat round is one pass of the heartbeat loop. It normally runs once per second.
+//   - A mirror is a second copy of a manager's file, next to it.
 //
 // # Startup
 //

@@ -13,9 +13,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// Flusher commits flushes (flush_all), and waits until they are in effect. A flush is a topology change
-// that hides the records of earlier epochs. A node that has not seen it would still return them, so the
-// Flusher sends heartbeats until enough nodes report the new epoch.
+// Flusher commits flushes, and waits until they are in effect. A node that has not seen a flush would still return
+// the flushed records, so the Flusher sends heartbeats until enough nodes report the new epoch.
 type Flusher struct {
 	*env
 	live       *liveness
@@ -70,10 +69,8 @@ func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Mana
 	return nil
 }
 
-// awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of
-// those that do within the timeout. It does not contact the nodes in skip. A slow node counts as
-// unreachable, except in a retry.
-// A seat (unkai.Seat) is the number by which the topology's replica sets refer to a node.
+// awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of those that do
+// within the timeout. It does not contact the nodes in skip. A slow node counts as unreachable, except in a retry.
 func (f *Flusher) awaitEpoch(ctx context.Context, top *topology.View, timeout time.Duration, skip causal.SeatFilter) (seats []unkai.Seat) {
 	h := f.heartbeats.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil

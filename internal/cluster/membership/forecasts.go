@@ -12,10 +12,8 @@ import (
 // blocked in a topology change.
 const forecastTTL = ChangeTimeout + 5*heartbeatInterval
 
-// forecastCache holds the leader's planned automatic actions. The leader sends them in its
+// forecastCache holds the leader's planned automatic actions ([api.Forecast]). The leader sends them in its
 // heartbeats, so that any node can report them. The zero value is empty.
-// The leader is the manager whose controller attaches new nodes and replaces dead ones. A forecast
-// (api.Forecast) announces one such action to operators, and decides nothing.
 type forecastCache struct {
 	mu         sync.Mutex
 	from       unkai.NodeID

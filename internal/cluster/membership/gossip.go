@@ -20,16 +20,16 @@ const (
 	// maxSmallCluster is the largest cluster that detects failures by connections alone, which is
 	// faster than gossip at that size.
 	maxSmallCluster = 16
-	// gossipTimeout equals three ping intervals.
+	// gossipTimeout limits one gossip request.
 	gossipTimeout = 3 * time.Second
 )
 
 // gossiper drives core/gossip in a large cluster. Gossip complements this node's connections, which
 // quickly detect a process that has exited, but detect a stalled one only during a request.
 //
-// Package gossip is a SWIM-style failure detector without I/O. The gossiper gives it the time and the
-// members, sends its messages, and applies its verdicts. A verdict concerns one process of a node, which
-// its boot ID identifies. See docs/decisions/failure-detection.md.
+// Package gossip is a SWIM-style failure detector without I/O. The gossiper gives it the time and the members,
+// sends its messages, and applies its verdicts. A verdict concerns one boot ID of a node. See
+// docs/decisions/failure-detection.md.
 type gossiper struct {
 	*env
 	live   *liveness

@@ -76,13 +76,11 @@ const (
 	announceRounds = 10
 )
 
-// Heartbeater exchanges heartbeats, and passes their contents to the other parts of a Membership. A round
-// is one pass of sendHeartbeats. It normally contacts only a few peers, which heartbeat_schedule.go selects. A
-// full heartbeat carries all known addresses, and a brief one only the sender's.
+// Heartbeater exchanges heartbeats, and passes their contents to the other parts of a Membership. A heartbeat round
+// normally contacts only a few peers, which heartbeat_schedule.go selects. A full heartbeat carries all known
+// addresses, and a brief one only the sender's.
 //
-// Heartbeats also check the data directory. A peer that knows a later announcement of this node's address
-// proves that the directory is an older copy. A node that reaches no peer at a restart is in quarantine until
-// one responds (quarantine.go). In quarantine, it does not vote or serve clients.
+// Heartbeats also reveal a stale data directory, and end a quarantine.
 type Heartbeater struct {
 	*env
 	live     *liveness

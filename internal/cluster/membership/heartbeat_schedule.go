@@ -8,10 +8,9 @@ import (
 	"unkai/internal/peer"
 )
 
-// A node normally sends heartbeats to only a few peers per round, so their cost does not grow with the cluster.
-// A small cluster sends urgent status changes to all peers in the next round. Store faults and most forecasts go
-// directly to all peers in a cluster of any size. Addresses and epochs spread from node to node. A round is one
-// pass of Heartbeater.sendHeartbeats, and normally takes a second.
+// A node normally sends heartbeats to only a few peers per heartbeat round, so their cost does not grow with the
+// cluster. A small cluster sends urgent status changes to all peers in the next heartbeat round. Store faults and
+// most forecasts go directly to all peers in a cluster of any size. Addresses and epochs spread from node to node.
 //
 // A small cluster has at most maxSmallCluster nodes. Each heartbeat in flight takes one of peer.MaxConcurrent slots.
 const (
@@ -19,8 +18,8 @@ const (
 	heartbeatsPerRound     = 4
 )
 
-// heartbeatDue reports whether the i-th of n peers gets a heartbeat in a round, and whether that heartbeat
-// includes all addresses. Two windows move over the peers, half of the list apart. The peers in the first
+// heartbeatDue reports whether the i-th of n peers gets a heartbeat in a heartbeat round, and whether that
+// heartbeat includes all addresses. Two windows move over the peers, half of the list apart. The peers in the first
 // one get full heartbeats.
 func heartbeatDue(i, n, round int) (isDue, isFull bool) {
 	isFull = (i+fullHeartbeatsPerRound*round)%n < fullHeartbeatsPerRound
@@ -28,15 +27,15 @@ func heartbeatDue(i, n, round int) (isDue, isFull bool) {
 	return isDue, isFull
 }
 
-// In a large cluster, gossip carries status changes. A node sends one heartbeat per round, to its
-// gossip targets in turn, and includes all addresses in one of fullHeartbeatCycles passes.
-// Forecasts and store faults go to all nodes, spread over about forecastRounds rounds.
+// In a large cluster, gossip carries status changes. A node sends one heartbeat per heartbeat round, to its gossip
+// targets in turn, and includes all addresses in one of fullHeartbeatCycles passes. Forecasts and store faults go
+// to all nodes, spread over about forecastRounds heartbeat rounds.
 const (
 	fullHeartbeatCycles = 16
 	forecastRounds      = 5
 )
 
-// searchRounds is the number of rounds between two searches for unreachable members.
+// searchRounds is the number of heartbeat rounds between two searches for unreachable members.
 const searchRounds = 4
 
 // seedProbeFactor returns how many times less often the nodes of a large cluster probe the --join
@@ -65,7 +64,7 @@ type plannedHeartbeat struct {
 	full bool
 }
 
-// planHeartbeats returns the heartbeats of one round in a large cluster. One goes to a gossip target. The
+// planHeartbeats returns the heartbeats of one heartbeat round in a large cluster. One goes to a gossip target. The
 // rest go to a part of the others if toAll is set, and otherwise to a part of the nodes with faults.
 func (hb *Heartbeater) planHeartbeats(others []unkai.NodeID, round int, toAll bool) (out []plannedHeartbeat) {
 	if targets := hb.gossiper.gossipTargets(); len(targets) > 0 {
@@ -96,13 +95,12 @@ func (h *heartbeat) needsBroadcast() bool {
 	return slices.ContainsFunc(h.Forecasts, isLasting) || h.hasFaults()
 }
 
-// rotatedIndex returns the k-th of n peers to visit in a round. Each round starts where the
-// previous one ran out of slots, because the leader's forecasts are due for all peers in every
-// round.
+// rotatedIndex returns the k-th of n peers to visit in a heartbeat round. Each heartbeat round starts where the
+// previous one ran out of slots, because the leader's forecasts are due for all peers in every heartbeat round.
 func rotatedIndex(k, n, round int) int { return (k + round*peer.MaxConcurrent) % n }
 
-// sentStatus is the urgent part of this node's status, as sent to one process of a peer.
-// A boot ID identifies that process, so a peer that restarts receives the status again.
+// sentStatus is the urgent part of this node's status, as sent to one process of a peer. A peer that restarts
+// therefore receives the status again.
 type sentStatus struct {
 	peerBootID        uint64
 	serving, stopping bool
@@ -118,9 +116,9 @@ func (t *peerTable) recordSent(id unkai.NodeID, n sentStatus) {
 	t.updatePeer(id, func(p *peerState) { p.lastSent = [2]sentStatus{n, p.lastSent[0]} })
 }
 
-// needsStatus reports whether a reachable peer may have an outdated status of this node. Each
-// status is sent twice, because a delayed earlier message may overwrite the first. Forecasts and
-// store faults keep changing, so they are exchanged in every round.
+// needsStatus reports whether a reachable peer may have an outdated status of this node. Each status is sent twice,
+// because a delayed earlier message may overwrite the first. Forecasts and store faults keep changing, so they are
+// exchanged in every heartbeat round.
 func (l *liveness) needsStatus(id unkai.NodeID, h *heartbeat) bool {
 	bootID := l.network.BootID(id)
 	n := h.toSentStatus(bootID)

@@ -13,9 +13,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// An impairment is something that a running node cannot do. This file detects three kinds: writes to the
-// data directory fail (failedWrites), the node does not follow the topology (topologyLag), and two running
-// nodes cannot reach each other (brokenLink). Heartbeats carry the impairments to the other nodes.
+// This file detects three kinds of [api.Impairment]: writes to the data directory fail (failedWrites), the node
+// does not follow the topology (topologyLag), and two running nodes cannot reach each other (brokenLink).
+// Heartbeats carry the impairments to the other nodes.
 
 // The values of api.Impairment.Task that this package reports.
 const (

@@ -10,9 +10,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// rejoinQueue holds the pending requests of members that lost their data and need a new
-// incarnation. One topology change fulfills all of them. An incarnation is a node's life with one copy of
-// its data.
+// rejoinQueue holds the pending requests of members that lost their data and need a new incarnation. One topology
+// change fulfills all of them.
 //
 // Only a later process of a node may end an incarnation under which the node may be serving. Three
 // rules ensure that:

@@ -15,14 +15,12 @@ import (
 
 const joinMethod rpc.Method[joinMessage, *joinMessage] = "join"
 
-// maxJoins limits the join requests that wait for a topology change. It exceeds the number of
-// nodes in a large cluster, because all of them may restart together.
-// Further requests are rejected at once, and their nodes retry.
+// maxJoins limits the join requests that wait for a topology change. All nodes of a large cluster may restart
+// together. Further requests are rejected at once, and their nodes retry.
 const maxJoins = 1024
 
-// joinMessage requests membership, or a new incarnation of a member. It is also the response, which
-// holds either a topology that includes the node or the reason for a permanent rejection.
-// A member that has lost its data rejoins as a new, empty incarnation; see incarnation.go.
+// joinMessage requests membership, or a new incarnation of a member. It is also the response, which holds either a
+// topology that includes the node or the reason for a permanent rejection.
 type joinMessage struct {
 	Node   topology.Node `json:"node"`
 	Rejoin bool          `json:"reborn,omitempty"`
@@ -44,7 +42,6 @@ const (
 	// waiting node logs warnings. It gives an operator time to start the nodes by hand.
 	bootstrapGracePeriod = 5 * time.Minute
 	// ChangeTimeout limits how long a node tries to commit a topology change.
-	// It must stay below adminclient.ChangeTimeout, so that a command receives the result.
 	ChangeTimeout = 10 * time.Second
 	// A join waits batchDelayPerNode for each member, so that concurrent joins share one topology
 	// change. The cost of a change grows with the number of members. Up to maxSmallCluster members, a
@@ -52,15 +49,14 @@ const (
 	batchDelayPerNode = 4 * time.Millisecond
 	// maxBatchDelay caps that wait, which counts against the timeout of the join request.
 	maxBatchDelay = time.Second
-	// joinLogAttempts is the number of failed attempts per log message. A node can wait for a long time, and
-	// would otherwise log every joinRetryDelay.
+	// joinLogAttempts is the number of failed attempts per log message.
 	joinLogAttempts = 20
 	maxWeight       = topology.MaxWeight
 )
 
-// joinCluster sends join requests to the seed nodes until one succeeds. rejoin requests a new incarnation.
-// With --expect, nodes that find no cluster bootstrap one. It fails if ctx ends or this node was removed
-// from the cluster. The seed nodes are those at the --join addresses. admit.go serves the requests.
+// joinCluster sends join requests to the seed nodes until one succeeds. rejoin requests a new incarnation. With
+// --expect, nodes that find no cluster bootstrap one. It fails if ctx ends or this node was removed from the
+// cluster. admit.go serves the requests.
 func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topology, error) {
 	st.cfg.OnPhase("joining")
 	if st.cfg.Expect > 0 {

@@ -11,9 +11,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A flush (flush_all) is a topology change that hides the records of earlier epochs. A node that has missed it
-// still writes always-writable keys in the old epoch, and these late writes must survive. The flush therefore lists
-// the seats (proposer IDs) of such nodes, and a time after which their writes stay visible.
+// A node that has missed a flush still writes always-writable keys in the old epoch, and these late writes must
+// survive. The flush therefore lists the seats of such nodes, and a time after which their writes stay visible.
 //
 // The first list comes from predictLateWrites. After an immediate flush, commitFlush waits for the nodes and calls
 // protectLateWrites. A second topology change then adds the nodes that have missed the flush unexpectedly.

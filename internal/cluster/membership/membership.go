@@ -18,10 +18,6 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// This file configures a Membership and connects its parts. A data directory is stale if it is an older copy.
-// A node that reaches no peer at startup is in quarantine until one confirms that its directory is not stale.
-// The address book is a file with each node's last known address. The package comment has the other terms.
-
 // Config configures a Membership.
 type Config struct {
 	// Self is the topology entry that this node requests.

@@ -10,11 +10,9 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// paxosFile holds a manager's votes. A manager that lost a vote could help to choose a second
-// topology for one epoch, so the file has a mirror.
-// The mirror is a second copy next to the file, which Save writes afterwards. It restores the votes if an
-// operator deletes the file or puts an older one back. Save does not fsync the mirror, and ignores a failure
-// to write it.
+// paxosFile holds a manager's votes. A manager that lost a vote could help to choose a second topology for one
+// epoch, so the file has a mirror. The mirror, which Save writes afterwards, restores the votes if an operator
+// deletes the file or puts an older one back. Save does not fsync the mirror, and ignores a failure to write it.
 type paxosFile struct {
 	file datadir.File
 	log  *slog.Logger

@@ -110,8 +110,6 @@ func (t *peerTable) pruneNonMembers(top *topology.View) {
 //   - A peer is reachable if the network knows its process, and gossip has not declared that dead.
 //   - It is serving if that process has reported so in a heartbeat or by gossip.
 //   - It is in service if it also is not slow, and follows the topology.
-//
-// A boot ID identifies one process of a node.
 type liveness struct {
 	*env
 

@@ -19,9 +19,6 @@ var ErrQuarantined = errors.New("this node is checking with other nodes whether 
 // quarantine wraps the network of a node that reached no peer at startup and so may have a stale
 // data directory. While active, it passes only control messages such as heartbeats. The node does
 // not vote, propose, commit changes alone or serve clients until a peer has responded.
-//
-// A stale directory is an older copy, such as a restored snapshot, so it lacks writes and Paxos promises. Only
-// a peer can detect that; see Starter.
 type quarantine struct {
 	peer.Network
 	active atomic.Bool

@@ -15,10 +15,9 @@ import (
 // "unkai serve" then exits successfully.
 var ErrDrained = errors.New("all its data has moved to other nodes")
 
-// drainTracker records whether this node was drained in the newest topology in which it was a member. The
-// zero value has seen no topology. A drained node is a leaving node whose buckets have all moved to others.
-// Its removal is the planned end of a detach, so the node stops with ErrDrained. If this node is removed
-// before it has seen itself drained, it stops with topology.ErrRemoved alone.
+// drainTracker records whether this node was drained in the newest topology in which it was a member. The zero
+// value has seen no topology. The removal of a drained node is the planned end of a detach, so the node stops with
+// ErrDrained. If this node is removed before it has seen itself drained, it stops with topology.ErrRemoved alone.
 type drainTracker struct{ state atomic.Uint64 } // epoch<<1, plus 1 if drained
 
 // recordTopology records a topology that includes the node. Call it before reporting that epoch to

@@ -24,19 +24,11 @@ import (
 const (
 	// checkTimeout limits how long a starting node waits for peers to check its directory. The node
 	// must continue without a response, because all nodes may be starting.
-	checkTimeout = time.Second
-	// checkRetryDelay allows up to 20 attempts within checkTimeout.
+	checkTimeout    = time.Second
 	checkRetryDelay = 50 * time.Millisecond
 )
 
 // Starter checks the data directory, and makes this node a member with a valid incarnation.
-// An incarnation is a node's number in the topology that increases whenever the node loses its data.
-// The managers are the nodes that decide each topology by majority vote.
-//
-// A directory is stale if it is an older copy, for example a restored snapshot. The node has then lost
-// writes and Paxos promises, so it must rejoin as a new, empty incarnation. Only a peer can detect that: it
-// knows a later announcement of this node's address than the directory does. A node that reaches no peer
-// stays in quarantine, and serves nothing until one responds. The only member of a cluster does not wait.
 //
 // Every node has a manager.Manager, which stores its topology. source.opened holds it once it is open, and
 // source.manager once it may vote. source.Topology is nil until then, but source.KnownTopology also uses the
@@ -306,8 +298,8 @@ func (st *Starter) rejoinCurrent(ctx context.Context) error {
 	}
 }
 
-// requestIncarnation makes one attempt to start a new incarnation of this node. In a large cluster
-// all nodes try the managers in the same order, so that one manager can batch their requests.
+// requestIncarnation makes one attempt to start a new incarnation of this node. In a large cluster all nodes try
+// the managers in the same order, so that one manager can combine their requests.
 func (st *Starter) requestIncarnation(ctx context.Context) error {
 	self, mgr := st.cfg.Self.ID, st.source.manager.Load()
 	if top := mgr.Topology(); usesGossip(top) { // Releases below GossipLevel neither batch requests nor check LostIncarnation

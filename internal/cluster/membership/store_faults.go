@@ -16,8 +16,7 @@ import (
 // Instead, a node with faults sends heartbeats to all members, and they poll it until the faults are
 // gone. A healthy cluster sends no additional message.
 //
-// The faults (api.StoreFaults) include an unusable store, corrupt records, and tasks that the node cannot do
-// (impairments.go). bootID identifies the process, so a report stops counting when its node restarts.
+// A report stops counting when its node restarts.
 type faultReport struct {
 	api.StoreFaults
 	bootID     uint64

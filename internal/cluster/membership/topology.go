@@ -20,10 +20,7 @@ import (
 // and runs Paxos on the next one. When a heartbeat or a rejected request reveals a newer epoch,
 // followTopology fetches that topology from the peer.
 //
-// Every node has a manager.Manager, but "the managers" are the nodes that vote (Topology.Managers). A data
-// directory is stale if it is an older copy, which may lack Paxos promises. A node that reaches no peer at a
-// restart is quarantined until a peer confirms that its directory is current (quarantine.go). Config.Peers
-// reports whether a node is slow and no bucket needs it.
+// Every node has a manager.Manager, but "the managers" are the nodes that vote (Topology.Managers).
 //
 // The methods that use manager without a nil check require that Topology is not nil.
 type topologySource struct {

@@ -7,9 +7,8 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// restoreTopologyFile replaces an older copy of the topology with its mirror. A node without peers would
-// otherwise serve flushed keys. stored is the content of the file, or nil if that is unreadable. The mirror
-// is a second copy of the file, which the manager's saves also write.
+// restoreTopologyFile replaces an older copy of the topology with its mirror. A node without peers would otherwise
+// serve flushed keys. stored is the content of the file, or nil if that is unreadable.
 func restoreTopologyFile(file datadir.File, stored *topology.Topology, log *slog.Logger) error {
 	text, err := file.Mirror().Load()
 	if err != nil || stored == nil {

@@ -14,8 +14,7 @@ import (
 	"unkai/internal/peer"
 )
 
-// A feature level identifies the formats and messages that the cluster may use (topology.MaxFeatureLevel).
-// In a rolling upgrade, the level stays as it is until all nodes run the new release and an operator
+// In a rolling upgrade, the feature level stays as it is until all nodes run the new release and an operator
 // finishes the upgrade. Until then, any node can be rolled back. A recovery also raises a level that is below
 // topology.RecoveryLevel.
 

@@ -11,10 +11,7 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// In a recovery, the surviving nodes each take an inventory of their store, and then merge their records. A
-// request (disaster.Request) identifies one recovery. This file implements 'unkai recover --cancel'.
-// A survey (survey.go) collects the state of the reachable members. The journal (journal.go) holds a node's
-// durable progress.
+// This file implements 'unkai recover --cancel'.
 
 // The response reports whether the node has cancelled the request.
 const cancelMethod rpc.Method[*disaster.Request, bool] = "recovery_cancel"

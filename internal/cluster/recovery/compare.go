@@ -20,11 +20,10 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// After a loss, an operator can merge a backup into the cluster. For each key of the backup, this file
-// decides whether the cluster's value is current, outdated, different, missing or deleted. The merge must
-// not undo a write or delete that followed the loss (see topology.DataLoss).
-// A suspect bucket may lack acknowledged writes, and a lost bucket restarted empty. A recovery can replace the
-// CAS uniques of strong keys, so that a unique from before the loss no longer matches (topology.Recovery).
+// After a loss, an operator can merge a backup into the cluster. For each key of the backup, this file decides
+// whether the cluster's value is current, outdated, different, missing or deleted. The merge must not undo a write
+// or delete that followed the loss (see topology.DataLoss). A recovery can replace the CAS uniques of strong keys,
+// so that a unique from before the loss no longer matches (topology.Recovery).
 //
 // KeyOutdated means that the backup's value is newer. KeyDifferent means that either value may be newer.
 // The merge adds a key that is KeyMissing, and skips one that is KeyDeleted. It reports the latter to the operator
@@ -167,8 +166,8 @@ func compareAbsent(top *topology.View, key []byte, e unkai.Epoch) api.KeyCompari
 // uniques that clients have chosen, or across --give-up-lost, which discards lost replicas and replaces no uniques.
 //
 // A generated unique is a ballot. A recovery replaces the uniques of all values that precede it, so a value whose
-// unique is not a replacement was written later. A replacement has seat (proposer ID) 0, which no node has.
-// RevertCAS restores its original counter if possible, and leaves other uniques unchanged.
+// unique is not a replacement was written later. A replacement has seat 0, which no node has. RevertCAS restores
+// its original counter if possible, and leaves other uniques unchanged.
 func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now int64) api.KeyComparison {
 	switch {
 	case r.Ballot == 0:
@@ -207,9 +206,8 @@ func hasVisibleItem(top *topology.View, key []byte, r *store.Record, now int64) 
 	return r.Ballot != 0 && !r.Tombstone && !top.IsFlushed(key, r.Epoch) && !hasExpired(r.Item, now)
 }
 
-// compareMember is compareStrong for a key that is stored in the group r. A member has no tombstone. An absent
-// one therefore counts as deleted if any member may have been deleted since the loss, and is reported.
-// A group is one record that stores all keys with the same hash tag, which are its members.
+// compareMember is compareStrong for a key that is stored in the group r. A member has no tombstone. An absent one
+// therefore counts as deleted if any member may have been deleted since the loss, and is reported.
 func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now int64) (api.KeyComparison, error) {
 	member := key.Key
 	key.Key = top.GroupOf(member) // The group determines the bucket and the flushes.

@@ -9,12 +9,14 @@
 //   - A request (disaster.Request) names the survivors of one attempt. Its random ID becomes the cluster's
 //     handshake ID, which fences the lost nodes. A request is pending on a node from step 1 to step 5.
 //   - A survey collects a report from every reachable member, in order to create a request.
-//   - An inventory summarizes a survivor's store, bucket by bucket. A preview is an inventory for which
-//     the store was not read.
+//   - An inventory summarizes a survivor's store, with a digest and the bounds of each bucket. A preview is an
+//     inventory for which the store was not read.
 //   - To salvage a store is to make a damaged one usable with the records that are still readable.
 //   - A page is the records of one bucket in a range of key hashes.
 //   - A bucket's bounds are its minimum ballot and its watermark, which stand for its purged tombstones.
 //   - An obstacle is a problem that keeps a survivor from continuing until an operator acts.
+//   - A restore is a recovery of nodes that start from snapshots of their data directories (--restored). Such a
+//     node is restoring.
 //
 // # Steps
 //

@@ -19,9 +19,8 @@ import (
 
 const acknowledgeHintLossMethod rpc.Method[rpc.Empty, bool] = "acknowledge-hint-loss"
 
-// HintLoss records that this node has lost writes that it kept for other nodes, until an operator
-// acknowledges that. It is not part of the topology, because a partitioned node must record it too.
-// Such writes are hints: writes to always-writable keys that await handoff to their replicas.
+// HintLoss records that this node has lost hints, until an operator acknowledges that. It is not part of the
+// topology, because a partitioned node must record it too.
 type HintLoss struct {
 	file   datadir.File
 	log    *slog.Logger

@@ -15,11 +15,8 @@ import (
 	"unkai/internal/store"
 )
 
-// An inventory summarizes a survivor's store for a recovery, with a digest, the minimum ballot and the
-// watermark of each bucket. All survivors exchange their inventories, and compute the same plan from them
-// (disaster.NewPlan). The journal stores the inventory, so that it does not change after a restart.
-// A survivor is a member that takes part in the recovery. The minimum ballot and the watermark stand for a
-// bucket's purged tombstones, of strong and of always-writable keys respectively.
+// All survivors exchange their inventories, and compute the same plan from them (disaster.NewPlan). The journal
+// stores the inventory, so that it does not change after a restart.
 
 // storeScan is the result of reading a whole store.
 type storeScan struct {

@@ -13,14 +13,9 @@ import (
 )
 
 // Journal is a node's durable progress in a recovery. It is safe for concurrent use.
-// A recovery returns the surviving nodes to service after a loss that the quorums do not tolerate.
 //
-// A survivor persists four steps: the request that it has accepted, the inventory of its store, the outcome
-// once it has merged its buckets, and the commit. The node restarts during a recovery, and resumes from the
-// last step. The package comment describes the steps.
-//
-// A survivor is a member that takes part in the recovery. Its inventory summarizes each bucket of its store.
-// To salvage a damaged store is to make it usable with the records that are still readable.
+// A survivor persists four steps: the request that it has accepted, the inventory of its store, the outcome once it
+// has merged its buckets, and the commit. The node restarts during a recovery, and resumes from the last step.
 type Journal struct {
 	file datadir.File
 

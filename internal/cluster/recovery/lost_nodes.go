@@ -11,9 +11,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// A recovery fences the nodes that the operator names with --lost, and undoes their later writes. This file
-// uses a survey, which holds the reports of the reachable members, to check that those nodes have stopped.
-// A fenced node can no longer connect to the survivors, which are the members that take part.
+// A recovery fences the nodes that the operator names with --lost, and undoes their later writes. This file uses a
+// survey to check that those nodes have stopped.
 
 // checkNotRunning returns an error if a lost node may have rejected a handshake. Otherwise it returns
 // the addresses at which the node may be running beyond a network partition.
@@ -46,9 +45,7 @@ func (s *survey) listAddressesOf(id unkai.NodeID) (out []string) {
 	return slices.Compact(out)
 }
 
-// findLastContact returns the time of the latest announcement that a survivor has received from a lost
-// node, or 0.
-// An announcement is a node's address with a timestamp, which the node renews while it runs.
+// findLastContact returns the time of the latest announcement that a survivor has received from a lost node, or 0.
 func (s *survey) findLastContact(survivor *report) (at int64) {
 	for _, id := range s.top.NodeIDs() {
 		if s.reports[id] == nil {

@@ -24,13 +24,11 @@ import (
 // maxConcurrentMerges limits the buckets that a node merges at once. Each holds one page per copy in memory.
 const maxConcurrentMerges = 8
 
-// merger makes the surviving replicas of buckets identical. It reads a page of records from every copy of a
-// bucket, lets package disaster choose each key's version, and writes that to the replicas that lack it.
-// Each survivor of a recovery runs one for its share of the buckets. A page is the records in a range of
-// key hashes. A bucket's bounds are its minimum ballot and its watermark, which stand for its purged
-// tombstones.
-// A copy is one survivor's data of a bucket. It is a replica if that node stores the bucket after the recovery.
-// The survivors serve no keys during the merge, so no client write races with it.
+// merger makes the surviving replicas of buckets identical. It reads a page of records from every copy of a bucket,
+// lets package disaster choose each key's version, and writes that to the replicas that lack it. Each survivor of a
+// recovery runs one for its share of the buckets. A copy is one survivor's data of a bucket. It is a replica if
+// that node stores the bucket after the recovery. The survivors serve no keys during the merge, so no client write
+// races with it.
 type merger struct {
 	records    *RecordServer
 	requestID  uint64

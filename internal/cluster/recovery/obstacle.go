@@ -13,10 +13,8 @@ import (
 )
 
 // A node that needs an operator to continue a recovery does not exit, because it could then not receive the
-// operator's next command. It reports an obstacle, which every survivor's status shows.
-// An obstacle is advice to the operator (api.NextStep), and a survivor is a member that takes part in the
-// recovery. p.pending is the recovery's request. An inventory (inventory.go) is the summary of a store from
-// which all survivors plan, so a store that is damaged after its inventory needs a new request.
+// operator's next command. It reports an obstacle as an [api.NextStep], which every survivor's status shows. All
+// survivors plan from the inventories, so a store that is damaged after its inventory needs a new request.
 
 // AwaitSpace waits until the disk has enough free space for a copy of the store.
 func (p *Participant) AwaitSpace(ctx context.Context) error {

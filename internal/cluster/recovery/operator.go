@@ -16,16 +16,11 @@ import (
 // Operator implements api.Recoverer: it runs the commands of 'unkai recover' on the node that receives
 // them. Set all fields.
 //
-// A recovery returns a cluster to service after a loss that its quorums do not tolerate. The remaining nodes fence
-// the lost ones, merge their stores and install a new topology (doc.go). A bucket is then lost if no copy has
-// survived, suspect if it may lack acknowledged writes, and otherwise exact.
-//
 // The Operator surveys the reachable members, checks the operator's list of lost nodes, and creates a
 // request (disaster.Request). It passes the request to the local Participant, which spreads it to the other
 // survivors.
 //
-// The survivors are the members that respond to the survey (survey.go). The plan that the operator confirms
-// comes from their previews, which describe their stores without reading the records.
+// The plan that the operator confirms comes from the survivors' previews.
 type Operator struct {
 	Participant *Participant
 	// Replica returns a node's replica, or nil if it is unreachable.

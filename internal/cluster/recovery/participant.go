@@ -80,10 +80,7 @@ var (
 
 // Participant is one node's part in recoveries. It is safe for concurrent use.
 //
-// In a recovery, the surviving nodes stop serving, merge their records, and continue with a new topology. A
-// request (disaster.Request) names those survivors. Its ID then replaces the cluster ID in the peer
-// handshake, which fences the lost nodes. A restore is a recovery of nodes that start from snapshots
-// (--restored). This file accepts requests and reacts to handshakes. run.go has the steps of a recovery.
+// It accepts requests and reacts to handshakes. run.go has the steps of a recovery.
 //
 // The journal persists this node's progress across restarts. It gets an outcome, which holds the new topology,
 // once this node has merged its records. The outcome is committed once all survivors have merged theirs.

@@ -24,10 +24,9 @@ const (
 	recordTimeout = 20 * time.Second
 )
 
-// RecordServer gives other nodes direct access to this node's store, and accesses theirs. A recovery uses
-// it to merge buckets while no replica runs. Outside a recovery, a node with a damaged store uses it to
-// verify the copies of other nodes (Coverage). Records travel in pages, and a page is the records of one
-// bucket in a range of key hashes.
+// RecordServer gives other nodes direct access to this node's store, and accesses theirs. A recovery uses it to
+// merge buckets while no replica runs. Outside a recovery, a node with a damaged store uses it to verify the copies
+// of other nodes (Coverage).
 type RecordServer struct {
 	self    unkai.NodeID
 	network peer.Network

@@ -18,18 +18,15 @@ import (
 	"unkai/internal/store"
 )
 
-// This file takes one survivor through a recovery. The survivor takes an inventory of its store, fetches
-// those of the others, computes the plan, and merges its share of the buckets. It commits when all
-// survivors have merged. No node leads: the survivors poll each other, and each poll also carries the
-// request.
-// A survivor is a member that the request (disaster.Request) names. An inventory summarizes each bucket of a
-// store. The Journal persists each step, so the recovery resumes after a restart.
-// To commit, the survivor marks its outcome in the Journal and restarts. That start installs the new topology.
+// This file takes one survivor through a recovery. The survivor takes an inventory of its store, fetches those of
+// the others, computes the plan, and merges its share of the buckets. It commits when all survivors have merged. No
+// node leads: the survivors poll each other, and each poll also carries the request. The Journal persists each
+// step, so the recovery resumes after a restart. To commit, the survivor marks its outcome in the Journal and
+// restarts. That start installs the new topology.
 
 const pollMethod rpc.Method[poll, *progress] = "recovery_poll"
 
 // pollInterval is the pause before a survivor asks the others for their progress again.
-// Each step that waits for all survivors can end this much late, and they serve no keys until the last.
 const pollInterval = 200 * time.Millisecond
 
 // poll passes a request to another survivor and asks for its progress.
@@ -234,9 +231,8 @@ func (p *Participant) connectSurvivors(ctx context.Context) {
 
 // followLaterRequest reacts to a survivor that has cancelled the request or has a later one.
 //
-// A restore is a recovery of nodes that start from snapshots with --restored. With AwaitOthers, the absent members
-// are late instead of lost. If a later request has left this node out of such a restore, the node restarts as if
-// with --restored, and its snapshot is merged afterwards.
+// With AwaitOthers, the absent members are late instead of lost. If a later request has left this node out of such
+// a restore, the node restarts as if with --restored, and its snapshot is merged afterwards.
 func (p *Participant) followLaterRequest(r *progress) {
 	switch {
 	case r.Cancelled:

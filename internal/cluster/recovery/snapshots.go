@@ -17,7 +17,6 @@ import (
 
 const (
 	// gatherInterval is the pause between two surveys of the restored nodes.
-	// A survey (survey.go) collects a report from every reachable member.
 	gatherInterval = 500 * time.Millisecond
 	// gatherDelay is how long restored nodes wait for another one before they continue without it.
 	// Nodes that an operator starts together do not all come up at the same time.
@@ -25,10 +24,9 @@ const (
 	gatherDelay = 10 * time.Second
 )
 
-// GatherSnapshots waits for the other nodes that start from snapshots, and then starts a recovery that
-// merges them. It returns when ctx ends, which an accepted request causes. A node starts from a snapshot if
-// the operator passes --restored. It runs GatherSnapshots instead of entering its cluster. The restoring
-// node with the lowest ID starts the recovery.
+// GatherSnapshots waits for the other nodes that start from snapshots, and then starts a recovery that merges them.
+// It returns when ctx ends, which an accepted request causes. A restoring node runs GatherSnapshots instead of
+// entering its cluster. The restoring node with the lowest ID starts the recovery.
 func (p *Participant) GatherSnapshots(ctx context.Context) error {
 	p.cfg.OnPhase("restoring: looking for the other nodes")
 	p.cfg.Log.Warn("starting from a snapshot because of --restored; waiting for the other restored nodes",

@@ -35,7 +35,6 @@ func (p *Participant) measureSpace(status StoreStatus) *Space {
 }
 
 // checkSpace returns an error if a survivor is known to lack the space for its part.
-// The survivors are the members that have sent a report for the survey; see survey.go.
 func (s *survey) checkSpace() error {
 	for _, id := range s.top.NodeIDs() {
 		r := s.reports[id]

@@ -19,14 +19,9 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// A survey collects a report from every member that this node can reach. It is the first step of 'unkai
-// recover' and of a restore from snapshots. The members that respond become the survivors of the new
-// request (newRequest). Addresses may have changed in a disaster, so a survey also dials those that the
+// A survey is the first step of 'unkai recover' and of a restore. The members that respond become the survivors of
+// the new request (newRequest). Addresses may have changed in a disaster, so a survey also dials those that the
 // reports reveal.
-//
-// A request (disaster.Request) starts a recovery, and an inventory describes what one survivor holds. A restoring
-// node takes part in a restore from snapshots of the data directories (--restored). A quarantined node waits
-// for a peer to confirm that its directory is current.
 
 // The request of both methods is the sender's peer address.
 const (
@@ -35,8 +30,8 @@ const (
 )
 
 const (
-	// surveyTimeout limits how long a survey tries to get a report from one address.
-	// Lost nodes never respond, so each round of a survey can take this long.
+	// surveyTimeout limits how long a survey tries to get a report from one address. Lost nodes never respond, so
+	// each pass of a survey can take this long.
 	surveyTimeout = 3 * time.Second
 	// startTimeout limits how long a plan waits for the nodes that are starting.
 	// Together with the last survey, it must fit in the timeout of the operator's request.
@@ -44,16 +39,14 @@ const (
 	// connectInterval is the pause before a survey calls a discovered node again, which it may not be
 	// connected to yet.
 	connectInterval = 20 * time.Millisecond
-	// maxSurveyRounds limits how often a survey follows addresses that the responses have revealed.
-	// Each round can take surveyTimeout.
-	// Addresses that the last round reveals are not tried.
+	// maxSurveyRounds limits how often a survey follows addresses that the responses have revealed. Each pass can
+	// take surveyTimeout. Addresses that the last pass reveals are not tried.
 	maxSurveyRounds = 3
 	// maxContacts bounds the memory of contacts, which forgets all addresses when it is full.
 	maxContacts = 4096
 )
 
 // report is a node's response to a survey.
-// Its Preview describes the node's topology and the condition of its store, without reading the records.
 type report struct {
 	Preview     disaster.Inventory `json:"preview"`
 	Reason      string             `json:"reason,omitempty"` // Why the store is not intact
@@ -160,9 +153,8 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 	return r, nil
 }
 
-// isUnchanged returns this node's vote on disaster.Request.Unchanged. A node that is not restoring
-// repeats the result of its last recovery.
-// Unchanged means that the directories are not snapshots, although --restored is set.
+// isUnchanged returns this node's vote on disaster.Request.Unchanged. A node that is not restoring repeats the
+// result of its last recovery.
 func (p *Participant) isUnchanged() bool {
 	if p.isRestoring {
 		return p.cfg.Unchanged

@@ -16,9 +16,8 @@ const (
 	actionWrite  action = 3 // Replace records, and then raise the bucket's bounds
 )
 
-// message is a request or response of peer.MsgRecovery, with which a RecordServer reads and writes the
-// records of another node. A page is the records of one bucket in a range of key hashes. The fields are
-// encoded in this order.
+// message is a request or response of peer.MsgRecovery, with which a RecordServer reads and writes the records of
+// another node. The fields are encoded in this order.
 type message struct {
 	action    action
 	requestID uint64 // disaster.Request.ID, or 0 for a verification outside a recovery

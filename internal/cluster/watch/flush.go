@@ -10,7 +10,7 @@ import (
 	"unkai/internal/peer"
 )
 
-// flushTimeout exceeds the ten seconds for which a node tries to commit a flush.
+// flushTimeout leaves time for the node's result to arrive.
 const flushTimeout = 12 * time.Second
 
 // ErrFlushDisabled is a node's rejection of a flush because of its configuration.

@@ -18,9 +18,8 @@ import (
 // A gateway has no replica, so it sends key listings, counts and statistics requests to a node. This file has
 // both sides: Server.handleList runs on the node, and the methods of Watcher run on the gateway.
 //
-// A prefix delete (package bulkdelete) runs on the gateway, but has a node take its surveys and delete its
-// always-writable keys. A survey lists the nodes that are unreachable, may hold writes that no replica has, or
-// have missed the last prefix flush (bulkdelete.Survey).
+// A prefix delete (package bulkdelete) runs on the gateway, but has a node take each [bulkdelete.Survey] and delete
+// its always-writable keys.
 
 // Lister lists the keys of the cluster.
 type Lister interface {

@@ -17,8 +17,8 @@ const maxFormerIDs = 64
 // a node, or one at a --join address, may also belong to a copy of the cluster. Both therefore count only
 // while no member is connected. The watcher never returns to an ID that was replaced.
 //
-// The network calls OnMismatch when a node presents another cluster ID in the handshake. A recovery (unkai
-// recover) gives the cluster a new ID, and the node also presents the IDs that it has replaced.
+// The network calls OnMismatch when a node presents another cluster ID in the handshake, together with the IDs that
+// it has replaced.
 func (w *Watcher) OnMismatch(m peer.Mismatch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

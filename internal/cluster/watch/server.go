@@ -49,10 +49,8 @@ type ServerConfig struct {
 	Clock *clock.Clock
 }
 
-// Server is a peer.Handler that serves the long polls, flushes and listings of gateways. Each node runs
-// one. A gateway is not a member and gets no heartbeats, so it follows the topology with long polls. The
-// Server holds a poll until the topology or the addresses change, the cluster time steps, the node stops, or
-// maxPollWait passes.
+// Server is a peer.Handler that serves the long polls, flushes and listings of gateways. Each node runs one. A
+// gateway is not a member and gets no heartbeats, so it follows the topology with long polls.
 type Server struct {
 	cfg        ServerConfig
 	changed    wait.Signal

@@ -45,9 +45,8 @@ type Network interface {
 	MarkStopping(id unkai.NodeID, bootID uint64)
 }
 
-// Watcher tracks the cluster's topology without being a member. Each gateway runs one. It keeps a long poll
-// open to up to numPollers nodes, which respond when the topology or the members' addresses change. It
-// finds its first nodes at the seeds, which are the --join addresses.
+// Watcher tracks the cluster's topology without being a member. Each gateway runs one. It keeps a long poll open to
+// up to numPollers nodes, which respond when the topology or the members' addresses change.
 //
 // A disaster recovery gives the cluster a new ID. OnMismatch (recovery.go) then changes clusterID, and the next
 // topology with that ID replaces the current one regardless of its epoch.
@@ -74,7 +73,6 @@ const (
 	// With a second poll, the gateway still learns of changes while one node hangs.
 	numPollers = 2 // concurrent long polls, each to a different node
 	// A poll loop pauses for minBackoff after a failure, and up to maxBackoff after repeated ones.
-	// A longer pause would keep the gateway on an old topology after the nodes return.
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = 2 * time.Second
 	// The seeds are tried at most once per discoverInterval. In between, a poll loop checks every
@@ -83,7 +81,6 @@ const (
 	connectPollInterval = 5 * time.Millisecond
 	discoverTimeout     = 2 * time.Second // for each seed, so that one that hangs cannot block the others
 	// A warning is logged after warnAfterTries consecutive failures, and then every warnEveryTries.
-	// A brief outage then logs nothing, and a long one does not flood the log.
 	warnAfterTries = 3
 	warnEveryTries = 20
 )
