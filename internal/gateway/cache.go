@@ -1,10 +1,7 @@
 package gateway
 
-// IsEvictable implements frontend.CacheChecker.
-// It reports whether a client's key belongs to a cache namespace.
-// A namespace is a key prefix with its own settings. A cache namespace evicts keys when it nears its size
-// limit, or when a node's store is nearly full. The topology knows only whole keys, so the lookup includes the
-// gateway's --prefix.
+// IsEvictable implements frontend.CacheChecker. It reports whether a client's key belongs to a cache namespace. The
+// topology knows only whole keys, so the lookup includes the gateway's --prefix.
 func (gw *Gateway) IsEvictable(key []byte) bool {
 	return gw.watcher.Topology().IsEvictable(append([]byte(gw.cfg.Prefix), key...))
 }

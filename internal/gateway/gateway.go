@@ -96,9 +96,7 @@ func isHostPort(addr string) bool {
 
 func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
 
-// Gateway is a running gateway. It serves clients as a node does, but stores nothing. Its watcher fetches
-// the topology (the nodes and the placement of keys), and its router sends each operation to the nodes that
-// hold the key.
+// Gateway is a running gateway. It serves clients as a node does, but stores nothing.
 type Gateway struct {
 	cfg       Config
 	id        unkai.NodeID // Random; each process has a new one
@@ -421,9 +419,8 @@ func (gw *Gateway) openFrontend() {
 
 func systemTime() int64 { return time.Now().UnixMilli() }
 
-// Do implements frontend.Handler. It adds the prefix to the keys of the operations that have no result
-// yet, and restores the client's keys before it returns.
-// A group is the one record that holds all keys with the same hash tag (package hashtag).
+// Do implements frontend.Handler. It adds the prefix to the keys of the operations that have no result yet, and
+// restores the client's keys before it returns.
 func (gw *Gateway) Do(b *unkai.Batch) {
 	r := gw.router.Load() // Non-nil, because it is set before clients are served.
 	if gw.cfg.Prefix == "" {

@@ -15,13 +15,13 @@ import (
 	"unkai/internal/server/admin"
 )
 
-// A gateway is not a cluster member, so the nodes learn of it from its reports. A gateway reports to every
-// node, so it reports less often in a large cluster. Both intervals divide the length of a history sample.
+// A gateway is not a cluster member, so the nodes learn of it from its reports. A gateway reports to every node, so
+// it reports less often in a large cluster.
 const (
 	reportInterval             = 2 * time.Second
 	largeClusterReportInterval = 5 * time.Second
 	largeClusterNodes          = 32
-	// The compiler checks that the wait for a slow node ends before the next report is due.
+	// The wait for a slow node ends before the next report is due.
 	_ = uint64(reportInterval - watch.ReportTimeout)
 )
 
