@@ -12,7 +12,7 @@ type History struct {
 }
 
 const (
-	// SampleSeconds is the length of a sample's interval. An hour of history then takes only 360 samples.
+	// SampleSeconds is the length of a sample's interval.
 	SampleSeconds = 10
 	maxSamples    = 3600 / SampleSeconds
 )

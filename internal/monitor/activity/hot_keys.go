@@ -46,10 +46,9 @@ const (
 	// operations. Space-Saving always finds such a key.
 	maxCounters = 128
 	// window is how often the sketches rotate. A sample is retained for one to two windows.
-	// A longer window would show a new hot key later, and a shorter one would give noisier rates.
 	window = 10 * time.Second
-	// targetSamples per window give sufficient accuracy.
-	// A key at the threshold of 1/maxCounters gets about 16 of them. Each sample takes the lock.
+	// targetSamples per window give a key at the threshold about 16 samples, which is accurate enough. Each sample
+	// takes the lock.
 	targetSamples = 2048
 	// minKeySamples is the number of samples below which a key is not reported. The rate of such a key would
 	// be mostly noise.

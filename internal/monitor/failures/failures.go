@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// Window is how long a failure counts. It holds minSlots failures of a client that sends a request every
-	// five seconds.
+	// Window is how long a failure counts. It is long enough to report a client that sends a request every five
+	// seconds.
 	Window = 15 * time.Second
 	// A failure counts beyond Window while no request has succeeded since, and each next one follows within maxGap.
 	// That covers a client that sends a request every minute.
@@ -108,7 +108,7 @@ func (m *Meter) findSeries(now time.Time) []slot {
 	return nil
 }
 
-// hasEnded expects the next failure within twice the longest gap between the slots.
+// hasEnded expects the next failure within twice the longest pause between the slots.
 func hasEnded(slots []slot, now time.Time) bool {
 	quiet := minQuiet
 	for i := 1; i < len(slots); i++ {

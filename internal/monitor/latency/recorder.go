@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// A batch is the operations of one client that a server executes together. A Recorder counts batches by
-// latency in slots of logarithmic width, from which a percentile can be estimated. Observe counts each operation
-// as one batch. summary.go computes the p99 of a recent period.
+// A Recorder counts batches by latency in slots of logarithmic width, from which a percentile can be estimated.
+// Observe counts each operation as one batch. summary.go computes the p99 of a recent period.
 
 // BatchKind distinguishes read-only batches from batches that may write.
 type BatchKind int

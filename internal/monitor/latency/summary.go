@@ -47,8 +47,6 @@ type window struct {
 }
 
 // snapshotInterval is the shortest period that Recent covers when it is called regularly.
-// A shorter period would have fewer batches for the percentiles, and a longer one would show a change
-// later.
 const snapshotInterval = 5 * time.Second
 
 // Recent returns the latency over one to two snapshot intervals. If it is called less often, it
