@@ -9,9 +9,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// flushForGateway runs a flush_all that a gateway has forwarded.
-// A gateway is a proxy that is not a cluster member, so it cannot commit a flush itself. at is the time of the
-// flush in Unix milliseconds, or 0 for an immediate one.
+// flushForGateway runs a flush_all that a gateway has forwarded, because only a member can commit one. at is the
+// time of the flush in Unix milliseconds, or 0 for an immediate one.
 func (s *clusterServices) flushForGateway(at int64) error {
 	if s.cfg.DisableFlushAll {
 		return watch.ErrFlushDisabled

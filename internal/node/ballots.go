@@ -15,9 +15,8 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// A ballot is a Paxos proposal number, which consists of a counter and a proposer ID. A node must never use
-// a ballot twice, even across restarts. It therefore writes an upper bound for its ballot counters to the
-// data directory before it uses them. That bound is the ballot reservation.
+// A node must never use a ballot twice, even across restarts. It therefore writes an upper bound for its ballot
+// counters to the data directory before it uses them. That bound is the ballot reservation.
 
 // lostBallotsGap covers the ballots that this node may have sent to other replicas without storing
 // them: 64 reservations of release 0.4.0.
@@ -37,8 +36,8 @@ func (d *localData) loadBallots(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("rebuild the ballot reservation: %w", err)
 	}
-	// A single node with a memory store keeps its proposer ID (seat) over a restart. Its empty store then
-	// does not show that it has used no ballot.
+	// A single node with a memory store keeps its seat over a restart. Its empty store then does not show that it
+	// has used no ballot.
 	keepsSeatWithoutData := d.cfg.Store == StoreMemory && len(top.Nodes) == 1 && !d.dir.IsNew()
 	counter = max(counter, stored)
 	if counter == 0 && !keepsSeatWithoutData {

@@ -11,9 +11,8 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// carryover holds what a node keeps from one instance to the next. An instance is one run of the node's
-// components, and a restart (ErrRestart) replaces it without ending the process. The supervisor owns the
-// carryover, and only one instance uses it at a time.
+// carryover holds what a node keeps from one instance to the next. The supervisor owns the carryover, and only one
+// instance uses it at a time.
 type carryover struct {
 	loginKey string     // The password in the data directory's login file
 	events   *audit.Log // Nil until the first instance creates it
@@ -38,7 +37,7 @@ func (c *carryover) openStore(cfg memory.Config) (store.Engine, error) {
 	return c.store, err
 }
 
-// openHints returns the memory store for hints, which are writes that this node holds for other nodes (hints.go).
+// openHints returns the memory store for hints.
 func (c *carryover) openHints(cfg memory.Config) (store.Engine, error) {
 	err := openOnce(&c.hints, cfg)
 	return borrowedEngine{c.hints}, err

@@ -19,7 +19,6 @@ import (
 // This file connects the removal of many keys to the cluster: flush_all, the flush of a prefix, and the
 // delete of a prefix. Package bulkdelete has the logic.
 //
-// A flush is one topology change that hides all earlier records. A delete lists the keys and deletes them.
 // The parameter at is the time of a flush in Unix milliseconds; 0 means now.
 
 func (k *keyService) newDeleter() *bulkdelete.Deleter {
@@ -65,8 +64,8 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 	return s, ctx.Err()
 }
 
-// DeleteEverywhere implements bulkdelete.Replicas.
-// It deletes always-writable (eventually consistent) keys on all their replicas, and not only on a quorum.
+// DeleteEverywhere implements bulkdelete.Replicas. It deletes always-writable keys on all their replicas, and not
+// only on a quorum.
 func (k *keyService) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
 	return k.deleteThroughReplica(ctx, k.cluster.members.Topology(), keys, 0 /* position */)
 }

@@ -171,7 +171,7 @@ func DefaultConfig() Config {
 const (
 	// minCache is the lowest value of --cache, in bytes.
 	minCache = 8 << 20
-	// minMemory must be at least memory.MinLimit.
+	// minMemory is the lowest value of --memory, in bytes.
 	minMemory = 8 << 20
 )
 

@@ -14,8 +14,7 @@ import (
 	"unkai/internal/store/disk"
 )
 
-// A node must not discard a damaged store or a former bucket on disk that may be the last copy of a key. Other
-// replicas cover such data if they hold every acknowledged write that it has.
+// A node must not discard a damaged store or a former bucket on disk that may be the last copy of a key.
 
 // storeDamage describes a store that the node must not serve.
 type storeDamage struct {
@@ -26,7 +25,6 @@ type storeDamage struct {
 }
 
 // coverageInterval is the time between two checks of the other replicas.
-// Each check sends requests to other nodes, and a longer interval would delay this node's return.
 const coverageInterval = 500 * time.Millisecond
 
 // awaitCoverage waits until intact replicas hold every acknowledged write of the damaged store. An

@@ -51,9 +51,6 @@ func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
 // openCoordinators creates the coordinators of both consistency modes, and the counters and limits
 // of namespaces. It needs the replica. The node has used no ballot counter above minCounter, and reserve
 // persists a higher bound.
-//
-// Strong keys change in CASPaxos rounds, and always-writable keys are eventually consistent. A turn is
-// a node's right to run the rounds of a bucket (package handover).
 func (n *instance) openCoordinators(p *components, minCounter uint64, reserve func(uint64) error) {
 	network := n.members.Network()
 	p.Turns = handover.New(handover.Config{
@@ -96,7 +93,6 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 }
 
 // groupSizeRecorder returns nil for a node without a frontend, which reports no warnings about clients.
-// A group is the one record that holds all keys with the same hash tag (package hashtag).
 func groupSizeRecorder(front *frontend.Server) func(name []byte, hash uint64, oldSize, size int) {
 	if front == nil {
 		return nil

@@ -4,18 +4,14 @@
 //
 // # Terms
 //
-//   - An instance is one run of a node's components. A supervisor runs one instance at a time, and a
-//     restart replaces the instance within the same process.
+//   - A supervisor runs one [instance] of the node's components at a time, and a restart replaces the instance
+//     within the same process.
 //   - The components (variable p) are the parts of an instance that need an open store. The cluster
 //     services work without one.
 //   - The phase says why a starting or stopping instance does not serve, and is otherwise "". A running instance
 //     can still reject requests (keyService.isReady).
-//   - An incarnation is a node's life with one copy of its data. A node that has lost data rejoins as a
-//     new incarnation.
-//   - Other replicas cover a store if they hold every acknowledged write that it has.
-//   - To salvage a damaged store is to replace it with one that has its readable records.
+//   - Other replicas cover a store or a bucket if they hold every acknowledged write that it has ([recovery.Coverage]).
 //   - A store's generation is a number that only grows. It reveals an older copy of the store.
-//   - Hints are records of always-writable keys that the node holds for other nodes, in a second store.
 //
 // # Startup
 //

@@ -11,8 +11,7 @@ import (
 // This file connects the coordinator of always-writable keys (package eventual) to the node. It also has
 // the adapters through which repair and migration treat both consistency modes alike.
 
-// newEventual creates the coordinator of always-writable (eventually consistent) keys. The node has used
-// no ballot counter above minCounter.
+// newEventual creates the coordinator of always-writable keys. The node has used no ballot counter above minCounter.
 func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coordinator {
 	return eventual.New(eventual.Config{
 		Self:            n.id,

@@ -20,12 +20,9 @@ const (
 	hintMemoryDivisor = 8
 )
 
-// A hint is a record of an always-writable key that this node stores for the key's replicas, for example because
-// too few of them confirmed a write. The node delivers it to them later (hinted handoff). Hints have a store of
-// their own.
-//
-// A restart with ErrRestart replaces the node's components without ending the process. localData.carried holds
-// the state that survives it, including a hint store in memory (carryover.go).
+// The node stores a hint if, for example, too few of a key's replicas confirmed a write, and delivers it to them
+// later (hinted handoff). Hints have a store of their own. localData.carried keeps a hint store in memory across a
+// restart (carryover.go).
 
 // hintLimit returns the maximum size in bytes of the hints that this node stores.
 // Above it, the node rejects new hints, so that a long outage of a peer cannot use up its space.

@@ -25,9 +25,8 @@ import (
 	"unkai/internal/store/datadir"
 )
 
-// instance is one run of a node, from opening its components to closing them. It only connects its parts,
-// which have their own state. The supervisor starts a new instance in the same process after ErrRestart, for
-// example for a recovery. The package comment lists the steps of open.
+// instance is one run of a node, from opening its components to closing them. It only connects its parts, which
+// have their own state. The package comment lists the steps of open.
 type instance struct {
 	*env
 	clusterServices

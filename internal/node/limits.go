@@ -10,9 +10,7 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// newLimiter creates the component that enforces the limits of namespaces, and evicts keys from those
-// that are caches.
-// A namespace is a key prefix with its own settings.
+// newLimiter creates the component that enforces the limits of namespaces, and evicts keys from those that are caches.
 func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 	return limits.New(limits.Config{
 		Self:           s.id,

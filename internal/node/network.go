@@ -126,8 +126,7 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 	})
 }
 
-// openJobs creates the operator of jobs. A job is a change to the cluster that migrates buckets, such as
-// attaching or replacing a node.
+// openJobs creates the operator of jobs.
 func (n *instance) openJobs() {
 	n.jobs = jobs.New(jobs.Config{
 		Self:           n.id,

@@ -52,7 +52,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 	})
 	n.data.store.checkpoint = checkpoint{} // Frees its memory
 	n.keys.components.Store(p)
-	// Nodes request permits from each other, so that they take turns running a bucket's CASPaxos rounds.
+	// Nodes request permits from each other, so that they take turns running a bucket's rounds.
 	n.inbound.handovers.open(p.Turns) // Before the first round, because a rejection counts as a permit
 	n.startTasks(p)
 	n.admitPeers(p)

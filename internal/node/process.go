@@ -10,7 +10,6 @@ import (
 )
 
 // processState is the lifecycle of an instance: its goroutines, its fatal error, and why it does not serve.
-// An instance is one run of the node's components (instance.go). A restart replaces it within the process.
 type processState struct {
 	*lifecycle.Process
 	clock  *clock.Clock                // Cluster time and uptime

@@ -16,11 +16,10 @@ import (
 // An attempt may copy much of the store before it fails, and the operator needs time to free space.
 const spaceRetryDelay = 10 * time.Second
 
-// recoveringStore implements recovery.Store. It opens the node's store for a recovery, in which the
-// surviving nodes merge their records after a disaster.
+// recoveringStore implements recovery.Store. It opens the node's store for a recovery.
 //
 // A normal start never serves from a damaged store. A recovery wants every record that is left, so this type
-// salvages such a store: it replaces the store with one that has the readable records.
+// salvages such a store.
 type recoveringStore struct {
 	opener      engineOpener
 	buckets     int                   // The number of buckets in the recovered cluster

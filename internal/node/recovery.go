@@ -15,13 +15,10 @@ import (
 	"unkai/internal/store/disk"
 )
 
-// This file connects the node to package recovery. In a recovery, the surviving nodes merge their
-// records after a disaster, and fence the lost nodes so that those cannot return. The operator starts it
-// with 'unkai recover', or by starting nodes on snapshots with --restored.
+// This file connects the node to package recovery.
 
-// openJournal finishes a committed recovery, and rejects a node that a recovery has fenced.
-// The journal persists the progress of a recovery across restarts (recovery.Journal). openJournal also loads two
-// records for the operator: whether the node has lost hints, and which replaced stores it has kept on disk.
+// openJournal finishes a committed recovery, and rejects a node that a recovery has fenced. openJournal also loads
+// two records for the operator: whether the node has lost hints, and which replaced stores it has kept on disk.
 func (n *instance) openJournal() error {
 	journal, installed, err := recovery.OpenJournal(n.data.dir)
 	if err != nil {

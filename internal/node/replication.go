@@ -57,10 +57,8 @@ func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 	}
 }
 
-// openRepair creates the repairer, the sweeper and the scrubber. It needs the coordinators.
-// The repairer runs anti-entropy repair. The sweeper expires items and purges tombstones. The scrubber reads
-// the store in the background to find corrupt records. A pair digest covers all buckets that two nodes share,
-// so one comparison can show that none of them needs repair.
+// openRepair creates the repairer, the sweeper and the scrubber. It needs the coordinators. A pair digest covers
+// all buckets that two nodes share, so one comparison can show that none of them needs repair.
 //
 // p.Eventual coordinates always-writable keys. It requests extra comparisons with NeedsComparison. OnBucketEqual
 // reports equal replicas to it, with the logical Timestamp at which the comparison started.

@@ -10,8 +10,7 @@ import (
 	"unkai/internal/server/sentinel"
 )
 
-// Redis Sentinel clients ask a sentinel for the address of the master, and send all commands there. Any
-// node can serve them, so the nodes with a Sentinel port agree on one of them as the master.
+// Any node can serve Sentinel clients, so the nodes with a Sentinel port agree on one of them as the master.
 
 // openSentinel creates the directory, which tracks the master, if the node has a Sentinel port. A node
 // without one only responds to the requests of those that have one.

@@ -17,8 +17,7 @@ var ErrDrained = membership.ErrDrained
 // closes the store only after all users of the store have stopped. It closes the HTTP server last, so health
 // checks get a response during the shutdown.
 //
-// An instance is one run of the node's components (instance.go). The checkpoint that close saves spares the
-// next start a scan of the store (checkpoint.go).
+// The checkpoint that close saves spares the next start a scan of the store (checkpoint.go).
 func (n *instance) close(ctx context.Context) error {
 	n.process.setPhase("stopping")
 	if n.process.Err() != nil {

@@ -15,15 +15,13 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// This file opens the node's store, and decides what happens if the store is damaged, missing or an older
-// copy. The node has then lost Paxos promises, so it must not serve. It waits until other replicas cover
-// the store, which means that they hold every acknowledged write (coverage.go). It then rejoins as a new
-// incarnation with an empty store. A node that has lost a memory store rejoins without that wait. See
-// docs/decisions/recovery.md.
+// This file opens the node's store, and decides what happens if the store is damaged, missing or an older copy. The
+// node has then lost Paxos promises, so it must not serve. It waits until other replicas cover the store
+// (coverage.go). It then rejoins as a new incarnation with an empty store. A node that has lost a memory store
+// rejoins without that wait. See docs/decisions/recovery.md.
 
-// nodeStore is an instance's open store.
-// An instance is one run of the node's components. A restart within the process replaces the instance, and
-// localData.carried keeps a memory store across that restart.
+// nodeStore is an instance's open store. A restart within the process replaces the instance, and localData.carried
+// keeps a memory store across that restart.
 type nodeStore struct {
 	engine     store.Engine // Nil until the store is open
 	checkpoint checkpoint   // Empty unless the store is unchanged since a graceful shutdown
@@ -120,8 +118,6 @@ func (d *localData) openDiskStore(ctx context.Context) error {
 const coverageLifetime = 30 * time.Second
 
 // tryRejoin reports whether the managers have started a new incarnation in time.
-// An incarnation is a node's life with one copy of its data. The managers are the nodes that decide each
-// topology by majority vote.
 func (d *localData) tryRejoin(ctx context.Context) (bool, error) {
 	limited, cancel := context.WithTimeout(ctx, coverageLifetime)
 	defer cancel()

@@ -20,9 +20,8 @@ var ErrRestart = recovery.ErrRestart
 // The node cannot restart until that instance has closed.
 const interruptTimeout = 5 * time.Second
 
-// supervisor runs the instances of a node, one at a time. A node restarts in this way to recover its data
-// or to rebuild its hint store. An instance is one run of the node's components, from opening them to
-// closing them. The process and the node's addresses stay the same across a restart.
+// supervisor runs the instances of a node, one at a time. A node restarts in this way to recover its data or to
+// rebuild its hint store. The process and the node's addresses stay the same across a restart.
 //
 // An instance waits if its startup needs other nodes or an operator, as during a recovery. It then calls
 // onWaiting, which makes start return although the node does not serve yet.

@@ -16,12 +16,8 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// Nodes implements api.ClusterInspector. It queries all members concurrently, and lists retired
-// nodes separately. Such a node was replaced or detached while it was down, and may still have writes to hand
-// off. Nodes fails only if this node has no topology yet.
-//
-// The managers are the nodes that decide each topology. A forecast is an automatic action that their leader
-// plans for a node (api.Forecast).
+// Nodes implements api.ClusterInspector. It queries all members concurrently, and lists retired nodes separately.
+// Nodes fails only if this node has no topology yet.
 func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	m := s.Members
 	top := m.Topology()

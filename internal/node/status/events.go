@@ -69,8 +69,7 @@ func (s *EventReporter) Events(ctx context.Context) (api.EventList, error) {
 	return out, nil
 }
 
-// jobEvents returns the events for a job's start and, if it has ended, its end. A job is a change to the
-// cluster that migrates buckets.
+// jobEvents returns the events for a job's start and, if it has ended, its end.
 func (s *EventReporter) jobEvents(j *api.Job) []api.Event {
 	nodes := make([]string, len(j.Nodes))
 	for i, id := range j.Nodes {

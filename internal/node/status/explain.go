@@ -17,9 +17,7 @@ import (
 	"unkai/internal/store"
 )
 
-// This file implements 'unkai locate' and 'unkai explain', which show where a key is stored and what each
-// replica has. In a namespace with hash tags, the keys with one tag share a record, which is called a
-// group.
+// This file implements 'unkai locate' and 'unkai explain', which show where a key is stored and what each replica has.
 
 // Locate implements api.ClusterInspector.
 // It returns a key's bucket, replicas and coordinator without a request to another node.

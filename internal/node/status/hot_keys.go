@@ -12,7 +12,6 @@ import (
 )
 
 // maxHotKeys is the maximum number of hot keys reported for the cluster.
-// It matches the limit of each node's list in package activity.
 const maxHotKeys = 32
 
 func (s *Reporter) handleHotKeys(unkai.NodeID, rpc.Empty) ([]activity.HotKey, error) {

@@ -13,9 +13,8 @@ import (
 // The time of the last backup is kept in memory on every node. Nodes exchange it and keep the later
 // time, so it is lost only if all nodes that know it stop before they pass it on.
 
-// lastBackupSyncInterval is how often a node exchanges the time with the managers.
-// The managers are the few nodes that decide each topology. The exchange can be rare, because RecordBackup
-// notifies the reachable nodes at once.
+// lastBackupSyncInterval is how often a node exchanges the time with the managers. The exchange can be rare,
+// because RecordBackup notifies the reachable nodes at once.
 const lastBackupSyncInterval = 30 * time.Second
 
 // RecordBackup records on all reachable nodes that a backup of all keys has just completed.

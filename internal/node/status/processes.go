@@ -23,9 +23,7 @@ const (
 	diagnosticsMethod rpc.Method[rpc.Empty, *api.Diagnostics]  = "diagnostics"
 )
 
-// maxDiagnostics limits the concurrent calls of diagnosticsMethod. Each collects profiles, which is costly
-// for a node that may already be struggling.
-// The node rejects further calls.
+// maxDiagnostics limits the concurrent calls of diagnosticsMethod. The node rejects further calls.
 const maxDiagnostics = 2
 
 // processReport describes a node's process: its version, resource usage and view of outages.

@@ -99,10 +99,7 @@ func listReplicas(top *topology.View) [][]int {
 	return buckets
 }
 
-// listNamespaces returns the namespaces whose keys are routed differently than they would be without
-// the namespace.
-// A namespace is a key prefix with its own settings. Its home zone coordinates its keys. With hash tags, all
-// keys with the same tag share one record, which is called a group.
+// listNamespaces returns the namespaces whose keys are routed differently than they would be without the namespace.
 func listNamespaces(top *topology.View) []routes.Namespace {
 	var table routes.Table
 	for i := range top.Namespaces {
@@ -117,9 +114,8 @@ func listNamespaces(top *topology.View) []routes.Namespace {
 	return table.Namespaces
 }
 
-// describeNodes returns the members' client addresses. It sends a request only to processes that it
-// has not seen before. s.routes.mu must be held.
-// A slow node counts as down if no bucket needs it (peers.View.CanSkip).
+// describeNodes returns the members' client addresses. It sends a request only to processes that it has not seen
+// before. s.routes.mu must be held. A slow node counts as down if [peers.View.CanSkip] holds.
 func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 	isServing, bootID := s.Members.ServingFunc(top), s.Members.Network().BootID
 	listens := map[unkai.NodeID]listenAddress{}

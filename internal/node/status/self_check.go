@@ -39,8 +39,7 @@ var (
 	})
 )
 
-// SelfCheck finds the impairments that the membership does not see itself. An impairment is something
-// that a running node cannot do, such as reconnecting to its peers. Heartbeats carry impairments to the
+// SelfCheck finds the impairments that the membership does not see itself. Heartbeats carry impairments to the
 // other nodes. Set the exported fields before the network starts.
 type SelfCheck struct {
 	Self    unkai.NodeID

@@ -82,7 +82,6 @@ func (s *Reporter) addCluster(out *stats.Lines, top *topology.Topology) {
 }
 
 // addRole adds the lines of "stats cluster" that describe this node's work in the cluster.
-// The managers are the nodes that decide each topology by majority vote.
 func addRole(out *stats.Lines, manager *api.ManagerStatus, ops *api.OperationStats) {
 	out.Add("epoch_since", manager.TopologyChangedAt/1000)
 	out.AddFlag("manager", manager.IsManager)

@@ -14,8 +14,7 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// A target is the address of a metrics port that Prometheus scrapes. This file lists the targets of nodes
-// and gateways for Prometheus's HTTP service discovery.
+// This file lists the metrics ports of nodes and gateways, as targets for Prometheus's HTTP service discovery.
 
 // metricsAddresses caches the listen address of each member's metrics port.
 type metricsAddresses struct {
