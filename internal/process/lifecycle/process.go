@@ -14,8 +14,7 @@ import (
 	"time"
 )
 
-// stopTimeout limits how long a process waits for its clients after a failure.
-// It exceeds the default request timeout of two seconds, so that requests in flight can finish.
+// stopTimeout limits how long a process waits for its clients after a failure. Requests in flight can finish within it.
 const stopTimeout = 10 * time.Second
 
 // Config connects a Process to its node or gateway.

@@ -112,8 +112,7 @@ func (lines *Lines) AddStore(s *Store) {
 	lines.Add("unkai_timeouts", s.Timeouts)
 }
 
-// vnodes is how many virtual nodes a node of weight 1 has. Only the stats of Kai, a predecessor whose names
-// Unkai keeps, report it.
+// vnodes is how many virtual nodes a node of weight 1 has. Only the stats of Kai report it.
 const vnodes = 128
 
 // AddProcess adds the lines of "stats" that every node and gateway knows locally. Kai's
