@@ -1,10 +1,10 @@
 // Package bulkdelete removes all keys with a prefix, on a node or a gateway. See
 // docs/decisions/clearing-a-prefix.md.
 //
-// There are two methods. A flush is one topology change that hides all earlier records of the
-// prefix. A delete lists the keys and deletes them. If it cannot check every replica of always-writable keys, it
-// falls back to a flush where that is possible, and otherwise fails. A survey collects the state of all nodes for
-// that check. The check is needed because a single replica or hint may hold the only copy of such a key.
+// There are two methods. A flush is one topology change that hides all earlier records of the prefix. A delete
+// lists the keys and deletes them. If it cannot check every replica of always-writable keys, it falls back to a
+// flush where that is possible, and otherwise fails. A [Survey] supplies the facts for that check. The check is
+// needed because a single replica or hint may hold the only copy of such a key.
 //
 // The package starts no goroutines. Deleter.mu is never held during a call to another package.
 package bulkdelete
@@ -39,7 +39,8 @@ type Replicas interface {
 	DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error)
 }
 
-// Survey is the state of all nodes. Gateways receive it as gob, which sends the field names.
+// Survey lists the nodes that are unreachable, may hold writes that no replica has, or have missed the last prefix
+// flush. Gateways receive it as gob, which sends the field names.
 type Survey struct {
 	Nodes       int
 	Unreachable []unkai.NodeID
@@ -88,14 +89,12 @@ const (
 	// maxRunning limits the concurrent deletes. Further ones are rejected. Any client can start a delete, and
 	// each holds a page of keys in memory.
 	maxRunning = 64
-	// pageKeys is the number of keys that a delete lists at a time, and batchKeys the number that it
-	// deletes in one batch.
-	// Larger values would need fewer round trips, but more memory. A delete reports its progress once per page.
+	// pageKeys is the number of keys that a delete lists at a time, and batchKeys the number that it deletes in one
+	// batch. A delete reports its progress once per page.
 	pageKeys  = 2048
 	batchKeys = 256
 	// retryTimeout is long enough for a failover.
-	retryTimeout = 5 * time.Second
-	// retryInterval is a small part of retryTimeout, so that a delete resumes soon after a failover.
+	retryTimeout  = 5 * time.Second
 	retryInterval = 100 * time.Millisecond
 	// probeTimeout leaves time for a flush within the one second for which frameworks wait.
 	probeTimeout = 200 * time.Millisecond

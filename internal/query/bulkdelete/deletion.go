@@ -14,9 +14,8 @@ import (
 // deletion is one running delete. It lists the keys of a prefix page by page, and deletes each page
 // in batches. One goroutine uses it.
 //
-// A write of an always-writable (eventually consistent) key may exist on only one replica, or only as a hint
-// that another node holds for a replica. A listing could miss it, and the key would return after the delete. A
-// Survey (deleter.go) shows which nodes are unreachable or may still hold hints.
+// A write of an always-writable key may exist on only one replica, or only as a hint. A listing could miss it, and
+// the key would return after the delete. A [Survey] shows whether that is possible.
 type deletion struct {
 	Cluster
 	isEventual func(key []byte) bool

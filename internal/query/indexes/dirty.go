@@ -6,10 +6,9 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// dirtySet is a bitmap of the hashes whose records have lost terms, and so may have stale entries. Hashes
-// share bits, so it has false positives. A term is an indexed value of a record. Writes never remove index
-// entries, so they mark the record here instead. A collection (gc.go) later checks the entries of the
-// marked hashes.
+// dirtySet is a bitmap of the hashes whose records have lost terms, and so may have stale entries. Hashes share
+// bits, so it has false positives. Writes never remove index entries, so they mark the record here instead. A
+// collection (gc.go) later checks the entries of the marked hashes.
 type dirtySet struct {
 	words [1 << 18]atomic.Uint64 // 2 MiB, indexed by the low 24 bits of a hash
 	count atomic.Int64           // How often a record has lost terms

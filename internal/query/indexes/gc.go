@@ -14,12 +14,9 @@ import (
 	"unkai/internal/store"
 )
 
-// This file is the garbage collector for stale index entries. A collection takes the dirty set, scans
-// all entries, and looks up the records of the suspects: the entries with a dirty hash or in a
-// dropped bucket. It removes those whose record no longer has the term.
-//
-// An index entry pairs a term, which is an indexed value, with the hash of a key. Writes never remove
-// entries. They add the hash of a record that has lost a term to the dirty set (dirty.go).
+// This file is the garbage collector for stale index entries. A collection takes the dirty set, scans all entries,
+// and looks up the records of those with a dirty hash or in a dropped bucket. It removes those whose record no
+// longer has the term.
 
 const (
 	// gcInterval is how often the Maintainer checks for garbage. It collects once the dirty records
@@ -27,12 +24,11 @@ const (
 	// Each collection scans all entries, so it must find enough garbage to be worth that scan.
 	gcInterval = 10 * time.Second
 	minDirty   = 100
-	// gcBatchSize is the number of suspects checked together. It is large so that several share a
-	// bucket. bucketBatchSize limits those of one bucket.
+	// gcBatchSize is the number of suspects checked together. It is large, so that several share a bucket.
+	// bucketBatchSize limits those of one bucket.
 	gcBatchSize     = 64 << 10
 	bucketBatchSize = 1024
 	// entriesPerScan is the number of entries read between two waits for the throttle.
-	// Larger scans would reach the disk in longer unthrottled bursts.
 	entriesPerScan = 16 << 10
 	// dropDelay is the time from the drop of a bucket to the removal of its entries. One collection
 	// then covers all the buckets that a job has moved.
@@ -307,8 +303,7 @@ func (m *Maintainer) removeStaleEntries(ctx context.Context, active indexSet, ba
 	return nil
 }
 
-// findStaleEntries returns the entries in batch that are safe to remove. They must all be in bucket
-// b, sorted by hash.
+// findStaleEntries returns the entries in chunk that are safe to remove. They must all be in bucket b, sorted by hash.
 func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b unkai.Bucket, batch []store.Candidate) (out []store.Candidate, err error) {
 	var ranges []store.HashRange
 	for _, c := range batch {

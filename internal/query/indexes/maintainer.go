@@ -52,13 +52,9 @@ type File interface {
 
 // Maintainer builds, drops and garbage-collects the indexes of a node.
 //
-// The topology defines the secondary indexes, and each node indexes the records that it stores. An entry
-// pairs a term, which is an indexed value, with the hash of a key. The store writes the entries of each new
-// record, through the indexer that the Maintainer installs. The Maintainer backfills those of the existing
-// records, one bucket at a time.
-//
-// Writes never remove entries. A record that has lost a term is dirty until a collection, which is one run of
-// the garbage collector (gc.go), removes its stale entries.
+// The topology defines the secondary indexes, and each node indexes the records that it stores. The store writes
+// the entries of each new record, through the indexer that the Maintainer installs. The Maintainer backfills those
+// of the existing records, one bucket at a time.
 type Maintainer struct {
 	Config
 	changed  wait.Signal          // Wakes Run
@@ -95,14 +91,11 @@ type indexState struct {
 const (
 	// saveInterval is how often a build saves its progress. A crash repeats the work since then.
 	saveInterval = 10 * time.Second
-	// retryInterval is the wait after a failed step. Each failure logs a warning, so a short wait would
-	// flood the log while the disk fails.
+	// retryInterval is the wait after a failed step.
 	retryInterval = 5 * time.Second
-	// sliceBytes is the approximate size of one scan. The build waits for the throttle only between scans, so
-	// a larger one would delay clients for longer.
+	// sliceBytes is the approximate size of one scan. The build waits for the throttle only between scans.
 	sliceBytes = 4 << 20
 	// averageWindow is the number of buckets in the moving average of the build time.
-	// The average estimates the remaining time, which one slow bucket should not change much.
 	averageWindow = 16
 )
 

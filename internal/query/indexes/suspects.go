@@ -11,10 +11,6 @@ import (
 	"unkai/internal/store"
 )
 
-// An entry of a secondary index pairs a term, which is an indexed value, with the hash of a key. The entry is
-// stale if the record no longer has the term. A suspect is an entry that may be stale. The garbage collector
-// (gc.go) looks up the record of each suspect before it removes the entry.
-
 // checksumTable finds the keys that may have stale entries, using one sequential scan of the
 // records and one of the entries. On disk that is many times faster than looking up the record of
 // each entry.

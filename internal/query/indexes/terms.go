@@ -19,8 +19,8 @@ type index struct {
 	unreadable *atomic.Int64
 }
 
-// indexSet extracts the terms (indexed values) of a record for all indexes. The store calls it on
-// each write, so a set is never modified. withIndexes returns a new one.
+// indexSet extracts the terms of a record for all indexes. The store calls it on each write, so a set is never
+// modified. withIndexes returns a new one.
 type indexSet []index
 
 // withIndexes returns a set for the given indexes. It reuses the counters of those that are also in
@@ -88,8 +88,7 @@ func (s indexSet) coversKey(key []byte) bool {
 	return false
 }
 
-// appendRecord appends the terms of r. A record with CausalMeta belongs to an always-writable (eventually
-// consistent) key, and may hold several conflicting versions (siblings).
+// appendRecord appends the terms of r.
 func (x *index) appendRecord(dst []store.Term, r *store.Record) []store.Term {
 	switch {
 	case len(r.CausalMeta) > 0:

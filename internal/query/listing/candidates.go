@@ -16,12 +16,11 @@ import (
 	"unkai/internal/store"
 )
 
-// This file serves MsgQuery on a replica. The replica collects key hashes from its local indexes and
-// looks up their keys. These keys are only candidates: the requester reads each one and tests its value. A query
-// without conditions searches the buckets instead of the indexes (sparse.go).
+// This file serves MsgQuery on a replica. The replica collects key hashes from its local indexes and looks up their
+// keys. The requester reads each of these candidates and tests its value. A query without conditions searches the
+// buckets instead of the indexes (sparse.go).
 
 // Indexes gives access to this node's secondary indexes.
-// An index entry pairs a term, which is an indexed value, with the hash of a key.
 type Indexes interface {
 	// IsBuilt reports whether an index covers all records on this node.
 	IsBuilt(number uint32) bool
@@ -239,8 +238,7 @@ type keyLookup struct {
 	ended    bool   // The response is complete, and covered is final
 }
 
-// lookUpKeys adds the keys with these hashes to the response. It does at least one batch, even
-// after lookupTimeout.
+// lookUpKeys adds the keys with these hashes to the response. It does at least one scan, even after lookupTimeout.
 func (l *Lister) lookUpKeys(n *keyLookup, hashes []uint64) error {
 	space := l.View().Space()
 	top := l.View()

@@ -8,8 +8,8 @@
 //   - A response covers a hash if it omits no key from the first requested hash up to that one.
 //   - A key is uncertain if the replicas' records do not decide its value. The Lister then reads it.
 //   - A read is an ordinary get of one key through the router, as a client would send it.
-//   - A group is the one record that holds all keys with the same hash tag. Those keys are its members.
 //   - A candidate is a key that may match a query, according to one node.
+//   - A step is the buckets that a pager lists concurrently. A listing is sparse if a step finds almost no keys.
 //   - The distance factor enlarges requests to distant replicas (bucketrpc.Client.DistanceFactor).
 //
 // # Listing

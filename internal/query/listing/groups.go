@@ -9,10 +9,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// In a namespace with hash tags, a record holds a group of keys (package hashtag). A listing treats that record
-// like any other until it knows its value, and then returns the members in its place. They all have the
-// record's hash, so they are on the same page. A replica sends the value of each record that is a group
-// in its own topology, even if the listing needs no values.
+// A listing treats a group's record like any other until it knows its value, and then returns the members in its
+// place. They all have the record's hash, so they are on the same page. A replica sends the value of each record
+// that is a group in its own topology, even if the listing needs no values.
 
 // predatesGroups reports whether a record remains from before its namespace got hash tags. It is not a key: a
 // client that uses its name reaches a member of some group. IsGrouped tests for a namespace with hash tags,

@@ -149,8 +149,6 @@ func (l *Lister) isMember(b unkai.Bucket, e unkai.Epoch) bool {
 }
 
 // listScan builds a replica's response to MsgListKeys.
-// A group is the one record that holds all keys with the same hash tag (groups.go). A raw value is the index
-// terms that a client supplied, followed by the value (package terms).
 //
 // The flag wantValues includes the values in the response. countValues counts them against the byte limit even if
 // they are omitted. omitSizes allows the response to report their sizes as 0.

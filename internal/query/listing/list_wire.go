@@ -9,9 +9,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file encodes the messages with which a node lists the records of one bucket on a replica. A response
-// that reaches a limit ends early. It covers the hashes up to which it omits no record. A raw value is the
-// index terms that a client supplied, followed by the value (package terms).
+// This file encodes the messages with which a node lists the records of one bucket on a replica. A response that
+// reaches a limit ends early.
 
 // A MsgListKeys request, after the kind, the bucket and its epoch (sizes in bytes):
 //

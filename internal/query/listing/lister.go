@@ -21,9 +21,7 @@ import (
 
 // Lister lists and queries the keys of the cluster. Set its exported fields before use.
 //
-// A listing walks the hash space in order, bucket by bucket, and returns the keys in pages. Its cursor is a
-// hash, so no node keeps state between pages. This file builds the pages. A Lister also serves the requests
-// that other nodes send for their pages (handler.go).
+// A Lister also serves the requests that other nodes send for their pages (handler.go).
 type Lister struct {
 	*bucketrpc.Client
 	// RunBatch runs at least one of the batch's operations that have no result yet, through the
@@ -48,7 +46,6 @@ const (
 	// maxPages limits the pages built concurrently. Each uses a few MB.
 	maxPages = 4
 	// maxWait is how long a further page waits before it fails with ErrBusy.
-	// Together with pageTimeout and retryTimeout, it must stay below adminclient.ListTimeout.
 	maxWait = 2 * time.Second
 	// maxBuckets limits the buckets listed concurrently. Their responses share the budget of one
 	// page. Distant replicas raise it by the distance factor, up to maxDistantBuckets.
@@ -149,12 +146,9 @@ func clampLimit(n, fallback, limit int) int {
 	return min(n, limit)
 }
 
-// pager builds one page of a listing. It works in steps, each of which lists one or more buckets
-// concurrently.
+// pager builds one page of a listing.
 //
-// A listing is sparse if a step finds almost no keys. Each node may then search many buckets in one request
-// (sparse.go). The distance factor grows with the round trip to the farthest reachable node
-// (bucketrpc.Client.DistanceFactor).
+// In a sparse listing, each node may search many buckets in one request (sparse.go).
 type pager struct {
 	*Lister
 	purpose

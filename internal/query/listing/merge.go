@@ -22,12 +22,8 @@ const (
 	valueBatchSize = 8
 )
 
-// bucketListing lists the keys of one bucket. It merges the replicas' responses key by key. A key is
-// certain if their records decide its value. Any other key is read as a client would read it.
-//
-// A strong key is a Paxos register, whose record is chosen once a write quorum has accepted it. An
-// always-writable key is eventually consistent. A group is the one record that holds all keys with the same
-// hash tag (groups.go).
+// bucketListing lists the keys of one bucket. It merges the replicas' responses key by key, and reads the uncertain
+// keys.
 //
 // With needsAll, every replica must respond. The listing then returns, without an item, each always-writable key
 // that may exist on any replica. A prefix delete uses this (package bulkdelete).

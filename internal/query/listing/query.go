@@ -26,9 +26,8 @@ const (
 // from their indexes. The pager reads each candidate as a client would, and tests the conditions on
 // the value.
 //
-// A query is broad if so many index entries match that a scan of all keys is cheaper (Lister.entryBudget). A
-// sparse listing uses a queryPager without conditions to find a rare prefix (sparse.go). A group is the one
-// record that holds all keys with the same hash tag (groups.go).
+// A query is broad if so many index entries match that a scan of all keys is cheaper (Lister.entryBudget). A sparse
+// listing uses a queryPager without conditions to find a rare prefix (sparse.go).
 type queryPager struct {
 	pager
 	where []terms.Condition

@@ -16,11 +16,11 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// Each node indexes only the records that it stores, so a query on a secondary index goes to all nodes.
-// Their responses are candidates: keys that may match. The candidates include every acknowledged write of a
-// strong key once max(R, W) replicas of each bucket have responded. For always-writable keys, the query waits for
-// all reachable nodes but needs only one replica of each bucket, so it can miss writes.
-// These are the quorums of a listing, which needs W matching responses to know that a strong record is chosen.
+// Each node indexes only the records that it stores, so a query on a secondary index goes to all nodes. They
+// respond with candidates. The candidates include every acknowledged write of a strong key once max(R, W) replicas
+// of each bucket have responded. For always-writable keys, the query waits for all reachable nodes but needs only
+// one replica of each bucket, so it can miss writes. These are the quorums of a listing, which needs W matching
+// responses to know that a strong record is chosen.
 
 // candidateSet holds the keys that may match a query, according to the indexes of a quorum of each
 // bucket's replicas.

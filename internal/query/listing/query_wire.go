@@ -12,9 +12,8 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// This file encodes the messages with which a node queries the secondary indexes of another node. A term is
-// an indexed value in a fixed-size encoding (package terms). A request without conditions searches for keys
-// by prefix alone (sparse.go).
+// This file encodes the messages with which a node queries the secondary indexes of another node. A request without
+// conditions searches for keys by prefix alone (sparse.go).
 
 // A MsgQuery request, after the kind (sizes in bytes):
 //

@@ -36,8 +36,7 @@ var (
 // it. It waits for enough replicas that the responses include every acknowledged write of a strong key.
 // Usually only one replica returns the values, and the others return their versions.
 //
-// Strong keys are linearizable. Always-writable keys are eventually consistent, so a write may be on only one
-// replica. The members of a bucket are its current replicas, followed by those to or from which it migrates.
+// The members of a bucket are its current replicas, followed by those to or from which it migrates.
 type quorumCall struct {
 	*Lister
 	purpose

@@ -17,19 +17,17 @@ import (
 // keys (canSearch), it continues as a query without conditions, for which each node searches many buckets in
 // one request.
 //
-// Each node returns candidates: the keys that may match, complete up to the hash in the field covered. The
-// requester then reads the candidates, and adds those that match to its page.
+// Each node returns candidates, complete up to the hash in the field covered. The requester then reads the
+// candidates, and adds those that match to its page.
 
 const (
-	// A listing is sparse if a step finds fewer than sparseKeys keys.
-	// A step lists one or more buckets concurrently (pager). A search needs a separate read of each key that it
-	// finds, so it is cheaper only if the keys are few.
+	// A listing is sparse if a step finds fewer than sparseKeys keys. A search needs a separate read of each key
+	// that it finds, so it is cheaper only if the keys are few.
 	sparseKeys = 8
 	// searchTimeout is how long a node searches for one request, and how long it waits for the throttle.
 	// It is far below retryTimeout, so that a search for a rare prefix returns its progress in time.
 	searchTimeout = 100 * time.Millisecond
 	// keysPerClockCheck is the number of keys that a search reads between two checks of its timeout.
-	// Reading the clock for every key would slow the scan.
 	keysPerClockCheck = 1024
 )
 

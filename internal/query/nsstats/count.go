@@ -18,12 +18,10 @@ import (
 	"unkai/internal/store"
 )
 
-// A namespace may change its consistency mode only while it is empty. The node that runs such a change
-// (package jobs) therefore has every member count its keys. A count scans the whole store, so it runs in
-// the background and the caller polls it.
-// Replicas reject writes to the namespace while the change is pending, so a count of 0 at that epoch stays valid.
-// A namespace is a key prefix with its own settings. A group is the one record that stores all the keys with
-// the same hash tag (package hashtag).
+// A namespace may change its consistency mode only while it is empty. The node that runs such a change (package
+// jobs) therefore has every member count its keys. A count scans the whole store, so it runs in the background and
+// the caller polls it. Replicas reject writes to the namespace while the change is pending, so a count of 0 at that
+// epoch stays valid.
 
 // CountRequest asks a node how many keys of a namespace it stores, including hints. The response
 // has the same type. The caller repeats the request with the same ID until the response is Done.

@@ -5,8 +5,8 @@
 //   - It counts the keys under a prefix on request (HandleCount), which tells the cluster whether the
 //     prefix is empty before its consistency mode changes. The count includes hints and stops at
 //     MaxCount. An interrupted count reports an error, so that it is never mistaken for zero keys.
-//   - It reports the keys, bytes and siblings in the buckets that this node coordinates (Report). The
-//     replica maintains these counters, so a report reads no records.
+//   - It reports the keys, bytes and siblings in the buckets of which this node is the first reachable replica
+//     (Report). The replica maintains these counters, so a report reads no records.
 //   - It counts operations and conflicting reads as they happen (RecordOps, RecordConflict).
 //
 // # Concurrency

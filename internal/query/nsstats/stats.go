@@ -9,11 +9,10 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// Stats are the statistics of one namespace. A node counts only the keys that it coordinates, so
-// the statistics of all nodes add up to those of the cluster. With many namespaces, Keys, Bytes and Siblings
-// are estimates from a sample of the buckets (replica.Trees.NamespaceUsage).
-// A namespace is a key prefix with its own settings. In this package, a node coordinates the buckets of which it
-// is the first reachable replica. Unlike the router, that rule ignores home zones and slow nodes.
+// Stats are the statistics of one namespace. Each key is counted by one node, so the statistics of all nodes add up
+// to those of the cluster. With many namespaces, Keys, Bytes and Siblings are estimates from a sample of the
+// buckets (replica.Trees.NamespaceUsage). A node counts the buckets of which it is the first reachable replica.
+// Unlike the router, that rule ignores home zones and slow nodes.
 type Stats struct {
 	Keys       int64 `json:"keys"`
 	Bytes      int64 `json:"bytes"`
