@@ -1,4 +1,6 @@
 // Package audit logs administrative requests and keeps a process's recent events.
+//
+// A bulk read is a listing or an export, which sends one request per page.
 package audit
 
 import (
@@ -14,7 +16,7 @@ import (
 	"unkai/internal/monitor/logqueue"
 )
 
-// class is a group of events with its own limit, so that a flood of one group cannot evict another.
+// class is a kind of event with its own limit, so that a flood of one class cannot evict another.
 type class int
 
 const (
@@ -73,7 +75,6 @@ func New(logger *slog.Logger, now func() int64) *Log { return &Log{logger: logge
 func (l *Log) Record(e api.Event) { l.RecordIfNew(e) }
 
 // RecordIfNew is Record, and returns false if it omitted e as the repetition of a bulk read.
-// A bulk read is a listing or an export, which sends one request per page; see readFilter.
 func (l *Log) RecordIfNew(e api.Event) bool {
 	if e.IsBulkRead() && !l.reads.admit(&e, l.now()) {
 		return false

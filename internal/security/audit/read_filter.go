@@ -9,12 +9,10 @@ import (
 	"unkai/internal/api"
 )
 
-// A bulk read is a listing or an export of many keys. Log.RecordIfNew uses this filter to record such a
-// read once per reader, prefix and minute, instead of once per page.
+// Log.RecordIfNew uses this filter to record a bulk read once per reader, prefix and minute, instead of once per page.
 
 const (
 	// readWindow is how long one event stands for the later pages of a bulk read, in milliseconds.
-	// A shorter window adds more lines for one long read, and a longer one hides more repeated reads.
 	readWindow = 60_000
 	// maxReadTargets limits the prefixes that are logged for one reader in one window. An application
 	// may list another prefix for each of its requests.

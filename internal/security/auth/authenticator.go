@@ -15,10 +15,6 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file checks a client's password against the bcrypt hash in the topology, which is the cluster's
-// shared configuration. bcrypt is slow by design, so the Authenticator caches its results and limits how
-// often it runs. doc.go lists the steps, and client.go holds the state of a connection.
-
 // BcryptCost is the bcrypt cost of new hashes. Tests lower it.
 var BcryptCost = bcrypt.DefaultCost
 

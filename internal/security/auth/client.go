@@ -9,10 +9,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// A Client supplies the permissions (the grant) for the requests of a memcached, Redis or Sentinel
-// connection. The HTTP server creates one for each request that it authenticates. The users are part of the
-// topology, the cluster's shared configuration. A change to a user therefore also applies to open
-// connections.
+// A Client supplies the permissions (the grant) for the requests of a memcached, Redis or Sentinel connection. The
+// HTTP server creates one for each request that it authenticates. The users are part of the topology, so a change
+// to a user also applies to open connections.
 
 // Client is the authentication state of one connection. It is anonymous until it logs in or presents
 // a user's certificate. One goroutine uses it.

@@ -14,8 +14,7 @@ import (
 
 const (
 	// An address may fail failureBurst logins in a row, and then one per refillInterval.
-	failureBurst = 16
-	// refillInterval barely delays a user who has mistyped.
+	failureBurst   = 16
 	refillInterval = time.Second
 	// maxAddresses limits the tracked addresses. Further addresses share the bucket overflowKey.
 	maxAddresses = 4096

@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// A certificate stops working when it or any issuer in its chain expires. This file finds the one that
-// expires first, so that Store.Status can warn of it and a reload can reject it. A bundle is the parsed
-// content of the certificate files (files.go).
+// A certificate stops working when it or any issuer in its chain expires. This file finds the one that expires
+// first, so that Store.Status can warn of it and a reload can reject it.
 
 // findFirstToExpire returns the certificate whose expiry ends the validity of own, which is a leaf and
 // its intermediates. A verifier needs only one valid chain, so the chain that lasts longest counts.

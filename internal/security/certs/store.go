@@ -17,7 +17,6 @@ import (
 )
 
 // pollInterval is the time between two checks of the files for changes.
-// Each check reads and hashes all the files. A longer interval delays the use of a renewed certificate.
 const pollInterval = 5 * time.Second
 
 // Store holds a server's certificates and reloads them when the files change. A reload does not
@@ -287,9 +286,8 @@ func (s *Store) PeerConfig() (*tls.Config, error) {
 	}, nil
 }
 
-// gatewayNamePrefix followed by a node's DNS name identifies a gateway certificate. The CA alone is
-// not enough: it usually issues client certificates too, and a gateway may access all keys.
-// A gateway is a stateless proxy that connects to the nodes' peer ports.
+// gatewayNamePrefix followed by a node's DNS name identifies a gateway certificate. The CA alone is not enough: it
+// usually issues client certificates too, and a gateway may access all keys.
 const gatewayNamePrefix = "gateway."
 
 // IsGateway reports whether the other side has a gateway's certificate.
