@@ -11,8 +11,7 @@ import (
 	"unkai/internal/security/auth"
 )
 
-// This file authenticates HTTP clients and checks the permission that a route requires. A grant
-// (access.Grant) holds a client's permissions, and a nil grant allows everything. The local user is any
+// This file authenticates HTTP clients and checks the permission that a route requires. The local user is any
 // process that can read the login file in the node's data directory.
 
 // noPermission marks a route that is public or whose handler checks permissions itself.

@@ -12,9 +12,9 @@ import (
 	"unkai/internal/core/access"
 )
 
-// This file serves /v1/hot, the most requested keys, and /v1/slow, the recent slow operations. A client
-// with the monitor permission may see these reports, but not every key in them. The handlers therefore hide
-// the keys that the client's grant (its permissions) does not let it read. A nil grant allows everything.
+// This file serves /v1/hot, the most requested keys, and /v1/slow, the recent slow operations. A client with the
+// monitor permission may see these reports, but not every key in them. The handlers therefore hide the keys that
+// the client's grant does not let it read.
 
 // respondToUser is like respondJSON, but first authenticates the client and passes its grant to f.
 func (s *Server) respondToUser(w http.ResponseWriter, r *http.Request, f func(*access.Grant) (any, error)) {
@@ -73,7 +73,6 @@ func binaryKey(key string) []byte {
 }
 
 // redactImpairments returns a copy of ft, which may be nil, without the keys that hide removes.
-// An impairment is something that a running node cannot do (api.Impairment), and it may name a key.
 func redactImpairments(ft *api.FaultTolerance, hide func(key *string, hidden *bool)) *api.FaultTolerance {
 	if ft == nil {
 		return nil

@@ -13,7 +13,7 @@
 // change the cluster or return values reject requests from web pages, except that the status page may read
 // keys. Errors from handlers carry a code in the header api.CodeHeader.
 //
-// A grant (access.Grant) holds a client's permissions. A nil grant allows everything.
+// A client's permissions are an [access.Grant]. A nil grant allows everything.
 //
 // # Concurrency
 //

@@ -16,9 +16,8 @@ func (s *Server) handleIdentity(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// addClusterHeader lets a client recognize the cluster before it sends credentials or a change.
-// The header holds a fingerprint of the cluster's ID. It is absent until the process has a topology.
-// Responses for /v1/keys/KEY never have it.
+// addClusterHeader lets a client recognize the cluster before it sends credentials or a change. It is absent until
+// the process has a topology. Responses for /v1/keys/KEY never have it.
 func (s *Server) addClusterHeader(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if a := s.cfg.Authenticator; a != nil && a.Ready() {

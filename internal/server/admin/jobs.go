@@ -11,11 +11,11 @@ import (
 	"unkai/internal/api"
 )
 
-// These handlers serve /v1/plan, /v1/jobs and /v1/job. A job moves buckets between nodes, for example to
-// attach one, and a plan is its preview. newMux checks the permissions, and Config.Operator does the work.
+// These handlers serve /v1/plan, /v1/jobs and /v1/job. newMux checks the permissions, and Config.Operator does the
+// work.
 
-// maxJSONBody limits the body of a request that handleJSON decodes, in bytes.
-// It bounds the memory for one request. A larger body is rejected as a bad request.
+// maxJSONBody limits the body of a request that handleJSON decodes, in bytes. A larger body is rejected as a bad
+// request.
 const maxJSONBody = 64 << 10
 
 func (s *Server) handlePlanJob(w http.ResponseWriter, r *http.Request) {

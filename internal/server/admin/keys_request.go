@@ -27,9 +27,9 @@ func badRequestf(format string, args ...any) error {
 	return httpError{errcode.BadRequest, fmt.Sprintf(format, args...)}
 }
 
-// parseOperation returns the operation for a request, without reading the body. Its Expiry is relative; the
-// caller adds the current time. The request is a GET, HEAD, PUT or DELETE of /v1/keys/KEY. Op.Kept means
-// that the value is raw: it includes the index terms that a client has supplied with termsHeader.
+// parseOperation returns the operation for a request, without reading the body. Its Expiry is relative; the caller
+// adds the current time. The request is a GET, HEAD, PUT or DELETE of /v1/keys/KEY. Op.Kept is set if a client has
+// supplied index terms with termsHeader.
 func parseOperation(r *http.Request, key string, maxKey int) (op unkai.Op, err error) {
 	switch {
 	case r.URL.RawQuery != "" || r.URL.ForceQuery:

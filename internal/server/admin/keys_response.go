@@ -17,8 +17,8 @@ import (
 	"unkai/internal/store"
 )
 
-// writeGetResponse responds to GET and HEAD of /v1/keys/KEY. The body is the value, and the headers carry
-// its ETag (the CAS unique), flags, TTL and client-supplied index terms. now is in Unix milliseconds.
+// writeGetResponse responds to GET and HEAD of /v1/keys/KEY. The body is the value, and the headers carry its ETag,
+// flags, TTL and client-supplied index terms. now is in Unix milliseconds.
 func (s *Server) writeGetResponse(w http.ResponseWriter, r *http.Request, conds conditions, res *unkai.Result, now int64) error {
 	it, h := &res.Item, w.Header()
 	explicitTerms, value := terms.SplitRawValue(it.Value)

@@ -14,11 +14,9 @@ import (
 
 // A lister never divides the keys with one hash, such as those of a hash tag, so its page can exceed the limit.
 // This file cuts such a page. The cursor then also has the last key, and the next request skips the keys up to it.
-// The lister (frontend.Lister) returns the keys for GET /v1/keys in hash order. A hash tag is the part of a
-// key in braces, by which a namespace can store several keys in one record (package hashtag).
+// The lister (frontend.Lister) returns the keys for GET /v1/keys in hash order.
 
 // defaultPageKeys is the default of the parameter "limit".
-// A larger page needs fewer requests, but the server holds the whole response in memory.
 const defaultPageKeys = 10_000
 
 // listCursor is the position at which a page starts.

@@ -9,7 +9,6 @@ import (
 )
 
 // These Prometheus metrics report the nodes that run but serve badly: slow, impaired or overloaded ones.
-// The collector in metrics.go reads them from an api.Status at each scrape.
 
 var slowNodeDesc = prometheus.NewDesc("unkai_node_slow", "1 for each node that requests avoid, or 2 if it cannot acknowledge writes. The cause is disk, cpu or link.", []string{"peer", "cause"}, nil)
 

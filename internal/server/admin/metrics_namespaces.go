@@ -10,8 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// These Prometheus metrics describe namespaces and always-writable keys. A namespace is a key prefix with
-// its own quorums and limits. The collector in metrics.go reads them from an api.Status at each scrape.
+// These Prometheus metrics describe namespaces and always-writable keys.
 
 // maxNamespaceLabels is how many namespaces, in prefix order, get their own label. The others share
 // one label.

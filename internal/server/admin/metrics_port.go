@@ -7,8 +7,7 @@ import (
 	"unkai/internal/base/setting"
 )
 
-// MaxMetricsConns is the maximum number of open connections to the metrics port.
-// Only monitoring systems use the port, so it needs far fewer than MaxConns.
+// MaxMetricsConns is the maximum number of open connections to the metrics port. Only monitoring systems use the port.
 const MaxMetricsConns = 32
 
 const metricsRouteList = `unkai

@@ -8,8 +8,7 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
-// These Prometheus metrics are latency histograms and timestamps. The collector in metrics.go reads them
-// from an api.Status at each scrape.
+// These Prometheus metrics are latency histograms and timestamps.
 
 var (
 	requestDurationDesc = prometheus.NewDesc("unkai_request_duration_seconds", "Seconds to execute the operations of this process's own clients, including failed ones. Pipelined operations share the duration of their batch.", []string{"operation"}, nil)

@@ -6,8 +6,7 @@ import (
 	"unkai/internal/api"
 )
 
-// These Prometheus metrics count the peer traffic between zones. A zone is a failure domain, such as a rack
-// or a site. The collector in metrics.go reads them from an api.Status at each scrape.
+// These Prometheus metrics count the peer traffic between zones.
 
 const zoneTrafficHelp = " the nodes of another zone, without TCP and TLS overhead. A gateway has no zone and reports all zones."
 

@@ -8,9 +8,7 @@ import (
 	"unkai/internal/core/access"
 )
 
-// These handlers serve /v1/namespaces. A namespace is a key prefix with its own consistency mode, quorums and
-// limits. newMux requires the operate permission for a change. A grant (access.Grant) holds a client's
-// permissions, and a nil grant allows everything.
+// These handlers serve /v1/namespaces. newMux requires the operate permission for a change.
 
 // handleNamespaces lists the namespaces. A client without the monitor or backup permission sees
 // only those whose keys it may read.

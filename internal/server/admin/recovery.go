@@ -6,11 +6,8 @@ import (
 	"unkai/internal/api"
 )
 
-// These handlers serve the routes below /v1/recover. A recovery returns the surviving nodes to service after
-// a loss of nodes or stores that the cluster cannot repair automatically; see api.Recoverer.
-// It may lose writes, and the cluster reports the affected buckets until an operator acknowledges the loss.
-// handleCompareKeys and handleBackupMerged support merging a backup into the recovered cluster. newMux
-// requires the operate permission for all these routes.
+// These handlers serve the routes below /v1/recover. handleCompareKeys and handleBackupMerged support merging a
+// backup into the recovered cluster. newMux requires the operate permission for all these routes.
 
 func (s *Server) handlePlanRecovery(w http.ResponseWriter, r *http.Request) {
 	var req api.RecoveryRequest

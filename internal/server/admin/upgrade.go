@@ -7,9 +7,8 @@ import (
 	"unkai/internal/api"
 )
 
-// These handlers serve /v1/upgrade. The cluster's feature level determines which formats and messages nodes
-// may use. An operator finishes an upgrade by raising it, once all nodes run the new release. A gateway is a
-// stateless proxy for clients.
+// These handlers serve /v1/upgrade. An operator finishes an upgrade by raising the feature level, once all nodes
+// run the new release.
 
 // handleUpgradeStatus reports the progress of a rolling upgrade. Until it is finished, the report also lists
 // the gateways that are not known to support the next feature level.

@@ -6,8 +6,7 @@ import (
 	"unkai/internal/api"
 )
 
-// The client protocols use these helpers to record key listings and flushes in the audit log. A flush here
-// invalidates all items or those with a prefix, as flush_all does.
+// The client protocols use these helpers to record key listings and flushes in the audit log.
 
 // Audit records an event with this connection's user and address.
 func (c *Conn) Audit(e api.Event, outcome string) {

@@ -10,9 +10,8 @@ import (
 	"unkai/internal/security/auth"
 )
 
-// identity is the part of a Conn that holds its client's user and permissions. It is unused if Config.Guard
-// is nil.
-// Config.Guard is the authenticator. A batch is the operations that a connection runs together.
+// identity is the part of a Conn that holds its client's user and permissions. It is unused if Config.Guard is nil.
+// Config.Guard is the authenticator.
 type identity struct {
 	Client        auth.Client
 	Grant         *access.Grant // Permissions for the current batch; nil allows everything

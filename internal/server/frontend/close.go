@@ -8,10 +8,9 @@ import (
 	"time"
 )
 
-// This file closes a client connection without losing the replies that were already produced. A drain closes a
-// connection so that every request that took effect gets its reply (drain.go). A rejecter produces the error
-// replies to the pipelined requests that will not run (Protocol.NewRejecter). dropPipeline passes the remaining
-// input to the rejecter, and reports whether the client stopped sending before the timeout.
+// This file closes a client connection without losing the replies that were already produced.
+// [Protocol.NewRejecter] produces the error replies to the pipelined requests that will not run. dropPipeline
+// passes the remaining input to the rejecter, and reports whether the client stopped sending before the timeout.
 
 const (
 	// defaultLingerTime is the default of Config.LingerTime. Closing at once could reset the connection

@@ -20,9 +20,8 @@ type Handler interface {
 	Do(b *unkai.Batch)
 }
 
-// CacheChecker is a Handler that knows which keys belong to a cache namespace. For those keys, a set
-// whose value is too large removes the old value, as in memcached.
-// A cache namespace is a key prefix whose keys may be evicted (topology.NamespaceTable.IsEvictable).
+// CacheChecker is a Handler that knows which keys belong to a cache namespace. For those keys, a set whose value is
+// too large removes the old value, as in memcached.
 type CacheChecker interface {
 	IsEvictable(key []byte) bool
 }

@@ -19,8 +19,7 @@ import (
 //
 // The server calls Serve after it accepts the connection. The loop reads input, lets the protocol run the buffered
 // requests in batches, and sends the replies. Input that was read while a write was blocked (the backlog) runs
-// next. Setting Quit ends the loop after the current batch. A drain, as in a shutdown, ends it so that every
-// request that took effect gets its reply (runInput).
+// next. Setting Quit ends the loop after the current batch. A drain also ends it (runInput).
 type Conn struct {
 	ID       int64 // Counts from 1 in the order of acceptance
 	s        *Server

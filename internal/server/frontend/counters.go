@@ -190,7 +190,6 @@ type serverCounters struct {
 }
 
 // Stats is a snapshot of a Server's counters.
-// The account (Config.Memory) limits the memory that all clients, forwarded requests and peer queues hold.
 type Stats struct {
 	Commands            map[string]int64 // Keyed by memcached's stat names
 	OpenConnections     int64

@@ -4,14 +4,15 @@
 // # Terms
 //
 //   - A request is one command of a client. It has any number of operations (unkai.Op), each on one key.
-//   - A batch is the operations of the requests that a connection runs together.
+//   - The requests that a connection runs together put their operations into one batch ([unkai.Batch]).
 //   - A client pipelines if it sends a request before it has the previous reply.
-//   - The account (Config.Memory) limits the memory that all clients of the process hold. Forwarded requests
-//     and peer queues share it.
+//   - The account (Config.Memory) limits the memory that all clients of the process hold. Forwarded requests and
+//     peer queues share it. Memory is scarce while more than half of it is in use.
 //   - A slot is one of the Config.MaxConns places for a connection.
 //   - To evict a connection is to close it because other clients need its memory or its slot.
-//   - To drain a connection is to close it so that every request that took effect gets its reply.
-//   - A session is the counterpart of a connection for one HTTP request.
+//   - To drain a connection is to close it gracefully. drain.go states the guarantee.
+//   - A [Session] is the counterpart of a connection for one HTTP request.
+//   - To flush replies is to send them to the client. That is unrelated to flush_all.
 //   - Many times are values of Server.Uptime. Where 0 must mean "unset", they are stored plus 1.
 //
 // # Request processing

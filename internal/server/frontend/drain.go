@@ -35,7 +35,6 @@ const (
 	drainTimeout       = 2 * time.Second
 	transactionTimeout = 4 * time.Second
 	// deliveryTimeout is how long a shutdown waits for clients that do not read their replies.
-	// It is transactionTimeout plus one request of the default timeout.
 	deliveryTimeout = 6 * time.Second
 )
 

@@ -8,8 +8,8 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
-// This file records the latency of client operations, for the metrics and the slow log. A stripe is one
-// copy of the histograms. A workspace is the pooled state of a batch; see workspace.go.
+// This file records the latency of client operations, for the metrics and the slow log. A stripe is one copy of the
+// histograms.
 
 // durationStripes is the number of copies of the duration histograms. A workspace always uses the
 // same copy, and sync.Pool keeps a workspace on one core, so cores rarely share a counter.

@@ -10,11 +10,8 @@ import (
 	"unkai/internal/datapath/admission"
 )
 
-// The server evicts (closes) a connection whose client has stalled or left, when other clients need its memory
-// or its slot. A slot is one of the Config.MaxConns places for a connection. Each "now" in this file is a value
-// of Server.Uptime. See docs/decisions/admission.md.
-// The account (Config.Memory) limits the memory that all clients hold. One client at a time may exceed
-// (overdraw) it, and is then its debtor. A session is one HTTP request for a key.
+// The server evicts a connection whose client has stalled or left. Each "now" in this file is a value of Server.Uptime.
+// See docs/decisions/admission.md. One client at a time may exceed (overdraw) the account, and is then its debtor.
 
 const (
 	// A client that holds memory is stalled if it sends less than minProgress bytes in stallTime.

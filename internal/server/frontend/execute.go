@@ -3,11 +3,10 @@ package frontend
 import "time"
 
 // MaxReplyDelay is how long finished replies wait for the later requests of their pipeline.
-// A shorter delay needs more writes, and a longer one can make the client give up.
 const MaxReplyDelay = 10 * time.Millisecond
 
-// execState describes the batch that a connection is running, or ran last. A batch is the operations of the
-// requests that the connection runs together. The Handler is the node's or the gateway's router.
+// execState describes the batch that a connection is running, or ran last. The Handler is the node's or the
+// gateway's router.
 type execState struct {
 	last        Progress      // Of the latest complete batch
 	handlerTime time.Duration // What the batch has spent in the Handler so far

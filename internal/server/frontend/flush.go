@@ -1,11 +1,9 @@
 package frontend
 
-// To flush is to send a connection's pending replies to its client. It is unrelated to flush_all.
-// The pending replies are Conn.Out and the large values that it references without a copy (Workspace). Memory
-// is scarce while more than half of Config.Memory is in use.
+// The pending replies of a connection are Conn.Out and the large values that it references without a copy
+// ([Workspace]).
 
 // flushThreshold is the size of pending replies, in bytes, that triggers an early write.
-// A lower threshold needs more system calls, and a higher one more memory for each connection.
 const flushThreshold = 64 << 10
 
 // FlushIfFull calls Flush if the pending replies have reached flushThreshold, or if they exceed a

@@ -10,8 +10,7 @@ import (
 // its next request on a new goroutine. That requires a socket.Receiver, which a TLS connection lacks.
 
 const (
-	// manyConns is the number of connections above which stacks are freed. It equals the default of
-	// --max-connections.
+	// manyConns is the number of connections above which stacks are freed.
 	manyConns = 1024
 	// A connection is rarely used during the first rareReads reads of each rareInterval.
 	// A busier connection keeps its goroutine, because it would have to grow a new stack for each request.

@@ -7,9 +7,7 @@ import (
 )
 
 // This file grows and frees a connection's buffers, and charges them to the process's memory account
-// (Config.Memory). Memory is scarce while more than half of the account is in use.
-// See docs/decisions/admission.md.
-// A workspace holds the buffers of a batch, and returns to a pool while its connection waits for input.
+// (Config.Memory). See docs/decisions/admission.md.
 
 const (
 	// SmallBuffer is the size up to which a buffer does not count against the account.

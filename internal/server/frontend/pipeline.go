@@ -10,8 +10,7 @@ const (
 	// slowBatch is the duration from which a batch is worth filling. Faster batches keep the small buffer,
 	// which stays in the CPU cache.
 	slowBatch = 2 * time.Millisecond
-	// maxGatherBytes limits the input that a connection collects for one batch.
-	// It bounds the growth of the read buffer. Further input waits for a later batch.
+	// maxGatherBytes limits the input that a connection collects for one batch. Further input waits for a later batch.
 	maxGatherBytes = 1 << 20
 )
 

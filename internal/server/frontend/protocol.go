@@ -2,15 +2,12 @@ package frontend
 
 import "io"
 
-// MaxOps limits the operations in a batch, and so the time until replies are written.
-// A batch is the operations that a connection runs together. Further requests wait for the next batch.
-// A batch of reads from a distant data center may be longer; see Config.IsDistant.
+// MaxOps limits the operations in a batch, and so the time until replies are written. Further requests wait for the
+// next batch. A batch of reads from a distant data center may be longer; see Config.IsDistant.
 const MaxOps = 128
 
-// Protocol parses the requests of one connection and formats their replies. It reads Conn.Input, runs
-// operations with Conn.Execute, and appends to Conn.Out.
-// A workspace holds the pooled buffers of a batch. The account (Config.Memory) limits the memory that all
-// clients hold.
+// Protocol parses the requests of one connection and formats their replies. It reads Conn.Input, runs operations
+// with Conn.Execute, and appends to Conn.Out.
 type Protocol interface {
 	// AcquireWorkspace is called when input arrives, and ReleaseWorkspace before the connection waits
 	// for more. If dropReferences is set, the workspace must not keep requests or values reachable.

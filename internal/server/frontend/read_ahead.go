@@ -16,7 +16,7 @@ import (
 // produces the error replies, and the connection closes.
 //
 // The stall clock (Conn.stall) measures how long the connection has waited for its client. After stallTime, the
-// server may evict (close) the connection if other clients need its memory. A restart of the clock postpones that.
+// server may evict the connection if other clients need its memory. A restart of the clock postpones that.
 
 const (
 	// readAheadDelay is how long a write must block. A client that reads quickly gets no backlog.

@@ -18,7 +18,6 @@ const (
 	// Beyond that many entries, a new command or reason is counted as OtherCommand.
 	maxRefusals = 100
 	// refusalLogInterval is the minimum time between two log entries for one command and reason.
-	// An application that keeps sending a refused command would otherwise flood the log.
 	refusalLogInterval = 10 * time.Minute
 	// OtherCommand replaces the name of a refused command that is not recorded.
 	OtherCommand = "other"

@@ -7,7 +7,6 @@ import (
 
 const (
 	// maxQueuedReplies is how many replies may accumulate. The connection that adds the last one sends them.
-	// The limit bounds how long the first reply waits for the others.
 	maxQueuedReplies = 64
 	// maxQueuedReplyLen limits the size of a queued reply, because it is copied.
 	maxQueuedReplyLen = 4 << 10

@@ -18,11 +18,8 @@ import (
 	"unkai/internal/monitor/latency"
 )
 
-// Server holds the state that all client ports of a process share. Use New. It accepts connections, limits
-// their number and drains them in a shutdown. Each connection has a Protocol, which package memcache, redis
-// or sentinel implements. A slot is one of the Config.MaxConns places for a connection.
-// A Session runs one operation for a client without a Conn, as in HTTP.
-// A drain closes a connection so that every request that took effect gets its reply (drain.go).
+// Server holds the state that all client ports of a process share. Use New. It accepts connections, limits their number
+// and drains them in a shutdown. Each connection has a Protocol, which package memcache, redis or sentinel implements.
 type Server struct {
 	cfg           Config
 	ctx           context.Context // Ends when the shutdown starts

@@ -149,10 +149,9 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 	return *res
 }
 
-// RemoveOldValue deletes key after a set was rejected with ErrTooLarge, if the key belongs to a cache
-// namespace. The client gets the error of its set even if the delete fails.
-// As in memcached, readers then miss instead of getting an outdated value. A cache namespace is a key prefix
-// whose keys may be evicted (topology.NamespaceTable.IsEvictable).
+// RemoveOldValue deletes key after a set was rejected with ErrTooLarge, if the key belongs to a cache namespace.
+// The client gets the error of its set even if the delete fails. As in memcached, readers then miss instead of
+// getting an outdated value.
 func (sess *Session) RemoveOldValue(key []byte) {
 	if sess.s.IsEvictable(key) {
 		sess.Do(&unkai.Op{Kind: unkai.Delete, Key: key, Evict: true})

@@ -9,17 +9,15 @@ import (
 	"unkai/internal/core/hashtag"
 )
 
-// This file reports problems of client applications to the operator: connections that were rejected at the
-// limit, Redis collections and groups of keys near the size limit, and refused Redis commands (see refusals.go).
-// A group is the one record that stores all the keys with the same hash tag (package hashtag). Like a
-// collection, it must fit into the maximum value size.
+// This file reports problems of client applications to the operator: connections that were rejected at the limit,
+// Redis collections and groups of keys near the size limit, and refused Redis commands (see refusals.go). A
+// collection or group must fit into the maximum value size.
 
 const (
 	// nearLimitPercent is the share of the maximum value size from which a collection or group causes a warning.
 	// The warning must come before writes fail at the limit.
 	nearLimitPercent = 75
-	// problemTTL is how long reports show a problem after its last occurrence. An operator can then still see
-	// a brief problem after it has ended.
+	// problemTTL is how long reports show a problem after its last occurrence.
 	problemTTL = time.Hour
 	// rejectionTTL is how long a rejected connection is reported, so that a brief burst reaches a scrape.
 	rejectionTTL = time.Minute

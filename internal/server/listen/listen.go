@@ -13,9 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Listener accepts connections on every local address of a host name.
-// A node pauses it while it cannot serve, so that clients try another server. A Pacer slows down accepting
-// during an overload (pacing.go).
+// Listener accepts connections on every local address of a host name. A Pacer slows down accepting during an
+// overload (pacing.go).
 type Listener struct {
 	sockets     []*net.TCPListener // One for each address; never empty
 	conns       chan acceptResult  // From the accept loops to Accept

@@ -10,11 +10,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// A client logs in with SASL in the binary protocol, or with a set in the text protocol. Package frontend
-// checks the credentials and the permissions for each operation.
-// A deferred command is a function that runs after the earlier requests have their replies. A connection is
-// extended once its client has sent "extensions on" (extensions.go). Dalli and bmemcached are client
-// libraries.
+// A client logs in with SASL in the binary protocol, or with a set in the text protocol. Package frontend checks
+// the credentials and the permissions for each operation. Dalli and bmemcached are client libraries.
 
 // maxLoginLen is the maximum length of a client's credentials in bytes.
 // It fits any valid username and password, and bounds what is buffered before authentication.

@@ -100,11 +100,9 @@ func (o *opcodeSpec) allowsLengths(code byte, extras, key, value int) bool {
 	return extras == o.extrasLen && (key > 0) == o.hasKey && (value == 0 || o.allowsValue)
 }
 
-// parsePacket parses one binary request. Its results are those of parseRequest.
-// In a cache namespace, a set without a CAS unique deletes the old value if the new one is too large.
-// A cache namespace is a key prefix whose keys may be evicted (topology.NamespaceTable.IsEvictable). complete
-// is false if more input is needed. deferred, if not nil, must run after the earlier requests have their
-// replies.
+// parsePacket parses one binary request. Its results are those of parseRequest. In a cache namespace, a set without
+// a CAS unique deletes the old value if the new one is too large. complete is false if more input is needed.
+// deferred, if not nil, must run after the earlier requests have their replies.
 func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 	if data[0] != requestMagic {
 		c.Quit = true // The next request cannot be located; memcached closes too

@@ -26,12 +26,8 @@ const (
 )
 
 // conn is the protocol state of a connection. It implements frontend.Protocol.
-// A batch is the operations of the buffered requests that run together. A request is quiet if the client
-// normally expects no reply, as with noreply.
 //
-// A long batch is an enlarged batch of reads from distant replicas (long_batch.go). Unless extended is set, a
-// batch runs in consecutive stages, so that the release of a client's lock cannot overtake the writes that the
-// lock protects (order.go).
+// Unless extended is set, a batch runs in stages (order.go).
 type conn struct {
 	*frontend.Conn
 	*workspace    // nil while waiting for input

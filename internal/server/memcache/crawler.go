@@ -12,10 +12,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// parseLRUCrawler parses the lru_crawler command. For metadump and mgdump it returns a deferred
-// command that lists the keys that the client may read. The other subcommands are accepted and do
-// nothing.
-// A deferred command is a function that runs after the earlier requests have their replies.
+// parseLRUCrawler parses the lru_crawler command. For metadump and mgdump it returns a deferred command that lists
+// the keys that the client may read. The other subcommands are accepted and do nothing.
 func (c *conn) parseLRUCrawler(rest []byte) func() {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)

@@ -12,9 +12,8 @@ import (
 	"unkai/internal/core/routes"
 )
 
-// These commands let clients find the nodes of the cluster. "routes" is Unkai's own, and returns the
-// replicas of each bucket. "config get cluster" lists only the nodes. Each parser returns a deferred
-// command, which runs after the earlier requests have their replies.
+// These commands let clients find the nodes of the cluster. "routes" is Unkai's own, and returns the replicas of
+// each bucket. "config get cluster" lists only the nodes. Each parser returns a deferred command.
 
 // parseRoutes parses "routes [VERSION]", with which a client fetches the routing table unless it
 // already has that version.

@@ -10,16 +10,14 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// A cluster-aware client sends "extensions on" to turn off the workarounds for memcached libraries, such as
-// closing the connection after a failed mg. It also gains times in milliseconds, and its mg can read
-// siblings, the conflicting versions of an always-writable key. docs/reference/PROTOCOL.md lists what
-// changes.
+// A cluster-aware client sends "extensions on" to turn off the workarounds for memcached libraries, such as closing
+// the connection after a failed mg. It also gains times in milliseconds, and its mg can read siblings.
+// docs/reference/PROTOCOL.md lists what changes.
 
 // extensionsRevision increases when the extensions gain a feature that clients must detect.
 const extensionsRevision = 3
 
 // parseExtensions returns a deferred command, so that earlier requests are not affected.
-// A deferred command is a function that runs after the earlier requests have their replies.
 func (c *conn) parseExtensions(rest []byte) func() {
 	if string(bytes.Trim(rest, " ")) != "on" {
 		c.addLineReply("CLIENT_ERROR usage: extensions on")

@@ -10,9 +10,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// parseFlushAll parses "flush_all [DELAY] [noreply]". It returns a deferred command, or nil for an invalid
-// request. Every attempt is recorded in the audit log.
-// A deferred command is a function that runs after the earlier requests have their replies.
+// parseFlushAll parses "flush_all [DELAY] [noreply]". It returns a deferred command, or nil for an invalid request.
+// Every attempt is recorded in the audit log.
 func (c *conn) parseFlushAll(rest []byte) func() {
 	var f [maxFields][]byte
 	n := splitFields(rest, &f)

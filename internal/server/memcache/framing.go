@@ -70,10 +70,8 @@ func resemblesStorageCommand(line []byte) bool {
 	return false
 }
 
-// removeOldValue makes the last request, a rejected set with a fixed reply, first delete key if it
-// belongs to a cache namespace.
-// A cache namespace is a key prefix whose keys may be evicted (topology.NamespaceTable.IsEvictable). As in
-// memcached, readers then miss instead of getting an outdated value.
+// removeOldValue makes the last request, a rejected set with a fixed reply, first delete key if it belongs to a
+// cache namespace. As in memcached, readers then miss instead of getting an outdated value.
 func (c *conn) removeOldValue(key []byte) {
 	if c.s.IsEvictable(key) {
 		op := c.addOp(key)

@@ -6,10 +6,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// keyList is the parser's position in a multi-key get, which may span several batches. The line
-// stays in the read buffer until all keys are consumed.
-// A batch is the operations that a connection runs together. It holds up to frontend.MaxOps, unless it is a
-// long batch of reads from distant replicas (long_batch.go).
+// keyList is the parser's position in a multi-key get, which may span several batches. The line stays in the read
+// buffer until all keys are consumed. A batch holds up to frontend.MaxOps operations, unless it is long
+// (long_batch.go).
 type keyList struct {
 	lineLen int    // 0 if no get is in progress
 	rest    []byte // Keys not yet added to a batch

@@ -9,9 +9,8 @@ import (
 )
 
 // A meta command (mg, ms, md, ma or me) consists of its name, a key and flags. A flag is one letter, which an
-// argument may follow. This file parses the commands, and meta_reply.go appends their replies.
-// A connection is extended once its client has sent "extensions on" (extensions.go). The flags U and X require
-// that, and so does V on mg. Siblings are the conflicting versions of an always-writable key.
+// argument may follow. This file parses the commands, and meta_reply.go appends their replies. The flags U and X
+// require an extended connection, and so does V on mg.
 
 const (
 	// These limits and error texts follow memcached's.

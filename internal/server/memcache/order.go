@@ -8,11 +8,10 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// The handler runs the operations of a batch concurrently, and orders only those on one key. A lock
-// needs more: its release must not overtake the writes that it protects. A connection therefore
-// divides its batch into stages, and runs one stage at a time. docs/CONSISTENCY.md states the rule.
-// A lock here is a key that a client creates with add, and releases with delete or cas. A connection whose
-// client has sent "extensions on" has no stages.
+// The handler runs the operations of a batch concurrently, and orders only those on one key. A lock needs more: its
+// release must not overtake the writes that it protects. A connection therefore divides its batch into stages, and
+// runs one stage at a time. docs/CONSISTENCY.md states the rule. A lock here is a key that a client creates with
+// add, and releases with delete or cas. An extended connection has no stages.
 
 // orderClass is a set of commands, with one bit for each class. Consecutive operations of one class share a
 // stage, unless one may release a lock. A command is conditional if its effect depends on the stored item, as

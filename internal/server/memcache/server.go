@@ -13,7 +13,6 @@
 //   - A data block is the value that follows a command line. A packet is a message of the binary protocol.
 //   - Meta flags are the options of a meta command. Client flags are 32 bits that are stored with an item.
 //   - A connection is extended once its client has sent "extensions on"; see extensions.go.
-//   - Siblings are the conflicting versions of an always-writable key.
 //
 // # Failures
 //

@@ -18,8 +18,8 @@ const (
 	badTerms            = badSiblings + " TERMS" // Restore detects support for index terms by this text
 )
 
-// parseSiblings parses the data block of ms with the V flag into items with raw values (index terms
-// included). If the block is invalid, errText is the error reply.
+// parseSiblings parses the data block of ms with the V flag into items with raw values. If the block is invalid,
+// errText is the error reply.
 func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) {
 	base := c.s.TTLBase()
 	syntaxErr, maxTokens := badSiblings, 3

@@ -49,9 +49,8 @@ func (c *conn) RunSelect(args [][]byte) resp.Value {
 	return resp.OK
 }
 
-// drainIfCutOff makes a client reconnect if its request has failed on a node without a quorum. Such a node
-// may stay open for always-writable keys, so a connection pool would otherwise never leave it.
-// A drain is a graceful close of the connection.
+// drainIfCutOff makes a client reconnect if its request has failed on a node without a quorum. Such a node may stay
+// open for always-writable keys, so a connection pool would otherwise never leave it.
 func (c *conn) drainIfCutOff(reply *resp.Value) {
 	for _, code := range []string{codeNotApplied, codeInDoubt} {
 		if bytes.HasPrefix(reply.Bytes, []byte(code)) && c.s.ServesStrongKeys != nil && !c.s.ServesStrongKeys() {

@@ -6,9 +6,8 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// dispatch handles one request, according to the class that package rediscmd's command table gives its
-// command. A command with keys becomes a step, a pending reply that runs later with its neighbors
-// (steps.go). Most other commands reach a Run or Handle method of conn through cmd.Handle.
+// dispatch handles one request, according to the class that package rediscmd's command table gives its command. A
+// command with keys becomes a [step]. Most other commands reach a Run or Handle method of conn through cmd.Handle.
 //
 // c.multi is the open transaction. It rejects Exclusive commands, and queues all others except Immediate ones.
 func (c *conn) dispatch(args [][]byte) {

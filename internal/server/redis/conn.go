@@ -9,8 +9,7 @@ import (
 )
 
 const (
-	// maxArgs limits the arguments of a request, and the keys in a reply to KEYS.
-	// It bounds the memory of one request. A larger request gets an error reply.
+	// maxArgs limits the arguments of a request, and the keys in a reply to KEYS. A larger request gets an error reply.
 	maxArgs = 1 << 20
 	// maxRequestLen is how far a request or a transaction may exceed the maximum value size.
 	maxRequestLen = 64 << 20
@@ -26,9 +25,8 @@ const (
 // They fit AUTH and HELLO, and keep an unknown client from using much memory.
 var loginLimits = resp.Limits{Args: 16, ArgLen: 4 << 10, RequestLen: 8 << 10}
 
-// conn is the protocol state of a connection. It implements frontend.Protocol. Package frontend owns the
-// socket and calls ProcessBatch when input has arrived. A batch is the requests that one such call parses,
-// runs and answers. The account is the process's limit on the memory that clients use.
+// conn is the protocol state of a connection. It implements frontend.Protocol. Package frontend owns the socket and
+// calls ProcessBatch when input has arrived.
 type conn struct {
 	Handshake
 	*workspace // nil while waiting for input
@@ -43,9 +41,7 @@ type conn struct {
 	fixedRole fixedRole // Master or replica, as reported to StackExchange.Redis (multiplexer.go)
 }
 
-// workspace holds the state of a batch.
-// Workspaces are pooled, so an idle connection holds none. A step is a request's pending reply (steps.go),
-// and a stage is the steps that run together (order.go).
+// workspace holds the state of a batch. Workspaces are pooled, so an idle connection holds none.
 type workspace struct {
 	shared     frontend.Workspace
 	exchange   exchange     // Determines when and in which form replies are sent

@@ -9,15 +9,12 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// A procedure is a command, script or transaction that is atomic on one record. A queue holds the
-// procedures that wait for one record in this process (queue.go). A cycle of a queue reads its key, applies
-// the waiting procedures to a copy of the item, and commits the copy with a write that fails if the key has
-// changed. The cycles of several queues share their batches. Most procedures that write need no cycle,
-// because they run on the record's coordinator (programs.go).
+// This file runs the cycles of queues. The cycles of several queues share their batches. Most procedures that write
+// need no cycle, because they run on the record's coordinator (programs.go).
 //
-// A group is a record that holds all keys with one hash tag. Its layout is the set of namespaces that determine
-// which keys belong to it. A cycle's operations on a group carry a digest of the layout in Op.Delta. They fail
-// with groupcmd.ErrLayoutChanged if the coordinator has another layout.
+// A group's layout is the set of namespaces that determine which keys belong to it. A cycle's operations on a group
+// carry a digest of the layout in Op.Delta. They fail with groupcmd.ErrLayoutChanged if the coordinator has another
+// layout.
 
 const (
 	// cycleBytes is the size of the values that a cycle prepares before it commits them.

@@ -14,14 +14,12 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// This file implements EVAL and SCRIPT. A script is atomic because it runs on one record: a key, or the
-// keys with one hash tag. The port must therefore know the record in advance. prepareScript finds the
-// script's first key, by a dry run if needed (findKey). runScript later runs the script on that record, and
-// stops it if it uses another. eval_keys.go has the exception for scripts that ignore replies.
+// This file implements EVAL and SCRIPT. A script is atomic because it runs on one record. The port must therefore
+// know the record in advance. prepareScript finds the script's first key, by a dry run if needed (findKey).
+// runScript later runs the script on that record, and stops it if it uses another. eval_keys.go has the exception
+// for scripts that ignore replies.
 //
-// The port is the Redis server that has the client's connection. It wraps the script in a procedure, which runs
-// either there or in the Interpreter of the record's coordinator. A procedure may run several times, but at most
-// one run takes effect (procedure.go).
+// The port wraps the script in a procedure, which runs either there or in the Interpreter of the record's coordinator.
 
 var (
 	// The interpreter stops a script that gets a reply with this prefix, even inside pcall.
@@ -168,8 +166,8 @@ func (s *scriptCall) findKey(runner scriptRunner, now int64) resp.Value {
 // runScript runs the script of c on rec, and adds to proc.work. A script that fails changes nothing. TIME
 // returns now.
 //
-// rec.group is set if the record holds the keys with one hash tag. rec.runCommand then returns errOtherRecord for a
-// key outside that group. For a record with a single key, runScript makes the check.
+// rec.group is set if the record holds a group. rec.runCommand then returns errOtherRecord for a key outside that
+// group. For a record with a single key, runScript makes the check.
 func (proc *procedure) runScript(runner scriptRunner, c call, rec *loadedRecord, now int64) resp.Value {
 	s := c.script
 	before := rec.takeSnapshot()

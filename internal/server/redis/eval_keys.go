@@ -14,9 +14,8 @@ import (
 // The compiler detects such a script: each of its commands is a redis.call statement, which discards the result
 // (script/replies.go).
 //
-// The port runs the script once to collect that list, and plans the list like an EXEC (exec_plan.go). The
-// plan has parts, each on one record: a key, or the group of keys with one hash tag. Only each part is
-// atomic.
+// The port runs the script once to collect that list, and plans the list like an EXEC (exec_plan.go). The plan has
+// parts, each on one record. Only each part is atomic.
 
 // runScriptAsTransaction runs such a script. It returns false, without any effect, if the script uses
 // only one record.

@@ -13,8 +13,6 @@ import (
 const execCloseDelay = 100 * time.Millisecond
 
 // exchange holds the facts about a batch that determine when and in which form replies are sent.
-// A batch is the requests that one call of conn.ProcessBatch handles. It runs in consecutive stages
-// (order.go).
 type exchange struct {
 	isPipelined bool          // The client sent a request before it had the previous reply
 	replyDelay  time.Duration // The time that stages have taken since replies were last sent

@@ -9,12 +9,9 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// execPlan divides a transaction into parts that are each atomic. EXEC builds it from the queued requests.
-// A call is one command or script on one record, and a part holds calls on the same record. planExec
-// accepts several parts only if every key permits non-atomic requests (allowsNonAtomic).
-// Cache keys permit them, and so do all keys with --redis-non-atomic.
-// A record holds one key, or a group of keys with the same hash tag. A procedure applies calls to one record
-// atomically (procedure.go).
+// execPlan divides a transaction into parts that are each atomic. EXEC builds it from the queued requests. planExec
+// accepts several parts only if every key permits non-atomic requests (allowsNonAtomic). Cache keys permit them,
+// and so do all keys with --redis-non-atomic.
 type execPlan struct {
 	parts     []*execPart          // In the order of their last calls, so that the release of a lock stays last
 	byKey     map[string]*execPart // The parts that can take further calls, by record ID

@@ -18,9 +18,6 @@ import (
 
 // A procedure on a group (package hashtag) may use any key of that group. A script chooses its keys while it
 // runs, possibly on another node, so the procedure carries what is needed to resolve and authorize them.
-//
-// A group is one record that holds all keys with the same hash tag, which are its members. A procedure is a
-// command, script or transaction that is atomic on one record (procedure.go).
 
 // Errors for a key that a procedure on a group may not use.
 var (

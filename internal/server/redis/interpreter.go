@@ -23,10 +23,7 @@ type InterpreterConfig struct {
 // command.Interpreter. The sender has checked the client's permissions, as for any operation from a peer. Only
 // the further keys of a script on a group are checked here (keyContext).
 //
-// A program is the encoded commands, scripts and transactions for one record (programs.go). The coordinator
-// is the node that orders the record's writes, and a round is one such write to its replicas.
-// A program consists of procedures, each of which takes effect atomically. After the status CannotRun, the
-// program has had no effect, and its sender must run the procedures itself.
+// After the status CannotRun, the program has had no effect, and its sender must run the procedures itself.
 type Interpreter struct {
 	InterpreterConfig
 	runner *procedureRunner

@@ -7,11 +7,7 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// The account is the process's limit on the memory that clients use (package account). This file counts the
-// requests and replies of Redis clients against it.
-//
-// A procedure is a command, script or transaction that is atomic on one record. A program carries procedures
-// to the record's coordinator (programs.go).
+// This file counts the requests and replies of Redis clients against the frontend's account.
 
 const (
 	// freeBytes is the part of a reservation that does not count against the account, so that

@@ -9,9 +9,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// merger collects the replies to the steps of a request with several keys. Such a request, MGET for
-// example, runs as one step per key, because each key may have other replicas. A step produces one reply
-// (steps.go). Steps are queued until runSteps runs them. A stage is the steps that run concurrently (order.go).
+// merger collects the replies to the steps of a request with several keys. Such a request, MGET for example, runs
+// as one step per key, because each key may have other replicas.
 type merger struct {
 	steps          int
 	isArray        bool // Each reply is an array of one element, and the result joins them
@@ -110,8 +109,7 @@ func (c *conn) collectReplies(m *merger, addStep func(i int)) {
 	c.merger = nil
 }
 
-// runMultiKey runs a command with several keys. Unless one group holds them all, it runs key by key.
-// A group is one record for all keys with the same hash tag, so a command on it is atomic.
+// runMultiKey runs a command with several keys. Unless one group holds them all, it runs key by key, and is not atomic.
 func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 	switch group, failure := c.planInGroup(cmd, args); {
 	case failure.IsError():

@@ -8,12 +8,11 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// A multiplexer is one client of StackExchange.Redis, with its connections to all nodes. That library never
-// writes to a replica. A program that connects directly must therefore see a master on every node, while
-// one that uses Sentinel must see only one. The library's handshake tells them apart. It is one pipeline,
-// in which INFO precedes these requests:
+// StackExchange.Redis never writes to a replica. An application that connects directly must therefore see a master
+// on every node, while one that uses Sentinel must see only one. The library's handshake tells them apart. It is
+// one pipeline, in which INFO precedes these requests:
 //
-//   - A GET of the tie-breaker key, which the library omits under Sentinel. A direct program can turn it off.
+//   - A GET of the tie-breaker key, which the library omits under Sentinel. A direct application can turn it off.
 //   - An ECHO of the ID that all connections of the multiplexer share, or a PING if ECHO is turned off.
 
 // handshakeTimeout is how long INFO waits for the rest of the handshake.

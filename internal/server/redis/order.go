@@ -13,8 +13,7 @@ import (
 // one at a time. The steps of a stage run concurrently and can share an fsync. They either use one record, or
 // are all of one kind.
 //
-// A step produces one reply (steps.go). It runs a single operation, or a procedure: a command, script or
-// transaction that is atomic on one record. The locks are those of applications, which take one with SET NX.
+// The locks are those of applications, which take one with SET NX.
 
 // maxReplyDelay is how long the replies of finished stages may wait for later stages to start.
 // Fast stages therefore share one write to the socket.
@@ -65,11 +64,11 @@ func (s *stage) add(key []byte, kind stepKind, mayReleaseLock bool) bool {
 	return !s.severalKeys || !s.severalKinds
 }
 
-// joinStage reports whether a step may run together with the pending ones. Otherwise the caller must
-// call startStage.
-// c.locks holds the last keys that the connection tried to create with SET NX. A step that may remove one of them
-// counts as another kind, so that the release of a lock waits for the pending steps on other keys.
-// c.locks holds four keys. The release of an older lock can run concurrently with steps of the same kind.
+// joinStage reports whether a step may run together with the pending ones. Otherwise the caller must call
+// startStage. c.locks holds the last keys that the connection tried to create with SET NX. A step that may remove
+// one of them counts as another kind, so that the release of a lock waits for the pending steps on other keys.
+// c.locks is a [frontend.RecentLocks], and so holds only a few keys. The release of an older lock can run
+// concurrently with steps of the same kind.
 func (c *conn) joinStage(key []byte, kind stepKind) bool {
 	if kind.op == unkai.Add {
 		c.locks.Add(key)

@@ -60,10 +60,9 @@ type watchedKey struct {
 	version version
 }
 
-// procedure is a sequence of calls that takes effect on one record atomically. It may run several times.
-// At most one run takes effect. A record holds one key, or a group of keys with the same hash tag. A
-// procedure either travels to the record's coordinator in a program (programs.go), or waits in a local
-// queue. Each cycle of a queue is one read and one conditional write (cycle.go).
+// procedure is a sequence of calls that takes effect on one record atomically. It may run several times. At most
+// one run takes effect. A procedure either travels to the record's coordinator in a program (programs.go), or waits
+// in a local queue (queue.go).
 //
 // A script that uses several records is first reduced to its commands (runScriptAsTransaction). A script part is a
 // procedure with some of those commands, all on one record.

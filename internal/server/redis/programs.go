@@ -12,12 +12,10 @@ import (
 	"unkai/internal/store"
 )
 
-// The procedures of one record travel to its coordinator as one operation, a program. The coordinator's round runs
-// it among the key's other operations, so it has no conflicts.
+// The procedures of one record travel to its coordinator in one program. The coordinator's round runs it among the
+// key's other operations, so it has no conflicts.
 //
-// A procedure is a command, script or transaction that is atomic on one record. A round is one run of
-// CASPaxos on that record. A program's allowance is the memory that its value and replies may use. Procedures
-// that no round can run go to a local queue, which uses a read and a conditional write (queue.go).
+// Procedures that no round can run go to a local queue, which uses a read and a conditional write (queue.go).
 
 // maxProgramBatch limits the encoded programs that a connection holds at a time, in bytes.
 // Further programs wait for the next batch. A single larger procedure runs in a queue.

@@ -20,10 +20,9 @@ var errTimeout = errors.New("timed out behind other commands on this key")
 // that has unfinished procedures, so that the clients of one process do not conflict. A connection waits for its
 // procedures, so the connection limit bounds their number.
 //
-// A procedure is a command, script or transaction that is atomic on one record. Most procedures that write
-// run in a round on the record's coordinator instead (programs.go). A cycle reads the record, applies the
-// queued procedures, and commits the change (cycle.go). After a conflict, they stay queued for the next cycle.
-// Examples are procedures that only read, are very large, or use an always-writable key; see canRunInRound.
+// Most procedures that write run in a round on the record's coordinator instead (programs.go). After a conflict,
+// the procedures stay queued for the next cycle. A queue gets the procedures that only read, are very large, or use
+// an always-writable key; see canRunInRound.
 type queues struct {
 	*procedureRunner
 	memory  overdraft // For the values of the running cycles

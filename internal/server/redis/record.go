@@ -9,11 +9,8 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// A record is the unit that the cluster stores and changes atomically. It holds one key, or a group of keys
-// with the same hash tag. Commands run on an in-memory copy of the record (loadRecord). newWrite then turns
-// all their changes into one conditional write.
-//
-// A procedure is a command, script or transaction that runs on such a copy (procedure.go).
+// Commands run on an in-memory copy of the record (loadRecord). newWrite then turns all their changes into one
+// conditional write.
 
 // loadedKey is the state of one key on which procedures run.
 type loadedKey struct {

@@ -16,9 +16,6 @@ import (
 //   - The stored key, without a gateway's prefix, if the key has its own record.
 //   - groupIDPrefix and the name of the group, if the key's namespace has hash tags. The name is complete,
 //     so a gateway does not add its prefix.
-//
-// A group is one record that holds all keys with the same hash tag (package hashtag). A procedure is an
-// atomic command, script or transaction, and a step produces one reply (steps.go).
 
 // groupIDPrefix starts no stored key, because rediskey reserves it.
 const groupIDPrefix = rediskey.ReservedPrefix + "group:"

@@ -18,10 +18,9 @@ var (
 	newKeyChanged = resp.Error("the new key changed during the rename")
 )
 
-// HandleRename handles RENAME and RENAMENX with two keys in different records. No write can change two
-// records, so the rename is a copy followed by a delete, and is not atomic. It is rejected unless both keys
-// are strong and allow non-atomic requests.
-// A record holds one key, or a group of keys with the same hash tag.
+// HandleRename handles RENAME and RENAMENX with two keys in different records. No write can change two records, so
+// the rename is a copy followed by a delete, and is not atomic. It is rejected unless both keys are strong and
+// allow non-atomic requests.
 func (c *conn) HandleRename(args [][]byte) {
 	cmd := rediscmd.Lookup(args[0])
 	var keys [2][]byte

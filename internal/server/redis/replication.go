@@ -9,10 +9,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// Roles tells clients which node of a Sentinel group is the master. A replica still serves every command.
-// A multiplexer is one StackExchange.Redis client with its connections to all nodes. It never writes to a replica.
-// It must see a master on every node if it connects directly, but only one master if it uses Sentinel.
-// Its handshake shows which case applies and carries its ID, so the handshake fixes the role (multiplexer.go).
+// Roles tells clients which node of a Sentinel group is the master. A replica still serves every command. The
+// handshake of a multiplexer fixes the role that its connection reports (multiplexer.go).
 type Roles interface {
 	Replication() Replication
 	// AssignRole returns the role for one connection of a multiplexer, and may wait for other nodes. It

@@ -8,9 +8,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// procedureRunner applies procedures to items, in a coordinator's round or in a queue. A procedure is a
-// command, script or transaction that is atomic on one record. Its apply method is in procedure.go.
-// interpreter.go and queue.go each have a runner.
+// procedureRunner applies procedures to items, in a coordinator's round or in a queue. Its apply method is in
+// procedure.go. interpreter.go and queue.go each have a runner.
 type procedureRunner struct {
 	front    *frontend.Server
 	shared   frontend.Config

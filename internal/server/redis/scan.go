@@ -15,9 +15,8 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// This file implements SCAN, KEYS and DBSIZE with the cluster's listing, which returns keys in the order of
-// their hashes. A cursor is a position in that order, so the server keeps no state for a scan. A database
-// is a key prefix. Database 0 has the keys outside rediskey.ReservedPrefix.
+// This file implements SCAN, KEYS and DBSIZE with the cluster's listing, which returns keys in the order of their
+// hashes. A cursor is a position in that order, so the server keeps no state for a scan.
 
 const (
 	// A cursor is the top 53 bits of a hash, so that a JavaScript number can hold it.

@@ -1,6 +1,7 @@
-// Package redis serves the Redis commands that one record can hold, on the connections of package
-// frontend. A record holds one key, or a group: the keys with one hash tag, in a namespace that has
-// that setting (record_id.go, group.go).
+// Package redis serves the Redis commands that one record can hold, on the connections of package frontend. A
+// record holds one key, or a group in a namespace with hash tags (record_id.go, group.go). The port is the [Server]
+// that has the client's connection. A multiplexer is one client object of StackExchange.Redis, with its connections
+// to all nodes.
 //
 // # Request processing
 //
@@ -9,12 +10,13 @@
 //
 //   - A fixed reply.
 //   - An unkai.Op, if one operation has the command's effect, as for GET, SET and DEL.
-//   - A procedure: any other command, a script or a transaction. It runs in its record's round on the
-//     coordinator, which receives it in an operation called a program (programs.go, interpreter.go).
+//   - A [procedure], for any other command, a script or a transaction. Each of its commands or scripts is a call.
+//     It runs in its record's round on the coordinator, which receives it in an operation called a program
+//     (programs.go, interpreter.go).
 //
-// A procedure runs in a queue of this process instead (queue.go) if it only reads, or if the coordinator
-// cannot run it. The queue reads the item, applies the waiting procedures, and commits them with one
-// conditional write (cycle.go).
+// A procedure runs in a queue of this process instead (queue.go) if it only reads, or if the coordinator cannot run
+// it. In each cycle, the queue reads the item, applies the waiting procedures to a copy, and commits it with one
+// write that fails if the key has changed (cycle.go).
 //
 // A command with keys in several records runs as one step per key, if its replies can be merged. MSET, RENAME
 // and transactions on several records require Settings.NonAtomic or a cache namespace.

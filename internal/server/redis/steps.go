@@ -21,13 +21,10 @@ import (
 // effect, and a procedure (procedure.go) otherwise. order.go decides which steps may run together in one
 // stage.
 //
-// A procedure is a sequence of commands that takes effect on one record atomically. A record holds one key, or a
-// group of keys with the same hash tag.
-//
-// The pending steps form a stage, and run concurrently. They use one record or are all of one kind. Gets, sets and
-// touches share the zero stepKind. Each other type of operation is a kind, as are procedures with the same commands.
-// A GET or SET therefore stays between the SET NX that takes an application's lock and the DEL that releases it.
-// If joinStage rejects a step, startStage runs the pending ones first.
+// The steps of a stage use one record or have one stepKind. Gets, sets and touches share the zero kind. Each other
+// type of operation is a kind, as are procedures with the same commands. A GET or SET therefore stays between the
+// SET NX that takes an application's lock and the DEL that releases it. If joinStage rejects a step, startStage
+// runs the pending ones first.
 type step struct {
 	cmd       *rediscmd.Command // The step has an operation in the batch
 	args      [][]byte
@@ -107,9 +104,8 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 	return planOp, resp.Null
 }
 
-// canTouch reports whether an expiration time may change without a procedure. A touch would make the
-// key's running queue retry, and the commit of a node before 0.4.0 would not notice it.
-// A queue runs a key's procedures in this process, as a read and a conditional write (queue.go).
+// canTouch reports whether an expiration time may change without a procedure. A touch would make the key's running
+// queue retry, and the commit of a node before 0.4.0 would not notice it.
 func (c *conn) canTouch(key []byte) bool {
 	if c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isBusy(c.s.recordID(key)) {
 		return true

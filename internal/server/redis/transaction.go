@@ -16,11 +16,7 @@ import (
 // reads a key's version and locks nothing. EXEC plans the requests (exec_plan.go), and runs them only if
 // the watched keys still have those versions.
 //
-// All watched keys must be in one record: a single key, or the keys with one hash tag. Only the requests on
-// one record are atomic together.
-//
-// A step is the pending work for one reply, and runSteps runs all pending steps (steps.go). A stage is a group of
-// steps that run concurrently. A procedure is a command, script or transaction that is atomic on one record.
+// All watched keys must be in one record. Only the requests on one record are atomic together.
 
 var (
 	queued      = resp.Status("QUEUED")

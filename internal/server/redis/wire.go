@@ -12,14 +12,11 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// This file encodes programs, which carry the commands, scripts and transactions (procedures) for one
-// record to its coordinator (programs.go). A program consists of a byte that marks scripts, the sender's
-// maximum value size, and procedures. Its output has one outcome for each procedure that has run.
+// This file encodes programs (programs.go). A program consists of a byte that marks scripts, the sender's maximum
+// value size, and procedures. Its output has one outcome for each procedure that has run.
 //
 // A program for a group has further fields: the keyContext of each procedure, the key of each watched version,
 // and the database of each call. Release 0.6.0 gets no such program, because groups need a later feature level.
-//
-// A group is one record that holds all keys with the same hash tag (group.go).
 
 const (
 	// maxProgramBytes is the size at which a program takes no further procedure.

@@ -20,7 +20,6 @@ import (
 // the master as a last resort.
 
 const (
-	// probeInterval trades the time to detect an unreachable address against the connections that probes open.
 	probeInterval = time.Second
 	// probeTimeout is below probeInterval, so that an attempt ends before the next one is due.
 	probeTimeout = 700 * time.Millisecond // For one attempt to connect

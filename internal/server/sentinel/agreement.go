@@ -11,15 +11,9 @@ import (
 	"unkai/internal/peer/rpc"
 )
 
-// A sentinel is a node with a Sentinel port. Each one votes for the node that it prefers as the master, and
-// this file decides which master it names to clients. A witness is any cluster member that is asked whether
-// a node is down. A node that is being cut off loses its peers one at a time, and in between it prefers
-// itself as the master. Some libraries follow the announcement of any sentinel, so one vote must not cause
-// a switch.
-//
-// An offer is what a sentinel reports about itself: its addresses, fitness and vote (directory.go). It
-// lapses when that node becomes unreachable. Every node serves every key, so the choice of the master never
-// affects data.
+// Each sentinel votes for the node that it prefers as the master, and this file decides which master it names to
+// clients. A node that is being cut off loses its peers one at a time, and in between it prefers itself as the
+// master. Some libraries follow the announcement of any sentinel, so one vote must not cause a switch.
 
 // agreementTimeout is below the time that libraries wait for a sentinel.
 const agreementTimeout = 250 * time.Millisecond

@@ -12,11 +12,9 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// command is a command of the Sentinel port. Clients use these commands only to find the master and its
-// replicas. The replies imitate Redis Sentinel's, and are built from the Directory's current view
-// (view.go). Fields without a meaning in Unkai are constants.
-// The master is the node to which the sentinels have agreed to refer clients. It is just an entry point, because
-// every node serves every key.
+// command is a command of the Sentinel port. Clients use these commands only to find the master and its replicas.
+// The replies imitate Redis Sentinel's, and are built from the Directory's current view (view.go). Fields without a
+// meaning in Unkai are constants.
 type command struct {
 	minLen int // The minimum number of arguments, including the command's name
 	handle func(c *conn, args [][]byte)
@@ -143,7 +141,7 @@ func (c *conn) handleSentinel(args [][]byte) {
 }
 
 // awaitView returns the current view. If the master is down, it first waits briefly for the sentinels to agree on
-// another. It waits at most once per batch, and not during a drain.
+// another. It waits at most once per call of ProcessBatch, and not during a drain.
 func (c *conn) awaitView() view {
 	if c.hasWaited || c.IsDraining() {
 		return c.directory.refreshView()

@@ -15,9 +15,6 @@ var requestLimits = resp.Limits{Args: 64, ArgLen: 4 << 10, RequestLen: 8 << 10}
 
 // conn is the protocol state of a connection to the Sentinel port. It implements frontend.Protocol. Its
 // commands read the Directory and run no operation on a key.
-//
-// Redis Sentinel clients use this port to find the master. Every node serves every key, so the master is just the
-// node to which clients are sent. The Directory tracks the nodes' votes and their agreement on that node.
 type conn struct {
 	front     *frontend.Server
 	directory *Directory

@@ -26,8 +26,6 @@ const (
 	// callTimeout limits each RPC to another node.
 	callTimeout = 500 * time.Millisecond
 	// witnessInterval is how often a node asks witnesses, while a switch waits for them.
-	// A witness is a member that confirms that the rivals are down. A rival is an unreachable node that would be
-	// a better master.
 	witnessInterval = 200 * time.Millisecond
 )
 
@@ -118,12 +116,10 @@ type Config struct {
 
 // Directory tracks the nodes that have a Sentinel port, and selects the master.
 //
-// Every node serves every key, so the master is only the node to which Sentinel sends clients. Nodes with
-// the same master name form a group. They exchange offers, which hold each node's addresses, fitness and
-// vote. Each node computes its view from the offers that it has. agreement.go counts the votes.
+// Each node computes its view from the offers that it has. agreement.go counts the votes.
 //
-// A multiplexer is one StackExchange.Redis client. Each of its connections reports a fixed role, master or replica,
-// so Run drains a connection whose role no longer fits the view.
+// A connection of a multiplexer reports a fixed role, master or replica, so Run drains a connection whose role no
+// longer fits the view.
 type Directory struct {
 	cfg          Config
 	needsSending wait.Signal // Notified when own changes
@@ -285,7 +281,7 @@ func (d *Directory) updateFitness() {
 	}
 }
 
-// listOthers returns the other nodes of the group, and drops the offers of former members.
+// listOthers returns the other nodes of the Sentinel group, and drops the offers of former members.
 func (d *Directory) listOthers() (others []member) {
 	ids := d.cfg.Members()
 	maps.DeleteFunc(d.offers, func(id unkai.NodeID, _ offer) bool { return !slices.Contains(ids, id) })

@@ -8,14 +8,14 @@
 //
 // # Terms
 //
-//   - A sentinel is a node with a Sentinel port. A group is the sentinels with the same master name.
+//   - A sentinel is a node with a Sentinel port. A Sentinel group is the sentinels with the same master name.
 //   - The master is the node to which the sentinels refer clients. It is only an entry point.
 //   - An offer is what a sentinel reports to the others: its addresses, its fitness and its vote. It lapses
 //     when its node becomes unreachable.
-//   - A view is a snapshot of the group and its master.
-//   - A rival is an unreachable sentinel that would be a better master than the candidate. A witness is any
-//     member of the cluster that confirms that the rivals are down.
-//   - A multiplexer is one client object of StackExchange.Redis, which has a connection to each node.
+//   - A view is a snapshot of the Sentinel group and its master.
+//   - A rival is an unreachable sentinel that would be a better master than the candidate. A witness is any member
+//     of the cluster that confirms that the rivals are down.
+//   - Package redis defines a multiplexer.
 //
 // # Invariants
 //

@@ -8,8 +8,6 @@ import (
 
 // A subscriber gets the events of Redis Sentinel, which this file derives from the difference between two
 // views of the Directory. The channel's name is the kind of event; "sdown" means "subjectively down".
-//
-// A view is a snapshot of the nodes with a Sentinel port and of their master (view.go).
 
 const (
 	switchChannel = "+switch-master"

@@ -16,14 +16,11 @@ import (
 // each role once per connection. If it sees two masters, it alternates between them and reorders its
 // commands. The nodes therefore tell only one of its connections that it has a master, and close a connection
 // whose role is outdated.
-//
-// A multiplexer is one client object of that library. The master is only the node to which Sentinel sends
-// clients, and a view is this node's snapshot of that choice (view.go).
 
 const (
 	// roleTimeout is how long a handshake waits for the multiplexer's connections to other nodes to open or close.
 	roleTimeout = time.Second
-	// rolePollInterval is short because a client waits. Each poll costs one RPC to every other sentinel.
+	// rolePollInterval is the pause between two polls of the other sentinels, while a client waits for its role.
 	rolePollInterval = 20 * time.Millisecond
 )
 

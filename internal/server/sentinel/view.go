@@ -2,9 +2,7 @@ package sentinel
 
 import "slices"
 
-// view is an immutable snapshot of the sentinels (the nodes with a Sentinel port) and of their master.
-// The master is the node to which the sentinels refer Redis clients. It is only an entry point, because every
-// node serves every key.
+// view is an immutable snapshot of the sentinels and of their master.
 type view struct {
 	master  offer // Zero if there is none
 	self    member
@@ -13,8 +11,6 @@ type view struct {
 }
 
 // member is a sentinel, as its latest offer describes it.
-// An offer is the node's own report of its addresses and fitness (directory.go). It lapses when the node
-// becomes unreachable or restarts.
 type member struct{ offer }
 
 // isUp reports whether the node can be the master.

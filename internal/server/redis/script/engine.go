@@ -5,7 +5,8 @@
 //
 //   - An operation charges its time and memory to the run's meter, in proportion to its operands.
 //     A charge that exceeds a limit ends the run.
-//   - A run has its own machine. Runs share only compiled code and read-only library tables.
+//   - A run is one execution of a script. It has its own [machine]. Runs share only compiled code and read-only
+//     library tables.
 //   - The caller's function behind redis.call is a script's only access to the outside.
 //
 // Lua errors and exceeded limits unwind the Go stack as panics, which never leave the package.

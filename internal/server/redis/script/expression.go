@@ -6,9 +6,9 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
-// This file compiles Lua expressions to Go closures. A compile function runs once per script. The closure
-// that it returns runs at each evaluation, on the machine (the state of one run). Lists of values, such as
-// arguments and results, pass on the machine's stack.
+// This file compiles Lua expressions to Go closures. A compile function runs once per script. The closure that it
+// returns runs at each evaluation, on the machine. Lists of values, such as arguments and results, pass on the
+// machine's stack.
 //
 // The parser reserves goto, which Lua 5.1 does not. That name is replaced before parsing, and compiler.alias
 // restores it. compiler.replies tracks whether the script can observe the result of a command (replyUsage).

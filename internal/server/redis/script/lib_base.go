@@ -7,9 +7,8 @@ import (
 	"strings"
 )
 
-// This file defines a script's global variables and Lua 5.1's basic functions. A library function returns
-// results by pushing them on the stack of the machine (the state of one run). It throws a Lua error by
-// calling a fail method, which does not return.
+// This file defines a script's global variables and Lua 5.1's basic functions. A library function returns results by
+// pushing them on the stack of the machine. It throws a Lua error by calling a fail method, which does not return.
 
 // globals holds every global variable except KEYS, ARGV and _G. Scripts cannot change it.
 var globals map[string]value

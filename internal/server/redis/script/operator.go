@@ -7,11 +7,10 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
-// compileOperator compiles a unary or binary Lua operator to a Go closure; see expression.go. If the
-// operator does not accept its operands, the closure tries their metatables before it throws an error.
-// The length operator ignores metatables. A comparison uses a handler only if both operands share it.
-// An operand's origin describes it in that error, for example by its variable's name. The charge methods count
-// work against the script's limits on instructions and memory.
+// compileOperator compiles a unary or binary Lua operator to a Go closure; see expression.go. If the operator does
+// not accept its operands, the closure tries their metatables before it throws an error. The length operator
+// ignores metatables. A comparison uses a handler only if both operands share it. An operand's origin describes it
+// in that error, for example by its variable's name.
 func (c *compiler) compileOperator(node ast.Expr) expression {
 	switch node := node.(type) {
 	case *ast.LogicalOpExpr:

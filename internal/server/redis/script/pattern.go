@@ -10,7 +10,6 @@ const (
 )
 
 // matcher matches a Lua pattern by backtracking. Every step counts as an instruction.
-// The machine's charge methods abort the script when it exceeds its limit on instructions or memory.
 type matcher struct {
 	m        *machine
 	subject  text

@@ -6,9 +6,9 @@ import (
 	"github.com/yuin/gopher-lua/ast"
 )
 
-// This file compiles Lua statements to Go closures. A compile function runs once per script. The closure
-// that it returns runs at each execution, on the machine (the state of one run). Each closure's work counts
-// against the run's limit of instructions, which ends an infinite loop.
+// This file compiles Lua statements to Go closures. A compile function runs once per script. The closure that it
+// returns runs at each execution, on the machine. Each closure's work counts against the run's limit of
+// instructions, which ends an infinite loop.
 
 // statement is compiled code. It leaves the stack's size unchanged, unless it returns results.
 type statement func(m *machine) flow

@@ -10,8 +10,7 @@ import (
 // in insertion order. A removed key keeps its position, so that a traversal can continue from it.
 // Scripts need not be deterministic, although the traversal order is.
 //
-// The methods charge their work to the machine that runs the script. A charge panics, and so ends the script, if it
-// exceeds the limit on instructions or memory (limits.go).
+// The methods charge their work to the machine that runs the script.
 type table struct {
 	array     []value       // The keys from 1 to len(array)
 	entries   []entry       // Has no value for the keys from 1 to len(array)+1

@@ -41,8 +41,7 @@ func typeOf(v value) string {
 
 func isTrue(v value) bool { return v != nil && v != boolean(false) }
 
-// toNumber converts a number or a numeric string. Like the other conversions, it charges its work to the
-// run's limits. A charge that exceeds a limit panics, which ends the run (see the package comment).
+// toNumber converts a number or a numeric string. Like the other conversions, it charges its work to the run's limits.
 func (m *machine) toNumber(v value) (number, bool) {
 	if s, ok := v.(text); ok {
 		m.chargeInstructions(len(s))
