@@ -28,8 +28,8 @@ const (
 
 	// cleanupConns limits the load that the deletes put on one endpoint.
 	cleanupConns = 16
-	// cleanupAttempts lets a batch survive a lost connection. After this many failures, a deleter returns the
-	// error and leaves its remaining keys to expire.
+	// cleanupAttempts lets a burst survive a lost connection. After this many failures, a deleter returns the error
+	// and leaves its remaining keys to expire.
 	cleanupAttempts = 3
 )
 
@@ -125,7 +125,7 @@ func (d *deleter) deleteRange(id, end uint64) error {
 	return nil
 }
 
-// sendDeletes sends a batch of n deletes, and reads their replies.
+// sendDeletes sends a burst of n deletes, and reads their replies.
 func (d *deleter) sendDeletes(batch []byte, n int) error {
 	if d.conn == nil {
 		conn, err := d.workload.dial(context.Background(), d.endpoint, d.workload.Timeout)

@@ -14,9 +14,9 @@ import (
 	"unkai/internal/base/child"
 )
 
-// Comparison runs the same scenarios against several servers. The servers take turns in each round, so that
-// noise on the machine affects all of them. A scenario is a load pattern (scenario.go). The result gives
-// each candidate's metrics as ratios to the baseline's in the same round (ratio.go).
+// Comparison runs the same scenarios against several servers. Each comparison round measures every server once, so
+// that noise on the machine affects all of them. The result gives each candidate's metrics as ratios to the
+// baseline's in the same comparison round (ratio.go).
 type Comparison struct {
 	Baseline   ServerSpec
 	Candidates []ServerSpec
@@ -45,7 +45,7 @@ func (c *Comparison) EnableTLS() {
 	}
 }
 
-// Measurement is the result of one server in one scenario and round.
+// Measurement is the result of one server in one scenario and comparison round.
 type Measurement struct {
 	Round      int     `json:"round"`
 	Scenario   string  `json:"scenario"`

@@ -1,18 +1,18 @@
 // Package bench is a load generator for memcached servers. [Run] measures one [Workload], and
 // [Comparison] starts Unkai and memcached and measures both under the same load.
 //
-// A run opens all connections, optionally sets every key once, warms up and measures. On a shared
-// server it then deletes its keys, unless Workload.KeepKeys is set.
+// A run opens all connections and then has two phases. The optional preload sets every key once. The second phase
+// warms up and measures. On a shared server it then deletes its keys, unless Workload.KeepKeys is set.
 //
-// In a closed loop, a connection sends its next batch as soon as it has all replies. In an open
-// loop, requests are due at a fixed rate, and latency is measured from the due time. This avoids
-// coordinated omission: a stalled server shows up in every request that it delays.
+// In a closed loop, a connection sends its next burst of pipelined requests as soon as it has all replies. In an
+// open loop, requests are due at a fixed rate, and latency is measured from the due time. This avoids coordinated
+// omission: a stalled server shows up in every request that it delays.
 //
 // # Structure
 //
 //   - A schedule decides when requests are sent and which of them are measured.
-//   - A session builds the batches and parses the replies of one connection.
-//   - A worker groups sessions and holds their statistics.
+//   - A session builds the bursts and parses the replies of one connection.
+//   - A worker is a set of sessions with shared statistics.
 //   - A driver does the I/O for one worker.
 //
 // # Concurrency

@@ -11,16 +11,14 @@ import (
 )
 
 const (
-	// receiveBufferSize is large enough for the replies to most batches.
+	// receiveBufferSize is large enough for the replies to most bursts.
 	receiveBufferSize = 256 << 10
 	// pollInterval is how often a driver checks for an interruption or a reply timeout.
-	// It is a small part of drainTimeout, so that an interrupted run ends on time.
 	pollInterval = 50 * time.Millisecond
 )
 
-// driver does the network I/O for a worker's sessions. Its run method returns when the schedule has ended
-// and every request has a reply or has been abandoned. A session is the protocol state of one connection,
-// and a worker is a group of sessions (session.go). Linux uses epollDriver unless the workload has TLS.
+// driver does the network I/O for a worker's sessions. Its run method returns when the schedule has ended and every
+// request has a reply or has been abandoned. Linux uses epollDriver unless the workload has TLS.
 type driver interface {
 	run() error
 	close()
@@ -73,7 +71,7 @@ func (d *goroutineDriver) abortWritesAfterDrain(done <-chan struct{}) {
 	}
 }
 
-// runSession sends one batch at a time until the schedule ends or the connection cannot be replaced.
+// runSession sends one burst at a time until the schedule ends or the connection cannot be replaced.
 func (d *goroutineDriver) runSession(s *session, conn *net.Conn) {
 	buf := make([]byte, min(receiveBufferSize, 4096+s.workload.Pipeline*(s.workload.MaxValueLen+512)))
 	for {
@@ -124,8 +122,7 @@ func (d *goroutineDriver) waitUntilDue(s *session) bool {
 	return true
 }
 
-// roundTrip sends the batch and reads until all replies have arrived or an interrupted run abandons
-// them.
+// roundTrip sends the burst and reads until all replies have arrived or an interrupted run abandons them.
 func (d *goroutineDriver) roundTrip(s *session, conn net.Conn, buf []byte) error {
 	if err := conn.SetWriteDeadline(time.Now().Add(s.workload.Timeout)); err != nil {
 		return err

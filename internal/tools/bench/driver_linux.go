@@ -18,10 +18,6 @@ const timerEvent = -1
 // epollDriver serves all connections of a worker from one goroutine with its own epoll instance.
 // Go's poller would wake a goroutine for every reply, which costs the client as much CPU time as
 // the request costs the server.
-//
-// A session is the protocol state of one connection. It builds the batches and parses the replies
-// (session.go), and the driver only moves the bytes. In an open loop, requests are due at a fixed rate
-// instead of after the previous replies.
 type epollDriver struct {
 	worker    *worker
 	epoll     int
@@ -150,8 +146,8 @@ func (d *epollDriver) run() error {
 			}
 		}
 		if d.shouldYield {
-			// Yielding lets a server that replies in many small writes send more of them per read.
-			// This halves the client's CPU time per batch.
+			// Yielding lets a server that replies in many small writes send more of them per read. This halves the
+			// client's CPU time per burst.
 			_, _, _ = unix.RawSyscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
 		}
 		n, err := unix.EpollWait(d.epoll, d.events, int(pollInterval/time.Millisecond))

@@ -10,9 +10,6 @@ import (
 )
 
 // ComparisonResult is the result of a Comparison. Scripts depend on its JSON keys.
-//
-// A Comparison (compare.go) measures a baseline server and several candidate servers under each scenario,
-// which is a load pattern. A round measures each server once.
 type ComparisonResult struct {
 	Baseline     string        `json:"baseline"`
 	Rounds       int           `json:"rounds"`
@@ -21,8 +18,7 @@ type ComparisonResult struct {
 	Measurements []Measurement `json:"measurements"`
 }
 
-// Ratio summarizes one metric of a candidate in one scenario, relative to the baseline in the same
-// round.
+// Ratio summarizes one metric of a candidate in one scenario, relative to the baseline in the same comparison round.
 type Ratio struct {
 	Scenario  string  `json:"scenario"`
 	Server    string  `json:"server"`
@@ -78,7 +74,7 @@ func (r *Ratio) checkTarget(t Target) {
 	r.TargetMet = &met
 }
 
-// collectRounds returns one metric of a server in each round of a scenario.
+// collectRounds returns one metric of a server in each comparison round of a scenario.
 func (r *ComparisonResult) collectRounds(scenario, server string, metric func(*Measurement) float64) (v sample.Values) {
 	for _, m := range r.Measurements {
 		if m.Scenario == scenario && m.Server == server {
@@ -111,7 +107,7 @@ func (r *ComparisonResult) WriteText(w io.Writer) error {
 	return t.Flush()
 }
 
-// medianMeasurements returns one row for each scenario and server, with the medians of all rounds.
+// medianMeasurements returns one row for each scenario and server, with the medians of all comparison rounds.
 func (r *ComparisonResult) medianMeasurements() (rows []Measurement) {
 	for _, m := range r.Measurements {
 		if m.Round != 1 {

@@ -8,9 +8,6 @@ import (
 )
 
 // Report is the result of a run. Scripts depend on its JSON keys.
-//
-// In a closed loop, a connection sends its next requests when it has all replies. In an open loop, requests
-// are due at a fixed rate. Latency then counts from the due time, which avoids coordinated omission.
 type Report struct {
 	Endpoints    []string `json:"endpoints"`
 	Loop         string   `json:"loop"`         // "closed" or "open"

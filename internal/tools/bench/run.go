@@ -50,11 +50,7 @@ func runLoad(ctx context.Context, l *Workload) (*Report, error) {
 	return r.measure(ctx)
 }
 
-// runner holds the open connections of a run, and takes them through its phases: the preload, and then
-// the warm-up with the measurement.
-//
-// A session is the protocol state of one connection, and a worker is a group of sessions (session.go). A
-// driver does the I/O of one worker. A schedule decides when a phase sends requests and which are measured.
+// runner holds the open connections of a run, and takes them through its phases.
 type runner struct {
 	workload *Workload
 	clock    func() int64 // Nanoseconds since the runner was created

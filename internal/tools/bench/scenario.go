@@ -7,7 +7,6 @@ import (
 )
 
 // Scenario is a load pattern for a comparison, with its performance targets.
-// A Comparison (compare.go) runs it against Unkai and against a baseline server, such as memcached.
 type Scenario struct {
 	Name        string
 	Connections int

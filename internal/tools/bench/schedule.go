@@ -12,10 +12,6 @@ const drainTimeout = time.Second
 
 // schedule decides when one phase sends requests and which of them are measured. Times are
 // nanoseconds on the runner's clock. All workers share one schedule.
-//
-// In a closed loop, a connection sends its next requests when it has all replies. In an open loop, requests
-// are due at a fixed rate however slow the server is. A phase is either the preload, which sets every key
-// once, or the warm-up and the measurement.
 type schedule struct {
 	start        int64
 	measureFrom  int64 // End of the warm-up

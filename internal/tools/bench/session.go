@@ -29,12 +29,10 @@ type request struct {
 	measured bool
 }
 
-// session is the protocol state of one connection. It builds batches and parses replies, and a
-// driver does the I/O. A session is either idle or waiting for the replies to one batch.
+// session is the protocol state of one connection. It builds bursts and parses replies, and a driver does the I/O.
+// A session is either idle or waiting for the replies to one burst.
 //
-// In a closed loop, it builds the next batch when it has all replies. In an open loop, the run's requests
-// are numbered and due at a fixed rate, and the sessions take them in turn. The preload sets every key once
-// before the measurement.
+// In an open loop, the run's requests are numbered, and the sessions take them in turn.
 type session struct {
 	number    int // The index among all connections of the run
 	workload  *Workload
@@ -79,7 +77,7 @@ func (s *session) resetBatch() {
 
 func (s *session) isIdle() bool { return s.replied == len(s.batch) }
 
-// buildBatch encodes the next batch into out. It returns false if there is nothing to send now.
+// buildBatch encodes the next burst into out. It returns false if there is nothing to send now.
 func (s *session) buildBatch(now int64) bool {
 	sched := s.worker.schedule
 	s.resetBatch()
@@ -236,7 +234,7 @@ func (s *session) countUnsent(until int64) int64 {
 	return max(0, (to-from+stride-1)/stride)
 }
 
-// worker is a group of sessions with shared statistics. Only one goroutine uses it at a time.
+// worker is a set of sessions with shared statistics. Only one goroutine uses it at a time.
 type worker struct {
 	sessions    []*session
 	stats       *workerStats

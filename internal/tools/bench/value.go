@@ -8,8 +8,8 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// patternWords must be a power of two. A value repeats only after 128 KiB, and the values of two
-// keys share no aligned 8-byte word, so compression gives a server no advantage.
+// A value repeats only after 128 KiB, and the values of two keys share no aligned 8-byte word, so compression gives
+// a server no advantage.
 const patternWords = 16 << 10
 
 // valueGenerator generates verifiable values. A key's value is a prefix of an infinite stream that

@@ -38,8 +38,8 @@ type Workload struct {
 	// Endpoints are memcached addresses (HOST:PORT), assigned to connections round-robin.
 	Endpoints   []string
 	Connections int
-	// Pipeline is the maximum number of requests per batch. A connection sends its next batch after
-	// all replies have arrived.
+	// Pipeline is the maximum number of requests per burst. A connection sends its next burst after all replies
+	// have arrived.
 	Pipeline int
 	Protocol string
 
@@ -51,9 +51,9 @@ type Workload struct {
 	// equally likely.
 	MinValueLen, MaxValueLen int
 
-	// Rate is the total requests per second of an open loop. Requests become due at that rate, but a
-	// connection still has only one batch in flight. Latency is measured from the time a request was due. 0
-	// selects a closed loop, in which a connection sends as soon as it has its replies.
+	// Rate is the total requests per second of an open loop. Requests become due at that rate, but a connection
+	// still has only one burst in flight. Latency is measured from the time a request was due. 0 selects a closed
+	// loop, in which a connection sends as soon as it has its replies.
 	Rate float64
 
 	// Duration and Operations end the measurement, whichever comes first;

@@ -7,8 +7,7 @@ import (
 
 // CartWrite is a read-modify-write of an always-writable key.
 //
-// Such a key is eventually consistent, and keeps concurrent values as siblings. Clients use it like Dynamo's
-// shopping cart: they read all siblings and write one merged value.
+// Clients use such a key like Dynamo's shopping cart: they read all siblings and write one merged value.
 type CartWrite struct {
 	Value string // Unique among all writes; "" for a delete
 	// Replaces lists the values that the client read. The write replaces exactly these.

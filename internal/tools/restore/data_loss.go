@@ -17,12 +17,7 @@ type DataLoss struct {
 	Placement *Placement
 }
 
-// ReadDataLoss returns the target's suspect and lost buckets. It
-// fails unless the backup can fill them safely. After a recovery, a suspect bucket may lack
-// writes, and a lost one has restarted empty.
-//
-// The target is the cluster that receives the backup. A recovery is a run of 'unkai recover' after nodes were
-// permanently lost. A bucket is a range of key hashes, and the unit of replication.
+// ReadDataLoss returns the target's suspect and lost buckets. It fails unless the backup can fill them safely.
 //
 // A detach or rebalance with --give-up-lost can also leave suspect and lost buckets. The cluster lists them
 // until an operator runs 'unkai recover --acknowledge'.

@@ -15,9 +15,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file restores the settings of namespaces. A namespace is a key prefix with its own settings, and a
-// cache is a namespace that evicts keys. Throughout, want holds the settings in the backup, and have those of
-// the target cluster.
+// This file restores the settings of namespaces.
 //
 // An error in t.skipped does not stop the restore, but Finish returns it. A note (t.notef) is not a failure.
 

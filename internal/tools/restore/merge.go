@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// A batch ends before its request exceeds the admin server's limit, or its values use much memory.
+	// A chunk of keys ends before its request exceeds the admin server's limit, or its values use much memory.
 	maxRequestBytes = 48 << 10
 	maxBatchBytes   = 16 << 20
 	// keyOverhead estimates the JSON bytes of an api.BackupKey without its key.

@@ -10,9 +10,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// This file reads the settings that a backup saves: namespaces, indexes, users and job settings. A namespace
-// is a key prefix with its own quorums and limits. A stalled node is one that is too slow to acknowledge
-// writes.
+// This file reads the settings that a backup saves: namespaces, indexes, users and job settings.
 
 // ReadClusterSettings reads the cluster's settings from the first node that exports all of them. Nodes
 // of release 0.2.0 and earlier omit password hashes. A stalled node cannot store changes of the settings, so it

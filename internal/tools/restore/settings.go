@@ -13,16 +13,6 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// In this package, want holds the settings in the backup, and have those of the target cluster.
-//
-// A namespace is a key prefix with its own quorums and limits. Its quorums R and W and the replication factor
-// N determine its consistency mode: strong (linearizable) or always writable (eventually consistent). A
-// placeholder marks a namespace whose limits are applied after its keys (limits.go).
-//
-// checkAuth (users.go) fails if the given settings require authentication and the target may not. Its argument
-// confirmed means that a node of the target has reported that requirement. A restore that enables authentication
-// adds a temporary user if it lacks the credentials to continue.
-
 // RestoreSettings creates the settings that the target lacks. It returns an error if the keys must
 // not be restored, because a namespace would lack its consistency mode or settings, or the keys would lose
 // their password protection. Other failures go to t.skipped.

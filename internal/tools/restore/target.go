@@ -1,6 +1,9 @@
-// Package restore prepares a cluster for the keys of a backup. It recreates namespaces, indexes and
-// users, so that the keys keep their consistency mode and their password protection. Package loader
-// stores the keys, between [Target.RestoreSettings] and [Target.ApplyLimits].
+// Package restore prepares a cluster for the keys of a backup. It recreates namespaces, indexes and users, so that
+// the keys keep their consistency mode and their password protection. Package loader stores the keys, between
+// [Target.RestoreSettings] and [Target.ApplyLimits].
+//
+// The target is the cluster that receives the backup, and its endpoints are memcached addresses of its nodes or
+// gateways. Throughout the package, want holds the settings in the backup, and have those of the target.
 package restore
 
 import (
@@ -22,8 +25,7 @@ import (
 
 // Target is the cluster that a backup is restored into. Set its exported fields before use.
 //
-// An endpoint is the memcached address of a node or of a gateway, which is a proxy for the cluster. Keys go to
-// the endpoints, but settings go to a node's HTTP address. Both must belong to the same cluster.
+// Keys go to the endpoints, but settings go to a node's HTTP address. Both must belong to the same cluster.
 //
 // A namespace gets its limits after its keys, because the limits could reject keys or shorten their TTLs. Until
 // then, its --max-bytes is a placeholder, by which a repeated restore recognizes it (limits.go). A restore that

@@ -17,8 +17,7 @@ import (
 	"unkai/internal/core/errcode"
 )
 
-// In this file, want holds the settings in the backup, and have those of the target cluster. An open
-// cluster is one that does not require authentication. The limits of namespaces stay pending until the keys
+// An open cluster is one that does not require authentication. The limits of namespaces stay pending until the keys
 // are restored (limits.go).
 //
 // t.Client has the command's login, if any. t.admin is the client that changes the settings. It starts without that

@@ -43,7 +43,6 @@ func (v *verifier) deleteAtEndpoints(keys []string, err error) error {
 }
 
 // deleteTestKeys deletes every key that nextKey may have returned.
-// A slot is a series of test keys. Its next key, or generation, starts after opsPerKey operations (verify.go).
 func (v *verifier) deleteTestKeys() error {
 	var keys []string
 	for slot := range v.slotOps {

@@ -20,8 +20,8 @@ import (
 // EventualReport is the result of RunEventual.
 type EventualReport struct {
 	Counts
-	// Diverged describes the nodes that, in the last poll, did not respond or disagreed with the largest
-	// group of nodes. If there are any, that poll checks no values, and Violations is empty.
+	// Diverged describes the nodes that, in the last poll, did not respond or disagreed with the largest set of
+	// nodes. If there are any, that poll checks no values, and Violations is empty.
 	Diverged []string
 	// Violations describes the violated guarantees.
 	Violations []string
@@ -51,8 +51,7 @@ type eventualVerifier struct {
 // counters at the memcached endpoints if there are any, until Duration has passed or ctx is done.
 // It then waits for the nodes to converge, checks their values and deletes its keys.
 //
-// An always-writable key is eventually consistent, and can keep concurrent values as siblings. The check
-// requires that no acknowledged write is lost and that no replaced value reappears.
+// The check requires that no acknowledged write is lost and that no replaced value reappears.
 func RunEventual(ctx context.Context, cfg Config) (report EventualReport, _ error) {
 	if len(cfg.HTTPAddrs) == 0 || cfg.Clients < 1 {
 		return EventualReport{}, errors.New("verify: no HTTP addresses or no clients")
@@ -181,8 +180,8 @@ func (v *eventualVerifier) awaitConvergence() (diverged, violations []string) {
 	}
 }
 
-// compareNodes reads all keys from all nodes. It returns the values of the largest group of nodes
-// that agree, and describes the nodes that differ.
+// compareNodes reads all keys from all nodes. It returns the values of the largest set of nodes that agree, and
+// describes the nodes that differ.
 func (v *eventualVerifier) compareNodes() (majority map[string][]string, diverged []string) {
 	nodes := make([]map[string][]string, len(v.cfg.HTTPAddrs))
 	errs := make([]error, len(nodes))

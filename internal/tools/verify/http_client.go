@@ -14,9 +14,8 @@ import (
 	"unkai/internal/clients/adminclient"
 )
 
-// httpClient is a client of one node. The HTTP API returns all siblings of a key. Siblings are the
-// concurrent values of an always-writable key. RunEventual uses this client, and needs each write
-// classified as applied, not applied (Failed) or in doubt.
+// httpClient is a client of one node. The HTTP API returns all siblings of a key. RunEventual uses this client, and
+// needs each write classified as applied, not applied (Failed) or in doubt.
 type httpClient struct{ *adminclient.KeyClient }
 
 func newHTTPClient(address string, cfg *Config) *httpClient {

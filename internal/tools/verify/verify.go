@@ -56,9 +56,10 @@ type Report struct {
 // These limits bound the history of each key, so that the linearizability check finishes in time.
 // After opsPerKey operations, a new key replaces the old one.
 const (
-	// The slots form a ring, and a slot has one key at a time. Each client uses slotsPerClient consecutive
-	// slots, which start slotStride after those of the previous client. Consecutive clients thus share keys.
-	// They also use consecutive endpoints, so the shared keys connect all endpoints that have a client.
+	// A slot is a series of test keys, whose next key (generation) starts after opsPerKey operations. The slots
+	// form a ring. Each client uses slotsPerClient consecutive slots, which start slotStride after those of the
+	// previous client. Consecutive clients thus share keys. They also use consecutive endpoints, so the shared keys
+	// connect all endpoints that have a client.
 	clientsPerKey  = 4
 	slotsPerClient = 8
 	slotStride     = slotsPerClient / clientsPerKey

@@ -19,7 +19,6 @@ import (
 
 const (
 	// sampleSize is the number of records per file that are checked before an import.
-	// It keeps the check fast for a file of any size.
 	sampleSize = 1000
 	// minSample is the number of values below which the check draws no conclusion about the options.
 	// A few values could all match a pattern by chance.

@@ -8,16 +8,14 @@ import (
 	"unkai/internal/tools/migrate/records"
 )
 
-// batch is a group of writes that are pipelined together.
+// batch holds the writes that are pipelined together.
 type batch struct {
 	bytes []byte // copies of the keys and values, which the items point into
 	items []request
 	keys  map[uint64]struct{} // hashes of the keys in it
 }
 
-// request is the write of one record. Siblings are the conflicting values of an always-writable key, and
-// index terms are the searchable attributes that a client stored with a value. Not every server can store
-// them; see serverSupport.
+// request is the write of one record. Not every server can store its siblings and index terms; see serverSupport.
 type request struct {
 	op                 unkai.Op
 	size               int   // Total size of the key and values
@@ -29,17 +27,15 @@ type request struct {
 	expiryExtended     bool // an expiration time was moved to afterGap
 }
 
-// The text protocol has no way to write the seconds from gapStart (the year 2100) up to afterGap
-// (February 2106): Unkai reads them as negative 32-bit numbers.
-// The loader extends an expiration time within this gap to afterGap, so that the key does not expire early.
+// The text protocol has no way to write the seconds from gapStart (the year 2100) up to afterGap (February 2106):
+// Unkai reads them as negative 32-bit numbers. The loader extends an expiration time within this range to afterGap,
+// so that the key does not expire early.
 const (
 	gapStart = 4102444800
 	afterGap = 1 << 32
 )
 
 // addRecord adds a write of as much of a record as the server supports.
-// A raw value is the index terms followed by the client's value. Op.Kept selects raw values, and Op.Beside
-// carries the siblings.
 func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSupport) {
 	req := request{size: len(r.Key) + len(r.Value), expiry: r.Expiry}
 	if len(r.Siblings) > 0 {

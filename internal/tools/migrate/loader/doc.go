@@ -20,7 +20,6 @@
 //
 // # Reading a memcached
 //
-// [OpenMemcached] writes all keys to a temporary file. One goroutine then requests their values in
-// groups, while [MemcachedReader.Read] consumes the responses. A bounded channel passes each group
-// from that goroutine to Read.
+// [OpenMemcached] writes all keys to a temporary file. One goroutine then requests their values in chunks, while
+// [MemcachedReader.Read] consumes the responses. A bounded channel passes each chunk from that goroutine to Read.
 package loader

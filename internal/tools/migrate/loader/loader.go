@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	// A batch is sent when it reaches either limit. Larger batches would save round trips, but use more memory and
-	// repeat more writes after a lost connection.
+	// A batch is sent when it reaches either limit.
 	maxBatchItems = 128
 	maxBatchBytes = 256 << 10
 	// These limit the memory for the results of Rejections and FullNamespaces. Further rejections appear only in
@@ -68,9 +67,7 @@ type Rejection struct {
 // Loader stores records. Records with the same key are stored in the order in which they were added.
 // A Loader is used by one goroutine.
 //
-// A worker (worker.go) pipelines batches over one memcached connection and retries them. Siblings are the
-// conflicting values of an always-writable key. Index terms are searchable attributes that a client stored
-// with a value.
+// A worker (worker.go) pipelines batches over one memcached connection and retries them.
 type Loader struct {
 	cfg       Config
 	ctx       context.Context // Ends when the Loader fails; its cause is the error

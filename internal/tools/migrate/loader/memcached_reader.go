@@ -56,7 +56,7 @@ type listedKey struct {
 	expiry int64
 }
 
-// keyGroup is a group of keys whose values are requested together.
+// keyGroup is a list of keys whose values are requested together.
 type keyGroup struct {
 	keys       []listedKey // in response order
 	binaryKeys []listedKey // keys that only the binary protocol can express
@@ -64,8 +64,7 @@ type keyGroup struct {
 }
 
 const (
-	// keysPerRequest is the size of a keyGroup. Larger groups would need fewer writes, but leave more unread
-	// responses at the server.
+	// keysPerRequest is the size of a keyGroup.
 	keysPerRequest = 100
 	// replyTimeout limits the wait for a response, so that a stalled server causes an error instead of a hang.
 	replyTimeout = 30 * time.Second
@@ -402,7 +401,7 @@ func (m *MemcachedReader) readGetResponse() (*records.Record, error) {
 	return rec, m.readValue(rec, words[3])
 }
 
-// skipMissingKeys counts the next n keys of the current group as missing.
+// skipMissingKeys counts the next n keys of the current chunk as missing.
 func (m *MemcachedReader) skipMissingKeys(n int) {
 	m.current.keys = m.current.keys[n:]
 	m.keysRead += int64(n)

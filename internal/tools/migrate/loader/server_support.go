@@ -14,9 +14,8 @@ import (
 
 // serverSupport describes what the server can store with one request.
 //
-// Siblings are the conflicting values of an always-writable key. Explicit index terms are searchable
-// attributes that a client stored in front of a value. The Loader probes the server at the first record that
-// has either. It omits what the server cannot store, and reports that in Counts.
+// The Loader probes the server at the first record that has siblings or explicit index terms. It omits what the
+// server cannot store, and reports that in Counts.
 type serverSupport byte
 
 const (

@@ -34,9 +34,8 @@ var utf8BOM = []byte("\xef\xbb\xbf")
 
 // Reader reads JSON Lines as editors and scripts save them: in UTF-8 or UTF-16, with LF, CRLF or CR.
 //
-// The field "siblings" holds the conflicting values of an always-writable key. The field "terms" holds the
-// secondary index terms that a client supplied, which a Record stores in front of the value.
-// An example of terms is "user=joe, article=17"; see terms.ParseExplicit.
+// The field "terms" holds the explicit index terms, which a Record stores in front of the value. An example of
+// terms is "user=joe, article=17"; see terms.ParseExplicit.
 type Reader struct {
 	r       *bufio.Reader
 	lines   int

@@ -8,8 +8,7 @@ import (
 
 // Record is a key with its item. CAS values belong to a cluster and are not exported.
 //
-// Each value is in raw form: it may start with a magic prefix and index terms, which are searchable attributes
-// that a client supplied. Package terms defines that encoding.
+// Each value is a raw value (package terms).
 type Record struct {
 	Key []byte
 	unkai.Item

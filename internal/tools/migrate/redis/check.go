@@ -19,9 +19,8 @@ import (
 // The check only reads from it.
 
 const (
-	// samplePages limits the sample to about 10,000 keys of each database.
-	// A page is one reply to SCAN. The check reads every sampled value, so more pages would add load to the
-	// source.
+	// samplePages limits the sample to about 10,000 keys of each database. A page is one reply to SCAN. The check
+	// reads every sampled value.
 	samplePages = 10
 	// slowValueLen is the size from which a change to a hash or collection is much slower than in Redis.
 	slowValueLen = 128 << 10

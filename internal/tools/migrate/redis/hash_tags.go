@@ -12,9 +12,8 @@ import (
 
 // tagSample describes the sampled keys that have a hash tag. The zero value is empty.
 //
-// A hash tag is the part of a key in braces. In a namespace with --hash-tags, Unkai stores the keys with
-// one tag in one record, so that a request can change them atomically. Assess uses the sample to suggest
-// such a namespace.
+// In a namespace with --hash-tags, Unkai stores the keys with one tag in one record, so that a request can change
+// them atomically. Assess uses the sample to suggest such a namespace.
 type tagSample struct {
 	databases map[string]*taggedKeys // By the database's prefix
 }

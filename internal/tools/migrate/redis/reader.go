@@ -1,8 +1,8 @@
 // Package redis reads the keys of a running Redis or Valkey as records.
 //
-// The reader scans one database at a time. For each page of keys it pipelines requests for their types,
-// then for their sizes, and then for their values in groups of limited size. The sizes keep the
-// source from buffering gigabytes of replies. The reader never writes to the source.
+// The reader scans one database at a time. For each page of keys it pipelines requests for their types, then for
+// their sizes, and then for their values in chunks of limited size. The sizes keep the source from buffering
+// gigabytes of replies. The reader never writes to the source.
 package redis
 
 import (
@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// keysPerPage is the COUNT of each SCAN. A larger page saves round trips, but blocks the source for longer.
+	// keysPerPage is the COUNT of each SCAN.
 	keysPerPage       = "1000"
 	groupBytes        = 4 << 20 // The estimated size of the values that are requested together
 	assumedFieldBytes = 256     // Redis reports the size of a hash only in fields
