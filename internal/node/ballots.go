@@ -18,10 +18,10 @@ import (
 // A node must never use a ballot twice, even across restarts. It therefore writes an upper bound for its ballot
 // counters to the data directory before it uses them. That bound is the ballot reservation.
 
-// lostBallotsGap covers the ballots that this node may have sent to other replicas without storing
+// lostBallotsMargin covers the ballots that this node may have sent to other replicas without storing
 // them: 64 reservations of release 0.4.0.
 // loadBallots skips this many counters when it rebuilds a reservation, so that none of them is used again.
-const lostBallotsGap = 1 << 36
+const lostBallotsMargin = 1 << 36
 
 // loadBallots returns a counter above which this node has used no ballot. It rebuilds a reservation
 // that is missing or outdated.
@@ -45,7 +45,7 @@ func (d *localData) loadBallots(ctx context.Context) (uint64, error) {
 	}
 	d.cfg.Log.Warn("rebuilt the ballot reservation, which was missing or outdated", "data", d.cfg.DataDir,
 		"hint", "no data is affected; do not delete or restore single files of a data directory")
-	counter = max(counter, register.ClockCounter(d.cfg.Now())) + lostBallotsGap
+	counter = max(counter, register.ClockCounter(d.cfg.Now())) + lostBallotsMargin
 	return counter, file.Reserve(counter)
 }
 

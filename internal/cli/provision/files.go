@@ -51,7 +51,7 @@ func lockIfExists(dir string) (unlock func() error, err error) {
 }
 
 // stagedFiles holds files that are written but not yet renamed.
-type batch struct {
+type stagedFiles struct {
 	created []string // Temporary files and new directories, in order of creation
 	temps   []string // By file
 }
@@ -59,7 +59,7 @@ type batch struct {
 // writeFiles gives the files their names only after all of them are durable. If it fails before that,
 // it removes what it has created. With isNew, it fails if another run creates dir first.
 func writeFiles(dir string, isNew bool, files []pendingFile) error {
-	var b batch
+	var b stagedFiles
 	if err := b.stage(dir, isNew, files); err != nil {
 		for _, path := range slices.Backward(b.created) {
 			err = errors.Join(err, os.Remove(path))
@@ -86,7 +86,7 @@ func writeFiles(dir string, isNew bool, files []pendingFile) error {
 	return nil
 }
 
-func (b *batch) stage(dir string, isNew bool, files []pendingFile) error {
+func (b *stagedFiles) stage(dir string, isNew bool, files []pendingFile) error {
 	if isNew {
 		if err := b.createDirectory(dir, 0o700); err != nil {
 			return err
@@ -107,7 +107,7 @@ func (b *batch) stage(dir string, isNew bool, files []pendingFile) error {
 }
 
 // createDirectory also creates missing parents.
-func (b *batch) createDirectory(path string, mode fs.FileMode) error {
+func (b *stagedFiles) createDirectory(path string, mode fs.FileMode) error {
 	if parent := filepath.Dir(filepath.Clean(path)); !exists(parent) {
 		if err := b.createDirectory(parent, 0o755); err != nil {
 			return err
@@ -120,7 +120,7 @@ func (b *batch) createDirectory(path string, mode fs.FileMode) error {
 	return nil
 }
 
-func (b *batch) createTemp(path string, f pendingFile) error {
+func (b *stagedFiles) createTemp(path string, f pendingFile) error {
 	out, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-") // Mode 0600
 	if err != nil {
 		return err

@@ -233,13 +233,13 @@ func (c *Client) Do(ctx context.Context, b *unkai.Batch) {
 		}
 	}
 	for retry := c.newRetrier(); len(pending) > 0; {
-		groups := c.groupByNode(b, pending, l, retry.tried)
-		for _, g := range groups {
-			g.node.pickConn(l).enqueue(ctx, &g.request)
+		shares := c.groupByNode(b, pending, l, retry.tried)
+		for _, share := range shares {
+			share.node.pickConn(l).enqueue(ctx, &share.request)
 		}
 		pending = pending[:0]
-		for _, g := range groups {
-			pending = g.collectResults(ctx, b, &retry, pending)
+		for _, share := range shares {
+			pending = share.collectResults(ctx, b, &retry, pending)
 		}
 		if len(pending) > 0 && !retry.awaitNext(ctx) {
 			break
@@ -260,14 +260,14 @@ func hasUnsupportedOption(op *unkai.Op) bool {
 func isRead(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.Retouch }
 
 // nodeShare is the part of a batch that one attempt sends to one node.
-type group struct {
+type nodeShare struct {
 	request
 	node    *node
 	indexes []int // Of request.ops in the batch
 }
 
 // groupByNode picks a node for each pending operation, and returns one share per node.
-func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*node) (groups []*group) {
+func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*node) (shares []*nodeShare) {
 	v := c.view.Load()
 	var picked map[uint64]*node // Keeps the writes of a key together if a node changes its state
 	if l == writeLane && len(pending) > 1 {
@@ -282,23 +282,23 @@ func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*nod
 				picked[hash] = n
 			}
 		}
-		j := slices.IndexFunc(groups, func(g *group) bool { return g.node == n })
+		j := slices.IndexFunc(shares, func(share *nodeShare) bool { return share.node == n })
 		if j < 0 {
-			j = len(groups)
-			groups = append(groups, &group{node: n})
+			j = len(shares)
+			shares = append(shares, &nodeShare{node: n})
 		}
-		g := groups[j]
-		g.ops = append(g.ops, b.Ops[i])
-		g.indexes = append(g.indexes, i)
+		share := shares[j]
+		share.ops = append(share.ops, b.Ops[i])
+		share.indexes = append(share.indexes, i)
 	}
-	return groups
+	return shares
 }
 
 // collectResults waits for the share's results and stores them in b. It appends the operations that are safe and
 // worthwhile to retry to pending.
-func (g *group) collectResults(ctx context.Context, b *unkai.Batch, retry *retrier, pending []int) []int {
-	results, mayHaveRun, err := g.await(ctx)
-	for j, i := range g.indexes {
+func (share *nodeShare) collectResults(ctx context.Context, b *unkai.Batch, retry *retrier, pending []int) []int {
+	results, mayHaveRun, err := share.await(ctx)
+	for j, i := range share.indexes {
 		res := &b.Results[i]
 		switch {
 		case j < len(results):
@@ -311,7 +311,7 @@ func (g *group) collectResults(ctx context.Context, b *unkai.Batch, retry *retri
 		if res.Status == unkai.InDoubt && isRead(&b.Ops[i]) {
 			res.Status = unkai.Failed
 		}
-		if res.Status == unkai.Failed && retry.recordFailure(g.node, res.Err) {
+		if res.Status == unkai.Failed && retry.recordFailure(share.node, res.Err) {
 			pending = append(pending, i)
 		}
 	}

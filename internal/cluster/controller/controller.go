@@ -23,9 +23,9 @@ const (
 	// minPollInterval applies right after a change while a job is active. The interval then grows
 	// to a quarter of the time since that change, up to pollInterval.
 	minPollInterval = 10 * time.Millisecond
-	// maxBatchWait is how long the leader waits before it commits partial progress. Each topology
+	// maxCommitDelay is how long the leader waits before it commits partial progress. Each topology
 	// change costs every node some work.
-	maxBatchWait = time.Second
+	maxCommitDelay = time.Second
 )
 
 // errNoChange aborts a topology change that is unnecessary or out of date.
@@ -39,7 +39,7 @@ type Controller struct {
 	cfg              Config
 	joinedAt         map[unkai.NodeID]time.Time // when each unattached node became reachable
 	unreachableSince map[unkai.NodeID]time.Time // holds exactly the members that the last poll could not reach
-	lastPoll         time.Time                  // see maxPollGap
+	lastPoll         time.Time                  // see maxPollPause
 	lastEndedJobID   int                        // last job seen by resetAfterOperatorCancel
 	replaceBlocked   string                     // why a dead node is not replaced; logged once
 	attachBlocked    string                     // why new nodes are not attached; logged once
@@ -250,7 +250,7 @@ func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topolog
 	for _, m := range deleting {
 		pending += len(top.PendingDeletes(m.Seat))
 	}
-	waitsForMore := confirmed < pending && time.Since(ctl.epochSeenAt) < maxBatchWait
+	waitsForMore := confirmed < pending && time.Since(ctl.epochSeenAt) < maxCommitDelay
 	if confirmed == 0 || waitsForMore {
 		return false
 	}

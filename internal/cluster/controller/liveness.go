@@ -22,13 +22,13 @@ const progressTimeout = time.Second
 
 // maxPollPause is the longest time from the end of one poll to the start of the next after which observations
 // remain valid. A longer one means that this node may have stalled.
-const maxPollGap = 4*pollInterval + progressTimeout
+const maxPollPause = 4*pollInterval + progressTimeout
 
 // trackLiveness records since when each node has been unreachable. It runs on every node, so that a
 // new leader starts with current data.
 func (ctl *Controller) trackLiveness(top *topology.Topology) {
 	now := time.Now()
-	if now.Sub(ctl.lastPoll) > maxPollGap {
+	if now.Sub(ctl.lastPoll) > maxPollPause {
 		clear(ctl.unreachableSince)
 		clear(ctl.joinedAt) // When each unattached node became reachable
 		ctl.drained = nil   // Makes trackDrained restart the drain timeout

@@ -24,9 +24,9 @@ const (
 	// maxWaveWait is how long the next wave waits for half of the current one to finish. Each
 	// topology change costs every node some work and briefly delays client requests.
 	maxWaveWait = 2 * time.Second
-	// changeGapPerBucket times the bucket count is the minimum time between changes. That is at
+	// changeIntervalPerBucket times the bucket count is the minimum time between changes. That is at
 	// least ten times what a node needs to apply one (docs/decisions/topology.md).
-	changeGapPerBucket = 3 * time.Microsecond
+	changeIntervalPerBucket = 3 * time.Microsecond
 	// clientReportTimeout is how long the first wave waits for the reachable nodes to report whether they have
 	// clients. The size of the wave depends on the reports. After the timeout, a missing report counts as clients.
 	clientReportTimeout = 500 * time.Millisecond
@@ -116,14 +116,14 @@ func summarizeClients(top *topology.Topology, reports map[unkai.Seat]*TransferPr
 func (ctl *Controller) shouldDelayChange(buckets, ready, migrating int, hasClients bool) bool {
 	since := time.Since(ctl.epochSeenAt)
 	switch {
-	case since < time.Duration(buckets)*changeGapPerBucket:
+	case since < time.Duration(buckets)*changeIntervalPerBucket:
 		return true
 	case ready == migrating:
 		return false
 	case hasClients:
 		return 2*ready < migrating && since < maxWaveWait
 	}
-	return since < maxBatchWait
+	return since < maxCommitDelay
 }
 
 // TransferProgress lists the migrating buckets that a node has copied and the old copies that it

@@ -10,11 +10,11 @@ const (
 	// speedWindow is the period over which a job's speed is measured, in milliseconds.
 	// A job advances in steps, so a much shorter window would make the speed jump.
 	speedWindow = 30_000
-	// minSampleGap is the minimum time between samples, in milliseconds.
+	// minSampleInterval is the minimum time between samples, in milliseconds.
 	// It bounds the samples in speedWindow, however often RecordProgress runs.
-	minSampleGap = 250
+	minSampleInterval = 250
 	// maxSamples is enough for a whole window at that interval, and the sample before it.
-	maxSamples = speedWindow/minSampleGap + 2
+	maxSamples = speedWindow/minSampleInterval + 2
 )
 
 // RecordProgress samples the running job's progress to estimate its speed. Call it periodically.
@@ -66,7 +66,7 @@ func (p *progressTracker) recordSample(table *topology.JobTable, now int64) {
 		}
 		return
 	}
-	if last := p.samples[len(p.samples)-1]; moved > last.moved && now >= last.at+minSampleGap {
+	if last := p.samples[len(p.samples)-1]; moved > last.moved && now >= last.at+minSampleInterval {
 		p.prevAdvanceAt = p.lastAdvanceAt
 		p.lastAdvanceAt = now
 		p.samples = append(p.samples, progressSample{now, moved, j.Migrated.Bytes})
@@ -86,7 +86,7 @@ func (p *progressTracker) recentSpeed(j *topology.Job, now int64) (units, bytes 
 	}
 	oldest := p.samples[0]
 	moved, _ := workUnits(j)
-	if now-oldest.at < minSampleGap || moved <= oldest.moved {
+	if now-oldest.at < minSampleInterval || moved <= oldest.moved {
 		return 0, 0
 	}
 	elapsed := float64(now - oldest.at)

@@ -86,7 +86,7 @@ func (m *Manager) handleRequest(req request) (resp response) {
 			err = fmt.Errorf("unknown request %q", req.Action)
 		}
 	}
-	if errors.Is(err, errGap) {
+	if errors.Is(err, errMissingChanges) {
 		known := versionOf(m.current.Load())
 		resp.NeedsUpdateFrom = &known
 	}
@@ -127,7 +127,7 @@ func (m *Manager) rewritePaxosState() error {
 
 // handleVote handles a prepare or accept request for the next epoch. If the epoch is already
 // decided, it returns the changes that the caller lacks.
-// It returns errGap if this node lacks the topology that the proposal is based on. The caller then repeats the
+// It returns errMissingChanges if this node lacks the topology that the proposal is based on. The caller then repeats the
 // request with the missing changes.
 func (m *Manager) handleVote(req request) (response, error) {
 	m.mu.Lock()
@@ -143,7 +143,7 @@ func (m *Manager) handleVote(req request) (response, error) {
 		upd, err := m.updateFor(req.KnownVersion)
 		return response{Update: upd}, err
 	case req.Epoch != t.Epoch+1 || req.KnownVersion != versionOf(t):
-		return response{}, errGap
+		return response{}, errMissingChanges
 	case !slices.Contains(t.Managers, m.cfg.Self):
 		return response{}, errNotManager
 	}
@@ -152,7 +152,7 @@ func (m *Manager) handleVote(req request) (response, error) {
 		// A value is either a delta or a full topology, for which DeltaBase fails.
 		if epoch, digest, err := topology.DeltaBase(req.Value); err == nil {
 			if (version{epoch, digest}) != versionOf(t) {
-				return response{}, errGap
+				return response{}, errMissingChanges
 			}
 			if _, err := t.ApplyDelta(req.Value); err != nil {
 				return response{}, fmt.Errorf("accept a change of the topology: %w", err)

@@ -44,13 +44,13 @@ func (m *Manager) broadcastUpdate(nodes []unkai.NodeID, upd *update, t *topology
 		defer m.running.Done()
 		var wg sync.WaitGroup
 		defer wg.Wait()
-		for _, group := range splitIntoGroups(nodes, t.Epoch) {
+		for _, branch := range splitIntoBranches(nodes, t.Epoch) {
 			wg.Go(func() {
-				if m.sendUpdate(group[0], group[1:], upd, t) {
+				if m.sendUpdate(branch[0], branch[1:], upd, t) {
 					return
 				}
 				// The first node is down or does not forward, so send to its branch directly.
-				for _, id := range group[1:] {
+				for _, id := range branch[1:] {
 					m.sendUpdate(id, nil, upd, t)
 				}
 			})
@@ -59,16 +59,16 @@ func (m *Manager) broadcastUpdate(nodes []unkai.NodeID, upd *update, t *topology
 	return true
 }
 
-// splitIntoGroups splits nodes into at most announceFanout branches. The first node of a branch forwards to the
+// splitIntoBranches splits nodes into at most announceFanout branches. The first node of a branch forwards to the
 // rest, and that role rotates with the epoch.
-func splitIntoGroups(nodes []unkai.NodeID, e unkai.Epoch) (out [][]unkai.NodeID) {
+func splitIntoBranches(nodes []unkai.NodeID, e unkai.Epoch) (out [][]unkai.NodeID) {
 	for i := range min(len(nodes), announceFanout) {
-		group := nodes[i*len(nodes)/announceFanout : (i+1)*len(nodes)/announceFanout]
+		branch := nodes[i*len(nodes)/announceFanout : (i+1)*len(nodes)/announceFanout]
 		if len(nodes) <= announceFanout {
-			group = nodes[i : i+1]
+			branch = nodes[i : i+1]
 		}
-		first := int(e) % len(group)
-		out = append(out, slices.Concat(group[first:], group[:first]))
+		first := int(e) % len(branch)
+		out = append(out, slices.Concat(branch[first:], branch[:first]))
 	}
 	return out
 }

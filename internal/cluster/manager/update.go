@@ -40,8 +40,8 @@ type delta struct {
 	encoded []byte
 }
 
-// errGap means that changes between the local topology and a received one are missing.
-var errGap = errors.New("the update is based on a topology that this node does not have")
+// errMissingChanges means that changes between the local topology and a received one are missing.
+var errMissingChanges = errors.New("the update is based on a topology that this node does not have")
 
 // updateFor returns the update for a node at version known, or nil if it needs none. m.mu must be
 // held.
@@ -115,7 +115,7 @@ func (m *Manager) installUpdate(upd *update) error {
 			continue // already applied
 		}
 		if (version{epoch, digest}) != versionOf(t) {
-			return errGap
+			return errMissingChanges
 		}
 		if t, err = applyDelta(t, encoded); err != nil {
 			return fmt.Errorf("apply a topology: %w", err)
@@ -176,7 +176,7 @@ func (m *Manager) appendHistory(old *topology.Topology, deltas []delta) {
 		deltas = deltas[1:] // already installed by a concurrent update
 	}
 	if len(deltas) == 0 {
-		m.history = nil // the history has a gap
+		m.history = nil // the history lacks a change
 		return
 	}
 	m.history = append(m.history, deltas...)
@@ -197,7 +197,7 @@ func (m *Manager) FetchTopology(ctx context.Context, from unkai.NodeID) error {
 			return fmt.Errorf("fetch the topology: %w", err)
 		}
 		err = m.installUpdate(resp.Update)
-		if !errors.Is(err, errGap) || known == (version{}) {
+		if !errors.Is(err, errMissingChanges) || known == (version{}) {
 			return err
 		}
 		known = version{} // the zero version requests a snapshot

@@ -43,7 +43,7 @@ func ApplyUpdate(t *topology.Topology, data json.RawMessage) (*topology.Topology
 		return topology.Decode(upd.Snapshot)
 	}
 	if t == nil {
-		return nil, errGap
+		return nil, errMissingChanges
 	}
 	for _, encoded := range upd.Deltas {
 		epoch, digest, err := topology.DeltaBase(encoded)
@@ -51,7 +51,7 @@ func ApplyUpdate(t *topology.Topology, data json.RawMessage) (*topology.Topology
 			return nil, fmt.Errorf("apply a topology: %w", err)
 		}
 		if (version{epoch, digest}) != versionOf(t) {
-			return nil, errGap
+			return nil, errMissingChanges
 		}
 		if t, err = applyDelta(t, encoded); err != nil {
 			return nil, fmt.Errorf("apply a topology: %w", err)

@@ -97,7 +97,7 @@ func (a *admitter) waitForBatch(ctx context.Context) error {
 	if n <= maxSmallCluster {
 		return nil
 	}
-	delay := min(time.Duration(n)*batchDelayPerNode, maxBatchDelay)
+	delay := min(time.Duration(n)*joinDelayPerNode, maxJoinDelay)
 	if wait.Sleep(ctx, delay) != nil {
 		return ctx.Err()
 	}

@@ -43,12 +43,12 @@ const (
 	bootstrapGracePeriod = 5 * time.Minute
 	// ChangeTimeout limits how long a node tries to commit a topology change.
 	ChangeTimeout = 10 * time.Second
-	// A join waits batchDelayPerNode for each member, so that concurrent joins share one topology
+	// A join waits joinDelayPerNode for each member, so that concurrent joins share one topology
 	// change. The cost of a change grows with the number of members. Up to maxSmallCluster members, a
 	// join does not wait.
-	batchDelayPerNode = 4 * time.Millisecond
-	// maxBatchDelay caps that wait, which counts against the timeout of the join request.
-	maxBatchDelay = time.Second
+	joinDelayPerNode = 4 * time.Millisecond
+	// maxJoinDelay caps that wait, which counts against the timeout of the join request.
+	maxJoinDelay = time.Second
 	// joinLogAttempts is the number of failed attempts per log message.
 	joinLogAttempts = 20
 	maxWeight       = topology.MaxWeight

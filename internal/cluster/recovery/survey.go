@@ -39,9 +39,9 @@ const (
 	// connectInterval is the pause before a survey calls a discovered node again, which it may not be
 	// connected to yet.
 	connectInterval = 20 * time.Millisecond
-	// maxSurveyRounds limits how often a survey follows addresses that the responses have revealed. Each pass can
+	// maxSurveyPasses limits how often a survey follows addresses that the responses have revealed. Each pass can
 	// take surveyTimeout. Addresses that the last pass reveals are not tried.
-	maxSurveyRounds = 3
+	maxSurveyPasses = 3
 	// maxContacts bounds the memory of contacts, which forgets all addresses when it is full.
 	maxContacts = 4096
 )
@@ -180,7 +180,7 @@ func (p *Participant) runSurvey(ctx context.Context) (*survey, error) {
 	}
 	s := &survey{reports: map[unkai.NodeID]*report{p.cfg.Self: own}, failures: map[unkai.NodeID]error{}}
 	s.dialed = map[string]fetchedReport{}
-	for range maxSurveyRounds {
+	for range maxSurveyPasses {
 		addresses := slices.DeleteFunc(s.listAddresses(p.cfg.Join), func(addr string) bool {
 			_, isDialed := s.dialed[addr]
 			return isDialed || addr == ""

@@ -79,9 +79,9 @@ const (
 	// maxFlushes limits the running flushes, each of which has a goroutine.
 	maxFlushes = 16
 	// checkInterval is the time between checks for changed addresses and expired polls. A topology
-	// change may be delayed by up to batchDelay, so that several changes share a response.
+	// change may be delayed by up to coalesceDelay, so that several changes share a response.
 	checkInterval = time.Second
-	batchDelay    = 100 * time.Millisecond
+	coalesceDelay = 100 * time.Millisecond
 )
 
 // NewServer returns a Server. Run and AnnounceShutdown complete its pending polls.
@@ -105,7 +105,7 @@ func (s *Server) Run(ctx context.Context) {
 			return
 		case <-s.changed:
 			s.completePolls(false /* stopping */)
-			if wait.Sleep(ctx, batchDelay) != nil { // let further changes accumulate
+			if wait.Sleep(ctx, coalesceDelay) != nil { // let further changes accumulate
 				return
 			}
 		case <-ticker.C:

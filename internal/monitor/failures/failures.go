@@ -16,9 +16,9 @@ const (
 	// Window is how long a failure counts. It is long enough to report a client that sends a request every five
 	// seconds.
 	Window = 15 * time.Second
-	// A failure counts beyond Window while no request has succeeded since, and each next one follows within maxGap.
+	// A failure counts beyond Window while no request has succeeded since, and each next one follows within maxPause.
 	// That covers a client that sends a request every minute.
-	maxGap = 90 * time.Second
+	maxPause = 90 * time.Second
 	// Failures are lasting if they fall into minSlots slots that span minSpan. The errors of a failover end
 	// sooner, because requests time out after two seconds by default.
 	slotLength = time.Second
@@ -69,7 +69,7 @@ func (m *Meter) Record(err error, total func() int64) {
 
 // dropOldSlots makes room for a new slot. It keeps enough slots beyond the window for that one to complete a series.
 func (m *Meter) dropOldSlots(now time.Time) {
-	if n := len(m.slots); n > 0 && now.Sub(m.slots[n-1].last) > maxGap {
+	if n := len(m.slots); n > 0 && now.Sub(m.slots[n-1].last) > maxPause {
 		m.slots = nil
 	}
 	for len(m.slots) >= minSlots && now.Sub(m.slots[0].first) > Window {

@@ -125,7 +125,7 @@ func TestRareFailuresAreNotLasting(t *testing.T) {
 			}
 			return nil
 		}
-		if c.send(time.Hour, 2*maxGap, always)+c.send(time.Hour, time.Second, everyTenth) != 0 {
+		if c.send(time.Hour, 2*maxPause, always)+c.send(time.Hour, time.Second, everyTenth) != 0 {
 			t.Error("isolated failures count as lasting")
 		}
 	})

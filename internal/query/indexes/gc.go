@@ -24,10 +24,10 @@ const (
 	// Each collection scans all entries, so it must find enough garbage to be worth that scan.
 	gcInterval = 10 * time.Second
 	minDirty   = 100
-	// gcBatchSize is the number of suspects checked together. It is large, so that several share a bucket.
-	// bucketBatchSize limits those of one bucket.
-	gcBatchSize     = 64 << 10
-	bucketBatchSize = 1024
+	// gcChunkSize is the number of suspects checked together. It is large, so that several share a bucket.
+	// bucketChunkSize limits those of one bucket.
+	gcChunkSize     = 64 << 10
+	bucketChunkSize = 1024
 	// entriesPerScan is the number of entries read between two waits for the throttle.
 	entriesPerScan = 16 << 10
 	// dropDelay is the time from the drop of a bucket to the removal of its entries. One collection
@@ -142,7 +142,7 @@ func (m *Maintainer) CollectGarbage(ctx context.Context) error {
 	m.mu.Unlock()
 	fullScan := before.LostSets > 0 && before.Collected+dirty.count.Load() >= items/before.LostSets
 	// Items stand in for entries that were not counted yet: the first time, and after many new keys.
-	m.maxDirty = max(before.Entries, items, gcBatchSize) - dirty.count.Load()
+	m.maxDirty = max(before.Entries, items, gcChunkSize) - dirty.count.Load()
 	m.entries = 0
 	space := m.Topology().Space()
 	isSuspect := func(hash uint64) bool { return dirty.hasHash(hash) || before.Dropped[space.Bucket(hash)] }
@@ -179,25 +179,25 @@ func (m *Maintainer) CollectGarbage(ctx context.Context) error {
 
 // checkSuspects counts all entries, and removes the stale ones among those with suspect hashes.
 func (m *Maintainer) checkSuspects(ctx context.Context, active indexSet, isSuspect func(hash uint64) bool) error {
-	var batch []store.Candidate
+	var chunk []store.Candidate
 	visit := func(c store.Candidate) {
 		m.entries++
 		if isSuspect(c.Hash) {
-			batch = append(batch, c)
+			chunk = append(chunk, c)
 		}
 	}
 	checkFullBatch := func() error {
-		if len(batch) < gcBatchSize {
+		if len(chunk) < gcChunkSize {
 			return nil
 		}
-		full := batch
-		batch = batch[:0]
+		full := chunk
+		chunk = chunk[:0]
 		return m.removeStaleEntries(ctx, active, full)
 	}
 	if err := m.forEachEntry(ctx, active, visit, checkFullBatch); err != nil {
 		return err
 	}
-	return m.removeStaleEntries(ctx, active, batch)
+	return m.removeStaleEntries(ctx, active, chunk)
 }
 
 // forEachEntry visits all index entries. After every entriesPerScan entries it releases the store's
@@ -270,22 +270,22 @@ func (m *Maintainer) waitForWrites(ctx context.Context) error {
 // removeStaleEntries removes the entries whose record no longer has the term. It keeps an entry
 // while another replica may hold an older record, because the local record may be in doubt and the
 // older one still chosen.
-func (m *Maintainer) removeStaleEntries(ctx context.Context, active indexSet, batch []store.Candidate) error {
+func (m *Maintainer) removeStaleEntries(ctx context.Context, active indexSet, chunk []store.Candidate) error {
 	space := m.Topology().Space()
-	slices.SortFunc(batch, func(a, b store.Candidate) int { return cmp.Compare(a.Hash, b.Hash) })
+	slices.SortFunc(chunk, func(a, b store.Candidate) int { return cmp.Compare(a.Hash, b.Hash) })
 	var stale []store.Candidate
-	for len(batch) > 0 {
-		b := space.Bucket(batch[0].Hash)
+	for len(chunk) > 0 {
+		b := space.Bucket(chunk[0].Hash)
 		n := 1
-		for n < min(len(batch), bucketBatchSize) && space.Bucket(batch[n].Hash) == b {
+		for n < min(len(chunk), bucketChunkSize) && space.Bucket(chunk[n].Hash) == b {
 			n++
 		}
-		found, err := m.findStaleEntries(ctx, active, b, batch[:n])
+		found, err := m.findStaleEntries(ctx, active, b, chunk[:n])
 		if err != nil {
 			return err
 		}
 		stale = append(stale, found...)
-		batch = batch[n:]
+		chunk = chunk[n:]
 	}
 	if len(stale) == 0 {
 		return nil
@@ -304,9 +304,9 @@ func (m *Maintainer) removeStaleEntries(ctx context.Context, active indexSet, ba
 }
 
 // findStaleEntries returns the entries in chunk that are safe to remove. They must all be in bucket b, sorted by hash.
-func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b unkai.Bucket, batch []store.Candidate) (out []store.Candidate, err error) {
+func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b unkai.Bucket, chunk []store.Candidate) (out []store.Candidate, err error) {
 	var ranges []store.HashRange
-	for _, c := range batch {
+	for _, c := range chunk {
 		if n := len(ranges); n == 0 || ranges[n-1].First != c.Hash {
 			ranges = append(ranges, store.HashRange{First: c.Hash, Last: c.Hash})
 		}
@@ -318,7 +318,7 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 	read := len(ranges) * m.SeekCost
 	for e, err := range m.Engine.ScanRanges(b, ranges) {
 		if errors.Is(err, store.ErrCorrupt) {
-			for _, c := range batch {
+			for _, c := range chunk {
 				m.dirty.setBit(c.Hash)
 			}
 			return nil, nil
@@ -338,9 +338,9 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 	}
 	// Of the entries that match no record, keep those for which another replica may hold an older
 	// record.
-	batch = slices.DeleteFunc(slices.Clone(batch), func(c store.Candidate) bool { return live[store.Candidate{Term: c.Term, Hash: c.Hash}] })
+	chunk = slices.DeleteFunc(slices.Clone(chunk), func(c store.Candidate) bool { return live[store.Candidate{Term: c.Term, Hash: c.Hash}] })
 	records = slices.DeleteFunc(records, func(g sweep.Tombstone) bool {
-		return !slices.ContainsFunc(batch, func(c store.Candidate) bool { return c.Hash == g.Hash })
+		return !slices.ContainsFunc(chunk, func(c store.Candidate) bool { return c.Hash == g.Hash })
 	})
 	if len(records) > 0 {
 		for i, blocker := range m.CanPurge(ctx, b, records) {
@@ -351,6 +351,6 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 			}
 		}
 	}
-	out = slices.DeleteFunc(batch, func(c store.Candidate) bool { return blocked[c.Hash] })
+	out = slices.DeleteFunc(chunk, func(c store.Candidate) bool { return blocked[c.Hash] })
 	return out, m.throttleGC(ctx, read)
 }

@@ -63,7 +63,7 @@ type Maintainer struct {
 
 	unreadable atomic.Int64 // New values that an index could not read
 
-	mu            sync.Mutex    // Guards the fields in this group
+	mu            sync.Mutex    // Guards the fields in this block
 	states        []indexState  // Sorted by index number
 	active        indexSet      // The same indexes, with parsed paths
 	timePerBucket time.Duration // Moving average of the build time; 0 if unknown

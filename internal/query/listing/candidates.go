@@ -37,9 +37,9 @@ const (
 	entriesPerKey = 8
 	// entrySize is the approximate size of an index entry, in bytes.
 	entrySize = 64
-	// lookupBatchSize is the maximum number of hashes that one scan of the store looks up.
+	// hashesPerLookup is the maximum number of hashes that one scan of the store looks up.
 	// lookUpKeys checks lookupTimeout only between scans.
-	lookupBatchSize = 1024
+	hashesPerLookup = 1024
 	// lookupTimeout limits the key lookups for one response, because the caller times out soon
 	// after.
 	lookupTimeout = time.Second
@@ -118,7 +118,7 @@ func (l *Lister) hasBuiltIndexes(q *queryRequest) bool {
 // bytes read. The most selective condition determines the covered range. Conditions that cover as
 // much are intersected with it. The others are tested later, when the keys are read.
 func (l *Lister) collectHashes(q *queryRequest) (best hashSet, read int, err error) {
-	limit := min(max(q.limit, lookupBatchSize), maxHashes)
+	limit := min(max(q.limit, hashesPerLookup), maxHashes)
 	if len(q.conditions) > 1 {
 		limit = maxHashes
 	}
@@ -148,7 +148,7 @@ func (l *Lister) collectHashes(q *queryRequest) (best hashSet, read int, err err
 // cheaper.
 func (l *Lister) entryBudget(limit int) int {
 	items := float64(l.Replica.StoreStats().Items)
-	return max(lookupBatchSize, int(math.Sqrt(entriesPerKey*items*float64(limit))))
+	return max(hashesPerLookup, int(math.Sqrt(entriesPerKey*items*float64(limit))))
 }
 
 // intersectSorted returns the numbers that occur in both ascending lists.
@@ -250,7 +250,7 @@ func (l *Lister) lookUpKeys(n *keyLookup, hashes []uint64) error {
 		}
 		b := space.Bucket(hashes[0])
 		var ranges []store.HashRange
-		for len(hashes) > 0 && len(ranges) < lookupBatchSize && space.Bucket(hashes[0]) == b {
+		for len(hashes) > 0 && len(ranges) < hashesPerLookup && space.Bucket(hashes[0]) == b {
 			ranges = append(ranges, store.HashRange{First: hashes[0], Last: hashes[0]})
 			hashes = hashes[1:]
 		}

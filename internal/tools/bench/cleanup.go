@@ -103,16 +103,16 @@ func (d *deleter) deleteRange(id, end uint64) error {
 	}
 	digits := len(strconv.Itoa(l.Keys - 1))
 	for id < end {
-		var batch []byte
+		var burst []byte
 		n := 0
 		for ; id < end && n < depth; id++ {
 			if l.written.has(id) {
-				batch = fmt.Appendf(batch, "delete %s%0*d\r\n", l.Prefix, digits, id)
+				burst = fmt.Appendf(burst, "delete %s%0*d\r\n", l.Prefix, digits, id)
 				n++
 			}
 		}
 		for attempt := 1; n > 0; attempt++ {
-			err := d.sendDeletes(batch, n)
+			err := d.sendDeletes(burst, n)
 			if err == nil {
 				break
 			}
@@ -126,7 +126,7 @@ func (d *deleter) deleteRange(id, end uint64) error {
 }
 
 // sendDeletes sends a burst of n deletes, and reads their replies.
-func (d *deleter) sendDeletes(batch []byte, n int) error {
+func (d *deleter) sendDeletes(burst []byte, n int) error {
 	if d.conn == nil {
 		conn, err := d.workload.dial(context.Background(), d.endpoint, d.workload.Timeout)
 		if err != nil {
@@ -137,7 +137,7 @@ func (d *deleter) sendDeletes(batch []byte, n int) error {
 	if err := d.conn.SetWriteDeadline(time.Now().Add(d.workload.Timeout)); err != nil {
 		return err
 	}
-	if _, err := d.conn.Write(batch); err != nil {
+	if _, err := d.conn.Write(burst); err != nil {
 		return err
 	}
 	for range n {

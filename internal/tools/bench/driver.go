@@ -76,9 +76,9 @@ func (d *goroutineDriver) runSession(s *session, conn *net.Conn) {
 	buf := make([]byte, min(receiveBufferSize, 4096+s.workload.Pipeline*(s.workload.MaxValueLen+512)))
 	for {
 		d.mu.Lock()
-		hasBatch := s.buildBatch(d.worker.clock())
+		hasBurst := s.buildBurst(d.worker.clock())
 		d.mu.Unlock()
-		if !hasBatch {
+		if !hasBurst {
 			if !d.waitUntilDue(s) {
 				return
 			}

@@ -23,7 +23,7 @@ type epollDriver struct {
 	epoll     int
 	timer     int      // timerfd that fires when an open-loop request is due
 	fds       []int    // Indexed by session; -1 if closed
-	unwritten [][]byte // Indexed by session; the part of its batch that the socket has not accepted yet
+	unwritten [][]byte // Indexed by session; the part of its burst that the socket has not accepted yet
 	events    []unix.EpollEvent
 	buf       []byte
 	busy      int // Number of sessions that await replies
@@ -127,11 +127,11 @@ func (d *epollDriver) run() error {
 	w := d.worker
 	d.busy, d.arrivals = 0, 0
 	d.shouldYield = !w.schedule.isOpenLoop() && w.sessions[0].workload.Pipeline > 1
-	d.startAllBatches()
+	d.startAllBursts()
 	nextCheck := w.clock() + int64(pollInterval)
 	for {
 		now := w.clock()
-		more, err := d.startDueBatches(now)
+		more, err := d.startDueBursts(now)
 		if err != nil {
 			return err
 		}
@@ -162,23 +162,23 @@ func (d *epollDriver) run() error {
 	}
 }
 
-func (d *epollDriver) startAllBatches() {
+func (d *epollDriver) startAllBursts() {
 	for i := range d.worker.sessions {
-		d.startBatch(i, d.worker.clock())
+		d.startBurst(i, d.worker.clock())
 	}
 }
 
-func (d *epollDriver) startBatch(i int, now int64) {
-	if s := d.worker.sessions[i]; s.buildBatch(now) {
+func (d *epollDriver) startBurst(i int, now int64) {
+	if s := d.worker.sessions[i]; s.buildBurst(now) {
 		d.busy++
 		d.writeRequests(i, s.out)
 	}
 }
 
-// startDueBatches sends the open-loop requests that are due on idle sessions, and arms the timer
+// startDueBursts sends the open-loop requests that are due on idle sessions, and arms the timer
 // for the next request. It reports whether one is left. A busy session sends its due requests after
 // its replies arrive.
-func (d *epollDriver) startDueBatches(now int64) (more bool, err error) {
+func (d *epollDriver) startDueBursts(now int64) (more bool, err error) {
 	w, sched := d.worker, d.worker.schedule
 	if !sched.isOpenLoop() || sched.hasEnded(now) || d.connected == 0 {
 		return false, nil
@@ -195,7 +195,7 @@ func (d *epollDriver) startDueBatches(now int64) (more bool, err error) {
 			return true, d.armTimer(due - now)
 		}
 		if s.isIdle() {
-			d.startBatch(i, now)
+			d.startBurst(i, now)
 		}
 	}
 }
@@ -251,7 +251,7 @@ func (d *epollDriver) handleEvents(i int, events uint32) {
 			return
 		}
 		if wasBusy && s.isIdle() {
-			d.startBatch(i, now)
+			d.startBurst(i, now)
 		}
 		if n < len(d.buf) && events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR) == 0 {
 			return // Drained; new data triggers another event
@@ -296,7 +296,7 @@ func (d *epollDriver) reconnect(i int, err error) {
 		}
 		if err == nil {
 			s.resetConnState()
-			d.startBatch(i, d.worker.clock())
+			d.startBurst(i, d.worker.clock())
 			return
 		}
 		d.closeSession(i)

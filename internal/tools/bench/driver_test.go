@@ -36,11 +36,11 @@ func TestInterruptAbortsBlockedWrite(t *testing.T) {
 func TestFailedRequestsExtendElapsedTime(t *testing.T) {
 	s := newSetSession(100)
 	stats := s.worker.stats
-	s.buildBatch(1)
+	s.buildBurst(1)
 	if err := s.handleReplies([]byte("SERVER_ERROR busy\r\n"), 2); err != nil || stats.lastFinishedAt != 2 {
 		t.Errorf("after an error reply: end = %d, want 2 (%v)", stats.lastFinishedAt, err)
 	}
-	s.buildBatch(3)
+	s.buildBurst(3)
 	s.worker.clock = func() int64 { return 4 }
 	s.recordDisconnect(errNoReply)
 	if stats.lastFinishedAt != 4 {

@@ -40,9 +40,9 @@ type session struct {
 	generator *generator
 	replyParser
 
-	out          []byte // The encoded batch
-	batch        []request
-	replied      int   // Number of requests in batch that have a reply
+	out          []byte // The encoded burst
+	burst        []request
+	replied      int   // Number of requests in burst that have a reply
 	lastActivity int64 // Time of the last send or receive
 
 	nextArrival             int64  // Number of the next open-loop request
@@ -66,21 +66,21 @@ func (s *session) startPhase() {
 	keys := uint64(s.workload.Keys)
 	s.preloadNext, s.preloadEnd = n*keys/conns, (n+1)*keys/conns
 	s.nextArrival = int64(n)
-	s.resetBatch()
+	s.resetBurst()
 }
 
-func (s *session) resetBatch() {
+func (s *session) resetBurst() {
 	s.out = s.out[:0]
-	s.batch = s.batch[:0]
+	s.burst = s.burst[:0]
 	s.replied = 0
 }
 
-func (s *session) isIdle() bool { return s.replied == len(s.batch) }
+func (s *session) isIdle() bool { return s.replied == len(s.burst) }
 
-// buildBatch encodes the next burst into out. It returns false if there is nothing to send now.
-func (s *session) buildBatch(now int64) bool {
+// buildBurst encodes the next burst into out. It returns false if there is nothing to send now.
+func (s *session) buildBurst(now int64) bool {
 	sched := s.worker.schedule
-	s.resetBatch()
+	s.resetBurst()
 	if s.disconnected || sched.hasEnded(now) {
 		return false
 	}
@@ -90,11 +90,11 @@ func (s *session) buildBatch(now int64) bool {
 		if s.workload.TLS != nil {
 			depth = min(depth, preloadDepthTLS)
 		}
-		for ; len(s.batch) < depth && s.preloadNext < s.preloadEnd; s.preloadNext++ {
+		for ; len(s.burst) < depth && s.preloadNext < s.preloadEnd; s.preloadNext++ {
 			s.addRequest(opSet, s.preloadNext, now, false /* measured */)
 		}
 	case sched.isOpenLoop():
-		for ; len(s.batch) < s.workload.Pipeline && s.nextArrival < sched.limit; s.nextArrival += int64(s.workload.Connections) {
+		for ; len(s.burst) < s.workload.Pipeline && s.nextArrival < sched.limit; s.nextArrival += int64(s.workload.Connections) {
 			due := sched.dueTime(s.nextArrival)
 			if due > now {
 				break
@@ -112,7 +112,7 @@ func (s *session) buildBatch(now int64) bool {
 		}
 	}
 	s.lastActivity = now
-	return len(s.batch) > 0
+	return len(s.burst) > 0
 }
 
 func (s *session) addRequest(k opKind, id uint64, due int64, measured bool) {
@@ -124,7 +124,7 @@ func (s *session) addRequest(k opKind, id uint64, due int64, measured bool) {
 	} else {
 		s.out = s.appendGet(s.out, id)
 	}
-	s.batch = append(s.batch, request{id: id, due: due, kind: k, measured: measured})
+	s.burst = append(s.burst, request{id: id, due: due, kind: k, measured: measured})
 }
 
 // handleReplies parses bytes from the server and counts the completed replies. After an error, the
@@ -136,7 +136,7 @@ func (s *session) handleReplies(b []byte, now int64) error {
 		if s.isIdle() {
 			return fmt.Errorf("the server sent %d unexpected bytes", len(b))
 		}
-		req := &s.batch[s.replied]
+		req := &s.burst[s.replied]
 		o, rest, err := s.parseReply(req.kind, req.id, b)
 		if err != nil {
 			return err
@@ -182,11 +182,11 @@ func (s *session) recordDisconnect(err error) {
 	s.disconnected = true
 	stats := s.worker.stats
 	stats.connsLost++
-	if !s.isIdle() && s.batch[len(s.batch)-1].measured {
+	if !s.isIdle() && s.burst[len(s.burst)-1].measured {
 		stats.lastFinishedAt = s.worker.clock()
 	}
-	stats.recordErrors([]byte("connection lost: "+err.Error()), max(1, int64(len(s.batch)-s.replied)))
-	s.replied = len(s.batch)
+	stats.recordErrors([]byte("connection lost: "+err.Error()), max(1, int64(len(s.burst)-s.replied)))
+	s.replied = len(s.burst)
 	stats.publishCounters()
 }
 

@@ -24,11 +24,11 @@ func newSessionHarness(l *Workload) *sessionHarness {
 func (h *sessionHarness) roundTrip(t testing.TB) {
 	s := h.session
 	h.now += 1000
-	if !s.buildBatch(h.now) {
+	if !s.buildBurst(h.now) {
 		t.Fatal("nothing to send")
 	}
 	h.reply = h.reply[:0]
-	for _, req := range s.batch {
+	for _, req := range s.burst {
 		if req.kind == opSet {
 			h.reply = append(h.reply, "STORED\r\n"...)
 			continue

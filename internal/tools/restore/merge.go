@@ -13,7 +13,7 @@ import (
 const (
 	// A chunk of keys ends before its request exceeds the admin server's limit, or its values use much memory.
 	maxRequestBytes = 48 << 10
-	maxBatchBytes   = 16 << 20
+	maxChunkBytes   = 16 << 20
 	// keyOverhead estimates the JSON bytes of an api.BackupKey without its key.
 	keyOverhead = 80
 	// maxExampleKeys keeps the errors of Finish short. Further keys are only counted.
@@ -61,7 +61,7 @@ func (m *Merger) Read(ctx context.Context) (*records.Record, error) {
 		if m.err != nil {
 			return nil, m.err
 		}
-		if err := m.selectRecords(ctx, m.readBatch()); err != nil {
+		if err := m.selectRecords(ctx, m.readChunk()); err != nil {
 			return nil, fmt.Errorf("compare the backup with the cluster, which needs the operate permission and release 0.5.0 or later: %w", err)
 		}
 	}
@@ -70,39 +70,39 @@ func (m *Merger) Read(ctx context.Context) (*records.Record, error) {
 	return r, nil
 }
 
-// readBatch returns the next records of the backup. It leaves an error of Next in m.err.
-func (m *Merger) readBatch() (batch []*records.Record) {
-	requestBytes, batchBytes := 0, 0
-	for requestBytes < maxRequestBytes && batchBytes < maxBatchBytes {
+// readChunk returns the next records of the backup. It leaves an error of Next in m.err.
+func (m *Merger) readChunk() (chunk []*records.Record) {
+	requestBytes, chunkBytes := 0, 0
+	for requestBytes < maxRequestBytes && chunkBytes < maxChunkBytes {
 		r, err := m.Next()
 		if err != nil {
 			m.err = err
 			break
 		}
-		batch = append(batch, r)
+		chunk = append(chunk, r)
 		requestBytes += 2*len(r.Key) + keyOverhead
-		batchBytes += r.Size()
+		chunkBytes += r.Size()
 	}
-	return batch
+	return chunk
 }
 
 // selectRecords asks the cluster how each key compares with the backup's version, and selects the records
 // to store.
-func (m *Merger) selectRecords(ctx context.Context, batch []*records.Record) error {
+func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) error {
 	var req api.CompareRequest
-	for _, r := range batch {
+	for _, r := range chunk {
 		req.Keys = append(req.Keys, api.BackupKey{Key: r.Key, CAS: r.CAS, Digest: api.DigestItems(r.Item) + api.DigestItems(r.Siblings...)})
 	}
 	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
 	if err != nil {
 		return err
 	}
-	if len(resp.Results) != len(batch) {
-		return fmt.Errorf("got %d results for %d keys", len(resp.Results), len(batch))
+	if len(resp.Results) != len(chunk) {
+		return fmt.Errorf("got %d results for %d keys", len(resp.Results), len(chunk))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for i, r := range batch {
+	for i, r := range chunk {
 		switch result := resp.Results[i]; {
 		case result.State == api.KeyCurrent:
 			m.Skipped++

@@ -24,15 +24,15 @@ type request struct {
 	valueCount         int   // 0 if the key has no siblings
 	hasTooManySiblings bool
 	termsDropped       bool // the server cannot store the record's index terms
-	expiryExtended     bool // an expiration time was moved to afterGap
+	expiryExtended     bool // an expiration time was moved to unwritableEnd
 }
 
-// The text protocol has no way to write the seconds from gapStart (the year 2100) up to afterGap (February 2106):
-// Unkai reads them as negative 32-bit numbers. The loader extends an expiration time within this range to afterGap,
+// The text protocol has no way to write the seconds from unwritableStart (the year 2100) up to unwritableEnd (February 2106):
+// Unkai reads them as negative 32-bit numbers. The loader extends an expiration time within this range to unwritableEnd,
 // so that the key does not expire early.
 const (
-	gapStart = 4102444800
-	afterGap = 1 << 32
+	unwritableStart = 4102444800
+	unwritableEnd   = 1 << 32
 )
 
 // addRecord adds a write of as much of a record as the server supports.
@@ -44,11 +44,11 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 	}
 	explicitTerms, value := terms.SplitRawValue(r.Value)
 	req.termsDropped = len(explicitTerms) > 0
-	req.expiryExtended = isInExpiryGap(r.Expiry)
+	req.expiryExtended = isUnwritableExpiry(r.Expiry)
 	for i := range r.Siblings {
 		explicitTerms, _ := terms.SplitRawValue(r.Siblings[i].Value)
 		req.termsDropped = req.termsDropped || len(explicitTerms) > 0
-		req.expiryExtended = req.expiryExtended || isInExpiryGap(r.Siblings[i].Expiry)
+		req.expiryExtended = req.expiryExtended || isUnwritableExpiry(r.Siblings[i].Expiry)
 	}
 	req.termsDropped = req.termsDropped && support != supportTerms
 	req.op = unkai.Op{Kind: unkai.Add, Key: b.copyBytes(r.Key), Flags: r.Flags, Expiry: toWritableExpiry(r.Expiry)}
@@ -95,15 +95,17 @@ func toWritableExpiry(expiry int64) int64 {
 	switch {
 	case expiry < 0: // An operation would read it as a TTL
 		return 1
-	case isInExpiryGap(expiry):
-		return afterGap * 1000
-	case (expiry-1)/1000+1 == gapStart: // a popular way to write "never"
-		return (gapStart - 1) * 1000
+	case isUnwritableExpiry(expiry):
+		return unwritableEnd * 1000
+	case (expiry-1)/1000+1 == unwritableStart: // a popular way to write "never"
+		return (unwritableStart - 1) * 1000
 	}
 	return expiry
 }
 
-func isInExpiryGap(expiry int64) bool { return expiry > gapStart*1000 && expiry <= (afterGap-1)*1000 }
+func isUnwritableExpiry(expiry int64) bool {
+	return expiry > unwritableStart*1000 && expiry <= (unwritableEnd-1)*1000
+}
 
 // dropExpired removes the expired records and returns their number.
 func (b *batch) dropExpired(clock ServerClock) int {

@@ -37,9 +37,9 @@ type MemcachedReader struct {
 	keyReader   *bufio.Reader
 	keysListed  int64
 	keysRead    int64
-	inFlight    chan keyGroup // The requested groups, whose responses Read has yet to consume
+	inFlight    chan keyChunk // The requested chunks, whose responses Read has yet to consume
 	sendErr     error         // Set by sendRequests; valid once inFlight is closed
-	current     keyGroup      // The keys that are left of the group being read
+	current     keyChunk      // The keys that are left of the chunk being read
 	awaitingEnd bool          // The END line of the current get has not been read
 	quit        chan struct{}
 
@@ -56,15 +56,15 @@ type listedKey struct {
 	expiry int64
 }
 
-// keyGroup is a list of keys whose values are requested together.
-type keyGroup struct {
+// keyChunk is a list of keys whose values are requested together.
+type keyChunk struct {
 	keys       []listedKey // in response order
 	binaryKeys []listedKey // keys that only the binary protocol can express
 	sentAt     time.Time
 }
 
 const (
-	// keysPerRequest is the size of a keyGroup.
+	// keysPerRequest is the size of a keyChunk.
 	keysPerRequest = 100
 	// replyTimeout limits the wait for a response, so that a stalled server causes an error instead of a hang.
 	replyTimeout = 30 * time.Second
@@ -85,7 +85,7 @@ func OpenMemcached(ctx context.Context, cfg netclient.Config, endpoint string) (
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", endpoint, err)
 	}
-	m = &MemcachedReader{endpoint: endpoint, conn: conn, r: bufio.NewReaderSize(conn, 256<<10), inFlight: make(chan keyGroup, 4), quit: make(chan struct{})}
+	m = &MemcachedReader{endpoint: endpoint, conn: conn, r: bufio.NewReaderSize(conn, 256<<10), inFlight: make(chan keyChunk, 4), quit: make(chan struct{})}
 	m.dial = dial
 	m.stopCancel = context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer func() {
@@ -235,7 +235,7 @@ func (m *MemcachedReader) sendRequests() {
 	defer func() { _ = m.keyFile.Close() }()
 	var out []byte
 	for {
-		next := keyGroup{keys: make([]listedKey, 0, keysPerRequest)}
+		next := keyChunk{keys: make([]listedKey, 0, keysPerRequest)}
 		out = out[:0]
 		for len(next.keys)+len(next.binaryKeys) < keysPerRequest {
 			var head [9]byte

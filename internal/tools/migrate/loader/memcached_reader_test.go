@@ -181,7 +181,7 @@ func TestMemcachedReaderToleratesSlowConsumer(t *testing.T) {
 		}()
 		m := &MemcachedReader{
 			conn: clientConn, r: bufio.NewReader(clientConn), stopCancel: func() bool { return true }, supportsMeta: true, keyFile: list, keyReader: bufio.NewReader(&keys),
-			inFlight: make(chan keyGroup, 4), quit: make(chan struct{}),
+			inFlight: make(chan keyChunk, 4), quit: make(chan struct{}),
 		}
 		defer m.Close()
 		go m.sendRequests()

@@ -23,7 +23,7 @@ import (
 const (
 	// keysPerPage is the COUNT of each SCAN.
 	keysPerPage       = "1000"
-	groupBytes        = 4 << 20 // The estimated size of the values that are requested together
+	chunkBytes        = 4 << 20 // The estimated size of the values that are requested together
 	assumedFieldBytes = 256     // Redis reports the size of a hash only in fields
 	maxFields         = 1 << 20 // HGETALL of a larger hash would block the source for seconds
 	// maxExamples keeps the report short. Beyond it, only the first skipped key of each type is listed.
@@ -145,7 +145,7 @@ func (r *Reader) Read() (record *records.Record, err error) {
 		case len(r.requested) > 0:
 			record, err = r.receiveRecord()
 		case len(r.waiting) > 0:
-			r.requestGroup()
+			r.requestChunk()
 		case r.cursor != "":
 			err = r.scanPage()
 		case len(r.databases) > 0:
@@ -243,9 +243,9 @@ func (r *Reader) fetchSizes(keys []sourceKey) (fitting []sourceKey, _ error) {
 	return fitting, nil
 }
 
-func (r *Reader) requestGroup() {
+func (r *Reader) requestChunk() {
 	count := 0
-	for size := int64(0); count < len(r.waiting) && size < groupBytes; count++ {
+	for size := int64(0); count < len(r.waiting) && size < chunkBytes; count++ {
 		key := r.waiting[count]
 		command := supportedKinds[key.kind].readCommand
 		r.conn.queue(slices.Concat(command[:1], []string{key.name}, command[1:])...)
