@@ -19,8 +19,8 @@ const (
 	concurrencyStep = 5 * time.Millisecond
 	// maxConcurrency limits the parts in flight, which share readAheadBytes.
 	maxConcurrency = 64
-	// Parts beyond maxPartsPerNode would wait at the node.
-	maxPartsPerNode = 8
+	// Parts beyond MaxPartsPerNode would wait at the node.
+	MaxPartsPerNode = 8
 	// minPartRate is the bytes per second that a rate limit must leave for each part, so that no
 	// connection looks idle.
 	minPartRate = 256 << 10
@@ -63,7 +63,7 @@ func (s *Source) MeasureDistances(ctx context.Context, probe func(ctx context.Co
 	}
 	// A near node also waits for distant replicas, so the farthest node determines the concurrency.
 	forDistance := minConcurrency * (1 + int(farthest/concurrencyStep))
-	parts := min(forDistance, maxPartsPerNode*len(s.nearNodes), maxConcurrency)
+	parts := min(forDistance, MaxPartsPerNode*len(s.nearNodes), maxConcurrency)
 	if s.Limiter != nil && s.Limiter.Rate > 0 {
 		parts = int(min(int64(parts), s.Limiter.Rate/minPartRate))
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Each request to an unreachable node costs idleTimeout, so most parts must start at other nodes.
+// Each request to an unreachable node costs IdleTimeout, so most parts must start at other nodes.
 func TestFetchAvoidsFailedNearNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const parts = 30

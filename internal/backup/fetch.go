@@ -127,14 +127,14 @@ func (s *Source) fetch(ctx context.Context, q Request, to receiver) error {
 	}
 }
 
-// idleTimeout is how long to wait for data from one node.
-const idleTimeout = 20 * time.Second
+// IdleTimeout is how long to wait for data from one node.
+const IdleTimeout = 20 * time.Second
 
 // fetchFromNode sends q to a node and passes the response to keys.
 func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, keys *assembler, gaps *gapFilter) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	idle := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, idleTimeout)) })
+	idle := time.AfterFunc(IdleTimeout, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, IdleTimeout)) })
 	defer idle.Stop()
 	body, err := s.Send(ctx, node, q)
 	if err != nil {

@@ -35,7 +35,7 @@ func (l *RateLimiter) Wait(n int) {
 }
 
 // throttledReader throttles a reader, and resets the idle timer on each read. That timer cancels the request
-// if the node sends nothing for idleTimeout. It does not run during a wait for the limiter. A limited read
+// if the node sends nothing for IdleTimeout. It does not run during a wait for the limiter. A limited read
 // returns at most 64 KiB, so that the readers take short turns.
 type throttledReader struct {
 	r       io.Reader
@@ -50,6 +50,6 @@ func (p *throttledReader) Read(b []byte) (int, error) {
 	n, err := p.r.Read(b)
 	p.idle.Stop()
 	p.limiter.Wait(n)
-	p.idle.Reset(idleTimeout)
+	p.idle.Reset(IdleTimeout)
 	return n, err
 }

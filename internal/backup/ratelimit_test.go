@@ -15,15 +15,15 @@ func TestIdleTimeoutExcludesThrottling(t *testing.T) {
 		reader := &throttledReader{
 			r:       bytes.NewReader(response),
 			limiter: &RateLimiter{Rate: 1 << 10},
-			idle:    time.AfterFunc(idleTimeout, func() { timeouts <- time.Now() }),
+			idle:    time.AfterFunc(IdleTimeout, func() { timeouts <- time.Now() }),
 		}
 		if _, err := reader.Read(response); err != nil {
 			t.Fatal(err)
 		}
 		readEnd := time.Now()
 		firstTimeout := <-timeouts
-		if got := firstTimeout.Sub(readEnd); got != idleTimeout {
-			t.Errorf("the request timed out %v after the read, want %v", got, idleTimeout)
+		if got := firstTimeout.Sub(readEnd); got != IdleTimeout {
+			t.Errorf("the request timed out %v after the read, want %v", got, IdleTimeout)
 		}
 	})
 }

@@ -20,7 +20,7 @@ const (
 	// The output is in the order of the parts, so later parts must wait in memory.
 	readAheadBytes = 32 << 20
 	// chunkBytes lets each part queue several chunks even at maxConcurrency.
-	chunkBytes = 64 << 10 // the unit in which a part's goroutine passes on its output
+	chunkBytes = readAheadBytes / maxConcurrency / 8 // the unit in which a part's goroutine passes on its output
 )
 
 // WriteParts calls writePart for each part, and writes their output to w in the order of the parts.

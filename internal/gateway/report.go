@@ -19,10 +19,13 @@ import (
 // it reports less often in a large cluster.
 const (
 	reportInterval             = 2 * time.Second
-	largeClusterReportInterval = 5 * time.Second
+	largeClusterReportInterval = watch.MaxReportInterval
 	largeClusterNodes          = 32
 	// The wait for a slow node ends before the next report is due.
 	_ = uint64(reportInterval - watch.ReportTimeout)
+	// Both intervals divide the length of a history sample.
+	_ = uint64(-(activity.SampleSeconds * time.Second % reportInterval))
+	_ = uint64(-(activity.SampleSeconds * time.Second % largeClusterReportInterval))
 )
 
 // runReporter sends the gateway's counters to the nodes until ctx ends. The nodes add them to the

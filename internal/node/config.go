@@ -18,6 +18,7 @@ import (
 	"unkai/internal/security/certs"
 	"unkai/internal/server/sentinel"
 	"unkai/internal/store"
+	"unkai/internal/store/memory"
 )
 
 // Config configures a node. DefaultConfig returns the defaults.
@@ -174,6 +175,9 @@ const (
 	// minMemory is the lowest value of --memory, in bytes.
 	minMemory = 8 << 20
 )
+
+// The memory store must accept minMemory.
+const _ = uint64(minMemory - memory.MinLimit)
 
 // Upper bounds on settings.
 const (

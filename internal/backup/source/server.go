@@ -34,6 +34,12 @@ const (
 	busyInterval = 50 * time.Millisecond
 )
 
+// A client must not give up on a part that waits for the throttle, or request more parts than a node serves.
+const (
+	_ = uint64(backup.IdleTimeout - 2*keepAliveInterval)
+	_ = uint64(listing.MaxBackupPages - backup.MaxPartsPerNode)
+)
+
 // Server serves backup parts. Set Lister before use.
 type Server struct {
 	*listing.Lister

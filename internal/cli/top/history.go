@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/monitor/activity"
 )
 
 // Each node keeps an hour of per-interval counts and p99 latencies, which one node collects as api.History.
@@ -89,4 +90,4 @@ func (s *Sample) historyCells(id string) (cells [3]string, sortKeys [3]float64) 
 }
 
 // historyInterval is the minimum time between two requests for the history. The history gains a sample no more often.
-const historyInterval = 10 * time.Second
+const historyInterval = activity.SampleSeconds * time.Second

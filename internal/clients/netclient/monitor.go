@@ -22,10 +22,12 @@ const (
 	probeTimeout = 600 * time.Millisecond
 	// probeInterval is the minimum time between two probes of a node.
 	probeInterval = 500 * time.Millisecond
-	// redialTimeout limits the test of a new connection to an unresponsive node.
-	// It exceeds probeTimeout, because the test includes the handshakes.
+	// redialTimeout limits the test of a new connection to an unresponsive node. The test includes the handshakes.
 	redialTimeout = 2 * time.Second
 )
+
+// A new connection needs at least the time of a probe.
+const _ = uint64(redialTimeout - probeTimeout)
 
 // pollRoutes refreshes the routing table until the client is closed. It asks a random node each
 // time, so that a partitioned node cannot keep the table outdated.

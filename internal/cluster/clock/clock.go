@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// sampleLifetime is how long a measurement of another node counts, in milliseconds.
+	// SampleLifetime is how long a measurement of another node counts, in milliseconds.
 	// A node that is down must not keep voting on the time.
-	sampleLifetime = 30_000
+	SampleLifetime = 30_000
 	// beforeAnyTTL is the earliest time while nothing is known. Only items that were stored with
 	// a negative TTL, whose expiration time is 1, have expired by then.
 	beforeAnyTTL = 1
@@ -140,9 +140,9 @@ func (c *Clock) updateLocked() {
 	now := c.Monotonic()
 	maps.DeleteFunc(c.samples, func(id unkai.NodeID, s clocksync.Sample) bool {
 		isNonMember := len(c.members) > 0 && !c.isMember(id)
-		return now-s.MeasuredAt > sampleLifetime || isNonMember
+		return now-s.MeasuredAt > SampleLifetime || isNonMember
 	})
-	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool { return now-cl.at > sampleLifetime || !c.isMember(id) })
+	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool { return now-cl.at > SampleLifetime || !c.isMember(id) })
 	if !c.isFollowing {
 		c.publishState(c.state.Vote(now, own, len(c.members), slices.Collect(maps.Values(c.samples))))
 		lead := int64(0)

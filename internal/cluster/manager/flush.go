@@ -17,8 +17,8 @@ import (
 // Config.PredictLateWrites selects the unreachable nodes.
 
 const (
-	// flushTimeout limits the attempts to commit one flush while the managers lack a majority.
-	flushTimeout = 10 * time.Second
+	// FlushTimeout limits the attempts to commit one flush while the managers lack a majority.
+	FlushTimeout = 10 * time.Second
 	// maxFlushWaitMillis caps the flush timer, because a distant time would overflow a
 	// time.Duration.
 	maxFlushWaitMillis = 3_600_000
@@ -29,7 +29,7 @@ const (
 // Flush invalidates all stored items at the given time, in milliseconds since 1970. A time in the
 // past flushes immediately. A scheduled flush survives a restart, and a later Flush replaces it.
 func (m *Manager) Flush(at int64) error {
-	ctx, cancel := context.WithTimeout(m.ctx, flushTimeout)
+	ctx, cancel := context.WithTimeout(m.ctx, FlushTimeout)
 	defer cancel()
 	err := m.commitFlush(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if at > m.earliestTime() {
@@ -42,7 +42,7 @@ func (m *Manager) Flush(at int64) error {
 
 // FlushPrefix is Flush for the keys with a prefix.
 func (m *Manager) FlushPrefix(prefix []byte, at int64) error {
-	ctx, cancel := context.WithTimeout(m.ctx, flushTimeout)
+	ctx, cancel := context.WithTimeout(m.ctx, FlushTimeout)
 	defer cancel()
 	err := m.commitFlush(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if at > m.earliestTime() {
@@ -103,7 +103,7 @@ func (m *Manager) onFlushDue() {
 		return
 	}
 	defer m.running.Done()
-	ctx, cancel := context.WithTimeout(m.ctx, flushTimeout)
+	ctx, cancel := context.WithTimeout(m.ctx, FlushTimeout)
 	defer cancel()
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		now := m.earliestTime()

@@ -2,8 +2,10 @@ package membership
 
 import (
 	"context"
+	"time"
 
 	"unkai"
+	"unkai/internal/cluster/clock"
 )
 
 // Heartbeats also keep the cluster time: each response carries a reading of the sender's clocks, which this
@@ -14,10 +16,12 @@ const (
 	// announced its address.
 	announcementAge = 3 * announceRounds * 1000
 	// surveyRounds is the number of heartbeat rounds in which a node of a large cluster measures the clocks of all
-	// members, when it has to. A heartbeat round normally takes a second, so the first measurement is still valid
-	// when the last is taken.
+	// members, when it has to.
 	surveyRounds = 16
 )
+
+// The first measurement of a survey must outlast the last heartbeat round.
+const _ = uint64(clock.SampleLifetime*time.Millisecond - surveyRounds*heartbeatInterval)
 
 // recordClock measures a node's clock from its reply to a heartbeat that was sent at a monotonic time.
 func (hb *Heartbeater) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) {

@@ -13,9 +13,12 @@ import (
 	"unkai/internal/peer"
 )
 
-// probeInterval is short enough to reach a node that is waiting out bootstrapDelay.
-// A node with --expect waits that long for an existing cluster to contact it before it creates a new one.
+// probeInterval is the time between probes of the seeds. A node with --expect waits bootstrapDelay for an existing
+// cluster to contact it before it creates a new one.
 const probeInterval = 2 * time.Second
+
+// A node that waits to bootstrap must get two probes.
+const _ = uint64(bootstrapDelay - 2*probeInterval)
 
 const mergeHint = "to merge the clusters, choose one to keep; save the keys of each other cluster with 'unkai backup DIR', " +
 	"check it with 'unkai restore DIR --dry-run', stop all nodes of the other clusters, move their data directories away, " +

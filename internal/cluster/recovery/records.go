@@ -14,14 +14,18 @@ import (
 )
 
 const (
-	// pageBytes is the size at which a page ends. With one more record of the maximum size, it still
-	// fits into a message.
+	// pageBytes is the size at which a page ends.
 	pageBytes = 512 << 10
-	// verifyBytes is how much one request reads if it returns no records. It exceeds pageBytes, because the
-	// response need not hold the data.
+	// verifyBytes is how much one request reads if it returns no records. The response need not hold the data.
 	verifyBytes = 16 << 20
 	// recordTimeout limits one request, which reads up to verifyBytes or waits for the fsync of a page.
 	recordTimeout = 20 * time.Second
+)
+
+// A page and one more record must fit into a message, and a verification reads at least a page.
+const (
+	_ = uint64(peer.MaxBodyLen - pageBytes - unkai.MaxValueLen)
+	_ = uint64(verifyBytes - pageBytes)
 )
 
 // RecordServer gives other nodes direct access to this node's store, and accesses theirs. A recovery uses it to

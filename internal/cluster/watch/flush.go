@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/cluster/manager"
 	"unkai/internal/core/errcode"
 	"unkai/internal/peer"
 )
 
 // flushTimeout leaves time for the node's result to arrive.
-const flushTimeout = 12 * time.Second
+const flushTimeout = manager.FlushTimeout + 2*time.Second
 
 // ErrFlushDisabled is a node's rejection of a flush because of its configuration.
 var ErrFlushDisabled = errcode.New(errcode.FlushDisabled, errcode.FlushDisabledText)

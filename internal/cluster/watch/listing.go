@@ -13,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/peer"
 	"unkai/internal/query/bulkdelete"
+	"unkai/internal/query/listing"
 )
 
 // A gateway has no replica, so it sends key listings, counts and statistics requests to a node. This file has
@@ -48,10 +49,12 @@ type listResponse struct {
 const (
 	// listsVersion is the first byte of a listResponse. No JSON response starts with it.
 	listsVersion = 1
-	// listTimeout limits one request, on the gateway and on the node. It exceeds the timeouts in package
-	// listing, so that those end a slow page first.
+	// listTimeout limits one request, on the gateway and on the node.
 	listTimeout = 30 * time.Second
 )
+
+// Package listing must end a slow page first.
+const _ = uint64(listTimeout - listing.MaxPageTime)
 
 func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
 	var req request

@@ -18,6 +18,9 @@ import (
 // next report makes up for a lost one.
 const ReportTimeout = time.Second
 
+// MaxReportInterval is the longest time between two reports of a gateway.
+const MaxReportInterval = 5 * time.Second
+
 // ReportResult is one node's response to a report.
 type ReportResult struct {
 	Node  unkai.NodeID

@@ -49,13 +49,13 @@ const (
 	window = 10 * time.Second
 	// targetSamples per window give a key at the threshold about 16 samples, which is accurate enough. Each sample
 	// takes the lock.
-	targetSamples = 2048
+	targetSamples = 16 * maxCounters
 	// minKeySamples is the number of samples below which a key is not reported. The rate of such a key would
 	// be mostly noise.
 	minKeySamples = 8
-	// maxHotKeys limits the result of Hottest.
+	// MaxHotKeys limits the result of Hottest.
 	// Every node sends its list for a report on the cluster. The keys with lower rates are omitted.
-	maxHotKeys = 32
+	MaxHotKeys = 32
 )
 
 var seed = maphash.MakeSeed()
@@ -168,7 +168,7 @@ func (k *KeyTracker) Hottest() []HotKey {
 			out = append(out, HotKey{[]byte(key), float64(c.operations) / seconds})
 		}
 	}
-	return TopKeys(out, maxHotKeys)
+	return TopKeys(out, MaxHotKeys)
 }
 
 // TotalRate estimates the recent operations per second on all keys.

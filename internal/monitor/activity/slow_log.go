@@ -27,9 +27,9 @@ const (
 	MinSlowThreshold = time.Millisecond
 	// defaultSlowThreshold is well above the usual latency, so that ordinary operations do not fill the log.
 	defaultSlowThreshold = 100 * time.Millisecond
-	// maxSlowOps bounds the memory of the log, because every operation can be slow during an overload.
+	// MaxSlowOps bounds the memory of the log, because every operation can be slow during an overload.
 	// In a full log, a new entry replaces the oldest.
-	maxSlowOps = 64
+	MaxSlowOps = 64
 )
 
 // SlowOp describes a slow or failed operation.
@@ -89,12 +89,12 @@ func (s *SlowLog) Add(entry SlowOp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.added++
-	if len(s.entries) < maxSlowOps {
+	if len(s.entries) < MaxSlowOps {
 		s.entries = append(s.entries, entry)
 		return
 	}
 	s.entries[s.next] = entry
-	s.next = (s.next + 1) % maxSlowOps
+	s.next = (s.next + 1) % MaxSlowOps
 }
 
 // AnyLogged reports whether any of the results has been recorded in a slow log.

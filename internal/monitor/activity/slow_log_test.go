@@ -15,7 +15,7 @@ func TestSlowLogKeepsNewestOperations(t *testing.T) {
 		t.Errorf("new log has threshold %v and entries %v", s.Threshold(), s.Recent())
 	}
 	key := make([]byte, 0, 8)
-	for i := range maxSlowOps + 3 {
+	for i := range MaxSlowOps + 3 {
 		key = fmt.Appendf(key[:0], "%d", i) // Record must copy the key
 		r := unkai.Result{Status: unkai.InDoubt, Err: errors.New("cut off")}
 		s.Record(&unkai.Op{Kind: unkai.Set, Key: key}, &r, time.Second, Timings{Queue: int64(i)})
@@ -24,11 +24,11 @@ func TestSlowLogKeepsNewestOperations(t *testing.T) {
 		}
 	}
 	all := s.Recent()
-	if len(all) != maxSlowOps {
-		t.Fatalf("got %d entries, want maxSlowOps", len(all))
+	if len(all) != MaxSlowOps {
+		t.Fatalf("got %d entries, want MaxSlowOps", len(all))
 	}
 	for i, o := range all {
-		if n := maxSlowOps + 2 - i; string(o.Key) != fmt.Sprint(n) || o.Queue != int64(n) || o.Kind != "set" || o.Duration != 1000 || !o.InDoubt || o.Error != "cut off" {
+		if n := MaxSlowOps + 2 - i; string(o.Key) != fmt.Sprint(n) || o.Queue != int64(n) || o.Kind != "set" || o.Duration != 1000 || !o.InDoubt || o.Error != "cut off" {
 			t.Errorf("%d: %+v", i, o)
 		}
 	}

@@ -13,8 +13,7 @@ import (
 )
 
 const (
-	// Window is how long a failure counts. It is long enough to report a client that sends a request every five
-	// seconds.
+	// Window is how long a failure counts.
 	Window = 15 * time.Second
 	// A failure counts beyond Window while no request has succeeded since, and each next one follows within maxPause.
 	// That covers a client that sends a request every minute.
@@ -31,6 +30,9 @@ const (
 	// maxCauseLen limits the text of an error, because reports carry it to other nodes.
 	maxCauseLen = 160
 )
+
+// Window must hold minSlots failures that are five seconds apart.
+const _ = uint64(Window - minSlots*5*time.Second)
 
 // Meter counts the recent failures of one class of requests. The zero value is ready for concurrent use.
 type Meter struct {

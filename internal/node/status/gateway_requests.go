@@ -9,10 +9,14 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/cluster/watch"
+	"unkai/internal/server/admin"
 )
 
-// gatewayTimeout covers the wait for a gateway's next report, and its CPU profile.
-const gatewayTimeout = 15 * time.Second
+// GatewayTimeout covers the wait for a gateway's next report, and its CPU profile.
+const GatewayTimeout = 15 * time.Second
+
+const _ = uint64(GatewayTimeout - watch.MaxReportInterval - admin.CPUProfileTime)
 
 // gatewayRequests holds the requests for the diagnostics of gateways. A node cannot call a gateway, so
 // it passes a request in its reply to the next report. The zero value is ready to use.
@@ -33,7 +37,7 @@ func (q *gatewayRequests) await(ctx context.Context, id unkai.NodeID) (*api.Diag
 		return nil, fmt.Errorf("%w: another request is collecting this gateway's diagnostics", api.ErrConflict)
 	}
 	defer q.remove(id)
-	ctx, cancel := context.WithTimeout(ctx, gatewayTimeout)
+	ctx, cancel := context.WithTimeout(ctx, GatewayTimeout)
 	defer cancel()
 	select {
 	case d := <-request.result:

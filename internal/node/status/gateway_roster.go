@@ -11,12 +11,13 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/cluster/watch"
 	"unkai/internal/peer/rpc"
 )
 
 const (
 	// A gateway is lost after lostAfter without a report. That spans two reports in a large cluster.
-	lostAfter = 12 * time.Second
+	lostAfter = 2*watch.MaxReportInterval + 2*time.Second
 	// From doubtAfter on, a node asks a peer whether it has missed the gateway's last report.
 	doubtAfter = lostAfter / 2
 	// A node cannot tell a gateway that is cut off from one whose host is gone permanently. The finding therefore

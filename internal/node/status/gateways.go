@@ -10,14 +10,15 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/cluster/watch"
 	"unkai/internal/monitor/activity"
 )
 
 const (
 	// A report describes the present for reportTTL. It remains the baseline for the gateway's next
 	// report for baselineTTL. Both span several reports, so that one lost report does not hide a gateway.
-	reportTTL   = 15 * time.Second
-	baselineTTL = time.Minute
+	reportTTL   = 3 * watch.MaxReportInterval
+	baselineTTL = 4 * reportTTL
 	// Limits for the reports, which come from other processes.
 	// The table ignores further gateways and truncates longer texts, which bounds its memory.
 	maxGateways    = 8192

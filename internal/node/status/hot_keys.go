@@ -12,7 +12,7 @@ import (
 )
 
 // maxHotKeys is the maximum number of hot keys reported for the cluster.
-const maxHotKeys = 32
+const maxHotKeys = activity.MaxHotKeys
 
 func (s *Reporter) handleHotKeys(unkai.NodeID, rpc.Empty) ([]activity.HotKey, error) {
 	if sources := s.servingSources(); sources != nil {

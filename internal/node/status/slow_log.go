@@ -21,7 +21,7 @@ type slowLogMessage struct {
 
 // maxSlowOperations is the maximum number of slow operations reported for the cluster.
 // It matches the size of one slow log, so the result is complete if only one node is slow.
-const maxSlowOperations = 64
+const maxSlowOperations = activity.MaxSlowOps
 
 func (s *Reporter) handleSlowLog(_ unkai.NodeID, req slowLogMessage) (*slowLogMessage, error) {
 	sources := s.servingSources()

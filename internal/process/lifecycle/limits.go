@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/setting"
+	"unkai/internal/server/frontend"
 )
 
 // The lowest values that --max-value (in bytes) and --request-timeout accept.
@@ -31,7 +32,7 @@ type ClientLimits struct {
 // DefaultClientLimits returns the default limits.
 // The value size and the number of connections are memcached's defaults.
 func DefaultClientLimits() ClientLimits {
-	return ClientLimits{MaxValue: 1 << 20, MaxConns: 1024, RequestTimeout: 2 * time.Second}
+	return ClientLimits{MaxValue: 1 << 20, MaxConns: frontend.DefaultMaxConns, RequestTimeout: frontend.DefaultRequestTimeout}
 }
 
 // RejectsFlushAll reports whether this process rejects the flush_all of its own clients.

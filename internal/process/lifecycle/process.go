@@ -12,10 +12,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/server/frontend"
 )
 
 // stopTimeout limits how long a process waits for its clients after a failure. Requests in flight can finish within it.
 const stopTimeout = 10 * time.Second
+
+const _ = uint64(stopTimeout - frontend.DefaultRequestTimeout)
 
 // Config connects a Process to its node or gateway.
 type Config struct {

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 )
@@ -22,10 +23,9 @@ import (
 // last hash that it covers.
 
 const (
-	// maxScans limits concurrent scans. Up to maxWaitingScans further requests wait up to maxYield
-	// for their turn. Other requests are rejected, and their senders retry. The sum of both limits is
-	// below peer.MaxConcurrent, because transfers and repair use the same workers.
-	// Queries count against maxScans too, but are rejected without a wait.
+	// maxScans limits concurrent scans. Up to maxWaitingScans further requests wait up to maxYield for their turn.
+	// Other requests are rejected, and their senders retry. Queries count against maxScans too, but are rejected
+	// without a wait.
 	maxScans        = 48
 	maxWaitingScans = 4
 	// maxScanned is the approximate limit on the bytes read for one response. Matching keys may be
@@ -38,6 +38,9 @@ const (
 	minYield    = 250 * time.Millisecond
 	minScanRate = 1 << 20
 )
+
+// Scans must leave workers for transfers and repair.
+const _ = uint64(peer.MaxConcurrent - maxScans - maxWaitingScans - 1)
 
 var (
 	errTooManyScans = errors.New("this node is serving too many key scans; try again")

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/terms"
+	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 )
@@ -62,12 +63,17 @@ const (
 	briefPageTimeout = 200 * time.Millisecond
 
 	// The default and maximum number of keys in a page, and the same for its bytes.
-	// A page travels to a gateway in one message, so the maximums must keep it below peer.MaxBodyLen.
 	defaultLimit = 10_000
 	maxLimit     = 100_000
 	defaultBytes = 1 << 20
 	maxBytes     = 16 << 20
 )
+
+// A page travels to a gateway in one message.
+const _ = uint64(peer.MaxBodyLen - maxBytes - maxLimit*keyOverhead)
+
+// MaxPageTime is the longest time that [Lister.ListPage] waits and works. A caller's timeout must exceed it.
+const MaxPageTime = maxWait + pageTimeout + retryTimeout
 
 // ErrBusy means that too many pages are being built.
 var ErrBusy = errors.New("too many concurrent key listings; try again")

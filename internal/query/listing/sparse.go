@@ -25,11 +25,13 @@ const (
 	// that it finds, so it is cheaper only if the keys are few.
 	sparseKeys = 8
 	// searchTimeout is how long a node searches for one request, and how long it waits for the throttle.
-	// It is far below retryTimeout, so that a search for a rare prefix returns its progress in time.
 	searchTimeout = 100 * time.Millisecond
 	// keysPerClockCheck is the number of keys that a search reads between two checks of its timeout.
 	keysPerClockCheck = 1024
 )
+
+// A search for a rare prefix must return its progress long before the retries end.
+const _ = uint64(retryTimeout - 10*searchTimeout)
 
 func isExcepted(key, except []byte) bool { return len(except) > 0 && bytes.HasPrefix(key, except) }
 

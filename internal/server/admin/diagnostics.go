@@ -15,12 +15,16 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/peer"
 )
 
-// cpuProfileTime is shorter than the timeout of a call between nodes.
-const cpuProfileTime = 2 * time.Second
+// CPUProfileTime is the length of the CPU profile in a bug report.
+const CPUProfileTime = 2 * time.Second
 
-// CollectDiagnostics returns this process's part of a bug report. It takes cpuProfileTime.
+// Another node must be able to wait for the profile.
+const _ = uint64(peer.DefaultCallTimeout - CPUProfileTime)
+
+// CollectDiagnostics returns this process's part of a bug report. It takes CPUProfileTime.
 func CollectDiagnostics(ctx context.Context, status func() api.Status, settings []api.Setting, events []api.Event) *api.Diagnostics {
 	d := &api.Diagnostics{Settings: settings, Events: events, Profiles: map[string][]byte{}}
 	addProblem := func(part string, err error) {
@@ -54,7 +58,7 @@ func CollectDiagnostics(ctx context.Context, status func() api.Status, settings 
 		addProblem("cpu.pprof", err)
 		return d
 	}
-	addProblem("cpu.pprof", wait.Sleep(ctx, cpuProfileTime))
+	addProblem("cpu.pprof", wait.Sleep(ctx, CPUProfileTime))
 	pprof.StopCPUProfile()
 	d.Profiles["cpu.pprof"] = cpu.Bytes()
 	return d

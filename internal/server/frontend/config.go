@@ -13,6 +13,12 @@ import (
 	"unkai/internal/security/auth"
 )
 
+// The defaults of --max-connections and --request-timeout.
+const (
+	DefaultMaxConns       = 1024
+	DefaultRequestTimeout = 2 * time.Second
+)
+
 // Handler executes operations.
 type Handler interface {
 	// Do appends the results of b.Ops[len(b.Results):] to b.Results, in order. It may stop early

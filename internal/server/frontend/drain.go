@@ -34,8 +34,8 @@ const (
 	// See docs/decisions/draining.md.
 	drainTimeout       = 2 * time.Second
 	transactionTimeout = 4 * time.Second
-	// deliveryTimeout is how long a shutdown waits for clients that do not read their replies.
-	deliveryTimeout = 6 * time.Second
+	// DeliveryTimeout is how long a shutdown waits for clients that do not read their replies.
+	DeliveryTimeout = transactionTimeout + DefaultRequestTimeout
 )
 
 // ErrDraining is the error of the requests that a drain leaves out.

@@ -11,7 +11,7 @@ import (
 
 const (
 	// manyConns is the number of connections above which stacks are freed.
-	manyConns = 1024
+	manyConns = DefaultMaxConns
 	// A connection is rarely used during the first rareReads reads of each rareInterval.
 	// A busier connection keeps its goroutine, because it would have to grow a new stack for each request.
 	rareReads    = 4

@@ -242,10 +242,10 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return errors.Join(err, fmt.Errorf("%d connections did not close because their operations hang", n))
 }
 
-// awaitDrains reports whether done is closed before ctx ends. After deliveryTimeout, it no longer waits for
+// awaitDrains reports whether done is closed before ctx ends. After DeliveryTimeout, it no longer waits for
 // clients that do not read.
 func (s *Server) awaitDrains(ctx context.Context, done <-chan struct{}) bool {
-	for delay := deliveryTimeout; ; delay = drainIdleTime {
+	for delay := DeliveryTimeout; ; delay = drainIdleTime {
 		select {
 		case <-done:
 			return true

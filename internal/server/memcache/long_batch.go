@@ -14,9 +14,11 @@ const (
 	// A get of 1,000 small keys then takes one round trip instead of eight.
 	maxLongBatchOps = 1024
 	// connsPerLongBatch is Config.MaxConns divided by the number of concurrent long batches.
-	// Long batches then add less than half to the operations that all connections can hold.
 	connsPerLongBatch = 16
 )
+
+// Long batches add less than half to the operations that all connections can hold.
+const _ = uint64(frontend.MaxOps/2 - (maxLongBatchOps-frontend.MaxOps)/connsPerLongBatch)
 
 // batchLimit returns the current limit on the operations and on the requests of the batch.
 func (c *conn) batchLimit() int {

@@ -61,6 +61,8 @@ func suggestPrefix(names [][]byte) string {
 // maxSuggestedPrefix keeps the error short, and the prefix within hashtag.MaxPrefixLen.
 const maxSuggestedPrefix = 64
 
+const _ = uint64(hashtag.MaxPrefixLen - maxSuggestedPrefix)
+
 // listKeyNames returns the keys that requests declare.
 func listKeyNames(requests ...[][]byte) (names [][]byte) {
 	for _, args := range requests {

@@ -6,6 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
+	"unkai/internal/peer"
 	"unkai/internal/server/frontend"
 )
 
@@ -89,6 +90,8 @@ func (a *allowance) Release(bytes int) { a.used -= bytes }
 
 // maxAllowance keeps an output within one message. The sender's queue runs larger procedures.
 const maxAllowance = 8 << 20
+
+const _ = uint64(peer.MaxBodyLen - maxAllowance)
 
 // requestMore returns the result of a program that needs more bytes. The allowance at least doubles, which
 // bounds the number of attempts.

@@ -21,14 +21,17 @@ import (
 
 const (
 	probeInterval = time.Second
-	// probeTimeout is below probeInterval, so that an attempt ends before the next one is due.
-	probeTimeout = 700 * time.Millisecond // For one attempt to connect
+	// probeTimeout limits one attempt to connect.
+	probeTimeout = 700 * time.Millisecond
 	// maxProbers is how many members a node asks. One of two may have lost its own link.
 	maxProbers = 2
 	// maxFailedProbes is the number of consecutive failures at which an address is unreachable.
 	// It exceeds one, so that a single lost packet does not redirect clients.
 	maxFailedProbes = 3
 )
+
+// An attempt must end before the next one is due.
+const _ = uint64(probeInterval - probeTimeout)
 
 // probeMethod asks any member to connect to the caller's Redis address.
 const probeMethod rpc.Method[probeRequest, probeResult] = "sentinel_probe"

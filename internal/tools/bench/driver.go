@@ -14,7 +14,7 @@ const (
 	// receiveBufferSize is large enough for the replies to most bursts.
 	receiveBufferSize = 256 << 10
 	// pollInterval is how often a driver checks for an interruption or a reply timeout.
-	pollInterval = 50 * time.Millisecond
+	pollInterval = drainTimeout / 20
 )
 
 // driver does the network I/O for a worker's sessions. Its run method returns when the schedule has ended and every

@@ -8,9 +8,12 @@ import (
 	"unkai/internal/core/wire"
 )
 
-// A value repeats only after 128 KiB, and the values of two keys share no aligned 8-byte word, so compression gives
-// a server no advantage.
+// With patternWords, a value repeats only after 128 KiB, and the values of two keys share no aligned 8-byte word,
+// so compression gives a server no advantage.
 const patternWords = 16 << 10
+
+// patternWords must be a power of two.
+const _ = uint64(-(patternWords & (patternWords - 1)))
 
 // valueGenerator generates verifiable values. A key's value is a prefix of an infinite stream that
 // depends only on the seed and the key.
