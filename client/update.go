@@ -40,7 +40,12 @@ func (c *Client) Update(ctx context.Context, key string, modify func(current []I
 		}
 		op := unkai.Op{Kind: unkai.Add}
 		if len(current) > 0 {
-			op = unkai.Op{Kind: unkai.Set, Compare: true, CAS: current[0].CAS, ReadExpiry: encodeTime(current[0].Expires)}
+			op = unkai.Op{
+				Kind:       unkai.Set,
+				Compare:    true,
+				CAS:        current[0].CAS,
+				ReadExpiry: encodeTime(current[0].Expires),
+			}
 		}
 		item, err := modify(current)
 		if err != nil {
