@@ -48,7 +48,8 @@ func startNode(cfg node.Config, opts *Options) (*Node, error) {
 	var err error
 	if b.node, err = node.Start(ctx, cfg); err != nil {
 		if ctx.Err() != nil {
-			return nil, fmt.Errorf("the node did not start within Options.OpenTimeout (%v): %w", timeout, wrapOptionError(err))
+			return nil, fmt.Errorf("the node did not start within Options.OpenTimeout (%v): %w",
+				timeout, wrapOptionError(err))
 		}
 		return nil, wrapOptionError(err)
 	}

@@ -68,7 +68,8 @@ const defaultOpenTimeout = time.Minute
 func (o *Options) validate() error {
 	switch {
 	case o.Peer == "" && len(o.Join) > 0:
-		return errors.New("invalid Options.Join: requires Options.Peer, the address at which other nodes reach this one")
+		return errors.New(
+			"invalid Options.Join: requires Options.Peer, the address at which other nodes reach this one")
 	case o.Peer == "" && o.PeerKeyFile != "":
 		return errors.New("invalid Options.PeerKeyFile: requires Options.Peer")
 	case o.OpenTimeout < 0:

@@ -34,7 +34,9 @@ func (n *Node) AddIndex(ctx context.Context, prefix, field string) error {
 			if err != nil {
 				return fmt.Errorf("check the index: %w", err)
 			}
-			i := slices.IndexFunc(list.Indexes, func(index api.Index) bool { return index.Prefix == prefix && index.Field == field })
+			i := slices.IndexFunc(list.Indexes, func(index api.Index) bool {
+				return index.Prefix == prefix && index.Field == field
+			})
 			if i < 0 {
 				return errors.Join(errors.New("the index was not added, or was removed during its build"), addErr)
 			}
@@ -67,7 +69,13 @@ func (n *Node) SetNamespaceLimits(ctx context.Context, prefix string, limits Nam
 		return errors.New("set the namespace limits: MaxTTL must not be negative")
 	}
 	seconds := int64(math.Ceil(limits.MaxTTL.Seconds()))
-	req := api.NamespaceRequest{Action: "set", Prefix: prefix, MaxTTLSeconds: &seconds, MaxBytes: &limits.MaxBytes, Evict: &limits.Evict}
+	req := api.NamespaceRequest{
+		Action:        "set",
+		Prefix:        prefix,
+		MaxTTLSeconds: &seconds,
+		MaxBytes:      &limits.MaxBytes,
+		Evict:         &limits.Evict,
+	}
 	return n.backend.runCall(ctx, func(ctx context.Context) error {
 		if _, err := n.backend.node.Operator().SetNamespace(ctx, req); err != nil {
 			return fmt.Errorf("set the namespace limits: %w", err)

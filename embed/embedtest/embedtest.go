@@ -48,7 +48,13 @@ func NewCluster(t testing.TB, size int) []*embed.Node {
 	if size < 1 {
 		t.Fatalf("invalid cluster size %d: must be at least 1", size)
 	}
-	opts := embed.Options{Listen: anyLoopbackPort, HTTP: anyLoopbackPort, Peer: anyLoopbackPort, CacheBytes: cacheBytes, RequestTimeout: requestTimeout}
+	opts := embed.Options{
+		Listen:         anyLoopbackPort,
+		HTTP:           anyLoopbackPort,
+		Peer:           anyLoopbackPort,
+		CacheBytes:     cacheBytes,
+		RequestTimeout: requestTimeout,
+	}
 	nodes := make([]*embed.Node, size)
 	for i := range nodes {
 		nodes[i] = NewNode(t, &opts)
@@ -90,7 +96,8 @@ func checkStable(ctx context.Context, c *http.Client, addr string, size int) err
 	attached := slices.DeleteFunc(list.Nodes, func(n api.Node) bool { return n.State != "attached" || n.Replicas == 0 })
 	minority := (min(size, list.Quorum.N) - 1) / 2 // Of a key's replicas
 	if len(attached) < size || list.Migrating > 0 || list.Unavailable > 0 || list.ToleratedFailures < minority {
-		return fmt.Errorf("%d of %d nodes are attached, and %d buckets are migrating", len(attached), size, list.Migrating)
+		return fmt.Errorf("%d of %d nodes are attached, and %d buckets are migrating",
+			len(attached), size, list.Migrating)
 	}
 	return nil
 }
