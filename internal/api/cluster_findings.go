@@ -68,7 +68,8 @@ func (s *Status) ClusterFindings() (out []Finding) {
 		out = s.FaultTolerance.ListFindings()
 	}
 	if l := s.DataLoss; l != nil {
-		out = append(out, dataLoss.About(WholeCluster, "data may be lost: a recovery left %s, which may lack writes, and %s",
+		out = append(out, dataLoss.About(WholeCluster,
+			"data may be lost: a recovery left %s, which may lack writes, and %s",
 			humanize.Plural(len(l.Suspect), "suspect bucket"), humanize.Plural(len(l.Lost), "lost bucket")))
 	}
 	for _, l := range s.HintLoss {
@@ -133,7 +134,8 @@ func (ft *FaultTolerance) describeMissingQuorums() string {
 	var parts []string
 	addPart := func(buckets int, verb string) {
 		if buckets > 0 {
-			parts = append(parts, fmt.Sprintf("%s of %d buckets cannot be %s", ft.formatBucketCount(buckets), ft.Buckets, verb))
+			parts = append(parts, fmt.Sprintf("%s of %d buckets cannot be %s",
+				ft.formatBucketCount(buckets), ft.Buckets, verb))
 		}
 	}
 	if ft.Writes.WithoutQuorum == ft.Reads.WithoutQuorum {
@@ -169,5 +171,6 @@ func (ft *FaultTolerance) LacksSpace() bool {
 
 // DescribeLackOfSpace returns a sentence for the case that LacksSpace reports.
 func (ft *FaultTolerance) DescribeLackOfSpace() string {
-	return fmt.Sprintf("%d of %d buckets reject new data until space is freed", ft.GrowingWrites.WithoutQuorum, ft.Buckets)
+	return fmt.Sprintf("%d of %d buckets reject new data until space is freed",
+		ft.GrowingWrites.WithoutQuorum, ft.Buckets)
 }

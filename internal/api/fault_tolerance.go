@@ -121,12 +121,18 @@ const maxListedBuckets = 16
 // NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes. A node that
 // reports that it cannot serve counts as down. A node that is at risk (EffectAtRisk) serves now but might
 // not return from a restart, so it counts towards availability but not towards fault tolerance.
-func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults) *FaultTolerance {
+func NewFaultTolerance(
+	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults,
+) *FaultTolerance {
 	isServing := func(id unkai.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
 	ft := computeFaultTolerance(top, isServing, isFull, faults)
 	members := FormatNodeIDs(top.NodeIDs())
-	ft.Impaired = slices.DeleteFunc(faults.ListImpairments(), func(i Impairment) bool { return !slices.Contains(members, i.Node) })
-	atRisk := slices.DeleteFunc(ft.ImpairedNodes(EffectAtRisk), func(id string) bool { return slices.Contains(ft.Unreachable, id) })
+	ft.Impaired = slices.DeleteFunc(faults.ListImpairments(), func(i Impairment) bool {
+		return !slices.Contains(members, i.Node)
+	})
+	atRisk := slices.DeleteFunc(ft.ImpairedNodes(EffectAtRisk), func(id string) bool {
+		return slices.Contains(ft.Unreachable, id)
+	})
 	if len(atRisk) > 0 {
 		isReliable := func(id unkai.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id.String()) }
 		ft.discountNodes(atRisk, computeFaultTolerance(top, isReliable, isFull, faults))
@@ -144,13 +150,29 @@ func (ft *FaultTolerance) CountAsReadable(withStalled *FaultTolerance) {
 }
 
 // computeFaultTolerance is NewFaultTolerance for one set of live nodes. It ignores impairments.
-func computeFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults) *FaultTolerance {
+func computeFaultTolerance(
+	top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults,
+) *FaultTolerance {
 	isCorrupt := faults.isCorruptFunc()
 	health := top.HealthWithCorruption(isAlive, isCorrupt)
 	ft := &FaultTolerance{
-		HasEventual: top.HasMixedModes(), Writes: newTolerance(&health, &health.Writes), Reads: newTolerance(&health, &health.Reads), Zones: health.Zones, LostBuckets: health.LostBuckets,
-		Unavailable: health.CountUnavailable(), Nodes: len(top.Nodes), Unreachable: []string{}, CriticalNodes: FormatNodeIDs(health.CriticalNodes), Buckets: top.Buckets, Migrating: top.CountMigrating(),
-		Managers:       ManagerQuorum{Nodes: FormatNodeIDs(top.Managers), Alive: health.ManagersAlive, Spare: health.ManagersSpare, CriticalZones: health.ManagerZones},
+		HasEventual:   top.HasMixedModes(),
+		Writes:        newTolerance(&health, &health.Writes),
+		Reads:         newTolerance(&health, &health.Reads),
+		Zones:         health.Zones,
+		LostBuckets:   health.LostBuckets,
+		Unavailable:   health.CountUnavailable(),
+		Nodes:         len(top.Nodes),
+		Unreachable:   []string{},
+		CriticalNodes: FormatNodeIDs(health.CriticalNodes),
+		Buckets:       top.Buckets,
+		Migrating:     top.CountMigrating(),
+		Managers: ManagerQuorum{
+			Nodes:         FormatNodeIDs(top.Managers),
+			Alive:         health.ManagersAlive,
+			Spare:         health.ManagersSpare,
+			CriticalZones: health.ManagerZones,
+		},
 		CorruptBuckets: health.CorruptBuckets,
 	}
 	if slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.Zone != top.Nodes[0].Zone }) {
@@ -160,7 +182,11 @@ func computeFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.No
 	for _, n := range top.Nodes {
 		alive, f := isAlive(n.ID), faults[n.ID]
 		if alive && f.isCorrupt() {
-			ft.Corrupt = append(ft.Corrupt, CorruptNode{Node: n.ID.String(), Keys: f.CorruptKeys, MissingFiles: f.MissingFiles})
+			ft.Corrupt = append(ft.Corrupt, CorruptNode{
+				Node:         n.ID.String(),
+				Keys:         f.CorruptKeys,
+				MissingFiles: f.MissingFiles,
+			})
 		}
 		switch {
 		case !alive && slices.Contains(retired, n.ID):
@@ -197,7 +223,11 @@ func computeFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.No
 		ft.Namespaces = append(ft.Namespaces, out)
 	}
 	for _, r := range health.Recoveries {
-		ft.Recoveries = append(ft.Recoveries, NodeRecovery{Node: r.Node.String(), Buckets: r.Buckets, Recovered: r.Recovered})
+		ft.Recoveries = append(ft.Recoveries, NodeRecovery{
+			Node:      r.Node.String(),
+			Buckets:   r.Buckets,
+			Recovered: r.Recovered,
+		})
 	}
 	ft.RestartSafe = len(ft.CriticalNodes) == 0 && ft.Unavailable == 0
 	return ft
@@ -328,7 +358,8 @@ func (ft *FaultTolerance) formatBucketCount(n int) string {
 // DescribeUnavailable returns a sentence with the number of unavailable buckets.
 func (ft *FaultTolerance) DescribeUnavailable() string {
 	if ft.Reads.WithoutQuorum == 0 && ft.Writes.WithoutQuorum > 0 {
-		return fmt.Sprintf("%s of %d buckets can be read, but not written", ft.formatBucketCount(ft.Unavailable), ft.Buckets)
+		return fmt.Sprintf("%s of %d buckets can be read, but not written",
+			ft.formatBucketCount(ft.Unavailable), ft.Buckets)
 	}
 	return fmt.Sprintf("%s of %d buckets are unavailable", ft.formatBucketCount(ft.Unavailable), ft.Buckets)
 }
@@ -370,7 +401,8 @@ func (n *NamespaceTolerance) describeTolerance() string {
 	case n.Nodes == 0:
 		summary = "available, tolerates 0 node failures"
 	}
-	return fmt.Sprintf("%s (%s): %s; acknowledged writes survive %s", list, n.Mode, summary, humanize.Plural(n.Disks, "disk failure"))
+	return fmt.Sprintf("%s (%s): %s; acknowledged writes survive %s",
+		list, n.Mode, summary, humanize.Plural(n.Disks, "disk failure"))
 }
 
 func (ft *FaultTolerance) describeZoneFailures() string {
@@ -381,11 +413,13 @@ func (ft *FaultTolerance) describeZoneFailures() string {
 		return fmt.Sprintf("tolerates 0 failures of %d zones", len(ft.Zones))
 	case len(critical) > 0:
 		others := slices.DeleteFunc(slices.Clone(ft.Zones), func(z string) bool { return slices.Contains(critical, z) })
-		return fmt.Sprintf("cannot tolerate the failure of %s; tolerates the failure of any one of %s", strings.Join(critical, ", "), strings.Join(others, ", "))
+		return fmt.Sprintf("cannot tolerate the failure of %s; tolerates the failure of any one of %s",
+			strings.Join(critical, ", "), strings.Join(others, ", "))
 	case writes == reads:
 		return fmt.Sprintf("tolerates the failure of any %d of %d zones", writes, len(ft.Zones))
 	}
-	return fmt.Sprintf("of %d zones, writes tolerate the failure of any %d and reads of any %d", len(ft.Zones), writes, reads)
+	return fmt.Sprintf("of %d zones, writes tolerate the failure of any %d and reads of any %d",
+		len(ft.Zones), writes, reads)
 }
 
 // describeRestartSafety says whether one node may be restarted now, or else gives the most severe reason

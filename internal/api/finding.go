@@ -91,7 +91,9 @@ func NewFindingKind(kind FindingKind) *FindingKind {
 
 // FindingKinds returns the kinds of all linked packages, sorted by code.
 func FindingKinds() []*FindingKind {
-	return slices.SortedFunc(maps.Values(findingKinds), func(a, b *FindingKind) int { return cmp.Compare(a.Code, b.Code) })
+	return slices.SortedFunc(maps.Values(findingKinds), func(a, b *FindingKind) int {
+		return cmp.Compare(a.Code, b.Code)
+	})
 }
 
 // New returns a finding about the process that detects it. [Attribute] later sets its Process.
@@ -99,7 +101,13 @@ func (k *FindingKind) New(format string, args ...any) Finding { return k.About("
 
 // About returns a finding about the given process.
 func (k *FindingKind) About(process, format string, args ...any) Finding {
-	return Finding{Code: k.Code, Severity: k.Severity, Process: process, Fact: fmt.Sprintf(format, args...), Remedy: k.Remedy}
+	return Finding{
+		Code:     k.Code,
+		Severity: k.Severity,
+		Process:  process,
+		Fact:     fmt.Sprintf(format, args...),
+		Remedy:   k.Remedy,
+	}
 }
 
 // WithRemedy replaces the kind's remedy by a more specific one.

@@ -34,7 +34,8 @@ func (f *Forecast) Describe() string {
 	case f.BlockedReason != "":
 		return fmt.Sprintf("cannot be %s automatically: %s", action, f.BlockedReason)
 	case f.Seconds > 0:
-		return fmt.Sprintf("will be %s automatically in %v", action, max(time.Second, time.Duration(f.Seconds*float64(time.Second)).Round(time.Second)))
+		return fmt.Sprintf("will be %s automatically in %v",
+			action, max(time.Second, time.Duration(f.Seconds*float64(time.Second)).Round(time.Second)))
 	}
 	return fmt.Sprintf("is about to be %s automatically", action)
 }

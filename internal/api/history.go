@@ -43,7 +43,14 @@ func NewOperationHistory(endedAt int64, n int) *OperationHistory {
 func (h *History) Sum() *OperationHistory {
 	parts := []*OperationHistory{h.Gateways}
 	for _, n := range h.Nodes {
-		parts = append(parts, &OperationHistory{EndedAt: n.EndedAt, Reads: n.Reads, Writes: n.Writes, Failures: n.Failures, ReadP99: n.ReadP99, WriteP99: n.WriteP99})
+		parts = append(parts, &OperationHistory{
+			EndedAt:  n.EndedAt,
+			Reads:    n.Reads,
+			Writes:   n.Writes,
+			Failures: n.Failures,
+			ReadP99:  n.ReadP99,
+			WriteP99: n.WriteP99,
+		})
 	}
 	var endedAt int64
 	length := 0

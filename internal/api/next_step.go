@@ -62,7 +62,10 @@ func newGiveUpStep(down []string, action, command string) *NextStep {
 	if len(down) > 1 {
 		subject = "they are"
 	}
-	step := &NextStep{Text: fmt.Sprintf("start %s; if %s permanently lost, %s", humanize.ShortList(down), subject, action), Command: command}
+	step := &NextStep{
+		Text:    fmt.Sprintf("start %s; if %s permanently lost, %s", humanize.ShortList(down), subject, action),
+		Command: command,
+	}
 	for _, id := range down {
 		step.GivesUp = append(step.GivesUp, RecoveryNode{Node: id, Condition: ConditionLost})
 	}
@@ -104,11 +107,15 @@ func (s *Situation) ChooseNextStep() *NextStep {
 		// the unreachable nodes whose buckets have already moved to others.
 		return NewRecoverStep(down, s.HandoffPending)
 	case len(s.Damaged) > 0:
-		return &NextStep{Text: "wait for the damaged node to copy its data from the other replicas; if this persists, see docs/RECOVERY.md"}
+		return &NextStep{
+			Text: "wait for the damaged node to copy its data from the other replicas; if this persists, see docs/RECOVERY.md",
+		}
 	case len(down) > 0:
 		return s.chooseReplacement(down)
 	case len(s.Corrupt) > 0:
-		return &NextStep{Text: "wait for the records to be restored from other replicas; if this persists, see docs/RECOVERY.md#records-are-corrupt"}
+		return &NextStep{
+			Text: "wait for the records to be restored from other replicas; if this persists, see docs/RECOVERY.md#records-are-corrupt",
+		}
 	case s.DataLoss != nil:
 		return s.DataLoss.NextStep()
 	case s.UnderReplicated == nil:
@@ -119,7 +126,9 @@ func (s *Situation) ChooseNextStep() *NextStep {
 	if i := slices.IndexFunc(s.Forecasts, func(f Forecast) bool { return f.BlockedReason != "" }); i >= 0 && !s.HasJob {
 		f := &s.Forecasts[i]
 		if f.Node == s.Self && len(s.ReplacedStores) > 0 {
-			return &NextStep{Text: "move " + strings.Join(s.ReplacedStores, " and ") + " to another disk, so that this node has space for its replicas"}
+			return &NextStep{
+				Text: "move " + strings.Join(s.ReplacedStores, " and ") + " to another disk, so that this node has space for its replicas",
+			}
 		}
 		const text = "node %s cannot receive its replicas: %s; fix that cause; " +
 			"'unkai status' at that node lists any old files that use its disk space"
@@ -130,10 +139,14 @@ func (s *Situation) ChooseNextStep() *NextStep {
 
 // chooseReplacement handles nodes that are down while all buckets are available.
 func (s *Situation) chooseReplacement(down []string) *NextStep {
-	scheduled := slices.IndexFunc(s.Forecasts, func(f Forecast) bool { return f.Node == down[0] && f.Action == "replace" && f.BlockedReason == "" })
+	scheduled := slices.IndexFunc(s.Forecasts, func(f Forecast) bool {
+		return f.Node == down[0] && f.Action == "replace" && f.BlockedReason == ""
+	})
 	switch {
 	case s.HasJob:
-		return &NextStep{Text: "wait for the running job; if it waits for a node that is permanently lost, run 'unkai job cancel'"}
+		return &NextStep{
+			Text: "wait for the running job; if it waits for a node that is permanently lost, run 'unkai job cancel'",
+		}
 	case scheduled >= 0:
 		return &NextStep{Text: fmt.Sprintf("start %s; otherwise it %s", down[0], s.Forecasts[scheduled].Describe())}
 	case len(s.Unattached) > 0:
@@ -152,7 +165,10 @@ func (s *Situation) chooseGrowth() *NextStep {
 	case !s.HasShrunk || !s.LacksNodes || s.HasJob:
 		return nil
 	case len(s.Spare) > 0:
-		return &NextStep{Text: "attach the empty nodes, unless that happens automatically", Command: "unkai attach " + strings.Join(s.Spare, " ")}
+		return &NextStep{
+			Text:    "attach the empty nodes, unless that happens automatically",
+			Command: "unkai attach " + strings.Join(s.Spare, " "),
+		}
 	}
 	return &NextStep{Text: "start an empty node with --join, because there are fewer nodes than the replication factor"}
 }
@@ -160,7 +176,10 @@ func (s *Situation) chooseGrowth() *NextStep {
 // NextStep returns what an operator does about the loss.
 func (l *DataLoss) NextStep() *NextStep {
 	if l.BackupMerged {
-		return &NextStep{Text: "check the keys that 'unkai keys --suspect' lists, and then accept the loss", Command: AcknowledgeCommand}
+		return &NextStep{
+			Text:    "check the keys that 'unkai keys --suspect' lists, and then accept the loss",
+			Command: AcknowledgeCommand,
+		}
 	}
 	return &NextStep{
 		Text:    "if you have no backup, run '" + AcknowledgeCommand + "'; otherwise merge the newest one, which also returns the keys that were deleted between the backup and the recovery",

@@ -19,8 +19,12 @@ var (
 		Remedy: "list only the nodes of this cluster in --join",
 	})
 	clockWrong = NewFindingKind(FindingKind{
-		Code: "clock_wrong", Severity: SeverityDegraded, Label: "PROBLEM", Condition: "reporting wrong clocks", IsLocal: true,
-		Remedy: "synchronize the clocks",
+		Code:      "clock_wrong",
+		Severity:  SeverityDegraded,
+		Label:     "PROBLEM",
+		Condition: "reporting wrong clocks",
+		IsLocal:   true,
+		Remedy:    "synchronize the clocks",
 	})
 	certificateExpiring = NewFindingKind(FindingKind{
 		Code: "certificate_expiring", Severity: SeverityWarning,
@@ -109,7 +113,8 @@ func (s *Status) listStoreFindings() (out []Finding) {
 		out = append(out, StoreFull.New(storeFullFact))
 	}
 	if s.Store != nil && s.Store.Corrupt > 0 {
-		out = append(out, corruptionDetected.New("corrupt records were detected %d times%s", s.Store.Corrupt, s.Repair.describeRestored()))
+		out = append(out, corruptionDetected.New("corrupt records were detected %d times%s",
+			s.Store.Corrupt, s.Repair.describeRestored()))
 	}
 	isOutage := s.FaultTolerance != nil && s.FaultTolerance.Unavailable > 0 // It explains unverified buckets
 	if r := s.Repair; r != nil && r.IsOverdue() && !isOutage {

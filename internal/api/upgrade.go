@@ -36,11 +36,14 @@ func (u *UpgradeStatus) Blockers() (reasons []string) {
 	for _, n := range u.Nodes {
 		switch {
 		case n.FeatureLevel == 0:
-			reasons = append(reasons, fmt.Sprintf("node %s (%s) is unreachable: start it or detach it", n.Node, cmp.Or(n.Name, n.Peer)))
+			reasons = append(reasons, fmt.Sprintf("node %s (%s) is unreachable: start it or detach it",
+				n.Node, cmp.Or(n.Name, n.Peer)))
 		case n.FeatureLevel < u.NextLevel:
-			reasons = append(reasons, fmt.Sprintf("node %s (%s) runs an earlier release", n.Node, cmp.Or(n.Name, n.Peer)))
+			reasons = append(reasons, fmt.Sprintf("node %s (%s) runs an earlier release",
+				n.Node, cmp.Or(n.Name, n.Peer)))
 		case u.FeatureLevel < u.NextLevel && n.OldGateways > 0:
-			reasons = append(reasons, fmt.Sprintf("node %s (%s) has gateways of an earlier release (%d); upgrade them first, or their clients will lose access", n.Node, cmp.Or(n.Name, n.Peer), n.OldGateways))
+			reasons = append(reasons, fmt.Sprintf("node %s (%s) has gateways of an earlier release (%d); upgrade them first, or their clients will lose access",
+				n.Node, cmp.Or(n.Name, n.Peer), n.OldGateways))
 		}
 	}
 	return reasons

@@ -213,8 +213,8 @@ var (
 	})
 )
 
-// Confirmation is the query of /v1/status?confirm. The node then collects the findings of all nodes, and calls a restart
-// safe only if each of them agrees.
+// Confirmation is the query of /v1/status?confirm. The node then collects the findings of all nodes, and calls a
+// restart safe only if each of them agrees.
 type Confirmation struct {
 	// Probe makes every node and gateway try new connections.
 	Probe bool

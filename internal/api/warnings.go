@@ -40,7 +40,8 @@ func FindWarnings(top *topology.View, ft *FaultTolerance) (out []Finding) {
 		out = append(out, incarnationsLow.New(fact, used, topology.MaxSeats))
 	}
 	if top.Epoch > math.MaxUint32/2 {
-		out = append(out, epochsLow.New("the cluster has used half of its epochs; at the limit, flushes and all other topology changes fail"))
+		out = append(out, epochsLow.New(
+			"the cluster has used half of its epochs; at the limit, flushes and all other topology changes fail"))
 	}
 	if top.FeatureLevel() < topology.MaxFeatureLevel {
 		out = append(out, upgradeUnfinished.New("the upgrade is not finished, so some features and fixes are off"))
@@ -55,7 +56,8 @@ func DescribeBallotUsage(used float64) string {
 	case used >= 1:
 		return "the ballot counter is used up, so writes can fail: restore a backup into a new cluster"
 	case used >= 0.7: // Clocks alone stay below this
-		return fmt.Sprintf("%d%% of the ballot counter is used: restore a backup into a new cluster; above 85%%, tombstones are not purged", int(100*used))
+		return fmt.Sprintf("%d%% of the ballot counter is used: restore a backup into a new cluster; above 85%%, tombstones are not purged",
+			int(100*used))
 	}
 	return ""
 }
@@ -78,7 +80,8 @@ func (ft *FaultTolerance) describeCriticalZones() Finding {
 		parts = append(parts, "the loss of zone "+strings.Join(zones, " or ")+" would make keys unavailable")
 	}
 	if zones := ft.Managers.CriticalZones; len(zones) > 0 {
-		parts = append(parts, "the loss of zone "+strings.Join(zones, " or ")+" would leave the managers without a majority")
+		parts = append(parts,
+			"the loss of zone "+strings.Join(zones, " or ")+" would leave the managers without a majority")
 	}
 	f := zoneCritical.New("%s", strings.Join(parts, "; "))
 	if len(ft.Unreachable)+len(ft.Corrupt) > 0 || ft.UnderReplicated != nil { // The placement may be fine
