@@ -87,7 +87,9 @@ type GapReport struct {
 func (r *GapReport) Add(g *Gap) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	i := slices.IndexFunc(r.groups, func(x GapGroup) bool { return x.Cause == g.Cause && x.HasEarlierData == g.HasEarlierData })
+	i := slices.IndexFunc(r.groups, func(x GapGroup) bool {
+		return x.Cause == g.Cause && x.HasEarlierData == g.HasEarlierData
+	})
 	if i < 0 {
 		i = len(r.groups)
 		r.groups = append(r.groups, GapGroup{Cause: g.Cause, HasEarlierData: g.HasEarlierData, FirstError: g.Error})

@@ -179,8 +179,14 @@ func (it *Iterator) isReplaced(key []byte) bool {
 func (d *Directory) NewIterator() *Iterator {
 	m := &d.Manifest
 	it := &Iterator{
-		Cluster: m.Cluster, Prefix: m.Prefix, StartedAt: m.StartedAt, Settings: m.Settings, Interrupted: m.isInterrupted(), Ignored: d.ignored,
-		input: &directoryInput{dir: d, part: -1, remaining: m.Files}, parts: m.Parts,
+		Cluster:     m.Cluster,
+		Prefix:      m.Prefix,
+		StartedAt:   m.StartedAt,
+		Settings:    m.Settings,
+		Interrupted: m.isInterrupted(),
+		Ignored:     d.ignored,
+		input:       &directoryInput{dir: d, part: -1, remaining: m.Files},
+		parts:       m.Parts,
 	}
 	it.TakenAt = m.StartedAt
 	if it.Interrupted {

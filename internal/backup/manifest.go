@@ -242,7 +242,8 @@ func (d *Directory) classifyUnlisted(names []string) {
 	for _, name := range d.Manifest.unlistedFiles(names) {
 		switch run := parseName(name).run; {
 		case run > d.Manifest.Run:
-			d.addProblem(name, errors.New("not used: it is newer than the manifest, so one of them does not belong here"))
+			d.addProblem(name, errors.New(
+				"not used: it is newer than the manifest, so one of them does not belong here"))
 		case d.Manifest.Reconstructed:
 			d.addProblem(name, errors.New("not used: it does not fit the other files"))
 		case run < d.Manifest.Run || d.Manifest.Complete: // an interrupted run leaves unlisted files

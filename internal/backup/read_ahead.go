@@ -25,7 +25,9 @@ const (
 
 // WriteParts calls writePart for each part, and writes their output to w in the order of the parts.
 // It runs up to Concurrency calls at a time, if parts are small enough to be buffered.
-func (s *Source) WriteParts(ctx context.Context, w io.Writer, writePart func(ctx context.Context, part int, w io.Writer) error) error {
+func (s *Source) WriteParts(
+	ctx context.Context, w io.Writer, writePart func(ctx context.Context, part int, w io.Writer) error,
+) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, cancel := context.WithCancel(ctx)

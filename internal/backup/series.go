@@ -52,7 +52,9 @@ func OpenSeries(path string) (*Series, error) {
 		return nil, err
 	}
 	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return isBackupFile(e.Name()) }) {
-		return nil, fmt.Errorf("%s contains a single backup: to keep several, move it to NEW_DIR/%s and back up to NEW_DIR", path, currentName)
+		return nil, fmt.Errorf(
+			"%s contains a single backup: to keep several, move it to NEW_DIR/%s and back up to NEW_DIR",
+			path, currentName)
 	}
 	lock, err := lockDirectory(path)
 	if err != nil {

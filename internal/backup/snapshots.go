@@ -60,7 +60,9 @@ func ListSnapshotsForRestore(path string) ([]Snapshot, error) {
 	newest := all[len(all)-1].Path
 	for _, dir := range damaged {
 		if dir > newest {
-			return nil, fmt.Errorf("the newest backup %s is damaged or unreadable\nname that backup, or the earlier one %s", dir, newest)
+			return nil, fmt.Errorf(
+				"the newest backup %s is damaged or unreadable\nname that backup, or the earlier one %s",
+				dir, newest)
 		}
 	}
 	var choices []Snapshot // The newest of each source, which is a cluster and a key prefix
@@ -77,7 +79,8 @@ func ListSnapshotsForRestore(path string) ([]Snapshot, error) {
 	for _, x := range choices {
 		fmt.Fprintf(&list, "\n%s (cluster %s)", x.Path, x.Manifest.Cluster)
 	}
-	return nil, fmt.Errorf("%s holds backups of several clusters or prefixes; name one, such as the newest of each:%s", path, list.String())
+	return nil, fmt.Errorf("%s holds backups of several clusters or prefixes; name one, such as the newest of each:%s",
+		path, list.String())
 }
 
 // rejectSnapshot returns an error if path is a snapshot of a series. A run would overwrite the state that it

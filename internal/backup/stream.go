@@ -26,8 +26,16 @@ const manifestPart = -1
 func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, settings *Settings) error {
 	id := newID()
 	h := Header{
-		Format: s.chooseFormat(), Cluster: s.Cluster, Part: manifestPart, Parts: s.Parts, Prefix: prefix, StartedAt: time.Now().UnixMilli(),
-		BackupID: id, ID: id, AuthRequired: settings.authRequired(), Settings: settings,
+		Format:       s.chooseFormat(),
+		Cluster:      s.Cluster,
+		Part:         manifestPart,
+		Parts:        s.Parts,
+		Prefix:       prefix,
+		StartedAt:    time.Now().UnixMilli(),
+		BackupID:     id,
+		ID:           id,
+		AuthRequired: settings.authRequired(),
+		Settings:     settings,
 	}
 	if _, err := NewWriter(w, &h); err != nil {
 		return err
@@ -72,7 +80,12 @@ func (s streamSink) WriteGap(g *Gap) error {
 
 // NewStreamIterator starts reading a stream. The name is for problem reports.
 func NewStreamIterator(name string, r io.Reader) *Iterator {
-	in := &streamInput{name: name, frames: frameReader{r: bufio.NewReaderSize(r, bufferSize)}, seen: map[int]bool{}, part: manifestPart}
+	in := &streamInput{
+		name:   name,
+		frames: frameReader{r: bufio.NewReaderSize(r, bufferSize)},
+		seen:   map[int]bool{},
+		part:   manifestPart,
+	}
 	it := &Iterator{input: in, replacedKeys: map[string]struct{}{}}
 	if it.ensureOpen() { // a manifest is trusted only if data matches it
 		it.Cluster = in.first.Cluster

@@ -109,7 +109,8 @@ func (u *Updater) startRun() error {
 	case m.Parts < 1:
 		*m = Manifest{Cluster: u.Cluster, Parts: u.Parts, Prefix: u.Prefix, Files: make([][]manifestEntry, u.Parts)}
 	case m.Cluster != u.Cluster || m.Parts != u.Parts:
-		return &MismatchError{fmt.Sprintf("%s contains a backup of another cluster (%s), and this cluster is %s. A restore into a new cluster does not keep the cluster ID", d.path, m.Cluster, u.Cluster)}
+		return &MismatchError{fmt.Sprintf("%s contains a backup of another cluster (%s), and this cluster is %s. A restore into a new cluster does not keep the cluster ID",
+			d.path, m.Cluster, u.Cluster)}
 	case len(m.Prefix) == 0 && len(u.Prefix) > 0:
 		return &MismatchError{fmt.Sprintf("%s contains a backup of all keys, not of prefix %q", d.path, u.Prefix)}
 	case string(m.Prefix) != string(u.Prefix):
@@ -253,8 +254,16 @@ func (u *Updater) writeFile(name fileName, fill func(*Writer) error) (manifestEn
 	f := manifestEntry{Name: name.String(), ID: newID()}
 	return f, u.Dir.createFile(f.Name, u.slots, func(w io.Writer) error {
 		out, err := NewWriter(w, &Header{
-			Format: u.chooseFormat(), Cluster: u.Cluster, Part: name.part, Parts: u.Parts, Prefix: u.Prefix, StartedAt: time.Now().UnixMilli(),
-			BackupID: u.Dir.Manifest.ID, ID: f.ID, Name: f.Name, AuthRequired: u.Settings.authRequired(),
+			Format:       u.chooseFormat(),
+			Cluster:      u.Cluster,
+			Part:         name.part,
+			Parts:        u.Parts,
+			Prefix:       u.Prefix,
+			StartedAt:    time.Now().UnixMilli(),
+			BackupID:     u.Dir.Manifest.ID,
+			ID:           f.ID,
+			Name:         f.Name,
+			AuthRequired: u.Settings.authRequired(),
 		})
 		if err == nil {
 			err = fill(out)

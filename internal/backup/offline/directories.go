@@ -129,7 +129,8 @@ func (x *exporter) chooseTopology() error {
 		}
 	}
 	if newest == nil {
-		x.addNote("no directory has a topology: flushed keys may reappear, and other clusters' directories are not detected")
+		x.addNote(
+			"no directory has a topology: flushed keys may reappear, and other clusters' directories are not detected")
 		return nil
 	}
 	x.top = newest.top

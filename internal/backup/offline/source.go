@@ -54,7 +54,9 @@ func (d *nodeDir) isAssigned(top *topology.Topology, b unkai.Bucket) bool {
 // findCondition describes the current bucket as far as it has been read. Any store but a replica may
 // lack records, and so counts as damaged.
 func (s *source) findCondition() disaster.Condition {
-	hasLoss := slices.ContainsFunc(s.reader.Losses(), func(l disk.Loss) bool { return l.First <= s.bucket && s.bucket <= l.Last })
+	hasLoss := slices.ContainsFunc(s.reader.Losses(), func(l disk.Loss) bool {
+		return l.First <= s.bucket && s.bucket <= l.Last
+	})
 	switch {
 	case !s.isReplica || s.reader.Damage() != nil || hasLoss:
 		return disaster.Damaged

@@ -51,7 +51,8 @@ func (p *partWriter) checkDataLoss(first, buckets int) error {
 	}
 	inPart := func(b int) bool { return b >= first && b < first+buckets }
 	if loss := p.DataLoss(); loss != nil && (slices.ContainsFunc(loss.Lost, inPart) || slices.ContainsFunc(loss.Suspect, inPart)) {
-		return errors.New("a recovery has left buckets suspect or lost: repeat the command, with release 0.4.0 or later")
+		return errors.New(
+			"a recovery has left buckets suspect or lost: repeat the command, with release 0.4.0 or later")
 	}
 	return nil
 }
@@ -97,7 +98,13 @@ func (p *partWriter) writeReadablePage(ctx context.Context, bucket int, keys []u
 		if k.Item.Exists() {
 			err = p.writeKey(k)
 		} else {
-			err = p.out.WriteGap(&backup.Gap{First: k.Hash, Last: k.Hash, Bucket: bucket, Cause: backup.GapUnreadableKey, Key: k.Key})
+			err = p.out.WriteGap(&backup.Gap{
+				First:  k.Hash,
+				Last:   k.Hash,
+				Bucket: bucket,
+				Cause:  backup.GapUnreadableKey,
+				Key:    k.Key,
+			})
 		}
 		if err != nil {
 			return err
