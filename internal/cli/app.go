@@ -70,7 +70,9 @@ func Main(args []string) int {
 
 // withSignals returns a context that SIGINT and SIGTERM cancel. After a cancellation, interrupted
 // builds the command's error, which carries the signal's exit code.
-func (a *app) withSignals(ctx context.Context) (_ context.Context, interrupted func(format string, args ...any) error, release func()) {
+func (a *app) withSignals(
+	ctx context.Context,
+) (_ context.Context, interrupted func(format string, args ...any) error, release func()) {
 	signals, stopSignals := a.notifySignals()
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {

@@ -34,7 +34,8 @@ func newAutoReplaceCommand(app *app) *cobra.Command {
 		if args[0] != off {
 			d, err := time.ParseDuration(args[0])
 			if err != nil {
-				return usageError{fmt.Errorf("invalid duration %q: must be a duration such as 30m, or %s", args[0], off)}
+				return usageError{fmt.Errorf("invalid duration %q: must be a duration such as 30m, or %s",
+					args[0], off)}
 			}
 			after = d.Seconds()
 		}
@@ -49,6 +50,7 @@ func newAutoReplaceCommand(app *app) *cobra.Command {
 		if after > 0 && j.AutoReplaceSeconds > after {
 			raised = fmt.Sprintf("%s is below the minimum, because a restart can take that long\n", args[0])
 		}
-		return app.printf("automatic replacement of dead nodes: %s\n%s", render.AutoReplace(j.AutoReplaceSeconds), raised)
+		return app.printf("automatic replacement of dead nodes: %s\n%s",
+			render.AutoReplace(j.AutoReplaceSeconds), raised)
 	})
 }

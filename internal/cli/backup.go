@@ -157,7 +157,8 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	case b.path == "-" && b.keep > 0:
 		return usageError{errors.New("keep: cannot be used with -, because it needs a directory")}
 	case remotePath.MatchString(b.path):
-		return usageError{fmt.Errorf("%q is not a local directory: pipe 'unkai backup -' to an upload command, such as 'aws s3 cp - URL'. For a local directory of that name, start the path with ./", b.path)}
+		return usageError{fmt.Errorf("%q is not a local directory: pipe 'unkai backup -' to an upload command, such as 'aws s3 cp - URL'. For a local directory of that name, start the path with ./",
+			b.path)}
 	}
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
@@ -212,7 +213,9 @@ func recordBackup(ctx context.Context, app *app, client adminclient.Client, node
 }
 
 // writeStream writes the backup to standard output.
-func writeStream(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings) error {
+func writeStream(
+	ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings,
+) error {
 	if out, ok := app.out.(*os.File); ok { // the shell usually creates a file that all users can read
 		if info, err := out.Stat(); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
 			if err := out.Chmod(0o600); err != nil {
@@ -229,7 +232,10 @@ func writeStream(ctx context.Context, app *app, b *backupOptions, from *backup.S
 }
 
 // writeDirectory updates a backup directory or, with --keep, a [backup.Series], and prints a summary.
-func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings, hasAllSettings bool) (err error) {
+func writeDirectory(
+	ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings,
+	hasAllSettings bool,
+) (err error) {
 	var series *backup.Series
 	var to *backup.Directory
 	if b.keep == 0 {
@@ -281,8 +287,10 @@ func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backu
 }
 
 func formatBackupSummary(s *backupSummary) string {
-	text := fmt.Sprintf("%s read, %s, in %s\n", humanize.Plural(s.Keys, "key"), humanize.Bytes(s.Bytes), render.Duration(s.Seconds))
-	text += fmt.Sprintf("%s in total, %d changed, %d removed\n", humanize.Plural(s.TotalKeys, "key"), s.ChangedKeys, s.RemovedKeys)
+	text := fmt.Sprintf("%s read, %s, in %s\n",
+		humanize.Plural(s.Keys, "key"), humanize.Bytes(s.Bytes), render.Duration(s.Seconds))
+	text += fmt.Sprintf("%s in total, %d changed, %d removed\n",
+		humanize.Plural(s.TotalKeys, "key"), s.ChangedKeys, s.RemovedKeys)
 	if s.SavedAs != "" {
 		text += "saved as " + s.SavedAs + "\n"
 	}
@@ -347,7 +355,8 @@ func updateDirectory(ctx context.Context, app *app, run *backup.Updater) (_ *bac
 func formatBackupProgress(r *backup.Updater, took time.Duration) string {
 	done, parts, keys, bytes := r.Progress()
 	part := float64(done) / float64(max(1, parts))
-	line := fmt.Sprintf("%s  %d keys, %s per second", render.ProgressBar(part), keys, humanize.Bytes(int64(float64(bytes)/took.Seconds())))
+	line := fmt.Sprintf("%s  %d keys, %s per second",
+		render.ProgressBar(part), keys, humanize.Bytes(int64(float64(bytes)/took.Seconds())))
 	if done > 0 {
 		line += ", " + render.Duration(took.Seconds()*(1-part)/part) + " left"
 	}

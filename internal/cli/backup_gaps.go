@@ -46,9 +46,13 @@ func formatGaps(groups []backup.GapGroup) string {
 		if g.HasEarlierData {
 			effect = "the backup keeps the data of an earlier run"
 		}
-		line := fmt.Sprintf("%s (%s): %s", humanize.Plural(len(g.Buckets), humanize.Printable(string(g.Cause))+" bucket"), effect, formatNumberRanges(g.Buckets))
+		line := fmt.Sprintf("%s (%s): %s",
+			humanize.Plural(len(g.Buckets), humanize.Printable(string(g.Cause))+" bucket"), effect,
+			formatNumberRanges(g.Buckets))
 		if g.Cause == backup.GapUnreadableKey {
-			line = fmt.Sprintf("%s in %s (%s): %s", humanize.Plural(g.Keys, "unreadable key"), humanize.Plural(len(g.Buckets), "bucket"), effect, formatNumberRanges(g.Buckets))
+			line = fmt.Sprintf("%s in %s (%s): %s",
+				humanize.Plural(g.Keys, "unreadable key"), humanize.Plural(len(g.Buckets), "bucket"), effect,
+				formatNumberRanges(g.Buckets))
 		}
 		lines = append(lines, line)
 		for _, key := range g.ExampleKeys {

@@ -59,7 +59,9 @@ func manageSeries(app *app, b *backupOptions) error {
 }
 
 // saveSnapshot saves a complete backup, deletes the oldest ones, and records both in summary.
-func saveSnapshot(app *app, series *backup.Series, current *backup.Directory, keep int, summary *backupSummary) (err error) {
+func saveSnapshot(
+	app *app, series *backup.Series, current *backup.Directory, keep int, summary *backupSummary,
+) (err error) {
 	summary.SavedAs, err = series.Save(current)
 	if err != nil {
 		return err

@@ -29,5 +29,6 @@ func formatClusterSettings(s *backup.Settings) string {
 	if s.AuthRequired {
 		auth = "authentication required"
 	}
-	return fmt.Sprintf("settings: %s, %s, %s, %s\n", humanize.Plural(len(s.Namespaces), "namespace"), indexes, humanize.Plural(len(s.Users), "user"), auth)
+	return fmt.Sprintf("settings: %s, %s, %s, %s\n",
+		humanize.Plural(len(s.Namespaces), "namespace"), indexes, humanize.Plural(len(s.Users), "user"), auth)
 }

@@ -111,20 +111,26 @@ error.`,
 	}
 	c.AddCommand(newBenchCompareCommand())
 	f := c.Flags()
-	f.StringSliceVar(&load.Endpoints, "endpoint", load.Endpoints, "`HOST:PORT` of a memcached server, instead of --http; connections are spread over all endpoints")
+	f.StringSliceVar(&load.Endpoints, "endpoint", load.Endpoints,
+		"`HOST:PORT` of a memcached server, instead of --http; connections are spread over all endpoints")
 	f.IntVar(&load.Connections, "connections", load.Connections, "total number of connections")
 	f.IntVar(&load.Pipeline, "pipeline", load.Pipeline, "requests to pipeline on each connection")
-	addEnumFlag(c, &load.Protocol, "protocol", "commands to use: get and set (text), or mg and ms (meta)", bench.ProtocolText, bench.ProtocolMeta)
+	addEnumFlag(c, &load.Protocol, "protocol", "commands to use: get and set (text), or mg and ms (meta)",
+		bench.ProtocolText, bench.ProtocolMeta)
 	f.StringVar(&size, "value-size", "100", "`BYTES` of a value, or MIN-MAX")
 	f.IntVar(&load.Keys, "keys", load.Keys, "number of distinct keys")
-	f.StringVar(&load.Prefix, "prefix", load.Prefix, "text to put before unkai-bench- in every key, such as a namespace")
-	f.BoolVar(&load.KeepKeys, "keep", false, "use the same keys in every run and do not delete them; they expire after a day")
+	f.StringVar(&load.Prefix, "prefix", load.Prefix,
+		"text to put before unkai-bench- in every key, such as a namespace")
+	f.BoolVar(&load.KeepKeys, "keep", false,
+		"use the same keys in every run and do not delete them; they expire after a day")
 	addEnumFlag(c, &load.Distribution, "distribution", "how keys are chosen; zipf makes a few keys hot",
 		bench.Uniform, bench.Zipf, bench.Sequential)
-	f.Float64Var(&load.ReadPercent, "reads", load.ReadPercent, "`PERCENT` of the requests that are gets; the others are sets")
+	f.Float64Var(&load.ReadPercent, "reads", load.ReadPercent,
+		"`PERCENT` of the requests that are gets; the others are sets")
 	f.Float64Var(&load.Rate, "rate", 0, "total requests per second; 0 means unlimited")
 	f.DurationVar(&load.Duration, "duration", load.Duration, "how long to measure")
-	f.Int64Var(&load.Operations, "operations", 0, "number of requests to measure; replaces --duration unless both are given")
+	f.Int64Var(&load.Operations, "operations", 0,
+		"number of requests to measure; replaces --duration unless both are given")
 	f.DurationVar(&load.WarmUp, "warm-up", 0, "how long to run the load before measuring")
 	f.BoolVar(&load.Preload, "preload", load.Preload, "set every key once before measuring")
 	f.BoolVar(&load.Verify, "verify", false, "check every value that is read")
@@ -174,6 +180,7 @@ func writeJSON(w io.Writer, v any) error {
 func newProgressPrinter(w io.Writer) func(bench.Progress) {
 	return func(p bench.Progress) {
 		_, _ = fmt.Fprintf(w, "%4.0f s  %9.0f/s  mean %8s  %d done, %d misses, %d wrong, %d errors\n",
-			p.Elapsed.Seconds(), p.Throughput, p.MeanLatency.Round(time.Microsecond), p.Operations, p.Misses, p.WrongValues, p.Errors)
+			p.Elapsed.Seconds(), p.Throughput, p.MeanLatency.Round(time.Microsecond), p.Operations, p.Misses,
+			p.WrongValues, p.Errors)
 	}
 }

@@ -80,7 +80,8 @@ var changeSpecs = []changeSpec{
 		parseArgs: func(args []string) (api.JobRequest, error) {
 			weight, err := strconv.Atoi(args[1])
 			if err != nil || weight < 1 {
-				return api.JobRequest{}, usageError{fmt.Errorf("invalid weight %q: must be a positive integer", args[1])}
+				return api.JobRequest{}, usageError{fmt.Errorf("invalid weight %q: must be a positive integer",
+					args[1])}
 			}
 			return api.JobRequest{Kind: "weigh", Nodes: args[:1], Weight: weight}, nil
 		},
@@ -118,7 +119,9 @@ var changeSpecs = []changeSpec{
 		parseArgs: func(args []string) (api.JobRequest, error) {
 			n, err := strconv.Atoi(args[0])
 			if err != nil || n < 1 {
-				return api.JobRequest{}, usageError{fmt.Errorf("invalid replication factor %q: must be a positive integer", args[0])}
+				return api.JobRequest{}, usageError{fmt.Errorf(
+					"invalid replication factor %q: must be a positive integer",
+					args[0])}
 			}
 			return api.JobRequest{Kind: "replicas", Replicas: n}, nil
 		},
@@ -265,7 +268,9 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 const cleanupTimeout = 30 * time.Second
 
 // sendAfterCleanup sends req, and repeats it while the cluster reports a pending cleanup.
-func sendAfterCleanup[T any](ctx context.Context, send func(context.Context, api.JobRequest) (T, []byte, error), req api.JobRequest) (T, error) {
+func sendAfterCleanup[T any](
+	ctx context.Context, send func(context.Context, api.JobRequest) (T, []byte, error), req api.JobRequest,
+) (T, error) {
 	for start := time.Now(); ; {
 		response, _, err := send(ctx, req)
 		if errcode.Of(err) != errcode.CleanupPending || time.Since(start) > cleanupTimeout {

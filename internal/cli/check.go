@@ -136,7 +136,8 @@ func formatCheck(r *checkReport) string {
 	if r.Valid {
 		b.WriteString("the settings are valid\n")
 		if r.Certificate != "" {
-			addLine("certificate", fmt.Sprintf("for %s, expires %s", r.Certificate, r.CertificateExpires.Format(time.DateOnly)))
+			addLine("certificate", fmt.Sprintf("for %s, expires %s",
+				r.Certificate, r.CertificateExpires.Format(time.DateOnly)))
 		}
 		limit := "none for this command"
 		if r.MemoryLimit > 0 {

@@ -45,7 +45,9 @@ func (o *clientOptions) bindConnection(app *app, cmd *cobra.Command) *cobra.Comm
 			if o.client.Login, err = readLogin(*file); err != nil {
 				return usageError{fmt.Errorf("login: %w", err)}
 			}
-			o.warnNoUsers = sync.OnceFunc(func() { app.printErr("Warning: the server has no users, so --login is not used.\n") })
+			o.warnNoUsers = sync.OnceFunc(func() {
+				app.printErr("Warning: the server has no users, so --login is not used.\n")
+			})
 		}
 		return run(cmd, args)
 	}
@@ -192,7 +194,10 @@ func isWildcard(host string) bool {
 }
 
 // readOnlyCommands change nothing. They accept --yes like all client commands, but their help omits it.
-var readOnlyCommands = []string{"status", "health", "nodes", "top", "locate", "explain", "debug", "plan", "jobs", "list", "upgrade", "get", "keys", "find", "export"}
+var readOnlyCommands = []string{
+	"status", "health", "nodes", "top", "locate", "explain", "debug", "plan", "jobs", "list", "upgrade", "get", "keys",
+	"find", "export",
+}
 
 func hideUnusedYesFlags(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {

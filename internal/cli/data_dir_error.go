@@ -33,9 +33,12 @@ func explainDataDirError(app *app, dataDir string, err error) error {
 	create := fmt.Sprintf("create the directory with 'install -d -o unkai -g unkai -m 700 %s'", dir)
 	switch {
 	case systemd && (readOnly || denied) && isInHome:
-		return fmt.Errorf("%w\nthe systemd unit hides home directories: %s, then %s: ProtectHome=tmpfs and BindPaths=%s", err, create, edit, dir)
+		return fmt.Errorf(
+			"%w\nthe systemd unit hides home directories: %s, then %s: ProtectHome=tmpfs and BindPaths=%s",
+			err, create, edit, dir)
 	case systemd && readOnly:
-		return fmt.Errorf("%w\nif the disk is mounted read-write, the systemd unit protects this path: %s, then %s: ReadWritePaths=%s", err, create, edit, dir)
+		return fmt.Errorf("%w\nif the disk is mounted read-write, the systemd unit protects this path: %s, then %s: ReadWritePaths=%s",
+			err, create, edit, dir)
 	case systemd && denied:
 		return fmt.Errorf("%w\nfor the systemd service, %s", err, create)
 	case readOnly:

@@ -50,11 +50,14 @@ func runDebug(ctx context.Context, app *app, opts *clientOptions, path string, w
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	collector := &bugreport.Collector{
-		Client:   opts.client,
-		Others:   slices.DeleteFunc(slices.Clone(opts.adminAddrs), func(a string) bool { return a == opts.client.Address }),
+		Client: opts.client,
+		Others: slices.DeleteFunc(slices.Clone(opts.adminAddrs), func(a string) bool {
+			return a == opts.client.Address
+		}),
 		WithKeys: withKeys,
 		OnProgress: func(done, all int) {
-			app.showProgress(fmt.Sprintf("%s  %d of %d processes", render.ProgressBar(float64(done)/float64(all)), done, all))
+			app.showProgress(fmt.Sprintf("%s  %d of %d processes",
+				render.ProgressBar(float64(done)/float64(all)), done, all))
 		},
 	}
 	summary, err := writeArchive(ctx, collector, path)
@@ -68,7 +71,8 @@ func runDebug(ctx context.Context, app *app, opts *clientOptions, path string, w
 	for _, text := range summary.Missing {
 		app.printErr("%s\n", render.Wrap("Warning: not collected: "+humanize.Printable(text), "  "))
 	}
-	return app.printResult(opts.json, summary, fmt.Sprintf("wrote %s: %s, %s\n", path, humanize.Plural(summary.Nodes, "node"), humanize.Plural(summary.Gateways, "gateway")))
+	return app.printResult(opts.json, summary, fmt.Sprintf("wrote %s: %s, %s\n",
+		path, humanize.Plural(summary.Nodes, "node"), humanize.Plural(summary.Gateways, "gateway")))
 }
 
 // writeArchive gives the file its name only when it is complete.

@@ -66,7 +66,9 @@ nodes. They can serve the deleted keys until they reconnect.
 	return cmd
 }
 
-func confirmDeletePrefix(ctx context.Context, app *app, opts *clientOptions, prefix string, timeout time.Duration) error {
+func confirmDeletePrefix(
+	ctx context.Context, app *app, opts *clientOptions, prefix string, timeout time.Duration,
+) error {
 	if opts.json && !opts.yes {
 		return usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}
 	}
@@ -110,7 +112,8 @@ func deletePrefix(ctx context.Context, app *app, opts *clientOptions, prefix str
 	})
 	app.showProgress("")
 	printDeleteWarning(app, last.DeleteWarning)
-	incomplete := fmt.Sprintf("deleted at least %s\nrun the command again to delete the rest", humanize.Plural(last.Deleted, "key"))
+	incomplete := fmt.Sprintf("deleted at least %s\nrun the command again to delete the rest",
+		humanize.Plural(last.Deleted, "key"))
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return interrupted("interrupted; %s", incomplete)

@@ -35,9 +35,11 @@ func newDevCommand(app *app) *cobra.Command {
 	f.SortFlags = false
 	f.IntVar(&cfg.Size, "nodes", cfg.Size, "number of nodes")
 	addEnumFlag(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
-	f.StringVar(&cfg.Dir, "data", "", "directory for data and logs; by default a temporary directory that is deleted on exit")
+	f.StringVar(&cfg.Dir, "data", "",
+		"directory for data and logs; by default a temporary directory that is deleted on exit")
 	f.BoolVar(&cfg.Redis, "redis", false, "also serve Redis clients, on the first free ports from 6379")
-	f.BoolVar(&cfg.Sentinel, "sentinel", false, "also serve Redis Sentinel clients, on the first free ports from 26379; implies --redis")
+	f.BoolVar(&cfg.Sentinel, "sentinel", false,
+		"also serve Redis Sentinel clients, on the first free ports from 26379; implies --redis")
 	f.BoolVar(&cfg.RedisNonAtomic, "redis-non-atomic", false, redisNonAtomicHelp)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if _, err := loadSettings(f, app.env); err != nil {

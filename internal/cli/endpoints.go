@@ -26,7 +26,8 @@ import (
 // defined the flag endpointFlag, which is endpoint or endpoints, and accepts both spellings.
 func (o *clientOptions) bindMemcached(app *app, cmd *cobra.Command, endpointFlag string) *cobra.Command {
 	f := cmd.Flags()
-	f.StringSliceVar(&o.httpAddrs, "http", []string{node.DefaultConfig().HTTP}, "HTTP `addresses` of nodes or gateways; the command finds their memcached ports")
+	f.StringSliceVar(&o.httpAddrs, "http", []string{node.DefaultConfig().HTTP},
+		"HTTP `addresses` of nodes or gateways; the command finds their memcached ports")
 	f.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		if name == "endpoint" || name == "endpoints" {
 			name = endpointFlag
@@ -57,7 +58,8 @@ func (o *clientOptions) findEndpoints(ctx context.Context, app *app, name string
 	case o.client.Address == "" && source == envName("http"): // A server on this machine has HTTP disabled
 		return nil
 	case o.client.Address == "":
-		return usageError{fmt.Errorf("http: must be the address of a node or gateway; otherwise pass --%s (from %s)", name, source)}
+		return usageError{fmt.Errorf("http: must be the address of a node or gateway; otherwise pass --%s (from %s)",
+			name, source)}
 	}
 	client := o.client
 	client.Cluster = new(netclient.ClusterPin)
@@ -108,7 +110,8 @@ func (o *clientOptions) findEndpoint(ctx context.Context, client adminclient.Cli
 	}
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("the node reports the memcached address %s: %s", endpoint, certs.SuggestTLS(err, access.TLS).Error())
+		return "", fmt.Errorf("the node reports the memcached address %s: %s",
+			endpoint, certs.SuggestTLS(err, access.TLS).Error())
 	case stats["kai_node"] != server.Node:
 		return "", fmt.Errorf("the node reports the memcached address %s, but another server listens there", endpoint)
 	}

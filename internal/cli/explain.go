@@ -65,7 +65,8 @@ func highestBallot(states []api.ReplicaState) string {
 
 // formatReplicaStates shows the record of a strong key on each replica.
 func formatReplicaStates(e *api.Explanation) string {
-	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n", render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
+	head := fmt.Sprintf("%s: bucket %d, epoch %d, coordinated by %s\n\n",
+		render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
 	t, best := render.NewTable(), highestBallot(e.States)
 	t.AddRow("NODE", "STORES", "BALLOT", "PROMISED")
 	var notes []string // One per version: replicas with the same ballot store the same record
@@ -108,7 +109,8 @@ func formatRecord(h *api.ReplicaState) string {
 	if h.Expiry != 0 {
 		expires = "expires " + time.UnixMilli(h.Expiry).UTC().Format(time.RFC3339)
 	}
-	return fmt.Sprintf("%s: %s, checksum %s, cas unique %d, flags %d, accepted in epoch %d, %s", h.Ballot, humanize.Plural(h.Size, "byte"), h.Checksum, h.CAS, h.Flags, h.Epoch, expires)
+	return fmt.Sprintf("%s: %s, checksum %s, cas unique %d, flags %d, accepted in epoch %d, %s",
+		h.Ballot, humanize.Plural(h.Size, "byte"), h.Checksum, h.CAS, h.Flags, h.Epoch, expires)
 }
 
 // formatVersions shows which versions of an always-writable key each replica has.
@@ -137,7 +139,8 @@ func formatVersions(e *api.Explanation) string {
 	if len(digests) > 1 {
 		notes = append(notes, "The replicas differ. A write is in flight, or repair has yet to reach this key.")
 	}
-	head := fmt.Sprintf("%s: always writable, bucket %d, epoch %d, coordinated by %s\n\n", render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
+	head := fmt.Sprintf("%s: always writable, bucket %d, epoch %d, coordinated by %s\n\n",
+		render.Truncate(humanize.Printable(e.Key), 60), e.Bucket, e.Epoch, render.OrDash(e.Coordinator))
 	text := render.Wrap(head, "  ") + t.String()
 	for _, note := range notes {
 		text += "\n" + render.Wrap(humanize.Printable(note), "  ") + "\n"
@@ -162,5 +165,6 @@ func formatVersion(v *api.KeyVersion) string {
 	if v.Expiry != 0 {
 		expires = "expires " + time.UnixMilli(v.Expiry).UTC().Format(time.RFC3339)
 	}
-	return fmt.Sprintf("%s: %s, checksum %s, flags %d, %s", v.ID, humanize.Plural(v.Size, "byte"), v.Checksum, v.Flags, expires)
+	return fmt.Sprintf("%s: %s, checksum %s, flags %d, %s",
+		v.ID, humanize.Plural(v.Size, "byte"), v.Checksum, v.Flags, expires)
 }

@@ -40,7 +40,10 @@ code 1.`,
 			prefix = []byte(args[0])
 		}
 		err = from.WriteParts(ctx, app.out, func(ctx context.Context, part int, w io.Writer) error {
-			return from.FetchPart(ctx, backup.Request{Part: part, Prefix: prefix}, &exportWriter{w: w, gaps: &from.Gaps})
+			return from.FetchPart(ctx, backup.Request{Part: part, Prefix: prefix}, &exportWriter{
+				w:    w,
+				gaps: &from.Gaps,
+			})
 		})
 		if ctx.Err() != nil {
 			return interrupted("interrupted: the export is incomplete")

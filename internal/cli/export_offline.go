@@ -54,7 +54,8 @@ func exportDirectories(ctx context.Context, app *app, opts offline.Options, repl
 		if time.Since(shown) >= time.Second {
 			shown = time.Now()
 			part := float64(done) / float64(buckets)
-			app.showProgress(fmt.Sprintf("%s  %d keys, %s left", render.ProgressBar(part), keys, render.Duration(time.Since(start).Seconds()*(1-part)/part)))
+			app.showProgress(fmt.Sprintf("%s  %d keys, %s left",
+				render.ProgressBar(part), keys, render.Duration(time.Since(start).Seconds()*(1-part)/part)))
 		}
 	}
 	out := bufio.NewWriterSize(app.out, 64<<10)
@@ -79,7 +80,8 @@ func exportDirectories(ctx context.Context, app *app, opts offline.Options, repl
 func checkOfflineExport(report *offline.Report, replacesFile bool) error {
 	mayReplaceNewerData := replacesFile && len(report.MaybeStale) > 0
 	if !report.IsComplete() || mayReplaceNewerData {
-		return fmt.Errorf("exported %s, but the export may be incomplete\nadd the directories of more nodes with --data, if there are any", humanize.Plural(int(report.Keys), "key"))
+		return fmt.Errorf("exported %s, but the export may be incomplete\nadd the directories of more nodes with --data, if there are any",
+			humanize.Plural(int(report.Keys), "key"))
 	}
 	return nil
 }
@@ -88,7 +90,8 @@ func describeOfflineExport(r *offline.Report) []string {
 	lines := slices.Concat(r.Notes, r.Problems)
 	addBuckets := func(buckets []int, text string) {
 		if len(buckets) > 0 {
-			lines = append(lines, fmt.Sprintf("%s %s: %s", humanize.Plural(len(buckets), "bucket"), text, formatNumberRanges(buckets)))
+			lines = append(lines, fmt.Sprintf("%s %s: %s",
+				humanize.Plural(len(buckets), "bucket"), text, formatNumberRanges(buckets)))
 		}
 	}
 	addKeys := func(keys offline.KeySample, text string) {

@@ -36,7 +36,9 @@ func newFindCommand(app *app) *cobra.Command {
 		for _, condition := range args[1:] {
 			sign := strings.IndexAny(condition, "=<>")
 			if sign < 0 {
-				return usageError{fmt.Errorf("invalid condition %q: must be FIELD=VALUE, or use >=, >, <= or < instead of =", condition)}
+				return usageError{fmt.Errorf(
+					"invalid condition %q: must be FIELD=VALUE, or use >=, >, <= or < instead of =",
+					condition)}
 			}
 			if strings.HasPrefix(condition[sign:], "==") {
 				app.printNote("use a single =; %s matches a string that starts with =", humanize.Printable(condition))

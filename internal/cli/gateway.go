@@ -45,7 +45,8 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 	f.StringSliceVar(&cfg.Join, "join", nil, "--peer addresses of cluster nodes; one reachable node is enough")
 	f.StringVar(&cfg.KeyFile, "key", "", "file with the gateway key; see 'unkai gateway key'")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix socket")
-	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as 0660; by default the umask decides")
+	f.StringVar(&cfg.SocketMode, "socket-mode", "",
+		"permissions of the Unix socket in octal, such as 0660; by default the umask decides")
 	addRedisFlags(f, &cfg.Redis)
 	shared.addHTTPFlags(f, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
@@ -89,7 +90,9 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 			}
 			return p, nil
 		}
-		return runServer(app, log, start, func(n server) { printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log) })
+		return runServer(app, log, start, func(n server) {
+			printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log)
+		})
 	}
 	cmd.AddCommand(newGatewayKeyCommand(app))
 	return cmd

@@ -29,13 +29,17 @@ var errSiblings = errors.New("the key has conflicting values (siblings)")
 
 // newKeyCommand makes run the body of a command whose first argument is a key. Only connection
 // settings come from the environment, so that no variable changes what the command writes.
-func newKeyCommand(app *app, cmd *cobra.Command, run func(ctx context.Context, opts *clientOptions, timeout time.Duration, args []string) error) *cobra.Command {
+func newKeyCommand(
+	app *app, cmd *cobra.Command,
+	run func(ctx context.Context, opts *clientOptions, timeout time.Duration, args []string) error,
+) *cobra.Command {
 	opts := &clientOptions{connectionOnly: true}
 	cmd.Flags().BoolVar(&opts.json, "json", false, "print JSON")
 	timeout := cmd.Flags().Duration("timeout", changeTimeout, "how long to wait for the response")
 	return opts.bindAdmin(app, cmd, "HTTP address of a node or gateway", func(ctx context.Context, opts *clientOptions, args []string) error {
 		if len(args) > 0 && (args[0] == "" || len(args[0]) > unkai.MaxKeyLen) {
-			return usageError{fmt.Errorf("invalid key: it is %d bytes long, but must be 1 to %d", len(args[0]), unkai.MaxKeyLen)}
+			return usageError{fmt.Errorf("invalid key: it is %d bytes long, but must be 1 to %d",
+				len(args[0]), unkai.MaxKeyLen)}
 		}
 		if *timeout <= 0 {
 			return usageError{errors.New("timeout: must be greater than 0")}
@@ -86,7 +90,8 @@ Exit codes:
 		case siblings:
 			return app.printf("%s", formatSiblings(values))
 		case len(values) > 1:
-			return fmt.Errorf("%w: show all %d with --siblings or --json, and replace them with 'unkai set --cas %d'", errSiblings, len(values), cas)
+			return fmt.Errorf("%w: show all %d with --siblings or --json, and replace them with 'unkai set --cas %d'",
+				errSiblings, len(values), cas)
 		}
 		return printValue(app, values[0].Flags, values[0].Value)
 	})

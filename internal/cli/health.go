@@ -105,5 +105,6 @@ func checkReady(ctx context.Context, address string, tlsConfig *tls.Config) (str
 	case resp.StatusCode == http.StatusServiceUnavailable:
 		return "", fmt.Errorf("%s: %s", address, text)
 	}
-	return "", fmt.Errorf("%w from %s (status %d): pass the server's --metrics address, or --tls-ca if it requires TLS", errUnexpectedResponse, address, resp.StatusCode)
+	return "", fmt.Errorf("%w from %s (status %d): pass the server's --metrics address, or --tls-ca if it requires TLS",
+		errUnexpectedResponse, address, resp.StatusCode)
 }

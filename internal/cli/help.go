@@ -23,7 +23,13 @@ var rootGroups = []commandGroup{
 		"attach", "detach", "replace", "auto-replace", "replicas", "weigh", "rezone", "rebalance",
 		"plan", "jobs", "job", "repair", "recover", "upgrade",
 	}},
-	{"Manage data and access", []string{"get", "set", "delete", "keys", "find", "index", "namespace", "user", "backup", "restore", "import", "export"}},
+	{
+		"Manage data and access",
+		[]string{
+			"get", "set", "delete", "keys", "find", "index", "namespace", "user", "backup", "restore", "import",
+			"export",
+		},
+	},
 	{"Tools", []string{"bench", "verify", "placement", "completion", "version", "help"}},
 }
 
@@ -64,7 +70,9 @@ func formatCommands(cmd *cobra.Command) string {
 	summaries, rest := map[string]string{}, commandGroup{title: "Commands"}
 	for _, sub := range cmd.Commands() {
 		summaries[sub.Name()] = sub.Short
-		grouped := slices.ContainsFunc(groups, func(g commandGroup) bool { return slices.Contains(g.names, sub.Name()) })
+		grouped := slices.ContainsFunc(groups, func(g commandGroup) bool {
+			return slices.Contains(g.names, sub.Name())
+		})
 		if !grouped && sub.IsAvailableCommand() {
 			rest.names = append(rest.names, sub.Name())
 		}

@@ -20,12 +20,15 @@ import (
 const ifNotExistsFlag = "if-not-exists"
 
 func addIfNotExistsFlag(cmd *cobra.Command, value *bool, what string) {
-	cmd.Flags().BoolVar(value, ifNotExistsFlag, false, "succeed without a change if the "+what+" already exists with the same settings")
+	cmd.Flags().BoolVar(value, ifNotExistsFlag, false,
+		"succeed without a change if the "+what+" already exists with the same settings")
 }
 
 // acceptExistingUser handles the conflict that adding a user returned. It succeeds if the user
 // exists as req and p describe it. It compares the password only if a file supplies one.
-func acceptExistingUser(ctx context.Context, app *app, opts *clientOptions, req *api.UserRequest, p passwordFlags, conflict error) error {
+func acceptExistingUser(
+	ctx context.Context, app *app, opts *clientOptions, req *api.UserRequest, p passwordFlags, conflict error,
+) error {
 	user, err := fetchUser(ctx, opts.client, req.Name)
 	if err != nil {
 		return conflict
@@ -35,7 +38,8 @@ func acceptExistingUser(ctx context.Context, app *app, opts *clientOptions, req 
 	}
 	switch {
 	case !isSameSet(user.Permissions, req.Permissions):
-		return differs("has the permissions %s; change them with 'unkai user allow'", strings.Join(user.Permissions, ","))
+		return differs("has the permissions %s; change them with 'unkai user allow'",
+			strings.Join(user.Permissions, ","))
 	case !isSameSet(user.Prefixes, req.Prefixes):
 		return differs("has other key prefixes; see 'unkai user list', and change them with 'unkai user allow'")
 	case user.HasPassword && req.Password == "":
@@ -66,7 +70,9 @@ func isSameSet(a, b []string) bool {
 
 // acceptExistingIndex handles the conflict that adding an index returned. If the index exists, it
 // returns the list of indexes.
-func acceptExistingIndex(ctx context.Context, client adminclient.Client, req *api.IndexRequest, conflict error) (*api.IndexList, []byte, error) {
+func acceptExistingIndex(
+	ctx context.Context, client adminclient.Client, req *api.IndexRequest, conflict error,
+) (*api.IndexList, []byte, error) {
 	all, body, err := client.Indexes(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -96,7 +102,8 @@ func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, s
 	limitsDiffer := differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) || differs(req.Evict, ns.Evict)
 	placementDiffers := differs(req.Home, ns.Home) || differs(req.Local, ns.Local) || differs(req.HashTags, ns.HashTags)
 	if quorumDiffers || siblingsDiffer || limitsDiffer || placementDiffers {
-		flags := fmt.Sprintf("--r %d --w %d --siblings=%t %s", ns.R, ns.W, ns.Siblings, api.FormatNamespaceFlags(ns.NamespaceSettings))
+		flags := fmt.Sprintf("--r %d --w %d --siblings=%t %s",
+			ns.R, ns.W, ns.Siblings, api.FormatNamespaceFlags(ns.NamespaceSettings))
 		return false, conflictError{fmt.Errorf("the namespace for %s already exists with %s; omit --%s to change it",
 			describeKeys(req.Prefix), strings.TrimSpace(flags), ifNotExistsFlag)}
 	}

@@ -88,12 +88,16 @@ first line wins, or with --overwrite its last. Expired lines are skipped.` + imp
 
 // newLoadCommand adds the flags and the run function that restore and all imports share. open returns
 // the records to store. It may adjust cfg.
-func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error)) *cobra.Command {
+func newLoadCommand(
+	app *app, opts *clientOptions, cmd *cobra.Command,
+	open func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error),
+) *cobra.Command {
 	cfg := loader.Config{Endpoints: []string{node.DefaultConfig().Listen}}
 	var printOnly bool
 	var throttle byteSize
 	f := cmd.Flags()
-	f.StringSliceVar(&cfg.Endpoints, "endpoint", cfg.Endpoints, "memcached `addresses` of nodes or gateways, instead of --http")
+	f.StringSliceVar(&cfg.Endpoints, "endpoint", cfg.Endpoints,
+		"memcached `addresses` of nodes or gateways, instead of --http")
 	f.BoolVar(&cfg.Overwrite, "overwrite", false, "replace existing keys")
 	f.Var(&throttle, "throttle", "maximum bytes per second, such as 20MiB")
 	f.BoolVar(&printOnly, "print", false, "print the records as JSON Lines and store nothing")
@@ -112,7 +116,9 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 				return err
 			}
 			if cfg.Overwrite && !opts.yes && isRedirectedByEnv(opts.sources, cfg.Endpoints) {
-				return usageError{fmt.Errorf("overwrite: %s selects the target, but release 0.2.0 used %s; pass --http, --endpoint or --yes", envName("http"), node.DefaultConfig().Listen)}
+				return usageError{fmt.Errorf(
+					"overwrite: %s selects the target, but release 0.2.0 used %s; pass --http, --endpoint or --yes",
+					envName("http"), node.DefaultConfig().Listen)}
 			}
 		}
 		if len(cfg.Endpoints) == 0 {

@@ -33,7 +33,8 @@ The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + 
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
 		if slices.Contains(cfg.Endpoints, args[0]) {
-			return nil, usageError{errors.New("endpoint: " + args[0] + " is the source: --endpoint must be an Unkai node or gateway")}
+			return nil, usageError{errors.New(
+				"endpoint: " + args[0] + " is the source: --endpoint must be an Unkai node or gateway")}
 		}
 		if err := checkAddresses("memcached", node.DefaultConfig().Listen, args[0]); err != nil {
 			return nil, err
@@ -99,13 +100,16 @@ func explainSourceError(address string, err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("no memcached is listening at %s (connection refused)", address)
 	case errors.Is(err, netclient.ErrLoginRequired):
-		return fmt.Errorf("the memcached at %s requires authentication: pass a file that contains NAME:PASSWORD with --source-login", address)
+		return fmt.Errorf(
+			"the memcached at %s requires authentication: pass a file that contains NAME:PASSWORD with --source-login",
+			address)
 	case errors.Is(err, netclient.ErrAuth):
 		return fmt.Errorf("%s: check the --source-login file", err.Error())
 	case reason != err: //nolint:errorlint // Tests identity, not wrapping
 		return fmt.Errorf("TLS handshake with %s failed: %s", address, renameTLSFlags(reason))
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("%w\nIf memcached uses TLS, pass --source-tls or --source-tls-ca FILE. A memcached that requires SASL (-S) cannot list its keys", err)
+		return fmt.Errorf("%w\nIf memcached uses TLS, pass --source-tls or --source-tls-ca FILE. A memcached that requires SASL (-S) cannot list its keys",
+			err)
 	}
 	return err
 }

@@ -51,7 +51,8 @@ func formatAssessment(a *redis.Assessment) string {
 	var types, refused, flags []string
 	for _, name := range slices.Sorted(maps.Keys(a.Types)) {
 		use := a.Types[name]
-		types = append(types, fmt.Sprintf("%s: %s, up to %s", name, humanize.Plural(int(use.Keys), "key"), humanize.Bytes(use.MaxBytes)))
+		types = append(types, fmt.Sprintf("%s: %s, up to %s",
+			name, humanize.Plural(int(use.Keys), "key"), humanize.Bytes(use.MaxBytes)))
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.SkippedKeys)) {
 		refused = append(refused, name+": "+humanize.Plural(int(a.SkippedKeys[name]), "key"))

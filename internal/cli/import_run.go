@@ -78,7 +78,8 @@ func (summary *importSummary) checkComplete() error {
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(summary.Skipped)) {
-		errs = append(errs, fmt.Errorf("skipped %s of type %s", humanize.Plural(int(summary.Skipped[kind]), "key"), humanize.Printable(kind)))
+		errs = append(errs, fmt.Errorf("skipped %s of type %s",
+			humanize.Plural(int(summary.Skipped[kind]), "key"), humanize.Printable(kind)))
 	}
 	for _, caveat := range summary.Caveats {
 		errs = append(errs, errors.New(caveat))
@@ -135,7 +136,10 @@ func printRecords(ctx context.Context, app *app, interrupted func(string, ...any
 
 // loadRecords stores all records of a source in the cluster, and prints a summary. It returns an error if
 // it has skipped any data.
-func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any) error, from recordSource, cfg loader.Config, limiter *backup.RateLimiter, asJSON bool) error {
+func loadRecords(
+	ctx context.Context, app *app, interrupted func(string, ...any) error, from recordSource, cfg loader.Config,
+	limiter *backup.RateLimiter, asJSON bool,
+) error {
 	cfg.Connections, cfg.RetryTimeout = importConnections, importRetryTimeout
 	to, err := loader.New(ctx, cfg)
 	if err != nil {
@@ -189,7 +193,8 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 
 func explainFullNamespaces(rejected map[string]int) (err error) {
 	for _, message := range slices.Sorted(maps.Keys(rejected)) {
-		err = errors.Join(err, fmt.Errorf("%s, so it rejected %s; raise the limit with 'unkai namespace set' and repeat the command",
+		err = errors.Join(err, fmt.Errorf(
+			"%s, so it rejected %s; raise the limit with 'unkai namespace set' and repeat the command",
 			humanize.Printable(message), humanize.Plural(rejected[message], "key")))
 	}
 	return err
@@ -202,12 +207,14 @@ func formatImportProgress(from recordSource, c loader.Counts, elapsed time.Durat
 		return line
 	}
 	part := min(1, float64(done)/float64(all))
-	return fmt.Sprintf("%s  %s, %s left", render.ProgressBar(part), line, render.Duration(elapsed.Seconds()*(1-part)/part))
+	return fmt.Sprintf("%s  %s, %s left",
+		render.ProgressBar(part), line, render.Duration(elapsed.Seconds()*(1-part)/part))
 }
 
 func formatImportSummary(summary *importSummary, rejections []loader.Rejection) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "stored %s, %s, in %s\n", humanize.Plural(int(summary.Stored), "key"), humanize.Bytes(summary.Bytes), render.Duration(summary.Seconds))
+	fmt.Fprintf(&b, "stored %s, %s, in %s\n",
+		humanize.Plural(int(summary.Stored), "key"), humanize.Bytes(summary.Bytes), render.Duration(summary.Seconds))
 	for _, l := range []struct {
 		n    int64
 		what string
@@ -232,7 +239,8 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 		}
 	}
 	for _, r := range rejections {
-		b.WriteString(render.Wrap(fmt.Sprintf("    %s: %s\n", humanize.Printable(string(r.Key)), humanize.Printable(r.Reason)), "      "))
+		b.WriteString(render.Wrap(fmt.Sprintf("    %s: %s\n", humanize.Printable(string(r.Key)), humanize.Printable(r.Reason)),
+			"      "))
 	}
 	for _, example := range summary.SkippedExamples {
 		b.WriteString(render.Wrap("  skipped "+example+"\n", "    "))

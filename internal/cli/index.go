@@ -98,7 +98,11 @@ func newRemoveIndexCommand(app *app) *cobra.Command {
 				return err
 			}
 		}
-		all, body, err := changeIndexes(ctx, opts.client, &api.IndexRequest{Action: "remove", Prefix: args[0], Field: args[1]})
+		all, body, err := changeIndexes(ctx, opts.client, &api.IndexRequest{
+			Action: "remove",
+			Prefix: args[0],
+			Field:  args[1],
+		})
 		if err != nil {
 			return err
 		}
@@ -113,13 +117,17 @@ func describeKeys(prefix string) string {
 	return "keys that start with " + humanize.Printable(prefix)
 }
 
-func changeIndexes(ctx context.Context, client adminclient.Client, req *api.IndexRequest) (*api.IndexList, []byte, error) {
+func changeIndexes(
+	ctx context.Context, client adminclient.Client, req *api.IndexRequest,
+) (*api.IndexList, []byte, error) {
 	all, body, err := client.ChangeIndex(ctx, *req)
 	return &all, body, err
 }
 
 // waitForIndex waits until all reachable nodes have built an index.
-func waitForIndex(ctx context.Context, app *app, client adminclient.Client, req *api.IndexRequest) (*api.IndexList, []byte, error) {
+func waitForIndex(
+	ctx context.Context, app *app, client adminclient.Client, req *api.IndexRequest,
+) (*api.IndexList, []byte, error) {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	defer app.showProgress("")
@@ -130,7 +138,9 @@ func waitForIndex(ctx context.Context, app *app, client adminclient.Client, req 
 		if all, body, err = c.Indexes(ctx); err != nil {
 			return false, err
 		}
-		i = slices.IndexFunc(all.Indexes, func(x api.Index) bool { return x.Prefix == req.Prefix && x.Field == req.Field })
+		i = slices.IndexFunc(all.Indexes, func(x api.Index) bool {
+			return x.Prefix == req.Prefix && x.Field == req.Field
+		})
 		if i < 0 || all.Indexes[i].Progress >= 1 {
 			return true, nil
 		}

@@ -52,7 +52,8 @@ line that you edited must change, it writes FILE.new and warns.`,
 	f.StringSliceVar(&req.Nodes, "nodes", nil, "hosts that run a node")
 	f.StringSliceVar(&req.Gateways, "gateways", nil, "hosts that run a gateway")
 	f.StringSliceVar(&req.Remove, "remove", nil, "hosts to remove from the settings; this does not detach a node")
-	f.StringVar(&flushPrefix, "flush-prefix", "", "make flush_all clear the keys with this prefix, such as those of a cache; by default it is rejected")
+	f.StringVar(&flushPrefix, "flush-prefix", "",
+		"make flush_all clear the keys with this prefix, such as those of a cache; by default it is rejected")
 	f.BoolVar(&asJSON, "json", false, "print JSON")
 	// Other commands have settings of the same name, such as flush-prefix, which must not apply here.
 	markCommandLineOnly(f, settingNames(f)...)
@@ -129,6 +130,7 @@ func formatInit(dir string, r *provision.Result) string {
 		return b.String()
 	}
 	b.WriteString("Start the service unkai or unkai-gateway there, and then run:\n")
-	fmt.Fprintf(&b, "  unkai nodes --wait %d --config %s\n", len(r.Nodes), humanize.Printable(filepath.Join(dir, provision.OperatorFile)))
+	fmt.Fprintf(&b, "  unkai nodes --wait %d --config %s\n",
+		len(r.Nodes), humanize.Printable(filepath.Join(dir, provision.OperatorFile)))
 	return b.String()
 }

@@ -104,7 +104,9 @@ func listSuspectKeys(ctx context.Context, app *app, opts *clientOptions, query u
 
 // listKeys prints all pages of a listing. After the first page it fails over to other nodes. where
 // holds encoded conditions to append to the query. If ranges is not empty, it selects the hashes.
-func listKeys(ctx context.Context, app *app, opts *clientOptions, query url.Values, where string, ranges backup.Ranges) error {
+func listKeys(
+	ctx context.Context, app *app, opts *clientOptions, query url.Values, where string, ranges backup.Ranges,
+) error {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	query.Set("limit", "10000")
@@ -188,5 +190,6 @@ func formatKeyProgress(n int, done float64, elapsed time.Duration) string {
 	if done == 0 {
 		return fmt.Sprintf("%d keys", n)
 	}
-	return fmt.Sprintf("%s  %d keys, %s left", render.ProgressBar(done), n, render.Duration(elapsed.Seconds()*(1-done)/done))
+	return fmt.Sprintf("%s  %d keys, %s left",
+		render.ProgressBar(done), n, render.Duration(elapsed.Seconds()*(1-done)/done))
 }

@@ -50,7 +50,8 @@ func newLocateCommand(app *app) *cobra.Command {
 func checkKeys(args []string) error {
 	for _, key := range args {
 		if n := len(key); n == 0 || n > unkai.MaxKeyLen {
-			return usageError{fmt.Errorf("invalid key %q: it is %d bytes long, but must be 1 to %d", render.Truncate(key, 20), n, unkai.MaxKeyLen)}
+			return usageError{fmt.Errorf("invalid key %q: it is %d bytes long, but must be 1 to %d",
+				render.Truncate(key, 20), n, unkai.MaxKeyLen)}
 		}
 	}
 	return nil

@@ -130,12 +130,17 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 	f.BoolVar(&siblings, "siblings", false, "return all siblings (conflicting versions) from a get, as Kai did")
 	f.IntVar(&req.R, "r", 0, "read quorum: replicas that a read consults")
 	f.IntVar(&req.W, "w", 0, "write quorum: replicas that store a write before it is acknowledged")
-	f.Var((*ttlFlag)(&settings.MaxTTLSeconds), "max-ttl", "maximum TTL, also for writes without a TTL; 0 removes the limit")
-	f.Var((*byteSize)(&settings.MaxBytes), "max-bytes", "maximum size of all keys and values, counting each key once; 0 removes the limit")
-	f.BoolVar(&settings.Evict, "evict", false, "delete keys when the namespace or a store is full; --evict=false turns this off")
+	f.Var((*ttlFlag)(&settings.MaxTTLSeconds), "max-ttl",
+		"maximum TTL, also for writes without a TTL; 0 removes the limit")
+	f.Var((*byteSize)(&settings.MaxBytes), "max-bytes",
+		"maximum size of all keys and values, counting each key once; 0 removes the limit")
+	f.BoolVar(&settings.Evict, "evict", false,
+		"delete keys when the namespace or a store is full; --evict=false turns this off")
 	f.StringVar(&settings.Home, "home", "", "`zone` that coordinates the keys; '' removes it")
-	f.BoolVar(&settings.Local, "local", false, "serve always-writable keys from the client's zone, so reads can be stale; --local=false turns this off")
-	f.BoolVar(&settings.HashTags, "hash-tags", false, "let Redis clients change the keys with one {tag} atomically; --hash-tags=false turns this off")
+	f.BoolVar(&settings.Local, "local", false,
+		"serve always-writable keys from the client's zone, so reads can be stale; --local=false turns this off")
+	f.BoolVar(&settings.HashTags, "hash-tags", false,
+		"let Redis clients change the keys with one {tag} atomically; --hash-tags=false turns this off")
 	addIfNotExistsFlag(cmd, &ifNotExists, "namespace")
 	return cmd
 }
@@ -169,7 +174,9 @@ func confirmSetNamespace(app *app, opts *clientOptions, all *api.NamespaceList, 
 		if req.Prefix == "" {
 			which = "all keys that have no other namespace"
 		}
-		prompt := fmt.Sprintf("Make %s always writable?\nWrites on both sides of a network partition will be kept as siblings.", which)
+		prompt := fmt.Sprintf(
+			"Make %s always writable?\nWrites on both sides of a network partition will be kept as siblings.",
+			which)
 		if err := app.confirm(prompt); err != nil {
 			return err
 		}
@@ -178,7 +185,8 @@ func confirmSetNamespace(app *app, opts *clientOptions, all *api.NamespaceList, 
 	requestsEviction := req.Evict != nil && *req.Evict
 	alreadyEvicts := current != nil && current.Evict
 	if req.Prefix == "" && requestsEviction && !alreadyEvicts {
-		return confirmEviction(app, opts, "all keys that have no other namespace, including existing keys, can be evicted after this change")
+		return confirmEviction(app, opts,
+			"all keys that have no other namespace, including existing keys, can be evicted after this change")
 	}
 	return nil
 }
@@ -223,7 +231,8 @@ func newRemoveNamespaceCommand(app *app) *cobra.Command {
 		}
 		if ns, parent := findNamespace(&all, req.Prefix); ns != nil && !ns.Evict && parent != nil && parent.Evict {
 			req.AllowEviction = true
-			warning := fmt.Sprintf("%s will join the cache namespace %q, so they can be evicted", describeKeys(req.Prefix), parent.Prefix)
+			warning := fmt.Sprintf("%s will join the cache namespace %q, so they can be evicted",
+				describeKeys(req.Prefix), parent.Prefix)
 			if err := confirmEviction(app, opts, warning); err != nil {
 				return err
 			}

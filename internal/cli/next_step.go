@@ -49,8 +49,10 @@ func checkNextStep(ctx context.Context, opts *clientOptions, step *api.NextStep)
 		return nil
 	}
 	if addr := findRunningNode(ctx, step.GivesUp, downNodeTimeout); addr != "" {
-		return &api.NextStep{Text: "the node at " + addr + " accepts connections from this machine, so it is not lost; " +
-			"check whether it is stalled, and check the network, peer key and certificates of both nodes"}
+		return &api.NextStep{
+			Text: "the node at " + addr + " accepts connections from this machine, so it is not lost; " +
+				"check whether it is stalled, and check the network, peer key and certificates of both nodes",
+		}
 	}
 	if step.Command != "" && opts.sources["http"] == "--http" {
 		step.Command += " --http " + opts.client.Address

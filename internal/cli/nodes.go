@@ -97,7 +97,9 @@ func countReadyNodes(n *api.NodeList) int {
 	if n.Migrating > 0 || n.Unavailable > 0 || n.Job != nil {
 		return 0
 	}
-	return sliceutil.Count(n.Nodes, func(m api.Node) bool { return m.Alive && m.State == "attached" && m.Problem == "" })
+	return sliceutil.Count(n.Nodes, func(m api.Node) bool {
+		return m.Alive && m.State == "attached" && m.Problem == ""
+	})
 }
 
 // fetchNames returns the names of all nodes, or nil if the request fails.

@@ -67,7 +67,8 @@ func newAdminCommand(app *app, timeout time.Duration, cmd *cobra.Command, run ad
 // With several addresses, the command probes them and prefers the first ready one. The ClusterPin rejects addresses
 // of different clusters.
 func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string, run adminFunc) *cobra.Command {
-	cmd.Flags().StringVar(&o.client.Address, "http", node.DefaultConfig().HTTP, httpHelp+"; a comma-separated list fails over")
+	cmd.Flags().StringVar(&o.client.Address, "http", node.DefaultConfig().HTTP,
+		httpHelp+"; a comma-separated list fails over")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		addresses := splitAddresses(o.client.Address)
 		if len(addresses) == 0 || addresses[0] == off {

@@ -88,7 +88,13 @@ func newSimulationStep(s *topology.SimulationStep) simulationStep {
 	for _, n := range s.Plan.Nodes {
 		out.Gained += max(0, n.ReplicasAfter-n.ReplicasBefore)
 		if n.State == topology.Attached {
-			out.Nodes = append(out.Nodes, simulatedNode{Number: len(out.Nodes) + 1, Weight: n.Weight, Zone: n.Zone, Replicas: n.ReplicasAfter, Ideal: n.IdealAfter})
+			out.Nodes = append(out.Nodes, simulatedNode{
+				Number:   len(out.Nodes) + 1,
+				Weight:   n.Weight,
+				Zone:     n.Zone,
+				Replicas: n.ReplicasAfter,
+				Ideal:    n.IdealAfter,
+			})
 		}
 	}
 	return out
@@ -97,13 +103,15 @@ func newSimulationStep(s *topology.SimulationStep) simulationStep {
 func writeSimulationStep(b *strings.Builder, s *simulationStep) {
 	fmt.Fprintf(b, "%s: tolerates %s", s.Step, render.NodeFailures(s.ToleratedFailures))
 	if s.Gained > 0 {
-		fmt.Fprintf(b, "\n%d replicas move; the minimum is %d (ratio %.3f)", s.Moved, s.Gained, float64(s.Moved)/float64(s.Gained))
+		fmt.Fprintf(b, "\n%d replicas move; the minimum is %d (ratio %.3f)",
+			s.Moved, s.Gained, float64(s.Moved)/float64(s.Gained))
 	}
 	b.WriteString("\n\n")
 	t := render.NewTable()
 	t.AddRow("NODE", "ZONE", "WEIGHT", "REPLICAS", "OF TARGET")
 	for _, n := range s.Nodes {
-		t.AddRow(n.Number, render.OrDash(n.Zone), n.Weight, n.Replicas, fmt.Sprintf("%.1f %%", 100*float64(n.Replicas)/n.Ideal))
+		t.AddRow(n.Number, render.OrDash(n.Zone), n.Weight, n.Replicas, fmt.Sprintf("%.1f %%",
+			100*float64(n.Replicas)/n.Ideal))
 	}
 	fmt.Fprintf(b, "%s\n", t)
 }

@@ -28,8 +28,11 @@ func newPlanCommand(app *app) *cobra.Command {
 		var loss lossFlags
 		var verbose bool
 		sub := newAdminCommand(app, changeTimeout, &cobra.Command{
-			Use: e.use, Short: "Preview 'unkai " + strings.Fields(e.use)[0] + "'",
-			Long: "Print the plan for the following change without making it (dry run).\n\n" + e.helpText(), Example: "  unkai plan " + e.use, Args: e.args,
+			Use:     e.use,
+			Short:   "Preview 'unkai " + strings.Fields(e.use)[0] + "'",
+			Long:    "Print the plan for the following change without making it (dry run).\n\n" + e.helpText(),
+			Example: "  unkai plan " + e.use,
+			Args:    e.args,
 		}, func(ctx context.Context, opts *clientOptions, args []string) error {
 			req, err := e.parseArgs(args)
 			if err != nil {

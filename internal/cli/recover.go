@@ -56,7 +56,8 @@ func newRecoverCommand(app *app) *cobra.Command {
 		case acknowledge && (len(req.Lost) > 0 || req.NewIdentity || dryRun):
 			return usageError{errors.New("--acknowledge cannot be combined with --lost, --new-identity or --dry-run")}
 		case cancel && (len(req.Lost) > 0 || req.NewIdentity || dryRun || acknowledge):
-			return usageError{errors.New("--cancel cannot be combined with --lost, --new-identity, --dry-run or --acknowledge")}
+			return usageError{errors.New(
+				"--cancel cannot be combined with --lost, --new-identity, --dry-run or --acknowledge")}
 		case cancel:
 			return cancelRecovery(ctx, app, opts)
 		case acknowledge:
@@ -117,7 +118,9 @@ func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.Reco
 		return err
 	}
 	if addr := findRunningNode(ctx, plan.Nodes, lostNodeTimeout); addr != "" {
-		return conflictError{fmt.Errorf("the node at %s appears to be running, although the survivors cannot reach it\n%s", humanize.Printable(addr), api.RunningNodeAdvice)}
+		return conflictError{fmt.Errorf(
+			"the node at %s appears to be running, although the survivors cannot reach it\n%s",
+			humanize.Printable(addr), api.RunningNodeAdvice)}
 	}
 	isFinal := dryRun || !plan.Needed
 	if isFinal || !opts.json {

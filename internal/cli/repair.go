@@ -91,7 +91,9 @@ func runRepair(ctx context.Context, app *app, opts *clientOptions, req api.Repai
 	return err
 }
 
-func waitForRepair(ctx context.Context, app *app, client adminclient.Client, req api.RepairRequest) (*api.RepairRun, error) {
+func waitForRepair(
+	ctx context.Context, app *app, client adminclient.Client, req api.RepairRequest,
+) (*api.RepairRun, error) {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	cluster := adminclient.NewFailover(ctx, client)
@@ -120,7 +122,9 @@ func waitForRepair(ctx context.Context, app *app, client adminclient.Client, req
 		}
 		switch {
 		case ctx.Err() != nil:
-			return nil, interrupted("repair %s continues in the background; 'unkai repair%s' starts a new one, which will have less to do", r.ID, client.HTTPFlag())
+			return nil, interrupted(
+				"repair %s continues in the background; 'unkai repair%s' starts a new one, which will have less to do",
+				r.ID, client.HTTPFlag())
 		case err != nil:
 			return nil, fmt.Errorf("wait for repair %s: %w", r.ID, err)
 		}
@@ -133,7 +137,8 @@ func hasPendingReports(r *api.RepairRun) bool {
 }
 
 func formatRepairProgress(r *api.RepairRun) string {
-	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied", render.ProgressBar(r.Progress), r.Compared, r.Buckets, r.RecordsSent)
+	line := fmt.Sprintf("%s  %d of %d buckets, %d records copied",
+		render.ProgressBar(r.Progress), r.Compared, r.Buckets, r.RecordsSent)
 	if r.SecondsLeft > 0 && r.Compared < r.Buckets {
 		line += ", " + render.Duration(r.SecondsLeft) + " left"
 	}
@@ -147,7 +152,8 @@ func formatRepair(r *api.RepairRun) string {
 		b.WriteString("; none differed\n")
 	} else {
 		fmt.Fprintf(&b, "; %d differed\n", r.Differed)
-		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.RecordsSent, r.Rounds, humanize.Bytes(r.Bytes))
+		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n",
+			r.RecordsSent, r.Rounds, humanize.Bytes(r.Bytes))
 	}
 	if r.Busy > 0 {
 		fmt.Fprintf(&b, "%d of them received writes throughout; their differences were repaired\n", r.Busy)

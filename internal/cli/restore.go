@@ -93,7 +93,8 @@ whose value in the backup may be newer.`,
 	markCommandLineOnly(f, "key")
 	f.BoolVar(&r.dryRun, "dry-run", false, "check the backup and store nothing")
 	f.BoolVar(&r.keysOnly, "keys-only", false, "skip namespaces, indexes, users and settings")
-	f.BoolVar(&r.allowStale, "allow-stale", false, "also use files whose later changes are lost; this\nmay restore old values and deleted keys")
+	f.BoolVar(&r.allowStale, "allow-stale", false,
+		"also use files whose later changes are lost; this\nmay restore old values and deleted keys")
 	f.BoolVar(&r.merge, "merge", false, "restore what a recovery has lost")
 	f.BoolVar(&r.lostBuckets, "lost-buckets", false, "only add the missing keys of lost buckets")
 	f.BoolVar(&r.suspectBuckets, "suspect-buckets", false, "only add the missing keys of suspect buckets")
@@ -117,7 +118,9 @@ whose value in the backup may be newer.`,
 }
 
 // startRestore opens a backup and restores its settings. The caller stores the keys.
-func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (*restoreSource, error) {
+func startRestore(
+	ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string,
+) (*restoreSource, error) {
 	from, err := openBackup(ctx, app, path, r.dryRun)
 	if err != nil {
 		return nil, err
@@ -170,12 +173,16 @@ func newRestoreTarget(app *app, r *restoreOptions, cfg *loader.Config) *restore.
 }
 
 // selectDamagedBuckets applies --merge, --lost-buckets and --suspect-buckets.
-func (b *restoreSource) selectDamagedBuckets(ctx context.Context, app *app, r *restoreOptions, cfg *loader.Config) error {
+func (b *restoreSource) selectDamagedBuckets(
+	ctx context.Context, app *app, r *restoreOptions, cfg *loader.Config,
+) error {
 	switch {
 	case r.merge && (r.lostBuckets || r.suspectBuckets):
 		return usageError{errors.New("merge: already includes --lost-buckets and --suspect-buckets")}
 	case cfg.Overwrite && !r.merge:
-		return usageError{errors.New("overwrite: cannot be used with --lost-buckets or --suspect-buckets, because it would replace newer values; use --merge")}
+		return usageError{
+			errors.New("overwrite: cannot be used with --lost-buckets or --suspect-buckets, because it would replace newer values; use --merge"),
+		}
 	}
 	target := newRestoreTarget(app, r, cfg)
 	loss, err := target.ReadDataLoss(ctx, b.Iterator)
@@ -211,7 +218,8 @@ func (b *restoreSource) selectDamagedBuckets(ctx context.Context, app *app, r *r
 func openBackup(ctx context.Context, app *app, path string, isCheck bool) (*restoreSource, error) {
 	if path == "-" {
 		if in, ok := app.in.(*os.File); ok && isTerminal(in) {
-			return nil, usageError{errors.New("standard input is a terminal: pipe a backup into the command, or name a file or directory")}
+			return nil, usageError{errors.New(
+				"standard input is a terminal: pipe a backup into the command, or name a file or directory")}
 		}
 		in := &interruptibleReader{ctx: ctx, in: app.in}
 		return &restoreSource{Iterator: backup.NewStreamIterator("standard input", in), path: "standard input"}, nil
@@ -219,7 +227,9 @@ func openBackup(ctx context.Context, app *app, path string, isCheck bool) (*rest
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && remotePath.MatchString(path):
-		return nil, usageError{fmt.Errorf("%q is not a local path: pipe a download command, such as 'aws s3 cp URL -', into 'unkai restore -'", path)}
+		return nil, usageError{fmt.Errorf(
+			"%q is not a local path: pipe a download command, such as 'aws s3 cp URL -', into 'unkai restore -'",
+			path)}
 	case err != nil:
 		return nil, err
 	case info.IsDir():
@@ -359,7 +369,9 @@ func (b *restoreSource) Close() error {
 		errs = append(errs, b.target.Finish())
 	}
 	if gaps := b.gaps.Groups(); len(gaps) > 0 {
-		errs = append(errs, fmt.Errorf("%s\n%s: the backup is incomplete, because the cluster could not supply these keys when it was taken", formatGaps(gaps), humanize.Printable(b.path)))
+		errs = append(errs, fmt.Errorf(
+			"%s\n%s: the backup is incomplete, because the cluster could not supply these keys when it was taken",
+			formatGaps(gaps), humanize.Printable(b.path)))
 	}
 	if b.corruption == nil {
 		return errors.Join(errs...)
@@ -368,9 +380,11 @@ func (b *restoreSource) Close() error {
 		errs = append(errs, errors.New(humanize.Printable(p.File)+": "+humanize.Printable(p.Reason)))
 	}
 	if n := b.corruption.SkippedFiles; n > 0 {
-		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", humanize.Plural(n, "intact file")))
+		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys",
+			humanize.Plural(n, "intact file")))
 	}
-	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", humanize.Printable(b.path)))...)
+	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing",
+		humanize.Printable(b.path)))...)
 }
 
 type dryRunSummary struct {
@@ -400,7 +414,9 @@ func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool
 		if now := time.Now(); now.Sub(lastProgress) > importProgressInterval {
 			lastProgress = now
 			done, all := from.Progress()
-			app.showProgress(fmt.Sprintf("%s  %d keys, %.0f per second", render.ProgressBar(float64(done)/float64(max(1, all))), result.Keys, float64(result.Keys)/now.Sub(start).Seconds()))
+			app.showProgress(fmt.Sprintf("%s  %d keys, %.0f per second",
+				render.ProgressBar(float64(done)/float64(max(1, all))), result.Keys,
+				float64(result.Keys)/now.Sub(start).Seconds()))
 		}
 	}
 	app.showProgress("")
@@ -417,10 +433,12 @@ func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool
 	}
 	if from.corruption != nil {
 		result.Problems = from.corruption.Problems
-		summary = fmt.Sprintf("%s readable, %s found\n", humanize.Plural(result.Keys, "key"), humanize.Plural(len(result.Problems), "problem"))
+		summary = fmt.Sprintf("%s readable, %s found\n",
+			humanize.Plural(result.Keys, "key"), humanize.Plural(len(result.Problems), "problem"))
 	}
 	if !result.TakenAt.IsZero() {
-		summary += fmt.Sprintf("taken from cluster %s on %s UTC\n", humanize.Printable(from.Cluster), result.TakenAt.Format(time.DateTime))
+		summary += fmt.Sprintf("taken from cluster %s on %s UTC\n",
+			humanize.Printable(from.Cluster), result.TakenAt.Format(time.DateTime))
 	}
 	var incomplete error
 	if s := from.Settings; s != nil && !s.ManifestLost {
@@ -436,7 +454,9 @@ func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool
 }
 
 // checkOtherBackups checks the rest of a series, and returns a line for the summary.
-func checkOtherBackups(ctx context.Context, app *app, from *restoreSource, result *dryRunSummary) (line string, err error) {
+func checkOtherBackups(
+	ctx context.Context, app *app, from *restoreSource, result *dryRunSummary,
+) (line string, err error) {
 	app.showProgress("checking the other backups")
 	defer app.showProgress("")
 	result.OtherBackups, result.Damaged, err = new(backup.SeriesCheck).Run(ctx, from.series, from.path)

@@ -66,7 +66,8 @@ func newRootCommand(a *app) *cobra.Command {
 func explainFlagError(cmd *cobra.Command, err error) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		f := invalid.GetFlag()
-		return usageError{fmt.Errorf("invalid value %q for --%s: %w", invalid.GetValue(), f.Name, explainValueError(f, invalid.Unwrap()))}
+		return usageError{fmt.Errorf("invalid value %q for --%s: %w",
+			invalid.GetValue(), f.Name, explainValueError(f, invalid.Unwrap()))}
 	}
 	takesText := cmd.Parent() == cmd.Root() && slices.Contains(keyCommands, cmd.Name())
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {

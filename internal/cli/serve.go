@@ -58,30 +58,43 @@ func newServeCommand(app *app) *cobra.Command {
 	f.StringVar(&cfg.DataDir, "data", cfg.DataDir, "data directory")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
 	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
-	f.StringVar(&cfg.AdvertisePeer, "advertise-peer", "", "HOST:PORT at which other nodes and gateways reach this node, if it differs from --peer")
+	f.StringVar(&cfg.AdvertisePeer, "advertise-peer", "",
+		"HOST:PORT at which other nodes and gateways reach this node, if it differs from --peer")
 	addRedisFlags(f, &cfg.Redis)
 	addSentinelFlags(f, &cfg.Sentinel)
-	shared.addHTTPFlags(f, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
-	f.StringSliceVar(&cfg.Join, "join", nil, "peer addresses of nodes in the cluster to join; without this, a new node creates a cluster")
+	shared.addHTTPFlags(f,
+		"listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
+	f.StringSliceVar(&cfg.Join, "join", nil,
+		"peer addresses of nodes in the cluster to join; without this, a new node creates a cluster")
 	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
-	f.StringVar(&cfg.PeerKeyFile, "peer-key", "", "file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
+	f.StringVar(&cfg.PeerKeyFile, "peer-key", "",
+		"file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP, certs.PortPeers)
 	usersFile := f.String("initial-users", "", "file with NAME:PERMISSIONS:BCRYPT_HASH lines; a new cluster gets these users, and requires authentication from its start")
-	f.StringVar(&cfg.Zone, "zone", "", "failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
+	f.StringVar(&cfg.Zone, "zone", "",
+		"failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
 	f.IntVar(&cfg.Weight, "weight", cfg.Weight, "this node's share of the data, relative to the weights of other nodes")
-	addEnumFlag(cmd, &cfg.Attach, "attach", "whether a new node receives data automatically or waits for 'unkai attach'", node.AttachAuto, node.AttachManual)
+	addEnumFlag(cmd, &cfg.Attach, "attach",
+		"whether a new node receives data automatically or waits for 'unkai attach'",
+		node.AttachAuto, node.AttachManual)
 	f.BoolVar(&cfg.Restored, "restored", false, "declare the data directory to be a snapshot, and merge it with those of the other nodes that start "+
 		"with this flag. Use it for one start. Writes missing from all snapshots are lost")
 	f.DurationVar(&cfg.AutoReplace, "auto-replace", 0, "re-replicate a node's data after it is unreachable for this long; 0 disables; applies only when creating a cluster")
 	addEnumFlag(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
-	addEnumFlag(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")
-	f.Var((*byteSize)(&cfg.CacheBytes), "cache", "read cache size, with --store disk; a cgroup memory limit can lower the default")
-	f.Var((*byteSize)(&cfg.MemoryBytes), "memory", "memory limit for records, with --store memory; a cgroup memory limit can lower the default")
+	addEnumFlag(cmd, &cfg.Sync, "sync",
+		"when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)",
+		"always", "interval", "off")
+	f.Var((*byteSize)(&cfg.CacheBytes), "cache",
+		"read cache size, with --store disk; a cgroup memory limit can lower the default")
+	f.Var((*byteSize)(&cfg.MemoryBytes), "memory",
+		"memory limit for records, with --store memory; a cgroup memory limit can lower the default")
 	shared.addLimitFlags(f, "maximum size of a value")
 	f.IntVar(&cfg.N, "n", cfg.N, "replication factor: replicas of each key, at most one per node")
-	f.IntVar(&cfg.R, "r", cfg.R, "read quorum; keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
+	f.IntVar(&cfg.R, "r", cfg.R,
+		"read quorum; keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
 	f.IntVar(&cfg.W, "w", cfg.W, "write quorum: replicas that store a write before it is acknowledged")
-	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets, "number of buckets (partitions), a power of two; fixed when the data directory is created")
+	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets,
+		"number of buckets (partitions), a power of two; fixed when the data directory is created")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
 	validate := func() (err error) {
 		cfg.InitialUsers, err = readInitialUsers(*usersFile)
@@ -155,7 +168,8 @@ func readInitialUsers(path string) ([]topology.User, error) {
 func warnAboutSettings(log *slog.Logger, cfg *node.Config) {
 	switch {
 	case cfg.Store == node.StoreMemory:
-		log.Warn("--store memory: this node loses all its data when the process exits", "limit", (*byteSize)(&cfg.MemoryBytes).String(),
+		log.Warn("--store memory: this node loses all its data when the process exits",
+			"limit", (*byteSize)(&cfg.MemoryBytes).String(),
 			"hint", "use --store disk with a new data directory to keep data across restarts")
 	case cfg.Sync == "interval":
 		log.Warn("--sync interval: a power failure or OS crash can lose the last second of writes",
@@ -181,10 +195,12 @@ func warnAboutOpenPorts(log *slog.Logger, cfg *node.Config, n server) {
 	const closes = "run 'unkai user add' and then 'unkai user require'"
 	for _, addr := range []string{cfg.Listen, cfg.Redis.Listen} {
 		if addr != "" && !adminclient.IsLoopback(addr) {
-			log.Warn("authentication is off: anyone who can reach this address can read and write all keys", "listen", addr, "hint", closes)
+			log.Warn("authentication is off: anyone who can reach this address can read and write all keys",
+				"listen", addr, "hint", closes)
 		}
 	}
 	if cfg.HTTP != "" && !adminclient.IsLoopback(cfg.HTTP) {
-		log.Warn("authentication is off: anyone who can reach this address can read and write keys, read profiles and remove nodes", "http", cfg.HTTP, "hint", closes)
+		log.Warn("authentication is off: anyone who can reach this address can read and write keys, read profiles and remove nodes",
+			"http", cfg.HTTP, "hint", closes)
 	}
 }

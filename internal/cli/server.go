@@ -63,7 +63,8 @@ func (s *serverFlags) addConfigFlags(f *pflag.FlagSet) {
 
 func (s *serverFlags) addHTTPFlags(f *pflag.FlagSet, httpHelp string) {
 	f.StringVar(&s.cfg.HTTP, "http", s.cfg.HTTP, httpHelp)
-	f.StringVar(&s.cfg.Metrics, "metrics", "", "listen address that serves only metrics and health checks, without authentication, such as :11090")
+	f.StringVar(&s.cfg.Metrics, "metrics", "",
+		"listen address that serves only metrics and health checks, without authentication, such as :11090")
 	f.StringSliceVar(&s.cfg.HTTPHosts, "http-hosts", nil, "additional host names to accept in HTTP requests, such as a proxy's upstream; if set, other names are rejected on all addresses, not only on loopback")
 }
 
@@ -71,9 +72,12 @@ func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp string) {
 	l := &s.cfg.ClientLimits
 	f.Var(&s.maxValue, "max-value", maxValueHelp)
 	f.IntVar(&l.MaxConns, "max-connections", l.MaxConns, "maximum number of client connections")
-	f.DurationVar(&l.IdleTimeout, "idle-timeout", l.IdleTimeout, "close client connections that are idle for this long; 0 disables")
-	f.BoolVar(&l.DisableFlushAll, "disable-flush-all", l.DisableFlushAll, "reject flush_all, like memcached -F; a node also rejects it from gateways")
-	f.StringVar(&l.FlushPrefix, "flush-prefix", l.FlushPrefix, "make flush_all from this server's clients clear only the keys with this prefix, even with --disable-flush-all")
+	f.DurationVar(&l.IdleTimeout, "idle-timeout", l.IdleTimeout,
+		"close client connections that are idle for this long; 0 disables")
+	f.BoolVar(&l.DisableFlushAll, "disable-flush-all", l.DisableFlushAll,
+		"reject flush_all, like memcached -F; a node also rejects it from gateways")
+	f.StringVar(&l.FlushPrefix, "flush-prefix", l.FlushPrefix,
+		"make flush_all from this server's clients clear only the keys with this prefix, even with --disable-flush-all")
 	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout,
 		"timeout for an operation, extended for large values and distant replicas; "+
 			"a write can wait up to eight times as long while nodes lack CPU time")
@@ -88,10 +92,13 @@ func addRedisFlags(f *pflag.FlagSet, s *redis.Settings) {
 }
 
 func addSentinelFlags(f *pflag.FlagSet, s *sentinel.Settings) {
-	f.StringVar(&s.Listen, "sentinel", "", "listen address for Redis Sentinel clients, such as 127.0.0.1:26379; requires --redis; off by default")
+	f.StringVar(&s.Listen, "sentinel", "",
+		"listen address for Redis Sentinel clients, such as 127.0.0.1:26379; requires --redis; off by default")
 	f.StringVar(&s.Name, "sentinel-name", sentinel.DefaultName, "master name that Sentinel clients request")
-	f.StringVar(&s.AdvertiseRedis, "advertise-redis", "", "HOST:PORT at which Sentinel clients reach this node's Redis port, if it differs from --redis")
-	f.StringVar(&s.AdvertiseSentinel, "advertise-sentinel", "", "HOST:PORT at which clients reach this node's Sentinel port, if it differs from --sentinel")
+	f.StringVar(&s.AdvertiseRedis, "advertise-redis", "",
+		"HOST:PORT at which Sentinel clients reach this node's Redis port, if it differs from --redis")
+	f.StringVar(&s.AdvertiseSentinel, "advertise-sentinel", "",
+		"HOST:PORT at which clients reach this node's Sentinel port, if it differs from --sentinel")
 }
 
 func (s *serverFlags) addLogFlags(cmd *cobra.Command, formatHelp string) {
@@ -189,7 +196,9 @@ func runServer(app *app, log *slog.Logger, start func(context.Context) (server, 
 
 // startServer runs start, and cancels it if a signal arrives. In that case stopped is true, and n
 // is either nil or a server that the caller must stop.
-func startServer(log *slog.Logger, start func(context.Context) (server, error), signals <-chan os.Signal) (n server, stopped bool, err error) {
+func startServer(
+	log *slog.Logger, start func(context.Context) (server, error), signals <-chan os.Signal,
+) (n server, stopped bool, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	type result struct {
@@ -252,11 +261,14 @@ func notifySystemd(log *slog.Logger, state string) {
 
 func addServerTLSFlags(cmd *cobra.Command, s *certs.Settings, ports ...string) {
 	f := cmd.Flags()
-	f.StringVar(&s.Cert, "tls-cert", "", "PEM certificate file; enables TLS on the client and\nHTTP ports, and is reloaded when it changes")
+	f.StringVar(&s.Cert, "tls-cert", "",
+		"PEM certificate file; enables TLS on the client and\nHTTP ports, and is reloaded when it changes")
 	f.StringVar(&s.Key, "tls-key", "", "PEM private key file, if not in --tls-cert")
-	f.StringVar(&s.CA, "tls-ca", "", "PEM file with the CA that issues the certificates\nof nodes, gateways and clients")
+	f.StringVar(&s.CA, "tls-ca", "",
+		"PEM file with the CA that issues the certificates\nof nodes, gateways and clients")
 	f.BoolVar(&s.RequireClientCert, "tls-client-cert", false, "require a client certificate (mutual TLS)")
-	f.StringSliceVar(&s.PlaintextPorts, "tls-optional", s.PlaintextPorts, "ports that also accept connections without TLS:\n"+strings.Join(ports, ", "))
+	f.StringSliceVar(&s.PlaintextPorts, "tls-optional", s.PlaintextPorts,
+		"ports that also accept connections without TLS:\n"+strings.Join(ports, ", "))
 }
 
 // printConnectHelp shows how to connect: as commands to copy if the log is text, otherwise as one

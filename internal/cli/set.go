@@ -57,7 +57,8 @@ For compare-and-swap, pass the CAS unique from 'unkai get --json' with --cas.
 		return app.printJSON(newKeyOutput(args[0], cas))
 	})
 	f := cmd.Flags()
-	f.Var((*ttlFlag)(&value.MaxAge), "ttl", "expire the key after this long, such as 90s, 12h or 30d; by default it never expires")
+	f.Var((*ttlFlag)(&value.MaxAge), "ttl",
+		"expire the key after this long, such as 90s, 12h or 30d; by default it never expires")
 	f.Uint32Var(&value.Flags, "flags", 0, "memcached client flags to store with the value")
 	f.Var((*casFlag)(&cond.CAS), "cas", "store only if the key still has this CAS unique")
 	f.BoolVar(&cond.Absent, "if-absent", false, "store only if the key does not exist")
@@ -77,7 +78,8 @@ func readValue(app *app, args []string) ([]byte, error) {
 		return nil, fmt.Errorf("read the value: %w", err)
 	}
 	if len(value) > unkai.MaxValueLen {
-		return nil, fmt.Errorf("the value is larger than %d MiB, the highest possible --max-value", unkai.MaxValueLen>>20)
+		return nil, fmt.Errorf("the value is larger than %d MiB, the highest possible --max-value",
+			unkai.MaxValueLen>>20)
 	}
 	return value, nil
 }
@@ -90,5 +92,6 @@ func explainCondition(err error, cond adminclient.Condition) error {
 	case cond.Absent:
 		return conflictError{fmt.Errorf("%w: the key already exists", err)}
 	}
-	return conflictError{fmt.Errorf("%w: the key has another CAS unique now; read it again with 'unkai get --json'", err)}
+	return conflictError{fmt.Errorf("%w: the key has another CAS unique now; read it again with 'unkai get --json'",
+		err)}
 }

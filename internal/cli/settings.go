@@ -25,7 +25,10 @@ import (
 const configFlag = "config"
 
 // commandLineOnly lists the flags that the environment and the file cannot set.
-var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", ifNotExistsFlag, configFlag, "max-ttl", "max-bytes", "evict", "home", "local", "lost", "new-identity", "acknowledge"}
+var commandLineOnly = []string{
+	"help", "json", "yes", "wait", "verbose", ifNotExistsFlag, configFlag, "max-ttl", "max-bytes", "evict", "home",
+	"local", "lost", "new-identity", "acknowledge",
+}
 
 // commandLineOnlyAnnotation marks such a flag if other commands have a setting of the same name.
 const commandLineOnlyAnnotation = "command-line-only"
@@ -113,7 +116,9 @@ func loadSettings(flags *pflag.FlagSet, env func(string) (string, bool)) (settin
 }
 
 // applySettings is loadSettings for the given flags and a file that is already read.
-func applySettings(flags *pflag.FlagSet, names []string, env func(string) (string, bool), file map[string]fileSetting) (settingSources, error) {
+func applySettings(
+	flags *pflag.FlagSet, names []string, env func(string) (string, bool), file map[string]fileSetting,
+) (settingSources, error) {
 	from := settingSources{}
 	var errs []error
 	for _, name := range names {
@@ -186,7 +191,9 @@ func readConfigFile(path string, known []string) (map[string]fileSetting, error)
 		if decodeErr, ok := errors.AsType[*toml.DecodeError](err); ok {
 			row, column := decodeErr.Position()
 			if r, ok := findInvisibleRune(b, row); ok {
-				return nil, fmt.Errorf("%s:%d: the line contains a non-breaking space or another invisible character (%U); type it again", path, row, r)
+				return nil, fmt.Errorf(
+					"%s:%d: the line contains a non-breaking space or another invisible character (%U); type it again",
+					path, row, r)
 			}
 			if line := suggestQuotedLine(b, row, known); line != "" {
 				return nil, fmt.Errorf("%s:%d: a string must be in straight quotes: %s", path, row, line)

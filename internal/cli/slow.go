@@ -87,7 +87,8 @@ func formatSlowLog(s *api.SlowLog, names render.Names, now time.Time) string {
 		case op.Error != "":
 			failed = "  FAILED"
 		}
-		fmt.Fprintf(&b, "\n%s  %6s  %s %s%s\n  %s\n", ended.Format(layout), took, op.Kind, key, failed, formatSlowCause(op, names))
+		fmt.Fprintf(&b, "\n%s  %6s  %s %s%s\n  %s\n",
+			ended.Format(layout), took, op.Kind, key, failed, formatSlowCause(op, names))
 	}
 	return b.String()
 }

@@ -80,7 +80,8 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		err = fmt.Errorf("the node at %s is not serving: %s", opts.client.Address, s.State)
 	}
 	if err == nil && len(s.ForeignAddresses) > 0 {
-		err = fmt.Errorf("--join leads to another cluster at %s", humanize.Printable(humanize.ShortList(s.ForeignAddresses)))
+		err = fmt.Errorf("--join leads to another cluster at %s",
+			humanize.Printable(humanize.ShortList(s.ForeignAddresses)))
 	}
 	if err == nil {
 		err = checkAvailable(s.FaultTolerance)

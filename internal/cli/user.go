@@ -80,15 +80,18 @@ has these permissions and prefixes, and the password in --password-file or
 			return acceptExistingUser(ctx, app, opts, &req, password, err)
 		}
 		if err == nil && !cmd.Flags().Changed("can") {
-			app.printErr("No --can was given, so %s has the permissions %s.\n", req.Name, strings.Join(req.Permissions, ","))
+			app.printErr("No --can was given, so %s has the permissions %s.\n",
+				req.Name, strings.Join(req.Permissions, ","))
 		}
 		return err
 	})
 	cmd.Flags().StringSliceVar(&req.Permissions, "can", []string{"read", "write"}, permissionsHelp)
-	cmd.Flags().StringSliceVar(&req.Prefixes, "prefix", nil, "limit read and write to keys with these prefixes\n(default: all keys)")
+	cmd.Flags().StringSliceVar(&req.Prefixes, "prefix", nil,
+		"limit read and write to keys with these prefixes\n(default: all keys)")
 	password.addFlags(cmd)
 	addIfNotExistsFlag(cmd, &ifNotExists, "user")
-	cmd.Flags().BoolVar(&certificate, "certificate", false, "set no password: clients present a certificate\nwhose common name is NAME")
+	cmd.Flags().BoolVar(&certificate, "certificate", false,
+		"set no password: clients present a certificate\nwhose common name is NAME")
 	return cmd
 }
 

@@ -30,7 +30,9 @@ type passwordOutput struct {
 }
 
 // setPassword adds a user or changes its password, and prints or saves the login.
-func setPassword(ctx context.Context, app *app, opts *clientOptions, req *api.UserRequest, p passwordFlags) (err error) {
+func setPassword(
+	ctx context.Context, app *app, opts *clientOptions, req *api.UserRequest, p passwordFlags,
+) (err error) {
 	req.Password = rand.Text()
 	if p.from != "" {
 		if req.Password, err = readFirstLine(p.from); err != nil {
@@ -45,7 +47,8 @@ func setPassword(ctx context.Context, app *app, opts *clientOptions, req *api.Us
 	switch {
 	case isConflict(err) && req.Action == "add":
 		if _, missing := fetchUser(ctx, opts.client, req.Name); missing == nil {
-			err = fmt.Errorf("%w\nTo change its permissions, run unkai user allow. If its login file is lost or empty, run unkai user passwd %s --save FILE", err, req.Name)
+			err = fmt.Errorf("%w\nTo change its permissions, run unkai user allow. If its login file is lost or empty, run unkai user passwd %s --save FILE",
+				err, req.Name)
 		}
 		return err
 	case err != nil:

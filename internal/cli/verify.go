@@ -54,7 +54,8 @@ func newVerifyCommand(app *app) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:11211"}, "memcached addresses of the nodes to test, instead of --http")
+	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:11211"},
+		"memcached addresses of the nodes to test, instead of --http")
 	f.StringVar(&namespace, "namespace", "", "check always-writable keys with this prefix")
 	f.BoolVar(&locks, "locks", false, "check pipelined updates under a lock")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "how long to run")
@@ -75,7 +76,8 @@ func newVerifyCommand(app *app) *cobra.Command {
 		}
 		if given["namespace"] != "" {
 			if given["http"] == "" && given.precedence("endpoints") == fromFile {
-				return usageError{fmt.Errorf("%s sets only a memcached address, but --namespace needs --http", given["endpoints"])}
+				return usageError{fmt.Errorf("%s sets only a memcached address, but --namespace needs --http",
+					given["endpoints"])}
 			}
 			cfg.HTTPAddrs = opts.httpAddrs
 		} else if err := opts.findEndpoints(cmd.Context(), app, "endpoints", &cfg.Endpoints); err != nil {
@@ -119,7 +121,8 @@ func prepareVerify(ctx context.Context, app *app, cfg *verify.Config, asJSON boo
 	cfg.Prefix += fmt.Sprintf("unkai-verify-%x-", rand.Uint32())
 	if app.terminal && !asJSON {
 		cfg.OnProgress = func(c verify.Counts) {
-			_, _ = fmt.Fprintf(app.err, "\r%d completed, %d not applied, %d in doubt ", c.Completed, c.NotApplied, c.InDoubt)
+			_, _ = fmt.Fprintf(app.err, "\r%d completed, %d not applied, %d in doubt ",
+				c.Completed, c.NotApplied, c.InDoubt)
 		}
 	}
 	return ctx, release
@@ -143,14 +146,20 @@ func verifyLinearizable(ctx context.Context, app *app, cfg verify.Config, report
 	if err != nil {
 		return err
 	}
-	out := verifySummary{Counts: r.Counts, Linearizable: r.Result.Linearizable, Undecided: r.Result.TimedOut, Seed: cfg.Seed}
+	out := verifySummary{
+		Counts:       r.Counts,
+		Linearizable: r.Result.Linearizable,
+		Undecided:    r.Result.TimedOut,
+		Seed:         cfg.Seed,
+	}
 	if !r.Result.Linearizable && !r.Result.TimedOut {
 		if err := writeViolationReport(r, report); err != nil {
 			return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
 		}
 		out.Report = report
 	}
-	err = app.printResult(asJSON, out, fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Completed, r.NotApplied, r.InDoubt, cfg.Seed))
+	err = app.printResult(asJSON, out, fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)\n",
+		r.Completed, r.NotApplied, r.InDoubt, cfg.Seed))
 	if err != nil {
 		return err
 	}
@@ -162,7 +171,8 @@ func verifyLinearizable(ctx context.Context, app *app, cfg verify.Config, report
 	case r.Result.TimedOut:
 		return errors.New("the linearizability check timed out; use fewer --clients or a shorter --duration")
 	}
-	return fmt.Errorf("NOT linearizable: no order of the operations explains the responses; see %s. To check always-writable keys, use --namespace", report)
+	return fmt.Errorf("NOT linearizable: no order of the operations explains the responses; see %s. To check always-writable keys, use --namespace",
+		report)
 }
 
 func writeViolationReport(r verify.Report, path string) error {

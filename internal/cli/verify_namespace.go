@@ -56,13 +56,15 @@ func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg ver
 		Violations: append([]string{}, result.Violations...),
 		Seed:       cfg.Seed,
 	}
-	text := render.Wrap(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", result.Completed, result.NotApplied, result.InDoubt, cfg.Seed), "  ")
+	text := render.Wrap(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", result.Completed, result.NotApplied, result.InDoubt, cfg.Seed),
+		"  ")
 	err = app.printResult(opts.json, summary, text+"\n")
 	switch {
 	case err != nil:
 		return err
 	case len(result.Diverged) > 0:
-		return fmt.Errorf("the nodes did not converge within %v, so the other checks were skipped:\n%s", convergenceTimeout, strings.Join(problems, "\n"))
+		return fmt.Errorf("the nodes did not converge within %v, so the other checks were skipped:\n%s",
+			convergenceTimeout, strings.Join(problems, "\n"))
 	case len(result.Violations) > 0:
 		return fmt.Errorf("guarantees VIOLATED:\n%s", strings.Join(problems, "\n"))
 	case opts.json:
@@ -90,5 +92,7 @@ func checkAlwaysWritable(ctx context.Context, client adminclient.Client, prefix 
 	if prefix == "" {
 		name, which = "\"\"", "keys without a namespace"
 	}
-	return usageError{errors.New("namespace: " + which + " are strong; check them without --namespace\nTo make them always writable, run 'unkai namespace set " + name + " --r 1 --w 1'")}
+	return usageError{
+		errors.New("namespace: " + which + " are strong; check them without --namespace\nTo make them always writable, run 'unkai namespace set " + name + " --r 1 --w 1'"),
+	}
 }

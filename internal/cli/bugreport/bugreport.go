@@ -30,7 +30,9 @@ import (
 )
 
 // clusterRoutes are the routes below /v1/ that describe the cluster. None returns a value or a secret.
-var clusterRoutes = []string{"status", "nodes", "jobs", "upgrade", "namespaces", "indexes", "history", "events", "slow", "hot"}
+var clusterRoutes = []string{
+	"status", "nodes", "jobs", "upgrade", "namespaces", "indexes", "history", "events", "slow", "hot",
+}
 
 const (
 	// rootFolder contains all files of the archive.
@@ -220,7 +222,12 @@ func (c *Collector) addFile(name string, contents []byte) {
 	if c.err != nil {
 		return
 	}
-	c.err = c.archive.WriteHeader(&tar.Header{Name: path.Join(rootFolder, name), Mode: 0o600, Size: int64(len(contents)), ModTime: c.summary.Time})
+	c.err = c.archive.WriteHeader(&tar.Header{
+		Name:    path.Join(rootFolder, name),
+		Mode:    0o600,
+		Size:    int64(len(contents)),
+		ModTime: c.summary.Time,
+	})
 	if c.err == nil {
 		_, c.err = c.archive.Write(contents)
 	}

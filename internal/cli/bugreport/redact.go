@@ -16,7 +16,10 @@ const redacted = "[redacted]"
 
 // safeTargets start the audit actions whose target is not a key. The target of a namespace or index action is
 // its configured key prefix, which stays in the report.
-var safeTargets = []string{"user ", "job ", "namespace ", "index ", "repair", "recover", "restore ", "upgrade ", "slow ", "backup ", "auto-replace"}
+var safeTargets = []string{
+	"user ", "job ", "namespace ", "index ", "repair", "recover", "restore ", "upgrade ", "slow ", "backup ",
+	"auto-replace",
+}
 
 // redactJSON removes the names of keys from a report. They occur in fields named "key", in quotes within
 // messages, and in audit events.

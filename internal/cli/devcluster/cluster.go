@@ -103,7 +103,8 @@ func Run(cfg Config) (err error) {
 			return nil
 		case n := <-l.exited:
 			if n.process.HasExited() && !n.exitExpected { // The node may have been restarted since
-				l.Printf("node %d exited unexpectedly; last lines of %s:\n%s\n", n.number, n.logPath, child.ReadLogTail(n.logPath))
+				l.Printf("node %d exited unexpectedly; last lines of %s:\n%s\n",
+					n.number, n.logPath, child.ReadLogTail(n.logPath))
 			}
 		case line, ok := <-lines:
 			if !ok {
@@ -124,7 +125,12 @@ func Run(cfg Config) (err error) {
 func (l *localCluster) startNodes(count int) error {
 	ports := portAllocator{}
 	for i := range count {
-		n := &nodeProcess{number: i + 1, redis: "off", sentinel: "off", logPath: filepath.Join(l.Dir, fmt.Sprintf("node%d.log", i+1))}
+		n := &nodeProcess{
+			number:   i + 1,
+			redis:    "off",
+			sentinel: "off",
+			logPath:  filepath.Join(l.Dir, fmt.Sprintf("node%d.log", i+1)),
+		}
 		err := errors.Join(ports.allocate(&n.listen, 11211), ports.allocate(&n.peer, 11011), ports.allocate(&n.http, 11080))
 		if err == nil && l.Redis {
 			err = ports.allocate(&n.redis, 6379)
@@ -232,7 +238,8 @@ func (l *localCluster) waitUntil(check func(context.Context) error) error {
 		case <-l.Signals:
 			return errInterrupted
 		case n := <-l.exited:
-			return fmt.Errorf("node %d failed to start; last lines of %s:\n%s", n.number, n.logPath, child.ReadLogTail(n.logPath))
+			return fmt.Errorf("node %d failed to start; last lines of %s:\n%s",
+				n.number, n.logPath, child.ReadLogTail(n.logPath))
 		case <-time.After(max(100*time.Millisecond, 4*time.Since(start))): // Back off: a check may query all nodes
 		}
 		if time.Now().After(deadline) {

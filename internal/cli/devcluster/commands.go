@@ -40,7 +40,8 @@ func (l *localCluster) printBanner() {
 		}
 		all = append(all, n.listen)
 	}
-	l.Printf("\n  unkai nodes --http %s\n  unkai verify --endpoints %s\n\n%s", l.nodes[0].http, strings.Join(all, ","), commandHelp)
+	l.Printf("\n  unkai nodes --http %s\n  unkai verify --endpoints %s\n\n%s",
+		l.nodes[0].http, strings.Join(all, ","), commandHelp)
 }
 
 // runCommand executes one line of input and reports whether it was a quit command.

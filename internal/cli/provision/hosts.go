@@ -26,7 +26,9 @@ var hostName = regexp.MustCompile(`^([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.)*[a
 var endsWithNumber = regexp.MustCompile(`(^|\.)\d+$`)
 
 // reservedNames cannot be hosts, because they name another file or a role.
-var reservedNames = []string{OperatorFile, stateFile, caCertFile, caKeyFile, adminLogin, backupLogin, prometheusPath, nodeName, gatewayName}
+var reservedNames = []string{
+	OperatorFile, stateFile, caCertFile, caKeyFile, adminLogin, backupLogin, prometheusPath, nodeName, gatewayName,
+}
 
 // parseHosts returns hosts in canonical form. flag names the list in errors.
 func parseHosts(flag string, hosts []string) ([]string, error) {
@@ -40,7 +42,8 @@ func parseHosts(flag string, hosts []string) ([]string, error) {
 		case err == nil:
 			host = ip.Unmap().String()
 		case len(host) > maxHostName || !hostName.MatchString(host) || endsWithNumber.MatchString(host):
-			return nil, invalidf("%s: %q is not a valid host: must be a DNS name or an IP address, without a port", flag, given)
+			return nil, invalidf("%s: %q is not a valid host: must be a DNS name or an IP address, without a port",
+				flag, given)
 		case slices.Contains(reservedNames, host):
 			return nil, invalidf("%s: the name %q is reserved: use the host's full name or its IP address", flag, given)
 		}
@@ -112,7 +115,8 @@ func (r *run) removeHost(host string) error {
 	isHost := func(h string) bool { return h == host }
 	r.state.Nodes = slices.DeleteFunc(r.state.Nodes, isHost)
 	r.state.Gateways = slices.DeleteFunc(r.state.Gateways, isHost)
-	r.warnf("the certificate of %s stays valid until it expires: delete %s, and erase the host's copy", host, r.pathOf(host))
+	r.warnf("the certificate of %s stays valid until it expires: delete %s, and erase the host's copy",
+		host, r.pathOf(host))
 	return nil
 }
 
@@ -122,7 +126,8 @@ func (r *run) checkHosts() error {
 	}
 	for _, host := range r.state.Gateways {
 		if slices.Contains(r.state.Nodes, host) {
-			return invalidf("gateways: %s is also a node, and both use the same ports: applications on that host can connect to its node", host)
+			return invalidf("gateways: %s is also a node, and both use the same ports: applications on that host can connect to its node",
+				host)
 		}
 	}
 	if len(r.state.Nodes) < 3 {

@@ -163,7 +163,10 @@ func (r *run) addNodes() error {
 	for _, host := range r.state.Nodes {
 		files := []pendingFile{
 			{"node.toml", r.formatNodeConfig(host), publicMode},
-			{"backup.toml", r.formatConnection("The packaged backup job connects with this file.", backupLogin), publicMode},
+			{
+				"backup.toml", r.formatConnection("The packaged backup job connects with this file.", backupLogin),
+				publicMode,
+			},
 			{"initial-users", initialUsersHeader + adminLine + backupLine, privateMode},
 			{caCertFile, r.ca.trusted, publicMode},
 		}
@@ -218,7 +221,8 @@ func (r *run) addUser(name, file string, permissions access.Permission) (line, p
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		r.warnf("%s is missing, and a new password would not match the cluster's: restore the file, or run 'unkai user passwd %s --save %s'", file, name, r.pathOf(file))
+		r.warnf("%s is missing, and a new password would not match the cluster's: restore the file, or run 'unkai user passwd %s --save %s'",
+			file, name, r.pathOf(file))
 	case err != nil:
 		return "", "", err
 	case !auth.MatchesHash(hash, password):

@@ -139,7 +139,8 @@ func (r *run) formatConnection(comment, login string) string {
 func (r *run) formatPrometheusConfig() string {
 	discovery := func(kind string) string {
 		return r.formatNodes(metricsPort, func(address string) string {
-			return fmt.Sprintf(`{url: "https://%s/v1/targets/%s", refresh_interval: 15s, tls_config: *node}`, address, kind)
+			return fmt.Sprintf(`{url: "https://%s/v1/targets/%s", refresh_interval: 15s, tls_config: *node}`,
+				address, kind)
 		})
 	}
 	return fmt.Sprintf(prometheusConfig, discovery("nodes"), discovery("gateways"))

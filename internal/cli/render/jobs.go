@@ -54,7 +54,9 @@ func formatEndedJobs(all []api.Job, names Names, verbose bool) string {
 			t.AddRow(number, JobTitle(&j), start.Format(time.RFC3339), formatElapsed(&j), formatPlanned(&j), formatMigrationSize(j.Migrated), formatOutcome(&j))
 			continue
 		}
-		first := []any{number, start.Format("01-02 15:04"), Duration(activeSeconds(&j)), humanize.Bytes(j.Migrated.Bytes)}
+		first := []any{
+			number, start.Format("01-02 15:04"), Duration(activeSeconds(&j)), humanize.Bytes(j.Migrated.Bytes),
+		}
 		for line := range strings.SplitSeq(WrapTo(names.ReplaceIDs(JobTitle(&j))+": "+formatOutcome(&j), "  ", changeWidth), "\n") {
 			t.AddRow(append(first, line)...)
 			first = []any{"", "", "", ""}
@@ -164,7 +166,8 @@ func formatThrottledNode(s *api.ThrottledNode) string {
 
 // EndedJob summarizes an ended job, with advice if it was cancelled.
 func EndedJob(j *api.Job) string {
-	text := Wrap(fmt.Sprintf("job %d is %s after %s: planned %s, moved %s\n", j.ID, j.State, formatElapsed(j), formatPlanned(j), formatMigrationSize(j.Migrated)), "  ")
+	text := Wrap(fmt.Sprintf("job %d is %s after %s: planned %s, moved %s\n", j.ID, j.State, formatElapsed(j), formatPlanned(j), formatMigrationSize(j.Migrated)),
+		"  ")
 	switch {
 	case len(j.UnresponsiveNodes) > 0:
 		text += fmt.Sprintf(afterNodeUnreachable, strings.Join(j.UnresponsiveNodes, ", "))
@@ -181,9 +184,12 @@ func EndedJob(j *api.Job) string {
 
 // JobProgress formats a job's progress in one line.
 func JobProgress(j *api.Job) string {
-	line := fmt.Sprintf("%s  %d of %s, %s", ProgressBar(j.Progress), j.Migrated.Replicas, humanize.Plural(j.Planned.Replicas, "replica"), humanize.Bytes(j.Migrated.Bytes))
+	line := fmt.Sprintf("%s  %d of %s, %s",
+		ProgressBar(j.Progress), j.Migrated.Replicas, humanize.Plural(j.Planned.Replicas, "replica"),
+		humanize.Bytes(j.Migrated.Bytes))
 	if isReplicaReduction(j) {
-		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas", ProgressBar(j.Progress), j.Migrated.Buckets, humanize.Plural(j.Planned.Buckets, "bucket"))
+		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas",
+			ProgressBar(j.Progress), j.Migrated.Buckets, humanize.Plural(j.Planned.Buckets, "bucket"))
 	}
 	if j.Rate >= 1 {
 		line += ", " + humanize.Bytes(int64(j.Rate)) + "/s"

@@ -139,7 +139,8 @@ func SpaceUsed(m *api.Node) string {
 // VerboseNodeList formats the output of 'unkai nodes --verbose'.
 func VerboseNodeList(n *api.NodeList) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "cluster %s, epoch %d, N:R:W %d:%d:%d, %d buckets", n.Cluster, n.Epoch, n.Quorum.N, n.Quorum.R, n.Quorum.W, n.Buckets)
+	fmt.Fprintf(&b, "cluster %s, epoch %d, N:R:W %d:%d:%d, %d buckets",
+		n.Cluster, n.Epoch, n.Quorum.N, n.Quorum.R, n.Quorum.W, n.Buckets)
 	if n.Migrating > 0 {
 		fmt.Fprintf(&b, ", %d migrating", n.Migrating)
 	}
@@ -218,7 +219,9 @@ func NodeNotes(m *api.Node, unreachable map[string]string) (notes []string) {
 		notes = append(notes, m.Forecast.Describe())
 	}
 	if previous := unreachable[m.Address()]; previous != "" && m.Alive && m.State == "recognised" {
-		notes = append(notes, fmt.Sprintf("empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s'", previous, previous, m.ID))
+		notes = append(notes, fmt.Sprintf(
+			"empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s'",
+			previous, previous, m.ID))
 	}
 	return notes
 }

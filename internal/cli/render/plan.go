@@ -35,12 +35,16 @@ func Plan(p *api.Plan, verbose bool) string {
 	writeLine := func(label, format string, args ...any) {
 		b.WriteString(Wrap(fmt.Sprintf("%-10s ", label)+names.ReplaceIDs(fmt.Sprintf(format, args...)), "           ") + "\n")
 	}
-	writeLine("tolerates:", "%s before, %s during, %s after", NodeFailures(p.NodeTolerance.Before), NodeFailures(p.NodeTolerance.During), NodeFailures(p.NodeTolerance.After))
+	writeLine("tolerates:", "%s before, %s during, %s after",
+		NodeFailures(p.NodeTolerance.Before), NodeFailures(p.NodeTolerance.During),
+		NodeFailures(p.NodeTolerance.After))
 	if z := p.ZoneTolerance; z != nil {
-		writeLine("", "%s before, %s during, %s after", formatZoneFailures(z.Before), formatZoneFailures(z.During), formatZoneFailures(z.After))
+		writeLine("", "%s before, %s during, %s after",
+			formatZoneFailures(z.Before), formatZoneFailures(z.During), formatZoneFailures(z.After))
 	}
 	if q := p.Quorum; q.Before != q.After {
-		writeLine("N:R:W:", "%d:%d:%d before, %d:%d:%d after", q.Before.N, q.Before.R, q.Before.W, q.After.N, q.After.R, q.After.W)
+		writeLine("N:R:W:", "%d:%d:%d before, %d:%d:%d after",
+			q.Before.N, q.Before.R, q.Before.W, q.After.N, q.After.R, q.After.W)
 	}
 	writeLine("time:", "%s", formatEstimate(p))
 	for _, w := range p.Warnings {
@@ -92,7 +96,9 @@ func formatEstimate(p *api.Plan) string {
 	case p.EstimatedSeconds == 0:
 		return "unknown: no throttle is set ('unkai job throttle'), and no recent unthrottled job moved enough data for an estimate"
 	case p.EstimateBasis != "last":
-		return fmt.Sprintf("about %s at the throttle of %s/s per node; longer if client load or slow disks limit the rate", Duration(p.EstimatedSeconds), humanize.Bytes(p.Throttle))
+		return fmt.Sprintf(
+			"about %s at the throttle of %s/s per node; longer if client load or slow disks limit the rate",
+			Duration(p.EstimatedSeconds), humanize.Bytes(p.Throttle))
 	}
 	return fmt.Sprintf("about %s at the rate of the last unthrottled job", Duration(p.EstimatedSeconds))
 }

@@ -24,7 +24,9 @@ func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 			notes.WriteString(Wrap("- "+humanize.Printable(text), "  ") + "\n")
 		}
 	}
-	hasLostNodes := slices.ContainsFunc(p.Nodes, func(n api.RecoveryNode) bool { return n.Condition == api.ConditionLost })
+	hasLostNodes := slices.ContainsFunc(p.Nodes, func(n api.RecoveryNode) bool {
+		return n.Condition == api.ConditionLost
+	})
 	mayBeStale := hasLostNodes && len(p.Suspect) > 0
 	for _, n := range p.Nodes {
 		condition, contact := n.Condition, ""
@@ -40,11 +42,14 @@ func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 	addNote(p.Resumes, "This recovery has already started.")
 	addNote(mayBeStale, "Writes that the lost nodes acknowledged after their last contact with a survivor are lost.")
 	addNote(true, "All nodes stop serving while they read and merge their stores.")
-	addNote(len(p.Suspect) > 0, "In suspect buckets, keys may be missing or have older values, and deleted keys may return.")
-	addNote(hasLostNodes || len(p.Suspect) > 0, "Changes that no survivor has seen are undone, so a revoked user may return.")
+	addNote(len(p.Suspect) > 0,
+		"In suspect buckets, keys may be missing or have older values, and deleted keys may return.")
+	addNote(hasLostNodes || len(p.Suspect) > 0,
+		"Changes that no survivor has seen are undone, so a revoked user may return.")
 	addNote(hasLostNodes && !p.FinishesUpgrade, "A lost node exits when it reaches a survivor. Lost nodes that reach only each other can still serve clients, "+
 		"so disable their services or keep them off the network.")
-	addNote(p.FinishesUpgrade, "Afterwards you cannot roll back to a release before 0.4.0, and gateways of such a release cannot connect.")
+	addNote(p.FinishesUpgrade,
+		"Afterwards you cannot roll back to a release before 0.4.0, and gateways of such a release cannot connect.")
 	addNote(p.FinishesUpgrade && hasLostNodes, "A lost node of such a release does not exit when it returns, and can still serve clients. "+
 		"Disable the services of all lost nodes, or keep them off the network.")
 	return fmt.Sprintf("%s\n%s\n%s", t, BucketCounts(p), notes.String())

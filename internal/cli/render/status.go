@@ -44,7 +44,12 @@ var headlineLabels = []string{"tolerates", "zones", "managers", "migrating"}
 // lines only for a terminal, because scripts search them for phrases.
 func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	var b strings.Builder
-	w := &statusWriter{table: tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0), names: names, terminal: terminal, verbose: verbose}
+	w := &statusWriter{
+		table:    tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0),
+		names:    names,
+		terminal: terminal,
+		verbose:  verbose,
+	}
 	w.addProcess(s)
 	for _, f := range s.Findings {
 		w.write(f.Label(), names.ReplaceIDs(f.Describe())+" ["+f.Code+"]")
@@ -57,7 +62,8 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	w.addAutoReplace(s)
 	w.addRepair(s)
 	if d := s.Manager; d != nil && d.IsLeader {
-		w.detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
+		w.detail("leader", "this node has been the leader of the managers since %s",
+			time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
 	}
 	_ = w.table.Flush() // Writes to memory cannot fail
 	if s.Job != nil {
@@ -106,7 +112,8 @@ func (w *statusWriter) addProcess(s *api.Status) {
 // addSettings adds the clock, the addresses, the certificate, the zone and the quorums.
 func (w *statusWriter) addSettings(s *api.Status) {
 	if c := s.Clock; c != nil && c.Verified {
-		w.detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
+		w.detail("cluster time",
+			"%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
 	}
 	w.detail("client address", "%s", s.Addresses.Listen)
 	if s.Addresses.Peer != "" {
@@ -126,10 +133,12 @@ func (w *statusWriter) addSettings(s *api.Status) {
 	if s.Incarnation > 0 {
 		incarnation = fmt.Sprintf("incarnation %d, ", s.Incarnation)
 	}
-	w.detail("cluster", "epoch %d, %s%d buckets, N:R:W %d:%d:%d", s.Epoch, incarnation, s.Buckets, s.Quorum.N, s.Quorum.R, s.Quorum.W)
+	w.detail("cluster", "epoch %d, %s%d buckets, N:R:W %d:%d:%d",
+		s.Epoch, incarnation, s.Buckets, s.Quorum.N, s.Quorum.R, s.Quorum.W)
 	// A small cluster with the default replication factor keeps its one-line summary.
 	if s.ConfiguredN > s.Quorum.N && (w.verbose || s.ConfiguredN != node.DefaultConfig().N) {
-		w.write("replication", fmt.Sprintf("%d replicas configured; each key has %d until more nodes join", s.ConfiguredN, s.Quorum.N))
+		w.write("replication", fmt.Sprintf("%d replicas configured; each key has %d until more nodes join",
+			s.ConfiguredN, s.Quorum.N))
 	}
 }
 
@@ -184,11 +193,13 @@ func (w *statusWriter) addNamespaces(s *api.Status) {
 			break
 		}
 		if ns.Prefix != "" {
-			w.detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, humanize.Printable(ns.Prefix), ns.Conflicts)
+			w.detail("namespace", "%d operations on %s at this node, %d reads found siblings",
+				ns.Operations, humanize.Printable(ns.Prefix), ns.Conflicts)
 		}
 	}
 	if a := s.Eventual; a != nil && a.Hints > 0 {
-		w.detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, humanize.Bytes(a.HintBytes))
+		w.detail("hints", "%d writes (%s) await handoff to nodes that were unreachable",
+			a.Hints, humanize.Bytes(a.HintBytes))
 	}
 }
 
@@ -205,9 +216,11 @@ func (w *statusWriter) addRepair(s *api.Status) {
 	}
 	w.detail("replicas", "%s", formatLastVerified(r))
 	for _, backlog := range r.PurgeBacklog {
-		w.detail("tombstones", "%d (%s) cannot be purged yet: %s", backlog.Items, humanize.Bytes(backlog.Bytes), w.names.ReplaceIDs(formatPurgeBlocker(&backlog)))
+		w.detail("tombstones", "%d (%s) cannot be purged yet: %s",
+			backlog.Items, humanize.Bytes(backlog.Bytes), w.names.ReplaceIDs(formatPurgeBlocker(&backlog)))
 	}
-	w.detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus", r.RecordsInstalled, r.RecordsSent, r.Rounds)
+	w.detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus",
+		r.RecordsInstalled, r.RecordsSent, r.Rounds)
 }
 
 func formatRefusal(r api.Refusal) string {

@@ -37,13 +37,16 @@ func (r *rates) add(other rates) {
 }
 
 func (r rates) String() string {
-	return fmt.Sprintf("%s reads/s, %s writes/s, %s failed/s", formatRate(r.reads), formatRate(r.writes), formatRate(r.failures))
+	return fmt.Sprintf("%s reads/s, %s writes/s, %s failed/s",
+		formatRate(r.reads), formatRate(r.writes), formatRate(r.failures))
 }
 
 // The memcached statistics that count as reads and as writes.
 var (
 	readCounts  = []string{"cmd_get"}
-	writeCounts = []string{"cmd_set", "cmd_touch", "delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses"}
+	writeCounts = []string{
+		"cmd_set", "cmd_touch", "delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses",
+	}
 )
 
 // nodeRates falls back to a node's history if its HTTP address is unreachable.
@@ -80,7 +83,10 @@ func ratesOf(prev, cur *Sample, id string) rates {
 // columnTitles lists the node table's columns by importance. A narrow terminal drops the last ones.
 // READS/S and WRITES/S count the requests of a node's own clients. SERVED/S counts the operations that it
 // runs for the clients of any node or gateway.
-var columnTitles = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "SERVED/S", "P99", "USED", "BUCKETS", "RTT", "CLIENTS", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
+var columnTitles = []string{
+	"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "SERVED/S", "P99", "USED", "BUCKETS", "RTT", "CLIENTS", "FAILED/S",
+	"ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR",
+}
 
 const (
 	textColumns = 3 // Number of leading columns that hold text

@@ -67,7 +67,10 @@ func formatGatewayTable(all []api.Gateway, limit, width int) []string {
 			p99 = render.Duration(seconds)
 		}
 		r := g.Report
-		rows = append(rows, []string{render.Truncate(g.Name(), 30), formatRate(r.ReadRate), formatRate(r.WriteRate), p99, formatRate(r.FailureRate), strconv.FormatInt(r.Connections, 10)})
+		rows = append(rows, []string{
+			render.Truncate(g.Name(), 30), formatRate(r.ReadRate), formatRate(r.WriteRate), p99,
+			formatRate(r.FailureRate), strconv.FormatInt(r.Connections, 10),
+		})
 	}
 	return strings.Split("\n"+strings.TrimSuffix(render.Grid(rows, 1, width), "\n"), "\n")
 }

@@ -85,7 +85,9 @@ func (s *Sample) historyCells(id string) (cells [3]string, sortKeys [3]float64) 
 		totalFailures += float64(n)
 	}
 	seconds := s.history.SampleSeconds
-	cells = [3]string{formatRate(totalFailures), formatSparkline(operations, seconds), formatSparkline(latencies, seconds)}
+	cells = [3]string{
+		formatRate(totalFailures), formatSparkline(operations, seconds), formatSparkline(latencies, seconds),
+	}
 	return cells, [3]float64{totalFailures, totalOperations, maxLatency}
 }
 
