@@ -93,7 +93,9 @@ type Response struct {
 func (c Client) fetch(ctx context.Context, method, path string, body []byte) (Response, error) {
 	r, err := c.fetchOnce(ctx, method, path, body)
 	if err == nil && r.Status == http.StatusNotFound && c.isGateway(ctx) {
-		return Response{}, errcode.Wrap(errcode.RouteNotFound, fmt.Errorf("%s is a gateway, but this command needs a node: pass a node's HTTP address with --http", c.Address))
+		return Response{}, errcode.Wrap(errcode.RouteNotFound, fmt.Errorf(
+			"%s is a gateway, but this command needs a node: pass a node's HTTP address with --http",
+			c.Address))
 	}
 	return r, err
 }
@@ -144,7 +146,9 @@ func (c Client) send(ctx context.Context, method, path string, body []byte) (*ht
 	return c.sendWithHeader(ctx, method, path, body, header)
 }
 
-func (c Client) sendWithHeader(ctx context.Context, method, path string, body []byte, header http.Header) (*http.Response, error) {
+func (c Client) sendWithHeader(
+	ctx context.Context, method, path string, body []byte, header http.Header,
+) (*http.Response, error) {
 	address, secure := c.HostPort(), strings.HasPrefix(c.Address, "https://")
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		return nil, InvalidError{fmt.Errorf("http: %q is not HOST:PORT, as in %s", address, DefaultAddress)}

@@ -40,12 +40,16 @@ func explainStatus(address string, r Response) error {
 	var err error
 	switch r.Status {
 	case http.StatusNotFound:
-		err = fmt.Errorf("the server at %s does not have this route: if it is a node, it runs an earlier release; use a node that runs this release", address)
+		err = fmt.Errorf("the server at %s does not have this route: if it is a node, it runs an earlier release; use a node that runs this release",
+			address)
 		if strings.Contains(message, "--metrics port") {
-			err = fmt.Errorf("%s is a --metrics port, which serves only metrics and health checks: pass the server's --http address", address)
+			err = fmt.Errorf(
+				"%s is a --metrics port, which serves only metrics and health checks: pass the server's --http address",
+				address)
 		}
 	case http.StatusUnauthorized:
-		err = fmt.Errorf("authentication failed at %s (%s): pass a file that contains NAME:PASSWORD with --login, such as the file login in the node's data directory", address, message)
+		err = fmt.Errorf("authentication failed at %s (%s): pass a file that contains NAME:PASSWORD with --login, such as the file login in the node's data directory",
+			address, message)
 	default:
 		err = fmt.Errorf("the node at %s returned %d %s: %s", address, r.Status, http.StatusText(r.Status), message)
 	}
@@ -68,12 +72,14 @@ func explainRequestError(address string, err error) error {
 	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED) && IsLoopback(address):
-		return fmt.Errorf("no node is listening at %s (connection refused): start one with 'unkai serve%s', or pass another node's address with --http", address, Client{Address: address}.HTTPFlag())
+		return fmt.Errorf("no node is listening at %s (connection refused): start one with 'unkai serve%s', or pass another node's address with --http",
+			address, Client{Address: address}.HTTPFlag())
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("no node is listening at %s (connection refused): it is stopped or restarting; "+
 			"if it is running, set its --http to an address that other hosts can reach", address)
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("the node at %s did not respond in time: it may be stalled or unreachable; pass another node's address with --http", address)
+		return fmt.Errorf("the node at %s did not respond in time: it may be stalled or unreachable; pass another node's address with --http",
+			address)
 	case isNotHTTP(err):
 		return notHTTPError{address, err}
 	}
@@ -116,5 +122,7 @@ type notHTTPError struct {
 }
 
 func (e notHTTPError) Error() string {
-	return fmt.Sprintf("the server at %s does not speak HTTP: pass a node's --http address, not its --listen or --peer address", e.address)
+	return fmt.Sprintf(
+		"the server at %s does not speak HTTP: pass a node's --http address, not its --listen or --peer address",
+		e.address)
 }

@@ -34,7 +34,9 @@ func (c *KeyClient) Close() { c.client.CloseIdleConnections() }
 
 // Send sends a GET, PUT or DELETE for key, and returns the response and its ETag. The header may
 // hold preconditions. If an error comes with a status, only the body is incomplete.
-func (c *KeyClient) Send(ctx context.Context, method, key, value string, header http.Header) (r Response, etag string, err error) {
+func (c *KeyClient) Send(
+	ctx context.Context, method, key, value string, header http.Header,
+) (r Response, etag string, err error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.keysURL+url.PathEscape(key), strings.NewReader(value))
 	if err != nil {
 		return Response{}, "", err

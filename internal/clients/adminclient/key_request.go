@@ -110,7 +110,9 @@ func parseVersion(h http.Header) (cas uint64, ok bool) {
 // requestKey sends one request for a key, and returns the response only if it reports success. It traces
 // the connection to classify a failure. A write without a response is in doubt only if the client had
 // connected, because only then can the server have received it.
-func (c Client) requestKey(ctx context.Context, method, key string, body []byte, header http.Header) (Response, http.Header, error) {
+func (c Client) requestKey(
+	ctx context.Context, method, key string, body []byte, header http.Header,
+) (Response, http.Header, error) {
 	var dialed, connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { dialed.Store(true) },
@@ -127,7 +129,8 @@ func (c Client) requestKey(ctx context.Context, method, key string, body []byte,
 	// the write counts as in doubt. After a handshakeError (TLS), the server has not read the request.
 	var notHTTP notHTTPError
 	if errors.As(err, &notHTTP) && !strings.Contains(notHTTP.cause.Error(), "malformed HTTP") { // The node may have crashed
-		err = fmt.Errorf("the server at %s closed the connection: it has stopped, or this is not its --http address", c.Address)
+		err = fmt.Errorf("the server at %s closed the connection: it has stopped, or this is not its --http address",
+			c.Address)
 	}
 	switch {
 	case err == nil:
@@ -150,7 +153,8 @@ func (c Client) requestKey(ctx context.Context, method, key string, body []byte,
 	case err != nil:
 		return Response{}, nil, fmt.Errorf("%w: the response from %s is incomplete: %w", temporary, c.Address, err)
 	case len(r.Body) > maxKeyResponseSize:
-		return Response{}, nil, fmt.Errorf("the response from %s is longer than %d bytes", c.Address, maxKeyResponseSize)
+		return Response{}, nil, fmt.Errorf("the response from %s is longer than %d bytes",
+			c.Address, maxKeyResponseSize)
 	}
 	return r, resp.Header, nil
 }

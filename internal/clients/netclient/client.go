@@ -250,7 +250,8 @@ func (c *Client) Do(ctx context.Context, b *unkai.Batch) {
 	}
 }
 
-var errUnsupportedOption = errors.New("the network client does not support NewCAS, Vivify, Recache, Invalidate or DropValue")
+var errUnsupportedOption = errors.New(
+	"the network client does not support NewCAS, Vivify, Recache, Invalidate or DropValue")
 
 // hasUnsupportedOption reports whether op has an option that changes its effect but is not sent.
 func hasUnsupportedOption(op *unkai.Op) bool {

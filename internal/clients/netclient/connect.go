@@ -48,7 +48,9 @@ func Connect(ctx context.Context, cfg *Config, addr string) (net.Conn, error) {
 	return cfg.connect(ctx, addr, func(fingerprint uint64) error { return cfg.Cluster.Check(addr, fingerprint) })
 }
 
-func (cfg *Config) connect(ctx context.Context, addr string, checkCluster func(fingerprint uint64) error) (net.Conn, error) {
+func (cfg *Config) connect(
+	ctx context.Context, addr string, checkCluster func(fingerprint uint64) error,
+) (net.Conn, error) {
 	if cfg.Username == "" {
 		return cfg.dialAddr(ctx, addr)
 	}
@@ -165,7 +167,8 @@ func (l credentials) authenticate(c net.Conn) error {
 // authenticateByText sends the text login. Its flags and TTL are not numbers: a login ignores both,
 // and a server that treats the request as a set rejects it.
 func (l credentials) authenticateByText(c net.Conn) error {
-	reply, err := sendTextRequest(c, fmt.Sprintf("set login - - %d\r\n%s %s\r\n", len(l.user)+1+len(l.password), l.user, l.password))
+	reply, err := sendTextRequest(c, fmt.Sprintf("set login - - %d\r\n%s %s\r\n",
+		len(l.user)+1+len(l.password), l.user, l.password))
 	if err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
@@ -179,7 +182,8 @@ func (l credentials) rejectionError(reply string) error {
 	if strings.HasPrefix(reply, "SERVER_ERROR") {
 		return fmt.Errorf("%w: %s", errLoginDeferred, humanize.ReplaceUnprintable(reply))
 	}
-	return fmt.Errorf("%w for user %s (%s)", ErrAuth, humanize.ReplaceUnprintable(l.user), humanize.ReplaceUnprintable(reply))
+	return fmt.Errorf("%w for user %s (%s)",
+		ErrAuth, humanize.ReplaceUnprintable(l.user), humanize.ReplaceUnprintable(reply))
 }
 
 type saslReply struct {
@@ -201,7 +205,8 @@ func sendSASLRequest(c net.Conn, opcode byte, key, value string) (saslReply, err
 	}
 	size := binary.BigEndian.Uint32(header[8:])
 	if header[0] != saslResponseMagic || size > maxLoginReply {
-		return saslReply{}, errors.New("the server does not speak the memcached binary protocol: use the --listen address of a node or gateway")
+		return saslReply{}, errors.New(
+			"the server does not speak the memcached binary protocol: use the --listen address of a node or gateway")
 	}
 	body := make([]byte, size)
 	_, err := io.ReadFull(c, body)

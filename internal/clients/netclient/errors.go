@@ -27,7 +27,8 @@ func (e deniedError) Error() string { return string(e) }
 func (deniedError) Unwrap() error { return ErrDenied }
 
 // deniedReply matches the wording that all releases use for a missing permission.
-var deniedReply = regexp.MustCompile(`^(SERVER_ERROR not applied:|CLIENT_ERROR) (user \S+|an unauthenticated client) may not `)
+var deniedReply = regexp.MustCompile(
+	`^(SERVER_ERROR not applied:|CLIENT_ERROR) (user \S+|an unauthenticated client) may not `)
 
 var (
 	errConnReplaced = errors.New("the connection has stopped responding")

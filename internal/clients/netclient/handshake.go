@@ -39,7 +39,9 @@ func (p *ClusterPin) Check(addr string, fingerprint uint64) error {
 	}
 	p.first.CompareAndSwap(nil, &pinnedCluster{fingerprint, addr})
 	if first := p.first.Load(); first.fingerprint != fingerprint {
-		return fmt.Errorf("%w than the one first reached at %s; check the addresses, and whether a node restarted without its data", ErrOtherCluster, first.addr)
+		return fmt.Errorf(
+			"%w than the one first reached at %s; check the addresses, and whether a node restarted without its data",
+			ErrOtherCluster, first.addr)
 	}
 	return nil
 }

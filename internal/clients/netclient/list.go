@@ -26,9 +26,14 @@ const (
 func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	limitsHashes := len(q.Only) > 0 || q.Last != 0
 	if len(q.Prefixes) > 1 || limitsHashes || q.Siblings || q.Kept {
-		return unkai.Page{}, fmt.Errorf("%w: the memcached port supports only one prefix, conditions and values", unkai.ErrQuestion)
+		return unkai.Page{}, fmt.Errorf("%w: the memcached port supports only one prefix, conditions and values",
+			unkai.ErrQuestion)
 	}
-	params := url.Values{"cursor": {strconv.FormatUint(q.First, 10)}, "where": q.Where, "limit": {strconv.Itoa(q.Limit)}}
+	params := url.Values{
+		"cursor": {strconv.FormatUint(q.First, 10)},
+		"where":  q.Where,
+		"limit":  {strconv.Itoa(q.Limit)},
+	}
 	if len(q.Prefixes) == 1 {
 		params.Set("prefix", string(q.Prefixes[0]))
 	}
@@ -83,7 +88,11 @@ func (r *replyReader) readPage(withValues bool) (page unkai.Page, err error) {
 		}
 		entry := unkai.Listed{
 			Size: int(p.parseUint(f[2], 31)),
-			Item: unkai.Item{Flags: uint32(p.parseUint(f[3], 32)), Expiry: p.parseTime(f[4]), CAS: p.parseUint(f[5], 64)},
+			Item: unkai.Item{
+				Flags:  uint32(p.parseUint(f[3], 32)),
+				Expiry: p.parseTime(f[4]),
+				CAS:    p.parseUint(f[5], 64),
+			},
 		}
 		if entry.Key, err = base64.StdEncoding.AppendDecode(nil, f[1]); err != nil || p.failed {
 			return page, unexpectedReplyError(line)

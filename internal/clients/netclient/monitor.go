@@ -36,7 +36,9 @@ func (c *Client) pollRoutes(delay time.Duration) {
 		ctx, cancel := context.WithTimeout(c.ctx, routesInterval)
 		v := c.view.Load()
 		// The argument lists the nodes to avoid, which are the late ones.
-		source := v.pickAnyNode(slices.DeleteFunc(slices.Clone(v.nodes), func(n *node) bool { return !n.isLate.Load() }))
+		source := v.pickAnyNode(slices.DeleteFunc(slices.Clone(v.nodes), func(n *node) bool {
+			return !n.isLate.Load()
+		}))
 		// After any other failure the old table stays in use, which costs at most one hop.
 		if err := c.refreshRoutes(ctx, source); errors.Is(err, context.DeadlineExceeded) {
 			wasDown := source.isDown.Swap(true)
