@@ -70,9 +70,9 @@ func New(system func() int64, log *slog.Logger) *Clock {
 // expiration time that is computed from it is never too early.
 func (c *Clock) Now() int64 { return c.Monotonic() + c.estimate.Load().Hi }
 
-// TTLBase returns the time from which a TTL counts. It equals Now, unless the system clock of a single node has jumped
-// ahead. That node ignores the jump, but adopts it when it restarts, which must not shorten the TTLs set since the jump.
-// It must not decide whether a time has passed, because the jump may be wrong.
+// TTLBase returns the time from which a TTL counts. It equals Now, unless the system clock of a single node has
+// jumped ahead. That node ignores the jump, but adopts it when it restarts, which must not shorten the TTLs set
+// since the jump. It must not decide whether a time has passed, because the jump may be wrong.
 func (c *Clock) TTLBase() int64 { return c.Now() + c.TTLLead() }
 
 // TTLLead returns how far TTLBase is ahead of Now.
@@ -142,7 +142,9 @@ func (c *Clock) updateLocked() {
 		isNonMember := len(c.members) > 0 && !c.isMember(id)
 		return now-s.MeasuredAt > SampleLifetime || isNonMember
 	})
-	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool { return now-cl.at > SampleLifetime || !c.isMember(id) })
+	maps.DeleteFunc(c.claims, func(id unkai.NodeID, cl claim) bool {
+		return now-cl.at > SampleLifetime || !c.isMember(id)
+	})
 	if !c.isFollowing {
 		c.publishState(c.state.Vote(now, own, len(c.members), slices.Collect(maps.Values(c.samples))))
 		lead := int64(0)
@@ -174,7 +176,8 @@ func (c *Clock) publishState(next clocksync.State) {
 	}
 	c.steps.Add(1)
 	if old.Confidence == clocksync.Verified && !old.Agrees(next.Interval) {
-		c.log.Warn("cluster time stepped to follow the majority of the nodes' clocks", "step", toDuration(next.Gap(old.Interval)),
+		c.log.Warn("cluster time stepped to follow the majority of the nodes' clocks",
+			"step", toDuration(next.Gap(old.Interval)),
 			"hint", "check that the nodes' clocks are correct, because keys expire by the cluster time")
 	}
 }

@@ -35,7 +35,11 @@ func (c *Clock) Read() *Reading {
 
 // toSample converts a reading that was taken between two monotonic times.
 func (r *Reading) toSample(sent, received int64) clocksync.Sample {
-	s := clocksync.Sample{MeasuredAt: sent, RoundTrip: received - sent, System: clocksync.Interval{Lo: r.System - received, Hi: r.System - sent}}
+	s := clocksync.Sample{
+		MeasuredAt: sent,
+		RoundTrip:  received - sent,
+		System:     clocksync.Interval{Lo: r.System - received, Hi: r.System - sent},
+	}
 	s.Cluster.Interval = clocksync.Interval{Lo: r.Earliest - received, Hi: r.Latest - sent}
 	switch {
 	case r.Earliest == 0: // the confidence stays Unknown
@@ -56,7 +60,10 @@ func (c *Clock) RecordReply(id unkai.NodeID, sent int64, r *Reading) {
 // RecordTimestamp records a timestamp that a node took from its system clock at most maxAge
 // milliseconds before it replied. Nodes of 0.2.0 and earlier reveal no more than that.
 func (c *Clock) RecordTimestamp(id unkai.NodeID, sent, timestamp, maxAge int64) {
-	c.recordSample(id, clocksync.Sample{MeasuredAt: sent, System: clocksync.Interval{Lo: timestamp - c.Monotonic(), Hi: timestamp + maxAge - sent}})
+	c.recordSample(id, clocksync.Sample{
+		MeasuredAt: sent,
+		System:     clocksync.Interval{Lo: timestamp - c.Monotonic(), Hi: timestamp + maxAge - sent},
+	})
 }
 
 func (c *Clock) recordSample(id unkai.NodeID, s clocksync.Sample) {

@@ -75,7 +75,8 @@ func (c *Clock) logChanges(f findings) {
 	c.logged = f
 	switch {
 	case f.isSkewed() && !old.isSkewed():
-		c.log.Warn("system clock differs from the cluster time and is ignored", "offset", toDuration(f.offset), "hint", c.chooseHint())
+		c.log.Warn("system clock differs from the cluster time and is ignored",
+			"offset", toDuration(f.offset), "hint", c.chooseHint())
 	case !f.isSkewed() && old.isSkewed():
 		c.log.Info("system clock no longer differs from the cluster time")
 	}
@@ -87,7 +88,8 @@ func (c *Clock) logChanges(f findings) {
 	}
 	for _, id := range c.members {
 		if offset := f.peers[id]; offset != 0 && old.peers[id] == 0 {
-			c.log.Warn("clock of another node differs from the cluster time", "node", id.String(), "offset", toDuration(offset), "hint", skewHint)
+			c.log.Warn("clock of another node differs from the cluster time",
+				"node", id.String(), "offset", toDuration(offset), "hint", skewHint)
 		}
 	}
 }
@@ -97,7 +99,11 @@ func (c *Clock) Status() api.ClockStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := c.findProblems(c.measureSystem(), c.Monotonic())
-	out := api.ClockStatus{Time: c.Now(), Verified: c.state.Confidence == clocksync.Verified, Offset: float64(f.offset) / 1000}
+	out := api.ClockStatus{
+		Time:     c.Now(),
+		Verified: c.state.Confidence == clocksync.Verified,
+		Offset:   float64(f.offset) / 1000,
+	}
 	var wrong []string
 	if f.isSkewed() {
 		wrong = append(wrong, "the system clock is "+describeOffset(f.offset)+" and is ignored")

@@ -31,7 +31,9 @@ func (ctl *Controller) attachNewNodes(ctx context.Context, top *topology.Topolog
 
 // planAttach returns the change that attaches new nodes, once the attach delay has passed and the
 // change is safe. It also returns the nodes' loads, and false if nothing should be attached now.
-func (ctl *Controller) planAttach(ctx context.Context, top *topology.Topology) (topology.Change, []topology.NodeLoad, bool) {
+func (ctl *Controller) planAttach(
+	ctx context.Context, top *topology.Topology,
+) (topology.Change, []topology.NodeLoad, bool) {
 	now := time.Now()
 	var ready []unkai.NodeID
 	latest := time.Time{}
@@ -80,7 +82,9 @@ func (ctl *Controller) planAttach(ctx context.Context, top *topology.Topology) (
 // checkAttach returns an error if c is unsafe to start automatically, and otherwise c without full
 // receivers. It is unsafe while an attached node is unreachable: some buckets would trade a live
 // replica for the new node and lose their quorum if that failed too, as a crash-looping node does.
-func (ctl *Controller) checkAttach(ctx context.Context, top *topology.Topology, c topology.Change) (topology.Change, []topology.NodeLoad, error) {
+func (ctl *Controller) checkAttach(
+	ctx context.Context, top *topology.Topology, c topology.Change,
+) (topology.Change, []topology.NodeLoad, error) {
 	for _, m := range top.AttachedNodes() {
 		if !ctl.cfg.Nodes.IsReachable(m.ID) {
 			return c, nil, fmt.Errorf("node %v is unreachable, and moving buckets off live replicas now would risk their quorum; restart, "+
@@ -102,7 +106,9 @@ func (ctl *Controller) checkAttach(ctx context.Context, top *topology.Topology, 
 
 // planWithoutFullNodes plans c and excludes receivers that lack free space, as long as other nodes
 // can take their buckets. It never excludes c.Nodes. One full node thus does not block the job.
-func planWithoutFullNodes(top *topology.Topology, c topology.Change, loads []topology.NodeLoad) (topology.Change, topology.Plan, error) {
+func planWithoutFullNodes(
+	top *topology.Topology, c topology.Change, loads []topology.NodeLoad,
+) (topology.Change, topology.Plan, error) {
 	for {
 		plan, err := top.Plan(c, loads)
 		if err != nil || len(plan.NoSpace) == 0 || slices.ContainsFunc(plan.NoSpace, func(id unkai.NodeID) bool {

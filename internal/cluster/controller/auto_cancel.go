@@ -27,7 +27,8 @@ func (ctl *Controller) cancelStalledJob(ctx context.Context, top *topology.Topol
 	})
 	if committed {
 		ctl.cfg.Log.Warn("cancelled an automatic job because nodes stayed unreachable",
-			"job", top.Job.ID, "kind", string(top.Job.Kind), "nodes", api.FormatNodeIDs(overdue), "silent_for", time.Since(ctl.unreachableSince[overdue[0]]).Round(time.Second),
+			"job", top.Job.ID, "kind", string(top.Job.Kind), "nodes", api.FormatNodeIDs(overdue),
+			"silent_for", time.Since(ctl.unreachableSince[overdue[0]]).Round(time.Second),
 			"hint", "the nodes receive their buckets when they return; run 'unkai detach' for any that will not")
 	}
 	return committed

@@ -73,7 +73,12 @@ func (ctl *Controller) setLeader(isLeader bool) {
 
 // New returns a Controller.
 func New(cfg Config) *Controller {
-	return &Controller{cfg: cfg, joinedAt: map[unkai.NodeID]time.Time{}, unreachableSince: map[unkai.NodeID]time.Time{}, changed: wait.NewSignal()}
+	return &Controller{
+		cfg:              cfg,
+		joinedAt:         map[unkai.NodeID]time.Time{},
+		unreachableSince: map[unkai.NodeID]time.Time{},
+		changed:          wait.NewSignal(),
+	}
 }
 
 // NotifyChange signals a new topology or a change in a node's reachability. It does not block.
@@ -279,10 +284,13 @@ func (ctl *Controller) removeDrainedNodes(ctx context.Context, top *topology.Top
 }
 
 // startAutoJob starts c as an automatic job, and reports whether it did.
-func (ctl *Controller) startAutoJob(ctx context.Context, top *topology.Topology, c topology.Change, loads []topology.NodeLoad) bool {
+func (ctl *Controller) startAutoJob(
+	ctx context.Context, top *topology.Topology, c topology.Change, loads []topology.NodeLoad,
+) bool {
 	size := top.EstimateBucketSizes(loads)
 	if len(c.FullNodes) > 0 {
-		ctl.cfg.Log.Info("the new job skips nodes that are full", "change", string(c.Kind), "nodes", api.FormatNodeIDs(c.FullNodes),
+		ctl.cfg.Log.Info("the new job skips nodes that are full",
+			"change", string(c.Kind), "nodes", api.FormatNodeIDs(c.FullNodes),
 			"hint", "free up space on them, then run 'unkai rebalance'")
 	}
 	return ctl.changeTopology(ctx, top, string(c.Kind)+" nodes", func(t *topology.Topology) (topology.Topology, error) {
@@ -295,7 +303,9 @@ func (ctl *Controller) startAutoJob(ctx context.Context, top *topology.Topology,
 }
 
 // changeTopology commits f's result and reports success. It does nothing if top is out of date.
-func (ctl *Controller) changeTopology(ctx context.Context, top *topology.Topology, action string, f func(*topology.Topology) (topology.Topology, error)) bool {
+func (ctl *Controller) changeTopology(
+	ctx context.Context, top *topology.Topology, action string, f func(*topology.Topology) (topology.Topology, error),
+) bool {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	next, err := ctl.cfg.Managers.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
@@ -315,7 +325,9 @@ func (ctl *Controller) changeTopology(ctx context.Context, top *topology.Topolog
 		if isNotable(top, next) {
 			level = slog.LevelInfo
 		}
-		ctl.cfg.Log.Log(ctx, level, "topology changed", "change", action, "epoch", next.Epoch, "nodes", len(next.Nodes), "moving", next.CountMigrating(), "managers", len(next.Managers))
+		ctl.cfg.Log.Log(ctx, level, "topology changed",
+			"change", action, "epoch", next.Epoch, "nodes", len(next.Nodes), "moving", next.CountMigrating(),
+			"managers", len(next.Managers))
 	}
 	return err == nil
 }

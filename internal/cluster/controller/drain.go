@@ -22,14 +22,18 @@ const drainCheckTimeout = 5 * time.Second
 // After Config.DrainTimeout, only a possible handoff delays the removal.
 // A waiting node remains a member, so it follows the topology and forwards requests.
 // Unreachable and slow (isSkipped) drained nodes are returned and are not waited for.
-func (ctl *Controller) checkDraining(ctx context.Context, top *topology.Topology) (unreachable []unkai.NodeID, mustWait bool) {
+func (ctl *Controller) checkDraining(
+	ctx context.Context, top *topology.Topology,
+) (unreachable []unkai.NodeID, mustWait bool) {
 	drained := ctl.trackDrained(top)
 	unreachable = slices.DeleteFunc(slices.Clone(drained), ctl.isUsable)
 	timedOut := time.Since(ctl.drainedAt) >= ctl.cfg.DrainTimeout
 	if timedOut && !top.MayHaveEventualRecords() {
 		return unreachable, false
 	}
-	reachable := slices.DeleteFunc(slices.Clone(drained), func(id unkai.NodeID) bool { return slices.Contains(unreachable, id) })
+	reachable := slices.DeleteFunc(slices.Clone(drained), func(id unkai.NodeID) bool {
+		return slices.Contains(unreachable, id)
+	})
 	return unreachable, slices.Contains(peer.FanOut(ctx, reachable, drainCheckTimeout, func(ctx context.Context, id unkai.NodeID) bool {
 		return ctl.cfg.Nodes.IsStillDraining(ctx, id, top.Epoch, timedOut)
 	}), true)

@@ -100,7 +100,8 @@ func (ctl *Controller) replaceManagers(ctx context.Context, top *topology.Topolo
 	if slices.Equal(managers, top.Managers) || 2*len(down) >= len(managers) {
 		return
 	}
-	ctl.changeTopology(ctx, top, "replace managers", func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(unreachable...), nil })
+	ctl.changeTopology(ctx, top, "replace managers",
+		func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(unreachable...), nil })
 }
 
 // addMissingManagers elects the managers that an earlier change left out because too many nodes
@@ -115,7 +116,8 @@ func (ctl *Controller) addMissingManagers(ctx context.Context, top *topology.Top
 	if next.HasTooFewManagers() || slices.ContainsFunc(slices.Concat(top.Managers, next.Managers), isDown) {
 		return
 	}
-	ctl.changeTopology(ctx, top, "add managers", func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(down...), nil })
+	ctl.changeTopology(ctx, top, "add managers",
+		func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(down...), nil })
 }
 
 // isSkipped reports whether jobs treat a slow node as down. Slowness never starts a replacement.

@@ -97,7 +97,9 @@ func isRebuildJob(top *topology.Topology, unreachable []unkai.NodeID) bool {
 // summarizeClients reports whether any node has clients, whether a reachable node has not
 // responded, and which nodes are unreachable. The controller also counts a slow node as unreachable if
 // jobs skip it (isUsable).
-func summarizeClients(top *topology.Topology, reports map[unkai.Seat]*TransferProgress, isReachable func(unkai.NodeID) bool) (hasClients, missingReport bool, unreachable []unkai.NodeID) {
+func summarizeClients(
+	top *topology.Topology, reports map[unkai.Seat]*TransferProgress, isReachable func(unkai.NodeID) bool,
+) (hasClients, missingReport bool, unreachable []unkai.NodeID) {
 	for _, m := range top.Nodes {
 		switch report, ok := reports[m.Seat]; {
 		case ok:
@@ -137,7 +139,9 @@ type TransferProgress struct {
 }
 
 // fetchProgress returns the transfer progress of those nodes that are at top's epoch.
-func (ctl *Controller) fetchProgress(ctx context.Context, top *topology.Topology, nodes []topology.Node) map[unkai.Seat]*TransferProgress {
+func (ctl *Controller) fetchProgress(
+	ctx context.Context, top *topology.Topology, nodes []topology.Node,
+) map[unkai.Seat]*TransferProgress {
 	out := map[unkai.Seat]*TransferProgress{}
 	for i, report := range peer.FanOut(ctx, nodes, progressTimeout, func(ctx context.Context, n topology.Node) *TransferProgress {
 		if ctl.isSkipped(n.ID) {

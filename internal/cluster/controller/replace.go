@@ -21,7 +21,9 @@ import (
 // the remaining nodes.
 func (ctl *Controller) replaceDeadNode(ctx context.Context, top *topology.Topology) {
 	if c, loads, ok := ctl.planReplacement(ctx, top); ok {
-		ctl.cfg.Log.Warn("automatically replacing a dead node", "change", string(c.Kind), "nodes", api.FormatNodeIDs(c.Nodes), "silent_for", time.Since(ctl.unreachableSince[c.Nodes[0]]).Round(time.Second))
+		ctl.cfg.Log.Warn("automatically replacing a dead node",
+			"change", string(c.Kind), "nodes", api.FormatNodeIDs(c.Nodes),
+			"silent_for", time.Since(ctl.unreachableSince[c.Nodes[0]]).Round(time.Second))
 		ctl.startAutoJob(ctx, top, c, loads)
 	}
 }
@@ -53,14 +55,17 @@ func (ctl *Controller) raiseAutoReplaceDelay(ctx context.Context, top *topology.
 		return t.SetAutoReplace(ctl.cfg.MinAutoReplace.Milliseconds())
 	})
 	if committed {
-		ctl.cfg.Log.Warn("raised the auto-replace delay to the minimum", "asked", AutoReplaceDelay(top), "after", ctl.cfg.MinAutoReplace)
+		ctl.cfg.Log.Warn("raised the auto-replace delay to the minimum",
+			"asked", AutoReplaceDelay(top), "after", ctl.cfg.MinAutoReplace)
 	}
 	return committed
 }
 
 // planReplacement returns the change that replaces a dead node. It requires that exactly one node
 // is dead, no other node reaches it, and the receivers have enough free space.
-func (ctl *Controller) planReplacement(ctx context.Context, top *topology.Topology) (topology.Change, []topology.NodeLoad, bool) {
+func (ctl *Controller) planReplacement(
+	ctx context.Context, top *topology.Topology,
+) (topology.Change, []topology.NodeLoad, bool) {
 	dead := ctl.deadNodes(top)
 	if len(dead) == 0 {
 		ctl.replaceBlocked = ""
@@ -90,7 +95,9 @@ func (ctl *Controller) planReplacement(ctx context.Context, top *topology.Topolo
 
 // confirmSingleFailure returns an error unless exactly one node has failed and no node reaches it. loads is indexed
 // like top.Nodes.
-func (ctl *Controller) confirmSingleFailure(top *topology.Topology, dead []unkai.NodeID, loads []topology.NodeLoad) error {
+func (ctl *Controller) confirmSingleFailure(
+	top *topology.Topology, dead []unkai.NodeID, loads []topology.NodeLoad,
+) error {
 	for i, l := range loads {
 		switch m := top.Nodes[i]; {
 		case l.Alive || slices.Contains(dead, m.ID):
@@ -120,14 +127,17 @@ func (ctl *Controller) confirmSingleFailure(top *topology.Topology, dead []unkai
 
 // planReplaceOrDetach replaces the dead node with a spare if possible, because no other bucket
 // moves then. Otherwise it detaches the node, which spreads its buckets over the remaining nodes.
-func (ctl *Controller) planReplaceOrDetach(top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad) (topology.Change, error) {
+func (ctl *Controller) planReplaceOrDetach(
+	top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad,
+) (topology.Change, error) {
 	c, reasons := ctl.pickSpare(top, dead, loads)
 	if c.Kind != "" {
 		return c, nil
 	}
 	c = topology.Change{Kind: topology.KindDetach, Nodes: []unkai.NodeID{dead}}
 	if remaining := len(top.AttachedNodes()) - 1; remaining < top.N {
-		reasons = append(reasons, fmt.Sprintf("only %d nodes would remain, too few for %d replicas of each key", remaining, top.N))
+		reasons = append(reasons, fmt.Sprintf("only %d nodes would remain, too few for %d replicas of each key",
+			remaining, top.N))
 	} else if c, err := checkReplacement(top, c, loads); err != nil {
 		reasons = append(reasons, err.Error())
 	} else {
@@ -135,7 +145,8 @@ func (ctl *Controller) planReplaceOrDetach(top *topology.Topology, dead unkai.No
 	}
 	for _, m := range top.Nodes {
 		if m.State == topology.Recognised && m.ManualAttach && ctl.cfg.Nodes.IsReachable(m.ID) {
-			reasons = append(reasons, fmt.Sprintf("node %v is empty but has --attach manual; run 'unkai replace %v %v'", m.ID, dead, m.ID))
+			reasons = append(reasons, fmt.Sprintf("node %v is empty but has --attach manual; run 'unkai replace %v %v'",
+				m.ID, dead, m.ID))
 		}
 	}
 	return topology.Change{}, errors.New(strings.Join(reasons, "; "))
@@ -151,7 +162,9 @@ type spareChoice struct {
 
 // pickSpare returns the change that replaces dead with the first suitable spare, or else the reason
 // against each. It records the choice, so that the forecast matches the action.
-func (ctl *Controller) pickSpare(top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad) (topology.Change, []string) {
+func (ctl *Controller) pickSpare(
+	top *topology.Topology, dead unkai.NodeID, loads []topology.NodeLoad,
+) (topology.Change, []string) {
 	var reasons []string
 	ctl.choice = spareChoice{dead: dead, candidates: ctl.spareNodes(top, dead), at: time.Now()}
 	for _, spare := range ctl.choice.candidates {

@@ -24,7 +24,9 @@ func (ctl *Controller) rereplicate(ctx context.Context, top *topology.Topology) 
 // planRereplication returns the change for rereplicate, if one is needed and safe. It plans once per epoch. It
 // waits while a node that has buckets is unreachable, or while an empty node is about to be attached. A retired
 // node has no buckets, so it may be unreachable.
-func (ctl *Controller) planRereplication(ctx context.Context, top *topology.Topology) (c topology.Change, loads []topology.NodeLoad, ok bool) {
+func (ctl *Controller) planRereplication(
+	ctx context.Context, top *topology.Topology,
+) (c topology.Change, loads []topology.NodeLoad, ok bool) {
 	if ctl.rereplicateEpoch == top.Epoch {
 		return c, nil, false
 	}

@@ -30,7 +30,8 @@ func (ctl *Controller) cancelReplacement(ctx context.Context, top *topology.Topo
 	}
 	if ctl.changeTopology(ctx, top, "cancel a job", func(t *topology.Topology) (topology.Topology, error) { return t.CancelAutoReplace(unreachable...) }) {
 		ctl.cfg.Log.Warn("cancelled an automatic replacement because the node is up again",
-			"job", top.Job.ID, "kind", string(top.Job.Kind), "node", id.String(), "buckets_moved", top.Job.Migrated.Buckets)
+			"job", top.Job.ID, "kind", string(top.Job.Kind), "node", id.String(),
+			"buckets_moved", top.Job.Migrated.Buckets)
 	}
 	return true
 }

@@ -18,7 +18,13 @@ type bucketSummary struct {
 // if the topology has changed.
 func (ctl *Controller) summarizeBuckets(top *topology.Topology) *bucketSummary {
 	if ctl.summary.top != top || ctl.summary.epoch != top.Epoch {
-		ctl.summary = bucketSummary{top: top, epoch: top.Epoch, migrating: top.CountMigrating(), pendingDeletes: top.HasPendingDeletes(), underReplicated: top.CountUnderReplicated() > 0}
+		ctl.summary = bucketSummary{
+			top:             top,
+			epoch:           top.Epoch,
+			migrating:       top.CountMigrating(),
+			pendingDeletes:  top.HasPendingDeletes(),
+			underReplicated: top.CountUnderReplicated() > 0,
+		}
 	}
 	return &ctl.summary
 }

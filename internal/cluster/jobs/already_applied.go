@@ -69,8 +69,14 @@ func isInProgress(t *topology.Topology, c topology.Change) bool {
 
 func newNoOpPlan(t *topology.Topology, c topology.Change, reason string) api.Plan {
 	out := api.Plan{
-		Kind: string(c.Kind), Nodes: api.FormatNodeIDs(c.Nodes), Epoch: uint32(t.Epoch), Throttle: t.Throttle, NoOpReason: reason,
-		Flows: []api.Flow{}, NodeChanges: []api.NodeChange{}, Warnings: []string{},
+		Kind:        string(c.Kind),
+		Nodes:       api.FormatNodeIDs(c.Nodes),
+		Epoch:       uint32(t.Epoch),
+		Throttle:    t.Throttle,
+		NoOpReason:  reason,
+		Flows:       []api.Flow{},
+		NodeChanges: []api.NodeChange{},
+		Warnings:    []string{},
 	}
 	out.Quorum.Before.N, out.Quorum.Before.R, out.Quorum.Before.W = t.Quorum()
 	out.Quorum.After = out.Quorum.Before

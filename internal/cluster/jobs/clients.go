@@ -19,7 +19,8 @@ func (o *Operator) drainWaitReasons(top *topology.Topology) (out []string) {
 	}
 	for _, id := range top.DrainedNodes() {
 		if c := o.cfg.Nodes.ClientCount(id); c > 0 && o.cfg.Nodes.IsReachable(id) {
-			out = append(out, fmt.Sprintf("%s to disconnect from drained node %v (at most %.0f seconds)", humanize.Plural(c, "client"), id, o.cfg.DrainTimeout.Seconds()))
+			out = append(out, fmt.Sprintf("%s to disconnect from drained node %v (at most %.0f seconds)",
+				humanize.Plural(c, "client"), id, o.cfg.DrainTimeout.Seconds()))
 		}
 	}
 	return out
@@ -36,7 +37,8 @@ func (o *Operator) clientWarnings(top *topology.View, p *topology.Plan, loads []
 		if l.Clients == 1 {
 			verb = "is"
 		}
-		out = append(out, fmt.Sprintf("%s %s connected to node %v; point clients at other nodes. Once drained, the node serves them for at most %.0f more seconds", humanize.Plural(l.Clients, "client"), verb, id, o.cfg.DrainTimeout.Seconds()))
+		out = append(out, fmt.Sprintf("%s %s connected to node %v; point clients at other nodes. Once drained, the node serves them for at most %.0f more seconds",
+			humanize.Plural(l.Clients, "client"), verb, id, o.cfg.DrainTimeout.Seconds()))
 	}
 	return out
 }

@@ -19,17 +19,37 @@ import (
 
 func (o *Operator) describePlan(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) api.Plan {
 	out := api.Plan{
-		Kind: string(p.Kind), Nodes: api.FormatNodeIDs(p.Change.Nodes), Peers: o.peerAddrs(p.Change.Nodes), Weight: p.Weight, Zone: p.Zone, Replicas: p.Replicas, Epoch: uint32(p.Epoch),
-		Moves: api.MigrationSize(p.Size), Throttle: top.Throttle, EstimatedSeconds: float64(p.ExpectedMillis) / 1000, EstimateBasis: string(p.EstimateBasis), GivenUpBuckets: p.GivenUpBuckets,
-		Flows: make([]api.Flow, len(p.Transfers)), NodeChanges: make([]api.NodeChange, len(p.Nodes)),
+		Kind:             string(p.Kind),
+		Nodes:            api.FormatNodeIDs(p.Change.Nodes),
+		Peers:            o.peerAddrs(p.Change.Nodes),
+		Weight:           p.Weight,
+		Zone:             p.Zone,
+		Replicas:         p.Replicas,
+		Epoch:            uint32(p.Epoch),
+		Moves:            api.MigrationSize(p.Size),
+		Throttle:         top.Throttle,
+		EstimatedSeconds: float64(p.ExpectedMillis) / 1000,
+		EstimateBasis:    string(p.EstimateBasis),
+		GivenUpBuckets:   p.GivenUpBuckets,
+		Flows:            make([]api.Flow, len(p.Transfers)),
+		NodeChanges:      make([]api.NodeChange, len(p.Nodes)),
 	}
 	q := &out.Quorum
 	q.Before.N, q.Before.R, q.Before.W = top.Quorum()
 	q.After.N, q.After.R, q.After.W = p.Quorum()
-	out.NodeTolerance = api.ToleranceChange{Before: p.ToleranceBefore, During: p.ToleranceDuring, After: p.ToleranceAfter}
+	out.NodeTolerance = api.ToleranceChange{
+		Before: p.ToleranceBefore,
+		During: p.ToleranceDuring,
+		After:  p.ToleranceAfter,
+	}
 	out.ZoneTolerance = (*api.ToleranceChange)(p.Zones)
 	for i, f := range p.Transfers {
-		out.Flows[i] = api.Flow{To: f.To.String(), ToPeer: o.cfg.Nodes.PeerAddr(f.To), Buckets: f.Size.Buckets, Bytes: f.Size.Bytes}
+		out.Flows[i] = api.Flow{
+			To:      f.To.String(),
+			ToPeer:  o.cfg.Nodes.PeerAddr(f.To),
+			Buckets: f.Size.Buckets,
+			Bytes:   f.Size.Bytes,
+		}
 		if f.From != 0 {
 			out.Flows[i].From, out.Flows[i].FromPeer = f.From.String(), o.cfg.Nodes.PeerAddr(f.From)
 		}
@@ -37,10 +57,16 @@ func (o *Operator) describePlan(top *topology.Topology, p *topology.Plan, loads 
 	for i, s := range p.Nodes {
 		to := &out.NodeChanges[i]
 		*to = api.NodeChange{
-			Node: s.Node.String(), Peer: o.cfg.Nodes.PeerAddr(s.Node), State: s.State.String(), Weight: s.Weight,
-			ReplicasBefore: s.ReplicasBefore, ReplicasAfter: s.ReplicasAfter, IdealAfter: s.IdealAfter, IdealBefore: s.IdealBefore,
-			Bytes:      api.SizeChange{Before: s.BytesBefore, Peak: s.BytesPeak, After: s.BytesAfter},
-			StoreBytes: api.SizeChange{Before: s.UsedBefore, Peak: s.UsedPeak, After: s.UsedAfter},
+			Node:           s.Node.String(),
+			Peer:           o.cfg.Nodes.PeerAddr(s.Node),
+			State:          s.State.String(),
+			Weight:         s.Weight,
+			ReplicasBefore: s.ReplicasBefore,
+			ReplicasAfter:  s.ReplicasAfter,
+			IdealAfter:     s.IdealAfter,
+			IdealBefore:    s.IdealBefore,
+			Bytes:          api.SizeChange{Before: s.BytesBefore, Peak: s.BytesPeak, After: s.BytesAfter},
+			StoreBytes:     api.SizeChange{Before: s.UsedBefore, Peak: s.UsedPeak, After: s.UsedAfter},
 		}
 		if s.State == topology.Leaving {
 			to.State = "removed"
@@ -87,22 +113,30 @@ func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.Nod
 	lost := top.CountLost()
 	warn(lost > 0 && !p.GiveUpLost, "%d buckets have permanently lost their quorum and will not move; 'unkai rebalance --give-up-lost' "+
 		"makes them available with the remaining data", lost)
-	warn(after < before && p.Kind != topology.KindReplicas, "fewer than %d nodes remain: each key will have %s instead of %d", top.N, humanize.Plural(after, "replica"), before)
+	warn(after < before && p.Kind != topology.KindReplicas,
+		"fewer than %d nodes remain: each key will have %s instead of %d",
+		top.N, humanize.Plural(after, "replica"), before)
 	missingNodes := p.Replicas - len(top.AttachedNodes())
-	warn(missingNodes > 0, "each key will have %s until %s", humanize.Plural(after, "replica"), formatJoining(missingNodes))
-	warn(p.ToleranceAfter < p.ToleranceBefore, "fault tolerance after the job drops to %d (from %d) node failures", max(p.ToleranceAfter, 0), max(p.ToleranceBefore, 0))
-	warn(p.ToleranceDuring < p.ToleranceBefore, "fault tolerance during the job drops to %d (from %d) node failures", max(p.ToleranceDuring, 0), max(p.ToleranceBefore, 0))
+	warn(missingNodes > 0, "each key will have %s until %s",
+		humanize.Plural(after, "replica"), formatJoining(missingNodes))
+	warn(p.ToleranceAfter < p.ToleranceBefore, "fault tolerance after the job drops to %d (from %d) node failures",
+		max(p.ToleranceAfter, 0), max(p.ToleranceBefore, 0))
+	warn(p.ToleranceDuring < p.ToleranceBefore, "fault tolerance during the job drops to %d (from %d) node failures",
+		max(p.ToleranceDuring, 0), max(p.ToleranceBefore, 0))
 	if z := p.Zones; z != nil {
-		warn(z.After < z.Before, "fault tolerance after the job drops to %d (from %d) zone failures", max(z.After, 0), max(z.Before, 0))
+		warn(z.After < z.Before, "fault tolerance after the job drops to %d (from %d) zone failures",
+			max(z.After, 0), max(z.Before, 0))
 	}
 	for _, s := range p.UnevenNodes() {
 		zone := ""
 		if s.Zone != "" {
 			zone = fmt.Sprintf(" in zone %q", s.Zone)
 		}
-		warn(true, "node %v%s will store %.0f %% of the target for its weight: %s", s.Node, zone, 100*float64(s.ReplicasAfter)/s.IdealAfter, explainUnevenShare(p))
+		warn(true, "node %v%s will store %.0f %% of the target for its weight: %s",
+			s.Node, zone, 100*float64(s.ReplicasAfter)/s.IdealAfter, explainUnevenShare(p))
 	}
-	warn(p.WaitingBuckets > 0, "%d buckets have too few live replicas and will not move until more nodes are up", p.WaitingBuckets)
+	warn(p.WaitingBuckets > 0, "%d buckets have too few live replicas and will not move until more nodes are up",
+		p.WaitingBuckets)
 	for _, id := range p.NoSpace {
 		full := ""
 		if slices.ContainsFunc(loads, func(l topology.NodeLoad) bool { return l.Node == id && l.Full }) {
@@ -138,7 +172,12 @@ func formatJoining(n int) string {
 // DescribeJobs describes the running job and the job history in top.
 func (o *Operator) DescribeJobs(top *topology.Topology) api.JobList {
 	autoReplaceDelay := time.Duration(top.AutoReplaceAfter) * time.Millisecond
-	out := api.JobList{Epoch: uint32(top.Epoch), Throttle: top.Throttle, AutoReplaceSeconds: autoReplaceDelay.Seconds(), Ended: make([]api.Job, len(top.JobHistory))}
+	out := api.JobList{
+		Epoch:              uint32(top.Epoch),
+		Throttle:           top.Throttle,
+		AutoReplaceSeconds: autoReplaceDelay.Seconds(),
+		Ended:              make([]api.Job, len(top.JobHistory)),
+	}
 	if top.Job != nil {
 		j := o.describeJob(top, top.Job)
 		out.Running = &j
@@ -153,9 +192,22 @@ func (o *Operator) DescribeJobs(top *topology.Topology) api.JobList {
 // estimates the remaining time from the recent samples.
 func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job {
 	out := api.Job{
-		ID: j.ID, Kind: string(j.Kind), Nodes: api.FormatNodeIDs(j.Nodes), Peers: o.peerAddrs(j.Nodes), Weight: j.Weight, Zone: j.Zone, Replicas: j.Replicas, Auto: j.Auto, State: api.JobRunning,
-		StartedAt: j.StartedAt, EndedAt: j.EndedAt, Planned: api.MigrationSize(j.Planned), Migrated: api.MigrationSize(j.Migrated),
-		ExpectedSeconds: float64(j.ExpectedMillis) / 1000, PausedSeconds: float64(j.PausedFor) / 1000, Names: o.hostNames(j.Nodes),
+		ID:              j.ID,
+		Kind:            string(j.Kind),
+		Nodes:           api.FormatNodeIDs(j.Nodes),
+		Peers:           o.peerAddrs(j.Nodes),
+		Weight:          j.Weight,
+		Zone:            j.Zone,
+		Replicas:        j.Replicas,
+		Auto:            j.Auto,
+		State:           api.JobRunning,
+		StartedAt:       j.StartedAt,
+		EndedAt:         j.EndedAt,
+		Planned:         api.MigrationSize(j.Planned),
+		Migrated:        api.MigrationSize(j.Migrated),
+		ExpectedSeconds: float64(j.ExpectedMillis) / 1000,
+		PausedSeconds:   float64(j.PausedFor) / 1000,
+		Names:           o.hostNames(j.Nodes),
 	}
 	for _, id := range top.RetiredNodes() {
 		if slices.Contains(j.Nodes, id) && !o.cfg.Nodes.IsReachable(id) {
@@ -223,7 +275,8 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 	addReason(lost > 0, "%d buckets that have permanently lost their quorum; see 'unkai detach --give-up-lost'", lost)
 	full := FullReceivers(&top.Placement, o.cfg.Nodes.IsFull)
 	for _, id := range full {
-		addBlocker(true, "free space on node %s, which is full (free up space or run 'unkai job cancel')", o.formatNode(id))
+		addBlocker(true, "free space on node %s, which is full (free up space or run 'unkai job cancel')",
+			o.formatNode(id))
 	}
 	// Count the buckets by migration phase. A queued bucket has not started. A joining one is being copied
 	// to its new replicas, and a leaving one waits for its old replicas to be released. Some joining
@@ -253,7 +306,9 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 			}
 		}
 		receivers := r.Members[r.Write.Current.Members.Count():]
-		receiverDown := slices.ContainsFunc(receivers, func(id unkai.NodeID) bool { return !o.cfg.Nodes.IsReachable(id) })
+		receiverDown := slices.ContainsFunc(receivers, func(id unkai.NodeID) bool {
+			return !o.cfg.Nodes.IsReachable(id)
+		})
 		if receiverDown || liveCurrent < r.Write.Current.Required || liveJoining < r.Write.Joining.Required {
 			lackingReplicas++
 		} else if slices.ContainsFunc(receivers, func(id unkai.NodeID) bool { return slices.Contains(full, id) }) {
@@ -272,7 +327,8 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 		// The first argument limits concurrent copies. This value is too high to exclude a bucket.
 		unstartable = queued - len(top.StartableBuckets(2*top.Buckets, unreachable...))
 	}
-	addBlocker(lackingReplicas+unstartable > 0, "unreachable replicas of %d buckets: %s%s", lackingReplicas+unstartable, strings.Join(unreachableNames, ", "), autoCancelNote(top, unreachable))
+	addBlocker(lackingReplicas+unstartable > 0, "unreachable replicas of %d buckets: %s%s",
+		lackingReplicas+unstartable, strings.Join(unreachableNames, ", "), autoCancelNote(top, unreachable))
 	copying := joining - lackingReplicas - rejected - shrinking
 	addReason(copying > 0, "%d buckets to be copied to their new replicas", copying)
 	addReason(shrinking > 0, "%d buckets to be repaired before their extra replicas are dropped", shrinking)
@@ -281,9 +337,12 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 	addReason(deferred > 0, "%d deferred buckets to migrate again after the others finish", deferred)
 	addReason(leaving > 0, "old replicas to acknowledge that %d buckets have moved", leaving)
 	if top.Job.HasDeferred && top.CountMigrating() == 0 {
-		pendingDelete := slices.DeleteFunc(slices.Clone(top.Nodes), func(m topology.Node) bool { return len(top.PendingDeletes(m.Seat)) == 0 })
+		pendingDelete := slices.DeleteFunc(slices.Clone(top.Nodes), func(m topology.Node) bool {
+			return len(top.PendingDeletes(m.Seat)) == 0
+		})
 		for _, m := range pendingDelete {
-			addReason(true, "node %s to drop its old copies of %d buckets%s", o.formatNode(m.ID), len(top.PendingDeletes(m.Seat)), autoCancelNote(top, unreachable))
+			addReason(true, "node %s to drop its old copies of %d buckets%s",
+				o.formatNode(m.ID), len(top.PendingDeletes(m.Seat)), autoCancelNote(top, unreachable))
 		}
 	}
 	return append(out, o.drainWaitReasons(top)...), stuck
@@ -296,5 +355,6 @@ func autoCancelNote(top *topology.Topology, unreachable []unkai.NodeID) string {
 	if j := top.Job; !j.Auto || j.Paused || j.Outcome != topology.JobRunning || !slices.ContainsFunc(top.AwaitedNodes(), isUnreachable) {
 		return ""
 	}
-	return fmt.Sprintf("; the job is cancelled automatically if a receiving node is unreachable for %v", time.Duration(top.AutoCancelTimeout())*time.Millisecond)
+	return fmt.Sprintf("; the job is cancelled automatically if a receiving node is unreachable for %v",
+		time.Duration(top.AutoCancelTimeout())*time.Millisecond)
 }

@@ -48,7 +48,9 @@ func durabilityWarnings(p *topology.Plan, loads []topology.NodeLoad) (out []stri
 	for _, s := range p.Nodes {
 		if rank := rankOf(s); s.NewReplicas > 0 && rank >= 0 && rank < best {
 			_, _, w := p.Quorum()
-			out = append(out, fmt.Sprintf("node %v can lose %s, unlike other nodes, and may be one of the %d replicas that acknowledge a write", s.Node, lossyConfigs[rank].loss, w))
+			out = append(out, fmt.Sprintf(
+				"node %v can lose %s, unlike other nodes, and may be one of the %d replicas that acknowledge a write",
+				s.Node, lossyConfigs[rank].loss, w))
 		}
 	}
 	return out

@@ -22,7 +22,8 @@ func checkForceRequired(t *topology.Topology, c topology.Change, req api.JobRequ
 	}
 	reasons := blockingWarnings(&t.View, &p, loads)
 	if req.Epoch == 0 && len(p.NoSpace) > 0 { // without an epoch, the operator has not reviewed a plan
-		reasons = append(reasons, fmt.Sprintf("node %v has too little free space for the data it would receive; %s", p.NoSpace[0], forceHint))
+		reasons = append(reasons, fmt.Sprintf("node %v has too little free space for the data it would receive; %s",
+			p.NoSpace[0], forceHint))
 	}
 	if req.Force || len(reasons) == 0 {
 		return nil
@@ -37,7 +38,9 @@ func blockingWarnings(top *topology.View, p *topology.Plan, loads []topology.Nod
 		out = append(out, p.DescribeShortfall()+"; "+suggestAlternative(top, p, loads)+forceHint)
 	}
 	if p.BlockedBuckets > 0 {
-		out = append(out, fmt.Sprintf("%d available buckets cannot move until more of their new replicas are up, so the job would stall; %s", p.BlockedBuckets, forceHint))
+		out = append(out, fmt.Sprintf(
+			"%d available buckets cannot move until more of their new replicas are up, so the job would stall; %s",
+			p.BlockedBuckets, forceHint))
 	}
 	return out
 }
@@ -53,7 +56,8 @@ func suggestAlternative(top *topology.View, p *topology.Plan, loads []topology.N
 			continue
 		}
 		if len(p.Change.Nodes) == 1 {
-			return fmt.Sprintf("run 'unkai replace %v %v' to replace it with an empty node, or ", p.Change.Nodes[0], m.ID)
+			return fmt.Sprintf("run 'unkai replace %v %v' to replace it with an empty node, or ",
+				p.Change.Nodes[0], m.ID)
 		}
 		return fmt.Sprintf("first attach the empty node with 'unkai attach %v', or ", m.ID)
 	}

@@ -34,7 +34,8 @@ func (o *Operator) ChangeIndexes(ctx context.Context, req api.IndexRequest) (api
 	case "remove":
 		change = (*topology.Topology).RemoveIndex
 	default:
-		return api.IndexList{}, fmt.Errorf("%w: unknown action %q: must be add or remove", api.ErrBadRequest, req.Action)
+		return api.IndexList{}, fmt.Errorf("%w: unknown action %q: must be add or remove",
+			api.ErrBadRequest, req.Action)
 	}
 	top, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, err := change(t, []byte(req.Prefix), req.Field)
@@ -82,7 +83,8 @@ func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) 
 		index.Field = top.Indexes[k].Field
 		index.Progress /= float64(max(responses, 1))
 		if index.Progress < 1 && top.Throttle > 0 {
-			index.WaitReasons = append(index.WaitReasons, "the build is throttled; 'unkai job throttle 0' removes the limit")
+			index.WaitReasons = append(index.WaitReasons,
+				"the build is throttled; 'unkai job throttle 0' removes the limit")
 		}
 	}
 	return out

@@ -62,7 +62,9 @@ func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topolog
 
 // DescribeNamespaces describes all namespaces. The first entry covers the keys that belong to no
 // other namespace.
-func DescribeNamespaces(top *topology.View, tolerance *api.FaultTolerance, stats map[string]nsstats.Stats) []api.Namespace {
+func DescribeNamespaces(
+	top *topology.View, tolerance *api.FaultTolerance, stats map[string]nsstats.Stats,
+) []api.Namespace {
 	toleranceByPrefix := map[string]int{} // only namespaces that differ from the default
 	for _, n := range tolerance.Namespaces {
 		for _, prefix := range n.Prefixes {
@@ -91,9 +93,19 @@ func DescribeNamespaces(top *topology.View, tolerance *api.FaultTolerance, stats
 	for i := range top.Namespaces {
 		ns := &top.Namespaces[i]
 		add(api.Namespace{
-			Prefix: string(ns.Prefix), R: ns.R, W: ns.W, ClusterQuorum: ns.ClusterQuorum, Siblings: ns.Siblings, ModeChanging: ns.Change != nil,
+			Prefix:        string(ns.Prefix),
+			R:             ns.R,
+			W:             ns.W,
+			ClusterQuorum: ns.ClusterQuorum,
+			Siblings:      ns.Siblings,
+			ModeChanging:  ns.Change != nil,
 			NamespaceSettings: api.NamespaceSettings{
-				MaxTTLSeconds: ns.MaxTTL / 1000, MaxBytes: ns.MaxBytes, Evict: ns.Evict, Home: ns.Home, Local: ns.Local, HashTags: ns.HashTags,
+				MaxTTLSeconds: ns.MaxTTL / 1000,
+				MaxBytes:      ns.MaxBytes,
+				Evict:         ns.Evict,
+				Home:          ns.Home,
+				Local:         ns.Local,
+				HashTags:      ns.HashTags,
 			},
 		}, top.Mode(ns))
 	}
@@ -177,7 +189,9 @@ func (o *Operator) awaitPropagation(ctx context.Context, top *topology.View) {
 	})
 }
 
-func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (func(*topology.Topology) (topology.Topology, error), error) {
+func (o *Operator) parseNamespaceRequest(
+	req api.NamespaceRequest,
+) (func(*topology.Topology) (topology.Topology, error), error) {
 	prefix := []byte(req.Prefix)
 	switch {
 	case strings.ContainsRune(req.Prefix, utf8.RuneError):
@@ -197,7 +211,14 @@ func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (func(*topolo
 		return nil, fmt.Errorf("%w: the request names no setting to change", api.ErrBadRequest)
 	}
 	update := topology.NamespaceUpdate{
-		R: req.R, W: req.W, Siblings: req.Siblings, MaxBytes: req.MaxBytes, Evict: req.Evict, Home: req.Home, Local: req.Local, HashTags: req.HashTags,
+		R:        req.R,
+		W:        req.W,
+		Siblings: req.Siblings,
+		MaxBytes: req.MaxBytes,
+		Evict:    req.Evict,
+		Home:     req.Home,
+		Local:    req.Local,
+		HashTags: req.HashTags,
 	}
 	if req.MaxTTLSeconds != nil { // The bounds prevent an overflow, and keep an invalid value invalid.
 		update.MaxTTL = new(1000 * min(max(*req.MaxTTLSeconds, -1), topology.MaxMaxTTL))
@@ -216,7 +237,9 @@ func classifyNamespaceError(err error) error {
 
 // commitModeChange commits a consistency mode change if no member has a key in the namespace.
 // started.ModeEpoch is the epoch in which the change started, and distinguishes it from a later change.
-func (o *Operator) commitModeChange(ctx context.Context, started *topology.Topology, countReq nsstats.CountRequest) (*topology.Topology, error) {
+func (o *Operator) commitModeChange(
+	ctx context.Context, started *topology.Topology, countReq nsstats.CountRequest,
+) (*topology.Topology, error) {
 	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(time.Duration(started.ChangingNamespace().Change.Deadline-o.cfg.Now())*time.Millisecond))
 	defer cancel()
 	for top := started; ; {
@@ -285,18 +308,24 @@ func describePrefix(prefix []byte) string {
 }
 
 // countExpectingEmpty counts a namespace's keys on all members. It fails if any member has one.
-func (o *Operator) countExpectingEmpty(ctx context.Context, top *topology.Topology, countReq nsstats.CountRequest) ([]topology.KeyCount, error) {
+func (o *Operator) countExpectingEmpty(
+	ctx context.Context, top *topology.Topology, countReq nsstats.CountRequest,
+) ([]topology.KeyCount, error) {
 	for _, m := range top.Nodes {
 		if !o.cfg.Nodes.IsReachable(m.ID) {
 			detachFlag := ""
 			if slices.Contains(top.HandoffPending(), m.ID) {
 				detachFlag = " --disk-lost"
 			}
-			return nil, fmt.Errorf("%w: node %v is unreachable and may store keys that %s. Restart it, or run 'unkai detach %v%s'", api.ErrConflict, m.ID, describePrefix(countReq.Prefix), m.ID, detachFlag)
+			return nil, fmt.Errorf(
+				"%w: node %v is unreachable and may store keys that %s. Restart it, or run 'unkai detach %v%s'",
+				api.ErrConflict, m.ID, describePrefix(countReq.Prefix), m.ID, detachFlag)
 		}
 	}
 	counts, errs := make([]topology.KeyCount, len(top.Nodes)), make([]error, len(top.Nodes))
-	wait.ForEach(top.Nodes, func(i int, m topology.Node) { counts[i], errs[i] = o.countKeysOnNode(ctx, m.ID, countReq) })
+	wait.ForEach(top.Nodes, func(i int, m topology.Node) {
+		counts[i], errs[i] = o.countKeysOnNode(ctx, m.ID, countReq)
+	})
 	maxKeys := int64(0)
 	for _, c := range counts {
 		maxKeys = max(maxKeys, c.Keys)
@@ -312,7 +341,9 @@ func (o *Operator) countExpectingEmpty(ctx context.Context, top *topology.Topolo
 	return counts, nil
 }
 
-func (o *Operator) countKeysOnNode(ctx context.Context, id unkai.NodeID, countReq nsstats.CountRequest) (topology.KeyCount, error) {
+func (o *Operator) countKeysOnNode(
+	ctx context.Context, id unkai.NodeID, countReq nsstats.CountRequest,
+) (topology.KeyCount, error) {
 	resp, err := o.pollKeyCount(ctx, id, countReq)
 	if err == nil && resp.Error != "" {
 		err = fmt.Errorf("node %v cannot count its keys: %s", id, resp.Error)
@@ -324,7 +355,9 @@ func (o *Operator) countKeysOnNode(ctx context.Context, id unkai.NodeID, countRe
 const countPollInterval = 50 * time.Millisecond
 
 // pollKeyCount polls a node until the node has counted its keys in a namespace.
-func (o *Operator) pollKeyCount(ctx context.Context, id unkai.NodeID, countReq nsstats.CountRequest) (resp nsstats.CountRequest, err error) {
+func (o *Operator) pollKeyCount(
+	ctx context.Context, id unkai.NodeID, countReq nsstats.CountRequest,
+) (resp nsstats.CountRequest, err error) {
 	for {
 		resp, err = keyCountMethod.Call(ctx, o.cfg.RPC, id, countReq)
 		if err == nil && resp.Done {

@@ -44,7 +44,8 @@ func describeNoOp(t *topology.Topology, c topology.Change, loads []topology.Node
 	case c.Kind == topology.KindRebalance:
 		return "the cluster is already balanced; nothing to do"
 	case c.Kind == topology.KindReplicas:
-		return fmt.Sprintf("the cluster is already set to %s per key; nothing to do", humanize.Plural(c.Replicas, "replica"))
+		return fmt.Sprintf("the cluster is already set to %s per key; nothing to do",
+			humanize.Plural(c.Replicas, "replica"))
 	case c.Zone != nil:
 		return fmt.Sprintf("%s: already in zone %q; nothing to do", subject, *c.Zone)
 	default:

@@ -35,7 +35,14 @@ type Operator struct {
 func New(cfg Config) *Operator { return &Operator{Upgrades: cfg.Upgrades, cfg: cfg} }
 
 func (o *Operator) parseJobRequest(top *topology.Topology, req api.JobRequest) (topology.Change, error) {
-	c := topology.Change{Kind: topology.ChangeKind(req.Kind), Weight: req.Weight, Zone: req.Zone, Replicas: req.Replicas, GiveUpLost: req.GiveUpLost, DiskLost: req.DiskLost}
+	c := topology.Change{
+		Kind:       topology.ChangeKind(req.Kind),
+		Weight:     req.Weight,
+		Zone:       req.Zone,
+		Replicas:   req.Replicas,
+		GiveUpLost: req.GiveUpLost,
+		DiskLost:   req.DiskLost,
+	}
 	if req.Weight < 0 || req.Weight > topology.MaxWeight {
 		return c, fmt.Errorf("%w: the weight must be from 1 to %d", api.ErrBadRequest, topology.MaxWeight)
 	}
@@ -45,7 +52,8 @@ func (o *Operator) parseJobRequest(top *topology.Topology, req api.JobRequest) (
 		}
 	}
 	if len(req.Nodes) > len(top.Nodes)+len(top.Removed) {
-		return c, fmt.Errorf("%w: the request lists %d nodes, but the cluster has %d", api.ErrBadRequest, len(req.Nodes), len(top.Nodes))
+		return c, fmt.Errorf("%w: the request lists %d nodes, but the cluster has %d",
+			api.ErrBadRequest, len(req.Nodes), len(top.Nodes))
 	}
 	var err error
 	if c.Nodes, err = o.resolveNodes(top, req); err != nil {
@@ -109,7 +117,9 @@ func classifyError(err error, conflicts ...error) error {
 func classifyJobError(table *topology.JobTable, err error) error {
 	switch j := table.Job; {
 	case errors.Is(err, topology.ErrJobRunning), errors.Is(err, topology.ErrMigrating) && j != nil:
-		return errcode.Wrap(errcode.JobRunning, fmt.Errorf("%w: job %d (%s) is running, and jobs run one at a time; wait for it or run 'unkai job cancel'", api.ErrConflict, j.ID, j.Kind))
+		return errcode.Wrap(errcode.JobRunning, fmt.Errorf(
+			"%w: job %d (%s) is running, and jobs run one at a time; wait for it or run 'unkai job cancel'",
+			api.ErrConflict, j.ID, j.Kind))
 	case errors.Is(err, topology.ErrDeletePending):
 		return api.ErrCleanupPending
 	}
@@ -132,7 +142,8 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 		isPlanOutdated := req.Epoch != 0 && uint32(t.Epoch) != req.Epoch
 		canStart := t.Job == nil || t.IsJobSupersededBy(c) // Otherwise the running job is the more useful error
 		if isPlanOutdated && canStart {
-			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan", api.ErrTopologyChanged, req.Epoch, t.Epoch)
+			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan",
+				api.ErrTopologyChanged, req.Epoch, t.Epoch)
 		}
 		// A change needs req.Force if it is probably a mistake, such as one that leaves too few replicas.
 		if err := checkForceRequired(t, c, req, loads); err != nil {
@@ -157,12 +168,15 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 		return api.Job{}, err
 	}
 	if req.GiveUpLost {
-		o.cfg.Log.Warn("an operator discarded lost replicas; acknowledged writes may be lost", "job", next.Job.ID, "nodes", api.FormatNodeIDs(next.Job.Nodes))
+		o.cfg.Log.Warn("an operator discarded lost replicas; acknowledged writes may be lost",
+			"job", next.Job.ID, "nodes", api.FormatNodeIDs(next.Job.Nodes))
 	}
 	return o.describeJob(next, next.Job), nil
 }
 
-func (o *Operator) changeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+func (o *Operator) changeTopology(
+	ctx context.Context, f func(*topology.Topology) (topology.Topology, error),
+) (*topology.Topology, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	return o.cfg.Managers.ChangeTopology(ctx, f)
@@ -179,7 +193,9 @@ func (o *Operator) Jobs(ctx context.Context) (api.JobList, error) {
 		jobs.Running.Throttled = o.fetchThrottledNodes(ctx, &top.Placement)
 	}
 	if maintainer := o.cfg.Indexes(); maintainer != nil {
-		jobs.Indexing = slices.ContainsFunc(top.Indexes, func(x topology.Index) bool { return !maintainer.IsBuilt(x.Number) })
+		jobs.Indexing = slices.ContainsFunc(top.Indexes, func(x topology.Index) bool {
+			return !maintainer.IsBuilt(x.Number)
+		})
 	}
 	return jobs, nil
 }
@@ -193,7 +209,8 @@ func (o *Operator) ControlJob(ctx context.Context, action api.JobAction) (api.Jo
 	unreachable := slices.DeleteFunc(top.NodeIDs(), o.cfg.Nodes.IsReachable)
 	next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if action.JobID != 0 && (t.Job == nil || t.Job.ID != action.JobID) {
-			return topology.Topology{}, fmt.Errorf("%w: job %d is not running; see 'unkai jobs'", api.ErrConflict, action.JobID)
+			return topology.Topology{}, fmt.Errorf("%w: job %d is not running; see 'unkai jobs'",
+				api.ErrConflict, action.JobID)
 		}
 		next, err := o.applyJobAction(t, action, unreachable)
 		if err != nil && !errors.Is(err, api.ErrBadRequest) {
@@ -208,7 +225,9 @@ func (o *Operator) ControlJob(ctx context.Context, action api.JobAction) (api.Jo
 }
 
 // applyJobAction returns the topology that follows t after an operator's action.
-func (o *Operator) applyJobAction(t *topology.Topology, action api.JobAction, unreachable []unkai.NodeID) (topology.Topology, error) {
+func (o *Operator) applyJobAction(
+	t *topology.Topology, action api.JobAction, unreachable []unkai.NodeID,
+) (topology.Topology, error) {
 	switch now := o.cfg.Now(); action.Action {
 	case "pause":
 		return t.PauseJob(now)
@@ -218,19 +237,24 @@ func (o *Operator) applyJobAction(t *topology.Topology, action api.JobAction, un
 		return t.CancelJob(unreachable...) // The list affects the choice of managers
 	case "throttle":
 		if action.Throttle < 0 {
-			return topology.Topology{}, fmt.Errorf("%w: the throttle must be a number of bytes per second, or 0 for no limit", api.ErrBadRequest)
+			return topology.Topology{}, fmt.Errorf(
+				"%w: the throttle must be a number of bytes per second, or 0 for no limit",
+				api.ErrBadRequest)
 		}
 		return t.SetThrottle(action.Throttle)
 	case "auto-replace":
 		after := action.AutoReplaceSeconds
 		switch minDelay := o.cfg.MinAutoReplace; {
 		case after == nil || !(*after >= 0 && *after <= MaxAutoReplace.Seconds()): // also rejects NaN
-			return topology.Topology{}, fmt.Errorf("%w: the auto-replace delay must be from %v to %v, or 0 to disable", api.ErrBadRequest, minDelay, MaxAutoReplace)
+			return topology.Topology{}, fmt.Errorf("%w: the auto-replace delay must be from %v to %v, or 0 to disable",
+				api.ErrBadRequest, minDelay, MaxAutoReplace)
 		case *after == 0:
 			return t.SetAutoReplace(0)
 		default: // a shorter delay could mistake a stall or restart for a failure
 			return t.SetAutoReplace(max(int64(*after*1000), minDelay.Milliseconds()))
 		}
 	}
-	return topology.Topology{}, fmt.Errorf("%w: unknown action %q: must be pause, resume, cancel, throttle or auto-replace", api.ErrBadRequest, action.Action)
+	return topology.Topology{}, fmt.Errorf(
+		"%w: unknown action %q: must be pause, resume, cancel, throttle or auto-replace",
+		api.ErrBadRequest, action.Action)
 }

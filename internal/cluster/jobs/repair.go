@@ -106,7 +106,9 @@ type repairResult struct {
 	err error
 }
 
-func (o *Operator) collectRepairReports(ctx context.Context, top *topology.View, msg repairMessage) (api.RepairRun, error) {
+func (o *Operator) collectRepairReports(
+	ctx context.Context, top *topology.View, msg repairMessage,
+) (api.RepairRun, error) {
 	return o.describeRepair(top, msg.ID, peer.FanOut(ctx, top.NodeIDs(), repairTimeout, func(ctx context.Context, id unkai.NodeID) repairResult {
 		req := msg
 		if id == o.cfg.Self {
@@ -124,13 +126,21 @@ func (o *Operator) collectRepairReports(ctx context.Context, top *topology.View,
 
 // describeRepair merges the reports of all nodes, which are in topology order.
 func (o *Operator) describeRepair(top *topology.View, id uint64, results []repairResult) (api.RepairRun, error) {
-	out := api.RepairRun{ID: fmt.Sprintf("%016x", id), Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}
+	out := api.RepairRun{
+		ID:           fmt.Sprintf("%016x", id),
+		Unrepaired:   []api.UnrepairedBuckets{},
+		Unresponsive: []api.UnresponsiveNode{},
+	}
 	var earliest *repair.Report
 	var differed, busy topology.BucketSet
 	for i, m := range top.Nodes {
 		result := results[i]
 		if result.Report == nil {
-			s := api.UnresponsiveNode{Node: m.ID.String(), Alive: o.cfg.Nodes.IsReachable(m.ID), Reason: "the node has no record of this repair: it restarted or is not serving"}
+			s := api.UnresponsiveNode{
+				Node:   m.ID.String(),
+				Alive:  o.cfg.Nodes.IsReachable(m.ID),
+				Reason: "the node has no record of this repair: it restarted or is not serving",
+			}
 			if result.err != nil {
 				s.Reason = result.err.Error()
 			}
@@ -184,10 +194,14 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 
 // addBucketOutcome counts bucket b in out as equal or unrepaired, unless it is still pending.
 // It adds an equal bucket to busy if clients wrote to it during every comparison.
-func (o *Operator) addBucketOutcome(top *topology.View, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet) {
+func (o *Operator) addBucketOutcome(
+	top *topology.View, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet,
+) {
 	if i := slices.IndexFunc(results, func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }); i >= 0 {
 		if !results[i].Running {
-			addUnrepaired(out, b, fmt.Sprintf("node %v has corrupt records that could not be restored; run 'unkai status'", top.Nodes[i].ID))
+			addUnrepaired(out, b, fmt.Sprintf(
+				"node %v has corrupt records that could not be restored; run 'unkai status'",
+				top.Nodes[i].ID))
 		}
 		return
 	}

@@ -145,7 +145,8 @@ func (o *Operator) requireOneNode(top *topology.View, name string, found []unkai
 	case len(found) == 1:
 		return found[0], nil
 	case len(found) > 1 && o.hasAddress(found[0], name): // a new node may have taken the address of a lost one
-		return 0, fmt.Errorf("%w: %d nodes were last seen at %s; specify one of these IDs: %s", api.ErrBadRequest, len(found), name, strings.Join(api.FormatNodeIDs(found), ", "))
+		return 0, fmt.Errorf("%w: %d nodes were last seen at %s; specify one of these IDs: %s",
+			api.ErrBadRequest, len(found), name, strings.Join(api.FormatNodeIDs(found), ", "))
 	case len(found) > 1:
 		return 0, fmt.Errorf("%w: %d node IDs start with %q", api.ErrBadRequest, len(found), name)
 	}

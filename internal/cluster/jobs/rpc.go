@@ -62,7 +62,13 @@ func (o *Operator) fetchThrottledNodes(ctx context.Context, top *topology.Placem
 	full := len(FullReceivers(top, o.cfg.Nodes.IsFull)) > 0 // a full receiver rejects transfers; its disk is not slow
 	for i, r := range throttle.FetchReports(ctx, o.cfg.RPC, ids, o.cfg.Nodes.IsReachable) {
 		if r != nil && r.Rate > 0 {
-			out = append(out, api.ThrottledNode{Node: ids[i].String(), Rate: r.Rate, LatencyRatio: r.LatencyRatio, Rebuilding: r.Rebuilding, SlowDisk: r.SlowReceiver && !full})
+			out = append(out, api.ThrottledNode{
+				Node:         ids[i].String(),
+				Rate:         r.Rate,
+				LatencyRatio: r.LatencyRatio,
+				Rebuilding:   r.Rebuilding,
+				SlowDisk:     r.SlowReceiver && !full,
+			})
 		}
 	}
 	return out

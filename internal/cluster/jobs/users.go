@@ -27,9 +27,18 @@ func (o *Operator) Users(context.Context) (api.Users, error) {
 }
 
 func describeUsers(table *topology.UserTable) api.Users {
-	out := api.Users{AuthRequired: table.AuthRequired, Users: make([]api.User, 0, len(table.Users)), Hashes: map[string]string{}}
+	out := api.Users{
+		AuthRequired: table.AuthRequired,
+		Users:        make([]api.User, 0, len(table.Users)),
+		Hashes:       map[string]string{},
+	}
 	for _, u := range table.Users {
-		user := api.User{Name: u.Name, Permissions: u.Permissions.Names(), Prefixes: []string{}, HasPassword: u.PasswordHash != ""}
+		user := api.User{
+			Name:        u.Name,
+			Permissions: u.Permissions.Names(),
+			Prefixes:    []string{},
+			HasPassword: u.PasswordHash != "",
+		}
 		for _, p := range u.Prefixes {
 			user.Prefixes = append(user.Prefixes, string(p))
 		}

@@ -125,10 +125,9 @@ func (m *Manager) rewritePaxosState() error {
 	return m.cfg.PaxosFile.Save(append(text, '\n'))
 }
 
-// handleVote handles a prepare or accept request for the next epoch. If the epoch is already
-// decided, it returns the changes that the caller lacks.
-// It returns errMissingChanges if this node lacks the topology that the proposal is based on. The caller then repeats the
-// request with the missing changes.
+// handleVote handles a prepare or accept request for the next epoch. If the epoch is already decided, it returns
+// the changes that the caller lacks. It returns errMissingChanges if this node lacks the topology that the proposal
+// is based on. The caller then repeats the request with the missing changes.
 func (m *Manager) handleVote(req request) (response, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

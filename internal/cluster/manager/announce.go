@@ -74,7 +74,9 @@ func splitIntoBranches(nodes []unkai.NodeID, e unkai.Epoch) (out [][]unkai.NodeI
 }
 
 // sendUpdate sends upd to a node and reports whether the node will forward it to others.
-func (m *Manager) sendUpdate(id unkai.NodeID, others []unkai.NodeID, upd *update, t *topology.Topology) (forwarded bool) {
+func (m *Manager) sendUpdate(
+	id unkai.NodeID, others []unkai.NodeID, upd *update, t *topology.Topology,
+) (forwarded bool) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Timeout)
 	defer cancel()
 	req := request{Action: actionAnnounce, Update: upd, ForwardTo: others}

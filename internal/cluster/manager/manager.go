@@ -170,7 +170,9 @@ func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleMana
 		err = fmt.Errorf("write the topology of epoch %d: %w", t.Epoch, err)
 		if !errors.Is(err, ErrUncertain) {
 			if old != nil && !soleManager && m.cfg.OnUnsavedTopology != nil {
-				m.cfg.OnUnsavedTopology(old.Epoch, err, func() error { return m.installTopology(t, deltas, false /* soleManager */) })
+				m.cfg.OnUnsavedTopology(old.Epoch, err, func() error {
+					return m.installTopology(t, deltas, false /* soleManager */)
+				})
 			}
 			m.mu.Unlock()
 			return err

@@ -22,7 +22,9 @@ import (
 // another change commits first, f is called again. It fails if ctx ends, f fails, the result is
 // invalid or a write fails. After ErrInDoubt the change may or may not be committed. After any other
 // error it is not.
-func (m *Manager) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+func (m *Manager) ChangeTopology(
+	ctx context.Context, f func(*topology.Topology) (topology.Topology, error),
+) (*topology.Topology, error) {
 	select {
 	case m.proposing <- struct{}{}:
 		defer func() { <-m.proposing }()
@@ -122,7 +124,12 @@ func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *deci
 		}
 		p.Proposer = paxos.NewProposer(m.cfg.Self, len(base.Managers), value, p.maxBallot)
 		p.errs = nil
-		newer := m.runPhase(ctx, &p, request{Action: actionPrepare, Epoch: epoch, Ballot: p.Ballot, KnownVersion: versionOf(base)})
+		newer := m.runPhase(ctx, &p, request{
+			Action:       actionPrepare,
+			Epoch:        epoch,
+			Ballot:       p.Ballot,
+			KnownVersion: versionOf(base),
+		})
 		if !newer && p.HasQuorum() {
 			proposed := p.Value()
 			if proposed == nil {
@@ -138,7 +145,13 @@ func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *deci
 			isOwn := bytes.Equal(proposed, value) && (offered || p.AcceptedBallot() == paxos.Ballot{})
 			offered = offered || isOwn
 			p.StartAccept()
-			newer = m.runPhase(ctx, &p, request{Action: actionAccept, Epoch: epoch, Ballot: p.Ballot, Value: proposed, KnownVersion: versionOf(base)})
+			newer = m.runPhase(ctx, &p, request{
+				Action:       actionAccept,
+				Epoch:        epoch,
+				Ballot:       p.Ballot,
+				Value:        proposed,
+				KnownVersion: versionOf(base),
+			})
 			if p.HasQuorum() {
 				if d == nil || !bytes.Equal(proposed, value) {
 					if d, err = decodeDecision(base, proposed); err != nil {

@@ -119,7 +119,8 @@ func (l *locator) WarnAddressReused() {
 	for _, n := range top.Nodes {
 		if n.ID != self && n.State == topology.Attached && addrs[n.ID].Peer == l.cfg.Address() && !l.network.IsAlive(n.ID) {
 			l.cfg.Log.Warn("new empty node has the address of an existing member",
-				"data", l.cfg.DataDir, "before", n.ID.String(), "command", fmt.Sprintf("unkai replace %v %v", n.ID, self),
+				"data", l.cfg.DataDir, "before", n.ID.String(),
+				"command", fmt.Sprintf("unkai replace %v %v", n.ID, self),
 				"hint", "if the old disk is lost, run 'unkai replace OLD NEW'; otherwise stop this node and start the old one with its data directory")
 		}
 	}
@@ -145,7 +146,9 @@ func (l *locator) pruneAddresses(top *topology.View, since map[unkai.NodeID]time
 
 func (l *locator) removeNonMembers(book map[string]datadir.Address) {
 	if top := l.source.Topology(); top != nil {
-		maps.DeleteFunc(book, func(id string, _ datadir.Address) bool { return isNonMember(&top.View, l.cfg.Self.ID, id) })
+		maps.DeleteFunc(book, func(id string, _ datadir.Address) bool {
+			return isNonMember(&top.View, l.cfg.Self.ID, id)
+		})
 	}
 }
 

@@ -62,7 +62,8 @@ type bootstrapVoter struct {
 
 // errClusterExists is why a non-member declines to vote. The surviving members have the data, but
 // cannot admit a node until other members return.
-var errClusterExists = errors.New("a cluster already exists but cannot admit this node now; check whether a majority of its nodes is down")
+var errClusterExists = errors.New(
+	"a cluster already exists but cannot admit this node now; check whether a majority of its nodes is down")
 
 // recordClusterSeen suspends voting for a while, because a cluster already exists.
 func (v *bootstrapVoter) recordClusterSeen() {
@@ -176,7 +177,8 @@ func (b *bootstrapper) onBootstrap(_ unkai.NodeID, req *bootstrapRequest) (*boot
 	case b.cfg.Expect == 0:
 		return nil, errors.New("this node was started without --expect")
 	case b.cfg.Expect != req.Expect:
-		return nil, fmt.Errorf("this node has --expect %d, but another has %d; use the same value on all nodes", b.cfg.Expect, req.Expect)
+		return nil, fmt.Errorf("this node has --expect %d, but another has %d; use the same value on all nodes",
+			b.cfg.Expect, req.Expect)
 	}
 	resp, err := b.voter.handleVote(req)
 	if err != nil {
@@ -189,7 +191,9 @@ func (b *bootstrapper) onBootstrap(_ unkai.NodeID, req *bootstrapRequest) (*boot
 
 // tryBootstrap creates a cluster if enough seed nodes are up, and returns its first topology.
 // Otherwise the error describes what is missing.
-func (b *bootstrapper) tryBootstrap(ctx context.Context, seeds []seed, waited time.Duration) (*topology.Topology, error) {
+func (b *bootstrapper) tryBootstrap(
+	ctx context.Context, seeds []seed, waited time.Duration,
+) (*topology.Topology, error) {
 	self, expect := b.cfg.Self.ID, b.cfg.Expect
 	var ids []unkai.NodeID
 	var missing []string
@@ -204,17 +208,21 @@ func (b *bootstrapper) tryBootstrap(ctx context.Context, seeds []seed, waited ti
 		}
 	}
 	if !slices.Contains(ids, self) {
-		return nil, fmt.Errorf("no --join address leads to this node, so it waits for the others to create the cluster; missing: %s", formatList(missing))
+		return nil, fmt.Errorf(
+			"no --join address leads to this node, so it waits for the others to create the cluster; missing: %s",
+			formatList(missing))
 	}
 	if len(ids) >= 2*expect {
-		return nil, fmt.Errorf("--join leads to %d nodes, so two groups of %d could each create a cluster; use an --expect of %d or more on all nodes", len(ids), expect, len(ids)/2+1)
+		return nil, fmt.Errorf("--join leads to %d nodes, so two groups of %d could each create a cluster; use an --expect of %d or more on all nodes",
+			len(ids), expect, len(ids)/2+1)
 	}
 	slices.Sort(ids)
 	responses, maxBallot, errs := b.requestVotes(ctx, ids, &bootstrapRequest{Expect: expect})
 	missing = append(missing, errs...)
 	switch {
 	case len(responses) < expect:
-		return nil, fmt.Errorf("%d of the %d nodes that --expect requires are up; missing: %s", len(responses), expect, formatList(missing))
+		return nil, fmt.Errorf("%d of the %d nodes that --expect requires are up; missing: %s",
+			len(responses), expect, formatList(missing))
 	case waited < bootstrapDelay:
 		return nil, errors.New("checking for an existing cluster")
 	case responses[0].Node.ID != self && b.cfg.Rand()%8 != 0: // mostly defer to the lowest ID, to avoid dueling proposers
@@ -242,7 +250,9 @@ func explainMixedReleases(err error, responses []*bootstrapResponse, peerAddr fu
 
 // proposeFirstTopology runs both Paxos phases, and returns the chosen topology if it includes this
 // node.
-func (b *bootstrapper) proposeFirstTopology(ctx context.Context, ids []unkai.NodeID, responses []*bootstrapResponse, maxBallot paxos.Ballot) (*topology.Topology, error) {
+func (b *bootstrapper) proposeFirstTopology(
+	ctx context.Context, ids []unkai.NodeID, responses []*bootstrapResponse, maxBallot paxos.Ballot,
+) (*topology.Topology, error) {
 	first, err := b.cfg.InitialTopology()
 	if err != nil {
 		return nil, err
@@ -282,7 +292,8 @@ func (b *bootstrapper) proposeFirstTopology(ctx context.Context, ids []unkai.Nod
 			}
 		}
 		if !p.HasQuorum() {
-			return nil, fmt.Errorf("%d nodes must agree to create the cluster, and have not yet: %s", b.cfg.Expect, formatList(errs))
+			return nil, fmt.Errorf("%d nodes must agree to create the cluster, and have not yet: %s",
+				b.cfg.Expect, formatList(errs))
 		}
 	}
 	top, err := readTopology(p.Value())
@@ -298,7 +309,9 @@ func (b *bootstrapper) proposeFirstTopology(ctx context.Context, ids []unkai.Nod
 
 // requestVotes sends req to the given nodes, which include this one. It returns the responses, the
 // highest promised ballot, and a description of each failure.
-func (b *bootstrapper) requestVotes(ctx context.Context, ids []unkai.NodeID, req *bootstrapRequest) (responses []*bootstrapResponse, maxBallot paxos.Ballot, missing []string) {
+func (b *bootstrapper) requestVotes(
+	ctx context.Context, ids []unkai.NodeID, req *bootstrapRequest,
+) (responses []*bootstrapResponse, maxBallot paxos.Ballot, missing []string) {
 	type result struct {
 		*bootstrapResponse
 		err error
@@ -308,7 +321,8 @@ func (b *bootstrapper) requestVotes(ctx context.Context, ids []unkai.NodeID, req
 		return result{resp, err}
 	}) {
 		if resp.err != nil {
-			missing = append(missing, fmt.Sprintf("node %v at %s (%v)", ids[i], b.addrs.book.PeerAddr(ids[i]), resp.err))
+			missing = append(missing, fmt.Sprintf("node %v at %s (%v)",
+				ids[i], b.addrs.book.PeerAddr(ids[i]), resp.err))
 			continue
 		}
 		responses = append(responses, resp.bootstrapResponse)

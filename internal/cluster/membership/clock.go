@@ -52,7 +52,9 @@ func (hb *Heartbeater) updateClock() {
 // surveyClocks sends heartbeats to this heartbeat round's part of a large cluster if the clock needs a majority. A
 // node of a large cluster normally measures only its few gossip peers, but a majority of all clocks must agree to
 // verify the time. slots limits the heartbeats in flight, and one that finds no free slot is dropped.
-func (hb *Heartbeater) surveyClocks(ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat) {
+func (hb *Heartbeater) surveyClocks(
+	ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat,
+) {
 	if !hb.cfg.Clock.NeedsMajority() {
 		return
 	}

@@ -55,7 +55,8 @@ func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Mana
 	informed := f.awaitEpoch(ctx, &top.View, stragglerTimeout, 0 /* skip */)
 	for !top.IsFenced(informed) {
 		if wait.Sleep(ctx, joinRetryDelay/10) != nil {
-			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far", manager.ErrInDoubt)
+			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far",
+				manager.ErrInDoubt)
 		}
 		informed = f.awaitEpoch(ctx, &top.View, time.Second, 0 /* skip */)
 	}
@@ -64,14 +65,17 @@ func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Mana
 		return nil
 	}
 	if err := f.protectLateWrites(ctx, &top.View, prefix, informed, start); err != nil {
-		return fmt.Errorf("%w: the flush is committed, but may also remove the later writes of unreachable nodes: %w", manager.ErrInDoubt, err)
+		return fmt.Errorf("%w: the flush is committed, but may also remove the later writes of unreachable nodes: %w",
+			manager.ErrInDoubt, err)
 	}
 	return nil
 }
 
 // awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of those that do
 // within the timeout. It does not contact the nodes in skip. A slow node counts as unreachable, except in a retry.
-func (f *Flusher) awaitEpoch(ctx context.Context, top *topology.View, timeout time.Duration, skip causal.SeatFilter) (seats []unkai.Seat) {
+func (f *Flusher) awaitEpoch(
+	ctx context.Context, top *topology.View, timeout time.Duration, skip causal.SeatFilter,
+) (seats []unkai.Seat) {
 	h := f.heartbeats.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
 	upToDate := peer.FanOut(ctx, top.NodeIDs(), timeout, func(ctx context.Context, id unkai.NodeID) bool {

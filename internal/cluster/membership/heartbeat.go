@@ -244,7 +244,8 @@ func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 	if err := hb.applyHeartbeat(id, resp); errors.Is(err, datadir.ErrStaleCopy) {
 		hb.onStaleDirectory(err)
 	} else if err != nil {
-		hb.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
+		hb.cfg.Log.Warn("failed to persist addresses received from another node",
+			"node", id.String(), "err", err, "hint", diskHint)
 	} else if !h.Brief && hb.IsQuarantined() && canConfirmDirectory(hb.source.KnownTopology(), id, resp) {
 		// The peer belongs to the cluster and knows no later announcement. Leave the quarantine, and fetch the
 		// peer's topology if it is newer.

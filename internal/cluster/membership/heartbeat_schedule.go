@@ -109,7 +109,13 @@ type sentStatus struct {
 }
 
 func (h *heartbeat) toSentStatus(bootID uint64) sentStatus {
-	return sentStatus{peerBootID: bootID, serving: h.Serving != nil && *h.Serving, stopping: h.Stopping, storeFull: h.StoreFull, hasForecasts: len(h.Forecasts) > 0}
+	return sentStatus{
+		peerBootID:   bootID,
+		serving:      h.Serving != nil && *h.Serving,
+		stopping:     h.Stopping,
+		storeFull:    h.StoreFull,
+		hasForecasts: len(h.Forecasts) > 0,
+	}
 }
 
 func (t *peerTable) recordSent(id unkai.NodeID, n sentStatus) {

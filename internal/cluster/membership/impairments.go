@@ -204,7 +204,9 @@ func (l *liveness) recordBrokenLinks(from unkai.NodeID, unreachable []unkai.Node
 	}
 	l.peers.updatePeer(from, func(p *peerState) {
 		for i := range brokenLinks {
-			at := slices.IndexFunc(p.brokenLinks, func(c brokenLink) bool { return c.to == brokenLinks[i].to && c.bootID == brokenLinks[i].bootID })
+			at := slices.IndexFunc(p.brokenLinks, func(c brokenLink) bool {
+				return c.to == brokenLinks[i].to && c.bootID == brokenLinks[i].bootID
+			})
 			if at >= 0 {
 				brokenLinks[i].since = p.brokenLinks[at].since
 			}
@@ -233,7 +235,12 @@ func (l *liveness) listImpairments() (out []api.Impairment) {
 	self := l.cfg.Self.ID.String()
 	behind := l.lag.describe()
 	if behind != nil {
-		out = append(out, api.Impairment{Node: self, Task: taskTopology, Effect: api.EffectDown, Reason: behind.Error()})
+		out = append(out, api.Impairment{
+			Node:   self,
+			Task:   taskTopology,
+			Effect: api.EffectDown,
+			Reason: behind.Error(),
+		})
 	}
 	writes := l.failedWrites.list()
 	for _, task := range slices.Sorted(maps.Keys(writes)) {
@@ -245,8 +252,14 @@ func (l *liveness) listImpairments() (out []api.Impairment) {
 	brokenLinks := l.peers.listLastingBrokenLinks()
 	for _, id := range slices.Sorted(maps.Keys(brokenLinks)) {
 		if l.IsReachable(id) && l.IsReachable(brokenLinks[id]) {
-			reason := fmt.Sprintf("it cannot reach node %v, which is running; check the network and the log of both", brokenLinks[id])
-			out = append(out, api.Impairment{Node: id.String(), Task: taskPeers, Effect: api.EffectAtRisk, Reason: reason})
+			reason := fmt.Sprintf("it cannot reach node %v, which is running; check the network and the log of both",
+				brokenLinks[id])
+			out = append(out, api.Impairment{
+				Node:   id.String(),
+				Task:   taskPeers,
+				Effect: api.EffectAtRisk,
+				Reason: reason,
+			})
 		}
 	}
 	return out

@@ -42,7 +42,9 @@ var errIncarnationEnded = errors.New("the incarnation that was lost has ended al
 
 // startIncarnation commits a new incarnation of a member, and of all others that are waiting for
 // one.
-func (a *admitter) startIncarnation(ctx context.Context, id unkai.NodeID, lost unkai.Incarnation, bootID uint64) (*topology.Topology, error) {
+func (a *admitter) startIncarnation(
+	ctx context.Context, id unkai.NodeID, lost unkai.Incarnation, bootID uint64,
+) (*topology.Topology, error) {
 	req := &rejoinRequest{id: id, bootID: bootID, lost: lost}
 	req.ctx, req.cancel = context.WithCancel(ctx)
 	defer req.cancel()

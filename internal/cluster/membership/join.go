@@ -101,7 +101,8 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 		case st.cfg.Expect > 0 && !rejoin && !st.bootstrap.voter.hasSeenCluster() && time.Since(start) < bootstrapGracePeriod:
 			st.cfg.Log.Info("waiting for the other nodes to create the cluster", "status", errors.Join(errs...))
 		default:
-			st.cfg.Log.Warn("cannot join the cluster yet; retrying", "err", err,
+			st.cfg.Log.Warn("cannot join the cluster yet; retrying",
+				"err", err,
 				"hint", "check that --join lists the --peer addresses of running nodes, and that all nodes use the same peer key or CA")
 		}
 		if wait.Sleep(ctx, joinRetryDelay) != nil {

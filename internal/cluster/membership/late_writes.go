@@ -60,7 +60,9 @@ func selectSeats(top *topology.View, include func(topology.Node) bool) (seats ca
 
 // protectLateWrites returns when every new write survives the flush of prefix in top, which was
 // requested at start. informed lists the nodes that are known to have the flush.
-func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.View, prefix []byte, informed []unkai.Seat, start time.Time) error {
+func (f *Flusher) protectLateWrites(
+	ctx context.Context, top *topology.View, prefix []byte, informed []unkai.Seat, start time.Time,
+) error {
 	missed := selectSeats(top, func(n topology.Node) bool { return !slices.Contains(informed, n.Seat) })
 	// Seats can share a bit of a SeatFilter. A bit is confirmed if none of its nodes has missed the flush.
 	confirmed := selectSeats(top, func(n topology.Node) bool { return !missed.Has(n.Seat) })
@@ -70,7 +72,10 @@ func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.View, pre
 			var late causal.LateWrites
 			if mustAmend {
 				_, now := f.readFlushClock()
-				late = causal.LateWrites{Seats: missed, After: now + max(flushMargin-time.Since(start).Milliseconds(), 0)}
+				late = causal.LateWrites{
+					Seats: missed,
+					After: now + max(flushMargin-time.Since(start).Milliseconds(), 0),
+				}
 			}
 			return t.ConfirmFlush(flush.Epoch, confirmed, late), nil
 		})

@@ -123,11 +123,33 @@ func connectParts(cfg Config) *Membership {
 	m.locator = &locator{env: m.env, source: &m.topologySource}
 	m.gossiper = &gossiper{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator}
 	m.admitter = &admitter{env: m.env, live: m.liveness, source: &m.topologySource}
-	m.Heartbeater = &Heartbeater{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter}
+	m.Heartbeater = &Heartbeater{
+		env:      m.env,
+		live:     m.liveness,
+		source:   &m.topologySource,
+		addrs:    m.locator,
+		gossiper: m.gossiper,
+		admitter: m.admitter,
+	}
 	m.bootstrapper = &bootstrapper{env: m.env, addrs: m.locator}
 	m.Flusher = &Flusher{env: m.env, live: m.liveness, source: &m.topologySource, heartbeats: m.Heartbeater}
-	m.SplitDetector = &SplitDetector{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator, heartbeats: m.Heartbeater}
-	m.Starter = &Starter{env: m.env, source: &m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter, heartbeats: m.Heartbeater, bootstrap: m.bootstrapper, flusher: m.Flusher}
+	m.SplitDetector = &SplitDetector{
+		env:        m.env,
+		live:       m.liveness,
+		source:     &m.topologySource,
+		addrs:      m.locator,
+		heartbeats: m.Heartbeater,
+	}
+	m.Starter = &Starter{
+		env:        m.env,
+		source:     &m.topologySource,
+		addrs:      m.locator,
+		gossiper:   m.gossiper,
+		admitter:   m.admitter,
+		heartbeats: m.Heartbeater,
+		bootstrap:  m.bootstrapper,
+		flusher:    m.Flusher,
+	}
 	m.newerPeer = make(chan unkai.NodeID, 1)
 	m.admitter.rejoins.proposing = make(chan struct{}, 1)
 	m.network.Network = cfg.Network

@@ -163,7 +163,9 @@ func (l *liveness) leaderID(top *topology.Topology) unkai.NodeID {
 }
 
 func (l *liveness) selectLivePeers(ids []unkai.NodeID) []unkai.NodeID {
-	return slices.DeleteFunc(slices.Clone(ids), func(id unkai.NodeID) bool { return id == l.cfg.Self.ID || !l.network.IsAlive(id) })
+	return slices.DeleteFunc(slices.Clone(ids), func(id unkai.NodeID) bool {
+		return id == l.cfg.Self.ID || !l.network.IsAlive(id)
+	})
 }
 
 // IsReachable reports whether a node is reachable. This node always is.

@@ -24,7 +24,8 @@ func (s *topologySource) RenewEpochs(ctx context.Context, renewals []topology.Ep
 		return nil
 	}
 	if err == nil {
-		s.cfg.Log.Warn("renewed the epoch of buckets with corrupt records; restoring them from other replicas", "buckets", len(renewals), "epoch", next.Epoch)
+		s.cfg.Log.Warn("renewed the epoch of buckets with corrupt records; restoring them from other replicas",
+			"buckets", len(renewals), "epoch", next.Epoch)
 	}
 	return err
 }

@@ -106,7 +106,9 @@ func seedErrors(seeds []seed, self unkai.NodeID) (errs []error) {
 		case s.err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", s.name, s.err))
 		case len(s.nodes) == 1 && s.nodes[0] == self:
-			errs = append(errs, fmt.Errorf("%s: this is the node's own address; to create a cluster from nodes with the same --join, set --expect", s.name))
+			errs = append(errs, fmt.Errorf(
+				"%s: this is the node's own address; to create a cluster from nodes with the same --join, set --expect",
+				s.name))
 		}
 	}
 	return errs

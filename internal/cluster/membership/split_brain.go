@@ -91,7 +91,8 @@ func (d *SplitDetector) setForeign(addresses []string) {
 	switch before := d.ForeignAddresses(); {
 	case slices.Equal(before, addresses):
 	case len(addresses) > 0:
-		d.cfg.Log.Error("a --join address belongs to another cluster", "addresses", formatList(addresses), "data", d.cfg.DataDir, "hint", mergeHint)
+		d.cfg.Log.Error("a --join address belongs to another cluster",
+			"addresses", formatList(addresses), "data", d.cfg.DataDir, "hint", mergeHint)
 	default:
 		d.cfg.Log.Info("no other cluster answers at the --join addresses any more")
 	}
@@ -119,5 +120,6 @@ func (d *SplitDetector) Problem() string {
 	if len(addresses) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("--join leads to another cluster at %s, which does not share the keys in %s: %s", formatList(addresses), d.cfg.DataDir, mergeHint)
+	return fmt.Sprintf("--join leads to another cluster at %s, which does not share the keys in %s: %s",
+		formatList(addresses), d.cfg.DataDir, mergeHint)
 }

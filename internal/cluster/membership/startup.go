@@ -187,10 +187,13 @@ func (st *Starter) checkWithPeer(ctx context.Context, locate peerLocator, full b
 	}
 	st.newest.record(id, h.Epoch)
 	if !full {
-		maps.DeleteFunc(h.AddressBook, func(name string, _ datadir.Address) bool { return name != st.cfg.Self.ID.String() })
+		maps.DeleteFunc(h.AddressBook, func(name string, _ datadir.Address) bool {
+			return name != st.cfg.Self.ID.String()
+		})
 	}
 	if err := st.heartbeats.applyHeartbeat(id, h); err != nil {
-		st.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
+		st.cfg.Log.Warn("failed to persist addresses received from another node",
+			"node", id.String(), "err", err, "hint", diskHint)
 	}
 	return true
 }
@@ -314,7 +317,8 @@ func (st *Starter) requestIncarnation(ctx context.Context) error {
 			if err == nil || errors.Is(err, topology.ErrRemoved) || ctx.Err() != nil {
 				return err
 			}
-			st.cfg.Log.Info("a manager did not start a new incarnation of this node; trying the next", "node", id.String(), "err", err)
+			st.cfg.Log.Info("a manager did not start a new incarnation of this node; trying the next",
+				"node", id.String(), "err", err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
@@ -330,7 +334,8 @@ func (st *Starter) openManager(ctx context.Context) error {
 	initial := st.cfg.InitialTopology
 	if _, err := os.Stat(string(file)); errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(st.cfg.Dir.StorePath()); err == nil {
-			return fmt.Errorf("%s has a store but no file %s, which is needed to locate its keys; restore the whole directory from a copy", st.cfg.DataDir, filepath.Base(string(file)))
+			return fmt.Errorf("%s has a store but no file %s, which is needed to locate its keys; restore the whole directory from a copy",
+				st.cfg.DataDir, filepath.Base(string(file)))
 		}
 		if len(st.cfg.Join) > 0 {
 			// An existing directory without a topology means lost data, unless the node was still
@@ -346,8 +351,16 @@ func (st *Starter) openManager(ctx context.Context) error {
 		return err
 	}
 	mgr, err := manager.Open(manager.Config{
-		Self: st.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: paxosFile{st.cfg.Dir.PaxosFile(), st.cfg.Log}, Call: newManagerCall(&st.network),
-		Now: st.cfg.Clock.Now, Earliest: st.cfg.Clock.Earliest, Log: st.cfg.Log, OnTopologyChange: st.onTopologyChange, Rand: st.cfg.Rand, Timeout: time.Second,
+		Self:              st.cfg.Self.ID,
+		TopologyFile:      managerFile{file},
+		PaxosFile:         paxosFile{st.cfg.Dir.PaxosFile(), st.cfg.Log},
+		Call:              newManagerCall(&st.network),
+		Now:               st.cfg.Clock.Now,
+		Earliest:          st.cfg.Clock.Earliest,
+		Log:               st.cfg.Log,
+		OnTopologyChange:  st.onTopologyChange,
+		Rand:              st.cfg.Rand,
+		Timeout:           time.Second,
 		PredictLateWrites: st.flusher.predictLateWrites, // a flush spares the later writes of nodes that miss it
 		OnUnsavedTopology: st.source.onUnsavedTopology,
 		OnUnsavedVote:     func(err error, retry func() error) { st.ReportFailedWrite(taskVotes, err, retry) },
@@ -391,7 +404,8 @@ func (st *Starter) onTopologyChange() {
 		return // a scheduled flush may commit before this node has rejoined
 	}
 	if err := st.source.raiseDirectoryFormat(&top.View); err != nil {
-		st.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases", "err", err,
+		st.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases",
+			"err", err,
 			"hint", "check the disk's health, free space and permissions; do not start an earlier release on this directory")
 	}
 	st.gossiper.stepNow.Notify()

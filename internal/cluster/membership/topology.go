@@ -65,7 +65,9 @@ func (s *topologySource) LatestTopology(ctx context.Context) *topology.Topology 
 
 // ChangeTopology commits the topology that f derives from the newest one; see
 // manager.Manager.ChangeTopology.
-func (s *topologySource) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+func (s *topologySource) ChangeTopology(
+	ctx context.Context, f func(*topology.Topology) (topology.Topology, error),
+) (*topology.Topology, error) {
 	if s.IsQuarantined() {
 		return nil, ErrQuarantined
 	}

@@ -40,7 +40,11 @@ func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, erro
 	if top == nil {
 		return api.UpgradeStatus{}, errors.New("this node is not a member of a cluster yet")
 	}
-	u := api.UpgradeStatus{FeatureLevel: top.FeatureLevel(), NextLevel: top.FeatureLevel(), Nodes: peer.FanOut(ctx, top.NodeIDs(), time.Second, m.fetchRelease)}
+	u := api.UpgradeStatus{
+		FeatureLevel: top.FeatureLevel(),
+		NextLevel:    top.FeatureLevel(),
+		Nodes:        peer.FanOut(ctx, top.NodeIDs(), time.Second, m.fetchRelease),
+	}
 	for _, n := range u.Nodes {
 		u.NextLevel = max(u.NextLevel, n.FeatureLevel)
 	}
@@ -70,7 +74,8 @@ func (m *Membership) FinishUpgrade(ctx context.Context, f api.FinishUpgradeReque
 	case err != nil || f.FeatureLevel == u.FeatureLevel:
 		return u, err
 	case f.FeatureLevel != u.NextLevel:
-		return u, fmt.Errorf("%w: the feature level is %d, so the next level must be %d, not %d", api.ErrBadRequest, u.FeatureLevel, u.NextLevel, f.FeatureLevel)
+		return u, fmt.Errorf("%w: the feature level is %d, so the next level must be %d, not %d",
+			api.ErrBadRequest, u.FeatureLevel, u.NextLevel, f.FeatureLevel)
 	case len(missing) > 0:
 		return u, fmt.Errorf("%w: %s", api.ErrConflict, strings.Join(missing, "\n"))
 	}

@@ -43,7 +43,8 @@ func (o *Operator) CancelRecovery(ctx context.Context) error {
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("the recovery may not be cancelled; check 'unkai status': %w", err)
 	}
-	return fmt.Errorf("%w: the survivors cannot return to their earlier state; 'unkai status' shows what the recovery needs to finish", api.ErrConflict)
+	return fmt.Errorf("%w: the survivors cannot return to their earlier state; 'unkai status' shows what the recovery needs to finish",
+		api.ErrConflict)
 }
 
 func (p *Participant) handleCancel(_ unkai.NodeID, req *disaster.Request) (bool, error) {

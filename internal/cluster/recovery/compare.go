@@ -232,7 +232,9 @@ func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now i
 // compareEventual never reports KeyOutdated, because a write that the record has not seen may be
 // concurrent with its versions. The CAS unique of a single value identifies its write.
 func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
-	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it unkai.Item) bool { return hasExpired(it, now) })
+	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it unkai.Item) bool {
+		return hasExpired(it, now)
+	})
 	lastWrite := r.LastWriteEpoch()
 	if len(items) == 0 {
 		return compareAbsent(top, key.Key, lastWrite)

@@ -47,7 +47,9 @@ func (p *Participant) takeInventory(ctx context.Context, st Store, engine store.
 // removeCorruption replaces corrupt records with empty ones. It rebuilds the store if even some keys
 // are unreadable.
 // A rebuild copies the store, so removeCorruption first waits for enough free space.
-func (p *Participant) removeCorruption(ctx context.Context, st Store, engine store.Engine, buckets []unkai.Bucket) (store.Engine, storeScan, error) {
+func (p *Participant) removeCorruption(
+	ctx context.Context, st Store, engine store.Engine, buckets []unkai.Bucket,
+) (store.Engine, storeScan, error) {
 	if hasUnreadableBlock(ctx, engine, buckets) { // A cancellation during this wait leaves the store unchanged.
 		if err := p.AwaitSpace(ctx); err != nil {
 			return nil, storeScan{}, err
@@ -62,7 +64,8 @@ func (p *Participant) removeCorruption(ctx context.Context, st Store, engine sto
 		return nil, scan, err
 	}
 	if scan, err = p.clearAndRescan(ctx, engine, scan.corrupt); err == nil && len(scan.corrupt) > 0 {
-		err = fmt.Errorf("bucket %d is still unreadable after a rebuild; move the data directory to another disk", scan.corrupt[0])
+		err = fmt.Errorf("bucket %d is still unreadable after a rebuild; move the data directory to another disk",
+			scan.corrupt[0])
 	}
 	return engine, scan, err
 }
@@ -84,7 +87,9 @@ func hasUnreadableBlock(ctx context.Context, engine store.Engine, buckets []unka
 
 // clearAndRescan replaces the corrupt records of buckets, and reads the whole store again. It first
 // persists the list of buckets, because the store does not show the loss afterwards.
-func (p *Participant) clearAndRescan(ctx context.Context, engine store.Engine, buckets []unkai.Bucket) (storeScan, error) {
+func (p *Participant) clearAndRescan(
+	ctx context.Context, engine store.Engine, buckets []unkai.Bucket,
+) (storeScan, error) {
 	err := p.cfg.Journal.advance(p.pending, func(s *state) {
 		s.Corrupt = topology.NewBucketSet(slices.Concat(s.Corrupt.Buckets(), buckets))
 	})
@@ -107,7 +112,13 @@ func clearCorruptRecords(engine store.Engine, b unkai.Bucket) error {
 	w := newWriter(engine)
 	for e, err := range engine.Scan(b) {
 		if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 {
-			w.start(&store.Write{Bucket: b, Hash: e.Hash, Key: e.Key, ReplaceCorrupt: true, Record: store.Record{Promise: max(engine.MinBallot(b), 1)}})
+			w.start(&store.Write{
+				Bucket:         b,
+				Hash:           e.Hash,
+				Key:            e.Key,
+				ReplaceCorrupt: true,
+				Record:         store.Record{Promise: max(engine.MinBallot(b), 1)},
+			})
 		}
 	}
 	if err := w.finish(); err != nil && !errors.Is(err, store.ErrConflict) { // The next scan finds what is left
@@ -152,7 +163,8 @@ func (s *storeScan) addBucket(ctx context.Context, engine store.Engine, b unkai.
 func formatProgress(work string, done, total int, start time.Time) string {
 	text := fmt.Sprintf("recovering: %s: %d of %d buckets", work, done, total)
 	if done > 0 {
-		text += fmt.Sprintf(", about %v left", (time.Since(start) / time.Duration(done) * time.Duration(total-done)).Round(time.Second))
+		text += fmt.Sprintf(", about %v left",
+			(time.Since(start) / time.Duration(done) * time.Duration(total-done)).Round(time.Second))
 	}
 	return text
 }

@@ -31,7 +31,8 @@ func (s *survey) checkNotRunning(id unkai.NodeID, newIdentity bool) (unchecked [
 		case !isRejected:
 			unchecked = append(unchecked, addr)
 		case rejection.Node == 0 || rejection.Node == id:
-			return nil, fmt.Errorf("%w: node %v appears to be running: %w\n%s", api.ErrConflict, id, rejection, api.RunningNodeAdvice)
+			return nil, fmt.Errorf("%w: node %v appears to be running: %w\n%s",
+				api.ErrConflict, id, rejection, api.RunningNodeAdvice)
 		}
 	}
 	return unchecked, nil

@@ -59,7 +59,10 @@ func (m *merger) mergeBuckets(ctx context.Context, self unkai.NodeID) error {
 					return nil
 				}
 				m.onPhase(fmt.Sprintf("recovering: retrying the merge of bucket %d: %v", b, err))
-				m.onObstacle(&api.NextStep{Text: fmt.Sprintf("fix this error, or stop the node that has it; the recovery then continues: %v", err)})
+				m.onObstacle(&api.NextStep{
+					Text: fmt.Sprintf("fix this error, or stop the node that has it; the recovery then continues: %v",
+						err),
+				})
 				_ = wait.Sleep(ctx, time.Second)
 			}
 			return ctx.Err()
@@ -127,10 +130,17 @@ func (m *merger) mergePage(ctx context.Context, b unkai.Bucket, from uint64) (la
 }
 
 // readPages returns one page of each copy, and the last hash that all of them cover.
-func (m *merger) readPages(ctx context.Context, b unkai.Bucket, from uint64) (pages [][]store.Entry, last uint64, err error) {
+func (m *merger) readPages(
+	ctx context.Context, b unkai.Bucket, from uint64,
+) (pages [][]store.Entry, last uint64, err error) {
 	last = math.MaxUint64
 	for _, c := range m.plan.Buckets[b].Copies {
-		page, err := m.records.call(ctx, c.Node, message{action: actionRead, requestID: m.requestID, bucket: b, hash: from})
+		page, err := m.records.call(ctx, c.Node, message{
+			action:    actionRead,
+			requestID: m.requestID,
+			bucket:    b,
+			hash:      from,
+		})
 		if err != nil {
 			return nil, 0, err
 		}

@@ -32,7 +32,10 @@ func (p *Participant) AwaitSpace(ctx context.Context) error {
 // PauseForSpace reports that the node needs an amount of free space, and sleeps for delay.
 // A node cannot cancel the recovery after its inventory, because other survivors may rely on its store.
 func (p *Participant) PauseForSpace(ctx context.Context, amount string, delay time.Duration) error {
-	step := &api.NextStep{Text: fmt.Sprintf("node %v needs %s free disk space; the recovery continues when you free it", p.cfg.Self, amount)}
+	step := &api.NextStep{
+		Text: fmt.Sprintf("node %v needs %s free disk space; the recovery continues when you free it",
+			p.cfg.Self, amount),
+	}
 	if p.pending.Cancellable && !p.cfg.Journal.HasInventory() {
 		step.Text += "; if you cannot, cancel the recovery"
 		step.Command = "unkai recover --cancel"
@@ -49,7 +52,9 @@ func (p *Participant) PauseForSpace(ctx context.Context, amount string, delay ti
 func (p *Participant) AwaitNewRequest(ctx context.Context) error {
 	p.cfg.OnPhase("recovering: the store was damaged during the recovery")
 	p.ownObstacle.Store(&api.NextStep{
-		Text:    fmt.Sprintf("put the files of node %v back and restart it; if you cannot, repeat the recovery with what is left", p.cfg.Self),
+		Text: fmt.Sprintf(
+			"put the files of node %v back and restart it; if you cannot, repeat the recovery with what is left",
+			p.cfg.Self),
 		Command: api.RecoverCommand(api.FormatNodeIDs(p.listLostNodes())),
 	})
 	<-ctx.Done()

@@ -76,7 +76,9 @@ func (o *Operator) RecordBackupMerged(ctx context.Context) error {
 }
 
 // prepareRequest returns a new request, or the unfinished one if that does the same.
-func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (out api.RecoveryPlan, req *disaster.Request, err error) {
+func (o *Operator) prepareRequest(
+	ctx context.Context, in api.RecoveryRequest,
+) (out api.RecoveryPlan, req *disaster.Request, err error) {
 	s, err := o.Participant.surveyStartedNodes(ctx)
 	if err != nil {
 		return out, nil, err
@@ -143,17 +145,20 @@ func (s *survey) checkLostNodes(lost []unkai.NodeID) error {
 		isReached := s.reports[id] != nil || s.failures[id] != nil || s.find(func(r *report) bool { return slices.Contains(r.Reachable, id) }) != 0
 		switch isLost := slices.Contains(lost, id); {
 		case isLost && isReached:
-			return fmt.Errorf("%w: node %v at %s is still reachable; omit it from --lost, or stop it", api.ErrConflict, id, s.addressOf(id))
+			return fmt.Errorf("%w: node %v at %s is still reachable; omit it from --lost, or stop it",
+				api.ErrConflict, id, s.addressOf(id))
 		case isLost || s.reports[id] != nil:
 		case s.failures[id] != nil:
-			return fmt.Errorf("%w: node %v at %s cannot take part; if it runs a release before 0.4.0, upgrade it first: %w",
+			return fmt.Errorf(
+				"%w: node %v at %s cannot take part; if it runs a release before 0.4.0, upgrade it first: %w",
 				api.ErrConflict, id, s.addressOf(id), s.failures[id])
 		default:
 			missing = append(missing, fmt.Sprintf("%v (%s)", id, s.addressOf(id)))
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("%w: no response from %s; start each of these nodes, or name it with --lost if it will never return",
+		return fmt.Errorf(
+			"%w: no response from %s; start each of these nodes, or name it with --lost if it will never return",
 			api.ErrConflict, strings.Join(missing, ", "))
 	}
 	return nil

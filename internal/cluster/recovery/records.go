@@ -168,7 +168,14 @@ func (s *servedStore) replaceRecord(w *writer, b unkai.Bucket, e *store.Entry) e
 	case err != nil:
 		return err
 	case e.Record.Ballot != 0:
-		w.start(&store.Write{Bucket: b, Hash: e.Hash, Key: e.Key, Record: e.Record, ExpectedBallot: old.Record.Ballot, ExpectedPromise: old.Record.Promise})
+		w.start(&store.Write{
+			Bucket:          b,
+			Hash:            e.Hash,
+			Key:             e.Key,
+			Record:          e.Record,
+			ExpectedBallot:  old.Record.Ballot,
+			ExpectedPromise: old.Record.Promise,
+		})
 	case old.CausalMetaLen > 0:
 		return s.PurgeEventual(b, e.Hash, e.Key, old.Record.Ballot, old.Record.Promise)
 	}

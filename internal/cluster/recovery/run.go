@@ -139,7 +139,13 @@ func (p *Participant) mergeOwnShare(ctx context.Context, st Store) error {
 	if err != nil {
 		return fmt.Errorf("plan the recovery: %w", err)
 	}
-	m := merger{records: p.Records, requestID: req.ID, plan: plan, onPhase: p.cfg.OnPhase, onObstacle: p.ownObstacle.Store}
+	m := merger{
+		records:    p.Records,
+		requestID:  req.ID,
+		plan:       plan,
+		onPhase:    p.cfg.OnPhase,
+		onObstacle: p.ownObstacle.Store,
+	}
 	if err := m.mergeBuckets(ctx, p.cfg.Self); err != nil {
 		return err
 	}
@@ -162,7 +168,8 @@ func (w *survivorWait) describe(work string) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.isDown {
-		return fmt.Sprintf("recovering: waiting for node %v to respond; if it will never return, repeat 'unkai recover' and add it to --lost", w.blocker)
+		return fmt.Sprintf("recovering: waiting for node %v to respond; if it will never return, repeat 'unkai recover' and add it to --lost",
+			w.blocker)
 	}
 	return fmt.Sprintf("recovering: waiting for node %v to %s", w.blocker, work)
 }

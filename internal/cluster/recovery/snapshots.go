@@ -61,14 +61,19 @@ type blockedError struct {
 // tryRestore starts the recovery, or returns why this node does not.
 func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	managers := sliceutil.Count(s.top.Managers, func(id unkai.NodeID) bool { return s.reports[id] != nil })
-	absent := api.FormatNodeIDs(slices.DeleteFunc(s.top.NodeIDs(), func(id unkai.NodeID) bool { return s.reports[id] != nil }))
+	absent := api.FormatNodeIDs(slices.DeleteFunc(s.top.NodeIDs(), func(id unkai.NodeID) bool {
+		return s.reports[id] != nil
+	}))
 	switch {
 	case s.latestRequest() != nil:
 		return errors.New("waiting for a running recovery")
 	case len(s.reports) == len(s.top.Nodes): // All members are present.
 	case managers >= paxos.Majority(len(s.top.Managers)) && waited >= gatherDelay: // Continue without the others.
 	default:
-		return blockedError{fmt.Errorf("%d of %d nodes have started with --restored", len(s.reports), len(s.top.Nodes)), api.NewRecoverStep(absent, nil)}
+		return blockedError{
+			fmt.Errorf("%d of %d nodes have started with --restored", len(s.reports), len(s.top.Nodes)),
+			api.NewRecoverStep(absent, nil),
+		}
 	}
 	if err := s.checkSpace(); err != nil {
 		return blockedError{errors.New("waiting for free disk space"), &api.NextStep{Text: err.Error()}}
@@ -83,7 +88,9 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 		return blockedError{err, &api.NextStep{Text: err.Error()}}
 	}
 	if len(plan.Lost) > 0 && s.find(func(r *report) bool { return !r.IsMemory }) != 0 {
-		return blockedError{fmt.Errorf("no snapshot holds %d of the buckets", len(plan.Lost)), api.NewRecoverStep(nil, absent)}
+		return blockedError{
+			fmt.Errorf("no snapshot holds %d of the buckets", len(plan.Lost)), api.NewRecoverStep(nil, absent),
+		}
 	}
 	if first := s.find(func(r *report) bool { return r.Restoring }); first != p.cfg.Self {
 		return fmt.Errorf("waiting for node %v to merge the snapshots", first)

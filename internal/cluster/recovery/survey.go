@@ -220,7 +220,9 @@ func (p *Participant) surveyStartedNodes(ctx context.Context) (*survey, error) {
 			return s, nil
 		}
 		if time.Now().After(deadline) || wait.Sleep(ctx, pollInterval) != nil {
-			return nil, fmt.Errorf("%w: node %v at %s is still opening its store; repeat the command when it has started", api.ErrConflict, id, s.addressOf(id))
+			return nil, fmt.Errorf(
+				"%w: node %v at %s is still opening its store; repeat the command when it has started",
+				api.ErrConflict, id, s.addressOf(id))
 		}
 	}
 }
@@ -316,7 +318,12 @@ func (s *survey) latestRequest() (latest *disaster.Request) {
 // Outdated lists it. It treats all directories that way if Restored is set and Unchanged is not.
 func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
 	id, err := p.newRequestID()
-	req := &disaster.Request{ID: id, Survivors: map[unkai.NodeID]string{}, Buckets: s.top.Buckets, StartedAt: p.cfg.Now()}
+	req := &disaster.Request{
+		ID:        id,
+		Survivors: map[unkai.NodeID]string{},
+		Buckets:   s.top.Buckets,
+		StartedAt: p.cfg.Now(),
+	}
 	req.Unchanged = true
 	req.Cancellable = s.latestRequest() == nil // An earlier request may have merged records.
 	for id, r := range s.reports {

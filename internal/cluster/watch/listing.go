@@ -62,7 +62,10 @@ func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
 		return nil, err
 	}
 	if len(req.List.Only) > unkai.MaxOnly || slices.ContainsFunc(slices.Concat(req.List.Prefixes, req.Delete), func(p []byte) bool { return len(p) > unkai.MaxKeyLen }) {
-		return encodeListResponse(&listResponse{Wrong: fmt.Sprintf("a key can have at most %d bytes, and a listing at most %d ranges", unkai.MaxKeyLen, unkai.MaxOnly)})
+		return encodeListResponse(&listResponse{
+			Wrong: fmt.Sprintf("a key can have at most %d bytes, and a listing at most %d ranges",
+				unkai.MaxKeyLen, unkai.MaxOnly),
+		})
 	}
 	lister := s.cfg.Lister()
 	if lister == nil {
@@ -171,7 +174,9 @@ func (w *Watcher) callList(ctx context.Context, req request) (resp listResponse,
 		}
 		if req.List.AllReplicas && !resp.AllReplicas {
 			resp = listResponse{} // Decoding the next response would keep these fields
-			err = fmt.Errorf("node %v runs a release that cannot delete always-writable keys by prefix; upgrade it first", id)
+			err = fmt.Errorf(
+				"node %v runs a release that cannot delete always-writable keys by prefix; upgrade it first",
+				id)
 			continue
 		}
 		if resp.ReplicaError != "" {

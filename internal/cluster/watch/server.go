@@ -86,7 +86,12 @@ const (
 
 // NewServer returns a Server. Run and AnnounceShutdown complete its pending polls.
 func NewServer(cfg ServerConfig) *Server {
-	s := &Server{cfg: cfg, changed: wait.NewSignal(), flushSlots: make(chan struct{}, maxFlushes), waiting: map[*peer.Request]pendingPoll{}}
+	s := &Server{
+		cfg:        cfg,
+		changed:    wait.NewSignal(),
+		flushSlots: make(chan struct{}, maxFlushes),
+		waiting:    map[*peer.Request]pendingPoll{},
+	}
 	s.lists = peer.NewLimitedHandler(s.handleList)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s

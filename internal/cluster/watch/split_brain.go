@@ -43,7 +43,8 @@ func (w *Watcher) probeJoinAddresses(ctx context.Context) {
 			}
 		}
 		if len(foreign) > 0 && !slices.Equal(foreign, w.ForeignAddresses()) {
-			w.cfg.Log.Error("a --join address belongs to another cluster", "addresses", strings.Join(foreign, ", "), "hint", foreignHint)
+			w.cfg.Log.Error("a --join address belongs to another cluster",
+				"addresses", strings.Join(foreign, ", "), "hint", foreignHint)
 		}
 		w.foreignAddrs.Store(&foreign)
 		pending = failed

@@ -149,7 +149,8 @@ func (w *Watcher) pollLoop(ctx context.Context, loop int) {
 		isWarningDue := tries == warnAfterTries || (tries > 0 && tries%warnEveryTries == 0)
 		isFailure := ctx.Err() == nil && !errors.Is(err, errAllPolled)
 		if loop == 0 && isWarningDue && isFailure {
-			w.cfg.Log.Warn("cannot reach any node of the cluster; retrying", "err", err,
+			w.cfg.Log.Warn("cannot reach any node of the cluster; retrying",
+				"err", err,
 				"hint", "check that --join lists the --peer addresses of running nodes, and that --key or the certificate matches the cluster")
 		}
 		delay := backoff.Next()
