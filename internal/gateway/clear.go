@@ -43,7 +43,8 @@ func (gw *Gateway) newDeleter() *bulkdelete.Deleter {
 
 func (gw *Gateway) servingDeleter() *bulkdelete.Deleter { return gw.deleter }
 
-var errFlushWithPrefix = errors.New("flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster; set --flush-prefix")
+var errFlushWithPrefix = errors.New(
+	"flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster; set --flush-prefix")
 
 // flushAll runs a client's flush_all at a time in Unix milliseconds, or immediately if at is 0.
 func (gw *Gateway) flushAll(at int64) error {

@@ -75,8 +75,10 @@ func (c *Config) Validate() error {
 	}
 	errs.AddIf(!isHostPort(c.Listen) && !isSocketPath(c.Listen), "listen",
 		"%q is neither HOST:PORT, as in %s, nor the path of a Unix socket", c.Listen, DefaultConfig().Listen)
-	errs.AddIf(!isHostPort(c.HTTP) && c.HTTP != "", "http", "%q is not HOST:PORT, as in %s", c.HTTP, DefaultConfig().HTTP)
-	errs.AddIf(c.SocketMode != "" && !isSocketPath(c.Listen), "socket-mode", "requires the path of a Unix socket as --listen")
+	errs.AddIf(!isHostPort(c.HTTP) && c.HTTP != "", "http", "%q is not HOST:PORT, as in %s",
+		c.HTTP, DefaultConfig().HTTP)
+	errs.AddIf(c.SocketMode != "" && !isSocketPath(c.Listen), "socket-mode",
+		"requires the path of a Unix socket as --listen")
 	_, modeErr := parseSocketMode(c.SocketMode)
 	errs = append(errs, modeErr, c.ValidatePortSettings(certs.PortClients, certs.PortHTTP))
 	errs.AddIf(len(c.Prefix) >= unkai.MaxKeyLen, "prefix",
@@ -84,7 +86,8 @@ func (c *Config) Validate() error {
 	errs.AddIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix",
 		"%q must not contain spaces or control characters", c.Prefix)
 	errs.AddIf(c.Prefix != "" && c.FlushPrefix != "" && len(c.Prefix)+len(c.ClientFlushPrefix(c.Prefix)) > unkai.MaxKeyLen, "flush-prefix",
-		"must fit in %d bytes together with --prefix", unkai.MaxKeyLen)
+		"must fit in %d bytes together with --prefix",
+		unkai.MaxKeyLen)
 	errs = append(errs, c.ValidateClientSettings())
 	return errors.Join(errs...)
 }
@@ -153,7 +156,12 @@ func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 }
 
 func newGateway(cfg Config) *Gateway {
-	gw := &Gateway{cfg: cfg, startedAt: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache()}
+	gw := &Gateway{
+		cfg:          cfg,
+		startedAt:    time.Now(),
+		clock:        clock.New(systemTime, cfg.Log),
+		clusterStats: newStatsCache(),
+	}
 	gw.diagnosticsRequests = make(chan unkai.NodeID, maxDiagnosticsRequests)
 	gw.probeRequests = make(chan probeRequest, maxProbeRequests)
 	gw.memory = account.New(cfg.BufferBytes)
@@ -298,7 +306,11 @@ func (gw *Gateway) openWatcher() error {
 // openRouter creates the gate that admits client requests, and the router that sends them to the nodes.
 func (gw *Gateway) openRouter() {
 	// A local coordinator reads directly from the replicas, which saves a hop.
-	replicas := &replica.Remotes{Network: gw.health.Sample(gw.network), Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
+	replicas := &replica.Remotes{
+		Network: gw.health.Sample(gw.network),
+		Timeout: gw.cfg.RequestTimeout / 4,
+		Kind:    peer.MsgReads,
+	}
 	reader := coordinator.New(coordinator.Config{
 		Self:      gw.id,
 		Topology:  gw.watcher.View,
@@ -449,7 +461,8 @@ func (gw *Gateway) Do(b *unkai.Batch) {
 }
 
 func (gw *Gateway) logFailure(err error) {
-	gw.cfg.Log.Error("stopping the gateway after a fatal error", "err", err, "hint", "fix the cause and restart the gateway")
+	gw.cfg.Log.Error("stopping the gateway after a fatal error",
+		"err", err, "hint", "fix the cause and restart the gateway")
 }
 
 // ClientAddr returns the address for memcached clients.

@@ -20,7 +20,9 @@ func parseSocketMode(text string) (fs.FileMode, error) {
 	}
 	mode, err := strconv.ParseUint(text, 8, 9)
 	if err != nil || mode&0o600 != 0o600 {
-		return 0, setting.Errorf("socket-mode", `invalid mode %q: must be octal and let the owner read and write, such as "0660"`, text)
+		return 0, setting.Errorf("socket-mode",
+			`invalid mode %q: must be octal and let the owner read and write, such as "0660"`,
+			text)
 	}
 	return fs.FileMode(mode), nil
 }

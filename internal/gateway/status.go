@@ -78,7 +78,11 @@ func (gw *Gateway) ownStatus() api.Status {
 	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certs.Status())
 	s.Gateway = true
 	s.Host, _ = os.Hostname() // On error, the nodes still know the IP address
-	s.Addresses = api.Addresses{Listen: gw.cfg.Listen, HTTP: listen.FormatAddr(gw.httpListener), Redis: listen.FormatAddr(gw.redisListener)}
+	s.Addresses = api.Addresses{
+		Listen: gw.cfg.Listen,
+		HTTP:   listen.FormatAddr(gw.httpListener),
+		Redis:  listen.FormatAddr(gw.redisListener),
+	}
 	if !s.Ready {
 		if s.TLS != nil {
 			s.Problem = s.TLS.Problem
@@ -134,7 +138,12 @@ func (gw *Gateway) fillReadyStatus(s *api.Status) {
 	s.Operations = stats.Operations(gw.router.Load())
 	s.Links = stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport)
 	for _, f := range gw.retries.ListPersistent() {
-		s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, api.Impairment{Node: "gateway", Task: f.Task.Name, Effect: api.EffectDegraded, Reason: f.Describe()})
+		s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, api.Impairment{
+			Node:   "gateway",
+			Task:   f.Task.Name,
+			Effect: api.EffectDegraded,
+			Reason: f.Describe(),
+		})
 		s.Problem = strings.TrimPrefix(s.Problem+"; "+f.Describe(), "; ")
 	}
 	// A node stays ready at its limit. A load balancer would close its connections, and overload the other nodes.
