@@ -182,6 +182,8 @@ func (k *KeyTracker) TotalRate() float64 {
 
 // TopKeys sorts all by descending rate and returns at most limit keys.
 func TopKeys(all []HotKey, limit int) []HotKey {
-	slices.SortFunc(all, func(a, b HotKey) int { return cmp.Or(cmp.Compare(b.Rate, a.Rate), bytes.Compare(a.Key, b.Key)) })
+	slices.SortFunc(all, func(a, b HotKey) int {
+		return cmp.Or(cmp.Compare(b.Rate, a.Rate), bytes.Compare(a.Key, b.Key))
+	})
 	return all[:min(len(all), limit)]
 }

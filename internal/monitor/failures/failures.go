@@ -144,7 +144,9 @@ func (m *Meter) Summarize(total func() int64) *Summary {
 		}
 	}
 	out.Total = max(total()-slots[0].totalBefore, out.Failed) // A batch is counted before its failures are
-	cause := slices.MaxFunc(slices.Sorted(maps.Keys(causes)), func(a, b string) int { return cmp.Compare(causes[a], causes[b]) })
+	cause := slices.MaxFunc(slices.Sorted(maps.Keys(causes)), func(a, b string) int {
+		return cmp.Compare(causes[a], causes[b])
+	})
 	out.Cause = strings.ToValidUTF8(cause[:min(len(cause), maxCauseLen)], "")
 	return out
 }

@@ -112,7 +112,8 @@ func (h handler) Handle(ctx context.Context, r slog.Record) error {
 		return nil
 	}
 	if n := h.queue.unreported.Swap(0); n > 0 {
-		slog.New(h.Handler).Warn("dropped log lines because the log was blocked", "lines", n,
+		slog.New(h.Handler).Warn("dropped log lines because the log was blocked",
+			"lines", n,
 			"hint", "check the program that reads this process's standard error; GET /v1/events lists the recent audit events")
 	}
 	return h.Handler.Handle(ctx, r)
