@@ -73,7 +73,9 @@ func (k *keyService) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64
 // deleteThroughReplica passes each key to this node if it is a replica, and otherwise to the replica
 // at a position in the key's replica list. After a rejection it tries the next position, because nodes
 // of release 0.3.0 and earlier reject the request.
-func (k *keyService) deleteThroughReplica(ctx context.Context, top *topology.Topology, keys [][]byte, position int) (deleted int64, err error) {
+func (k *keyService) deleteThroughReplica(
+	ctx context.Context, top *topology.Topology, keys [][]byte, position int,
+) (deleted int64, err error) {
 	byNode := map[unkai.NodeID][][]byte{}
 	for _, key := range keys {
 		id := k.id

@@ -106,7 +106,12 @@ func (k *keyService) fillStatus(out *api.Status) {
 	reads, writes := p.Latencies.Recent()
 	out.Store = k.storeCounters(p)
 	out.Clients = stats.Clients(p.Frontend, k.cfg.MaxConns)
-	out.Rounds = &api.RoundsStatus{Shared: strong.Shared, Expired: strong.Expired, Retried: strong.Retried, Timeouts: strong.Timeouts}
+	out.Rounds = &api.RoundsStatus{
+		Shared:   strong.Shared,
+		Expired:  strong.Expired,
+		Retried:  strong.Retried,
+		Timeouts: strong.Timeouts,
+	}
 	out.Rounds.BallotsUsed = p.Coordinator.BallotsUsed()
 	out.Operations = stats.Operations(p.Router)
 	out.Overload = p.describeOverload()

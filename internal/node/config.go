@@ -193,12 +193,16 @@ func (c *Config) Validate() error {
 		_, _, err := net.SplitHostPort(addr)
 		errs.AddIf(err != nil, "join", "invalid address %q: must be HOST:PORT, the --peer address of a node", addr)
 	}
-	errs.AddIf(c.AdvertisePeer != "" && !isDialable(c.AdvertisePeer), "advertise-peer", "%q is not the HOST:PORT of one host, as in db1:11011", c.AdvertisePeer)
+	errs.AddIf(c.AdvertisePeer != "" && !isDialable(c.AdvertisePeer), "advertise-peer",
+		"%q is not the HOST:PORT of one host, as in db1:11011",
+		c.AdvertisePeer)
 	errs = append(errs, c.validateInitialUsers())
 	errs.AddIf(c.Expect < 0, "expect", "%d is negative", c.Expect)
-	errs.AddIf(c.Expect > 0 && len(c.Join) == 0, "expect", "requires --join with the same list of initial nodes on each node")
+	errs.AddIf(c.Expect > 0 && len(c.Join) == 0, "expect",
+		"requires --join with the same list of initial nodes on each node")
 	errs.AddIf(c.Expect > 0 && len(c.Join) >= 2*c.Expect, "expect",
-		"%d of the %d --join nodes is not a majority, so two groups could each create a cluster; must be %d or more", c.Expect, len(c.Join), len(c.Join)/2+1)
+		"%d of the %d --join nodes is not a majority, so two groups could each create a cluster; must be %d or more",
+		c.Expect, len(c.Join), len(c.Join)/2+1)
 	errs.AddIf(c.Weight < 1 || c.Weight > maxWeight, "weight", "%d is not from 1 to %d", c.Weight, maxWeight)
 	if err := topology.CheckZone(c.Zone); err != nil {
 		errs = append(errs, setting.Errorf("zone", "%w", err))
@@ -208,8 +212,11 @@ func (c *Config) Validate() error {
 	errs.AddIf(c.AutoReplace < 0 || c.AutoReplace > maxAutoReplace, "auto-replace",
 		"%v is not from %v to %v; use 0 to disable it", c.AutoReplace, c.MinAutoReplace, maxAutoReplace)
 	errs.AddIf(c.DataDir == "", "data", "must not be empty")
-	errs.AddIf(c.Store != StoreDisk && c.Store != StoreMemory, "store", "%q is neither %q nor %q", c.Store, StoreDisk, StoreMemory)
-	errs.AddIf(c.Sync != "always" && c.Sync != "interval" && c.Sync != "off", "sync", "%q must be always, interval or off", c.Sync)
+	errs.AddIf(c.Store != StoreDisk && c.Store != StoreMemory, "store", "%q is neither %q nor %q",
+		c.Store, StoreDisk, StoreMemory)
+	errs.AddIf(c.Sync != "always" && c.Sync != "interval" && c.Sync != "off", "sync",
+		"%q must be always, interval or off",
+		c.Sync)
 	errs.AddIf(!ring.IsValidBucketCount(c.Buckets), "buckets",
 		"%d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
 	errs.AddIf(c.CacheBytes < minCache, "cache", "%d bytes is below the minimum of %d", c.CacheBytes, minCache)

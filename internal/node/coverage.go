@@ -34,10 +34,12 @@ func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) erro
 	// No replica can cover a single node. It waits only if there is data to recover, and an HTTP port on
 	// which the operator can start the recovery.
 	if isAlone && damage.condition != disaster.Empty && d.cfg.HTTP == "" {
-		return fmt.Errorf("%s: %s: mount or restore the right store, or accept what is left with 'unkai serve --restored'; see docs/RECOVERY.md", d.dir.StorePath(), damage.reason)
+		return fmt.Errorf("%s: %s: mount or restore the right store, or accept what is left with 'unkai serve --restored'; see docs/RECOVERY.md",
+			d.dir.StorePath(), damage.reason)
 	}
 	if isAlone && damage.condition == disaster.Empty {
-		return fmt.Errorf("%s: %s: mount or restore the right store, or start empty in another directory with --data; see docs/RECOVERY.md", d.dir.StorePath(), damage.reason)
+		return fmt.Errorf("%s: %s: mount or restore the right store, or start empty in another directory with --data; see docs/RECOVERY.md",
+			d.dir.StorePath(), damage.reason)
 	}
 	d.process.damage.Store(damage)
 	d.process.setPhase("checking whether other replicas hold the data of this node's store")
@@ -57,7 +59,8 @@ func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) erro
 		}
 		d.process.setPhase(fmt.Sprintf("waiting: %s, and %v", damage.reason, err))
 		if attempt == 0 {
-			d.cfg.Log.Error("this node keeps its damaged store and does not serve, because it may hold the last copy of some keys",
+			d.cfg.Log.Error(
+				"this node keeps its damaged store and does not serve, because it may hold the last copy of some keys",
 				"data", d.cfg.DataDir, "reason", damage.reason, "err", err,
 				"hint", "start the other nodes, or put the right files back and restart this node, or run 'unkai recover'; see docs/RECOVERY.md")
 			d.process.onWaiting()

@@ -130,7 +130,8 @@ func (n *instance) watchHints(ctx context.Context, p *components) {
 			}
 			n.retries.Record(retries.HintStore, 0, err)
 			if err != nil {
-				n.cfg.Log.Warn("failed to handle corrupt hints; retrying", "err", err, "hint", "check the disk and the memory; if this repeats, restart the node")
+				n.cfg.Log.Warn("failed to handle corrupt hints; retrying",
+					"err", err, "hint", "check the disk and the memory; if this repeats, restart the node")
 				continue
 			}
 			reported = found

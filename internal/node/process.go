@@ -41,6 +41,7 @@ func (e *env) logFailure(err error) {
 	if errors.Is(err, ErrDrained) {
 		e.cfg.Log.Info("this node was drained and removed from the cluster; stopping")
 	} else {
-		e.cfg.Log.Error("fatal error; stopping the node", "err", err, "hint", "fix the cause before you restart the node")
+		e.cfg.Log.Error("fatal error; stopping the node",
+			"err", err, "hint", "fix the cause before you restart the node")
 	}
 }

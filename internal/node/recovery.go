@@ -38,7 +38,8 @@ func (n *instance) openJournal() error {
 	// (supervisor.go).
 	if !n.data.carried.hasRestarted && n.data.restoredFlag.IsLeftOver() {
 		n.cfg.Restored = false
-		n.cfg.Log.Warn("ignoring --restored: the data directory is unchanged since this node last ran with it", "hint", "remove the setting")
+		n.cfg.Log.Warn("ignoring --restored: the data directory is unchanged since this node last ran with it",
+			"hint", "remove the setting")
 	}
 	if installed { // With Restored, the node would start another recovery
 		n.cfg.Restored = false
@@ -152,6 +153,7 @@ func (n *instance) runRecovery(ctx context.Context) error {
 }
 
 func logSalvage(log *slog.Logger, dir string, report disk.SalvageReport) {
-	log.Warn("salvaged the readable records of a damaged store", "store", dir, "reason", report.Reason, "records", report.Records, "kept", report.SetAsideIn,
+	log.Warn("salvaged the readable records of a damaged store",
+		"store", dir, "reason", report.Reason, "records", report.Records, "kept", report.SetAsideIn,
 		"hint", "check the disk; delete the kept files when you no longer need them")
 }

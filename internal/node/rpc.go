@@ -61,7 +61,11 @@ func (n *instance) registerHandlers() {
 // handleReport describes this node to another one, which uses the report to list nodes, plan jobs and
 // check for writes that await their handoff. A node that does not serve omits the store's figures.
 func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
-	r := &controller.NodeReport{State: n.process.Phase(), Listen: listen.FormatAddr(n.servers.listen), HTTP: listen.FormatAddr(n.servers.http)}
+	r := &controller.NodeReport{
+		State:  n.process.Phase(),
+		Listen: listen.FormatAddr(n.servers.listen),
+		HTTP:   listen.FormatAddr(n.servers.http),
+	}
 	r.ClientAddresses = n.servers.clientAddresses()
 	r.Store, r.Sync = n.cfg.Store, n.cfg.syncPolicy()
 	if top := n.members.Topology(); top != nil {
@@ -110,12 +114,18 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 }
 
 // handleProgress tells the leader which buckets this node has copied and dropped for the running job.
-func (k *keyService) handleProgress(_ unkai.NodeID, req controller.TransferProgress) (*controller.TransferProgress, error) {
+func (k *keyService) handleProgress(
+	_ unkai.NodeID, req controller.TransferProgress,
+) (*controller.TransferProgress, error) {
 	top, p := k.cluster.members.Topology(), k.components.Load()
 	if top == nil || p == nil || top.Epoch < req.Epoch {
 		return nil, fmt.Errorf("this node has not reached epoch %d yet", req.Epoch)
 	}
-	resp := &controller.TransferProgress{Epoch: top.Epoch, Dropped: p.Migrator.DroppedBuckets(), HasClients: p.Throttle.HasClients()}
+	resp := &controller.TransferProgress{
+		Epoch:      top.Epoch,
+		Dropped:    p.Migrator.DroppedBuckets(),
+		HasClients: p.Throttle.HasClients(),
+	}
 	resp.Copied, resp.Bytes = p.Migrator.TransferredBuckets()
 	return resp, nil
 }

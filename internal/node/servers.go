@@ -190,7 +190,9 @@ func (s *clusterServices) newInterpreter(front *frontend.Server) command.Interpr
 
 // clientListeners returns the enabled listeners for memcached and Redis clients.
 func (s *servers) clientListeners() []listen.PausableListener {
-	return slices.DeleteFunc([]listen.PausableListener{s.redis, s.listen}, func(l listen.PausableListener) bool { return l == nil })
+	return slices.DeleteFunc([]listen.PausableListener{s.redis, s.listen}, func(l listen.PausableListener) bool {
+		return l == nil
+	})
 }
 
 // closeClients finishes the client requests in flight and closes the connections.
@@ -269,7 +271,10 @@ func (n *instance) openAdmin() {
 // backupSource returns nil unless the node is ready.
 func (k *keyService) backupSource() admin.BackupSource {
 	if p := k.components.Load(); p != nil && k.isReady() {
-		return &source.Server{Lister: p.Lister, DataLoss: func() *api.DataLoss { return k.cluster.status.Status().DataLoss }}
+		return &source.Server{
+			Lister:   p.Lister,
+			DataLoss: func() *api.DataLoss { return k.cluster.status.Status().DataLoss },
+		}
 	}
 	return nil
 }

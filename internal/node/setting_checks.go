@@ -56,7 +56,8 @@ func (s *servers) describeLoopbackNames() string {
 	for _, port := range s.listNamedPorts() {
 		bound, err := netip.ParseAddrPort(port.listener.Addr().String())
 		if err == nil && bound.Addr().IsLoopback() {
-			found = append(found, fmt.Sprintf("--%s %s resolves to the loopback address %s", port.flag, port.configured, bound.Addr()))
+			found = append(found, fmt.Sprintf("--%s %s resolves to the loopback address %s",
+				port.flag, port.configured, bound.Addr()))
 		}
 	}
 	if len(found) == 0 {
@@ -79,7 +80,8 @@ func hasRemoteHostName(address string) bool {
 
 func (s *servers) warnLoopbackNames() {
 	if text := s.describeLoopbackNames(); text != "" {
-		s.cfg.Log.Warn("a host name resolves to a loopback address", "details", text,
+		s.cfg.Log.Warn("a host name resolves to a loopback address",
+			"details", text,
 			"hint", "unless all nodes and clients run on this host, correct the name in /etc/hosts and restart the node")
 	}
 }
@@ -118,7 +120,8 @@ func (e *env) listIgnoredSettings(top *topology.Topology) (out []ignoredSetting)
 
 func (s *clusterServices) warnIgnoredSettings() {
 	for _, i := range s.listIgnoredSettings(s.members.Topology()) {
-		s.cfg.Log.Warn("ignoring a setting that applies only when a node joins", "setting", i.flag+" "+i.configured, "actual", i.actual, "command", i.command,
+		s.cfg.Log.Warn("ignoring a setting that applies only when a node joins",
+			"setting", i.flag+" "+i.configured, "actual", i.actual, "command", i.command,
 			"hint", "run the command to apply the setting, or change the setting to the actual value")
 	}
 }

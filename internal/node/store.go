@@ -151,7 +151,11 @@ func (d *localData) tryOpenEngine(buckets int) (*storeDamage, error) {
 	case damage.Missing:
 		return &storeDamage{condition: disaster.Empty, reason: damage.Reason}, nil
 	case isForeignStore(d.dir.StorePath(), d.cluster.members.KnownTopology()):
-		return &storeDamage{condition: disaster.Empty, reason: "the store belongs to another cluster", isForeign: true}, nil
+		return &storeDamage{
+			condition: disaster.Empty,
+			reason:    "the store belongs to another cluster",
+			isForeign: true,
+		}, nil
 	default:
 		return &storeDamage{condition: disaster.Damaged, reason: damage.Reason, needsCopy: damage.NeedsCopy}, nil
 	}
@@ -171,7 +175,9 @@ func isForeignStore(dir string, top *topology.Topology) bool {
 
 // replaceStore gives a new incarnation an empty store.
 func (d *localData) replaceStore() error {
-	d.cfg.Log.Warn("the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes", "data", d.cfg.DataDir, "reason", d.process.Damage())
+	d.cfg.Log.Warn(
+		"the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes",
+		"data", d.cfg.DataDir, "reason", d.process.Damage())
 	if err := d.openEmptyEngine(d.cluster.members.Topology().Buckets); err != nil {
 		return fmt.Errorf("drop this node's stale data: %w", err)
 	}
@@ -213,7 +219,11 @@ func (d *localData) openEngine(buckets int) error {
 	case d.cfg.Engine != nil:
 		return d.useEngine(d.cfg.Engine, nil)
 	case d.cfg.Store == StoreMemory:
-		return d.useEngine(d.carried.openStore(memory.Config{Buckets: buckets, LimitBytes: d.cfg.MemoryBytes, Now: d.cfg.Now}))
+		return d.useEngine(d.carried.openStore(memory.Config{
+			Buckets:    buckets,
+			LimitBytes: d.cfg.MemoryBytes,
+			Now:        d.cfg.Now,
+		}))
 	}
 	cfg, err := d.diskConfig(buckets)
 	if err != nil {
@@ -288,7 +298,8 @@ func (d *localData) checkGeneration() error {
 		d.store.checkpoint = checkpoint{} // A later run may have changed the store and lost its generation
 	}
 	if engine.Generation()>>epochShift > uint64(d.cluster.members.Topology().Epoch) {
-		return fmt.Errorf("%s is older than the store; put the right file back, or start the other nodes first", d.dir.TopologyFile())
+		return fmt.Errorf("%s is older than the store; put the right file back, or start the other nodes first",
+			d.dir.TopologyFile())
 	}
 	return d.advanceGeneration()
 }

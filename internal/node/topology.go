@@ -32,7 +32,8 @@ func (e *env) initialTopology() (topology.Topology, error) {
 	clusterID := seed | 1 // In the peer handshake, 0 means that a node has no cluster yet
 	top := topology.New(clusterID, c.Buckets, c.N, c.R, c.W, e.topologyNode())
 	if top.DefaultNamespace() != nil {
-		c.Log.Info("keys are always writable (eventually consistent) because R+W <= N or W <= N/2", "n", c.N, "r", c.R, "w", c.W,
+		c.Log.Info("keys are always writable (eventually consistent) because R+W <= N or W <= N/2",
+			"n", c.N, "r", c.R, "w", c.W,
 			"hint", "conflicting writes are kept as siblings; 'unkai namespace set' can make a key prefix strong")
 	}
 	top.AutoReplaceAfter = c.AutoReplace.Milliseconds()
@@ -50,20 +51,21 @@ func (e *env) initialTopology() (topology.Topology, error) {
 func (s *clusterServices) applyConfiguredQuorum(ctx context.Context) error {
 	top := s.members.Topology()
 	if top.Buckets != s.cfg.Buckets {
-		s.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets,
+		s.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created",
+			"buckets", top.Buckets,
 			"hint", "remove the setting; to change the number, restore a backup into a new cluster")
 	}
 	if after := s.cfg.AutoReplace; after != 0 && after.Milliseconds() != top.AutoReplaceAfter {
-		s.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created", "after", controller.AutoReplaceDelay(top),
-			"hint", "run 'unkai auto-replace' to change the setting")
+		s.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created",
+			"after", controller.AutoReplaceDelay(top), "hint", "run 'unkai auto-replace' to change the setting")
 	}
 	r, w := top.KeyQuorum(nil)
 	if top.N == s.cfg.N && r == s.cfg.R && w == s.cfg.W {
 		return nil
 	}
 	if len(top.Nodes) > 1 || top.HasReplicasJob() {
-		s.cfg.Log.Warn("ignoring --n, --r and --w: they apply only to a new or single-node cluster", "n", top.N, "r", r, "w", w,
-			"hint", "run 'unkai replicas' to change the replication factor")
+		s.cfg.Log.Warn("ignoring --n, --r and --w: they apply only to a new or single-node cluster",
+			"n", top.N, "r", r, "w", w, "hint", "run 'unkai replicas' to change the replication factor")
 		return nil
 	}
 	if mode := top.Mode(top.DefaultNamespace()); mode != topology.ModeOf(s.cfg.N, s.cfg.R, s.cfg.W) {
@@ -81,7 +83,8 @@ func (s *clusterServices) applyConfiguredQuorum(ctx context.Context) error {
 		return next, err
 	})
 	if quorumErr != nil {
-		s.cfg.Log.Warn("ignoring --n, --r and --w: they conflict with the cluster's settings", "n", top.N, "r", r, "w", w, "err", quorumErr,
+		s.cfg.Log.Warn("ignoring --n, --r and --w: they conflict with the cluster's settings",
+			"n", top.N, "r", r, "w", w, "err", quorumErr,
 			"hint", "remove the settings, or set them to the values in this entry")
 		return nil
 	}

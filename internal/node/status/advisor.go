@@ -33,7 +33,11 @@ func (a *Advisor) advise(s *api.Status) api.RecoveryAdvice {
 	if step != nil {
 		step.GivesUp = a.addAddresses(step.GivesUp)
 	}
-	return api.RecoveryAdvice{NextStep: step, ReplacedStores: replacedStores, CancelledRecovery: a.Recovery.LastCancelled()}
+	return api.RecoveryAdvice{
+		NextStep:          step,
+		ReplacedStores:    replacedStores,
+		CancelledRecovery: a.Recovery.LastCancelled(),
+	}
 }
 
 // chooseNextStep returns the most urgent step while no recovery runs, or nil if none is needed.
@@ -42,7 +46,9 @@ func (a *Advisor) advise(s *api.Status) api.RecoveryAdvice {
 func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.NextStep {
 	top := a.Members.KnownTopology()
 	if top == nil {
-		return &api.NextStep{Text: "wait for this node to join; if it does not, run 'unkai status' at a node that has data"}
+		return &api.NextStep{
+			Text: "wait for this node to join; if it does not, run 'unkai status' at a node that has data",
+		}
 	}
 	if !s.Ready && s.Uptime < connectSeconds {
 		return &api.NextStep{Text: "wait for this node to start"}
@@ -92,15 +98,22 @@ func (a *Advisor) chooseNextStep(s *api.Status, replacedStores []string) *api.Ne
 	}
 	switch {
 	case len(s.HintLoss) > 0:
-		return &api.NextStep{Text: "check the disk of each node that has lost hints, and then accept the loss", Command: api.AcknowledgeCommand}
+		return &api.NextStep{
+			Text:    "check the disk of each node that has lost hints, and then accept the loss",
+			Command: api.AcknowledgeCommand,
+		}
 	case len(s.NodeHealth.Impaired) > 0:
 		return &api.NextStep{Text: "fix the cause on each impaired node; see docs/TROUBLESHOOTING.md#findings"}
 	case 2*len(s.NodeHealth.Slow) > attached:
 		return &api.NextStep{Text: "find the cause that the slow nodes share, such as their storage; keep them running"}
 	case len(s.NodeHealth.Slow) > 0 && len(s.NodeHealth.Failing) > 0:
-		return &api.NextStep{Text: "check the disks and the load of all nodes, because requests fail despite the other replicas"}
+		return &api.NextStep{
+			Text: "check the disks and the load of all nodes, because requests fail despite the other replicas",
+		}
 	case len(s.NodeHealth.Slow) > 0:
-		return &api.NextStep{Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it"}
+		return &api.NextStep{
+			Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it",
+		}
 	case s.FaultTolerance != nil && len(s.FaultTolerance.Unreachable) > 0:
 		return &api.NextStep{Text: "wait for the nodes that are starting or stopping"}
 	}

@@ -84,7 +84,9 @@ type keyReader interface {
 
 // readReplicaState reads a key's record from one replica. It reports failures in the Error field. Of a group it
 // shows the ballots of the record, and only the key's own item.
-func (s *Reporter) readReplicaState(ctx context.Context, top *topology.View, id unkai.NodeID, clientKey []byte) api.ReplicaState {
+func (s *Reporter) readReplicaState(
+	ctx context.Context, top *topology.View, id unkai.NodeID, clientKey []byte,
+) api.ReplicaState {
 	key := top.RecordOf(clientKey)
 	out := api.ReplicaState{Node: id.String()}
 	var reader keyReader

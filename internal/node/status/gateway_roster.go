@@ -128,7 +128,8 @@ func (r *gatewayRoster) export() map[unkai.NodeID]knownGateway {
 	return out
 }
 
-// merge adopts the gateways and shutdowns that this node has missed. A gateway that reports only to the peer stays lost.
+// merge adopts the gateways and shutdowns that this node has missed. A gateway that reports only to the peer stays
+// lost.
 func (r *gatewayRoster) merge(other map[unkai.NodeID]knownGateway) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,7 +163,9 @@ func (r *gatewayRoster) findDoubts() (hasAny, hasNew bool) {
 
 // listRunning returns the gateways that have not stopped, sorted by host and address.
 func (r *gatewayRoster) listRunning() []knownGateway {
-	running := slices.DeleteFunc(slices.Collect(maps.Values(r.export())), func(g knownGateway) bool { return g.HasStopped })
+	running := slices.DeleteFunc(slices.Collect(maps.Values(r.export())), func(g knownGateway) bool {
+		return g.HasStopped
+	})
 	slices.SortFunc(running, func(a, b knownGateway) int {
 		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Listen, b.Listen), cmp.Compare(a.Target, b.Target))
 	})
@@ -205,7 +208,10 @@ func (r *gatewayRoster) listTargets() []api.TargetGroup {
 	for _, g := range r.listRunning() {
 		if !isListed[g.Target] {
 			isListed[g.Target] = true
-			groups = append(groups, api.TargetGroup{Targets: []string{g.Target}, Labels: map[string]string{api.LabelName: g.Host}})
+			groups = append(groups, api.TargetGroup{
+				Targets: []string{g.Target},
+				Labels:  map[string]string{api.LabelName: g.Host},
+			})
 		}
 	}
 	return groups

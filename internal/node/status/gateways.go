@@ -141,7 +141,9 @@ func (t *gatewayTable) list(connected map[unkai.NodeID]string) []api.Gateway {
 		}
 		out = append(out, g)
 	}
-	slices.SortFunc(out, func(a, b api.Gateway) int { return cmp.Or(cmp.Compare(a.Address, b.Address), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(out, func(a, b api.Gateway) int {
+		return cmp.Or(cmp.Compare(a.Address, b.Address), cmp.Compare(a.ID, b.ID))
+	})
 	return out
 }
 
@@ -174,7 +176,8 @@ func (t *gatewayTable) listFindings(connected map[unkai.NodeID]string) (out []ap
 		}
 		for _, node := range g.Unreachable {
 			if since, ok := g.brokenSince[node]; ok && g.at.Sub(since) >= minBrokenLinkAge {
-				out = append(out, gatewayLinkBroken.About(g.process(), "it cannot reach node %s, which is running", node))
+				out = append(out, gatewayLinkBroken.About(g.process(), "it cannot reach node %s, which is running",
+					node))
 			}
 		}
 	}
@@ -189,7 +192,8 @@ func (g *activeGateway) listLegacyFindings() (out []api.Finding) {
 	if g.Process != nil {
 		expires, err := time.Parse(time.RFC3339, g.Process.CertificateExpires)
 		if err == nil && expires.Before(time.Now()) {
-			out = append(out, api.CertificateUnusable.About(g.process(), "the certificate expired on %s", expires.Format(time.DateOnly)))
+			out = append(out, api.CertificateUnusable.About(g.process(), "the certificate expired on %s",
+				expires.Format(time.DateOnly)))
 		}
 	}
 	return out

@@ -44,7 +44,11 @@ func (s *Reporter) HotKeys(ctx context.Context) (api.HotKeys, error) {
 	}
 	for _, k := range activity.TopKeys(all, maxHotKeys) {
 		location := s.locateRecord(&top.View, k.Key) // The keys of a hash tag count as their group
-		out.Keys = append(out.Keys, api.HotKey{Key: string(k.Key), Rate: math.Round(10*k.Rate) / 10, Replicas: location.Replicas})
+		out.Keys = append(out.Keys, api.HotKey{
+			Key:      string(k.Key),
+			Rate:     math.Round(10*k.Rate) / 10,
+			Replicas: location.Replicas,
+		})
 	}
 	return out, nil
 }

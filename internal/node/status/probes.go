@@ -84,7 +84,9 @@ func (p *prober) step(ctx context.Context) {
 func (p *prober) checkCredentials(ctx context.Context) (found []api.Impairment) {
 	self := p.Self.String()
 	if err := p.CheckPeerKey(); err != nil {
-		found = append(found, peerKeyChanged.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf("it could not restart: %v", err)))
+		found = append(found, peerKeyChanged.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf(
+			"it could not restart: %v",
+			err)))
 	}
 	owner := p.findAddressOwner(ctx)
 	p.probes.hasWrongAddress.Store(owner != 0)

@@ -53,7 +53,10 @@ func (s *Reporter) uptime() time.Duration {
 }
 
 func (s *Reporter) handleProcess(unkai.NodeID, rpc.Empty) (*processReport, error) {
-	r := &processReport{Process: s.usage.Describe(s.Version, s.uptime(), &s.Launch, s.Certs.Status()), Down: s.outages.durations()}
+	r := &processReport{
+		Process: s.usage.Describe(s.Version, s.uptime(), &s.Launch, s.Certs.Status()),
+		Down:    s.outages.durations(),
+	}
 	r.Findings = s.listSharedFindings()
 	if s.Metrics != off {
 		r.Process.Metrics = s.Metrics

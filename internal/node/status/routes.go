@@ -105,7 +105,12 @@ func listNamespaces(top *topology.View) []routes.Namespace {
 	for i := range top.Namespaces {
 		ns := &top.Namespaces[i]
 		parent := table.Namespace(ns.Prefix)
-		own := routes.Namespace{Prefix: string(ns.Prefix), Home: top.HomeZone(ns), Local: ns.Local, HashTags: ns.HashTags}
+		own := routes.Namespace{
+			Prefix:   string(ns.Prefix),
+			Home:     top.HomeZone(ns),
+			Local:    ns.Local,
+			HashTags: ns.HashTags,
+		}
 		hasOwnRecords := own.HashTags || parent.HashTags // The names of groups contain the namespace's prefix
 		if parent.Home != own.Home || parent.Local != own.Local || hasOwnRecords {
 			table.Namespaces = append(table.Namespaces, own)

@@ -71,14 +71,17 @@ func (c *SelfCheck) ListImpairments() []api.Impairment {
 	out := c.probes.list()
 	self := c.Self.String()
 	if err := c.filesError.Load(); err != nil {
-		out = append(out, filesMissing.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf("a restart would lose its data: %v", *err)))
+		out = append(out, filesMissing.NewImpairment(self, api.EffectAtRisk, fmt.Sprintf(
+			"a restart would lose its data: %v",
+			*err)))
 	}
 	if cert := c.Certs.Status(); cert != nil && cert.IsUnusable {
 		out = append(out, api.CertificateUnusable.NewImpairment(self, api.EffectAtRisk, cert.Problem))
 	}
 	if c.Port != nil {
 		for _, d := range c.Port.Duplicates() {
-			fact := fmt.Sprintf("two processes use its ID: the one at %s serves, and the one at %s is rejected", d.Accepted, d.Rejected)
+			fact := fmt.Sprintf("two processes use its ID: the one at %s serves, and the one at %s is rejected",
+				d.Accepted, d.Rejected)
 			out = append(out, duplicateNode.NewImpairment(d.Node.String(), api.EffectAtRisk, fact))
 		}
 	}
@@ -124,7 +127,8 @@ func (c *SelfCheck) Run(ctx context.Context) {
 		// This list combines ListImpairments with the impairments that the membership finds.
 		current := c.Members.StoreFaults()[c.Self].Impairments
 		for _, i := range subtractImpairments(current, logged) {
-			c.Log.Warn("a node is impaired", "node", i.Node, "task", i.Task, "effect", i.Effect, "reason", i.Reason,
+			c.Log.Warn("a node is impaired",
+				"node", i.Node, "task", i.Task, "effect", i.Effect, "reason", i.Reason,
 				"hint", "run 'unkai status' to see the effect on fault tolerance; the node recovers automatically once the cause is fixed")
 		}
 		for _, i := range subtractImpairments(logged, current) {

@@ -43,7 +43,8 @@ func (s *Reporter) SlowOperations(ctx context.Context, threshold time.Duration) 
 		return api.SlowLog{}, jobs.ErrNoTopology
 	}
 	if threshold != 0 && threshold < activity.MinSlowThreshold {
-		return api.SlowLog{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v", api.ErrBadRequest, threshold, activity.MinSlowThreshold)
+		return api.SlowLog{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v",
+			api.ErrBadRequest, threshold, activity.MinSlowThreshold)
 	}
 	out, ids := api.SlowLog{Operations: []api.SlowOperation{}}, top.NodeIDs()
 	for i, resp := range slowLogMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, slowLogMessage{Threshold: threshold}) {

@@ -156,7 +156,13 @@ func (s *Reporter) ownStatus() api.Status {
 	out.Node = s.Self.String()
 	out.StoreKind = s.Store
 	out.Sync = s.Sync
-	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP, Redis: s.Redis, Sentinel: s.Sentinel}
+	out.Addresses = api.Addresses{
+		Listen:   s.Listen,
+		Peer:     s.Address(),
+		HTTP:     s.HTTP,
+		Redis:    s.Redis,
+		Sentinel: s.Sentinel,
+	}
 	out.ReplacedStores = s.Advisor.ReplacedStores()
 	if out.Ready {
 		s.Sources().FillStatus(&out)

@@ -33,7 +33,9 @@ func (s *Reporter) NodeTargets(ctx context.Context) ([]api.TargetGroup, error) {
 	retired := s.faultTolerance(top).HandoffPending
 	ids := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return slices.Contains(retired, id.String()) })
 	listens := s.fetchMetricsAddresses(ctx, ids)
-	areOthersUp := slices.ContainsFunc(ids, func(id unkai.NodeID) bool { return id != s.Self && s.Members.IsReachable(id) })
+	areOthersUp := slices.ContainsFunc(ids, func(id unkai.NodeID) bool {
+		return id != s.Self && s.Members.IsReachable(id)
+	})
 	groups := []api.TargetGroup{}
 	for _, id := range ids {
 		listen, isKnown := listens[id]
@@ -48,7 +50,10 @@ func (s *Reporter) NodeTargets(ctx context.Context) ([]api.TargetGroup, error) {
 		if target := resolveTarget(listen.addr, host); target != "" {
 			// Prometheus keeps the last response of a node that is down. LabelRedundant lets it drop the
 			// entry in which a node lists itself, so that a replaced node disappears.
-			labels := map[string]string{api.LabelName: id.String(), api.LabelRedundant: strconv.FormatBool(id == s.Self && areOthersUp)}
+			labels := map[string]string{
+				api.LabelName:      id.String(),
+				api.LabelRedundant: strconv.FormatBool(id == s.Self && areOthersUp),
+			}
 			groups = append(groups, api.TargetGroup{Targets: []string{target}, Labels: labels})
 		}
 	}
