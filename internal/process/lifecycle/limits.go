@@ -32,7 +32,11 @@ type ClientLimits struct {
 // DefaultClientLimits returns the default limits.
 // The value size and the number of connections are memcached's defaults.
 func DefaultClientLimits() ClientLimits {
-	return ClientLimits{MaxValue: 1 << 20, MaxConns: frontend.DefaultMaxConns, RequestTimeout: frontend.DefaultRequestTimeout}
+	return ClientLimits{
+		MaxValue:       1 << 20,
+		MaxConns:       frontend.DefaultMaxConns,
+		RequestTimeout: frontend.DefaultRequestTimeout,
+	}
 }
 
 // RejectsFlushAll reports whether this process rejects the flush_all of its own clients.
@@ -54,9 +58,11 @@ func (l *ClientLimits) Validate() error {
 		"%d is not from %d to %d bytes", l.MaxValue, minMaxValue, unkai.MaxValueLen)
 	errs.AddIf(l.MaxConns < 1, "max-connections", "%d is less than 1", l.MaxConns)
 	errs.AddIf(l.IdleTimeout < 0, "idle-timeout", "%v is negative", l.IdleTimeout)
-	errs.AddIf(l.RequestTimeout < minRequestTimeout, "request-timeout", "%v is less than %v", l.RequestTimeout, minRequestTimeout)
+	errs.AddIf(l.RequestTimeout < minRequestTimeout, "request-timeout", "%v is less than %v",
+		l.RequestTimeout, minRequestTimeout)
 	errs.AddIf(len(l.FlushPrefix) > unkai.MaxKeyLen, "flush-prefix", "must have at most %d bytes", unkai.MaxKeyLen)
 	errs.AddIf(strings.ContainsFunc(l.FlushPrefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "flush-prefix",
-		"%q must not contain spaces or control characters", l.FlushPrefix)
+		"%q must not contain spaces or control characters",
+		l.FlushPrefix)
 	return errors.Join(errs...)
 }

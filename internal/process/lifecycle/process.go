@@ -91,7 +91,8 @@ func (p *Process) stopOnFailure() {
 		p.cfg.OnFailure(err)
 	}
 	if err := p.stopWithTimeout(); err != nil {
-		p.cfg.Log.Error("failed to stop cleanly", "err", err, "hint", "fix the cause and restart the process; a node recovers as after a crash")
+		p.cfg.Log.Error("failed to stop cleanly",
+			"err", err, "hint", "fix the cause and restart the process; a node recovers as after a crash")
 	}
 }
 

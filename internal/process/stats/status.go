@@ -20,7 +20,12 @@ import (
 // NewStatus returns the fields that a process reports whether or not it serves. notReady is the
 // reason why it does not serve, or "". cert is nil if the process has no certificate.
 func NewStatus(version string, uptime time.Duration, notReady string, cert *certs.Status) api.Status {
-	out := api.Status{Ready: notReady == "", State: cmp.Or(notReady, "serving"), Version: version, Uptime: float64(uptime.Milliseconds()) / 1000}
+	out := api.Status{
+		Ready:   notReady == "",
+		State:   cmp.Or(notReady, "serving"),
+		Version: version,
+		Uptime:  float64(uptime.Milliseconds()) / 1000,
+	}
 	out.DroppedLogLines = logqueue.Dropped()
 	if cert != nil {
 		out.TLS = &api.TLSStatus{
@@ -85,11 +90,20 @@ func CountOperations(server *frontend.Server) (reads, writes, failures int64) {
 // Operations returns the counters of a router.
 func Operations(r *router.Router) *api.OperationStats {
 	s := r.Stats()
-	return &api.OperationStats{Running: s.Running, Waiting: s.Waiting, Rejected: s.Rejected, Forwarded: s.Forwarded, Rerouted: s.Retried}
+	return &api.OperationStats{
+		Running:   s.Running,
+		Waiting:   s.Waiting,
+		Rejected:  s.Rejected,
+		Forwarded: s.Forwarded,
+		Rerouted:  s.Retried,
+	}
 }
 
 // Links returns the state of the connections to nodes, in the given order. port may be nil.
-func Links(nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, roundTrip func(unkai.NodeID) time.Duration, port *peer.Transport) (out []api.Link) {
+func Links(
+	nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, roundTrip func(unkai.NodeID) time.Duration,
+	port *peer.Transport,
+) (out []api.Link) {
 	for _, id := range nodes {
 		up := isReachable(id)
 		var rtt time.Duration

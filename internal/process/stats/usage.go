@@ -81,5 +81,8 @@ func ClientLatencies(server *frontend.Server) api.Latencies {
 		return api.Latencies{}
 	}
 	reads, writes := server.Latencies.Recent()
-	return api.Latencies{Reads: api.NewLatency(reads.Batches, reads.P99), Writes: api.NewLatency(writes.Batches, writes.P99)}
+	return api.Latencies{
+		Reads:  api.NewLatency(reads.Batches, reads.P99),
+		Writes: api.NewLatency(writes.Batches, writes.P99),
+	}
 }

@@ -16,7 +16,11 @@ func ZoneTraffic(port *peer.Transport, ownZone string) (out []api.ZoneTraffic) {
 	traffic := port.ZoneTraffic()
 	for _, zone := range slices.Sorted(maps.Keys(traffic)) {
 		if zone != ownZone {
-			out = append(out, api.ZoneTraffic{Zone: zone, BytesIn: traffic[zone].BytesIn, BytesOut: traffic[zone].BytesOut})
+			out = append(out, api.ZoneTraffic{
+				Zone:     zone,
+				BytesIn:  traffic[zone].BytesIn,
+				BytesOut: traffic[zone].BytesOut,
+			})
 		}
 	}
 	return out
