@@ -147,7 +147,12 @@ func (d *Deleter) isEmptyDatabase(ctx context.Context, prefix []byte) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	page, err := d.cfg.Cluster.ListPage(ctx, &unkai.List{Prefixes: [][]byte{prefix}, KeysOnly: true, Brief: true, Limit: 1})
+	page, err := d.cfg.Cluster.ListPage(ctx, &unkai.List{
+		Prefixes: [][]byte{prefix},
+		KeysOnly: true,
+		Brief:    true,
+		Limit:    1,
+	})
 	return err == nil && page.Done && len(page.Keys) == 0
 }
 

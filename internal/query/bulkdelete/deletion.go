@@ -50,12 +50,14 @@ func (d *deletion) awaitHandoff(ctx context.Context) (s Survey, err error) {
 	err = withRetries(ctx, func() (err error) {
 		s, err = d.SurveyNodes(ctx)
 		if err == nil && len(s.Unreachable) == 0 && len(s.HandoffPending) > 0 {
-			return fmt.Errorf("node %v may still hold always-writable keys for other nodes; try again", s.HandoffPending[0])
+			return fmt.Errorf("node %v may still hold always-writable keys for other nodes; try again",
+				s.HandoffPending[0])
 		}
 		return err
 	})
 	if err == nil && len(s.Unreachable) > 0 {
-		err = fmt.Errorf("node %v is unreachable and may hold always-writable keys that no other node has; start or replace it first", s.Unreachable[0])
+		err = fmt.Errorf("node %v is unreachable and may hold always-writable keys that no other node has; start or replace it first",
+			s.Unreachable[0])
 	}
 	return s, err
 }

@@ -202,7 +202,9 @@ func (m *Maintainer) checkSuspects(ctx context.Context, active indexSet, isSuspe
 
 // forEachEntry visits all index entries. After every entriesPerScan entries it releases the store's
 // iterator, waits for the throttle, and calls between unless that is nil.
-func (m *Maintainer) forEachEntry(ctx context.Context, active indexSet, visit func(store.Candidate), between func() error) error {
+func (m *Maintainer) forEachEntry(
+	ctx context.Context, active indexSet, visit func(store.Candidate), between func() error,
+) error {
 	for _, x := range active {
 		first, last := store.TermBounds(x.number)
 		from := store.Candidate{Term: first}
@@ -304,7 +306,9 @@ func (m *Maintainer) removeStaleEntries(ctx context.Context, active indexSet, ch
 }
 
 // findStaleEntries returns the entries in chunk that are safe to remove. They must all be in bucket b, sorted by hash.
-func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b unkai.Bucket, chunk []store.Candidate) (out []store.Candidate, err error) {
+func (m *Maintainer) findStaleEntries(
+	ctx context.Context, active indexSet, b unkai.Bucket, chunk []store.Candidate,
+) (out []store.Candidate, err error) {
 	var ranges []store.HashRange
 	for _, c := range chunk {
 		if n := len(ranges); n == 0 || ranges[n-1].First != c.Hash {
@@ -333,12 +337,19 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 			live[store.Candidate{Term: t, Hash: e.Hash}] = true
 		}
 		if len(e.Record.CausalMeta) == 0 && e.Record.Ballot != 0 { // Always-writable records merge, so they need no check
-			records = append(records, sweep.Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, Epoch: e.Record.Epoch})
+			records = append(records, sweep.Tombstone{
+				Hash:   e.Hash,
+				Key:    slices.Clone(e.Key),
+				Ballot: e.Record.Ballot,
+				Epoch:  e.Record.Epoch,
+			})
 		}
 	}
 	// Of the entries that match no record, keep those for which another replica may hold an older
 	// record.
-	chunk = slices.DeleteFunc(slices.Clone(chunk), func(c store.Candidate) bool { return live[store.Candidate{Term: c.Term, Hash: c.Hash}] })
+	chunk = slices.DeleteFunc(slices.Clone(chunk), func(c store.Candidate) bool {
+		return live[store.Candidate{Term: c.Term, Hash: c.Hash}]
+	})
 	records = slices.DeleteFunc(records, func(g sweep.Tombstone) bool {
 		return !slices.ContainsFunc(chunk, func(c store.Candidate) bool { return c.Hash == g.Hash })
 	})

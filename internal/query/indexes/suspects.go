@@ -88,7 +88,9 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 }
 
 // addRecords adds the terms of the records in a range, and returns the number of records.
-func (s checksumTable) addRecords(engine store.Engine, active indexSet, b unkai.Bucket, r store.HashRange) (n int64, _ error) {
+func (s checksumTable) addRecords(
+	engine store.Engine, active indexSet, b unkai.Bucket, r store.HashRange,
+) (n int64, _ error) {
 	var terms []store.Term
 	for e, err := range engine.ScanRanges(b, []store.HashRange{r}) {
 		if errors.Is(err, store.ErrCorrupt) {

@@ -97,7 +97,9 @@ type ReadablePage struct {
 // ListBackupPage, it continues after a key that it cannot read. It fails at once if a client could not list the
 // bucket. It may take long, and calls keepAlive repeatedly while it runs.
 // A backup uses it to save the keys that are still readable.
-func (l *Lister) ListReadable(ctx context.Context, hashes store.HashRange, prefixes [][]byte, keepAlive func() error) (ReadablePage, error) {
+func (l *Lister) ListReadable(
+	ctx context.Context, hashes store.HashRange, prefixes [][]byte, keepAlive func() error,
+) (ReadablePage, error) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	query := &unkai.List{Prefixes: prefixes, Values: true, Siblings: true}
@@ -117,7 +119,9 @@ func (l *Lister) ListReadable(ctx context.Context, hashes store.HashRange, prefi
 			return ReadablePage{}, err
 		}
 	}
-	keys := slices.DeleteFunc(m.keys, func(k unkai.Listed) bool { return !k.Item.Exists() && !unreadable[string(k.Key)] })
+	keys := slices.DeleteFunc(m.keys, func(k unkai.Listed) bool {
+		return !k.Item.Exists() && !unreadable[string(k.Key)]
+	})
 	keys, err = expandGroups(bl.top, query, RawValues, keys)
 	bl.isBackup = true
 	return ReadablePage{Keys: keys, Covered: m.covered, Doubt: bl.checkQuorum()}, err

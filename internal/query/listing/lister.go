@@ -255,7 +255,13 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 	defer cancel()
 	results, maxKeys := make([]bucketResult, len(ranges)), p.maxStepKeys()
 	wait.ForEach(ranges, func(i int, r store.HashRange) {
-		req := listRequest{hashes: r, only: p.requestedRanges(r), prefixes: p.query.Prefixes, limit: maxKeys, bytes: p.bytes}
+		req := listRequest{
+			hashes:   r,
+			only:     p.requestedRanges(r),
+			prefixes: p.query.Prefixes,
+			limit:    maxKeys,
+			bytes:    p.bytes,
+		}
 		if len(req.only) == 0 && len(p.query.Only) > 0 {
 			results[i].covered = r.Last // No requested range lies in this bucket
 			return

@@ -289,7 +289,9 @@ func (bl *bucketListing) finalizeKeys(m *mergeResult) (err error) {
 	if err := bl.readUncertainKeys(m); err != nil {
 		return err
 	}
-	m.keys = slices.DeleteFunc(m.keys, func(k unkai.Listed) bool { return !k.Item.Exists() && !bl.listsWithoutItem(k.Key) })
+	m.keys = slices.DeleteFunc(m.keys, func(k unkai.Listed) bool {
+		return !k.Item.Exists() && !bl.listsWithoutItem(k.Key)
+	})
 	m.keys, err = expandGroups(bl.top, bl.query, bl.content, m.keys)
 	return err
 }

@@ -129,16 +129,19 @@ func missingIndexError(table *topology.IndexTable, field string, prefixes [][]by
 		}
 	}
 	if len(others) > 0 {
-		return fmt.Errorf("%w: field %q is indexed only for keys that start with %s; query that prefix", unkai.ErrQuestion, field, strings.Join(others, " or "))
+		return fmt.Errorf("%w: field %q is indexed only for keys that start with %s; query that prefix",
+			unkai.ErrQuestion, field, strings.Join(others, " or "))
 	}
 	if strings.HasSuffix(field, "!") {
-		return fmt.Errorf("%w: != is not supported, and field %q has no index; use one query with < and one with >", unkai.ErrQuestion, field)
+		return fmt.Errorf("%w: != is not supported, and field %q has no index; use one query with < and one with >",
+			unkai.ErrQuestion, field)
 	}
 	prefix := ""
 	if len(prefixes) > 0 {
 		prefix = string(prefixes[0])
 	}
-	return fmt.Errorf("%w: field %q has no index; create one with: unkai index add %s %s", unkai.ErrQuestion, field, shellQuote(prefix), shellQuote(field))
+	return fmt.Errorf("%w: field %q has no index; create one with: unkai index add %s %s",
+		unkai.ErrQuestion, field, shellQuote(prefix), shellQuote(field))
 }
 
 // shellQuote quotes a word for a shell, and replaces unprintable characters with '?'.
@@ -223,7 +226,12 @@ func (f *queryPager) readBatch(keys []candidate) ([]unkai.Listed, error) {
 	for i := range b.Results {
 		switch r := &b.Results[i]; r.Status {
 		case unkai.OK:
-			existing = append(existing, unkai.Listed{Key: keys[i].key, Hash: keys[i].hash, Item: r.Item, Siblings: r.Siblings})
+			existing = append(existing, unkai.Listed{
+				Key:      keys[i].key,
+				Hash:     keys[i].hash,
+				Item:     r.Item,
+				Siblings: r.Siblings,
+			})
 		case unkai.Miss:
 		default:
 			return nil, fmt.Errorf("cannot read a candidate key: %w", r.Err)

@@ -44,8 +44,14 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 	// The limits apply to each node, which lowers covered if it truncates its response. f.limit is the number of
 	// keys that the page still needs. One more candidate shows where the next page starts.
 	q := queryRequest{
-		epoch: top.Epoch, first: cursor, last: f.query.Last, conditions: indexes, prefixes: top.RecordPrefixes(f.query.Prefixes),
-		limit: f.limit + 1, bytes: maxBytes / 4, except: f.query.Except,
+		epoch:      top.Epoch,
+		first:      cursor,
+		last:       f.query.Last,
+		conditions: indexes,
+		prefixes:   top.RecordPrefixes(f.query.Prefixes),
+		limit:      f.limit + 1,
+		bytes:      maxBytes / 4,
+		except:     f.query.Except,
 	}
 	msg := q.appendTo([]byte{byte(bucketrpc.MsgQuery)})
 	v := queryQuorum{
@@ -125,7 +131,9 @@ func (v *queryQuorum) recordFailure(id unkai.NodeID, err error) {
 
 // countBuilders returns how many current replicas will respond once they have built the index.
 func (v *queryQuorum) countBuilders(route *topology.Route) int {
-	return sliceutil.Count(route.CurrentReplicas(), func(id unkai.NodeID) bool { return slices.Contains(v.builders, id) })
+	return sliceutil.Count(route.CurrentReplicas(), func(id unkai.NodeID) bool {
+		return slices.Contains(v.builders, id)
+	})
 }
 
 // recordResponse counts a response for the buckets on whose replica set both nodes agree.
@@ -154,7 +162,8 @@ func (v *queryQuorum) checkQuorum() error {
 			if have+v.countBuilders(route) >= need {
 				return errBuilding // The client only needs to wait
 			}
-			return fmt.Errorf("cannot run the query: bucket %d needs responses from %d of %d replicas, but got %d: %w", b, need, len(route.CurrentReplicas()), have, cause)
+			return fmt.Errorf("cannot run the query: bucket %d needs responses from %d of %d replicas, but got %d: %w",
+				b, need, len(route.CurrentReplicas()), have, cause)
 		}
 	}
 	return nil

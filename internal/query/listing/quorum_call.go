@@ -57,7 +57,9 @@ type quorumCall struct {
 	errs      []error     // By member
 }
 
-func (l *Lister) newQuorumCall(k bucketrpc.Kind, b unkai.Bucket, prefixes [][]byte, body func(values bool) []byte) *quorumCall {
+func (l *Lister) newQuorumCall(
+	k bucketrpc.Kind, b unkai.Bucket, prefixes [][]byte, body func(values bool) []byte,
+) *quorumCall {
 	top := l.View()
 	p := &quorumCall{Lister: l, kind: k, body: body, bucket: b, top: top, route: top.Route(b)}
 	p.errs, p.replies = make([]error, len(p.route.Members)), make([][]byte, len(p.route.Members))
