@@ -89,8 +89,13 @@ type passwordCheck struct {
 // New returns an Authenticator.
 func New(cfg Config) *Authenticator {
 	a := &Authenticator{
-		cfg: cfg, hashSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/4, 1)), compare: bcrypt.CompareHashAndPassword,
-		verified: map[string]credentialDigest{}, rejected: map[credentialDigest]struct{}{}, pending: map[credentialDigest]*passwordCheck{}, limiter: loginLimiter{},
+		cfg:       cfg,
+		hashSlots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/4, 1)),
+		compare:   bcrypt.CompareHashAndPassword,
+		verified:  map[string]credentialDigest{},
+		rejected:  map[credentialDigest]struct{}{},
+		pending:   map[credentialDigest]*passwordCheck{},
+		limiter:   loginLimiter{},
 	}
 	_, _ = rand.Read(a.secret[:]) // it never fails
 	return a

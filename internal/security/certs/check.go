@@ -16,7 +16,8 @@ import (
 func (s *Store) CheckNodeCertificate() error {
 	current := s.current.Load()
 	if err := current.verifyOwnCert(current.cert, x509.ExtKeyUsageAny); err != nil {
-		return setting.Errorf("tls-cert", "nodes that trust %s would reject %s: %w", s.settings.CA, s.settings.Cert, err)
+		return setting.Errorf("tls-cert", "nodes that trust %s would reject %s: %w",
+			s.settings.CA, s.settings.Cert, err)
 	}
 	isNodeName := func(name string) bool {
 		name = strings.ToLower(name)

@@ -46,7 +46,8 @@ func ExplainError(err error) error {
 	case errors.As(err, &unknown):
 		text = "the remote certificate was issued by a CA that is not in --tls-ca"
 		if unknown.Cert != nil {
-			text = fmt.Sprintf("the remote certificate for %s was issued by %s, which is not in --tls-ca", SubjectNames(unknown.Cert), unknown.Cert.Issuer)
+			text = fmt.Sprintf("the remote certificate for %s was issued by %s, which is not in --tls-ca",
+				SubjectNames(unknown.Cert), unknown.Cert.Issuer)
 		}
 	case errors.As(err, &host):
 		text = fmt.Sprintf("the remote certificate is for %s, not for %s", SubjectNames(host.Certificate), host.Host)
@@ -57,7 +58,8 @@ func ExplainError(err error) error {
 		}
 		text = subject + " " + expiredError(invalid.Cert).Error()
 		if time.Now().Before(invalid.Cert.NotBefore) {
-			text = fmt.Sprintf("%s is not valid before %s: check the clock", subject, invalid.Cert.NotBefore.Format(time.DateOnly))
+			text = fmt.Sprintf("%s is not valid before %s: check the clock",
+				subject, invalid.Cert.NotBefore.Format(time.DateOnly))
 		}
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
 		text = "the remote certificate does not allow this use: check its extendedKeyUsage"

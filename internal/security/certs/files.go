@@ -126,7 +126,8 @@ func (f Files) loadKeyPair() (*tls.Certificate, error) {
 		}
 	}
 	if out.Leaf == nil {
-		return nil, setting.Errorf(flag, "the key in %s does not match the certificate in %s, which is for %s", path, f.Cert, SubjectNames(certs[0]))
+		return nil, setting.Errorf(flag, "the key in %s does not match the certificate in %s, which is for %s",
+			path, f.Cert, SubjectNames(certs[0]))
 	}
 	out.Certificate = append([][]byte{out.Leaf.Raw}, chain...)
 	return out, nil
@@ -160,7 +161,8 @@ func readPEMFile(path string) (*pemContents, []*x509.Certificate, error) {
 			}
 			certs = append(certs, c)
 		case block.Type == "PKCS7":
-			return nil, nil, fmt.Errorf("%s contains a PKCS7 bundle: convert it with 'openssl pkcs7 -print_certs'", path)
+			return nil, nil, fmt.Errorf("%s contains a PKCS7 bundle: convert it with 'openssl pkcs7 -print_certs'",
+				path)
 		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
 			contents.keys = append(contents.keys, block)
 		default:
@@ -174,7 +176,8 @@ func readPEMFile(path string) (*pemContents, []*x509.Certificate, error) {
 func (c *pemContents) missingError(wanted string) error {
 	switch {
 	case c.isDER:
-		return errors.New("is binary: convert it to PEM with 'openssl x509' or, for .p12 and .pfx, 'openssl pkcs12 -nodes'")
+		return errors.New(
+			"is binary: convert it to PEM with 'openssl x509' or, for .p12 and .pfx, 'openssl pkcs12 -nodes'")
 	case len(c.otherTypes) > 0:
 		return fmt.Errorf("contains no %s, only: %s", wanted, strings.Join(c.otherTypes, ", "))
 	}

@@ -218,12 +218,14 @@ func (l *Listener) logHandshakeFailure(c net.Conn, err error) {
 	closedByClient := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
 	closedByServer := errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded)
 	if closedByClient || closedByServer {
-		l.cfg.Log.Debug("connection closed during the TLS handshake", "port", l.cfg.PortName, "client", c.RemoteAddr(), "err", err)
+		l.cfg.Log.Debug("connection closed during the TLS handshake",
+			"port", l.cfg.PortName, "client", c.RemoteAddr(), "err", err)
 		return
 	}
 	err = ExplainError(err)
 	if _, ok := l.failureLog.Allow(err.Error(), time.Minute); ok {
-		l.cfg.Log.Warn("TLS handshake with a client failed", "port", l.cfg.PortName, "client", c.RemoteAddr(), "err", err,
+		l.cfg.Log.Warn("TLS handshake with a client failed",
+			"port", l.cfg.PortName, "client", c.RemoteAddr(), "err", err,
 			"hint", "check that the client uses TLS, trusts this server's CA, and presents a certificate if one is required")
 	}
 }

@@ -62,7 +62,8 @@ func parseCertificate(block *pem.Block) (*x509.Certificate, error) {
 			Rejected []asn1.ObjectIdentifier `asn1:"optional,tag:0"`
 		}
 		if _, err := asn1.Unmarshal(rest, &settings); err != nil || len(settings.Rejected) > 0 {
-			return nil, errors.New("has trust restrictions, which are not supported: remove it, or convert it with 'openssl x509'")
+			return nil, errors.New(
+				"has trust restrictions, which are not supported: remove it, or convert it with 'openssl x509'")
 		}
 		der = first.FullBytes
 	}

@@ -33,11 +33,14 @@ func (s *Settings) Validate(ports ...string) error {
 	var errs setting.Errors
 	errs.AddIf(s.Cert == "" && s.Key != "", "tls-key", "requires --tls-cert")
 	errs.AddIf(s.Cert == "" && s.CA != "", "tls-ca", "requires --tls-cert")
-	errs.AddIf(s.CA == "" && s.RequireClientCert, "tls-client-cert", "requires --tls-ca, the CA of the client certificates")
+	errs.AddIf(s.CA == "" && s.RequireClientCert, "tls-client-cert",
+		"requires --tls-ca, the CA of the client certificates")
 	errs.AddIf(s.RequireClientCert && (s.AllowsPlaintext(PortClients) || s.AllowsPlaintext(PortHTTP)),
-		"tls-client-cert", "clients without TLS would bypass it: remove %s and %s from --tls-optional; for a gateway, pass --tls-optional=", PortClients, PortHTTP)
+		"tls-client-cert", "clients without TLS would bypass it: remove %s and %s from --tls-optional; for a gateway, pass --tls-optional=",
+		PortClients, PortHTTP)
 	for _, port := range s.PlaintextPorts {
-		errs.AddIf(!slices.Contains(ports, port), "tls-optional", "%q must be one of %s", port, strings.Join(ports, ", "))
+		errs.AddIf(!slices.Contains(ports, port), "tls-optional", "%q must be one of %s",
+			port, strings.Join(ports, ", "))
 	}
 	return errors.Join(errs...)
 }
@@ -51,7 +54,13 @@ func (s *Store) WrapListener(l net.Listener, port string, maxHandshakes int) net
 	if s == nil {
 		return l
 	}
-	return NewListener(l, ListenerConfig{TLS: s.ServerConfig(s.settings.RequireClientCert), Optional: s.settings.AllowsPlaintext(port), MaxHandshakes: maxHandshakes, PortName: port, Log: s.log})
+	return NewListener(l, ListenerConfig{
+		TLS:           s.ServerConfig(s.settings.RequireClientCert),
+		Optional:      s.settings.AllowsPlaintext(port),
+		MaxHandshakes: maxHandshakes,
+		PortName:      port,
+		Log:           s.log,
+	})
 }
 
 // WrapMetricsListener lets the metrics port accept TLS in addition to plaintext. It never requires
@@ -60,7 +69,13 @@ func (s *Store) WrapMetricsListener(l net.Listener, maxHandshakes int) net.Liste
 	if s == nil {
 		return l
 	}
-	return NewListener(l, ListenerConfig{TLS: s.ServerConfig(false), Optional: true, MaxHandshakes: maxHandshakes, PortName: "metrics", Log: s.log})
+	return NewListener(l, ListenerConfig{
+		TLS:           s.ServerConfig(false),
+		Optional:      true,
+		MaxHandshakes: maxHandshakes,
+		PortName:      "metrics",
+		Log:           s.log,
+	})
 }
 
 // HasCA reports whether a CA is configured, which nodes need to authenticate by certificate.

@@ -119,7 +119,8 @@ func (s *Store) reload() (changed bool, err error) {
 		return false, nil
 	}
 	s.current.Store(next)
-	s.log.Info("reloaded the certificate", "for", SubjectNames(next.cert.Leaf), "until", next.firstToExpire.NotAfter.Format(time.DateOnly))
+	s.log.Info("reloaded the certificate",
+		"for", SubjectNames(next.cert.Leaf), "until", next.firstToExpire.NotAfter.Format(time.DateOnly))
 	return true, nil
 }
 
@@ -152,7 +153,8 @@ func (s *Store) checkTrust(old, next *bundle) error {
 		return nil // the CA file is only for the certificates of others
 	}
 	if err := next.verifyOwnCert(next.cert, x509.ExtKeyUsageAny); err != nil {
-		return setting.Errorf("tls-cert", "%s, issued by %s, is not trusted by --tls-ca: add its CA to that file on every node first, or add the missing intermediate: %w", path, leaf.Issuer, err)
+		return setting.Errorf("tls-cert", "%s, issued by %s, is not trusted by --tls-ca: add its CA to that file on every node first, or add the missing intermediate: %w",
+			path, leaf.Issuer, err)
 	}
 	if old.verifyOwnCert(old.cert, x509.ExtKeyUsageServerAuth) == nil && next.verifyOwnCert(next.cert, x509.ExtKeyUsageServerAuth) != nil {
 		return setting.Errorf("tls-cert", "%s lacks serverAuth in its extendedKeyUsage", path)
@@ -165,7 +167,9 @@ func (s *Store) checkTrust(old, next *bundle) error {
 			"trust yet; that file must list the old CA and the new CA on every node", s.settings.CA, leaf.Issuer)
 	}
 	if !old.isNode(leaf) {
-		return setting.Errorf("tls-cert", "%s is for %s and shares no DNS name with the old certificate, so other nodes would reject it", path, SubjectNames(leaf))
+		return setting.Errorf("tls-cert",
+			"%s is for %s and shares no DNS name with the old certificate, so other nodes would reject it",
+			path, SubjectNames(leaf))
 	}
 	return nil
 }
@@ -279,7 +283,8 @@ func (s *Store) PeerConfig() (*tls.Config, error) {
 				return ExplainError(err)
 			}
 			if remote := c.PeerCertificates[0]; !current.isNode(remote) {
-				return fmt.Errorf("the remote certificate for %s has no DNS name in common with this node's (%s) and is not a gateway certificate", SubjectNames(remote), SubjectNames(current.cert.Leaf))
+				return fmt.Errorf("the remote certificate for %s has no DNS name in common with this node's (%s) and is not a gateway certificate",
+					SubjectNames(remote), SubjectNames(current.cert.Leaf))
 			}
 			return nil
 		},
@@ -304,8 +309,11 @@ func (s *Store) GatewayConfig(joinHosts []string) func(host string) *tls.Config 
 	return func(host string) *tls.Config {
 		current := s.current.Load()
 		return &tls.Config{
-			MinVersion: tls.VersionTLS13, ServerName: host, DynamicRecordSizingDisabled: true, Certificates: []tls.Certificate{*current.cert},
-			InsecureSkipVerify: true, //nolint:gosec // VerifyConnection does it
+			MinVersion:                  tls.VersionTLS13,
+			ServerName:                  host,
+			DynamicRecordSizingDisabled: true,
+			Certificates:                []tls.Certificate{*current.cert},
+			InsecureSkipVerify:          true, //nolint:gosec // VerifyConnection does it
 			VerifyConnection: func(c tls.ConnectionState) error {
 				if err := current.verifyPeer(c, x509.ExtKeyUsageServerAuth); err != nil {
 					return ExplainError(err)
@@ -331,7 +339,11 @@ func (b *bundle) verifyPeer(c tls.ConnectionState, use x509.ExtKeyUsage) error {
 	for _, cert := range c.PeerCertificates[1:] {
 		intermediates.AddCert(cert)
 	}
-	_, err := c.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: b.roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{use}})
+	_, err := c.PeerCertificates[0].Verify(x509.VerifyOptions{
+		Roots:         b.roots,
+		Intermediates: intermediates,
+		KeyUsages:     []x509.ExtKeyUsage{use},
+	})
 	return err
 }
 
@@ -341,7 +353,8 @@ const localhost = "localhost"
 // checkNodeName checks that the certificate has a DNS name that can identify nodes.
 func (s *Store) checkNodeName(b *bundle) error {
 	if !b.isNode(b.cert.Leaf) {
-		return setting.Errorf("tls-cert", "%s is for %s: all node certificates must share a DNS name, other than localhost, that no client certificate has", s.settings.Cert, SubjectNames(b.cert.Leaf))
+		return setting.Errorf("tls-cert", "%s is for %s: all node certificates must share a DNS name, other than localhost, that no client certificate has",
+			s.settings.Cert, SubjectNames(b.cert.Leaf))
 	}
 	return nil
 }
