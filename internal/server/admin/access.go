@@ -25,7 +25,9 @@ type grantKey struct{}
 
 // authorize returns an error unless the client has one of the required permissions. Otherwise it returns the
 // request for the route's handler. That request carries the client's grant, so the client authenticates once.
-func (s *Server) authorize(w http.ResponseWriter, r *http.Request, required access.Permission) (*http.Request, *httpError) {
+func (s *Server) authorize(
+	w http.ResponseWriter, r *http.Request, required access.Permission,
+) (*http.Request, *httpError) {
 	if required == noPermission {
 		return r, nil
 	}

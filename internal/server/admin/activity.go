@@ -28,7 +28,9 @@ func (s *Server) respondToUser(w http.ResponseWriter, r *http.Request, f func(*a
 
 // respondRedacted is like respondJSON for reports that contain keys. It passes f a function that
 // hides a key if the client may not read it.
-func (s *Server) respondRedacted(w http.ResponseWriter, r *http.Request, f func(hide func(key *string, hidden *bool)) (any, error)) {
+func (s *Server) respondRedacted(
+	w http.ResponseWriter, r *http.Request, f func(hide func(key *string, hidden *bool)) (any, error),
+) {
 	s.respondToUser(w, r, func(grant *access.Grant) (any, error) {
 		return f(func(key *string, hidden *bool) {
 			if grant != nil && !grant.AllowsKey(access.Read, []byte(*key)) {
@@ -99,7 +101,8 @@ func (s *Server) handleSetSlowThreshold(w http.ResponseWriter, r *http.Request) 
 	var req api.SlowLogRequest
 	s.handleJSON(w, r, &req, func() (any, error) {
 		if !(req.ThresholdSeconds > 0 && req.ThresholdSeconds < 1e6) { // The limit keeps the duration from overflowing
-			return nil, fmt.Errorf("%w: the slow-operation threshold must be a positive number of seconds", api.ErrBadRequest)
+			return nil, fmt.Errorf("%w: the slow-operation threshold must be a positive number of seconds",
+				api.ErrBadRequest)
 		}
 		report, err := s.cfg.Cluster.SlowOperations(r.Context(), time.Duration(req.ThresholdSeconds*float64(time.Second)))
 		report.Operations = []api.SlowOperation{} // The operate permission does not allow reading all keys.

@@ -77,9 +77,13 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 	case "POST /v1/recover/acknowledge":
 		return api.Event{Action: "recover acknowledge", Target: wholeCluster}
 	case "POST /v1/upgrade":
-		return parameters{fmt.Sprint("level=", peekJSON[api.FinishUpgradeRequest](r).FeatureLevel)}.toEvent("upgrade finish", wholeCluster)
+		return parameters{fmt.Sprint("level=", peekJSON[api.FinishUpgradeRequest](r).FeatureLevel)}.toEvent(
+			"upgrade finish",
+			wholeCluster)
 	case "POST /v1/slow":
-		return parameters{fmt.Sprint("seconds=", peekJSON[api.SlowLogRequest](r).ThresholdSeconds)}.toEvent("slow threshold", wholeCluster)
+		return parameters{fmt.Sprint("seconds=", peekJSON[api.SlowLogRequest](r).ThresholdSeconds)}.toEvent(
+			"slow threshold",
+			wholeCluster)
 	}
 	return api.Event{Action: r.Pattern, Target: wholeCluster}
 }

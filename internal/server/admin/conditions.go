@@ -127,7 +127,8 @@ func parseETagList(h http.Header, name string) (tags []string, present bool, err
 		rest = strings.TrimLeft(rest[end+1:], " \t,")
 	}
 	if rest != "" || len(tags) == 0 {
-		return nil, true, badRequestf("%s: invalid ETag %q: it must be in quotes, like %s", name, strings.Join(lines, ","), formatETag(7))
+		return nil, true, badRequestf("%s: invalid ETag %q: it must be in quotes, like %s",
+			name, strings.Join(lines, ","), formatETag(7))
 	}
 	return tags, true, nil
 }

@@ -136,7 +136,11 @@ func (s *Server) runDelete(w http.ResponseWriter, r *http.Request, deleter *bulk
 	}
 	keepsLateWrites := deleter.KeepsLateWrites(q.prefix)
 	err := deleter.Delete(r.Context(), q.prefix, func(p bulkdelete.Progress) {
-		state = api.DeleteProgress{Deleted: p.Deleted, Fraction: p.Fraction, DeleteWarning: newDeleteWarning(p.Unreachable, keepsLateWrites)}
+		state = api.DeleteProgress{
+			Deleted:       p.Deleted,
+			Fraction:      p.Fraction,
+			DeleteWarning: newDeleteWarning(p.Unreachable, keepsLateWrites),
+		}
 		if q.progress {
 			sendState()
 		}

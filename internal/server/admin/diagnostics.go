@@ -25,7 +25,9 @@ const CPUProfileTime = 2 * time.Second
 const _ = uint64(peer.DefaultCallTimeout - CPUProfileTime)
 
 // CollectDiagnostics returns this process's part of a bug report. It takes CPUProfileTime.
-func CollectDiagnostics(ctx context.Context, status func() api.Status, settings []api.Setting, events []api.Event) *api.Diagnostics {
+func CollectDiagnostics(
+	ctx context.Context, status func() api.Status, settings []api.Setting, events []api.Event,
+) *api.Diagnostics {
 	d := &api.Diagnostics{Settings: settings, Events: events, Profiles: map[string][]byte{}}
 	addProblem := func(part string, err error) {
 		if err != nil {
@@ -94,7 +96,9 @@ func (s *Server) handleDiagnostics(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.setDeadlines(w, changeTimeout, changeTimeout) // An expired read deadline would cancel the request.
-	s.respondEncoded(w, json.Marshal, func() (any, error) { return s.cfg.Processes.Diagnostics(r.Context(), r.URL.Query().Get("id")) })
+	s.respondEncoded(w, json.Marshal, func() (any, error) {
+		return s.cfg.Processes.Diagnostics(r.Context(), r.URL.Query().Get("id"))
+	})
 }
 
 func (s *Server) handleSettings(w http.ResponseWriter, r *http.Request) {

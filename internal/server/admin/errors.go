@@ -70,7 +70,9 @@ func toHTTPError(err error) httpError {
 func (s *Server) writeError(w http.ResponseWriter, err error) {
 	httpErr := toHTTPError(err)
 	if s.cfg.FormatNode != nil { // The ID stays, because a replacement can share the address
-		httpErr.text = frontend.ReplaceNodeIDs(httpErr.text, func(id unkai.NodeID) string { return s.cfg.FormatNode(id.String()) })
+		httpErr.text = frontend.ReplaceNodeIDs(httpErr.text, func(id unkai.NodeID) string {
+			return s.cfg.FormatNode(id.String())
+		})
 	}
 	w.Header().Set(api.CodeHeader, string(httpErr.code))
 	s.writeText(w, statusByCode[httpErr.code], httpErr.text+"\n")

@@ -25,7 +25,11 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 		onLoopback := ok && isLoopback(localAddr)
 		checked := len(s.cfg.Hosts) > 0 || onLoopback
 		if checked && !exempt && !isKnownHost(hostName(r.Host), s.hostNames) {
-			s.writeError(w, httpError{errcode.UnknownHost, fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts", r.Host)})
+			s.writeError(w, httpError{
+				errcode.UnknownHost,
+				fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts",
+					r.Host),
+			})
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -84,7 +88,9 @@ func isInvalidInHostName(r rune) bool { return r <= ' ' || r > '~' || r == '/' |
 func ValidateHosts(names []string) error {
 	for _, name := range names {
 		if hostName(name) == "" || strings.ContainsFunc(name, isInvalidInHostName) {
-			return setting.Errorf("http-hosts", "invalid host name %q: give a name such as store.example.com, without a scheme or wildcard", name)
+			return setting.Errorf("http-hosts",
+				"invalid host name %q: give a name such as store.example.com, without a scheme or wildcard",
+				name)
 		}
 	}
 	return nil

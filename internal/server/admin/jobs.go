@@ -40,9 +40,11 @@ func (s *Server) handleControlJob(w http.ResponseWriter, r *http.Request) {
 	s.handleJSON(w, r, &req, func() (any, error) {
 		switch {
 		case req.Action == "throttle" && req.Throttle == nil:
-			return nil, fmt.Errorf("%w: a throttle in bytes per second is required; 0 removes the limit", api.ErrBadRequest)
+			return nil, fmt.Errorf("%w: a throttle in bytes per second is required; 0 removes the limit",
+				api.ErrBadRequest)
 		case req.Action == "auto-replace" && req.AutoReplaceSeconds == nil:
-			return nil, fmt.Errorf("%w: a delay in seconds is required; 0 disables automatic replacement", api.ErrBadRequest)
+			return nil, fmt.Errorf("%w: a delay in seconds is required; 0 disables automatic replacement",
+				api.ErrBadRequest)
 		}
 		if req.Throttle != nil {
 			req.JobAction.Throttle = *req.Throttle

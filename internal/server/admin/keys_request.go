@@ -57,7 +57,9 @@ func parsePutHeaders(r *http.Request, op *unkai.Op) error {
 	h := r.Header
 	switch coding := h.Get("Content-Encoding"); {
 	case coding != "" && !strings.EqualFold(coding, "identity"):
-		return httpError{errcode.UnsupportedEncoding, "Content-Encoding is not supported; send the value without that header"}
+		return httpError{
+			errcode.UnsupportedEncoding, "Content-Encoding is not supported; send the value without that header",
+		}
 	case h.Get("Content-Range") != "":
 		return badRequestf("Content-Range is not supported; send the whole value")
 	case r.ContentLength == 0 && h.Get("Content-Length") == "" && !r.ProtoAtLeast(1, 1):
@@ -73,7 +75,8 @@ func parsePutHeaders(r *http.Request, op *unkai.Op) error {
 	if text := h.Get(maxAgeHeader); text != "" {
 		seconds, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || seconds < 1 || seconds > maxTTLSeconds {
-			return badRequestf("%s: invalid value %q: must be a positive number of seconds; omit the header for no TTL", maxAgeHeader, text)
+			return badRequestf("%s: invalid value %q: must be a positive number of seconds; omit the header for no TTL",
+				maxAgeHeader, text)
 		}
 		op.Expiry = seconds * 1000
 	}

@@ -19,7 +19,9 @@ import (
 
 // writeGetResponse responds to GET and HEAD of /v1/keys/KEY. The body is the value, and the headers carry its ETag,
 // flags, TTL and client-supplied index terms. now is in Unix milliseconds.
-func (s *Server) writeGetResponse(w http.ResponseWriter, r *http.Request, conds conditions, res *unkai.Result, now int64) error {
+func (s *Server) writeGetResponse(
+	w http.ResponseWriter, r *http.Request, conds conditions, res *unkai.Result, now int64,
+) error {
 	it, h := &res.Item, w.Header()
 	explicitTerms, value := terms.SplitRawValue(it.Value)
 	switch {
@@ -74,7 +76,11 @@ func (s *Server) writeSiblings(w http.ResponseWriter, r *http.Request, res *unka
 	}
 	for _, it := range append([]unkai.Item{res.Item}, res.Siblings...) {
 		_, value := terms.SplitRawValue(it.Value)
-		response.Values = append(response.Values, api.Sibling{Value: value, Flags: it.Flags, MaxAge: maxAgeOrZero(&it, now)})
+		response.Values = append(response.Values, api.Sibling{
+			Value:  value,
+			Flags:  it.Flags,
+			MaxAge: maxAgeOrZero(&it, now),
+		})
 	}
 	body, err := json.Marshal(response)
 	if err != nil {
@@ -135,7 +141,10 @@ func operationError(op *unkai.Op, res *unkai.Result) error {
 func readValueError(err error, maxValue int) error {
 	switch {
 	case errors.Is(err, frontend.ErrTooLarge):
-		return httpError{errcode.ValueTooLarge, fmt.Sprintf("the value is larger than the limit of %d bytes (--max-value)", maxValue)}
+		return httpError{
+			errcode.ValueTooLarge,
+			fmt.Sprintf("the value is larger than the limit of %d bytes (--max-value)", maxValue),
+		}
 	case errors.Is(err, frontend.ErrNoBufferMemory):
 		return httpError{errcode.Overloaded, err.Error()}
 	case errors.Is(err, os.ErrDeadlineExceeded):

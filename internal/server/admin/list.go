@@ -108,7 +108,8 @@ func parseListQuery(r *http.Request) (q listQuery, err error) {
 			q.start, q.Last, ok = parseCursor(text)
 			q.First = q.start.hash
 			if !ok {
-				return q, badRequestf("after: invalid cursor %q: use the value of \"after\" from the previous response", text)
+				return q, badRequestf("after: invalid cursor %q: use the value of \"after\" from the previous response",
+					text)
 			}
 		case "values", "count":
 			enabled, err := strconv.ParseBool(text)
@@ -122,7 +123,8 @@ func parseListQuery(r *http.Request) (q listQuery, err error) {
 			}
 		default:
 			if !strings.ContainsAny(param, "=<>") {
-				return q, badRequestf("unknown parameter %q: use prefix, limit, after, values, count, or a field condition such as user=joe", name)
+				return q, badRequestf("unknown parameter %q: use prefix, limit, after, values, count, or a field condition such as user=joe",
+					name)
 			}
 			q.Where = append(q.Where, param)
 		}
@@ -137,7 +139,12 @@ func newKeyPage(keys []unkai.Listed, cursor string, withValues bool, now int64) 
 	out := api.KeyPage{Keys: make([]api.Key, len(keys)), Cursor: cursor}
 	for i := range keys {
 		listed, k := &keys[i], &out.Keys[i]
-		*k = api.Key{ETag: formatETag(listed.Item.CAS), Size: listed.Size, Flags: listed.Item.Flags, MaxAge: maxAgeOrZero(&listed.Item, now)}
+		*k = api.Key{
+			ETag:   formatETag(listed.Item.CAS),
+			Size:   listed.Size,
+			Flags:  listed.Item.Flags,
+			MaxAge: maxAgeOrZero(&listed.Item, now),
+		}
 		if utf8.Valid(listed.Key) {
 			k.Key = string(listed.Key)
 		} else {
@@ -149,7 +156,11 @@ func newKeyPage(keys []unkai.Listed, cursor string, withValues bool, now int64) 
 		}
 		for j := range listed.Siblings {
 			it := &listed.Siblings[j]
-			k.Siblings = append(k.Siblings, api.Sibling{Value: it.Value, Flags: it.Flags, MaxAge: maxAgeOrZero(it, now)})
+			k.Siblings = append(k.Siblings, api.Sibling{
+				Value:  it.Value,
+				Flags:  it.Flags,
+				MaxAge: maxAgeOrZero(it, now),
+			})
 		}
 	}
 	return out

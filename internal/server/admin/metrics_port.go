@@ -20,7 +20,13 @@ const metricsRouteList = `unkai
 // StartMetrics is like Start, but the server has only metrics, service discovery and health checks, and
 // requires no authentication. It uses only cfg.Status, cfg.Processes, cfg.Hosts, cfg.ListenAddrs and cfg.Log.
 func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServer {
-	s := New(Config{Status: cfg.Status, Processes: cfg.Processes, Hosts: cfg.Hosts, ListenAddrs: cfg.ListenAddrs, Log: cfg.Log})
+	s := New(Config{
+		Status:      cfg.Status,
+		Processes:   cfg.Processes,
+		Hosts:       cfg.Hosts,
+		ListenAddrs: cfg.ListenAddrs,
+		Log:         cfg.Log,
+	})
 	all := s.http.Handler // Only the routes below reach it.
 	mux := http.NewServeMux()
 	for _, pattern := range []string{"GET /metrics", "GET /healthz", "GET /readyz"} {
@@ -31,9 +37,11 @@ func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServe
 		routeList += targetRouteList
 		mux.Handle("GET /v1/targets/", all)
 	}
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, routeList) })
+	mux.HandleFunc("GET /{$}",
+		func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, routeList) })
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		s.writeText(w, http.StatusNotFound, "this is the --metrics port; use the --http address for keys and administration\n")
+		s.writeText(w, http.StatusNotFound,
+			"this is the --metrics port; use the --http address for keys and administration\n")
 	})
 	s.http.Handler = mux
 	s.http.WriteTimeout = defaultTimeout

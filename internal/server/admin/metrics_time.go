@@ -11,12 +11,18 @@ import (
 // These Prometheus metrics are latency histograms and timestamps.
 
 var (
-	requestDurationDesc = prometheus.NewDesc("unkai_request_duration_seconds", "Seconds to execute the operations of this process's own clients, including failed ones. Pipelined operations share the duration of their batch.", []string{"operation"}, nil)
-	fsyncDurationDesc   = prometheus.NewDesc("unkai_fsync_duration_seconds", "Seconds per fsync of this node's write-ahead log.", nil, nil)
+	requestDurationDesc = prometheus.NewDesc("unkai_request_duration_seconds", "Seconds to execute the operations of this process's own clients, including failed ones. Pipelined operations share the duration of their batch.",
+		[]string{"operation"}, nil)
+	fsyncDurationDesc = prometheus.NewDesc("unkai_fsync_duration_seconds",
+		"Seconds per fsync of this node's write-ahead log.",
+		nil, nil)
 
 	// These timestamps are absent while they are unknown.
-	tlsExpiresDesc = prometheus.NewDesc("unkai_tls_expires_timestamp_seconds", "Unix time of the earliest expiration in this process's TLS certificate chain. Absent if it has no certificate.", nil, nil)
-	lastBackupDesc = prometheus.NewDesc("unkai_backup_last_success_timestamp_seconds", "Unix time at which the last backup of all keys completed. Absent if this node knows of none.", nil, nil)
+	tlsExpiresDesc = prometheus.NewDesc("unkai_tls_expires_timestamp_seconds", "Unix time of the earliest expiration in this process's TLS certificate chain. Absent if it has no certificate.",
+		nil, nil)
+	lastBackupDesc = prometheus.NewDesc("unkai_backup_last_success_timestamp_seconds",
+		"Unix time at which the last backup of all keys completed. Absent if this node knows of none.",
+		nil, nil)
 )
 
 func collectHistograms(ch chan<- prometheus.Metric, s *api.Status) {

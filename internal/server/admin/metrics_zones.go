@@ -11,8 +11,10 @@ import (
 const zoneTrafficHelp = " the nodes of another zone, without TCP and TLS overhead. A gateway has no zone and reports all zones."
 
 var (
-	zoneSentDesc     = prometheus.NewDesc("unkai_zone_sent_bytes_total", "Bytes sent to"+zoneTrafficHelp, []string{"peer_zone"}, nil)
-	zoneReceivedDesc = prometheus.NewDesc("unkai_zone_received_bytes_total", "Bytes received from"+zoneTrafficHelp, []string{"peer_zone"}, nil)
+	zoneSentDesc = prometheus.NewDesc("unkai_zone_sent_bytes_total", "Bytes sent to"+zoneTrafficHelp,
+		[]string{"peer_zone"}, nil)
+	zoneReceivedDesc = prometheus.NewDesc("unkai_zone_received_bytes_total", "Bytes received from"+zoneTrafficHelp,
+		[]string{"peer_zone"}, nil)
 )
 
 func collectZoneTraffic(ch chan<- prometheus.Metric, s *api.Status) {

@@ -16,7 +16,9 @@ func (s *Server) handleNamespaces(w http.ResponseWriter, r *http.Request) {
 	s.respondToUser(w, r, func(grant *access.Grant) (any, error) {
 		list, err := s.cfg.Operator.Namespaces(r.Context())
 		if grant != nil && !grant.HasAny(monitorOrBackup) {
-			list.Namespaces = slices.DeleteFunc(list.Namespaces, func(ns api.Namespace) bool { return !grant.AllowsKey(access.Read, []byte(ns.Prefix)) })
+			list.Namespaces = slices.DeleteFunc(list.Namespaces, func(ns api.Namespace) bool {
+				return !grant.AllowsKey(access.Read, []byte(ns.Prefix))
+			})
 		}
 		return list, err
 	})

@@ -24,7 +24,9 @@ func (s *Server) handleAcknowledgeLoss(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) handleCancelRecovery(w http.ResponseWriter, r *http.Request) {
-	s.handleJSON(w, r, new(struct{}), func() (any, error) { return struct{}{}, s.cfg.Recoverer.CancelRecovery(r.Context()) })
+	s.handleJSON(w, r, new(struct{}), func() (any, error) {
+		return struct{}{}, s.cfg.Recoverer.CancelRecovery(r.Context())
+	})
 }
 
 func (s *Server) handleCompareKeys(w http.ResponseWriter, r *http.Request) {
@@ -33,5 +35,7 @@ func (s *Server) handleCompareKeys(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) handleBackupMerged(w http.ResponseWriter, r *http.Request) {
-	s.handleJSON(w, r, new(struct{}), func() (any, error) { return struct{}{}, s.cfg.Recoverer.RecordBackupMerged(r.Context()) })
+	s.handleJSON(w, r, new(struct{}), func() (any, error) {
+		return struct{}{}, s.cfg.Recoverer.RecordBackupMerged(r.Context())
+	})
 }

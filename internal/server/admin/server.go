@@ -229,7 +229,9 @@ func (s *Server) newMux() http.Handler {
 		handle("POST /v1/backup/completed", access.Backup, defaultTimeout, s.handleBackupCompleted)
 	}
 	handle("GET /{$}", noPermission, defaultTimeout, s.newIndexHandler(routeList))
-	handle("GET /healthz", noPermission, defaultTimeout, func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, "ok\n") })
+	handle("GET /healthz",
+		noPermission, defaultTimeout,
+		func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, "ok\n") })
 	handle("GET /readyz", noPermission, defaultTimeout, s.handleReady)
 	handle("GET /v1/status", monitorOrBackup, defaultTimeout, s.handleStatus)
 	handle("GET /v1/identity", noPermission, defaultTimeout, s.handleIdentity)
@@ -284,11 +286,16 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	case !status.Ready || status.RejectReason != "":
 		s.writeError(w, httpError{errcode.NotReady, "not ready: " + cmp.Or(status.RejectReason, status.State)})
 	case status.LacksQuorum && r.URL.Query().Has("strong"):
-		s.writeError(w, httpError{errcode.NotReady, "not ready: too few nodes are reachable to serve most strong keys; run 'unkai nodes'"})
+		s.writeError(w, httpError{
+			errcode.NotReady, "not ready: too few nodes are reachable to serve most strong keys; run 'unkai nodes'",
+		})
 	case status.AwaitingReplicas && r.URL.Query().Has("replicas"):
-		s.writeError(w, httpError{errcode.NotReady, "not ready: this node does not hold its replicas; run 'unkai status' for the next step"})
+		s.writeError(w, httpError{
+			errcode.NotReady, "not ready: this node does not hold its replicas; run 'unkai status' for the next step",
+		})
 	case status.Store != nil && status.Store.Full:
-		s.writeText(w, http.StatusOK, "ready; the store is full: reads and deletes work, writes that need more space are rejected\n")
+		s.writeText(w, http.StatusOK,
+			"ready; the store is full: reads and deletes work, writes that need more space are rejected\n")
 	case len(problems) > 0:
 		s.writeText(w, http.StatusOK, "ready; "+strings.Join(problems, "; ")+"\n")
 	default:

@@ -36,7 +36,11 @@ func (s *Server) checkKeyOrigin(r *http.Request) error {
 	case err == nil || !fromOwnPage || r.Method != http.MethodGet:
 		return err
 	case r.TLS == nil && !isKnownHost(hostName(r.Host), s.hostNames): // DNS rebinding makes a foreign page same-origin.
-		return httpError{errcode.BrowserRequest, fmt.Sprintf("web pages at %q may not read keys; use an IP address, or allow the name with --http-hosts", r.Host)}
+		return httpError{
+			errcode.BrowserRequest,
+			fmt.Sprintf("web pages at %q may not read keys; use an IP address, or allow the name with --http-hosts",
+				r.Host),
+		}
 	}
 	return nil
 }

@@ -296,14 +296,16 @@ func (c *Conn) recoverPanic() {
 		return
 	}
 	if p := recover(); p != nil {
-		c.s.RecordPanic("closing a connection after a panic", slog.Any("client", c.nc.RemoteAddr()), slog.Any("panic", p))
+		c.s.RecordPanic("closing a connection after a panic",
+			slog.Any("client", c.nc.RemoteAddr()), slog.Any("panic", p))
 	}
 }
 
 // RecordPanic counts and logs a panic. Call it from the function that recovered.
 func (s *Server) RecordPanic(message string, attrs ...slog.Attr) {
 	s.total.panics.Add(1)
-	attrs = append(attrs, slog.String("stack", string(debug.Stack())), slog.String("hint", "this is a bug in Unkai; report it with this log entry"))
+	attrs = append(attrs, slog.String("stack", string(debug.Stack())), slog.String("hint",
+		"this is a bug in Unkai; report it with this log entry"))
 	s.cfg.Log.LogAttrs(context.Background(), slog.LevelError, message, attrs...)
 }
 

@@ -262,7 +262,9 @@ func (s *Server) ConnStats() (out []Stat) {
 	address := func(a net.Addr) string { return a.Network() + ":" + a.String() }
 	for _, c := range conns {
 		id := strconv.FormatInt(c.ID, 10)
-		out = append(out, Stat{id + ":addr", address(c.nc.RemoteAddr())}, Stat{id + ":listen_addr", address(c.nc.LocalAddr())})
+		out = append(out, Stat{id + ":addr", address(c.nc.RemoteAddr())}, Stat{
+			id + ":listen_addr", address(c.nc.LocalAddr()),
+		})
 	}
 	return out
 }

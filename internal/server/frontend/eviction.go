@@ -182,8 +182,9 @@ func (c *Conn) giveUpSlot() {
 func (s *Server) recordEviction(o *occupant, cause evictionCause) {
 	s.total.evictions[cause].Add(1)
 	if suppressed, ok := s.logLimiter.Allow(evictionCauses[cause], time.Minute); ok {
-		s.cfg.Log.Warn("evicted a client connection", "client", o.address(), "cause", evictionCauses[cause],
-			"bytes", o.admission.Memory.Held(), "times", suppressed+1,
+		s.cfg.Log.Warn("evicted a client connection",
+			"client", o.address(), "cause", evictionCauses[cause], "bytes", o.admission.Memory.Held(),
+			"times", suppressed+1,
 			"hint", "check that client: it stopped reading or sending (stalled), gave up early (closed), or sent too much without reading (pipeline)")
 	}
 }

@@ -27,7 +27,8 @@ const (
 )
 
 // ErrPipelineTooLong is the error of the requests that do not fit into the backlog.
-var ErrPipelineTooLong = errors.New("the pipeline exceeds the server's buffer memory; split it, or read replies while sending")
+var ErrPipelineTooLong = errors.New(
+	"the pipeline exceeds the server's buffer memory; split it, or read replies while sending")
 
 // readAhead runs the goroutine that fills a connection's backlog. From Conn.beginWrite until Conn.endWrite
 // returns, that goroutine owns backlog, rejecter, and the connection's reader and input buffer.

@@ -63,8 +63,9 @@ func (c *Conn) RecordRefusal(command, reason, remedy string) {
 	}
 	r.mu.Unlock()
 	if isLogDue {
-		c.s.cfg.Log.Warn("refused a Redis command", "command", command, "reason", reason, "count", count, "client", c.nc.RemoteAddr(),
-			"remedy", remedy, "hint", "apply the remedy, because the client library may hide this error")
+		c.s.cfg.Log.Warn("refused a Redis command",
+			"command", command, "reason", reason, "count", count, "client", c.nc.RemoteAddr(), "remedy", remedy,
+			"hint", "apply the remedy, because the client library may hide this error")
 	}
 }
 

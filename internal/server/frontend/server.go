@@ -150,7 +150,8 @@ func (c *Conn) rejectAtLimit() {
 		_, _ = io.WriteString(c.nc, c.LimitNotice) // The client notices the close in any case
 	}
 	_ = c.nc.Close()
-	c.s.LogWarning(c.nc, "rejected a connection at the connection limit", "open", c.s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
+	c.s.LogWarning(c.nc, "rejected a connection at the connection limit",
+		"open", c.s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
 }
 
 // admitAt registers a connection of the listener with the given address, if it finds a slot.

@@ -68,7 +68,8 @@ func (d *DetailStats) Dump(grant *access.Grant) (out []byte) {
 	defer d.mu.Unlock()
 	for _, prefix := range slices.Sorted(maps.Keys(d.prefixes)) {
 		if n := d.prefixes[prefix]; grant == nil || grant.AllowsKey(access.Read, []byte(prefix+PrefixDelimiter)) {
-			out = fmt.Appendf(out, "PREFIX %s get %d hit %d set %d del %d\r\n", prefix, n.gets, n.hits, n.sets, n.deletes)
+			out = fmt.Appendf(out, "PREFIX %s get %d hit %d set %d del %d\r\n",
+				prefix, n.gets, n.hits, n.sets, n.deletes)
 		}
 	}
 	return append(out, "END\r\n"...)

@@ -43,7 +43,12 @@ func Open(address string) (*Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Listener{sockets: sockets, conns: make(chan acceptResult), changed: make(chan struct{}), closed: make(chan struct{})}
+	l := &Listener{
+		sockets: sockets,
+		conns:   make(chan acceptResult),
+		changed: make(chan struct{}),
+		closed:  make(chan struct{}),
+	}
 	for _, socket := range sockets {
 		l.acceptLoops.Go(func() { l.acceptLoop(socket) })
 	}

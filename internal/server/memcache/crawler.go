@@ -97,7 +97,8 @@ func appendMetadumpLine(out []byte, entry *unkai.Listed) []byte {
 		expires = entry.Item.Expiry / 1000
 	}
 	key := strings.ReplaceAll(url.QueryEscape(string(entry.Key)), "+", "%20")
-	return fmt.Appendf(out, "key=%s exp=%d la=0 cas=%d fetch=no cls=1 size=%d\n", key, expires, entry.Item.CAS, len(entry.Key)+entry.Size)
+	return fmt.Appendf(out, "key=%s exp=%d la=0 cas=%d fetch=no cls=1 size=%d\n",
+		key, expires, entry.Item.CAS, len(entry.Key)+entry.Size)
 }
 
 // appendMgdumpLine appends a line of "lru_crawler mgdump": the mg command that fetches the key.

@@ -31,7 +31,8 @@ func (c *conn) parseExtensions(rest []byte) func() {
 		c.extended = true
 		c.DrainNotice = "CLOSING\r\n"
 		c.ResendsUnanswered = true // A drain may close mid-pipeline: the client repeats no answered request
-		c.appendLine(fmt.Sprintf("OK @%d %d %d %d", c.s.cfg.Now(), clusterID, extensionsRevision, c.clusterFingerprint()))
+		c.appendLine(fmt.Sprintf("OK @%d %d %d %d",
+			c.s.cfg.Now(), clusterID, extensionsRevision, c.clusterFingerprint()))
 	}
 }
 
@@ -113,7 +114,9 @@ func visitValues(op *unkai.Op, res *unkai.Result, visit func(header, explicit, v
 
 // valuesBlockLen returns the length of the data block of mg with the V flag.
 func valuesBlockLen(op *unkai.Op, res *unkai.Result) (n int) {
-	visitValues(op, res, func(header, explicit, value []byte) { n += len(header) + len(explicit) + len(value) + len("\r\n") })
+	visitValues(op, res, func(header, explicit, value []byte) {
+		n += len(header) + len(explicit) + len(value) + len("\r\n")
+	})
 	return n
 }
 

@@ -31,7 +31,8 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 		return nil, true
 	}
 	if length > maxListQueryLen {
-		c.rejectValue(lineLen, int(length), fmt.Sprintf("CLIENT_ERROR %v: longer than %d bytes", unkai.ErrQuestion, maxListQueryLen))
+		c.rejectValue(lineLen, int(length), fmt.Sprintf("CLIENT_ERROR %v: longer than %d bytes",
+			unkai.ErrQuestion, maxListQueryLen))
 		return nil, true
 	}
 	block, terminated, complete := c.peekDataBlock(lineLen, int(length), noMemory)

@@ -166,7 +166,9 @@ func (c *conn) statsSection(name string) (stats []frontend.Stat, ok bool) {
 	case "sizes", "sizes_disable":
 		return []frontend.Stat{{Name: "sizes_status", Value: "disabled"}}, true
 	case "sizes_enable":
-		return []frontend.Stat{{Name: "sizes_status", Value: "error"}, {Name: "sizes_error", Value: "not_supported"}}, true
+		return []frontend.Stat{
+			{Name: "sizes_status", Value: "error"}, {Name: "sizes_error", Value: "not_supported"},
+		}, true
 	case "conns":
 		return c.s.ConnStats(), true
 	case "extstore":

@@ -33,6 +33,7 @@ func detectProtocolByLine(name, rest []byte) string {
 }
 
 func (c *conn) rejectProtocol(protocol string) {
-	c.s.LogWarning(c.NetConn(), "rejected a client that does not use the memcached protocol", "protocol", protocol, "hint", "check the client's port and TLS settings")
+	c.s.LogWarning(c.NetConn(), "rejected a client that does not use the memcached protocol",
+		"protocol", protocol, "hint", "check the client's port and TLS settings")
 	c.Quit = true
 }

@@ -102,7 +102,11 @@ func (c *conn) ProcessBatch() frontend.Progress {
 
 func (c *conn) updateLimits() {
 	maxValue := c.s.shared.MaxValueLen
-	c.parser.Limits = resp.Limits{Args: maxArgs, ArgLen: max(maxValue, minArgLimit), RequestLen: maxValue + maxRequestLen}
+	c.parser.Limits = resp.Limits{
+		Args:       maxArgs,
+		ArgLen:     max(maxValue, minArgLimit),
+		RequestLen: maxValue + maxRequestLen,
+	}
 	if c.Client.NeedsLogin() {
 		c.parser.Limits = loginLimits
 	}

@@ -20,8 +20,8 @@ const (
 	// cycleBytes is the size of the values that a cycle prepares before it commits them.
 	// It bounds the memory of a cycle with many queues.
 	cycleBytes = 128 << 10
-	// maxApplyTime is how long a cycle or a program applies a key's procedures before it leaves the rest to the next one.
-	// Slow procedures would otherwise delay the replies of all those before them.
+	// maxApplyTime is how long a cycle or a program applies a key's procedures before it leaves the rest to the
+	// next one. Slow procedures would otherwise delay the replies of all those before them.
 	maxApplyTime = 20 * time.Millisecond
 )
 
@@ -58,7 +58,11 @@ func (qs *queues) runCycle(sender unkai.BatchSender, running ...*queue) {
 		qs.memory.Add(len(b.reads.Values))
 		for ; i < len(b.reads.Results); i++ {
 			if read := &b.reads.Results[i]; read.Err != nil {
-				running[i].failProcedures(len(running[i].procedures), &unkai.Result{Status: unkai.Failed, Err: read.Err, Noted: read.Noted})
+				running[i].failProcedures(len(running[i].procedures), &unkai.Result{
+					Status: unkai.Failed,
+					Err:    read.Err,
+					Noted:  read.Noted,
+				})
 			} else {
 				qs.prepareWrite(b, running[i], &b.reads.Ops[i], read)
 			}

@@ -16,20 +16,25 @@ import (
 // a record only if they have the same hash tag in a namespace with that setting. The CROSSSLOT errors
 // reject requests that would lose their atomicity otherwise.
 
-// hashTagHint ends each CROSSSLOT error, until conn.explainCrossSlot replaces it. Nodes of release 0.7.0 send the same text.
+// hashTagHint ends each CROSSSLOT error, until conn.explainCrossSlot replaces it. Nodes of release 0.7.0 send the
+// same text.
 const hashTagHint = "give the keys one {tag} and run 'unkai namespace set PREFIX --hash-tags'"
 
 var (
-	notAtomic       = resp.Error("CROSSSLOT writing several keys is not atomic; allow it with --redis-non-atomic, or " + hashTagHint)
-	notIsolated     = resp.Error("CROSSSLOT a transaction with several keys is not atomic; allow it with --redis-non-atomic, or " + hashTagHint)
-	notSplit        = resp.Error("CROSSSLOT this command must be atomic, so it accepts only one key; or " + hashTagHint)
-	secondKey       = resp.Error("CROSSSLOT scripts and WATCH must use the same key throughout; or " + hashTagHint)
-	notStrong       = rediscmd.Unsupported("an always-writable key supports only reads, DEL, and SET and EXPIRE without conditions")
-	eventualInMulti = rediscmd.Unsupported("a transaction cannot change an always-writable key atomically; allow it with --redis-non-atomic")
-	groupTooLarge   = rediscmd.Unsupported("not applied: " + hashtag.TooLargeText)
-	notQueued       = resp.Error("ERR Command not allowed inside a transaction")
-	needsLogin      = resp.Error("NOAUTH Authentication required.")
-	noMemory        = notApplied(frontend.ErrNoBufferMemory)
+	notAtomic = resp.Error(
+		"CROSSSLOT writing several keys is not atomic; allow it with --redis-non-atomic, or " + hashTagHint)
+	notIsolated = resp.Error(
+		"CROSSSLOT a transaction with several keys is not atomic; allow it with --redis-non-atomic, or " + hashTagHint)
+	notSplit  = resp.Error("CROSSSLOT this command must be atomic, so it accepts only one key; or " + hashTagHint)
+	secondKey = resp.Error("CROSSSLOT scripts and WATCH must use the same key throughout; or " + hashTagHint)
+	notStrong = rediscmd.Unsupported(
+		"an always-writable key supports only reads, DEL, and SET and EXPIRE without conditions")
+	eventualInMulti = rediscmd.Unsupported(
+		"a transaction cannot change an always-writable key atomically; allow it with --redis-non-atomic")
+	groupTooLarge = rediscmd.Unsupported("not applied: " + hashtag.TooLargeText)
+	notQueued     = resp.Error("ERR Command not allowed inside a transaction")
+	needsLogin    = resp.Error("NOAUTH Authentication required.")
+	noMemory      = notApplied(frontend.ErrNoBufferMemory)
 )
 
 // limitNotice has the exact text of Redis, which libraries recognize.

@@ -151,7 +151,9 @@ func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, fail
 }
 
 // planServerCommand is planRequest for the other commands that a transaction may contain.
-func (c *conn) planServerCommand(p *execPlan, cmd *rediscmd.Command, args [][]byte) (reply plannedReply, failure resp.Value) {
+func (c *conn) planServerCommand(
+	p *execPlan, cmd *rediscmd.Command, args [][]byte,
+) (reply plannedReply, failure resp.Value) {
 	switch {
 	case cmd.Class == rediscmd.Stateless:
 		return plannedReply{fixed: runStateless(cmd, args, c.s.readMicros())}, resp.Null
@@ -194,7 +196,13 @@ func (p *execPlan) addCall(key []byte, c call) callIndex {
 
 func (p *execPlan) addOp(key []byte, c call) callIndex {
 	p.calls++
-	part := &execPart{procedure: newProcedure(key, c), isOp: true, lastCall: p.calls, firstRequest: len(p.replies), lastRequest: len(p.replies)}
+	part := &execPart{
+		procedure:    newProcedure(key, c),
+		isOp:         true,
+		lastCall:     p.calls,
+		firstRequest: len(p.replies),
+		lastRequest:  len(p.replies),
+	}
 	p.parts = append(p.parts, part)
 	delete(p.byKey, string(key)) // Later reads must follow it
 	return callIndex{part: part}

@@ -50,7 +50,11 @@ func (c *conn) RunFlushDB(args [][]byte) resp.Value {
 	if c.db == 0 && bytes.HasPrefix([]byte(rediskey.ReservedPrefix), prefix) {
 		except = []byte(rediskey.ReservedPrefix)
 	}
-	event := api.Event{Action: "flushdb", Target: cmp.Or(string(prefix), api.AllKeys), Detail: "db=" + strconv.Itoa(c.db)}
+	event := api.Event{
+		Action: "flushdb",
+		Target: cmp.Or(string(prefix), api.AllKeys),
+		Detail: "db=" + strconv.Itoa(c.db),
+	}
 	return c.flushKeys(args, event, prefix, func() error {
 		if isOutside {
 			return errOutsideFlushPrefix

@@ -164,8 +164,9 @@ func (c *Handshake) RunClient(args [][]byte) resp.Value {
 	case "id":
 		return resp.Int(c.ID)
 	case "info":
-		return resp.Text(fmt.Appendf(nil, "id=%d addr=%s laddr=%s name=%s db=%d user=%s resp=%d\n", c.ID,
-			c.NetConn().RemoteAddr(), c.NetConn().LocalAddr(), c.name, c.db, cmp.Or(c.Client.Username(), defaultUser), c.version))
+		return resp.Text(fmt.Appendf(nil, "id=%d addr=%s laddr=%s name=%s db=%d user=%s resp=%d\n",
+			c.ID, c.NetConn().RemoteAddr(), c.NetConn().LocalAddr(), c.name, c.db,
+			cmp.Or(c.Client.Username(), defaultUser), c.version))
 	case "getname":
 		if c.name == "" {
 			return resp.Null

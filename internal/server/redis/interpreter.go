@@ -99,5 +99,8 @@ func (a *allowance) requestMore(bytes int) unkai.Result {
 	if bytes > maxAllowance {
 		return unkai.Result{Status: unkai.CannotRun}
 	}
-	return unkai.Result{Status: unkai.NeedsAllowance, Size: min(max(bytes+command.DefaultAllowance, 2*a.limit), maxAllowance)}
+	return unkai.Result{
+		Status: unkai.NeedsAllowance,
+		Size:   min(max(bytes+command.DefaultAllowance, 2*a.limit), maxAllowance),
+	}
 }

@@ -32,7 +32,10 @@ type refusal struct {
 var refusals = []refusal{
 	{resp.Error(unknownCommandText), reasonUnknown, remedyUnknown},
 	{resp.Error(unknownSubcommandText), reasonUnknown, remedyUnknown},
-	{rediscmd.Unsupported(unknownInScriptText), "unknown_in_script", "scripts can use only the commands that act on keys; see docs/REDIS.md"},
+	{
+		rediscmd.Unsupported(unknownInScriptText), "unknown_in_script",
+		"scripts can use only the commands that act on keys; see docs/REDIS.md",
+	},
 	{notAtomic, "crossslot", remedySeveralKeys},
 	{notIsolated, "crossslot", remedySeveralKeys},
 	{notSplit, "crossslot_atomic", remedyOneKey},
@@ -43,7 +46,10 @@ var refusals = []refusal{
 	{notStrong, "always_writable", "move the key to a strong namespace"},
 	{eventualInMulti, "always_writable", remedyNonAtomic},
 	{notQueued, "in_transaction", "send the command outside MULTI"},
-	{rediscmd.MissingInScript(""), "missing_in_script", "change the script; docs/REDIS.md lists what scripts cannot use"},
+	{
+		rediscmd.MissingInScript(""), "missing_in_script",
+		"change the script; docs/REDIS.md lists what scripts cannot use",
+	},
 	{stopScript, "script_limit", "see the script limits in docs/REDIS.md"},
 	{rediscmd.Unsupported(""), "limit", "see the differences from Redis in docs/REDIS.md"},
 }

@@ -22,7 +22,11 @@ func newProcedureRunner(front *frontend.Server, scripts Scripts, top func() *top
 		front:    front,
 		shared:   front.Config(),
 		topology: top,
-		scripts:  scriptRunner{scripts: scripts, running: make(chan struct{}, maxRunningScripts), clock: new(microClock)},
+		scripts: scriptRunner{
+			scripts: scripts,
+			running: make(chan struct{}, maxRunningScripts),
+			clock:   new(microClock),
+		},
 	}
 }
 

@@ -78,7 +78,11 @@ func (p *prober) probe(from unkai.NodeID, req probeRequest) (result probeResult,
 		p.reached[from] = req.Address
 		return probeResult{Connected: true}, nil
 	}
-	return probeResult{Error: err.Error(), HasReached: p.reached[from] == req.Address, HasReachedAny: len(p.reached) > 0}, nil
+	return probeResult{
+		Error:         err.Error(),
+		HasReached:    p.reached[from] == req.Address,
+		HasReachedAny: len(p.reached) > 0,
+	}, nil
 }
 
 // findProbeFailure returns the error that shows an address to be unreachable, or "". A node's own address

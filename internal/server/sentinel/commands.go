@@ -44,7 +44,9 @@ func (c *conn) dispatch(args [][]byte) {
 	cmd, ok := commands[name]
 	switch {
 	case !ok:
-		c.addReply(resp.Error(fmt.Sprintf("ERR unknown command '%.128s'; this is a Sentinel port, so configure the client for Sentinel", args[0])))
+		c.addReply(resp.Error(fmt.Sprintf(
+			"ERR unknown command '%.128s'; this is a Sentinel port, so configure the client for Sentinel",
+			args[0])))
 	case len(args) < cmd.minLen:
 		c.addReply(rediscmd.WrongArity(name))
 	default:
@@ -109,12 +111,14 @@ var queries = map[string]query{
 	"get-primary-addr-by-name": {&resp.NullArray, (*conn).locateMaster},
 	"master":                   {&noSuchMaster, (*conn).describeMaster},
 	"masters":                  {nil, (*conn).listMasters},
-	"myid":                     {nil, func(c *conn, _ view) resp.Value { return resp.String(formatRunID(c.directory.cfg.Self)) }},
-	"primaries":                {nil, (*conn).listMasters},
-	"primary":                  {&noSuchMaster, (*conn).describeMaster},
-	"replicas":                 {&noSuchMaster, (*conn).listReplicas},
-	"sentinels":                {&noSuchMaster, (*conn).listSentinels},
-	"slaves":                   {&noSuchMaster, (*conn).listReplicas},
+	"myid": {
+		nil, func(c *conn, _ view) resp.Value { return resp.String(formatRunID(c.directory.cfg.Self)) },
+	},
+	"primaries": {nil, (*conn).listMasters},
+	"primary":   {&noSuchMaster, (*conn).describeMaster},
+	"replicas":  {&noSuchMaster, (*conn).listReplicas},
+	"sentinels": {&noSuchMaster, (*conn).listSentinels},
+	"slaves":    {&noSuchMaster, (*conn).listReplicas},
 }
 
 func (c *conn) handleSentinel(args [][]byte) {
@@ -124,13 +128,15 @@ func (c *conn) handleSentinel(args [][]byte) {
 	v := c.awaitView()
 	switch {
 	case !ok:
-		c.RecordRefusal("sentinel|"+frontend.OtherCommand, "unknown_command", "the Sentinel port serves only discovery; see docs/CONNECTING.md")
+		c.RecordRefusal("sentinel|"+frontend.OtherCommand, "unknown_command",
+			"the Sentinel port serves only discovery; see docs/CONNECTING.md")
 		c.addReply(resp.Error(fmt.Sprintf("ERR unknown subcommand '%.128s'", args[1])))
 	case len(args) > 3 || takesName != (len(args) == 3):
 		c.addReply(rediscmd.WrongArity("sentinel|" + name))
 	case takesName && string(args[2]) != c.directory.cfg.Name:
 		if name != "sentinels" { // StackExchange.Redis sends this with a wrong name after +sentinel
-			c.RecordRefusal("sentinel|"+name, "unknown_master", "set --sentinel-name to the master name that the client uses")
+			c.RecordRefusal("sentinel|"+name, "unknown_master",
+				"set --sentinel-name to the master name that the client uses")
 		}
 		c.addReply(*q.unknownName)
 	case !v.hasMaster():

@@ -332,7 +332,8 @@ func (d *Directory) setView(next view) {
 	d.view = next
 	d.wasMaster = d.wasMaster || next.isMaster()
 	if !next.hasSameMaster(old) {
-		d.cfg.Log.Info("the Sentinel master has changed", "from", cmp.Or(old.master.Redis, "none"), "to", cmp.Or(next.master.Redis, "none"))
+		d.cfg.Log.Info("the Sentinel master has changed",
+			"from", cmp.Or(old.master.Redis, "none"), "to", cmp.Or(next.master.Redis, "none"))
 	}
 }
 

@@ -71,7 +71,9 @@ func (c *conn) publishDifferences(old, v view, isReminder bool) {
 
 // selectChannel returns the event for a member's change since an earlier list, or "".
 func selectChannel(earlier []member, m member, isUp func(member) bool, newChannel string) string {
-	i := slices.IndexFunc(earlier, func(e member) bool { return e.node == m.node && e.Redis == m.Redis && e.Sentinel == m.Sentinel })
+	i := slices.IndexFunc(earlier, func(e member) bool {
+		return e.node == m.node && e.Redis == m.Redis && e.Sentinel == m.Sentinel
+	})
 	switch {
 	case i < 0:
 		return newChannel

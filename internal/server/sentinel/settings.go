@@ -29,7 +29,8 @@ func (s *Settings) Validate(redisListen string) error {
 	var errs setting.Errors
 	for _, a := range []struct{ flag, addr string }{{"advertise-redis", s.AdvertiseRedis}, {"advertise-sentinel", s.AdvertiseSentinel}} {
 		errs.AddIf(a.addr != "" && s.Listen == "", a.flag, "requires --sentinel")
-		errs.AddIf(a.addr != "" && !isDialable(a.addr), a.flag, "%q is not a HOST:PORT that clients can connect to", a.addr)
+		errs.AddIf(a.addr != "" && !isDialable(a.addr), a.flag, "%q is not a HOST:PORT that clients can connect to",
+			a.addr)
 	}
 	if s.Listen == "" {
 		return errors.Join(errs...)

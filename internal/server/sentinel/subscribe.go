@@ -30,7 +30,8 @@ func (c *conn) handleSubscribe(args [][]byte) {
 		switch {
 		case slices.Contains(c.subscriptions, s):
 		case len(c.subscriptions) == maxSubscriptions || len(name) > maxChannelLen:
-			c.closeWithError(fmt.Sprintf("ERR a connection may have %d subscriptions of up to %d bytes", maxSubscriptions, maxChannelLen))
+			c.closeWithError(fmt.Sprintf("ERR a connection may have %d subscriptions of up to %d bytes",
+				maxSubscriptions, maxChannelLen))
 			return
 		default:
 			c.subscriptions = append(c.subscriptions, s)
@@ -53,7 +54,9 @@ func (c *conn) handleUnsubscribe(args [][]byte) {
 		c.confirmChange(verb, resp.Null)
 	}
 	for _, name := range names {
-		c.subscriptions = slices.DeleteFunc(c.subscriptions, func(s subscription) bool { return s == subscription{string(name), isPattern} })
+		c.subscriptions = slices.DeleteFunc(c.subscriptions, func(s subscription) bool {
+			return s == subscription{string(name), isPattern}
+		})
 		c.confirmChange(verb, resp.Bulk(name))
 	}
 }

@@ -22,7 +22,22 @@ var structLibrary = newLibrary(map[string]functionBody{
 const maxIntegerBytes = 32
 
 // structSizes holds the default size of each option, as on x86-64.
-var structSizes = map[byte]int{'x': 1, 'c': 1, 's': 0, 'b': 1, 'B': 1, 'h': 2, 'H': 2, 'i': 4, 'I': 4, 'l': 8, 'L': 8, 'T': 8, 'f': 4, 'd': 8}
+var structSizes = map[byte]int{
+	'x': 1,
+	'c': 1,
+	's': 0,
+	'b': 1,
+	'B': 1,
+	'h': 2,
+	'H': 2,
+	'i': 4,
+	'I': 4,
+	'l': 8,
+	'L': 8,
+	'T': 8,
+	'f': 4,
+	'd': 8,
+}
 
 // binaryField describes the encoding of one value.
 type binaryField struct {

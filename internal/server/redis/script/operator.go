@@ -64,7 +64,14 @@ var arithmetic = map[string]func(a, b float64) float64{
 	"^": precisePow, // math.Pow can differ from the C library by several bits
 }
 
-var arithmeticEvents = map[string]text{"+": "__add", "-": "__sub", "*": "__mul", "/": "__div", "%": "__mod", "^": "__pow"}
+var arithmeticEvents = map[string]text{
+	"+": "__add",
+	"-": "__sub",
+	"*": "__mul",
+	"/": "__div",
+	"%": "__mod",
+	"^": "__pow",
+}
 
 func (c *compiler) compileArithmetic(node *ast.ArithmeticOpExpr) expression {
 	left := c.compileOperand(node.Lhs)
