@@ -62,7 +62,9 @@ func (s keySet) has(id uint64) bool { return s[id/64].Load()&(1<<(id%64)) != 0 }
 func (l *Workload) deleteKeys() (firstErr error) {
 	for _, endpoint := range l.Endpoints {
 		if err := l.deleteAt(endpoint); err != nil && firstErr == nil {
-			firstErr = fmt.Errorf("failed to delete the benchmark's keys at %s: %w; keys that start with %s expire in %.0f hours", endpoint, err, l.Prefix, l.ttl.Hours())
+			firstErr = fmt.Errorf(
+				"failed to delete the benchmark's keys at %s: %w; keys that start with %s expire in %.0f hours",
+				endpoint, err, l.Prefix, l.ttl.Hours())
 		}
 	}
 	return firstErr

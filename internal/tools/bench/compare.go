@@ -95,7 +95,9 @@ func (c *Comparison) logf(format string, args ...any) {
 }
 
 // measureServer starts a server, runs one scenario against it and stops it.
-func (c *Comparison) measureServer(ctx context.Context, s Scenario, spec ServerSpec, round int) (_ *Measurement, err error) {
+func (c *Comparison) measureServer(
+	ctx context.Context, s Scenario, spec ServerSpec, round int,
+) (_ *Measurement, err error) {
 	srv, err := startServer(ctx, spec, c.Dir)
 	if err != nil {
 		return nil, err

@@ -19,7 +19,8 @@ func (r *Report) WriteText(w io.Writer) error {
 		t.printf("interrupted: the results are partial\n")
 	}
 	t.printf("\n%d operations in %.2f s: %s per second\n", r.Operations, r.Seconds, formatThousands(r.Throughput))
-	t.printf("%d gets (%d misses), %d sets; %.2f µs of client CPU time per operation\n\n", r.Gets, r.Misses, r.Sets, r.ClientCPUMicros)
+	t.printf("%d gets (%d misses), %d sets; %.2f µs of client CPU time per operation\n\n",
+		r.Gets, r.Misses, r.Sets, r.ClientCPUMicros)
 	if len(r.Latency) > 0 {
 		t.printf("latency in µs\tcount\tmin\tmean\tp50\tp90\tp95\tp99\tp99.9\tp99.99\tmax\n")
 	}
@@ -75,8 +76,8 @@ func (r *Report) describeWorkload() string {
 		verified = ", values verified"
 	}
 	return fmt.Sprintf("%s, %s protocol: %d connections, %d pipelined, %s\n%d keys (%s), %s bytes, %g %% reads%s; latency counts from %s",
-		strings.Join(r.Endpoints, " "), r.Protocol, r.Connections, r.Pipeline, loop,
-		r.Keys, r.Distribution, size, r.ReadPercent, verified, r.LatencyFrom)
+		strings.Join(r.Endpoints, " "), r.Protocol, r.Connections, r.Pipeline, loop, r.Keys, r.Distribution, size,
+		r.ReadPercent, verified, r.LatencyFrom)
 }
 
 func sortByCount(m map[string]int64) []string {

@@ -32,7 +32,12 @@ type requestEncoder struct {
 func newRequestEncoder(l *Workload) *requestEncoder {
 	digits := len(strconv.Itoa(l.Keys - 1))
 	blank := string(slices.Repeat([]byte{'0'}, digits))
-	r := &requestEncoder{values: newValueGenerator(l.Seed), digits: digits, keyLen: len(l.Prefix) + digits, afterSize: "\r\n"}
+	r := &requestEncoder{
+		values:    newValueGenerator(l.Seed),
+		digits:    digits,
+		keyLen:    len(l.Prefix) + digits,
+		afterSize: "\r\n",
+	}
 	r.minValueLen, r.maxValueLen = l.MinValueLen, l.MaxValueLen
 	if l.KeepKeys && !l.Preload { // An earlier run may have stored values of any length
 		r.minValueLen, r.maxValueLen = 0, MaxValueLen

@@ -62,5 +62,6 @@ func FindScenarios(names []string) ([]Scenario, error) {
 }
 
 func (s Scenario) summary() string {
-	return fmt.Sprintf("%s: %d connections, %d pipelined, %g %% sets", s.Name, s.Connections, s.Pipeline, 100-s.ReadPercent)
+	return fmt.Sprintf("%s: %d connections, %d pipelined, %g %% sets",
+		s.Name, s.Connections, s.Pipeline, 100-s.ReadPercent)
 }

@@ -44,7 +44,10 @@ func startServer(ctx context.Context, spec ServerSpec, dir string) (_ *server, e
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 	}
-	s := &server{name: spec.Name, ServerConfig: ServerConfig{Listen: addrs[0], HTTP: addrs[1], Peer: addrs[2], Dir: dir}}
+	s := &server{
+		name:         spec.Name,
+		ServerConfig: ServerConfig{Listen: addrs[0], HTTP: addrs[1], Peer: addrs[2], Dir: dir},
+	}
 	if spec.TLS {
 		if s.tls, err = s.generateCert(); err != nil {
 			return nil, fmt.Errorf("start %s: %w", spec.Name, err)
@@ -115,7 +118,8 @@ func (s *server) checkRunning() error {
 	if !s.process.HasExited() {
 		return nil
 	}
-	return fmt.Errorf("%s exited unexpectedly (%v); its output: %s", s.name, s.process.Cmd.ProcessState, child.ReadLogTail(s.logPath()))
+	return fmt.Errorf("%s exited unexpectedly (%v); its output: %s",
+		s.name, s.process.Cmd.ProcessState, child.ReadLogTail(s.logPath()))
 }
 
 // stop kills the process and removes its data directory.

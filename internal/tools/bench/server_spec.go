@@ -65,8 +65,10 @@ func MemcachedSpec(name, path string) ServerSpec {
 // fsyncs each write before the reply.
 func UnkaiSpec(path, store string) ServerSpec {
 	return ServerSpec{Name: store, ServesProfiles: true, Command: func(cfg ServerConfig) []string {
-		args := []string{path, "serve", "--data", filepath.Join(cfg.Dir, "data"), "--listen", cfg.Listen, "--http", cfg.HTTP, "--peer", cfg.Peer,
-			"--store", store, "--sync", "always", "--request-timeout", compareTimeout.String()}
+		args := []string{
+			path, "serve", "--data", filepath.Join(cfg.Dir, "data"), "--listen", cfg.Listen, "--http", cfg.HTTP,
+			"--peer", cfg.Peer, "--store", store, "--sync", "always", "--request-timeout", compareTimeout.String(),
+		}
 		if cfg.CertFile != "" {
 			args = append(args, "--tls-cert", cfg.CertFile, "--tls-key", cfg.KeyFile, "--tls-optional", "http")
 		}

@@ -131,7 +131,8 @@ func (l *Workload) Validate() error {
 	checkRange("workers", l.Workers, 0, maxWorkers)
 	check(l.Connections*l.Pipeline*l.MaxValueLen <= maxInFlight,
 		"connections × pipeline × value size is more than %d bytes", maxInFlight)
-	check(l.Protocol == ProtocolText || l.Protocol == ProtocolMeta, "protocol %q is neither %s nor %s", l.Protocol, ProtocolText, ProtocolMeta)
+	check(l.Protocol == ProtocolText || l.Protocol == ProtocolMeta, "protocol %q is neither %s nor %s",
+		l.Protocol, ProtocolText, ProtocolMeta)
 	check(slices.Contains([]string{Uniform, Zipf, Sequential}, l.Distribution),
 		"distribution %q must be %s, %s or %s", l.Distribution, Uniform, Zipf, Sequential)
 	check(len(l.Prefix) <= maxPrefix && !strings.ContainsFunc(l.Prefix, isInvalidKeyRune),

@@ -57,12 +57,16 @@ func VerifyCart(writes []CartWrite, values []string) (violations []string) {
 		if _, known := replaces[v]; !known {
 			violations = append(violations, fmt.Sprintf("%q is present, but no client wrote it successfully", v))
 		} else if replaced[v] {
-			violations = append(violations, fmt.Sprintf("%q reappeared after a client read it and replaced or deleted it", v))
+			violations = append(violations, fmt.Sprintf(
+				"%q reappeared after a client read it and replaced or deleted it",
+				v))
 		}
 	}
 	for _, w := range slices.Backward(writes) { // Report only the last value of a lost chain
 		if !w.InDoubt && w.Value != "" && !explained[w.Value] {
-			violations = append(violations, fmt.Sprintf("%q is lost: it was acknowledged, and no client that read it replaced it", w.Value))
+			violations = append(violations, fmt.Sprintf(
+				"%q is lost: it was acknowledged, and no client that read it replaced it",
+				w.Value))
 			markExplained([]string{w.Value})
 		}
 	}
@@ -73,7 +77,9 @@ func VerifyCart(writes []CartWrite, values []string) (violations []string) {
 // returns the violations.
 func VerifyCounter(acknowledged, inDoubt, value int64) (violations []string) {
 	if value < acknowledged || value > acknowledged+inDoubt {
-		violations = append(violations, fmt.Sprintf("the counter is %d after %d acknowledged increments and %d in doubt", value, acknowledged, inDoubt))
+		violations = append(violations, fmt.Sprintf(
+			"the counter is %d after %d acknowledged increments and %d in doubt",
+			value, acknowledged, inDoubt))
 	}
 	return violations
 }

@@ -65,7 +65,13 @@ func (h *History) StartQuery(client int, key []byte, matches func(value []byte) 
 		now := h.clock.Add(1)
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: unkai.Op{Key: bytes.Clone(key)}, Call: call, Output: noMatch(matches), Return: now})
+		h.ops = append(h.ops, porcupine.Operation{
+			ClientId: client,
+			Input:    unkai.Op{Key: bytes.Clone(key)},
+			Call:     call,
+			Output:   noMatch(matches),
+			Return:   now,
+		})
 	}
 }
 

@@ -72,7 +72,8 @@ func (w *LockWorkload) recordRead(c *lockedCounter, count int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if count != c.want && c.violation == nil {
-		c.violation = fmt.Errorf("the holder of %s read %d from %s, but the previous holder wrote %d", c.lock, count, c.key, c.want)
+		c.violation = fmt.Errorf("the holder of %s read %d from %s, but the previous holder wrote %d",
+			c.lock, count, c.key, c.want)
 	}
 	c.want = count + 1
 }

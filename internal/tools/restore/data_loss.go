@@ -27,7 +27,8 @@ func (t *Target) ReadDataLoss(ctx context.Context, from *backup.Iterator) (*Data
 		return nil, err
 	}
 	if cluster != from.Cluster {
-		return nil, fmt.Errorf("the backup is of another cluster (%q, not %q), whose buckets hold other keys", from.Cluster, cluster)
+		return nil, fmt.Errorf("the backup is of another cluster (%q, not %q), whose buckets hold other keys",
+			from.Cluster, cluster)
 	}
 	status, _, err := t.admin.Status(ctx)
 	switch {
@@ -61,7 +62,8 @@ func (t *Target) ReadDataLoss(ctx context.Context, from *backup.Iterator) (*Data
 func (t *Target) checkReplicasAreUp(ctx context.Context) error {
 	all, _, err := t.admin.Nodes(ctx)
 	if i := slices.IndexFunc(all.Nodes, func(n api.Node) bool { return !n.Alive && n.Present > 0 }); i >= 0 {
-		return fmt.Errorf("node %s is down and may have newer values of always-writable keys: start or replace it first, or select strong keys with --prefix", all.Nodes[i].ID)
+		return fmt.Errorf("node %s is down and may have newer values of always-writable keys: start or replace it first, or select strong keys with --prefix",
+			all.Nodes[i].ID)
 	}
 	return err
 }

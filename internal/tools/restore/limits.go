@@ -43,7 +43,8 @@ func (t *Target) choosePlaceholder(ctx context.Context, ns *backup.Namespace) in
 	}
 	hasKeys, err := t.hasKeys(ctx, ns.Prefix)
 	if err != nil {
-		t.skipped = append(t.skipped, fmt.Errorf("cannot restore the limits of namespace %q: %s", ns.Prefix, err.Error()))
+		t.skipped = append(t.skipped, fmt.Errorf("cannot restore the limits of namespace %q: %s",
+			ns.Prefix, err.Error()))
 	}
 	if hasKeys || err != nil {
 		return placeholderHadKeys
@@ -82,7 +83,8 @@ func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req 
 func (t *Target) restoreNamespaceSettings(ctx context.Context, want, have *backup.Settings) {
 	for _, ns := range have.Namespaces {
 		if saved := findSavedNamespace(want, ns.Prefix); ns.Evict && (saved == nil || !saved.Evict) {
-			t.notef("namespace %q is a cache in this cluster, so keys that are restored into it can be evicted", ns.Prefix)
+			t.notef("namespace %q is a cache in this cluster, so keys that are restored into it can be evicted",
+				ns.Prefix)
 		}
 		if isPlaceholder(ns.MaxBytes) {
 			t.placeholders[ns.Prefix] = ns.MaxBytes
@@ -103,7 +105,8 @@ func (t *Target) restoreNamespaceSettings(ctx context.Context, want, have *backu
 func (t *Target) reportMaxTTLs(have *backup.Settings) {
 	for _, ns := range have.Namespaces {
 		if ns.MaxTTLSeconds != 0 {
-			t.notef("namespace %q has --max-ttl=%s in this cluster, so keys that are restored into it expire within that time", ns.Prefix, humanize.ExactSeconds(ns.MaxTTLSeconds))
+			t.notef("namespace %q has --max-ttl=%s in this cluster, so keys that are restored into it expire within that time",
+				ns.Prefix, humanize.ExactSeconds(ns.MaxTTLSeconds))
 		}
 	}
 }
@@ -130,7 +133,8 @@ func (t *Target) applyNamespaceSettings(ctx context.Context, ns backup.Namespace
 	if t.placeholders[ns.Prefix] == placeholderHadKeys {
 		for _, s := range []api.NamespaceSettings{{MaxTTLSeconds: ns.MaxTTLSeconds}, {Evict: ns.Evict}} {
 			if s != (api.NamespaceSettings{}) {
-				t.notef("not restoring %s, because it could remove this cluster's existing keys; 'unkai namespace set' can apply it", describeSettings(ns.Prefix, s))
+				t.notef("not restoring %s, because it could remove this cluster's existing keys; 'unkai namespace set' can apply it",
+					describeSettings(ns.Prefix, s))
 			}
 		}
 		ns.MaxTTLSeconds, ns.Evict = 0, false
@@ -149,7 +153,10 @@ func (t *Target) applyNamespaceSettings(ctx context.Context, ns backup.Namespace
 // Finish returns its errors.
 func (t *Target) ApplyLimits(ctx context.Context) {
 	for _, ns := range t.pendingLimits {
-		what := describeSettings(ns.Prefix, api.NamespaceSettings{MaxTTLSeconds: ns.MaxTTLSeconds, MaxBytes: ns.MaxBytes})
+		what := describeSettings(ns.Prefix, api.NamespaceSettings{
+			MaxTTLSeconds: ns.MaxTTLSeconds,
+			MaxBytes:      ns.MaxBytes,
+		})
 		t.skipped = append(t.skipped, applySetting(ctx, t, what, t.admin.ChangeNamespace, api.NamespaceRequest{
 			Action:        "set",
 			Prefix:        ns.Prefix,

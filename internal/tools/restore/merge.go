@@ -62,7 +62,8 @@ func (m *Merger) Read(ctx context.Context) (*records.Record, error) {
 			return nil, m.err
 		}
 		if err := m.selectRecords(ctx, m.readChunk()); err != nil {
-			return nil, fmt.Errorf("compare the backup with the cluster, which needs the operate permission and release 0.5.0 or later: %w", err)
+			return nil, fmt.Errorf("compare the backup with the cluster, which needs the operate permission and release 0.5.0 or later: %w",
+				err)
 		}
 	}
 	r := m.selected[0]
@@ -91,7 +92,11 @@ func (m *Merger) readChunk() (chunk []*records.Record) {
 func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) error {
 	var req api.CompareRequest
 	for _, r := range chunk {
-		req.Keys = append(req.Keys, api.BackupKey{Key: r.Key, CAS: r.CAS, Digest: api.DigestItems(r.Item) + api.DigestItems(r.Siblings...)})
+		req.Keys = append(req.Keys, api.BackupKey{
+			Key:    r.Key,
+			CAS:    r.CAS,
+			Digest: api.DigestItems(r.Item) + api.DigestItems(r.Siblings...),
+		})
 	}
 	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
 	if err != nil {

@@ -47,7 +47,9 @@ func findNamespace(sorted []backup.Namespace, key string) *backup.Namespace {
 }
 
 // newPlacement returns the placement of a backup's keys in the target, which is the backed-up cluster.
-func (t *Target) newPlacement(ctx context.Context, from *backup.Iterator, namespaces []backup.Namespace) (*Placement, error) {
+func (t *Target) newPlacement(
+	ctx context.Context, from *backup.Iterator, namespaces []backup.Namespace,
+) (*Placement, error) {
 	var saved []backup.Namespace
 	if from.Settings != nil {
 		saved = from.Settings.Namespaces

@@ -15,7 +15,9 @@ import (
 // ReadClusterSettings reads the cluster's settings from the first node that exports all of them. Nodes
 // of release 0.2.0 and earlier omit password hashes. A stalled node cannot store changes of the settings, so it
 // is the last choice, and isCurrent is then false.
-func ReadClusterSettings(ctx context.Context, client adminclient.Client, nodes []string) (best *backup.Settings, isCurrent bool, firstErr error) {
+func ReadClusterSettings(
+	ctx context.Context, client adminclient.Client, nodes []string,
+) (best *backup.Settings, isCurrent bool, firstErr error) {
 	for _, address := range nodes {
 		s, mayBeOutdated, err := readSettingsAndHealth(ctx, client.At(address))
 		switch {
@@ -36,7 +38,9 @@ func ReadClusterSettings(ctx context.Context, client adminclient.Client, nodes [
 	return best, isCurrent, nil
 }
 
-func readSettingsAndHealth(ctx context.Context, client adminclient.Client) (s *backup.Settings, mayBeOutdated bool, err error) {
+func readSettingsAndHealth(
+	ctx context.Context, client adminclient.Client,
+) (s *backup.Settings, mayBeOutdated bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
 	defer cancel()
 	status, _, err := client.Status(ctx)
@@ -71,7 +75,12 @@ func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.S
 	if err != nil {
 		return nil, err
 	}
-	s := &backup.Settings{N: namespaces.N, Throttle: jobs.Throttle, AutoReplace: jobs.AutoReplaceSeconds, AuthRequired: users.AuthRequired}
+	s := &backup.Settings{
+		N:            namespaces.N,
+		Throttle:     jobs.Throttle,
+		AutoReplace:  jobs.AutoReplaceSeconds,
+		AuthRequired: users.AuthRequired,
+	}
 	for _, ns := range namespaces.Namespaces {
 		if ns.Prefix == "" {
 			s.R, s.W = ns.R, ns.W
@@ -82,7 +91,13 @@ func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.S
 		s.Indexes = append(s.Indexes, backup.Index{Prefix: x.Prefix, Field: x.Field})
 	}
 	for _, u := range users.Users.Users {
-		s.Users = append(s.Users, backup.User{Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, HasPassword: u.HasPassword, PasswordHash: users.PasswordHashes[u.Name]})
+		s.Users = append(s.Users, backup.User{
+			Name:         u.Name,
+			Permissions:  u.Permissions,
+			Prefixes:     u.Prefixes,
+			HasPassword:  u.HasPassword,
+			PasswordHash: users.PasswordHashes[u.Name],
+		})
 	}
 	return s, nil
 }

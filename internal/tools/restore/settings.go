@@ -136,7 +136,9 @@ func formatNamespace(ns backup.Namespace) string {
 // restoreNamespaces creates the missing namespaces, unless any namespace conflicts with the target.
 func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Settings) error {
 	if want.N != have.N {
-		t.notef("the backed-up cluster had %s of each key, and this cluster keeps its %d; 'unkai replicas' changes that", humanize.Plural(want.N, "replica"), have.N)
+		t.notef(
+			"the backed-up cluster had %s of each key, and this cluster keeps its %d; 'unkai replicas' changes that",
+			humanize.Plural(want.N, "replica"), have.N)
 	}
 	if isAlwaysWritable(have.N, have.R, have.W) && !isAlwaysWritable(want.N, want.R, want.W) {
 		t.notef("keys outside of namespaces were strong in the backed-up cluster, and are always writable in this one")
@@ -148,7 +150,8 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		current := findSavedNamespace(have, ns.Prefix)
 		switch {
 		case current != nil && current.AlwaysWritable != ns.AlwaysWritable:
-			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", formatNamespace(saved), formatNamespace(*current)))
+			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s",
+				formatNamespace(saved), formatNamespace(*current)))
 		case current != nil && saved.HashTags && !current.HashTags:
 			conflicts = append(conflicts,
 				fmt.Errorf("the backup has namespace %q with --hash-tags, but the cluster has it without", ns.Prefix))
@@ -157,7 +160,8 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 				t.notef("keeping %s; the backup has %s", formatNamespace(*current), formatNamespace(saved))
 			}
 		case !fits:
-			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2", formatNamespace(saved)))
+			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2",
+				formatNamespace(saved)))
 		case hasDefaultMode(ns, have) && ns.NamespaceSettings == (backup.NamespaceSettings{}): // The target's default is the same.
 		default:
 			missing = append(missing, ns)

@@ -70,7 +70,10 @@ func (t *Target) Finish() error {
 
 // applySetting sends a change to the target and reports it. Its error is plain text, because a rejected
 // setting is not a usage error of restore.
-func applySetting[Request, Response any](ctx context.Context, t *Target, what string, send func(context.Context, Request) (Response, []byte, error), request Request) error {
+func applySetting[Request, Response any](
+	ctx context.Context, t *Target, what string, send func(context.Context, Request) (Response, []byte, error),
+	request Request,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, adminclient.NamespaceChangeTimeout)
 	defer cancel()
 	if _, _, err := send(ctx, request); err != nil {
@@ -104,7 +107,9 @@ func (t *Target) tryConnect(ctx context.Context) (cluster string, err error) {
 	prefix, isGateway := stats["prefix"]
 	switch {
 	case prefix != "":
-		return "", fmt.Errorf("the gateway adds prefix %q to all keys, so the backup's settings would not apply to them", prefix)
+		return "", fmt.Errorf(
+			"the gateway adds prefix %q to all keys, so the backup's settings would not apply to them",
+			prefix)
 	case t.Client.Address != "":
 	case isGateway || stats["http"] == "" || stats["http"] == "off":
 		return "", errors.New("the endpoint does not lead to a node's HTTP address: pass one with --http")
@@ -128,7 +133,9 @@ func (t *Target) tryConnect(ctx context.Context) (cluster string, err error) {
 		same = isGateway || slices.ContainsFunc(all.Nodes, func(n api.Node) bool { return n.ID == stats["kai_node"] })
 	}
 	if !same {
-		return "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and UNKAI_HTTP", t.Client.Address)
+		return "", fmt.Errorf(
+			"the HTTP address %s and --endpoint belong to different clusters: check --http and UNKAI_HTTP",
+			t.Client.Address)
 	}
 	t.featureLevel = all.FeatureLevel
 	return all.Cluster, nil
@@ -145,7 +152,9 @@ func (t *Target) isCluster(ctx context.Context, id string) bool {
 }
 
 // requestStatsWithLogin is loader.RequestStats, and logs in if the endpoint requires it.
-func (t *Target) requestStatsWithLogin(ctx context.Context, endpoint string, requests ...string) (stats map[string]string, remote string, err error) {
+func (t *Target) requestStatsWithLogin(
+	ctx context.Context, endpoint string, requests ...string,
+) (stats map[string]string, remote string, err error) {
 	stats, remote, err = loader.RequestStats(ctx, &netclient.Config{TLS: t.Loader.Client.TLS}, endpoint, requests...)
 	if errors.Is(err, loader.ErrLoginRequired) && t.Loader.Client.Username != "" {
 		return loader.RequestStats(ctx, &t.Loader.Client, endpoint, requests...)

@@ -43,12 +43,21 @@ func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) 
 				t.notef("keeping user %q, whose password or permissions differ from the backup", u.Name)
 			}
 		case u.LacksHash(): // Nodes of release 0.2.0 do not export hashes
-			t.skipped = append(t.skipped, fmt.Errorf("cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'", u.Name))
+			t.skipped = append(t.skipped, fmt.Errorf(
+				"cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'",
+				u.Name))
 		default:
-			req := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
+			req := api.UserRequest{
+				Action:       "add",
+				Name:         u.Name,
+				Permissions:  u.Permissions,
+				Prefixes:     u.Prefixes,
+				PasswordHash: u.PasswordHash,
+			}
 			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, humanize.Printable(strings.Join(u.Permissions, ","))), t.admin.ChangeUser, req)
 			if errcode.IsUnknownField(err) {
-				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.Client.Address)
+				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'",
+					u.Name, t.Client.Address)
 			}
 			if err != nil {
 				t.skipped = append(t.skipped, err)
@@ -97,7 +106,8 @@ func (t *Target) checkLogin(ctx context.Context, l *adminclient.Login, users []a
 	case err != nil:
 		return err
 	case !r.IsAuthenticated():
-		return fmt.Errorf("cannot log in as %q (%s): use the login of a user in the backup, or omit --login", l.Name, http.StatusText(r.Status))
+		return fmt.Errorf("cannot log in as %q (%s): use the login of a user in the backup, or omit --login",
+			l.Name, http.StatusText(r.Status))
 	case lacksPermission(users, l.Name, "write"):
 		return fmt.Errorf("user %q lacks the write permission: use another login, or omit --login", l.Name)
 	}
@@ -105,7 +115,9 @@ func (t *Target) checkLogin(ctx context.Context, l *adminclient.Login, users []a
 }
 
 func lacksPermission(users []api.User, name, permission string) bool {
-	return slices.ContainsFunc(users, func(u api.User) bool { return u.Name == name && !slices.Contains(u.Permissions, permission) })
+	return slices.ContainsFunc(users, func(u api.User) bool {
+		return u.Name == name && !slices.Contains(u.Permissions, permission)
+	})
 }
 
 // nameTemporaryUser returns a name that depends only on the backup, so that a repeated restore can
@@ -133,7 +145,8 @@ func (t *Target) addTemporaryUser(ctx context.Context) (*adminclient.Login, erro
 
 func (t *Target) removeTemporaryUser(ctx context.Context) error {
 	if _, _, err := t.admin.ChangeUser(ctx, api.UserRequest{Action: "remove", Name: t.temporaryUser}); err != nil {
-		return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", t.temporaryUser, err.Error())
+		return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s",
+			t.temporaryUser, err.Error())
 	}
 	return nil
 }
@@ -154,9 +167,11 @@ func (t *Target) checkAuth(ctx context.Context, want *backup.Settings, confirmed
 	}
 	switch {
 	case open != "":
-		return fmt.Errorf("the backed-up cluster required authentication, but %s would serve the keys without it: add users and run 'unkai user require' first", open)
+		return fmt.Errorf("the backed-up cluster required authentication, but %s would serve the keys without it: add users and run 'unkai user require' first",
+			open)
 	case !confirmed && !rejected:
-		return errors.New("the backed-up cluster required authentication, and no endpoint confirms that this cluster does")
+		return errors.New(
+			"the backed-up cluster required authentication, and no endpoint confirms that this cluster does")
 	}
 	return nil
 }

@@ -33,7 +33,9 @@ func (v *verifier) deleteAtEndpoints(keys []string, err error) error {
 			break
 		}
 		c := &metaClient{endpoint: endpoint, cfg: &v.cfg}
-		keys, err = deleteKeys(keys, func(key string) unkai.Result { return c.execute(&unkai.Op{Kind: unkai.Delete, Key: []byte(key)}) })
+		keys, err = deleteKeys(keys, func(key string) unkai.Result {
+			return c.execute(&unkai.Op{Kind: unkai.Delete, Key: []byte(key)})
+		})
 		c.close()
 	}
 	if len(keys) > 0 {

@@ -218,7 +218,8 @@ func (v *eventualVerifier) compareNodes() (majority map[string][]string, diverge
 		}
 		for _, key := range v.allKeys() {
 			if !slices.Equal(nodes[i][key], majority[key]) {
-				diverged = append(diverged, fmt.Sprintf("%s returns %q for %s, but other nodes return %q", address, nodes[i][key], key, majority[key]))
+				diverged = append(diverged, fmt.Sprintf("%s returns %q for %s, but other nodes return %q",
+					address, nodes[i][key], key, majority[key]))
 				break // Report one key per node
 			}
 		}

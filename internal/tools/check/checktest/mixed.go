@@ -163,7 +163,12 @@ func (h *MixedHistory) StartOp(op MixedOp) func(replies []string) {
 		default:
 			h.completed++
 		}
-		h.byKey[op.key] = append(h.byKey[op.key], porcupine.Operation{Input: op, Output: reply, Call: start, Return: end})
+		h.byKey[op.key] = append(h.byKey[op.key], porcupine.Operation{
+			Input:  op,
+			Output: reply,
+			Call:   start,
+			Return: end,
+		})
 	}
 }
 

@@ -71,9 +71,11 @@ func checkSample(t *table, opts Options) (warning string, err error) {
 	isTypical := func(n int) bool { return s.values >= minSample && 10*n >= 9*s.values } // At least 90 %
 	switch {
 	case s.records > 0 && s.hashed == 0:
-		return "", errors.New("not a kumofs file: it is a Tokyo Cabinet database, but its keys do not start with their hash")
+		return "", errors.New(
+			"not a kumofs file: it is a Tokyo Cabinet database, but its keys do not start with their hash")
 	case isTypical(s.badExpiry):
-		return "", errors.New("the values do not start with expiration times: omit --expire, because kumo-gateway did not run with -E")
+		return "", errors.New(
+			"the values do not start with expiration times: omit --expire, because kumo-gateway did not run with -E")
 	case isTypical(s.textAsFlags):
 		return "", errors.New("the values have text where --flags expects client flags: check --flags and --expire against -F and -E of kumo-gateway")
 	case isTypical(s.leadingZero) && (!opts.HasFlags || !opts.HasExpiry):

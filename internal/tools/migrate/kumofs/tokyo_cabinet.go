@@ -88,7 +88,8 @@ func openTable(f io.ReaderAt, size int64) (*table, error) {
 	case !bytes.HasPrefix(h, []byte("ToKyO CaBiNeT")):
 		return nil, errors.New("not a Tokyo Cabinet database")
 	case h[headerKind] != kindHash:
-		return nil, errors.New("not a hash database: only the default Tokyo Cabinet format of kumofs (.tch) is supported")
+		return nil, errors.New(
+			"not a hash database: only the default Tokyo Cabinet format of kumofs (.tch) is supported")
 	case h[headerOptions]&optOther != 0:
 		return nil, errors.New("the values are compressed by bzip2, TCBS or a custom codec: convert a copy with 'tchmgr optimize -td FILE'")
 	}

@@ -27,9 +27,9 @@ type request struct {
 	expiryExtended     bool // an expiration time was moved to unwritableEnd
 }
 
-// The text protocol has no way to write the seconds from unwritableStart (the year 2100) up to unwritableEnd (February 2106):
-// Unkai reads them as negative 32-bit numbers. The loader extends an expiration time within this range to unwritableEnd,
-// so that the key does not expire early.
+// The text protocol has no way to write the seconds from unwritableStart (the year 2100) up to unwritableEnd
+// (February 2106): Unkai reads them as negative 32-bit numbers. The loader extends an expiration time within this
+// range to unwritableEnd, so that the key does not expire early.
 const (
 	unwritableStart = 4102444800
 	unwritableEnd   = 1 << 32
@@ -64,7 +64,11 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 	req.op.Kept, req.op.Value = true, b.copyRawValue(r.Value, support)
 	neverExpires := r.Expiry == 0
 	for _, it := range r.Siblings {
-		req.op.Beside = append(req.op.Beside, unkai.Item{Value: b.copyRawValue(it.Value, support), Flags: it.Flags, Expiry: toWritableExpiry(it.Expiry)})
+		req.op.Beside = append(req.op.Beside, unkai.Item{
+			Value:  b.copyRawValue(it.Value, support),
+			Flags:  it.Flags,
+			Expiry: toWritableExpiry(it.Expiry),
+		})
 		req.size += len(it.Value)
 		req.expiry = max(req.expiry, it.Expiry)
 		neverExpires = neverExpires || it.Expiry == 0

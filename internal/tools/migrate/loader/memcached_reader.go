@@ -85,7 +85,13 @@ func OpenMemcached(ctx context.Context, cfg netclient.Config, endpoint string) (
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", endpoint, err)
 	}
-	m = &MemcachedReader{endpoint: endpoint, conn: conn, r: bufio.NewReaderSize(conn, 256<<10), inFlight: make(chan keyChunk, 4), quit: make(chan struct{})}
+	m = &MemcachedReader{
+		endpoint: endpoint,
+		conn:     conn,
+		r:        bufio.NewReaderSize(conn, 256<<10),
+		inFlight: make(chan keyChunk, 4),
+		quit:     make(chan struct{}),
+	}
 	m.dial = dial
 	m.stopCancel = context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer func() {
@@ -185,7 +191,9 @@ func (m *MemcachedReader) listKeys() error {
 		}
 	}
 	if err == nil && line != "END" && !strings.HasPrefix(line, "key=") {
-		return fmt.Errorf("cannot list the keys (%q): this requires memcached 1.4.31 or later, and -o lru_crawler before 1.5", line)
+		return fmt.Errorf(
+			"cannot list the keys (%q): this requires memcached 1.4.31 or later, and -o lru_crawler before 1.5",
+			line)
 	}
 	for ; err == nil && line != "END"; line, err = m.readLine() {
 		if m.keysListed%1024 == 0 {

@@ -18,7 +18,9 @@ var ErrLoginRequired = errors.New("the cluster requires authentication: pass --l
 const statsTimeout = 5 * time.Second
 
 // RequestStats returns the merged replies to stats commands, and the server's IP address and port.
-func RequestStats(ctx context.Context, cfg *netclient.Config, endpoint string, requests ...string) (stats map[string]string, remote string, err error) {
+func RequestStats(
+	ctx context.Context, cfg *netclient.Config, endpoint string, requests ...string,
+) (stats map[string]string, remote string, err error) {
 	c, err := netclient.Connect(ctx, cfg, endpoint)
 	if err != nil {
 		return nil, "", err

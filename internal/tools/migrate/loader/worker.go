@@ -159,7 +159,8 @@ func (w *worker) sendBatch(b *batch) error {
 func (w *worker) countResult(req *request, res *unkai.Result) error {
 	switch {
 	case res.Status == unkai.NotStored && req.inDoubt && req.valueCount > 1 && !w.hasAllValues(req):
-		w.l.recordRejection(req.op.Key, "the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
+		w.l.recordRejection(req.op.Key,
+			"the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
 	case res.Status == unkai.OK && req.hasTooManySiblings:
 		w.l.recordRejection(req.op.Key, "only the newest value is stored, because the siblings exceed the limit of a key: read them with 'unkai export' and merge them")
 	case res.Status == unkai.OK, res.Status == unkai.NotStored && req.inDoubt: // an earlier attempt may have stored it
@@ -201,13 +202,17 @@ func (w *worker) hasAllValues(req *request) bool {
 	}
 	for range confirmAttempts {
 		ctx, cancel := context.WithTimeout(w.l.ctx, maxBatchTimeout)
-		read := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Get, Key: req.op.Key, Siblings: true, Kept: true, NoBump: true}}}
+		read := unkai.Batch{
+			Ops: []unkai.Op{{Kind: unkai.Get, Key: req.op.Key, Siblings: true, Kept: true, NoBump: true}},
+		}
 		w.client.Do(ctx, &read)
 		cancel()
 		if res := &read.Results[0]; res.Err == nil {
 			stored := slices.Concat([]unkai.Item{res.Item}, res.Siblings)
 			isMissing := func(want unkai.Item) bool {
-				return !slices.ContainsFunc(stored, func(it unkai.Item) bool { return bytes.Equal(it.Value, want.Value) })
+				return !slices.ContainsFunc(stored, func(it unkai.Item) bool {
+					return bytes.Equal(it.Value, want.Value)
+				})
 			}
 			hasFirstValue := !isMissing(unkai.Item{Value: req.op.Value})
 			return len(stored) >= req.valueCount && hasFirstValue && !slices.ContainsFunc(req.op.Beside, isMissing)
@@ -234,7 +239,8 @@ func (w *worker) classifyFailure(req *request, err error) error {
 		w.l.recordRejection(req.op.Key, hashtag.TooLargeText)
 		return nil
 	case strings.HasPrefix(reply.Reply, "ERROR"):
-		return fatalError{fmt.Errorf("%s does not support the command ms: --endpoint must be an Unkai node or gateway, or memcached 1.6 or later", w.endpoint)}
+		return fatalError{fmt.Errorf("%s does not support the command ms: --endpoint must be an Unkai node or gateway, or memcached 1.6 or later",
+			w.endpoint)}
 	case strings.HasPrefix(reply.Reply, "CLIENT_ERROR"),
 		strings.HasPrefix(reply.Reply, "SERVER_ERROR not applied") && strings.Contains(reply.Reply, " may not "):
 		w.l.recordRejection(req.op.Key, reply.Error())

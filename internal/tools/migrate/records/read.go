@@ -96,7 +96,8 @@ func (e *LineError) Error() string {
 // Unwrap returns the cause.
 func (e *LineError) Unwrap() error { return e.Err }
 
-var errTooLong = fmt.Errorf("the line is too long: each line must hold one record, with a value of at most %d MiB", unkai.MaxValueLen>>20)
+var errTooLong = fmt.Errorf("the line is too long: each line must hold one record, with a value of at most %d MiB",
+	unkai.MaxValueLen>>20)
 
 // readLine returns the next line without its leading space. The result is valid until the next
 // call. If a long line is not a JSON object, only its start is returned.
@@ -179,7 +180,8 @@ func parseLine(b []byte) (*Record, error) {
 	case b[0] != '{':
 		return nil, errors.New(`expected an object like {"key":"k","value":"v"}`)
 	case !utf8.Valid(b):
-		return nil, errors.New("invalid UTF-8: save the file as UTF-8, and write other bytes as key_base64 and value_base64")
+		return nil, errors.New(
+			"invalid UTF-8: save the file as UTF-8, and write other bytes as key_base64 and value_base64")
 	}
 	var l jsonLine
 	d := json.NewDecoder(bytes.NewReader(b))
@@ -262,7 +264,9 @@ func simplifyJSONError(err error) error {
 		return fmt.Errorf("%s: unexpected JSON %s", strings.TrimPrefix(typeErr.Field, "jsonItem."), typeErr.Value)
 	}
 	if name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); unknown {
-		return fmt.Errorf("unknown field %s: the fields are key, key_base64, value, value_base64, flags, expires, terms and siblings", name)
+		return fmt.Errorf(
+			"unknown field %s: the fields are key, key_base64, value, value_base64, flags, expires, terms and siblings",
+			name)
 	}
 	return errors.New(strings.TrimPrefix(err.Error(), "json: "))
 }
@@ -328,7 +332,10 @@ func (n *jsonFlags) UnmarshalJSON(b []byte) error {
 type jsonExpiry int64
 
 // dateLayouts all include a time zone, because a local time is ambiguous.
-var dateLayouts = []string{time.RFC3339Nano, "2006-01-02 15:04:05.999999999Z07:00", "2006-01-02 15:04:05.999999999 Z07:00", "2006-01-02T15:04:05.999999999Z0700", "2006-01-02 15:04:05.999999999 Z0700"}
+var dateLayouts = []string{
+	time.RFC3339Nano, "2006-01-02 15:04:05.999999999Z07:00", "2006-01-02 15:04:05.999999999 Z07:00",
+	"2006-01-02T15:04:05.999999999Z0700", "2006-01-02 15:04:05.999999999 Z0700",
+}
 
 func (m *jsonExpiry) UnmarshalJSON(b []byte) error {
 	s := strings.TrimSpace(strings.Trim(string(b), `"`))
@@ -338,13 +345,15 @@ func (m *jsonExpiry) UnmarshalJSON(b []byte) error {
 	var at time.Time
 	if seconds, err := strconv.ParseFloat(s, 64); err == nil {
 		if !(seconds > -1e11 && seconds < 1e11) {
-			return fmt.Errorf("expires: %s is out of range: expected seconds since 1970, not milliseconds", truncateInput(b))
+			return fmt.Errorf("expires: %s is out of range: expected seconds since 1970, not milliseconds",
+				truncateInput(b))
 		}
 		at = time.UnixMilli(int64(math.Round(seconds * 1000)))
 	} else if date, ok := parseDate(s); ok {
 		at = date
 	} else {
-		return fmt.Errorf(`expires: %s must be a time with a zone, like "2030-01-31T23:59:59Z", or seconds since 1970`, truncateInput(b))
+		return fmt.Errorf(`expires: %s must be a time with a zone, like "2030-01-31T23:59:59Z", or seconds since 1970`,
+			truncateInput(b))
 	}
 	if y := at.UTC().Year(); y < 2000 || y > 9999 {
 		return fmt.Errorf("expires: %s is in the year %d: expected a date or seconds since 1970, not a TTL", s, y)

@@ -136,8 +136,10 @@ func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bo
 		}
 	}
 	if len(nonAtomic) > 0 {
-		a.Flags = append(a.Flags, NeededFlag{"--redis-non-atomic",
-			"for " + strings.Join(nonAtomic, ", ") + " with several keys, unless all those keys are in cache namespaces"})
+		a.Flags = append(a.Flags, NeededFlag{
+			"--redis-non-atomic",
+			"for " + strings.Join(nonAtomic, ", ") + " with several keys, unless all those keys are in cache namespaces",
+		})
 	}
 	if len(oneKeyOnly) > 0 {
 		a.Warnings = append(a.Warnings, "clients use "+strings.Join(oneKeyOnly, ", ")+", which Unkai refuses with more than one key, "+
@@ -167,10 +169,14 @@ func (a *Assessment) checkSentinel(c *conn) error {
 	if err != nil || !slices.ContainsFunc(channels.Elems, func(v resp.Value) bool { return string(v.Bytes) == "__sentinel__:hello" }) {
 		return err
 	}
-	a.Flags = append(a.Flags, NeededFlag{"--sentinel :26379", "on the nodes, because Sentinel monitors the source; set --sentinel-name to its master name"})
+	a.Flags = append(a.Flags, NeededFlag{
+		"--sentinel :26379",
+		"on the nodes, because Sentinel monitors the source; set --sentinel-name to its master name",
+	})
 	if len(channels.Elems) == 1 {
 		a.Commands = slices.DeleteFunc(a.Commands, isSentinelCommand)
-		a.Unseen = append(a.Unseen, "pub/sub on channels that have no subscriber now, because Sentinel sends the same commands")
+		a.Unseen = append(a.Unseen,
+			"pub/sub on channels that have no subscriber now, because Sentinel sends the same commands")
 	}
 	return nil
 }
@@ -179,17 +185,22 @@ func (a *Assessment) checkSentinel(c *conn) error {
 func (a *Assessment) checkClients(info serverInfo, defaultMaxConns int) {
 	if clients, err := strconv.Atoi(info["connected_clients"]); err == nil && 2*clients > defaultMaxConns {
 		roundedUp := (2*clients + 999) / 1000 * 1000
-		a.Flags = append(a.Flags, NeededFlag{fmt.Sprintf("--max-connections %d", roundedUp),
-			fmt.Sprintf("the source has %d clients now, and a node or gateway accepts %d by default", clients, defaultMaxConns)})
+		a.Flags = append(a.Flags, NeededFlag{
+			fmt.Sprintf("--max-connections %d", roundedUp),
+			fmt.Sprintf("the source has %d clients now, and a node or gateway accepts %d by default",
+				clients, defaultMaxConns),
+		})
 	}
 }
 
 func (a *Assessment) checkServer(info serverInfo) {
 	if limit, policy := info["maxmemory"], info["maxmemory_policy"]; limit != "" && limit != "0" && policy != "noeviction" {
-		a.Warnings = append(a.Warnings, "the source evicts keys, but Unkai does so only in a cache namespace; see docs/CACHES.md")
+		a.Warnings = append(a.Warnings,
+			"the source evicts keys, but Unkai does so only in a cache namespace; see docs/CACHES.md")
 	}
 	if info["cluster_enabled"] == "1" {
-		a.Warnings = append(a.Warnings, "Unkai lacks the Redis Cluster protocol; configure the clients for a standalone server")
+		a.Warnings = append(a.Warnings,
+			"Unkai lacks the Redis Cluster protocol; configure the clients for a standalone server")
 	}
 	if info["role"] == "slave" {
 		a.Warnings = append(a.Warnings, "the source is a replica, so it has not seen most commands; check the primary")
@@ -229,11 +240,16 @@ func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int, tags *tagSample)
 	a.SkippedKeys = r.Report.Skipped
 	a.Examples = append(a.Examples, r.Report.Examples...)
 	if oversized > 0 {
-		a.Flags = append(a.Flags, NeededFlag{fmt.Sprintf("--max-value %dMiB", (maxLen-1)>>20+1),
-			fmt.Sprintf("the default is too small for %d of the sampled keys; the largest is %.100q", oversized, largest)})
+		a.Flags = append(a.Flags, NeededFlag{
+			fmt.Sprintf("--max-value %dMiB", (maxLen-1)>>20+1),
+			fmt.Sprintf("the default is too small for %d of the sampled keys; the largest is %.100q",
+				oversized, largest),
+		})
 	}
 	if slow > 0 {
-		a.Warnings = append(a.Warnings, fmt.Sprintf("each change rewrites a whole hash or collection, which is slow for %d of the sampled keys (over %d KiB)", slow, slowValueLen>>10))
+		a.Warnings = append(a.Warnings, fmt.Sprintf(
+			"each change rewrites a whole hash or collection, which is slow for %d of the sampled keys (over %d KiB)",
+			slow, slowValueLen>>10))
 	}
 	if unseen := a.Keys - a.Sampled + r.Report.Unselected; unseen > 0 {
 		a.Unseen = append(a.Unseen, fmt.Sprintf("the types and sizes of the keys outside the sample (%d)", unseen))

@@ -59,9 +59,13 @@ func (s *tagSample) listAdvice(maxValue int) (advice []string) {
 		keys := s.databases[database]
 		advice = append(advice, fmt.Sprintf("%d of the sampled keys have a {tag}; if clients use several of them in one request, "+
 			"run this before the import: unkai namespace set '%s' --hash-tags", keys.count, keys.prefix))
-		largest := slices.MaxFunc(slices.Sorted(maps.Keys(keys.groupSizes)), func(a, b string) int { return keys.groupSizes[a] - keys.groupSizes[b] })
+		largest := slices.MaxFunc(slices.Sorted(maps.Keys(keys.groupSizes)), func(a, b string) int {
+			return keys.groupSizes[a] - keys.groupSizes[b]
+		})
 		if hashtag.HeaderLen+keys.groupSizes[largest] > maxValue {
-			advice = append(advice, fmt.Sprintf("with --hash-tags, the keys with the tag %.100q would exceed the default --max-value together", largest))
+			advice = append(advice, fmt.Sprintf(
+				"with --hash-tags, the keys with the tag %.100q would exceed the default --max-value together",
+				largest))
 		}
 	}
 	return advice

@@ -39,7 +39,8 @@ func (info serverInfo) checkReadable() error {
 	case info["loading"] == "1":
 		return errors.New("the source is still loading its data: try again later")
 	case !hasKeyspace:
-		return errors.New("the source does not list its databases in INFO: if it is a proxy, pass the address of a server")
+		return errors.New(
+			"the source does not list its databases in INFO: if it is a proxy, pass the address of a server")
 	}
 	return nil
 }
@@ -69,14 +70,17 @@ func (info serverInfo) listDatabases() (databases []database) {
 // listCaveats returns the reasons why a copy of all keys in the databases is still incomplete.
 func (info serverInfo) listCaveats(databases []database) (caveats []string) {
 	if info["cluster_enabled"] == "1" {
-		caveats = append(caveats, "the source is one node of a Redis Cluster and has only the keys of its own slots: import every primary")
+		caveats = append(caveats,
+			"the source is one node of a Redis Cluster and has only the keys of its own slots: import every primary")
 	}
 	if info["master_link_status"] == "down" {
 		caveats = append(caveats, "the source is a replica without a link to its primary, so keys may be missing or outdated: import the primary")
 	}
 	for _, db := range databases {
 		if db.fieldTTLCount > 0 {
-			caveats = append(caveats, fmt.Sprintf("TTLs of single fields are not copied; this affects %d of the hashes in database %d", db.fieldTTLCount, db.number))
+			caveats = append(caveats, fmt.Sprintf(
+				"TTLs of single fields are not copied; this affects %d of the hashes in database %d",
+				db.fieldTTLCount, db.number))
 		}
 	}
 	return caveats

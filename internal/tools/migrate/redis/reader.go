@@ -81,7 +81,9 @@ var supportedKinds = map[string]struct {
 	"hash":   {"HLEN", []string{"HGETALL"}, maxFields, assumedFieldBytes, rediskey.HashFlags},
 	"list":   {"LLEN", []string{"LRANGE", "0", "-1"}, maxFields, assumedFieldBytes, rediskey.ListFlags},
 	"set":    {"SCARD", []string{"SMEMBERS"}, maxFields, assumedFieldBytes, rediskey.SetFlags},
-	"zset":   {"ZCARD", []string{"ZRANGE", "0", "-1", "WITHSCORES"}, maxFields, assumedFieldBytes, rediskey.SortedSetFlags},
+	"zset": {
+		"ZCARD", []string{"ZRANGE", "0", "-1", "WITHSCORES"}, maxFields, assumedFieldBytes, rediskey.SortedSetFlags,
+	},
 }
 
 // Open connects to a server. Cancelling ctx interrupts the Reader.
@@ -323,6 +325,7 @@ func (r *Reader) skip(key sourceKey, reason error) {
 	r.Report.Skipped[key.kind]++
 	// Each type gets an example, so that thousands of streams do not hide why a string was skipped.
 	if len(r.Report.Examples) < maxExamples || r.Report.Skipped[key.kind] == 1 {
-		r.Report.Examples = append(r.Report.Examples, fmt.Sprintf("%.100q in database %d: %v", key.name, r.database, reason))
+		r.Report.Examples = append(r.Report.Examples, fmt.Sprintf("%.100q in database %d: %v",
+			key.name, r.database, reason))
 	}
 }
