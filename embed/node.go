@@ -54,7 +54,8 @@ func startNode(cfg node.Config, opts *Options) (*Node, error) {
 		return nil, wrapOptionError(err)
 	}
 	if size := len(b.node.Topology().Nodes); size > 1 && cfg.Peer == "" {
-		return nil, errors.Join(fmt.Errorf("%s belongs to a cluster of %d nodes: set Options.Peer", cfg.DataDir, size), b.Close())
+		noPeerErr := fmt.Errorf("%s belongs to a cluster of %d nodes: set Options.Peer", cfg.DataDir, size)
+		return nil, errors.Join(noPeerErr, b.Close())
 	}
 	return &Node{Client: client.New(b), backend: b}, nil
 }

@@ -90,7 +90,8 @@ func (n *Node) SetNamespaceLimits(ctx context.Context, prefix string, limits Nam
 // corresponds to "unkai namespace set PREFIX --r R --w W".
 func (n *Node) SetNamespace(ctx context.Context, prefix string, r, w int) error {
 	return n.backend.runCall(ctx, func(ctx context.Context) error {
-		if _, err := n.backend.node.Operator().SetNamespace(ctx, api.NamespaceRequest{Action: "set", Prefix: prefix, R: r, W: w}); err != nil {
+		req := api.NamespaceRequest{Action: "set", Prefix: prefix, R: r, W: w}
+		if _, err := n.backend.node.Operator().SetNamespace(ctx, req); err != nil {
 			return fmt.Errorf("set the namespace: %w", err)
 		}
 		return nil

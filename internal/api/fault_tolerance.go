@@ -202,7 +202,8 @@ func computeFaultTolerance(
 		}
 	}
 	if len(ft.Full) > 0 {
-		withoutFull := top.HealthWithCorruption(func(id unkai.NodeID) bool { return isAlive(id) && !isFull(id) }, isCorrupt)
+		acceptsWrites := func(id unkai.NodeID) bool { return isAlive(id) && !isFull(id) }
+		withoutFull := top.HealthWithCorruption(acceptsWrites, isCorrupt)
 		growth := newTolerance(&withoutFull, &withoutFull.Writes)
 		ft.GrowingWrites = &growth
 		// A node is then also critical if writes of new data need it, because a full node cannot replace
@@ -327,7 +328,8 @@ func (ft *FaultTolerance) describeRecoveries() (lines []string) {
 	var sufficient []string // The nodes that each end the outage
 	for _, r := range ft.Recoveries {
 		switch {
-		case ft.IsDamaged(r.Node), ft.IsStalled(r.Node), slices.Contains(ft.ImpairedNodes(EffectDown), r.Node): // A restart would not help
+		// A restart would not help.
+		case ft.IsDamaged(r.Node), ft.IsStalled(r.Node), slices.Contains(ft.ImpairedNodes(EffectDown), r.Node):
 		case r.Recovered == ft.Unavailable && r.Recovered > 0:
 			sufficient = append(sufficient, r.Node)
 		case r.Recovered == r.Buckets:
@@ -381,7 +383,8 @@ func (ft *FaultTolerance) describeNodeFailures() string {
 	case writes == reads:
 		return humanize.Plural(writes, "node failure") + " with all " + subject + " still available"
 	}
-	return "writes tolerate " + humanize.Plural(writes, "node failure") + ", reads " + humanize.Plural(reads, "node failure")
+	return "writes tolerate " + humanize.Plural(writes, "node failure") +
+		", reads " + humanize.Plural(reads, "node failure")
 }
 
 // maxPrefixes limits the namespaces that one line of Describe names.

@@ -260,7 +260,7 @@ type RepairStatus struct {
 	ScrubCorrupt     int64          `json:"-"`            // corrupt records found by the scrub
 	ScrubBucket      int64          `json:"-"`            // the bucket that the scrub reads now or next
 	ScrubMismatches  int64          `json:"-"`            // buckets whose tree or counters the scrub corrected
-	RebuildBacklog   int64          `json:"-"`            // buckets that wait for a scan to build their tree or counters
+	RebuildBacklog   int64          `json:"-"`            // buckets whose tree or counters await a scan
 }
 
 // RoundsStatus is the coordinator's part of a Status.

@@ -134,7 +134,8 @@ func (d *Directory) lockForWriting() error {
 			hasOthers = true
 		}
 	}
-	if !hasBackup && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return snapshotName.MatchString(e.Name()) }) {
+	isSnapshot := func(e fs.DirEntry) bool { return snapshotName.MatchString(e.Name()) }
+	if !hasBackup && slices.ContainsFunc(entries, isSnapshot) {
 		return errors.New("the directory contains several backups; pass --keep to add one")
 	}
 	if hasOthers && !hasBackup {
@@ -155,7 +156,8 @@ func lockDirectory(path string) (*os.File, error) {
 	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	switch {
 	case errors.Is(err, unix.EWOULDBLOCK):
-		return nil, errors.Join(errors.New("another backup is writing to this directory; wait until it finishes"), f.Close())
+		busyErr := errors.New("another backup is writing to this directory; wait until it finishes")
+		return nil, errors.Join(busyErr, f.Close())
 	case err != nil:
 		return nil, errors.Join(fmt.Errorf("lock the directory: %w", err), f.Close())
 	}

@@ -136,7 +136,8 @@ func (s *Series) Save(d *Directory) (string, error) {
 		return "", err
 	}
 	for i := range saved {
-		if m := &saved[i].Manifest; m.ID == d.Manifest.ID && m.Run == d.Manifest.Run && m.EndedAt == d.Manifest.EndedAt {
+		m := &saved[i].Manifest
+		if m.ID == d.Manifest.ID && m.Run == d.Manifest.Run && m.EndedAt == d.Manifest.EndedAt {
 			return saved[i].Path, nil
 		}
 	}

@@ -114,7 +114,8 @@ func (a *app) run(args []string) int {
 		}
 		a.printErr("%s\n", line)
 	}
-	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // Memcached clients only: adminclient adds its own advice
+	// Memcached clients only: adminclient adds its own advice.
+	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" {
 		a.printErr("No server is listening at that address. Start a node with 'unkai serve'.\n")
 	}
 	if errors.Is(err, netclient.ErrAuth) {
@@ -127,7 +128,8 @@ func (a *app) run(args []string) int {
 	if isConflict(err) {
 		return exitConflict
 	}
-	if errors.Is(err, errNoQuorum) || errors.Is(err, adminclient.ErrUnavailable) || errors.Is(err, adminclient.ErrNotApplied) {
+	isRejected := errors.Is(err, adminclient.ErrUnavailable) || errors.Is(err, adminclient.ErrNotApplied)
+	if errors.Is(err, errNoQuorum) || isRejected {
 		return exitNoQuorum
 	}
 	if errors.Is(err, adminclient.ErrKeyNotFound) {

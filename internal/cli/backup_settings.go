@@ -17,7 +17,8 @@ func checkHashes(s *backup.Settings) error {
 		return nil
 	}
 	return fmt.Errorf("the backup is incomplete: it lacks the password hashes of these users: %s\n"+
-		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", humanize.Printable(strings.Join(names, ", ")))
+		"nodes of older releases do not export hashes: upgrade one node and repeat the backup",
+		humanize.Printable(strings.Join(names, ", ")))
 }
 
 // formatClusterSettings returns a line that summarizes the settings in a backup.

@@ -145,8 +145,9 @@ type lossFlags struct{ giveUpLost, diskLost bool }
 
 func (e *changeSpec) addLossFlags(cmd *cobra.Command, loss *lossFlags) {
 	if name, _, _ := strings.Cut(e.use, " "); name == "detach" || name == "replace" {
-		cmd.Flags().BoolVar(&loss.diskLost, "disk-lost", false, "the dead node's disk is destroyed: remove the node, instead of retiring it until it "+
-			"returns with its writes to always-writable keys")
+		cmd.Flags().BoolVar(&loss.diskLost, "disk-lost", false,
+			"the dead node's disk is destroyed: remove the node, instead of retiring it until it "+
+				"returns with its writes to always-writable keys")
 	}
 	if e.canGiveUpLost {
 		cmd.Flags().BoolVar(&loss.giveUpLost, "give-up-lost", false, "DANGER: discard the lost replicas of buckets that have permanently lost their quorum. Acknowledged "+
@@ -181,7 +182,8 @@ func newChangeCommand(app *app, e changeSpec) *cobra.Command {
 	e.addLossFlags(cmd, &loss)
 	f.BoolVar(&s.wait, "wait", false, "wait until the job ends")
 	f.BoolVar(&s.json, "json", false, "print the job as JSON; requires --yes")
-	return s.bindAdmin(app, cmd, "HTTP address of any node", func(ctx context.Context, _ *clientOptions, args []string) error {
+	const httpHelp = "HTTP address of any node"
+	return s.bindAdmin(app, cmd, httpHelp, func(ctx context.Context, _ *clientOptions, args []string) error {
 		req, err := e.parseArgs(args)
 		if err != nil {
 			return err
@@ -219,7 +221,8 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 		if s.force {
 			blocking = nil
 		}
-		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return slices.Contains(blocking, w) }) // The error below reports them
+		// The error below reports them.
+		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return slices.Contains(blocking, w) })
 		if !s.json {
 			if err := s.app.printf("%s", render.Plan(&p, false /* verbose */)); err != nil {
 				return err

@@ -84,7 +84,8 @@ func checkListenAddresses(f *pflag.FlagSet) error {
 	bound := map[string]*net.TCPAddr{}
 	for _, name := range listenSettings {
 		flag := f.Lookup(name)
-		if flag == nil || flag.Value.String() == "" || strings.Contains(flag.Value.String(), "/") { // Off, or a Unix socket
+		// The port is off, or is a Unix socket.
+		if flag == nil || flag.Value.String() == "" || strings.Contains(flag.Value.String(), "/") {
 			continue
 		}
 		at, err := probeAddress(flag.Value.String())

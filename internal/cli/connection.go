@@ -117,7 +117,8 @@ func loadConnectionFile(app *app, flags *pflag.FlagSet) (map[string]fileSetting,
 		return flags.Changed(name) || isSetByEnv
 	})
 	defaults := node.DefaultConfig()
-	usesDefaults := leadsToDefault(file["http"].text, defaults.HTTP) && leadsToDefault(file["endpoint"].text, defaults.Listen)
+	usesDefaults := leadsToDefault(file["http"].text, defaults.HTTP) &&
+		leadsToDefault(file["endpoint"].text, defaults.Listen)
 	isHealthCheck := flags.Lookup("metrics") != nil && !flags.Changed("http")
 	switch {
 	// Without an address, an unreadable file must not send the command to the default address.
@@ -136,7 +137,8 @@ func loadConnectionFile(app *app, flags *pflag.FlagSet) (map[string]fileSetting,
 // or gateway, it returns the settings that lead to that server. It never returns a server's other
 // settings: a gateway's prefix, for example, must not restrict a backup.
 func readConnectionFile(app *app, path string) (settings map[string]fileSetting, isServerFile bool, err error) {
-	known := slices.Concat(connectionSettings, settingNames(newServeCommand(app).Flags()), settingNames(newGatewayCommand(app).Flags()))
+	known := slices.Concat(connectionSettings,
+		settingNames(newServeCommand(app).Flags()), settingNames(newGatewayCommand(app).Flags()))
 	all, err := readConfigFile(path, known)
 	if err != nil {
 		return nil, false, err

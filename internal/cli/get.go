@@ -36,7 +36,8 @@ func newKeyCommand(
 	opts := &clientOptions{connectionOnly: true}
 	cmd.Flags().BoolVar(&opts.json, "json", false, "print JSON")
 	timeout := cmd.Flags().Duration("timeout", changeTimeout, "how long to wait for the response")
-	return opts.bindAdmin(app, cmd, "HTTP address of a node or gateway", func(ctx context.Context, opts *clientOptions, args []string) error {
+	const httpHelp = "HTTP address of a node or gateway"
+	return opts.bindAdmin(app, cmd, httpHelp, func(ctx context.Context, opts *clientOptions, args []string) error {
 		if len(args) > 0 && (args[0] == "" || len(args[0]) > unkai.MaxKeyLen) {
 			return usageError{fmt.Errorf("invalid key: it is %d bytes long, but must be 1 to %d",
 				len(args[0]), unkai.MaxKeyLen)}

@@ -65,7 +65,9 @@ func acceptExistingUser(
 }
 
 func isSameSet(a, b []string) bool {
-	return slices.Equal(slices.Compact(slices.Sorted(slices.Values(a))), slices.Compact(slices.Sorted(slices.Values(b))))
+	sortedA := slices.Compact(slices.Sorted(slices.Values(a)))
+	sortedB := slices.Compact(slices.Sorted(slices.Values(b)))
+	return slices.Equal(sortedA, sortedB)
 }
 
 // acceptExistingIndex handles the conflict that adding an index returned. If the index exists, it
@@ -77,7 +79,8 @@ func acceptExistingIndex(
 	if err != nil {
 		return nil, nil, err
 	}
-	if !slices.ContainsFunc(all.Indexes, func(x api.Index) bool { return x.Prefix == req.Prefix && x.Field == req.Field }) {
+	isRequested := func(x api.Index) bool { return x.Prefix == req.Prefix && x.Field == req.Field }
+	if !slices.ContainsFunc(all.Indexes, isRequested) {
 		return nil, nil, conflict
 	}
 	return &all, body, nil
@@ -92,14 +95,16 @@ func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, s
 		return false, nil
 	}
 	// The list has the cluster's default even if no operator has created it.
-	isUnchangedDefault := req.Prefix == "" && ns.Mode == string(topology.Strong) && ns.NamespaceSettings == (api.NamespaceSettings{})
+	isUnchangedDefault := req.Prefix == "" && ns.Mode == string(topology.Strong) &&
+		ns.NamespaceSettings == (api.NamespaceSettings{})
 	if isUnchangedDefault {
 		return false, nil
 	}
 	// R and W are 0 in a request that does not set them.
 	quorumDiffers := ns.R != cmp.Or(req.R, ns.R) || ns.W != cmp.Or(req.W, ns.W)
 	siblingsDiffer := ns.Siblings != siblings && (req.R != 0 || req.Siblings != nil)
-	limitsDiffer := differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) || differs(req.Evict, ns.Evict)
+	limitsDiffer := differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) ||
+		differs(req.Evict, ns.Evict)
 	placementDiffers := differs(req.Home, ns.Home) || differs(req.Local, ns.Local) || differs(req.HashTags, ns.HashTags)
 	if quorumDiffers || siblingsDiffer || limitsDiffer || placementDiffers {
 		flags := fmt.Sprintf("--r %d --w %d --siblings=%t %s",

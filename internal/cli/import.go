@@ -33,7 +33,8 @@ func newImportCommand(app *app) *cobra.Command {
   unkai import redis 10.0.0.9:6379
   unkai import kumofs --flags server1.tch server2.tch server3.tch
   unkai import json keys.jsonl`,
-	}, newImportMemcachedCommand(app), newImportRedisCommand(app), newImportKumofsCommand(app), newImportJSONCommand(app))
+	}, newImportMemcachedCommand(app), newImportRedisCommand(app),
+		newImportKumofsCommand(app), newImportJSONCommand(app))
 }
 
 func newImportKumofsCommand(app *app) *cobra.Command {
@@ -157,6 +158,7 @@ func newLoadCommand(
 // script for release 0.2.0 may set that variable for the source of a backup, which must not be overwritten.
 func isRedirectedByEnv(sources settingSources, endpoints []string) bool {
 	isChosenByEnv := sources["http"] == envName("http") && sources.precedence("endpoint") < sources.precedence("http")
-	includesDefault := slices.Contains(endpoints, node.DefaultConfig().Listen) || slices.Contains(endpoints, "localhost:11211")
+	includesDefault := slices.Contains(endpoints, node.DefaultConfig().Listen) ||
+		slices.Contains(endpoints, "localhost:11211")
 	return isChosenByEnv && !includesDefault
 }

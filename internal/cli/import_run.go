@@ -239,8 +239,8 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 		}
 	}
 	for _, r := range rejections {
-		b.WriteString(render.Wrap(fmt.Sprintf("    %s: %s\n", humanize.Printable(string(r.Key)), humanize.Printable(r.Reason)),
-			"      "))
+		row := fmt.Sprintf("    %s: %s\n", humanize.Printable(string(r.Key)), humanize.Printable(r.Reason))
+		b.WriteString(render.Wrap(row, "      "))
 	}
 	for _, example := range summary.SkippedExamples {
 		b.WriteString(render.Wrap("  skipped "+example+"\n", "    "))

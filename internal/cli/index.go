@@ -94,7 +94,8 @@ func newRemoveIndexCommand(app *app) *cobra.Command {
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		if !opts.yes {
-			if err := app.confirm(fmt.Sprintf("Drop the index on %s for %s?", humanize.Printable(args[1]), describeKeys(args[0]))); err != nil {
+			prompt := fmt.Sprintf("Drop the index on %s for %s?", humanize.Printable(args[1]), describeKeys(args[0]))
+			if err := app.confirm(prompt); err != nil {
 				return err
 			}
 		}
@@ -192,7 +193,8 @@ func formatIndexes(all *api.IndexList) string {
 		waits = append(waits, x.WaitReasons...)
 		if x.Unreadable > 0 {
 			waits = append(waits, fmt.Sprintf("%s %s: unreadable values, counted per replica: %d\n"+
-				"  queries miss values that are not JSON or are nested too deeply", prefix, humanize.Printable(x.Field), x.Unreadable))
+				"  queries miss values that are not JSON or are nested too deeply",
+				prefix, humanize.Printable(x.Field), x.Unreadable))
 		}
 	}
 	text := t.String()

@@ -112,7 +112,8 @@ func formatInit(dir string, r *provision.Result) string {
 	var b strings.Builder
 	addList := func(label string, items []string) {
 		if len(items) > 0 {
-			b.WriteString(render.Wrap(fmt.Sprintf("%-10s%s", label, strings.Join(items, ", ")), strings.Repeat(" ", 10)) + "\n")
+			row := fmt.Sprintf("%-10s%s", label, strings.Join(items, ", "))
+			b.WriteString(render.Wrap(row, strings.Repeat(" ", 10)) + "\n")
 		}
 	}
 	addList("nodes", r.Nodes)

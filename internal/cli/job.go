@@ -27,16 +27,25 @@ func newJobCommand(app *app) *cobra.Command {
 		Example: "  unkai job pause\n  unkai job throttle 20MiB\n  unkai job cancel 7",
 	})
 	for _, c := range []struct{ use, short, long, example string }{
-		{"pause [ID]", "Pause the running job", "Stop copying data until the job is resumed. Buckets that are migrating stay in\n" +
-			"that state: writes to them still go to both the old and the new replicas.", "  unkai job pause"},
+		{"pause [ID]", "Pause the running job",
+			"Stop copying data until the job is resumed. Buckets that are migrating stay in\n" +
+				"that state: writes to them still go to both the old and the new replicas.", "  unkai job pause"},
 		{"resume [ID]", "Resume a paused job", "Resume a paused job.", "  unkai job resume"},
-		{"cancel [ID]", "Cancel the running job", "Cancel the running job. Buckets that have not finished migrating stay on their\n" +
-			"old replicas. Buckets that have finished stay on their new replicas, and nodes\n" +
-			"that received any stay attached.\n\n" +
-			"Afterwards, run 'unkai rebalance' to even out the data, or 'unkai detach' to\n" +
-			"remove such a node.", "  unkai job cancel\n  unkai job cancel 7"},
+		{"cancel [ID]", "Cancel the running job",
+			"Cancel the running job. Buckets that have not finished migrating stay on their\n" +
+				"old replicas. Buckets that have finished stay on their new replicas, and nodes\n" +
+				"that received any stay attached.\n\n" +
+				"Afterwards, run 'unkai rebalance' to even out the data, or 'unkai detach' to\n" +
+				"remove such a node.", "  unkai job cancel\n  unkai job cancel 7"},
 	} {
-		job.AddCommand(newAdminCommand(app, 0 /* timeout */, &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example, Args: cobra.MaximumNArgs(1)},
+		subcommand := &cobra.Command{
+			Use:     c.use,
+			Short:   c.short,
+			Long:    c.long,
+			Example: c.example,
+			Args:    cobra.MaximumNArgs(1),
+		}
+		job.AddCommand(newAdminCommand(app, 0 /* timeout */, subcommand,
 			func(ctx context.Context, opts *clientOptions, args []string) error {
 				action := api.JobAction{Action: strings.Fields(c.use)[0]}
 				var err error

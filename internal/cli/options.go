@@ -53,7 +53,8 @@ type adminFunc func(ctx context.Context, opts *clientOptions, args []string) err
 func newAdminCommand(app *app, timeout time.Duration, cmd *cobra.Command, run adminFunc) *cobra.Command {
 	opts := new(clientOptions)
 	cmd.Flags().BoolVar(&opts.json, "json", false, "print JSON")
-	return opts.bindAdmin(app, cmd, "HTTP address of a node (its --http setting)", func(ctx context.Context, opts *clientOptions, args []string) error {
+	const httpHelp = "HTTP address of a node (its --http setting)"
+	return opts.bindAdmin(app, cmd, httpHelp, func(ctx context.Context, opts *clientOptions, args []string) error {
 		if timeout > 0 {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, timeout)

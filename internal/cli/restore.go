@@ -110,7 +110,8 @@ whose value in the backup may be newer.`,
 		// Finish fails if some keys need the operator's decision. It records a complete merge in the cluster.
 		err := from.merger.Finish(cmd.Context(), coversAllKeys)
 		if err == nil && coversAllKeys {
-			app.printErr("%s", render.NextStep(checkNextStep(cmd.Context(), &r.clientOptions, (&api.DataLoss{BackupMerged: true}).NextStep())))
+			nextStep := checkNextStep(cmd.Context(), &r.clientOptions, (&api.DataLoss{BackupMerged: true}).NextStep())
+			app.printErr("%s", render.NextStep(nextStep))
 		}
 		return err
 	}
@@ -168,7 +169,8 @@ func newRestoreTarget(app *app, r *restoreOptions, cfg *loader.Config) *restore.
 		Report: func(line string) { app.printErr("%s\n", render.Wrap(line, "  ")) },
 	}
 	// UNKAI_HTTP may name the backed-up cluster. An --endpoint from a higher-ranking source may override it.
-	target.AddressIsOptional = r.sources["http"] != "" && r.sources.precedence("http") < r.sources.precedence("endpoint")
+	target.AddressIsOptional = r.sources["http"] != "" &&
+		r.sources.precedence("http") < r.sources.precedence("endpoint")
 	return target
 }
 

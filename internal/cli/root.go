@@ -45,9 +45,12 @@ func newRootCommand(a *app) *cobra.Command {
 	root.SetVersionTemplate("{{.Version}}\n")
 	for _, newCommand := range []func(*app) *cobra.Command{
 		newInitCommand, newServeCommand, newGatewayCommand, newDevCommand,
-		newStatusCommand, newHealthCommand, newNodesCommand, newTopCommand, newSlowCommand, newLocateCommand, newExplainCommand, newDebugCommand,
-		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand, newRepairCommand, newRecoverCommand, newUpgradeCommand,
-		newGetCommand, newSetCommand, newDeleteCommand, newKeysCommand, newFindCommand, newIndexCommand, newNamespaceCommand, newUserCommand,
+		newStatusCommand, newHealthCommand, newNodesCommand, newTopCommand, newSlowCommand,
+		newLocateCommand, newExplainCommand, newDebugCommand,
+		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand,
+		newRepairCommand, newRecoverCommand, newUpgradeCommand,
+		newGetCommand, newSetCommand, newDeleteCommand, newKeysCommand, newFindCommand,
+		newIndexCommand, newNamespaceCommand, newUserCommand,
 		newBackupCommand, newRestoreCommand, newImportCommand, newExportFileCommand,
 		newBenchCommand, newVerifyCommand, newPlacementCommand, newVersionCommand,
 	} {

@@ -131,7 +131,8 @@ func newServeCommand(app *app) *cobra.Command {
 			return err
 		}
 		file := cmp.Or(configPath(f, app.env), "none")
-		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
+		log.Info("starting",
+			"version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
 		app.describeMemory(shared.sources).FitNode(log, &cfg)
 		warnAboutSettings(log, &cfg)
 		cfg.Launch = describeLaunch(app, f)

@@ -46,7 +46,8 @@ func envName(name string) string {
 // settingNames returns the flags that the environment and the file can set.
 func settingNames(flags *pflag.FlagSet) (names []string) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		if _, isMarked := f.Annotations[commandLineOnlyAnnotation]; !isMarked && !slices.Contains(commandLineOnly, f.Name) {
+		_, isMarked := f.Annotations[commandLineOnlyAnnotation]
+		if !isMarked && !slices.Contains(commandLineOnly, f.Name) {
 			names = append(names, f.Name)
 		}
 	})

@@ -24,9 +24,11 @@ func newTopCommand(app *app) *cobra.Command {
 		Example: "  unkai top\n  unkai top --http 10.0.0.1:11080\n  unkai top | head",
 		Args:    cobra.NoArgs,
 	}
-	return new(clientOptions).bindAdmin(app, cmd, "HTTP address of any node", func(ctx context.Context, opts *clientOptions, _ []string) error {
+	const httpHelp = "HTTP address of any node"
+	run := func(ctx context.Context, opts *clientOptions, _ []string) error {
 		return runTop(ctx, app, opts.client)
-	})
+	}
+	return new(clientOptions).bindAdmin(app, cmd, httpHelp, run)
 }
 
 // runTop shows the live view on a terminal. Otherwise it prints one snapshot. That takes two polls, because

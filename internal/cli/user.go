@@ -25,7 +25,8 @@ docs/SECURITY.md for how clients log in.`,
   unkai user add app --can read,write --prefix cart: --save app.login
   unkai user require`,
 	},
-		newAddUserCommand(app), newAllowCommand(app), newPasswordCommand(app), newListUsersCommand(app), newRemoveUserCommand(app), newRequireCommand(app), newOpenCommand(app),
+		newAddUserCommand(app), newAllowCommand(app), newPasswordCommand(app), newListUsersCommand(app),
+		newRemoveUserCommand(app), newRequireCommand(app), newOpenCommand(app),
 	)
 }
 

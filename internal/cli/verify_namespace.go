@@ -56,8 +56,9 @@ func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg ver
 		Violations: append([]string{}, result.Violations...),
 		Seed:       cfg.Seed,
 	}
-	text := render.Wrap(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", result.Completed, result.NotApplied, result.InDoubt, cfg.Seed),
-		"  ")
+	counts := fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)",
+		result.Completed, result.NotApplied, result.InDoubt, cfg.Seed)
+	text := render.Wrap(counts, "  ")
 	err = app.printResult(opts.json, summary, text+"\n")
 	switch {
 	case err != nil:

@@ -85,7 +85,8 @@ func (c *Config) Validate() error {
 		"%d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
 	errs.AddIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix",
 		"%q must not contain spaces or control characters", c.Prefix)
-	errs.AddIf(c.Prefix != "" && c.FlushPrefix != "" && len(c.Prefix)+len(c.ClientFlushPrefix(c.Prefix)) > unkai.MaxKeyLen, "flush-prefix",
+	hasBothPrefixes := c.Prefix != "" && c.FlushPrefix != ""
+	errs.AddIf(hasBothPrefixes && len(c.Prefix)+len(c.ClientFlushPrefix(c.Prefix)) > unkai.MaxKeyLen, "flush-prefix",
 		"must fit in %d bytes together with --prefix",
 		unkai.MaxKeyLen)
 	errs = append(errs, c.ValidateClientSettings())

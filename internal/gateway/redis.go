@@ -39,7 +39,8 @@ func (gw *Gateway) serveRedis() error {
 		SlowLog:         &gw.slowLog,
 	})
 	gw.process.Go(func(context.Context) {
-		if err := gw.clients.Serve(gw.certs.WrapListener(gw.redisListener, certs.PortClients, gw.cfg.MaxConns), server.NewConn); err != nil {
+		listener := gw.certs.WrapListener(gw.redisListener, certs.PortClients, gw.cfg.MaxConns)
+		if err := gw.clients.Serve(listener, server.NewConn); err != nil {
 			gw.process.Fail(fmt.Errorf("serve Redis clients: %w", err))
 		}
 	})

@@ -45,7 +45,9 @@ func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error)
 	}
 	ids := top.NodeIDs()
 	isFast := func(id unkai.NodeID) bool { return !k.cluster.health.Peers().CanSkip(id) }
-	for i, r := range controller.ReportMethod.CallAll(ctx, k.cluster.rpc, ids, isFast, k.cfg.RequestTimeout, controller.NodeReport{}) {
+	reports := controller.ReportMethod.CallAll(ctx, k.cluster.rpc, ids, isFast,
+		k.cfg.RequestTimeout, controller.NodeReport{})
+	for i, r := range reports {
 		if r == nil {
 			s.Unreachable = append(s.Unreachable, ids[i])
 			continue

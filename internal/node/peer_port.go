@@ -147,7 +147,8 @@ func (s *servers) peerAddress() string {
 	}
 	// Peers cannot dial a wildcard address. Prefer the configured host name, if any.
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-		if configured, _, err := net.SplitHostPort(s.cfg.Peer); err == nil && configured != "" && net.ParseIP(configured) == nil {
+		if configured, _, err := net.SplitHostPort(s.cfg.Peer); err == nil && configured != "" &&
+			net.ParseIP(configured) == nil {
 			return net.JoinHostPort(configured, port)
 		}
 		if external := externalIP(); external != "" {

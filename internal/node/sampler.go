@@ -41,7 +41,8 @@ func (p *components) runSampler(ctx context.Context, now func() int64, onSample 
 // clientTotals returns the reads, writes and failures of clients since the components were opened.
 func (p *components) clientTotals() (s activity.Sample) {
 	if p.Frontend != nil {
-		s[activity.SampleReads], s[activity.SampleWrites], s[activity.SampleFailures] = stats.CountOperations(p.Frontend)
+		s[activity.SampleReads], s[activity.SampleWrites], s[activity.SampleFailures] =
+			stats.CountOperations(p.Frontend)
 	}
 	return s
 }

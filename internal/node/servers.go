@@ -140,7 +140,8 @@ func (n *instance) serveClients() {
 	serve := func(name string, l net.Listener, newProtocol func(*frontend.Conn) frontend.Protocol) {
 		listen.SetPacer(l, n.keys.components.Load().Gate)
 		n.process.Go(func(context.Context) {
-			if err := s.frontend.Serve(s.certs.WrapListener(l, certs.PortClients, n.cfg.MaxConns), newProtocol); err != nil {
+			wrapped := s.certs.WrapListener(l, certs.PortClients, n.cfg.MaxConns)
+			if err := s.frontend.Serve(wrapped, newProtocol); err != nil {
 				n.process.Fail(fmt.Errorf("serve %s clients: %w", name, err))
 			}
 		})

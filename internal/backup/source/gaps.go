@@ -50,7 +50,8 @@ func (p *partWriter) checkDataLoss(first, buckets int) error {
 		return nil
 	}
 	inPart := func(b int) bool { return b >= first && b < first+buckets }
-	if loss := p.DataLoss(); loss != nil && (slices.ContainsFunc(loss.Lost, inPart) || slices.ContainsFunc(loss.Suspect, inPart)) {
+	loss := p.DataLoss()
+	if loss != nil && (slices.ContainsFunc(loss.Lost, inPart) || slices.ContainsFunc(loss.Suspect, inPart)) {
 		return errors.New(
 			"a recovery has left buckets suspect or lost: repeat the command, with release 0.4.0 or later")
 	}

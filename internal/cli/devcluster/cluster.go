@@ -131,7 +131,8 @@ func (l *localCluster) startNodes(count int) error {
 			sentinel: "off",
 			logPath:  filepath.Join(l.Dir, fmt.Sprintf("node%d.log", i+1)),
 		}
-		err := errors.Join(ports.allocate(&n.listen, 11211), ports.allocate(&n.peer, 11011), ports.allocate(&n.http, 11080))
+		err := errors.Join(
+			ports.allocate(&n.listen, 11211), ports.allocate(&n.peer, 11011), ports.allocate(&n.http, 11080))
 		if err == nil && l.Redis {
 			err = ports.allocate(&n.redis, 6379)
 		}
@@ -146,7 +147,8 @@ func (l *localCluster) startNodes(count int) error {
 		}
 		l.nodes = append(l.nodes, n)
 		if oldest := i + 1 - maxConcurrentStarts; oldest >= 0 {
-			if err := l.waitUntil(func(ctx context.Context) error { return l.checkServing(ctx, l.nodes[oldest]) }); err != nil {
+			checkOldest := func(ctx context.Context) error { return l.checkServing(ctx, l.nodes[oldest]) }
+			if err := l.waitUntil(checkOldest); err != nil {
 				return err
 			}
 		}

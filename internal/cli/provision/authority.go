@@ -66,7 +66,8 @@ func (r *run) createAuthority() (*authority, error) {
 		return nil, err
 	}
 	template := &x509.Certificate{
-		Subject:               pkix.Name{CommonName: "Unkai CA " + rand.Text()[:8]}, // Clients may trust several clusters.
+		// Clients may trust several clusters.
+		Subject:               pkix.Name{CommonName: "Unkai CA " + rand.Text()[:8]},
 		NotBefore:             r.Now.Add(-backdating),
 		NotAfter:              r.Now.AddDate(caYears, 0, 0),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,

@@ -101,7 +101,10 @@ func Run(req Request) (_ *Result, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	for _, step := range []func() error{r.loadState, r.selectHosts, r.openAuthority, r.addNodes, r.addGateways, r.addSharedFiles, r.addState} {
+	steps := []func() error{
+		r.loadState, r.selectHosts, r.openAuthority, r.addNodes, r.addGateways, r.addSharedFiles, r.addState,
+	}
+	for _, step := range steps {
 		if err := step(); err != nil {
 			return nil, err
 		}

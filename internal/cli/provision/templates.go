@@ -128,7 +128,8 @@ func (r *run) formatNodeConfig(host string) string {
 
 func (r *run) formatGatewayConfig(host string) string {
 	local := func(port string) string { return listenAddress(host, "127.0.0.1", port) }
-	return fmt.Sprintf(gatewayConfig, host, r.formatNodes(peerPort, strconv.Quote), local("11211"), local("6379"), local(httpPort),
+	return fmt.Sprintf(gatewayConfig, host, r.formatNodes(peerPort, strconv.Quote),
+		local("11211"), local("6379"), local(httpPort),
 		listenAddress(host, "", gatewayMetricsPort), fmt.Sprintf(flushConfig, r.state.FlushPrefix))
 }
 

@@ -43,7 +43,10 @@ func formatEndedJobs(all []api.Job, names Names, verbose bool) string {
 	// The last column gets the width that the others leave, and wraps into further rows.
 	widths := [3]int{len("JOB"), len("TOOK"), len("MOVED")}
 	for i := range all {
-		for c, cell := range []string{strconv.Itoa(all[i].ID), Duration(activeSeconds(&all[i])), humanize.Bytes(all[i].Migrated.Bytes)} {
+		cells := []string{
+			strconv.Itoa(all[i].ID), Duration(activeSeconds(&all[i])), humanize.Bytes(all[i].Migrated.Bytes),
+		}
+		for c, cell := range cells {
 			widths[c] = max(widths[c], len(cell))
 		}
 	}
@@ -51,13 +54,15 @@ func formatEndedJobs(all []api.Job, names Names, verbose bool) string {
 	for _, j := range slices.Backward(all) {
 		number, start := strconv.Itoa(j.ID), time.UnixMilli(j.StartedAt).UTC()
 		if verbose {
-			t.AddRow(number, JobTitle(&j), start.Format(time.RFC3339), formatElapsed(&j), formatPlanned(&j), formatMigrationSize(j.Migrated), formatOutcome(&j))
+			t.AddRow(number, JobTitle(&j), start.Format(time.RFC3339),
+				formatElapsed(&j), formatPlanned(&j), formatMigrationSize(j.Migrated), formatOutcome(&j))
 			continue
 		}
 		first := []any{
 			number, start.Format("01-02 15:04"), Duration(activeSeconds(&j)), humanize.Bytes(j.Migrated.Bytes),
 		}
-		for line := range strings.SplitSeq(WrapTo(names.ReplaceIDs(JobTitle(&j))+": "+formatOutcome(&j), "  ", changeWidth), "\n") {
+		summary := names.ReplaceIDs(JobTitle(&j)) + ": " + formatOutcome(&j)
+		for line := range strings.SplitSeq(WrapTo(summary, "  ", changeWidth), "\n") {
 			t.AddRow(append(first, line)...)
 			first = []any{"", "", "", ""}
 		}
@@ -79,7 +84,8 @@ func formatOutcome(j *api.Job) string {
 
 // JobTitle describes the change that a job makes.
 func JobTitle(j *api.Job) string {
-	return formatChangeTitle(j.Kind, newHostNames(j.Nodes, j.Peers, j.Names).LookupAll(j.Nodes), j.Weight, j.Zone, j.Replicas)
+	hosts := newHostNames(j.Nodes, j.Peers, j.Names).LookupAll(j.Nodes)
+	return formatChangeTitle(j.Kind, hosts, j.Weight, j.Zone, j.Replicas)
 }
 
 // isReplicaReduction reports whether a job only removes replicas.
@@ -166,8 +172,9 @@ func formatThrottledNode(s *api.ThrottledNode) string {
 
 // EndedJob summarizes an ended job, with advice if it was cancelled.
 func EndedJob(j *api.Job) string {
-	text := Wrap(fmt.Sprintf("job %d is %s after %s: planned %s, moved %s\n", j.ID, j.State, formatElapsed(j), formatPlanned(j), formatMigrationSize(j.Migrated)),
-		"  ")
+	summary := fmt.Sprintf("job %d is %s after %s: planned %s, moved %s\n",
+		j.ID, j.State, formatElapsed(j), formatPlanned(j), formatMigrationSize(j.Migrated))
+	text := Wrap(summary, "  ")
 	switch {
 	case len(j.UnresponsiveNodes) > 0:
 		text += fmt.Sprintf(afterNodeUnreachable, strings.Join(j.UnresponsiveNodes, ", "))

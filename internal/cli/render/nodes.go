@@ -153,7 +153,8 @@ func VerboseNodeList(n *api.NodeList) string {
 	}
 	b.WriteString("\n")
 	t := NewTable()
-	t.AddRow("NODE", "PEER", "ZONE", "WEIGHT", "STATE", "EPOCH", "BUCKETS", "SHARE", "FIRST", "ITEMS", "BYTES", "CLIENTS", "RTT", "QUEUE", "NOTE")
+	t.AddRow("NODE", "PEER", "ZONE", "WEIGHT", "STATE", "EPOCH", "BUCKETS", "SHARE", "FIRST",
+		"ITEMS", "BYTES", "CLIENTS", "RTT", "QUEUE", "NOTE")
 	unreachable := UnreachableByPeer(n.Nodes)
 	mixedStores := hasMixedStores(n.Nodes)
 	for _, m := range n.Nodes {
@@ -180,7 +181,8 @@ func VerboseNodeList(n *api.NodeList) string {
 		rtt, queue := LinkStats(m.Link)
 		epoch, items, bytes, clients := formatLiveStats(&m)
 		t.AddRow(m.ID, humanize.Printable(m.Address()), OrDash(m.Zone), m.Weight, state, epoch,
-			NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, items, bytes, clients, rtt, queue, strings.Join(notes, "; "))
+			NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets,
+			items, bytes, clients, rtt, queue, strings.Join(notes, "; "))
 	}
 	b.WriteString(t.String() + formatRetired(n))
 	return b.String()

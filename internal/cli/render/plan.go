@@ -28,12 +28,15 @@ func Plan(p *api.Plan, verbose bool) string {
 		move = "moves"
 	}
 	b.WriteString(Wrap(fmt.Sprintf("%s: %s %s (%s, an estimated %s)\n",
-		formatChangeTitle(p.Kind, names.LookupAll(p.Nodes), p.Weight, p.Zone, p.Replicas), humanize.Plural(p.Moves.Buckets, "bucket"), move, humanize.Plural(p.Moves.Replicas, "new replica"), humanize.Bytes(p.Moves.Bytes)), "  "))
+		formatChangeTitle(p.Kind, names.LookupAll(p.Nodes), p.Weight, p.Zone, p.Replicas),
+		humanize.Plural(p.Moves.Buckets, "bucket"), move,
+		humanize.Plural(p.Moves.Replicas, "new replica"), humanize.Bytes(p.Moves.Bytes)), "  "))
 	if verbose {
 		b.WriteString(formatMoves(p, names))
 	}
 	writeLine := func(label, format string, args ...any) {
-		b.WriteString(Wrap(fmt.Sprintf("%-10s ", label)+names.ReplaceIDs(fmt.Sprintf(format, args...)), "           ") + "\n")
+		row := fmt.Sprintf("%-10s ", label) + names.ReplaceIDs(fmt.Sprintf(format, args...))
+		b.WriteString(Wrap(row, "           ") + "\n")
 	}
 	writeLine("tolerates:", "%s before, %s during, %s after",
 		NodeFailures(p.NodeTolerance.Before), NodeFailures(p.NodeTolerance.During),
@@ -79,7 +82,8 @@ func formatMoves(p *api.Plan, names Names) (flows string) {
 			humanize.Printable(cmp.Or(p.Names[s.Node], s.Peer)),
 			s.Weight,
 			fmt.Sprintf("%d → %d", s.ReplicasBefore, s.ReplicasAfter),
-			formatPercentOfTarget(s.ReplicasBefore, s.IdealBefore)+" → "+formatPercentOfTarget(s.ReplicasAfter, s.IdealAfter),
+			formatPercentOfTarget(s.ReplicasBefore, s.IdealBefore)+" → "+
+				formatPercentOfTarget(s.ReplicasAfter, s.IdealAfter),
 			humanize.Bytes(s.Bytes.Before)+" → "+humanize.Bytes(s.Bytes.After),
 			formatStoreBytes(s.StoreBytes.Before)+" → "+formatStoreBytes(s.StoreBytes.After),
 			formatStoreBytes(s.StoreBytes.Peak),

@@ -50,8 +50,9 @@ func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 		"so disable their services or keep them off the network.")
 	addNote(p.FinishesUpgrade,
 		"Afterwards you cannot roll back to a release before 0.4.0, and gateways of such a release cannot connect.")
-	addNote(p.FinishesUpgrade && hasLostNodes, "A lost node of such a release does not exit when it returns, and can still serve clients. "+
-		"Disable the services of all lost nodes, or keep them off the network.")
+	addNote(p.FinishesUpgrade && hasLostNodes,
+		"A lost node of such a release does not exit when it returns, and can still serve clients. "+
+			"Disable the services of all lost nodes, or keep them off the network.")
 	return fmt.Sprintf("%s\n%s\n%s", t, BucketCounts(p), notes.String())
 }
 

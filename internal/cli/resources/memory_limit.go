@@ -85,7 +85,8 @@ func fitNodeMemory(cfg *node.Config, memory Memory, cgo bool) memoryPlan {
 	}
 	const heapFactor = writeBufferFactor + blobReferenceFactor // On the Go heap even with cgo
 	// The memtables and what grows with them get a third of the memory that the cache leaves.
-	cfg.MemTableBytes = fitSize((usable-cfg.CacheBytes)/(3*(memTableCount+heapFactor)), minMemTableBytes, maxMemTableBytes)
+	memTableBytes := (usable - cfg.CacheBytes) / (3 * (memTableCount + heapFactor))
+	cfg.MemTableBytes = fitSize(memTableBytes, minMemTableBytes, maxMemTableBytes)
 	// Three quarters of the cache hold records, outside the Go heap. The rest is Pebble's block cache.
 	offHeap := cfg.CacheBytes / 4 * 3
 	onHeap := cfg.CacheBytes/4 + memTableCount*cfg.MemTableBytes

@@ -58,7 +58,8 @@ func formatGatewayTable(all []api.Gateway, limit, width int) []string {
 		return nil
 	}
 	slices.SortStableFunc(all, func(a, b api.Gateway) int {
-		return cmp.Or(cmp.Compare(b.Report.FailureRate, a.Report.FailureRate), cmp.Compare(gatewayP99(&b), gatewayP99(&a)))
+		byFailures := cmp.Compare(b.Report.FailureRate, a.Report.FailureRate)
+		return cmp.Or(byFailures, cmp.Compare(gatewayP99(&b), gatewayP99(&a)))
 	})
 	rows := [][]string{{"GATEWAY", "READS/S", "WRITES/S", "P99", "FAILED/S", "CLIENTS"}}
 	for _, g := range all[:min(len(all), limit)] {

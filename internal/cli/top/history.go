@@ -48,7 +48,8 @@ func (s *Sample) historyOf(id string) *api.NodeHistory {
 
 // haveEqualLengths reports whether first has samples, and each other series has as many.
 func haveEqualLengths(first []int64, others ...[]int64) bool {
-	return len(first) > 0 && !slices.ContainsFunc(others, func(series []int64) bool { return len(series) != len(first) })
+	hasOtherLength := func(series []int64) bool { return len(series) != len(first) }
+	return len(first) > 0 && !slices.ContainsFunc(others, hasOtherLength)
 }
 
 // historyRates returns a node's rates in its newest history sample.

@@ -26,7 +26,8 @@ func (c Client) Identify(ctx context.Context) (api.Identity, error) {
 func (c Client) isGateway(ctx context.Context) bool {
 	r, err := c.WithLogin(nil).fetchOnce(ctx, http.MethodGet, "/", nil)
 	routes := string(r.Body)
-	return err == nil && r.Status == http.StatusOK && strings.Contains(routes, "\n/v1/status") && !strings.Contains(routes, "\n/v1/nodes")
+	return err == nil && r.Status == http.StatusOK &&
+		strings.Contains(routes, "\n/v1/status") && !strings.Contains(routes, "\n/v1/nodes")
 }
 
 // HostPort returns the address without the scheme and slash of a URL copied from a browser.

@@ -128,7 +128,8 @@ func (c Client) requestKey(
 	// A notHTTPError is a response in another protocol or a closed connection. The latter is replaced here, so that
 	// the write counts as in doubt. After a handshakeError (TLS), the server has not read the request.
 	var notHTTP notHTTPError
-	if errors.As(err, &notHTTP) && !strings.Contains(notHTTP.cause.Error(), "malformed HTTP") { // The node may have crashed
+	// The node may have crashed.
+	if errors.As(err, &notHTTP) && !strings.Contains(notHTTP.cause.Error(), "malformed HTTP") {
 		err = fmt.Errorf("the server at %s closed the connection: it has stopped, or this is not its --http address",
 			c.Address)
 	}
@@ -164,7 +165,8 @@ func (c Client) explainKeyStatus(r Response, isWrite bool, temporary error) erro
 	message := strings.TrimSpace(string(r.Body))
 	switch {
 	case r.Code == errcode.KeyNotFound,
-		strings.HasSuffix(message, "no such key") && (r.Status == http.StatusNotFound || r.Status == http.StatusPreconditionFailed):
+		strings.HasSuffix(message, "no such key") &&
+			(r.Status == http.StatusNotFound || r.Status == http.StatusPreconditionFailed):
 		return ErrKeyNotFound
 	case r.Status == http.StatusPreconditionFailed:
 		return ErrCompareFailed

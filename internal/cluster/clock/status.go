@@ -123,7 +123,8 @@ func (c *Clock) Status() api.ClockStatus {
 	}
 	switch {
 	case f.unverified:
-		out.Problem = strings.Join(append(wrong, "no majority of clocks agrees on the time, so keys may expire late"), "; ") + ": " + unverifiedHint
+		problems := append(wrong, "no majority of clocks agrees on the time, so keys may expire late")
+		out.Problem = strings.Join(problems, "; ") + ": " + unverifiedHint
 	case len(wrong) > 0:
 		out.Problem = "clock skew: " + strings.Join(wrong, "; ") + ": " + c.chooseHint()
 	}

@@ -10,7 +10,9 @@ import "golang.org/x/sys/unix"
 // that a suspension is not mistaken for a jump of the system clock.
 func measureSuspension() (atLeast, atMost int64) {
 	var before, continuous, after unix.Timespec
-	if unix.ClockGettime(awakeClock, &before) != nil || unix.ClockGettime(continuousClock, &continuous) != nil || unix.ClockGettime(awakeClock, &after) != nil {
+	if unix.ClockGettime(awakeClock, &before) != nil ||
+		unix.ClockGettime(continuousClock, &continuous) != nil ||
+		unix.ClockGettime(awakeClock, &after) != nil {
 		return 0, 0
 	}
 	return (continuous.Nano() - after.Nano()) / 1e6, (continuous.Nano()-before.Nano())/1e6 + 1

@@ -140,7 +140,8 @@ func (ctl *Controller) canLead(top *topology.Topology) bool {
 // nextPollDelay returns the leader's pause before its next poll; see minPollInterval.
 func (ctl *Controller) nextPollDelay(top *topology.Topology) time.Duration {
 	switch {
-	case ctl.summarizeBuckets(top).migrating == 0 && !ctl.summarizeBuckets(top).pendingDeletes && (top.Job == nil || top.Job.Paused):
+	case ctl.summarizeBuckets(top).migrating == 0 && !ctl.summarizeBuckets(top).pendingDeletes &&
+		(top.Job == nil || top.Job.Paused):
 		return pollInterval
 	case top.Epoch != ctl.epoch: // the topology has just changed
 		return minPollInterval
@@ -226,7 +227,8 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 		return next, nil
 	})
 	if committed && len(handoffPending) > 0 {
-		ctl.cfg.Log.Warn("retired an unreachable node that may store the only copy of some writes", "nodes", api.FormatNodeIDs(handoffPending),
+		ctl.cfg.Log.Warn("retired an unreachable node that may store the only copy of some writes",
+			"nodes", api.FormatNodeIDs(handoffPending),
 			"hint", "restart the node so that it hands off its always-writable keys; if its disk is lost, run 'unkai "+
 				"detach NODE --disk-lost'")
 	}
@@ -259,7 +261,8 @@ func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topolog
 	if confirmed == 0 || waitsForMore {
 		return false
 	}
-	return ctl.changeTopology(ctx, top, "record deleted bucket copies", func(t *topology.Topology) (topology.Topology, error) {
+	const action = "record deleted bucket copies"
+	return ctl.changeTopology(ctx, top, action, func(t *topology.Topology) (topology.Topology, error) {
 		return t.ConfirmDeletes(deleted), nil
 	})
 }
@@ -341,7 +344,9 @@ func isNotable(before, after *topology.Topology) bool {
 		}
 		return t.Job.ID
 	}
-	return jobID(before) != jobID(after) || !slices.Equal(before.Nodes, after.Nodes) || !slices.Equal(before.Managers, after.Managers)
+	return jobID(before) != jobID(after) ||
+		!slices.Equal(before.Nodes, after.Nodes) ||
+		!slices.Equal(before.Managers, after.Managers)
 }
 
 const managersHint = "if this repeats, run 'unkai status' to check that a majority of the managers is reachable"

@@ -53,7 +53,10 @@ func (ctl *Controller) buildForecasts(top *topology.Topology) (out []api.Forecas
 				p.Seconds = 0
 			}
 		case m.State == topology.Recognised && !m.ManualAttach && ctl.jobAbandonedFor(top, m.ID) != nil:
-			p.Action, p.BlockedReason = "attach", fmt.Sprintf("job %d was cancelled because the node was unreachable; it receives its buckets when it returns", ctl.jobAbandonedFor(top, m.ID).ID)
+			p.Action = "attach"
+			p.BlockedReason = fmt.Sprintf(
+				"job %d was cancelled because the node was unreachable; it receives its buckets when it returns",
+				ctl.jobAbandonedFor(top, m.ID).ID)
 		default:
 			continue
 		}

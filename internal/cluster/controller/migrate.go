@@ -78,7 +78,8 @@ func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topo
 		waveSize = max(minWaveSize, top.Buckets/waveDivisor)
 	}
 	ready := len(copied) + len(released)
-	if ctl.shouldDelayChange(top.Buckets, ready, migrating, hasClients) || ready+len(top.StartableBuckets(waveSize, unreachable...)) == 0 {
+	if ctl.shouldDelayChange(top.Buckets, ready, migrating, hasClients) ||
+		ready+len(top.StartableBuckets(waveSize, unreachable...)) == 0 {
 		return // wait until more buckets are ready
 	}
 	ctl.changeTopology(ctx, top, "migrate buckets", func(t *topology.Topology) (topology.Topology, error) {

@@ -14,7 +14,8 @@ func (ctl *Controller) cancelExpiredModeChange(ctx context.Context, top *topolog
 	if ns := top.ChangingNamespace(); ns == nil || ns.Change.Deadline > ctl.cfg.Now() {
 		return false
 	}
-	return ctl.changeTopology(ctx, top, "cancel a timed-out change of consistency mode", func(t *topology.Topology) (topology.Topology, error) {
+	const action = "cancel a timed-out change of consistency mode"
+	return ctl.changeTopology(ctx, top, action, func(t *topology.Topology) (topology.Topology, error) {
 		return t.CancelModeChange()
 	})
 }

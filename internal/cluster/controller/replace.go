@@ -190,7 +190,8 @@ func (ctl *Controller) refreshSpareChoice(ctx context.Context, top *topology.Top
 		ctl.choice = spareChoice{}
 		return
 	}
-	if dead == ctl.choice.dead && slices.Equal(ctl.choice.candidates, ctl.spareNodes(top, dead)) && time.Since(ctl.choice.at) < spareRefreshInterval {
+	isSameChoice := dead == ctl.choice.dead && slices.Equal(ctl.choice.candidates, ctl.spareNodes(top, dead))
+	if isSameChoice && time.Since(ctl.choice.at) < spareRefreshInterval {
 		return
 	}
 	ctl.pickSpare(top, dead, ctl.cfg.Nodes.FetchLoads(ctx, top))

@@ -61,7 +61,8 @@ func (ctl *Controller) planRereplication(
 	if err == nil && len(plan.NoSpace) > 0 {
 		ctl.rereplicateEpoch = 0 // retry, because space may be freed
 	}
-	completesPlacement := wasLastJobAutoCancelled(top) && plan.ToleranceAfter >= plan.ToleranceBefore && plan.Size.Replicas > 0
+	completesPlacement := wasLastJobAutoCancelled(top) && plan.ToleranceAfter >= plan.ToleranceBefore &&
+		plan.Size.Replicas > 0
 	better := plan.ToleranceAfter > plan.ToleranceBefore || completesPlacement
 	if err != nil || !better || plan.BlockedBuckets > 0 || len(plan.NoSpace) > 0 {
 		return c, nil, false

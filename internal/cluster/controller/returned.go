@@ -28,7 +28,8 @@ func (ctl *Controller) cancelReplacement(ctx context.Context, top *topology.Topo
 	if _, err := top.CancelAutoReplace(unreachable...); err != nil {
 		return false // the job can no longer be undone
 	}
-	if ctl.changeTopology(ctx, top, "cancel a job", func(t *topology.Topology) (topology.Topology, error) { return t.CancelAutoReplace(unreachable...) }) {
+	cancelJob := func(t *topology.Topology) (topology.Topology, error) { return t.CancelAutoReplace(unreachable...) }
+	if ctl.changeTopology(ctx, top, "cancel a job", cancelJob) {
 		ctl.cfg.Log.Warn("cancelled an automatic replacement because the node is up again",
 			"job", top.Job.ID, "kind", string(top.Job.Kind), "node", id.String(),
 			"buckets_moved", top.Job.Migrated.Buckets)

@@ -22,7 +22,9 @@ func describeAlreadyApplied(t *topology.Topology, c topology.Change) string {
 	case isAlreadyRemoved(&t.View, c):
 		return subject + ": already removed; nothing to do"
 	// A job records DiskLost as GiveUpLost, so a job without that flag does not satisfy a DiskLost request.
-	case c.GiveUpLost, c.DiskLost && t.Job != nil && !t.Job.GiveUpLost, t.Job != nil && t.Job.Outcome == topology.JobCancelled:
+	case c.GiveUpLost,
+		c.DiskLost && t.Job != nil && !t.Job.GiveUpLost,
+		t.Job != nil && t.Job.Outcome == topology.JobCancelled:
 		return ""
 	case c.Kind == topology.KindAttach && areAllInState(&t.View, c, topology.Attached) && !isInProgress(t, c):
 		return subject + ": already attached; nothing to do"
@@ -38,7 +40,8 @@ func describeAlreadyApplied(t *topology.Topology, c topology.Change) string {
 
 // isAlreadyRemoved reports whether c detaches only nodes that were already removed.
 func isAlreadyRemoved(t *topology.View, c topology.Change) bool {
-	return c.Kind == topology.KindDetach && len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, func(id unkai.NodeID) bool { return !slices.Contains(t.Removed, id) })
+	isNotRemoved := func(id unkai.NodeID) bool { return !slices.Contains(t.Removed, id) }
+	return c.Kind == topology.KindDetach && len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, isNotRemoved)
 }
 
 // areAllInState reports whether c lists at least one node and all of them are in state want.
@@ -58,9 +61,11 @@ func isInProgress(t *topology.Topology, c topology.Change) bool {
 	isInJob := func(id unkai.NodeID) bool { return slices.Contains(j.Nodes, id) }
 	switch c.Kind {
 	case topology.KindAttach:
-		return areAllInState(&t.View, c, topology.Attached) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) && slices.ContainsFunc(c.Nodes, isInJob)
+		return areAllInState(&t.View, c, topology.Attached) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) &&
+			slices.ContainsFunc(c.Nodes, isInJob)
 	case topology.KindDetach:
-		return areAllInState(&t.View, c, topology.Leaving) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) && slices.ContainsFunc(c.Nodes, isInJob)
+		return areAllInState(&t.View, c, topology.Leaving) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) &&
+			slices.ContainsFunc(c.Nodes, isInJob)
 	}
 	hasSameZone := (j.Zone == nil) == (c.Zone == nil) && (c.Zone == nil || *j.Zone == *c.Zone)
 	hasSameValues := j.Weight == c.Weight && j.Replicas == c.Replicas && hasSameZone

@@ -111,8 +111,9 @@ func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.Nod
 	warn(p.GivenUpBuckets > 0, "%d of %d buckets DISCARD their lost replicas: acknowledged writes that no other replica stores ARE "+
 		"LOST PERMANENTLY; do not continue if %s can be recovered", p.GivenUpBuckets, top.Buckets, describeGivenUp(p))
 	lost := top.CountLost()
-	warn(lost > 0 && !p.GiveUpLost, "%d buckets have permanently lost their quorum and will not move; 'unkai rebalance --give-up-lost' "+
-		"makes them available with the remaining data", lost)
+	warn(lost > 0 && !p.GiveUpLost,
+		"%d buckets have permanently lost their quorum and will not move; 'unkai rebalance --give-up-lost' "+
+			"makes them available with the remaining data", lost)
 	warn(after < before && p.Kind != topology.KindReplicas,
 		"fewer than %d nodes remain: each key will have %s instead of %d",
 		top.N, humanize.Plural(after, "replica"), before)
@@ -152,10 +153,12 @@ func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.Nod
 		}
 		if !l.Alive && isRemovedByPlan(p, l.Node) && top.HasEventualKeys() {
 			warn(p.GiveUpLost, "writes to always-writable keys that only node %v stores ARE LOST PERMANENTLY", l.Node)
-			warn(!p.GiveUpLost && p.DiskLost, "node %v cannot rejoin; if it is only unreachable, omit --disk-lost to keep the writes "+
-				"to always-writable keys that only it stores", l.Node)
-			warn(!p.GiveUpLost && !p.DiskLost, "node %v will be retired: if it returns, it hands off its writes to always-writable "+
-				"keys; until then, tombstones of such keys are not purged; if its disk is lost, add --disk-lost to remove it", l.Node)
+			warn(!p.GiveUpLost && p.DiskLost,
+				"node %v cannot rejoin; if it is only unreachable, omit --disk-lost to keep the writes "+
+					"to always-writable keys that only it stores", l.Node)
+			warn(!p.GiveUpLost && !p.DiskLost,
+				"node %v will be retired: if it returns, it hands off its writes to always-writable "+
+					"keys; until then, tombstones of such keys are not purged; if its disk is lost, add --disk-lost to remove it", l.Node)
 		}
 		warn(!l.Alive, "node %v is unreachable, so its data size is an estimate", l.Node)
 	}
@@ -352,7 +355,8 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 // waits for an unreachable node. Otherwise it returns "".
 func autoCancelNote(top *topology.Topology, unreachable []unkai.NodeID) string {
 	isUnreachable := func(id unkai.NodeID) bool { return slices.Contains(unreachable, id) }
-	if j := top.Job; !j.Auto || j.Paused || j.Outcome != topology.JobRunning || !slices.ContainsFunc(top.AwaitedNodes(), isUnreachable) {
+	j := top.Job
+	if !j.Auto || j.Paused || j.Outcome != topology.JobRunning || !slices.ContainsFunc(top.AwaitedNodes(), isUnreachable) {
 		return ""
 	}
 	return fmt.Sprintf("; the job is cancelled automatically if a receiving node is unreachable for %v",

@@ -66,7 +66,8 @@ func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) 
 		responses++
 		for k := range out.Indexes {
 			progress, index := indexes.Progress{}, &out.Indexes[k]
-			if pos := slices.IndexFunc(r.Indexes, func(p indexes.Progress) bool { return p.Number == top.Indexes[k].Number }); pos >= 0 {
+			isThisIndex := func(p indexes.Progress) bool { return p.Number == top.Indexes[k].Number }
+			if pos := slices.IndexFunc(r.Indexes, isThisIndex); pos >= 0 {
 				progress = r.Indexes[pos]
 			}
 			index.Progress += progress.FractionDone

@@ -36,7 +36,8 @@ func (o *Operator) Namespaces(ctx context.Context) (api.NamespaceList, error) {
 }
 
 func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topology) api.NamespaceList {
-	reports := namespacesMethod.CallAll(ctx, o.cfg.RPC, top.NodeIDs(), o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
+	ids := top.NodeIDs()
+	reports := namespacesMethod.CallAll(ctx, o.cfg.RPC, ids, o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
 	out := api.NamespaceList{N: top.N, Unresponsive: []string{}}
 	totals := map[string]nsstats.Stats{}
 	oldest := o.cfg.Now()
@@ -56,7 +57,8 @@ func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topolog
 		ago := float64(o.cfg.Now()-oldest) / 1000
 		out.CountAgeSeconds = &ago
 	}
-	out.Namespaces = DescribeNamespaces(&top.View, api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull, o.cfg.Nodes.StoreFaults()), totals)
+	tolerance := api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull, o.cfg.Nodes.StoreFaults())
+	out.Namespaces = DescribeNamespaces(&top.View, tolerance, totals)
 	return out
 }
 
@@ -116,7 +118,7 @@ func DescribeNamespaces(
 func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (api.NamespaceList, error) {
 	top, err := o.changeNamespace(ctx, req)
 	// A mode change does not carry the siblings setting, so that setting needs a second topology change.
-	if err == nil && req.Action == "set" && req.Siblings != nil && returnsSiblings(&top.View, req.Prefix) != *req.Siblings { // After a mode change
+	if err == nil && req.Action == "set" && req.Siblings != nil && returnsSiblings(&top.View, req.Prefix) != *req.Siblings {
 		top, err = o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 			next, err := t.SetSiblings([]byte(req.Prefix), *req.Siblings)
 			return next, classifyNamespaceError(err)
@@ -199,8 +201,10 @@ func (o *Operator) parseNamespaceRequest(
 	case req.Action == "remove":
 		return func(t *topology.Topology) (topology.Topology, error) {
 			if t.RemovalEnablesEviction(prefix) && !req.AllowEviction {
-				return topology.Topology{}, fmt.Errorf("%w: keys that %s would join a cache namespace and could be evicted; to confirm, "+
-					"run 'unkai namespace remove' of this release or send allow_eviction", api.ErrConflict, describePrefix(prefix))
+				return topology.Topology{}, fmt.Errorf(
+					"%w: keys that %s would join a cache namespace and could be evicted; to confirm, "+
+						"run 'unkai namespace remove' of this release or send allow_eviction",
+					api.ErrConflict, describePrefix(prefix))
 			}
 			next, err := t.RemoveNamespace(prefix, o.cfg.Now())
 			return next, classifyNamespaceError(err)
@@ -240,7 +244,8 @@ func classifyNamespaceError(err error) error {
 func (o *Operator) commitModeChange(
 	ctx context.Context, started *topology.Topology, countReq nsstats.CountRequest,
 ) (*topology.Topology, error) {
-	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(time.Duration(started.ChangingNamespace().Change.Deadline-o.cfg.Now())*time.Millisecond))
+	remaining := time.Duration(started.ChangingNamespace().Change.Deadline-o.cfg.Now()) * time.Millisecond
+	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(remaining))
 	defer cancel()
 	for top := started; ; {
 		// A member starts counting once it has reached this epoch, in which the namespace rejects writes.
@@ -290,7 +295,8 @@ func (o *Operator) checkEmpty(ctx context.Context, top *topology.Topology, count
 	for start := time.Now(); ; countReq.ID++ {
 		counts, err := o.countExpectingEmpty(ctx, top, countReq)
 		nodesWithKeys := sliceutil.Count(counts, func(c topology.KeyCount) bool { return c.Keys > 0 })
-		if nodesWithKeys == 0 || nodesWithKeys >= min(top.N, len(top.Nodes)) || time.Since(start) > missedDeleteTimeout {
+		if nodesWithKeys == 0 || nodesWithKeys >= min(top.N, len(top.Nodes)) ||
+			time.Since(start) > missedDeleteTimeout {
 			return err
 		}
 		if wait.Sleep(ctx, missedDeleteTimeout/20) != nil {
@@ -331,8 +337,9 @@ func (o *Operator) countExpectingEmpty(
 		maxKeys = max(maxKeys, c.Keys)
 	}
 	if maxKeys > 0 {
-		return counts, fmt.Errorf("%w: at least %d keys %s, and the consistency mode and --hash-tags of existing keys cannot change. "+
-			"Choose an unused prefix, or export the keys and import them again; see docs/HASH-TAGS.md#convert-existing-keys",
+		return counts, fmt.Errorf(
+			"%w: at least %d keys %s, and the consistency mode and --hash-tags of existing keys cannot change. "+
+				"Choose an unused prefix, or export the keys and import them again; see docs/HASH-TAGS.md#convert-existing-keys",
 			api.ErrConflict, maxKeys, describePrefix(countReq.Prefix))
 	}
 	if err := errors.Join(errs...); err != nil {

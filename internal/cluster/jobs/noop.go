@@ -39,8 +39,9 @@ func describeNoOp(t *topology.Topology, c topology.Change, loads []topology.Node
 	lost := t.CountLost()
 	switch subject := "node " + strings.Join(api.FormatNodeIDs(c.Nodes), ", "); {
 	case c.Kind == topology.KindRebalance && lost > 0:
-		return fmt.Sprintf("%d buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' "+
-			"makes them available with the remaining data. All other buckets are already balanced", lost)
+		return fmt.Sprintf(
+			"%d buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' "+
+				"makes them available with the remaining data. All other buckets are already balanced", lost)
 	case c.Kind == topology.KindRebalance:
 		return "the cluster is already balanced; nothing to do"
 	case c.Kind == topology.KindReplicas:

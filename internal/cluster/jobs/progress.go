@@ -81,7 +81,8 @@ func (p *progressTracker) recordSample(table *topology.JobTable, now int64) {
 func (p *progressTracker) recentSpeed(j *topology.Job, now int64) (units, bytes float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if j.ID != p.jobID || len(p.samples) == 0 || now-p.lastAdvanceAt > max(speedWindow, 2*(p.lastAdvanceAt-p.prevAdvanceAt)) {
+	maxStall := max(speedWindow, 2*(p.lastAdvanceAt-p.prevAdvanceAt))
+	if j.ID != p.jobID || len(p.samples) == 0 || now-p.lastAdvanceAt > maxStall {
 		return 0, 0
 	}
 	oldest := p.samples[0]

@@ -197,7 +197,8 @@ func (o *Operator) describeRepair(top *topology.View, id uint64, results []repai
 func (o *Operator) addBucketOutcome(
 	top *topology.View, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet,
 ) {
-	if i := slices.IndexFunc(results, func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }); i >= 0 {
+	isCorruptThere := func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }
+	if i := slices.IndexFunc(results, isCorruptThere); i >= 0 {
 		if !results[i].Running {
 			addUnrepaired(out, b, fmt.Sprintf(
 				"node %v has corrupt records that could not be restored; run 'unkai status'",
@@ -216,7 +217,8 @@ func (o *Operator) addBucketOutcome(
 			}
 			return
 		default:
-			if at := slices.IndexFunc(result.Unrepaired, func(u repair.UnrepairedBuckets) bool { return u.Buckets.Has(b) }); at >= 0 {
+			hasBucket := func(u repair.UnrepairedBuckets) bool { return u.Buckets.Has(b) }
+			if at := slices.IndexFunc(result.Unrepaired, hasBucket); at >= 0 {
 				reason = result.Unrepaired[at].Reason
 			}
 		}

@@ -66,7 +66,8 @@ func hasIP(addr, name string) bool {
 func selectForJob(top *topology.Topology, found []unkai.NodeID, req *api.JobRequest, i int) []unkai.NodeID {
 	isDetach := req.Kind == string(topology.KindDetach)
 	if req.Kind == string(topology.KindReplace) {
-		found = selectForReplace(&top.View, found, i == 1 /* wantEmpty */) // req.Nodes is the old node, then the new one
+		// req.Nodes is the old node, then the new one.
+		found = selectForReplace(&top.View, found, i == 1 /* wantEmpty */)
 	}
 	// A retired node often has the address of its replacement. A plain detach could mean either, so the name stays
 	// ambiguous.
@@ -111,7 +112,8 @@ func (o *Operator) findMembers(top *topology.View, name string) []unkai.NodeID {
 			byPrefix = append(byPrefix, m.ID)
 		}
 	}
-	if len(byAddr) > 0 || slices.ContainsFunc(top.Removed, func(id unkai.NodeID) bool { return o.hasAddress(id, name) }) {
+	hadAddress := func(id unkai.NodeID) bool { return o.hasAddress(id, name) }
+	if len(byAddr) > 0 || slices.ContainsFunc(top.Removed, hadAddress) {
 		return byAddr
 	}
 	return byPrefix
@@ -124,7 +126,8 @@ func (o *Operator) hasAddress(id unkai.NodeID, name string) bool {
 		return false
 	}
 	addr := o.cfg.Nodes.PeerAddr(id)
-	if addr == name || addr == strings.Replace(name, "localhost:", "127.0.0.1:", 1) { // Nodes do not advertise localhost
+	// Nodes do not advertise localhost.
+	if addr == name || addr == strings.Replace(name, "localhost:", "127.0.0.1:", 1) {
 		return true
 	}
 	if hasIP(addr, name) {

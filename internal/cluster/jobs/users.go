@@ -142,5 +142,6 @@ func classifyUserError(err error) error {
 	if errors.Is(err, api.ErrConflict) {
 		return err
 	}
-	return classifyError(err, topology.ErrUsersUnsupported, topology.ErrBackupPermissionUnsupported, topology.ErrNoOperator, topology.ErrLastOperator)
+	return classifyError(err, topology.ErrUsersUnsupported, topology.ErrBackupPermissionUnsupported,
+		topology.ErrNoOperator, topology.ErrLastOperator)
 }

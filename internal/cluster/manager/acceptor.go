@@ -100,7 +100,8 @@ var errNotManager = errors.New("the node is not a manager in that epoch")
 
 // persistPaxosState makes the acceptor state durable, unless it already is. m.mu must be held.
 func (m *Manager) persistPaxosState(next paxos.State) error {
-	if m.stateDurable && next.Epoch == m.state.Epoch && next.Promised == m.state.Promised && next.Accepted == m.state.Accepted {
+	isSameVote := next.Epoch == m.state.Epoch && next.Promised == m.state.Promised && next.Accepted == m.state.Accepted
+	if m.stateDurable && isSameVote {
 		return nil
 	}
 	text, err := json.Marshal(next)

@@ -109,7 +109,8 @@ func (m *Manager) onFlushDue() {
 		now := m.earliestTime()
 		if next, isDue := t.RunDueFlushes(now); isDue {
 			// No client waits until the nodes have confirmed this flush, so any node may write late.
-			late := causal.LateWrites{After: now, AnySeatFrom: 1} // AnySeatFrom is an epoch, which AddLateWrites raises.
+			// AnySeatFrom is an epoch, which AddLateWrites raises.
+			late := causal.LateWrites{After: now, AnySeatFrom: 1}
 			if m.cfg.PredictLateWrites != nil {
 				late.Seats = m.cfg.PredictLateWrites(t).Seats
 			}

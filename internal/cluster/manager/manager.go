@@ -148,7 +148,8 @@ var errContended = errors.New("another node is proposing a topology")
 // itself commits t, and it fails with errContended if the epoch has already been promised or
 // decided.
 func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleManager bool) error {
-	if old := m.current.Load(); old != nil && old.Epoch >= t.Epoch && old.HandshakeID() == t.HandshakeID() && !soleManager {
+	if old := m.current.Load(); old != nil && old.Epoch >= t.Epoch &&
+		old.HandshakeID() == t.HandshakeID() && !soleManager {
 		return nil
 	}
 	text := t.Encode()

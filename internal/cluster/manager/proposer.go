@@ -208,8 +208,9 @@ type attempt struct {
 func (p *attempt) failureError(offered bool, err error) error {
 	err = errors.Join(append(p.errs, err)...)
 	if n := len(p.errs); n > 0 && len(p.base.Managers) > 1 {
-		err = fmt.Errorf("%d of %d managers did not accept the change, and %d must accept it; topology changes are blocked, "+
-			"but reads and writes do not need the managers: %w",
+		err = fmt.Errorf(
+			"%d of %d managers did not accept the change, and %d must accept it; topology changes are blocked, "+
+				"but reads and writes do not need the managers: %w",
 			n, len(p.base.Managers), paxos.Majority(len(p.base.Managers)), err)
 	}
 	if offered {

@@ -117,7 +117,8 @@ func (l *locator) WarnAddressReused() {
 	}
 	addrs := l.book.AllByID()
 	for _, n := range top.Nodes {
-		if n.ID != self && n.State == topology.Attached && addrs[n.ID].Peer == l.cfg.Address() && !l.network.IsAlive(n.ID) {
+		isOtherAttached := n.ID != self && n.State == topology.Attached
+		if isOtherAttached && addrs[n.ID].Peer == l.cfg.Address() && !l.network.IsAlive(n.ID) {
 			l.cfg.Log.Warn("new empty node has the address of an existing member",
 				"data", l.cfg.DataDir, "before", n.ID.String(),
 				"command", fmt.Sprintf("unkai replace %v %v", n.ID, self),

@@ -63,7 +63,8 @@ func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 	defer cancel()
 	if n, ok := current.Node(node.ID); ok && req.Rejoin {
 		isServing := a.live.InServiceFunc(current)
-		if req.NeedsCoverage && len(current.UncoveredBuckets(n.ID, func(id unkai.NodeID, _ unkai.Bucket) bool { return isServing(id) })) > 0 {
+		coversBucket := func(id unkai.NodeID, _ unkai.Bucket) bool { return isServing(id) }
+		if req.NeedsCoverage && len(current.UncoveredBuckets(n.ID, coversBucket)) > 0 {
 			return nil, errors.New("too few other replicas of the node's lost data are serving; start them, put the node's files back, or run 'unkai recover'")
 		}
 		// If the request names no incarnation, pin the current one. Another manager may admit the

@@ -225,8 +225,10 @@ func (b *bootstrapper) tryBootstrap(
 			len(responses), expect, formatList(missing))
 	case waited < bootstrapDelay:
 		return nil, errors.New("checking for an existing cluster")
-	case responses[0].Node.ID != self && b.cfg.Rand()%8 != 0: // mostly defer to the lowest ID, to avoid dueling proposers
-		return nil, explainMixedReleases(fmt.Errorf("waiting for node %v to create the cluster", responses[0].Node.ID), responses, b.addrs.book.PeerAddr)
+	// Mostly defer to the lowest ID, to avoid dueling proposers.
+	case responses[0].Node.ID != self && b.cfg.Rand()%8 != 0:
+		waitErr := fmt.Errorf("waiting for node %v to create the cluster", responses[0].Node.ID)
+		return nil, explainMixedReleases(waitErr, responses, b.addrs.book.PeerAddr)
 	}
 	top, err := b.proposeFirstTopology(ctx, ids, responses, maxBallot)
 	return top, explainMixedReleases(err, responses, b.addrs.book.PeerAddr)

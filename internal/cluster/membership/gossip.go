@@ -247,7 +247,8 @@ func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map
 			continue // retry once the connection to the previous process has closed
 		}
 		if alive && e.Status.Serving {
-			g.live.recordPeerStatus(id, readiness{bootID: e.BootID, serving: true, epoch: e.Status.Epoch}, e.Status.Full, int64(e.Status.Clients))
+			reported := readiness{bootID: e.BootID, serving: true, epoch: e.Status.Epoch}
+			g.live.recordPeerStatus(id, reported, e.Status.Full, int64(e.Status.Clients))
 		}
 		delete(entries, id)
 	}

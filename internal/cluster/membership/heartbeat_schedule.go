@@ -23,7 +23,8 @@ const (
 // one get full heartbeats.
 func heartbeatDue(i, n, round int) (isDue, isFull bool) {
 	isFull = (i+fullHeartbeatsPerRound*round)%n < fullHeartbeatsPerRound
-	isDue = n <= heartbeatsPerRound || isFull || (i+n/2+fullHeartbeatsPerRound*round)%n < heartbeatsPerRound-fullHeartbeatsPerRound
+	isDue = n <= heartbeatsPerRound || isFull ||
+		(i+n/2+fullHeartbeatsPerRound*round)%n < heartbeatsPerRound-fullHeartbeatsPerRound
 	return isDue, isFull
 }
 

@@ -98,7 +98,8 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 		err := fmt.Errorf("join: %w", errors.Join(errs...))
 		switch {
 		case attempt%joinLogAttempts != 0:
-		case st.cfg.Expect > 0 && !rejoin && !st.bootstrap.voter.hasSeenCluster() && time.Since(start) < bootstrapGracePeriod:
+		case st.cfg.Expect > 0 && !rejoin && !st.bootstrap.voter.hasSeenCluster() &&
+			time.Since(start) < bootstrapGracePeriod:
 			st.cfg.Log.Info("waiting for the other nodes to create the cluster", "status", errors.Join(errs...))
 		default:
 			st.cfg.Log.Warn("cannot join the cluster yet; retrying",

@@ -32,7 +32,8 @@ func (l *locator) discoverSeeds(ctx context.Context) []seed {
 		}
 		s := seed{name: name}
 		var errs []error
-		for _, f := range peer.FanOut(ctx, l.resolveSeed(ctx, name), discoverTimeout, func(ctx context.Context, addr string) found {
+		seedAddrs := l.resolveSeed(ctx, name)
+		for _, f := range peer.FanOut(ctx, seedAddrs, discoverTimeout, func(ctx context.Context, addr string) found {
 			id, err := l.network.Discover(ctx, addr)
 			if err != nil && l.isOwnAddress(name, addr) {
 				return found{id: l.cfg.Self.ID}

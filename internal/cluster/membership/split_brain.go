@@ -76,7 +76,8 @@ func (d *SplitDetector) probeJoinAddresses(ctx context.Context) {
 		}
 		d.setForeign(foreign)
 		interval := probeInterval
-		if top := d.source.Topology(); top != nil && d.cfg.Expect == 0 { // with --expect, a seed may be about to bootstrap
+		// With --expect, a seed may be about to bootstrap.
+		if top := d.source.Topology(); top != nil && d.cfg.Expect == 0 {
 			interval *= time.Duration(seedProbeFactor(len(top.Nodes)))
 		}
 		if wait.Sleep(ctx, interval) != nil {

@@ -45,7 +45,8 @@ func (o *Operator) CompareKeys(ctx context.Context, req api.CompareRequest) (api
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	out := api.CompareResponse{Results: make([]api.KeyComparison, len(req.Keys))}
-	if slices.ContainsFunc(req.Keys, func(k api.BackupKey) bool { return len(k.Key) == 0 || len(k.Key) > unkai.MaxKeyLen }) {
+	isInvalid := func(k api.BackupKey) bool { return len(k.Key) == 0 || len(k.Key) > unkai.MaxKeyLen }
+	if slices.ContainsFunc(req.Keys, isInvalid) {
 		return out, fmt.Errorf("%w: a key must have 1 to %d bytes", api.ErrBadRequest, unkai.MaxKeyLen)
 	}
 	var group errgroup.Group

@@ -160,7 +160,8 @@ func (m *merger) sendWrites(ctx context.Context, b unkai.Bucket, writes [][]byte
 		if len(writes[i]) < minBytes {
 			continue
 		}
-		if _, err := m.records.call(ctx, c.Node, message{action: actionWrite, requestID: m.requestID, bucket: b, entries: writes[i]}); err != nil {
+		write := message{action: actionWrite, requestID: m.requestID, bucket: b, entries: writes[i]}
+		if _, err := m.records.call(ctx, c.Node, write); err != nil {
 			return err
 		}
 		writes[i] = writes[i][:0]

@@ -142,7 +142,8 @@ func hasSameEffect(old, req *disaster.Request) bool {
 func (s *survey) checkLostNodes(lost []unkai.NodeID) error {
 	var missing []string
 	for _, id := range s.top.NodeIDs() {
-		isReached := s.reports[id] != nil || s.failures[id] != nil || s.find(func(r *report) bool { return slices.Contains(r.Reachable, id) }) != 0
+		reachesNode := func(r *report) bool { return slices.Contains(r.Reachable, id) }
+		isReached := s.reports[id] != nil || s.failures[id] != nil || s.find(reachesNode) != 0
 		switch isLost := slices.Contains(lost, id); {
 		case isLost && isReached:
 			return fmt.Errorf("%w: node %v at %s is still reachable; omit it from --lost, or stop it",

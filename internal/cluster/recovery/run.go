@@ -43,7 +43,7 @@ type progress struct {
 	Later     *disaster.Request   `json:"later,omitempty"`
 	Finished  bool                `json:"finished,omitempty"`
 	Inventory *disaster.Inventory `json:"inventory,omitempty"` // If the poll wants it and the node has taken it
-	Merged    bool                `json:"merged,omitempty"`    // The node has merged its share, or installed the outcome
+	Merged    bool                `json:"merged,omitempty"`    // The node has merged, or installed the outcome
 	Cancelled bool                `json:"cancelled,omitempty"`
 	Obstacle  *api.NextStep       `json:"obstacle,omitempty"` // What an operator must do to unblock the node
 }

@@ -26,7 +26,8 @@ func (p *Participant) measureSpace(status StoreStatus) *Space {
 	if space == nil || space.CopyShortfall == 0 || status.NeedsCopy {
 		return space
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout/3) // The report must arrive within surveyTimeout.
+	// The report must arrive within surveyTimeout.
+	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout/3)
 	defer cancel()
 	if served == nil || !hasUnreadableBlock(ctx, served.Engine, status.Corrupt.Buckets()) {
 		space.CopyShortfall = 0
@@ -49,7 +50,8 @@ func (s *survey) checkSpace() error {
 		}
 		if missing > 0 {
 			return fmt.Errorf("node %v at %s needs %s more free disk space to %s; free the space, "+
-				"move its data directory to a larger disk, or stop it and name it with --lost", id, s.addressOf(id), humanize.Bytes(missing), purpose)
+				"move its data directory to a larger disk, or stop it and name it with --lost",
+				id, s.addressOf(id), humanize.Bytes(missing), purpose)
 		}
 	}
 	return nil

@@ -102,7 +102,8 @@ func (c *contacts) list() []string {
 
 // AnnounceAddress lets the reachable members find this node in a survey.
 func (p *Participant) AnnounceAddress(ctx context.Context) {
-	contactMethod.CallAll(ctx, p.cfg.RPC, p.cfg.Members.KnownTopology().NodeIDs(), p.cfg.Network.IsAlive, time.Second, p.cfg.Address())
+	members := p.cfg.Members.KnownTopology().NodeIDs()
+	contactMethod.CallAll(ctx, p.cfg.RPC, members, p.cfg.Network.IsAlive, time.Second, p.cfg.Address())
 }
 
 func (p *Participant) handleContact(from unkai.NodeID, addr string) (bool, error) {

@@ -61,7 +61,8 @@ func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
 	if err := json.Unmarshal(body, &req); err != nil {
 		return nil, err
 	}
-	if len(req.List.Only) > unkai.MaxOnly || slices.ContainsFunc(slices.Concat(req.List.Prefixes, req.Delete), func(p []byte) bool { return len(p) > unkai.MaxKeyLen }) {
+	isTooLong := func(p []byte) bool { return len(p) > unkai.MaxKeyLen }
+	if len(req.List.Only) > unkai.MaxOnly || slices.ContainsFunc(slices.Concat(req.List.Prefixes, req.Delete), isTooLong) {
 		return encodeListResponse(&listResponse{
 			Wrong: fmt.Sprintf("a key can have at most %d bytes, and a listing at most %d ranges",
 				unkai.MaxKeyLen, unkai.MaxOnly),

@@ -154,7 +154,8 @@ func (w *Watcher) pollLoop(ctx context.Context, loop int) {
 				"hint", "check that --join lists the --peer addresses of running nodes, and that --key or the certificate matches the cluster")
 		}
 		delay := backoff.Next()
-		_ = wait.Sleep(ctx, delay/2+rand.N(delay/2)) // add jitter, because thousands of gateways may have lost the same node
+		// Add jitter, because thousands of gateways may have lost the same node.
+		_ = wait.Sleep(ctx, delay/2+rand.N(delay/2))
 	}
 }
 

@@ -126,7 +126,10 @@ func (t *Tracker) ListPersistent() []Failure {
 		}
 	}
 	slices.SortFunc(persistent, func(a, b work) int {
-		return cmp.Or(cmp.Compare(a.task.Name, b.task.Name), t.failures[a].first.Compare(t.failures[b].first), cmp.Compare(a.subject, b.subject))
+		return cmp.Or(
+			cmp.Compare(a.task.Name, b.task.Name),
+			t.failures[a].first.Compare(t.failures[b].first),
+			cmp.Compare(a.subject, b.subject))
 	})
 	var out []Failure
 	for _, key := range slices.CompactFunc(persistent, func(a, b work) bool { return a.task == b.task }) {

@@ -48,7 +48,8 @@ func (s *EventReporter) Events(ctx context.Context) (api.EventList, error) {
 	}
 	var out api.EventList
 	ids := top.NodeIDs()
-	for i, resp := range eventsMethod.CallAll(ctx, s.node.RPC, ids, s.node.Members.IsReachable, callTimeout, rpc.Empty{}) {
+	responses := eventsMethod.CallAll(ctx, s.node.RPC, ids, s.node.Members.IsReachable, callTimeout, rpc.Empty{})
+	for i, resp := range responses {
 		if resp == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 			continue

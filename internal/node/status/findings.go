@@ -36,7 +36,8 @@ func (s *Reporter) judge(status *api.Status, ofPeers []api.Finding) {
 	}
 	if status.Ready {
 		top, faults := s.Members.Topology(), s.Members.StoreFaults()
-		findings = slices.Concat(findings, api.FindWarnings(&top.View, ft), faults.ListBallotWarnings(), s.listGatewayFindings())
+		findings = slices.Concat(findings, api.FindWarnings(&top.View, ft),
+			faults.ListBallotWarnings(), s.listGatewayFindings())
 	}
 	status.Verdict = api.NewVerdict(ft, findings)
 	status.Warnings = api.ListWarnings(status.Findings, status.Process())

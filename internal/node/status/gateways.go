@@ -72,7 +72,8 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport, isServing fu
 		t.pending[activity.SampleFailures] += max(0, r.Failures-previous.Failures)
 	}
 	read, write := r.Latencies.P99()
-	t.pending[activity.SampleReadP99] = max(t.pending[activity.SampleReadP99], int64(read*1e6)) // Seconds to microseconds
+	// Seconds to microseconds.
+	t.pending[activity.SampleReadP99] = max(t.pending[activity.SampleReadP99], int64(read*1e6))
 	t.pending[activity.SampleWriteP99] = max(t.pending[activity.SampleWriteP99], int64(write*1e6))
 	texts := []*string{&r.Host, &r.Listen, &r.Version, &r.Problem}
 	if p := r.Process; p != nil {

@@ -40,7 +40,8 @@ func (s *Reporter) SyncLastBackup(ctx context.Context) {
 
 // exchangeLastBackup ignores nodes that are down or run release 0.2.0 or earlier.
 func (s *Reporter) exchangeLastBackup(ctx context.Context, nodes []unkai.NodeID) {
-	for _, at := range lastBackupMethod.CallAll(ctx, s.RPC, nodes, s.Members.IsReachable, callTimeout, s.lastBackupAt.Load()) {
+	times := lastBackupMethod.CallAll(ctx, s.RPC, nodes, s.Members.IsReachable, callTimeout, s.lastBackupAt.Load())
+	for _, at := range times {
 		atomicutil.StoreMax(&s.lastBackupAt, at)
 	}
 }

@@ -47,7 +47,8 @@ func (s *Reporter) SlowOperations(ctx context.Context, threshold time.Duration) 
 			api.ErrBadRequest, threshold, activity.MinSlowThreshold)
 	}
 	out, ids := api.SlowLog{Operations: []api.SlowOperation{}}, top.NodeIDs()
-	for i, resp := range slowLogMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, slowLogMessage{Threshold: threshold}) {
+	responses := slowLogMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, slowLogMessage{Threshold: threshold})
+	for i, resp := range responses {
 		if resp == nil {
 			out.Unresponsive = append(out.Unresponsive, ids[i].String())
 			continue

@@ -61,7 +61,8 @@ func (l *ClientLimits) Validate() error {
 	errs.AddIf(l.RequestTimeout < minRequestTimeout, "request-timeout", "%v is less than %v",
 		l.RequestTimeout, minRequestTimeout)
 	errs.AddIf(len(l.FlushPrefix) > unkai.MaxKeyLen, "flush-prefix", "must have at most %d bytes", unkai.MaxKeyLen)
-	errs.AddIf(strings.ContainsFunc(l.FlushPrefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "flush-prefix",
+	isSpaceOrControl := func(r rune) bool { return r == ' ' || unicode.IsControl(r) }
+	errs.AddIf(strings.ContainsFunc(l.FlushPrefix, isSpaceOrControl), "flush-prefix",
 		"%q must not contain spaces or control characters",
 		l.FlushPrefix)
 	return errors.Join(errs...)

@@ -143,7 +143,10 @@ func (lines *Lines) AddItems(s *Store) {
 	lines.Add("items:1:mem_requested", s.Bytes)
 	lines.Add("items:1:reclaimed", s.Expired)
 	lines.Add("items:1:evicted", s.Evictions)
-	for _, zero := range []string{"age", "evicted_nonzero", "evicted_time", "evicted_unfetched", "evicted_active", "outofmemory", "tailrepairs"} {
+	alwaysZero := []string{
+		"age", "evicted_nonzero", "evicted_time", "evicted_unfetched", "evicted_active", "outofmemory", "tailrepairs",
+	}
+	for _, zero := range alwaysZero {
 		lines.Add("items:1:"+zero, 0)
 	}
 }
@@ -161,7 +164,10 @@ func (lines *Lines) AddSlabs(s *Store, commands map[string]int64) {
 	lines.Add("1:used_chunks", s.Items)
 	lines.Add("1:free_chunks", s.Tombstones)
 	lines.Add("1:free_chunks_end", 0)
-	for _, name := range []string{"get_hits", "cmd_set", "delete_hits", "incr_hits", "decr_hits", "cas_hits", "cas_badval", "touch_hits"} {
+	perClass := []string{
+		"get_hits", "cmd_set", "delete_hits", "incr_hits", "decr_hits", "cas_hits", "cas_badval", "touch_hits",
+	}
+	for _, name := range perClass {
 		lines.Add("1:"+name, commands[name])
 	}
 	lines.Add("active_slabs", 1)

@@ -336,7 +336,8 @@ func (m *Maintainer) findStaleEntries(
 		for _, t := range terms {
 			live[store.Candidate{Term: t, Hash: e.Hash}] = true
 		}
-		if len(e.Record.CausalMeta) == 0 && e.Record.Ballot != 0 { // Always-writable records merge, so they need no check
+		// Always-writable records merge, so they need no check.
+		if len(e.Record.CausalMeta) == 0 && e.Record.Ballot != 0 {
 			records = append(records, sweep.Tombstone{
 				Hash:   e.Hash,
 				Key:    slices.Clone(e.Key),

@@ -113,7 +113,8 @@ func (l *Lister) ListReadable(
 		return ReadablePage{}, err
 	}
 	unreadable := map[string]bool{}
-	for chunk := range slices.Chunk(m.uncertain, readBatchSize) { // Failed reads are slow, and the page limits the bytes
+	// Failed reads are slow, and the page limits the bytes.
+	for chunk := range slices.Chunk(m.uncertain, readBatchSize) {
 		bl.readKeys(m.keys, chunk, func(key []byte, _ error) { unreadable[string(key)] = true })
 		if err := keepAlive(); err != nil {
 			return ReadablePage{}, err

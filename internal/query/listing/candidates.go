@@ -111,7 +111,8 @@ func (l *Lister) appendChangedBuckets(dst []unkai.Bucket, e unkai.Epoch) []unkai
 }
 
 func (l *Lister) hasBuiltIndexes(q *queryRequest) bool {
-	return l.Indexes != nil && !slices.ContainsFunc(q.conditions, func(c indexCondition) bool { return !l.Indexes.IsBuilt(c.index) })
+	isUnbuilt := func(c indexCondition) bool { return !l.Indexes.IsBuilt(c.index) }
+	return l.Indexes != nil && !slices.ContainsFunc(q.conditions, isUnbuilt)
 }
 
 // collectHashes returns the hashes of the keys that may match all conditions, and the number of
@@ -257,7 +258,8 @@ func (l *Lister) lookUpKeys(n *keyLookup, hashes []uint64) error {
 		if !slices.Contains(top.Route(b).Members, l.Self) {
 			continue // Stale entries of a bucket that has moved to other nodes
 		}
-		err := l.Replica.Scan(b, replica.ScanOptions{Purpose: replica.ScanForListing, Ranges: ranges, OnCorrupt: replica.YieldCorrupt}, n.addKey)
+		options := replica.ScanOptions{Purpose: replica.ScanForListing, Ranges: ranges, OnCorrupt: replica.YieldCorrupt}
+		err := l.Replica.Scan(b, options, n.addKey)
 		if errors.Is(err, store.ErrCorrupt) { // Other replicas must respond for this bucket
 			n.excluded = append(n.excluded, b)
 			continue

@@ -35,7 +35,8 @@ type bucketListing struct {
 
 func (l *Lister) newBucketListing(query *unkai.List, q *listRequest, use purpose) *bucketListing {
 	request := *q
-	call := l.newQuorumCall(bucketrpc.MsgListKeys, l.View().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
+	firstBucket := l.View().Space().Bucket(q.hashes.First)
+	call := l.newQuorumCall(bucketrpc.MsgListKeys, firstBucket, q.prefixes, func(values bool) []byte {
 		return request.appendTo(nil, chooseFlags(query, use.content, values))
 	})
 	request.prefixes = call.top.RecordPrefixes(q.prefixes)
@@ -226,7 +227,8 @@ func (bl *bucketListing) resolveEventualKey(cursors []*recordCursor, listed *unk
 	allEqual, allEmpty := true, true
 	for _, r := range cursors {
 		if !r.isAt(listed) || r.current.flags&flagEventual == 0 {
-			allEqual = allEqual && r.member >= len(bl.route.CurrentReplicas()) // The new replicas of a migrating bucket may still lack it
+			// The new replicas of a migrating bucket may still lack it.
+			allEqual = allEqual && r.member >= len(bl.route.CurrentReplicas())
 			continue
 		}
 		allEmpty = allEmpty && len(r.current.items) == 0

@@ -123,7 +123,8 @@ func missingIndexError(table *topology.IndexTable, field string, prefixes [][]by
 	var others []string
 	for i := range table.Indexes {
 		x := &table.Indexes[i] // Mention only indexes within the prefixes, which the client may read
-		within := len(prefixes) == 0 || slices.ContainsFunc(prefixes, func(p []byte) bool { return bytes.HasPrefix(x.Prefix, p) })
+		coversPrefix := func(p []byte) bool { return bytes.HasPrefix(x.Prefix, p) }
+		within := len(prefixes) == 0 || slices.ContainsFunc(prefixes, coversPrefix)
 		if x.Field == field && within {
 			others = append(others, fmt.Sprintf("%q", x.Prefix))
 		}
@@ -245,7 +246,8 @@ func (f *queryPager) readBatch(keys []candidate) ([]unkai.Listed, error) {
 func (f *queryPager) addIfMatches(listed *unkai.Listed) {
 	for i := range f.where {
 		c := &f.where[i]
-		if !c.Matches(listed.Item.Value) && !slices.ContainsFunc(listed.Siblings, func(it unkai.Item) bool { return c.Matches(it.Value) }) {
+		siblingMatches := func(it unkai.Item) bool { return c.Matches(it.Value) }
+		if !c.Matches(listed.Item.Value) && !slices.ContainsFunc(listed.Siblings, siblingMatches) {
 			return
 		}
 	}

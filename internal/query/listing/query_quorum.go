@@ -143,7 +143,8 @@ func (v *queryQuorum) countBuilders(route *topology.Route) int {
 func (v *queryQuorum) recordResponse(id unkai.NodeID, resp *queryResponse) {
 	for b := int(v.first); b <= int(v.last); b++ {
 		route := v.top.Route(unkai.Bucket(b))
-		if i := slices.Index(route.Members, id); i >= 0 && route.Epoch <= resp.epoch && !resp.isExcluded(unkai.Bucket(b)) {
+		i := slices.Index(route.Members, id)
+		if i >= 0 && route.Epoch <= resp.epoch && !resp.isExcluded(unkai.Bucket(b)) {
 			v.responded[b] = v.responded[b].With(i)
 		}
 	}

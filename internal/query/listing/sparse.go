@@ -123,7 +123,8 @@ func (s *keySearch) visit(e *store.Entry, corrupt bool) bool {
 	s.scannedKeys++
 	s.scannedBytes += len(e.Key) + store.MaxRecordOverhead
 	canStopHere := !corrupt && e.Hash > s.first
-	if s.scannedKeys%keysPerClockCheck == 0 && canStopHere && time.Since(s.start) > 2*searchTimeout { // A very large bucket
+	// Only a very large bucket takes this long.
+	if s.scannedKeys%keysPerClockCheck == 0 && canStopHere && time.Since(s.start) > 2*searchTimeout {
 		s.covered, s.ended = e.Hash-1, true
 		return false
 	}

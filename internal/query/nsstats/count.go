@@ -122,7 +122,8 @@ func (c *Counter) isCurrent(q *CountRequest) bool {
 func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func() *replica.Hints) CountRequest {
 	top := c.Topology()
 	resp := CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: top.Epoch, Done: true}
-	stores := []*replica.Local{c.Replica}                    // Scan the replica first: it stores a record as a hint before dropping it
+	// Scan the replica first: it stores a record as a hint before dropping it.
+	stores := []*replica.Local{c.Replica}
 	for top.MayHaveEventualRecords() && hintStore() == nil { // The hint store is about to open
 		if wait.Sleep(ctx, hintsPollInterval) != nil {
 			resp.Error = stoppingMessage
@@ -139,7 +140,8 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func(
 		local.WaitForInFlight() // Wait for writes admitted under an earlier topology
 		for b := range top.Buckets {
 			latest, now := c.Topology(), c.Now()
-			err := local.Scan(unkai.Bucket(b), replica.ScanOptions{Purpose: replica.ScanForModeChange}, func(e *store.Entry, _ bool) bool {
+			options := replica.ScanOptions{Purpose: replica.ScanForModeChange}
+			err := local.Scan(unkai.Bucket(b), options, func(e *store.Entry, _ bool) bool {
 				if top.IsGroupName(e.Key) {
 					resp.Keys = min(resp.Keys+countMembers(latest, e, q.Prefix, now), MaxCount)
 				} else if isInNamespace(top, e.Key, q.Prefix) && hasVisibleValue(latest, e, now) {
@@ -198,5 +200,6 @@ func hasVisibleValue(top *topology.View, e *store.Entry, now int64) bool {
 		return !e.Record.Tombstone && !sweep.IsFlushed(top, e.Key, &e.Record) && isLive(e.Record.Item)
 	}
 	decoded, err := store.DecodeCausal(&e.Record)
-	return err != nil || slices.ContainsFunc(decoded.Siblings(nil, top.FlushOf(e.Key)), isLive) // An undecodable record may have one
+	// An undecodable record may have one.
+	return err != nil || slices.ContainsFunc(decoded.Siblings(nil, top.FlushOf(e.Key)), isLive)
 }

@@ -129,7 +129,8 @@ func (l *Log) Add(e api.Event) { l.store(e) }
 // store truncates e's long fields, sets its time, adds it to the recent events and returns it. If
 // e's class is full, the oldest event of that class is dropped.
 func (l *Log) store(e api.Event) api.Event {
-	for _, field := range []*string{&e.Action, &e.Target, &e.Detail, &e.Outcome, &e.Error, &e.User, &e.Client, &e.Gateway} {
+	fields := []*string{&e.Action, &e.Target, &e.Detail, &e.Outcome, &e.Error, &e.User, &e.Client, &e.Gateway}
+	for _, field := range fields {
 		if len(*field) > maxFieldLen {
 			*field = strings.ToValidUTF8((*field)[:maxFieldLen], "") + "…"
 		}

@@ -57,7 +57,8 @@ func (f Files) load() (*bundle, error) {
 	}
 	loaded := new(bundle)
 	var err error
-	if loaded.digest, err = f.computeDigest(); err != nil { // Hash first, so that the next poll notices a concurrent change.
+	// Hash first, so that the next poll notices a concurrent change.
+	if loaded.digest, err = f.computeDigest(); err != nil {
 		return nil, err
 	}
 	if f.Cert != "" {
@@ -119,7 +120,8 @@ func (f Files) loadKeyPair() (*tls.Certificate, error) {
 	out := &tls.Certificate{PrivateKey: key}
 	var chain [][]byte
 	for _, c := range certs {
-		if publicKey, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool }); out.Leaf == nil && ok && publicKey.Equal(c.PublicKey) {
+		publicKey, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool })
+		if out.Leaf == nil && ok && publicKey.Equal(c.PublicKey) {
 			out.Leaf = c
 		} else {
 			chain = append(chain, c.Raw)

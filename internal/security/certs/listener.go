@@ -158,7 +158,8 @@ func (l *Listener) negotiateTLS(c net.Conn) (net.Conn, error) {
 	}
 	t := tls.Server(c, l.cfg.TLS)
 	if err := t.HandshakeContext(context.Background()); err != nil {
-		if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil && slices.Contains(httpPrefixes, string(plain.RecordHeader[:])) {
+		plain, ok := errors.AsType[tls.RecordHeaderError](err)
+		if ok && plain.Conn != nil && slices.Contains(httpPrefixes, string(plain.RecordHeader[:])) {
 			_, _ = io.WriteString(c, tlsRequiredResponse)
 		}
 		return nil, err
@@ -215,7 +216,8 @@ func peekFirstByte(c net.Conn) (first byte, err error) {
 
 // logHandshakeFailure logs a warning, except for port probes and recently logged errors.
 func (l *Listener) logHandshakeFailure(c net.Conn, err error) {
-	closedByClient := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
+	closedByClient := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET)
 	closedByServer := errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded)
 	if closedByClient || closedByServer {
 		l.cfg.Log.Debug("connection closed during the TLS handshake",

@@ -21,7 +21,8 @@ var asciiOnly = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", 
 // decodePEM returns all blocks of a file. Unlike pem.Decode, it does not skip a malformed block.
 func decodePEM(file []byte) (blocks []*pem.Block, err error) {
 	const begin, end = "-----BEGIN", "-----END"
-	text := strings.ReplaceAll(asciiOnly.Replace(string(file)), "-----"+begin, "-----\n"+begin) // no newline between files
+	// Concatenated files may lack a newline between them.
+	text := strings.ReplaceAll(asciiOnly.Replace(string(file)), "-----"+begin, "-----\n"+begin)
 	var block bytes.Buffer
 	malformed := func() error {
 		return fmt.Errorf("PEM block %d is truncated or malformed", len(blocks)+1)

@@ -156,13 +156,15 @@ func (s *Store) checkTrust(old, next *bundle) error {
 		return setting.Errorf("tls-cert", "%s, issued by %s, is not trusted by --tls-ca: add its CA to that file on every node first, or add the missing intermediate: %w",
 			path, leaf.Issuer, err)
 	}
-	if old.verifyOwnCert(old.cert, x509.ExtKeyUsageServerAuth) == nil && next.verifyOwnCert(next.cert, x509.ExtKeyUsageServerAuth) != nil {
+	if old.verifyOwnCert(old.cert, x509.ExtKeyUsageServerAuth) == nil &&
+		next.verifyOwnCert(next.cert, x509.ExtKeyUsageServerAuth) != nil {
 		return setting.Errorf("tls-cert", "%s lacks serverAuth in its extendedKeyUsage", path)
 	}
 	if !s.usedForPeers.Load() {
 		return nil
 	}
-	if old.verifyOwnCert(next.cert, x509.ExtKeyUsageAny) != nil && next.verifyOwnCert(old.cert, x509.ExtKeyUsageAny) != nil {
+	if old.verifyOwnCert(next.cert, x509.ExtKeyUsageAny) != nil &&
+		next.verifyOwnCert(old.cert, x509.ExtKeyUsageAny) != nil {
 		return setting.Errorf("tls-ca", "%s and the certificate both changed to the CA %s, which other nodes may not "+
 			"trust yet; that file must list the old CA and the new CA on every node", s.settings.CA, leaf.Issuer)
 	}
@@ -319,7 +321,8 @@ func (s *Store) GatewayConfig(joinHosts []string) func(host string) *tls.Config 
 					return ExplainError(err)
 				}
 				hostErr := c.PeerCertificates[0].VerifyHostname(host)
-				if hostErr == nil || slices.ContainsFunc(joinHosts, func(k string) bool { return c.PeerCertificates[0].VerifyHostname(k) == nil }) {
+				isValidFor := func(k string) bool { return c.PeerCertificates[0].VerifyHostname(k) == nil }
+				if hostErr == nil || slices.ContainsFunc(joinHosts, isValidFor) {
 					return nil
 				}
 				return ExplainError(hostErr)

@@ -104,7 +104,8 @@ func (s *Server) handleSetSlowThreshold(w http.ResponseWriter, r *http.Request) 
 			return nil, fmt.Errorf("%w: the slow-operation threshold must be a positive number of seconds",
 				api.ErrBadRequest)
 		}
-		report, err := s.cfg.Cluster.SlowOperations(r.Context(), time.Duration(req.ThresholdSeconds*float64(time.Second)))
+		threshold := time.Duration(req.ThresholdSeconds * float64(time.Second))
+		report, err := s.cfg.Cluster.SlowOperations(r.Context(), threshold)
 		report.Operations = []api.SlowOperation{} // The operate permission does not allow reading all keys.
 		return report, err
 	})

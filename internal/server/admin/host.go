@@ -56,7 +56,8 @@ func localNames(machine, hostsFile string) []string {
 	names := slices.Clone(own)
 	for line := range strings.Lines(strings.ToLower(hostsFile)) {
 		line, _, _ = strings.Cut(line, "#")
-		if fields := strings.Fields(line); slices.ContainsFunc(fields, func(f string) bool { return slices.Contains(own, f) }) {
+		isOwn := func(f string) bool { return slices.Contains(own, f) }
+		if fields := strings.Fields(line); slices.ContainsFunc(fields, isOwn) {
 			names = append(names, fields[1:]...)
 		}
 	}

@@ -62,7 +62,8 @@ func (s *Server) handleJSON(w http.ResponseWriter, r *http.Request, v any, f fun
 		if r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != "" {
 			return nil, fmt.Errorf("%w: requests from browsers are not allowed on this route", api.ErrBadRequest)
 		}
-		if mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || mediaType != "application/json" {
+		mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
+		if err != nil || mediaType != "application/json" {
 			return nil, fmt.Errorf("%w: send JSON, with Content-Type: application/json", api.ErrBadRequest)
 		}
 		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxJSONBody))

@@ -47,6 +47,7 @@ var healthMetrics = []metric{
 func collectHealth(ch chan<- prometheus.Metric, s *api.Status) {
 	collectMetrics(ch, s, healthMetrics)
 	for _, n := range s.NodeHealth.Slow {
-		ch <- prometheus.MustNewConstMetric(slowNodeDesc, prometheus.GaugeValue, float64(1+boolToInt(n.Stalled)), n.Node, n.Cause)
+		severity := float64(1 + boolToInt(n.Stalled))
+		ch <- prometheus.MustNewConstMetric(slowNodeDesc, prometheus.GaugeValue, severity, n.Node, n.Cause)
 	}
 }

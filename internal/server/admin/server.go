@@ -308,7 +308,8 @@ func (s *Server) handleStatus(w http.ResponseWriter, r *http.Request) {
 		status := s.cfg.Status()
 		if query := r.URL.Query(); s.cfg.Confirm != nil && query.Has("confirm") {
 			confirmation := api.Confirmation{Probe: query.Has("probe"), Node: query.Get("node")}
-			s.setDeadlines(w, api.ConfirmTimeout, api.ConfirmTimeout) // An expired read deadline would cancel the request
+			// An expired read deadline would cancel the request.
+			s.setDeadlines(w, api.ConfirmTimeout, api.ConfirmTimeout)
 			if err := s.cfg.Confirm(r.Context(), &status, confirmation); err != nil {
 				return nil, err
 			}

@@ -98,5 +98,6 @@ func (c *conn) auditFlush(at int64, outcome, reason string) {
 	if c.s.cfg.FlushPrefix != nil { // It is empty if --flush-prefix equals the gateway's key prefix
 		target = cmp.Or(string(c.s.cfg.FlushPrefix), api.AllKeys)
 	}
-	c.Audit(api.Event{Action: "flush_all", Target: target, Detail: frontend.FormatFlushTime(at), Error: reason}, outcome)
+	event := api.Event{Action: "flush_all", Target: target, Detail: frontend.FormatFlushTime(at), Error: reason}
+	c.Audit(event, outcome)
 }

@@ -181,7 +181,9 @@ func (c *conn) statsSection(name string) (stats []frontend.Stat, ok bool) {
 		if c.s.Detail.Enabled.Load() {
 			detail = "yes"
 		}
-		stats = append(stats, frontend.Stat{Name: "stat_key_prefix", Value: frontend.PrefixDelimiter}, frontend.Stat{Name: "detail_enabled", Value: detail})
+		stats = append(stats,
+			frontend.Stat{Name: "stat_key_prefix", Value: frontend.PrefixDelimiter},
+			frontend.Stat{Name: "detail_enabled", Value: detail})
 	}
 	return stats, ok || name == ""
 }

@@ -27,7 +27,8 @@ func (c *conn) explainCrossSlot(reply resp.Value, names [][]byte) resp.Value {
 		return reply
 	}
 	var steps []string
-	if slices.ContainsFunc(names, func(name []byte) bool { return !bytes.Equal(hashtag.Tag(name), hashtag.Tag(names[0])) }) {
+	hasOtherTag := func(name []byte) bool { return !bytes.Equal(hashtag.Tag(name), hashtag.Tag(names[0])) }
+	if slices.ContainsFunc(names, hasOtherTag) {
 		steps = append(steps, "give the keys one {tag}")
 	}
 	if slices.ContainsFunc(names, func(name []byte) bool { return c.findGroup(name) == nil }) {

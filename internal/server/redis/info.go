@@ -104,7 +104,8 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 
 	w.startSection("Errorstats")
 	for _, r := range c.s.front.Refusals() {
-		w.add("unkai_refused_"+r.Command+"_"+r.Reason, fmt.Sprintf("count=%d,seconds_ago=%.0f,remedy=%s", r.Count, r.SecondsAgo, r.Remedy))
+		detail := fmt.Sprintf("count=%d,seconds_ago=%.0f,remedy=%s", r.Count, r.SecondsAgo, r.Remedy)
+		w.add("unkai_refused_"+r.Command+"_"+r.Reason, detail)
 	}
 
 	w.startSection("Cluster")

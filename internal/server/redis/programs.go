@@ -84,11 +84,14 @@ func (b *programBatch) groupByKey(procedures []*procedure) {
 func (s *Server) canRunInRound(procedures []*procedure) bool {
 	top := s.Topology()
 	place := top.LocateKey(s.clusterKey(procedures[0].key), new(unkai.Placement))
-	if place.IsEventual || !slices.ContainsFunc(procedures, (*procedure).mayWrite) || slices.ContainsFunc(procedures, (*procedure).isHuge) {
+	if place.IsEventual ||
+		!slices.ContainsFunc(procedures, (*procedure).mayWrite) ||
+		slices.ContainsFunc(procedures, (*procedure).isHuge) {
 		return false
 	}
 	id := s.Peers.Load().KeyCoordinator(top, place)
-	if bootID, ok := s.withoutScripts.Load(id); ok && bootID == s.Network.BootID(id) && slices.ContainsFunc(procedures, (*procedure).hasScript) {
+	bootID, ok := s.withoutScripts.Load(id)
+	if ok && bootID == s.Network.BootID(id) && slices.ContainsFunc(procedures, (*procedure).hasScript) {
 		return false
 	}
 	return top.SupportsPrograms() || s.AcceptsPrograms(id)
@@ -109,7 +112,8 @@ func (s *Server) sendPrograms(b *programBatch) {
 		replyBytes += command.Allowance(op)
 	}
 	// A reply must not fail after its procedure has taken effect, so its memory is reserved first.
-	if memory, n := b.programs[0].procedures[0].budget, frontend.ChargedBytes(replyBytes); memory.Acquire(n, s.shared.MaxBufferWait) {
+	memory, n := b.programs[0].procedures[0].budget, frontend.ChargedBytes(replyBytes)
+	if memory.Acquire(n, s.shared.MaxBufferWait) {
 		defer memory.Release(n)
 	} else {
 		b.Reject(frontend.ErrNoBufferMemory)

@@ -114,7 +114,8 @@ func (d *Directory) checkAddress(ctx context.Context) {
 	if host != "" && d.cfg.Fitness() != Unfit { // An unfit node may refuse connections
 		probers := d.cfg.listReachablePeers()
 		probers = probers[:min(len(probers), maxProbers)]
-		results := probeMethod.CallAll(ctx, d.cfg.RPC, probers, nil, probeTimeout+callTimeout, probeRequest{d.cfg.Redis})
+		request := probeRequest{d.cfg.Redis}
+		results := probeMethod.CallAll(ctx, d.cfg.RPC, probers, nil, probeTimeout+callTimeout, request)
 		cause = findProbeFailure(results, !d.cfg.IsTranslated)
 	}
 	if cause == "" {

@@ -124,10 +124,12 @@ func (d *Directory) askWitnesses(ctx context.Context) {
 	if len(rivals) == 0 {
 		return
 	}
-	agreements := peer.FanOut(ctx, d.cfg.listReachablePeers(), callTimeout, func(ctx context.Context, id unkai.NodeID) bool {
+	others := d.cfg.listReachablePeers()
+	agreements := peer.FanOut(ctx, others, callTimeout, func(ctx context.Context, id unkai.NodeID) bool {
 		response, err := witnessMethod.Call(ctx, d.cfg.RPC, id, witnessRequest{rivals})
 		if err != nil {
-			return errors.As(err, new(*peer.RemoteError)) // 0.6.0 and earlier lack the method, and must not block a switch
+			// 0.6.0 and earlier lack the method, and must not block a switch.
+			return errors.As(err, new(*peer.RemoteError))
 		}
 		return !response.ReachesAny
 	})

@@ -88,7 +88,8 @@ func (c *conn) runInfo([][]byte) resp.Value {
 		"sentinel_masters:1",
 		"sentinel_tilt:0",
 		fmt.Sprintf("master0:name=%s,status=%s,address=%s,slaves=%d,sentinels=%d",
-			c.directory.cfg.Name, status, net.JoinHostPort(c.ResolveAddress(v.master.Redis)), len(v.listReplicas()), 1+len(v.others)),
+			c.directory.cfg.Name, status, net.JoinHostPort(c.ResolveAddress(v.master.Redis)),
+			len(v.listReplicas()), 1+len(v.others)),
 		"",
 	}, "\r\n")))
 }
@@ -215,7 +216,8 @@ func (c *conn) listSentinels(v view) resp.Value {
 			flags = "s_down,sentinel,disconnected"
 		}
 		id := formatRunID(other.node)
-		entries = append(entries, resp.Map(toStrings("name", id, "ip", host, "port", port, "runid", id, "flags", flags)...))
+		fields := toStrings("name", id, "ip", host, "port", port, "runid", id, "flags", flags)
+		entries = append(entries, resp.Map(fields...))
 	}
 	return resp.Array(entries...)
 }

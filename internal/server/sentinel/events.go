@@ -59,7 +59,8 @@ func (c *conn) publishDifferences(old, v view, isReminder bool) {
 	group := "@ " + name + " " + c.formatAddress(v.master.Redis)
 	for _, m := range v.listReplicas() {
 		if channel := selectChannel(old.listReplicas(), m, member.servesClients, "+slave"); channel != "" {
-			c.publishEvent(channel, "slave", net.JoinHostPort(c.ResolveAddress(m.Redis)), c.formatAddress(m.Redis), group)
+			address := net.JoinHostPort(c.ResolveAddress(m.Redis))
+			c.publishEvent(channel, "slave", address, c.formatAddress(m.Redis), group)
 		}
 	}
 	for _, m := range v.others {

@@ -27,7 +27,10 @@ type Settings struct {
 // Validate returns a setting.Error for each invalid setting. redisListen is the Redis port's address.
 func (s *Settings) Validate(redisListen string) error {
 	var errs setting.Errors
-	for _, a := range []struct{ flag, addr string }{{"advertise-redis", s.AdvertiseRedis}, {"advertise-sentinel", s.AdvertiseSentinel}} {
+	addresses := []struct{ flag, addr string }{
+		{"advertise-redis", s.AdvertiseRedis}, {"advertise-sentinel", s.AdvertiseSentinel},
+	}
+	for _, a := range addresses {
 		errs.AddIf(a.addr != "" && s.Listen == "", a.flag, "requires --sentinel")
 		errs.AddIf(a.addr != "" && !isDialable(a.addr), a.flag, "%q is not a HOST:PORT that clients can connect to",
 			a.addr)

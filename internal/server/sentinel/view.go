@@ -22,7 +22,8 @@ func (m member) servesClients() bool { return !m.hasLapsed && m.Fitness == Fit }
 // looksLike reports whether clients see no difference between two states.
 func (m member) looksLike(other member) bool {
 	hasSameIdentity := m.node == other.node && m.Redis == other.Redis && m.Sentinel == other.Sentinel
-	return hasSameIdentity && m.hasRoles() == other.hasRoles() && m.isUp() == other.isUp() && m.servesClients() == other.servesClients()
+	return hasSameIdentity && m.hasRoles() == other.hasRoles() &&
+		m.isUp() == other.isUp() && m.servesClients() == other.servesClients()
 }
 
 func (v view) hasMaster() bool { return v.master.node != 0 }
@@ -35,7 +36,8 @@ func (v view) hasSameMaster(other view) bool {
 }
 
 func (v view) looksLike(other view) bool {
-	return v.hasSameMaster(other) && v.self.looksLike(other.self) && slices.EqualFunc(v.others, other.others, member.looksLike)
+	return v.hasSameMaster(other) && v.self.looksLike(other.self) &&
+		slices.EqualFunc(v.others, other.others, member.looksLike)
 }
 
 func (v view) listMembers() []member { return append([]member{v.self}, v.others...) }

@@ -94,7 +94,8 @@ func (r *ComparisonResult) WriteText(w io.Writer) error {
 		if ratio.TargetMet != nil {
 			status = map[bool]string{true: "reached", false: "missed"}[*ratio.TargetMet]
 		}
-		t.printf("%s\t%s\t%s\t%.2f\t%.2f-%.2f\t%s\t%s\n", ratio.Scenario, ratio.Server, ratio.Metric, ratio.Median, ratio.Min, ratio.Max, ratio.Target, status)
+		t.printf("%s\t%s\t%s\t%.2f\t%.2f-%.2f\t%s\t%s\n",
+			ratio.Scenario, ratio.Server, ratio.Metric, ratio.Median, ratio.Min, ratio.Max, ratio.Target, status)
 	}
 	t.printf("\nscenario\tserver\tper second\tp50 µs\tp99 µs\tserver CPU µs\tclient CPU µs\t(medians)\n")
 	for _, row := range r.medianMeasurements() {

@@ -180,7 +180,8 @@ func partitionByKey(ops []porcupine.Operation) [][]porcupine.Operation {
 }
 
 func isSameItem(a, b unkai.Item) bool {
-	return bytes.Equal(a.Value, b.Value) && a.Flags == b.Flags && a.CAS == b.CAS && a.Stale == b.Stale && a.Won == b.Won && a.Expiry == b.Expiry
+	return bytes.Equal(a.Value, b.Value) && a.Flags == b.Flags && a.CAS == b.CAS &&
+		a.Stale == b.Stale && a.Won == b.Won && a.Expiry == b.Expiry
 }
 
 // These are placeholders for an unknown CAS unique: unknownCAS compares above all others, and

@@ -94,7 +94,8 @@ func (t *Target) restoreNamespaceSettings(ctx context.Context, want, have *backu
 	for _, saved := range want.Namespaces {
 		if t.placeholders[saved.Prefix] != 0 {
 			t.applyNamespaceSettings(ctx, saved)
-		} else if current := findSavedNamespace(have, saved.Prefix); current != nil && current.NamespaceSettings != saved.NamespaceSettings {
+		} else if current := findSavedNamespace(have, saved.Prefix); current != nil &&
+			current.NamespaceSettings != saved.NamespaceSettings {
 			t.notef("keeping the settings of namespace %q; the backup has %s", saved.Prefix,
 				cmp.Or(api.FormatNamespaceFlags(api.NamespaceSettings(saved.NamespaceSettings)), "no limits"))
 		}

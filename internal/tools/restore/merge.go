@@ -141,8 +141,10 @@ func (m *Merger) RecordDeleted(key []byte) {
 func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) (err error) {
 	switch {
 	case m.undecided.count > 0:
-		err = fmt.Errorf("kept the cluster's value for %d of the keys, although the backup's may be newer; for example: %q\n"+
-			"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s'", m.undecided.count, m.undecided.examples, api.AcknowledgeCommand)
+		err = fmt.Errorf(
+			"kept the cluster's value for %d of the keys, although the backup's may be newer; for example: %q\n"+
+				"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s'",
+			m.undecided.count, m.undecided.examples, api.AcknowledgeCommand)
 	case coversAllKeys:
 		err = m.Target.admin.RecordBackupMerged(ctx)
 	}

@@ -162,7 +162,8 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		case !fits:
 			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2",
 				formatNamespace(saved)))
-		case hasDefaultMode(ns, have) && ns.NamespaceSettings == (backup.NamespaceSettings{}): // The target's default is the same.
+		// The target's default is the same.
+		case hasDefaultMode(ns, have) && ns.NamespaceSettings == (backup.NamespaceSettings{}):
 		default:
 			missing = append(missing, ns)
 			if ns != saved {
@@ -241,7 +242,8 @@ func (t *Target) restoreIndexes(ctx context.Context, want, have *backup.Settings
 			continue
 		}
 		what := fmt.Sprintf("the index on field %q of prefix %q", x.Field, x.Prefix)
-		if err := applySetting(ctx, t, what, t.admin.ChangeIndex, api.IndexRequest{Action: "add", Prefix: x.Prefix, Field: x.Field}); err != nil {
+		req := api.IndexRequest{Action: "add", Prefix: x.Prefix, Field: x.Field}
+		if err := applySetting(ctx, t, what, t.admin.ChangeIndex, req); err != nil {
 			t.skipped = append(t.skipped, err)
 			continue
 		}

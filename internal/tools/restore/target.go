@@ -120,7 +120,8 @@ func (t *Target) tryConnect(ctx context.Context) (cluster string, err error) {
 	// On an open cluster, --login may name a user that this restore has yet to create.
 	if l := t.Client.Login; l != nil && !l.IsSingleNode() {
 		users, _, err := t.Client.WithLogin(nil).Users(ctx)
-		if err == nil && !users.AuthRequired && !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.Name == l.Name }) {
+		isLoginUser := func(u api.User) bool { return u.Name == l.Name }
+		if err == nil && !users.AuthRequired && !slices.ContainsFunc(users.Users, isLoginUser) {
 			t.admin.Login = nil
 		}
 	}
@@ -174,7 +175,8 @@ func (t *Target) readStats(ctx context.Context, endpoint string) (map[string]str
 	}
 	host, port, err := net.SplitHostPort(stats["http"])
 	switch {
-	case err != nil, adminclient.IsLoopback(stats["http"]) && !adminclient.IsLoopback(remote): // off, or closed to this machine
+	// The HTTP port is off, or closed to this machine.
+	case err != nil, adminclient.IsLoopback(stats["http"]) && !adminclient.IsLoopback(remote):
 		stats["http"] = ""
 	case host == "" || net.ParseIP(host).IsUnspecified():
 		host, _, _ = net.SplitHostPort(remote) // the connection succeeded, so it is valid

@@ -54,7 +54,8 @@ func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) 
 				Prefixes:     u.Prefixes,
 				PasswordHash: u.PasswordHash,
 			}
-			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, humanize.Printable(strings.Join(u.Permissions, ","))), t.admin.ChangeUser, req)
+			what := fmt.Sprintf("user %q (%s)", u.Name, humanize.Printable(strings.Join(u.Permissions, ",")))
+			err := applySetting(ctx, t, what, t.admin.ChangeUser, req)
 			if errcode.IsUnknownField(err) {
 				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'",
 					u.Name, t.Client.Address)
@@ -74,7 +75,8 @@ func (t *Target) requireAuth(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.HasPassword && slices.Contains(u.Permissions, "operate") }) {
+	isOperator := func(u api.User) bool { return u.HasPassword && slices.Contains(u.Permissions, "operate") }
+	if !slices.ContainsFunc(users.Users, isOperator) {
 		return errors.New("cannot require authentication: no user has a password and the operate permission; add one with 'unkai user add'")
 	}
 	if l := t.Client.Login; l != nil {

@@ -82,7 +82,9 @@ func (c *httpClient) writeKey(key, value, etag string) unkai.Result {
 		return unkai.Result{Status: unkai.OK}
 	case code == http.StatusPreconditionFailed, code == http.StatusNotFound:
 		return unkai.Result{Status: unkai.Exists}
-	case code < http.StatusInternalServerError, code == http.StatusServiceUnavailable, code == http.StatusInsufficientStorage:
+	case code < http.StatusInternalServerError,
+		code == http.StatusServiceUnavailable,
+		code == http.StatusInsufficientStorage:
 		return unkai.Result{Status: unkai.Failed, Err: statusError(code, body)}
 	}
 	return unkai.Result{Status: unkai.InDoubt, Err: statusError(code, body)}

@@ -29,7 +29,8 @@ func rewriteSource(source []byte) (out []byte, alias gotoAlias) {
 		token := rest[:measureToken(rest)]
 		rest = rest[len(token):]
 		switch {
-		case bytes.HasPrefix(token, []byte("--")) && measureLongBracket(token[2:]) == 0, token[0] == '\f', token[0] == '\v':
+		case bytes.HasPrefix(token, []byte("--")) && measureLongBracket(token[2:]) == 0,
+			token[0] == '\f', token[0] == '\v':
 			out = append(out, ' ')
 		case string(token) == "goto":
 			out = append(out, alias...)

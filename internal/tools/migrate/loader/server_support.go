@@ -43,7 +43,8 @@ func (l *Loader) supportFor(r *records.Record) serverSupport {
 	}
 	deadline := time.Now().Add(l.cfg.RetryTimeout)
 	for i := 0; l.support == supportUnknown && l.ctx.Err() == nil; i++ {
-		hasSiblings, hasTerms, err := netclient.ProbeValueSupport(l.ctx, &l.cfg.Client, l.cfg.Endpoints[i%len(l.cfg.Endpoints)])
+		endpoint := l.cfg.Endpoints[i%len(l.cfg.Endpoints)]
+		hasSiblings, hasTerms, err := netclient.ProbeValueSupport(l.ctx, &l.cfg.Client, endpoint)
 		switch {
 		case err == nil && hasTerms:
 			l.support = supportTerms

@@ -226,7 +226,8 @@ func (w *worker) hasAllValues(req *request) bool {
 func (w *worker) classifyFailure(req *request, err error) error {
 	reply, isReply := errors.AsType[*netclient.ServerError](err)
 	switch {
-	case errors.Is(err, netclient.ErrLoginRequired), isReply && strings.HasPrefix(reply.Reply, "CLIENT_ERROR authentication"):
+	case errors.Is(err, netclient.ErrLoginRequired),
+		isReply && strings.HasPrefix(reply.Reply, "CLIENT_ERROR authentication"):
 		return fatalError{fmt.Errorf("%s: %w", w.endpoint, errUnauthenticated)}
 	case errors.Is(err, netclient.ErrUnexpectedReply):
 		return fatalError{err}

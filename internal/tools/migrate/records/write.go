@@ -45,7 +45,8 @@ func appendItem(b []byte, it *unkai.Item) []byte {
 	}
 	if it.Expiry != 0 {
 		b = append(b, `,"expires":"`...)
-		b = append(time.UnixMilli(min(it.Expiry, maxExpiry)).UTC().AppendFormat(b, "2006-01-02T15:04:05.999Z07:00"), '"')
+		expires := time.UnixMilli(min(it.Expiry, maxExpiry)).UTC()
+		b = append(expires.AppendFormat(b, "2006-01-02T15:04:05.999Z07:00"), '"')
 	}
 	return b
 }

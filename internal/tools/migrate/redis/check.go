@@ -142,7 +142,8 @@ func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bo
 		})
 	}
 	if len(oneKeyOnly) > 0 {
-		a.Warnings = append(a.Warnings, "clients use "+strings.Join(oneKeyOnly, ", ")+", which Unkai refuses with more than one key, "+
+		a.Warnings = append(a.Warnings, "clients use "+strings.Join(oneKeyOnly, ", ")+
+			", which Unkai refuses with more than one key, "+
 			"unless the keys share a {tag} and you run 'unkai namespace set PREFIX --hash-tags'")
 	}
 	if len(calls) == 0 {
@@ -166,7 +167,8 @@ func (a *Assessment) checkSentinel(c *conn) error {
 		a.Unseen = append(a.Unseen, "whether only Sentinel uses pub/sub, because the source rejects PUBSUB CHANNELS")
 		return nil
 	}
-	if err != nil || !slices.ContainsFunc(channels.Elems, func(v resp.Value) bool { return string(v.Bytes) == "__sentinel__:hello" }) {
+	isSentinelChannel := func(v resp.Value) bool { return string(v.Bytes) == "__sentinel__:hello" }
+	if err != nil || !slices.ContainsFunc(channels.Elems, isSentinelChannel) {
 		return err
 	}
 	a.Flags = append(a.Flags, NeededFlag{
@@ -194,7 +196,8 @@ func (a *Assessment) checkClients(info serverInfo, defaultMaxConns int) {
 }
 
 func (a *Assessment) checkServer(info serverInfo) {
-	if limit, policy := info["maxmemory"], info["maxmemory_policy"]; limit != "" && limit != "0" && policy != "noeviction" {
+	limit, policy := info["maxmemory"], info["maxmemory_policy"]
+	if limit != "" && limit != "0" && policy != "noeviction" {
 		a.Warnings = append(a.Warnings,
 			"the source evicts keys, but Unkai does so only in a cache namespace; see docs/CACHES.md")
 	}

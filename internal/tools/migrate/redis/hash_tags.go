@@ -57,8 +57,9 @@ func suitsPrefix(c byte) bool { return c > ' ' && c <= '~' && c != '\'' && c != 
 func (s *tagSample) listAdvice(maxValue int) (advice []string) {
 	for _, database := range slices.Sorted(maps.Keys(s.databases)) {
 		keys := s.databases[database]
-		advice = append(advice, fmt.Sprintf("%d of the sampled keys have a {tag}; if clients use several of them in one request, "+
-			"run this before the import: unkai namespace set '%s' --hash-tags", keys.count, keys.prefix))
+		advice = append(advice, fmt.Sprintf(
+			"%d of the sampled keys have a {tag}; if clients use several of them in one request, "+
+				"run this before the import: unkai namespace set '%s' --hash-tags", keys.count, keys.prefix))
 		largest := slices.MaxFunc(slices.Sorted(maps.Keys(keys.groupSizes)), func(a, b string) int {
 			return keys.groupSizes[a] - keys.groupSizes[b]
 		})
