@@ -7,7 +7,8 @@
 //   - A damaged node cannot use its store, and does not serve. A corrupt node serves, but cannot read some records.
 //     An impaired node has an [Impairment].
 //   - A recovery (unkai recover) returns the surviving nodes to service after a loss that the quorums do not
-//     tolerate. Package cluster/recovery implements it, and [DataLoss] lists what it could not restore.
+//     tolerate. Package cluster/recovery implements it, and [DataLoss] lists what it could not restore. Package
+//     core/disaster defines exact, suspect and lost buckets.
 package api
 
 import (

@@ -3,7 +3,8 @@
 //
 // A backup is divided into parts, each of which holds the keys of one range of hashes. A part is a sequence of
 // checksummed frames (Writer, Reader). Source fetches parts from the nodes, Updater writes them to a Directory, and
-// Iterator reads the keys of a directory or a stream. A Series keeps snapshots of a Directory.
+// Iterator reads the keys of a directory or a stream. A Series keeps snapshots of a Directory. Package
+// core/disaster defines suspect and lost buckets.
 //
 // # Terms
 //

@@ -21,6 +21,6 @@
 // A command runs on one goroutine, and app has no lock. Other goroutines do work such as waiting for a
 // signal, starting a server or running a backup. An adminclient.Client is safe for concurrent use.
 //
-// Package render formats shared output. Packages top and devcluster implement 'unkai top' and
-// 'unkai dev'.
+// Package api defines the terms of the reports. Package render formats shared output. Packages top and devcluster
+// implement 'unkai top' and 'unkai dev'.
 package cli

@@ -25,7 +25,6 @@
 //   - A spare is an empty node that waits to be attached automatically, and can replace a dead one.
 //   - A receiver is a node that gets new buckets in a job.
 //   - A wave is the buckets that migrate at the same time.
-//   - A drained node is a leaving node whose buckets have all moved to others ([topology.View.IsDrained]).
 //   - A load is a node's report of its storage use and connections ([NodeReport]).
 //
 // # Concurrency

@@ -10,9 +10,8 @@ import (
 	"unkai/internal/monitor/retries"
 )
 
-// A flush (flush_all) is a topology change: it records an epoch, and the records of earlier epochs then count as
-// absent. A scheduled flush is stored in the topology until it is due. It must not remove late writes
-// ([causal.LateWrites]); see docs/decisions/clearing-a-prefix.md.
+// This file commits flushes ([topology.FlushTable]). A scheduled flush is stored in the topology until it is due.
+// It must not remove late writes ([causal.LateWrites]); see docs/decisions/clearing-a-prefix.md.
 //
 // Config.PredictLateWrites selects the unreachable nodes.
 

@@ -4,13 +4,12 @@
 //
 // # Terms
 //
-//   - A survivor is a member that takes part in a recovery. The other members are lost, or awaited if they
-//     may still start from a snapshot.
+//   - Package core/disaster defines survivors, inventories, and exact, suspect and lost buckets. A member that is
+//     not a survivor is lost, or awaited if they may still start from a snapshot.
 //   - A request (disaster.Request) names the survivors of one attempt. Its random ID becomes the cluster's
 //     handshake ID, which fences the lost nodes. A request is pending on a node from step 1 to step 5.
 //   - A survey collects a report from every reachable member, in order to create a request.
-//   - An inventory summarizes a survivor's store, with a digest and the bounds of each bucket. A preview is an
-//     inventory for which the store was not read.
+//   - A preview is an inventory for which the store was not read.
 //   - To salvage a store is to make a damaged one usable with the records that are still readable.
 //   - A page is the records of one bucket in a range of key hashes.
 //   - A bucket's bounds are its minimum ballot and its watermark, which stand for its purged tombstones.

@@ -1,10 +1,10 @@
 // Package bulkdelete removes all keys with a prefix, on a node or a gateway. See
 // docs/decisions/clearing-a-prefix.md.
 //
-// There are two methods. A flush is one topology change that hides all earlier records of the prefix. A delete
-// lists the keys and deletes them. If it cannot check every replica of always-writable keys, it falls back to a
-// flush where that is possible, and otherwise fails. A [Survey] supplies the facts for that check. The check is
-// needed because a single replica or hint may hold the only copy of such a key.
+// There are two methods. A flush of the prefix ([topology.FlushTable]) takes one topology change. A delete lists
+// the keys and deletes them. If it cannot check every replica of always-writable keys, it falls back to a flush
+// where that is possible, and otherwise fails. A [Survey] supplies the facts for that check. The check is needed
+// because a single replica or hint may hold the only copy of such a key.
 //
 // The package starts no goroutines. Deleter.mu is never held during a call to another package.
 package bulkdelete
