@@ -10,9 +10,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// A bucket migrates in three steps, and each step is a topology change. When the bucket starts, writes also go to the
-// new replicas (the joining set), and the current replicas copy their records there. When it switches, reads go to the
-// new replicas, and the old ones become the leaving set. When it is released, writes stop going to the leaving set.
+// This file starts, switches and releases migrating buckets, in the steps that package topology lists. Each step is
+// a topology change.
 
 const (
 	// While nodes have clients, 1/waveDivisor of the buckets migrate at once. Requests to a
