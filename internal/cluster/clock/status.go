@@ -123,8 +123,8 @@ func (c *Clock) Status() api.ClockStatus {
 	}
 	switch {
 	case f.unverified:
-		problems := append(wrong, "no majority of clocks agrees on the time, so keys may expire late")
-		out.Problem = strings.Join(problems, "; ") + ": " + unverifiedHint
+		wrong = append(wrong, "no majority of clocks agrees on the time, so keys may expire late")
+		out.Problem = strings.Join(wrong, "; ") + ": " + unverifiedHint
 	case len(wrong) > 0:
 		out.Problem = "clock skew: " + strings.Join(wrong, "; ") + ": " + c.chooseHint()
 	}
