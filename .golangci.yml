@@ -86,6 +86,11 @@ linters:
         - ifElseChain   # a chain of two is easier to read than a switch
         - singleCaseSwitch
 
+    # .ci/run enables lll only for the lines that have changed since the limit was introduced.
+    lll:
+      line-length: 120
+      tab-width: 4
+
     revive:
       rules:
         - name: exported
@@ -106,6 +111,9 @@ linters:
       # Allow doc comments of the form "Name: description" as well as "Name is …".
       - linters: [revive]
         text: should be of the form
+      # A long string stays whole, so that a search for a message finds it.
+      - linters: [lll]
+        source: '"(?:[^"\\]|\\.){80,}"|`[^`]{80,}`'
       - path: _test\.go
         linters: [revive]
         text: "package-comments|exported"
