@@ -26,7 +26,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/errcode"
-	"unkai/internal/node/status"
+	nodestatus "unkai/internal/node/status"
 )
 
 // clusterRoutes are the routes below /v1/ that describe the cluster. None returns a value or a secret.
@@ -42,7 +42,7 @@ const (
 	maxConcurrent = 16
 	// processTimeout exceeds the time for which a node waits for a gateway. The summary can therefore give the
 	// node's error instead of a bare timeout.
-	processTimeout = status.GatewayTimeout + 10*time.Second
+	processTimeout = nodestatus.GatewayTimeout + 10*time.Second
 )
 
 // Collector writes one archive.
