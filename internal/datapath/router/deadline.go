@@ -23,6 +23,7 @@ import (
 
 const (
 	// startWindow is how long after a request's timestamp the receiver may start the write.
+	// A longer window delays the retry at another node, and a shorter one fails writes that were only delayed.
 	startWindow = 500 * time.Millisecond
 	// maxExtension limits the extra time for a slow node. It also delays failover.
 	maxExtension = time.Second
@@ -37,8 +38,8 @@ const (
 type timestamp uint64
 
 const (
-	// The boot ID is the low bits of the start time in microseconds. It tells the timestamps of a restarted
-	// node from those of its predecessor. The other 40 bits last for 34 years.
+	// A clock's boot ID is the low bits of its start time in microseconds, and is unrelated to that of package peer.
+	// It tells the timestamps of a restarted node from those of its predecessor. The other 40 bits last for 34 years.
 	bootIDBits = 24
 	timeBits   = 64 - bootIDBits
 	timeMask   = 1<<timeBits - 1
