@@ -259,7 +259,7 @@ type Result struct {
 	// client had already won it.
 	Won, WonBefore bool
 	// Fetched is true if the item was read before, and Accessed is the last access time in Unix
-	// seconds. One node tracks both in memory; they are not stored with the item.
+	// seconds. One node tracks both in memory; they are not stored with the item. They are its access metadata.
 	Fetched  bool
 	Accessed uint32
 	// Err is the cause of a Failed or InDoubt status.

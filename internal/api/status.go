@@ -5,8 +5,7 @@
 // terms. This package also uses these terms:
 //
 //   - A damaged node cannot use its store, and does not serve. A corrupt node serves, but cannot read some records.
-//     An impaired node has an [Impairment]. A retired node has no buckets left, but stays a member because it may
-//     store the only copy of some writes (topology.Topology.HandoffPending).
+//     An impaired node has an [Impairment]. [topology.Topology.RetiredNodes] defines retired nodes.
 //   - A recovery (unkai recover) returns the surviving nodes to service after a loss that the quorums do not
 //     tolerate. Package cluster/recovery implements it, and [DataLoss] lists what it could not restore. Package
 //     core/disaster defines exact, suspect and lost buckets.

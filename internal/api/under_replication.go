@@ -53,8 +53,7 @@ func findUnderReplication(top *topology.Topology, isAlive func(unkai.NodeID) boo
 	return out
 }
 
-// DescribeRetired explains the state of a retired node: an unreachable one whose buckets have moved to other
-// nodes. See FaultTolerance.HandoffPending.
+// DescribeRetired explains the state of a retired node. See FaultTolerance.HandoffPending.
 func (ft *FaultTolerance) DescribeRetired(id string) string {
 	text := "node " + id + " stores no buckets. If it returns, it hands off its writes to always-writable keys and leaves. " +
 		"Until then, tombstones of such keys use space"

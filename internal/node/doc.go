@@ -11,7 +11,7 @@
 //   - The phase says why a starting or stopping instance does not serve, and is otherwise "". A running instance
 //     can still reject requests (keyService.isReady).
 //   - Other replicas cover a store or a bucket if they hold every acknowledged write that it has ([recovery.Coverage]).
-//   - A store's generation is a number that only grows. It reveals an older copy of the store.
+//   - Package disk defines a store's generation, which reveals an older copy of the store.
 //
 // # Startup
 //

@@ -10,7 +10,7 @@
 //     promises. Only a peer can detect that: it knows a later announcement of the node than the directory does.
 //   - A node that reaches no peer at a restart is in quarantine until one has confirmed that its directory is
 //     not stale.
-//   - A boot ID identifies one process of a node.
+//   - Package peer defines boot IDs.
 //   - To rejoin is to start a new, empty incarnation.
 //   - A heartbeat round is one pass of the heartbeat loop. It normally runs once per second.
 //   - A mirror is a second copy of a manager's file, next to it.

@@ -4,10 +4,13 @@
 //
 // # Terms
 //
-//   - Package core/disaster defines survivors, inventories, and exact, suspect and lost buckets. A member that is
-//     not a survivor is lost, or awaited if they may still start from a snapshot.
+//   - Package core/disaster defines survivors, inventories, snapshots, awaited nodes, and exact, suspect and lost
+//     buckets. A member that is neither a survivor nor awaited is lost.
+//   - Package membership defines seeds, the address book, announcements and the quarantine.
+//   - A store's [disaster.Condition] states how far its records can be trusted.
 //   - A request (disaster.Request) names the survivors of one attempt. Its random ID becomes the cluster's
-//     handshake ID, which fences the lost nodes. A request is pending on a node from step 1 to step 5.
+//     handshake ID. A request is pending on a node from step 1 to step 5.
+//   - A lost node is fenced once its handshake ID is outdated: it can no longer connect to the survivors.
 //   - A survey collects a report from every reachable member, in order to create a request.
 //   - A preview is an inventory for which the store was not read.
 //   - To salvage a store is to make a damaged one usable with the records that are still readable.

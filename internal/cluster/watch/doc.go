@@ -2,6 +2,8 @@
 // a Server, and each gateway runs a Watcher. The same messages carry a gateway's flushes, key
 // listings, statistics requests and periodic reports of its counters.
 //
+// Package clock defines the cluster time. It steps when it jumps or changes its confidence ([clock.Clock.Steps]).
+//
 // # Steps
 //
 //  1. The Watcher connects to the --join addresses and keeps a long poll open to up to two nodes.

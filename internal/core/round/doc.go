@@ -16,6 +16,8 @@
 //   - A try is one pass from loading the [View] to the round's end or to a failure.
 //   - A rival is another coordinator that runs a round on the same key.
 //   - A shortcut is a proposal without a separate phase 1.
+//   - [Beliefs] are what the node assumes about the other nodes. Safety does not depend on them.
+//   - A [Version] identifies one accepted value, so replicas can compare values without sending them.
 //   - A value is chosen when a write quorum has accepted it at one ballot.
 //   - The base is the record to which the operations are applied. A write-back is an accept of the unchanged base.
 //   - A ballot is unsettled if a write quorum or the local replica may lack its proposal.

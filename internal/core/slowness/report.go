@@ -11,11 +11,14 @@
 //   - A neighbor is one of the few peers that a process compares others with. A suspect is a peer that it probes
 //     because the peer may be slow (select.go).
 //   - A gauge turns the delays of one disk or peer into a score, and the score into a verdict (gauge.go).
+//   - A delay is compared with a reference, the median delay of other nodes, and with the noise, the delay that
+//     waiting for a CPU explains.
+//   - A verdict's [Cause] is the node's disk, its CPU or its link.
 //   - An accusation is a peer's report that this node is slow.
 //   - A notice is a node's finding about itself, which probes relay to all processes (notice.go).
 //   - A stalled node is so slow that it cannot acknowledge writes in time.
 //   - A starved process waits for a CPU longer than its own work explains (scheduling.go).
-//   - A boot ID identifies one process of a node.
+//   - Package peer defines boot IDs.
 package slowness
 
 import (

@@ -52,8 +52,9 @@ func (t *Topology) HandoffPending() []unkai.NodeID {
 	return t.DrainedNodes()
 }
 
-// RetiredNodes is like HandoffPending, but also returns the nodes of earlier jobs while a job runs.
-// No quorum includes a retired node, so its absence is not a failure.
+// RetiredNodes returns the retired nodes. A retired node is drained, but stays a member because it may store the
+// only copy of some writes. No quorum includes it, so its absence is not a failure.
+// Unlike HandoffPending, RetiredNodes also returns the nodes of earlier jobs while a job runs.
 func (t *Topology) RetiredNodes() []unkai.NodeID {
 	if !t.HasEventualKeys() {
 		return nil

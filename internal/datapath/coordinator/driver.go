@@ -44,7 +44,9 @@ type driver struct {
 	// scratch holds new values. The item may alias one buffer while the next value is built in the
 	// other, so any number of appends needs only two.
 	scratch [2][]byte
-	staged  []byte // The value of an accept that is sent in two stages
+	// staged holds the value of an accept that goes to the remaining replicas first, and later to the others,
+	// because this node's replica is migrating away (round.CompleteAccept).
+	staged []byte
 }
 
 // runningRound is the part of a driver that belongs to one round. It is zero between rounds.

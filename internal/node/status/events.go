@@ -109,7 +109,6 @@ func (s *EventReporter) NodeAddress(id unkai.NodeID) string {
 }
 
 // WatchNodes adds an event whenever a member goes down or comes back, until ctx ends.
-// A boot ID identifies one run of a node's process.
 func (s *EventReporter) WatchNodes(ctx context.Context) {
 	// The boot ID of each member that this node has reached, or 0 while the member is down. A new
 	// boot ID reveals a restart between two checks.

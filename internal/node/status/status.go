@@ -1,6 +1,18 @@
 // Package status builds a node's reports about itself and its cluster, for the admin API, the
 // metrics and the memcached command "stats".
 //
+// # Terms
+//
+//   - Package api defines findings, impairments and the next step. To judge a status is to set its [api.Verdict].
+//   - Package slowness defines slow and stalled nodes, and package membership the quarantine.
+//   - The [Advisor] chooses the next step, and the [SelfCheck] finds this node's impairments.
+//   - A split is another cluster at a --join address ([membership.SplitDetector]).
+//   - Nodes cannot call gateways. Each gateway sends reports, and receives requests in the replies.
+//   - The roster lists the gateways that should be running (gateway_roster.go).
+//   - A restart check decides whether a node can restart safely (restart.go).
+//
+// # Timeouts and locks
+//
 // A cluster-wide report sends an RPC to the nodes and waits up to a second. Nodes that do not
 // respond are listed in the report or left out, and do not fail it. The lock of the history
 // cache is held during the RPCs, so concurrent callers share one result. The gateway table has its

@@ -13,17 +13,18 @@
 //   - A commit group is the set of writes that share one Pebble batch and one fsync. In this package, a batch is
 //     always Pebble's.
 //   - An eager write is one without store.Write.LazySync. It wakes the committer at once.
-//   - A shard is one of 64 parts of the key space, with its own lock, write buffers and cache.
+//   - A shard is one of 64 subsets of the keys, with its own lock, write buffers and cache.
 //   - A write buffer holds pending writes. Each shard has one for queued writes and one for those in flight.
 //   - The memory tier is everything in front of Pebble: the shards and the runs.
 //   - A run is a sorted list of new records from WriteNew, which bypasses the shards' buffers.
+//   - A key space is the Pebble keys with one first byte: metadata, records, index terms or the due index.
 //   - A stored record is the encoding that Pebble and the memory tier hold.
 //   - A split record is stored as a header and a body, which holds the value. See split.go.
 //   - A separated value is one that Pebble stores in a blob file, outside the SSTables.
 //   - The generation is a number that the node advances at each start, and periodically while it runs. With
 //     the commit number it forms the store's position, which reveals an outdated store. See position.go.
-//   - The reserve is the free disk space below which the store is full. The ballast is a set of
-//     files that holds a part of the reserve. Pressure measures how little of it is left.
+//   - The reserve is the free disk space below which the store is full. The ballast (package pebblefs)
+//     holds a part of the reserve. Pressure measures how close the store is to rejecting all writes.
 //   - A space sample is a reading of the free space and of Pebble's metrics. spaceMonitor takes one
 //     every 250 ms, and more often during fast writes.
 //   - Garbage is the space of replaced and deleted values. A rewrite pass compacts all keys to free
@@ -31,7 +32,7 @@
 //   - An evacuation writes the live values of a corrupt blob file again, so that Pebble can delete the file. See
 //     blob_evacuate.go.
 //   - A record or block is corrupt if it cannot be read. A store is damaged if it may lack a synced
-//     write. See DamageError.
+//     write. See DamageError. A salvage makes a damaged store usable with its readable records (salvage.go).
 //
 // # Writes and reads
 //

@@ -11,6 +11,8 @@
 //
 // # Terms
 //
+//   - A segment is one mapping of memory, which the pool divides into pages (pool.go).
+//   - An allocation's priority determines how much of the memory limit it may use (pool.go).
 //   - A loc is the 32-bit address of a slot within its shard (slab.go).
 //   - A tag is the 31 bits of a key's hash that follow the bits of its bucket and partition.
 //   - A payload is a record's value followed by its causal metadata.

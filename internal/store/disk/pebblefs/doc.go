@@ -12,6 +12,7 @@
 //   - The store fails after an error on a critical file, among other causes. Guard then discards all changes.
 //   - A placeholder stands for a file that was not created because the store has failed.
 //   - The ballast is a set of files that only occupy space. A write that finds the disk full deletes one.
+//   - An SSTable's warm-up prefetches each chunk of the file at the first read in it ([tableWarmup]).
 //   - A spare WAL is an obsolete write-ahead log that Pebble keeps for recycling.
 //
 // The package starts no goroutines. walFile.mu is acquired before WALSet.mu and Ballast.mu.
