@@ -9,6 +9,14 @@
 //   - A recovery (unkai recover) returns the surviving nodes to service after a loss that the quorums do not
 //     tolerate. Package cluster/recovery implements it, and [DataLoss] lists what it could not restore. Package
 //     core/disaster defines exact, suspect and lost buckets.
+//
+// A [Status] is one process's report. Its [Finding] values decide its [Verdict], and a [Situation] decides the
+// [NextStep]. [FaultTolerance] and [UnderReplication] describe the replicas. An [Operator] previews a change as a
+// [Plan] and runs it as a [Job]. A [Forecast] announces an automatic one.
+//
+// Many fields repeat the state of a component, whose package defines the terms: controller (auto-replace, spare nodes),
+// recovery (obstacles), repair (verified buckets), throttle (latency ratios), admission (overload) and clock (verified
+// time).
 package api
 
 import (

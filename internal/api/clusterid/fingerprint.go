@@ -1,4 +1,4 @@
-// Package clusterid derives the public form of a cluster's ID.
+// Package clusterid derives the public form of a cluster's ID, its [Fingerprint].
 package clusterid
 
 import (
