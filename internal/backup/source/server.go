@@ -1,6 +1,8 @@
 // Package source serves the cluster's keys part by part, in the format of package backup. A response is a sequence
 // of ranges in hash order, each followed by all of its keys. It omits the hashes whose keys match the request's
 // fingerprints. A node keeps no state between requests.
+//
+// Package backup defines parts, fingerprints and Gaps, and package core/disaster suspect and lost buckets.
 package source
 
 import (
