@@ -21,6 +21,10 @@
 // A command runs on one goroutine, and app has no lock. Other goroutines do work such as waiting for a
 // signal, starting a server or running a backup. An adminclient.Client is safe for concurrent use.
 //
-// Package api defines the terms of the reports. Package render formats shared output. Packages top and devcluster
-// implement 'unkai top' and 'unkai dev'.
+// Other packages do the work of the larger commands, and define their terms:
+//   - Package api has the reports, including plans and the next step ([api.NextStep]). Package render formats them.
+//   - Package backup has parts, Gaps, series and their snapshots. Imports and restores share import_run.go, which
+//     passes a [recordSource] to package loader.
+//   - Package core/disaster has the suspect and lost buckets of a recovery.
+//   - Packages top, devcluster, provision and bugreport implement 'unkai top', 'dev', 'init' and 'debug'.
 package cli

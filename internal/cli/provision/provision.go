@@ -1,7 +1,8 @@
 // Package provision writes the directory of 'unkai init': a certificate authority (CA), a folder for
 // each host, the operator's connection file and Prometheus's configuration.
 //
-// A run computes all files in memory, writes them under temporary names, and only then renames them.
+// A [run] computes all files in memory, writes them under temporary names, and only then renames them (files.go). The
+// [authority] signs the hosts' certificates, and templates.go has the text of the configuration files.
 //
 // # Invariants
 //

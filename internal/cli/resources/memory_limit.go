@@ -1,4 +1,7 @@
 // Package resources fits a server's settings to its process's limits on memory and open files.
+//
+// cgroup.go reads the memory limit, and [Memory] fits the sizes of caches and buffers into it. file_limit.go raises the
+// limit on open files.
 package resources
 
 import (
