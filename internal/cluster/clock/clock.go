@@ -1,6 +1,10 @@
 // Package clock provides the cluster time of a node or gateway: the monotonic clock plus an offset on which the
 // nodes have agreed. The time is verified once a majority of the clocks agrees on it. Every TTL and expiration
 // decision uses it instead of the system clock. All times are in milliseconds since 1970.
+//
+// Nodes and gateways exchange a [Reading] of their clocks (measure.go). Package clocksync computes the offset and its
+// [clocksync.Confidence] from those measurements. status.go reports the clocks that differ. suspend.go measures how
+// long the machine was suspended, which would otherwise look like a jump of the system clock.
 package clock
 
 import (

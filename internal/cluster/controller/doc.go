@@ -26,6 +26,9 @@
 //   - A receiver is a node that gets new buckets in a job.
 //   - A wave is the buckets that migrate at the same time.
 //   - A load is a node's report of its storage use and connections ([NodeReport]).
+//   - The leader publishes its pending automatic actions as forecasts ([api.Forecast]). A [cooldown] limits how often
+//     it plans a blocked job.
+//   - Package topology defines the steps of a migration, plans and failure domains.
 //
 // # Concurrency
 //

@@ -9,8 +9,9 @@
 //  3. It rejects a harmful change unless the request sets Force.
 //  4. It commits the job. Package controller advances the job from there.
 //
-// A request for a change that is already applied or in progress succeeds without a new job. The terms of packages
-// api and controller apply here too.
+// A request for a change that is already applied or in progress succeeds without a new job. Package controller defines
+// loads, receivers and auto-replace. Package topology defines changes, plans and deferred buckets, and package api
+// their JSON.
 //
 // A namespace changes its consistency mode only while it is empty. SetNamespace counts the keys on all members,
 // commits a topology that blocks writes to the namespace until a deadline, counts again, and then commits or

@@ -5,6 +5,9 @@
 // A topology's version is its epoch and its digest. A delta is the encoded change from one version, its base, to
 // the next epoch. A snapshot is a whole encoded topology.
 //
+// The value of a Paxos instance is a [decision]. A node that is behind receives an [update], as does a gateway
+// (watch.go). Package topology defines sealed topologies, and flush.go commits flushes.
+//
 // # Steps of a change
 //
 //  1. ChangeTopology derives the next topology and encodes it, as a delta if possible.

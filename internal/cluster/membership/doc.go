@@ -13,7 +13,12 @@
 //   - Package peer defines boot IDs.
 //   - To rejoin is to start a new, empty incarnation.
 //   - A heartbeat round is one pass of the heartbeat loop. It normally runs once per second.
-//   - A mirror is a second copy of a manager's file, next to it.
+//   - Package datadir defines the mirror of a file, and a store's generation.
+//   - [liveness] defines the states of a peer: reachable, serving and in service. Package gossip declares peers dead.
+//   - [Heartbeater] defines full and brief heartbeats. They also carry forecasts ([api.Forecast]), impairments
+//     (impairments.go) and store faults (store_faults.go).
+//   - The [Flusher] commits flushes and protects late writes (late_writes.go). The [SplitDetector] finds other
+//     clusters.
 //
 // # Startup
 //

@@ -19,6 +19,10 @@
 //   - An obstacle is a problem that keeps a survivor from continuing until an operator acts.
 //   - A restore is a recovery of nodes that start from snapshots of their data directories (--restored). Such a
 //     node is restoring.
+//   - The [Participant] holds one node's part, and the [Journal] its progress and its [outcome]. The [merger] reads the
+//     survivors' copies of a bucket through each node's [RecordServer]. Handshakes carry a [peer.Lineage].
+//   - Three parts also work outside a recovery: [Coverage] (covered buckets and verified copies), [HintLoss], and the
+//     comparison of a backup with the cluster (compare.go).
 //
 // # Steps
 //

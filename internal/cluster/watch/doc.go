@@ -4,6 +4,9 @@
 //
 // Package clock defines the cluster time. It steps when it jumps or changes its confidence ([clock.Clock.Steps]).
 //
+// A [Flusher] has a node commit a flush. Reports are [api.GatewayReport] values, and package bulkdelete defines the
+// survey of a prefix delete.
+//
 // # Steps
 //
 //  1. The Watcher connects to the --join addresses and keeps a long poll open to up to two nodes.
