@@ -1,4 +1,4 @@
-// Package access defines permissions and checks operations against them.
+// Package access defines permissions and checks operations against them. A [Grant] holds those of one client.
 package access
 
 import (

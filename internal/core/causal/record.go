@@ -17,6 +17,11 @@
 //   - A [Retry] cancels the earlier attempts at a set (retry.go).
 //   - A [Removal] describes the counters that deletes and flushes have removed (removal.go).
 //   - A stored record consists of a [Head] and its causal metadata (encode.go).
+//   - [Counter] defines a counter's origin, base and entries. counter_start.go defines marks and restarts, and
+//     family.go the families of release 0.7.0.
+//   - The proposer of a dot is the node with its seat. An [Interval] is a range of one proposer's dots.
+//
+// [Env.Apply] runs a client's operation on a record (apply.go). receive.go merges the records that other nodes send.
 package causal
 
 import (

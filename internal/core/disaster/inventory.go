@@ -8,6 +8,9 @@
 // otherwise suspect. In a restore, a bucket also counts as exact if enough snapshots agree, or if all its replicas
 // are awaited. It can then still lack the writes that followed the snapshots. A snapshot is a data directory that
 // was copied at an earlier time. An awaited node is a member whose snapshot may still arrive.
+//
+// A [Request] starts a recovery. Each [Inventory] states the [Condition] of its store, and [NewPlan] combines them.
+// resolve.go chooses each key's version, and defines holders and witnesses.
 package disaster
 
 import (

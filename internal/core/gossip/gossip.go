@@ -7,6 +7,8 @@
 // its targets. A member monitors its next few successors on the [Ring], which are its neighbours, by pinging them.
 // It accuses a neighbour that is missing. A member refutes an accusation by publishing its entry with a higher
 // version. In a full sync, two members exchange their whole tables.
+//
+// [State] lists the states of a member, and detector.go explains how it becomes a suspect and then dead.
 package gossip
 
 import (

@@ -3,6 +3,8 @@
 // The target latency is what the disks and the distance explain, plus maxQueueing. The limit grows with each sample
 // that is well below the target, but only while over half of the limit is in use. It shrinks if the mean latency
 // over a window of time exceeds the target. AllowFor and Relax change the limit without a sample.
+//
+// Each lane of package admission has one limit. That package supplies the base latency ([admission.Gate]).
 package overload
 
 // Micros is a duration, or a time on a monotonic clock, in microseconds.

@@ -1,5 +1,6 @@
-// Package rediskey maps Redis databases, keys and types to Unkai's keys and items. key.go maps the
-// keys, and type.go the types.
+// Package rediskey maps Redis databases, keys and types to Unkai's keys and items. A database is a prefix of the stored
+// key (key.go, databases.go), and an item's client flags mark its type (type.go). A hash (hash.go) or a [Collection] is
+// encoded as one value.
 //
 // The mapping is a storage format: data directories and backups depend on it.
 package rediskey

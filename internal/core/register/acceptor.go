@@ -1,6 +1,9 @@
 // Package register is the acceptor of the CASPaxos register (Rystsov 2018) behind each strong (linearizable) key,
 // with flexible quorums (Howard, Malkhi and Spiegelman 2016). Its rules are pure functions. Package round is the
 // proposer, and its model checker covers both.
+//
+// A replica keeps one [State] for each key. An accept can carry a piggybacked promise for its ballot's heir
+// ([unkai.Ballot.Heir]). [VolatilePromises] defines volatile promises and their ceiling.
 package register
 
 import "unkai"

@@ -1,5 +1,8 @@
 // Package ring maps keys to buckets (Space) and buckets to nodes (PlaceBuckets). Both mappings are
 // deterministic, so all nodes compute the same result.
+//
+// [Placement] defines a bucket's primary. PlaceBuckets gives each node a quota of replicas (quota.go), and keeps the
+// moves from the old placement few (minimize_moves.go). [PickCoordinator] orders a key's coordinators.
 package ring
 
 import (

@@ -23,6 +23,9 @@
 //   - A ballot is unsettled if a write quorum or the local replica may lack its proposal.
 //   - An attempt is a proposal that changes the key, has missed its quorum, and may be on some replica. A round
 //     with an attempt is in doubt.
+//   - Package register defines piggybacked and volatile promises. A direct read is a [Read].
+//   - [Action] describes each step below, such as an Offer. [Outcome] and [Cause] describe a round's end. A [Tally]
+//     counts the responses of a phase, and [Effect] classifies what the operations have done.
 //
 // # Transitions
 //

@@ -28,6 +28,13 @@
 //   - A leaving node is drained when no replica set includes it.
 //   - A bucket is deferred if its job must start its migration later (Job.HasDeferred).
 //   - The head is the encoding of everything except the replica sets.
+//   - [Change], [Job] and [Plan] describe a change of the placement (change.go). [DataLoss] has the suspect and lost
+//     buckets, and lost_replicas.go explains when an operator gives up replicas.
+//   - [NamespaceSettings] defines caches, home zones and local namespaces. tolerance.go defines failure domains, and
+//     [Health] the fault tolerance.
+//   - A topology travels whole or as a delta (encoding.go), which can hold a patch of the head (patch.go). Nodes
+//     compare topologies by their digests (digest.go).
+//   - Package controller explains auto-replace, and package causal late writes.
 //
 // A job migrates each bucket in these steps (see docs/decisions/bucket-migration.md):
 //
