@@ -4,7 +4,8 @@
 //
 // # Terms
 //
-//   - Package round defines rounds, tries and attempts, and package handover defines turns.
+//   - Package round defines rounds, tries, attempts, bases, rivals, shortcuts and beliefs, and the [round.Tally] of a
+//     phase. Package handover defines turns and permits, and package register volatile promises and their ceiling.
 //   - A task is one operation of an [unkai.Batch] (queue.go).
 //   - A worker is the goroutine that runs a batch (worker.go). It detaches, or stops handling events, if its batch
 //     times out.
@@ -16,6 +17,7 @@
 //   - A read is deferred if its value exceeds the batch's quotas ([unkai.Op.Quota]). It returns only the size, and
 //     the router repeats it.
 //   - A quorum call is the messages of one phase, or of one direct read (quorum_call.go).
+//   - Other goroutines notify a worker with an [event]. A hot key's next round can wait for its writers ([roundDelay]).
 //
 // A plain read needs no round if a quorum holds the same version (direct_read.go). Such reads go to the nearest
 // replicas (read_replicas.go), share one message per node (read_quota.go), and precede later operations on

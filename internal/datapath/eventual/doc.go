@@ -14,13 +14,15 @@
 //
 // # Terms
 //
-// Package causal defines dots and siblings. Package purge explains watermarks, promises and former copies.
+// Package causal defines dots, causal contexts and siblings. Package purge explains watermarks, promises and former
+// copies. [peers.Replicas.Optional] selects the optional replicas.
 //
 //   - A fetch reads another node's record. A merge sends the local record to another node.
 //   - A fallback node is not a replica of the key, and stands in for an unreachable one. It stores the record as a
 //     hint ([replica.Hints]), and later hands it off to the replicas (hinted_handoff.go).
-//   - A local namespace has a coordinator in each zone. Its keys are local keys.
+//   - Local keys are those of a local namespace ([topology.NamespaceSettings]). Each zone has a coordinator for them.
 //   - A preferred replica is one that routers choose before this node as the key's coordinator.
+//   - coordinator_order.go describes the transition that follows a change in the order of coordinators.
 //   - An [opState] is the state of one operation. With allReplicas, a prefix delete reads and waits for every
 //     replica. With repairOnly, the operation only merges the replicas' records.
 //   - A bucket is verified if repair has found its reachable replicas identical since the last possible failover

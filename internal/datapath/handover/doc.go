@@ -14,6 +14,7 @@
 //   - A claim is this node's state for one scope: its permits, and its running and waiting rounds (bucket.go).
 //   - A ticket is a logical time. It orders the nodes that want a turn in the same scope.
 //   - A turn is contested if it has started without the permit of a reachable node.
+//   - The [Table] holds the turns of all buckets. A scope also identifies its layout ([homeLayout]).
 //
 // # Invariants
 //

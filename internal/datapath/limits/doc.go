@@ -7,12 +7,16 @@
 //
 // # Terms
 //
-//   - A cache is a namespace whose keys may be evicted.
+//   - [topology.NamespaceSettings] defines caches and the limits.
 //   - A node's share of a namespace is the part of its MaxBytes that corresponds to the node's buckets.
 //   - A target is something that can lack space: a namespace with MaxBytes, or the whole store.
 //   - A pass is one iteration of Limiter.Run. It removes at most maxDeletesPerPass keys from each target.
 //   - A victim is a key that a pass has chosen to remove (sampler.go).
 //   - The allowance is the number of bytes that clients may write before they wait for the next pass.
+//   - A pass has a [search] for each target. The [sampler] draws each [candidate] from a [keySet] or a scan, and ranks
+//     it by the accesses in the replicas' [accessTable].
+//   - [storeBudget] decides how much the caches may keep in a nearly full store, and [backpressure] slows their
+//     writers.
 //
 // # Invariants
 //

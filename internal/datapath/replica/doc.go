@@ -13,7 +13,8 @@
 //
 // # Terms
 //
-// Package store defines heads, causal metadata, purges and the minimum ballot.
+// Package store defines heads, causal metadata, barriers, snapshots, purges and the minimum ballot. Package register
+// defines piggybacked and volatile promises, and the ceiling. Package merkle describes the trees.
 //
 //   - A call is one request to one replica, and its response (call.go).
 //   - A call is admitted if this node serves its bucket in the call's epoch. Otherwise it is fenced.
@@ -22,6 +23,9 @@
 //   - A store is device-bound while many of its lookups wait for the disk (store.Engine.IsDeviceBound).
 //   - Usage counters count a bucket's keys and bytes per namespace. Their layout assigns the counters to the
 //     namespaces (usage.go).
+//   - A bucket's tree and counters come from a rebuild (tree_rebuild.go) or a checkpoint (checkpoint.go). The scrub
+//     verifies them (scrub.go, tree_check.go).
+//   - See also [purge.Bounds], [CrowdedKey], marked keys (scan.go) and omitted values (omitted_value.go).
 //
 // # Invariants
 //

@@ -22,6 +22,10 @@
 //   - Each operation has a quota ([unkai.Op.Quota]). Operations that run together share the sum of their quotas. An
 //     operation is deferred if its value does not fit.
 //   - A hedge repeats a read at another replica while the first request is still in flight.
+//   - Package admission defines the gate and its slices. The quotas divide an allowance ([admission.Gate.Allowance]).
+//   - A write's deadline is a [timestamp] on the receiver's clock, which a clock probe estimates (clock_probe.go).
+//   - See also oversized operations (dispatcher.go), known values (known_value.go), and the readdressing of a group's
+//     members (groups.go).
 //
 // # Invariants
 //

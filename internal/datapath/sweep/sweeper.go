@@ -17,6 +17,8 @@
 //   - A record is hidden if a flush or a change of consistency mode has made it invisible.
 //   - A chunk is the records that one worker expires or purges together.
 //   - A pass is one sweep of one bucket (purge.go). A cycle is one iteration of a loop over all buckets.
+//   - expire.go defines a bucket's followers, and blockers.go the blockers of a purge. The [Backlog] shows how far the
+//     sweeper is behind. Package replica defines leftovers.
 package sweep
 
 import (
