@@ -5,6 +5,8 @@
 //     history and the throttle read it.
 //
 // Both record with atomic counters only. The package starts no goroutines.
+//
+// A [Snapshot] copies a Histogram, and a [Summary] describes one kind of batch.
 package latency
 
 import (
