@@ -2,6 +2,9 @@
 // The package also decides what happens to a damaged store, and when the node accepts clients.
 // The tests of whole nodes are in internal/test/integration.
 //
+// Most files connect one package to the node, and use that package's terms. For example, replication.go connects repair
+// and the scrubber, and recovery.go and recovering_store.go connect package recovery.
+//
 // # Terms
 //
 //   - A supervisor runs one [instance] of the node's components at a time, and a restart replaces the instance
@@ -11,7 +14,10 @@
 //   - The phase says why a starting or stopping instance does not serve, and is otherwise "". A running instance
 //     can still reject requests (keyService.isReady).
 //   - Other replicas cover a store or a bucket if they hold every acknowledged write that it has ([recovery.Coverage]).
-//   - Package disk defines a store's generation, which reveals an older copy of the store.
+//   - Package disk defines a store's generation and its salvage, package purge former copies, and package repair pair
+//     digests. Package recovery defines the journal and inventories.
+//   - See also [carryover], [checkpoint], [reach], [replacedStores], the gated handlers of [inbound], and the ballot
+//     reservation (ballots.go).
 //
 // # Startup
 //

@@ -1,6 +1,9 @@
 // Package status builds a node's reports about itself and its cluster, for the admin API, the
 // metrics and the memcached command "stats".
 //
+// The [Reporter] reads the node's components through [Sources], and queries the other nodes for cluster-wide reports.
+// Most files build one report, whose type is in package api.
+//
 // # Terms
 //
 //   - Package api defines findings, impairments and the next step. To judge a status is to set its [api.Verdict].
@@ -10,6 +13,8 @@
 //   - Nodes cannot call gateways. Each gateway sends reports, and receives requests in the replies.
 //   - The roster lists the gateways that should be running (gateway_roster.go).
 //   - A restart check decides whether a node can restart safely (restart.go).
+//   - The [prober] and [gatewayProbes] test new connections, which package peer calls probes
+//     ([peer.Transport.ProbeHandshake]).
 //
 // # Timeouts and locks
 //
