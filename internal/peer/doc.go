@@ -17,6 +17,10 @@
 //     probes of its own.
 //   - The final frame is the last frame of a listener that stops. It tells the dialer that the
 //     requests without a response were not executed.
+//   - A [remote] holds the state for one other node. [failureDetector] defines silences and dead nodes, and idle.go
+//     explains when a node without a connection is presumed alive.
+//   - A handshake can reveal a [Lineage], a [Mismatch] or a [Duplicate]. Instead of certificates, nodes can use a
+//     shared secret (shared_key.go), and gateways a key that is derived from it (gateway_key.go).
 //
 // # Connections
 //

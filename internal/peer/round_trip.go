@@ -11,7 +11,7 @@ import (
 	"unkai"
 )
 
-// A probe is an empty request that measures the round trip of a small connection. The other node's
+// The probes in this file are empty, and measure the round trip of a small connection. The other node's
 // reader responds without running a handler. 0.2.0 and earlier reject the unknown kind just as
 // promptly, so probes need no protocol version.
 const (

@@ -1,7 +1,7 @@
 // Package rpc provides typed calls for the control messages between nodes (peer.MsgControl).
 //
-// A request is a JSON object with one key, the name of the method. The response has the same key.
-// Each package declares the methods that it serves.
+// A request is a JSON object with one key, the name of the method. The response has the same key. Each package declares
+// each [Method] that it serves, and a node's [Endpoint] sends and serves the calls.
 package rpc
 
 import (
