@@ -1,5 +1,7 @@
 // Package stats builds the parts of api.Status and of the memcached command "stats" that nodes and
 // gateways have in common.
+//
+// [Lines] builds the replies to "stats", and [UsageMeter] measures the process. Package api defines the other terms.
 package stats
 
 import (
