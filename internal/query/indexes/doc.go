@@ -18,6 +18,8 @@
 //     suspect entry, which is one that may be stale.
 //   - A full collection finds the suspect entries without the dirty set, by reading all records.
 //   - A backfill adds the entries of the records that existed before an index.
+//   - A full collection uses a [checksumTable]. A graceful shutdown saves the dirty set in the node's checkpoint
+//     ([Maintainer.Checkpoint]). Package store defines candidates and barriers.
 //
 // # Invariants
 //

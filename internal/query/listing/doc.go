@@ -11,6 +11,9 @@
 //   - A candidate is a key that may match a query, according to one node.
 //   - A step is the buckets that a pager lists concurrently. A listing is sparse if a step finds almost no keys.
 //   - The distance factor enlarges requests to distant replicas (bucketrpc.Client.DistanceFactor).
+//   - A [pager] builds one page on the requester, and handler.go and candidates.go serve it on the replicas.
+//     [queryPager] defines broad queries. Package round says when a record is chosen, and package terms defines
+//     conditions.
 //
 // # Listing
 //
