@@ -2,7 +2,9 @@
 // repair, transfer and listing define the message bodies. Package replica defines installs and fences, and package
 // round says when a record is chosen.
 //
-// The distance factor tells senders how many more requests to keep in flight to distant nodes.
+// A [Client] sends a request of some [Kind], and the receiver's [Mux] passes it to a handler. The distance factor tells
+// senders how many more requests to keep in flight to distant nodes. Package throttle defines rebuilds and paces the
+// copies.
 package bucketrpc
 
 import (

@@ -24,6 +24,8 @@
 //   - To replicate a key is to run a round on it, or a merge if it is always writable.
 //   - A requested repair is one that an operator has started with "unkai repair".
 //   - A replica is catching up after a cluster event, and while passes find records to repair.
+//   - Package merkle defines roots, leaves and digests. Package bucketrpc carries the requests, and defines the
+//     distance factor. [passSchedule] defines ticks, and [role] a node's part in a bucket's repair.
 //
 // # Invariants
 //

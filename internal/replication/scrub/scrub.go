@@ -1,4 +1,7 @@
 // Package scrub schedules and paces the background verification of a replica's records.
+//
+// [replica.Local.VerifyBucket] does the work. Package replica defines the Merkle trees and usage counters that it
+// checks.
 package scrub
 
 import (

@@ -23,6 +23,8 @@
 //   - A receiver is a node to which this node copies records.
 //   - A rebuild is a copy that restores a missing replica. All anti-entropy repair counts as one. Any other
 //     copy is ordinary.
+//   - Rebuilds and ordinary copies are the two classes. Each has an [AdaptiveLimiter], whose rate a [rateController]
+//     sets.
 //
 // # Goroutines and locks
 //

@@ -10,6 +10,10 @@
 // Package topology describes the steps of a migration. The new replicas are the members of the joining set that are
 // not current replicas. In this package, a node of a Merkle tree is called a tree node.
 //
+// The [Migrator] schedules the buckets, and a [sender] copies one. Package bucketrpc carries the requests, and package
+// throttle paces them. Package merkle defines levels and digests, package round chosen records, and package purge
+// former copies and their drop.
+//
 // A transfer has these steps:
 //
 //  1. Fetch one level of the Merkle tree from the current and joining replicas.
