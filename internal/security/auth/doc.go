@@ -1,6 +1,6 @@
-// Package auth authenticates clients of every protocol, by password or client certificate. The
-// topology stores the users and the bcrypt hashes of their passwords. A Client holds the state of
-// one connection and recomputes its permissions when the topology changes.
+// Package auth authenticates clients of every protocol, by password or client certificate. The topology stores the
+// users and the bcrypt hashes of their passwords. A Client holds the state of one connection and recomputes its
+// permissions ([access.Grant]) when the topology changes.
 //
 // # Password checks
 //

@@ -1,5 +1,8 @@
 // Package certs loads and reloads certificates, and builds the TLS configurations of all ports.
 //
+// [Settings] name the [Files], which a [Store] parses into a [bundle]. expiry.go follows a certificate's [chain] from
+// the leaf to its CA. A [Listener] runs the handshakes of a port.
+//
 // # Identities
 //
 // Nodes identify each other by a DNS name that all their certificates share. A gateway's
