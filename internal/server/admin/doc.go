@@ -13,7 +13,11 @@
 // change the cluster or return values reject requests from web pages, except that the status page may read
 // keys. Errors from handlers carry a code in the header api.CodeHeader.
 //
-// A client's permissions are an [access.Grant]. A nil grant allows everything.
+// A client's permissions are an [access.Grant]. A nil grant allows everything. access.go defines the local user.
+//
+// Most handlers only decode a request and call an interface of [Config]. Package api defines their JSON and its terms.
+// A request for a key runs in a [frontend.Session] (keys*.go), and its ETag is described on [conditions]. The metrics
+// (metrics*.go) are derived from an [api.Status]. audit.go records requests in the audit log.
 //
 // # Concurrency
 //

@@ -4,6 +4,8 @@
 // A node pauses its client ports while it cannot serve. A gateway pauses them only while it starts. Clients
 // then get "connection refused" and try another server, and no other program can take the port.
 //
+// A [Pacer] slows the accepts while the server is overloaded (pacing.go).
+//
 // # Pausing
 //
 // On Linux, Pause clears SO_REUSEADDR and shuts the socket down, which leaves it bound but not

@@ -21,6 +21,13 @@
 // A command with keys in several records runs as one step per key, if its replies can be merged. MSET, RENAME
 // and transactions on several records require Settings.NonAtomic or a cache namespace.
 //
+// Package rediscmd defines the commands' effects, and package rediskey maps databases and collections to keys and
+// items. Package script runs Lua. Package sentinel chooses the master that [Roles] reports. Package frontend defines
+// drains, refusals and the rejecter. Package groupcmd defines a group's layout.
+//
+// Procedures run on a [loadedRecord]. Their memory comes from a [budget]: the connection, an [overdraft] or a program's
+// [allowance].
+//
 // # Invariants
 //
 //   - A connection's steps on one record take effect in order. Its stages run one at a time.

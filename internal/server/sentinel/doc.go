@@ -15,7 +15,8 @@
 //   - A view is a snapshot of the Sentinel group and its master.
 //   - A rival is an unreachable sentinel that would be a better master than the candidate. A witness is any member
 //     of the cluster that confirms that the rivals are down.
-//   - Package redis defines a multiplexer.
+//   - [Fitness] says how well a node can serve as the master. Other members probe a node's address (address_check.go).
+//   - Package redis defines a multiplexer, and package frontend the drain of a connection.
 //
 // # Invariants
 //

@@ -10,6 +10,11 @@
 //   - The caller's function behind redis.call is a script's only access to the outside.
 //
 // Lua errors and exceeded limits unwind the Go stack as panics, which never leave the package.
+//
+// The [Engine] caches compiled scripts. source.go rewrites a script for the parser, and the [compiler] turns its syntax
+// tree into [expression] and [statement] closures. Those compute with [value] and [table] on the machine's stack. The
+// lib_*.go files are the Lua library, whose functions receive [arguments]. limits.go has the [meter], and the [budget]
+// from which each run reserves its memory. convert.go translates between Lua values and Redis replies.
 package script
 
 import (
