@@ -16,6 +16,8 @@
 //   - A record's due time is when the sweeper must next visit it. The due index lists keys by that time.
 //   - A [Term] is a key of a secondary index. A candidate is a key's hash that is listed under a term.
 //   - A corrupt record is one that cannot be read. It is unknown, and never counts as absent.
+//   - terms.go defines index entries, and when they are stale. [PersistentDueIndex] describes backfills, [Checkpointer]
+//     checkpoints, and [Extension] the fields that only the disk engine stores.
 package store
 
 import (

@@ -1,6 +1,11 @@
 // Package datadir manages a node's data directory: its lock, the node's identity, the peer address
 // book, and the small checksummed files in which other components persist their state.
 //
+// [Directory] lists the files, and [File] replaces one atomically. [reserveFile] keeps the space for that on a full
+// disk. Several parts reveal an older copy of the data: the announcements in the [AddressBook], the [GenerationFile], a
+// file's mirror (mirror.go) and the directory's stamp (stamp.go). [BallotFile] holds the ballot reservation. [Stopped]
+// reads the directory of a stopped node.
+//
 // The package starts no goroutines. Directory has one mutex, which is independent of AddressBook's two.
 package datadir
 

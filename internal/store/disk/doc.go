@@ -6,7 +6,9 @@
 //
 // # Terms
 //
-// Package store defines records, the due index, terms and the minimum ballot.
+// Package store defines records, barriers, due times, the due index, terms and the minimum ballot. It also defines
+// checkpoints ([store.Checkpointer]) and device-bound stores ([store.Engine.IsDeviceBound]). Package pebblefmt
+// describes Pebble's files. Memtables and compactions are Pebble's.
 //
 //   - A write is applied once readers can see it. It is pending until it is durable: first queued,
 //     and then in flight while the committer writes it.
@@ -33,6 +35,13 @@
 //     blob_evacuate.go.
 //   - A record or block is corrupt if it cannot be read. A store is damaged if it may lack a synced
 //     write. See DamageError. A salvage makes a damaged store usable with its readable records (salvage.go).
+//
+// Some files introduce terms that their neighbors use:
+//   - position.go: the synced file. counts.go: provisional counts and their delta. drop.go: a bucket's drop count.
+//   - due.go: recent entries. due_recent.go: their pages. due_backfill.go: backfills and orphans.
+//   - split.go: a body's stamp. bulk.go: version counters. pinned.go: pinned values and triggers.
+//   - shard.go: the weight of a write. garbage.go: an idle store. recovery.go: a torn tail. set_aside.go: the files of
+//     a replaced store.
 //
 // # Writes and reads
 //

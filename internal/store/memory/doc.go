@@ -19,6 +19,8 @@
 //   - A header is a record's own slot. It includes the payload, unless that is fragmented.
 //   - A pin keeps a partition's records in their slots for a reader without the lock. To release a slot is to
 //     free it once no pin protects it.
+//   - Package store defines due times, barriers, snapshots and index terms. [dueSummary] defines cells, and record.go
+//     fragments.
 //
 // # Invariants
 //

@@ -13,4 +13,5 @@
 //   - An SSTable holds sorted keys in blocks (table.go, block.go).
 //   - A blob file holds large values. An SSTable refers to one with a blob handle (blob.go).
 //   - A version is one write of a key. Its sequence number orders it among the others (scanner.go).
+//   - A [Scanner] merges the versions of all files. [tableReader] defines holes, which it reports as a [Loss].
 package pebblefmt

@@ -5,7 +5,8 @@
 //
 // # Terms
 //
-// Package disk defines the reserve, and package pebblefmt the kinds of files.
+// Package disk defines the reserve and blob file rewrites. Package pebblefmt describes the kinds of files, their blocks
+// and the blocks' trailers.
 //
 //   - A critical file is one whose I/O errors Pebble cannot survive: the store's directory and every
 //     file in it except SSTables and blob files.
@@ -14,6 +15,7 @@
 //   - The ballast is a set of files that only occupy space. A write that finds the disk full deletes one.
 //   - An SSTable's warm-up prefetches each chunk of the file at the first read in it ([tableWarmup]).
 //   - A spare WAL is an obsolete write-ahead log that Pebble keeps for recycling.
+//   - [WALSet] implements the sync policy, and compaction_throttle.go paces flushes and compactions.
 //
 // The package starts no goroutines. walFile.mu is acquired before WALSet.mu and Ballast.mu.
 package pebblefs
