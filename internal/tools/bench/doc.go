@@ -14,6 +14,8 @@
 //   - A session builds the bursts and parses the replies of one connection.
 //   - A worker is a set of sessions with shared statistics.
 //   - A driver does the I/O for one worker.
+//   - A comparison runs each [Scenario] on a baseline server and on the candidates, once per comparison round. A
+//     [Ratio] relates their measurements, and a [Target] bounds it.
 //
 // # Concurrency
 //

@@ -4,6 +4,10 @@
 //
 // The target is the cluster that receives the backup, and its endpoints are memcached addresses of its nodes or
 // gateways. Throughout the package, want holds the settings in the backup, and have those of the target.
+//
+// After a recovery, a restore can fill the target's suspect and lost buckets ([DataLoss]; package core/disaster defines
+// them). The [Merger] then selects the keys, and [Placement] finds their hashes. users.go defines open clusters, and
+// limits.go the placeholder for a limit.
 package restore
 
 import (

@@ -18,6 +18,8 @@
 // A write that may have reached a server but got no response is in doubt. The checks allow it to
 // have taken effect or not.
 //
+// Memcached clients connect to [Config.Endpoints]. Package check defines histories and carts.
+//
 // Each client is a goroutine with its own connections, and one more goroutine reports progress.
 // verifier.mu guards the last error and the recorded cart writes, and is never held during I/O.
 // The counters are atomic.

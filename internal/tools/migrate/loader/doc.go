@@ -1,6 +1,8 @@
 // Package loader bulk-loads records into a cluster over the memcached meta protocol, and reads all
 // items of a running memcached.
 //
+// [serverSupport] describes which records the server can store whole. [ServerClock] tracks a server's clock.
+//
 // # Loading
 //
 // [Loader.Add] hashes a record's key to select a worker, and copies the record into that worker's

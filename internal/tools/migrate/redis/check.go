@@ -111,7 +111,7 @@ func (info serverInfo) countCalls() map[string]int64 {
 // checkCommands sorts the commands that the source has served by what Unkai would do with them.
 // It reports whether any of the commands can need several keys to change atomically.
 //
-// A probe is a command whose error client libraries ignore. A command with Keys.Step > 0 takes several keys. Unless
+// It skips probes ([rediscmd.IsProbe]). A command with Keys.Step > 0 takes several keys. Unless
 // it has Merge or Handle, Unkai cannot split it by key. IsAtomic marks a command whose callers expect its keys to
 // change together, so splitting it outside a cache namespace requires --redis-non-atomic.
 func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bool) {

@@ -3,6 +3,9 @@
 // The reader scans one database at a time. For each page of keys it pipelines requests for their types, then for
 // their sizes, and then for their values in chunks of limited size. The sizes keep the source from buffering
 // gigabytes of replies. The reader never writes to the source.
+//
+// The [Source] is the server that is read. An [Assessment] lists what would keep its clients from using Unkai
+// (check.go). Package rediskey maps its databases, hashes and collections to Unkai's items.
 package redis
 
 import (
