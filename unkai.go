@@ -8,6 +8,9 @@
 //   - NodeID, Epoch, Bucket, Seat and Ballot identify nodes, topology versions, partitions and
 //     Paxos proposals.
 //
+// Package core/command defines the effect of an Op, and the meta protocol's terms: stale, recache, vivify and retouch.
+// Package core/terms defines explicit terms and raw values, and package core/hashtag groups and their members.
+//
 // See docs/internals/ARCHITECTURE.md for a map of the code.
 package unkai
 
