@@ -23,9 +23,11 @@ type group struct {
 func (g group) String() string { return g.name }
 
 var (
-	oneNode    = []system.Config{{Nodes: 1}}
-	threeNodes = []system.Config{{Nodes: 3}}
-	withQuotas = []system.Config{{Name: "3", Nodes: 3, Cores: 0.1}, {Name: "12", Nodes: 12, Cores: 0.1}}
+	oneNode         = []system.Config{{Nodes: 1}}
+	threeNodes      = []system.Config{{Nodes: 3}}
+	oneRedisNode    = []system.Config{{Nodes: 1, Kind: system.UnkaiRedis}}
+	threeRedisNodes = []system.Config{{Nodes: 3, Kind: system.UnkaiRedis}}
+	withQuotas      = []system.Config{{Name: "3", Nodes: 3, Cores: 0.1}, {Name: "12", Nodes: 12, Cores: 0.1}}
 	// Failover selects the default timeouts, from which a node derives some of its timers.
 	idleNodes = []system.Config{{Nodes: 8, Failover: true}}
 )
@@ -33,6 +35,8 @@ var (
 var allGroups = []group{
 	{"single", oneNode, system.Memcached, 256, (*benchmark).measureSingleNode},
 	{"cluster", threeNodes, nil, 64, (*benchmark).measureCluster},
+	{"web1", oneRedisNode, nil, 64, (*benchmark).measureWeb},
+	{"web3", threeRedisNodes, nil, 64, (*benchmark).measureWeb},
 	{"touch", threeNodes, nil, 64, (*benchmark).measureTouch},
 	{"fairness", threeNodes, nil, smallClients, (*benchmark).measureFairness},
 	{"etcd", threeNodes, system.Etcd, 64, (*benchmark).measureEtcd},
@@ -105,6 +109,31 @@ func (b *benchmark) measureCluster(ctx context.Context) error {
 	b.addRow("Three nodes, CPU per get (µs)", r[0].CPU)
 	b.addRow("Three nodes, CPU per set with a TTL (µs)", r[1].CPU)
 	b.addRow("Three nodes, CPU per set without a TTL (µs)", r[2].CPU)
+	return nil
+}
+
+// measureWeb measures the loads of bench/sessions through the Redis port.
+func (b *benchmark) measureWeb(ctx context.Context) error {
+	sessions := b.Keys / 5
+	if _, err := b.env.Fill(ctx, 0, sessions, load.WebSession); err != nil {
+		return err
+	}
+	cluster := "One node"
+	if b.servers[0].Nodes > 1 {
+		cluster = "Three nodes"
+	}
+	warmUp := min(load.RemovalTime, 3*b.Duration) // A short trial run need not reach the steady state
+	for _, l := range []harness.Load{
+		{Name: "session request", Workload: load.Sessions(sessions, load.GetAndTouch)},
+		{Name: "lock", Workload: load.Locks(), WarmUp: warmUp},
+		{Name: "rate limiter", Workload: load.Limiters(), WarmUp: warmUp},
+	} {
+		r, err := b.env.Compare(ctx, b.Schedule, l)
+		if err != nil {
+			return err
+		}
+		b.addRow(cluster+", CPU per "+l.Name+" (µs)", r[0].CPU)
+	}
 	return nil
 }
 

@@ -4,6 +4,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -38,9 +39,9 @@ type row struct {
 }
 
 func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
-	only := f.String("only", "single,cluster,touch,fairness,etcd,device,overwrite,scaling,idle", "comma-separated groups of rows to measure")
+	only := f.String("only", "single,cluster,web1,web3,touch,fairness,etcd,device,overwrite,scaling,idle", "comma-separated groups of rows to measure")
 	f.StringVar(&b.oldPath, "old", "", "path of the binary to compare with; by default the last release is built")
-	f.IntVar(&b.Keys, "keys", 100_000, "number of keys in memory; touch and etcd use a twentieth")
+	f.IntVar(&b.Keys, "keys", 100_000, "number of keys in memory; web uses a fifth, touch and etcd a twentieth")
 	f.Float64Var(&b.Gigabytes, "gb", 2, "gigabytes of values for device and overwrite")
 	if err := b.Schedule.ParseFlags(f, args); err != nil {
 		return err
@@ -79,7 +80,7 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (_ harness.Re
 func (b *benchmark) measureGroup(ctx context.Context, g group) error {
 	var configs []system.Config
 	for _, c := range g.clusters {
-		c.Kind = system.Unkai
+		c.Kind = cmp.Or(c.Kind, system.Unkai)
 		old := c
 		old.Name, old.Path = "old"+c.Name, b.oldPath
 		c.Name = "new" + c.Name

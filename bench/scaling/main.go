@@ -14,6 +14,7 @@ import (
 
 	"unkai/bench/internal/harness"
 	"unkai/bench/internal/system"
+	"unkai/internal/base/sample"
 )
 
 func main() { harness.Main("scaling", new(benchmark)) }
@@ -22,10 +23,11 @@ func main() { harness.Main("scaling", new(benchmark)) }
 type benchmark struct {
 	harness.Conditions
 	harness.Schedule
-	Sizes []int
-	Cores float64
-	Keys  int
-	Loads []loadResults
+	Sizes   []int
+	Cores   float64
+	Keys    int
+	Gateway bool
+	Loads   []loadResults
 
 	chart string
 }
@@ -39,6 +41,7 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) error {
 	sizes := f.String("nodes", "3,6,12", "comma-separated cluster sizes; the first is the baseline")
 	f.Float64Var(&b.Cores, "cores", 0.1, "CPU quota of each node")
 	f.IntVar(&b.Keys, "keys", 100_000, "number of keys")
+	f.BoolVar(&b.Gateway, "gateway", false, "connect the clients to a gateway that has no CPU quota")
 	f.StringVar(&b.chart, "chart", "", "write a chart to this SVG file")
 	if err := b.Schedule.ParseFlags(f, args); err != nil {
 		return err
@@ -63,12 +66,17 @@ func clusterName(size int) string { return fmt.Sprint(size, " nodes") }
 
 func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Report, error) {
 	b.Conditions = env.Conditions
+	kind := system.Unkai
+	if b.Gateway {
+		kind = system.UnkaiGateway
+	}
 	for _, size := range b.Sizes {
-		if _, err := env.Start(ctx, system.Config{Name: clusterName(size), Kind: system.Unkai, Nodes: size, Cores: b.Cores}); err != nil {
+		cluster := system.Config{Name: clusterName(size), Kind: kind, Nodes: size, Cores: b.Cores}
+		if _, err := env.Start(ctx, cluster); err != nil {
 			return nil, err
 		}
 	}
-	loads, results, err := env.MeasureScaling(ctx, b.Schedule, b.Keys, true /* goClient */)
+	loads, results, err := env.MeasureScaling(ctx, b.Schedule, b.Keys, !b.Gateway /* goClient */)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +95,11 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 func (b *benchmark) Print(out *harness.Markdown) {
 	baseline := clusterName(b.Sizes[0])
 	out.Text("Medians of %d rounds of %v.", b.Rounds, b.Duration)
-	out.Table("Load | Nodes | " + harness.MedianColumns + " | Quota used (%) | Throughput relative to " + baseline)
+	columns := harness.MedianColumns
+	if b.Gateway {
+		columns += " | Nodes' part (µs)"
+	}
+	out.Table("Load | Nodes | " + columns + " | Quota used (%) | Throughput relative to " + baseline)
 	for _, l := range b.Loads {
 		title := l.Name
 		for _, size := range b.Sizes {
@@ -95,8 +107,13 @@ func (b *benchmark) Print(out *harness.Markdown) {
 			if name != baseline {
 				relative = harness.FormatRatio(l.Results.Rates(name), l.Results.Rates(baseline))
 			}
-			cores := l.Results.Rates(name).Median() * l.Results.CPU(name).Median() / 1e6
-			out.Row("%s | %d | %s | %.0f | %s", title, size, l.Results.FormatMedians(name), 100*cores/b.Cores/float64(size), relative)
+			nodeCPU := sample.Collect(l.Results[name], system.Result.NodeCPUMicros).Median()
+			cores := l.Results.Rates(name).Median() * nodeCPU / 1e6
+			medians := l.Results.FormatMedians(name)
+			if b.Gateway {
+				medians += " | " + harness.FormatNumber(nodeCPU)
+			}
+			out.Row("%s | %d | %s | %.0f | %s", title, size, medians, 100*cores/b.Cores/float64(size), relative)
 			title = ""
 		}
 	}

@@ -107,7 +107,7 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 		return nil, err
 	}
 	n := b.sessionsOnDisk()
-	if err := b.measureSessions(ctx, env, " beyond memory", diskStores, n, newWorkload(n, load.Get)); err != nil {
+	if err := b.measureSessions(ctx, env, " beyond memory", diskStores, n, load.Sessions(n, load.Get)); err != nil {
 		return nil, err
 	}
 	return b, b.buildChart().Save(b.chart)
@@ -124,7 +124,7 @@ func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, suffi
 	if _, err := env.Start(ctx, systems...); err != nil {
 		return err
 	}
-	if _, err := env.Fill(ctx, 0, n, setSession); err != nil {
+	if _, err := env.Fill(ctx, 0, n, load.WebSession); err != nil {
 		return err
 	}
 	var names []string

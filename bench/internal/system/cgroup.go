@@ -102,10 +102,10 @@ func (s *Server) SetCPUQuota(p *child.Process, cores float64) error {
 	return os.WriteFile(procsFile, fmt.Append(nil, p.Cmd.Process.Pid), 0o600)
 }
 
-// LimitCPU limits each process to s.Cores. It is separate from Start, so that a fill can run at
+// LimitCPU limits each data node to s.Cores. It is separate from Start, so that a fill can run at
 // full speed.
 func (s *Server) LimitCPU() error {
-	for _, p := range s.Procs {
+	for _, p := range s.Procs[:s.Nodes] {
 		if err := s.SetCPUQuota(p, s.Cores); err != nil {
 			return fmt.Errorf("set a CPU quota: %w", err)
 		}

@@ -31,6 +31,9 @@ func (r Result) PerRequest(total int64) float64 {
 // CPUMicros returns the servers' CPU time per request.
 func (r Result) CPUMicros() float64 { return r.PerRequest(r.Used.CPU.Microseconds()) }
 
+// NodeCPUMicros returns the data nodes' CPU time per request.
+func (r Result) NodeCPUMicros() float64 { return r.PerRequest(r.Used.NodeCPU.Microseconds()) }
+
 // Sum adds up the counts, durations and resource use of several results. It omits latencies.
 func Sum(results []Result) (total Result) {
 	for _, r := range results {

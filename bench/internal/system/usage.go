@@ -15,6 +15,8 @@ import (
 // Usage is the total resource use of a server's processes.
 type Usage struct {
 	CPU time.Duration
+	// NodeCPU is the part of CPU that the data nodes have used. It omits a gateway and sentinels.
+	NodeCPU time.Duration
 	// Read and Written count the bytes of read and write system calls, whether or not they reached
 	// the device. They include sockets, unless the server uses recv and send.
 	Read, Written int64
@@ -27,6 +29,7 @@ type Usage struct {
 // add adds other to u, or subtracts it if sign is -1.
 func (u *Usage) add(other Usage, sign int64) {
 	u.CPU += time.Duration(sign) * other.CPU
+	u.NodeCPU += time.Duration(sign) * other.NodeCPU
 	u.Read += sign * other.Read
 	u.Written += sign * other.Written
 	u.Stored += sign * other.Stored
@@ -35,7 +38,7 @@ func (u *Usage) add(other Usage, sign int64) {
 
 // Usage returns what the processes have used since they started.
 func (s *Server) Usage() (u Usage, _ error) {
-	for _, p := range s.Procs {
+	for i, p := range s.Procs {
 		cpu, err := p.CPUTime()
 		read := func(file, name string) int64 {
 			n, readErr := p.ReadProcField(file, name)
@@ -43,6 +46,9 @@ func (s *Server) Usage() (u Usage, _ error) {
 			return n
 		}
 		u.CPU += cpu
+		if i < s.Nodes {
+			u.NodeCPU += cpu
+		}
 		u.Read += read("io", "rchar")
 		u.Written += read("io", "wchar")
 		u.Stored += read("io", "write_bytes")

@@ -1,4 +1,4 @@
-package main
+package load_test
 
 import (
 	"math"
@@ -10,7 +10,7 @@ import (
 func TestWorkloadMix(t *testing.T) {
 	const sessions, requests = 1000, 400_000
 	counts, sent, loggedIn := map[string]float64{}, 0, 0
-	newWorkload(sessions, load.GetAndTouch)(0, func(r load.Request) bool {
+	load.Sessions(sessions, load.GetAndTouch)(0, func(r load.Request) bool {
 		switch {
 		case r.Op == load.GetAndTouch && r.Key < sessions:
 			counts["refresh"]++
@@ -39,7 +39,7 @@ func TestSessionSizes(t *testing.T) {
 	const n = 10_000
 	total := 0
 	for key := range n {
-		size := setSession(key).Size
+		size := load.WebSession(key).Size
 		if total += size; size < load.MinSessionSize || size > load.MaxSessionSize {
 			t.Fatalf("session %d has %d bytes", key, size)
 		}
