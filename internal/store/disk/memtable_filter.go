@@ -11,15 +11,16 @@ import (
 // those. Pebble has no such filter, and searching the memtables is half the cost of a lookup for a
 // new key.
 //
-// The filter stores the sequence number of the last batch that wrote a record, in a slot chosen by
-// hash. A collision only causes an unnecessary search.
+// A record's hash selects a slot, and a fingerprint of a few bits. The slot has the sequence number of the
+// last batch that wrote one of its records, and the fingerprints of all that may be unflushed. A collision only
+// causes an unnecessary search.
 //
 // The committer updates the filter just after Pebble has applied a batch. A read cannot miss a write
 // in between, because it checks the pending writes in memory first (see the package comment), and a
 // write stays pending until the filter has it. A read in between can still see a record that a range
 // deletion has removed. That deletion's DropBucket has not returned yet, and later invalidates the cache.
 type memTableFilter struct {
-	slots []atomic.Uint64 // The length is a power of two
+	slots []filterSlot // The length is a power of two
 	// lastWide is the sequence number of the last wide batch. A wide batch, such as one with a range
 	// deletion, counts as a write to every slot. Zero means that the memtables may hold writes with
 	// unknown sequence numbers: those of the WAL that Open replayed, or of a large batch (addStaged).
@@ -28,17 +29,23 @@ type memTableFilter struct {
 	flushed  atomic.Uint64 // All batches up to this sequence number are in SSTables
 
 	// Only the committer uses these fields.
-	staged     []uint32 // Slots of the batch being committed
+	staged     []uint64 // Hashes of the records in the batch being committed
 	stagedWide bool     // That batch is wide
 }
 
-// memTableBytesPerSlot gives a memtable of the smallest records more slots than records.
-const memTableBytesPerSlot = 64
+// filterSlot is a Bloom filter of one word. It is cleared only after all of its records have been flushed.
+type filterSlot struct {
+	lastBatch    atomic.Uint64
+	fingerprints atomic.Uint64
+}
+
+// memTableBytesPerSlot gives a memtable of the smallest records about one slot for each record.
+const memTableBytesPerSlot = 128
 
 // init allocates the slots. Their number is memTableBytes/memTableBytesPerSlot, rounded down to a
 // power of two.
 func (f *memTableFilter) init(memTableBytes uint64) {
-	f.slots = make([]atomic.Uint64, 1<<bits.Len64(memTableBytes/memTableBytesPerSlot/2))
+	f.slots = make([]filterSlot, 1<<bits.Len64(memTableBytes/memTableBytesPerSlot/2))
 }
 
 // markEmpty records that the memtables hold no record. Call it before the first batch.
@@ -48,9 +55,11 @@ func (f *memTableFilter) markEmpty() {
 	f.flushed.CompareAndSwap(0, 1)
 }
 
-// slotOf mixes the hash, because the caller's hash may be weak. It passes bucket 0 for every record.
-func (f *memTableFilter) slotOf(hash uint64) uint32 {
-	return uint32(mixHash(0, hash)>>32) & uint32(len(f.slots)-1)
+// locate returns a record's slot and fingerprint. It mixes the hash, because the caller's hash may be weak.
+func (f *memTableFilter) locate(hash uint64) (_ *filterSlot, fingerprint uint64) {
+	mixed := mixHash(0 /* bucket */, hash)
+	fingerprint = 1<<(mixed>>14%64) | 1<<(mixed>>20%64) | 1<<(mixed>>26%64)
+	return &f.slots[mixed>>32&uint64(len(f.slots)-1)], fingerprint
 }
 
 // stageBatch collects the records of a batch before it is applied. Pebble may take its contents.
@@ -67,7 +76,7 @@ func (f *memTableFilter) stageBatch(b *pebble.Batch) {
 			return
 		}
 		if hash, _, isRecord := splitRecordKey(key); isRecord {
-			f.staged = append(f.staged, f.slotOf(hash))
+			f.staged = append(f.staged, hash)
 		}
 	}
 }
@@ -82,9 +91,20 @@ func (f *memTableFilter) addStaged(b *pebble.Batch) {
 	if f.stagedWide {
 		f.lastWide.Store(seq)
 	}
-	for _, slot := range f.staged {
-		f.slots[slot].Store(seq)
+	for _, hash := range f.staged {
+		f.addRecord(hash, seq)
 	}
+}
+
+func (f *memTableFilter) addRecord(hash, seq uint64) {
+	slot, fingerprints := f.locate(hash)
+	if slot.lastBatch.Load() > f.flushed.Load() {
+		fingerprints |= slot.fingerprints.Load()
+	}
+	if fingerprints != slot.fingerprints.Load() { // An atomic store is far slower than a load
+		slot.fingerprints.Store(fingerprints)
+	}
+	slot.lastBatch.Store(seq)
 }
 
 // onFlushEnd is called after Pebble has made a flush visible to new iterators.
@@ -101,5 +121,10 @@ func (f *memTableFilter) onFlushEnd(info *pebble.FlushInfo) {
 // record with a hash in the SSTables, if there is one.
 func (f *memTableFilter) canSkipMemTables(hash uint64) bool {
 	wide := f.lastWide.Load()
-	return wide != 0 && f.flushed.Load() >= max(wide, f.slots[f.slotOf(hash)].Load())
+	flushed := f.flushed.Load()
+	if wide == 0 || wide > flushed {
+		return false
+	}
+	slot, fingerprint := f.locate(hash)
+	return slot.lastBatch.Load() <= flushed || slot.fingerprints.Load()&fingerprint != fingerprint
 }

@@ -75,3 +75,34 @@ func TestPebbleFlushesTheReplayedWAL(t *testing.T) {
 		t.Errorf("the replayed record is not in an SSTable: %v", err)
 	}
 }
+
+// Under continuous writes, the filter reports every unflushed record and few others.
+func TestMemTableFilterUnderContinuousWrites(t *testing.T) {
+	const memTableBytes = 1 << 20
+	const perMemTable = memTableBytes / memTableBytesPerSlot
+	var f memTableFilter
+	f.init(memTableBytes)
+	f.markEmpty()
+	next := uint64(2) // Each record's hash is the sequence number of its batch
+	for range 20 {
+		for range perMemTable {
+			f.addRecord(next, next)
+			next++
+		}
+		searches := 0
+		for hash := f.flushed.Load() + 1; hash < next; hash++ {
+			if f.canSkipMemTables(hash) {
+				t.Fatalf("the filter lacks record %d", hash)
+			}
+		}
+		for absent := range uint64(perMemTable) {
+			if !f.canSkipMemTables(next + absent) {
+				searches++
+			}
+		}
+		if searches > perMemTable/20 {
+			t.Fatalf("%d of %d lookups of new keys search the memtables", searches, perMemTable)
+		}
+		f.flushed.Store(next - perMemTable/4) // Writes continue during a flush
+	}
+}
