@@ -57,6 +57,10 @@ const (
 // That bounds the copying under the shard's lock.
 const maxSecondChances = 8
 
+// maxEntrySlack is how many bytes of an entry a smaller record may leave unused. The tombstone of a lock or a
+// counter then replaces its item in place.
+const maxEntrySlack = 64
+
 // newCache returns a cache that uses about n bytes.
 func newCache(n int) (cache, error) {
 	n = max(n, 8<<10)
@@ -173,8 +177,8 @@ func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
 	}
 	size := entrySize(key, header, body)
 	if slot >= 0 {
-		if ent := c.entryAt(slot); ent.size() == size {
-			ent.writeRecord(id, key, record, meta, size)
+		if ent := c.entryAt(slot); size <= ent.size() && ent.size()-size <= maxEntrySlack {
+			ent.writeRecord(id, key, record, meta, ent.size())
 			return
 		}
 		c.removeSlot(slot)
