@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -67,16 +68,21 @@ func duePageKey(id uint64) []byte {
 }
 
 func compareDue(a, b store.DueEntry) int {
-	if order := cmp.Or(cmp.Compare(a.Due, b.Due), cmp.Compare(a.Hash, b.Hash)); order != 0 {
-		return order
+	if a.Due != b.Due {
+		return cmp.Compare(a.Due, b.Due)
+	}
+	if a.Hash != b.Hash {
+		return cmp.Compare(a.Hash, b.Hash)
 	}
 	return bytes.Compare(a.Key, b.Key)
 }
 
 func (r *recentBucket) findEntry(entry store.DueEntry) (int, bool) {
-	return slices.BinarySearchFunc(r.entries, entry, func(a recentEntry, b store.DueEntry) int {
-		return compareDue(a.DueEntry, b)
-	})
+	// A new item usually expires after all others. The search would cost several cache misses.
+	if n := len(r.entries); n == 0 || r.entries[n-1].Due < entry.Due {
+		return n, false
+	}
+	return sort.Find(len(r.entries), func(i int) int { return compareDue(entry, r.entries[i].DueEntry) })
 }
 
 // tryAddEntry adds an entry to the current page, unless the memory is used up.
