@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"math/bits"
 
 	"unkai"
 )
@@ -67,18 +68,11 @@ func (r *Record) promiseField() byte {
 	}
 }
 
-// optionalFields lists the field bits that are followed by data, in encoding order.
-var optionalFields = [...]struct {
-	bit  byte
-	size int
-}{{fieldPromise, 8}, {fieldCAS, 8}, {fieldFlags, 4}, {fieldExpiry, 8}}
-
 // optionalLen returns the number of bytes between the header and the value.
-func optionalLen(version, fields byte) (n int) {
-	for _, f := range optionalFields {
-		if fields&f.bit != 0 {
-			n += f.size
-		}
+func optionalLen(version, fields byte) int {
+	n := 8 * bits.OnesCount8(fields&(fieldPromise|fieldCAS|fieldExpiry))
+	if fields&fieldFlags != 0 {
+		n += 4
 	}
 	if version&^extendedBits == versionCausal {
 		n += causalLenSize
