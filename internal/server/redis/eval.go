@@ -54,7 +54,7 @@ type scriptRunner struct {
 func (r scriptRunner) run(s *scriptCall, call func([][]byte) resp.Value) (reply resp.Value, ok bool) {
 	r.running <- struct{}{}
 	defer func() { <-r.running }()
-	run := r.scripts.Lookup([]byte(s.sha))
+	run := r.scripts.Lookup(s.sha)
 	if run == nil {
 		var err error
 		if _, run, err = r.scripts.Load(s.source); err != nil {
@@ -259,7 +259,7 @@ func (c *conn) RunScriptCommand(args [][]byte) resp.Value {
 	case name == "exists" && len(args) > 2:
 		var found []resp.Value
 		for _, sha := range args[2:] {
-			found = append(found, resp.Bool(c.s.Scripts.Lookup(sha) != nil))
+			found = append(found, resp.Bool(c.s.Scripts.Lookup(string(sha)) != nil))
 		}
 		return resp.Array(found...)
 	case name == "load", name == "exists":

@@ -31,7 +31,7 @@ func (w wrappedScripts) Load(source []byte) (string, Script, error) {
 	return sha, w.wrap(run), err
 }
 
-func (w wrappedScripts) Lookup(sha []byte) Script {
+func (w wrappedScripts) Lookup(sha string) Script {
 	if run := w.Scripts.Lookup(sha); run != nil {
 		return w.wrap(run)
 	}

@@ -69,7 +69,7 @@ type Scripts interface {
 	// Load returns an error whose text is a Redis error reply.
 	Load(source []byte) (sha string, run Script, err error)
 	// Lookup returns nil if the script is not cached.
-	Lookup(sha []byte) Script
+	Lookup(sha string) Script
 	// Source returns nil if the script is not cached.
 	// ignoresReplies means that its commands and result do not depend on the replies to its commands.
 	// usesFirstKey means that its first command is known to use KEYS[1].

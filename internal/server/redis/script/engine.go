@@ -22,6 +22,7 @@ import (
 	"crypto/sha1"
 	"encoding/hex"
 	"fmt"
+	"strings"
 
 	"unkai/internal/core/resp"
 )
@@ -54,15 +55,14 @@ func (e *Engine) Load(source []byte) (sha string, run Script, err error) {
 	if len(source) > maxSource {
 		return "", nil, errSource
 	}
-	sha = hashSource(source)
-	run = e.cache.get([]byte(sha))
-	if run != nil {
-		return sha, run, nil
+	if entry := e.cache.findBySource(source); entry != nil {
+		return entry.sha, entry.run, nil
 	}
 	p, size, err := compile(source, e.budget)
 	if err != nil {
 		return "", nil, err
 	}
+	sha = hashSource(source)
 	p.sha = sha
 	e.cache.add(&cacheEntry{
 		sha:            sha,
@@ -70,17 +70,24 @@ func (e *Engine) Load(source []byte) (sha string, run Script, err error) {
 		run:            p.run,
 		ignoresReplies: p.ignoresReplies,
 		usesFirstKey:   p.usesFirstKey,
-		size:           size + len(source),
+		size:           size + 2*len(source), // The key of cache.bySource is a second copy
 	})
 	return sha, p.run, nil
 }
 
 // Lookup returns the cached script with the given hexadecimal SHA-1, or nil.
-func (e *Engine) Lookup(sha []byte) Script {
+func (e *Engine) Lookup(sha string) Script {
 	if len(sha) != hex.EncodedLen(sha1.Size) {
 		return nil
 	}
-	return e.cache.get(bytes.ToLower(sha))
+	entry := e.cache.findBySHA(sha)
+	if entry == nil { // Only a client's SHA-1 can have capitals
+		entry = e.cache.findBySHA(strings.ToLower(sha))
+	}
+	if entry == nil {
+		return nil
+	}
+	return entry.run
 }
 
 // Source returns the source of the cached script with the given SHA-1 in lower case, or nil. It also

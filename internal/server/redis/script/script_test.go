@@ -198,18 +198,18 @@ func TestRunsShareNoState(t *testing.T) {
 func TestCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	e := NewEngine()
 	e.cache = newCache(16 << 10)
-	used := []byte("E0E1F9FABFC9D4800C877A703B823AC0578FF8DB") // "return 1"
+	used := "E0E1F9FABFC9D4800C877A703B823AC0578FF8DB" // "return 1"
 	for i := 1; i < 100; i++ {
 		evaluate(e, fmt.Sprint("return ", i))
 		if e.Lookup(used) == nil || e.cache.size > e.cache.capacity {
 			t.Fatalf("after %d scripts, the cache lost the used script or holds too much: %d bytes", i, e.cache.size)
 		}
 	}
-	if e.Lookup([]byte(hashSource([]byte("return 2")))) != nil {
+	if e.Lookup(hashSource([]byte("return 2"))) != nil || e.cache.findBySource([]byte("return 2")) != nil {
 		t.Error("the unused script is still cached")
 	}
 	e.Flush()
-	if e.Lookup(used) != nil {
+	if e.Lookup(used) != nil || len(e.cache.bySource) > 0 {
 		t.Error("Flush kept a script")
 	}
 }
