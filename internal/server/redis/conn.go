@@ -3,6 +3,7 @@ package redis
 import (
 	"errors"
 
+	"unkai"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
@@ -53,6 +54,10 @@ type workspace struct {
 	merger     *merger      // If set, it receives the replies in place of the client
 	memory     reservation
 	sources    map[string][]byte // The scripts that memory covers, by SHA-1
+
+	// countProcedures reuses these, because local variables would escape to the heap.
+	countedOp     unkai.Op
+	countedResult unkai.Result
 }
 
 func (c *conn) AcquireWorkspace() *frontend.Workspace {

@@ -130,14 +130,14 @@ func (proc *procedure) isHuge() bool {
 
 func (proc *procedure) isLate() bool { return time.Until(proc.deadline) < 0 }
 
-// describe returns the finished procedure as one get or set.
-func (proc *procedure) describe() (*unkai.Op, *unkai.Result) {
-	op := new(unkai.Op)
+// describe stores the finished procedure in op and res, as one get or set.
+func (proc *procedure) describe(op *unkai.Op, res *unkai.Result) {
+	*op = unkai.Op{}
 	addressRecord(op, proc.key)
 	if proc.wrote || (proc.err != nil && proc.mayWrite()) {
 		op.Kind = unkai.Set
 	}
-	return op, &unkai.Result{Status: proc.status, Err: proc.err, Noted: proc.logged}
+	*res = unkai.Result{Status: proc.status, Err: proc.err, Noted: proc.logged}
 }
 
 // fail records that the procedure has no effect.

@@ -80,7 +80,8 @@ func (qs *queues) run(sender unkai.BatchSender, procedures []*procedure) {
 func (qs *queues) logSlowest(procedures []*procedure) {
 	proc := slices.MaxFunc(procedures, func(a, b *procedure) int { return cmp.Compare(a.waited+a.ran, b.waited+b.ran) })
 	if !proc.logged && proc.waited+proc.ran >= qs.slowLog.Threshold() {
-		op, res := proc.describe()
+		op, res := new(unkai.Op), new(unkai.Result)
+		proc.describe(op, res)
 		qs.slowLog.Record(op, res, time.Since(proc.arrival), activity.Timings{Queue: proc.waited.Milliseconds()})
 		proc.logged = true
 	}

@@ -52,6 +52,7 @@ import (
 	"unkai"
 	"unkai/internal/base/setting"
 	"unkai/internal/core/peers"
+	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
@@ -125,7 +126,8 @@ type Server struct {
 	front      *frontend.Server
 	shared     frontend.Config
 	queues     *queues
-	workspaces sync.Pool // Of *workspace
+	workspaces sync.Pool            // Of *workspace
+	timeSource func() rediscmd.Time // readTime, bound once so that no command allocates it
 	// withoutScripts maps the ID of each node that has refused a script to its boot ID.
 	withoutScripts sync.Map
 }
@@ -136,6 +138,7 @@ func New(front *frontend.Server, cfg Config) *Server {
 		cfg.SlowLog = new(activity.SlowLog)
 	}
 	s := &Server{Config: cfg, front: front, shared: front.Config()}
+	s.timeSource = s.readTime
 	s.queues = newQueues(front, cfg)
 	s.workspaces.New = func() any { return &workspace{shared: front.NewWorkspace(), sources: map[string][]byte{}} }
 	return s

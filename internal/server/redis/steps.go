@@ -80,7 +80,7 @@ const (
 
 // planCommand checks a command with one key, and fills in a zero Op. Only op.Key is valid for planProcedure.
 func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (_ plan, failure resp.Value) {
-	isOp := cmd.ToOp(op, args, c.s.readTime)
+	isOp := cmd.ToOp(op, args, c.s.timeSource)
 	required := cmd.Permission
 	if isOp {
 		required = access.RequiredPermissions(op)
@@ -228,8 +228,9 @@ func (c *conn) convertOpsToProcedures() {
 
 // countProcedures records each finished procedure as one get or set, however often it ran.
 func (c *conn) countProcedures(elapsed time.Duration) {
+	op, res := &c.countedOp, &c.countedResult
 	for _, proc := range c.procedures {
-		op, res := proc.describe()
+		proc.describe(op, res)
 		c.Counts[frontend.RedisRetries] += int64(proc.conflicts)
 		c.Counts.RecordResult(op, res)
 		c.ObserveLatency(op.Kind, elapsed)
@@ -238,6 +239,7 @@ func (c *conn) countProcedures(elapsed time.Duration) {
 			proc.reply = describeFailure(res)
 		}
 	}
+	op.Key = nil // A pooled workspace must not retain the input
 }
 
 // deliverFinished delivers the replies of the steps before the next operation, and returns the rest.

@@ -56,7 +56,7 @@ func (*cell) typeName() string { return "upvalue" }
 func (m *machine) push(values ...value) {
 	m.chargeInstructions(len(values))
 	if need := len(m.stack) + len(values); need > cap(m.stack) {
-		need = max(need, 16)
+		need = max(need, 8) // The stack of a lock or a rate limiter fits in twice that
 		m.chargeMemory(need * slotBytes)
 		m.stack = append(make([]value, 0, 2*need), m.stack...)
 	}
