@@ -30,6 +30,9 @@ func isRejectedAsFull(res *unkai.Result) bool {
 // d.Reclaim removes expired records. Reclaim calls the function between its steps. It stops when the function
 // returns true, nothing is left to remove, or it times out.
 func (d *Dispatcher) retryAfterReclaim(b *unkai.Batch, first int) {
+	if !slices.ContainsFunc(b.Results[first:], func(res unkai.Result) bool { return isRejectedAsFull(&res) }) {
+		return // Before the declaration of indexes, which escapes to the heap
+	}
 	indexes := appendRetryable(nil, b, first)
 	if len(indexes) == 0 {
 		return
