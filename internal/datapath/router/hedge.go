@@ -71,29 +71,36 @@ func (nc *nodeCall) silence() time.Duration {
 // the number of calls that no longer need their response.
 func (f *fanout) awaitCall() (nc *nodeCall, answered int) {
 	for {
-		var hedgeDue <-chan time.Time
-		if delay, ok := f.timeUntilHedge(); ok {
-			if delay <= 0 && len(f.completed) == 0 {
-				return nil, f.hedgeDueCalls()
-			}
-			if f.hedgeTimer == nil {
-				f.hedgeTimer = time.NewTimer(delay)
-			}
-			f.hedgeTimer.Reset(delay)
-			hedgeDue = f.hedgeTimer.C
+		switch delay, mayHedge := f.timeUntilHedge(); {
+		case !mayHedge || len(f.completed) > 0:
+			nc = <-f.completed
+		case delay <= 0:
+			return nil, f.hedgeDueCalls()
+		default:
+			nc = f.awaitCompleted(delay)
 		}
-		select {
-		case <-hedgeDue:
+		if nc == nil {
 			continue
-		case nc = <-f.completed:
-		}
-		if hedgeDue != nil {
-			f.hedgeTimer.Stop()
 		}
 		nc.cancelHedges()
 		if !nc.abandoned {
 			return nc, 0
 		}
+	}
+}
+
+// awaitCompleted returns the next call that has completed, or nil after the timeout.
+func (f *fanout) awaitCompleted(timeout time.Duration) *nodeCall {
+	if f.hedgeTimer == nil {
+		f.hedgeTimer = time.NewTimer(timeout)
+	}
+	f.hedgeTimer.Reset(timeout)
+	select {
+	case <-f.hedgeTimer.C:
+		return nil
+	case nc := <-f.completed:
+		f.hedgeTimer.Stop()
+		return nc
 	}
 }
 
