@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -28,8 +29,9 @@ var callgrindFlags = []string{
 // measure runs a load under callgrind, and returns its counts per request. Callgrind writes its profile to
 // dir/LOAD.callgrind.
 func measure(binary, dir, load string, nodes int) (counts, error) {
-	data, err := os.MkdirTemp("", "unkai-cost-")
-	if err != nil {
+	// Unlike those of os.MkdirTemp, this name has a fixed length. The length affects the heap's layout.
+	data := filepath.Join(os.TempDir(), fmt.Sprintf("unkai-cost-%016x", rand.Uint64()))
+	if err := os.Mkdir(data, 0o700); err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(data)

@@ -6,6 +6,7 @@ package main
 
 import (
 	"context"
+	cryptorand "crypto/rand"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -64,6 +65,7 @@ func run(o options) error {
 	if !ok {
 		return fmt.Errorf("unknown load %q", o.load)
 	}
+	cryptorand.Reader = rand.NewChaCha8([32]byte{}) // The length of a random ID's text would shift the heap's layout
 	nodes, err := startCluster(o)
 	if err != nil {
 		return err
