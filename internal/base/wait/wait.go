@@ -5,6 +5,7 @@ import (
 	"context"
 	"iter"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -99,15 +100,16 @@ func ForEach[T any](items []T, f func(i int, item T)) {
 }
 
 // ForEachIndex calls f for 0 to n-1, and waits for the calls. Up to limit calls run concurrently.
+// The limit must be positive unless n is 0.
 func ForEachIndex(n, limit int, f func(i int)) {
-	var calls sync.WaitGroup
-	slots := make(chan struct{}, limit)
-	for i := range n {
-		slots <- struct{}{}
-		calls.Go(func() {
-			defer func() { <-slots }()
-			f(i)
+	var workers sync.WaitGroup
+	var started atomic.Int64
+	for range min(n, limit) { // A goroutine for each call would have to grow its stack again
+		workers.Go(func() {
+			for i := started.Add(1) - 1; i < int64(n); i = started.Add(1) - 1 {
+				f(int(i))
+			}
 		})
 	}
-	calls.Wait()
+	workers.Wait()
 }
