@@ -29,7 +29,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.loads, "loads", strings.Join(allLoads, ","), "comma-separated loads")
 	flag.IntVar(&o.nodes, "nodes", 3, "number of nodes")
-	flag.StringVar(&o.check, "check", "", "compare with the counts in this file, and fail if one has risen by over 2 %")
+	flag.StringVar(&o.check, "check", "", "compare with the counts in this file, and fail if one has risen")
 	flag.StringVar(&o.save, "save", "", "write the counts to this file")
 	flag.StringVar(&o.keep, "keep", "", "keep the measured program and the profiles in this directory")
 	flag.Parse()

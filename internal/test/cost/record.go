@@ -17,24 +17,29 @@ type record map[string]counts
 // metric is one kind of count.
 type metric struct {
 	name, title string
-	// slack is a rise that never fails the check. It matters only for a count that is near zero.
+	// tolerance is the share by which a count may exceed the recorded one.
+	tolerance float64
+	// slack is a rise that never fails the check. It matters only for a small count.
 	slack float64
 }
 
-var metrics = []metric{
-	{"instructions", "Instructions", 0},
-	{"l1_misses", "L1 misses", 0},
-	{"l2_misses", "L2 misses", 1},
-	{"allocations", "Allocations", 0.05},
-	{"allocated_bytes", "Allocated bytes", 16},
-	{"messages", "Peer messages", 0.02},
-	{"system_calls", "System calls", 0.02},
-	{"peer_bytes", "Bytes to peers", 2},
-	{"disk_bytes", "Bytes to disk", 2},
-}
+const (
+	workTolerance = 0.02
+	// missTolerance is wider, because any change moves code and data to other sets of the simulated caches.
+	missTolerance = 0.1
+)
 
-// tolerance is the share by which a count may exceed the recorded one.
-const tolerance = 0.02
+var metrics = []metric{
+	{"instructions", "Instructions", workTolerance, 0},
+	{"l1_misses", "L1 misses", missTolerance, 0},
+	{"l2_misses", "L2 misses", missTolerance, 10},
+	{"allocations", "Allocations", workTolerance, 0.05},
+	{"allocated_bytes", "Allocated bytes", workTolerance, 16},
+	{"messages", "Peer messages", workTolerance, 0.02},
+	{"system_calls", "System calls", workTolerance, 0.02},
+	{"peer_bytes", "Bytes to peers", workTolerance, 2},
+	{"disk_bytes", "Bytes to disk", workTolerance, 2},
+}
 
 func readRecord(path string) (record, error) {
 	text, err := os.ReadFile(path)
@@ -56,13 +61,13 @@ func (r record) write(path string) error {
 	return os.WriteFile(path, append(text, '\n'), 0o600)
 }
 
-// findRises describes each count of r that exceeds the recorded one by more than the tolerance. A count
+// findRises describes each count of r that exceeds the recorded one by more than its tolerance. A count
 // that was not recorded is treated as zero.
 func (r record) findRises(recorded record) (rises []string) {
 	for _, load := range allLoads {
 		for _, m := range metrics {
 			got, old := r[load][m.name], recorded[load][m.name]
-			if got-old > max(old*tolerance, m.slack) {
+			if got-old > max(old*m.tolerance, m.slack) {
 				rises = append(rises, fmt.Sprintf("%s: %s rose from %v to %v", load, m.name, old, got))
 			}
 		}
