@@ -63,7 +63,7 @@ func writeOverlay(dir string) (string, error) {
 			return "", err
 		}
 		if bytes.Count(text, []byte(e.old)) != 1 {
-			return "", fmt.Errorf("this version of Go has no %q in %s: update internal/test/cost/build.go", e.old, original)
+			return "", fmt.Errorf("%s has no %q: update internal/test/cost/build.go for this Go", original, e.old)
 		}
 		replacements[original] = filepath.Join(dir, e.file+".txt")
 		text = bytes.Replace(text, []byte(e.old), []byte(e.replacement), 1)

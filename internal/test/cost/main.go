@@ -63,7 +63,7 @@ func run(o options) (err error) {
 	if err != nil {
 		return err
 	}
-	measured.print(os.Stdout, loads, recorded)
+	fmt.Print(measured.formatTable(loads, recorded))
 	if o.save != "" {
 		if err := measured.write(o.save); err != nil {
 			return err
@@ -77,12 +77,12 @@ func run(o options) (err error) {
 	return nil
 }
 
-func measureAll(o options, loads []string) (record, error) {
+func measureAll(o options, loads []string) (_ record, err error) {
 	dir, err := os.MkdirTemp("", "unkai-cost-")
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir)
+	defer func(temporary string) { err = errors.Join(err, os.RemoveAll(temporary)) }(dir)
 	if o.keep != "" {
 		if dir, err = filepath.Abs(o.keep); err != nil {
 			return nil, err

@@ -28,13 +28,13 @@ var callgrindFlags = []string{
 
 // measure runs a load under callgrind, and returns its counts per request. Callgrind writes its profile to
 // dir/LOAD.callgrind.
-func measure(binary, dir, load string, nodes int) (counts, error) {
+func measure(binary, dir, load string, nodes int) (_ counts, err error) {
 	// Unlike those of os.MkdirTemp, this name has a fixed length. The length affects the heap's layout.
 	data := filepath.Join(os.TempDir(), fmt.Sprintf("unkai-cost-%016x", rand.Uint64()))
 	if err := os.Mkdir(data, 0o700); err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(data)
+	defer func() { err = errors.Join(err, os.RemoveAll(data)) }()
 	ctx, cancel := context.WithTimeout(context.Background(), runTimeout)
 	defer cancel()
 	profilePath := filepath.Join(dir, load+".callgrind")

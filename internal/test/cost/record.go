@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"os"
 	"strings"
 )
@@ -75,8 +74,9 @@ func (r record) findRises(recorded record) (rises []string) {
 	return rises
 }
 
-// print writes a Markdown table. Each cell includes the change from the baseline, if that has the count.
-func (r record) print(w io.Writer, loads []string, baseline record) {
+// formatTable returns a Markdown table. Each cell includes the change from the baseline, if that has the count.
+func (r record) formatTable(loads []string, baseline record) string {
+	w := new(strings.Builder)
 	fmt.Fprintf(w, "| Per request | %s |\n|---|%s\n", strings.Join(loads, " | "), strings.Repeat("---|", len(loads)))
 	for _, m := range metrics {
 		fmt.Fprintf(w, "| %s |", m.title)
@@ -94,4 +94,5 @@ func (r record) print(w io.Writer, loads []string, baseline record) {
 		}
 		fmt.Fprintln(w)
 	}
+	return w.String()
 }

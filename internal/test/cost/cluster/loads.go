@@ -39,7 +39,8 @@ const (
 	removalTime = 12 * time.Second
 
 	releaseScript = `if redis.call("GET", KEYS[1]) == ARGV[1] then return redis.call("DEL", KEYS[1]) end return 0`
-	countScript   = `local n = redis.call("INCR", KEYS[1]) if n == 1 then redis.call("EXPIRE", KEYS[1], ARGV[1]) end return n`
+	countScript   = `local n = redis.call("INCR", KEYS[1]) if n == 1 then ` +
+		`redis.call("EXPIRE", KEYS[1], ARGV[1]) end return n`
 )
 
 // generator creates the same requests in every run.
