@@ -6,7 +6,7 @@ import "slices"
 type SlowNode struct {
 	Node  string `json:"node"`
 	Cause string `json:"cause"` // "disk", "cpu" or "link"
-	// Stalled means that the node cannot acknowledge writes in time. It then counts as down.
+	// Stalled means that the node cannot acknowledge writes in time. It then counts as down, except for reads.
 	Stalled bool `json:"stalled"`
 }
 

@@ -5,8 +5,8 @@
 // the same effect, Command.ToOp and Command.Reply offer a cheaper way to the same reply.
 //
 // The table (table.go) gives a command up to three functions. A run function is its Command.Run, whose args start
-// with the command's name and the key. A ToOp function translates a simple request into one unkai.Op, and a reply
-// function converts that operation's result.
+// with the command's name, and then its key if it has one. A ToOp function translates a simple request into one
+// unkai.Op, and a reply function converts that operation's result.
 //
 // A run function changes an in-memory [Key], and reads its other inputs from an [Env]. Lists, sets and sorted sets
 // share [collection], which addresses members by position ([span], [direction]). Package rediskey encodes collections

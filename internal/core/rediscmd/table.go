@@ -7,7 +7,7 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// Group is a row of the manual's list of commands. It is unrelated to hash tags.
+// Group is one category in the manual's list of commands. It is unrelated to hash tags.
 type Group struct {
 	Title    string
 	Commands []*Command
@@ -29,7 +29,7 @@ var (
 	pairedKeys = Keys{Step: 2, Last: -1}
 )
 
-// Groups is the table of commands. A row without a class is Keyed.
+// Groups is the table of commands. A command without a class is Keyed.
 //
 // Run defines a command's effect on one key. toOp and reply serve a simple request with one unkai.Op, which is
 // cheaper. Merge and runOnKeys serve a request with different keys. Handle serves one that needs the client's

@@ -17,8 +17,8 @@ func (r *Round) MayOmitValue() bool {
 	return isSupported && !mayBeMissing
 }
 
-// omissibleVersion returns the version whose value the next request may omit, or the zero Version. To replicate a
-// value, the replicas must prove that they can read it.
+// omissibleVersion returns the version whose value the next request may omit, or the zero Version. With
+// [Operations.Replicates], requests omit nothing, because the replicas must prove that they can read the value.
 func (r *Round) omissibleVersion() Version {
 	if !r.MayOmitValue() || r.IsInDoubt() || r.ops.Replicates || r.local.CAS == 0 {
 		return Version{}

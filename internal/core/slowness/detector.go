@@ -235,7 +235,7 @@ func countIf(condition bool) int {
 	return 0
 }
 
-// Findings returns the nodes that are not healthy. This node is first, and the others are sorted by ID.
+// Findings returns the nodes that are slow or report a [Load]. This node is first, and the others are sorted by ID.
 func (d *Detector) Findings() (out []Finding) {
 	if own := (Finding{d.self, d.verdict, d.load}); !own.isHealthy() {
 		out = append(out, own)

@@ -64,7 +64,7 @@ type Load struct {
 	Failing    bool // Requests or connections of its clients keep failing
 }
 
-// Finding is what a process knows about a node that is not healthy.
+// Finding is what a process knows about a node that is slow or reports a [Load].
 type Finding struct {
 	Node unkai.NodeID
 	Verdict

@@ -138,7 +138,7 @@ func hasFailover(old, next *peers.View) bool {
 // while any node avoids this one, because that node's writes do not wait for it.
 func (m *Monitor) Disruptions() uint32 { return m.disruptions.Load() }
 
-// Findings returns the nodes that are not healthy. The caller must not modify the result.
+// Findings returns the nodes that are slow or report a [slowness.Load]. The caller must not modify the result.
 func (m *Monitor) Findings() []slowness.Finding { return m.verdicts.Load().findings }
 
 // publish applies the result of a step. It reports whether a peer has become both slow and busy.

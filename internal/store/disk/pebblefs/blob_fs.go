@@ -20,7 +20,7 @@ var ErrBlobUnreadable = errors.New("unreadable blob file")
 
 // ErrBlobCorrupt is the ErrBlobUnreadable of a file that was read without an I/O error, but has a block with
 // a wrong checksum. A truncated file or an invalid footer is only ErrBlobUnreadable.
-// The engine may replace a value with a placeholder after ErrBlobCorrupt, but not after the other blob errors.
+// The engine may give up a value after ErrBlobCorrupt (disk/blob_evacuate.go), but not after the other blob errors.
 var ErrBlobCorrupt = fmt.Errorf("%w", ErrBlobUnreadable)
 
 // newBlobError hides the type of its cause, so that Pebble cannot classify it as corruption.
