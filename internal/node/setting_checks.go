@@ -14,7 +14,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// listenLookupTimeout leaves a restart check time to respond. A slower lookup would only delay the start.
+// listenLookupTimeout leaves a restart check time to respond. A lookup that takes longer passes, because a slow name
+// server only delays a start.
 const listenLookupTimeout = 250 * time.Millisecond
 
 // namedPort is an open port whose setting has a host name.
@@ -35,15 +36,16 @@ func (s *servers) listNamedPorts() []namedPort {
 	return slices.DeleteFunc(all, func(p namedPort) bool { return p.listener == nil || !hasRemoteHostName(p.configured) })
 }
 
-// checkListenNames returns an error if a restart could not bind a port, because its host name no longer exists.
+// checkListenNames returns an error if a restart could not bind a port, because its host name does not resolve.
 func (s *servers) checkListenNames() error {
 	ctx, cancel := context.WithTimeout(context.Background(), listenLookupTimeout)
 	defer cancel()
 	for _, port := range s.listNamedPorts() {
 		host, _, _ := net.SplitHostPort(port.configured) // hasRemoteHostName has parsed it
 		_, err := net.DefaultResolver.LookupHost(ctx, host)
-		if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
-			return fmt.Errorf("--%s %s does not resolve; restore the name or change the setting", port.flag, port.configured)
+		if failure, ok := errors.AsType[*net.DNSError](err); ok && !failure.IsTimeout {
+			return fmt.Errorf("--%s %s does not resolve: %w; repair the name, "+
+				"or change the setting and rely on 'unkai serve --check' for this restart", port.flag, port.configured, err)
 		}
 	}
 	return nil

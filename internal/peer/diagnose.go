@@ -22,7 +22,7 @@ const (
 	MaxProbedNodes = 8
 )
 
-var errLargeMessageLost = fmt.Errorf("the handshake succeeds, but a message of %d KiB gets no response", probeBytes>>10)
+var errLargeMessageLost = fmt.Errorf("small messages arrive, but a message of %d KiB gets no response", probeBytes>>10)
 
 // ProbeHandshake opens a new connection to a node and closes it. An open connection does not show that a new
 // one would succeed, because it outlives certificates, firewall rules and limits on open files.
@@ -71,19 +71,23 @@ func (t *Transport) probeLargeMessage(ctx context.Context, id unkai.NodeID) erro
 	ctx, cancel := context.WithTimeout(ctx, echoTimeout+dialRoundTrips*c.roundTrip)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
-	if err := exchangeProbe(c); err != nil { // A timeout, or the peer has closed a connection that it finds silent
+	var r frameReader
+	if err := exchangeProbe(c, &r, 0); err != nil { // The size is not the cause of this failure
+		return err
+	}
+	// The failure is a timeout, or the peer closes a connection that it finds silent.
+	if err := exchangeProbe(c, &r, probeBytes); err != nil {
 		return fmt.Errorf("%w (%w); check the MTU", errLargeMessageLost, err)
 	}
 	return nil
 }
 
-// exchangeProbe sends one large request, and skips heartbeats until the response arrives.
-func exchangeProbe(c net.Conn) error {
-	probeFrame := frame{typ: frameRequest, kind: msgProbe, body: make([]byte, probeBytes)}
+// exchangeProbe sends one request, and skips heartbeats until the response arrives.
+func exchangeProbe(c net.Conn, r *frameReader, size int) error {
+	probeFrame := frame{typ: frameRequest, kind: msgProbe, body: make([]byte, size)}
 	if _, err := c.Write(appendFrame(nil, probeFrame)); err != nil {
 		return err
 	}
-	var r frameReader
 	for {
 		f, ok, err := r.next()
 		switch {

@@ -233,3 +233,23 @@ func TestGatewayReplacesForgottenConnection(t *testing.T) {
 		call(peer.MsgOperations, nil)
 	})
 }
+
+// A node at its limit of gateways closes a new connection after the handshake. Its restart may be the remedy.
+func TestProbeOfNodeAtGatewayLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		nodeAt(t, n.addHost("b"), 2, allowGateways(1))
+		g := gatewayAt(t, n.addHost("g"), 99)
+		g.SetAddr(2, "b")
+		if _, err := callSync(g, 2, peer.MsgOperations, "x", time.Second); err != nil {
+			t.Fatal(err)
+		}
+		nodes := []unkai.NodeID{2}
+		if err := g.ProbeNodes(t.Context(), nodes, 2, time.Minute); err != nil {
+			t.Errorf("the node that restarts: %v", err)
+		}
+		if err := g.ProbeNodes(t.Context(), nodes, 0, time.Minute); err == nil {
+			t.Error("a node that remains passes the probe")
+		}
+	})
+}

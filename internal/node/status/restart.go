@@ -187,12 +187,12 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 			return fmt.Errorf("it could not start again: %w", err)
 		}
 	}
-	if req.Node != 0 && !isServing(req.Node) {
-		return s.probeNodes(req, nil)
-	}
 	remaining := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool {
 		return id == req.Node || slices.Contains(ft.Unreachable, id.String()) || !isServing(id)
 	})
+	if req.Node != 0 && !isServing(req.Node) {
+		return s.probeIdleNode(req, remaining)
+	}
 	if req.Node == s.Self && len(remaining) > 0 { // The remaining nodes decide, because this one's view may be at fault
 		return nil
 	}
@@ -206,19 +206,30 @@ func (s *Reporter) checkRestart(top *topology.Topology, ft *api.FaultTolerance, 
 			}
 		}
 	}
-	return s.probeNodes(req, remaining)
-}
-
-// probeNodes tries new connections to the remaining nodes, and to the one that would restart.
-func (s *Reporter) probeNodes(req restartRequest, remaining []unkai.NodeID) error {
 	if !req.Probe || s.Port == nil {
 		return nil
 	}
-	nodes := remaining
+	probed := remaining
 	if req.Node != 0 {
-		nodes = append(nodes, req.Node)
+		probed = append(probed, req.Node)
 	}
-	return s.Port.ProbeNodes(context.Background(), nodes, req.Node, nodeProbeTimeout)
+	return s.Port.ProbeNodes(context.Background(), probed, req.Node, nodeProbeTimeout)
+}
+
+// probeIdleNode objects to the restart of a node that serves nothing only if that node's own link loses large messages.
+// A successful probe of the remaining nodes shows that this node's link is not the cause.
+func (s *Reporter) probeIdleNode(req restartRequest, remaining []unkai.NodeID) error {
+	others := slices.DeleteFunc(remaining, func(id unkai.NodeID) bool { return id == s.Self })
+	if !req.Probe || s.Port == nil || len(others) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), nodeProbeTimeout)
+	defer cancel()
+	err := s.Port.ProbeNodes(ctx, []unkai.NodeID{req.Node}, req.Node, nodeProbeTimeout)
+	if err == nil || s.Port.ProbeNodes(ctx, others, 0, nodeProbeTimeout) != nil {
+		return nil
+	}
+	return err
 }
 
 func findUnwritableDirectory(ft *api.FaultTolerance, self unkai.NodeID) error {
