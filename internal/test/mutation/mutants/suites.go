@@ -37,6 +37,11 @@ func (s suite) name() string {
 
 // farSuites run after the tests of the mutated packages, roughly in the order of their cost per kill.
 var farSuites = []suite{
+	{dir: "internal/test/hostile"},
+	{dir: "internal/test/integration"},
+	{dir: "internal/cli"},
+	{dir: "internal/test/sim", build: seeded},
+	{dir: "e2e/recovery"},
 	{dir: "internal/cluster/controller"},
 	{dir: "internal/cluster/manager"},
 	{dir: "internal/cluster/jobs"},
@@ -46,11 +51,6 @@ var farSuites = []suite{
 	{dir: "internal/query/listing"},
 	{dir: "internal/query/indexes"},
 	{dir: "internal/tools/restore"},
-	{dir: "internal/test/hostile"},
-	{dir: "internal/test/integration"},
-	{dir: "internal/cli"},
-	{dir: "internal/test/sim", build: seeded},
-	{dir: "e2e/recovery"},
 }
 
 // listSuites returns the suites in the order in which they run. A package follows its dependencies.
