@@ -3,6 +3,7 @@ package causal_test
 import (
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"testing"
 
 	"unkai"
@@ -40,8 +41,17 @@ func TestSingleNodeMatchesMemcached(t *testing.T) {
 		for i := range uint64(20) {
 			now := int64(1000 + i)
 			op, dot := randomOp(rng, now, item.CAS), unkai.MakeBallot(i+1, 1)
-			want, _ := command.Env{Now: now, CAS: uint64(dot), MaxValueLen: 30}.Apply(item, &op, nil)
-			got, _ := causal.Env{Now: now, MaxValueLen: 30, Dot: dot, Epoch: 1}.Apply(r, &op, nil)
+			recordsDeletes := seed%4 == 0
+			plain := command.Env{Now: now, CAS: uint64(dot), MaxValueLen: 30, RecordsDeletes: recordsDeletes}
+			want, _ := plain.Apply(item, &op, nil)
+			env := causal.Env{Now: now, MaxValueLen: 30, Dot: dot, Epoch: 1, RecordsDeletes: recordsDeletes}
+			got, _ := env.Apply(r, &op, nil)
+			if op.Kind == unkai.Delete && !op.Compare && got.Result.Status == unkai.Miss {
+				isRecorded := slices.ContainsFunc(got.Record.Versions, func(v causal.Version) bool { return v.ValueDot == dot })
+				if isRecorded != recordsDeletes {
+					t.Fatalf("seed %d: the delete of an absent key left %+v", seed, got.Record)
+				}
+			}
 			if want.Changed {
 				item = want.Item
 			}

@@ -164,6 +164,18 @@ func (c *cluster) markSeen(n *member, incoming changeSet) {
 	c.checkMember(n)
 }
 
+// checkCAS checks that the CAS unique depends on the values, and not on how many versions each has.
+func (c *cluster) checkCAS(n *member) {
+	if len(n.record.Versions) < 2 {
+		return
+	}
+	values := slices.DeleteFunc(slices.Clone(n.record.Versions), func(v causal.Version) bool { return v.Tombstone })
+	values = slices.CompactFunc(values, func(a, b causal.Version) bool { return a.ValueDot == b.ValueDot })
+	if untouched := (causal.Record{Versions: values}); untouched.CAS() != n.record.CAS() {
+		c.recordViolation("node %d: a touch has changed the CAS unique of %+v", n.seat, n.record)
+	}
+}
+
 // checkMember compares a node's record with the reference model.
 func (c *cluster) checkMember(n *member) {
 	if n.corrupt {
@@ -176,6 +188,7 @@ func (c *cluster) checkMember(n *member) {
 			c.recordViolation("node %d reads %+v, %v; wrote %+v", n.seat, r, err, n.record)
 		}
 		n.record = r
+		c.checkCAS(n)
 	}
 	if want, got := c.expectedSiblings(n.seen, n.flushEpoch), actualSiblings(&n.record, n.flushEpoch); got != want {
 		c.recordViolation("node %d returns %q, want %q\n%+v\nseen %b, void %b", n.seat, got, want, n.record, n.seen, c.void)

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -74,9 +76,83 @@ func TestEncodeDecodeRoundTrip(t *testing.T) {
 		if h.Digest < uint64(h.Ballot) {
 			t.Errorf("%s: digest %x is below the ballot %x", name, h.Digest, h.Ballot)
 		}
+		hasSeveral := len(r.Versions) > 1
+		if causal.HasMultipleVersions(meta) != hasSeveral || causal.NeedsSweep(meta) != (hasSeveral || len(r.Seen.Retries) > 0) {
+			t.Errorf("%s: the flags in %x misdescribe %+v", name, meta, r)
+		}
 		for n := range meta {
 			if _, err := causal.Decode(h, meta[:n]); !errors.Is(err, wire.ErrMalformed) {
 				t.Errorf("%s: decoding succeeded after truncation to %d bytes", name, n)
+			}
+		}
+	}
+}
+
+// editList returns the defects that break the order of a list, or repeat an element.
+func editList[T any](name string, list *[]T) map[string]func() {
+	defects := map[string]func(){}
+	if len(*list) > 0 {
+		defects["repeated "+name] = func() { *list = append(*list, (*list)[len(*list)-1]) }
+	}
+	if len(*list) > 1 {
+		defects["unsorted "+name] = func() { slices.Reverse(*list) }
+	}
+	return defects
+}
+
+// listDefects returns the ways to break one invariant of a record.
+func listDefects(r *causal.Record) map[string]func() {
+	defects := editList("versions", &r.Versions)
+	maps.Copy(defects, editList("intervals", &r.Seen.Intervals))
+	maps.Copy(defects, editList("retries", &r.Seen.Retries))
+	addEntries := func(name string, entries *[]causal.CounterEntry) {
+		maps.Copy(defects, editList(name, entries))
+		if len(*entries) > 0 {
+			defects["empty "+name] = func() { (*entries)[0].Last = (*entries)[0].First - 1 }
+		}
+	}
+	v := &r.Versions[0]
+	if v.Counter != nil {
+		addEntries("counter entries", &v.Counter.Entries)
+	}
+	if v.Removal != nil {
+		addEntries("removal entries", &v.Removal.Entries)
+	}
+	const unseenSeat = 9
+	addIntervals := func(intervals ...causal.Interval) func() {
+		return func() { r.Seen.Intervals = append(r.Seen.Intervals, intervals...) }
+	}
+	const high = 1 << 41
+	defects["empty interval"] = addIntervals(causal.Interval{Seat: unseenSeat, First: high, Last: high - 1})
+	defects["adjacent intervals"] = addIntervals(
+		causal.Interval{Seat: unseenSeat, First: high, Last: high},
+		causal.Interval{Seat: unseenSeat, First: high + 1, Last: high + 1})
+	defects["no value dot"] = func() { v.ValueDot = 0 }
+	defects["unseen dot"] = func() { r.Versions[len(r.Versions)-1].Dot = unkai.MakeBallot(high, unseenSeat) }
+	if r.Seen.Watermark.Counter == 0 {
+		defects["unseen value dot"] = func() { v.ValueDot = unkai.MakeBallot(1, unseenSeat) }
+	} else {
+		w := r.Seen.Watermark
+		defects["covered interval"] = addIntervals(causal.Interval{Seat: w.Seat, First: w.Counter, Last: w.Counter})
+	}
+	return defects
+}
+
+// Merge relies on the invariants, so a record that breaks one must not decode.
+func TestDecodeRejectsBrokenInvariants(t *testing.T) {
+	roundTrip := func(r causal.Record) (causal.Record, error) {
+		h := r.Head()
+		return causal.Decode(h, r.AppendCausalMeta(nil, &h))
+	}
+	for name, sample := range sampleRecords(t) {
+		for defect := range listDefects(&sample) {
+			r, err := roundTrip(sample) // A deep copy
+			if err != nil {
+				t.Fatal(err)
+			}
+			listDefects(&r)[defect]()
+			if _, err := roundTrip(r); !errors.Is(err, wire.ErrMalformed) {
+				t.Errorf("%s, %s: got %v", name, defect, err)
 			}
 		}
 	}

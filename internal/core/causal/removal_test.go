@@ -58,3 +58,15 @@ func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 		}
 	}
 }
+
+// Only a number can have concurrent increments, so the tombstone of any other value describes no counter.
+func TestOnlyNumbersLeaveRemovals(t *testing.T) {
+	for value, isCounter := range map[string]bool{
+		"0": true, "9223372036854775807": true, "9223372036854775808": false, "": false, "text": false, "-1": false,
+	} {
+		n, _ := partitionedPair(set(value), del)
+		if removal := n.record.Versions[0].Removal; (removal != nil) != isCounter {
+			t.Errorf("the delete of %q left the removal %+v", value, removal)
+		}
+	}
+}
