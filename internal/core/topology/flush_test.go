@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/causal"
 )
 
 func newFlushTopology(t *testing.T, level int) *Topology {
@@ -98,6 +99,26 @@ func TestPrefixFlushLimits(t *testing.T) {
 	for prefix, want := range map[string]bool{"": false, "new": false, "0": true, fmt.Sprintf("%0250d", 7): true} {
 		if _, err := top.FlushPrefix([]byte(prefix), 0); (err == nil) != want {
 			t.Errorf("flush of %q: %v", prefix, err)
+		}
+	}
+}
+
+// The sweeper waits while a flush may be amended. A delayed flush is never confirmed, so it must not cause a wait.
+func TestOnlyUnconfirmedImmediateFlushIsAwaited(t *testing.T) {
+	for _, level := range []int{FlushBoundsLevel - 1, FlushBoundsLevel} {
+		for _, isDelayed := range []bool{false, true} {
+			for confirmed := unkai.Epoch(4); confirmed <= 6; confirmed++ {
+				var v View
+				v.RaisedLevel, v.WriteBounds = level, []causal.SeatBound{{Epoch: confirmed}}
+				flush := causal.Flush{Epoch: 5}
+				if isDelayed {
+					flush.Late.AnySeatFrom = 1
+				}
+				want := level == FlushBoundsLevel && !isDelayed && confirmed < flush.Epoch
+				if got := v.AwaitsConfirmation(flush); got != want {
+					t.Errorf("level %d, %+v, confirmed in epoch %d: got %t", level, flush, confirmed, got)
+				}
+			}
 		}
 	}
 }

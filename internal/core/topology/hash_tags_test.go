@@ -51,6 +51,9 @@ func (c *taggedCluster) expectGroup(key, want string) {
 	if got := c.GroupOf([]byte(key)); string(got) != want {
 		c.t.Errorf("%q has the group %q, want %q", key, got, want)
 	}
+	if c.IsGroupName([]byte(key)) || want != "" && !c.IsGroupName([]byte(want)) {
+		c.t.Errorf("IsGroupName does not tell the key %q from the group %q", key, want)
+	}
 }
 
 func TestHashTagsChangeLikeTheMode(t *testing.T) {

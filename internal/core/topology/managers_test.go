@@ -58,12 +58,42 @@ func TestRetriedJobKeepsMajorityOfManagersAlive(t *testing.T) {
 	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []unkai.NodeID{5, 4}}, nil, 1))
 	top = mustSeal(t)(top.StartNewIncarnation(4))
 	top = mustSeal(t)(top.StartNewIncarnation(1))
+	if elected, _ := top.AdvanceJob(nil, 2); slices.Contains(elected.Managers, 1) {
+		t.Errorf("all nodes are alive, but the detached node 1 remains one of the managers %v", elected.Managers)
+	}
 	next, ok := top.AdvanceJob(nil, 2, 2, 4)
 	if n, _ := next.Node(4); !ok || n.State != Attached {
 		t.Fatalf("the job did not reattach node 4: %+v", next.Nodes)
 	}
 	if want := []unkai.NodeID{1, 2, 3}; !slices.Equal(mustSeal(t)(next, nil).Managers, want) {
 		t.Errorf("got managers %v, want %v", next.Managers, want)
+	}
+}
+
+// For every assignment of zones and every dead node, a first election spreads the managers over the zones, and
+// prefers low IDs.
+func TestElectionPrefersEmptyZonesAndLowIDs(t *testing.T) {
+	const size = 4
+	for zones := range 1 << size {
+		for dead := range unkai.NodeID(size + 1) {
+			var p Placement
+			for i := range size {
+				p.Nodes = append(p.Nodes, Node{ID: unkai.NodeID(i + 1), State: Attached, Zone: "ab"[zones>>i&1:][:1]})
+			}
+			candidates := slices.DeleteFunc(slices.Clone(p.Nodes), func(n Node) bool { return n.ID == dead })
+			var want []unkai.NodeID
+			chosen := map[string]int{}
+			for range managerCount(size) {
+				best := slices.MinFunc(candidates, func(a, b Node) int { return chosen[a.Zone] - chosen[b.Zone] })
+				candidates = slices.DeleteFunc(candidates, func(n Node) bool { return n.ID == best.ID })
+				want = append(want, best.ID)
+				chosen[best.Zone]++
+			}
+			slices.Sort(want)
+			if p.chooseManagers([]unkai.NodeID{dead}); !slices.Equal(p.Managers, want) {
+				t.Errorf("zones %04b, node %d is dead: got the managers %v, want %v", zones, dead, p.Managers, want)
+			}
+		}
 	}
 }
 

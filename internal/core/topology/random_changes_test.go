@@ -340,6 +340,7 @@ func (h *randomCluster) applyAndCheck(next Topology) {
 	}
 	h.checkEncodings(&before)
 	top := &h.top
+	h.checkMinWriteReplicas()
 	for b := range top.ReplicaSets {
 		if err := h.checkBucket(&before, b); err != nil {
 			h.Fatalf("bucket %d: %v: %+v, and then %+v of %+v", b, err, before.ReplicaSets[b], top.ReplicaSets[b], top.Nodes)
@@ -348,6 +349,22 @@ func (h *randomCluster) applyAndCheck(next Topology) {
 	if before.Job != nil && (top.Job == nil || top.Job.ID != before.Job.ID) {
 		if j := top.JobHistory[len(top.JobHistory)-1]; h.noDataLost && j.Outcome == JobDone && j.Planned != j.Migrated {
 			h.Fatalf("job %+v: planned %+v, moved %+v", j.Change, j.Planned, j.Migrated)
+		}
+	}
+}
+
+// checkMinWriteReplicas checks that a namespace's W applies to a full replica set, and never makes a smaller set
+// unwritable.
+func (h *randomCluster) checkMinWriteReplicas() {
+	for i := range h.top.Namespaces {
+		ns, route := &h.top.Namespaces[i], h.top.Route(0)
+		required := max(route.Write.Current.Required, h.top.MinWriteReplicas(Place{Namespace: ns, Route: route}))
+		want := route.Write.Current.Required
+		if len(route.CurrentReplicas()) >= h.top.N {
+			want = max(want, ns.W)
+		}
+		if required != want {
+			h.Fatalf("namespace %+v requires %d of the replicas %v, want %d", ns, required, route.CurrentReplicas(), want)
 		}
 	}
 }

@@ -81,3 +81,39 @@ func TestRenewEpochsDefersMigration(t *testing.T) {
 		t.Errorf("planned %+v: %+v", planned, h)
 	}
 }
+
+// A recovery ends with a job exactly if the survivors can hold more replicas than the buckets have, and no node is
+// awaited. The deletes in a bucket leave tombstones only if it may have lost data and a merge can use them.
+func TestRecoverRestoresReplicasAndRecordsLoss(t *testing.T) {
+	const suspect, lost, exact = 0, 1, 2
+	for _, level := range []int{topology.BackupMergeLevel - 1, topology.BackupMergeLevel} {
+		for _, replicas := range [][]unkai.NodeID{{2}, {2, 3}} {
+			for _, awaitsOthers := range []bool{false, true} {
+				top := growCluster(t, newSingleNode(t, 3, 2, 2), 2, 3, 4)
+				top.RaisedLevel = level
+				s := topology.Survival{
+					Survivors: []unkai.NodeID{2, 3}, Suspect: []unkai.Bucket{suspect}, Lost: []unkai.Bucket{lost},
+					Replicas: slices.Repeat([][]unkai.NodeID{replicas}, top.Buckets), Counter: 1,
+				}
+				s.Holders = s.Replicas
+				if late, _ := top.Node(4); awaitsOthers {
+					s.Recovery.Awaited = []unkai.Seat{late.Seat}
+				}
+				next, err := top.Recover(s)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if needsJob := len(replicas) < len(s.Survivors) && !awaitsOthers; (next.Job != nil) != needsJob {
+					t.Errorf("replicas %v, awaits others: %t: got the job %+v", replicas, awaitsOthers, next.Job)
+				}
+				for b := range unkai.Bucket(exact + 1) {
+					want := b != exact && level >= topology.BackupMergeLevel
+					loss := &next.DataLoss
+					if loss.RecordsDeletes(b) != want || loss.Precedes(b, next.Epoch) != want || loss.Precedes(b, top.Epoch) {
+						t.Errorf("level %d, bucket %d: %+v", level, b, loss)
+					}
+				}
+			}
+		}
+	}
+}
