@@ -109,3 +109,46 @@ func TestLastTryMayStillSucceed(t *testing.T) {
 		t.Errorf("got outcome %d, want success", r.Outcome())
 	}
 }
+
+// A round retries a phase at once only the first time, and only if it would not interrupt a rival's round.
+func TestOnlyFirstRetryIsImmediate(t *testing.T) {
+	for _, phase := range []round.Action{round.Prepare, round.Accept} {
+		r := startManualRound(t, twoReplicas)
+		var counter uint64
+		outbid := func(phase round.Action) {
+			counter += 1 << 32
+			rival := unkai.MakeBallot(counter, 2)
+			rejected := round.Response{Status: round.Rejected, Promised: rival}
+			r.respond(phase, rejected, rejected)
+		}
+		if phase == round.Accept {
+			r.respond(round.Prepare, success, success)
+			r.applyChange()
+		} else {
+			outbid(round.Prepare)
+			r.expect(round.Retry)
+		}
+		outbid(phase)
+		r.expect(round.BackOff)
+	}
+}
+
+// A prepare needs a slow replica if another one has failed. After a conflict it does not wait, because a new try is faster.
+func TestPrepareWaitsForSlowReplicaUnlessThereIsConflict(t *testing.T) {
+	rejected := round.Response{Status: round.Rejected, Promised: 1 << 60}
+	for _, response := range []round.Response{failed, fenced, rejected} {
+		var r round.Round
+		r.OnView(&newCluster(shape{replicas: 3, attached: 3, size: 3}).topologies[0].views[0], &round.Beliefs{Avoided: 1 << 2})
+		r.OnLocalRecord(new(round.Response), round.Operations{Count: 1}, round.Memory{})
+		manual := &manualRound{Round: r, t: t}
+		manual.applyChange()
+		manual.OnTurn(true)
+		manual.expect(round.Prepare)
+		tally := manual.StartTally()
+		tally.Record(0, &success)
+		tally.Record(1, &response)
+		if got, want := tally.IsDecided(), response != failed; got != want {
+			t.Errorf("after the response %+v, IsDecided is %t", response, got)
+		}
+	}
+}
