@@ -1,10 +1,14 @@
 package coordinator_test
 
 import (
+	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"unkai"
+	"unkai/internal/store"
 )
 
 // With one replica corrupt and one behind, a read must write the value back to both intact
@@ -38,5 +42,15 @@ func TestReadSucceedsWhileRepairCompetes(t *testing.T) {
 			repairs.Wait()
 			time.Sleep(time.Second)
 		})
+	}
+}
+
+func TestSoleReplicaReportsCorruption(t *testing.T) {
+	h := newSingleNode(time.Second)
+	h.engine.corrupt = true
+	for _, op := range []unkai.Op{get("k"), set("k", "v"), incr("k"), {Kind: unkai.Delete, Key: []byte("k")}} {
+		if res := h.runOps(op)[0]; res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrCorrupt) {
+			t.Errorf("%v: got the status %d and the error %v", op.Kind, res.Status, res.Err)
+		}
 	}
 }

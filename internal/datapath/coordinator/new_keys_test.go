@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -79,6 +80,22 @@ func TestRestartedReplicaSoonAcceptsNewKeys(t *testing.T) {
 			c.mustRun(t, 0, addOp(key))
 			if got := c.engines[2].writes; (got > 0) != (i > 0) {
 				t.Errorf("after the key %q, the replica has written %d records", key, got)
+			}
+		}
+	})
+}
+
+// A replica that has nearly run out of ballots must not use up those of the other nodes.
+func TestCeilingNearEndOfBallotsIsIgnored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		c.noTimeouts = true
+		c.locals[2] = replica.New(c.engines[2], 3, viewOf(c.tops[2].Load))
+		c.locals[2].EnableVolatilePromises(register.MaxSharedCounter, c.nodes[2].IsReserved)
+		c.extraDelay[2] = 100 * time.Millisecond
+		for _, key := range []string{"first", "second"} {
+			if cas := c.mustRun(t, 0, addOp(key))[0].Item.CAS; unkai.Ballot(cas).Counter() > register.MaxSharedCounter {
+				t.Errorf("the %s key has the ballot %v", key, unkai.Ballot(cas))
 			}
 		}
 	})

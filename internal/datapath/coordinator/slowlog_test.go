@@ -32,6 +32,19 @@ func (l slowReplica) respondLater(c *replica.Call, do func(*replica.Call) bool) 
 	return false
 }
 
+// slowStore is a local replica whose reads wait for the disk.
+type slowStore struct {
+	*replica.Local
+	delay *time.Duration
+}
+
+func (l slowStore) Read(c *replica.Call) bool {
+	if *l.delay == 0 {
+		return l.Local.Read(c)
+	}
+	return slowReplica{Local: l.Local, after: *l.delay}.Read(c)
+}
+
 // The slow log records slow operations with their timings, and omits fast ones.
 func TestSlowLogRecordsTimings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -39,8 +52,9 @@ func TestSlowLogRecordsTimings(t *testing.T) {
 		wait := map[unkai.NodeID]time.Duration{2: 150 * time.Millisecond, 3: 300 * time.Millisecond}
 		var slow activity.SlowLog
 		var stall time.Duration // Simulates a pause before the operation starts to wait
+		var readDelay time.Duration
 		node := coordinator.New(coordinator.Config{
-			Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: func() int64 { return time.Now().UnixMilli() }, MaxValue: 1 << 20, Timeout: time.Second,
+			Self: 1, Local: slowStore{c.locals[0], &readDelay}, Topology: viewOf(c.tops[0].Load), Now: func() int64 { return time.Now().UnixMilli() }, MaxValue: 1 << 20, Timeout: time.Second,
 			Remote: func(to unkai.NodeID) coordinator.Replica { return slowReplica{c.locals[to-1], wait[to], stall} }, SlowLog: &slow,
 		})
 		key := c.keyOfFirstNode()
@@ -64,14 +78,17 @@ func TestSlowLogRecordsTimings(t *testing.T) {
 		do(get(key), true)
 		stall = 20 * time.Millisecond
 		do(set(key, "fourth"), true)
-		stall = 0
+		stall, readDelay = 0, 30*time.Millisecond
+		do(set(key, "fifth"), true)
+		readDelay = 0
 		slow.SetThreshold(400 * time.Millisecond)
 		do(get(key), false)
 		all := slow.Recent()
-		if len(all) != 5 {
+		if len(all) != 6 {
 			t.Fatalf("%+v", all)
 		}
 		for i, want := range []activity.SlowOp{
+			{Kind: "set", Duration: 180, Timings: activity.Timings{Store: 30, Replicas: 150, LastNode: 2, RoundTrips: 1}},
 			{Kind: "set", Duration: 170, Timings: activity.Timings{Replicas: 170, LastNode: 2, RoundTrips: 1}},
 			{Kind: "get", Duration: 150, Timings: activity.Timings{Replicas: 150, LastNode: 2, RoundTrips: 1}},
 			{Kind: "set", Duration: 250, Timings: activity.Timings{Queue: 100, Replicas: 150, LastNode: 2, RoundTrips: 1}},

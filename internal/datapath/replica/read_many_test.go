@@ -71,6 +71,20 @@ func TestReadManyOmitsValuesBeyondBudget(t *testing.T) {
 	}
 }
 
+func TestReadsWithoutValuesUseNoBudget(t *testing.T) {
+	server, newCalls := newReadServer(t)
+	remote := (&replica.Remotes{Network: peertest.New(peertest.Node{Serve: server.Serve}, 1)}).Get(1)
+	for wanted := range 4 {
+		calls := newCalls(new(callCounter))
+		for i, c := range calls {
+			c.NoValue = i != wanted
+		}
+		if remote.ReadMany(calls, 100); len(calls[wanted].Found.Record.Item.Value) != 100 {
+			t.Errorf("read %d: got %+v", wanted, calls[wanted].Found)
+		}
+	}
+}
+
 // rewriter changes a request before a server handles it, or else responds itself.
 type rewriter func(*peer.Request)
 

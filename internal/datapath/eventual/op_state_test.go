@@ -1,0 +1,133 @@
+package eventual
+
+import (
+	"context"
+	"errors"
+	"math/bits"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+)
+
+// A corrupt record may be replaced once the intact copies overlap every write quorum, or once no other copy is left.
+func TestCorruptRecordNeedsCoveringPeers(t *testing.T) {
+	for _, retired := range [][]unkai.NodeID{nil, {3}, {2, 3}} {
+		c := newCluster(t, 3, 1, 1)
+		top := c.top
+		if retired != nil {
+			next, err := top.StartNewIncarnation(retired...)
+			if err := errors.Join(err, next.Seal()); err != nil {
+				t.Fatal(err)
+			}
+			top = &next
+		}
+		others := 2 - len(retired)
+		for intact := range uint(1) << others {
+			o := opState{batch: &batch{coord: c.nodes[0].Coordinator, top: &top.View}, route: top.Route(0)}
+			for i := range others {
+				req := &request{to: unkai.NodeID(i + 2)}
+				req.Status = []replica.Status{replica.Failed, replica.OK}[intact>>i&1]
+				o.fetchResponses = append(o.fetchResponses, req)
+			}
+			if got := o.isCoveredByPeers(); got != (bits.OnesCount(intact) == others) {
+				t.Errorf("retired nodes %v, intact peers %02b: got %t", retired, intact, got)
+			}
+		}
+	}
+}
+
+// A batch that abandons its requests is about to be reused, so no response may start another request.
+func TestDrainingBatchSendsNothing(t *testing.T) {
+	c := newCluster(t, 3, 2, 2)
+	n := c.nodes[0]
+	n.cfg.Remote = func(unkai.NodeID) Peer {
+		t.Fatal("the batch has sent a request")
+		return nil
+	}
+	for _, status := range []replica.Status{replica.OK, replica.Rejected, replica.Fenced, replica.Failed, replica.Unknown} {
+		o := opState{
+			batch: &batch{coord: n.Coordinator, top: &c.top.View, draining: true}, op: new(unkai.Op), route: c.top.Route(0),
+			localReq: new(request), local: localDurable, written: true, mergesSent: true, pendingMerges: 1,
+			writeQuorum: 3, readQuorum: 3, skipped: []unkai.NodeID{3},
+		}
+		req := &request{to: 2}
+		req.Status, req.Optional, req.args.Reason = status, true, causal.MergeWrite
+		o.handleMergeResponse(req)
+		o.fetchSkippedIfNeeded()
+	}
+}
+
+func TestOnlyReadsAndTouchesMarkItemAsFetched(t *testing.T) {
+	for kind, isAccess := range map[unkai.Kind]bool{unkai.Get: true, unkai.Touch: true, unkai.Increment: false, unkai.Set: false} {
+		for _, noBump := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3, 1, 1)
+				c.set(t, 0, "key", "1")
+				c.do(t, 0, unkai.Op{Kind: kind, Key: []byte("key"), Value: []byte("2"), Delta: 1, Expiry: now() + 1e6, NoBump: noBump})
+				if res := c.do(t, 0, unkai.Op{Key: []byte("key"), NoBump: true}); res.Fetched != (isAccess && !noBump) {
+					t.Errorf("after %v with NoBump %t, Fetched is %t", kind, noBump, res.Fetched)
+				}
+			})
+		}
+	}
+}
+
+// A node distrusts its records after its store has rejected a write, but only until repair has had time.
+func TestMissedWriteIsForgottenAfterRecoveryTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1, 1)
+		n := c.coordinatorOf("key", 0)
+		n.cfg.Local = replica.New(fullEngine{n.store}, n.id, func() *topology.View { return &c.top.View })
+		go n.WatchPeers(t.Context())
+		for range 2 {
+			n.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("key"), Value: []byte("v")}}})
+			time.Sleep(missedWritesRecovery - time.Second)
+			isWary := n.hasRecentlyMissedWrites()
+			time.Sleep(2 * time.Second)
+			if !isWary || n.hasRecentlyMissedWrites() {
+				t.Errorf("missed writes: %t before the recovery time, and %t after it", isWary, n.hasRecentlyMissedWrites())
+			}
+		}
+	})
+}
+
+// fixedPromises is a WatermarkClient whose nodes give fixed responses. A node without one is unreachable.
+type fixedPromises struct {
+	*cluster
+	granted map[unkai.NodeID][]bool
+}
+
+func (p fixedPromises) RequestPromise(_ context.Context, to unkai.NodeID, _ *WatermarkRequest) (PromiseResponse, error) {
+	if p.granted[to] == nil {
+		return PromiseResponse{}, errPartitioned
+	}
+	return PromiseResponse{Granted: p.granted[to]}, nil
+}
+
+func TestBucketNeedsPromiseOfEveryMember(t *testing.T) {
+	c := newCluster(t, 3, 1, 1)
+	top := c.top.View
+	top.Nodes = top.Nodes[1:] // The other members
+	req := &WatermarkRequest{Buckets: make([]unkai.Bucket, 2)}
+	for _, test := range []struct{ response, want []bool }{
+		{[]bool{true, true}, []bool{true, true}},
+		{[]bool{false, true}, []bool{false, true}},
+		{nil, []bool{false, false}},
+		{[]bool{true}, []bool{false, false}},
+		{[]bool{true, true, true}, []bool{false, false}},
+	} {
+		for _, node := range []unkai.NodeID{2, 3} {
+			client := fixedPromises{c, map[unkai.NodeID][]bool{2: {true, true}, 3: {true, true}}}
+			client.granted[node] = test.response
+			if got, _ := c.nodes[0].collectPromises(t.Context(), &top, req, client); !slices.Equal(got, test.want) {
+				t.Errorf("node %v responds with %v: got %v, want %v", node, test.response, got, test.want)
+			}
+		}
+	}
+}
