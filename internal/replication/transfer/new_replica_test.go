@@ -3,7 +3,9 @@ package transfer_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -106,6 +108,38 @@ func TestNewReplicaReceivesKeysWithHigherPromise(t *testing.T) {
 				}
 				g.checkNewReplicaComplete(t)
 			})
+		})
+	}
+}
+
+// A bucket whose rounds fail is not transferred, whether its keys fill one batch of rounds or several.
+func TestFailedRoundsFailTheTransfer(t *testing.T) {
+	const roundBatchKeys = 256
+	for _, keys := range []int{1, roundBatchKeys + 1} {
+		withGrowingCluster(t, 0, func(t *testing.T, g *growingCluster) {
+			before := g.Topology.Load()
+			g.StartAttach(t)
+			during, bucket := g.Topology.Load(), g.MigratingBuckets()[0]
+			g.Topology.Store(before)
+			for i, added := 0, 0; added < keys; i++ {
+				if g.NewCall(string(key(i))).Bucket == bucket {
+					g.Accept(t, g.Nodes[0], string(key(i)), "not chosen", 1<<40)
+					added++
+				}
+			}
+			g.Topology.Store(during)
+			g.Nodes[0].EnsureReplicated = func(keys [][]byte) error {
+				if len(keys) > 0 {
+					return errors.New("no quorum")
+				}
+				return nil
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			g.Migrators[0].Run(ctx)
+			if done, _ := g.Migrators[0].TransferredBuckets(); len(done) == 0 || slices.Contains(done, bucket) {
+				t.Errorf("%d keys: the rounds of bucket %d fail, and the buckets %v are transferred", keys, bucket, done)
+			}
 		})
 	}
 }

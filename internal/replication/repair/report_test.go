@@ -1,0 +1,24 @@
+package repair
+
+import (
+	"fmt"
+	"testing"
+
+	"unkai"
+)
+
+func TestReportGroupsBucketsByReason(t *testing.T) {
+	var r Report
+	for b := range unkai.Bucket(2 * maxReasons) {
+		r.addUnrepaired(b, fmt.Sprint(b%maxReasons))
+	}
+	for i, group := range r.Unrepaired {
+		if group.Reason != fmt.Sprint(i) || group.Buckets.Len() != 2 || !group.Buckets.Has(unkai.Bucket(i)) {
+			t.Errorf("group %d is %+v", i, group)
+		}
+	}
+	r.addUnrepaired(100, "one more")
+	if last := r.Unrepaired[len(r.Unrepaired)-1]; len(r.Unrepaired) != maxReasons || last.Reason != "several reasons" || last.Buckets.Len() != 3 {
+		t.Errorf("beyond the limit, the groups are %+v", r.Unrepaired)
+	}
+}
