@@ -329,8 +329,13 @@ func TestStaleFilesNeedPermission(t *testing.T) {
 
 // Without both manifests, file headers identify the backup and preserve AuthRequired.
 func TestLostManifests(t *testing.T) {
+	testLostManifests(t, true)
+	testLostManifests(t, false)
+}
+
+func testLostManifests(t *testing.T, authRequired bool) {
 	c, path := newCluster(300), t.TempDir()
-	c.settings = &Settings{AuthRequired: true}
+	c.settings = &Settings{AuthRequired: authRequired}
 	c.mustBackUp(t, path)
 	c.mutate(rand.New(rand.NewPCG(3, 3)), 10)
 	c.mustBackUp(t, path)
@@ -343,13 +348,51 @@ func TestLostManifests(t *testing.T) {
 	all := openIterator(t, path)
 	got, problems := readAll(all)
 	c.checkSalvage(t, "salvage", got, func(part int) bool { return part == 0 })
-	if !strings.Contains(problems, manifestName) || !strings.Contains(problems, foreign) || !all.Settings.ManifestLost || !all.Settings.AuthRequired {
+	if !strings.Contains(problems, manifestName) || !strings.Contains(problems, foreign) || !all.Settings.ManifestLost || all.Settings.AuthRequired != authRequired {
 		t.Errorf("settings %+v, problems %q", all.Settings, problems)
 	}
 	if n := c.mustBackUp(t, path); int(n) != len(c.keys) {
 		t.Errorf("reread %d of %d keys", n, len(c.keys))
 	}
 	c.checkBackup(t, path)
+}
+
+// The checksum protects the manifest, so the loss of the checksum itself must not go unnoticed.
+func TestManifestNeedsItsChecksum(t *testing.T) {
+	path := t.TempDir()
+	newCluster(1).mustBackUp(t, path)
+	var m Manifest
+	if err := json.Unmarshal(snapshot(t, path)[manifestName], &m); err != nil {
+		t.Fatal(err)
+	}
+	m.Checksum, m.NewestRuns = "", make([]int, m.Parts)
+	for m.Format = 1; m.Format <= casFormat+1; m.Format++ {
+		text, err := json.Marshal(m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = readManifest(filepath.Join(files{manifestName: text}.write(t), manifestName))
+		if (err == nil) != (m.Format < storedFormat) {
+			t.Errorf("format %d: got %v", m.Format, err)
+		}
+	}
+}
+
+// A part may lose its files together with the manifests. Nothing then lists those files, but the part is missing.
+func TestEachMissingPartIsReported(t *testing.T) {
+	c, path := newCluster(100), t.TempDir()
+	c.mustBackUp(t, path)
+	for _, part := range []int{0, 7, parts - 1} {
+		f := snapshot(t, path)
+		maps.DeleteFunc(f, func(name string, _ []byte) bool {
+			return !strings.HasPrefix(name, "part-") || parseName(name).part == part
+		})
+		got, problems := readAll(openIterator(t, f.write(t)))
+		c.checkSalvage(t, "salvage", got, func(other int) bool { return other == part })
+		if !strings.Contains(problems, missingPart(part).File) {
+			t.Errorf("part %d is missing, but the problems are %q", part, problems)
+		}
+	}
 }
 
 // An update can stop at any fsync. Each part is then restored in its old or its new state.

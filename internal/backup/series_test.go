@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -173,5 +174,47 @@ func TestUpdateKeepsFilesThatAreBeingRead(t *testing.T) {
 	c.checkBackup(t, path)
 	if left := openIterator(t, path).Ignored; len(left) > 0 {
 		t.Errorf("the next update has left %q", left)
+	}
+}
+
+// A restore may pick the newest snapshot only if that is intact, and if all snapshots have one source.
+func TestRestoreChoosesOnlyAnUnambiguousSnapshot(t *testing.T) {
+	for _, test := range []struct {
+		clusters string
+		damaged  int // An index, or -1
+		want     int // The number of snapshots, or -1 for an error
+	}{{"", -1, 0}, {"a", -1, 1}, {"aa", -1, 2}, {"ab", -1, -1}, {"aa", 0, 1}, {"aa", 1, -1}} {
+		s, dir := openTestSeries(t), t.TempDir()
+		var paths []string
+		for i, cluster := range test.clusters {
+			path := saveRun(t, s, string(cluster), int64(i+1)*1e6, true)
+			dir, paths = filepath.Dir(path), append(paths, path)
+		}
+		if test.damaged >= 0 {
+			path := paths[test.damaged]
+			if err := errors.Join(os.Remove(filepath.Join(path, manifestName)), os.Remove(filepath.Join(path, mirrorName))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got, err := ListSnapshotsForRestore(dir); (err != nil) != (test.want < 0) || len(got) != max(test.want, 0) {
+			t.Errorf("%+v: got %d snapshots and the error %v", test, len(got), err)
+		}
+	}
+}
+
+func TestSeriesCheckVisitsEachOtherSnapshot(t *testing.T) {
+	s := openTestSeries(t)
+	var paths []string
+	for i := range int64(3) {
+		paths = append(paths, saveRun(t, s, "a", (i+1)*1e6, true)) // Its only part has no files
+	}
+	checked, damaged, err := new(SeriesCheck).Run(t.Context(), filepath.Dir(paths[0]), paths[1])
+	if err != nil || checked != 2 || len(damaged) != 2 || damaged[0].Path != paths[0] || damaged[1].Path != paths[2] {
+		t.Errorf("checked %d snapshots, and found %+v: %v", checked, damaged, err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if checked, _, err := new(SeriesCheck).Run(ctx, filepath.Dir(paths[0]), ""); checked != 0 || !errors.Is(err, context.Canceled) {
+		t.Errorf("a canceled check counted %d snapshots: %v", checked, err)
 	}
 }

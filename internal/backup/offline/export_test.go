@@ -74,7 +74,7 @@ func (n testNode) create(t *testing.T, top *topology.Topology) string {
 		cfg.ExtendRecords = cfg.SeparateValues
 		e, err := disk.Open(cfg)
 		check(t, err)
-		if done := make(doneChan, 1); r.Ballot != 0 {
+		if done := make(doneChan, 1); r.Promise != 0 {
 			e.Write(&store.Write{Bucket: b, Hash: hash, Key: key, Record: r, Callback: done})
 			check(t, <-done)
 		}
@@ -142,6 +142,7 @@ func TestExport(t *testing.T) {
 	a, b, expired := item(2, 5, "a"), item(2, 6, "b"), item(2, 7, "c")
 	expired.Item.Expiry = testNow
 	tombstone := store.Record{Ballot: b.Ballot, Promise: b.Ballot, Epoch: 2, Tombstone: true}
+	promise := store.Record{Promise: b.Ballot}
 	for _, c := range []struct {
 		name  string
 		top   *topology.Topology
@@ -160,6 +161,7 @@ func TestExport(t *testing.T) {
 		{"purged after a snapshot", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 6, announced: 1}}, "+stale +incomplete"},
 		{"former replica", strong, []testNode{{seat: 4, record: b}, {seat: 1}, {seat: 2}}, ""},
 		{"only a former replica", strong, []testNode{{seat: 4, record: b}}, "b +uncovered +incomplete"},
+		{"only a promise", strong, []testNode{{seat: 1, record: promise}, {seat: 2}}, ""},
 		{"lost value", strong, []testNode{{seat: 1, record: a, lose: "store/*.blob"}}, "+stale +unreadable +incomplete"},
 		{"lost value with a replica", strong, []testNode{{seat: 1, record: b, lose: "store/*.blob"}, {seat: 2, record: a}}, "a +stale +incomplete"},
 		{"lost manifest", strong, []testNode{{seat: 1, record: a, lose: "store/marker.manifest*"}}, "a +stale +incomplete"},
@@ -202,4 +204,17 @@ func TestExportRejectsDirectories(t *testing.T) {
 		}
 	}
 	check(t, lock.Close())
+}
+
+// The store of a data directory has an identity and a topology beside it. An export must not ignore them.
+func TestExportAcceptsBareStoreOnlyOutsideNode(t *testing.T) {
+	dir := testNode{seat: 1, record: item(2, 5, "a")}.create(t, newTopology(t, 1, 2))
+	inside, outside := filepath.Join(dir, "store"), filepath.Join(t.TempDir(), "store")
+	if got, err := summarizeExport(t, inside); err == nil {
+		t.Errorf("exported %q from the store inside a data directory", got)
+	}
+	check(t, os.Rename(inside, outside))
+	if got, err := summarizeExport(t, outside); err != nil || !strings.HasPrefix(got, "a ") {
+		t.Errorf("got %q, %v", got, err)
+	}
 }

@@ -287,3 +287,39 @@ func TestOldCommandCannotDropHashTags(t *testing.T) {
 		}
 	}
 }
+
+// Keys may have adjacent hashes, so a window can consist of a single hash.
+func TestRequestForOneHash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &gapCluster{Cluster: nodetest.New(t, 3, 16)}
+		s := source.Server{Lister: c.Nodes[0].Lister}
+		for last, isValid := range map[uint64]bool{4: false, 5: true, 6: true} {
+			q := &backup.Request{FirstHash: 5, LastHash: last}
+			if err := s.WritePart(t.Context(), q, io.Discard); (err == nil) != isValid {
+				t.Errorf("hashes 5 to %d: got %v", last, err)
+			}
+		}
+	})
+}
+
+// A backup must not exceed its rate limit, even where it has to salvage keys.
+func TestSalvagedKeysAreThrottled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newGapCluster(t, 16)
+		var counter byteCounter
+		for _, n := range c.Nodes {
+			n.Throttle = &counter
+		}
+		c.key = "k7"
+		if _, err := c.update(t, t.TempDir()); err != nil {
+			t.Fatal(err)
+		}
+		want := 0
+		for i := range gapKeys {
+			want += len(fmt.Sprint("k", i, "old"))
+		}
+		if got := int(counter.bytes.Load()); got < want-len("old") {
+			t.Errorf("the throttle saw %d of %d bytes", got, want)
+		}
+	})
+}
