@@ -12,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
@@ -269,6 +270,49 @@ func TestWrongStoreIsDamage(t *testing.T) {
 				t.Errorf("got %#v", damage)
 			}
 		})
+	}
+}
+
+// Each sign of an earlier store must prevent the creation of an empty one, even if all other signs are lost.
+func TestOneSignOfEarlierStoreIsEnough(t *testing.T) {
+	mem := fileSet{}.mount(t)
+	s := &blobStore{cfg: nodeConfig(mem, 1)}
+	s.testClient = newTestClient(t, mustOpen(t, nodeConfig(mem, 0)))
+	check(t, s.e.SetGeneration(1))
+	s.setKeys(numberedKeys(0, 10, 1))
+	check(t, s.e.db.Flush())
+	mustClose(t, s.e)
+	all := readFileSet(t, mem)
+	foreign := fileSet{}.mount(t)
+	db, err := pebble.Open("data/store", &pebble.Options{FS: foreign, FormatMajorVersion: pebble.FormatNewest})
+	check(t, err)
+	check(t, errors.Join(db.Set([]byte("key"), nil, nil), db.Flush(), db.Close()))
+	without := func(parts ...string) fileSet {
+		files := all
+		for _, part := range parts {
+			files = files.replaceMatching(part, nil)
+		}
+		return files
+	}
+	for _, c := range []struct {
+		sign          string
+		files         fileSet
+		minGeneration uint64
+		reason        string
+	}{
+		{"the generation", nil, 1, "missing or empty"},
+		{"the synced file", without("/store/"), 0, "missing or empty"},
+		{"tables without a manifest marker", without("synced", ".log", "marker.manifest"), 0, "manifest marker"},
+		{"tables without a format marker", without("marker.format"), 0, "metadata"},
+		{"tables without metadata", readFileSet(t, foreign), 0, "metadata"},
+	} {
+		e, err := Open(nodeConfig(c.files.mount(t), c.minGeneration))
+		if err == nil {
+			mustClose(t, e)
+		}
+		if damage, ok := errors.AsType[*DamageError](err); !ok || !strings.Contains(damage.Reason, c.reason) {
+			t.Errorf("%s: got %v, want %q", c.sign, err, c.reason)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package disk
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -258,5 +259,21 @@ func TestPebbleSingleDeleteLosesNoLaterSet(t *testing.T) {
 	}
 	if stale == 0 {
 		t.Error("no entry has reappeared, so the test did not cover that case")
+	}
+}
+
+// The backfill of a bucket without due records adds nothing, so a full store must be able to complete it.
+func TestFullStoreBackfillsOnlyBucketsWithoutEntries(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
+	defer mustClose(t, e)
+	writeExpiring(t, e, 1, 1)
+	full := new(spaceMonitor)
+	full.full.Store(true)
+	x := &dueIndex{storage: e.dueIndex.storage, commits: e.commits, scanStored: e.dueIndex.scanStored, now: e.dueIndex.now}
+	x.space = full
+	for b, want := range []error{nil, store.ErrFull} {
+		if err := x.BackfillDue(unkai.Bucket(b)); !errors.Is(err, want) {
+			t.Errorf("bucket %d: got %v, want %v", b, err, want)
+		}
 	}
 }

@@ -3,6 +3,8 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"math"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -185,6 +187,10 @@ func TestIdleStoreEmptiesSpareWALs(t *testing.T) {
 			}
 			return nil
 		})
+		names, err := cfg.directory().list()
+		if err != nil || strings.Contains(fmt.Sprint(names), ".log.dbtmp") {
+			t.Errorf("an empty file has not replaced its WAL: %v, %v", names, err)
+		}
 	}
 	s.restart(func() {})
 	s.expectIntact()
@@ -222,6 +228,20 @@ func TestCompactionFitsIntoReserve(t *testing.T) {
 		s, reserve := sizesForCapacity(capacity), int64(max(min(minReserve, capacity/4), capacity/100))
 		if largest := max(11*s.targetFileSize(bottomLevel), s.baseLevel+maxMemTables*int64(s.memTable)); largest > reserve {
 			t.Errorf("a compaction on a disk of %d bytes writes up to %d, but the reserve is %d", capacity, largest, reserve)
+		}
+	}
+}
+
+func TestOnlyFullStoreUnderPressureToleratesNoGarbage(t *testing.T) {
+	for _, isFull := range []bool{false, true} {
+		var r reclaimer
+		r.space, r.db = new(spaceMonitor), new(database)
+		r.space.blobBytes.Store(1 << 30)
+		r.space.full.Store(isFull)
+		r.space.pressure.Store(1)
+		r.limitBlobGarbage()
+		if ratio := math.Float64frombits(r.db.blobs.garbageRatio.Load()); (ratio == 0) != isFull {
+			t.Errorf("full is %t, and the tolerated share of garbage is %v", isFull, ratio)
 		}
 	}
 }

@@ -215,3 +215,20 @@ func countCandidates(e *Engine) (n int, err error) {
 	}
 	return n, nil
 }
+
+// A backfill that has read records with a replaced indexer must start again with the new one.
+func TestBackfillRestartsWithNewIndexer(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
+	defer mustClose(t, e)
+	writeExpiring(t, e, 1, 3)
+	replaced := *byValue
+	replaced.Extract = func(dst []store.Term, _ store.Entry) []store.Term {
+		e.indexer.Store(byValue)
+		return append(dst, store.Term{Index: 2})
+	}
+	e.SetIndexer(&replaced)
+	check(t, e.BackfillTerms(1, store.HashRange{Last: math.MaxUint64}))
+	if found, err := countCandidates(e); found != 3 || err != nil {
+		t.Errorf("found %d of 3 candidates: %v", found, err)
+	}
+}
