@@ -42,13 +42,11 @@ func (h *handedOffContexts) remember(hint *store.Entry) {
 	if merged := seen.Union(h.lookUp(hint.Key)); len(merged.Intervals) <= maxHandedOffIntervals {
 		seen = merged
 	}
+	if len(seen.Intervals) > maxHandedOffIntervals {
+		return // An earlier entry stays valid
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(seen.Intervals) > maxHandedOffIntervals {
-		delete(h.recent, string(hint.Key))
-		delete(h.older, string(hint.Key))
-		return
-	}
 	if h.recent == nil || h.recentBytes > handedOffBytes {
 		h.older = h.recent
 		h.recent = map[string]causal.Context{}

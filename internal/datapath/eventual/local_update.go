@@ -105,7 +105,7 @@ func (o *opState) prepareRetry(req *request) bool {
 func (o *opState) needsFetchForCAS() bool {
 	status := o.outcome.Result.Status
 	hasMismatch := o.op.Compare && (status == unkai.Exists || status == unkai.Miss)
-	return hasMismatch && !o.fetched && !o.isLocal && !o.batch.repairOnly
+	return hasMismatch && !o.fetched && !o.isLocal
 }
 
 // maxRetries limits the repetitions of a local update. Each new topology can cause one, so the limit ends
