@@ -29,16 +29,15 @@ type nodePair struct {
 	matchedThisPass bool
 
 	// The last match. matchedAt is zero if there was none or it may no longer hold.
-	matchedAt     time.Time
-	matchedDigest uint64
-	timestamp     uint64 // Repairer.Timestamp before the match
+	matchedAt time.Time
+	timestamp uint64 // Repairer.Timestamp before the match
 }
 
-// hasValidMatch reports whether the last match is recent and nothing has changed since.
+// hasValidMatch reports whether the last match is recent and still holds. A new digest has cleared matchedAt.
 // The timestamp is logical: it changes when the replicas must be compared again, as after a failover.
-func (p *nodePair) hasValidMatch(digest, timestamp uint64, now time.Time) bool {
+func (p *nodePair) hasValidMatch(timestamp uint64, now time.Time) bool {
 	isRecent := !p.matchedAt.IsZero() && now.Sub(p.matchedAt) < pairDigestTTL
-	return isRecent && p.matchedDigest == digest && p.timestamp == timestamp
+	return isRecent && p.timestamp == timestamp
 }
 
 // pairTable holds this node's pairs for one topology epoch.
@@ -135,7 +134,7 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.View) {
 		switch {
 		case !known || !unchanged || !r.Peers.Load().Responds(p.peer):
 			p.matchedAt = time.Time{}
-		case !p.hasValidMatch(digest, timestamp, now):
+		case !p.hasValidMatch(timestamp, now):
 			due = append(due, p)
 			digests = append(digests, digest)
 		}
@@ -154,7 +153,6 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.View) {
 		p.matchedAt = time.Time{}
 		if same[i] {
 			p.matchedAt = now
-			p.matchedDigest = digests[i]
 			p.timestamp = timestamp
 			p.matchedThisPass = true
 		}
