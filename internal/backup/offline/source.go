@@ -36,7 +36,7 @@ func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
 	d := s.dir
 	s.bucket = b
 	s.hasUnreadable = false
-	isNodeStore := !s.isHints && !s.isMissing && d.id != 0
+	isNodeStore := !s.isHints && !s.isMissing
 	// A repeat holds the same state of its node as an earlier directory. A node must count once towards a quorum of
 	// intact copies. An old copy is not intact, so it may repeat a node.
 	isDuplicate := d.isRepeat && !d.isOldCopy()
