@@ -11,6 +11,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io/fs"
 	"log"
 	"os"
 	"os/signal"
@@ -27,6 +28,7 @@ type options struct {
 	suites     *regexp.Regexp
 	again      *regexp.Regexp // nil unless the run repeats tests
 	onlyReport bool
+	exclusions map[string]string
 }
 
 func main() {
@@ -37,7 +39,7 @@ func main() {
 	flag.IntVar(&opts.workers, "workers", 2, "number of tests that run at a time")
 	flag.BoolVar(&opts.onlyReport, "report", false, "print the results so far, and run no test")
 	flag.Func("suites", "run only the suites that match this `regexp`", parseRegexp(&opts.suites))
-	flag.Func("again", "run only the tests that match this `regexp`, even if they have run", parseRegexp(&opts.again))
+	flag.Func("again", "run the tests that match this `regexp` again, without excluded mutants", parseRegexp(&opts.again))
 	flag.Parse()
 	if opts.stateDir == "" || opts.size < 1 || opts.workers < 1 || flag.NArg() > 0 {
 		flag.Usage()
@@ -60,9 +62,14 @@ func parseRegexp(target **regexp.Regexp) func(string) error {
 }
 
 func run(ctx context.Context, opts options) error {
-	if _, err := os.Stat(exclusionsFile); err != nil {
+	exclusions, err := readExclusions(exclusionsFile)
+	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("run this command in the repository's root: %w", err)
 	}
+	if err != nil {
+		return err
+	}
+	opts.exclusions = exclusions
 	stateDir, err := filepath.Abs(opts.stateDir)
 	if err != nil {
 		return err
@@ -79,11 +86,7 @@ func run(ctx context.Context, opts options) error {
 	if len(sample.Mutants) == 0 {
 		return errors.New("this seed has no results yet; run the command without -report")
 	}
-	exclusions, err := readExclusions(exclusionsFile)
-	if err != nil {
-		return err
-	}
-	fmt.Print(sample.report(exclusions))
+	fmt.Print(sample.report(opts.exclusions))
 	return nil
 }
 

@@ -103,6 +103,9 @@ func (s suite) usesProcesses() bool { return strings.HasPrefix(s.dir, "e2e/") }
 // runSuite runs the unfinished tests of a suite against the survivors.
 func runSuite(ctx context.Context, sample *sample, s suite, tree string, opts options) error {
 	applies := func(_ int, m mutant) bool {
+		if opts.again != nil && opts.exclusions[m.ID] != "" {
+			return false // It cannot be killed, but could hide another mutant
+		}
 		return s.build != raced || m.Operator == removeLock && filepath.Dir(m.File) == s.dir
 	}
 	if len(sample.survivors(applies)) == 0 {
