@@ -559,3 +559,16 @@ func TestRateLimiter(t *testing.T) {
 		}
 	})
 }
+
+// Updates merge their change files, so that neither a directory nor the time to restore it grows without limit.
+func TestRepeatedUpdatesKeepFewFiles(t *testing.T) {
+	c, path := newCluster(1), t.TempDir()
+	for i := range maxChanges + 3 {
+		c.set(0, fmt.Sprint("value ", i))
+		c.mustBackUp(t, path)
+	}
+	c.checkBackup(t, path)
+	if files := len(snapshot(t, path)); files > parts+maxChanges+len([]string{manifestName, mirrorName}) {
+		t.Errorf("the directory has %d files", files)
+	}
+}

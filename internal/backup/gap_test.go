@@ -26,3 +26,14 @@ func TestGapReportGroupsByCauseAndEarlierData(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
+
+func TestGapNeedsAtLeastOneHash(t *testing.T) {
+	for last := uint64(4); last <= 6; last++ {
+		reported := false
+		r := Reader{OnGap: func(*Gap) error { reported = true; return nil }}
+		err := r.handleGap(fmt.Appendf(nil, `{"first": 5, "last": %d}`, last))
+		if isValid := last >= 5; (err == nil) != isValid || reported != isValid {
+			t.Errorf("hashes 5 to %d: got %v, and reported is %t", last, err, reported)
+		}
+	}
+}

@@ -302,24 +302,18 @@ func TestRequestForOneHash(t *testing.T) {
 	})
 }
 
-// A backup must not exceed its rate limit, even where it has to salvage keys.
-func TestSalvagedKeysAreThrottled(t *testing.T) {
+func TestDataLossStopsOnlyItsOwnPart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newGapCluster(t, 16)
-		var counter byteCounter
-		for _, n := range c.Nodes {
-			n.Throttle = &counter
-		}
-		c.key = "k7"
-		if _, err := c.update(t, t.TempDir()); err != nil {
-			t.Fatal(err)
-		}
-		want := 0
-		for i := range gapKeys {
-			want += len(fmt.Sprint("k", i, "old"))
-		}
-		if got := int(counter.bytes.Load()); got < want-len("old") {
-			t.Errorf("the throttle saw %d of %d bytes", got, want)
+		c := nodetest.New(t, 3, 16)
+		for _, loss := range []*api.DataLoss{{Lost: []int{5}}, {Suspect: []int{5}}} {
+			s := source.Server{Lister: c.Nodes[0].Lister, DataLoss: func() *api.DataLoss { return loss }}
+			for part := 4; part <= 6; part++ {
+				var response bytes.Buffer
+				err := s.WritePart(t.Context(), &backup.Request{Part: part}, &response)
+				if isStopped := err != nil || strings.Contains(response.String(), "a recovery"); isStopped != (part == 5) {
+					t.Errorf("%+v, part %d: stopped is %t", loss, part, isStopped)
+				}
+			}
 		}
 	})
 }

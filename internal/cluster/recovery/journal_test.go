@@ -1,6 +1,9 @@
 package recovery
 
 import (
+	"bytes"
+	"errors"
+	"io/fs"
 	"testing"
 
 	"unkai/internal/core/disaster"
@@ -32,9 +35,21 @@ func TestCommittedRecoveryIsInstalledOnce(t *testing.T) {
 		*s = state{Request: req, Outcome: &outcome{Request: req, Topology: newTopology(t).Encode(), Counter: 9}, Committed: true}
 		return true
 	}))
+	must(t, errors.Join(dir.PaxosFile().Save([]byte("old")), dir.IndexesFile().Save([]byte("old"))))
 	for start := range 2 {
 		j, installed, err := OpenJournal(dir)
 		must(t, err)
+		if counter, err := dir.BallotFile().MinCounter(); counter != 9 || err != nil {
+			t.Errorf("start %d: ballots continue above %d: %v", start, counter, err)
+		}
+		if text, err := dir.TopologyFile().Load(); !bytes.Equal(text, newTopology(t).Encode()) {
+			t.Errorf("start %d: the topology is not installed: %v", start, err)
+		}
+		for _, obsolete := range []datadir.File{dir.PaxosFile(), dir.IndexesFile()} {
+			if _, err := obsolete.Load(); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("start %d: %s remains: %v", start, obsolete, err)
+			}
+		}
 		if s := j.load(); installed != (start == 0) || s.Committed || s.Request != nil || !s.WasUnchanged {
 			t.Errorf("start %d: installed is %t, and the state is %+v", start, installed, s)
 		}

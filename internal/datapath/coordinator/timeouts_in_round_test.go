@@ -33,26 +33,23 @@ func TestTimeoutWhileWaitingForTurn(t *testing.T) {
 	})
 }
 
-// A write and a read share a round that no quorum accepts. The write times out, and a flush hides what became of it.
-// The read must not return the value that the round had proposed.
-func TestReadOutlivesSupersededWrite(t *testing.T) {
+// A write and an add share a round whose responses are lost. The write times out, and a flush hides what became of it.
+// The add has changed nothing, so it must run again instead of reporting the value that the round had proposed.
+func TestAddOutlivesSupersededWrite(t *testing.T) {
 	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
 		c.holdKey(key, 500*time.Millisecond)
 		write := c.start(0, incr(key))
 		c.pass(400 * time.Millisecond)
-		read := c.start(0, get(key))
-		c.setScript(func(m message) fate {
-			isLost := m.kind == acceptCall && m.to != 0
-			return fate{losesRequest: isLost, responseDelay: map[bool]time.Duration{true: 700 * time.Millisecond}[isLost]}
-		})
+		add := c.start(0, addOp(key))
+		c.loseAcceptResponses(700 * time.Millisecond)
 		c.pass(300 * time.Millisecond)
 		c.setScript(func(message) fate { return fate{} })
 		c.publish(c.nextFlush(), 0, 1, 2)
 		if res := <-write; res.Status != unkai.InDoubt {
 			t.Errorf("the write returned %s", formatResult(res))
 		}
-		if res := <-read; res.Status != unkai.Miss {
-			t.Errorf("the read returned %s", formatResult(res))
+		if res := <-add; res.Status != unkai.OK {
+			t.Errorf("the add returned %s", formatResult(res))
 		}
 	})
 }

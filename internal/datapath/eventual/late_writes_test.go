@@ -11,7 +11,7 @@ import (
 	"unkai/internal/datapath/sweep"
 )
 
-// A node learns of a flush before it learns that the flush spares its write.
+// A node learns of a flush before it learns that the flush spares its write. The sweep removes the other values.
 func TestSweepKeepsLateWriteUntilFlushIsConfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 1)
@@ -42,6 +42,14 @@ func TestSweepKeepsLateWriteUntilFlushIsConfirmed(t *testing.T) {
 		}
 		if got := c.get(t, 0, "key"); got != "late" {
 			t.Errorf("got %s", got)
+		}
+		install(c.top.Flush())
+		s.RefreshTopology = func(context.Context) bool { return true }
+		if err := s.Sweep(t.Context(), c.top.Locate(&unkai.Op{Key: []byte("key")}).Bucket); err != nil {
+			t.Fatal(err)
+		}
+		if stored := c.record(t, n, "key"); stored.Item.Exists() {
+			t.Errorf("a confirmed flush has left %+v", stored)
 		}
 	})
 }

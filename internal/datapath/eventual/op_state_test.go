@@ -131,3 +131,83 @@ func TestBucketNeedsPromiseOfEveryMember(t *testing.T) {
 		}
 	}
 }
+
+// Another replica may have the value that a failed compare-and-swap expects.
+func TestEachFailedComparisonAsksOtherReplicas(t *testing.T) {
+	for status, isMismatch := range map[unkai.Status]bool{unkai.OK: false, unkai.Exists: true, unkai.Miss: true} {
+		for flags := range 8 {
+			o := opState{batch: new(batch), op: &unkai.Op{Compare: flags&1 != 0}, fetched: flags&2 != 0, isLocal: flags&4 != 0}
+			o.outcome.Result.Status = status
+			if got := o.needsFetchForCAS(); got != (isMismatch && flags == 1) {
+				t.Errorf("status %d, flags %03b: got %t", status, flags, got)
+			}
+		}
+	}
+}
+
+// A write waits for W copies only while a response can still add one.
+func TestWriteDoesNotWaitForUnreachableReplicas(t *testing.T) {
+	for pending := range 2 {
+		o := opState{batch: new(batch), local: localDurable, written: true, writeQuorum: 3, pendingMerges: pending}
+		if got := o.shouldWait(); got != (pending > 0) {
+			t.Errorf("with %d pending merges: got %t", pending, got)
+		}
+	}
+}
+
+func TestEachWayToReadHidesRemovedValues(t *testing.T) {
+	for name, remove := range map[string]func(*testing.T, *cluster){
+		"delete": func(t *testing.T, c *cluster) { c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte("key")}) },
+		"expiry": func(*testing.T, *cluster) { time.Sleep(time.Minute) },
+		"flush": func(t *testing.T, c *cluster) {
+			next := c.top.Flush()
+			if err := next.Seal(); err != nil {
+				t.Fatal(err)
+			}
+			c.top = &next
+		},
+	} {
+		for _, isLocal := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3, 1, 1)
+				c.do(t, 0, unkai.Op{Kind: unkai.Set, Key: []byte("key"), Value: []byte("v"), Expiry: now() + 1000})
+				remove(t, c)
+				if n := c.coordinatorOf("key", 0); isLocal {
+					place := c.top.Locate(&unkai.Op{Key: []byte("key")})
+					n.OnBucketEqual(place.Bucket, place.Route.Epoch, n.Timestamp(), true)
+				}
+				if res := c.do(t, 0, unkai.Op{Key: []byte("key")}); res.Status != unkai.Miss {
+					t.Errorf("%s, from the local record alone: %t: got %+v", name, isLocal, res)
+				}
+			})
+		}
+	}
+}
+
+// A watermark is valid only for the replicas of the epoch in which it was promised.
+func TestWatermarkNeedsCurrentEpochAndReplica(t *testing.T) {
+	c := newCluster(t, 4, 1, 1)
+	route := c.top.Route(0)
+	for _, n := range c.nodes {
+		for _, epoch := range []unkai.Epoch{route.Epoch - 1, route.Epoch + 1, route.Epoch} {
+			req := &WatermarkRequest{Buckets: []unkai.Bucket{1000, 0}, Epochs: []unkai.Epoch{epoch, epoch}, Counter: 9, Seat: 4}
+			err := n.HandleWatermark(req)
+			want := epoch == route.Epoch && slices.Contains(route.Members, n.id)
+			if got := n.store.Watermark(0); err != nil || (got.Counter == 9) != want {
+				t.Errorf("node %v, epoch %d: got %+v, %v", n.id, epoch, got, err)
+			}
+		}
+	}
+}
+
+// The node closes its stores when Run returns, so the background loops must have ended by then.
+func TestRunLastsUntilCanceled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1, 1)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if c.nodes[0].Run(ctx, c); ctx.Err() == nil {
+			t.Error("Run has returned while its loops run")
+		}
+	})
+}

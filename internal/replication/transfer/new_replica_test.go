@@ -128,8 +128,11 @@ func TestFailedRoundsFailTheTransfer(t *testing.T) {
 				}
 			}
 			g.Topology.Store(during)
+			g.disablePreferredSender()
+			var hasFailed atomic.Bool
 			g.Nodes[0].EnsureReplicated = func(keys [][]byte) error {
 				if len(keys) > 0 {
+					hasFailed.Store(true)
 					return errors.New("no quorum")
 				}
 				return nil
@@ -137,7 +140,7 @@ func TestFailedRoundsFailTheTransfer(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
 			g.Migrators[0].Run(ctx)
-			if done, _ := g.Migrators[0].TransferredBuckets(); len(done) == 0 || slices.Contains(done, bucket) {
+			if done, _ := g.Migrators[0].TransferredBuckets(); !hasFailed.Load() || slices.Contains(done, bucket) {
 				t.Errorf("%d keys: the rounds of bucket %d fail, and the buckets %v are transferred", keys, bucket, done)
 			}
 		})

@@ -13,6 +13,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/test/testenv"
 )
@@ -152,4 +154,17 @@ func TestFullStoreShortensRewritePause(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// Pebble neither closes nor removes the output of a failed rewrite. An open file would keep its space.
+func TestFailedRewriteClosesItsOutput(t *testing.T) {
+	s := openBlobStore(t, always)
+	isClosed := false
+	r := blobRewriter{db: s.e.db, output: &rewriteOutput{name: "output.blob", closeOnce: func() error {
+		isClosed = true
+		return nil
+	}}}
+	if r.onEnd(pebble.BlobFileRewriteInfo{Err: syscall.ENOSPC}); !isClosed || !r.isPaused() {
+		t.Errorf("closed is %t, and paused is %t", isClosed, r.isPaused())
+	}
 }

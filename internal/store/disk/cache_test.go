@@ -4,10 +4,22 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"unkai"
+	"unkai/internal/store"
 )
+
+// splitRecord returns a record with a header of random length and with the key's constant body. stored is that record
+// or only its header, as after a touch.
+func splitRecord(rng *rand.Rand, key []byte, step int) (whole, stored []byte) {
+	r := benchRecord(unkai.Ballot(step+1), bytes.Repeat(key, 10))
+	r.Item.Expiry, r.Item.Flags = rng.Int64N(2), rng.Uint32N(2)
+	header := store.AppendExtended(nil, key, &r, store.Extension{ValueLen: uint32(len(r.Item.Value))})
+	whole = slices.Concat(header, r.Item.Value)
+	return whole, [][]byte{whole, header}[rng.IntN(2)]
+}
 
 // The cache may evict a record, but never returns a wrong one.
 func TestCacheModel(t *testing.T) {
@@ -24,6 +36,10 @@ func TestCacheModel(t *testing.T) {
 		model := map[int]want{}
 		dropCount := uint32(1)
 		hits := 0
+		maxLen := 300
+		if seed%4 == 0 {
+			maxLen = 4 // The index fills up before the ring
+		}
 		for step := range 40_000 {
 			i := rng.IntN(300)
 			key := fmt.Appendf(nil, "key-%d", i)
@@ -31,8 +47,12 @@ func TestCacheModel(t *testing.T) {
 			n := keyID{mixHash(0, uint64(i%97)), dropCount, 0}
 			switch op := rng.IntN(20); {
 			case op < 8:
-				w := want{bytes.Repeat([]byte{1, byte(step)}, 150)[:rng.IntN(300)], unkai.Ballot(step)} // Version 1 is not split
-				c.putRecord(n, key, w.value, entryMeta{ballot: w.ballot, payloadLen: len(w.value), lastAccess: uint32(step)})
+				w := want{bytes.Repeat([]byte{1, byte(step)}, 150)[:rng.IntN(maxLen)], unkai.Ballot(step)} // Version 1 is not split
+				stored := w.value
+				if seed%4 == 1 {
+					w.value, stored = splitRecord(rng, key, step)
+				}
+				c.putRecord(n, key, stored, entryMeta{ballot: w.ballot, payloadLen: len(w.value), lastAccess: uint32(step)})
 				model[i] = w
 			case op < 9:
 				if slot := c.findSlot(n, key); slot >= 0 {
@@ -54,7 +74,9 @@ func TestCacheModel(t *testing.T) {
 				if !ok {
 					t.Fatalf("seed %d, step %d: found %s after its removal", seed, step, key)
 				}
-				if !bytes.Equal(e.record(), w.value) || e.ballot() != w.ballot || !bytes.Equal(e.key(), key) {
+				header, _ := store.CutHeader(w.value)
+				isRight := bytes.Equal(e.record(), w.value) || bytes.Equal(e.record(), header)
+				if !isRight || e.ballot() != w.ballot || !bytes.Equal(e.key(), key) {
 					t.Fatalf("seed %d, step %d: wrong entry for %s", seed, step, key)
 				}
 			}

@@ -505,3 +505,14 @@ func TestSyncedFileIsCreatedOnFullDisk(t *testing.T) {
 		t.Errorf("got %+v, %v", state, err)
 	}
 }
+
+// Messages list the files of a directory, so their order must not depend on the file system.
+func TestDirectoryIsListedInOrder(t *testing.T) {
+	dir := directory{vfs.Default, t.TempDir()}
+	for i := range 20 {
+		check(t, dir.child(fmt.Sprint(i*7%20)).create())
+	}
+	if names, err := dir.list(); len(names) != 20 || !slices.IsSorted(names) {
+		t.Errorf("got %v, %v", names, err)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -127,5 +128,20 @@ func TestUnreadableDuePageRebuildsIndex(t *testing.T) {
 	checkDueIndex(t, e)
 	if pages, _ := countDueKeys(t, e); pages > 0 {
 		t.Errorf("%d pages remain", pages)
+	}
+}
+
+// The sweeper reads a bucket's recent entries while the committer drops it. The race detector checks the lock.
+func TestRecentEntriesAreReadDuringDrop(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
+	defer mustClose(t, e)
+	writeExpiring(t, e, 1, 3)
+	recent := &e.commits.due.recent
+	var reader sync.WaitGroup
+	reader.Go(func() { recent.copyEntries(1, store.DueNow, store.MaxDue) })
+	mustDrop(t, e, 1)
+	reader.Wait()
+	if left := recent.copyEntries(1, store.DueNow, store.MaxDue); len(left) > 0 {
+		t.Errorf("the drop has left %v", left)
 	}
 }

@@ -1,0 +1,24 @@
+package coordinator
+
+import (
+	"testing"
+
+	"unkai"
+)
+
+// A full disk accepts only the writes that add no data: programs that shorten a value or change only its TTL.
+func TestOnlyShrinkingProgramsAddNoData(t *testing.T) {
+	for _, kind := range []unkai.Kind{unkai.Set, unkai.Program} {
+		for _, value := range []string{"o", "old", "new", "longer"} {
+			for _, expiry := range []int64{1, 2} {
+				var a application
+				a.item = unkai.Item{Value: []byte(value), Expiry: expiry}
+				a.recordNewValue(&unkai.Op{Kind: kind}, []byte("old"), 1)
+				addsNothing := kind == unkai.Program && (value == "o" || value == "old" && expiry == 2)
+				if a.addsData == addsNothing {
+					t.Errorf("%v of %q until %d: addsData is %t", kind, value, expiry, a.addsData)
+				}
+			}
+		}
+	}
+}
