@@ -348,7 +348,8 @@ func testLostManifests(t *testing.T, authRequired bool) {
 	all := openIterator(t, path)
 	got, problems := readAll(all)
 	c.checkSalvage(t, "salvage", got, func(part int) bool { return part == 0 })
-	if !strings.Contains(problems, manifestName) || !strings.Contains(problems, foreign) || !all.Settings.ManifestLost || all.Settings.AuthRequired != authRequired {
+	if !strings.Contains(problems, manifestName) || !strings.Contains(problems, foreign) ||
+		!all.Settings.ManifestLost || all.Settings.AuthRequired != authRequired {
 		t.Errorf("settings %+v, problems %q", all.Settings, problems)
 	}
 	if n := c.mustBackUp(t, path); int(n) != len(c.keys) {

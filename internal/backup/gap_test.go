@@ -20,7 +20,8 @@ func TestGapReportGroupsByCauseAndEarlierData(t *testing.T) {
 	want := []GapGroup{
 		{Cause: GapLost, Buckets: []int{0, 1, 2}, FirstError: "error 0"},
 		{Cause: GapLost, Buckets: []int{5}, HasEarlierData: true},
-		{Cause: GapUnreadableKey, Buckets: []int{0, 1, 2}, FirstError: "error 0", Keys: keys, ExampleKeys: examples[:maxExampleKeys]},
+		{Cause: GapUnreadableKey, Buckets: []int{0, 1, 2}, FirstError: "error 0", Keys: keys,
+			ExampleKeys: examples[:maxExampleKeys]},
 	}
 	if got := r.Groups(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

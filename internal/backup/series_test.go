@@ -192,7 +192,8 @@ func TestRestoreChoosesOnlyAnUnambiguousSnapshot(t *testing.T) {
 		}
 		if test.damaged >= 0 {
 			path := paths[test.damaged]
-			if err := errors.Join(os.Remove(filepath.Join(path, manifestName)), os.Remove(filepath.Join(path, mirrorName))); err != nil {
+			if err := errors.Join(os.Remove(filepath.Join(path, manifestName)),
+				os.Remove(filepath.Join(path, mirrorName))); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -214,7 +215,8 @@ func TestSeriesCheckVisitsEachOtherSnapshot(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if checked, _, err := new(SeriesCheck).Run(ctx, filepath.Dir(paths[0]), ""); checked != 0 || !errors.Is(err, context.Canceled) {
+	checked, _, err := new(SeriesCheck).Run(ctx, filepath.Dir(paths[0]), "")
+	if checked != 0 || !errors.Is(err, context.Canceled) {
 		t.Errorf("a canceled check counted %d snapshots: %v", checked, err)
 	}
 }

@@ -310,7 +310,8 @@ func TestDataLossStopsOnlyItsOwnPart(t *testing.T) {
 			for part := 4; part <= 6; part++ {
 				var response bytes.Buffer
 				err := s.WritePart(t.Context(), &backup.Request{Part: part}, &response)
-				if isStopped := err != nil || strings.Contains(response.String(), "a recovery"); isStopped != (part == 5) {
+				isStopped := err != nil || strings.Contains(response.String(), "a recovery")
+				if isStopped != (part == 5) {
 					t.Errorf("%+v, part %d: stopped is %t", loss, part, isStopped)
 				}
 			}

@@ -85,7 +85,8 @@ func TestOnlyUnreadableBlockNeedsSpaceForCopy(t *testing.T) {
 func TestFailedRemovalOfCorruptRecordIsReported(t *testing.T) {
 	engine := newDamagedStore(t, "key")
 	engine.writeErr = errors.New("input/output error")
-	if _, err := newRecoveringNode(t).clearAndRescan(t.Context(), engine, []unkai.Bucket{0}); !errors.Is(err, engine.writeErr) {
+	_, err := newRecoveringNode(t).clearAndRescan(t.Context(), engine, []unkai.Bucket{0})
+	if !errors.Is(err, engine.writeErr) {
 		t.Errorf("got %v", err)
 	}
 }

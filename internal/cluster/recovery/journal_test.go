@@ -32,7 +32,8 @@ func TestCommittedRecoveryIsInstalledOnce(t *testing.T) {
 	must(t, err)
 	req := &disaster.Request{Unchanged: true}
 	must(t, j.update(func(s *state) bool {
-		*s = state{Request: req, Outcome: &outcome{Request: req, Topology: newTopology(t).Encode(), Counter: 9}, Committed: true}
+		*s = state{Request: req, Outcome: &outcome{Request: req, Topology: newTopology(t).Encode(), Counter: 9},
+			Committed: true}
 		return true
 	}))
 	must(t, errors.Join(dir.PaxosFile().Save([]byte("old")), dir.IndexesFile().Save([]byte("old"))))

@@ -34,7 +34,8 @@ func TestCheckNotRunning(t *testing.T) {
 			reports: map[unkai.NodeID]*report{1: {Book: book, Restoring: c.isRestoring}},
 			dialed:  map[string]fetchedReport{"address": c.result},
 		}
-		if unchecked, err := s.checkNotRunning(lost, false); (len(unchecked) > 0) != c.isUnchecked || (err != nil) != c.isRunning {
+		unchecked, err := s.checkNotRunning(lost, false)
+		if (len(unchecked) > 0) != c.isUnchecked || (err != nil) != c.isRunning {
 			t.Errorf("%s: got %q, %v", name, unchecked, err)
 		}
 	}

@@ -25,7 +25,8 @@ func TestTakeNextKeyMergesPages(t *testing.T) {
 				r := row{hash: hash, key: key}
 				for i := range pages {
 					if r.ballots[i] = unkai.Ballot(rng.IntN(2) * (i + 1)); r.ballots[i] != 0 {
-						pages[i] = append(pages[i], store.Entry{Hash: hash, Key: []byte(key), Record: store.Record{Ballot: r.ballots[i]}})
+						pages[i] = append(pages[i], store.Entry{Hash: hash, Key: []byte(key),
+							Record: store.Record{Ballot: r.ballots[i]}})
 					}
 				}
 				if hash <= last && r.ballots != [3]unkai.Ballot{} {
@@ -34,7 +35,8 @@ func TestTakeNextKeyMergesPages(t *testing.T) {
 			}
 		}
 		for e, records := takeNextKey(pages, last); records != nil; e, records = takeNextKey(pages, last) {
-			got = append(got, row{e.Hash, string(e.Key), [3]unkai.Ballot{records[0].Ballot, records[1].Ballot, records[2].Ballot}})
+			got = append(got, row{e.Hash, string(e.Key),
+				[3]unkai.Ballot{records[0].Ballot, records[1].Ballot, records[2].Ballot}})
 		}
 		if !slices.Equal(got, want) {
 			t.Fatalf("seed %d: got %v, want %v", seed, got, want)

@@ -47,7 +47,9 @@ func TestSingleNodeMatchesMemcached(t *testing.T) {
 			env := causal.Env{Now: now, MaxValueLen: 30, Dot: dot, Epoch: 1, RecordsDeletes: recordsDeletes}
 			got, _ := env.Apply(r, &op, nil)
 			if op.Kind == unkai.Delete && !op.Compare && got.Result.Status == unkai.Miss {
-				isRecorded := slices.ContainsFunc(got.Record.Versions, func(v causal.Version) bool { return v.ValueDot == dot })
+				isRecorded := slices.ContainsFunc(got.Record.Versions, func(v causal.Version) bool {
+					return v.ValueDot == dot
+				})
 				if isRecorded != recordsDeletes {
 					t.Fatalf("seed %d: the delete of an absent key left %+v", seed, got.Record)
 				}

@@ -77,7 +77,8 @@ func TestEncodeDecodeRoundTrip(t *testing.T) {
 			t.Errorf("%s: digest %x is below the ballot %x", name, h.Digest, h.Ballot)
 		}
 		hasSeveral := len(r.Versions) > 1
-		if causal.HasMultipleVersions(meta) != hasSeveral || causal.NeedsSweep(meta) != (hasSeveral || len(r.Seen.Retries) > 0) {
+		if causal.HasMultipleVersions(meta) != hasSeveral ||
+			causal.NeedsSweep(meta) != (hasSeveral || len(r.Seen.Retries) > 0) {
 			t.Errorf("%s: the flags in %x misdescribe %+v", name, meta, r)
 		}
 		for n := range meta {

@@ -133,12 +133,14 @@ func TestOnlyFirstRetryIsImmediate(t *testing.T) {
 	}
 }
 
-// A prepare needs a slow replica if another one has failed. After a conflict it does not wait, because a new try is faster.
+// A prepare needs a slow replica if another one has failed. After a conflict it does not wait, because a new try
+// is faster.
 func TestPrepareWaitsForSlowReplicaUnlessThereIsConflict(t *testing.T) {
 	rejected := round.Response{Status: round.Rejected, Promised: 1 << 60}
 	for _, response := range []round.Response{failed, fenced, rejected} {
 		var r round.Round
-		r.OnView(&newCluster(shape{replicas: 3, attached: 3, size: 3}).topologies[0].views[0], &round.Beliefs{Avoided: 1 << 2})
+		r.OnView(&newCluster(shape{replicas: 3, attached: 3, size: 3}).topologies[0].views[0],
+			&round.Beliefs{Avoided: 1 << 2})
 		r.OnLocalRecord(new(round.Response), round.Operations{Count: 1}, round.Memory{})
 		manual := &manualRound{Round: r, t: t}
 		manual.applyChange()

@@ -364,7 +364,8 @@ func (h *randomCluster) checkMinWriteReplicas() {
 			want = max(want, ns.W)
 		}
 		if required != want {
-			h.Fatalf("namespace %+v requires %d of the replicas %v, want %d", ns, required, route.CurrentReplicas(), want)
+			h.Fatalf("namespace %+v requires %d of the replicas %v, want %d", ns, required, route.CurrentReplicas(),
+				want)
 		}
 	}
 }

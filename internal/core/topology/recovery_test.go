@@ -109,7 +109,8 @@ func TestRecoverRestoresReplicasAndRecordsLoss(t *testing.T) {
 				for b := range unkai.Bucket(exact + 1) {
 					want := b != exact && level >= topology.BackupMergeLevel
 					loss := &next.DataLoss
-					if loss.RecordsDeletes(b) != want || loss.Precedes(b, next.Epoch) != want || loss.Precedes(b, top.Epoch) {
+					if loss.RecordsDeletes(b) != want || loss.Precedes(b, next.Epoch) != want ||
+						loss.Precedes(b, top.Epoch) {
 						t.Errorf("level %d, bucket %d: %+v", level, b, loss)
 					}
 				}

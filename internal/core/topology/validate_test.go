@@ -38,7 +38,9 @@ func listLimits(base *Topology) []limit {
 	epoch, maxSeat := int(base.Epoch), int(base.MaxSeat)
 	text := func(n int) []byte { return bytes.Repeat([]byte("x"), n) }
 	limits := []limit{
-		{"removed nodes", unbounded, maxRemoved, func(t *Topology, n int) { t.Removed = slices.Grow(t.Removed, n)[:n] }},
+		{"removed nodes", unbounded, maxRemoved, func(t *Topology, n int) {
+			t.Removed = slices.Grow(t.Removed, n)[:n]
+		}},
 		{"jobs", unbounded, maxHistory, func(t *Topology, n int) { t.JobHistory = make([]Job, n) }},
 		{"feature level", unbounded, MaxFeatureLevel, func(t *Topology, n int) { t.RaisedLevel = n }},
 		{"throttle", 0, unbounded, func(t *Topology, n int) { t.Throttle = int64(n) }},
@@ -46,8 +48,12 @@ func listLimits(base *Topology) []limit {
 		{"replica sets", base.Buckets, base.Buckets, func(t *Topology, n int) {
 			t.ReplicaSets = slices.Repeat(t.ReplicaSets[:1], n)
 		}},
-		{"node ID", 3, unbounded, func(t *Topology, n int) { t.Nodes[2].ID, t.Managers = unkai.NodeID(n), t.Managers[:1] }},
-		{"first node ID", 1, 1, func(t *Topology, n int) { t.Nodes[0].ID, t.Managers = unkai.NodeID(n), t.Managers[2:] }},
+		{"node ID", 3, unbounded, func(t *Topology, n int) {
+			t.Nodes[2].ID, t.Managers = unkai.NodeID(n), t.Managers[:1]
+		}},
+		{"first node ID", 1, 1, func(t *Topology, n int) {
+			t.Nodes[0].ID, t.Managers = unkai.NodeID(n), t.Managers[2:]
+		}},
 		{"seat", 1, maxSeat, func(t *Topology, n int) { t.Nodes[0].Seat = unkai.Seat(n) }},
 		{"weight", 1, MaxWeight, func(t *Topology, n int) { t.Nodes[0].Weight = n }},
 		{"managers", 1, unbounded, func(t *Topology, n int) { t.Managers = t.Managers[:n] }},
@@ -64,8 +70,12 @@ func listLimits(base *Topology) []limit {
 			t.MaxSeat = 2 * maxReplicas
 			t.ReplicaSets[0].PendingDelete = numbered(n, func(i int, _ []byte) unkai.Seat { return unkai.Seat(i + 1) })
 		}},
-		{"seat of a replica", 1, maxSeat, func(t *Topology, n int) { t.ReplicaSets[0].Replicas = []unkai.Seat{unkai.Seat(n)} }},
-		{"second replica", 2, maxSeat, func(t *Topology, n int) { t.ReplicaSets[0].Replicas = []unkai.Seat{1, unkai.Seat(n)} }},
+		{"seat of a replica", 1, maxSeat, func(t *Topology, n int) {
+			t.ReplicaSets[0].Replicas = []unkai.Seat{unkai.Seat(n)}
+		}},
+		{"second replica", 2, maxSeat, func(t *Topology, n int) {
+			t.ReplicaSets[0].Replicas = []unkai.Seat{1, unkai.Seat(n)}
+		}},
 		{"flush epoch", unbounded, epoch, func(t *Topology, n int) { t.FlushEpoch = unkai.Epoch(n) }},
 		{"epoch of a prefix flush", 2, epoch, func(t *Topology, n int) {
 			t.FlushEpoch, t.PrefixFlushEpoch = 1, t.Epoch
@@ -73,34 +83,50 @@ func listLimits(base *Topology) []limit {
 		}},
 		{"prefix flushes", unbounded, MaxPrefixFlushes, func(t *Topology, n int) {
 			t.PrefixFlushEpoch = 1
-			t.FlushedPrefixes = numbered(n, func(_ int, name []byte) FlushedPrefix { return FlushedPrefix{Prefix: name, Epoch: 1} })
+			t.FlushedPrefixes = numbered(n, func(_ int, name []byte) FlushedPrefix {
+				return FlushedPrefix{Prefix: name, Epoch: 1}
+			})
 		}},
 		{"mode epoch", unbounded, epoch, func(t *Topology, n int) { t.ModeEpoch = unkai.Epoch(n) }},
 		{"fence epoch", unbounded, epoch, func(t *Topology, n int) { t.RouteFenceEpoch = unkai.Epoch(n) }},
 		{"namespaces", unbounded, MaxNamespaces, func(t *Topology, n int) {
-			t.Namespaces = numbered(n, func(_ int, name []byte) Namespace { return Namespace{Prefix: name, R: 1, W: 1} })
+			t.Namespaces = numbered(n, func(_ int, name []byte) Namespace {
+				return Namespace{Prefix: name, R: 1, W: 1}
+			})
 		}},
 		{"second namespace", 'b', unbounded, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{{Prefix: []byte("a"), R: 1, W: 1}, {Prefix: []byte{byte(n)}, R: 1, W: 1}}
 		}},
-		{"R of a namespace", 1, 3, func(t *Topology, n int) { t.Namespaces = []Namespace{{Prefix: text(1), R: n, W: 1}} }},
-		{"W of a namespace", 1, 3, func(t *Topology, n int) { t.Namespaces = []Namespace{{Prefix: text(1), R: 1, W: n}} }},
+		{"R of a namespace", 1, 3, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{{Prefix: text(1), R: n, W: 1}}
+		}},
+		{"W of a namespace", 1, 3, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{{Prefix: text(1), R: 1, W: n}}
+		}},
 		{"level for namespaces", NamespaceLevel, unbounded, func(t *Topology, n int) {
 			t.RaisedLevel, t.Namespaces = n, []Namespace{{Prefix: text(1), R: 1, W: 1}}
 		}},
 		{"indexes", unbounded, MaxIndexes, func(t *Topology, n int) {
 			t.LastIndexNumber = uint32(n)
-			t.Indexes = numbered(n, func(i int, name []byte) Index { return Index{Number: uint32(i + 1), Prefix: name, Field: "f"} })
+			t.Indexes = numbered(n, func(i int, name []byte) Index {
+				return Index{Number: uint32(i + 1), Prefix: name, Field: "f"}
+			})
 		}},
-		{"index number", 1, 5, func(t *Topology, n int) { t.LastIndexNumber, t.Indexes = 5, []Index{{Number: uint32(n), Field: "f"}} }},
-		{"level for indexes", IndexLevel, unbounded, func(t *Topology, n int) { t.RaisedLevel, t.LastIndexNumber = n, 1 }},
+		{"index number", 1, 5, func(t *Topology, n int) {
+			t.LastIndexNumber, t.Indexes = 5, []Index{{Number: uint32(n), Field: "f"}}
+		}},
+		{"level for indexes", IndexLevel, unbounded, func(t *Topology, n int) {
+			t.RaisedLevel, t.LastIndexNumber = n, 1
+		}},
 		{"users", unbounded, MaxUsers, func(t *Topology, n int) {
 			t.Users = numbered(n, func(_ int, name []byte) User { return newUser(string(name), access.Read) })
 		}},
 		{"second user", 'b', unbounded, func(t *Topology, n int) {
 			t.Users = []User{newUser("a", access.Read), newUser(string(rune(n)), access.Read)}
 		}},
-		{"username", 1, maxUsernameLen, func(t *Topology, n int) { withUser(t, func(u *User) { u.Name = strings.Repeat("x", n) }) }},
+		{"username", 1, maxUsernameLen, func(t *Topology, n int) {
+			withUser(t, func(u *User) { u.Name = strings.Repeat("x", n) })
+		}},
 		{"prefixes of a user", unbounded, maxPrefixes, func(t *Topology, n int) {
 			withUser(t, func(u *User) { u.Prefixes = numbered(n, func(_ int, name []byte) []byte { return name }) })
 		}},

@@ -54,7 +54,8 @@ func TestSlowLogRecordsTimings(t *testing.T) {
 		var stall time.Duration // Simulates a pause before the operation starts to wait
 		var readDelay time.Duration
 		node := coordinator.New(coordinator.Config{
-			Self: 1, Local: slowStore{c.locals[0], &readDelay}, Topology: viewOf(c.tops[0].Load), Now: func() int64 { return time.Now().UnixMilli() }, MaxValue: 1 << 20, Timeout: time.Second,
+			Self: 1, Local: slowStore{c.locals[0], &readDelay}, Topology: viewOf(c.tops[0].Load),
+			Now: func() int64 { return time.Now().UnixMilli() }, MaxValue: 1 << 20, Timeout: time.Second,
 			Remote: func(to unkai.NodeID) coordinator.Replica { return slowReplica{c.locals[to-1], wait[to], stall} }, SlowLog: &slow,
 		})
 		key := c.keyOfFirstNode()
@@ -88,7 +89,8 @@ func TestSlowLogRecordsTimings(t *testing.T) {
 			t.Fatalf("%+v", all)
 		}
 		for i, want := range []activity.SlowOp{
-			{Kind: "set", Duration: 180, Timings: activity.Timings{Store: 30, Replicas: 150, LastNode: 2, RoundTrips: 1}},
+			{Kind: "set", Duration: 180, Timings: activity.Timings{Store: 30, Replicas: 150, LastNode: 2,
+				RoundTrips: 1}},
 			{Kind: "set", Duration: 170, Timings: activity.Timings{Replicas: 170, LastNode: 2, RoundTrips: 1}},
 			{Kind: "get", Duration: 150, Timings: activity.Timings{Replicas: 150, LastNode: 2, RoundTrips: 1}},
 			{Kind: "set", Duration: 250, Timings: activity.Timings{Queue: 100, Replicas: 150, LastNode: 2, RoundTrips: 1}},

@@ -50,9 +50,11 @@ func TestDrainingBatchSendsNothing(t *testing.T) {
 		t.Fatal("the batch has sent a request")
 		return nil
 	}
-	for _, status := range []replica.Status{replica.OK, replica.Rejected, replica.Fenced, replica.Failed, replica.Unknown} {
+	for _, status := range []replica.Status{replica.OK, replica.Rejected, replica.Fenced, replica.Failed,
+		replica.Unknown} {
 		o := opState{
-			batch: &batch{coord: n.Coordinator, top: &c.top.View, draining: true}, op: new(unkai.Op), route: c.top.Route(0),
+			batch: &batch{coord: n.Coordinator, top: &c.top.View, draining: true}, op: new(unkai.Op),
+			route:    c.top.Route(0),
 			localReq: new(request), local: localDurable, written: true, mergesSent: true, pendingMerges: 1,
 			writeQuorum: 3, readQuorum: 3, skipped: []unkai.NodeID{3},
 		}
@@ -64,12 +66,14 @@ func TestDrainingBatchSendsNothing(t *testing.T) {
 }
 
 func TestOnlyReadsAndTouchesMarkItemAsFetched(t *testing.T) {
-	for kind, isAccess := range map[unkai.Kind]bool{unkai.Get: true, unkai.Touch: true, unkai.Increment: false, unkai.Set: false} {
+	for kind, isAccess := range map[unkai.Kind]bool{unkai.Get: true, unkai.Touch: true, unkai.Increment: false,
+		unkai.Set: false} {
 		for _, noBump := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, 1, 1)
 				c.set(t, 0, "key", "1")
-				c.do(t, 0, unkai.Op{Kind: kind, Key: []byte("key"), Value: []byte("2"), Delta: 1, Expiry: now() + 1e6, NoBump: noBump})
+				c.do(t, 0, unkai.Op{Kind: kind, Key: []byte("key"), Value: []byte("2"), Delta: 1, Expiry: now() + 1e6,
+					NoBump: noBump})
 				if res := c.do(t, 0, unkai.Op{Key: []byte("key"), NoBump: true}); res.Fetched != (isAccess && !noBump) {
 					t.Errorf("after %v with NoBump %t, Fetched is %t", kind, noBump, res.Fetched)
 				}
@@ -91,7 +95,8 @@ func TestMissedWriteIsForgottenAfterRecoveryTime(t *testing.T) {
 			isWary := n.hasRecentlyMissedWrites()
 			time.Sleep(2 * time.Second)
 			if !isWary || n.hasRecentlyMissedWrites() {
-				t.Errorf("missed writes: %t before the recovery time, and %t after it", isWary, n.hasRecentlyMissedWrites())
+				t.Errorf("missed writes: %t before the recovery time, and %t after it", isWary,
+					n.hasRecentlyMissedWrites())
 			}
 		}
 	})
@@ -103,7 +108,9 @@ type fixedPromises struct {
 	granted map[unkai.NodeID][]bool
 }
 
-func (p fixedPromises) RequestPromise(_ context.Context, to unkai.NodeID, _ *WatermarkRequest) (PromiseResponse, error) {
+func (p fixedPromises) RequestPromise(
+	_ context.Context, to unkai.NodeID, _ *WatermarkRequest,
+) (PromiseResponse, error) {
 	if p.granted[to] == nil {
 		return PromiseResponse{}, errPartitioned
 	}
@@ -136,7 +143,8 @@ func TestBucketNeedsPromiseOfEveryMember(t *testing.T) {
 func TestEachFailedComparisonAsksOtherReplicas(t *testing.T) {
 	for status, isMismatch := range map[unkai.Status]bool{unkai.OK: false, unkai.Exists: true, unkai.Miss: true} {
 		for flags := range 8 {
-			o := opState{batch: new(batch), op: &unkai.Op{Compare: flags&1 != 0}, fetched: flags&2 != 0, isLocal: flags&4 != 0}
+			o := opState{batch: new(batch), op: &unkai.Op{Compare: flags&1 != 0}, fetched: flags&2 != 0,
+				isLocal: flags&4 != 0}
 			o.outcome.Result.Status = status
 			if got := o.needsFetchForCAS(); got != (isMismatch && flags == 1) {
 				t.Errorf("status %d, flags %03b: got %t", status, flags, got)
@@ -190,7 +198,8 @@ func TestWatermarkNeedsCurrentEpochAndReplica(t *testing.T) {
 	route := c.top.Route(0)
 	for _, n := range c.nodes {
 		for _, epoch := range []unkai.Epoch{route.Epoch - 1, route.Epoch + 1, route.Epoch} {
-			req := &WatermarkRequest{Buckets: []unkai.Bucket{1000, 0}, Epochs: []unkai.Epoch{epoch, epoch}, Counter: 9, Seat: 4}
+			req := &WatermarkRequest{Buckets: []unkai.Bucket{1000, 0}, Epochs: []unkai.Epoch{epoch, epoch}, Counter: 9,
+				Seat: 4}
 			err := n.HandleWatermark(req)
 			want := epoch == route.Epoch && slices.Contains(route.Members, n.id)
 			if got := n.store.Watermark(0); err != nil || (got.Counter == 9) != want {

@@ -65,7 +65,8 @@ func TestDeleteCorruptDeletesNothingElse(t *testing.T) {
 					wantPurges, wantErr = 1, purgeErr
 				}
 				if e.purges != wantPurges || announced != wantPurges || !errors.Is(err, wantErr) {
-					t.Errorf("key %q, errors %v and %v: %d purges, %d announced, %v", key, scanErr, purgeErr, e.purges, announced, err)
+					t.Errorf("key %q, errors %v and %v: %d purges, %d announced, %v", key, scanErr, purgeErr, e.purges,
+						announced, err)
 				}
 			}
 		}

@@ -18,7 +18,8 @@ func TestReportGroupsBucketsByReason(t *testing.T) {
 		}
 	}
 	r.addUnrepaired(100, "one more")
-	if last := r.Unrepaired[len(r.Unrepaired)-1]; len(r.Unrepaired) != maxReasons || last.Reason != "several reasons" || last.Buckets.Len() != 3 {
+	last := r.Unrepaired[len(r.Unrepaired)-1]
+	if len(r.Unrepaired) != maxReasons || last.Reason != "several reasons" || last.Buckets.Len() != 3 {
 		t.Errorf("beyond the limit, the groups are %+v", r.Unrepaired)
 	}
 }

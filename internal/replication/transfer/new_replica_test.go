@@ -141,7 +141,8 @@ func TestFailedRoundsFailTheTransfer(t *testing.T) {
 			defer cancel()
 			g.Migrators[0].Run(ctx)
 			if done, _ := g.Migrators[0].TransferredBuckets(); !hasFailed.Load() || slices.Contains(done, bucket) {
-				t.Errorf("%d keys: the rounds of bucket %d fail, and the buckets %v are transferred", keys, bucket, done)
+				t.Errorf("%d keys: the rounds of bucket %d fail, and the buckets %v are transferred", keys, bucket,
+					done)
 			}
 		})
 	}

@@ -47,12 +47,14 @@ func TestCacheModel(t *testing.T) {
 			n := keyID{mixHash(0, uint64(i%97)), dropCount, 0}
 			switch op := rng.IntN(20); {
 			case op < 8:
-				w := want{bytes.Repeat([]byte{1, byte(step)}, 150)[:rng.IntN(maxLen)], unkai.Ballot(step)} // Version 1 is not split
+				// Version 1 is not split.
+				w := want{bytes.Repeat([]byte{1, byte(step)}, 150)[:rng.IntN(maxLen)], unkai.Ballot(step)}
 				stored := w.value
 				if seed%4 == 1 {
 					w.value, stored = splitRecord(rng, key, step)
 				}
-				c.putRecord(n, key, stored, entryMeta{ballot: w.ballot, payloadLen: len(w.value), lastAccess: uint32(step)})
+				c.putRecord(n, key, stored, entryMeta{ballot: w.ballot, payloadLen: len(w.value),
+					lastAccess: uint32(step)})
 				model[i] = w
 			case op < 9:
 				if slot := c.findSlot(n, key); slot >= 0 {

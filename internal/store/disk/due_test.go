@@ -269,7 +269,7 @@ func TestFullStoreBackfillsOnlyBucketsWithoutEntries(t *testing.T) {
 	writeExpiring(t, e, 1, 1)
 	full := new(spaceMonitor)
 	full.full.Store(true)
-	x := &dueIndex{storage: e.dueIndex.storage, commits: e.commits, scanStored: e.dueIndex.scanStored, now: e.dueIndex.now}
+	x := &dueIndex{storage: e.dueIndex.storage, commits: e.commits, scanStored: e.dueIndex.scanStored, now: e.now}
 	x.space = full
 	for b, want := range []error{nil, store.ErrFull} {
 		if err := x.BackfillDue(unkai.Bucket(b)); !errors.Is(err, want) {

@@ -28,7 +28,8 @@ func TestFindEndOfEachChunkSequence(t *testing.T) {
 				data = binary.LittleEndian.AppendUint32(append(data, trailerPrefix...), trailerOf+1)
 			}
 			end := Log{data, number}.FindEnd()
-			if end.Intact != intact || end.Closed != (isComplete && trailerOf == number) || (end.Dropped == 0) != isComplete {
+			if end.Intact != intact || end.Closed != (isComplete && trailerOf == number) ||
+				(end.Dropped == 0) != isComplete {
 				t.Errorf("chunks %v, trailer of WAL %d: got %+v", kinds, trailerOf, end)
 			}
 		}

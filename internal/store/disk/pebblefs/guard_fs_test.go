@@ -42,7 +42,8 @@ func TestGuardHandlesEachErrorByKindOfFile(t *testing.T) {
 		},
 	}
 	isCritical := map[string]bool{
-		"store/000001.log": true, "store/MANIFEST-000001": true, "store/000001.sst": false, "store/000001.blob": false, "other": false,
+		"store/000001.log": true, "store/MANIFEST-000001": true, "store/000001.sst": false, "store/000001.blob": false,
+		"other": false,
 	}
 	for name, isCritical := range isCritical {
 		for what, operation := range operations {

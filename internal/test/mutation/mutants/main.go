@@ -39,7 +39,8 @@ func main() {
 	flag.IntVar(&opts.workers, "workers", 2, "number of tests that run at a time")
 	flag.BoolVar(&opts.onlyReport, "report", false, "print the results so far, and run no test")
 	flag.Func("suites", "run only the suites that match this `regexp`", parseRegexp(&opts.suites))
-	flag.Func("again", "run the tests that match this `regexp` again, without excluded mutants", parseRegexp(&opts.again))
+	flag.Func("again", "run the tests that match this `regexp` again, without excluded mutants",
+		parseRegexp(&opts.again))
 	flag.Parse()
 	if opts.stateDir == "" || opts.size < 1 || opts.workers < 1 || flag.NArg() > 0 {
 		flag.Usage()

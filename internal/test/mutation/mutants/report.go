@@ -61,7 +61,8 @@ func (s *sample) report(exclusions map[string]string) string {
 	for _, test := range slices.Sorted(maps.Keys(s.Unusable)) {
 		fmt.Fprintf(&out, "fails without a mutant: %s: %s\n", test, s.Unusable[test])
 	}
-	fmt.Fprintf(&out, "\nseed %d: %d of %d sites; %d tests have run\n", s.seed, len(s.Mutants), s.Population, len(s.Finished))
+	fmt.Fprintf(&out, "\nseed %d: %d of %d sites; %d tests have run\n", s.seed, len(s.Mutants), s.Population,
+		len(s.Finished))
 	for _, op := range operators {
 		fmt.Fprintf(&out, "  %-8s %3d of %3d killed\n", op, killedBy[op], drawnBy[op])
 	}

@@ -204,7 +204,8 @@ func (f *finder) addErrorCall(call *ast.CallExpr) {
 	returnsError := types.Identical(f.info.TypeOf(call), types.Universe.Lookup("error").Type())
 	buildsError := slices.Contains([]string{"errors", "fmt"}, f.packageOf(call))
 	if returnsError && !buildsError && !f.statements[call] {
-		f.add(removeCall, call, types.ExprString(call), f.wrap(call, "mutantswitch.Call(@, func() error { return ", " })"))
+		skip := f.wrap(call, "mutantswitch.Call(@, func() error { return ", " })")
+		f.add(removeCall, call, types.ExprString(call), skip)
 	}
 }
 

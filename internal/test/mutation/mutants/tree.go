@@ -21,7 +21,8 @@ import (
 // copyModule replaces tree with a copy of the working tree. The tests run in the copy, so mutated code cannot damage
 // the checkout, and edits during a run have no effect on it.
 func copyModule(ctx context.Context, tree string) error {
-	names, err := exec.CommandContext(ctx, "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard").Output()
+	list := exec.CommandContext(ctx, "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard")
+	names, err := list.Output()
 	if err != nil {
 		return fmt.Errorf("git ls-files: %w", err)
 	}
