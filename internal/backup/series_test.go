@@ -215,7 +215,7 @@ func TestSeriesCheckVisitsEachOtherSnapshot(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	checked, _, err := new(SeriesCheck).Run(ctx, filepath.Dir(paths[0]), "")
+	checked, _, err = new(SeriesCheck).Run(ctx, filepath.Dir(paths[0]), "")
 	if checked != 0 || !errors.Is(err, context.Canceled) {
 		t.Errorf("a canceled check counted %d snapshots: %v", checked, err)
 	}
