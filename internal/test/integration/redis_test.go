@@ -141,7 +141,7 @@ type slowScripts struct {
 	pause time.Duration
 }
 
-func (s slowScripts) Lookup(sha []byte) redis.Script {
+func (s slowScripts) Lookup(sha string) redis.Script {
 	run := s.Scripts.Lookup(sha)
 	return func(keys, args [][]byte, call func([][]byte) resp.Value) (resp.Value, bool) {
 		reply, ok := run(keys, args, call)
