@@ -44,8 +44,8 @@ func (s *servers) checkListenNames() error {
 		host, _, _ := net.SplitHostPort(port.configured) // hasRemoteHostName has parsed it
 		_, err := net.DefaultResolver.LookupHost(ctx, host)
 		if failure, ok := errors.AsType[*net.DNSError](err); ok && !failure.IsTimeout {
-			return fmt.Errorf("--%s %s does not resolve: %w; repair the name, "+
-				"or change the setting and rely on 'unkai serve --check' for this restart", port.flag, port.configured, err)
+			const remedy = "repair the name, or change the setting and rely on 'unkai serve --check' for this restart"
+			return fmt.Errorf("--%s %s does not resolve: %w; %s", port.flag, port.configured, err, remedy)
 		}
 	}
 	return nil
