@@ -1,9 +1,11 @@
 package topology
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -119,6 +121,68 @@ func TestOnlyUnconfirmedImmediateFlushIsAwaited(t *testing.T) {
 					t.Errorf("level %d, %+v, confirmed in epoch %d: got %t", level, flush, confirmed, got)
 				}
 			}
+		}
+	}
+}
+
+// For each combination of due times, exactly the flushes that are due run. The time 0 means that none is scheduled.
+func TestDueFlushesRun(t *testing.T) {
+	keys := [][]byte{[]byte("a"), []byte("b"), []byte("other")}
+	for combination := range int64(27) {
+		due := []int64{combination % 3, combination / 3 % 3, combination / 9} // Of "a", "b" and all keys
+		top := clusterOf(1, "1")
+		top.FlushAt = due[2]
+		for i, at := range due[:2] {
+			if at != 0 {
+				top = must(t)(top.FlushPrefix(keys[i], at))
+			}
+		}
+		for now := range int64(3) {
+			isDue := func(at int64) bool { return 0 < at && at <= now }
+			next, ok := top.RunDueFlushes(now)
+			if ok != slices.ContainsFunc(due, isDue) {
+				t.Fatalf("due at %v: a flush ran at %d: %t", due, now, ok)
+			}
+			if !ok {
+				next = top
+			}
+			next = *sealed(t, next)
+			var wantNext int64
+			for i, at := range due {
+				if next.IsFlushed(keys[i], top.Epoch) != (isDue(at) || isDue(due[2])) {
+					t.Errorf("due at %v: wrong result for %q at %d", due, keys[i], now)
+				}
+				if at > now {
+					wantNext = min(at, cmp.Or(wantNext, at))
+				}
+			}
+			if got := next.NextFlushTime(); got != wantNext {
+				t.Errorf("due at %v: the next flush after %d is at %d, want %d", due, now, got, wantNext)
+			}
+		}
+	}
+}
+
+// A flush that adds no entry is allowed above the limit.
+func TestCheckPrefixFlushCountsEntries(t *testing.T) {
+	top := clusterOf(1, "1")
+	top = must(t)(top.FlushPrefix([]byte("aa"), 0))
+	top = must(t)(top.FlushPrefix([]byte("b"), 5))
+	for _, test := range []struct {
+		prefix string
+		at     int64
+		limit  int
+		want   error
+	}{
+		{"c", 0, 3, nil},
+		{"c", 0, 2, ErrTooManyPrefixFlushes},
+		{"a", 5, 2, ErrTooManyPrefixFlushes},
+		{"a", 0, 1, nil},
+		{"b", 0, 1, nil},
+		{"b", 7, 1, nil},
+	} {
+		if err := top.CheckPrefixFlush([]byte(test.prefix), test.at, test.limit); !errors.Is(err, test.want) {
+			t.Errorf("%+v: got %v", test, err)
 		}
 	}
 }
