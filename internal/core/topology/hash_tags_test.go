@@ -150,3 +150,24 @@ func TestRecoveryReplacesTheUniquesOfMembers(t *testing.T) {
 		}
 	}
 }
+
+// A nested namespace without hash tags keeps its keys out of the groups, also while it changes its mode.
+func TestPlainNamespaceInsideGroups(t *testing.T) {
+	c := newTaggedCluster(t)
+	c.adopt(c.setHashTags("a:plain:", false))
+	if c.HasHashTags() {
+		t.Error("a plain namespace has hash tags")
+	}
+	c.adopt(c.setHashTags("a:", true))
+	c.commit()
+	c.adopt(c.SetNamespace([]byte("a:plain:"), 1, 1, 0))
+	c.adopt(c.AddIndex([]byte("a:plain:"), "f"))
+	for key, want := range map[string]string{"a:{t}x": "a: {t}", "a:plain:{t}x": "a:plain:{t}x"} {
+		if got := c.RecordOf([]byte(key)); string(got) != want {
+			t.Errorf("%q is in the record %q, want %q", key, got, want)
+		}
+	}
+	if got := c.RecordPrefixes([][]byte{[]byte("a:")}); len(got) != 1 {
+		t.Errorf("the prefix of the namespace covers its groups, but got %q", got)
+	}
+}

@@ -37,6 +37,9 @@ func TestIndexes(t *testing.T) {
 	for i := range MaxIndexes - 2 {
 		top = mustSeal(t)(top.AddIndex(nil, fmt.Sprint("f", i)))
 	}
+	if next := mustSeal(t)(top.RemoveIndex([]byte("session:"), "user")); next.Indexes[0].Number != 3 {
+		t.Errorf("the first index was not removed: %+v", next.Indexes[0])
+	}
 	if _, err := top.AddIndex(nil, "last"); err == nil {
 		t.Error("added more than MaxIndexes indexes")
 	}

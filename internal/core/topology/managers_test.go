@@ -135,3 +135,24 @@ func TestCancelRejectedIfNoNodeStaysAttached(t *testing.T) {
 		t.Errorf("%+v, %+v", top.Job, top.Nodes)
 	}
 }
+
+func TestHasTooFewManagers(t *testing.T) {
+	for nodes, needed := range map[int]int{2: 1, 3: 3, 4: 3, 5: 5, 6: 5} {
+		top := clusterOf(nodes, "1")
+		for managers := 1; managers <= nodes; managers++ {
+			if top.Managers = top.NodeIDs()[:managers]; top.HasTooFewManagers() != (managers < needed) {
+				t.Errorf("%d nodes, %d managers: got %t", nodes, managers, top.HasTooFewManagers())
+			}
+		}
+	}
+}
+
+// A removed node among those that join together does not keep the others out.
+func TestJoinOfSeveralNodes(t *testing.T) {
+	top := clusterOf(1, "1")
+	top.Removed = nodeList{3}
+	top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1}, Node{ID: 3, Weight: 1}, Node{ID: 2, Weight: 1}))
+	if got := top.NodeIDs(); !slices.Equal(got, nodeList{1, 2, 4}) {
+		t.Errorf("got the members %v", got)
+	}
+}
