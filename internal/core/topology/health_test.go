@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/test/testenv"
 )
 
 // bucketAvailability uses the route, as a coordinator does, to decide whether b is writable and
@@ -125,7 +126,7 @@ func zeroSize(unkai.Bucket) int64 { return 0 }
 // failure of one more is not.
 func TestHealthIsExact(t *testing.T) {
 	seen := map[string]int{}
-	for seed := range uint64(1000) {
+	for seed := range testenv.ByTier[uint64](400, 1000) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		top := randomTopology(t, r)
 		dead := map[unkai.NodeID]bool{}
@@ -284,18 +285,25 @@ func checkRecoveries(t *testing.T, seed uint64, top *Topology, alive func(unkai.
 	}
 }
 
+// A zone is critical for the managers if they have a majority with it, but not without it.
 func TestHealthOfManagers(t *testing.T) {
-	top := New(7, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	top.Nodes = nil
-	for id := range unkai.NodeID(5) {
-		top.Nodes = append(top.Nodes, Node{ID: id + 1, Seat: unkai.Seat(id + 1), Weight: 1, State: Attached})
+	top := clusterOf(5, "123")
+	top.Managers = top.NodeIDs()
+	for i, zone := range []string{"a", "a", "b", "b", "c"} {
+		top.Nodes[i].Zone = zone
 	}
-	top.MaxSeat = 5
-	top.Managers = []unkai.NodeID{1, 2, 3, 4, 5}
-	for down, want := range []int{2, 1, 0, -1, -2, -3} {
-		h := top.Health(func(id unkai.NodeID) bool { return int(id) > down })
-		if h.ManagersSpare != want || h.Managers != 5 || h.ManagersAlive != 5-down {
-			t.Errorf("%d nodes down: %+v", down, h)
+	for _, up := range subsetsOf(top.Managers...) {
+		var zones []string
+		for _, zone := range []string{"a", "b", "c"} {
+			others := slices.DeleteFunc(slices.Clone(up), func(id unkai.NodeID) bool { return top.ZoneOf(id) == zone })
+			if len(up) >= 3 && len(others) < 3 {
+				zones = append(zones, zone)
+			}
+		}
+		h := top.Health(func(id unkai.NodeID) bool { return slices.Contains(up, id) })
+		hasCounts := h.Managers == 5 && h.ManagersAlive == len(up) && h.ManagersSpare == len(up)-3
+		if !hasCounts || !slices.Equal(h.ManagerZones, zones) {
+			t.Errorf("nodes %v are up: got %+v, want the zones %v", up, h, zones)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/test/testenv"
 )
 
 func mustStartJob(t interface{ Fatal(...any) }, top topology.Topology, c topology.Change) topology.Topology {
@@ -278,6 +279,7 @@ func TestCancelAfterSomeBucketsSwitched(t *testing.T) {
 // A job does what its plan predicts, moves close to the minimum and leaves even shares. Some jobs
 // are cancelled midway.
 func TestPlanMatchesJob(t *testing.T) {
+	testenv.SetRapidChecks(t, testenv.ByTier(50, 100))
 	worst := 1.0
 	defer func() { t.Logf("at most %.3f times the least possible moved", worst) }()
 	rapid.Check(t, func(t *rapid.T) {

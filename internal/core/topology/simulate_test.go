@@ -1,15 +1,20 @@
 package topology_test
 
 import (
+	"fmt"
 	"math"
+	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
 
 	"unkai/internal/core/topology"
+	"unkai/internal/test/testenv"
 )
 
 func TestSimulate(t *testing.T) {
+	testenv.SetRapidChecks(t, testenv.ByTier(20, 100))
 	rapid.Check(t, func(t *rapid.T) {
 		l := topology.Layout{
 			Nodes: rapid.IntRange(3, 20).Draw(t, "nodes"), Zones: rapid.SampledFrom([]int{0, 3}).Draw(t, "zones"),
@@ -44,9 +49,50 @@ func TestSimulate(t *testing.T) {
 			}
 		}
 	})
-	for _, l := range []topology.Layout{{}, {Nodes: 3, Buckets: 100, N: 3}, {Nodes: 3, Buckets: 64}, {Nodes: 3, Buckets: 64, N: 3, Remove: 3}, {Nodes: 3, Buckets: 64, N: 3, Weights: []int{0}}, {Nodes: 3, Buckets: 64, N: 3, Weights: []int{1001}}, {Nodes: 2, Add: 1, Buckets: 64, N: 3, Weights: []int{1 << 62}}, {Nodes: 100, Buckets: 64, N: 3, Weights: []int{1000}}, {Nodes: 3000, Buckets: 64, N: 3}} {
-		if _, err := l.Simulate(); err == nil {
-			t.Errorf("%+v", l)
+}
+
+// Simulate checks the number of buckets last. A layout without buckets thus shows whether it passes the other checks.
+func TestSimulateChecksTheLayout(t *testing.T) {
+	const valid = "0 buckets"
+	for _, test := range []struct {
+		layout topology.Layout
+		want   string
+	}{
+		{topology.Layout{Nodes: 1}, valid},
+		{topology.Layout{Add: 1}, "at least one node"},
+		{topology.Layout{Nodes: 2, Add: 1, Remove: 2}, valid},
+		{topology.Layout{Nodes: 2, Add: 1, Remove: 3}, "at least one node"},
+		{topology.Layout{Nodes: 3, Add: -1}, "negative"},
+		{topology.Layout{Nodes: 3, Remove: -1}, "negative"},
+		{topology.Layout{Nodes: 3, Zones: -1}, "negative"},
+		{topology.Layout{Nodes: 999, Add: 1}, valid},
+		{topology.Layout{Nodes: 999, Add: 2}, "1001 nodes"},
+		{topology.Layout{Nodes: 2, Weights: []int{1, topology.MaxWeight}}, valid},
+		{topology.Layout{Nodes: 2, Weights: []int{1, topology.MaxWeight + 1}}, "the weight must be"},
+		{topology.Layout{Nodes: 2, Weights: []int{1, 0}}, "the weight must be"},
+		{topology.Layout{Nodes: 2, Add: 1, Weights: []int{1 << 62}}, "the weight must be"},
+		{topology.Layout{Nodes: 20, Weights: []int{1000}}, valid},
+		{topology.Layout{Nodes: 20, Add: 1, Weights: []int{1000}}, "total weight"},
+		{topology.Layout{Nodes: 3, Buckets: 64}, "N must be"},
+	} {
+		if _, err := test.layout.Simulate(); err == nil || !strings.Contains(err.Error(), test.want) {
+			t.Errorf("%+v: got %v, want %q", test.layout, err, test.want)
+		}
+	}
+}
+
+func TestSimulateAssignsZonesAndWeights(t *testing.T) {
+	for zones, want := range map[int][]string{1: {"1", "2", "3"}, 2: {"z11", "z13", "z22"}} {
+		steps, err := topology.Layout{Nodes: 3, Zones: zones, Buckets: 16, N: 1, Weights: []int{1, 2, 3}}.Simulate()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, n := range steps[0].Plan.Nodes {
+			got = append(got, fmt.Sprint(n.Zone, n.Weight))
+		}
+		if slices.Sort(got); !slices.Equal(got, want) {
+			t.Errorf("%d zones: got the zones and weights %q, want %q", zones, got, want)
 		}
 	}
 }
