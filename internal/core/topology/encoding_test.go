@@ -234,6 +234,7 @@ func TestBogusLengthDoesNotAllocate(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"a head":            full(huge),
 		"buckets":           full(wide),
+		"negative buckets":  full(head(`{"epoch":3,"buckets":-1}`)),
 		"buckets, and some": full(wide, make([]byte, 1000)),
 		"replicas":          full(head(`{"epoch":3,"buckets":16}`), []byte{0, 0}, huge, make([]byte, 100)),
 		"no seats":          full(head(`{"epoch":3,"buckets":4096}`), []byte{0, 9}, make([]byte, 5000)),

@@ -8,13 +8,14 @@ import (
 
 	"unkai"
 	"unkai/internal/core/wire"
+	"unkai/internal/test/testenv"
 )
 
 // In a large cluster, the delta of a join describes only the new node.
 func TestJoinDeltaIsSmall(t *testing.T) {
 	top := New(1, 1024, 3, 2, 2, Node{ID: 1 << 60, Weight: 1})
 	top.RaisedLevel = PatchLevel
-	for i := range 255 {
+	for i := range testenv.ByTier(64, 255) {
 		next, err := top.Join(Node{ID: unkai.NodeID(wire.Mix64(uint64(i)) >> 1), Weight: 1, Zone: "a"})
 		if err == nil {
 			err = next.Seal()
@@ -51,4 +52,35 @@ func TestPatchRoundTrip(t *testing.T) {
 			t.Fatalf("got %q from base %q, want %q", got, base, next)
 		}
 	})
+}
+
+// A match may start at the first byte of the base, and end at its last byte.
+func TestPatchAtTheEdgesOfTheBase(t *testing.T) {
+	const base = "0123456789abcdefghijklmnopqrstuv"
+	for _, target := range []string{"-" + base, base + "-", base[1:], base + base} {
+		got, ok := applyPatch([]byte(base), makePatch([]byte(base), []byte(target)))
+		if !ok || string(got) != target {
+			t.Errorf("got %q, want %q", got, target)
+		}
+	}
+}
+
+func TestMalformedPatchIsRejected(t *testing.T) {
+	base := []byte("0123456789")
+	for name, test := range map[string]struct {
+		patch   []byte
+		isValid bool
+	}{
+		"range to the end":           {[]byte{4, 6, 0}, true},
+		"range beyond the end":       {[]byte{4, 7, 0}, false},
+		"empty range":                {[]byte{0, 0, 1, 'x'}, true},
+		"empty range with an offset": {[]byte{1, 0, 1, 'x'}, false},
+		"truncated literal":          {[]byte{0, 1, 2, 'x'}, false},
+		"largest result":             {[]byte{0, 10, 0, 0, 10, 0, 0, 9, 0}, true},
+		"result above the limit":     {[]byte{0, 10, 0, 0, 10, 0, 0, 10, 0}, false},
+	} {
+		if got, ok := applyPatch(base, test.patch); ok != test.isValid {
+			t.Errorf("%s: got %q, %t", name, got, ok)
+		}
+	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/hashtag"
 )
 
 // A limit is a number in a topology with the lowest and highest valid values.
@@ -37,6 +38,7 @@ func withUser(t *Topology, edit func(*User)) {
 func listLimits(base *Topology) []limit {
 	epoch, maxSeat := int(base.Epoch), int(base.MaxSeat)
 	text := func(n int) []byte { return bytes.Repeat([]byte("x"), n) }
+	tagged := Namespace{R: 2, W: 2, NamespaceSettings: NamespaceSettings{HashTags: true}}
 	limits := []limit{
 		{"removed nodes", unbounded, maxRemoved, func(t *Topology, n int) {
 			t.Removed = slices.Grow(t.Removed, n)[:n]
@@ -131,6 +133,62 @@ func listLimits(base *Topology) []limit {
 			withUser(t, func(u *User) { u.Prefixes = numbered(n, func(_ int, name []byte) []byte { return name }) })
 		}},
 		{"level for users", UserLevel, unbounded, func(t *Topology, n int) { t.RaisedLevel, t.AuthRequired = n, true }},
+		{"prefix bytes of a user", unbounded, maxPrefixBytes, func(t *Topology, n int) {
+			withUser(t, func(u *User) { u.Prefixes = slices.Collect(slices.Chunk(text(n), unkai.MaxKeyLen)) })
+		}},
+		{"password hash", unbounded, maxPasswordHashLen, func(t *Topology, n int) {
+			withUser(t, func(u *User) { u.PasswordHash = string(text(n)) })
+		}},
+		{"flushed prefix length", 1, unkai.MaxKeyLen, func(t *Topology, n int) {
+			t.PrefixFlushEpoch, t.FlushedPrefixes = 1, []FlushedPrefix{{Prefix: text(n), Epoch: 1}}
+		}},
+		{"second flushed prefix", 'b', unbounded, func(t *Topology, n int) {
+			t.PrefixFlushEpoch = 1
+			t.FlushedPrefixes = []FlushedPrefix{{Prefix: []byte("a"), Epoch: 1}, {Prefix: []byte{byte(n)}, Epoch: 1}}
+		}},
+		{"scheduled prefix length", 1, unkai.MaxKeyLen, func(t *Topology, n int) {
+			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(n), At: 1}}
+		}},
+		{"time of a scheduled flush", 1, unbounded, func(t *Topology, n int) {
+			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(1), At: int64(n)}}
+		}},
+		{"maximum TTL", MinMaxTTL, MaxMaxTTL, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{{R: 1, W: 1, NamespaceSettings: NamespaceSettings{MaxTTL: int64(n)}}}
+		}},
+		{"prefix length with hash tags", unbounded, hashtag.MaxPrefixLen, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{withPrefix(string(text(n)), tagged)}
+		}},
+		{"scheduled prefix length with hash tags", unbounded, 1, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{withPrefix("x", tagged)}
+			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(n), At: 1}}
+		}},
+		{"R that follows the cluster", 2, 2, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{{R: n, W: 2, ClusterQuorum: true}}
+		}},
+		{"W that follows the cluster", 2, 2, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{{R: 2, W: n, ClusterQuorum: true}}
+		}},
+		{"level for following the cluster", SettingsLevel, unbounded, func(t *Topology, n int) {
+			t.RaisedLevel, t.Namespaces = n, []Namespace{followingNamespace}
+		}},
+		{"R before a mode change", 1, 3, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{{R: n, W: 1, Change: &ModeChange{R: 2, W: 2}}}
+		}},
+		{"R after a mode change", 1, 3, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{{R: 2, W: 2, Change: &ModeChange{R: n, W: 1}}}
+		}},
+		{"mode changes", unbounded, 1, func(t *Topology, n int) {
+			t.Namespaces = numbered(n, func(_ int, name []byte) Namespace {
+				return Namespace{Prefix: name, R: 2, W: 2, Change: &ModeChange{R: 1, W: 1}}
+			})
+		}},
+		{"flags of a mode change", unbounded, 1, func(t *Topology, n int) {
+			t.Namespaces = []Namespace{{R: 2, W: 2, Change: &ModeChange{R: 1, W: 1, New: true, Removed: n > 1}}}
+		}},
+		{"leaving replicas of a joining bucket", unbounded, 0, func(t *Topology, n int) {
+			s := &t.ReplicaSets[0]
+			s.Joining, s.Leaving = s.Replicas, s.Replicas[:n]
+		}},
 	}
 	for name, set := range map[string]func(*Topology, []byte){
 		"namespace": func(t *Topology, p []byte) { t.Namespaces = []Namespace{{Prefix: p, R: 1, W: 1}} },
