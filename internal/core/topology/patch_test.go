@@ -54,10 +54,10 @@ func TestPatchRoundTrip(t *testing.T) {
 	})
 }
 
-// A match may start at the first byte of the base, and end at its last byte.
-func TestPatchAtTheEdgesOfTheBase(t *testing.T) {
+// A match may reach the first or the last byte of the base, or the last byte of the target.
+func TestPatchAtTheEdges(t *testing.T) {
 	const base = "0123456789abcdefghijklmnopqrstuv"
-	for _, target := range []string{"-" + base, base + "-", base[1:], base + base} {
+	for _, target := range []string{"-" + base, base + "-", base[1:], base[:20], base + base} {
 		got, ok := applyPatch([]byte(base), makePatch([]byte(base), []byte(target)))
 		if !ok || string(got) != target {
 			t.Errorf("got %q, want %q", got, target)
