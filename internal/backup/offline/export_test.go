@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -46,14 +47,16 @@ func newTopology(t *testing.T, cluster uint64, quorum int) *topology.Topology {
 	return &top
 }
 
-// testNode describes a data directory with at most one key.
+// testNode describes a data directory.
 type testNode struct {
 	seat      unkai.Seat
-	record    store.Record
+	record    store.Record // Of the key "key"
+	others    map[string]store.Record
 	hint      store.Record
 	purgedAt  uint64 // The counter of the minimum ballot and the watermark
 	announced int64  // The last announcement that the node knows of seat 1
 	lose      string // A pattern of files to delete
+	isBare    bool   // Only the store is left
 }
 
 type doneChan chan error
@@ -66,16 +69,24 @@ func (n testNode) create(t *testing.T, top *topology.Topology) string {
 	check(t, err)
 	check(t, dir.TopologyFile().Save(top.Encode()))
 	check(t, datadir.File(filepath.Join(path, "book")).Save(fmt.Appendf(nil, `{%q: {"told": %d}}`, idOf(1).String(), n.announced)))
-	hash := top.Space().Hash(key)
-	b := top.Space().Bucket(hash)
-	write := func(path, synced string, r store.Record) {
+	b := top.Space().Bucket(top.Space().Hash(key))
+	write := func(path, synced string, r store.Record, others map[string]store.Record) {
 		cfg := disk.Config{Dir: path, SyncedFile: synced, Buckets: testBuckets, CacheBytes: 1, ReserveBytes: 1, Log: slog.New(slog.DiscardHandler)}
 		cfg.SeparateValues = func() bool { return true }
 		cfg.ExtendRecords = cfg.SeparateValues
 		e, err := disk.Open(cfg)
 		check(t, err)
-		if done := make(doneChan, 1); r.Promise != 0 {
-			e.Write(&store.Write{Bucket: b, Hash: hash, Key: key, Record: r, Callback: done})
+		records := map[string]store.Record{}
+		if maps.Copy(records, others); r.Promise != 0 {
+			records[string(key)] = r
+		}
+		done := make(doneChan, len(records))
+		for key, r := range records {
+			hash := top.Space().Hash([]byte(key))
+			b := top.Space().Bucket(hash)
+			e.Write(&store.Write{Bucket: b, Hash: hash, Key: []byte(key), Record: r, Callback: done})
+		}
+		for range records {
 			check(t, <-done)
 		}
 		check(t, errors.Join(e.RaiseMinBallot(b, unkai.MakeBallot(n.purgedAt, 0)), e.SetWatermark(b, unkai.Watermark{Counter: n.purgedAt, Seat: 4}), e.Close()))
@@ -85,15 +96,20 @@ func (n testNode) create(t *testing.T, top *topology.Topology) string {
 			check(t, e.Close())
 		}
 	}
-	write(dir.StorePath(), dir.SyncedPath(), n.record)
+	write(dir.StorePath(), dir.SyncedPath(), n.record, n.others)
 	if n.hint.Ballot != 0 {
-		write(dir.HintsPath(), dir.HintsSyncedPath(), n.hint)
+		write(dir.HintsPath(), dir.HintsSyncedPath(), n.hint, nil)
 	}
 	if n.lose != "" {
 		names, err := filepath.Glob(filepath.Join(path, n.lose))
 		check(t, errors.Join(err, os.RemoveAll(names[0])))
 	}
 	check(t, dir.Close())
+	if n.isBare {
+		bare := filepath.Join(t.TempDir(), "bare")
+		check(t, os.Rename(dir.StorePath(), bare))
+		return bare
+	}
 	return path
 }
 
@@ -129,6 +145,7 @@ func summarizeExport(t *testing.T, dirs ...string) (string, error) {
 			words = append(words, word)
 		}
 	}
+	add("+old", slices.ContainsFunc(r.Notes, func(note string) bool { return strings.Contains(note, "older copy") }))
 	add("+uncovered", len(r.Uncovered) > 0)
 	add("+stale", len(r.MaybeStale) > 0)
 	add("+unreadable", r.Unreadable.Count > 0)
@@ -143,6 +160,9 @@ func TestExport(t *testing.T) {
 	expired.Item.Expiry = testNow
 	tombstone := store.Record{Ballot: b.Ballot, Promise: b.Ballot, Epoch: 2, Tombstone: true}
 	promise := store.Record{Promise: b.Ballot}
+	malformed := sibling(1, 5, "a")
+	malformed.CausalMeta = []byte{0xff}
+	created := map[string]string{} // An export changes no file, so the cases share directories
 	for _, c := range []struct {
 		name  string
 		top   *topology.Topology
@@ -158,7 +178,8 @@ func TestExport(t *testing.T) {
 		{"missed write", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 4}}, "a"},
 		{"missed or purged", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 6}}, "a +maybe-deleted"},
 		{"purged by a quorum", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 6}, {seat: 3, purgedAt: 6}}, ""},
-		{"purged after a snapshot", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 6, announced: 1}}, "+stale +incomplete"},
+		{"purged after a snapshot", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 6, announced: 1}},
+			"+old +stale +incomplete"},
 		{"former replica", strong, []testNode{{seat: 4, record: b}, {seat: 1}, {seat: 2}}, ""},
 		{"only a former replica", strong, []testNode{{seat: 4, record: b}}, "b +uncovered +incomplete"},
 		{"only a promise", strong, []testNode{{seat: 1, record: promise}, {seat: 2}}, ""},
@@ -167,16 +188,35 @@ func TestExport(t *testing.T) {
 		{"lost manifest", strong, []testNode{{seat: 1, record: a, lose: "store/marker.manifest*"}}, "a +stale +incomplete"},
 		{"lost store", strong, []testNode{{seat: 1, record: a, lose: "store"}}, "+uncovered +incomplete"},
 		{"lost topology", strong, []testNode{{seat: 1, record: a, lose: "topology"}}, "a +stale +incomplete"},
+		{"lost store with a replica", strong, []testNode{{seat: 1, record: a, lose: "store"}, {seat: 2, record: b}},
+			"b +stale +incomplete"},
+		{"lost manifest with a replica", strong,
+			[]testNode{{seat: 1, record: a, lose: "store/marker.manifest*"}, {seat: 2}}, "a +stale +incomplete"},
+		{"no witness without a topology", strong,
+			[]testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 6, lose: "topology"}}, "a +incomplete"},
+		{"former replica is no witness", strong, []testNode{{seat: 1, record: a}, {seat: 4, purgedAt: 6}}, "a +stale"},
+		{"old copy and current state", strong,
+			[]testNode{{seat: 1, record: a}, {seat: 1, record: b, announced: 1}, {seat: 2}}, "b +old"},
+		{"old copy is a witness", strong, []testNode{{seat: 1, record: b, announced: 1}, {seat: 1, purgedAt: 7}},
+			"b +old +stale +maybe-deleted"},
+		{"only an old copy", strong, []testNode{{seat: 1, record: a}, {seat: 4, announced: 1}},
+			"a +old +uncovered +incomplete"},
+		{"bare store", strong, []testNode{{seat: 4, record: b, isBare: true}, {seat: 1}, {seat: 2}}, "b +stale"},
+		{"malformed siblings", eventual, []testNode{{seat: 1, record: malformed}, {seat: 2}, {seat: 3}},
+			"+stale +unreadable +incomplete"},
 		{"siblings and hints", eventual, []testNode{{seat: 1, record: sibling(1, 5, "a")}, {seat: 2, hint: sibling(2, 6, "b")}, {seat: 3}}, "b a"},
 		{"hint of a purged key", eventual, []testNode{{seat: 1, purgedAt: 7}, {seat: 2, hint: sibling(2, 6, "b")}}, "+stale"},
 		{"record of the other mode", eventual, []testNode{{seat: 1, record: a}}, "+stale"},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			var dirs []string
-			for _, n := range c.nodes {
-				dirs = append(dirs, n.create(t, c.top))
+		var dirs []string
+		for _, n := range c.nodes {
+			id := fmt.Sprint(c.top == strong, n)
+			if created[id] == "" {
+				created[id] = n.create(t, c.top)
 			}
+			dirs = append(dirs, created[id])
+		}
+		t.Run(c.name, func(t *testing.T) {
 			for range 2 {
 				if got, err := summarizeExport(t, dirs...); got != c.want || err != nil {
 					t.Errorf("got %q, %v; want %q", got, err, c.want)
