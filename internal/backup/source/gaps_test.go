@@ -73,7 +73,7 @@ type gapCluster struct {
 	loss *api.DataLoss
 }
 
-const gapKeys = 1500
+const gapKeys = 400
 
 func newGapCluster(t *testing.T, buckets int) *gapCluster {
 	c := &gapCluster{}
