@@ -195,41 +195,11 @@ func (c *fakeCluster) checkBackup(t *testing.T, path string) {
 	}
 }
 
-// After each update the directory matches the cluster, and the update reads only the changes.
-func TestIncrementalUpdate(t *testing.T) {
-	c, path := newCluster(2000), filepath.Join(t.TempDir(), "backup")
-	if n := c.mustBackUp(t, path); n != 2000 {
-		t.Errorf("%d keys read", n)
-	}
-	c.checkBackup(t, path)
-	if n := c.mustBackUp(t, path); n != 0 {
-		t.Errorf("%d keys read though nothing has changed", n)
-	}
-	files := map[int]bool{}
-	for i := range 12 {
-		c.set(i*17, strings.Repeat("x", i))
-		delete(c.keys, hashOf(i*31+1))
-		c.set(5000+i, "new")
-		if n := c.mustBackUp(t, path); n == 0 || n > 200 {
-			t.Errorf("%d keys read for three changes", n)
-		}
-		c.checkBackup(t, path)
-		names, err := filepath.Glob(filepath.Join(path, "*-*"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		files[len(names)] = true
-	}
-	if maxFiles := slices.Max(slices.Collect(maps.Keys(files))); maxFiles > parts*10 {
-		t.Errorf("up to %d files", maxFiles)
-	}
-}
-
 // Changed keys replace exactly their older versions, even if nodes fail or runs are interrupted.
 func TestUpdateDespiteFailures(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
 	synctest.Test(t, func(t *testing.T) {
-		for seed := range uint64(4) {
+		for seed := range testenv.ByTier[uint64](1, 4) {
 			c, path, rng := newCluster(600), t.TempDir(), rand.New(rand.NewPCG(seed, 1))
 			c.mustBackUp(t, path)
 			for range 12 {

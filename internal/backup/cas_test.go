@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/terms"
 )
 
 // A backup that is updated after an upgrade has keys with and without CAS uniques.
@@ -59,5 +60,17 @@ func TestSalvageKeysWithCAS(t *testing.T) {
 		if len(got) != count-1 || !strings.Contains(problems, errCorrupt.Error()) {
 			t.Errorf("%s: restored %d keys, want %d; problems: %s", name, len(got), count-1, problems)
 		}
+	}
+}
+
+func TestKeyWithTermsKeepsItsCAS(t *testing.T) {
+	want := unkai.Item{CAS: 7, Value: terms.AppendExplicit(nil, []byte("user=joe"))}
+	var part bytes.Buffer
+	w, err := NewWriter(&part, &Header{Format: Format})
+	must(t, err, w.WriteKey(&unkai.Listed{Key: []byte("a"), Item: want}), w.Close(0))
+	r, err := NewReader(&part)
+	must(t, err)
+	if k, err := r.Next(); err != nil || k.Item.CAS != want.CAS || !bytes.Equal(k.Item.Value, want.Value) {
+		t.Errorf("got %+v, %v", k, err)
 	}
 }

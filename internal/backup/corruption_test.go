@@ -184,10 +184,11 @@ func TestCorruptDirectory(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	c, intact, others := newHistory(t, rng)
+	dir := t.TempDir()
 	for i := range 200 {
 		f := maps.Clone(intact)
 		how, touched := f.corruptRandomly(rng, others)
-		what, path := fmt.Sprint("case ", i, ": ", how, touched), f.write(t)
+		what, path := fmt.Sprint("case ", i, ": ", how, touched), f.overwrite(t, dir)
 		all := openIterator(t, path)
 		got, problems := readAll(all)
 		c.checkSalvage(t, what, got, func(part int) bool {
@@ -425,7 +426,7 @@ func TestCrashDuringUpdate(t *testing.T) {
 		c.mustBackUp(t, path)
 		fsync = before
 		for i, crash := range crashes {
-			path := crash.write(t)
+			crash.overwrite(t, path)
 			got, problems := readAll(openIterator(t, path))
 			if problems != "" {
 				t.Fatalf("format %d, crash %d: %s", format, i, problems)
@@ -495,7 +496,8 @@ func TestCorruptOldFormat(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	c, current, others := newHistory(t, rng)
 	intact, foreign := current.downgrade(t), others[len(others)-1].downgrade(t)
-	c.checkBackup(t, intact.write(t))
+	dir := intact.write(t)
+	c.checkBackup(t, dir)
 	for i := range 120 {
 		f := maps.Clone(intact)
 		f[mirrorName] = intact[manifestName] // corruptRandomly may choose it
@@ -507,7 +509,7 @@ func TestCorruptOldFormat(t *testing.T) {
 		if how == "splice" || copiedInPart || slices.Contains(touched, mirrorName) {
 			continue
 		}
-		what, path := fmt.Sprint("case ", i, ": ", how, touched), f.write(t)
+		what, path := fmt.Sprint("case ", i, ": ", how, touched), f.overwrite(t, dir)
 		got, problems := readAll(openIterator(t, path))
 		c.checkSalvage(t, what, got, func(part int) bool {
 			return slices.ContainsFunc(touched, func(name string) bool {

@@ -2,7 +2,9 @@ package backup
 
 import (
 	"fmt"
+	"math"
 	"reflect"
+	"sync"
 	"testing"
 )
 
@@ -35,6 +37,51 @@ func TestGapNeedsAtLeastOneHash(t *testing.T) {
 		err := r.handleGap(fmt.Appendf(nil, `{"first": 5, "last": %d}`, last))
 		if isValid := last >= 5; (err == nil) != isValid || reported != isValid {
 			t.Errorf("hashes 5 to %d: got %v, and reported is %t", last, err, reported)
+		}
+	}
+}
+
+func TestGapReportIsSafeForConcurrentUse(t *testing.T) {
+	var r GapReport
+	var callers sync.WaitGroup
+	for bucket := range 4 {
+		callers.Go(func() { r.Add(&Gap{Bucket: bucket}) })
+		callers.Go(func() { r.Groups() })
+	}
+	callers.Wait()
+	if got := r.Groups(); len(got) != 1 || len(got[0].Buckets) != 4 {
+		t.Errorf("got %+v", got)
+	}
+}
+
+// The union of any three ranges has exactly their hashes, in ranges that are sorted and do not touch.
+func TestRangesAreSets(t *testing.T) {
+	for _, base := range []uint64{0, math.MaxUint64 - 4} {
+		var all []Range
+		for first := range uint64(5) {
+			for last := first; last < 5; last++ {
+				all = append(all, Range{base + first, base + last})
+			}
+		}
+		bits := func(ranges ...Range) (set int) {
+			for _, r := range ranges {
+				set |= 2<<(r.Last-base) - 1<<(r.First-base)
+			}
+			return set
+		}
+		for i := range len(all) * len(all) * len(all) {
+			in := []Range{all[i%len(all)], all[i/len(all)%len(all)], all[i/len(all)/len(all)]}
+			got := Ranges(mergeRanges(in[:1], in[1:]))
+			isValid := bits(got...) == bits(in...)
+			for j := 1; j < len(got); j++ {
+				isValid = isValid && got[j].First-base > got[j-1].Last-base+1
+			}
+			for _, r := range all {
+				isValid = isValid && got.overlaps(r) == (bits(r)&bits(in...) != 0)
+			}
+			if !isValid {
+				t.Fatalf("the union of %v is %v", in, got)
+			}
 		}
 	}
 }

@@ -27,3 +27,29 @@ func TestIdleTimeoutExcludesThrottling(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyALimitSlowsOrShortensReads(t *testing.T) {
+	const size = 65 << 10
+	for _, test := range []struct {
+		limiter *RateLimiter
+		bytes   int
+		took    time.Duration
+	}{
+		{nil, size, 0},
+		{&RateLimiter{}, 64 << 10, 0},
+		{&RateLimiter{Rate: -1}, 64 << 10, 0},
+		{&RateLimiter{Rate: 10 << 10}, 64 << 10, 6300 * time.Millisecond}, // The first 100 ms are free
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			data, start := make([]byte, size), time.Now()
+			reader := &throttledReader{r: bytes.NewReader(data), limiter: test.limiter, idle: time.NewTimer(time.Hour)}
+			n, err := reader.Read(data)
+			if small, _ := reader.Read(data[:0]); small != 0 {
+				t.Errorf("%+v: read %d bytes into an empty buffer", test, small)
+			}
+			if took := time.Since(start).Round(time.Millisecond); n != test.bytes || err != nil || took != test.took {
+				t.Errorf("%+v: read %d bytes in %v (%v)", test, n, took, err)
+			}
+		})
+	}
+}

@@ -92,3 +92,40 @@ func TestWritePartsKeepsWritesOfUnfinishedPart(t *testing.T) {
 		t.Errorf("got %d bytes and error %v, want %d bytes and a cancellation", out.Len(), err, lines*len(line))
 	}
 }
+
+// A failed output stops the parts that wait for a node or for buffer space, and WriteParts waits for them.
+func TestWritePartsStopsWhenOutputFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var running atomic.Int64
+		writePart := func(ctx context.Context, part int, w io.Writer) (err error) {
+			running.Add(1)
+			defer running.Add(-1)
+			if part == 0 {
+				return nil
+			}
+			for chunk := make([]byte, chunkBytes); part == 1 && err == nil; {
+				_, err = w.Write(chunk)
+			}
+			<-ctx.Done()
+			time.Sleep(time.Second)
+			return err
+		}
+		err := (&Source{Parts: 4, concurrency: maxConcurrency}).WriteParts(t.Context(), &fault{at: 1}, writePart)
+		if synctest.Wait(); !errors.Is(err, errInjected) || running.Load() != 0 {
+			t.Errorf("got %v, and %d parts are still running", err, running.Load())
+		}
+	})
+}
+
+func TestWritePartsRunsAtMostConcurrencyParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, start := &Source{Parts: 13, concurrency: 3}, time.Now()
+		must(t, s.WriteParts(t.Context(), io.Discard, func(context.Context, int, io.Writer) error {
+			time.Sleep(time.Second)
+			return nil
+		}))
+		if took := time.Since(start); took != 5*time.Second { // The first part runs alone
+			t.Errorf("13 parts of one second took %v", took)
+		}
+	})
+}
