@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"errors"
 	"reflect"
 	"testing"
 
@@ -24,4 +25,25 @@ func FuzzMessage(f *testing.F) {
 			t.Fatalf("%d bytes hold %d entries", len(m.entries), len(entries))
 		}
 	})
+}
+
+// The decoders reject every truncation, trailing bytes, and a record with a wrong checksum.
+func TestDamagedMessageIsRejected(t *testing.T) {
+	entry := appendEntry(nil, &store.Entry{Hash: 1, Key: []byte("k"), Record: strongValue(1, 1, "value")})
+	decoders := map[string]func([]byte) error{
+		string(entry): func(b []byte) error { _, err := decodeEntries(b); return err },
+		string((&message{entries: entry}).encode()): func(b []byte) error { _, err := decodeMessage(b); return err },
+	}
+	for valid, decode := range decoders {
+		extended := []byte(valid + "x")
+		for n := 1; n <= len(extended); n++ {
+			if err := decode(extended[:n]); (err == nil) != (n == len(valid)) {
+				t.Errorf("%d of %d bytes: got %v", n, len(valid), err)
+			}
+		}
+	}
+	entry[len(entry)-1]++
+	if _, err := decodeEntries(entry); !errors.Is(err, store.ErrCorrupt) {
+		t.Errorf("a corrupt record returned %v", err)
+	}
 }
