@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/sstable/block/blockkind"
+
+	"unkai/internal/test/testenv"
 )
 
 // With cgo, these tests reach the module in ../pebblezstd through Pebble, its only caller.
@@ -74,7 +76,7 @@ func TestZstdBoundCoversIncompressibleData(t *testing.T) {
 	compressor := block.MakeCompressor(block.ZstdCompression)
 	defer compressor.Close()
 	random := rand.NewChaCha8([32]byte{})
-	for _, size := range []int{1, 255, 4 << 10, 128<<10 + 1, 4 << 20} {
+	for _, size := range []int{1, 255, 4 << 10, 128<<10 + 1, testenv.ByTier(512<<10, 4<<20)} {
 		want := make([]byte, size)
 		if _, err := random.Read(want); err != nil {
 			t.Fatal(err)
