@@ -120,7 +120,8 @@ func TestBlobRewritesAreThrottled(t *testing.T) {
 				}
 			}
 			if took := time.Since(start); took != c.want {
-				t.Errorf("%s, unthrottled %t: %d writes of %s took %s, want %s", c.name, c.unthrottled, c.writes, c.work, took, c.want)
+				t.Errorf("%s, unthrottled %t: %d writes of %s took %s, want %s",
+					c.name, c.unthrottled, c.writes, c.work, took, c.want)
 			}
 			if err := f.Close(); err != nil {
 				t.Fatal(err)

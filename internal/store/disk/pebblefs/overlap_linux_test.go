@@ -14,6 +14,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// otherDescriptor is a file that reports the descriptor of another.
+type otherDescriptor struct {
+	vfs.File
+	fd uintptr
+}
+
+func (f otherDescriptor) Fd() uintptr { return f.fd }
+
 // A read returns the same bytes whether none, some or all of its pages are cached.
 func TestOverlappedReads(t *testing.T) {
 	const pageSize, pages = 4096, 256
@@ -23,6 +31,9 @@ func TestOverlappedReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	var deviceReads atomic.Int64
+	if _, err := (OverlapFS{vfs.Default, &deviceReads}).Open(name+".missing", vfs.RandomReadsOption); err == nil {
+		t.Error("a missing file was opened")
+	}
 	f, err := OverlapFS{vfs.Default, &deviceReads}.Open(name, vfs.RandomReadsOption)
 	if err != nil {
 		t.Fatal(err)
@@ -40,6 +51,14 @@ func TestOverlappedReads(t *testing.T) {
 		}
 	}
 	t.Logf("%d reads missed the page cache", deviceReads.Load()) // None on a file system in memory
+	writeOnly, err := os.OpenFile(name, os.O_WRONLY, 0)          // Its non-blocking reads fail.
+	must(t, err)
+	defer func() { must(t, writeOnly.Close()) }()
+	before := deviceReads.Load()
+	unsupported := &overlapFile{File: otherDescriptor{f, writeOnly.Fd()}, deviceReads: &deviceReads}
+	if _, err := unsupported.ReadAt(got, 0); err != nil || !bytes.HasPrefix(want, got) || deviceReads.Load() != before {
+		t.Errorf("without non-blocking reads: got wrong bytes, a device read or the error %v", err)
+	}
 	if n, err := f.ReadAt(got, int64(len(want)-10)); n != 10 || !errors.Is(err, io.EOF) {
 		t.Errorf("reading past the end: got %d bytes and error %v, want 10 and EOF", n, err)
 	}

@@ -1,6 +1,7 @@
 package pebblefs
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,10 +12,16 @@ import (
 func TestStallDetector(t *testing.T) {
 	var r readTracker
 	var detector stallDetector
-	if detector.checkStalled(&r) {
-		t.Fatal("detected a stall with no reads")
+	for range 2 * readSlots {
+		r.finishRead(r.startRead())
+		for range 2 * ReadStallTimeout / StallCheckInterval {
+			if detector.checkStalled(&r) {
+				t.Fatal("detected a stall of a finished read")
+			}
+		}
 	}
-	for range 100 {
+	for range 20 { // Successive reads in the same slot
+		r.lastID.Add(readSlots - 1)
 		p := r.startRead()
 		if detector.checkStalled(&r) {
 			t.Fatal("detected a stall with only short reads")
@@ -24,6 +31,7 @@ func TestStallDetector(t *testing.T) {
 	for range 2 * readSlots { // More reads than slots
 		r.startRead()
 	}
+	r.finishRead(r.startRead()) // An untracked read
 	checks := 1
 	for !detector.checkStalled(&r) {
 		checks++
@@ -54,5 +62,38 @@ func TestReadAgeIsThatOfOldestRunningRead(t *testing.T) {
 		g.reads.finishRead(second)
 		expect(0)
 		expect(0)
+		for range 2 { // Successive reads in the same slot
+			g.reads.lastID.Add(readSlots - 1)
+			read := g.reads.startRead()
+			expect(0)
+			g.reads.finishRead(read)
+		}
 	})
+}
+
+// Each call that opens or reads a file is watched until it returns.
+func TestGuardWatchesEachRead(t *testing.T) {
+	for _, name := range []string{"store/000001.sst", "store/000001.log"} {
+		disk := newTestDisk(t)
+		disk.writeFile(name, []byte("data"))
+		g := disk.newGuard()
+		detectsStall := func() (isStalled bool) {
+			for range ReadStallTimeout/StallCheckInterval + 1 {
+				isStalled = g.CheckStalledReads()
+			}
+			return isStalled
+		}
+		disk.inject = func(call string) error {
+			if !detectsStall() {
+				t.Errorf("%s is not watched", call)
+			}
+			return nil
+		}
+		f, err := g.Open(name)
+		must(t, err)
+		must(t, errors.Join(onlyError(f.Read(make([]byte, 1))), onlyError(f.ReadAt(make([]byte, 1), 0))))
+		if _, err := g.Open("missing"); err == nil || detectsStall() {
+			t.Errorf("a finished read counts as stalled, or a missing file was opened: %v", err)
+		}
+	}
 }
