@@ -13,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/test/testenv"
 )
 
 // keysInBucket returns n keys of bucket b in hash order.
@@ -124,7 +125,7 @@ func TestInstallAllMatchesIndividualInstalls(t *testing.T) {
 func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, h *harness) {
 		const bucket = 3
-		keys := h.keysInBucket(bucket, 2000)
+		keys := h.keysInBucket(bucket, testenv.ByTier(600, 2000))
 		if err := h.Trees.RebuildTree(t.Context(), bucket); err != nil {
 			t.Fatal(err)
 		}
@@ -132,7 +133,7 @@ func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 		var others sync.WaitGroup
 		others.Go(func() {
 			for i := uint64(0); ctx.Err() == nil; i++ {
-				c := h.call(keys[i*7%2000])
+				c := h.call(keys[i*7%uint64(len(keys))])
 				c.Ballot = unkai.MakeBallot(100+i, 2) // Another seat than the installs
 				callAndWait(c, h.Accept)              // a tombstone
 			}

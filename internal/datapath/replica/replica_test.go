@@ -17,6 +17,7 @@ import (
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/testenv"
 )
 
 const buckets = 16
@@ -298,7 +299,7 @@ func TestPurgeWithConcurrentWrites(t *testing.T) {
 		}
 	}()
 	highest := unkai.Ballot(0)
-	for i := range uint64(20_000) {
+	for i := range testenv.ByTier[uint64](2_000, 20_000) {
 		seen := h.read(t, "k").HighestBallot
 		if seen < highest {
 			t.Fatalf("ballots went back from %v to %v", highest, seen)

@@ -129,7 +129,7 @@ func TestTreeMatchesScan(t *testing.T) {
 				}
 			}
 		})
-		for range 40 {
+		for range testenv.ByTier(8, 40) {
 			for b := range unkai.Bucket(buckets) {
 				if err := h.Trees.RebuildTree(ctx, b); err != nil {
 					t.Error(err)
@@ -140,7 +140,7 @@ func TestTreeMatchesScan(t *testing.T) {
 		writers.Wait()
 		others.Wait()
 		h.checkTrees(t)
-		for i := range 2000 { // Incremental updates keep them correct
+		for i := range testenv.ByTier(300, 2000) { // Incremental updates keep them correct
 			h.acceptWait(t, fmt.Sprint("late", i), unkai.MakeBallot(1<<41, 1))
 		}
 		h.checkTrees(t)

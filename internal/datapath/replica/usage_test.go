@@ -16,6 +16,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/testenv"
 )
 
 // setNamespaces replaces the namespaces. Prefixes that start with "e" are always writable.
@@ -123,7 +124,7 @@ func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 func TestUsageMatchesScan(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, h *harness) {
 		h.setNamespaces(t, "a", "e")
-		for round := range 14 {
+		for round := range testenv.ByTier(7, 14) {
 			ctx, cancel := context.WithCancel(t.Context())
 			var wg sync.WaitGroup
 			for w := range 3 {
@@ -280,7 +281,8 @@ func TestUsageIsSampledBeyondTheMemoryLimit(t *testing.T) {
 	if got := h.Trees.NamespaceBytes([]byte("007:")); got.Buckets != top.Buckets/2 || !got.Complete {
 		t.Errorf("got %+v, want half of the buckets", got)
 	}
-	if got, _ := h.Trees.NamespaceUsage(func(unkai.Bucket) bool { return true }); got["007:"].Keys < keys*9/10 || got["007:"].Keys > keys*11/10 {
-		t.Errorf("got %v, want about %d keys", got, keys)
+	got, complete := h.Trees.NamespaceUsage(func(unkai.Bucket) bool { return true })
+	if !complete || got["007:"].Keys < keys*9/10 || got["007:"].Keys > keys*11/10 {
+		t.Errorf("got %v (complete: %t), want about %d keys", got, complete, keys)
 	}
 }
