@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 	"unkai/internal/core/topology"
@@ -119,5 +120,125 @@ func TestCorruptKeysAreSortedAndKeepTheirFirstEpoch(t *testing.T) {
 	}
 	if got := set.Keys(); !slices.Equal(got, want) || int(set.Count()) != len(want) {
 		t.Errorf("got %d keys %v, want %v", set.Count(), got, want)
+	}
+}
+
+// While files are missing, a bucket counts as corrupt until a scan has verified it. Other nodes' buckets never count.
+func TestCorruptBucketsOmitsVerifiedAndForeignBuckets(t *testing.T) {
+	f := newFixture(t)
+	f.store.stats.MissingFiles = 1
+	if got := f.CorruptBuckets(); len(got) > 0 {
+		t.Errorf("all buckets are verified, but got %v", got)
+	}
+	f.seedCorrupt("s")
+	f.setReplicas(2)
+	if got := f.CorruptBuckets(); len(got) > 0 {
+		t.Errorf("the bucket has moved away, but got %v", got)
+	}
+}
+
+// The set reports that it is full from the first key that it cannot track until it has room again.
+func TestCorruptSetReportsOverflow(t *testing.T) {
+	key := []byte("key")
+	for name, makeRoom := range map[string]func(*CorruptSet){
+		"restore": func(set *CorruptSet) { set.clearKey(1, key) },
+		"drop":    func(set *CorruptSet) { set.clearBucket(1) },
+	} {
+		var set CorruptSet
+		set.count.Store(maxCorrupt - 1)
+		for b, wantFull := range []bool{1: false, 2: true} {
+			if b > 0 {
+				set.markKey(unkai.Bucket(b), key, 1)
+			}
+			set.clearBucket(9)
+			if set.IsFull() != wantFull {
+				t.Errorf("%s: after %d keys: got full %t", name, b, set.IsFull())
+			}
+		}
+		makeRoom(&set)
+		if set.IsFull() || len(set.detectedAt) > 0 {
+			t.Errorf("%s: got full %t and the keys %v", name, set.IsFull(), set.detectedAt)
+		}
+	}
+}
+
+// A check changes a key's mark only if it has read the record as one of its replicas.
+func TestCheckRecord(t *testing.T) {
+	for name, test := range map[string]struct {
+		prepare        func(*fixture)
+		marks, unmarks bool
+	}{
+		"intact":        {func(*fixture) {}, false, true},
+		"corrupt value": {func(f *fixture) { f.record("s").damage = corruptValue }, true, false},
+		"store error":   {func(f *fixture) { f.store.fail("Get", store.ErrFailed) }, false, false},
+		"no member":     {func(f *fixture) { f.setReplicas(2) }, false, false},
+	} {
+		for _, wasMarked := range []bool{false, true} {
+			f := newFixture(t)
+			f.seed("s", strongRecord(5, "old"))
+			if wasMarked {
+				f.Corrupt.markKey(testBucket, f.record("s").Key, baseEpoch)
+			}
+			test.prepare(f)
+			f.checkRecord("s")
+			if got := f.Corrupt.Count() > 0; got != (test.marks || wasMarked && !test.unmarks) {
+				t.Errorf("%s: marked before: %t, afterwards: %t", name, wasMarked, got)
+			}
+			f.check()
+		}
+	}
+}
+
+// ReplaceWithEmpty overwrites a record only if it is still corrupt in the current, later epoch. It returns when the
+// new record is durable.
+func TestReplaceWithEmpty(t *testing.T) {
+	const lost, empty, later = "lost@5", "@0, promise 9", baseEpoch + 1
+	for name, test := range map[string]struct {
+		prepare  func(*fixture)
+		epoch    unkai.Epoch
+		syncErr  error
+		want     error
+		stored   string
+		isMarked bool
+	}{
+		"corrupt record": {func(*fixture) {}, later, nil, nil, empty, false},
+		"corrupt value":  {func(f *fixture) { f.record("s").damage = corruptValue }, later, nil, nil, empty, false},
+		"readable again": {func(f *fixture) { f.record("s").damage = intact }, later, nil, nil, lost, false},
+		"outdated epoch": {func(f *fixture) { f.setReplicas(1) }, later, nil, nil, lost, true},
+		"same epoch":     {func(*fixture) {}, baseEpoch, nil, store.ErrCorrupt, lost, true},
+		"read error":     {func(f *fixture) { f.store.fail("Get", errDisk) }, later, nil, errDisk, lost, true},
+		"write error":    {func(f *fixture) { f.store.fail("Write", errDisk) }, later, nil, errDisk, lost, true},
+		"slow fsync":     {func(f *fixture) { f.store.delaysSync = true }, later, nil, nil, empty, false},
+		"fsync error":    {func(f *fixture) { f.store.delaysSync = true }, later, errDisk, errDisk, empty, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				f.seedCorrupt("s")
+				if test.epoch > baseEpoch {
+					f.setReplicas(1)
+				}
+				test.prepare(f)
+				key, hash, result := f.Corrupt.Keys()[0], f.record("s").Hash, make(chan error, 1)
+				go func() { result <- f.ReplaceWithEmpty(key, hash, test.epoch, ballot(9)) }()
+				synctest.Wait()
+				if waits := len(result) == 0; waits != f.store.delaysSync {
+					t.Errorf("the call waits: %t", waits)
+				}
+				f.store.syncAll(test.syncErr)
+				if err := <-result; !errors.Is(err, test.want) {
+					t.Errorf("got %v, want %v", err, test.want)
+				}
+				f.expectStored("s", test.stored)
+				isMarked, isRestored := f.Corrupt.Count() > 0, f.Corrupt.RestoredCount() > 0
+				if isMarked != test.isMarked || isRestored != (test.stored == empty) {
+					t.Errorf("marked: %t, restored: %t", isMarked, isRestored)
+				}
+				f.check()
+				if test.want == nil && f.isSweepDue() != isRestored {
+					t.Errorf("want a sweep: %t", isRestored)
+				}
+			})
+		})
 	}
 }

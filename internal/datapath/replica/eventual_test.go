@@ -1,10 +1,12 @@
 package replica
 
 import (
+	"errors"
 	"iter"
 	"math"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 	"unkai/internal/core/causal"
@@ -149,4 +151,97 @@ func TestScanSkipsCorruptRecords(t *testing.T) {
 	if slices.Sort(seen); !slices.Equal(seen, []string{"k0", "k2"}) {
 		t.Errorf("seen %q", seen)
 	}
+}
+
+// A merge that arrives too late is rejected, and one that a purge has made obsolete stores nothing.
+func TestMergeRespectsWatermarks(t *testing.T) {
+	watermark := unkai.Watermark{Counter: 10, Seat: 1}
+	promise := func(f *fixture) {
+		f.PromiseWatermark(testBucket, watermark)
+		f.PromiseWatermark(testBucket, unkai.Watermark{Counter: 1, Seat: 1}) // Never lowers it
+	}
+	promiseInHints := func(f *fixture) { f.becomeHintStore(1); promise(f) }
+	set := func(f *fixture) { f.must(f.SetWatermark(testBucket, watermark)) }
+	for name, test := range map[string]struct {
+		prepare  func(*fixture)
+		reason   causal.MergeReason
+		compared unkai.Watermark
+		want     Status
+		stored   string
+	}{
+		"write below a promise":    {promise, causal.MergeWrite, unkai.Watermark{}, Rejected, "@0"},
+		"handoff below a promise":  {promise, causal.MergeHandoff, unkai.Watermark{}, OK, oldState},
+		"hint below a promise":     {promiseInHints, causal.MergeHandoff, watermark, Rejected, "@0"},
+		"handoff of a purged key":  {set, causal.MergeHandoff, unkai.Watermark{}, OK, "@0"},
+		"outdated comparison":      {set, causal.MergeRepair, unkai.Watermark{}, Rejected, "@0"},
+		"repair":                   {set, causal.MergeRepair, watermark, OK, oldState},
+		"repair of a flushed item": {func(f *fixture) { set(f); f.flush() }, causal.MergeRepair, watermark, OK, "@0"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			test.prepare(f)
+			c := f.mergeCall("e", causalWrite(1, 5, "old"), test.reason)
+			c.Causal.Watermark = test.compared
+			if !f.Merge(c) || c.Status != test.want {
+				t.Errorf("got status %d and error %v, want status %d", c.Status, c.Err, test.want)
+			}
+			f.expectStored("e", test.stored)
+			f.check()
+		})
+	}
+}
+
+func TestMergeRejectsInvalidCausalMetadata(t *testing.T) {
+	for _, valueOf := range []Version{{}, {ballot(5), baseEpoch}} {
+		f := newFixture(t)
+		f.merge("e", causalWrite(1, 5, "old"))
+		c := f.mergeCall("e", causalTouch(9, "old"), causal.MergeWrite)
+		c.Causal.Record.CausalMeta, c.ValueOf = []byte{0xff}, valueOf
+		f.expect(c, f.Merge(c), Rejected, store.ErrCorrupt)
+		f.expectStored("e", oldState)
+	}
+}
+
+// An update that changes nothing still replaces a corrupt record with what the other replicas have, if anything.
+func TestUnchangedUpdateRestoresCorruptRecord(t *testing.T) {
+	for want, fetched := range map[string]causal.Record{"new@9": causalWrite(1, 9, "new"), oldState: {}} {
+		f := newFixture(t)
+		f.merge("e", causalWrite(1, 5, "old"))
+		f.record("e").damage = corruptRecord
+		c := f.call("e")
+		c.Causal = &CausalArgs{ReplaceCorrupt: true}
+		c.Causal.Mutate = func(causal.Record) (causal.Record, bool) { return fetched, false }
+		f.expect(c, f.Update(c), OK, nil)
+		f.expectStored("e", want)
+		if !c.Causal.WasCorrupt {
+			t.Error("the update does not report the corruption")
+		}
+	}
+}
+
+// A handoff that the store has rejected is not in doubt, whatever happens to the fsync.
+func TestRejectedHandoffIgnoresFsyncError(t *testing.T) {
+	f := newFixture(t)
+	f.store.delaysSync = true
+	c := f.mergeCall("e", causalWrite(1, 5, "old"), causal.MergeHandoff)
+	if f.Merge(c) {
+		t.Fatal("the handoff completed before the fsync")
+	}
+	f.store.syncNext(store.ErrClosed)
+	f.store.syncNext(store.ErrFailed)
+	f.expect(c, f.completed.Load() == 1, Failed, store.ErrClosed)
+}
+
+// Only a stored watermark makes tombstones purgeable, so only that wakes the sweeper.
+func TestSetWatermarkSchedulesPurge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		for _, storeErr := range []error{errDisk, nil} {
+			f.store.fail("SetWatermark", storeErr)
+			err := f.SetWatermark(testBucket, unkai.Watermark{Counter: 10, Seat: 1})
+			if isDue := f.isSweepDue(); !errors.Is(err, storeErr) || isDue != (err == nil) {
+				t.Errorf("got %v, want %v; a sweep is due: %t", err, storeErr, isDue)
+			}
+		}
+	})
 }

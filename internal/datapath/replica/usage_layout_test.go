@@ -1,7 +1,13 @@
 package replica
 
 import (
+	"fmt"
+	"strings"
 	"testing"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
 )
 
 // A migration changes whether a node is a replica of a bucket, but keeps the layout.
@@ -15,4 +21,114 @@ func TestUsageCoversBucketOnlyWhileNodeIsReplica(t *testing.T) {
 			t.Errorf("replica: %t: the layout covers %d buckets", isReplica, covered)
 		}
 	}
+}
+
+// After a change, a namespace keeps its size without a scan only if it has the same keys or has lost all of them.
+// If it has lost only some, its old size stands in.
+func TestNamespaceSizeAfterChange(t *testing.T) {
+	set := func(prefixes ...string) func(*fixture) {
+		return func(f *fixture) {
+			var list []topology.Namespace
+			for _, p := range prefixes {
+				list = append(list, strongNamespace(p))
+			}
+			f.setNamespaces(list...)
+		}
+	}
+	flush := func(prefix string) func(*fixture) { return func(f *fixture) { f.flushPrefix(prefix) } }
+	count := func(f *fixture) { f.Trees.NamespaceBytes(nil) }
+	amend := func(f *fixture) {
+		f.changeTopology(func(next *topology.Topology) {
+			next.LateWrites, next.LateWritesEpoch = causal.LateWrites{Seats: 1}, next.Epoch
+		})
+	}
+	convert := func(f *fixture) { f.setNamespaces(eventualNamespace("a"), strongNamespace("ab"), strongNamespace("c")) }
+	fence := func(f *fixture) { f.changeTopology(func(next *topology.Topology) { next.ModeEpoch = next.Epoch }) }
+	move := func(seat unkai.Seat) func(*fixture) { return func(f *fixture) { f.setReplicas(seat) } }
+	invalidate := func(f *fixture) { f.Trees.buckets[testBucket].invalidate() }
+	other := set("a", "ab", "b", "c")
+	type steps = []func(*fixture)
+	for name, test := range map[string]struct {
+		steps     steps
+		want      string // For the keys "a", "ab" and "c": the size is = as before, 0, or ? unknown
+		needsScan bool
+	}{
+		"same namespaces":         {steps{set("a", "ab", "c")}, "===", false},
+		"other namespace":         {steps{other}, "===", true},
+		"two other namespaces":    {steps{other, count, set("a", "ab", "c", "d")}, "===", true},
+		"added child":             {steps{set("a", "a1", "ab", "c")}, "?==", true},
+		"removed child":           {steps{set("a", "c")}, "??=", true},
+		"converted":               {steps{convert}, "?==", true},
+		"converted and back":      {steps{fence}, "===", true},
+		"removed and added":       {steps{set(), count, set("a", "ab", "c")}, "???", true},
+		"flush":                   {steps{(*fixture).flush}, "000", false},
+		"flush and namespace":     {steps{(*fixture).flush, other}, "000", false},
+		"flush with late writes":  {steps{(*fixture).flush, amend}, "???", true},
+		"flush of a parent":       {steps{flush("a")}, "00=", false},
+		"flush of a child":        {steps{flush("ab")}, "=0=", false},
+		"flush of a part":         {steps{flush("c1")}, "===", true},
+		"flush after a recount":   {steps{flush("c1"), (*fixture).rebuild, flush("ab")}, "=0=", false},
+		"flush before a recount":  {steps{other, count, flush("ab")}, "=0=", true},
+		"flush of old namespace":  {steps{flush("ab"), other}, "=0=", true},
+		"flush after late writes": {steps{amend, (*fixture).rebuild, flush("ab")}, "=0=", false},
+		"late writes after flush": {steps{flush("ab"), amend}, "===", true},
+		"invalidated bucket":      {steps{other, count, invalidate, set("a", "ab", "c")}, "???", true},
+		"no namespaces":           {steps{flush("a"), set()}, "???", false},
+		"returned bucket":         {steps{move(2), other, count, set("a", "ab", "c"), count, move(1)}, "???", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, keys := newFixture(t), []string{"a", "ab", "c"}
+			set(keys...)(f)
+			for _, key := range keys {
+				f.accept(key, 5, "old")
+			}
+			for _, step := range test.steps {
+				step(f)
+			}
+			var got strings.Builder
+			for _, key := range keys {
+				switch size := f.Trees.NamespaceBytes([]byte(key)); {
+				case !size.Complete:
+					got.WriteString("?")
+					f.Accept(f.acceptCall(key+"-new", 5, "new"))
+					if after := f.Trees.NamespaceBytes([]byte(key)); after != size {
+						t.Errorf("a write to an uncounted bucket changed the size from %+v to %+v", size, after)
+					}
+				case size.Bytes == int64(len(f.record(key).Key)+len("old")):
+					got.WriteString("=")
+				default:
+					fmt.Fprint(&got, size.Bytes)
+				}
+			}
+			if needsScan := f.Trees.NeedsRebuild(testBucket); got.String() != test.want || needsScan != test.needsScan {
+				t.Errorf("got %q, want %q; the bucket needs a scan: %t", &got, test.want, needsScan)
+			}
+			f.check()
+			if f.checkUsage(everyBucket) != (!test.needsScan && f.top.Load().HasNamespaces()) {
+				t.Error("the usage must be complete exactly if it is counted")
+			}
+		})
+	}
+}
+
+// The sample is as large as the memory limit allows.
+func TestUsageSampleFitsMemoryLimit(t *testing.T) {
+	for slots, want := range map[int]int{maxUsageCounters / 4096: 1, maxUsageCounters/4096 + 1: 2} {
+		top := newFixture(t).top.Load().View
+		top.Buckets, top.Namespaces = 4096, make([]topology.Namespace, slots-1)
+		if got := newUsageLayout(&top, true).stride; got != want {
+			t.Errorf("%d slots: got stride %d, want %d", slots, got, want)
+		}
+	}
+}
+
+// A copy from a later epoch can have the ballot of the flushed record that it replaces.
+func TestUsageCountsCopyWithSameBallot(t *testing.T) {
+	f := newFixture(t)
+	f.accept("s", 5, "old")
+	f.flush()
+	c := f.acceptCall("s", 5, "old")
+	c.RecordEpoch = c.Epoch
+	f.expect(c, f.Install(c) && c.Installed, OK, nil)
+	f.check()
 }

@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"reflect"
+	"slices"
+	"strings"
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/register"
 	"unkai/internal/store"
 )
@@ -102,6 +105,7 @@ func TestResponseRoundTrip(t *testing.T) {
 			t.Errorf("%+v: %v", sent, err)
 			continue
 		}
+		clear(b) // The network reuses its buffer
 		if got.Status != sent.Status || got.HighestBallot != sent.HighestBallot || got.Epoch != sent.Epoch || !reflect.DeepEqual(got.Found, sent.Found) {
 			t.Errorf("sent %+v\n got %+v", sent, got)
 		}
@@ -173,4 +177,138 @@ func FuzzMessages(f *testing.F) {
 			}
 		}
 	})
+}
+
+var singleMessages = []msgType{msgRead, msgPrepare, msgAccept, msgMerge, msgFetch}
+
+// flagsOffset is the position of the flags in a request.
+const flagsOffset = 15
+
+// A call can have stale fields from an earlier use, and a later release can set other flags. A request has exactly
+// the fields of its type.
+func TestRequestHasOnlyFieldsOfItsType(t *testing.T) {
+	key, item, valueOf := []byte("k"), unkai.Item{CAS: 7, Value: []byte("v")}, Version{7, 2}
+	args := &CausalArgs{
+		Record: encode(causalWrite(1, 5, "v")), Reason: causal.MergeRepair, Relaxed: true,
+		Watermark: unkai.Watermark{Counter: 3, Seat: 2},
+	}
+	full := &Call{
+		Key: key, NoValue: true, WantLineage: true, Reserved: true, IsNewKey: true, Fetched: true, ValueOf: valueOf,
+		Access: 5, Accessed: 6, Ballot: 8, NextBallot: 9, Item: item, Causal: args,
+	}
+	for msg, want := range map[msgType]*Call{
+		msgRead:    {NoValue: true, WantLineage: true, Access: 5},
+		msgFetch:   {NoValue: true, Access: 5},
+		msgPrepare: {NoValue: true, Reserved: true, IsNewKey: true, ValueOf: valueOf, Ballot: 8},
+		msgMerge:   {NoValue: true, ValueOf: valueOf, Causal: args},
+		msgAccept: {
+			Reserved: true, IsNewKey: true, Fetched: true, ValueOf: valueOf, Accessed: 6,
+			Ballot: 8, NextBallot: 9, Item: item,
+		},
+	} {
+		want.Key = key
+		request := appendRequest(nil, msg, full)
+		if flags := appendRequest(nil, msg, want)[flagsOffset]; request[flagsOffset] != flags {
+			t.Errorf("type %d: got the flags %08b, want %08b", msg, request[flagsOffset], flags)
+		}
+		for _, request[flagsOffset] = range []byte{request[flagsOffset], 0xff} {
+			got := new(Call)
+			if _, err := readRequest(request, got); err != nil || !reflect.DeepEqual(got, want) {
+				t.Errorf("type %d: %v\n got %+v\nwant %+v", msg, err, got, want)
+			}
+		}
+	}
+}
+
+func TestInvalidRequestsAreRejected(t *testing.T) {
+	encodeWith := func(msg msgType, change func(*Call)) []byte {
+		c := &Call{Key: []byte("k"), Ballot: 8, Causal: &CausalArgs{Record: encode(causalWrite(1, 5, "v"))}}
+		change(c)
+		return appendRequest(nil, msg, c)
+	}
+	valid := func(msg msgType) []byte { return encodeWith(msg, func(*Call) {}) }
+	replace := func(request []byte, offset int, with byte) []byte {
+		request[(len(request)+offset)%len(request)] = with
+		return request
+	}
+	const itemFlags, valueOfBallot = -21, -20 // From the end of a request
+	withValueOf := encodeWith(msgPrepare, func(c *Call) { c.ValueOf.Ballot = 1 })
+	tooHigh := encode(causalWrite(1, register.MaxCounter+1, "v"))
+	invalid := map[string][]byte{
+		"type 0":                 replace(valid(msgRead), 0, 0),
+		"unknown type":           replace(valid(msgRead), 0, 99),
+		"empty key":              encodeWith(msgRead, func(c *Call) { c.Key = nil }),
+		"long key":               encodeWith(msgRead, func(c *Call) { c.Key = make([]byte, unkai.MaxKeyLen+1) }),
+		"prepare without ballot": encodeWith(msgPrepare, func(c *Call) { c.Ballot = 0 }),
+		"accept without ballot":  encodeWith(msgAccept, func(c *Call) { c.Ballot = 0 }),
+		"value of no version":    replace(withValueOf, valueOfBallot, 0),
+		"tombstone with value":   encodeWith(msgAccept, func(c *Call) { c.Item.Value = []byte("v") }),
+		"item without CAS":       replace(valid(msgAccept), itemFlags, itemExists),
+		"unknown reason":         encodeWith(msgMerge, func(c *Call) { c.Causal.Reason = causal.MergeRepair + 1 }),
+		"merge of strong record": encodeWith(msgMerge, func(c *Call) { c.Causal.Record = strongRecord(5, "v") }),
+		"merge of high ballot":   encodeWith(msgMerge, func(c *Call) { c.Causal.Record = tooHigh }),
+	}
+	for name, request := range invalid {
+		if _, err := readRequest(request, new(Call)); err == nil {
+			t.Errorf("%s: the request was accepted", name)
+		}
+	}
+	for _, msg := range singleMessages {
+		request := append(valid(msg), 0)
+		for n := range len(request) + 1 {
+			if _, err := readRequest(request[:n], new(Call)); (err == nil) != (n == len(request)-1) {
+				t.Errorf("type %d with %d of %d bytes: got %v", msg, n, len(request)-1, err)
+			}
+		}
+	}
+}
+
+// A truncated response is rejected, unless it has only lost part of a value, or a whole always-writable record.
+func TestInvalidResponsesAreRejected(t *testing.T) {
+	newCall := func() *Call { return &Call{Key: []byte("k"), Causal: new(CausalArgs)} }
+	for _, msg := range singleMessages {
+		sent := newCall()
+		sent.Status = OK
+		withoutRecord := len(appendResponse(nil, msg, sent))
+		sent.Found.Record = strongRecord(5, "")
+		if msg == msgFetch {
+			sent.Found.Record = encode(causalWrite(1, 5, "v"))
+			sent.Found.CausalMetaLen = len(sent.Found.Record.CausalMeta)
+		}
+		response := appendResponse(nil, msg, sent)
+		for n := range len(response) + 1 {
+			err := readResponse(response[:n], msg, newCall())
+			if (err == nil) != (n == len(response) || n == withoutRecord) {
+				t.Errorf("type %d with %d of %d bytes: got %v", msg, n, len(response), err)
+			}
+		}
+		for _, status := range []Status{Pending, Unknown + 1} {
+			response[0] = byte(status)
+			if readResponse(response, msg, newCall()) == nil {
+				t.Errorf("type %d: status %d was accepted", msg, status)
+			}
+		}
+	}
+	accepted := &Call{Status: OK}
+	merge, accept := appendResponse(nil, msgMerge, accepted), appendResponse(nil, msgAccept, accepted)
+	if !bytes.Equal(merge, accept) {
+		t.Errorf("the response to a merge is %x, and that to an accept %x", merge, accept)
+	}
+}
+
+// The sender acts on these errors, so they keep their identity. A long text is cut.
+func TestResponseKeepsKindOfError(t *testing.T) {
+	kinds := []error{store.ErrFull, store.ErrCorrupt, ErrValueMissing, ErrTooManySiblings}
+	for _, sent := range append(slices.Clone(kinds), errors.New(strings.Repeat("x", maxErrorText+1))) {
+		got := new(Call)
+		response := appendResponse(nil, msgMerge, &Call{Status: Failed, Err: sent})
+		if err := readResponse(response, msgMerge, got); err != nil || got.Err == nil {
+			t.Fatalf("sent %v: got %v and %v", sent, got.Err, err)
+		}
+		for _, kind := range kinds {
+			if errors.Is(got.Err, kind) != errors.Is(sent, kind) || len(got.Err.Error()) > maxErrorText {
+				t.Errorf("sent %v, got %v", sent, got.Err)
+			}
+		}
+	}
 }
