@@ -431,6 +431,9 @@ func TestFailedBlobRewriteIsRetried(t *testing.T) {
 	}
 	s.disk.mu.Unlock()
 	s.deleteKeys(numberedKeys(0, 6000, 2))
+	// A pass may start before the last deletes. The store would tolerate their shadowed values in addition to the
+	// unreferenced ones, and the limit below allows only for the latter.
+	s.compactAll()
 	eventually(t, func() error {
 		s.e.space.requestSample()
 		if blobs, _ := s.listFiles(".blob"); !s.e.db.rewrites.isPaused() || len(blobs) != int(s.e.db.Metrics().BlobFiles.LiveCount) {
