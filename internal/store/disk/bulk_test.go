@@ -170,7 +170,10 @@ func TestWriteNewIsCountedWhenApplied(t *testing.T) {
 // Pending runs are bounded by their actual size, so a bucket transfer does not cause client writes
 // to be rejected earlier than necessary.
 func TestWriteNewIsBounded(t *testing.T) {
-	e := mustOpen(t, testConfig(vfs.NewMem()))
+	const limit, valueLen = 1 << 20, 1 << 10
+	cfg := testConfig(vfs.NewMem())
+	cfg.MaxPendingBytes = limit
+	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	paused, release := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -190,10 +193,10 @@ func TestWriteNewIsBounded(t *testing.T) {
 		t.Errorf("%d records with values of 10 bytes weigh %d", maxRunEntries, n)
 	}
 	b := unkai.Bucket(1)
-	for len(writeRun(b, 40<<10)) == 0 {
+	for len(writeRun(b, valueLen)) == 0 {
 		b++
 	}
-	if n := e.mem.pendingBytes.Load(); n < maxPendingBytes || n > maxPendingBytes+maxRunEntries<<16 {
+	if n := e.mem.pendingBytes.Load(); n < limit || n > limit+2*maxRunEntries*valueLen {
 		t.Errorf("%d bytes are pending", n)
 	}
 	close(release)

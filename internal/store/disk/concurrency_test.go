@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -231,12 +232,14 @@ func TestReadsReportUnsyncedWrites(t *testing.T) {
 // Pending writes are bounded, and they drain once the disk continues.
 func TestBackPressure(t *testing.T) {
 	fs := &blockSyncFS{FS: vfs.NewMem()}
-	e := mustOpen(t, testConfig(fs))
+	cfg := testConfig(fs)
+	cfg.MaxPendingBytes = testenv.ByTier[int64](1<<20, 0)
+	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	gate := make(chan struct{})
 	fs.gate.Store(&gate)
-	value := make([]byte, 1<<20)
-	const n = 2 * maxPendingBytes >> 20
+	const n = 128 // Twice the limit
+	value := make([]byte, 2*cmp.Or(cfg.MaxPendingBytes, maxPendingBytes)/n)
 	d := make(waiter, n)
 	for i := range n {
 		e.Write(&store.Write{Hash: uint64(i), Key: fmt.Append(nil, i), Record: benchRecord(1<<16, value), Callback: d})

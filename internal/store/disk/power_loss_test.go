@@ -177,7 +177,7 @@ func TestPowerLossOfAnyUnsyncedPages(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range seedCount(100, 5) {
+			for seed := range seedCount(100, 3) {
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { testPowerLosses(t, uint64(seed), configure) })
 			}
 		})

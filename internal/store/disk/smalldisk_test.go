@@ -174,6 +174,11 @@ func (f *openSmallFile) WriteAt(p []byte, at int64) (int, error) {
 }
 
 func (f *openSmallFile) Preallocate(at, n int64) error {
+	if strings.Contains(f.name, pebblefs.BallastPrefix) {
+		// The ballast sets the length with WriteAt, which extends an in-memory file one byte at a time.
+		_, err := f.Write(make([]byte, at+n-f.end))
+		return err
+	}
 	_, err := f.d.growFile(f.name, f.f, at+n)
 	return err
 }
