@@ -356,7 +356,7 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 		if invariants.Enabled {
 			p.checkEntry(entry)
 		}
-		if entry.isPurge() {
+		if entry.hasPurge {
 			c.recordPurge(entry.bucket) // After PurgeEventual, this rewrites an unchanged minimum ballot
 		} else if entry.kind == store.KindTombstone && !c.space.hasDeletes.Load() {
 			c.space.hasDeletes.Store(true) // Makes a full store flush its memtable to free space

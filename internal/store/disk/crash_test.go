@@ -343,6 +343,23 @@ func TestPowerCutWithPurges(t *testing.T) {
 	}
 }
 
+// A purge raises the minimum ballot durably, also if a write in the same commit group replaces it.
+func TestReplacedPurgeRaisesMinBallot(t *testing.T) {
+	s, old := openSmallStore(t), tombstoneAt(1)
+	s.put("k", old)
+	purge, purged := newWrite("k", old, store.Record{}), new(writeCounter)
+	var written waiter
+	withCommitsPaused(s.Engine, func() {
+		s.Engine.startWrite(purge, opPurge, purged)
+		written = s.startWrite(newWrite("k", store.Record{}, itemAt(2, 1)))
+	})
+	purged.Wait()
+	check(t, cmp.Or(purge.Err, written.wait()))
+	if s.reopen(); s.MinBallot(1) != old.Promise {
+		t.Errorf("got minimum ballot %v, want %v", s.MinBallot(1), old.Promise)
+	}
+}
+
 // An acknowledged watermark survives. If a watermark survives, so do all writes applied before it.
 func TestPowerCutWithWatermark(t *testing.T) {
 	testenv.SkipIfShortUnlessRace(t)

@@ -43,6 +43,7 @@ type pendingEntry struct {
 	fetched    bool
 	skipsCache bool       // The record does not enter the cache after its commit
 	body       bodyChange // Includes the changes of the entries that this one replaced
+	hasPurge   bool       // This entry or one that it replaced is a purge
 }
 
 func (entry *pendingEntry) isPurge() bool { return entry.kind == store.KindNone }
@@ -81,6 +82,7 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, next *replacement, old 
 		skipsCache: next.skipsCache,
 		payloadLen: uint32(next.payloadLen()),
 	}
+	entry.hasPurge = entry.isPurge()
 	entry.key = uint32(len(p.data))
 	p.data = append(p.data, w.Key...)
 	entry.record = uint32(len(p.data))
@@ -101,6 +103,7 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, next *replacement, old 
 		prev.dead = true
 		entry.slot, entry.oldDue = prev.slot, prev.oldDue
 		entry.body = cmp.Or(entry.body, prev.body)
+		entry.hasPurge = entry.hasPurge || prev.hasPurge
 		p.entries = append(p.entries, entry)
 		p.index[entry.slot] = uint32(len(p.entries))
 	} else {
