@@ -217,15 +217,15 @@ func (s *salvager) moveDamagedFiles() error {
 // installStore links the new files, so that the subdirectory stays complete until the last step.
 func (s *salvager) installStore() error {
 	built := s.dir.child(salvageInstalling)
-	if built.contains(setAsidePrefix) {
+	names, err := built.list()
+	if err != nil {
+		return err
+	}
+	if slices.Contains(names, setAsidePrefix) {
 		s.report.SetAsideIn = nextSetAsidePath(s.dir)
 		if err := s.dir.fs.Rename(built.join(setAsidePrefix), s.report.SetAsideIn); err != nil {
 			return err
 		}
-	}
-	names, err := built.list()
-	if err != nil {
-		return err
 	}
 	for _, name := range slices.DeleteFunc(names, outlivesStore) {
 		if err := s.dir.remove(name); err != nil {
