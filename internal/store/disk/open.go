@@ -66,7 +66,7 @@ func (e *Engine) cleanUpFailedOpen() error {
 // goroutines. It does not clean up after an error.
 func (e *Engine) openStore(acceptLoss bool) error {
 	dir, start := e.cfg.Dir, time.Now()
-	in, err := e.lockAndInspect()
+	in, err := e.lockAndInspect(acceptLoss)
 	isAccepted := acceptLoss && isDamage(err) && in.isConsistent
 	if err != nil && !isAccepted {
 		return err
@@ -154,9 +154,10 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	return nil
 }
 
-// lockAndInspect creates the directory and its lock file only if the store is not damaged.
-func (e *Engine) lockAndInspect() (in *inspection, err error) {
-	if !e.dir.contains(lockFile) {
+// lockAndInspect creates the directory and its lock file only if the store is not damaged. With acceptLoss, it
+// always takes the lock, because a damaged store may be opened.
+func (e *Engine) lockAndInspect(acceptLoss bool) (in *inspection, err error) {
+	if !acceptLoss && !e.dir.contains(lockFile) {
 		if in, err := inspectStore(&e.cfg); err != nil {
 			return in, err
 		}
