@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // closeWithCheckpoint writes some records, saves data and closes the store. It returns a copy of
@@ -87,37 +89,32 @@ func TestCheckpointIsUsedOnlyIfTheStoreIsUnchanged(t *testing.T) {
 
 // Restored Merkle trees would hide the lost records from repair.
 func TestMissingBlobFileDiscardsCheckpoint(t *testing.T) {
-	s := openBlobStore(t, always)
-	s.setKeys(numberedKeys(0, 1000, 1))
-	s.compactAll()
-	blobs, _ := s.listFiles(".blob")
-	if err := s.e.SaveCheckpoint([]byte("saved")); err != nil {
-		t.Fatal(err)
-	}
-	s.restart(func() {
-		if err := s.disk.Remove(blobs[0]); err != nil {
-			t.Fatal(err)
-		}
-	})
-	if got, err := s.e.TakeCheckpoint(); got != nil || err != nil {
+	e := mustOpen(t, nodeConfig(newTinyStore(t).replaceMatching(".blob", nil).mount(t), 1))
+	defer mustClose(t, e)
+	if got, err := e.TakeCheckpoint(); got != nil || err != nil {
 		t.Errorf("got %q and error %v, want no checkpoint", got, err)
+	}
+	if err := e.SaveCheckpoint([]byte("saved")); err == nil {
+		t.Error("a checkpoint was saved")
 	}
 }
 
-func TestNoCheckpointIsSavedAfterCorruption(t *testing.T) {
-	s := openBlobStore(t, always)
-	s.setKeys(numberedKeys(0, 1000, 1))
-	s.compactAll()
-	blobs, _ := s.listFiles(".blob")
-	s.restart(func() {
-		if err := s.disk.Remove(blobs[0]); err != nil {
-			t.Fatal(err)
+// A checkpoint is durable once it is saved. If it cannot be saved, the previous one is removed.
+func TestCheckpointIsSavedOnlyByHealthyStore(t *testing.T) {
+	s := openSmallStore(t)
+	for name, setFault := range map[string]func(bool){
+		"full":    s.space.full.Store,
+		"corrupt": func(on bool) { s.health.corruptRecords.Store(map[bool]int64{true: 1}[on]) },
+	} {
+		check(t, s.SaveCheckpoint([]byte("saved")))
+		synced := directory{s.files.CrashClone(vfs.CrashCloneCfg{}), s.cfg.Dir}
+		if got, err := synced.readFile(checkpointFile); string(got) != "saved" {
+			t.Errorf("after a power failure, the checkpoint is %q: %v", got, err)
 		}
-	})
-	if len(s.checkValues()) == 0 {
-		t.Fatal("no record is corrupt")
-	}
-	if err := s.e.SaveCheckpoint([]byte("saved")); err == nil {
-		t.Error("the checkpoint was saved")
+		setFault(true)
+		if err := s.SaveCheckpoint([]byte("later")); err == nil || s.dir.contains(checkpointFile) {
+			t.Errorf("%s: got %v, and the file exists: %t", name, err, s.dir.contains(checkpointFile))
+		}
+		setFault(false)
 	}
 }

@@ -5,12 +5,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefs"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
 // The synced file may reach the disk before the unsynced WAL does. The start after the power failure
@@ -102,6 +105,80 @@ func TestLastWriteIsMissedAfterKill(t *testing.T) {
 		k.editFile("*.log", func(data []byte) []byte { return data[:slices.Max(recordOffsets(data))] })
 		if _, err := Open(k.cfg); !isDamage(err) {
 			t.Errorf("truncate=%t: got %v", truncate, err)
+		}
+	}
+}
+
+// The synced file follows each commit. Only SyncAlways requires a commit after a reboot.
+func TestSyncedFileFollowsCommits(t *testing.T) {
+	for _, policy := range []SyncPolicy{SyncAlways, SyncOff} {
+		s := openSmallStore(t, func(cfg *Config) { cfg.Sync, cfg.SyncedFile = policy, "synced" })
+		load := func() syncedState {
+			state, err := s.cfg.syncedFile().load()
+			check(t, err)
+			return state
+		}
+		opened := load().acked
+		check(t, s.SetGeneration(7))
+		want := position{7, opened.commit + 1}
+		wantDurable := map[SyncPolicy]position{SyncAlways: want, SyncOff: opened}[policy]
+		if got := load(); got.acked != want || got.durable != wantDurable {
+			t.Errorf("%v: got %+v after a commit at %+v", policy, got, opened)
+		}
+		if mustClose(t, s.Engine); load().durable != want {
+			t.Errorf("%v: got %+v after Close", policy, load())
+		}
+	}
+}
+
+// After a power failure under a weak policy, Open makes the recovered state the expected one. A crash at any step of
+// that must not turn the allowed loss into damage.
+func TestRecoveryFromPowerFailureIsDurable(t *testing.T) {
+	files := newTinyStore(t)
+	files["data/store/"+unsyncedFile] = []byte("earlier boot")
+	files["data/synced"] = make([]byte, 3*syncedStateSize) // Torn
+	for _, policy := range []SyncPolicy{SyncAlways, SyncOff} {
+		mem := files.mount(t)
+		cfg := nodeConfig(mem, 2)
+		cfg.Sync = policy
+		var e *Engine
+		crashes := recordCrashes(mem, faultStride(9), func(fs vfs.FS) {
+			cfg.FS = fs
+			e = mustOpen(t, cfg)
+		})
+		synced := syncedFiles(t, mem)
+		marker, wantMarker := string(synced["data/store/"+unsyncedFile]), map[SyncPolicy]string{SyncOff: "boot"}[policy]
+		_, hasCheckpoint := synced["data/store/"+checkpointFile]
+		if e.Generation() != 2 || hasCheckpoint || marker != wantMarker {
+			t.Errorf("%v: generation %d, marker %q, checkpoint %t", policy, e.Generation(), marker, hasCheckpoint)
+		}
+		mustClose(t, e)
+		for _, crashed := range append(crashes, synced.mount(t)) {
+			if _, err := inspectStore(new(nodeConfig(crashed, 2))); err != nil {
+				t.Errorf("%v: %v", policy, err)
+			}
+		}
+	}
+}
+
+// A full disk must not keep the store from recording its position, while it has ballast to release.
+func TestSyncedFileUsesBallast(t *testing.T) {
+	for fault, isWritten := range map[error]bool{syscall.ENOSPC: true, syscall.EIO: false} {
+		mem := fileSet{"data/store/ballast-0": make([]byte, 4096)}.mount(t)
+		cfg := nodeConfig(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpFileWriteAt && (directory{mem, "data/store"}).contains("ballast-0") {
+				return fault
+			}
+			return nil
+		})), 0)
+		ballast, err := pebblefs.OpenBallast(mem, cfg.Dir, 1<<20)
+		check(t, err)
+		tracker := positionTracker{location: cfg.syncedFile(), log: discardLog, ballast: ballast}
+		tracker.state.storeID = 1
+		tracker.syncState()
+		cfg.FS = mem.CrashClone(vfs.CrashCloneCfg{})
+		if got, err := cfg.syncedFile().load(); (got.storeID == 1) != isWritten || err != nil {
+			t.Errorf("%v: got %+v, %v", fault, got, err)
 		}
 	}
 }

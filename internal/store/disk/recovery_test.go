@@ -275,3 +275,16 @@ func TestKeptFilesAreLimited(t *testing.T) {
 		t.Errorf("kept %v", kept)
 	}
 }
+
+// File numbers give the age of both WALs and manifests.
+func TestOldestKeptFilesAreRemoved(t *testing.T) {
+	files := fileSet{}
+	for _, name := range []string{"000001.log", "MANIFEST-000002", "000003.log", "MANIFEST-000004", "000005.log"} {
+		files["data/"+name+cutSuffix] = nil
+	}
+	dir := directory{files.mount(t), "data"}
+	check(t, pruneCutFiles(dir, dir.join("000006.log.cut")))
+	if got, err := dir.list(); !slices.Equal(got, []string{"000005.log.cut", "MANIFEST-000004.cut"}) {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
