@@ -232,3 +232,90 @@ func TestBackfillRestartsWithNewIndexer(t *testing.T) {
 		t.Errorf("found %d of 3 candidates: %v", found, err)
 	}
 }
+
+// A key is reported if its old record may have index entries that the new one lacks.
+func TestOutdatedKeysAreReported(t *testing.T) {
+	withValue := func(counter uint64, first byte, length int) store.Record {
+		return benchRecord(unkai.MakeBallot(counter, 1), bytes.Repeat([]byte{first}, length))
+	}
+	withSiblings := tombstoneAt(1)
+	withSiblings.CausalMeta = []byte("siblings")
+	s, isOutdated, extracted := openSmallStore(t, func(cfg *Config) { cfg.CacheBytes = 8 << 20 }), false, 0
+	s.SetIndexer(&store.Indexer{
+		Extract:    byValue.Extract,
+		ExtractNew: func(dst []store.Term, x store.Entry) []store.Term { extracted++; return byValue.Extract(dst, x) },
+		OnOutdated: func(uint64, []byte) { isOutdated = true },
+	})
+	for key, c := range map[string]struct {
+		old, next       store.Record
+		isEvicted, want bool
+	}{
+		"a tombstone":           {tombstoneAt(1), withValue(2, 'a', 30), false, false},
+		"siblings":              {withSiblings, tombstoneAt(2), false, true},
+		"a delete":              {withValue(1, 'a', 30), tombstoneAt(2), false, true},
+		"another term":          {withValue(1, 'a', 30), withValue(2, 'b', 30), false, true},
+		"the same term":         {withValue(1, 'a', store.MaxTermDiffLen), withValue(2, 'a', 30), false, false},
+		"too large to compare":  {withValue(1, 'a', store.MaxTermDiffLen+1), withValue(2, 'a', 30), false, true},
+		"not cached to compare": {withValue(1, 'a', 30), withValue(2, 'a', 30), true, true},
+	} {
+		if s.put(key, c.old); c.isEvicted {
+			s.evict(key)
+		}
+		isOutdated = false
+		if err := s.write(newWrite(key, c.old, c.next)); err != nil || isOutdated != c.want {
+			t.Errorf("%s: the key is reported: %t, %v", key, isOutdated, err)
+		}
+	}
+
+	// A touch and a purge store no new value.
+	s.put("k", itemAt(1, 10))
+	before, touch := extracted, newWrite("k", itemAt(1, 10), itemAt(2, 0))
+	touch.KeepValue = true
+	check(t, errors.Join(s.write(touch), s.Purge(1, touch.Hash, touch.Key, touch.Record.Ballot)))
+	if extracted != before {
+		t.Errorf("%d values were counted as new", extracted-before)
+	}
+
+	// The terms of a record in an unreadable block are unknown.
+	isOutdated = false
+	check(t, setRawKey(s.Engine, recordKeyOf("unreadable"), nil))
+	restore := newWrite("unreadable", store.Record{}, itemAt(1, 10))
+	restore.ReplaceCorrupt = true
+	if err := s.write(restore); err != nil || !isOutdated {
+		t.Errorf("a restored key is reported: %t, %v", isOutdated, err)
+	}
+}
+
+// A backfill writes all entries in batches, keeps a cleanup from removing them, and needs space only if it has some.
+func TestBackfillTermsInBatches(t *testing.T) {
+	s := openSmallStore(t, func(cfg *Config) { cfg.MemTableBytes = 4 << 20 })
+	s.put("a", itemAt(1, 1))
+	s.put("b", itemAt(1, 1))
+	s.SetIndexer(&store.Indexer{Extract: func(dst []store.Term, x store.Entry) []store.Term {
+		for i := range termBatchSize {
+			dst = append(dst, store.Term{Index: 1, Value: [24]byte{byte(i), byte(i >> 8)}})
+		}
+		return dst
+	}})
+	s.space.full.Store(true)
+	for b, want := range []error{nil, store.ErrFull} {
+		if err := s.BackfillTerms(unkai.Bucket(b), allHashes[0]); !errors.Is(err, want) {
+			t.Errorf("bucket %d of a full store: got %v, want %v", b, err, want)
+		}
+	}
+	s.space.full.Store(false)
+	check(t, s.BackfillTerms(1, allHashes[0]))
+	skipped, err := s.RemoveTerms([]store.Candidate{{Term: store.Term{Index: 1}, Hash: testHash("a")}})
+	if found, scanErr := countCandidates(s.Engine); found != 2*termBatchSize || len(skipped) != 1 {
+		t.Errorf("found %d candidates, and the cleanup skipped %d: %v", found, len(skipped), errors.Join(err, scanErr))
+	}
+}
+
+func TestMalformedIndexEntryIsCorrupt(t *testing.T) {
+	s := openSmallStore(t)
+	entry := (&store.Term{Index: 1}).Entry(1)
+	check(t, setRawKey(s.Engine, append(appendTermKey(nil, &entry), 0), nil))
+	if found, err := countCandidates(s.Engine); found != 0 || !errors.Is(err, store.ErrCorrupt) {
+		t.Errorf("found %d candidates: %v", found, err)
+	}
+}
