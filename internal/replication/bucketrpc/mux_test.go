@@ -1,9 +1,12 @@
 package bucketrpc_test
 
 import (
+	"bytes"
 	"errors"
 	"testing"
 
+	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
@@ -35,6 +38,28 @@ func TestEveryKindHasOneHandler(t *testing.T) {
 	for _, request := range [][]byte{nil, bucketrpc.NewRequest(bucketrpc.MsgPurge+1, 0, 1)} {
 		if _, err := c.Dispatch(1, request); !errors.Is(err, wire.ErrMalformed) {
 			t.Errorf("request %x: got %v, want %v", request, err, wire.ErrMalformed)
+		}
+	}
+}
+
+func TestFenceAdmitsOnlyServedBucketAndEpoch(t *testing.T) {
+	top := topology.New(42, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
+	c := &bucketrpc.Client{Topology: func() *topology.Topology { return &top }}
+	serves := func(_ unkai.Bucket, epoch unkai.Epoch) bool { return epoch == 3 }
+	echo := func(_ *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) { return []byte{byte(b)}, nil }
+	mux := bucketrpc.Mux{bucketrpc.MsgDigests: c.Fence(serves, echo)}
+	valid := bucketrpc.NewRequest(bucketrpc.MsgDigests, 15, 3)
+	for name, tc := range map[string]struct {
+		request, want []byte
+		wantErr       error
+	}{
+		"valid":          {valid, []byte{15}, nil},
+		"other epoch":    {bucketrpc.NewRequest(bucketrpc.MsgDigests, 15, 4), []byte{byte(bucketrpc.StatusFenced)}, nil},
+		"no such bucket": {bucketrpc.NewRequest(bucketrpc.MsgDigests, 16, 3), nil, wire.ErrMalformed},
+		"truncated":      {valid[:len(valid)-1], nil, wire.ErrMalformed},
+	} {
+		if got, err := mux.Dispatch(tc.request); !bytes.Equal(got, tc.want) || !errors.Is(err, tc.wantErr) {
+			t.Errorf("%s: got %x, %v", name, got, err)
 		}
 	}
 }
