@@ -51,6 +51,9 @@ func TestRateLimiterStops(t *testing.T) {
 		var limiter RateLimiter
 		stop := errors.New("stop")
 		start := time.Now()
+		if err := limiter.Wait(t.Context(), 1, func() (int64, error) { return 0, stop }); !errors.Is(err, stop) {
+			t.Errorf("got error %v from a rate function that fails at once", err)
+		}
 		err := limiter.Wait(t.Context(), 1<<20, func() (int64, error) {
 			if time.Since(start) > time.Second {
 				return 0, stop
