@@ -2,7 +2,9 @@ package repair
 
 import (
 	"context"
+
 	"unkai"
+	"unkai/internal/store"
 )
 
 // Pass runs one full repair pass.
@@ -19,3 +21,27 @@ func (r *Repairer) Verified(b unkai.Bucket) int64 {
 	defer v.mu.Unlock()
 	return v.verifiedAt
 }
+
+// RequestedPass runs one pass over the buckets of the requested repairs.
+func (r *Repairer) RequestedPass(ctx context.Context) {
+	r.init()
+	r.runPass(ctx, true, true)
+}
+
+// AppendEntry encodes a record as MsgInstall and the response to MsgFetchRecords carry it.
+func AppendEntry(b []byte, hash uint64, key []byte, record store.Record) []byte {
+	return appendEntry(b, &entry{hash: hash, key: key, record: record})
+}
+
+// The limits of messages and sessions.
+const (
+	MaxKeys             = maxKeys
+	MaxListBytes        = maxListBytes
+	MaxRecordBytes      = maxRecordBytes
+	BusyLeafGracePeriod = busyLeafGracePeriod
+	PairDigestTTL       = pairDigestTTL
+	RestoreTimeout      = restoreTimeout
+)
+
+// FinishRequests ends the requested repairs that have nothing left to wait for.
+func (r *Repairer) FinishRequests() { r.finishRequests() }

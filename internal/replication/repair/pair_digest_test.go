@@ -1,12 +1,15 @@
 package repair_test
 
 import (
+	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"unkai"
+	"unkai/internal/replication/repair"
 	"unkai/internal/test/nodetest"
 )
 
@@ -63,7 +66,9 @@ func (c *cluster) leader(b unkai.Bucket) *nodetest.Node {
 func TestSoleReplicaIsVerified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 16)
-		c.RebuildTrees(t)
+		c.Nodes[0].OnBucketEqual = func(b unkai.Bucket, _ unkai.Epoch, _ uint64, _ bool) {
+			t.Errorf("bucket %d is reported equal, although its records have not been scanned", b)
+		}
 		for range 3 {
 			c.runPass(t)
 			for b := range c.Topology.Load().Buckets {
@@ -74,4 +79,130 @@ func TestSoleReplicaIsVerified(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 	})
+}
+
+// After a match, a pass sends nothing until an event voids the match. It then compares pair digests if its own
+// buckets are unchanged and all replicas can take part, and roots otherwise.
+func TestEventsThatVoidPairDigest(t *testing.T) {
+	sleep := func(d time.Duration) func(*testing.T, *cluster) { return func(*testing.T, *cluster) { time.Sleep(d) } }
+	failOver := func(_ *testing.T, c *cluster) { c.Nodes[0].Timestamp = func() uint64 { return 1 << 40 } }
+	for name, tc := range map[string]struct {
+		event              func(*testing.T, *cluster)
+		wantDigests        int64
+		wantRoots, wantNew bool // wantNew means that the pass verifies bucket 0 again
+	}{
+		"recent match": {event: sleep(repair.PairDigestTTL - 1)},
+		"old match":    {event: sleep(repair.PairDigestTTL), wantDigests: 2, wantNew: true},
+		"failover":     {event: failOver, wantDigests: 2, wantNew: true},
+		"local write": {
+			event:     func(t *testing.T, c *cluster) { c.store(t, "k", "v", 5, 1, 2, 3) },
+			wantRoots: true, wantNew: true,
+		},
+		"new epoch": {
+			event:     func(t *testing.T, c *cluster) { c.setReplicas(t, 1, 2, 3) },
+			wantRoots: true, wantNew: true,
+		},
+		"requested repair": {
+			event:     func(t *testing.T, c *cluster) { c.startRepair(t, 1, []unkai.Bucket{0}) },
+			wantRoots: true, wantNew: true,
+		},
+		"peer reports a mismatch": {
+			event:       func(_ *testing.T, c *cluster) { c.Nodes[0].HandlePairDigest(2, 0) },
+			wantDigests: 1, wantNew: true,
+		},
+		"peer is down": {
+			event:     func(_ *testing.T, c *cluster) { c.Nodes[2].Unreachable.Store(true) },
+			wantRoots: true,
+		},
+		"peer has a new write": {
+			event: func(t *testing.T, c *cluster) {
+				c.store(t, c.keyInLeaf(0, 0), "v", 5, 3)
+				failOver(t, c)
+			},
+			wantDigests: 2, wantRoots: true,
+		},
+		"peer has no trees": {
+			event: func(t *testing.T, c *cluster) {
+				c.Restart(t, 2)
+				failOver(t, c)
+			},
+			wantDigests: 2, wantRoots: true,
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c, leader := newLedCluster(t)
+			c.RebuildTrees(t)
+			var digests, roots atomic.Int64
+			leader.Timestamp = nil
+			leader.ComparePairDigest = func(_ context.Context, to unkai.NodeID, digest uint64) (bool, error) {
+				digests.Add(1)
+				return c.Nodes[to-1].HandlePairDigest(1, digest), nil
+			}
+			c.recordRounds()
+			leader.Pass(t.Context())
+			leader.Pass(t.Context())
+			intercept(leader, func(*exchange) { roots.Add(1) })
+			digests.Store(0)
+			c.Now.Add(1)
+			tc.event(t, c)
+			leader.Pass(t.Context())
+			isNew := leader.Verified(0) == c.Now.Load()
+			if digests.Load() != tc.wantDigests || (roots.Load() > 0) != tc.wantRoots || isNew != tc.wantNew {
+				t.Errorf("%s: got %d digest calls and %d other requests; verified is %t",
+					name, digests.Load(), roots.Load(), isNew)
+			}
+		})
+	}
+}
+
+// A pair digest proves nothing about records that a tree omits, or about a replica that is lost.
+func TestPairDigestNeedsCompleteTreesAndReplicas(t *testing.T) {
+	for _, name := range []string{"intact", "corrupt record", "no trees", "lost replica", "not a replica"} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newCorruptCluster(t, 3, 2)
+			h.setReplicas(t, 1, 2, 3)
+			switch name {
+			case "corrupt record":
+				h.store(t, "k", "v", 5, 2)
+				h.corruptKeys("k")
+			case "lost replica":
+				h.setReplicas(t, 1, 2, lostSeat)
+			case "not a replica":
+				h.setReplicas(t, 1, 3)
+			}
+			h.RebuildTrees(t)
+			if name == "no trees" {
+				h.Restart(t, 1)
+			}
+			leader, peer := h.Nodes[0], h.Nodes[1]
+			var sent atomic.Uint64
+			leader.ComparePairDigest = func(_ context.Context, to unkai.NodeID, digest uint64) (bool, error) {
+				if to == 0 || to == 1 {
+					t.Errorf("%s: node 1 has called node %v", name, to)
+				}
+				sent.Store(digest)
+				return true, nil
+			}
+			peer.ComparePairDigest = func(context.Context, unkai.NodeID, uint64) (bool, error) {
+				if name != "intact" && name != "lost replica" {
+					t.Errorf("%s: node 2 has sent a digest", name)
+				}
+				return false, nil
+			}
+			for range 2 {
+				leader.Pass(t.Context())
+				peer.Pass(t.Context())
+			}
+			wantMatch := name == "intact" || name == "lost replica"
+			if peer.HandlePairDigest(1, sent.Load()) != wantMatch || peer.HandlePairDigest(1, 0) {
+				t.Errorf("%s: node 2 has responded wrongly to a digest", name)
+			}
+			if name == "lost replica" && leader.Verified(0) != 0 {
+				t.Error("a bucket with a lost replica is verified")
+			}
+			if h.setReplicas(t, 1, 2, 3); peer.HandlePairDigest(1, sent.Load()) {
+				t.Errorf("%s: a digest of an earlier epoch matches", name)
+			}
+		})
+	}
 }

@@ -14,9 +14,10 @@ import (
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
-// deleteSteadily deletes keys for two minutes while all sweepers and repairers run. It returns the
+// deleteSteadily deletes keys for at least 30 seconds while all sweepers and repairers run. It returns the
 // number of requests of each kind.
 func deleteSteadily(t *testing.T, level int) (requests map[bucketrpc.Kind]int64) {
 	var counts [256]atomic.Int64
@@ -46,7 +47,7 @@ func deleteSteadily(t *testing.T, level int) (requests map[bucketrpc.Kind]int64)
 			running.Go(func() { n.Run(ctx) })
 			time.Sleep(310 * time.Millisecond)
 		}
-		for i := range 2400 {
+		for i := range testenv.ByTier(600, 2400) {
 			key := fmt.Sprint("key", i)
 			nodetest.RunOps(c.Nodes[0].Coordinator, setOp(key, "v"))
 			nodetest.RunOps(c.Nodes[0].Coordinator, deleteOp(key))

@@ -18,9 +18,9 @@ import (
 // Replicas with random differences converge, and no chosen value is replaced by an older one.
 func TestReplicasBecomeEqual(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for seed := range testenv.Reduce[uint64](10, 2) {
+		for seed := range testenv.ByTier[uint64](1, 10) {
 			c := newCluster(t, 3, 16)
-			all := c.divergeReplicas(t, rand.New(rand.NewPCG(seed, 1)), 2000)
+			all := c.divergeReplicas(t, rand.New(rand.NewPCG(seed, 1)), testenv.ByTier(500, 2000))
 			c.RebuildTrees(t)
 			if c.DifferingBuckets() == 0 {
 				t.Fatal("replicas do not differ before the repair")
@@ -125,7 +125,7 @@ func setOp(key, value string) unkai.Op {
 func TestReturningNodeCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 256)
-		keys := testenv.Reduce(10_000, 1000)
+		keys := testenv.ByTier(300, 10_000)
 		for i := range 2 * keys {
 			nodetest.RunOps(c.Nodes[0].Coordinator, setOp(fmt.Sprint("key", i), "before"))
 		}

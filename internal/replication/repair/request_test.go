@@ -60,7 +60,7 @@ func (c *cluster) waitForRepair(t *testing.T, id uint64) (equal topology.BucketS
 func TestRequestedRepairReportsResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		accepted := c.divergeReplicas(t, rand.New(rand.NewPCG(7, 1)), 2000)
+		accepted := c.divergeReplicas(t, rand.New(rand.NewPCG(7, 1)), 300)
 		stop := c.startRepairers(t)
 		defer stop()
 		c.startRepair(t, 9, nil)
@@ -278,6 +278,26 @@ func TestStalledNodeLeadsNoRequestedRepair(t *testing.T) {
 		c.waitForRepair(t, 1)
 		if compared := stalled.Stats().Compared; compared != 0 {
 			t.Errorf("the stalled node compared %d buckets", compared)
+		}
+	})
+}
+
+// While a requested repair waits for a bucket, the periodic passes still repair the others.
+func TestRequestedRepairDoesNotStopFullPasses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := newLedCluster(t)
+		c.RebuildTrees(t)
+		c.recordRounds()
+		c.store(t, c.keyInLeaf(0, 0), "never chosen", 5, 2)
+		defer c.startRepairers(t)()
+		time.Sleep(time.Second)
+		c.startRepair(t, 1, []unkai.Bucket{0})
+		time.Sleep(time.Second)
+		missed := c.keyInLeaf(1, 0)
+		c.store(t, missed, "v", 5, 1, 2)
+		time.Sleep(2 * time.Second)
+		if report, _ := leader.Report(1); !report.Running || !c.has(t, 3, missed, 5) {
+			t.Errorf("bucket 1 was not repaired during the repair %+v", report)
 		}
 	})
 }

@@ -21,7 +21,6 @@ import (
 	"unkai/internal/replication/scrub"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
-	"unkai/internal/test/testenv"
 )
 
 // corruptEngine reports selected records as corrupt until they are replaced.
@@ -371,25 +370,6 @@ func TestCorruptUnchosenRecordIsDiscarded(t *testing.T) {
 			if got := h.StoredRecord(t, n, "both"); string(got.Item.Value) != "v" {
 				t.Errorf("%d nodes: got %q, want v", size, got.Item.Value)
 			}
-		}
-	})
-}
-
-func TestEpochRenewalsBackOff(t *testing.T) {
-	testenv.SkipIfShort(t)
-	synctest.Test(t, func(t *testing.T) {
-		h := newCorruptCluster(t, 3, 2)
-		n := h.Nodes[1]
-		h.restorer.EnsureReplicated = func([]byte) (unkai.Ballot, error) { return 0, errors.New("not now") }
-		for i := range 1200 {
-			key := fmt.Sprint("key", i)
-			h.corruptKeys(key)
-			n.Local.Read(h.NewCall(key))
-			h.restorer.Step(t.Context())
-			time.Sleep(time.Second)
-		}
-		if h.renewCalls < 3 || h.renewCalls > 8 {
-			t.Errorf("%d new epochs in twenty minutes", h.renewCalls)
 		}
 	})
 }

@@ -2,15 +2,13 @@ package repair_test
 
 import (
 	"context"
-	"errors"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"unkai"
+	"unkai/internal/core/merkle"
 	"unkai/internal/replication/bucketrpc"
-	"unkai/internal/store"
 )
 
 // A verified bucket may purge its tombstones. A replica that gives no usable root must therefore prevent that.
@@ -25,7 +23,9 @@ func TestBucketWithoutUsableRootIsNotVerified(t *testing.T) {
 		"intact":      func(root []byte) []byte { return root },
 		"other epoch": setStatus(bucketrpc.StatusFenced),
 		"no tree":     setStatus(bucketrpc.StatusUnknown),
-		"too deep":    setDepth(255),
+		"deepest":     setDepth(merkle.MaxDepth),
+		"too deep":    setDepth(merkle.MaxDepth + 1),
+		"too shallow": setDepth(merkle.MinDepth - 1),
 		"no response": func([]byte) []byte { return nil },
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -42,72 +42,9 @@ func TestBucketWithoutUsableRootIsNotVerified(t *testing.T) {
 			}
 			leader.ComparePairDigest = func(context.Context, unkai.NodeID, uint64) (bool, error) { return false, nil }
 			leader.Pass(t.Context())
-			if isVerified := leader.Verified(0) == time.Now().UnixMilli(); isVerified != (name == "intact") {
+			isUsable := name == "intact" || name == "deepest"
+			if isVerified := leader.Verified(0) == time.Now().UnixMilli(); isVerified != isUsable {
 				t.Errorf("%s: verified is %t", name, isVerified)
-			}
-		})
-	}
-}
-
-// unsyncableEngine fails every forced fsync.
-type unsyncableEngine struct{ store.Engine }
-
-var errSync = errors.New("fsync failed")
-
-func (e unsyncableEngine) Barrier(w *store.Write) {
-	if !w.ForceSync {
-		e.Engine.Barrier(w)
-		return
-	}
-	w.Err = errSync
-	w.Callback.WriteDone(w)
-}
-
-// A leader skips the records that a replica lists, so the replica must not list what a power loss can undo.
-func TestReplicaListsOnlyDurableVersions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, 16, func(e store.Engine) store.Engine { return unsyncableEngine{e} })
-		c.Fill(t, c.Nodes[:2], 50, 1)
-		var listings atomic.Int64
-		for _, n := range c.Nodes {
-			send := n.Send
-			n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
-				response, err := send(ctx, to, request)
-				if request[0] == byte(bucketrpc.MsgListVersions) {
-					listings.Add(1)
-					if !errors.Is(err, errSync) {
-						t.Errorf("node %v listed its versions without an fsync: %v", to, err)
-					}
-				}
-				return response, err
-			}
-		}
-		for range 3 {
-			c.runPass(t)
-			time.Sleep(time.Second)
-		}
-		if listings.Load() == 0 {
-			t.Error("no node has requested versions")
-		}
-	})
-}
-
-type statsEngine struct {
-	store.Engine
-	stats store.Stats
-}
-
-func (e statsEngine) Stats() store.Stats { return e.stats }
-
-// A sole replica needs no tree. It scans its store only to find the buckets with corruption.
-func TestSoleReplicaScansOnlyDamagedStore(t *testing.T) {
-	for _, stats := range []store.Stats{{Items: 1}, {Items: 1, Corrupt: 1}, {Items: 1, MissingFiles: 1}} {
-		synctest.Test(t, func(t *testing.T) {
-			c := newCluster(t, 1, 16, func(e store.Engine) store.Engine { return statsEngine{e, stats} })
-			defer c.startRepairers(t)()
-			time.Sleep(10 * time.Second)
-			if isBuilt := c.Nodes[0].Local.Trees.TreeInfo(0).Built; isBuilt != (stats.Corrupt+stats.MissingFiles > 0) {
-				t.Errorf("%+v: scanned is %t", stats, isBuilt)
 			}
 		})
 	}

@@ -1,0 +1,215 @@
+package repair_test
+
+import (
+	"slices"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/peers"
+	"unkai/internal/core/topology"
+	"unkai/internal/core/wire"
+	"unkai/internal/datapath/sweep"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/replication/repair"
+	"unkai/internal/test/peertest"
+)
+
+// tombstone stores a tombstone with ballot 5 on the given nodes, and returns it.
+func (c *cluster) tombstone(t *testing.T, key string, ids ...unkai.NodeID) sweep.Tombstone {
+	t.Helper()
+	c.store(t, key, "", 5, ids...)
+	call := c.NewCall(key)
+	return sweep.Tombstone{Hash: call.Hash, Key: call.Key, Ballot: 5, Epoch: call.Epoch}
+}
+
+// The first replica that blocks a purge is the blocker. BlockedByLaterRecord means that no replica has an older
+// record, so any other reason replaces it.
+func TestCanPurgeCombinesResponses(t *testing.T) {
+	responses := []struct {
+		body []byte
+		err  error
+		want sweep.BlockReason
+	}{
+		{[]byte{0, 1}, nil, sweep.NotBlocked},
+		{[]byte{0, 2}, nil, sweep.BlockedByLaterRecord},
+		{[]byte{0, 0}, nil, sweep.BlockedByStaleReplica},
+		{[]byte{0, 9}, nil, sweep.BlockedByStaleReplica},
+		{[]byte{0, 1}, errInjected, sweep.BlockedByUnresponsive},
+		{[]byte{byte(bucketrpc.StatusFenced), 1}, nil, sweep.BlockedByUnresponsive},
+		{[]byte{0, 1, 1}, nil, sweep.BlockedByUnresponsive},
+		{nil, nil, sweep.BlockedByUnresponsive},
+	}
+	c, n := newLedCluster(t)
+	c.Topology.Load().RaisedLevel = topology.LaterRecordLevel
+	tombstones := []sweep.Tombstone{c.tombstone(t, c.keyInLeaf(0, 0), 1)}
+	var selected [4]int // By node
+	intercept(n, func(x *exchange) {
+		if x.to == 1 {
+			t.Error("node 1 has called itself")
+		}
+		x.response, x.err = responses[selected[x.to]].body, responses[selected[x.to]].err
+	})
+	for selected[2] = range responses {
+		for selected[3] = range responses {
+			second, third := responses[selected[2]].want, responses[selected[3]].want
+			want := sweep.PurgeBlocker{Reason: second, Node: 2}
+			switch {
+			case second == sweep.NotBlocked && third == sweep.NotBlocked:
+				want.Node = 0
+			case second == sweep.NotBlocked, second == sweep.BlockedByLaterRecord && third != sweep.NotBlocked:
+				want = sweep.PurgeBlocker{Reason: third, Node: 3}
+			}
+			if got := n.CanPurge(t.Context(), 0, tombstones); got[0] != want {
+				t.Errorf("responses %v: got %+v, want %+v", selected[2:], got[0], want)
+			}
+		}
+	}
+}
+
+func TestCanPurgeNeedsStableReachableReplicas(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*cluster)
+		want   sweep.PurgeBlocker
+	}{
+		"healthy": {change: func(*cluster) {}},
+		"this node is stalled": {change: func(c *cluster) {
+			c.Nodes[0].Describe = func(id unkai.NodeID) peers.Peer {
+				return peers.Peer{State: peertest.StateIf(id == 1, peers.Stalled)}
+			}
+		}},
+		"replica is down": {
+			func(c *cluster) { c.Nodes[2].Unreachable.Store(true) },
+			sweep.PurgeBlocker{Reason: sweep.BlockedByUnreachable, Node: 3},
+		},
+		"replica is lost": {
+			func(c *cluster) { c.setReplicas(t, 1, 2, lostSeat) },
+			sweep.PurgeBlocker{Reason: sweep.BlockedByLostReplica},
+		},
+		"not a replica": {
+			func(c *cluster) { c.setReplicas(t, 2, 3) },
+			sweep.PurgeBlocker{Reason: sweep.BlockedByMigration},
+		},
+		"leaving replica": {
+			func(c *cluster) {
+				c.setReplicaSet(t, topology.ReplicaSet{Replicas: []unkai.Seat{1, 2}, Leaving: []unkai.Seat{1, 3}})
+			},
+			sweep.PurgeBlocker{Reason: sweep.BlockedByMigration},
+		},
+		"new epoch during the check": {
+			func(c *cluster) {
+				c.setReplicas(t, 1, 2)
+				intercept(c.Nodes[0], func(*exchange) { c.setReplicas(t, 1, 2) })
+			},
+			sweep.PurgeBlocker{Reason: sweep.BlockedByMigration},
+		},
+	} {
+		c, n := newLedCluster(t)
+		c.Topology.Load().RaisedLevel = topology.MaxFeatureLevel
+		tombstone := c.tombstone(t, c.keyInLeaf(0, 0), 1, 2, 3)
+		var announced []uint64
+		n.Local.WatchPurges(func(hash uint64) { announced = append(announced, hash) })
+		tc.change(c)
+		got := n.CanPurge(t.Context(), 0, []sweep.Tombstone{tombstone})[0]
+		if got != tc.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
+		}
+		if got.Reason == sweep.NotBlocked && !slices.Contains(announced, tombstone.Hash) {
+			t.Errorf("%s: the local coordinator was not notified of the purge", name)
+		}
+	}
+}
+
+// Release 0.5.0 reads "later record" as a confirmation, so a replica sends it only from its feature level on.
+func TestLaterRecordBlocksPurgeAtEveryLevel(t *testing.T) {
+	for level, want := range map[int]byte{topology.LaterRecordLevel - 1: 0, topology.LaterRecordLevel: 2} {
+		c, n := newLedCluster(t)
+		c.Topology.Load().RaisedLevel = level
+		c.setReplicas(t, 1, 2)
+		later, stale := c.keyInLeaf(0, 0), c.keyInLeaf(0, 1)
+		c.store(t, later, "v", 9, 2)
+		c.store(t, stale, "v", 4, 2)
+		var first []byte
+		intercept(n, func(x *exchange) {
+			if first == nil {
+				first = slices.Clone(x.response)
+			}
+		})
+		got := n.CanPurge(t.Context(), 0, []sweep.Tombstone{c.tombstone(t, later, 1), c.tombstone(t, stale, 1)})
+		if !slices.Equal(first, []byte{0, want, 0}) || got[0].Node != 2 || got[1].Node != 2 {
+			t.Errorf("level %d: got response %x and blockers %+v", level, first, got)
+		}
+	}
+}
+
+// Below that level, probes tell apart the states in which 0.5.0 confirms a purge.
+func TestProbesDetectLaterRecordOnOldRelease(t *testing.T) {
+	c, n := newLedCluster(t)
+	c.Topology.Load().RaisedLevel = topology.LaterRecordLevel - 1
+	c.setReplicas(t, 1, 2)
+	tombstones := []sweep.Tombstone{c.tombstone(t, c.keyInLeaf(0, 0), 1)}
+	var first byte
+	var probes []byte
+	intercept(n, func(x *exchange) {
+		in := wire.NewReader(x.request[bucketrpc.HeaderLen:])
+		if x.response = []byte{0, first}; in.U32() == 2 {
+			x.response = append([]byte{0}, probes...)
+		}
+	})
+	for name, tc := range map[string]struct {
+		first  byte
+		probes []byte // For the next ballot and for the last epoch
+		want   sweep.BlockReason
+	}{
+		"same tombstone":       {1, []byte{0, 0}, sweep.NotBlocked},
+		"purged this one":      {1, []byte{0, 1}, sweep.NotBlocked},
+		"purged a later one":   {1, []byte{1, 1}, sweep.NotBlocked},
+		"later record":         {1, []byte{1, 0}, sweep.BlockedByLaterRecord},
+		"older record":         {0, []byte{0, 0}, sweep.BlockedByStaleReplica},
+		"write between probes": {0, []byte{1, 0}, sweep.BlockedByStaleReplica},
+		"probes fail":          {1, nil, sweep.BlockedByUnresponsive},
+	} {
+		first, probes = tc.first, tc.probes
+		if got := n.CanPurge(t.Context(), 0, tombstones)[0]; got.Reason != tc.want {
+			t.Errorf("%s: got %+v, want reason %d", name, got, tc.want)
+		}
+	}
+}
+
+// A response after a failed request would be attributed to the wrong tombstones.
+func TestCanPurgeStopsAtFailedRequest(t *testing.T) {
+	c, n := newLedCluster(t)
+	c.Topology.Load().RaisedLevel = topology.MaxFeatureLevel
+	c.setReplicas(t, 1, 2)
+	tombstones := slices.Repeat([]sweep.Tombstone{c.tombstone(t, c.keyInLeaf(0, 0), 1, 2)}, 2*repair.MaxKeys+1)
+	requests := 0
+	intercept(n, func(x *exchange) {
+		if requests++; requests == 2 {
+			x.err = errInjected
+		}
+	})
+	for i, got := range n.CanPurge(t.Context(), 0, tombstones) {
+		if (got.Reason == sweep.NotBlocked) != (i < repair.MaxKeys) {
+			t.Fatalf("tombstone %d has blocker %+v", i, got)
+		}
+	}
+}
+
+func TestPurgeOnPeersNeedsLevelAndEpoch(t *testing.T) {
+	for _, tc := range []struct {
+		level        int
+		isStale      bool
+		wantRequests int64
+	}{{topology.PurgeLevel - 1, false, 0}, {topology.PurgeLevel, true, 0}, {topology.PurgeLevel, false, 2}} {
+		c, n := newLedCluster(t)
+		c.Topology.Load().RaisedLevel = tc.level
+		tombstone := c.tombstone(t, c.keyInLeaf(0, 0), 1, 2, 3)
+		if tc.isStale {
+			c.setReplicas(t, 1, 2, 3)
+		}
+		n.PurgeOnPeers(t.Context(), 0, tombstone.Epoch, []sweep.Tombstone{tombstone})
+		if got := c.Requests.Load(); got != tc.wantRequests {
+			t.Errorf("%+v: got %d requests", tc, got)
+		}
+		c.wantTombstones(t, 1, count(tc.wantRequests == 0), count(tc.wantRequests == 0))
+	}
+}
