@@ -50,6 +50,12 @@ func runUntilTransferred(t *testing.T, c *nodetest.Cluster) time.Duration {
 	for _, m := range c.Migrators {
 		wg.Go(func() { m.Run(ctx) })
 	}
+	return waitUntilTransferred(t, c)
+}
+
+// waitUntilTransferred is runUntilTransferred for migrators that are already running.
+func waitUntilTransferred(t *testing.T, c *nodetest.Cluster) time.Duration {
+	t.Helper()
 	start, want := time.Now(), len(c.MigratingBuckets())
 	for _, m := range c.Migrators[:3] {
 		for done, _ := m.TransferredBuckets(); len(done) < want; done, _ = m.TransferredBuckets() {
@@ -109,12 +115,36 @@ func (r *latencyRecorder) RecordResponse(latency time.Duration, _ bool) {
 	r.highest = max(r.highest, latency)
 }
 
+// storeLargeRecords stores one chosen record in each migrating bucket whose first replica is the given node. Its
+// message takes as much of a receiver's window as a full one.
+func storeLargeRecords(t *testing.T, c *nodetest.Cluster, first unkai.NodeID) {
+	value := make([]byte, 64<<10)
+	for i, left := 0, c.MigratingBuckets(); len(left) > 0; i++ {
+		call := c.NewCall(string(key(i)))
+		at := slices.Index(left, call.Bucket)
+		if at < 0 {
+			continue
+		}
+		left = slices.Delete(left, at, at+1)
+		if c.View().Route(call.Bucket).Members[0] != first {
+			continue
+		}
+		for _, n := range c.Nodes[:3] {
+			call.Ballot, call.RecordEpoch, call.Item = 5, 1, unkai.Item{Value: value, CAS: 5}
+			if n.Local.Install(call); !call.Installed {
+				t.Fatalf("failed to store a record: %v", call.Err)
+			}
+		}
+	}
+}
+
 // A sender keeps its share of the receiver's 16 MiB in flight, however many buckets it sends. The
 // round trips of TCP's slow start do not make the receiver count as slow, but a longer delay does.
 func TestBytesInFlightAndSlowReceivers(t *testing.T) {
 	for delay, wantSlow := range map[time.Duration]bool{6 * farRoundTrip: false, 4 * time.Second: true} {
 		synctest.Test(t, func(t *testing.T) {
-			c := startDistantAttach(t, 128, 2000, 12<<10)
+			c := startDistantAttach(t, 128, 0, 0)
+			storeLargeRecords(t, c, 2)
 			var recorder latencyRecorder
 			var inFlight, highest atomic.Int64
 			n := c.Nodes[1] // the first replica of 43 buckets

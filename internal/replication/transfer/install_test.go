@@ -83,3 +83,25 @@ func TestRecordWithBallotOutOfRangeIsRejected(t *testing.T) {
 		}
 	}
 }
+
+// A response must have all digests of a level that is no deeper than the requested one.
+func TestDigestsMustMatchRequest(t *testing.T) {
+	for name, tc := range map[string]struct {
+		message []byte
+		isValid bool
+	}{
+		"requested level": {appendDigests(nil, 2, make([]uint64, 4)), true},
+		"coarser":         {appendDigests(nil, 1, make([]uint64, 2)), true},
+		"none":            {[]byte{noDigests}, true},
+		"deeper":          {appendDigests(nil, 3, make([]uint64, 8)), false},
+		"too few":         {appendDigests(nil, 2, make([]uint64, 3)), false},
+		"extra byte":      {append(appendDigests(nil, 2, make([]uint64, 4)), 0), false},
+		"only a level":    {[]byte{2}, false},
+		"none, and more":  {[]byte{noDigests, 0}, false},
+	} {
+		digests := newReplicaDigests(1, &topology.Route{Members: []unkai.NodeID{1, 2}}, 2)
+		if err := digests.readMember(1, wire.NewReader(tc.message)); errors.Is(err, wire.ErrMalformed) == tc.isValid {
+			t.Errorf("%s: got error %v", name, err)
+		}
+	}
+}

@@ -70,7 +70,7 @@ func TestSizeIsReportedAfterRestart(t *testing.T) {
 // fails at first.
 func TestTransferMatchesPlan(t *testing.T) {
 	withGrowingCluster(t, 0, func(t *testing.T, g *growingCluster) {
-		const keys, each, throttle = 2000, 1000, 10_000
+		const keys, each, throttle = 1000, 1000, 40_000
 		for i := range keys {
 			nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: bytes.Repeat([]byte{byte(i)}, each)})
 		}
@@ -104,9 +104,7 @@ func TestTransferMatchesPlan(t *testing.T) {
 		time.Sleep(700 * time.Millisecond)
 		g.Nodes[3].DropsBucketRPCs.Store(false)
 		start := time.Now()
-		for g.CheckTransferred(t) < 3 && time.Since(start) < time.Hour {
-			time.Sleep(time.Second)
-		}
+		waitUntilTransferred(t, g.Cluster)
 		took := time.Since(start)
 		cancel()
 		wg.Wait()
