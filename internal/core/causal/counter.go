@@ -163,10 +163,13 @@ func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 	for ; at < len(c.Entries) && c.Entries[at].Seat <= seat; at++ {
 		e := c.Entries[at]
 		// The watermark covers the dots that all replicas have merged. If it covers all before e, the previous entry
-		// is final and none is missing in between. The two can then be combined, even if e still grows.
+		// is final and none is missing in between. The two can then be combined, even if e still grows
+		// here. If e has grown in a record that this node lacks, a merge would count the overlap twice.
 		n := len(out)
 		followsOwnEntry := e.Seat == seat && n > 0 && out[n-1].Seat == seat
-		if followsOwnEntry && e.First <= covered+1 && canAddToLast(out, e.Sum) {
+		canCombine := followsOwnEntry && e.First <= covered+1 && env.hasLatestEntry(seen, c.Entries[at:])
+		// Every record must combine the same entries, so the decision depends on no entry but these two.
+		if canCombine && !areOpposite(out[n-1].Sum, e.Sum) {
 			out[n-1].Last = e.Last
 			out[n-1].Sum += e.Sum
 		} else {
@@ -185,6 +188,15 @@ func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 	return &Counter{Origin: c.Origin, Base: c.Base, Entries: append(out, c.Entries[at:]...)}
 }
 
+// hasLatestEntry reports whether no record has a longer version of the first entry, which is this proposer's. That
+// holds if the proposer has made no later change, or if the watermark covers all dots before its next entry.
+func (env *Env) hasLatestEntry(seen *Context, entries []CounterEntry) bool {
+	e := &entries[0]
+	hasNext := len(entries) > 1 && entries[1].Seat == e.Seat
+	isFinal := hasNext && entries[1].First <= coveredCounter(seen.Watermark, e.Seat)+1
+	return isFinal || env.canExtendEntry(seen, e.Last)
+}
+
 // directions reports whether some entries have raised and whether they have lowered a counter.
 func directions(entries []CounterEntry) (hasRisen, hasFallen bool) {
 	for _, e := range entries {
@@ -194,13 +206,13 @@ func directions(entries []CounterEntry) (hasRisen, hasFallen bool) {
 	return hasRisen, hasFallen
 }
 
+func areOpposite(a, b int64) bool { return (a > 0 && b < 0) || (a < 0 && b > 0) }
+
 // canAddToLast reports whether delta may be added to the last entry. It must not cancel that entry's sum until the
 // earlier entries show both directions, because sibling.canAbsorb needs to see them.
 func canAddToLast(entries []CounterEntry, delta int64) bool {
 	last := len(entries) - 1
-	sum := entries[last].Sum
-	isOpposite := (sum > 0 && delta < 0) || (sum < 0 && delta > 0)
-	if !isOpposite {
+	if !areOpposite(entries[last].Sum, delta) {
 		return true
 	}
 	hasRisen, hasFallen := directions(entries[:last])
