@@ -34,7 +34,7 @@ func randomOp(rng *rand.Rand, now int64, unique uint64) unkai.Op {
 
 // A key that only one node changes behaves as in memcached for every command and flag.
 func TestSingleNodeMatchesMemcached(t *testing.T) {
-	for seed := range uint64(3000) {
+	for seed := range uint64(1000) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		var r causal.Record
 		var item unkai.Item

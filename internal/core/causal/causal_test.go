@@ -1,6 +1,10 @@
 package causal_test
 
 import (
+	"bytes"
+	"math"
+	"reflect"
+	"strconv"
 	"testing"
 
 	"unkai"
@@ -19,16 +23,23 @@ type node struct {
 	clock         uint64 // See causal.Env
 	completeSince uint64
 	stable        bool
+	editEnv       func(*causal.Env) // May be nil
 }
 
-func (n *node) applyOp(op unkai.Op) unkai.Result {
+func (n *node) applyOp(op unkai.Op) unkai.Result { return n.apply(op).Result }
+
+func (n *node) apply(op unkai.Op) causal.Outcome {
 	*n.counter += unkai.Stride
-	out, _ := causal.Env{
+	env := causal.Env{
 		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch},
 		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable, StartsAnyCounter: true, RecordsRemovals: true,
-	}.Apply(n.record, &op, nil)
+	}
+	if n.editEnv != nil {
+		n.editEnv(&env)
+	}
+	out, _ := env.Apply(n.record, &op, nil)
 	n.record = out.Record
-	return out.Result
+	return out
 }
 
 func (n *node) winnerValue() string { return string(winnerOf(&n.record, n.flushEpoch).Value) }
@@ -44,17 +55,19 @@ func partitionedPair(before ...unkai.Op) (a, b *node) {
 	return a, &other
 }
 
-// mergeBothWays merges the records in both orders and checks that the results agree.
+// mergeBothWays merges the records in both orders and checks that the results are equal and valid.
 func mergeBothWays(t *testing.T, a, b *node) {
 	t.Helper()
 	one, two := causal.Merge(a.record, b.record), causal.Merge(b.record, a.record)
-	if one.Digest() != two.Digest() {
+	head, meta := encodeRecord(one)
+	otherHead, otherMeta := encodeRecord(two)
+	if !reflect.DeepEqual(head, otherHead) || !bytes.Equal(meta, otherMeta) {
 		t.Fatalf("%+v and %+v", one, two)
 	}
-	a.record, b.record = one, two
-	if a.winnerValue() != b.winnerValue() || a.record.CAS() != b.record.CAS() {
-		t.Fatalf("the nodes read %q and %q", a.winnerValue(), b.winnerValue())
+	if _, err := causal.Decode(head, meta); err != nil {
+		t.Fatalf("%v: %+v", err, one)
 	}
+	a.record, b.record = one, two
 }
 
 func set(v string) unkai.Op { return unkai.Op{Kind: unkai.Set, Value: []byte(v)} }
@@ -76,6 +89,11 @@ var (
 func TestMergeAfterPartition(t *testing.T) {
 	type ops = []unkai.Op
 	hit := unkai.Op{Kind: unkai.Increment, Vivify: true, Initial: 1, Delta: 1}
+	hitFrom10 := unkai.Op{Kind: unkai.Increment, Vivify: true, Initial: 10, Delta: 1}
+	takeFrom10 := unkai.Op{Kind: unkai.Decrement, Vivify: true, Initial: 10, Delta: 10}
+	const limit = math.MaxInt64 // Of a counter
+	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
+	addLimit, addBeyond := add(number(limit)), add(number(limit+1))
 	for _, c := range []struct {
 		name         string
 		before, a, b ops
@@ -117,19 +135,44 @@ func TestMergeAfterPartition(t *testing.T) {
 		{"one sets, the other counts", ops{set("10")}, ops{incr(1)}, ops{set("5")}, "5", 2},
 		{"both count beyond 64 bits", ops{set("18446744073709551615")}, ops{incr(1)}, ops{incr(2)}, "1                   ", 2},
 		{"a touched counter counts on", ops{set("1"), incr(1)}, ops{touch(7000), incr(1)}, ops{incr(1), touch(8000)}, "4", 1},
+		{"a gat doesn't revive", ops{set("x")}, ops{del}, ops{{Kind: unkai.Get, Retouch: true, Expiry: 9000}}, "", 0},
+		{"a get creates a value", nil, ops{set("x")}, ops{{Kind: unkai.Get, Vivify: true}}, "", 2},
+		{"an increment creates 10 on both", nil, ops{hitFrom10, incr(1)}, ops{hitFrom10, incr(2)}, "13", 1},
+		{"a decrement creates 10 on both", nil, ops{takeFrom10, incr(1)}, ops{takeFrom10, incr(2)}, "13", 1},
+		{"both add a number with a leading zero", nil, ops{add("07")}, ops{add("07")}, "07", 2},
+		{"one begins after an expiration", nil, ops{set("x"), touch(1000), get, hit}, ops{hit}, "2", 1},
+		{"one begins on an expired value", nil, ops{withExpiry(set("x"), 1000), hit}, ops{hit}, "2", 1},
+		{"one begins after an unseen delete", nil, ops{set("x"), del, hit}, ops{hit}, "1", 2},
+		{"one deletes and counts again", ops{add("0"), incr(9)}, ops{incr(5)}, ops{del, add("0"), incr(2)}, "7", 1},
+		{"one deletes and starts higher", ops{add("100")}, ops{decr(5)}, ops{del, add("200")}, "200", 2},
+		{"one starts again beside a text", ops{add("0")}, ops{set("x")}, ops{del, add("0")}, "0", 2},
+		{"one counts up to the limit", ops{set(number(limit - 1))}, ops{incr(1)}, ops{decr(6)}, number(limit - 6), 1},
+		{"one counts beyond it", ops{set(number(limit - 1))}, ops{incr(2)}, ops{decr(6)}, number(limit - 7), 2},
+		{"both count from the limit", ops{set(number(limit))}, ops{decr(1)}, ops{decr(2)}, number(limit - 3), 1},
+		{"both begin at the limit", nil, ops{addLimit, decr(1)}, ops{addLimit, decr(2)}, number(limit - 3), 1},
+		{"both begin beyond it", nil, ops{addBeyond}, ops{addBeyond}, number(limit + 1), 2},
+		{"the sum stops at the limit", ops{set("0")}, ops{incr(limit)}, ops{incr(limit)}, number(limit), 1},
+		{"an increment exceeds the limit", ops{set("0")}, ops{incr(limit + 1)}, ops{incr(1)}, "1", 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a, b := partitionedPair(c.before...)
-			a.clock, b.clock = unkai.Stride, 2*unkai.Stride
-			for _, op := range c.a {
-				a.applyOp(op)
+			merge := func(earlier, later ops) (winner string, values int) {
+				a, b := partitionedPair(c.before...)
+				a.clock, b.clock = unkai.Stride, 2*unkai.Stride
+				for _, op := range earlier {
+					a.applyOp(op)
+				}
+				for _, op := range later {
+					b.applyOp(op)
+				}
+				mergeBothWays(t, a, b)
+				return a.winnerValue(), len(a.values())
 			}
-			for _, op := range c.b {
-				b.applyOp(op)
-			}
-			mergeBothWays(t, a, b)
-			if got, n := a.winnerValue(), len(a.record.Siblings(nil, causal.Flush{})); got != c.want || n != c.values {
+			if got, n := merge(c.a, c.b); got != c.want || n != c.values {
 				t.Errorf("got %q with %d values, want %q with %d", got, n, c.want, c.values)
+			}
+			// The order of the sides selects only the winner among siblings.
+			if got, n := merge(c.b, c.a); n != c.values || (n == 1 && got != c.want) {
+				t.Errorf("in the other order, got %q with %d values", got, n)
 			}
 		})
 	}

@@ -50,6 +50,13 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	addMerged("a retry", ops{attempt("one", 1)}, nil, nil)
 	addMerged("a retry beside its first attempt", nil, ops{attempt("one", 0)}, ops{attempt("one", 1)})
 	addMerged("an attempt beside a value", nil, ops{attempt("one", 0)}, ops{set("two")})
+	addMerged("two retries", nil, ops{attempt("one", 1)}, ops{attempt("one", 2)})
+	addMerged("a stale value", ops{set("one")}, ops{{Kind: unkai.Delete, Invalidate: true}}, ops{set("two")})
+	current, behind := partitionedPair()
+	current.epoch = 2
+	current.applyOp(set("one"))
+	behind.applyOp(set("two"))
+	out["a winner with the lower dot"] = causal.Merge(current.record, behind.record)
 	ahead, other := partitionedPair()
 	ahead.clock, *ahead.counter = 7, 1<<30
 	ahead.applyOp(set("one"))
@@ -59,6 +66,11 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	out["watermark"] = r.WithWatermark(unkai.Watermark{Counter: unkai.Stride, Seat: 5})
 	out["below the watermark"] = r.WithWatermark(unkai.Watermark{Counter: 1 << 40, Seat: 5})
 	return out
+}
+
+func encodeRecord(r causal.Record) (causal.Head, []byte) {
+	h := r.Head()
+	return h, r.AppendCausalMeta(nil, &h)
 }
 
 func TestEncodeDecodeRoundTrip(t *testing.T) {
@@ -80,6 +92,9 @@ func TestEncodeDecodeRoundTrip(t *testing.T) {
 		if causal.HasMultipleVersions(meta) != hasSeveral ||
 			causal.NeedsSweep(meta) != (hasSeveral || len(r.Seen.Retries) > 0) {
 			t.Errorf("%s: the flags in %x misdescribe %+v", name, meta, r)
+		}
+		if causal.NeedsSweep(meta[:1]) != hasSeveral {
+			t.Errorf("%s: the first byte of %x misdescribes %+v", name, meta, r)
 		}
 		for n := range meta {
 			if _, err := causal.Decode(h, meta[:n]); !errors.Is(err, wire.ErrMalformed) {
@@ -128,12 +143,19 @@ func listDefects(r *causal.Record) map[string]func() {
 	defects["adjacent intervals"] = addIntervals(
 		causal.Interval{Seat: unseenSeat, First: high, Last: high},
 		causal.Interval{Seat: unseenSeat, First: high + 1, Last: high + 1})
+	defects["unsorted seats"] = addIntervals(
+		causal.Interval{Seat: unseenSeat + 1, First: high, Last: high},
+		causal.Interval{Seat: unseenSeat, First: high, Last: high})
+	if v.Tombstone {
+		defects["tombstone with a write time"] = func() { v.Clock = 1 }
+	}
 	defects["no value dot"] = func() { v.ValueDot = 0 }
 	defects["unseen dot"] = func() { r.Versions[len(r.Versions)-1].Dot = unkai.MakeBallot(high, unseenSeat) }
 	if r.Seen.Watermark.Counter == 0 {
 		defects["unseen value dot"] = func() { v.ValueDot = unkai.MakeBallot(1, unseenSeat) }
 	} else {
 		w := r.Seen.Watermark
+		defects["covered retry"] = func() { r.Seen.Retries = []causal.Retry{{Attempt: 1, Dot: 1}} }
 		defects["covered interval"] = addIntervals(causal.Interval{Seat: w.Seat, First: w.Counter, Last: w.Counter})
 	}
 	return defects
@@ -141,10 +163,7 @@ func listDefects(r *causal.Record) map[string]func() {
 
 // Merge relies on the invariants, so a record that breaks one must not decode.
 func TestDecodeRejectsBrokenInvariants(t *testing.T) {
-	roundTrip := func(r causal.Record) (causal.Record, error) {
-		h := r.Head()
-		return causal.Decode(h, r.AppendCausalMeta(nil, &h))
-	}
+	roundTrip := func(r causal.Record) (causal.Record, error) { return causal.Decode(encodeRecord(r)) }
 	for name, sample := range sampleRecords(t) {
 		for defect := range listDefects(&sample) {
 			r, err := roundTrip(sample) // A deep copy

@@ -59,3 +59,60 @@ func TestCountersAcrossMissedFlush(t *testing.T) {
 	reset := applyNearFlush(applyNearFlush(late, lateSeat, 5000, unkai.Op{Kind: unkai.Delete}), lateSeat, 6000, zero)
 	expect("reset", causal.Merge(merged, reset), "26", "0")
 }
+
+// Counters add up if they have started after the same flush, and after the same delete since that flush.
+func TestCounterOriginsAroundFlush(t *testing.T) {
+	var unaware causal.Flush
+	var absent causal.Record
+	withBounds := missedFlush
+	withBounds.Late.Bounds = causal.SeatBounds{{Seats: missedFlush.Late.Seats}}
+	start := func(r causal.Record, seat unkai.Seat, millis int64, flush causal.Flush) causal.Record {
+		return applyAt(r, seat, millis, flush, add("7"), incr(1))
+	}
+	deletedBefore := applyAt(absent, 3, -1600, unaware, set("x"), del)
+	deletedAfter := applyAt(absent, 3, 800, missedFlush, set("x"), del)
+	flushed := start(absent, 3, -1600, unaware)
+	for _, c := range []struct {
+		name   string
+		other  causal.Record
+		addsUp bool
+	}{
+		{"a late start", start(absent, lateSeat, 16, unaware), true},
+		{"a start at the time of the flush", start(absent, lateSeat, 0, unaware), false},
+		{"a late set", applyAt(absent, lateSeat, 1600, unaware, set("7"), incr(1)), false},
+		{"a delete before the flush", start(deletedBefore, 3, 1600, missedFlush), true},
+		{"a delete after the flush", start(deletedAfter, 3, 1600, missedFlush), false},
+		{"an unmarked start after that delete", withoutMarks(start(deletedAfter, 3, 1600, missedFlush)), false},
+		{"a start on a flushed counter", start(flushed, 3, 1600, withBounds), true},
+	} {
+		want := map[bool][]string{true: {"9"}, false: {"8", "8"}}[c.addsUp]
+		if got := mergedValues(missedFlush, start(absent, 1, 1600, missedFlush), c.other); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", c.name, got, want)
+		}
+	}
+	if got := mergedValues(unaware, flushed, start(absent, 1, 1600, missedFlush)); len(got) != 2 {
+		t.Errorf("a node that has missed the flush reads %q, want siblings", got)
+	}
+}
+
+// A node misses a flush and increments the flushed counter. That increment counts for the next counter, if the feature
+// level lets the flush record what it has removed.
+func TestLateIncrementsOfFlushedCounter(t *testing.T) {
+	old := applyAt(causal.Record{}, 1, -1600, causal.Flush{}, add("0"), incr(9))
+	late := applyAt(old, lateSeat, 1600, causal.Flush{}, incr(5))
+	for hasBounds, want := range map[bool][]string{true: {"7"}, false: {"14", "2"}} {
+		flush := missedFlush
+		if hasBounds {
+			flush.Late.Bounds = causal.SeatBounds{{Seats: flush.Late.Seats}}
+		}
+		// The watermark covers the flushed value, but has not reached the time of the flush.
+		watermark := unkai.Watermark{Counter: old.Seen.MaxCounter(), Seat: lateSeat}
+		swept, _ := old.Purge(watermark, flush)
+		for _, r := range []causal.Record{old, swept} {
+			next := applyAt(r, 1, 3200, flush, add("0"), incr(2))
+			if got := mergedValues(flush, next, late); !slices.Equal(got, want) {
+				t.Errorf("bounds: %t: got %q after %+v, want %q", hasBounds, got, r, want)
+			}
+		}
+	}
+}

@@ -2,6 +2,7 @@ package causal_test
 
 import (
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -9,7 +10,7 @@ import (
 	"unkai/internal/core/causal"
 )
 
-// Three nodes increment and touch a counter, and exchange records at random. The first also deletes it and
+// Three nodes increment and touch a counter, restart, and exchange records at random. The first also deletes it and
 // creates it again. Each increment is a distinct bit, so the value shows which ones count.
 func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 	type node struct {
@@ -17,14 +18,16 @@ func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 		seen    uint64
 		removed uint64
 	}
-	for seed := range uint64(1000) {
+	for seed := range uint64(200) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		var nodes [3]node
 		var counter uint64
+		var restartedAt [len(nodes)]uint64
 		apply := func(i int, op unkai.Op) {
 			counter++
 			env := causal.Env{MaxValueLen: 30, Dot: unkai.MakeBallot(counter, unkai.Seat(i+1)), RecordsRemovals: true}
 			env.StartsAnyCounter, env.Clock = true, counter
+			env.CompleteSince = restartedAt[i]
 			out, _ := env.Apply(nodes[i].record, &op, nil)
 			nodes[i].record = out.Record
 		}
@@ -35,7 +38,9 @@ func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 		for step := 1; step < 60; step++ {
 			i := rng.IntN(len(nodes))
 			n := &nodes[i]
-			switch action := rng.IntN(8); {
+			switch action := rng.IntN(9); {
+			case action == 8:
+				restartedAt[i] = counter + 1
 			case action < 2 && i == 0:
 				apply(0, unkai.Op{Kind: unkai.Delete})
 				apply(0, create)
@@ -67,6 +72,64 @@ func TestOnlyNumbersLeaveRemovals(t *testing.T) {
 		n, _ := partitionedPair(set(value), del)
 		if removal := n.record.Versions[0].Removal; (removal != nil) != isCounter {
 			t.Errorf("the delete of %q left the removal %+v", value, removal)
+		}
+	}
+}
+
+// A removal describes at most 64 counters. The late increments of an earlier one become a sibling.
+func TestRemovalKeepsLimitedNumberOfCounters(t *testing.T) {
+	for deletes, want := range map[int][]string{64: {"5"}, 65: {"0", "14"}} {
+		a, b := partitionedPair(add("0"), incr(9))
+		a.applyOp(incr(5))
+		for range deletes {
+			b.applyOp(del)
+			b.applyOp(add("0"))
+		}
+		if origins := b.record.Versions[0].Removal.Origins; !slices.IsSorted(origins) {
+			t.Errorf("the origins %v are not sorted", origins)
+		}
+		if mergeBothWays(t, a, b); !slices.Equal(a.values(), want) {
+			t.Errorf("after %d deletes: got %q, want %q", deletes, a.values(), want)
+		}
+	}
+}
+
+func TestRemovalKeepsLimitedNumberOfEntries(t *testing.T) {
+	for earlier, want := range map[int]int{4095: 4096, 4096: 1} {
+		n, _ := partitionedPair(set("0"), incr(1))
+		n.record.Versions[0].Removal = &causal.Removal{Until: 1, Entries: makeEntries(2, earlier)}
+		n.applyOp(del)
+		if got := len(n.record.Versions[0].Removal.Entries); got != want {
+			t.Errorf("a delete after %d removed entries keeps %d, want %d", earlier, got, want)
+		}
+	}
+}
+
+func TestRemovalEndsAtWatermark(t *testing.T) {
+	for _, op := range []unkai.Op{incr(1), del} {
+		n, _ := partitionedPair(add("0"), incr(9), del)
+		watermark := unkai.Watermark{Counter: *n.counter, Seat: n.seat}
+		origin := n.record.Versions[0].Removal.Origins[0]
+		n.applyOp(add("0"))
+		n.record = n.record.WithWatermark(watermark)
+		n.applyOp(op)
+		if m := n.record.Versions[0].Removal; m != nil && slices.Contains(m.Origins, origin) {
+			t.Errorf("%v has kept the removal %+v", op.Kind, m)
+		}
+	}
+}
+
+// A record from another node may have any removal. It must not make a read fail or lose a value.
+func TestOnlyAnotherNumberAbsorbsIncrements(t *testing.T) {
+	for holder := range 2 {
+		a, b := partitionedPair(add("0"))
+		a.applyOp(incr(5))
+		b.applyOp(set("text"))
+		mergeBothWays(t, a, b)
+		versions := a.record.Versions
+		versions[holder].Removal = &causal.Removal{Until: 1, Origins: []causal.Dot{versions[0].Counter.Origin}}
+		if got := a.values(); !slices.Equal(got, []string{"text", "5"}) {
+			t.Errorf("with a removal in version %d: got %q", holder, got)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package causal_test
 
 import (
 	"slices"
-	"strconv"
 	"testing"
 
 	"unkai"
@@ -29,6 +28,8 @@ func TestRetryCancelsEarlierAttempts(t *testing.T) {
 	first, retry := attempt("5", 0), attempt("5", 1)
 	otherWrite := set("other")
 	otherWrite.Attempt = uint64(causal.NewAttempt(43, 0))
+	earlierWrite, otherRetry := set("earlier"), set("other")
+	earlierWrite.Attempt, otherRetry.Attempt = uint64(causal.NewAttempt(41, 0)), uint64(causal.NewAttempt(43, 1))
 	for _, c := range []struct {
 		name string
 		a, b ops
@@ -40,6 +41,8 @@ func TestRetryCancelsEarlierAttempts(t *testing.T) {
 		{"a touch does not revive the first attempt", ops{first, touch(9000)}, ops{retry, del}, nil},
 		{"the third attempt cancels the second", ops{retry}, ops{attempt("5", 2), del}, nil},
 		{"another write is kept", ops{first, otherWrite}, ops{retry, del}, []string{"other"}},
+		{"an earlier write is kept", ops{earlierWrite}, ops{retry, del}, []string{"earlier"}},
+		{"each side retries a write", ops{otherRetry, first}, ops{retry}, []string{"5"}},
 		{"an identical value of another write is kept", ops{first, set("5")}, ops{retry, del}, []string{"5"}},
 		{"increments of both attempts add up", ops{first, incr(1)}, ops{retry, incr(10)}, []string{"16"}},
 	} {
@@ -53,7 +56,8 @@ func TestRetryCancelsEarlierAttempts(t *testing.T) {
 				b.applyOp(op)
 			}
 			mergeBothWays(t, a, b)
-			a.record = causal.Merge(a.record, late)
+			b.record = late
+			mergeBothWays(t, a, b)
 			if got := a.values(); !slices.Equal(got, c.want) {
 				t.Errorf("values are %q, want %q", got, c.want)
 			}
@@ -103,22 +107,27 @@ func TestLaterWriteWinsDespiteLowerDot(t *testing.T) {
 	}
 }
 
-// Each restart adds an entry to a counter.
-func TestCounterWithManyEntries(t *testing.T) {
-	const restarts = 300
-	a, b := partitionedPair(set("0"))
-	for range restarts {
-		a.completeSince = *a.counter + 1
-		a.applyOp(incr(1))
-	}
-	b.applyOp(incr(1000))
+// A watermark removes only the retries that it covers.
+func TestRetryAboveWatermarkStillCancels(t *testing.T) {
+	a, b := partitionedPair()
+	covered := set("covered")
+	covered.Attempt = uint64(causal.NewAttempt(41, 1))
+	b.applyOp(covered)
+	watermark := unkai.Watermark{Counter: *b.counter, Seat: 2}
+	a.applyOp(attempt("v", 0))
+	b.applyOp(attempt("v", 1))
+	b.applyOp(del)
+	b.record = b.record.WithWatermark(watermark)
 	mergeBothWays(t, a, b)
-	if got := a.values(); !slices.Equal(got, []string{strconv.Itoa(restarts + 1000)}) {
-		t.Errorf("values after a partition are %q", got)
+	if got := b.values(); len(got) > 0 || len(b.record.Seen.Retries) != 1 {
+		t.Errorf("values are %q and retries %v, want no value and one retry", got, b.record.Seen.Retries)
 	}
-	a.stable = true
-	a.applyOp(incr(1))
-	if v := a.record.Versions[0]; v.Counter != nil || a.winnerValue() != strconv.Itoa(restarts+1001) {
-		t.Errorf("a stable node leaves %q with counter %v, want a plain number", a.winnerValue(), v.Counter)
+}
+
+// A set without an attempt belongs to no write, not to the write with the ID 0.
+func TestRetrySparesSetsWithoutAttempt(t *testing.T) {
+	c := causal.Context{Retries: []causal.Retry{{Attempt: causal.NewAttempt(0, 1), Dot: 1}}}
+	if c.Cancels(0) {
+		t.Error("the retry cancels a set without an attempt")
 	}
 }

@@ -1,0 +1,171 @@
+package causal_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/causal"
+)
+
+// describeSiblings returns each sibling as value@expiry. A star marks the right to recache as won.
+func (n *node) describeSiblings() (all []string) {
+	for _, it := range n.record.Siblings(nil, causal.Flush{}) {
+		text := fmt.Sprintf("%s@%d", it.Value, it.Expiry)
+		if it.Won {
+			text += "*"
+		}
+		all = append(all, text)
+	}
+	return all
+}
+
+var winRecache = unkai.Op{Kind: unkai.Get, Meta: true, Recache: 1 << 40}
+
+// The key has two siblings and the tombstone of a third value.
+func TestOperationsOnSiblings(t *testing.T) {
+	gat := unkai.Op{Kind: unkai.Get, Retouch: true, Expiry: 9000}
+	for _, c := range []struct {
+		name               string
+		loser, winner, now int64
+		op                 unkai.Op
+		want               []string
+		isChanged          bool
+	}{
+		{"touch", 5000, 3000, 1000, touch(9000), []string{"two@9000", "one@9000"}, true},
+		{"gat", 5000, 3000, 1000, gat, []string{"two@9000", "one@9000"}, true},
+		{"win", 5000, 3000, 1000, winRecache, []string{"two@3000*", "one@5000"}, true},
+		{"nothing has expired", 5000, 3000, 2999, get, []string{"two@3000", "one@5000"}, false},
+		{"the winner has expired", 5000, 3000, 3000, get, []string{"one@5000"}, true},
+		{"the loser has expired", 3000, 0, 3000, get, []string{"two@0"}, true},
+		{"a touch revives nothing", 3000, 5000, 3000, touch(9000), []string{"two@9000"}, true},
+		{"both have expired", 5000, 3000, 5000, get, nil, true},
+	} {
+		a, b := partitionedPair(set("old"))
+		deleter := *a
+		deleter.seat = 3
+		deleter.applyOp(del)
+		a.applyOp(withExpiry(set("one"), c.loser))
+		b.applyOp(withExpiry(set("two"), c.winner))
+		mergeBothWays(t, a, b)
+		mergeBothWays(t, a, &deleter)
+		a.now = c.now
+		out := a.apply(c.op)
+		if got := a.describeSiblings(); !slices.Equal(got, c.want) || out.Changed != c.isChanged {
+			t.Errorf("%s: got %q, changed: %t; want %q", c.name, got, out.Changed, c.want)
+		}
+		if len(a.record.Versions) != 3 {
+			t.Errorf("%s: got the versions %+v, want one of each value", c.name, a.record.Versions)
+		}
+	}
+}
+
+// Concurrent versions of one value are one sibling, with the latest expiration time and the value's CAS unique.
+func TestConcurrentTouchesCombine(t *testing.T) {
+	for _, c := range []struct {
+		ops  [2]unkai.Op
+		want string
+	}{
+		{[2]unkai.Op{touch(9000), touch(5000)}, "x@9000"},
+		{[2]unkai.Op{touch(9000), touch(0)}, "x@0"},
+		{[2]unkai.Op{touch(9000), winRecache}, "x@9000*"},
+	} {
+		for first := range 2 {
+			a, b := partitionedPair(withExpiry(set("x"), 2000))
+			unique := a.record.CAS()
+			a.applyOp(c.ops[first])
+			b.applyOp(c.ops[1-first])
+			mergeBothWays(t, a, b)
+			if got := a.describeSiblings(); !slices.Equal(got, []string{c.want}) || a.record.CAS() != unique {
+				t.Errorf("got %q with the unique %d, want %s with %d", got, a.record.CAS(), c.want, unique)
+			}
+		}
+	}
+}
+
+func TestTombstoneIsNoValue(t *testing.T) {
+	a, b := partitionedPair(set("old"))
+	a.applyOp(del)
+	unique := b.applyOp(set("new")).Item.CAS
+	mergeBothWays(t, a, b)
+	if got := a.record.CAS(); got != unique {
+		t.Errorf("got the unique %d, want that of the only value, %d", got, unique)
+	}
+	for _, v := range a.record.Versions {
+		if value, ok := a.record.FindValue(v.ValueDot); ok == v.Tombstone || (ok && string(value) != "new") {
+			t.Errorf("FindValue of %+v returned %q, %t", v, value, ok)
+		}
+	}
+}
+
+// A node finds a value expired while another extends it. Only a delete that must be recorded removes that value.
+func TestExpirationYieldsToConcurrentTouch(t *testing.T) {
+	for _, recordsDeletes := range []bool{false, true} {
+		for _, op := range []unkai.Op{get, del} {
+			a, b := partitionedPair(withExpiry(set("x"), 2000))
+			a.now = 2000
+			a.editEnv = func(env *causal.Env) { env.RecordsDeletes = recordsDeletes }
+			a.applyOp(op)
+			b.applyOp(touch(9000))
+			mergeBothWays(t, a, b)
+			if isDeleted := a.winnerValue() == ""; isDeleted != (recordsDeletes && op.Kind == unkai.Delete) {
+				t.Errorf("%v, records deletes: %t: the value is deleted: %t", op.Kind, recordsDeletes, isDeleted)
+			}
+		}
+	}
+}
+
+// A stand-in has handed off a value, and then runs another operation on the key.
+func TestOnlyOverwritesReplaceHandedOffValues(t *testing.T) {
+	for name, c := range map[string]struct {
+		op       unkai.Op
+		replaces bool
+	}{
+		"set":                {set("new"), true},
+		"delete":             {del, true},
+		"add":                {add("new"), false},
+		"cas":                {unkai.Op{Kind: unkai.Set, Compare: true}, false},
+		"conditional delete": {unkai.Op{Kind: unkai.Delete, Compare: true}, false},
+		"invalidation":       {unkai.Op{Kind: unkai.Delete, Invalidate: true}, false},
+		"drop of the value":  {unkai.Op{Kind: unkai.Delete, DropValue: true}, false},
+		"eviction":           {unkai.Op{Kind: unkai.Delete, Evict: true}, false},
+	} {
+		standIn, replica := partitionedPair(set("old"))
+		standIn.record, standIn.completeSince = causal.Record{}, *standIn.counter
+		standIn.editEnv = func(env *causal.Env) { env.HandedOff = replica.record.Seen }
+		standIn.applyOp(c.op)
+		mergeBothWays(t, standIn, replica)
+		if slices.Contains(replica.values(), "old") == c.replaces || causal.Overwrites(&c.op) != c.replaces {
+			t.Errorf("%s: got the values %q, and Overwrites is %t", name, replica.values(), causal.Overwrites(&c.op))
+		}
+	}
+}
+
+func TestOnlySetAndAddStoreSiblings(t *testing.T) {
+	for kind, want := range map[unkai.Kind][]string{
+		unkai.Set: {"new", "beside"}, unkai.Replace: {"new"}, unkai.Append: {"oldnew"}, unkai.Delete: nil,
+	} {
+		n, _ := partitionedPair(set("old"))
+		n.applyOp(unkai.Op{Kind: kind, Value: []byte("new"), Beside: []unkai.Item{{Value: []byte("beside")}}})
+		if got := n.values(); !slices.Equal(got, want) {
+			t.Errorf("%v: got %q, want %q", kind, got, want)
+		}
+	}
+}
+
+// A version stores its write time only if its dot is too far from the clock to supply it.
+func TestWriteTimeIsStoredOnlyIfDotIsFarFromClock(t *testing.T) {
+	const dot = 10 * unkai.Stride
+	for clock, isStored := range map[uint64]bool{
+		dot - unkai.Stride: true, dot - unkai.Stride + 1: false, dot + unkai.Stride: false,
+		dot + unkai.Stride + 1: true,
+	} {
+		n, _ := partitionedPair()
+		*n.counter, n.clock = dot-unkai.Stride, clock
+		n.applyOp(set("x"))
+		if got := n.record.Versions[0].Clock; (got == clock) != isStored {
+			t.Errorf("at the clock %d, the version has the write time %d", clock, got)
+		}
+	}
+}
