@@ -110,29 +110,6 @@ func TestLastTryMayStillSucceed(t *testing.T) {
 	}
 }
 
-// A round retries a phase at once only the first time, and only if it would not interrupt a rival's round.
-func TestOnlyFirstRetryIsImmediate(t *testing.T) {
-	for _, phase := range []round.Action{round.Prepare, round.Accept} {
-		r := startManualRound(t, twoReplicas)
-		var counter uint64
-		outbid := func(phase round.Action) {
-			counter += 1 << 32
-			rival := unkai.MakeBallot(counter, 2)
-			rejected := round.Response{Status: round.Rejected, Promised: rival}
-			r.respond(phase, rejected, rejected)
-		}
-		if phase == round.Accept {
-			r.respond(round.Prepare, success, success)
-			r.applyChange()
-		} else {
-			outbid(round.Prepare)
-			r.expect(round.Retry)
-		}
-		outbid(phase)
-		r.expect(round.BackOff)
-	}
-}
-
 // A prepare needs a slow replica if another one has failed. After a conflict it does not wait, because a new try
 // is faster.
 func TestPrepareWaitsForSlowReplicaUnlessThereIsConflict(t *testing.T) {
@@ -153,4 +130,86 @@ func TestPrepareWaitsForSlowReplicaUnlessThereIsConflict(t *testing.T) {
 			t.Errorf("after the response %+v, IsDecided is %t", response, got)
 		}
 	}
+}
+
+func TestAttempts(t *testing.T) {
+	const (
+		// The attempt may be chosen, or only the local replica has it.
+		lost, private = "local:w accept:ouu ", "local:w accept:orr backoff "
+		unknown       = " in-doubt/superseded"
+	)
+	nextEpoch := setup{shape: threeReplicas.with("p")}
+	runScripts(t, []script{
+		{"chosen", "a", lost + "retry prepare:aa- restore succeeded", setup{}},
+		{"on one replica", "a", lost + "retry prepare:aw- restore accept:oo- succeeded", setup{}},
+		{"replaced", "ra", lost + "retry prepare:fnn not-applied,in-doubt/superseded", setup{}},
+
+		{"newer than all values", "a", lost + "retry prepare:fww accept:foo succeeded", setup{}},
+		{"older than a lower ballot", "a", lost + "next retry prepare:fcc" + unknown, nextEpoch},
+		{"above all purges", "a", lost + "purged retry prepare:foo accept", setup{}},
+		{"below a purge of other keys", "a", lost + "retry prepare:fpp accept", setup{}},
+		{"below a purge of its key", "a", lost + "purged retry prepare:fpp" + unknown, setup{}},
+		{"below a purge in a later epoch", "a", lost + "next retry prepare:fpp" + unknown, nextEpoch},
+
+		{"unseen", "a", private + "prepare:ann accept:ooo succeeded", setup{}},
+		{"unseen on a late replica", "a", private + "prepare:-nn await:a.. accept", setup{}},
+		{"on an unreachable replica", "a", private + "prepare:fnn" + unknown, setup{}},
+		{"prepared by a rival", "a", private + "prepare:Ann" + unknown, setup{}},
+		{"overwritten by a rival", "a", private + "prepare:Nnn" + unknown, setup{}},
+		{"on other replicas", "a", "local:w accept:orr. next backoff prepare:annn" + unknown, setup{shape: migration}},
+
+		// The round's own prepares replace the promise that shows the rival.
+		{"unseen twice", "a", private + "prepare:aff backoff prepare:ann accept", setup{}},
+		{
+			"seen in a failed prepare", "a", private + "prepare:Aff backoff prepare:aff backoff prepare:ann" + unknown,
+			setup{},
+		},
+		{"seen beside another epoch", "a", private + "prepare:Ane backoff prepare:ann" + unknown, setup{}},
+		{
+			"seen before a write-back", "a", private + "prepare:Aww restore accept:orr backoff prepare:ann" + unknown,
+			setup{},
+		},
+		{"out of reach", "a", private + "prepare:Eww accept:rrr backoff prepare:ann accept", setup{}},
+		{"within reach", "a", private + "prepare:eww accept:rrr backoff prepare:ann" + unknown, setup{}},
+		{"on a replica that is worth the wait", "a", private + "prepare:-ee await:a.. backoff", setup{}},
+		{"on replicas that can prove nothing", "a", lost + "retry prepare:-ee backoff", setup{}},
+
+		// An operation is in doubt if it has changed the item in any attempt.
+		{
+			"with a change in the first", "n",
+			"local:t prepare:tt- accept:ouu retry prepare:fvv accept:fuu backoff prepare:fnn" + unknown, setup{},
+		},
+		{
+			"with a change in the second", "nt",
+			"local:w accept+omit:ouu retry prepare:foo accept:fuu backoff prepare:fnn" + unknown, setup{},
+		},
+	})
+}
+
+// On a cache, a flushed attempt counts as stored and evicted if no client can tell the difference.
+func TestEviction(t *testing.T) {
+	const flushed, unknown = "local:w accept:ouu next retry ", " in-doubt/superseded"
+	cache := setup{shape: threeReplicas.asCache().with("f")}
+	copying := cache
+	copying.replicates = true
+	runScripts(t, []script{
+		{"set", "s", flushed + "prepare:aa- restore succeeded", cache},
+		{"set on one replica", "s", flushed + "prepare:awf restore succeeded", cache},
+		{"write after a set", "sa", flushed + "prepare:aaf restore succeeded", cache},
+		{"read before a set", "rs", flushed + "prepare:aaf restore+rerun succeeded", cache},
+		{"write before a set", "as", flushed + "prepare:aaf" + unknown, cache},
+		{"win before a set", "ms", flushed + "prepare:aaf" + unknown, cache},
+		{"no cache", "s", flushed + "prepare:aaf" + unknown, setup{shape: threeReplicas.with("f")}},
+		{"no flush", "s", "local:w accept:ouu purged retry prepare:fpp" + unknown, cache},
+		{"new item", "s", flushed + "prepare:anf" + unknown, cache},
+		{"replication", "s", flushed + "prepare:aaf" + unknown, copying},
+		{
+			"no read quorum", "s", "local:w accept:ou next retry prepare:af" + unknown,
+			setup{shape: twoReplicas.asCache().with("f")},
+		},
+		{
+			"attempts with different results", "s",
+			"local:w accept:ouu retry prepare:fww accept:ouu next backoff prepare:aaf" + unknown, cache,
+		},
+	})
 }
