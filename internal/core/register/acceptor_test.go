@@ -123,3 +123,14 @@ func TestPiggybackedPromiseCoversRange(t *testing.T) {
 		t.Error("accepted a ballot below the accepted one")
 	}
 }
+
+func TestAcceptOntoRequiresItsBase(t *testing.T) {
+	base, other, b := unkai.MakeBallot(1, 1), unkai.MakeBallot(2, 2), unkai.MakeBallot(3, 1)
+	// An acceptor that holds b gets a duplicate message.
+	for held, want := range map[unkai.Ballot]bool{0: false, base: true, other: false, b: true} {
+		s := register.State{Promised: held, Accepted: held}
+		if next, ok := s.AcceptOnto(base, b, 0); ok != want || (next.Accepted == b) != want {
+			t.Errorf("%v: got %v, %t", s, next, ok)
+		}
+	}
+}
