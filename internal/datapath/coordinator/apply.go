@@ -49,6 +49,7 @@ func (c *Coordinator) apply(w *worker, d *driver) bool {
 	if d.serving.next != nil {
 		d.appliedAt = Uptime() // For limitApplyTime and planDelay, which ignore a round with one task
 	}
+	d.expired = 0
 	count := 0
 	for t := d.serving; t != nil; t = t.next {
 		c.applyTask(w, d, &a, t, d.state.Unique(count))
@@ -130,7 +131,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	if effect.Changed {
 		hasExpired := existed && !a.item.Exists() && t.op.Kind != unkai.Delete && !effect.Replaced
 		if hasExpired {
-			c.counters.expired.Add(1)
+			d.expired++
 		}
 		a.isFlushed = false
 		if len(*buffer) > 0 {

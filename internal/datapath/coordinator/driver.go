@@ -65,6 +65,7 @@ type runningRound struct {
 
 	sendsValue bool // See stripe.laggingKey
 	rereads    bool // The local read is repeated with the value
+	expired    int  // Items that the last Apply has found expired and removed
 
 	deadline   time.Time     // Zero until the first retry
 	preparedAt time.Time     // Start of the last prepare

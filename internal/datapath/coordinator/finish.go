@@ -32,6 +32,9 @@ type failure struct {
 // another coordinator or a flush has hidden whether an earlier attempt to write took effect.
 func (c *Coordinator) finishRound(w *worker, d *driver) bool {
 	outcome := d.state.Outcome()
+	if d.expired > 0 && outcome == round.Succeeded {
+		c.counters.expired.Add(int64(d.expired))
+	}
 	switch {
 	case d.serving == nil:
 	case outcome == round.Succeeded:
