@@ -60,13 +60,7 @@ func newCluster(t *testing.T, seed uint64, loss float64) *cluster {
 // flushAll installs a flush_all epoch on all nodes.
 func (c *cluster) flushAll(t *testing.T) {
 	t.Helper()
-	next := c.tops[0].Load().Flush()
-	if err := next.Seal(); err != nil {
-		t.Fatal(err)
-	}
-	for i := range c.tops {
-		c.tops[i].Store(&next)
-	}
+	c.publish(t, c.tops[0].Load().Flush())
 }
 
 // newClusterOf returns a cluster in which node 1 and the given nodes store the data.
@@ -81,16 +75,14 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 			t.Fatal(err)
 		}
 	}
-	top, err := top.Attach(others...)
-	if err != nil {
-		t.Fatal(err)
+	if len(others) > 0 {
+		var err error
+		if top, err = top.Attach(others...); err != nil {
+			t.Fatal(err)
+		}
+		top = top.AdvanceMigrations(listBuckets(&top), nil, 1<<16, nil)
+		top = top.AdvanceMigrations(nil, listBuckets(&top), 1<<16, nil)
 	}
-	var all []unkai.Bucket
-	for b := range top.Buckets {
-		all = append(all, unkai.Bucket(b))
-	}
-	top = top.AdvanceMigrations(all, nil, 1<<16, nil)
-	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
 	top.RaisedLevel = topology.MaxFeatureLevel
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)

@@ -567,7 +567,8 @@ func TestLargeValuesExtendTimeout(t *testing.T) {
 		want  unkai.Status
 	}{
 		{"a large value", set("k", string(make([]byte, large))), 1100 * time.Millisecond, unkai.OK},
-		{"a very large one", set("k", string(make([]byte, 32<<20))), 8 * time.Second, unkai.OK},
+		{"a very large one", set("k", string(make([]byte, 8<<20))), 2500 * time.Millisecond, unkai.OK},
+		{"a touch of a large one", touch("k", 1e9), 1100 * time.Millisecond, unkai.OK},
 		{"a large one that times out", set("k", string(make([]byte, large))), 2 * time.Second, unkai.InDoubt},
 		{"grown to a large one", grown, 1100 * time.Millisecond, unkai.OK},
 		{"a small one", set("k", "b"), 1100 * time.Millisecond, unkai.InDoubt},

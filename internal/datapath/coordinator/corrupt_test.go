@@ -9,12 +9,13 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/test/testenv"
 )
 
 // With one replica corrupt and one behind, a read must write the value back to both intact
 // replicas. The rounds of repair and of the restorer compete with it, and must not fail it.
 func TestReadSucceedsWhileRepairCompetes(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range testenv.ByTier[uint64](60, 300) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, seed, 0)
 			c.noTimeouts = true

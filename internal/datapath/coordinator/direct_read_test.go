@@ -184,3 +184,66 @@ func TestReadKeepsNoValueAboveItsQuota(t *testing.T) {
 		time.Sleep(10 * time.Second) // Let delayed messages arrive
 	})
 }
+
+// A read that needs a round runs it only on the key's coordinator, or on a replica that the router has chosen for it.
+func TestWhereReadRuns(t *testing.T) {
+	allDown := withPeers(downPeer, downPeer, downPeer)
+	firstIsFar := func(cfg *coordinator.Config) {
+		cfg.RoundTrip = func(id unkai.NodeID) time.Duration { return map[unkai.NodeID]time.Duration{1: 9 * ms}[id] }
+	}
+	plain, noRedirect, sweep := unkai.Op{}, unkai.Op{NoRedirect: true}, unkai.Op{Background: true, NoValue: true}
+	for _, tc := range []struct {
+		name      string
+		replicas  int
+		stale     unkai.NodeID // Has missed the last write
+		isExpired bool
+		self      unkai.NodeID
+		option    option
+		op        unkai.Op
+		want      error
+	}{
+		{"sole replica on another node", 1, 0, false, 2, withPeers(), plain, nil},
+		{"stale first replica", 3, 1, false, gateway, withPeers(), plain, nil},
+		{"stale nearest replica", 3, 2, false, gateway, firstIsFar, plain, nil},
+		{"stale local replica", 3, 2, false, 2, withPeers(), plain, nil},
+		{"replica that finds all down", 3, 0, false, 1, allDown, plain, nil},
+		{"other node that finds all down", 3, 0, false, 4, allDown, plain, coordinator.ErrNotReplica},
+		{"expiration on the coordinator", 3, 0, true, 1, withPeers(), sweep, nil},
+		{"expiration on another replica", 3, 0, true, 2, withPeers(), sweep, coordinator.ErrNeedsCoordinator},
+		{"chosen slow replica", 3, 0, true, 1, withPeers(slowPeer), noRedirect, nil},
+		{"chosen node without a replica", 3, 0, true, 4, withPeers(), noRedirect, coordinator.ErrNeedsCoordinator},
+	} {
+		withReplicas(t, tc.replicas, func(t *testing.T, c *cluster, key string) {
+			write := set(key, "v")
+			write.Expiry = c.now.Load() + 1
+			runOps(c.newNode(1, func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
+				if to == tc.stale && kind == acceptCall {
+					call.Status, call.Err = replica.Failed, errLost
+				}
+				return 0
+			}), write)
+			want := "ok v"
+			if tc.isExpired {
+				c.now.Add(1)
+				want = "miss"
+			}
+			tc.op.Key = write.Key
+			res := runOps(c.newNode(tc.self, noDelay, tc.option), tc.op)[0]
+			if !errors.Is(res.Err, tc.want) || (tc.want == nil && formatResult(res) != want) {
+				t.Errorf("%s: got %s", tc.name, formatResult(res))
+			}
+		})
+	}
+}
+
+func TestReadDoesNotWaitForSlowLocalReplica(t *testing.T) {
+	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
+		runOps(c.newNode(1, noDelay), set(key, "v"))
+		node := c.newNode(1, func(to unkai.NodeID, _ callKind, _ *replica.Call) time.Duration {
+			return map[unkai.NodeID]time.Duration{1: time.Minute}[to]
+		}, withPeers(slowPeer))
+		if res, took := runTimed(node, get(key)); formatResult(res[0]) != "ok v" || took > 0 {
+			t.Errorf("got %s after %v", formatResult(res[0]), took)
+		}
+	})
+}

@@ -141,6 +141,26 @@ func TestRepeatedKeysDoNotDelayABatch(t *testing.T) {
 	})
 }
 
+// A large value gets more time before its read is hedged, but only once. A read of all replicas has none to add.
+func TestHedgeNeedsOverdueReadAndAnotherReplica(t *testing.T) {
+	for replicas, want := range map[int]int64{2: 0, 3: 1} {
+		withReplicas(t, replicas, func(t *testing.T, c *cluster, key string) {
+			runOps(c.newNode(1, noDelay), set(key, strings.Repeat("v", 300<<10)))
+			reader := c.newNode(gateway, func(to unkai.NodeID, _ callKind, _ *replica.Call) time.Duration {
+				if to == 1 {
+					return 900 * ms
+				}
+				return ms
+			})
+			res, took := runTimed(reader, get(key))
+			hedged := reader.Stats().Hedged
+			if res[0].Size != 300<<10 || hedged != want || (took < 100*ms) != (want > 0) {
+				t.Errorf("%d replicas: got %v after %v and %d hedges", replicas, res[0].Err, took, hedged)
+			}
+		})
+	}
+}
+
 func TestLargeValuesSucceedOverLongLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{1: 250 * ms, 2: 250 * ms, 3: 250 * ms}}

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
@@ -190,5 +191,34 @@ func TestGatOmitsOnlyTheValueThatItsRouterHas(t *testing.T) {
 			c.cut[2][node] = false
 			wantValue("a stale coordinator", "newer", newGat())
 		})
+	}
+}
+
+// Node 3 lacks the value. The coordinator attaches it to the accept, or else sends it with the key's next one.
+func TestReplicaGetsMissingValue(t *testing.T) {
+	for _, canAttach := range []bool{true, false} {
+		for _, isNeeded := range []bool{true, false} {
+			withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
+				unreachable := unkai.NodeID(3)
+				node := c.newNode(1, func(to unkai.NodeID, _ callKind, call *replica.Call) time.Duration {
+					if to == unreachable {
+						call.Status, call.Err = replica.Failed, errLost
+					}
+					return 0
+				})
+				runOps(node, set(key, "v"))
+				if !canAttach {
+					c.locals[0].StopBackgroundReads()
+				}
+				unreachable = map[bool]unkai.NodeID{true: 2}[isNeeded]
+				for i := range int64(2) {
+					if res, took := runTimed(node, touch(key, 1e9+i)); res[0].Status != unkai.OK || took > 10*ms {
+						t.Errorf("can attach: %t, needed: %t: got %s after %v",
+							canAttach, isNeeded, formatResult(res[0]), took)
+					}
+				}
+				c.wantItem(t, 2, key, "v", 1e9+1)
+			})
+		}
 	}
 }

@@ -64,6 +64,31 @@ func TestHotKeyWaitsForItsWriters(t *testing.T) {
 	}
 }
 
+// Reads are no writers. Writers that return before the last round has completed its tasks need no delay either.
+func TestHotKeyDoesNotWaitNeedlessly(t *testing.T) {
+	for _, areReads := range []bool{true, false} {
+		withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
+			clock := new(pausingClock)
+			node := c.newNode(1, delayRemote(200*ms), clock.configure)
+			startOps(node, set(key, "0"))
+			startOps(node, incr(key))
+			for range 7 {
+				startOps(node, map[bool]unkai.Op{true: get(key), false: incr(key)}[areReads])
+			}
+			time.Sleep(300 * ms)
+			clock.pause.Store(int64(50 * ms)) // The slow log reads the clock for the first task of the second round
+			time.Sleep(110 * ms)
+			returning := map[bool]int{true: 1, false: 6}[areReads]
+			for range returning - 1 {
+				startOps(node, incr(key))
+			}
+			if res, took := runTimed(node, incr(key)); res[0].Status != unkai.OK || took != 240*ms {
+				t.Errorf("reads: %t: got %s after %v", areReads, formatResult(res[0]), took)
+			}
+		})
+	}
+}
+
 // The pauses make writers return before, with and after the timer. Lost messages make some of them time out.
 func TestHotKeyCountsEachIncrementOnce(t *testing.T) {
 	for seed := range uint64(10) {

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/activity"
+	"unkai/internal/store"
 )
 
 // slowReplica blocks its caller for stall and responds after a further delay.
@@ -102,4 +103,38 @@ func TestSlowLogRecordsTimings(t *testing.T) {
 		}
 		time.Sleep(time.Second) // Let the last replicas respond
 	})
+}
+
+// The time of an operation belongs to the replicas if it has made a round trip. Otherwise it belongs to the store,
+// unless the operation has failed.
+func TestSlowLogAttributesTimeOfWrites(t *testing.T) {
+	for _, tc := range []struct {
+		replicas int
+		err      error
+		want     activity.Timings
+	}{
+		{1, nil, activity.Timings{Store: 200}},
+		{1, store.ErrFull, activity.Timings{}},
+		{3, store.ErrFull, activity.Timings{Replicas: 203, LastNode: 3, RoundTrips: 1}},
+	} {
+		withReplicas(t, tc.replicas, func(t *testing.T, c *cluster, key string) {
+			var slow activity.SlowLog
+			node := c.newNode(1, func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration {
+				if kind == readCall {
+					return 0
+				}
+				if tc.err != nil {
+					call.Status, call.Err = replica.Failed, tc.err
+				}
+				return map[unkai.NodeID]time.Duration{1: 200 * ms, 2: 201 * ms, 3: 203 * ms}[to]
+			}, func(cfg *coordinator.Config) {
+				cfg.SlowLog = &slow
+				cfg.Now = func() int64 { return time.Now().UnixMilli() }
+			})
+			runOps(node, set(key, "v"))
+			if got := slow.Recent(); len(got) != 1 || got[0].Timings != tc.want {
+				t.Errorf("%+v: got %+v", tc, got)
+			}
+		})
+	}
 }

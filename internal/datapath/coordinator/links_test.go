@@ -1,0 +1,155 @@
+package coordinator_test
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/peers"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/test/peertest"
+)
+
+// interceptor sees a copy of each call before its replica does. It may respond instead, by setting the status.
+// It returns the delay of the call. Without a delay, the call completes synchronously.
+type interceptor func(to unkai.NodeID, kind callKind, call *replica.Call) time.Duration
+
+func noDelay(unkai.NodeID, callKind, *replica.Call) time.Duration { return 0 }
+
+// delayRemote delays the calls to all nodes but the first.
+func delayRemote(d time.Duration) interceptor {
+	return func(to unkai.NodeID, _ callKind, _ *replica.Call) time.Duration {
+		if to == 1 {
+			return 0
+		}
+		return d
+	}
+}
+
+// link is a replica behind an interceptor.
+type link struct {
+	*replica.Local
+	to        unkai.NodeID
+	intercept interceptor
+}
+
+func (l link) Read(c *replica.Call) bool    { return l.send(readCall, c, l.Local.Read) }
+func (l link) Prepare(c *replica.Call) bool { return l.send(prepareCall, c, l.Local.Prepare) }
+func (l link) Accept(c *replica.Call) bool  { return l.send(acceptCall, c, l.Local.Accept) }
+
+func (l link) send(kind callKind, call *replica.Call, execute func(*replica.Call) bool) bool {
+	sent := cloneCall(call)
+	delay := l.intercept(l.to, kind, sent)
+	switch {
+	case delay == 0 && sent.Status == replica.Pending:
+		return execute(call)
+	case delay == 0:
+		copyResponse(call, sent)
+		return true
+	}
+	time.AfterFunc(delay, func() {
+		if sent.Status == replica.Pending {
+			execute(sent)
+		}
+		copyResponse(call, sent)
+		call.Done.OnCallDone(call)
+	})
+	return false
+}
+
+// gateway is the ID of a process without a replica.
+const gateway unkai.NodeID = 99
+
+type option func(*coordinator.Config)
+
+// newNode returns a new coordinator that reaches all replicas, including its own, through an interceptor.
+func (c *cluster) newNode(self unkai.NodeID, intercept interceptor, options ...option) *coordinator.Coordinator {
+	cfg := coordinator.Config{
+		Self:     self,
+		Remote:   func(to unkai.NodeID) coordinator.Replica { return link{c.locals[to-1], to, intercept} },
+		Topology: viewOf(c.tops[0].Load),
+		Now:      c.now.Load,
+		MaxValue: 1 << 20,
+		Timeout:  time.Second,
+		Rand:     func() uint64 { return 1 },
+	}
+	if self != gateway {
+		cfg.Local = link{c.locals[self-1], self, intercept}
+	}
+	for _, set := range options {
+		set(&cfg)
+	}
+	node := coordinator.New(cfg)
+	if self != gateway {
+		c.locals[self-1].EnableVolatilePromises(0, node.IsReserved)
+	}
+	return node
+}
+
+// withPeers describes the nodes from the first on. The others are healthy.
+func withPeers(described ...peers.Peer) option {
+	all := slices.Concat(described, make([]peers.Peer, clusterSize))
+	return func(cfg *coordinator.Config) {
+		cfg.Peers = peertest.Peers(clusterSize, func(id unkai.NodeID) peers.Peer { return all[id-1] })
+	}
+}
+
+var (
+	healthyPeer = peers.Peer{}
+	slowPeer    = peers.Peer{State: peers.Slow}
+	stalledPeer = peers.Peer{State: peers.Stalled}
+	downPeer    = peers.Peer{State: peers.Down}
+	busyPeer    = peers.Peer{Busy: true}
+	fullPeer    = peers.Peer{Full: true}
+)
+
+// withReplicas runs a test in virtual time. The key has one, two or three replicas, in the order of their nodes.
+func withReplicas(t *testing.T, count int, test func(t *testing.T, c *cluster, key string)) {
+	synctest.Test(t, func(t *testing.T) {
+		members := []unkai.NodeID{1, 2, 3}[:count]
+		c := newClusterOf(t, 1, 0, members[1:]...)
+		test(t, c, findKey(c.tops[0].Load(), members...))
+		time.Sleep(time.Hour) // Let delayed messages arrive
+	})
+}
+
+// startOps runs a batch in the background, and waits until it is blocked.
+func startOps(node *coordinator.Coordinator, ops ...unkai.Op) <-chan []unkai.Result {
+	done := make(chan []unkai.Result, 1)
+	go func() { done <- runOps(node, ops...) }()
+	synctest.Wait()
+	return done
+}
+
+// publish gives a new topology to all nodes.
+func (c *cluster) publish(t *testing.T, top topology.Topology) {
+	t.Helper()
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	for i := range c.tops {
+		c.tops[i].Store(&top)
+	}
+}
+
+// loseData starts an epoch in which all buckets may have lost data. The records stay.
+func (c *cluster) loseData(t *testing.T) {
+	t.Helper()
+	next := c.tops[0].Load().SetDataLoss(topology.DataLoss{})
+	next.RouteFenceEpoch = next.Epoch
+	next.DataLoss = topology.DataLoss{Suspect: topology.NewBucketSet(listBuckets(&next)), Epoch: next.Epoch}
+	c.publish(t, next)
+}
+
+func (c *cluster) storedValue(node unkai.NodeID, key string) string {
+	e := c.engines[node-1]
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return string(e.records[key].Item.Value)
+}
+
+func deleteOp(key string) unkai.Op { return unkai.Op{Kind: unkai.Delete, Key: []byte(key)} }

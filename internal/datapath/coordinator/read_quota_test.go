@@ -1,0 +1,141 @@
+package coordinator_test
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+)
+
+func getWithQuota(key string, quota int) unkai.Op { return unkai.Op{Key: []byte(key), Quota: quota} }
+
+// describeReads returns v for each result with a value, d for a deferred one, and a dash for any other success.
+func describeReads(results []unkai.Result) (letters string) {
+	for _, res := range results {
+		switch {
+		case errors.Is(res.Err, coordinator.ErrDeferred) && res.Size == 10:
+			letters += "d"
+		case res.Status != unkai.OK:
+			letters += "(" + formatResult(res) + ")"
+		case len(res.Item.Value) == 10:
+			letters += "v"
+		default:
+			letters += "-"
+		}
+	}
+	return letters
+}
+
+// Each value has 10 bytes. The reads of a batch return values until they have used up the sum of their quotas.
+func TestValuesCountAgainstQuotasOfBatch(t *testing.T) {
+	read := getWithQuota
+	gat := func(key string, quota int) unkai.Op { return unkai.Op{Key: []byte(key), Quota: quota, Retouch: true} }
+	withoutValue := gat("a", 5)
+	withoutValue.NoValue = true
+	win := unkai.Op{Key: []byte("stale"), Quota: 1, Meta: true, Retouch: true}
+	type ops = []unkai.Op
+	withReplicas(t, 3, func(t *testing.T, c *cluster, _ string) {
+		node := c.newNode(1, delayRemote(ms))
+		for _, key := range []string{"a", "b", "c", "stale"} {
+			runOps(node, set(key, "0123456789"))
+		}
+		runOps(node, unkai.Op{Kind: unkai.Delete, Key: []byte("stale"), Invalidate: true})
+		for _, tc := range []struct {
+			name string
+			ops  ops
+			want string
+		}{
+			{"direct reads", ops{read("a", 7), read("b", 7), read("c", 6)}, "vvd"},
+			{"shared reads", ops{read("a", 7), read("a", 7), read("a", 6)}, "vvd"},
+			{"rounds", ops{gat("a", 7), gat("a", 7), gat("a", 6)}, "vvd"},
+			{"a round without a value", ops{withoutValue, gat("a", 5)}, "-v"},
+			{"a read without a quota", ops{read("a", 9), read("a", 0)}, "dv"},
+			{"the right to recache", ops{win}, "v"},
+		} {
+			time.Sleep(10 * ms) // The last replica catches up
+			if got := describeReads(runOps(node, tc.ops...)); got != tc.want {
+				t.Errorf("%s: got %s, want %s", tc.name, got, tc.want)
+			}
+		}
+	})
+}
+
+func TestReadsThatWaitForFsyncCountAgainstQuotas(t *testing.T) {
+	withReplicas(t, 1, func(t *testing.T, c *cluster, _ string) {
+		c.engines[0].setManualSync(true)
+		startOps(c.newNode(1, noDelay), set("a", "0123456789"), set("b", "0123456789"))
+		reads := startOps(c.newNode(1, noDelay), getWithQuota("a", 8), getWithQuota("b", 8))
+		c.engines[0].syncWrites(nil)
+		if got := describeReads(<-reads); got != "vd" {
+			t.Errorf("got %s, want the first value only", got)
+		}
+	})
+}
+
+// batchLink is a replica that serves many reads in one message.
+type batchLink struct {
+	link
+	onMessage func(to unkai.NodeID, calls []*replica.Call, budget int)
+}
+
+func (l batchLink) ReadMany(calls []*replica.Call, budget int) {
+	l.onMessage(l.to, calls, budget)
+	for _, call := range calls {
+		if l.Read(call) {
+			call.Done.OnCallDone(call)
+		}
+	}
+}
+
+// The reads for one node share messages of a limited size. A message's budget covers the values that it requests.
+func TestReadsWithQuotasShareMessages(t *testing.T) {
+	const quota = 10
+	withReplicas(t, 3, func(t *testing.T, c *cluster, key string) {
+		reads := map[unkai.NodeID][]int{} // The size of each message
+		onMessage := func(to unkai.NodeID, calls []*replica.Call, budget int) {
+			reads[to] = append(reads[to], len(calls))
+			for _, call := range calls {
+				if !call.NoValue {
+					budget -= quota
+				}
+			}
+			if budget != 0 {
+				t.Errorf("the budget of a message to node %d is off by %d bytes", to, budget)
+			}
+		}
+		newReader := func(options ...option) *coordinator.Coordinator {
+			return c.newNode(gateway, nil, append(options, func(cfg *coordinator.Config) {
+				cfg.Remote = func(to unkai.NodeID) coordinator.Replica {
+					return batchLink{link{c.locals[to-1], to, noDelay}, onMessage}
+				}
+			})...)
+		}
+		reader := newReader(withPeers(healthyPeer, healthyPeer, downPeer))
+		const limit = replica.MaxReadsPerMessage
+		for count, sizes := range map[int][]int{2: {2}, limit: {limit}, limit + 1: {limit, 1}} {
+			clear(reads)
+			ops := make([]unkai.Op, count)
+			for i := range ops {
+				ops[i] = getWithQuota(strconv.Itoa(i), quota)
+			}
+			for _, res := range runOps(reader, ops...) {
+				if res.Status != unkai.Miss {
+					t.Fatalf("%d reads: got %s", count, formatResult(res))
+				}
+			}
+			if want := (map[unkai.NodeID][]int{1: sizes, 2: sizes}); fmt.Sprint(reads) != fmt.Sprint(want) {
+				t.Errorf("%d reads: got the messages %v, want %v", count, reads, want)
+			}
+		}
+
+		c.writeWithoutFirstNode(key) // The first replicas disagree, so the read needs another message
+		if res, took := runTimed(newReader(), getWithQuota(key, quota)); formatResult(res[0]) != "ok 1" || took > 0 {
+			t.Errorf("beside a stale replica: got %s after %v", formatResult(res[0]), took)
+		}
+	})
+}
