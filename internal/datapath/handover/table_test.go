@@ -4,149 +4,69 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"runtime"
 	"slices"
+	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"unkai"
-	"unkai/internal/core/peers"
-	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
-	"unkai/internal/test/peertest"
+	"unkai/internal/test/testenv"
 )
 
-// cluster holds three tables. The test delivers their messages in any order.
-type cluster struct {
-	t        *testing.T
-	top      topology.Topology
-	tables   [4]*Table // By node ID
-	down     [4]bool
-	busy     [4]bool
-	slow     [4][4]bool // By observer and subject
-	messages []func(err error)
-	calls    int
-}
-
-type endpoint struct {
-	*peertest.Network
-	cluster *cluster
-	self    unkai.NodeID
-}
-
-func (e endpoint) IsAlive(id unkai.NodeID) bool { return !e.cluster.down[id] }
-
-func (e endpoint) Call(to unkai.NodeID, call *peer.Call) {
-	c := e.cluster
-	c.calls++
-	c.messages = append(c.messages, func(err error) {
-		if call.Err = err; err != nil {
-			call.Done.CallDone(call)
-			return
-		}
-		c.tables[to].Serve(peer.NewRequest(e.self, call.Kind, call.Body, responder{c, call}))
-	})
-}
-
-type responder struct {
-	cluster *cluster
-	call    *peer.Call
-}
-
-func (r responder) SendResponse(_ *peer.Request, reply []byte, _ bool) {
-	r.cluster.messages = append(r.cluster.messages, func(error) {
-		r.call.Reply = reply
-		r.call.Done.CallDone(r.call)
-	})
-}
-
-func newCluster(t *testing.T) *cluster {
-	c := &cluster{t: t, top: topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})}
-	for id := unkai.NodeID(1); id <= 3; id++ {
-		c.tables[id] = New(Config{
-			Self:     id,
-			Network:  endpoint{new(peertest.Network), c, id},
-			Topology: func() *topology.View { return &c.top.View },
-			Peers: peertest.Peers(3, func(other unkai.NodeID) peers.Peer {
-				if c.down[other] && other != id {
-					return peers.Peer{State: peers.Down}
-				}
-				return peers.Peer{State: peertest.StateIf(c.slow[id][other], peers.Slow), Busy: c.busy[other]}
-			}),
-			Timeout: time.Second,
-		})
-	}
-	return c
-}
-
-func (c *cluster) deliver(i int, err error) {
-	m := c.messages[i]
-	c.messages = slices.Delete(c.messages, i, i+1)
-	m(err)
-}
-
-func (c *cluster) deliverAll() {
-	for len(c.messages) > 0 {
-		c.deliver(0, nil)
-	}
-}
-
-type round struct {
-	Turn
-	node      unkai.NodeID
-	isRunning bool
-}
-
-func (r *round) OnTurn() { r.isRunning = true }
-
-var testRoute = &topology.Route{
-	Members: []unkai.NodeID{1, 2, 3},
-	Write:   quorum.Rule{Current: quorum.Group{Members: quorum.FirstN(3), Required: 2}},
-}
-
-func (c *cluster) startRound(id unkai.NodeID) *round { return c.startRoundIn(id, nil) }
-
-func (c *cluster) startRoundIn(id unkai.NodeID, ns *topology.Namespace) *round {
-	r := &round{node: id}
-	isHeld, err := c.tables[id].Acquire(&r.Turn, &c.top.View, topology.Place{Route: testRoute, Namespace: ns}, r)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	r.isRunning = r.isRunning || isHeld
-	return r
-}
-
-// expectRunning delivers all messages, and checks the state of a round.
-func (c *cluster) expectRunning(r *round, want bool) *round {
-	c.t.Helper()
-	if c.deliverAll(); r.isRunning != want {
-		c.t.Fatalf("the round of node %d runs: %t, want %t", r.node, r.isRunning, want)
-	}
-	return r
-}
-
-// In any order of messages, only one node runs rounds, and every round runs.
+// In any order of messages, only one node runs rounds for a key, and every round runs. That also holds while the
+// nodes disagree about the home zones.
 func TestRoundsOfTwoNodesNeverOverlap(t *testing.T) {
-	for seed := range uint64(500) {
+	layouts := []*topology.View{withHomes(1), withHomes(2, "a", "b"), withHomes(3, "b", "b")}
+	for seed := range testenv.ByTier[uint64](120, 2000) {
 		c, rng := newCluster(t), rand.New(rand.NewPCG(seed, 0))
+		tops := [][]*topology.View{layouts[:1], layouts[1:2], layouts}[seed%3]
 		var rounds []*round
 		for left := 40; left > 0 || len(rounds) > 0; {
-			running := slices.IndexFunc(rounds, func(r *round) bool { return r.isRunning })
-			if running >= 0 && slices.ContainsFunc(rounds, func(r *round) bool { return r.isRunning && r.node != rounds[running].node }) {
-				t.Fatalf("seed %d: two nodes run rounds", seed)
+			running := slices.DeleteFunc(slices.Clone(rounds), func(r *round) bool { return !r.isRunning })
+			for _, r := range running {
+				competes := func(other *round) bool { return other.key == r.key && other.node != r.node }
+				if slices.ContainsFunc(running, competes) || r.IsContested() {
+					t.Fatalf("seed %d: two nodes run rounds, or the turn is contested", seed)
+				}
 			}
 			switch roll := rng.IntN(8); {
-			case running < 0 && len(c.messages) == 0 && len(rounds) > 0:
+			case len(running) == 0 && len(c.messages) == 0 && len(rounds) > 0, c.calls > 1000:
 				t.Fatalf("seed %d: all rounds wait", seed)
 			case roll == 0 && left > 0:
 				left--
-				rounds = append(rounds, c.startRound(unkai.NodeID(1+rng.IntN(3))))
-			case roll < 3 && running >= 0:
-				rounds[running].Release()
-				rounds = slices.Delete(rounds, running, running+1)
+				node, top := unkai.NodeID(1+rng.IntN(3)), tops[rng.IntN(len(tops))]
+				rounds = append(rounds, c.startRoundIn(node, top, strconv.Itoa(rng.IntN(2))))
+			case roll < 3 && len(running) > 0:
+				ended := running[rng.IntN(len(running))]
+				ended.Release()
+				rounds = slices.DeleteFunc(rounds, func(r *round) bool { return r == ended })
 			case len(c.messages) > 0:
 				c.deliver(rng.IntN(len(c.messages)), nil)
+			}
+		}
+	}
+}
+
+// Rounds start in the order in which the nodes have learned of them. A later round does not move a waiting one back.
+func TestEarliestTicketGoesFirst(t *testing.T) {
+	for _, order := range [][]unkai.NodeID{{1, 2, 3, 1}, {1, 3, 2, 1}, {3, 2, 1, 3}, {2, 3, 1, 2}} {
+		c := newCluster(t)
+		var rounds []*round
+		for i, id := range order {
+			rounds = append(rounds, c.expectRunning(c.startRound(id), i == 0))
+		}
+		joined := c.expectRunning(c.startRound(order[1]), false)
+		for i, r := range rounds {
+			for j, other := range rounds[i:] {
+				c.expectRunning(other, j == 0)
+			}
+			if r.Release(); i == 1 {
+				c.expectRunning(joined, true).Release()
 			}
 		}
 	}
@@ -216,7 +136,9 @@ func TestRoundWaitsOnlyOnceForUnresponsiveNode(t *testing.T) {
 	c := newCluster(t)
 	c.down[3] = true
 	first := c.startRound(1)
-	c.deliver(0, peer.ErrTimeout)
+	if c.deliver(0, peer.ErrTimeout); c.calls != 1 {
+		t.Error("the request was repeated without a new round")
+	}
 	if second := c.startRound(1); !first.isRunning || !second.isRunning || !second.IsContested() {
 		t.Errorf("after a timeout: %+v, %+v", first, second)
 	}
@@ -226,39 +148,224 @@ func TestRoundWaitsOnlyOnceForUnresponsiveNode(t *testing.T) {
 	}
 }
 
+// The coordinators of two home zones neither wait for each other nor take each other's permits.
 func TestHomeZonesHaveSeparateTurnsUntilTheyChange(t *testing.T) {
-	c := newCluster(t)
-	c.top.Namespaces = []topology.Namespace{{Prefix: []byte("b:")}}
-	ns := &c.top.Namespaces[0]
-	ns.Home = "b"
-	c.expectRunning(c.startRound(1), true)
-	c.expectRunning(c.startRoundIn(2, ns), true)
-	c.top.Epoch++
-	ns.Home = "c"
-	c.expectRunning(c.startRoundIn(3, ns), false)
+	c, top := newCluster(t), withHomes(1, "a", "b")
+	c.expectRunning(c.startRoundIn(1, top, "1"), true).Release()
+	first := c.expectRunning(c.startRoundIn(1, top, "0"), true)
+	c.expectRunning(c.startRoundIn(1, top, "1"), true).Release()
+	c.expectRunning(c.startRoundIn(2, top, "1"), true).Release()
+	c.expectRunning(c.startRoundIn(1, top, "0"), true).Release()
+	if c.calls != 6 {
+		t.Errorf("got %d requests, want 2 for the first round of each node and zone", c.calls)
+	}
+	waiting := c.expectRunning(c.startRoundIn(3, top, "0"), false)
+	c.expectRunning(c.startRoundIn(1, top, "1"), true).Release()
+	rezoned := c.expectRunning(c.startRoundIn(2, withHomes(2, "a", "c"), "1"), false)
+	first.Release()
+	c.expectRunning(waiting, true).Release()
+	c.expectRunning(rezoned, true)
 }
 
-func TestCloseWaitsForRounds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+// A node that was slow only for some time counts as any other slow node.
+func TestRoundWaitsOnlyForLastSlowGrantee(t *testing.T) {
+	for recipient, isAwaited := range map[unkai.NodeID]bool{1: false, 3: true} {
 		c := newCluster(t)
-		r := c.expectRunning(c.startRound(1), true)
-		start := time.Now()
-		time.AfterFunc(time.Second, r.Release)
-		if c.tables[1].Close(context.Background()); time.Since(start) < time.Second {
-			t.Error("Close has returned during a round")
+		c.slow[2][1] = true
+		c.expectRunning(c.startRound(1), true).Release()
+		c.slow[2][1] = false
+		c.expectRunning(c.startRound(2), true).Release()
+		c.expectRunning(c.startRound(recipient), true).Release()
+		c.slow[2][1] = true
+		r := c.startRoundIn(2, withHomes(9, "a"), "0") // It needs all permits again
+		c.deliver(1, &peer.RemoteError{})
+		if r.isRunning == isAwaited {
+			t.Errorf("after a grant to node %d, the round runs without the permit of node 1: %t", recipient, !isAwaited)
 		}
-		if _, err := c.tables[1].Acquire(new(Turn), &c.top.View, topology.Place{Route: testRoute}, r); !errors.Is(err, ErrClosed) {
-			t.Errorf("got %v, want ErrClosed", err)
+	}
+}
+
+// A waiting round starts together with a new one if the node that it waits for has become slow or is down.
+func TestNewRoundResumesWaitingOnes(t *testing.T) {
+	for _, isDown := range []bool{false, true} {
+		c := newCluster(t)
+		c.expectRunning(c.startRound(1), true)
+		first := c.expectRunning(c.startRound(2), false)
+		c.slow[2][1], c.down[1] = !isDown, isDown
+		if second := c.startRound(2); !first.isRunning || !second.isRunning || second.IsContested() == isDown {
+			t.Errorf("down: %t: got %+v and %+v", isDown, first, second)
+		}
+	}
+}
+
+// A node that has the turn may still run rounds after a migration has removed it.
+func TestRoundWaitsForFormerReplica(t *testing.T) {
+	c := newCluster(t)
+	former := c.expectRunning(c.startRound(3), true)
+	c.route = routeOf(1, 0, 2) // 0 is a retired seat
+	r := c.expectRunning(c.startRound(1), false)
+	former.Release()
+	c.expectRunning(r, true).Release()
+	r.Release() // It has no effect
+	c.expectRunning(c.startRound(1), true).Release()
+	if c.calls != 4 {
+		t.Errorf("got %d requests, want 2 for the first round of each node", c.calls)
+	}
+	c.expectRunning(c.startRound(2), true)
+}
+
+// Close waits for running and waiting rounds, unless its context ends.
+func TestCloseWaitsForRounds(t *testing.T) {
+	for _, closed := range []unkai.NodeID{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t)
+			running := c.expectRunning(c.startRound(1), true)
+			waiting := c.expectRunning(c.startRound(2), false)
+			checkClose := func(want time.Duration) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				start := time.Now()
+				if c.tables[closed].Close(ctx); time.Since(start) != want {
+					t.Errorf("node %d: Close has returned after %v, want %v", closed, time.Since(start), want)
+				}
+			}
+			checkClose(time.Second)
+			_, err := c.tables[closed].Acquire(new(Turn), &c.top.View, topology.Place{Route: c.route}, running)
+			if !errors.Is(err, ErrClosed) {
+				t.Errorf("got %v, want ErrClosed", err)
+			}
+			time.AfterFunc(3*pollInterval/2, func() {
+				running.Release()
+				c.deliverAll()
+				waiting.Release()
+			})
+			checkClose(2 * pollInterval)
+		})
+	}
+}
+
+// threeNodes returns a sealed topology. Node 3 is in the zone "home".
+func threeNodes(t *testing.T, buckets int) topology.Topology {
+	top := topology.New(1, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	must := func(next topology.Topology, err error) {
+		if err := errors.Join(err, next.Seal()); err != nil {
+			t.Fatal(err)
+		}
+		top = next
+	}
+	must(top.Join(topology.Node{ID: 2, Weight: 1}, topology.Node{ID: 3, Weight: 1, Zone: "home"}))
+	must(top.Attach(2, 3))
+	all := make([]unkai.Bucket, buckets)
+	for b := range all {
+		all[b] = unkai.Bucket(b)
+	}
+	must(top.AdvanceMigrations(all, nil, buckets, nil), nil)
+	must(top.AdvanceMigrations(nil, all, buckets, nil), nil)
+	return top
+}
+
+// Run requests the permits of exactly the scopes that this node coordinates, at the start and after each change.
+func TestRunPrefetchesPermits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOf(t, threeNodes(t, 16))
+		c.top.Namespaces = withHomes(0, "home", "home").Namespaces
+		want := 2 * c.top.Buckets
+		for b := range unkai.Bucket(c.top.Buckets) {
+			if c.top.Route(b).Members[0] == 3 {
+				want += 2
+			}
+		}
+		expectRequests := func(want int) {
+			t.Helper()
+			time.Sleep(time.Second)
+			if synctest.Wait(); c.countMessages() != want {
+				t.Errorf("got %d requests, want %d", c.countMessages(), want)
+			}
+		}
+		go c.tables[3].Run(t.Context())
+		expectRequests(want)
+		c.deliver(0, peer.ErrTimeout)
+		c.deliverAll()
+		expectRequests(0)
+		c.tables[3].NotifyChange()
+		expectRequests(1)
+		c.deliverAll()
+		if !c.startRoundIn(3, &c.top.View, "0").isRunning {
+			t.Error("the first round waits")
 		}
 	})
 }
 
-func FuzzMessage(f *testing.F) {
-	f.Add(message{bucket: 3, ticket: ticket{9, 1}, scope: scope{5, "a"}}.encode())
-	f.Fuzz(func(t *testing.T, body []byte) {
-		m, ok := decodeMessage(1, body)
-		if again, _ := decodeMessage(1, m.encode()); ok && again != m {
-			t.Errorf("got %+v, want %+v", again, m)
+// Run limits its requests in flight, and ends with its context even if they get no response.
+func TestRunLimitsRequests(t *testing.T) {
+	top := threeNodes(t, 4*maxPrefetches)
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOf(t, top)
+		go c.tables[1].Run(t.Context())
+		for range 2 {
+			if synctest.Wait(); c.countMessages() != maxPrefetches {
+				t.Fatalf("got %d requests in flight", c.countMessages())
+			}
+			c.deliverAll()
+			time.Sleep(pollInterval)
 		}
 	})
+}
+
+type channelWaiter chan struct{}
+
+func (w channelWaiter) OnTurn() { w <- struct{}{} }
+
+// concurrentEndpoint delivers each message on its own goroutine.
+type concurrentEndpoint struct {
+	endpoint
+	messages *sync.WaitGroup
+}
+
+func (e concurrentEndpoint) Call(to unkai.NodeID, call *peer.Call) {
+	respond := responderFunc(func(reply []byte, _ bool) {
+		e.messages.Go(func() {
+			call.Reply = reply
+			call.Done.CallDone(call)
+		})
+	})
+	e.messages.Go(func() { e.cluster.tables[to].Serve(peer.NewRequest(e.self, call.Kind, call.Body, respond)) })
+}
+
+// The turn is the only lock of a counter that all nodes increment.
+func TestConcurrentRoundsExcludeEachOther(t *testing.T) {
+	const rounds = 30
+	c := newClusterOf(t, threeNodes(t, 16))
+	var messages, nodes sync.WaitGroup
+	for _, table := range c.tables[1:] {
+		table.cfg.Network = concurrentEndpoint{table.cfg.Network.(endpoint), &messages}
+		table.cfg.Peers = nil // Its lock would order the goroutines
+	}
+	count, place := 0, topology.Place{Route: c.top.Route(0)}
+	for _, table := range c.tables[1:] {
+		nodes.Go(func() {
+			for range rounds {
+				table.prefetchPermits(&table.buckets[0])
+				table.buckets[0].isBusy()
+				runtime.Gosched()
+			}
+		})
+		nodes.Go(func() {
+			var turn Turn
+			resumed := make(channelWaiter, 1)
+			for range rounds {
+				if isHeld, _ := table.Acquire(&turn, &c.top.View, place, resumed); !isHeld {
+					<-resumed
+				}
+				before := count
+				runtime.Gosched()
+				count = before + 1
+				turn.Release()
+			}
+		})
+	}
+	nodes.Wait()
+	if messages.Wait(); count != 3*rounds {
+		t.Errorf("got %d increments, want %d", count, 3*rounds)
+	}
 }
