@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 	"unkai/internal/test/peertest"
@@ -34,72 +37,40 @@ type node struct {
 	id      unkai.NodeID
 	latency time.Duration // Delay of its responses
 	store   *memory.Engine
+	// disk wraps store, and hintDisk the engine of the hints.
+	disk, hintDisk *faultyEngine
+	ownTop         atomic.Pointer[topology.Topology] // If set, it replaces the cluster's topology
 
 	receivedBytes atomic.Int64 // Of the values in merges
 	writtenBytes  atomic.Int64 // Of the values in store writes
 }
 
 type countingStore struct {
-	*memory.Engine
+	*faultyEngine
 	valueBytes *atomic.Int64
 }
 
 func (s countingStore) Write(w *store.Write) {
 	s.valueBytes.Add(int64(len(w.Record.Item.Value)))
-	s.Engine.Write(w)
+	s.faultyEngine.Write(w)
 }
 
 var errPartitioned = errors.New("cut off")
 
-// newCluster returns size nodes with N=3. Keys that start with a lowercase letter other than "s"
-// are always-writable with quorums r and w.
+// topologies caches the results of newTopology by its arguments.
+var topologies sync.Map
+
+// newCluster returns size nodes with N=3. Keys that start with "c", "g", "h" or "k" are always-writable with quorums
+// r and w.
 func newCluster(t *testing.T, size, r, w int) *cluster {
 	t.Helper()
-	top := topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	var ids []unkai.NodeID
-	for id := unkai.NodeID(2); int(id) <= size; id++ {
-		var err error
-		if top, err = top.Join(topology.Node{ID: id, Weight: 1}); err != nil {
-			t.Fatal(err)
-		}
-		ids = append(ids, id)
+	cached, ok := topologies.Load([3]int{size, r, w})
+	if !ok {
+		cached = newTopology(size, r, w)
+		topologies.Store([3]int{size, r, w}, cached)
 	}
-	top, err := top.Attach(ids...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range 100 {
-		var all []unkai.Bucket
-		for b := range top.Buckets {
-			all = append(all, unkai.Bucket(b))
-		}
-		top = top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 })
-		top = top.AdvanceMigrations(nil, all, 1<<16, nil)
-	}
-	if top, err = top.RaiseFeatureLevel(topology.MaxFeatureLevel); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range "abcdefghijklmnopqrstuvwxyz" {
-		if c == 's' {
-			continue // for strong keys
-		}
-		if top, err = top.SetNamespace([]byte(string(c)), r, w, now()); err != nil {
-			t.Fatal(err)
-		}
-		if top.ChangingNamespace() == nil {
-			continue
-		}
-		var counts []topology.KeyCount
-		for _, n := range top.Nodes {
-			counts = append(counts, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})
-		}
-		if top, err = top.CommitModeChange(counts); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
+	top := *cached.(*topology.Topology)
+	top.Nodes = slices.Clone(top.Nodes) // Tests assign zones
 	c := &cluster{top: &top, side: make([]atomic.Int32, size)}
 	for i := range size {
 		c.nodes = append(c.nodes, c.open(t, unkai.NodeID(i+1)))
@@ -107,10 +78,55 @@ func newCluster(t *testing.T, size, r, w int) *cluster {
 	return c
 }
 
+// seal panics on an error, which is a mistake in the test.
+func seal(top topology.Topology, err error) *topology.Topology {
+	if err == nil {
+		err = top.Seal()
+	}
+	if err != nil {
+		panic(err)
+	}
+	return &top
+}
+
+func newTopology(size, r, w int) *topology.Topology {
+	top := seal(topology.New(42, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}), nil)
+	var ids []unkai.NodeID
+	for id := unkai.NodeID(2); int(id) <= size; id++ {
+		top = seal(top.Join(topology.Node{ID: id, Weight: 1}))
+		ids = append(ids, id)
+	}
+	top = seal(top.Attach(ids...))
+	var all []unkai.Bucket
+	for b := range top.Buckets {
+		all = append(all, unkai.Bucket(b))
+	}
+	top = seal(top.AdvanceMigrations(all, nil, top.Buckets, nil), nil)
+	top = seal(top.AdvanceMigrations(nil, all, top.Buckets, nil), nil)
+	top = seal(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
+	for _, prefix := range []string{"c", "g", "h", "k"} {
+		top = seal(top.SetNamespace([]byte(prefix), r, w, now()))
+		if top.ChangingNamespace() == nil {
+			continue
+		}
+		var counts []topology.KeyCount
+		for _, n := range top.Nodes {
+			counts = append(counts, topology.KeyCount{Node: n.ID, Epoch: top.Epoch})
+		}
+		top = seal(top.CommitModeChange(counts))
+	}
+	return top
+}
+
 func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 	t.Helper()
 	n := &node{id: id}
-	view := func() *topology.View { return &c.top.View }
+	view := func() *topology.View {
+		if top := n.ownTop.Load(); top != nil {
+			return &top.View
+		}
+		return &c.top.View
+	}
 	engine := func() *memory.Engine {
 		e, err := memory.Open(memory.Config{Buckets: c.top.Buckets})
 		if err != nil {
@@ -120,8 +136,11 @@ func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 		return e
 	}
 	n.store = engine()
+	n.disk, n.hintDisk = &faultyEngine{Engine: n.store}, &faultyEngine{Engine: engine()}
 	n.Coordinator = New(Config{
-		Self: id, Local: replica.New(countingStore{n.store, &n.writtenBytes}, id, view), OpenHintStore: func() (store.Engine, error) { return engine(), nil }, MaxHintBytes: 1 << 20,
+		Self: id, Local: replica.New(countingStore{n.disk, &n.writtenBytes}, id, view),
+		OpenHintStore: func() (store.Engine, error) { return n.hintDisk, nil }, MaxHintBytes: 1 << 20,
+		Retries: new(retries.Tracker), Log: slog.New(slog.DiscardHandler),
 		Remote: func(to unkai.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
 		Peers: peertest.Peers(len(c.top.Nodes), func(to unkai.NodeID) peers.Peer {
 			if c.side[id-1].Load() != c.side[to-1].Load() {
@@ -130,7 +149,7 @@ func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 			return peers.Peer{State: peertest.StateIf(to == n.slowPeer, peers.Slow)}
 		}),
 		OnNewerTopology: func(unkai.NodeID) {},
-		Topology:        view, Now: now, MaxValue: 1 << 20, Timeout: time.Second,
+		Topology:        view, Now: now, MaxValue: MaxValue, Timeout: time.Second,
 		ReserveBallot: func(unkai.Ballot) error { return nil },
 	})
 	if !n.OpenHints() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/test/testenv"
 )
 
 // Both sides accept writes under every possible partition, and no write is lost.
@@ -77,7 +78,7 @@ func TestOneClientSeesNoSiblings(t *testing.T) {
 		}
 		rng := rand.New(rand.NewPCG(1, 2))
 		last := map[string]string{}
-		for round := range 300 {
+		for round := range testenv.ByTier(100, 300) {
 			c.partition(unkai.NodeID(rng.IntN(5) + 1)) // Node 5 does not exist, so it means no partition
 			time.Sleep(200 * time.Millisecond)         // Let every node notice
 			if rng.IntN(2) == 0 {

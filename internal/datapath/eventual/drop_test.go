@@ -11,6 +11,7 @@ import (
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 // retireWithWrites retires the last node after it has accepted writes alone, and reconnects it.
@@ -44,6 +45,9 @@ func TestDropNeedsNoSpaceForHints(t *testing.T) {
 		retired := c.Nodes[3]
 		var b unkai.Batch
 		for _, key := range cartKeys("", 16*20) {
+			if c.NewCall(key).Bucket >= testenv.ByTier[unkai.Bucket](2, 16) {
+				continue
+			}
 			*b.Add() = unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: bytes.Repeat([]byte("v"), 100<<10)}
 		}
 		c.reachOnly(retired)

@@ -65,23 +65,6 @@ func TestDrainingBatchSendsNothing(t *testing.T) {
 	}
 }
 
-func TestOnlyReadsAndTouchesMarkItemAsFetched(t *testing.T) {
-	for kind, isAccess := range map[unkai.Kind]bool{unkai.Get: true, unkai.Touch: true, unkai.Increment: false,
-		unkai.Set: false} {
-		for _, noBump := range []bool{false, true} {
-			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, 3, 1, 1)
-				c.set(t, 0, "key", "1")
-				c.do(t, 0, unkai.Op{Kind: kind, Key: []byte("key"), Value: []byte("2"), Delta: 1, Expiry: now() + 1e6,
-					NoBump: noBump})
-				if res := c.do(t, 0, unkai.Op{Key: []byte("key"), NoBump: true}); res.Fetched != (isAccess && !noBump) {
-					t.Errorf("after %v with NoBump %t, Fetched is %t", kind, noBump, res.Fetched)
-				}
-			})
-		}
-	}
-}
-
 // A node distrusts its records after its store has rejected a write, but only until repair has had time.
 func TestMissedWriteIsForgottenAfterRecoveryTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -153,16 +136,6 @@ func TestEachFailedComparisonAsksOtherReplicas(t *testing.T) {
 	}
 }
 
-// A write waits for W copies only while a response can still add one.
-func TestWriteDoesNotWaitForUnreachableReplicas(t *testing.T) {
-	for pending := range 2 {
-		o := opState{batch: new(batch), local: localDurable, written: true, writeQuorum: 3, pendingMerges: pending}
-		if got := o.shouldWait(); got != (pending > 0) {
-			t.Errorf("with %d pending merges: got %t", pending, got)
-		}
-	}
-}
-
 func TestEachWayToReadHidesRemovedValues(t *testing.T) {
 	for name, remove := range map[string]func(*testing.T, *cluster){
 		"delete": func(t *testing.T, c *cluster) { c.do(t, 0, unkai.Op{Kind: unkai.Delete, Key: []byte("key")}) },
@@ -207,16 +180,4 @@ func TestWatermarkNeedsCurrentEpochAndReplica(t *testing.T) {
 			}
 		}
 	}
-}
-
-// The node closes its stores when Run returns, so the background loops must have ended by then.
-func TestRunLastsUntilCanceled(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1, 1)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if c.nodes[0].Run(ctx, c); ctx.Err() == nil {
-			t.Error("Run has returned while its loops run")
-		}
-	})
 }

@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"unkai"
+	"unkai/internal/core/peers"
 	"unkai/internal/core/topology"
 )
 
@@ -36,6 +38,75 @@ func TestWatchIsIdleWithoutEventualKeys(t *testing.T) {
 		}
 		if woke, disruptions := observe(c.top); woke != 200 || disruptions != 1 {
 			t.Errorf("always-writable keys: got %d wakeups and %d disruptions, want 200 and 1", woke, disruptions)
+		}
+	})
+}
+
+// WatchPeers invalidates the comparisons once after each event that may hide a failover, and after no other.
+func TestWatchCountsDisruptions(t *testing.T) {
+	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
+		var pause atomic.Int64
+		view, rezoned := s.self.cfg.Topology, s.withHome(1)
+		s.self.cfg.Topology = func() *topology.View {
+			time.Sleep(time.Duration(pause.Swap(0)))
+			return view()
+		}
+		go s.self.WatchPeers(t.Context())
+		time.Sleep(time.Second + watchInterval/2)
+		for _, step := range []struct {
+			name     string
+			event    func()
+			duration time.Duration
+			want     uint32
+		}{
+			{"nothing", func() {}, time.Second, 0},
+			{"short pause", func() { pause.Store(int64(pauseThreshold)) }, time.Second, 0},
+			{"long pause", func() { pause.Store(int64(pauseThreshold + watchInterval)) }, time.Second, 1},
+			{"node down", func() { s.setState(1, peers.Down) }, time.Second, 1},
+			{"node up", func() { s.setState(1, peers.Healthy) }, time.Second, 1},
+			{"start of a transition", func() { s.self.ownTop.Store(rezoned) }, orderTransition, 0},
+			{"its end", func() {}, watchInterval, 1},
+			{"nothing", func() {}, 2 * orderTransition, 0},
+		} {
+			before := s.self.disruptionCount()
+			step.event()
+			time.Sleep(step.duration)
+			if got := s.self.disruptionCount() - before; got != step.want {
+				t.Errorf("%s: got %d disruptions, want %d", step.name, got, step.want)
+			}
+		}
+		if s.self.order.inTransition.Load() {
+			t.Error("the transition has not ended")
+		}
+	})
+}
+
+// The timeout follows the farthest reachable node. The cluster is stable once all nodes were healthy for stableAfter.
+func TestWatchMeasuresDistanceAndStability(t *testing.T) {
+	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
+		strong := *s.top // The watch then wakes up rarely
+		strong.Namespaces = nil
+		s.top = &strong
+		s.self.cfg.RoundTrip = func(id unkai.NodeID) time.Duration {
+			return map[unkai.NodeID]time.Duration{s.at[1].id: 10 * ms, s.at[2].id: 30 * ms}[id]
+		}
+		go s.self.WatchPeers(t.Context())
+		for i, step := range []struct {
+			state               peers.State
+			duration, roundTrip time.Duration
+			isStable            bool
+		}{
+			{peers.Down, time.Second, 10 * ms, false},
+			{peers.Healthy, stableAfter - time.Second, 30 * ms, false},
+			{peers.Healthy, time.Second, 30 * ms, true},
+			{peers.Slow, time.Second, 30 * ms, false},
+		} {
+			s.setState(2, step.state)
+			time.Sleep(step.duration)
+			timeout := s.self.peerTimeout()
+			if timeout != peerGrace+step.roundTrip || s.self.watch.stable.Load() != step.isStable {
+				t.Errorf("step %d: the timeout is %v; stable: %t", i, timeout, s.self.watch.stable.Load())
+			}
 		}
 	})
 }

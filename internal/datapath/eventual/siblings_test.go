@@ -80,7 +80,7 @@ func TestStandInKeepsWritesThatItHasNotSeen(t *testing.T) {
 // Each replica in turn collects siblings while it reaches only one stand-in. The replicas can still merge
 // them all. The hint that does not fit waits until the key is overwritten.
 func TestSiblingsStayWithinTheLimit(t *testing.T) {
-	for name, valueSize := range map[string]int{"small": 10, "large": 1 << 20} {
+	for name, valueSize := range map[string]int{"small": 10, "large": MaxValue} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testSiblingLimit(t, valueSize) })
 		})
@@ -134,7 +134,7 @@ func testSiblingLimit(t *testing.T, valueSize int) {
 func TestPooledRequestKeepsNoArguments(t *testing.T) {
 	req := new(request)
 	req.args = replica.CausalArgs{Reason: causal.MergeHandoff, Relaxed: true, MergesHints: true, ReplaceCorrupt: true}
-	req.clearForReuse()
+	req.returnToPool()
 	if !reflect.ValueOf(req.args).IsZero() {
 		t.Errorf("the request keeps %+v", req.args)
 	}

@@ -127,6 +127,9 @@ func TestDroppedMergeIsRepeatedOnceQuorumNeedsIt(t *testing.T) {
 					if got := time.Since(start); got != tc.wantTime {
 						t.Errorf("the write took %v, want %v", got, tc.wantTime)
 					}
+					if got := n.Stats().Hinted; got > 0 && tc.wantTime < peerGrace {
+						t.Errorf("the write has sent %d hints before the slow replica could respond", got)
+					}
 					hasCopy := slices.Contains(c.siblings(t, slow, "key"), "v")
 					if hasCopy != tc.others.rejects {
 						t.Errorf("the slow node has the write: %v", hasCopy)

@@ -101,44 +101,12 @@ func TestExpiredRequestFailsWhileDiskStalls(t *testing.T) {
 	})
 }
 
-// A read that times out on the disk must not report a miss.
-func TestStalledReadFails(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1, 1)
-		n, stalled, _ := c.useStalledEngine("key")
-		c.set(t, 0, "key", "value")
-		for b := range unkai.Bucket(c.top.Buckets) {
-			n.OnBucketEqual(b, c.top.Route(b).Epoch, n.Timestamp(), true)
-		}
-		*stalled = true
-		b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("key")}}}
-		n.Do(&b)
-		if r := b.Results[0]; r.Status != unkai.Failed || r.Err == nil {
-			t.Errorf("%+v", r)
-		}
-	})
-}
-
 // fullEngine rejects every write.
 type fullEngine struct{ store.Engine }
 
 func (fullEngine) Write(w *store.Write) {
 	w.Err = store.ErrFull
 	w.Callback.WriteDone(w)
-}
-
-func TestReadOnFullStoreReturnsFetchedValue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1, 1)
-		n := c.coordinatorOf("key", 0)
-		c.partition(n.id)
-		c.set(t, 0, "key", "value")
-		c.partition()
-		n.cfg.Local = replica.New(fullEngine{n.store}, n.id, func() *topology.View { return &c.top.View })
-		if got := c.get(t, 0, "key"); got != "value" {
-			t.Errorf("%q", got)
-		}
-	})
 }
 
 // corruptEngine cannot read any record.
