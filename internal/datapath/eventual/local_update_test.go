@@ -33,6 +33,7 @@ func TestResultAfterEachFaultOfLocalStore(t *testing.T) {
 		"set, quick fsync":     {set, unsynced(ms, nil), unkai.OK, nil, ms},
 		"set, slow fsync":      {set, unsynced(time.Second, nil), unkai.OK, nil, time.Second},
 		"set, failed fsync":    {set, unsynced(ms, store.ErrFailed), unkai.InDoubt, store.ErrFailed, ms},
+		"set, early failure":   {set, unsynced(0, store.ErrFailed), unkai.InDoubt, store.ErrFailed, 0},
 		"set, stalled fsync":   {set, unsynced(never, nil), unkai.InDoubt, errStoreTimeout, storeTimeout},
 		"add, quick fsync":     {add, unsynced(ms, nil), unkai.NotStored, nil, ms},
 		"add, failed fsync":    {add, unsynced(ms, store.ErrFailed), unkai.Failed, store.ErrFailed, ms},

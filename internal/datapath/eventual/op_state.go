@@ -169,6 +169,8 @@ func (o *opState) setFinalStatus() {
 		*o.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(errStoreTimeout)}
 	case o.local == localPending:
 		*o.result = unkai.Result{Status: unkai.InDoubt, Err: errStoreTimeout}
+	case o.written && o.localReq.Status == replica.Unknown: // The fsync may have failed before Update returned
+		*o.result = unkai.Result{Status: unkai.InDoubt, Err: o.err}
 	case o.result.Status == unkai.Unanswered || !o.written: // Nothing was applied
 		*o.result = unkai.Result{Status: unkai.Failed, Err: coordinator.WrapTooFewReplicas(o.err)}
 	default:
