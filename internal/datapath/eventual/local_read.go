@@ -74,13 +74,18 @@ func (o *opState) readWinner(rec *store.Record) (unkai.Item, error) {
 	if len(siblings) == 0 {
 		return unkai.Item{}, nil
 	}
+	o.reportConflict(siblings)
+	return siblings[0], nil
+}
+
+// reportConflict counts a read that has found more than one sibling.
+func (o *opState) reportConflict(siblings []unkai.Item) {
 	if c := o.batch.coord; len(siblings) > 1 {
 		c.counters.siblingReads.Add(1)
 		if c.cfg.OnConflict != nil {
 			c.cfg.OnConflict(o.op.Key)
 		}
 	}
-	return siblings[0], nil
 }
 
 // publishResult copies the outcome to the operation's result. It copies the values of a Get into

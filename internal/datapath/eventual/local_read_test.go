@@ -131,3 +131,19 @@ func TestReadReportsCrowdedKey(t *testing.T) {
 		}
 	})
 }
+
+// A read that fetches the key reports a conflict too. A write and a repair do not.
+func TestFetchingReadReportsConflict(t *testing.T) {
+	runScenario(t, 3, 2, 1, func(t *testing.T, s *scenario) {
+		var conflicts int64
+		s.self.cfg.OnConflict = func([]byte) { conflicts++ }
+		s.plant("a", 1)
+		s.mustRun(unkai.Op{})
+		s.plant("b", 2)
+		s.mustRun(unkai.Op{})
+		s.run(unkai.Op{Kind: unkai.Add})
+		if err := s.self.EnsureReplicated(s.keys()); err != nil || conflicts != 1 || s.self.Stats().SiblingReads != 1 {
+			t.Errorf("got %d conflicts, %+v and %v", conflicts, s.self.Stats(), err)
+		}
+	})
+}

@@ -68,6 +68,10 @@ func (o *opState) applyLocally() {
 		return // Nothing was written, though the call may still wait for the old record's fsync
 	}
 	o.publishResult()
+	isFetchingRead := o.fetched && o.op.Kind == unkai.Get && !bt.repairOnly
+	if record := &o.outcome.Record; isFetchingRead && len(record.Versions) > 1 {
+		o.reportConflict(record.Siblings(nil, bt.top.FlushOf(o.op.Key)))
+	}
 	switch {
 	case o.written:
 		o.replicateWrite()
