@@ -267,3 +267,15 @@ func TestUpdaterIsSafeForConcurrentUse(t *testing.T) {
 		}
 	}
 }
+
+func TestPartsAreCommittedConcurrently(t *testing.T) {
+	u := &Updater{Dir: &Directory{Manifest: Manifest{Files: make([][]manifestEntry, 8)}}}
+	current, replaced := []manifestEntry{{Name: secondFile}}, []manifestEntry{{Name: firstFile}}
+	var workers sync.WaitGroup
+	for part := range u.Dir.Manifest.Files {
+		workers.Go(func() { u.commitPart(part, current, replaced) })
+	}
+	if workers.Wait(); len(u.obsolete) != 8 {
+		t.Errorf("%d of 8 files are to be deleted", len(u.obsolete))
+	}
+}
