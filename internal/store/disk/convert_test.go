@@ -107,4 +107,7 @@ func TestRewriteSkipsKeysWithoutItem(t *testing.T) {
 	if err := s.rewriteItems(writes); err != nil || s.Stats().Writes != before+1 {
 		t.Errorf("%d records were rewritten: %v", s.Stats().Writes-before, err)
 	}
+	if err := s.rewriteItems(append(writes, store.Write{Key: make([]byte, maxKeyLength+1)})); err == nil {
+		t.Error("the error of the last write is lost")
+	}
 }

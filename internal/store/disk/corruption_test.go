@@ -177,6 +177,9 @@ func TestCorruptCacheEntryIsReadFromDisk(t *testing.T) {
 	if err != nil || string(v) != "value" || f.Record.Ballot != 1<<16 {
 		t.Errorf("Get returned %v %q %v", f.Record, v, err)
 	}
+	if n := e.Stats().Corrupt; n != 1 {
+		t.Errorf("%d corrupt records were counted, want 1", n)
+	}
 }
 
 // TestCorruptSSTable flips bits throughout a flushed SSTable.

@@ -50,6 +50,7 @@ func TestDropWritesOnlyIfBucketIsNotEmpty(t *testing.T) {
 				t.Fatal(err)
 			}
 		}, true},
+		{"a watermark", func(t *testing.T, e *Engine) { check(t, e.SetWatermark(bucket, historyWatermark)) }, true},
 		{"the minimum ballot of a purge", func(t *testing.T, e *Engine) {
 			write(t, e, benchRecord(at, key))
 			if err := e.Purge(bucket, 7, key, at); err != nil {

@@ -201,7 +201,9 @@ func TestScanDueContinuesAfterCorruptEntry(t *testing.T) {
 			t.Errorf("%+v: got %v, and the index exists: %t", c, got, s.HasDueIndex(1))
 		}
 		if c.isReset {
+			listDue(t, s.Engine, 1) // A scan of the empty index must not hide the entries of the backfill
 			backfillBuckets(t, s.Engine, 0, s.cfg.Buckets)
+			checkDueIndex(t, s.Engine)
 			continue
 		}
 		for entry, err := range s.ScanDue(1, store.DueNow, store.MaxDue) {

@@ -56,7 +56,9 @@ func TestDuePagesAreBoundedAndRemoved(t *testing.T) {
 
 // Releases up to 0.5.0 would never sweep the keys in a page.
 func TestNoDuePagesBeforeUpgrade(t *testing.T) {
-	e := mustOpen(t, withoutDuePages(testConfig(vfs.NewMem())))
+	cfg := testConfig(vfs.NewMem())
+	cfg.WriteDuePages = func() bool { return false }
+	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	writeExpiring(t, e, 1, 10)
 	if pages, entries := countDueKeys(t, e); pages != 0 || entries != 10 {

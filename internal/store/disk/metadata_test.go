@@ -80,6 +80,14 @@ func TestKeysAreParsedOnlyIfComplete(t *testing.T) {
 	}
 }
 
+// A record with an empty key is never split, so a key that consists only of its hash belongs to no body.
+func TestKeyMayEqualItsHash(t *testing.T) {
+	check(t, checkKey(7, []byte{0, 0, 0, 0, 0, 0, 0, 7}))
+	if shouldSplit(nil, new(itemAt(1, minSplitBytes))) {
+		t.Error("a record with an empty key is split")
+	}
+}
+
 func TestPrefixEnd(t *testing.T) {
 	for prefix, want := range map[string]string{"ab": "ac", "a\xff": "b", "a\xff\xff": "b", "\xff": ""} {
 		if got := prefixEnd([]byte(prefix)); string(got) != want {

@@ -112,6 +112,20 @@ func TestReaderOfIntactStoreFollowsWriteOrder(t *testing.T) {
 	}
 }
 
+// A reader finds the records in the result of an interrupted salvage. It reads only the current manifest.
+func TestReaderFindsCurrentFiles(t *testing.T) {
+	files, salvaged := newTinyStore(t), fileSet{}
+	for path, data := range files {
+		salvaged[strings.Replace(path, "/store/", "/store/salvage.built/", 1)] = data
+	}
+	files["data/store/MANIFEST-000999"] = nil
+	for name, files := range map[string]fileSet{"salvaged": salvaged, "a later manifest": files} {
+		if _, all := readAll(t, nodeConfig(files.mount(t), 1)); len(all) != len(tinyRecords) {
+			t.Errorf("%s: got %d records", name, len(all))
+		}
+	}
+}
+
 // A reader rejects another bucket count, also if the store is damaged, and then closes its files.
 func TestReaderChecksBucketCountOfDamagedStore(t *testing.T) {
 	handles := &handleCountingFS{FS: newTinyStore(t).replaceMatching("/MANIFEST", nil).mount(t)}
@@ -194,7 +208,7 @@ func TestFindDamageReadsAllRecords(t *testing.T) {
 	mustClose(t, s.Engine)
 	expectDamage("a record is corrupt")
 	cfg.DropUnreadable = true
-	if report, err := Rebuild(cfg); err != nil || report.Unreadable != 0 {
+	if report, err := Rebuild(cfg); err != nil || report.Unreadable != 0 || report.Records < 6 {
 		t.Errorf("got %+v, %v", report, err)
 	}
 	expectDamage("")
@@ -209,7 +223,7 @@ func TestRebuildCopiesEverything(t *testing.T) {
 	for i := range uint64(keys) {
 		s.put(fmt.Sprint(i), itemAt(i+1, valueLen))
 	}
-	check(t, errors.Join(s.SetGeneration(3), s.Close()))
+	check(t, errors.Join(s.SetGeneration(3), s.RaiseMinBallot(2, 7), s.SetWatermark(2, historyWatermark), s.Close()))
 
 	cfg := s.cfg
 	cfg.ReserveBytes = 1000
@@ -227,6 +241,9 @@ func TestRebuildCopiesEverything(t *testing.T) {
 	if found, err := countCandidates(s.Engine); found != keys || err != nil || s.Generation() != 3 {
 		t.Errorf("got %d index entries and generation %d: %v", found, s.Generation(), err)
 	}
+	if s.MinBallot(2) != 7 || s.Watermark(2) != historyWatermark {
+		t.Errorf("got minimum ballot %v and watermark %v", s.MinBallot(2), s.Watermark(2))
+	}
 }
 
 // A store that lacks only its last writes keeps its files, but not its checkpoint.
@@ -240,6 +257,10 @@ func TestSalvageInPlace(t *testing.T) {
 	_, err = inspectStore(new(nodeConfig(mem, 1)))
 	if err != nil || len(syncedFiles(t, mem).pathsWithSuffix(checkpointFile)) > 0 {
 		t.Errorf("the store is still damaged, or has its checkpoint: %v", err)
+	}
+	report, err = Rebuild(nodeConfig(files.replaceMatching(".sst", nil).mount(t), 1))
+	if !strings.HasSuffix(report.Reason, ".sst is missing") || err != nil {
+		t.Errorf("Rebuild reports %+v, %v", report, err)
 	}
 	if _, err := openEngine(nodeConfig(files.replaceMatching(".sst", nil).mount(t), 1), true); !isDamage(err) {
 		t.Errorf("a store without its SSTable was accepted in place: %v", err)
