@@ -53,8 +53,10 @@ func TestFenceAdmitsOnlyServedBucketAndEpoch(t *testing.T) {
 		request, want []byte
 		wantErr       error
 	}{
-		"valid":          {valid, []byte{15}, nil},
-		"other epoch":    {bucketrpc.NewRequest(bucketrpc.MsgDigests, 15, 4), []byte{byte(bucketrpc.StatusFenced)}, nil},
+		"valid": {valid, []byte{15}, nil},
+		"other epoch": {
+			bucketrpc.NewRequest(bucketrpc.MsgDigests, 15, 4), []byte{byte(bucketrpc.StatusFenced)}, nil,
+		},
 		"no such bucket": {bucketrpc.NewRequest(bucketrpc.MsgDigests, 16, 3), nil, wire.ErrMalformed},
 		"truncated":      {valid[:len(valid)-1], nil, wire.ErrMalformed},
 	} {

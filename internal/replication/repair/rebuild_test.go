@@ -52,7 +52,8 @@ func TestBucketsThatNeedScan(t *testing.T) {
 				time.Sleep(30 * time.Millisecond) // The rebuilder pauses after a few such scans
 				return nil
 			}
-			c, n := newLedCluster(t, func(e store.Engine) store.Engine { return snapshotEngine{e, tc.stats, countScan} })
+			wrap := func(e store.Engine) store.Engine { return snapshotEngine{e, tc.stats, countScan} }
+			c, n := newLedCluster(t, wrap)
 			if tc.hasNamespace {
 				c.Topology.Load().RaisedLevel = topology.MaxFeatureLevel
 				top, err := c.Topology.Load().SetNamespace([]byte("a"), 2, 2, 1)

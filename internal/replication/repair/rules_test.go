@@ -116,7 +116,8 @@ func TestRequestsTrackTheirOwnBuckets(t *testing.T) {
 		r := newRepairers(t, 2)()
 		wantRequested := func(b unkai.Bucket, wantRequested, wantThorough bool) {
 			t.Helper()
-			if requested, thorough := r.requests.isRequested(b); requested != wantRequested || thorough != wantThorough {
+			requested, thorough := r.requests.isRequested(b)
+			if requested != wantRequested || thorough != wantThorough {
 				t.Errorf("bucket %d: requested is %t and thorough is %t", b, requested, thorough)
 			}
 		}
@@ -224,7 +225,8 @@ func TestPassSchedule(t *testing.T) {
 // Replicas differ on an always-writable key unless all have the same record. One that has a record merges them.
 func TestAlwaysWritableKeyDiffers(t *testing.T) {
 	for i := 1; i < 27; i++ {
-		digests := []unkai.Ballot{unkai.Ballot(i % 3), unkai.Ballot(i / 3 % 3), unkai.Ballot(i / 9)} // 0 means no record
+		// The digest 0 means no record.
+		digests := []unkai.Ballot{unkai.Ballot(i % 3), unkai.Ballot(i / 3 % 3), unkai.Ballot(i / 9)}
 		lists := make([]versionList, len(digests))
 		for w, digest := range digests {
 			if digest != 0 {

@@ -123,7 +123,8 @@ func TestDropHandsOffUnreplicatedRecords(t *testing.T) {
 				wantKeys, wantSteps = wantKeys[1:], slices.Insert(wantSteps, 3, "RecordHintLoss")
 			}
 			if !slices.Equal(f.handedOff, wantKeys) || !slices.Equal(f.steps, wantSteps) || f.HasFormerCopy(0) {
-				t.Errorf("%s: handed off %v in steps %v, want %v in %v", name, f.handedOff, f.steps, wantKeys, wantSteps)
+				t.Errorf("%s: handed off %v in steps %v, want %v in %v",
+					name, f.handedOff, f.steps, wantKeys, wantSteps)
 			}
 		})
 	}
