@@ -40,9 +40,13 @@ func (d directory) child(name string) directory { return directory{d.fs, d.join(
 
 func (d directory) parent() directory { return directory{d.fs, d.fs.PathDir(d.path)} }
 
-func (d directory) contains(name string) bool {
+// exists reports whether the directory has an entry. An error leaves that unknown.
+func (d directory) exists(name string) (bool, error) {
 	_, err := d.fs.Stat(d.join(name))
-	return err == nil
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // list treats a missing directory as empty.

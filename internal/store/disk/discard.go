@@ -29,8 +29,12 @@ func discardFiles(cfg *Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	if name := findSalvagedStore(dir); name != "" { // Salvage must not resume with a part of its files
-		if err := removeMarkers(dir.child(name)); err != nil {
+	salvaged, err := findSalvagedStore(dir)
+	if err != nil {
+		return err
+	}
+	if salvaged != "" { // Salvage must not resume with a part of its files
+		if err := removeMarkers(dir.child(salvaged)); err != nil {
 			return err
 		}
 	}

@@ -410,3 +410,43 @@ func TestLockErrorsKeepTheirCause(t *testing.T) {
 		}
 	}
 }
+
+// A failed stat must not hide the subdirectory of an interrupted Salvage or SetAside.
+func TestFailedStatIsNotAMissingFile(t *testing.T) {
+	installing := fileSet{}
+	for path, data := range newTinyStore(t) {
+		installing[strings.Replace(path, "data/store/", "data/store/"+salvageInstalling+"/", 1)] = data
+	}
+	installing["data/store/"+lockFile] = nil
+	settingAside := fileSet{"data/store/1.sst": []byte("new"), "data/store/" + setAsideTemp + "/1.sst": []byte("old")}
+	failStat := errorfs.InjectorFunc(func(op errorfs.Op) error {
+		isSubdirectory := strings.Contains(op.Path, salvageInstalling) || strings.Contains(op.Path, setAsideTemp+"/")
+		if op.Kind == errorfs.OpStat && isSubdirectory {
+			return syscall.EIO
+		}
+		return nil
+	})
+	for name, c := range map[string]struct {
+		files fileSet
+		run   func(Config) error
+	}{
+		"Salvage":    {installing, func(cfg Config) error { _, err := Salvage(cfg); return err }},
+		"OpenReader": {installing, func(cfg Config) error { _, err := OpenReader(cfg); return err }},
+		"Discard":    {installing, Discard},
+		"SetAside":   {settingAside, func(cfg Config) error { _, err := SetAside(cfg); return err }},
+	} {
+		mem := c.files.mount(t)
+		if err := c.run(nodeConfig(errorfs.Wrap(mem, failStat), 1)); !errors.Is(err, syscall.EIO) {
+			t.Errorf("%s: got %v, want the error of the stat", name, err)
+		}
+		expectDataKept(t, c.files, readFileSet(t, mem))
+	}
+}
+
+func (d directory) contains(name string) bool {
+	exists, err := d.exists(name)
+	if err != nil {
+		panic(err)
+	}
+	return exists
+}

@@ -157,7 +157,8 @@ func (e *Engine) openStore(acceptLoss bool) error {
 // lockAndInspect creates the directory and its lock file only if the store is not damaged. With acceptLoss, it
 // always takes the lock, because a damaged store may be opened.
 func (e *Engine) lockAndInspect(acceptLoss bool) (in *inspection, err error) {
-	if !acceptLoss && !e.dir.contains(lockFile) {
+	hasLockFile, _ := e.dir.exists(lockFile) // After an error, the store is only inspected twice
+	if !acceptLoss && !hasLockFile {
 		if in, err := inspectStore(&e.cfg); err != nil {
 			return in, err
 		}

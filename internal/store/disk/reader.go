@@ -65,8 +65,12 @@ func (r *Reader) open(cfg *Config) error {
 	}
 	dir := cfg.directory()
 	// An interrupted salvage may have left its complete result in a subdirectory.
-	if name := findSalvagedStore(dir); name != "" {
-		dir = dir.child(name)
+	salvaged, err := findSalvagedStore(dir)
+	if err != nil {
+		return err
+	}
+	if salvaged != "" {
+		dir = dir.child(salvaged)
 	}
 	scan, err := readLogs(dir)
 	if err != nil {

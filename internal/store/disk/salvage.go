@@ -129,12 +129,16 @@ func (s *salvager) makeConsistent() error {
 		return s.dir.remove(checkpointFile)
 	}
 	s.report.Rebuilt = true
-	if findSalvagedStore(s.dir) == "" {
+	salvaged, err := findSalvagedStore(s.dir)
+	if err != nil {
+		return err
+	}
+	if salvaged == "" {
 		if err := s.buildStore(); err != nil {
 			return errors.Join(err, s.removeTemp())
 		}
 	}
-	if findSalvagedStore(s.dir) == salvageBuilt {
+	if salvaged != salvageInstalling {
 		if err := s.moveDamagedFiles(); err != nil {
 			return err
 		}
@@ -143,13 +147,17 @@ func (s *salvager) makeConsistent() error {
 }
 
 // findSalvagedStore returns the subdirectory with the complete result of an interrupted Salvage, or "".
-func findSalvagedStore(dir directory) string {
+func findSalvagedStore(dir directory) (string, error) {
 	for _, name := range []string{salvageInstalling, salvageBuilt} {
-		if dir.contains(name) {
-			return name
+		exists, err := dir.exists(name)
+		if err != nil {
+			return "", err
+		}
+		if exists {
+			return name, nil
 		}
 	}
-	return ""
+	return "", nil
 }
 
 func (s *salvager) removeTemp() error { return s.dir.removeByPrefix(salvageTemp) }
@@ -222,8 +230,8 @@ func (s *salvager) installStore() error {
 		return err
 	}
 	if slices.Contains(names, setAsidePrefix) {
-		s.report.SetAsideIn = nextSetAsidePath(s.dir)
-		if err := s.dir.fs.Rename(built.join(setAsidePrefix), s.report.SetAsideIn); err != nil {
+		s.report.SetAsideIn, err = setAsideDirectory(s.dir, built.child(setAsidePrefix))
+		if err != nil {
 			return err
 		}
 	}
@@ -279,7 +287,8 @@ func MeasureSpace(cfg Config) (u SpaceUsage, err error) {
 			overhead += size
 		}
 	}
-	if len(names) > 0 && findSalvagedStore(dir) == "" {
+	hasCopy := slices.Contains(names, salvageBuilt) || slices.Contains(names, salvageInstalling)
+	if len(names) > 0 && !hasCopy {
 		u.CopyShortfall = max(0, u.Data+overhead-u.Free)
 	}
 	return u, err

@@ -40,16 +40,21 @@ func moveFilesAside(dir directory) (setAsideIn string, err error) {
 		return "", err
 	}
 	names, err := dir.list()
-	names = slices.DeleteFunc(names, outlivesStore) // The lock file, lost+found and damaged-* stay
 	if err != nil {
 		return "", err
 	}
-	if len(names) == 0 && !dir.contains(setAsideTemp) {
+	isResuming := slices.Contains(names, setAsideTemp)
+	names = slices.DeleteFunc(names, outlivesStore) // The lock file, lost+found and damaged-* stay
+	if len(names) == 0 && !isResuming {
 		return "", nil
 	}
 	target := dir.child(setAsideTemp)
-	if slices.ContainsFunc(names, target.contains) { // Another store has arrived since a crash
-		if err := dir.fs.Rename(target.path, nextSetAsidePath(dir)); err != nil {
+	for _, name := range names {
+		isTaken, err := target.exists(name)
+		if isTaken { // Another store has arrived since a crash
+			_, err = setAsideDirectory(dir, target)
+		}
+		if err != nil {
 			return "", err
 		}
 	}
@@ -70,15 +75,20 @@ func moveFilesAside(dir directory) (setAsideIn string, err error) {
 			return "", err
 		}
 	}
-	setAsideIn = nextSetAsidePath(dir)
-	return setAsideIn, errors.Join(dir.fs.Rename(target.path, setAsideIn), dir.sync())
+	setAsideIn, err = setAsideDirectory(dir, target)
+	return setAsideIn, errors.Join(err, dir.sync())
 }
 
-// nextSetAsidePath returns the first unused path of the form damaged-N.
-func nextSetAsidePath(dir directory) string {
+// setAsideDirectory renames source to the first unused path of the form damaged-N in dir, and returns that path.
+func setAsideDirectory(dir, source directory) (string, error) {
 	for n := 1; ; n++ {
-		if name := setAsidePrefix + strconv.Itoa(n); !dir.contains(name) {
-			return dir.join(name)
+		name := setAsidePrefix + strconv.Itoa(n)
+		isTaken, err := dir.exists(name)
+		if err != nil {
+			return "", err
+		}
+		if !isTaken {
+			return dir.join(name), dir.fs.Rename(source.path, dir.join(name))
 		}
 	}
 }
