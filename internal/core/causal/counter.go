@@ -163,12 +163,13 @@ func (env *Env) addDelta(c *Counter, seen *Context, delta int64) *Counter {
 	for ; at < len(c.Entries) && c.Entries[at].Seat <= seat; at++ {
 		e := c.Entries[at]
 		// The watermark covers the dots that all replicas have merged. If it covers all before e, the previous entry
-		// is final and none is missing in between. The two can then be combined, even if e still grows
-		// here. If e has grown in a record that this node lacks, a merge would count the overlap twice.
+		// is final and none is missing in between. The two can then be combined, unless another record has a longer
+		// version of e. A merge with that record would count the overlap twice.
 		n := len(out)
 		followsOwnEntry := e.Seat == seat && n > 0 && out[n-1].Seat == seat
 		canCombine := followsOwnEntry && e.First <= covered+1 && env.hasLatestEntry(seen, c.Entries[at:])
 		// Every record must combine the same entries, so the decision depends on no entry but these two.
+		// Opposite entries stay apart until the counter collapses, because sibling.canAbsorb needs both directions.
 		if canCombine && !areOpposite(out[n-1].Sum, e.Sum) {
 			out[n-1].Last = e.Last
 			out[n-1].Sum += e.Sum

@@ -72,7 +72,7 @@ func move(delta int) unkai.Op {
 }
 
 // A counter's entries show whether it has risen and whether it has fallen. One node needs at most three entries for
-// that, and another after each restart until the watermark passes it.
+// that. A restart adds another, which the node can later combine only with an entry of the same direction.
 func TestEntriesShowBothDirections(t *testing.T) {
 	var walk func(n node, counter uint64, history string)
 	walk = func(n node, counter uint64, history string) {
