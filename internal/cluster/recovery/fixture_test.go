@@ -264,6 +264,7 @@ func (n *testNode) restartRestored() {
 // saveTopology writes the node's topology to its directory, from which surveys and inventories read it.
 func (n *testNode) saveTopology() *testNode {
 	file := sharedDir.TopologyFile()
+	n.t.Cleanup(func() { must(n.t, file.Remove()) }) // Later tests use the same directory
 	if n.members.top == nil {
 		must(n.t, file.Remove())
 	} else if saved, _ := file.Load(); !bytes.Equal(saved, n.members.top.Encode()) {

@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/command"
+	"unkai/internal/test/testenv"
 )
 
 // randomOp returns an operation with random flags for an item with the given CAS unique.
@@ -34,7 +35,7 @@ func randomOp(rng *rand.Rand, now int64, unique uint64) unkai.Op {
 
 // A key that only one node changes behaves as in memcached for every command and flag.
 func TestSingleNodeMatchesMemcached(t *testing.T) {
-	for seed := range uint64(1000) {
+	for seed := range testenv.ByTier[uint64](1000, 3000) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		var r causal.Record
 		var item unkai.Item

@@ -10,12 +10,13 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/register"
+	"unkai/internal/test/testenv"
 )
 
 // Without a clock, counters have no mark, like those of release 0.7.0. Nodes create them with any first values, count,
 // and merge in any order. As in that release, the result is the highest first value plus every increment.
 func TestUnmarkedCountersKeepTheirValues(t *testing.T) {
-	for seed := range uint64(100) {
+	for seed := range testenv.ByTier[uint64](100, 300) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		nodes, dots := make([]node, 4), new(uint64)
 		for i := range nodes {

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/test/testenv"
 )
 
 // Three nodes increment and touch a counter, restart, and exchange records at random. The first also deletes it and
@@ -18,7 +19,7 @@ func TestIncrementsSurviveUnlessDeleteSawThem(t *testing.T) {
 		seen    uint64
 		removed uint64
 	}
-	for seed := range uint64(200) {
+	for seed := range testenv.ByTier[uint64](200, 1000) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		var nodes [3]node
 		var counter uint64

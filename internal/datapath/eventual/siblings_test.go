@@ -134,7 +134,7 @@ func testSiblingLimit(t *testing.T, valueSize int) {
 func TestPooledRequestKeepsNoArguments(t *testing.T) {
 	req := new(request)
 	req.args = replica.CausalArgs{Reason: causal.MergeHandoff, Relaxed: true, MergesHints: true, ReplaceCorrupt: true}
-	req.returnToPool()
+	req.clearForReuse()
 	if !reflect.ValueOf(req.args).IsZero() {
 		t.Errorf("the request keeps %+v", req.args)
 	}

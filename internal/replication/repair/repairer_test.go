@@ -18,7 +18,7 @@ import (
 // Replicas with random differences converge, and no chosen value is replaced by an older one.
 func TestReplicasBecomeEqual(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for seed := range testenv.ByTier[uint64](1, 10) {
+		for seed := range testenv.ByTier[uint64](3, 10) {
 			c := newCluster(t, 3, 16)
 			all := c.divergeReplicas(t, rand.New(rand.NewPCG(seed, 1)), testenv.ByTier(500, 2000))
 			c.RebuildTrees(t)

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/repair"
 	"unkai/internal/test/peertest"
+	"unkai/internal/test/testenv"
 )
 
 // startRepair requests a repair on all reachable nodes.
@@ -60,7 +61,7 @@ func (c *cluster) waitForRepair(t *testing.T, id uint64) (equal topology.BucketS
 func TestRequestedRepairReportsResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 16)
-		accepted := c.divergeReplicas(t, rand.New(rand.NewPCG(7, 1)), 300)
+		accepted := c.divergeReplicas(t, rand.New(rand.NewPCG(7, 1)), testenv.ByTier(300, 2000))
 		stop := c.startRepairers(t)
 		defer stop()
 		c.startRepair(t, 9, nil)
