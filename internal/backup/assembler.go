@@ -75,7 +75,7 @@ func (a *assembler) settlePending() error {
 // settleEmpty settles the hashes up to last, for which the response has no keys. Those within its range have no
 // keys in the cluster. The others are unchanged.
 func (a *assembler) settleEmpty(last uint64) error {
-	if a.isDone || last < a.next {
+	if a.isDone {
 		return nil
 	}
 	empty := Range{a.next, min(last, a.last)}
@@ -84,7 +84,7 @@ func (a *assembler) settleEmpty(last uint64) error {
 		return nil
 	}
 	empty = Range{max(empty.First, a.keyRange.First), min(empty.Last, a.keyRange.Last)}
-	if empty.First > empty.Last {
+	if empty.First > empty.Last { // Also if last was already settled
 		return nil
 	}
 	return asPermanent(a.to.replace(empty, nil))
