@@ -37,7 +37,11 @@ type bucket struct {
 	ownCounter uint64     // The highest ballot counter of this node's finished rounds
 	claims     []*claim
 	deferred   []inboundRequest // Requests that wait for this node's rounds
-	// grantee received the last permit. It may still run rounds after a migration has removed it.
+	// route is the newest that this node has seen, or nil.
+	route *topology.Route
+	// formerReplicas left the route when it last lost members. Their rounds may outlast the migration.
+	formerReplicas []unkai.NodeID
+	// grantee received the last permit. It may be a replica in a topology that this node has not seen yet.
 	grantee unkai.NodeID
 	// slowGrantee is a node that was already slow when it received its last permit. It still runs rounds, because
 	// it has recovered, or because some router has not learned that it is slow.
@@ -74,6 +78,27 @@ type effects struct {
 	requests []*outboundRequest
 	grants   []*peer.Request
 	resumed  []*Turn
+}
+
+// observeRoute records a route of the bucket, and the replicas that it has removed.
+func (b *bucket) observeRoute(route *topology.Route) {
+	old := b.route
+	if route == old || (old != nil && route.Epoch < old.Epoch) {
+		return
+	}
+	b.route = route
+	if old == nil {
+		return
+	}
+	var removed []unkai.NodeID
+	for _, id := range old.Members {
+		if id != 0 && !slices.Contains(route.Members, id) {
+			removed = append(removed, id)
+		}
+	}
+	if len(removed) > 0 {
+		b.formerReplicas = removed
+	}
 }
 
 // findClaim returns the claim for a scope, and creates it if necessary.
@@ -213,20 +238,27 @@ func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isConte
 	for _, id := range c.route.Members {
 		collect(id)
 	}
+	for _, id := range b.formerReplicas {
+		collect(id)
+	}
 	collect(b.grantee)
 	return isReady, isContested
 }
 
-// findPermit returns the entry for a node. A new entry replaces those of former members.
+// findPermit returns the entry for a node. A new entry replaces those that collectPermits no longer needs.
 func (c *claim) findPermit(id unkai.NodeID) *permit {
 	for i := range c.permits {
 		if c.permits[i].from == id {
 			return &c.permits[i]
 		}
 	}
-	c.permits = slices.DeleteFunc(c.permits, func(p permit) bool {
-		return p.from != c.bucket.grantee && !slices.Contains(c.route.Members, p.from)
-	})
+	c.permits = slices.DeleteFunc(c.permits, func(p permit) bool { return !c.needsPermit(p.from) })
 	c.permits = append(c.permits, permit{from: id})
 	return &c.permits[len(c.permits)-1]
+}
+
+// needsPermit reports whether another node may run rounds in the bucket.
+func (c *claim) needsPermit(id unkai.NodeID) bool {
+	b := c.bucket
+	return slices.Contains(c.route.Members, id) || slices.Contains(b.formerReplicas, id) || id == b.grantee
 }

@@ -93,6 +93,13 @@ func newClusterOf(t *testing.T, top topology.Topology) *cluster {
 	return c
 }
 
+// restart replaces a node's table with one that has no state, and runs the first pass of Run for bucket 0.
+func (c *cluster) restart(id unkai.NodeID) {
+	table := New(c.tables[id].cfg)
+	c.tables[id] = table
+	table.prefetchPermits(&table.buckets[0])
+}
+
 func (c *cluster) deliver(i int, err error) {
 	c.mu.Lock()
 	m := c.messages[i]

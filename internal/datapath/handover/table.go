@@ -80,6 +80,7 @@ func (t *Table) Acquire(turn *Turn, top *topology.View, place topology.Place, w 
 	if t.isClosed.Load() {
 		return false, ErrClosed
 	}
+	b.observeRoute(place.Route)
 	c := b.findClaim(s, place.Route)
 	c.drawTicket()
 	isReady, isContested := c.collectPermits(true /* shouldRetry */, &out)
@@ -147,10 +148,14 @@ func (t *Table) Run(ctx context.Context) {
 	}
 }
 
-// prefetchPermits requests the permits for the scopes of a bucket that this node coordinates.
+// prefetchPermits requests the permits for the scopes of a bucket that this node coordinates. It observes the route
+// of every bucket, because a migration can make this node the coordinator and remove the previous one.
 func (t *Table) prefetchPermits(b *bucket) {
 	top := t.cfg.Topology()
 	layout, route := t.layoutOf(top), top.Route(b.id)
+	b.mu.Lock()
+	b.observeRoute(route)
+	b.mu.Unlock()
 	for _, home := range layout.homes {
 		if len(route.Members) == 1 || t.cfg.Peers.Load().Coordinator(top, home, route, nil) != t.cfg.Self {
 			continue

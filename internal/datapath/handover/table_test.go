@@ -23,31 +23,69 @@ import (
 func TestRoundsOfTwoNodesNeverOverlap(t *testing.T) {
 	layouts := []*topology.View{withHomes(1), withHomes(2, "a", "b"), withHomes(3, "b", "b")}
 	for seed := range testenv.ByTier[uint64](120, 2000) {
-		c, rng := newCluster(t), rand.New(rand.NewPCG(seed, 0))
-		tops := [][]*topology.View{layouts[:1], layouts[1:2], layouts}[seed%3]
-		var rounds []*round
-		for left := 40; left > 0 || len(rounds) > 0; {
-			running := slices.DeleteFunc(slices.Clone(rounds), func(r *round) bool { return !r.isRunning })
-			for _, r := range running {
-				competes := func(other *round) bool { return other.key == r.key && other.node != r.node }
-				if slices.ContainsFunc(running, competes) || r.IsContested() {
-					t.Fatalf("seed %d: two nodes run rounds, or the turn is contested", seed)
-				}
+		c, tops := newCluster(t), [][]*topology.View{layouts[:1], layouts[1:2], layouts}[seed%3]
+		c.runRandomRounds(seed, func(rng *rand.Rand, _ []*round) *round {
+			node, top := unkai.NodeID(1+rng.IntN(3)), tops[rng.IntN(len(tops))]
+			return c.startRoundIn(node, top, strconv.Itoa(rng.IntN(2)))
+		})
+	}
+}
+
+// A replica's rounds can outlast the migration that removes it. The other replicas wait for them, whichever node has
+// received their last permit, and also if they have restarted since they granted one.
+func TestRoundsNeverOverlapWithFormerReplica(t *testing.T) {
+	const leaver = 1
+	before := threeNodes(t, 16)
+	after := withoutNode(t, before, leaver)
+	for seed := range testenv.ByTier[uint64](120, 2000) {
+		c := newClusterOf(t, before)
+		c.route = before.Route(0)
+		for id := range unkai.NodeID(3) {
+			c.restart(id + 1)
+		}
+		c.runRandomRounds(seed, func(rng *rand.Rand, rounds []*round) *round {
+			pickReplica := func() unkai.NodeID { return c.route.Members[rng.IntN(len(c.route.Members))] }
+			node := pickReplica()
+			hasRound := slices.ContainsFunc(rounds, func(r *round) bool { return r.node == node })
+			isIdle := !hasRound && c.countMessages() == 0 && len(c.tables[node].buckets[0].deferred) == 0
+			isLeaverRunning := slices.ContainsFunc(rounds, func(r *round) bool { return r.node == leaver && r.isRunning })
+			switch {
+			case c.top.Epoch == after.Epoch:
+			case isIdle:
+				c.restart(node)
+			case isLeaverRunning:
+				c.top, c.route = after, after.Route(0)
 			}
-			switch roll := rng.IntN(8); {
-			case len(running) == 0 && len(c.messages) == 0 && len(rounds) > 0, c.calls > 1000:
-				t.Fatalf("seed %d: all rounds wait", seed)
-			case roll == 0 && left > 0:
-				left--
-				node, top := unkai.NodeID(1+rng.IntN(3)), tops[rng.IntN(len(tops))]
-				rounds = append(rounds, c.startRoundIn(node, top, strconv.Itoa(rng.IntN(2))))
-			case roll < 3 && len(running) > 0:
-				ended := running[rng.IntN(len(running))]
-				ended.Release()
-				rounds = slices.DeleteFunc(rounds, func(r *round) bool { return r == ended })
-			case len(c.messages) > 0:
-				c.deliver(rng.IntN(len(c.messages)), nil)
+			return c.startRound(pickReplica())
+		})
+	}
+}
+
+// runRandomRounds starts and ends rounds, and delivers their messages in a random order. It checks that no two nodes
+// run rounds for one key, and that every round runs. startRound gets the rounds that have not ended.
+func (c *cluster) runRandomRounds(seed uint64, startRound func(*rand.Rand, []*round) *round) {
+	t, rng := c.t, rand.New(rand.NewPCG(seed, 0))
+	var rounds []*round
+	for left := 40; left > 0 || len(rounds) > 0; {
+		running := slices.DeleteFunc(slices.Clone(rounds), func(r *round) bool { return !r.isRunning })
+		for _, r := range running {
+			competes := func(other *round) bool { return other.key == r.key && other.node != r.node }
+			if slices.ContainsFunc(running, competes) || r.IsContested() {
+				t.Fatalf("seed %d: two nodes run rounds, or the turn is contested", seed)
 			}
+		}
+		switch roll := rng.IntN(8); {
+		case len(running) == 0 && len(c.messages) == 0 && len(rounds) > 0, c.calls > 1000:
+			t.Fatalf("seed %d: all rounds wait", seed)
+		case roll == 0 && left > 0:
+			left--
+			rounds = append(rounds, startRound(rng, rounds))
+		case roll < 3 && len(running) > 0:
+			ended := running[rng.IntN(len(running))]
+			ended.Release()
+			rounds = slices.DeleteFunc(rounds, func(r *round) bool { return r == ended })
+		case len(c.messages) > 0:
+			c.deliver(rng.IntN(len(c.messages)), nil)
 		}
 	}
 }
@@ -247,21 +285,38 @@ func TestCloseWaitsForRounds(t *testing.T) {
 // threeNodes returns a sealed topology. Node 3 is in the zone "home".
 func threeNodes(t *testing.T, buckets int) topology.Topology {
 	top := topology.New(1, buckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	must := func(next topology.Topology, err error) {
-		if err := errors.Join(err, next.Seal()); err != nil {
-			t.Fatal(err)
-		}
-		top = next
-	}
-	must(top.Join(topology.Node{ID: 2, Weight: 1}, topology.Node{ID: 3, Weight: 1, Zone: "home"}))
-	must(top.Attach(2, 3))
-	all := make([]unkai.Bucket, buckets)
+	top, err := top.Join(topology.Node{ID: 2, Weight: 1}, topology.Node{ID: 3, Weight: 1, Zone: "home"})
+	seal(t, &top, err)
+	top, err = top.Attach(2, 3)
+	seal(t, &top, err)
+	return finishMigrations(t, top)
+}
+
+// withoutNode returns the topology after a job that has removed a node from all buckets.
+func withoutNode(t *testing.T, top topology.Topology, id unkai.NodeID) topology.Topology {
+	top, err := top.Detach(id)
+	seal(t, &top, err)
+	return finishMigrations(t, top)
+}
+
+func finishMigrations(t *testing.T, top topology.Topology) topology.Topology {
+	all := make([]unkai.Bucket, top.Buckets)
 	for b := range all {
 		all[b] = unkai.Bucket(b)
 	}
-	must(top.AdvanceMigrations(all, nil, buckets, nil), nil)
-	must(top.AdvanceMigrations(nil, all, buckets, nil), nil)
+	top = top.AdvanceMigrations(all, nil, len(all), nil)
+	seal(t, &top, nil)
+	top = top.AdvanceMigrations(nil, all, len(all), nil)
+	seal(t, &top, nil)
 	return top
+}
+
+// seal seals the result of a change, which has returned err.
+func seal(t *testing.T, top *topology.Topology, err error) {
+	t.Helper()
+	if err := errors.Join(err, top.Seal()); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // Run requests the permits of exactly the scopes that this node coordinates, at the start and after each change.
