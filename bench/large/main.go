@@ -1,5 +1,5 @@
 // Large measures Unkai with more data than its cache holds. All keys are scattered, and all values
-// are random bytes. It runs only on Linux. A session is a key whose value has 200 to 16,000 bytes.
+// are random bytes. It runs only on Linux. A session is a key with a TTL and a value of 200 to 16,000 bytes.
 //
 //	large compare   one node beside Kvrocks, and beside memcached with extstore
 //	large node      one node with sessions under a memory limit, and then Kvrocks

@@ -18,7 +18,6 @@ import (
 type nodeRuns []*nodeRun
 
 // nodeRun describes one node that was filled with sessions.
-// A session is a key with a TTL and a value of 200 to 16,000 bytes (load.SetSession).
 type nodeRun struct {
 	Version    string
 	Phases     []phase // The fill, and then each load

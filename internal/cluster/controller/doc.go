@@ -1,9 +1,8 @@
 // Package controller advances the topology automatically. It attaches new nodes, runs each job to
 // its end, restores missing replicas and replaces dead nodes.
 //
-// Every node runs a Controller and tracks which nodes are unreachable or drained. Only the leader's Controller
-// changes the topology. The leader is the first manager in service (Nodes.InServiceFunc), or else the first
-// reachable one. On each poll it does the first of these that applies:
+// Every node runs a Controller and tracks which nodes are unreachable or drained. Only the Controller of the leader
+// ([topology.Placement.Leader]) changes the topology. On each poll it does the first of these that applies:
 //
 //  1. It commits a pending proposal.
 //  2. It cancels an expired mode change, raises too short an auto-replace delay, or cancels an

@@ -1,9 +1,7 @@
-// Package router sends each operation to the coordinator of its key. The
-// coordinator is the key's first live replica that is not slow, preferring its home zone
-// ([peers.View.Coordinator]). For a local namespace it is the replica in the router's own zone, or else the nearest one
-// (zone.go). Plain reads of strong keys go directly to the replicas, unless their batch has a write. Server
-// receives the operations that other routers forward, and Dispatcher passes them to the coordinator for the key's
-// consistency mode.
+// Package router sends each operation to the coordinator of its key ([peers.View.Coordinator]). For a local namespace,
+// it chooses the replica in the router's own zone, or else the nearest one (zone.go). Plain reads of strong keys go
+// directly to the replicas, unless their batch has a write. Server receives the operations that other routers forward,
+// and Dispatcher passes them to the coordinator for the key's consistency mode.
 //
 // Router.Do takes a batch through these steps:
 //

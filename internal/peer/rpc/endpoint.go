@@ -11,7 +11,6 @@ import (
 )
 
 // Endpoint sends and serves the calls of one node.
-// A request is a JSON object whose only key is the name of the method (method.go).
 type Endpoint struct {
 	self     unkai.NodeID
 	network  peer.Network

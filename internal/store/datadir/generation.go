@@ -8,8 +8,8 @@ import (
 // GenerationFile records the store's last generation number outside the store. It reveals a store
 // that was lost or restored from an older copy, and so lacks this node's Paxos promises.
 //
-// The generation is a counter that the node raises in both places. A store with a lower generation than
-// this file is therefore not the one that the node last used.
+// The generation is a counter that the node raises in both places, at each start and periodically while it runs.
+// A store with a lower generation than this file is therefore not the one that the node last used.
 type GenerationFile struct{ file File }
 
 // Load returns the recorded generation, or 0 for a new node.

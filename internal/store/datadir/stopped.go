@@ -85,8 +85,8 @@ func (s *Stopped) LoadTopology() ([]byte, error) { return s.dir.TopologyFile().L
 // LoadGeneration returns the generation that the store must have reached.
 func (s *Stopped) LoadGeneration() (uint64, error) { return s.dir.GenerationFile().Load() }
 
-// LoadAnnouncements returns the last Address.AnnouncedAt that the node has saved for each node. A directory is an older
-// copy if another one has a later time for its node. Each time is in Unix milliseconds, by the announcing node's clock.
+// LoadAnnouncements returns the last Address.AnnouncedAt that the node has saved for each node. They reveal which of
+// two copies of a directory is older. Each time is in Unix milliseconds, by the announcing node's clock.
 func (s *Stopped) LoadAnnouncements() (map[unkai.NodeID]int64, error) {
 	book, err := openBook(s.dir.file(bookFile), 0 /* self */, "" /* hostPort */, func(unkai.NodeID, string) {})
 	if err != nil {

@@ -23,8 +23,8 @@
 //   - A stored record is the encoding that Pebble and the memory tier hold.
 //   - A split record is stored as a header and a body, which holds the value. See split.go.
 //   - A separated value is one that Pebble stores in a blob file, outside the SSTables.
-//   - The generation is a number that the node advances at each start, and periodically while it runs. With
-//     the commit number it forms the store's position, which reveals an outdated store. See position.go.
+//   - The store's position is its generation ([unkai/internal/store/datadir.GenerationFile]) and its commit
+//     number. It reveals an outdated store (position.go).
 //   - The reserve is the free disk space below which the store is full. The ballast (package pebblefs)
 //     holds a part of the reserve. Pressure measures how close the store is to rejecting all writes.
 //   - A space sample is a reading of the free space and of Pebble's metrics. spaceMonitor takes one

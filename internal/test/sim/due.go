@@ -10,10 +10,8 @@ import (
 	"unkai/internal/store"
 )
 
-// The due index lists a bucket's keys by the time at which they need garbage collection (store/due.go).
-// An entry becomes stale when a write extends the key's TTL. The simulation sometimes discards the index,
-// to model a rollback to a release without one.
-// Engine.applied is the state that reads see, and Engine.disk is the state that survives a crash.
+// This file implements the due index (package store) of the simulated engine. The simulation sometimes discards the
+// index, to model a rollback to a release without one.
 
 // dueState is the durable state of the due index, apart from its entries.
 type dueState struct {

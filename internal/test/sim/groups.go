@@ -9,8 +9,7 @@ import (
 )
 
 // With Config.Groups, the clients of the Redis and memcached ports keep their keys in a namespace with hash tags.
-// A group is one record that holds all keys with the same hash tag. This file checks that a request on several
-// keys of a group is atomic.
+// This file checks that a request on several keys of a group (package hashtag) is atomic.
 //
 // The shared group holds two accounts, a pair of keys that expire, and the keys that port_clients.go checks for
 // linearizability. Each key is therefore checked while other keys of its record change.

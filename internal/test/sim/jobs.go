@@ -10,9 +10,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// The simulation acts as an operator here, so that the cluster settles after its faults. A job moves buckets
-// between nodes. A host is a simulated machine. runOnBus runs a function on the event scheduler's goroutine after
-// the given delay, and waits for it.
+// The simulation acts as an operator here, so that the cluster settles after its faults.
 
 // unblockJob removes the throttle of the running job and resumes it.
 func (sim *Simulation) unblockJob() {

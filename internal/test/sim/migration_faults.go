@@ -232,7 +232,7 @@ func (sim *Simulation) injectStepFault(fault string, top *topology.Topology) {
 }
 
 // chooseVictim returns a host in the role that fault targets, or a random host if there is none.
-// The managers are the nodes that decide on the topology. The first running one is normally their leader.
+// It takes the first running manager for the leader.
 func (sim *Simulation) chooseVictim(fault string, top *topology.Topology) *host {
 	var ids []unkai.NodeID
 	for _, id := range top.Managers {

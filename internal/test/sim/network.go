@@ -24,9 +24,6 @@ type NetworkFaults struct {
 
 // endpoint is the peer.Network of one boot of a node. Only the bus goroutine may call its
 // unexported methods, except register and addInFlight.
-//
-// The bus is the simulation's event scheduler (bus.go). Other goroutines pass events to it with submitEvent. The bus
-// calls an event's schedule function, which picks a virtual time or drops the event. It calls do at that time.
 type endpoint struct {
 	sim              *Simulation
 	host             *host

@@ -13,7 +13,6 @@ import (
 )
 
 // This file simulates a human operator, who starts and controls random jobs while the simulation injects faults.
-// A job is a cluster change, such as attaching or replacing a node.
 
 // The operator's maximum pauses: when no job runs, when a node is dead, after an action, and before
 // it resumes a paused job.

@@ -45,8 +45,7 @@ type portClient struct {
 	rand   *rand.Rand
 }
 
-// runPortClient sends random requests. With cfg.Groups, the keys have hash tags. A group is one record that holds
-// all keys with the same tag, and useGroup checks that a request on several of them is atomic (groups.go).
+// runPortClient sends random requests. With cfg.Groups, the keys have hash tags (groups.go).
 func (sim *Simulation) runPortClient(ctx context.Context, number int) {
 	c := portClient{sim, number, rand.New(rand.NewPCG(sim.cfg.Seed, uint64(number)+9000))}
 	for i := 0; waitForTurn(ctx, c.rand, sim.cfg.ClientPause); i++ {

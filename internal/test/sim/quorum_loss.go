@@ -12,12 +12,8 @@ import (
 	"unkai/internal/tools/check"
 )
 
-// The bus is the simulation's event scheduler. runOnBus runs a function on it after a delay, and waits for the
-// function to return.
-
 // loseQuorum wipes two nodes at once, which exceeds the fault tolerance, so acknowledged writes may
 // be lost. An operator gives up the lost buckets. All guarantees must then hold for new keys.
-// Giving up a bucket accepts the loss of data, and lets the bucket continue with its remaining replicas.
 func (sim *Simulation) loseQuorum() {
 	sim.awaitSettled("before the quorum loss")
 	checked := sim.result.History

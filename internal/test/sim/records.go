@@ -14,9 +14,8 @@ import (
 	"unkai/internal/store"
 )
 
-// This file holds the reads and writes of Engine, the simulated store. A write is visible in Engine.applied at
-// once. It becomes durable later, and its writeWaiter then completes it. Until then it is unsynced, and a crash can
-// lose it. A reorderable write may become durable after later ones.
+// This file holds the reads and writes of Engine, the simulated store. A write's writeWaiter completes it once it is
+// durable (journal.go). A reorderable write may become durable after later ones.
 
 func (e *Engine) checkAlive() error {
 	if e.dead {

@@ -9,8 +9,7 @@ import (
 )
 
 // The scenarios in this file force combinations of faults that rarely occur by chance.
-// A host is a simulated machine. Its endpoint is nil while its node is down. host.boot counts the node's starts,
-// so a scheduled fault compares it to detect a restart.
+// A scheduled fault compares host.boot to detect a restart.
 // Config.PlannedWork replaces the random faults with graceful restarts and an upgrade.
 
 // onBulkWrite sometimes crashes h, or all hosts, during a bulk write to h's disk.

@@ -136,9 +136,6 @@ var seedGo func(seed uint64)
 func Seeded() bool { return seedGo != nil }
 
 // Simulation is one run: a cluster with its network, disks, clients and operator.
-//
-// The bus is the event scheduler, which uses the seed to choose when each event occurs (bus.go). A host is a
-// simulated machine that runs one node. A cart is an always-writable key that the clients change.
 type Simulation struct {
 	cfg                  Config
 	bus                  *bus

@@ -1,9 +1,5 @@
 // Package roundbugs lists bugs of the strong keys' protocol, for the mutation tests of its checkers.
-//
-// A round is one run of CASPaxos, and its driver performs the I/O. An attempt is a proposal that missed its
-// quorum but may be on some replica. It is flushed if a flush, such as flush_all, has hidden it. An offer
-// combines the prepare and the accept of a new key. A round is evicted if its flushed attempt on a cache counts as
-// stored.
+// Package [unkai/internal/core/round] defines the terms.
 package roundbugs
 
 import "unkai/internal/test/mutation"
