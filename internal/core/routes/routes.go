@@ -18,8 +18,7 @@ type Table struct {
 	// Seed is the seed of the key hash.
 	Seed  uint64 `json:"seed,string"`
 	Nodes []Node `json:"nodes"`
-	// Buckets lists each bucket's replicas as indexes into Nodes. They are in the order in which
-	// [unkai/internal/core/peers.View.Coordinator] considers them.
+	// Buckets lists each bucket's replicas as indexes into Nodes. [Table.PickCoordinator] chooses among them.
 	Buckets [][]int `json:"buckets"`
 	// Namespaces is sorted by prefix, and the longest matching prefix applies to a key. It is empty
 	// if no namespace affects routing.

@@ -1,5 +1,5 @@
 // Package roundbugs lists bugs of the strong keys' protocol, for the mutation tests of its checkers.
-// Package [unkai/internal/core/round] defines the terms.
+// Package [unkai/internal/core/round] defines the terms, and its eviction.go explains flushed attempts.
 package roundbugs
 
 import "unkai/internal/test/mutation"
