@@ -37,7 +37,7 @@ type bucket struct {
 	ownCounter uint64     // The highest ballot counter of this node's finished rounds
 	claims     []*claim
 	deferred   []inboundRequest // Requests that wait for this node's rounds
-	// route is the newest that this node has seen, or nil.
+	// route is the newest that this node has seen. It is nil only if the bucket has no claims.
 	route *topology.Route
 	// formerReplicas left the route when it last lost members. Their rounds may outlast the migration.
 	formerReplicas []unkai.NodeID
@@ -52,7 +52,6 @@ type bucket struct {
 type claim struct {
 	bucket  *bucket
 	scope   scope
-	route   *topology.Route // Of the bucket when the claim was last used
 	permits []permit
 	running int     // Rounds that hold a turn
 	waiting []*Turn // Rounds that wait for one
@@ -104,15 +103,14 @@ func (b *bucket) observeRoute(route *topology.Route) {
 // findClaim returns the claim for a scope, and creates it if necessary.
 // Two scopes overlap if a key may be in both. Different scopes overlap if they come from topologies that assign
 // home zones differently (scope.go).
-func (b *bucket) findClaim(s scope, route *topology.Route) *claim {
+func (b *bucket) findClaim(s scope) *claim {
 	for _, c := range b.claims {
 		if c.scope == s {
-			c.route = route
 			return c
 		}
 	}
 	b.claims = slices.DeleteFunc(b.claims, func(c *claim) bool { return c.scope.overlaps(s) && !c.isBusy() })
-	c := &claim{bucket: b, scope: s, route: route}
+	c := &claim{bucket: b, scope: s}
 	b.claims = append(b.claims, c)
 	return c
 }
@@ -231,11 +229,11 @@ func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isConte
 			p.request = c.newRequest(id)
 			out.requests = append(out.requests, p.request)
 		}
-		if !p.hasFailed && (view.AwaitsRounds(c.route, id) || id == b.slowGrantee) {
+		if !p.hasFailed && (view.AwaitsRounds(b.route, id) || id == b.slowGrantee) {
 			isReady = false
 		}
 	}
-	for _, id := range c.route.Members {
+	for _, id := range b.route.Members {
 		collect(id)
 	}
 	for _, id := range b.formerReplicas {
@@ -252,13 +250,12 @@ func (c *claim) findPermit(id unkai.NodeID) *permit {
 			return &c.permits[i]
 		}
 	}
-	c.permits = slices.DeleteFunc(c.permits, func(p permit) bool { return !c.needsPermit(p.from) })
+	c.permits = slices.DeleteFunc(c.permits, func(p permit) bool { return !c.bucket.needsPermit(p.from) })
 	c.permits = append(c.permits, permit{from: id})
 	return &c.permits[len(c.permits)-1]
 }
 
 // needsPermit reports whether another node may run rounds in the bucket.
-func (c *claim) needsPermit(id unkai.NodeID) bool {
-	b := c.bucket
-	return slices.Contains(c.route.Members, id) || slices.Contains(b.formerReplicas, id) || id == b.grantee
+func (b *bucket) needsPermit(id unkai.NodeID) bool {
+	return slices.Contains(b.route.Members, id) || slices.Contains(b.formerReplicas, id) || id == b.grantee
 }

@@ -22,8 +22,8 @@
 //     gives up the receiver's, and ignores the responses to its earlier requests.
 //   - A node grants a permit only while none of its rounds runs in the scope.
 //   - The earliest ticket goes first, so no node starves and no two nodes wait for each other.
-//   - A turn also needs the permits of the replicas that the bucket's last migration has removed, because their
-//     rounds may still run.
+//   - A turn needs the permits of the members of the newest route that this node has seen. It also needs those of
+//     the members that the route has last lost, because their rounds may still run.
 //   - A round waits for the nodes that [peers.View.AwaitsRounds] selects, and for one that has taken the turn while
 //     it was slow (bucket.slowGrantee). It does not wait for a node whose last response timed out.
 //   - Nothing is persisted. A new process holds no permits.

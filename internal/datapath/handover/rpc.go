@@ -70,9 +70,11 @@ type outboundRequest struct {
 
 func (c *claim) newRequest(to unkai.NodeID) *outboundRequest {
 	cfg := &c.bucket.table.cfg
-	farthest := distance.Farthest(c.route.Members, quorum.FirstN(len(c.route.Members)), cfg.Network.RoundTrip)
+	route := c.bucket.route
+	farthest := distance.Farthest(route.Members, quorum.FirstN(len(route.Members)), cfg.Network.RoundTrip)
+	farthest = max(farthest, cfg.Network.RoundTrip(to)) // It may be a former replica
 	timeout := cfg.Timeout
-	if to == c.bucket.slowGrantee && !cfg.Peers.Load().AwaitsRounds(c.route, to) {
+	if to == c.bucket.slowGrantee && !cfg.Peers.Load().AwaitsRounds(route, to) {
 		timeout /= slowTimeoutDivisor
 	}
 	r := &outboundRequest{claim: c, to: to}

@@ -116,6 +116,22 @@ func TestTimeoutOfRequest(t *testing.T) {
 	}
 }
 
+// The timeout of a request to a former replica includes the distance to that node.
+func TestTimeoutCoversFormerReplica(t *testing.T) {
+	const roundTrip = 10 * time.Millisecond
+	c := newCluster(t)
+	c.tables[1].cfg.Network = endpoint{peertest.New(peertest.Node{RoundTrip: roundTrip}, 3), c, 1}
+	c.tables[1].buckets[0].observeRoute(routeOf(1, 2, 3))
+	c.route = routeOf(1)
+	c.startRound(1)
+	if want := time.Second + timeoutRoundTrips*roundTrip; c.timeouts[3] != want {
+		t.Errorf("got %v, want %v", c.timeouts[3], want)
+	}
+	if c.deliverAll(); c.calls != 2 {
+		t.Errorf("got %d requests, want one to each former replica", c.calls)
+	}
+}
+
 func FuzzMessage(f *testing.F) {
 	f.Add(message{bucket: 3, ticket: ticket{9, 1}, scope: scope{5, "a"}}.encode())
 	f.Fuzz(func(t *testing.T, body []byte) {

@@ -81,7 +81,7 @@ func (t *Table) Acquire(turn *Turn, top *topology.View, place topology.Place, w 
 		return false, ErrClosed
 	}
 	b.observeRoute(place.Route)
-	c := b.findClaim(s, place.Route)
+	c := b.findClaim(s)
 	c.drawTicket()
 	isReady, isContested := c.collectPermits(true /* shouldRetry */, &out)
 	if isReady && len(c.waiting) == 0 && !c.mustYield() {
@@ -162,7 +162,7 @@ func (t *Table) prefetchPermits(b *bucket) {
 		}
 		var out effects
 		b.mu.Lock()
-		c := b.findClaim(layout.scopeOf(home), route)
+		c := b.findClaim(layout.scopeOf(home))
 		c.drawTicket()
 		c.collectPermits(true /* shouldRetry */, &out)
 		b.unlockAndRun(&out)

@@ -32,7 +32,7 @@ func TestRoundsOfTwoNodesNeverOverlap(t *testing.T) {
 }
 
 // A replica's rounds can outlast the migration that removes it. The other replicas wait for them, whichever node has
-// received their last permit, and also if they have restarted since they granted one.
+// received their last permit, and also if they have restarted between that grant and the migration.
 func TestRoundsNeverOverlapWithFormerReplica(t *testing.T) {
 	const leaver = 1
 	before := threeNodes(t, 16)
@@ -250,6 +250,30 @@ func TestRoundWaitsForFormerReplica(t *testing.T) {
 		t.Errorf("got %d requests, want 2 for the first round of each node", c.calls)
 	}
 	c.expectRunning(c.startRound(2), true)
+}
+
+// A round needs the permits of the newest route that its node has seen, whatever route the round has. A later route
+// with the same members, as after a flush, does not release it from the former replicas.
+func TestTurnFollowsNewestRoute(t *testing.T) {
+	routeAt := func(epoch unkai.Epoch, members ...unkai.NodeID) *topology.Route {
+		route := routeOf(members...)
+		route.Epoch = epoch
+		return route
+	}
+	oldest, before, after, flushed := routeAt(1, 1), routeAt(2, 1, 3), routeAt(3, 1, 2), routeAt(4, 1, 2)
+	for _, routes := range [][]*topology.Route{{before, after, flushed}, {before, after, oldest}} {
+		for _, rival := range []unkai.NodeID{2, 3} {
+			c := newCluster(t)
+			c.route = routeOf(2, 3) // Node 1 grants no permit
+			running := c.expectRunning(c.startRound(rival), true)
+			for _, c.route = range routes {
+				c.tables[1].buckets[0].observeRoute(c.route)
+			}
+			r := c.expectRunning(c.startRound(1), false)
+			running.Release()
+			c.expectRunning(r, true)
+		}
+	}
 }
 
 // Close waits for running and waiting rounds, unless its context ends.
