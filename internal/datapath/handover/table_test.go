@@ -48,12 +48,12 @@ func TestRoundsNeverOverlapWithFormerReplica(t *testing.T) {
 			node := pickReplica()
 			hasRound := slices.ContainsFunc(rounds, func(r *round) bool { return r.node == node })
 			isIdle := !hasRound && c.countMessages() == 0 && len(c.tables[node].buckets[0].deferred) == 0
-			isLeaverRunning := slices.ContainsFunc(rounds, func(r *round) bool { return r.node == leaver && r.isRunning })
+			runsOnLeaver := func(r *round) bool { return r.node == leaver && r.isRunning }
 			switch {
 			case c.top.Epoch == after.Epoch:
 			case isIdle:
 				c.restart(node)
-			case isLeaverRunning:
+			case slices.ContainsFunc(rounds, runsOnLeaver):
 				c.top, c.route = after, after.Route(0)
 			}
 			return c.startRound(pickReplica())
