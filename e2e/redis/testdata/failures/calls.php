@@ -46,6 +46,9 @@ report('phpredis zRange', fn () => $redis->zRange('php:z', 0, -1));
 report('phpredis zScan', fn () => $redis->zScan('php:z', $cursor));
 report('phpredis call after zScan', fn () => $redis->echo('first') === 'first');
 report('phpredis never returns an earlier reply', function () use ($redis) {
+    // If the connection closes right after phpredis has sent the request, phpredis reconnects and
+    // waits for a reply without resending the request. Only the read timeout ends that wait.
+    $redis->setOption(Redis::OPT_READ_TIMEOUT, 5);
     try {
         return $redis->echo('second') === 'second';
     } catch (RedisException) { // It may notice the closed connection only now
