@@ -157,7 +157,7 @@ func TestOneRequestIsAlwaysAdmitted(t *testing.T) {
 		want                           bool
 	}{
 		{0, 0, 0, MaxBodyLen, true}, {1, 1, 0, MaxBodyLen, false}, {1, 1, 0, MaxBodyLen - 1, true},
-		{maxOpenRequests - 1, 0, 0, 0, true}, {maxOpenRequests, 0, 0, 0, false},
+		{maxCalls - 1, 0, 0, 0, true}, {maxCalls, 0, 0, 0, false},
 		{0, 0, maxQueuedBytes, 0, true}, {0, 0, maxQueuedBytes + 1, 0, false},
 	} {
 		i := &inbound{open: c.open}

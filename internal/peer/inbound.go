@@ -7,10 +7,13 @@ import (
 )
 
 // At these limits on unfinished requests, a connection stops reading (backpressure).
-// Each open request holds its body in memory.
 const (
-	maxOpenRequests     = 1024
+	// Each open request holds its body in memory.
 	maxOpenRequestBytes = MaxBodyLen
+	// A connection admits one open request for this many bytes of its queue limit. Unless the process has little
+	// memory, it therefore admits all calls that its peer may have in flight. With a lower limit, a slow disk would
+	// leave requests unread. Probes would wait behind them, and a healthy link would appear slow.
+	queueBytesPerRequest = maxQueuedBytes / maxCalls
 )
 
 // errStalled rejects the requests beyond those limits; see Config.IsStalled.
@@ -187,7 +190,8 @@ func (i *inbound) hasCapacity(bytes int) bool {
 	if i.queueLimit < maxQueuedBytes { // The process has little memory
 		maxBytes = i.queueLimit
 	}
-	isBelowLimits := i.open < maxOpenRequests && i.openBytes+bytes <= maxBytes
+	maxRequests := i.queueLimit / queueBytesPerRequest
+	isBelowLimits := i.open < maxRequests && i.openBytes+bytes <= maxBytes
 	return !i.isQueueFull(0) && (i.open == 0 || isBelowLimits)
 }
 

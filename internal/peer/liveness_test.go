@@ -150,15 +150,18 @@ func TestReconnecting(t *testing.T) {
 // Unread requests do not accumulate without limit, and backpressure is not mistaken for a failure.
 func TestBackPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const maxServed, maxCalls = 1024, 16 << 10
+		// Only calls that have timed out can take the receiver beyond its limit.
+		const maxCalls, abandoned = peer.MaxCalls, peer.MaxCalls - 1024
 		pending := make(chan *peer.Request, maxCalls)
 		n := newPipeNetwork()
 		a := startOnHost(t, n.addHost("a"), 1, nil)
 		b := startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{
 			peer.MsgOperations: handlerFunc(func(req *peer.Request) { pending <- req }),
 			peer.MsgBucketRPC:  handlerFunc(func(req *peer.Request) { pending <- req }),
+			peer.MsgReplica:    handlerFunc(func(*peer.Request) {}),
 		})
 		a.SetAddr(2, "b")
+		leaveRequestsOpen(a, abandoned)
 		done := make(callChan, maxCalls+1)
 		for range maxCalls + 1 {
 			a.Call(2, &peer.Call{Kind: peer.MsgOperations, Body: make([]byte, 100), Timeout: time.Minute, Done: done})
@@ -167,7 +170,7 @@ func TestBackPressure(t *testing.T) {
 			t.Fatalf("call above the limit: got %v, want ErrBusy", c.Err)
 		}
 		time.Sleep(10*time.Second + 3*time.Millisecond) // Between two ticks
-		if len(pending) != maxServed || b.Stats().Served != maxServed || !a.IsAlive(2) || a.Stats().Connects != 1 {
+		if len(pending) != maxCalls-abandoned || b.Stats().Served != maxCalls || !a.IsAlive(2) || a.Stats().Connects != 1 {
 			t.Fatalf("%d requests are open, alive %v, %+v", len(pending), a.IsAlive(2), a.Stats())
 		}
 		startedAt := time.Now()
@@ -197,8 +200,8 @@ func TestBackPressure(t *testing.T) {
 			a.Call(2, &peer.Call{Kind: peer.MsgBucketRPC, Body: make([]byte, 20<<20), Timeout: time.Minute, Done: bulk})
 			synctest.Wait()
 		}
-		if s := b.Stats(); s.Served != maxCalls+3 || len(bulk) != 2 {
-			t.Errorf("%d large calls are open, %d were rejected", s.Served-maxCalls, len(bulk))
+		if s := b.Stats(); s.Served != abandoned+maxCalls+3 || len(bulk) != 2 {
+			t.Errorf("%d large calls are open, %d were rejected", s.Served-abandoned-maxCalls, len(bulk))
 		}
 		for range 6 {
 			req := <-pending

@@ -30,9 +30,37 @@ func connectToHungNode(t *testing.T) *peer.Transport {
 	return a
 }
 
+// leaveRequestsOpen sends replica requests that node 2 never completes, and waits until the calls have timed out.
+func leaveRequestsOpen(a *peer.Transport, count int) {
+	done := make(callChan, count)
+	for range count {
+		a.Call(2, &peer.Call{Kind: peer.MsgReplica, Timeout: 100 * time.Millisecond, Done: done})
+	}
+	for range count {
+		<-done
+	}
+}
+
+// A slow disk keeps many writes open. A probe that waited behind them would make the link appear slow.
+func TestOpenRequestsDelayNoOtherCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, done := connectToHungNode(t), make(callChan, peer.MaxCalls-1)
+		for range cap(done) {
+			a.Call(2, &peer.Call{Kind: peer.MsgReplica, Body: make([]byte, 100), Timeout: time.Minute, Done: done})
+		}
+		startedAt := time.Now()
+		_, err := callSync(a, 2, peer.MsgControl, "status", time.Minute)
+		if waited := time.Since(startedAt); err != nil || waited != 0 {
+			t.Errorf("the call returned %v after %v", err, waited)
+		}
+	})
+}
+
 func TestHungNodeServesControlRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, done := connectToHungNode(t), make(callChan, 2000)
+		a := connectToHungNode(t)
+		leaveRequestsOpen(a, peer.MaxCalls)
+		done := make(callChan, 1000)
 		for range cap(done) {
 			a.Call(2, &peer.Call{Kind: peer.MsgReplica, Timeout: time.Minute, Done: done})
 		}
