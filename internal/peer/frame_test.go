@@ -160,12 +160,22 @@ func TestOneRequestIsAlwaysAdmitted(t *testing.T) {
 		{maxCalls - 1, 0, 0, 0, true}, {maxCalls, 0, 0, 0, false},
 		{0, 0, maxQueuedBytes, 0, true}, {0, 0, maxQueuedBytes + 1, 0, false},
 	} {
-		i := &inbound{open: c.open}
+		i := &inbound{transport: new(Transport), open: c.open}
 		i.openBytes = c.openBytes
 		i.queuedBytes = c.waiting
 		i.queueLimit = maxQueuedBytes
 		if got := i.hasCapacity(c.more); got != c.want {
 			t.Errorf("%+v: %v", c, got)
+		}
+	}
+}
+
+func TestLittleMemoryAdmitsFewerRequests(t *testing.T) {
+	for open, want := range map[int]bool{6143: true, 6144: false} {
+		i := &inbound{transport: new(Transport), open: open}
+		i.queueLimit = minQueuedBytes
+		if got := i.hasCapacity(0); got != want {
+			t.Errorf("with %d open requests: got %v", open, got)
 		}
 	}
 }

@@ -14,6 +14,9 @@ const (
 	// memory, it therefore admits all calls that its peer may have in flight. With a lower limit, a slow disk would
 	// leave requests unread. Probes would wait behind them, and a healthy link would appear slow.
 	queueBytesPerRequest = maxQueuedBytes / maxCalls
+	// A stalled node admits fewer. Its open reads and prepares hold values until the disk recovers, and no byte
+	// limit counts those.
+	maxOpenWhileStalled = 1024
 )
 
 // errStalled rejects the requests beyond those limits; see Config.IsStalled.
@@ -191,6 +194,9 @@ func (i *inbound) hasCapacity(bytes int) bool {
 		maxBytes = i.queueLimit
 	}
 	maxRequests := i.queueLimit / queueBytesPerRequest
+	if i.open >= maxOpenWhileStalled && i.transport.isStalled() {
+		maxRequests = maxOpenWhileStalled
+	}
 	isBelowLimits := i.open < maxRequests && i.openBytes+bytes <= maxBytes
 	return !i.isQueueFull(0) && (i.open == 0 || isBelowLimits)
 }

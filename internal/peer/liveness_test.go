@@ -150,7 +150,7 @@ func TestReconnecting(t *testing.T) {
 // Unread requests do not accumulate without limit, and backpressure is not mistaken for a failure.
 func TestBackPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// Only calls that have timed out can take the receiver beyond its limit.
+		// The receiver admits as many requests as the caller may send, so some calls must time out first.
 		const maxCalls, abandoned = peer.MaxCalls, peer.MaxCalls - 1024
 		pending := make(chan *peer.Request, maxCalls)
 		n := newPipeNetwork()

@@ -73,6 +73,20 @@ func TestHungNodeServesControlRequests(t *testing.T) {
 	})
 }
 
+func TestStalledNodeKeepsFewRequestsOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, done := connectToHungNode(t), make(callChan, 2000)
+		time.Sleep(2 * time.Second) // The node is then stalled
+		for range cap(done) {
+			a.Call(2, &peer.Call{Kind: peer.MsgReplica, Timeout: time.Minute, Done: done})
+		}
+		synctest.Wait()
+		if open := cap(done) - len(done); open != 1024 {
+			t.Errorf("%d requests are open, want 1024", open)
+		}
+	})
+}
+
 func TestOptionalCallsAreBounded(t *testing.T) {
 	for size, want := range map[int]int{10: 64, 100 << 10: 3} {
 		synctest.Test(t, func(t *testing.T) {
