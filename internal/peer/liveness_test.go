@@ -170,7 +170,8 @@ func TestBackPressure(t *testing.T) {
 			t.Fatalf("call above the limit: got %v, want ErrBusy", c.Err)
 		}
 		time.Sleep(10*time.Second + 3*time.Millisecond) // Between two ticks
-		if len(pending) != maxCalls-abandoned || b.Stats().Served != maxCalls || !a.IsAlive(2) || a.Stats().Connects != 1 {
+		isAtLimit := len(pending) == maxCalls-abandoned && b.Stats().Served == maxCalls
+		if !isAtLimit || !a.IsAlive(2) || a.Stats().Connects != 1 {
 			t.Fatalf("%d requests are open, alive %v, %+v", len(pending), a.IsAlive(2), a.Stats())
 		}
 		startedAt := time.Now()
