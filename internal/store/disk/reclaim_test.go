@@ -177,7 +177,11 @@ func TestRewriteStepDoesNotStarveLevel0(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if m := s.e.db.Metrics(); g.created.Load() == 1 && m.Compact.NumInProgress < 2 {
-		t.Errorf("level 0 has %d sublevels, and no compaction has started for it", m.Levels[0].Sublevels)
-	}
+	// Pebble's scheduler starts a compaction that has had to wait on its own goroutine, after the flush has returned.
+	eventually(t, func() error {
+		if m := s.e.db.Metrics(); g.created.Load() == 1 && m.Compact.NumInProgress < 2 {
+			return fmt.Errorf("level 0 has %d sublevels, and no compaction has started for it", m.Levels[0].Sublevels)
+		}
+		return nil
+	})
 }
