@@ -243,7 +243,7 @@ func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isConte
 	return isReady, isContested
 }
 
-// findPermit returns the entry for a node. A new entry replaces those that collectPermits no longer needs.
+// findPermit returns the entry for a node. When it adds one, it drops the entries that fail needsPermit.
 func (c *claim) findPermit(id unkai.NodeID) *permit {
 	for i := range c.permits {
 		if c.permits[i].from == id {
