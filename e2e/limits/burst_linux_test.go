@@ -71,8 +71,11 @@ func occupyCPUs(t *testing.T) {
 }
 
 // A burst can make a node slow, and its keys then fail over. That may reject writes, but leaves none in doubt.
+//
+// The test sets the CPU shortage itself. With the race detector as well, a node stays silent for longer than the
+// failure detector's timeout. A peer then closes the connection as if the node had died.
 func TestBurstLeavesNoWriteInDoubt(t *testing.T) {
-	harness.RequireFullTier(t)
+	harness.RequireIdleMachine(t)
 	for _, nodes := range []int{3, 5, 7, 12} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			c := &harness.Cluster{T: t, UseDefaultTimeout: true}
