@@ -11,8 +11,8 @@ const (
 	// Each open request holds its body in memory.
 	maxOpenRequestBytes = MaxBodyLen
 	// A connection admits one open request for this many bytes of its queue limit. Unless the process has little
-	// memory, it therefore admits all calls that its peer may have in flight. With a lower limit, a slow disk would
-	// leave requests unread. Probes would wait behind them, and a healthy link would appear slow.
+	// memory, the resulting count equals maxCalls. With a lower count, a slow disk would leave small requests unread.
+	// Probes would wait behind them, and a healthy link would appear slow.
 	queueBytesPerRequest = maxQueuedBytes / maxCalls
 	// A stalled node admits fewer. Its open reads and prepares hold values until the disk recovers, and no byte
 	// limit counts those.

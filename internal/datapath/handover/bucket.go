@@ -243,7 +243,7 @@ func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isConte
 	return isReady, isContested
 }
 
-// findPermit returns the entry for a node. When it adds one, it drops the entries that fail needsPermit.
+// findPermit returns the entry for a node. When it adds one, it drops those of nodes that no longer run rounds.
 func (c *claim) findPermit(id unkai.NodeID) *permit {
 	for i := range c.permits {
 		if c.permits[i].from == id {
