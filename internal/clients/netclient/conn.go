@@ -60,7 +60,9 @@ type conn struct {
 	ctx    context.Context // Ends when the connection fails; its cause is the failure
 	cancel context.CancelCauseFunc
 
-	isReady atomic.Bool // The handshake has succeeded
+	startedAt time.Time
+	readyAt   time.Time   // Valid once isReady is set
+	isReady   atomic.Bool // The handshake has succeeded
 
 	mu     sync.Mutex // Guards the fields below
 	queued []*request // Not yet encoded, oldest first
@@ -72,7 +74,7 @@ type conn struct {
 }
 
 func startConn(n *node) *conn {
-	c := &conn{node: n, slots: make(chan struct{}, maxRequests), wake: wait.NewSignal()}
+	c := &conn{node: n, slots: make(chan struct{}, maxRequests), wake: wait.NewSignal(), startedAt: time.Now()}
 	c.ctx, c.cancel = context.WithCancelCause(n.ctx)
 	if !n.client.startGoroutine(c.run) {
 		c.cancel(errClosed)
@@ -176,6 +178,7 @@ func (c *conn) connectAndServe() error {
 		err = c.node.acceptServer(r.server)
 	}
 	if err == nil {
+		c.readyAt = time.Now()
 		c.isReady.Store(true)
 		wg.Go(func() { c.writeRequests(nc, &r.server) })
 		err = c.readReplies(r)
@@ -300,6 +303,15 @@ func (c *conn) measureStall(now time.Time) time.Duration {
 		c.oldest, c.oldestSince = first, now
 	}
 	return now.Sub(c.oldestSince)
+}
+
+// hasOvertaken reports whether c started no earlier than other, and has long been ready while other is
+// still being opened. A slow server gets more time, in proportion to the time that it needed for c.
+func (c *conn) hasOvertaken(other *conn, now time.Time) bool {
+	if !c.isReady.Load() || other.isReady.Load() || c.startedAt.Before(other.startedAt) {
+		return false
+	}
+	return now.Sub(c.readyAt) > probeTimeout+c.readyAt.Sub(c.startedAt)
 }
 
 // failQueued fails the requests that have not been sent, so that their callers try another node.

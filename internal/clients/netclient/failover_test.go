@@ -61,7 +61,12 @@ func TestDiscoveredServerMustIdentifyItselfBeforeLogin(t *testing.T) {
 }
 
 func TestSilentConnectionsAreReplacedTogether(t *testing.T) {
-	for _, outage := range []time.Duration{0, 3 * time.Second, 9 * time.Second, time.Minute} {
+	outages := []time.Duration{0, 3 * time.Second, 9 * time.Second, time.Minute}
+	// These outages end just after a request has timed out, while the next one opens a connection.
+	for late := time.Duration(0); late < time.Second; late += 100 * time.Millisecond {
+		outages = append(outages, 10*time.Second+late)
+	}
+	for _, outage := range outages {
 		for _, first := range []unkai.Kind{unkai.Get, unkai.Delete} {
 			synctest.Test(t, func(t *testing.T) {
 				f := &fakeCluster{replies: map[string][]string{"a:1": {"NF"}, "b:1": {"NF"}, "c:1": {"NF"}}, paused: map[string]bool{}}

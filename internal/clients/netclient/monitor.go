@@ -107,6 +107,18 @@ func (n *node) closeIdleConns() {
 	n.visitConns(func(_ lane, c *conn) { c.closeIfIdle() })
 }
 
+// closeOvertakenConns closes the connections that the control connection has overtaken; see
+// [conn.hasOvertaken]. Such a connection was opened during an outage, and may lead to an old address.
+// It has sent no request, so its callers can retry theirs.
+func (n *node) closeOvertakenConns() {
+	control, now := n.pickConn(controlLane), time.Now()
+	n.visitConns(func(_ lane, c *conn) {
+		if control.hasOvertaken(c, now) {
+			c.cancel(errConnReplaced)
+		}
+	})
+}
+
 // replaceDeadConns tells dead connections from a slow server. If a new connection works and the
 // control connection still does not, it closes all the node's connections of that age.
 func (n *node) replaceDeadConns() {
@@ -150,10 +162,14 @@ func (n *node) probe() {
 			n.client.startGoroutine(n.replaceDeadConns)
 		}
 	}
-	v := n.client.view.Load()
-	if err == nil || errors.Is(err, errConnReplaced) {
+	if err == nil {
+		n.closeOvertakenConns()
 		return
 	}
+	if errors.Is(err, errConnReplaced) {
+		return
+	}
+	v := n.client.view.Load()
 	canFailOver := slices.ContainsFunc(v.nodes, func(other *node) bool { return other != n && other.isUp() })
 	if !canFailOver {
 		return
