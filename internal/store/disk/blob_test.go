@@ -82,11 +82,22 @@ func (s *blobStore) deleteKeys(keys []string) {
 	}
 }
 
+// compactAll moves all data to the last level. One call of Compact may not suffice, because it chooses its
+// levels when it begins. An automatic compaction can then fill the last level, and the rest lands above it.
 func (s *blobStore) compactAll() {
 	s.t.Helper()
-	if err := s.e.db.Compact(s.t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
-		s.t.Fatal(err)
-	}
+	eventually(s.t, func() error {
+		if err := s.e.db.Compact(s.t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+			s.t.Fatal(err)
+		}
+		levels := &s.e.db.Metrics().Levels
+		for level := range bottomLevel {
+			if n := levels[level].TablesCount; n > 0 {
+				return fmt.Errorf("level %d has %d SSTables", level, n)
+			}
+		}
+		return nil
+	})
 }
 
 // restart closes the store, runs change and opens the store again.
