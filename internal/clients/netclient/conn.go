@@ -305,13 +305,18 @@ func (c *conn) measureStall(now time.Time) time.Duration {
 	return now.Sub(c.oldestSince)
 }
 
-// hasOvertaken reports whether c started no earlier than other, and has long been ready while other is
-// still being opened. A slow server gets more time, in proportion to the time that it needed for c.
-func (c *conn) hasOvertaken(other *conn, now time.Time) bool {
-	if !c.isReady.Load() || other.isReady.Load() || c.startedAt.Before(other.startedAt) {
-		return false
+// closeIfOvertaken closes c if it is still being opened, while other started no earlier and has been ready for
+// longer than [gracePeriod]. Such a connection may have been opened during an outage, to an old address.
+// It has sent no request, so its requests are safe to retry.
+func (c *conn) closeIfOvertaken(other *conn, now time.Time) {
+	c.mu.Lock() // If c becomes ready after the check, the lock keeps its writer from sending
+	defer c.mu.Unlock()
+	if c.isReady.Load() || !other.isReady.Load() || other.startedAt.Before(c.startedAt) {
+		return
 	}
-	return now.Sub(c.readyAt) > probeTimeout+c.readyAt.Sub(c.startedAt)
+	if now.Sub(other.readyAt) > gracePeriod(other.readyAt.Sub(other.startedAt)) {
+		c.cancel(errConnReplaced)
+	}
 }
 
 // failQueued fails the requests that have not been sent, so that their callers try another node.

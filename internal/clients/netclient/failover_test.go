@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/routes"
 )
 
@@ -107,6 +108,52 @@ func TestSilentConnectionsAreReplacedTogether(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// The write opens the first connection. The probes open the later ones, which are ready earlier.
+func TestWriteOutlastsASlowLogin(t *testing.T) {
+	const firstLogin = 3500 * time.Millisecond
+	for name, test := range map[string]struct {
+		laterLogin     time.Duration
+		disableRetries bool
+		wantAbandoned  int32
+	}{
+		"all logins are slow":           {laterLogin: 1500 * time.Millisecond},
+		"one login is slow":             {wantAbandoned: 1},
+		"one login is slow, no retries": {disableRetries: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := &fakeCluster{replies: map[string][]string{"a:1": {"HD"}}, paused: map[string]bool{}}
+				var dials, abandoned atomic.Int32
+				dial := func(ctx context.Context, addr string) (net.Conn, error) {
+					login := test.laterLogin
+					if dials.Add(1) == 1 {
+						login = firstLogin
+					}
+					if err := wait.Sleep(ctx, login); err != nil {
+						abandoned.Add(1)
+						return nil, err
+					}
+					return f.dial(ctx, addr)
+				}
+				c := New(Config{
+					Addrs: []string{"a:1"}, Dial: dial, DisableRouting: true, DisableRetries: test.disableRetries,
+				})
+				defer func() { _ = c.Close() }()
+				res := runOp(t.Context(), c, unkai.Delete)
+				if got := f.takeReceived(); res.Status != unkai.OK || got != "a:1" {
+					t.Errorf("status %d (%v) from %q", res.Status, res.Err, got)
+				}
+				if dials.Load() < 2 {
+					t.Error("no probe opened a newer connection")
+				}
+				if got := abandoned.Load(); got != test.wantAbandoned {
+					t.Errorf("the client abandoned %d logins, want %d", got, test.wantAbandoned)
+				}
+			})
+		})
 	}
 }
 

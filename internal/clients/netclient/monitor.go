@@ -107,16 +107,18 @@ func (n *node) closeIdleConns() {
 	n.visitConns(func(_ lane, c *conn) { c.closeIfIdle() })
 }
 
+// gracePeriod returns how long an older connection may stay silent after a newer one, which took openTime to
+// open, has shown that the server responds. A slow server gets more time.
+func gracePeriod(openTime time.Duration) time.Duration { return probeTimeout + openTime }
+
 // closeOvertakenConns closes the connections that the control connection has overtaken; see
-// [conn.hasOvertaken]. Such a connection was opened during an outage, and may lead to an old address.
-// It has sent no request, so its callers can retry theirs.
+// [conn.closeIfOvertaken].
 func (n *node) closeOvertakenConns() {
+	if n.client.cfg.DisableRetries {
+		return // The requests would fail, although their connection may only be slow
+	}
 	control, now := n.pickConn(controlLane), time.Now()
-	n.visitConns(func(_ lane, c *conn) {
-		if control.hasOvertaken(c, now) {
-			c.cancel(errConnReplaced)
-		}
-	})
+	n.visitConns(func(_ lane, c *conn) { c.closeIfOvertaken(control, now) })
 }
 
 // replaceDeadConns tells dead connections from a slow server. If a new connection works and the
@@ -137,7 +139,7 @@ func (n *node) replaceDeadConns() {
 	if !responds(fresh, redialTimeout) {
 		return
 	}
-	if !responds(control, probeTimeout+time.Since(start)) { // A slow server gets more time
+	if !responds(control, gracePeriod(time.Since(start))) {
 		for _, c := range old {
 			c.cancel(errConnReplaced)
 		}
