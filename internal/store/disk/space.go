@@ -246,5 +246,6 @@ func defaultReserve(fs vfs.FS, dir string) uint64 {
 }
 
 // SetFilesMissing makes the engine reject all writes as if it were full, because a restart would not find them. The
-// engine keeps serving reads from its open files, which may be the last copy.
+// engine keeps serving reads from its memtables and open files, which may be the last copy. Pebble opens a file at
+// its first read, so the records in the other files are lost, and reads report them as corrupt.
 func (e *Engine) SetFilesMissing(areMissing bool) { e.space.areFilesMissing.Store(areMissing) }
