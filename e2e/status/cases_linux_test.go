@@ -1,6 +1,7 @@
 package status
 
 import (
+	"errors"
 	"net/http"
 	"os"
 	"os/exec"
@@ -73,21 +74,68 @@ func TestSlowDisksFailOnlyWrites(t *testing.T) {
 	}
 }
 
+// awaitSSTable waits until a node has flushed a memtable.
+func (s *site) awaitSSTable(node int) {
+	s.t.Helper()
+	harness.Eventually(s.t, "the node has an SSTable", func() error {
+		tables, err := filepath.Glob(filepath.Join(s.dataDir(node), "store", "*.sst"))
+		if err == nil && len(tables) == 0 {
+			return os.ErrNotExist
+		}
+		return err
+	})
+}
+
+// deleteDataFiles empties a data directory. It moves the files first, so that the node cannot change them meanwhile.
+func (s *site) deleteDataFiles(node int) {
+	s.t.Helper()
+	dir := s.dataDir(node)
+	moved := dir + ".moved"
+	if err := errors.Join(os.Rename(dir, moved), os.Mkdir(dir, 0o700), os.RemoveAll(moved)); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
 func TestDeletedDataDirectories(t *testing.T) {
 	s := startSite(t)
-	harness.MustRunProgram(t, "find", s.dataDir(1), "-mindepth", "1", "-delete")
+	s.awaitSSTable(1)
+	s.awaitSSTable(2)
+	s.deleteDataFiles(1)
 	s.expectUnsafeRestart("")
 	s.expectUnsafeRestart("could not start again", "--node", s.ip(1))
 	s.awaitFinding("files_missing", "is missing")
 	s.expectUnsafeRestart("no quorum without", "--node", s.ip(0))
 	s.awaitClients()
 
-	harness.MustRunProgram(t, "find", s.dataDir(2), "-mindepth", "1", "-delete")
+	s.deleteDataFiles(2)
 	s.awaitFinding("requests_failing", "writes")
 	if err := s.findClient("reads through HAProxy").firstError(time.Now().Add(-settleTime)); err != nil {
 		t.Error(err)
 	}
-	if code, _, reason := s.run("backup", "--prefix", "stored", filepath.Join(t.TempDir(), "backup")); code != 0 {
+
+	// A file that no read had opened is gone, so a backup may be incomplete. The last remedy must always work.
+	s.servers[1].Kill(t)
+	s.servers[2].Kill(t)
+	if code, _, reason := s.run("recover", "--yes", "--lost", s.ip(1)+":11011,"+s.ip(2)+":11011"); code != 0 {
+		t.Fatalf("the recovery fails: %s", reason)
+	}
+	for i := range storedKeys {
+		if _, value, reason := s.run("get", storedKey(i)); strings.TrimSpace(value) != strings.Repeat("v", valueBytes) {
+			t.Errorf("%s has %d bytes after the recovery: %s", storedKey(i), len(value), reason)
+		}
+	}
+}
+
+// No client writes here, so the keys stay in the memtables, which the nodes can still read.
+func TestBackupReadsNodesWithDeletedDirectories(t *testing.T) {
+	s := newSite(t)
+	s.startServers()
+	s.storeKeys()
+	for _, node := range []int{1, 2} {
+		s.deleteDataFiles(node)
+		s.awaitFinding("files_missing", s.dataDir(node))
+	}
+	if code, _, reason := s.run("backup", filepath.Join(t.TempDir(), "backup")); code != 0 {
 		t.Errorf("the remedy fails: %s", reason)
 	}
 }
