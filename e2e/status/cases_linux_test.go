@@ -86,7 +86,7 @@ func (s *site) awaitSSTable(node int) {
 	})
 }
 
-// deleteDataFiles empties a data directory. It moves the files first, so that the node cannot change them meanwhile.
+// deleteDataFiles empties a data directory. It moves the files first, because the node changes them concurrently.
 func (s *site) deleteDataFiles(node int) {
 	s.t.Helper()
 	dir := s.dataDir(node)
