@@ -1,6 +1,7 @@
 package status
 
 import (
+	"encoding/json"
 	"errors"
 	"net/http"
 	"os"
@@ -96,6 +97,19 @@ func (s *site) deleteDataFiles(node int) {
 	}
 }
 
+// backUpStoredKeys returns the exit code of a backup, the number of its keys and its error message.
+func (s *site) backUpStoredKeys() (code, keys int, reason string) {
+	s.t.Helper()
+	code, out, reason := s.run("backup", "--json", "--prefix", "stored", filepath.Join(s.t.TempDir(), "backup"))
+	var report struct {
+		Keys int `json:"keys"`
+	}
+	if err := json.Unmarshal([]byte(out), &report); err != nil {
+		s.t.Fatalf("the backup prints %q (%v): %s", out, err, reason)
+	}
+	return code, report.Keys, reason
+}
+
 func TestDeletedDataDirectories(t *testing.T) {
 	s := startSite(t)
 	s.awaitSSTable(1)
@@ -113,7 +127,13 @@ func TestDeletedDataDirectories(t *testing.T) {
 		t.Error(err)
 	}
 
-	// A file that no read had opened is gone, so a backup may be incomplete. The last remedy must always work.
+	// A file that no read had opened is gone. The backup must then fail, and the recovery must always work.
+	code, keys, reason := s.backUpStoredKeys()
+	isComplete := code == 0 && keys == storedKeys
+	admitsGaps := code == 1 && strings.Contains(reason, "incomplete")
+	if !isComplete && !admitsGaps {
+		t.Errorf("the backup has %d keys, and exits with %d: %s", keys, code, reason)
+	}
 	s.servers[1].Kill(t)
 	s.servers[2].Kill(t)
 	if code, _, reason := s.run("recover", "--yes", "--lost", s.ip(1)+":11011,"+s.ip(2)+":11011"); code != 0 {
@@ -135,8 +155,8 @@ func TestBackupReadsNodesWithDeletedDirectories(t *testing.T) {
 		s.deleteDataFiles(node)
 		s.awaitFinding("files_missing", s.dataDir(node))
 	}
-	if code, _, reason := s.run("backup", filepath.Join(t.TempDir(), "backup")); code != 0 {
-		t.Errorf("the remedy fails: %s", reason)
+	if code, keys, reason := s.backUpStoredKeys(); code != 0 || keys != storedKeys {
+		t.Errorf("the backup has %d keys, and exits with %d: %s", keys, code, reason)
 	}
 }
 
