@@ -80,7 +80,7 @@ func (c counterCluster) switchNodes(program string, nodes ...int) {
 func TestCountersInPartitionsAcrossReleases(t *testing.T) {
 	t.Parallel()
 	harness.RequireFullTier(t)
-	release.ForEach(t, release.LastLevel9, func(t *testing.T, old string) {
+	release.ForEach(t, release.LastWithoutCounterMarks, func(t *testing.T, old string) {
 		c := counterCluster{cartCluster{&harness.Cluster{T: t, Flags: []string{"--buckets", "64"}}}, netns.New(t, 4)}
 		for i := range 4 {
 			c.Members = append(c.Members, c.network.NewMember(t, i))

@@ -29,6 +29,7 @@ var All = []string{
 	"f6c33492dbd54651677fd57479636e2bf20fbaf8", // 0.5.0
 	"6210e2c4e05346a3b0a5390a935f67ed03e559c4", // 0.6.0
 	"5ec4b9eb37c16b39ee68ee362eb10a1c150f7425", // 0.7.0
+	"d51ce0e8fda7a55938cd88781052ca9889f98402", // 0.8.0
 }
 
 // These lists select releases from All. LastLevelN has one element, the last release with feature level N.
@@ -49,8 +50,8 @@ var (
 	LastLevel8 = All[7:8]
 	// LastWithBackupDigests updates a backup by the digests of Merkle trees.
 	LastWithBackupDigests = All[8:9]
-	// LastLevel9 adds up counters with different first values.
-	LastLevel9 = All[8:9]
+	// LastWithoutCounterMarks adds up counters with different first values.
+	LastWithoutCounterMarks = All[8:9]
 	// ForMixedClusters are tested in one cluster with nodes of this version.
 	ForMixedClusters = []string{All[0], All[len(All)-1]}
 )
