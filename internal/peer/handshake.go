@@ -28,6 +28,7 @@ import (
 //   - 10 marks a release that supports feature level 7.
 //   - 11 adds MsgHandover, the final frame, operations with programs and, from feature level 8 on, offers.
 //   - 12 marks a release that supports feature level 9.
+//   - 13 marks a release that supports feature level 10.
 const (
 	oldestVersion     = 2
 	readsVersion      = 4
@@ -35,7 +36,7 @@ const (
 	pairDigestVersion = 6
 	recoveryVersion   = 8
 	programsVersion   = 11
-	newestVersion     = 12
+	newestVersion     = 13
 )
 
 // lane is the purpose of a connection.

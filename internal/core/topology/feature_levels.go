@@ -12,7 +12,7 @@ package topology
 // The range of levels that this release supports. Level 1 is release 0.1.0.
 const (
 	MinFeatureLevel = 1
-	MaxFeatureLevel = 9
+	MaxFeatureLevel = 10
 )
 
 // Level 2, release 0.2.0.
@@ -82,6 +82,11 @@ const (
 	HashTagLevel          = 9 // Namespaces that store the keys of a hash tag in one record
 )
 
+// Level 10, release 0.9.0.
+const (
+	FlushPartsLevel = 10 // A flush spares some of the keys with its prefix (FlushScope.Parts)
+)
+
 // LevelInfo describes one feature level.
 type LevelInfo struct {
 	// Release is the first release that supports the level.
@@ -91,15 +96,16 @@ type LevelInfo struct {
 }
 
 var levelInfos = [MaxFeatureLevel + 1]LevelInfo{
-	1: {Release: "0.1.0", PeerProtocol: 2},
-	2: {Release: "0.2.0", PeerProtocol: 3},
-	3: {Release: "0.2.0", PeerProtocol: 6},
-	4: {Release: "0.3.0", PeerProtocol: 7},
-	5: {Release: "0.4.0", PeerProtocol: 8},
-	6: {Release: "0.4.0", PeerProtocol: 9},
-	7: {Release: "0.5.0", PeerProtocol: 10},
-	8: {Release: "0.6.0", PeerProtocol: 11},
-	9: {Release: "0.7.0", PeerProtocol: 12},
+	1:  {Release: "0.1.0", PeerProtocol: 2},
+	2:  {Release: "0.2.0", PeerProtocol: 3},
+	3:  {Release: "0.2.0", PeerProtocol: 6},
+	4:  {Release: "0.3.0", PeerProtocol: 7},
+	5:  {Release: "0.4.0", PeerProtocol: 8},
+	6:  {Release: "0.4.0", PeerProtocol: 9},
+	7:  {Release: "0.5.0", PeerProtocol: 10},
+	8:  {Release: "0.6.0", PeerProtocol: 11},
+	9:  {Release: "0.7.0", PeerProtocol: 12},
+	10: {Release: "0.9.0", PeerProtocol: 13},
 }
 
 // DescribeLevel returns the description of a feature level. It returns the zero value for a level that
