@@ -70,7 +70,8 @@ func newServeCommand(app *app) *cobra.Command {
 	f.StringVar(&cfg.PeerKeyFile, "peer-key", "",
 		"file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP, certs.PortPeers)
-	usersFile := f.String("initial-users", "", "file with NAME:PERMISSIONS:BCRYPT_HASH lines; a new cluster gets these users, and requires authentication from its start")
+	usersFile := f.String("initial-users", "",
+		"file with NAME:PERMISSIONS:BCRYPT_HASH lines; a new or open cluster gets these users, and requires authentication")
 	f.StringVar(&cfg.Zone, "zone", "",
 		"failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
 	f.IntVar(&cfg.Weight, "weight", cfg.Weight, "this node's share of the data, relative to the weights of other nodes")

@@ -217,9 +217,11 @@ The exit code is 3 if no user has both a password and the operate permission.`,
 
 func newOpenCommand(app *app) *cobra.Command {
 	return newAdminCommand(app, changeTimeout, &cobra.Command{
-		Use:     "open",
-		Short:   "Stop requiring authentication",
-		Long:    "Undo 'unkai user require'. Clients that do not log in have all permissions.",
+		Use:   "open",
+		Short: "Stop requiring authentication",
+		Long: `Undo 'unkai user require'. Clients that do not log in have all permissions.
+
+The exit code is 3 if a node has --initial-users.`,
 		Example: "  unkai user open",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"unkai/internal/base/setting"
-	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
 	"unkai/internal/store/datadir"
@@ -61,37 +60,4 @@ func (c *Config) checkAdvertisedPeer() error {
 		return setting.Errorf("advertise-peer", "%w", err)
 	}
 	return nil
-}
-
-// addInitialUsers adds users to the first topology of a cluster, and requires authentication if there
-// are any.
-func addInitialUsers(top *topology.Topology, users []topology.User) error {
-	if len(users) == 0 {
-		return nil
-	}
-	next := *top
-	var err error
-	for _, u := range users {
-		next, err = next.SetUser(u)
-		if err != nil {
-			return setting.Errorf("initial-users", "%w", err)
-		}
-	}
-	next, err = next.SetAuthRequired(true)
-	if err != nil {
-		return setting.Errorf("initial-users", "no user has the operate permission")
-	}
-	top.UserTable = next.UserTable
-	return nil
-}
-
-// validateInitialUsers adds the users to a throwaway topology, which runs the checks of a real one.
-func (c *Config) validateInitialUsers() error {
-	if len(c.InitialUsers) == 0 {
-		return nil
-	}
-	defaults := DefaultConfig()
-	top := topology.New(1, defaults.Buckets, defaults.N, defaults.R, defaults.W, topology.Node{ID: 1, Weight: 1})
-	top.RaisedLevel = c.FeatureLevel
-	return addInitialUsers(&top, c.InitialUsers)
 }

@@ -82,7 +82,7 @@ type ClusterConfig struct {
 	// FeatureLevel selects the formats that a new cluster may use. Tests lower it to bootstrap a
 	// cluster with the formats of a lower level.
 	FeatureLevel int
-	// InitialUsers are the users of a new cluster. If there are any, it requires authentication.
+	// InitialUsers are added to a cluster that does not require authentication, and make it do so.
 	InitialUsers []topology.User
 	// DrainTimeout is how long a drained node serves its remaining clients before it is removed.
 	DrainTimeout time.Duration

@@ -141,6 +141,9 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if err := n.applyConfiguredQuorum(ctx); err != nil {
 		return err
 	}
+	if len(n.members.Topology().Nodes) == 1 { // A larger cluster may lack a majority, which must not delay the start
+		n.closeCluster(ctx)
+	}
 	n.warnIgnoredSettings()
 	if err := n.openComponents(ctx); err != nil {
 		return err

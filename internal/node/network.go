@@ -139,6 +139,7 @@ func (n *instance) openJobs() {
 		KeyCounter:     n.keys.keyCounter,
 		Indexes:        n.keys.indexMaintainer,
 		NewRepairID:    n.randomID,
+		CheckMayOpen:   n.checkMayOpen,
 		DrainTimeout:   n.cfg.DrainTimeout,
 		MinAutoReplace: n.cfg.MinAutoReplace,
 		Now:            n.cfg.Now,

@@ -119,6 +119,7 @@ func (n *instance) startTasks(p *components) {
 		n.selfCheck.Run,
 		func(ctx context.Context) { n.selfCheck.WatchDisk(ctx, p.Replica) },
 		n.status.SyncGateways,
+		n.enforceInitialUsers,
 		p.Limiter.Run,
 		p.Router.Run,
 		p.Turns.Run,

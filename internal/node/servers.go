@@ -222,7 +222,11 @@ func (n *instance) openAuthenticator() {
 			"hint", "if authentication is required, run unkai commands with --login")
 		key = ""
 	}
-	n.servers.authenticator = auth.New(auth.Config{Topology: n.members.KnownTopology, LocalPassword: key})
+	n.servers.authenticator = auth.New(auth.Config{
+		Topology:      n.members.KnownTopology,
+		LocalPassword: key,
+		RequireLogin:  len(n.cfg.InitialUsers) > 0,
+	})
 }
 
 // isPeerPortUnprotected reports whether any process that reaches the peer port can join as a node

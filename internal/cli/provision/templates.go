@@ -22,7 +22,7 @@ const (
 	gatewayMetricsPort = "11091"
 )
 
-const initialUsersHeader = "# The users of a new cluster. To change those of a running cluster, use 'unkai user'.\n"
+const initialUsersHeader = "# The first users of the cluster. To change the users later, use 'unkai user'.\n"
 
 const nodeConfig = `# The node on %[1]s. Copy this folder's files to /etc/unkai on that host.
 # 'unkai init' keeps your edits. For all settings, see 'unkai serve --help'.

@@ -65,6 +65,8 @@ type Config struct {
 	Indexes func() *indexes.Maintainer
 	// NewRepairID generates the ID of a repair run.
 	NewRepairID func() (uint64, error)
+	// CheckMayOpen returns an error if the settings of a node require authentication.
+	CheckMayOpen func(ctx context.Context) error
 	// DrainTimeout limits how long the clients of a drained node delay its removal.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced.

@@ -56,6 +56,11 @@ func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Us
 	if err != nil {
 		return api.Users{}, fmt.Errorf("%w: %w", api.ErrBadRequest, err)
 	}
+	if req.Action == "open" {
+		if err := o.cfg.CheckMayOpen(ctx); err != nil {
+			return api.Users{}, err
+		}
+	}
 	top, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, err := change(t)
 		return next, classifyUserError(err)

@@ -115,6 +115,22 @@ func (t *Topology) SetAuthRequired(required bool) (Topology, error) {
 	return next, nil
 }
 
+// RequireAuthWith requires authentication, and adds those of the users that do not exist.
+func (t *Topology) RequireAuthWith(users []User) (Topology, error) {
+	next := *t
+	for _, u := range users {
+		if next.User(u.Name) != nil {
+			continue
+		}
+		withUser, err := next.SetUser(u)
+		if err != nil {
+			return Topology{}, err
+		}
+		next.UserTable = withUser.UserTable
+	}
+	return next.SetAuthRequired(true)
+}
+
 // checkOperator returns an error if all administrators would be locked out.
 func (t *UserTable) checkOperator() error {
 	canOperate := func(u User) bool { return u.Has(access.Operate) && u.PasswordHash != "" }

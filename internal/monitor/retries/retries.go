@@ -40,6 +40,7 @@ var (
 	Jobs         = Task{Name: "jobs", Action: "commit a topology change"}
 	Subscription = Task{Name: "topology", Action: "fetch the topology"}
 	AuditEvents  = Task{Name: "audit", Action: "send audit events to a node"}
+	InitialUsers = Task{Name: "initial_users", Action: "apply --initial-users to the cluster"}
 	DelayedFlush = Task{Name: "delayed_flush", Action: "commit a scheduled flush_all"}
 )
 

@@ -56,6 +56,8 @@ type Config struct {
 	Prefix string
 	// LocalPassword is the password of LocalUsername, which has all permissions; "" disables it.
 	LocalPassword string
+	// RequireLogin rejects anonymous clients even if the topology allows them.
+	RequireLogin bool
 }
 
 // LocalUsername is the username in a data directory's login file. No user can have it.

@@ -127,7 +127,7 @@ func (c *Client) refreshGrant(top *topology.Topology) {
 			stripped := u.StripPrefix(p)
 			c.grant = &stripped
 		}
-	case top.AuthRequired || c.name != "":
+	case c.auth.requiresAuth(top) || c.name != "":
 		c.grant = &access.Grant{}
 	}
 }
@@ -135,7 +135,11 @@ func (c *Client) refreshGrant(top *topology.Topology) {
 // AuthRequired reports whether clients must authenticate.
 func (a *Authenticator) AuthRequired() bool {
 	top := a.cfg.Topology()
-	return top != nil && top.AuthRequired
+	return top != nil && a.requiresAuth(top)
+}
+
+func (a *Authenticator) requiresAuth(top *topology.Topology) bool {
+	return top.AuthRequired || a.cfg.RequireLogin
 }
 
 // Ready reports whether the users are known.

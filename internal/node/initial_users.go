@@ -1,0 +1,102 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/base/setting"
+	"unkai/internal/base/wait"
+	"unkai/internal/cluster/membership"
+	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
+)
+
+// A node with --initial-users is never part of an open cluster. If it creates the cluster, the first topology requires
+// authentication. Otherwise the node commits that change, and rejects anonymous clients itself in the meantime.
+
+const initialUsersFlag = "initial-users"
+
+// addInitialUsers makes the first topology of a cluster require authentication, if there are any users.
+func addInitialUsers(top *topology.Topology, users []topology.User) error {
+	if len(users) == 0 {
+		return nil
+	}
+	next, err := top.RequireAuthWith(users)
+	if errors.Is(err, topology.ErrNoOperator) {
+		return setting.Errorf(initialUsersFlag, "no user has the operate permission")
+	}
+	if err != nil {
+		return setting.Errorf(initialUsersFlag, "%w", err)
+	}
+	top.UserTable = next.UserTable
+	return nil
+}
+
+// validateInitialUsers adds the users to a throwaway topology, which runs the checks of a real one.
+func (c *Config) validateInitialUsers() error {
+	if len(c.InitialUsers) == 0 {
+		return nil
+	}
+	defaults := DefaultConfig()
+	top := topology.New(1, defaults.Buckets, defaults.N, defaults.R, defaults.W, topology.Node{ID: 1, Weight: 1})
+	top.RaisedLevel = c.FeatureLevel
+	return addInitialUsers(&top, c.InitialUsers)
+}
+
+// enforceInitialUsers calls closeCluster until ctx ends. A node that has missed the setting can open the cluster again.
+func (s *clusterServices) enforceInitialUsers(ctx context.Context) {
+	if len(s.cfg.InitialUsers) == 0 {
+		return
+	}
+	for range wait.Ticks(ctx.Done(), time.Second) {
+		s.closeCluster(ctx)
+	}
+}
+
+// closeCluster makes one attempt to apply --initial-users to an open cluster. A failure that persists is a finding.
+func (s *clusterServices) closeCluster(ctx context.Context) {
+	var err error
+	if len(s.cfg.InitialUsers) > 0 && !s.members.Topology().AuthRequired {
+		err = s.commitInitialUsers(ctx)
+	}
+	s.retries.Record(retries.InitialUsers, 0 /* subject */, err)
+}
+
+func (s *clusterServices) commitInitialUsers(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
+	defer cancel()
+	_, err := s.members.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		if t.AuthRequired { // Another node was first, and an operator may have removed a user since
+			return t.SetAuthRequired(true)
+		}
+		return t.RequireAuthWith(s.cfg.InitialUsers)
+	})
+	if err != nil {
+		return err
+	}
+	s.process.events.Record(api.Event{
+		Action: "user require", Target: "cluster", Detail: "--" + initialUsersFlag, Outcome: api.OutcomeOK,
+	})
+	return nil
+}
+
+// checkMayOpen returns an error if a node would undo 'unkai user open'.
+func (s *clusterServices) checkMayOpen(ctx context.Context) error {
+	all, err := s.status.NodeSettings(ctx)
+	if err != nil {
+		return err
+	}
+	asksForLogin := func(given api.Setting) bool { return given.Name == initialUsersFlag && !given.IsDefault }
+	for _, n := range all.Nodes {
+		if slices.ContainsFunc(n.Settings, asksForLogin) {
+			const text = "%w: node %s has --initial-users, which requires authentication; " +
+				"remove that setting from all nodes and restart them first"
+			return fmt.Errorf(text, api.ErrConflict, n.Node)
+		}
+	}
+	return nil
+}
