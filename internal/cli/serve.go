@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"os"
 	"runtime"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -137,6 +139,7 @@ func newServeCommand(app *app) *cobra.Command {
 		app.describeMemory(shared.sources).FitNode(log, &cfg)
 		warnAboutSettings(log, &cfg)
 		cfg.Launch = describeLaunch(app, f)
+		cfg.GivenFlags = slices.Sorted(maps.Keys(shared.sources))
 		start := func(ctx context.Context) (server, error) {
 			n, err := app.startNode(ctx, cfg)
 			return n, explainDataDirError(app, cfg.DataDir, err)

@@ -84,6 +84,8 @@ type ClusterConfig struct {
 	FeatureLevel int
 	// InitialUsers are added to a cluster that does not require authentication, and make it do so.
 	InitialUsers []topology.User
+	// GivenFlags names the settings that the operator has given. The status reports those that the cluster ignores.
+	GivenFlags []string
 	// DrainTimeout is how long a drained node serves its remaining clients before it is removed.
 	DrainTimeout time.Duration
 }

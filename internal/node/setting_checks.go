@@ -141,5 +141,29 @@ func (s *clusterServices) checkIgnoredSettings() (out []api.Finding) {
 			out = append(out, settingIgnored.New(fact, i.flag, i.configured, i.actual, i.command))
 		}
 	}
+	return append(out, s.cfg.checkClusterSettings(s.members.Topology())...)
+}
+
+// checkClusterSettings reports the given settings that apply only to a new cluster, and that differ from top.
+func (c *ClusterConfig) checkClusterSettings(top *topology.Topology) (out []api.Finding) {
+	add := func(setting, actual, action string) {
+		const fact = "%s is ignored, because the cluster has %s, until you %s"
+		out = append(out, settingIgnored.New(fact, setting, actual, action))
+	}
+	if c.isGiven("buckets") && c.Buckets != top.Buckets {
+		add(fmt.Sprint("--buckets ", c.Buckets), fmt.Sprint(top.Buckets), "run 'unkai restore' in a new one")
+	}
+	if c.isGiven("auto-replace") && c.AutoReplace.Milliseconds() != top.AutoReplaceAfter {
+		actual := time.Duration(top.AutoReplaceAfter) * time.Millisecond
+		add(fmt.Sprint("--auto-replace ", c.AutoReplace), actual.String(), "run 'unkai auto-replace'")
+	}
+	r, w := top.KeyQuorum(nil)
+	differs := func(flag string, configured, actual int) bool { return c.isGiven(flag) && configured != actual }
+	if differs("n", c.N, top.N) || differs("r", c.R, r) || differs("w", c.W, w) {
+		add(fmt.Sprintf("--n %d --r %d --w %d", c.N, c.R, c.W), fmt.Sprintf("N=%d, R=%d and W=%d", top.N, r, w),
+			"run 'unkai replicas' for N and 'unkai namespace set' with an empty prefix for R and W")
+	}
 	return out
 }
+
+func (c *ClusterConfig) isGiven(flag string) bool { return slices.Contains(c.GivenFlags, flag) }
