@@ -101,6 +101,9 @@ type Op struct {
 	// compare-and-swap Set with an older CAS unique store its value as stale (ms I).
 	Invalidate bool
 
+	// Stale makes a Set, Add or Replace store its value as stale, for example to restore a backup.
+	Stale bool
+
 	// DropValue makes a Delete keep the item but clear its value (md x).
 	DropValue bool
 

@@ -51,9 +51,9 @@ func (s *serverInfo) readsClock(op *unkai.Op) bool {
 	return !s.extended && op.Kind == unkai.Get && op.Siblings
 }
 
-// writesAllValues reports whether a write uses the V flag, which stores siblings and index terms.
+// writesAllValues reports whether a write uses the V flag, which stores siblings, index terms and stale values.
 func writesAllValues(op *unkai.Op) bool {
-	return len(op.Beside) > 0 || (op.Kept && terms.HasMagicPrefix(op.Value))
+	return len(op.Beside) > 0 || op.Stale || (op.Kept && terms.HasMagicPrefix(op.Value))
 }
 
 var storeModes = [unkai.Kinds]string{unkai.Add: " ME", unkai.Replace: " MR", unkai.Append: " MA", unkai.Prepend: " MP"}
@@ -171,7 +171,7 @@ func (s *serverInfo) appendExpiry(out []byte, expiry int64) []byte {
 
 // encodeValues returns the data block of ms with the V flag.
 func (s *serverInfo) encodeValues(op *unkai.Op) []byte {
-	first := unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry}
+	first := unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry, Stale: op.Stale}
 	var block []byte
 	for i, it := range slices.Concat([]unkai.Item{first}, op.Beside) {
 		explicit, value := []byte(nil), it.Value
@@ -181,6 +181,9 @@ func (s *serverInfo) encodeValues(op *unkai.Op) []byte {
 		block = s.appendExpiry(fmt.Appendf(block, "%d %d ", len(explicit)+len(value), it.Flags), it.Expiry)
 		if len(explicit) > 0 {
 			block = appendNumber(block, " ", uint64(len(explicit)))
+		}
+		if it.Stale {
+			block = append(block, " X"...)
 		}
 		block = fmt.Appendf(block, "\r\n%s%s\r\n", explicit, value)
 	}

@@ -301,7 +301,7 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	it.Value = op.Value
 	it.Flags = op.Flags
 	it.CAS = env.newCAS(op)
-	it.Stale = outdated
+	it.Stale = outdated || op.Stale
 	if !outdated { // An outdated write keeps the win flag and the expiration time
 		it.Won, it.Expiry = false, expiry
 	}

@@ -85,6 +85,7 @@ const (
 // Level 10, release 0.9.0.
 const (
 	FlushPartsLevel = 10 // A flush spares some of the keys with its prefix (FlushScope.Parts)
+	StaleCopyLevel  = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
 )
 
 // LevelInfo describes one feature level.

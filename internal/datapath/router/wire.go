@@ -56,6 +56,7 @@ const (
 	flagUnlessDeleted // Releases before 0.6.0 ignore it
 	flagWholeGroup    // This flag and the next require feature level 9
 	flagMember
+	flagStaleValue // Op.Stale; requires feature level 10
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -87,6 +88,7 @@ func opFlags(op *unkai.Op) uint64 {
 		flagIf(op.NoRedirect, flagNoRedirect) |
 		flagIf(op.UnlessDeleted, flagUnlessDeleted) |
 		flagIf(op.WholeGroup, flagWholeGroup) |
+		flagIf(op.Stale, flagStaleValue) |
 		flagIf(op.Member != "", flagMember)
 }
 
@@ -182,6 +184,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.Retouch = flags&flagRetouch != 0
 	op.RecacheLast = flags&flagRecacheLast != 0
 	op.Invalidate = flags&flagInvalidate != 0
+	op.Stale = flags&flagStaleValue != 0
 	op.DropValue = flags&flagDropValue != 0
 	op.Meta = flags&flagMeta != 0
 	op.NoValue = flags&flagNoValue != 0
@@ -353,11 +356,17 @@ func appendSiblings(dst []byte, siblings []unkai.Item) []byte {
 	for i := range siblings {
 		it := &siblings[i]
 		dst = wire.AppendBytes(dst, it.Value)
-		dst = binary.AppendUvarint(dst, uint64(it.Flags))
+		dst = binary.AppendUvarint(dst, uint64(it.Flags)|flagIf(it.Stale, siblingStale)|flagIf(it.Won, siblingWon))
 		dst = binary.AppendVarint(dst, it.Expiry)
 	}
 	return dst
 }
+
+// These bits of a sibling follow its 32 client flags. Releases before 0.9.0 ignore them.
+const (
+	siblingStale = 1 << (32 + iota)
+	siblingWon
+)
 
 // readSiblings decodes a list of siblings, which all get the given CAS unique.
 func readSiblings(r *wire.Reader, cas uint64) []unkai.Item {
@@ -369,7 +378,10 @@ func readSiblings(r *wire.Reader, cas uint64) []unkai.Item {
 	}
 	out := make([]unkai.Item, n)
 	for i := range out {
-		out[i] = unkai.Item{Value: r.Bytes(), Flags: uint32(r.Uvarint()), Expiry: r.Varint(), CAS: cas}
+		value, flags := r.Bytes(), r.Uvarint()
+		out[i] = unkai.Item{Value: value, Flags: uint32(flags), Expiry: r.Varint(), CAS: cas}
+		out[i].Stale = flags&siblingStale != 0
+		out[i].Won = flags&siblingWon != 0
 	}
 	return out
 }

@@ -11,7 +11,7 @@ import (
 // Siblings are the conflicting versions of an always-writable key.
 // A restore uses ms with the V flag to write a key that has siblings. For each value, the data
 // block has a line "LENGTH FLAGS EXPIRY" followed by the value. Client-supplied index terms precede
-// the value, and their length is a fourth token on the line.
+// the value, and their length is a fourth token on the line. The line of a stale value ends with X.
 const (
 	maxSiblingsBlockLen = unkai.MaxValueLen // Bytes, including the header lines
 	badSiblings         = "CLIENT_ERROR bad values: each has a line before it, LENGTH FLAGS EXPIRY"
@@ -28,6 +28,7 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 	}
 	for len(block) > 0 {
 		line, rest, _ := bytes.Cut(block, []byte("\r\n"))
+		line, isStale := bytes.CutSuffix(line, []byte(" X"))
 		var f [maxFields][]byte
 		n := splitFields(line, &f)
 		if n < 3 || n > maxTokens || len(items) > unkai.MaxBeside {
@@ -59,7 +60,7 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 			}
 			value = append(terms.AppendExplicit(nil, text), value...)
 		}
-		items = append(items, unkai.Item{Value: value, Flags: uint32(flags), Expiry: expiry})
+		items = append(items, unkai.Item{Value: value, Flags: uint32(flags), Expiry: expiry, Stale: isStale})
 		block = rest[length+2:]
 	}
 	if len(items) == 0 {
@@ -82,6 +83,7 @@ func setSiblings(op *unkai.Op, items []unkai.Item) {
 	op.Value = items[0].Value
 	op.Flags = items[0].Flags
 	op.Expiry = items[0].Expiry
+	op.Stale = items[0].Stale
 	op.Beside = items[1:]
 	if op.Kind == unkai.Append || op.Kind == unkai.Prepend { // The item keeps its existing index terms
 		_, op.Value = terms.SplitRawValue(op.Value)

@@ -52,6 +52,7 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 	}
 	req.termsDropped = req.termsDropped && support != supportTerms
 	req.op = unkai.Op{Kind: unkai.Add, Key: b.copyBytes(r.Key), Flags: r.Flags, Expiry: toWritableExpiry(r.Expiry)}
+	req.op.Stale = r.Stale
 	if overwrite || r.ReplacesCAS != 0 {
 		req.op.Kind = unkai.Set
 		req.op.Compare, req.op.CAS = r.ReplacesCAS != 0, r.ReplacesCAS
@@ -68,6 +69,7 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 			Value:  b.copyRawValue(it.Value, support),
 			Flags:  it.Flags,
 			Expiry: toWritableExpiry(it.Expiry),
+			Stale:  it.Stale,
 		})
 		req.size += len(it.Value)
 		req.expiry = max(req.expiry, it.Expiry)
@@ -111,10 +113,13 @@ func isUnwritableExpiry(expiry int64) bool {
 	return expiry > unwritableStart*1000 && expiry <= (unwritableEnd-1)*1000
 }
 
-// dropExpired removes the expired records and returns their number.
+// dropExpired removes the expired records and returns their number. It keeps those that replace a known older value,
+// which would otherwise outlive them.
 func (b *batch) dropExpired(clock ServerClock) int {
 	before := len(b.items)
-	b.items = slices.DeleteFunc(b.items, func(req request) bool { return clock.hasExpired(req.expiry) })
+	b.items = slices.DeleteFunc(b.items, func(req request) bool {
+		return clock.hasExpired(req.expiry) && !req.op.Compare
+	})
 	return before - len(b.items)
 }
 

@@ -85,6 +85,7 @@ type Loader struct {
 	support     serverSupport // Probed for the first record that needs more than one plain value
 
 	lacksCollections bool // The cluster cannot store Redis lists, sets and sorted sets
+	lacksStale       bool // The server cannot store a value as stale
 
 	mu             sync.Mutex // Guards the following fields
 	rejected       int64
@@ -120,6 +121,7 @@ func (l *Loader) readClusterStats(ctx context.Context) error {
 			stats, err = readPlainStats(conn, bufio.NewReader(conn))
 			l.clock = parseClock(stats)
 			l.lacksCollections = lacksCollections(stats)
+			l.lacksStale = lacksStale(stats)
 			stop()
 			_ = conn.Close() // Nothing was written that could be lost
 		}
@@ -146,6 +148,9 @@ func (l *Loader) Add(r *records.Record) error {
 		return l.err()
 	case l.lacksCollections && rediskey.IsCollection(r.Flags):
 		l.recordRejection(r.Key, "lists, sets and sorted sets need release 0.5.0 and 'unkai upgrade finish'")
+		return l.err()
+	case l.lacksStale && hasStaleValue(r):
+		l.recordRejection(r.Key, "an invalidated value needs release 0.9.0 and 'unkai upgrade finish'")
 		return l.err()
 	case len(r.Value) > unkai.MaxValueLen:
 		l.recordRejection(r.Key, "the value is too large")

@@ -1,6 +1,7 @@
 package loader
 
 import (
+	"slices"
 	"strconv"
 	"time"
 
@@ -67,4 +68,14 @@ func (l *Loader) supportFor(r *records.Record) serverSupport {
 func lacksCollections(stats map[string]string) bool {
 	level, _ := strconv.Atoi(stats["unkai_feature_level"]) // Release 0.4.0 and earlier do not report it
 	return stats["kai_node"] != "" && level < topology.CollectionsLevel
+}
+
+// lacksStale reports whether stats come from a server that would store a stale value as a valid one.
+func lacksStale(stats map[string]string) bool {
+	level, _ := strconv.Atoi(stats["unkai_feature_level"]) // memcached does not report it
+	return level < topology.StaleCopyLevel
+}
+
+func hasStaleValue(r *records.Record) bool {
+	return r.Stale || slices.ContainsFunc(r.Siblings, func(it unkai.Item) bool { return it.Stale })
 }
