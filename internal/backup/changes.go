@@ -18,15 +18,11 @@ import (
 type KeyCounts struct {
 	Previous int64 // before the update
 	Total    int64 // after it
-	// Changed counts the keys that are new, or have another value, flags, expiration time or siblings. It includes
-	// all keys of a part that had to be rewritten.
+	// Changed counts the keys that are new, or have another value, flags, expiration time, staleness or siblings.
+	// It includes all keys of a part that had to be rewritten.
 	Changed int64
 	Removed int64
 }
-
-// HasLostMostKeys reports whether fewer than half as many keys remain. Keys that expire while others
-// replace them do not count as a loss.
-func (c KeyCounts) HasLostMostKeys() bool { return 2*c.Total < c.Previous }
 
 // storedKey is what an update remembers of a key while its window is compared.
 type storedKey struct {

@@ -13,7 +13,7 @@
 //   - The manifest lists the files of a directory. The mirror is its second copy, so that one corrupt file loses
 //     nothing.
 //   - Formats 1 and 2 are those of release 0.2.0. They have no file IDs and no list of files. Format 3 is
-//     from 0.3.0, and format 4 from 0.5.0.
+//     from 0.3.0, format 4 from 0.5.0, and format 5 from 0.9.0.
 //   - [Series] defines snapshots and whole backups, and holds.go held snapshots. stream.go defines a stream.
 //   - A node serves a [Request] with a sequence of [Range] values and their keys (format.go). [gapFilter] defines a
 //     Gap's witnesses. An Iterator reports each unusable file as a [Problem].

@@ -22,10 +22,11 @@ func PartCount(buckets int) int { return min(maxParts, buckets) }
 
 // Source is the cluster that is backed up.
 type Source struct {
-	Cluster string // cluster ID; a node of another cluster may now have one of the addresses
-	Parts   int
-	Nodes   []string // tried round-robin, until a PermanentError
-	Send    func(ctx context.Context, node string, q *Request) (io.ReadCloser, error)
+	Cluster      string // cluster ID; a node of another cluster may now have one of the addresses
+	FeatureLevel int
+	Parts        int
+	Nodes        []string // tried round-robin, until a PermanentError
+	Send         func(ctx context.Context, node string, q *Request) (io.ReadCloser, error)
 	// RetryTimeout is how long to retry without progress.
 	RetryTimeout time.Duration
 	// GapTimeout is how long to wait for unavailable keys before skipping them. Only the first Gap waits that long.
@@ -34,6 +35,8 @@ type Source struct {
 	Limiter    *RateLimiter
 	// WithCAS stores the CAS unique of each key, which release 0.4.0 cannot read.
 	WithCAS bool
+	// WithStale marks the stale values, which release 0.8.0 cannot read.
+	WithStale bool
 	// WindowSize, if not 0, replaces maxFingerprints. Tests use it to get several requests for a small part.
 	WindowSize int
 	// DataLoss has a Gap for each bucket that a recovery left suspect or lost.
@@ -92,6 +95,7 @@ func (s *Source) fetch(ctx context.Context, q Request, to receiver) error {
 	keys := &assembler{to: to, next: hashes.First, last: hashes.Last}
 	q.FirstHash = hashes.First
 	q.WantsCAS = s.WithCAS
+	q.WantsStale = s.WithStale
 	gaps := &gapFilter{source: s, request: &q, to: to}
 	if err := gaps.writeDataLoss(); err != nil {
 		return err
@@ -185,7 +189,10 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, key
 func (s *Source) windowSize() int { return cmp.Or(s.WindowSize, maxFingerprints) }
 
 func (s *Source) chooseFormat() int {
-	if s.WithCAS {
+	switch {
+	case s.WithStale:
+		return staleFormat
+	case s.WithCAS:
 		return casFormat
 	}
 	return storedFormat

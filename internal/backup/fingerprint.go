@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/observable"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
 )
@@ -12,7 +13,7 @@ import (
 // a node omits the keys that match them. Fingerprints are never stored.
 type Fingerprint struct {
 	Hash   uint64 // The key's position in the hash space
-	Head   uint64 // A digest of the key, its CAS unique, and the flags and expiration time of each value
+	Head   uint64 // A digest of the key, its CAS unique, and the observable metadata of each value
 	Values uint64 // A digest of the values' digests
 }
 
@@ -28,6 +29,9 @@ func (f *Fingerprint) Matches(k *unkai.Listed) bool {
 	if f.Hash != k.Hash || f.Head != digestHead(k, k.Item.CAS) {
 		return false
 	}
+	if k.Item.Won && !k.Item.Stale { // Only the value shows whether the item is a placeholder
+		return false
+	}
 	if len(k.Item.Value) == 0 { // The CAS unique identifies the value, if the backup stores uniques
 		return k.Item.CAS != 0
 	}
@@ -41,11 +45,16 @@ func (f *Fingerprint) Matches(k *unkai.Listed) bool {
 func digestHead(k *unkai.Listed, unique uint64) uint64 {
 	var buf [128]byte
 	head := wire.AppendU64(wire.AppendKey(buf[:0], k.Key), unique)
-	head = wire.AppendU64(wire.AppendU32(head, k.Item.Flags), uint64(k.Item.Expiry))
+	head = appendMetadata(head, &k.Item)
 	for i := range k.Siblings {
-		head = wire.AppendU64(wire.AppendU32(head, k.Siblings[i].Flags), uint64(k.Siblings[i].Expiry))
+		head = appendMetadata(head, &k.Siblings[i])
 	}
 	return ring.Digest(head)
+}
+
+func appendMetadata(dst []byte, it *unkai.Item) []byte {
+	v, _ := observable.Of(it)
+	return v.AppendMetadata(dst)
 }
 
 func digestValues(k *unkai.Listed) uint64 {

@@ -9,8 +9,10 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"slices"
 
 	"unkai"
+	"unkai/internal/core/observable"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/wire"
 )
@@ -31,6 +33,7 @@ const (
 	kindChanges    = 'C' // individually changed keys; a key without values was deleted
 	kindKeysCAS    = 'V' // like T, with a CAS unique after each key
 	kindChangesCAS = 'W' // like C, with a CAS unique after each key
+	kindKeysStale  = 'X' // like V, with a byte after each expiration time that is 1 for a stale value
 	kindGap        = 'G' // Gap as JSON; release 0.3.0 reports it as corruption and reads on
 	kindProgress   = 'N' // all hashes below this one were sent; only nodes send it
 	kindFooter     = 'F' // Footer as JSON; the last frame
@@ -43,6 +46,9 @@ const (
 	storedFormat = 3
 	// casFormat adds CAS uniques. It is written from topology.BackupCASLevel.
 	casFormat = 4
+	// staleFormat adds stale values. It is written from topology.StaleCopyLevel.
+	staleFormat  = 5
+	newestFormat = staleFormat
 
 	// maxParts limits the parts of a backup; see PartCount. Readers reject a backup with more, so the limit is
 	// part of the format.
@@ -117,6 +123,10 @@ func (r Range) Contains(hash uint64) bool { return r.First <= hash && hash <= r.
 type Writer struct {
 	// ConvertCAS, if set, returns the unique to write for a key, or 0 to omit it.
 	ConvertCAS func(uint64) uint64
+	// OmitsStale writes stale values like valid ones.
+	//
+	// COMPAT(0.8.0): it cannot read kindKeysStale.
+	OmitsStale bool
 
 	w      io.Writer
 	frame  []byte // the unfinished frame
@@ -196,7 +206,13 @@ func (w *Writer) WriteKey(k *unkai.Listed) error {
 	return w.appendKey(k)
 }
 
-func hasCAS(kind byte) bool { return kind == kindKeysCAS || kind == kindChangesCAS }
+func hasCAS(kind byte) bool {
+	return kind == kindKeysCAS || kind == kindChangesCAS || kind == kindKeysStale
+}
+
+func hasStaleValue(k *unkai.Listed) bool {
+	return k.Item.Stale || slices.ContainsFunc(k.Siblings, func(it unkai.Item) bool { return it.Stale })
+}
 
 func (w *Writer) chooseCAS(k *unkai.Listed) uint64 {
 	if w.ConvertCAS == nil {
@@ -207,13 +223,18 @@ func (w *Writer) chooseCAS(k *unkai.Listed) uint64 {
 
 // prepareFrame starts a frame, unless the unfinished one can hold k.
 func (w *Writer) prepareFrame(k *unkai.Listed) error {
-	needsCAS := w.chooseCAS(k) != 0
-	if len(w.frame) > 0 && (!needsCAS || hasCAS(w.frame[0])) {
-		return nil
-	}
 	kind := byte(kindKeys)
-	if needsCAS {
+	fits := len(w.frame) > 0
+	switch {
+	case !w.OmitsStale && hasStaleValue(k):
+		kind = kindKeysStale
+		fits = fits && w.frame[0] == kindKeysStale
+	case w.chooseCAS(k) != 0:
 		kind = kindKeysCAS
+		fits = fits && hasCAS(w.frame[0])
+	}
+	if fits {
+		return nil
 	}
 	err := w.flushFrame()
 	w.startFrame(kind)
@@ -239,12 +260,16 @@ func (w *Writer) appendKey(k *unkai.Listed) error {
 }
 
 func (w *Writer) appendItem(it *unkai.Item) {
-	if w.frame[0] == kindKeys && terms.HasMagicPrefix(it.Value) {
+	v, _ := observable.Of(it) // The nodes have removed the placeholders
+	if w.frame[0] == kindKeys && terms.HasMagicPrefix(v.Raw) {
 		w.frame[0] = kindTerms
 	}
-	w.frame = wire.AppendU64(wire.AppendU32(w.frame, it.Flags), uint64(it.Expiry))
-	w.frame = append(binary.AppendUvarint(w.frame, uint64(len(it.Value))), it.Value...)
-	w.footer.Bytes += int64(len(it.Value))
+	w.frame = wire.AppendU64(wire.AppendU32(w.frame, v.Flags), uint64(v.Expiry))
+	if w.frame[0] == kindKeysStale {
+		w.frame = append(w.frame, wire.FlagIf(v.Stale, 1))
+	}
+	w.frame = append(binary.AppendUvarint(w.frame, uint64(len(v.Raw))), v.Raw...)
+	w.footer.Bytes += int64(len(v.Raw))
 }
 
 // Close ends a part. The time is in Unix milliseconds.
@@ -279,12 +304,12 @@ type Reader struct {
 	// IsChange reports that the last key changed individually, and Deleted that it was deleted.
 	IsChange, Deleted bool
 
-	frames      *frameReader
-	keyRange    Range        // range of the current keys
-	keys        *wire.Reader // the rest of the current frame of keys
-	keysHaveCAS bool
-	computed    Footer // computed from the frames read, to compare with Footer
-	ended       bool   // the footer was read
+	frames   *frameReader
+	keyRange Range        // range of the current keys
+	keys     *wire.Reader // the rest of the current frame of keys
+	keysKind byte         // of that frame
+	computed Footer       // computed from the frames read, to compare with Footer
+	ended    bool         // the footer was read
 	// reusesKey makes Next return the field key, whose bytes are valid only until the next call.
 	reusesKey bool
 	key       unkai.Listed
@@ -316,7 +341,7 @@ func (f *frameReader) readHeader() (h Header, err error) {
 	if json.Unmarshal(body, &h) != nil || h.Format < 1 {
 		return h, errNotBackup
 	}
-	if h.Format > casFormat {
+	if h.Format > newestFormat {
 		return h, newerFormatError(h.Format)
 	}
 	if h.Parts > maxParts {
@@ -368,8 +393,8 @@ func (r *Reader) Next() (*unkai.Listed, error) {
 			}
 		case kindGap:
 			err = r.handleGap(in.Next(in.Len()))
-		case kindKeys, kindTerms, kindChanges, kindKeysCAS, kindChangesCAS:
-			r.keys, r.keysHaveCAS = in, hasCAS(kind)
+		case kindKeys, kindTerms, kindChanges, kindKeysCAS, kindChangesCAS, kindKeysStale:
+			r.keys, r.keysKind = in, kind
 			r.IsChange = kind == kindChanges || kind == kindChangesCAS
 			continue
 		case kindFooter:
@@ -432,12 +457,15 @@ func (r *Reader) decodeKey() (*unkai.Listed, error) {
 	*k = unkai.Listed{Hash: in.U64()}
 	k.Key = r.retain(in.Key())
 	var unique uint64
-	if r.keysHaveCAS {
+	if hasCAS(r.keysKind) {
 		unique = in.U64()
 	}
 	n := in.Uvarint()
 	for i := uint64(0); i < n && !in.Failed(); i++ {
 		it := unkai.Item{Flags: in.U32(), Expiry: int64(in.U64())}
+		if r.keysKind == kindKeysStale {
+			it.Stale = in.U8() == 1
+		}
 		it.Value = r.retain(in.Next(int(min(in.Uvarint(), maxFrame))))
 		r.computed.Bytes += int64(len(it.Value))
 		if i == 0 {

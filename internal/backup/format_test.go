@@ -137,7 +137,7 @@ func TestHeaderIsValidated(t *testing.T) {
 	for frame, want := range map[string]error{
 		`H{"format": 1, "parts": 256}`: nil,
 		`H{"format": 4}`:               nil,
-		`H{"format": 5, "parts": 257}`: newerFormatError(5),
+		`H{"format": 6, "parts": 257}`: newerFormatError(6),
 		`H{"format": 0}`:               errNotBackup,
 		`H{"format": 1, "parts": 257}`: errNotBackup,
 		`H{"format": 1, "parts": "1"}`: errNotBackup,

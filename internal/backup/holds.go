@@ -59,8 +59,7 @@ func findSnapshotsBeforeDrop(earlier []Snapshot, after *Manifest) (found []*Snap
 
 // HasMostKeysLostIn reports whether a later backup of the same source has fewer than half as many keys.
 func (x *Snapshot) HasMostKeysLostIn(later *Manifest) bool {
-	counts := KeyCounts{Previous: x.Manifest.Keys, Total: later.Keys}
-	return x.Manifest.hasSameSource(later) && counts.HasLostMostKeys()
+	return x.Manifest.hasSameSource(later) && IsLargeDrop(x.Manifest.Keys, later.Keys)
 }
 
 // addMark durably creates an empty file in a snapshot.

@@ -106,7 +106,7 @@ func readManifest(path string) (*Manifest, error) {
 	}
 	listed := len(m.NewestRuns)
 	switch {
-	case m.Format > casFormat:
+	case m.Format > newestFormat:
 		return nil, newerFormatError(m.Format)
 	case m.Format >= storedFormat || m.Checksum != "":
 		if sha256Hex(replaceChecksum(text, m.Checksum, zeroChecksum)) != m.Checksum {

@@ -31,7 +31,7 @@ func TestManifestIsValidated(t *testing.T) {
 		{current(storedFormat, maxParts+1, maxParts+1), invalid},
 		{current(casFormat, 1, 1), ""},
 		{current(casFormat, 1, 2), invalid},
-		{current(casFormat+1, 1, 1), "newer release"},
+		{current(newestFormat+1, 1, 1), "newer release"},
 		{bytes.Replace(current(3, 1, 1), []byte(`"format": 3`), []byte(`"format": 2`), 1), "checksum mismatch"},
 		{bytes.Replace(old(2, 1, 1), []byte(`"run": 0`), []byte(`"run": ""`), 1), invalid},
 	} {
@@ -57,7 +57,7 @@ func manifestVersions(t *testing.T) (data, versions files) {
 		"foreign":    func(m *Manifest) { m.Cluster = "b" },
 		"foreign 9":  func(m *Manifest) { m.Cluster, m.Run = "c", 9 },
 		"rebuilt":    func(m *Manifest) { m.Reconstructed = true },
-		"newer":      func(m *Manifest) { m.Format = casFormat + 1 },
+		"newer":      func(m *Manifest) { m.Format = newestFormat + 1 },
 		"format 2":   func(m *Manifest) { m.Format, m.NewestRuns = 2, []int{2} },
 	} {
 		version := m
@@ -98,7 +98,7 @@ func TestOpenChoosesManifest(t *testing.T) {
 		{"current", "format 2", read, "current", mirror + foreign},
 		{"", "current", read, "current", main + "missing"},
 		{"corrupt", "current", read, "current", main + "corrupt"},
-		{"newer", "current", write, "current", main + "backup format 5"},
+		{"newer", "current", write, "current", main + "backup format 6"},
 		{"current", "", read, "current", mirror + "missing"},
 		{"unfinished", "", read, "unfinished", ""},
 		{"unfinished", "corrupt", read, "unfinished", mirror + "corrupt"},
@@ -107,7 +107,7 @@ func TestOpenChoosesManifest(t *testing.T) {
 		{"", "", read, "headers", main + "missing"},
 		{"", "", write, "headers", main + "missing"},
 		{"", "format 2", read, "headers", main + "missing;" + mirror + foreign},
-		{"newer", "", read, "headers", main + "backup format 5"},
+		{"newer", "", read, "headers", main + "backup format 6"},
 		{"newer", "", write, "newer release", ""},
 		{"newer", "", readEmpty, "newer release", ""},
 		{"", "", readEmpty, "no backup found", ""},

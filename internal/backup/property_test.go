@@ -50,13 +50,17 @@ func (c *historyCluster) changeKeys(count int) {
 		n := c.rng.IntN(60)
 		key := []string{fmt.Sprint("key", n), fmt.Sprint("cart:", n), fmt.Sprintf("group:{%d}%d", n/4, n)}[c.rng.IntN(3)]
 		op := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: fmt.Append(nil, 100+c.rng.IntN(900))}
-		switch c.rng.IntN(8) {
+		switch c.rng.IntN(10) {
 		case 0:
 			op = unkai.Op{Kind: unkai.Delete, Key: op.Key}
 		case 1:
 			op = unkai.Op{Kind: unkai.Touch, Key: op.Key, Expiry: c.Now.Load() + 1e9 + c.rng.Int64N(9)}
 		case 2:
 			op.NewCAS = 7
+		case 4:
+			op = unkai.Op{Kind: unkai.Delete, Key: op.Key, Invalidate: true, NewCAS: 7}
+		case 5:
+			op = unkai.Op{Key: op.Key, Meta: true, Vivify: true}
 		case 3:
 			op.NewCAS = c.execute(unkai.Op{Key: op.Key}).Item.CAS
 		}
@@ -85,6 +89,7 @@ func (c *historyCluster) newSource() *backup.Source {
 		Nodes:        []string{"0", "1", "2"},
 		RetryTimeout: time.Hour,
 		WithCAS:      true,
+		WithStale:    true,
 		WindowSize:   1 + c.rng.IntN(12),
 	}
 	s.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
@@ -133,7 +138,7 @@ func (c *historyCluster) update(path string) (keys []unkai.Listed, run *backup.U
 
 // distort returns a key that differs from k in one property, which no run need ever have stored.
 func distort(rng *rand.Rand, k unkai.Listed) unkai.Listed {
-	switch rng.IntN(6) {
+	switch rng.IntN(7) {
 	case 0:
 		k.Key = append(slices.Clip(k.Key), 'x')
 	case 1:
@@ -146,6 +151,8 @@ func distort(rng *rand.Rand, k unkai.Listed) unkai.Listed {
 		k.Item.CAS = 0
 	case 5:
 		k.Siblings = append(slices.Clip(k.Siblings), unkai.Item{})
+	case 6:
+		k.Item.Stale = !k.Item.Stale
 	}
 	return k
 }

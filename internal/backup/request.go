@@ -24,6 +24,8 @@ type Request struct {
 	RawValue bool
 	// WantsCAS asks for the CAS unique of each key. Releases up to 0.4.0 do not set it.
 	WantsCAS bool
+	// WantsStale asks the node to mark stale values. Releases up to 0.8.0 neither set nor honor it.
+	WantsStale bool
 	// AllowGaps asks the node to send a Gap for keys that it cannot read, without waiting for their
 	// replicas. Nodes up to 0.3.0 ignore it.
 	AllowGaps bool
@@ -61,6 +63,9 @@ func (q *Request) Encode() (path string, body []byte, err error) {
 	if q.WantsCAS {
 		v.Set("cas", "1")
 	}
+	if q.WantsStale {
+		v.Set("stale", "1")
+	}
 	if q.AllowGaps {
 		v.Set("gaps", "1")
 	}
@@ -89,6 +94,7 @@ func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 	q.Prefix = []byte(query.Get("prefix"))
 	q.RawValue = query.Has("terms")
 	q.WantsCAS = query.Has("cas")
+	q.WantsStale = query.Has("stale")
 	q.AllowGaps = query.Has("gaps")
 	q.KnowsDataLoss = query.Has("data_loss")
 	q.MayDropHashTags = !query.Has("hash_tags")

@@ -27,7 +27,7 @@ func buildStream(id uint64, parts int, sections string) (stream []byte) {
 		case "file":
 			h.Name = firstFile
 		case "newer":
-			h.Format = casFormat + 1
+			h.Format = newestFormat + 1
 		}
 		data := encodeScript(h, script)
 		switch fault {
@@ -67,7 +67,7 @@ func TestStreamNamesEachProblem(t *testing.T) {
 		{3, 2, "0/file", "", "restore the directory instead"},
 		{3, 2, "M/header", "", "decompress it first"},
 		{3, 2, "M/cut", "", "decompress it first"},
-		{3, 2, "M/newer", "", "stream: backup format 5 needs a newer release"},
+		{3, 2, "M/newer", "", "stream: backup format 6 needs a newer release"},
 		{3, 2, "M/header 0 1", "01", "decompress it first; the manifest is missing"},
 		{3, 2, "M 0/header 1", "01", noHeader + "; part 0 of 2 is missing"},
 		{3, 2, "M 0 1/header", "01", "after part 0: corrupt; part 1 of 2 is missing"},

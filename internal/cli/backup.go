@@ -166,6 +166,8 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	if err != nil {
 		return err
 	}
+	// COMPAT(0.8.0): it must be able to restore the backup after a rollback.
+	from.WithStale = from.FeatureLevel >= topology.StaleCopyLevel
 	settings, isCurrent, err := restore.ReadClusterSettings(ctx, b.client, from.Nodes)
 	if err != nil {
 		return fmt.Errorf("read the cluster's settings: %w", err)
@@ -272,7 +274,7 @@ func writeDirectory(
 		}
 		summary.PreviousKeys = cmp.Or(saved, summary.PreviousKeys)
 	}
-	summary.LostMostKeys = backup.KeyCounts{Previous: summary.PreviousKeys, Total: summary.TotalKeys}.HasLostMostKeys()
+	summary.LostMostKeys = backup.IsLargeDrop(summary.PreviousKeys, summary.TotalKeys)
 	if series != nil && to.Manifest.IsWhole() {
 		err = saveSnapshot(app, series, to, b.keep, summary)
 	}
@@ -383,12 +385,14 @@ func newBackupSource(ctx context.Context, client adminclient.Client, throttle in
 	}
 	s := &backup.Source{
 		Cluster:      all.Cluster,
+		FeatureLevel: all.FeatureLevel,
 		Parts:        backup.PartCount(all.Buckets),
 		Nodes:        adminclient.Addresses(client.Address, all.Nodes),
 		RetryTimeout: backupRetryTimeout,
 		GapTimeout:   backupGapTimeout,
 		Limiter:      &backup.RateLimiter{Rate: throttle},
 		WithCAS:      all.FeatureLevel >= topology.BackupCASLevel,
+		WithStale:    true,
 		DataLoss:     listDataLoss(status.DataLoss, all.Buckets),
 	}
 	if client.Login != nil && client.Login.IsSingleNode() { // no other node accepts it

@@ -17,6 +17,7 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/observable"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -221,7 +222,7 @@ func (x *exporter) writeMembers(record *store.Entry, item *unkai.Item) error {
 }
 
 func (x *exporter) writeIfWanted(key *unkai.Listed) error {
-	if !bytes.HasPrefix(key.Key, x.opts.Prefix) {
+	if !bytes.HasPrefix(key.Key, x.opts.Prefix) || !observable.RemovePlaceholders(key) {
 		return nil
 	}
 	x.report.Keys++

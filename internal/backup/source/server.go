@@ -22,6 +22,7 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/observable"
 	"unkai/internal/core/topology"
 	"unkai/internal/query/listing"
 )
@@ -73,6 +74,7 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 		if !q.WantsCAS {
 			out.ConvertCAS = func(uint64) uint64 { return 0 }
 		}
+		out.OmitsStale = !q.WantsStale
 		hashes := q.Hashes(parts)
 		p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush}
 		p.position, p.last = hashes.First, hashes.Last
@@ -156,6 +158,7 @@ func (p *partWriter) writeDifferences(ctx context.Context) error {
 		for i := range page.Keys {
 			item := &page.Keys[i].Item
 			item.CAS = p.out.ConvertCAS(item.CAS)
+			item.Stale = item.Stale && p.WantsStale
 		}
 		for ranges := range slices.Chunk(findDifferences(page.Keys, selectHashes(stored, covered)), unkai.MaxOnly) {
 			if err := p.writeRanges(ctx, ranges); err != nil {
@@ -244,6 +247,9 @@ func (p *partWriter) prefixes() [][]byte {
 }
 
 func (p *partWriter) writeKey(k *unkai.Listed) error {
+	if !observable.RemovePlaceholders(k) {
+		return nil
+	}
 	if !p.RawValue {
 		listing.StripTerms(k)
 	}
