@@ -16,6 +16,9 @@ func MissingInScript(feature string) resp.Value { return Unsupported("scripts ca
 // The migration tools list these commands separately from those of applications.
 const Administration = "Redis administration"
 
+// Transfer is the feature of the commands that copy keys between servers in the format of Redis's files.
+const Transfer = "serialized values"
+
 var missingFeatures = func() map[string]string {
 	byCommand := map[string]string{}
 	for feature, names := range map[string]string{
@@ -30,6 +33,7 @@ var missingFeatures = func() map[string]string {
 		"TTLs of hash fields": "hexpire hexpireat hexpiretime hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl",
 		"functions":           "fcall fcall_ro function",
 		"client tracking":     "client|caching client|tracking",
+		Transfer:              "dump migrate restore restore-asking",
 		Administration: "acl bgrewriteaof bgsave client|kill client|list config|resetstat config|rewrite config|set debug failover " +
 			"lastsave latency memory|doctor memory|malloc-stats memory|purge memory|stats " +
 			"module monitor psync replconf replicaof save shutdown slaveof slowlog sync",

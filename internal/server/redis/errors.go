@@ -88,7 +88,11 @@ const (
 )
 
 func unknownCommand(name []byte) resp.Value {
-	return resp.Error(fmt.Sprintf(unknownCommandText+" '%.128s'", name))
+	text := fmt.Sprintf(unknownCommandText+" '%.128s'", name)
+	if rediscmd.FindMissingFeature(rediscmd.Keyword(name)) == rediscmd.Transfer {
+		text += "; " + remedyTransfer
+	}
+	return resp.Error(text)
 }
 
 func unknownSubcommand(name []byte) resp.Value {

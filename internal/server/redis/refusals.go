@@ -13,6 +13,7 @@ import (
 const (
 	reasonUnknown     = "unknown_command"
 	remedyUnknown     = "see docs/REDIS.md for the supported commands"
+	remedyTransfer    = "copy keys in with 'unkai import redis' and out with 'unkai export --format redis'"
 	remedyNonAtomic   = "put the keys in a cache namespace or pass --redis-non-atomic"
 	remedyHashTags    = "give the keys one {tag} and turn on --hash-tags; see docs/HASH-TAGS.md"
 	remedyOneKey      = remedyHashTags + "; or use one key per request"
@@ -65,7 +66,10 @@ func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
 	}
 	r := refusals[i]
 	name := nameRefusedCommand(request, reply.Bytes)
-	if feature := rediscmd.FindMissingFeature(name); feature != "" {
+	switch feature := rediscmd.FindMissingFeature(name); {
+	case feature == rediscmd.Transfer:
+		r.remedy = remedyTransfer
+	case feature != "":
 		r.remedy = "Unkai lacks " + feature + "; turn that off in the client or keep it on Redis"
 	}
 	if !rediscmd.IsProbe(name) && !isStackExchangeProbe(request) {
