@@ -18,6 +18,7 @@ import (
 	"unkai/internal/base/setting"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -427,6 +428,9 @@ func (gw *Gateway) openFrontend() {
 		Lister:        (*prefixLister)(gw),
 		IsDistant:     func(key []byte) bool { return gw.router.Load().IsDistant(key) },
 		SupportsTerms: func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
+
+		Namespaces:      func() *topology.NamespaceTable { return &gw.watcher.View().NamespaceTable },
+		NamespacePrefix: gw.cfg.Prefix,
 	}))
 }
 

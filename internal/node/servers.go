@@ -12,6 +12,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup/source"
 	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/node/status"
 	"unkai/internal/security/auth"
@@ -109,6 +110,7 @@ func (n *instance) newFrontend() *frontend.Server {
 		Lister:        &n.keys,
 		IsDistant:     func(key []byte) bool { return n.keys.components.Load().Router.IsDistant(key) },
 		Routes:        n.status.Routes,
+		Namespaces:    func() *topology.NamespaceTable { return &n.members.View().NamespaceTable },
 		ClusterID:     func() uint64 { return n.members.Topology().PublicID() },
 		SupportsTerms: func() bool { return n.members.Topology().SupportsExplicitTerms() },
 	}))

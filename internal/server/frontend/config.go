@@ -10,6 +10,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/account"
 	"unkai/internal/core/routes"
+	"unkai/internal/core/topology"
 	"unkai/internal/security/auth"
 )
 
@@ -79,6 +80,9 @@ type Config struct {
 	// Routes returns the routing table, and ClusterID the cluster's ID. Both are nil at a gateway.
 	Routes    func() *routes.Table
 	ClusterID func() uint64
+	// Namespaces, if set, returns the cluster's namespaces. Their prefixes include NamespacePrefix, a gateway's --prefix.
+	Namespaces      func() *topology.NamespaceTable
+	NamespacePrefix string
 	// Version is the Unkai release, which stats reports.
 	Version string
 	// MaxConns limits the number of connections. MaxValueLen limits values, in bytes.

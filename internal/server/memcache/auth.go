@@ -227,7 +227,7 @@ const deniedCloseDelay = 2 * time.Second
 func (c *conn) checkStatsPermission(section string) error {
 	required := access.Monitor
 	switch {
-	case c.Grant == nil, section == "":
+	case c.Grant == nil, section == "", section == "namespaces":
 		return nil
 	case section == "reset":
 		required = access.Operate

@@ -173,6 +173,10 @@ func (c *conn) statsSection(name string) (stats []frontend.Stat, ok bool) {
 		return c.s.ConnStats(), true
 	case "extstore":
 		return nil, true
+	case "namespaces":
+		if c.s.cfg.Namespaces != nil {
+			return c.listNamespaceStats(), true
+		}
 	}
 	more, ok := c.s.cfg.Stats(name)
 	stats = append(stats, more...)
