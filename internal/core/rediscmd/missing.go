@@ -16,6 +16,9 @@ func MissingInScript(feature string) resp.Value { return Unsupported("scripts ca
 // The migration tools list these commands separately from those of applications.
 const Administration = "Redis administration"
 
+// PubSub is the feature of the commands that send and receive messages.
+const PubSub = "pub/sub"
+
 // Transfer is the feature of the commands that copy keys between servers in the format of Redis's files.
 const Transfer = "serialized values"
 
@@ -23,7 +26,7 @@ var missingFeatures = func() map[string]string {
 	byCommand := map[string]string{}
 	for feature, names := range map[string]string{
 		"blocking commands": "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin",
-		"pub/sub":           "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+		PubSub:              "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
 		"streams":           "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim",
 		"commands that combine keys": "copy lcs lmpop move sdiff sdiffstore sinter sintercard sinterstore smove sort sort_ro " +
 			"sunionstore zdiff zdiffstore zinter zintercard zinterstore zmpop zrangestore zunion zunionstore",
