@@ -35,6 +35,9 @@ type Options struct {
 	// Weight is the node's relative share of the data, from 1 (the default) to 1000. Zone and Weight
 	// apply when the node first joins.
 	Weight int
+	// TrustedNetwork gives clients, nodes and gateways on other hosts full access without credentials,
+	// unless the cluster requires authentication.
+	TrustedNetwork bool
 	// PeerKeyFile holds a secret that all nodes share. It authenticates and encrypts the traffic
 	// between them.
 	PeerKeyFile string
@@ -86,6 +89,7 @@ func (o *Options) newConfig(dir string) node.Config {
 	cfg.HTTP = o.HTTP
 	cfg.Peer = o.Peer
 	cfg.Join = slices.Clone(o.Join)
+	cfg.TrustedNetwork = o.TrustedNetwork
 	cfg.PeerKeyFile = o.PeerKeyFile
 	cfg.TLS.Files = certs.Files{Cert: o.TLSCertFile, Key: o.TLSKeyFile, CA: o.TLSCAFile}
 	cfg.Expect = o.Expect
@@ -122,6 +126,7 @@ var optionNames = strings.NewReplacer(
 	" --tls-ca", " Options.TLSCAFile",
 	" --tls-cert", " Options.TLSCertFile",
 	" --tls-key", " Options.TLSKeyFile",
+	" --trusted-network", " Options.TrustedNetwork",
 	" --weight", " Options.Weight",
 	" --zone", " Options.Zone",
 )

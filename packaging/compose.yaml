@@ -1,6 +1,6 @@
 # A three-node cluster on one machine. In the root of the repository, run:
 #   docker compose -f packaging/compose.yaml up -d
-# Authentication is off, so the ports are published on localhost only.
+# Clients need no login, so the ports are published on localhost only.
 name: unkai
 
 x-node: &node
@@ -14,6 +14,8 @@ x-node: &node
 x-settings: &settings
   UNKAI_JOIN: unkai1:11011,unkai2:11011,unkai3:11011
   UNKAI_EXPECT: "3"
+  # Every container in this project's network has full access. So has each client of a published port.
+  UNKAI_TRUSTED_NETWORK: "true"
   UNKAI_DISABLE_FLUSH_ALL: "true"
   # Rejects other host names, so that web pages cannot reach the HTTP ports by DNS rebinding.
   UNKAI_HTTP_HOSTS: unkai1,unkai2,unkai3

@@ -27,7 +27,9 @@ func TestCompose(t *testing.T) {
 	runStep(t, "Redis port", func(t *testing.T) {
 		run(t, "docker run -d --name single -v single:/data -e UNKAI_REDIS=:6379 -p 127.0.0.1:6379:6379 unkai")
 		awaitOutput(t, "docker exec single unkai health", "ready")
-		expectOutput(t, "redis-cli set greeting hello", "OK")
+		expectOutput(t, "redis-cli set greeting hello | grep -o NOAUTH", "NOAUTH")
+		login := run(t, "docker exec single unkai user add app 2>/dev/null")
+		expectOutput(t, "redis-cli --no-auth-warning -u redis://"+login+"@127.0.0.1 set greeting hello", "OK")
 		run(t, "docker rm -f single")
 	})
 	runStep(t, "restart", func(t *testing.T) {

@@ -39,8 +39,13 @@ func (s *site) onHost(host int, command ...string) []string {
 // launch starts a server on a host, and does not wait for it.
 func (s *site) launch(host int, args ...string) *harness.Member {
 	s.t.Helper()
-	command := append(s.onHost(host, cmp.Or(s.program, harness.BinaryPath(s.t))), args...)
-	p := harness.StartProcess(s.t, fmt.Sprint(args[0], " on host ", host), command[0], command[1:]...)
+	return s.launchCommand(host, append([]string{cmp.Or(s.program, harness.BinaryPath(s.t))}, args...)...)
+}
+
+func (s *site) launchCommand(host int, command ...string) *harness.Member {
+	s.t.Helper()
+	command = s.onHost(host, command...)
+	p := harness.StartProcess(s.t, fmt.Sprint("server on host ", host), command[0], command[1:]...)
 	p.Addr, p.HTTPAddr = s.address(host, "11211"), s.address(host, "11080")
 	return &harness.Member{Process: p}
 }

@@ -13,7 +13,17 @@ type UpgradeStatus struct {
 	Nodes        []NodeRelease `json:"nodes"`
 	// OldGateways lists the connected gateways that are not known to support NextLevel.
 	OldGateways []Gateway `json:"old_gateway_list,omitempty"`
+	// OpenProcesses holds the [NetworkOpen] finding of each node and gateway whose clients would lose their access.
+	OpenProcesses []Finding `json:"open_processes,omitempty"`
 }
+
+// NetworkOpen is about a process that serves anonymous clients on other hosts only because an upgrade is unfinished.
+//
+// COMPAT(0.8.0): that release serves every host.
+var NetworkOpen = NewFindingKind(FindingKind{
+	Code: "network_open", Severity: SeverityWarning,
+	Remedy: "give the clients logins and run 'unkai user require', or restart it with --trusted-network",
+})
 
 // NodeRelease describes the release that a node runs.
 type NodeRelease struct {
@@ -31,7 +41,7 @@ type FinishUpgradeRequest struct {
 	FeatureLevel int `json:"level"` // UpgradeStatus.NextLevel
 }
 
-// Blockers returns a reason for each node that prevents finishing the upgrade.
+// Blockers returns a reason for each process that prevents finishing the upgrade.
 func (u *UpgradeStatus) Blockers() (reasons []string) {
 	for _, n := range u.Nodes {
 		switch {
@@ -45,6 +55,9 @@ func (u *UpgradeStatus) Blockers() (reasons []string) {
 			reasons = append(reasons, fmt.Sprintf("node %s (%s) has gateways of an earlier release (%d); upgrade them first, or their clients will lose access",
 				n.Node, cmp.Or(n.Name, n.Peer), n.OldGateways))
 		}
+	}
+	for _, f := range u.OpenProcesses {
+		reasons = append(reasons, f.Describe())
 	}
 	return reasons
 }

@@ -49,6 +49,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 		"permissions of the Unix socket in octal, such as 0660; by default the umask decides")
 	addRedisFlags(f, &cfg.Redis)
 	shared.addHTTPFlags(f, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
+	shared.addTrustFlag(f)
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
 	shared.addLimitFlags(f, "maximum value size; the nodes have their own limit")
@@ -91,6 +92,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 			return p, nil
 		}
 		return runServer(app, log, start, func(n server) {
+			warnAboutOpenPorts(log, &cfg.Shared, n)
 			printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log)
 		})
 	}

@@ -71,6 +71,7 @@ func newServeCommand(app *app) *cobra.Command {
 	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
 	f.StringVar(&cfg.PeerKeyFile, "peer-key", "",
 		"file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
+	shared.addTrustFlag(f)
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP, certs.PortPeers)
 	usersFile := f.String("initial-users", "",
 		"file with NAME:PERMISSIONS:BCRYPT_HASH lines; a new or open cluster gets these users, and requires authentication")
@@ -145,7 +146,7 @@ func newServeCommand(app *app) *cobra.Command {
 			return n, explainDataDirError(app, cfg.DataDir, err)
 		}
 		return runServer(app, log, start, func(n server) {
-			warnAboutOpenPorts(log, &cfg, n)
+			warnAboutOpenPorts(log, &cfg.Shared, n)
 			printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log)
 		})
 	}
@@ -188,24 +189,5 @@ func warnAboutSettings(log *slog.Logger, cfg *node.Config) {
 	if !adminclient.IsLoopback(cfg.Peer) && acceptsAnyPeer {
 		log.Warn("peer authentication is off: anyone who can reach this address can join the cluster", "peer", cfg.Peer,
 			"hint", "set --peer-key, or require peer certificates with --tls-ca")
-	}
-}
-
-// warnAboutOpenPorts logs a warning for each port that other machines can use without
-// authentication.
-func warnAboutOpenPorts(log *slog.Logger, cfg *node.Config, n server) {
-	if value, ok := n.(interface{ AuthRequired() bool }); ok && value.AuthRequired() {
-		return
-	}
-	const closes = "run 'unkai user add' and then 'unkai user require'"
-	for _, addr := range []string{cfg.Listen, cfg.Redis.Listen} {
-		if addr != "" && !adminclient.IsLoopback(addr) {
-			log.Warn("authentication is off: anyone who can reach this address can read and write all keys",
-				"listen", addr, "hint", closes)
-		}
-	}
-	if cfg.HTTP != "" && !adminclient.IsLoopback(cfg.HTTP) {
-		log.Warn("authentication is off: anyone who can reach this address can read and write keys, read profiles and remove nodes",
-			"http", cfg.HTTP, "hint", closes)
 	}
 }

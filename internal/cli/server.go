@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"
 	"unkai/internal/process/serverconfig"
@@ -66,6 +67,11 @@ func (s *serverFlags) addHTTPFlags(f *pflag.FlagSet, httpHelp string) {
 	f.StringVar(&s.cfg.Metrics, "metrics", "",
 		"listen address that serves only metrics and health checks, without authentication, such as :11090")
 	f.StringSliceVar(&s.cfg.HTTPHosts, "http-hosts", nil, "additional host names to accept in HTTP requests, such as a proxy's upstream; if set, other names are rejected on all addresses, not only on loopback")
+}
+
+func (s *serverFlags) addTrustFlag(f *pflag.FlagSet) {
+	f.BoolVar(&s.cfg.TrustedNetwork, "trusted-network", false,
+		"give other hosts full access without credentials, unless the cluster requires authentication")
 }
 
 func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp string) {
@@ -316,4 +322,25 @@ func connectCommand(s *certs.Settings, host, port string) (connect, flag string)
 		flag = " --tls-ca " + ca
 	}
 	return connect, flag
+}
+
+// warnAboutOpenPorts logs a warning for each port that other machines can use without
+// authentication.
+func warnAboutOpenPorts(log *slog.Logger, cfg *serverconfig.Shared, n server) {
+	guard, isGuarded := n.(interface{ ServesAnonymousHosts() bool })
+	if isGuarded && !guard.ServesAnonymousHosts() {
+		return
+	}
+	const closes = "run 'unkai user add' and then 'unkai user require'"
+	for _, addr := range []string{cfg.Listen, cfg.Redis.Listen} {
+		isTCP := addr != "" && !strings.Contains(addr, "/")
+		if isTCP && !adminclient.IsLoopback(addr) {
+			log.Warn("authentication is off: anyone who can reach this address can read and write all keys",
+				"listen", addr, "hint", closes)
+		}
+	}
+	if cfg.HTTP != "" && !adminclient.IsLoopback(cfg.HTTP) {
+		log.Warn("authentication is off: anyone who can reach this address can read and write keys, read profiles and remove nodes",
+			"http", cfg.HTTP, "hint", closes)
+	}
 }

@@ -42,7 +42,8 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 			"roll back. The cluster may then use formats that the earlier release cannot\n" +
 			"read. A node of that release can no longer join the cluster or open its data\n" +
 			"directories.\n\n" +
-			"The exit code is 3 if a node is unreachable or still runs the earlier release.",
+			"The exit code is 3 if a node is unreachable or still runs the earlier release,\n" +
+			"or if clients on other hosts would lose their access.",
 		Example: "  unkai upgrade finish\n  unkai upgrade finish --yes",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
@@ -110,7 +111,7 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 		next = fmt.Sprintf("%d of %d nodes run an earlier release: restart them one at a time with the new\n"+
 			"binary. You can roll back the same way", old, len(u.Nodes))
 	case len(missing) > 0:
-		next = strings.Join(missing, "\n")
+		next = render.Wrap(strings.Join(missing, "\n"), "  ")
 	case u.FeatureLevel == u.NextLevel:
 		next = "no upgrade is pending"
 	}

@@ -19,7 +19,8 @@ func newUserCommand(app *app) *cobra.Command {
 		Use:   "user",
 		Short: "Manage users, permissions and authentication",
 		Long: `A user has a name, a password or client certificate, and permissions. Until you
-run 'unkai user require', clients that do not log in have all permissions. See
+run 'unkai user require', clients that do not log in have all permissions if
+they are on the server's host, or if the server has --trusted-network. See
 docs/SECURITY.md for how clients log in.`,
 		Example: `  unkai user add ops --can operate,read,write --save ops.login
   unkai user add app --can read,write --prefix cart: --save app.login
@@ -219,7 +220,8 @@ func newOpenCommand(app *app) *cobra.Command {
 	return newAdminCommand(app, changeTimeout, &cobra.Command{
 		Use:   "open",
 		Short: "Stop requiring authentication",
-		Long: `Undo 'unkai user require'. Clients that do not log in have all permissions.
+		Long: `Undo 'unkai user require'. Clients that do not log in have all permissions if
+they are on the server's host, or if the server has --trusted-network.
 
 The exit code is 3 if a node has --initial-users.`,
 		Example: "  unkai user open",

@@ -188,7 +188,11 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		return err
 	}
 	gw.deleter = gw.newDeleter()
-	gw.authenticator = auth.New(auth.Config{Topology: gw.watcher.Topology, Prefix: gw.cfg.Prefix})
+	gw.authenticator = auth.New(auth.Config{
+		Topology:       gw.watcher.Topology,
+		Prefix:         gw.cfg.Prefix,
+		TrustedNetwork: gw.cfg.TrustedNetwork,
+	})
 	gw.openFrontend()
 	gw.openAdmin()
 	gw.process.Go(gw.watcher.Run)
@@ -480,6 +484,9 @@ func (gw *Gateway) HTTPAddr() net.Addr {
 	}
 	return gw.httpListener.Addr()
 }
+
+// ServesAnonymousHosts reports whether a client on another host needs no credentials.
+func (gw *Gateway) ServesAnonymousHosts() bool { return gw.authenticator.ServesAnonymousHosts() }
 
 // Done returns a channel that is closed when the gateway has stopped.
 func (gw *Gateway) Done() <-chan struct{} { return gw.process.Done() }

@@ -106,6 +106,7 @@ func (gw *Gateway) listFindings(s *api.Status) []api.Finding {
 	out := slices.Concat(s.ProcessFindings(), gw.clientServer().ListFindings())
 	if s.Ready {
 		out = append(out, stats.CheckLookups(gw.transport)...)
+		out = append(out, gw.cfg.CheckExposure(gw.authenticator, gw.clientListener, gw.redisListener, gw.httpListener)...)
 	}
 	for _, f := range gw.retries.ListPersistent() {
 		out = append(out, api.TaskFailing.New("%s", f.Describe()))

@@ -23,6 +23,7 @@ func (n *instance) listFindings() []api.Finding {
 		p.Frontend.ListFindings(),
 		n.keys.inProcess.listFindings(),
 		n.checkIgnoredSettings(),
+		n.cfg.CheckExposure(n.servers.authenticator, n.servers.listen, n.servers.redis, n.servers.http),
 		checkHints(p.Eventual.HintBacklog()),
 		stats.CheckLookups(n.port),
 	)

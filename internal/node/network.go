@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
@@ -123,6 +124,8 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		Log:              n.cfg.Log,
 		StoreFaults:      n.storeFaults,
 		Retries:          &n.retries,
+
+		ListOpenProcesses: func(ctx context.Context) []api.Finding { return n.status.ListOpenProcesses(ctx) },
 	})
 }
 

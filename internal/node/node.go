@@ -77,8 +77,10 @@ func (n *Node) IsSlow(id unkai.NodeID) bool { return n.current.Load().health.Pee
 // TTLBase returns the time from which a TTL counts, in Unix milliseconds.
 func (n *Node) TTLBase() int64 { return n.current.Load().process.clock.TTLBase() }
 
-// AuthRequired reports whether clients must authenticate.
-func (n *Node) AuthRequired() bool { return n.current.Load().servers.authenticator.AuthRequired() }
+// ServesAnonymousHosts reports whether a client on another host needs no credentials.
+func (n *Node) ServesAnonymousHosts() bool {
+	return n.current.Load().servers.authenticator.ServesAnonymousHosts()
+}
 
 // ClientAddr is the address for memcached clients, or nil if it is disabled.
 func (n *Node) ClientAddr() net.Addr { return listenerAddr(n.current.Load().servers.listen) }

@@ -225,9 +225,10 @@ func (n *instance) openAuthenticator() {
 		key = ""
 	}
 	n.servers.authenticator = auth.New(auth.Config{
-		Topology:      n.members.KnownTopology,
-		LocalPassword: key,
-		RequireLogin:  len(n.cfg.InitialUsers) > 0,
+		Topology:       n.members.KnownTopology,
+		LocalPassword:  key,
+		TrustedNetwork: n.cfg.TrustedNetwork,
+		RequireLogin:   len(n.cfg.InitialUsers) > 0,
 	})
 }
 
@@ -241,7 +242,7 @@ func (s *servers) isPeerPortUnprotected() bool {
 // openAdmin starts the HTTP servers that are enabled.
 func (n *instance) openAdmin() {
 	s := &n.servers
-	nodeAddrs := []string{n.cfg.Peer}
+	nodeAddrs := []string{n.cfg.Peer, n.cfg.AdvertisePeer}
 	if s.metrics != nil {
 		cfg := n.cfg.ConfigureAdmin(admin.Config{
 			Status:      n.status.Status,

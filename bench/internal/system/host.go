@@ -17,6 +17,9 @@ type Host struct {
 // Command returns a command that runs on the host.
 func (h Host) Command(program string, args ...string) *exec.Cmd {
 	words := slices.Concat(h.Enter, []string{program}, args)
+	if h.Enter != nil { // Unkai would otherwise require a login from the clients on other hosts
+		words = append([]string{"env", "UNKAI_TRUSTED_NETWORK=true"}, words...)
+	}
 	return exec.Command(words[0], words[1:]...)
 }
 

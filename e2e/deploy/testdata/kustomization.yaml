@@ -9,6 +9,10 @@ patches:
   - target: {kind: StatefulSet|Deployment}
     patch: |
       - {op: add, path: /spec/template/spec/containers/0/env/-, value: {name: UNKAI_REDIS, value: ":6379"}}
+  # The clients of the tests do not log in.
+  - target: {kind: StatefulSet|Deployment}
+    patch: |
+      - {op: add, path: /spec/template/spec/containers/0/env/-, value: {name: UNKAI_TRUSTED_NETWORK, value: "true"}}
   - target: {kind: Service, name: unkai-gateway}
     patch: |
       - {op: add, path: /spec/ports/-, value: {name: redis, port: 6379}}

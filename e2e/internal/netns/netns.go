@@ -127,8 +127,10 @@ func (n *Network) HostName(i int) string { return fmt.Sprint(n.name, "-", i) }
 // range reserved for network benchmarks (RFC 2544).
 func (n *Network) HostIP(i int) string { return fmt.Sprintf("198.18.%d.%d", n.Slot, i+1) }
 
-// ExecPrefix returns the arguments that run a command on host i.
-func (n *Network) ExecPrefix(i int) []string { return []string{"ip", "netns", "exec", n.HostName(i)} }
+// ExecPrefix returns the arguments that run a command on host i. A server that runs with them trusts the network.
+func (n *Network) ExecPrefix(i int) []string {
+	return []string{"env", "UNKAI_TRUSTED_NETWORK=true", "ip", "netns", "exec", n.HostName(i)}
+}
 
 // NewMember returns a node that will run on host i, and whose peer port is 21011.
 func (n *Network) NewMember(t testing.TB, i int) *harness.Member {

@@ -48,6 +48,9 @@ func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, erro
 	for _, n := range u.Nodes {
 		u.NextLevel = max(u.NextLevel, n.FeatureLevel)
 	}
+	if u.FeatureLevel < topology.UntrustedNetworkLevel && m.cfg.ListOpenProcesses != nil {
+		u.OpenProcesses = m.cfg.ListOpenProcesses(ctx)
+	}
 	return u, nil
 }
 

@@ -88,6 +88,9 @@ const (
 	StaleCopyLevel  = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
 )
 
+// UntrustedNetworkLevel is of release 0.9.0. From it on, clients, nodes and gateways on other hosts need credentials.
+const UntrustedNetworkLevel = 10
+
 // LevelInfo describes one feature level.
 type LevelInfo struct {
 	// Release is the first release that supports the level.

@@ -36,6 +36,8 @@ type Shared struct {
 	HTTPHosts []string
 	// Join lists the peer addresses of nodes in the cluster. One reachable node is enough.
 	Join []string
+	// TrustedNetwork gives other hosts the access of this one while the cluster does not require authentication.
+	TrustedNetwork bool
 	// TLS configures the certificates for all ports and for the connections to nodes.
 	TLS certs.Settings
 
@@ -96,6 +98,7 @@ func (s *Shared) ConfigureFrontend(keyPrefix string, cfg frontend.Config) fronte
 // precede those that cfg already has.
 func (s *Shared) ConfigureAdmin(cfg admin.Config) admin.Config {
 	cfg.Hosts = s.HTTPHosts
+	cfg.TrustedNetwork = s.TrustedNetwork
 	cfg.ListenAddrs = append([]string{s.HTTP, s.Metrics, s.Listen}, cfg.ListenAddrs...)
 	cfg.Log = s.Log
 	return cfg

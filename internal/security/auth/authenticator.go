@@ -58,6 +58,8 @@ type Config struct {
 	LocalPassword string
 	// RequireLogin rejects anonymous clients even if the topology allows them.
 	RequireLogin bool
+	// TrustedNetwork treats other hosts like the process's own.
+	TrustedNetwork bool
 }
 
 // LocalUsername is the username in a data directory's login file. No user can have it.

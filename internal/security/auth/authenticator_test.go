@@ -100,7 +100,7 @@ func TestRealHashes(t *testing.T) {
 // Anonymous clients may do everything until authentication is required, and nothing afterwards. A
 // user's permissions follow changes to the user.
 func TestPermissionsFollowTopology(t *testing.T) {
-	h := newHarness(t, Config{})
+	h := newHarness(t, Config{TrustedNetwork: true})
 	c := h.NewClient(remoteAddr("10.0.0.1"), nil)
 	if c.Grant() != nil || c.NeedsLogin() || h.HasUsers() {
 		t.Error("login is required although there are no users")

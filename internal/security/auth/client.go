@@ -15,11 +15,12 @@ import (
 
 // Client is the authentication state of one connection. It is anonymous until it logs in or presents
 // a user's certificate. One goroutine uses it.
-// An anonymous client is unrestricted unless the topology requires authentication, even if users exist. Until
-// the process has a topology, such a client has only startupGrant.
+// An anonymous client on a trusted host (network.go) is unrestricted unless the topology requires authentication, even
+// if users exist. Until the process has a topology, an anonymous client has only startupGrant.
 type Client struct {
 	auth        *Authenticator
 	source      string
+	isStranger  bool   // It is on another host, and has no verified certificate
 	certificate string // common name of the verified client certificate
 	name        string // the user it authenticated as, even if that user was removed since
 	hash        string // Hash of the password it logged in with, or "" if it used its certificate
@@ -34,9 +35,10 @@ var startupGrant = access.Grant{Permissions: access.Monitor}
 
 // NewClient returns the state of a new connection. tlsState is nil without TLS.
 func (a *Authenticator) NewClient(remoteAddr string, tlsState *tls.ConnectionState) Client {
-	c := Client{auth: a, source: rateLimitSource(remoteAddr)}
+	c := Client{auth: a, source: rateLimitSource(remoteAddr), isStranger: IsRemote(remoteAddr)}
 	if tlsState != nil && len(tlsState.VerifiedChains) > 0 {
 		c.certificate = tlsState.VerifiedChains[0][0].Subject.CommonName
+		c.isStranger = false
 	}
 	c.refreshGrant(a.cfg.Topology())
 	return c
@@ -127,15 +129,9 @@ func (c *Client) refreshGrant(top *topology.Topology) {
 			stripped := u.StripPrefix(p)
 			c.grant = &stripped
 		}
-	case c.auth.requiresAuth(top) || c.name != "":
+	case c.auth.requiresAuth(top), c.name != "", c.isStranger && !c.auth.trustsNetwork(top):
 		c.grant = &access.Grant{}
 	}
-}
-
-// AuthRequired reports whether clients must authenticate.
-func (a *Authenticator) AuthRequired() bool {
-	top := a.cfg.Topology()
-	return top != nil && a.requiresAuth(top)
 }
 
 func (a *Authenticator) requiresAuth(top *topology.Topology) bool {

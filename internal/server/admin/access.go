@@ -91,6 +91,9 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 	if isRevoked(r, &client) {
 		return nil, requestCredentials(w, "the user was removed: log in again")
 	}
+	if reason := client.LoginReason(); reason != nil {
+		return nil, requestCredentials(w, "authentication required: "+reason.Error())
+	}
 	if client.NeedsLogin() {
 		return nil, requestCredentials(w, "authentication required: send a username and password")
 	}

@@ -15,7 +15,8 @@ import (
 
 // checkHost defends against DNS rebinding, in which a web page points its own name at 127.0.0.1
 // to read from a local server. It rejects a request with an unknown Host that arrives on a
-// loopback address, or on any address if Config.Hosts is set, as for a container's published port.
+// loopback address, or on any address if Config.Hosts is set. It also rejects one that could read keys
+// from a trusted network without a login, as at a container's published port.
 // Health checks are exempt because they reveal no data, and TLS is exempt because the browser has
 // checked the name against the certificate.
 func (s *Server) checkHost(next http.Handler) http.Handler {
@@ -23,7 +24,7 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 		localAddr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		exempt := r.TLS != nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz"
 		onLoopback := ok && isLoopback(localAddr)
-		checked := len(s.cfg.Hosts) > 0 || onLoopback
+		checked := len(s.cfg.Hosts) > 0 || onLoopback || s.mayRevealKeys(r)
 		if checked && !exempt && !isKnownHost(hostName(r.Host), s.hostNames) {
 			s.writeError(w, httpError{
 				errcode.UnknownHost,
@@ -34,6 +35,15 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// secretRoutes are the GET routes whose responses can hold keys, values or password hashes.
+var secretRoutes = []string{"/v1/keys", "/v1/explain", "/v1/hot", "/v1/slow", "/v1/events", "/v1/users"}
+
+func (s *Server) mayRevealKeys(r *http.Request) bool {
+	isOpen := s.cfg.TrustedNetwork && s.cfg.Authenticator != nil && s.cfg.Authenticator.ServesAnonymousHosts()
+	isRequested := func(route string) bool { return strings.HasPrefix(r.URL.Path, route) }
+	return isOpen && slices.ContainsFunc(secretRoutes, isRequested)
 }
 
 // loadHostNames returns the names of this machine and the configured names, in canonical form.

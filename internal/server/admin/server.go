@@ -82,8 +82,10 @@ type Config struct {
 	// OpenPeerPort reports whether the node accepts unauthenticated nodes and gateways.
 	OpenPeerPort bool
 	// Hosts are the names, with or without a port, that requests may use in addition to the
-	// names of this machine. If it is empty, only requests on a loopback address are checked.
+	// names of this machine. checkHost decides which requests are checked.
 	Hosts []string
+	// TrustedNetwork is the process's setting --trusted-network.
+	TrustedNetwork bool
 	// ListenAddrs are the process's listen addresses. Requests may use their host names too.
 	ListenAddrs []string
 	Log         *slog.Logger

@@ -77,6 +77,21 @@ func (c *Conn) Login(user, password string) error {
 	return err
 }
 
+// ExplainLogin returns the text that rejects a client which needs a login. If only the client's address causes that,
+// it appends the reason to text. It logs the reason too, because some replies cannot carry it.
+func (c *Conn) ExplainLogin(text string) string {
+	reason := c.Client.LoginReason()
+	if reason == nil {
+		return text
+	}
+	c.s.LogWarning(c.nc, "rejected an anonymous client on another host",
+		"hint", "give the client a login from 'unkai user add', or set --trusted-network")
+	if text == "" {
+		return ""
+	}
+	return strings.TrimSuffix(text, ".") + ": " + reason.Error()
+}
+
 // Logout gives the client the permissions of a new connection.
 func (c *Conn) Logout() {
 	c.identified = false

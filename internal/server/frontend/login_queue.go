@@ -3,7 +3,7 @@ package frontend
 import "container/list"
 
 // loginQueue holds the connections that have not logged in yet, oldest first. A new connection joins it only
-// if authentication is required. At the connection limit, a new client may take the slot of the oldest one.
+// if its client must authenticate. At the connection limit, a new client may take the slot of the oldest one.
 // Clients without credentials therefore cannot occupy all slots.
 // A client that authenticates by certificate stays in the queue until its first request.
 type loginQueue struct {
@@ -26,11 +26,11 @@ func (q *loginQueue) remove(c *Conn) {
 	}
 }
 
-// trackUnauthenticated adds a new connection to s.unauthenticated if authentication is required.
+// trackUnauthenticated adds a new connection to s.unauthenticated if its client must authenticate.
 // s.mu must be held.
 // Conn.refreshGrant clears awaitingLogin and removes the connection after a login.
 func (s *Server) trackUnauthenticated(c *Conn) {
-	if s.cfg.Guard == nil || !s.cfg.Guard.AuthRequired() {
+	if s.cfg.Guard == nil || !s.cfg.Guard.RequiresLoginFrom(c.nc.RemoteAddr()) {
 		return
 	}
 	c.awaitingLogin = true

@@ -63,7 +63,7 @@ func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), 
 		if required || (found && c.looksLikeLogin(loginKey, user, password)) {
 			c.Consume(lineLen + len(value) + 2)
 			if !found {
-				c.addLineReply(badLogin)
+				c.addLineReply(c.ExplainLogin(badLogin))
 				return nil, true, true
 			}
 			user, password := string(user), string(password)
@@ -135,11 +135,12 @@ func (c *conn) authenticate(user, password, successReply, failureReply string) s
 	case errors.Is(err, auth.ErrTooManyLogins):
 		return "SERVER_ERROR " + err.Error()
 	}
-	return failureReply
+	return c.ExplainLogin(failureReply)
 }
 
 // rejectUnauthenticated sends text, unless it is empty, and closes the connection.
 func (c *conn) rejectUnauthenticated(text string) {
+	text = c.ExplainLogin(text)
 	if text != "" {
 		c.appendLine(text)
 	}

@@ -143,6 +143,7 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 		// This closes the connection, because client libraries would ignore an error reply or treat it as a miss.
 		return c.rejectUnauthenticatedPacket(o), true
 	case needsLogin, isSASL && bodyLen > maxLoginLen:
+		c.ExplainLogin("")
 		c.rejectPacket(req, authFailure, int(bodyLen))
 		return nil, true
 	case o.format == formatLine, isSASL && !c.hasUsers():

@@ -25,7 +25,7 @@ func (c *conn) dispatch(args [][]byte) {
 		if cmd.Name == "exec" || cmd.Name == "discard" { // The user was removed, and AUTH must become possible
 			c.discardTransaction()
 		}
-		c.reject(needsLogin)
+		c.reject(c.requestLogin())
 	case c.multi != nil && cmd.Class == rediscmd.Exclusive:
 		c.rejectValid(notQueued)
 	case c.multi != nil && cmd.Class != rediscmd.Immediate:

@@ -151,7 +151,7 @@ func (c *conn) handleParseError(err error) (complete bool) {
 			"hint", "check the client's port and TLS settings")
 		c.CloseAfterBatch()
 	case c.Client.NeedsLogin():
-		reply = needsLogin
+		reply = c.requestLogin()
 	case errors.Is(err, resp.ErrArgTooLarge):
 		c.Counts[frontend.StoreTooLarge]++
 	case errors.Is(err, frontend.ErrNoBufferMemory):

@@ -33,7 +33,6 @@ var (
 		"a transaction cannot change an always-writable key atomically; allow it with --redis-non-atomic")
 	groupTooLarge = rediscmd.Unsupported("not applied: " + hashtag.TooLargeText)
 	notQueued     = resp.Error("ERR Command not allowed inside a transaction")
-	needsLogin    = resp.Error("NOAUTH Authentication required.")
 	noMemory      = notApplied(frontend.ErrNoBufferMemory)
 )
 

@@ -66,9 +66,11 @@ func (c *conn) RunFlushDB(args [][]byte) resp.Value {
 // flushKeys calls flush if the client may remove the keys with a prefix, and audits the outcome.
 func (c *conn) flushKeys(args [][]byte, event api.Event, prefix []byte, flush func() error) resp.Value {
 	c.Counts[frontend.CmdFlush]++
-	reply, outcome := needsLogin, api.OutcomeDenied
+	var reply resp.Value
+	outcome := api.OutcomeDenied
 	switch {
 	case c.Client.NeedsLogin():
+		reply = c.requestLogin()
 	case !isFlushMode(args[1:]):
 		reply, outcome = rediscmd.SyntaxError, api.OutcomeRejected
 	case c.s.shared.DisableFlushAll:

@@ -68,6 +68,11 @@ func (c *Handshake) RunAuth(args [][]byte) resp.Value {
 	return rediscmd.SyntaxError
 }
 
+// requestLogin returns the reply to a client that must authenticate first.
+func (c *Handshake) requestLogin() resp.Value {
+	return resp.Error(c.ExplainLogin("NOAUTH Authentication required."))
+}
+
 func (c *Handshake) hasUsers() bool { return c.guard != nil && c.guard.HasUsers() }
 
 func (c *Handshake) authenticate(user, password string) resp.Value {
@@ -105,7 +110,7 @@ func (c *Handshake) RunHello(args [][]byte) resp.Value {
 		}
 	}
 	if c.Client.NeedsLogin() && c.mode != modeSentinel {
-		return needsLogin
+		return c.requestLogin()
 	}
 	c.version = resp.Version(version)
 	c.isIntroduced = true

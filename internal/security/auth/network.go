@@ -1,0 +1,59 @@
+package auth
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+
+	"unkai/internal/core/topology"
+)
+
+// A process trusts its own host, which it recognizes by a loopback address or a Unix socket. It trusts other hosts
+// only with Config.TrustedNetwork. An open cluster serves anonymous clients only on trusted hosts.
+
+// ErrUntrustedHost is why an open cluster rejects an anonymous client.
+var ErrUntrustedHost = errors.New("clients on other hosts must log in: run 'unkai user add' on a node's host, " +
+	"or start this server with --trusted-network")
+
+// IsRemote reports whether IP:PORT is the address of another host, or a listen address that other hosts can reach.
+func IsRemote(address string) bool {
+	at, err := netip.ParseAddrPort(address)
+	return err == nil && !at.Addr().IsLoopback()
+}
+
+func (a *Authenticator) trustsNetwork(top *topology.Topology) bool {
+	return a.cfg.TrustedNetwork || isUpgrading(top)
+}
+
+// isUpgrading reports whether a cluster still admits every host.
+//
+// COMPAT(0.8.0): that release has no --trusted-network, so its clients and gateways keep their access until the
+// upgrade is finished.
+func isUpgrading(top *topology.Topology) bool {
+	return top.FeatureLevel() < topology.UntrustedNetworkLevel
+}
+
+// ServesAnonymousHosts reports whether a client on another host needs no credentials.
+func (a *Authenticator) ServesAnonymousHosts() bool {
+	top := a.cfg.Topology()
+	return top != nil && !a.requiresAuth(top) && a.trustsNetwork(top)
+}
+
+// RequiresLoginFrom reports whether a client at an address must authenticate.
+func (a *Authenticator) RequiresLoginFrom(client net.Addr) bool {
+	top := a.cfg.Topology()
+	if top == nil {
+		return false
+	}
+	at, isTCP := client.(*net.TCPAddr)
+	isRemote := isTCP && !at.IP.IsLoopback()
+	return a.requiresAuth(top) || (isRemote && !a.trustsNetwork(top))
+}
+
+// LoginReason returns ErrUntrustedHost if only its address makes the client need a login, and otherwise nil.
+func (c *Client) LoginReason() error {
+	if c.NeedsLogin() && c.name == "" && !c.auth.requiresAuth(c.top) {
+		return ErrUntrustedHost
+	}
+	return nil
+}

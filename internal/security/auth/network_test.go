@@ -1,0 +1,41 @@
+package auth
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"testing"
+
+	"unkai/internal/core/access"
+)
+
+func TestOpenClusterTrustsOnlyItsOwnHost(t *testing.T) {
+	verified := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{}}}}
+	for _, test := range []struct {
+		address    string
+		tls        *tls.ConnectionState
+		isStranger bool
+	}{
+		{"127.0.0.1:1", nil, false},
+		{"[::1]:1", nil, false},
+		{"[::ffff:127.0.0.2]:1", nil, false},
+		{"@", nil, false}, // A Unix socket
+		{"10.0.0.1:1", nil, true},
+		{"[fe80::1%eth0]:1", nil, true},
+		{"10.0.0.1:1", new(tls.ConnectionState), true},
+		{"10.0.0.1:1", verified, false},
+	} {
+		for _, isTrusted := range []bool{false, true} {
+			h := newHarness(t, Config{TrustedNetwork: isTrusted})
+			c := h.NewClient(test.address, test.tls)
+			want := test.isStranger && !isTrusted
+			if c.NeedsLogin() != want || (c.LoginReason() != nil) != want || (c.Grant() != nil) != want {
+				t.Errorf("%+v, trusted network %v: got the grant %v", test, isTrusted, c.Grant())
+			}
+			h.setUser("ops", "secret", access.Operate)
+			h.setAuthRequired(true)
+			if c.Grant() == nil || !c.NeedsLogin() || c.LoginReason() != nil {
+				t.Errorf("%+v, trusted network %v: required authentication does not apply", test, isTrusted)
+			}
+		}
+	}
+}
