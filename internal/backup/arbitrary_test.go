@@ -55,7 +55,7 @@ func WriteArbitraryDirectory(t *testing.T, rng *rand.Rand, path string, from *So
 			}
 			var f manifestEntry
 			f, err = u.writeFile(name, func(w *Writer) error { return writeArbitraryFile(w, rng, name, from.Parts, keys) })
-			u.commitPart(part, append([]manifestEntry{f}, existing...), nil)
+			d.Manifest.Files[part] = append([]manifestEntry{f}, existing...)
 		}
 	}
 	d.Manifest.Complete = rng.IntN(2) == 0

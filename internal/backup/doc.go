@@ -25,7 +25,8 @@
 //     hashes that differ as a change file (changeWriter). If the files cannot be read that way, or the part has
 //     Gaps, download the full part instead (rewrite.go).
 //  3. Merge a part's files once its change files are too many or too large.
-//  4. Unless a part has Gaps, mark the manifest complete and delete the files that it does not list.
+//  4. Commit: replace the manifest's files with the staged ones of steps 2 and 3, all at once (commit.go). Unless a
+//     part has Gaps, mark the manifest complete and delete the files that it does not list.
 //
 // # Invariants
 //
@@ -33,7 +34,7 @@
 //     the cluster that a later run trusts.
 //   - A file gets its name only after an fsync, and is never modified.
 //   - A file is durable before the manifest lists it. It is deleted only after both copies of the
-//     manifest have stopped listing it. A crash therefore leaves each part in its old or its new state.
+//     manifest have stopped listing it. A crash therefore leaves the whole backup in its old or its new state.
 //   - Keys that the cluster cannot supply are recorded as a [Gap]. An update keeps the earlier keys of a Gap. Only
 //     full parts have Gaps, and no change file builds on one.
 //   - Iterator returns io.EOF only for an intact backup. After a corrupt change file it skips the

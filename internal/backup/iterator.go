@@ -41,7 +41,7 @@ const maxProblems = 10_000
 type Iterator struct {
 	Cluster string
 	Prefix  []byte
-	// StartedAt is when the last run started, in Unix milliseconds; 0 if unknown.
+	// StartedAt is when the last run that changed the backup started, in Unix milliseconds; 0 if unknown.
 	StartedAt int64
 	// TakenAt is StartedAt, unless that run was interrupted. It is then the start of the last complete run, or 0.
 	TakenAt int64
@@ -183,13 +183,13 @@ func (d *Directory) NewIterator() *Iterator {
 		Prefix:      m.Prefix,
 		StartedAt:   m.StartedAt,
 		Settings:    m.Settings,
-		Interrupted: m.isInterrupted(),
+		Interrupted: m.Staged != nil || m.hasUnfinishedFiles(),
 		Ignored:     d.ignored,
 		input:       &directoryInput{dir: d, part: -1, remaining: m.Files},
 		parts:       m.Parts,
 	}
 	it.TakenAt = m.StartedAt
-	if it.Interrupted {
+	if m.hasUnfinishedFiles() {
 		it.TakenAt = m.LastCompleteAt
 	}
 	it.corruption.Problems = slices.Clone(d.problems)

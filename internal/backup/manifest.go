@@ -23,7 +23,8 @@ const (
 	mirrorName = "backup.copy.json"
 )
 
-// Manifest describes a backup directory. From format 3 it lists every file of the backup.
+// Manifest describes a backup directory. From format 3 it lists every file of the backup. A run changes only Run,
+// Format and Staged until it commits, except for the parts that have no files yet.
 type Manifest struct {
 	Format    int    `json:"format"`
 	Cluster   string `json:"cluster"`
@@ -31,9 +32,11 @@ type Manifest struct {
 	Prefix    []byte `json:"prefix,omitempty"`
 	Run       int    `json:"run"`
 	ID        uint64 `json:"id,omitempty"` // also in the header of each file
-	Complete  bool   `json:"complete"`     // the last run finished without gaps
+	Complete  bool   `json:"complete"`     // the last committed run had no gaps
 	StartedAt int64  `json:"began"`        // Unix milliseconds
 	EndedAt   int64  `json:"ended,omitempty"`
+	// CommittedRun is the last run that has committed, or 0 if 0.8.0 or earlier wrote the manifest.
+	CommittedRun int `json:"committed_run,omitempty"`
 	// LastCompleteAt is when the last complete run before this one started, or 0 if that is unknown.
 	LastCompleteAt int64 `json:"last_complete,omitempty"`
 	// Keys is the number of keys after the last run that ended, or 0 if 0.6.0 or earlier wrote the manifest.
@@ -48,6 +51,9 @@ type Manifest struct {
 	Settings      *Settings `json:"settings,omitempty"`
 	// Files lists each part's files, newest first. The last one holds the full part.
 	Files [][]manifestEntry `json:"files,omitempty"`
+	// Staged is not nil from the start of a run until it ends. It has the entries of Files that the commit will
+	// replace. A restore ignores them, and the next run continues from them.
+	Staged [][]manifestEntry `json:"staged,omitempty"`
 	// PreviousChecksum is the checksum that the mirror had when this manifest was written.
 	PreviousChecksum string `json:"previous,omitempty"`
 	// Checksum is the SHA-256 of the manifest file with zeros in this field.
@@ -62,8 +68,9 @@ func (m *Manifest) hasSameSource(other *Manifest) bool {
 	return m.Cluster == other.Cluster && bytes.Equal(m.Prefix, other.Prefix)
 }
 
-// isInterrupted reports whether the last run is known to have stopped early.
-func (m *Manifest) isInterrupted() bool {
+// hasUnfinishedFiles reports whether Files has parts of a run that stopped early. That run was the first one, or one
+// of release 0.8.0 or earlier.
+func (m *Manifest) hasUnfinishedFiles() bool {
 	endedWithGaps := m.Format >= storedFormat && m.EndedAt != 0
 	return !m.Complete && !m.Reconstructed && !endedWithGaps
 }
@@ -114,7 +121,8 @@ func readManifest(path string) (*Manifest, error) {
 		}
 		listed = len(m.Files)
 	}
-	if m.Format < 1 || m.Parts < 1 || m.Parts > maxParts || listed != m.Parts {
+	hasInvalidStaged := m.Staged != nil && len(m.Staged) != m.Parts
+	if m.Format < 1 || m.Parts < 1 || m.Parts > maxParts || listed != m.Parts || hasInvalidStaged {
 		return nil, errors.New("corrupt: not a valid manifest")
 	}
 	return m, nil
@@ -199,7 +207,7 @@ func (d *Directory) loadManifest(names []string, write bool) error {
 		d.addProblem(manifestName, mainErr)
 	}
 	// The mirror does not exist in formats 1 and 2, or if the first save was interrupted.
-	mustHaveMirror := main != nil && main.Format >= storedFormat && main.Complete
+	mustHaveMirror := main != nil && main.Format >= storedFormat && main.Complete && main.Staged == nil
 	if mirrorErr != nil && (mustHaveMirror || !errors.Is(mirrorErr, errMissing)) {
 		d.addProblem(mirrorName, mirrorErr)
 	}
@@ -239,6 +247,7 @@ func (d *Directory) prefersMirror(main, mirror *Manifest) bool {
 
 // classifyUnlisted records the files that the manifest does not list. They are never read.
 func (d *Directory) classifyUnlisted(names []string) {
+	hasEnded := d.Manifest.Complete && d.Manifest.Staged == nil
 	for _, name := range d.Manifest.unlistedFiles(names) {
 		switch run := parseName(name).run; {
 		case run > d.Manifest.Run:
@@ -246,7 +255,7 @@ func (d *Directory) classifyUnlisted(names []string) {
 				"not used: it is newer than the manifest, so one of them does not belong here"))
 		case d.Manifest.Reconstructed:
 			d.addProblem(name, errors.New("not used: it does not fit the other files"))
-		case run < d.Manifest.Run || d.Manifest.Complete: // an interrupted run leaves unlisted files
+		case run < d.Manifest.Run || hasEnded: // an interrupted run leaves unlisted files
 			d.ignored = append(d.ignored, name)
 		}
 	}
@@ -254,7 +263,7 @@ func (d *Directory) classifyUnlisted(names []string) {
 
 func (m *Manifest) unlistedFiles(names []string) []string {
 	listed := map[string]bool{}
-	for _, f := range slices.Concat(m.Files...) {
+	for _, f := range slices.Concat(slices.Concat(m.Files, m.Staged)...) {
 		listed[f.Name] = true
 	}
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return listed[name] })

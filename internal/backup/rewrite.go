@@ -55,10 +55,11 @@ func (u *Updater) rewritePart(ctx context.Context, part int, existing []manifest
 	u.hasGaps[part] = len(p.gaps) > 0
 	isReplaced := err == nil
 	if isReplaced {
-		u.commitPart(part, []manifestEntry{f}, existing)
+		u.stagePart(part, []manifestEntry{f})
 		p.counts.Removed = max(0, p.counts.Previous-p.counts.Total)
 		u.counts[part] = p.counts
 	} else {
+		u.stagePart(part, nil)
 		u.counts[part] = KeyCounts{Previous: p.counts.Previous, Total: p.counts.Previous}
 	}
 	u.mu.Lock()

@@ -137,7 +137,7 @@ func (s *Series) Save(d *Directory) (string, error) {
 	}
 	for i := range saved {
 		m := &saved[i].Manifest
-		if m.ID == d.Manifest.ID && m.Run == d.Manifest.Run && m.EndedAt == d.Manifest.EndedAt {
+		if m.ID == d.Manifest.ID && m.CommittedRun == d.Manifest.CommittedRun && m.EndedAt == d.Manifest.EndedAt {
 			return saved[i].Path, nil
 		}
 	}

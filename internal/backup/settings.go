@@ -1,5 +1,10 @@
 package backup
 
+import (
+	"slices"
+	"strings"
+)
+
 // Settings is everything in a backup other than keys. It is the cluster's configuration, which a restore
 // recreates. The backup's manifest stores it as JSON.
 type Settings struct {
@@ -72,3 +77,29 @@ func (s *Settings) UsersWithoutHash() (names []string) {
 }
 
 func (s *Settings) authRequired() bool { return s != nil && s.AuthRequired }
+
+// HasSameLayout reports whether each key has the same hash under both settings. Either may be nil. The hash of a key
+// changes if its namespace gains or loses hash tags.
+func (s *Settings) HasSameLayout(other *Settings) bool {
+	return slices.Equal(s.describeLayout(), other.describeLayout())
+}
+
+// layoutEntry is a namespace that affects the hashes of its keys.
+type layoutEntry struct {
+	prefix   string
+	hashTags bool
+}
+
+// describeLayout returns the namespaces with hash tags, and those within them.
+func (s *Settings) describeLayout() (layout []layoutEntry) {
+	if s == nil {
+		return nil
+	}
+	for _, ns := range s.Namespaces {
+		encloses := func(outer layoutEntry) bool { return strings.HasPrefix(ns.Prefix, outer.prefix) }
+		if ns.HashTags || slices.ContainsFunc(layout, encloses) {
+			layout = append(layout, layoutEntry{ns.Prefix, ns.HashTags})
+		}
+	}
+	return layout
+}

@@ -153,7 +153,7 @@ func TestSaveCreatesOneSnapshotPerRun(t *testing.T) {
 	for i, edit := range []func(*Manifest){
 		func(*Manifest) {},
 		func(m *Manifest) { m.ID++ },
-		func(m *Manifest) { m.Run++ },
+		func(m *Manifest) { m.CommittedRun++ },
 		func(m *Manifest) { m.EndedAt++ },
 	} {
 		must(t, os.RemoveAll(s.pathOf(currentName)))

@@ -27,13 +27,14 @@ type Updater struct {
 
 	done, parts, keys, bytes atomic.Int64
 
-	slots   chan struct{}       // a semaphore for the Workers parts that may write at once
-	hasGaps [maxParts]bool      // by part
-	counts  [maxParts]KeyCounts // by part
+	startedAt int64               // Unix milliseconds
+	slots     chan struct{}       // a semaphore for the Workers parts that may write at once
+	hasGaps   [maxParts]bool      // by part
+	counts    [maxParts]KeyCounts // by part
 
 	mu         sync.Mutex // guards the following, and the manifest while parts are read
 	dirty      bool       // the manifest has unsaved changes
-	obsolete   []string   // files to delete once the manifest is saved
+	obsolete   []string   // files to delete once the saved manifest does not list them
 	repaired   []Problem  // see Repaired
 	unrepaired []Problem
 }
@@ -81,6 +82,7 @@ const (
 var errUnchanged = errors.New("nothing has changed")
 
 // Update compares every part with the cluster, and stores the differences. The package comment lists the steps.
+// After an error, a restore finds the backup as it was, or as a successful run would have left it.
 //
 // Gaps are not errors. The caller must check Source.Gaps.
 func (u *Updater) Update(ctx context.Context) error {
@@ -90,16 +92,7 @@ func (u *Updater) Update(ctx context.Context) error {
 	if err := errors.Join(u.updateParts(ctx), u.saveCheckpoint()); err != nil {
 		return err
 	}
-	d := u.Dir
-	d.Manifest.Complete = !slices.Contains(u.hasGaps[:], true)
-	d.Manifest.Reconstructed = false
-	d.Manifest.Keys = u.KeyCounts().Total
-	d.Manifest.EndedAt = time.Now().UnixMilli()
-	if err := d.saveManifest(); err != nil || !d.Manifest.Complete {
-		return err // an unlisted file may hold keys of a gap
-	}
-	names, err := d.listFiles()
-	return errors.Join(err, d.removeUnlessRead(d.Manifest.unlistedFiles(names)))
+	return u.finishRun()
 }
 
 // startRun records a new run in the manifest, so that its number is never used again.
@@ -124,15 +117,14 @@ func (u *Updater) startRun() error {
 		m.ID = newID()
 	}
 	m.Format = max(m.Format, u.chooseFormat())
-	m.Settings = u.Settings
 	m.Run = max(m.Run, lastRun(names)) + 1
-	if m.Complete {
-		m.LastCompleteAt = m.StartedAt
+	u.startedAt = time.Now().UnixMilli()
+	if m.Staged == nil {
+		m.Staged = make([][]manifestEntry, m.Parts)
 	}
-	m.Complete = false
-	m.StartedAt = time.Now().UnixMilli()
-	m.EndedAt = 0
-	m.LacksSettings = u.LacksSettings
+	if countPartsWithoutFiles(m.Files) == m.Parts {
+		u.describeRun(m)
+	}
 	u.repaired = append(u.repaired, d.problems...)
 	d.problems = nil
 	u.parts.Store(int64(m.Parts))
@@ -180,32 +172,55 @@ func (u *Updater) saveCheckpoint() error {
 	if err := u.Dir.saveManifest(); err != nil {
 		return err
 	}
-	obsolete := u.obsolete
+	obsolete := u.Dir.Manifest.unlistedFiles(u.obsolete)
 	u.dirty, u.obsolete = false, nil
 	return u.Dir.removeUnlessRead(obsolete)
 }
 
-// commitPart sets a part's files in the manifest. The next saveCheckpoint saves that, and deletes the
-// obsolete files.
-// It schedules only names of full parts and change files for deletion, and never that of files[0].
-func (u *Updater) commitPart(part int, files, obsolete []manifestEntry) {
+// stagePart sets the files that a part will have after the commit. Without files, the part stays as it is. The next
+// saveCheckpoint saves that.
+func (u *Updater) stagePart(part int, files []manifestEntry) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.Dir.Manifest.Files[part] = files
+	m := &u.Dir.Manifest
+	u.markObsolete(m.Staged[part])
+	m.Staged[part] = files
 	u.dirty = true
-	for _, f := range obsolete {
-		if partName.MatchString(f.Name) && f.Name != files[0].Name {
+	// Some keys are better than none. The last such part waits for the commit, so a restore reports a missing one.
+	if len(m.Files[part]) == 0 && countPartsWithoutFiles(m.Files) > 1 {
+		m.Files[part] = files
+	}
+}
+
+// markObsolete schedules files for deletion, unless the next manifest lists them. A corrupt manifest may have any
+// name, so it accepts only those of parts.
+func (u *Updater) markObsolete(files []manifestEntry) {
+	for _, f := range files {
+		if partName.MatchString(f.Name) {
 			u.obsolete = append(u.obsolete, f.Name)
 		}
 	}
 }
 
-// updatePart brings one part up to date, as far as the cluster allows.
+func countPartsWithoutFiles(parts [][]manifestEntry) (n int) {
+	for _, files := range parts {
+		if len(files) == 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// updatePart stages the current state of one part, as far as the cluster allows.
 func (u *Updater) updatePart(ctx context.Context, part int) error {
-	existing := u.Dir.Manifest.Files[part] // only this goroutine changes them
-	err := u.writeChanges(ctx, part, existing)
+	committed, newest := u.Dir.Manifest.Files[part], u.Dir.Manifest.Staged[part] // only this goroutine changes them
+	if len(newest) == 0 {
+		newest = committed
+	}
+	err := u.writeChanges(ctx, part, newest)
 	if errors.Is(err, errMustRewrite) || errors.Is(err, errHasGaps) {
-		return u.rewritePart(ctx, part, existing)
+		// The staged files may be from a run that could not have committed, so they cannot supply the keys of a Gap.
+		return u.rewritePart(ctx, part, committed)
 	}
 	return err
 }
@@ -239,12 +254,12 @@ func (u *Updater) writeChanges(ctx context.Context, part int, existing []manifes
 		return err
 	}
 	all := append([]manifestEntry{f}, existing...)
-	u.commitPart(part, all, nil)
+	u.stagePart(part, all)
 	if merge, err := u.Dir.needsMerge(all); !merge {
 		return err
 	}
 	if f, err = u.mergeFiles(part, all); err == nil {
-		u.commitPart(part, []manifestEntry{f}, all)
+		u.stagePart(part, []manifestEntry{f})
 	}
 	return err
 }

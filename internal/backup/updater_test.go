@@ -54,26 +54,28 @@ func TestUpdateRejectsBackupOfOtherSource(t *testing.T) {
 	}
 }
 
-// The manifest keeps its ID and the time of its last complete run. A run number and a format never go back.
+// A failed run changes only the run number and the format, which never go back.
 func TestManifestRecordsRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, _ := newBackup("0..max 1:a=1")
+		f, want := newBackup("0..max 1:a=1")
 		f["part-00000.00007"] = nil
-		path, lastComplete := f.write(t), int64(1000)
+		path := f.write(t)
 		for i, response := range []string{"error", "error", "", "error"} {
 			time.Sleep(time.Second)
-			now, isComplete := time.Now().UnixMilli(), response == ""
 			u := &Updater{Source: newScriptedSource(response), LacksSettings: i == 2}
 			u.WithCAS = i == 1
 			err := update(t, u, path)
-			m := mustOpen(t, path, false).Manifest
-			isRight := m.ID == 1 && m.Run == 8+i && m.Format == min(storedFormat+i, casFormat) && !m.IsWhole() &&
-				m.StartedAt == now && m.LastCompleteAt == lastComplete && m.Complete == isComplete
-			if !isRight || (err == nil) != isComplete || (m.EndedAt == now) != isComplete {
-				t.Errorf("run %d: got %v and %+v", i, err, m)
+			isCommitted := response == ""
+			if now := time.Now().UnixMilli(); isCommitted {
+				want.LastCompleteAt, want.StartedAt, want.EndedAt = want.StartedAt, now, now
 			}
-			if isComplete {
-				lastComplete = now
+			m := mustOpen(t, path, false).Manifest
+			hasTimes := m.StartedAt == want.StartedAt && m.EndedAt == want.EndedAt &&
+				m.LastCompleteAt == want.LastCompleteAt
+			isRight := m.ID == 1 && m.Run == 8+i && m.Format == min(storedFormat+i, casFormat) && m.Complete &&
+				m.IsWhole() == (i < 2)
+			if !isRight || !hasTimes || (err == nil) != isCommitted || (m.Staged == nil) != isCommitted {
+				t.Errorf("run %d: got %v and %+v", i, err, m)
 			}
 		}
 	})
@@ -120,7 +122,7 @@ func (s *durableState) check() (now files) {
 		if err := json.Unmarshal(text, &m); err != nil {
 			s.t.Error(err)
 		}
-		for _, f := range slices.Concat(m.Files...) {
+		for _, f := range slices.Concat(slices.Concat(m.Files, m.Staged)...) {
 			if now[f.Name] == nil || s.entries[f.Name] == nil {
 				s.t.Errorf("a manifest may list %s without that file", f.Name)
 			}
@@ -228,13 +230,13 @@ func TestCanceledRunSendsNoRequest(t *testing.T) {
 }
 
 // A corrupt manifest may list any name, including that of the new file.
-func TestCheckpointDeletesOnlyReplacedParts(t *testing.T) {
+func TestCommitDeletesOnlyReplacedParts(t *testing.T) {
 	f, _ := newBackup("0..max", "1..1")
 	f["letter"] = nil
 	u := &Updater{Dir: mustOpen(t, f.write(t), false)}
-	obsolete := []manifestEntry{{Name: "letter"}, {Name: firstFile}, {Name: secondFile}}
-	u.commitPart(0, []manifestEntry{{Name: firstFile}}, obsolete)
-	must(t, u.saveCheckpoint())
+	u.Dir.Manifest.Files[0] = []manifestEntry{{Name: "letter"}, {Name: firstFile}, {Name: secondFile}}
+	u.Dir.Manifest.Staged = [][]manifestEntry{{{Name: firstFile}}}
+	must(t, u.commit(false))
 	if left := listEntries(t, u.Dir.path); left != "backup.copy.json backup.json letter "+firstFile {
 		t.Errorf("the directory has %q", left)
 	}
@@ -268,12 +270,12 @@ func TestUpdaterIsSafeForConcurrentUse(t *testing.T) {
 	}
 }
 
-func TestPartsAreCommittedConcurrently(t *testing.T) {
+func TestPartsAreStagedConcurrently(t *testing.T) {
 	u := &Updater{Dir: &Directory{Manifest: Manifest{Files: make([][]manifestEntry, 8)}}}
-	current, replaced := []manifestEntry{{Name: secondFile}}, []manifestEntry{{Name: firstFile}}
+	u.Dir.Manifest.Staged = slices.Repeat([][]manifestEntry{{{Name: firstFile}}}, 8)
 	var workers sync.WaitGroup
 	for part := range u.Dir.Manifest.Files {
-		workers.Go(func() { u.commitPart(part, current, replaced) })
+		workers.Go(func() { u.stagePart(part, []manifestEntry{{Name: secondFile}}) })
 	}
 	if workers.Wait(); len(u.obsolete) != 8 {
 		t.Errorf("%d of 8 files are to be deleted", len(u.obsolete))

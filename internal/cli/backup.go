@@ -327,6 +327,10 @@ func updateDirectory(ctx context.Context, app *app, run *backup.Updater) (_ *bac
 	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
 		return nil, err
 	}
+	if errors.Is(err, backup.ErrKeysMoved) {
+		return nil, fmt.Errorf("%w\nthe directory is unchanged; to save the available keys, use a new directory\n%w",
+			err, checkGaps("backup", run.Source))
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w\nthe backup did not finish: run the same command to resume", err)
 	}

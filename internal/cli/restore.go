@@ -266,7 +266,7 @@ func printBackupNotes(app *app, c *backup.Iterator) {
 		app.printNote("this backup contains only keys with prefix %q", c.Prefix)
 	}
 	if c.Interrupted {
-		app.printNote("the last run of 'unkai backup' did not finish, so some parts may be from an earlier run")
+		app.printNote("the last run of 'unkai backup' did not finish, so keys may be from an earlier run")
 	}
 	if c.Cluster != "" && (c.Settings == nil || c.Settings.ManifestLost) {
 		app.printNote("no namespaces, indexes or users can be read from this backup; backups by older releases do not contain them")

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/url"
 	"path/filepath"
+	"reflect"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -124,7 +125,11 @@ func (j *backupJob) run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
 	update := &backup.Updater{Source: from, Dir: dir, Prefix: []byte(j.prefix), Workers: 3}
+	before, beforeErr := readDirectory(dir)
 	if err := update.Update(ctx); err != nil {
+		if after, afterErr := readDirectory(dir); beforeErr == nil && !reflect.DeepEqual(after, before) {
+			j.sim.fail(fmt.Errorf("a failed run has changed the backup: %w", errors.Join(err, afterErr)))
+		}
 		return err
 	}
 	if problems := update.Repaired(); len(problems) > 0 {
@@ -150,6 +155,7 @@ func (j *backupJob) newSource() (*backup.Source, error) {
 		RetryTimeout: 10 * time.Second,
 		GapTimeout:   2 * time.Second,
 		WithCAS:      true,
+		WithStale:    true,
 		WindowSize:   4 + j.randomInt(40),
 	}
 	for _, h := range j.sim.hosts {

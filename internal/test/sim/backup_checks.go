@@ -70,6 +70,14 @@ func (j *backupJob) updateAndRead(ctx context.Context) (keyVersions, error) {
 	return keys, errors.Join(err, it.Close())
 }
 
+// readDirectory returns the keys of a backup that may have gaps.
+func readDirectory(dir *backup.Directory) (keyVersions, error) {
+	it := dir.NewIterator()
+	it.OnGap = func(*backup.Gap) {}
+	keys, err := readBackup(it)
+	return keys, errors.Join(err, it.Close())
+}
+
 func readBackup(it *backup.Iterator) (keyVersions, error) {
 	all := keyVersions{}
 	for {

@@ -50,12 +50,8 @@ func findNamespace(sorted []backup.Namespace, key string) *backup.Namespace {
 func (t *Target) newPlacement(
 	ctx context.Context, from *backup.Iterator, namespaces []backup.Namespace,
 ) (*Placement, error) {
-	var saved []backup.Namespace
-	if from.Settings != nil {
-		saved = from.Settings.Namespaces
-	}
 	p := &Placement{namespaces: namespaces}
-	p.HasChanged = !slices.Equal(describeLayout(saved), describeLayout(namespaces))
+	p.HasChanged = !from.Settings.HasSameLayout(&backup.Settings{Namespaces: namespaces})
 	var err error
 	p.space, err = t.findHashSpace(ctx, from.Cluster)
 	if err != nil && p.HasChanged {
@@ -63,23 +59,6 @@ func (t *Target) newPlacement(
 			"without this flag, the command adds all keys that the cluster lacks", err)
 	}
 	return p, nil
-}
-
-// layoutEntry is a namespace that affects the hashes of its keys.
-type layoutEntry struct {
-	prefix   string
-	hashTags bool
-}
-
-// describeLayout returns the namespaces with hash tags, and those within them.
-func describeLayout(namespaces []backup.Namespace) (layout []layoutEntry) {
-	for _, ns := range namespaces {
-		encloses := func(outer layoutEntry) bool { return strings.HasPrefix(ns.Prefix, outer.prefix) }
-		if ns.HashTags || slices.ContainsFunc(layout, encloses) {
-			layout = append(layout, layoutEntry{ns.Prefix, ns.HashTags})
-		}
-	}
-	return layout
 }
 
 // findHashSpace returns the target's hash function. Its seed is the cluster ID, unless 'unkai recover' has given the

@@ -1,0 +1,65 @@
+package recovery
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"unkai/e2e/internal/harness"
+)
+
+// convertToHashTags follows the manual. Most keys move to another part of a backup.
+func (c disasterCluster) convertToHashTags(m *harness.Member) {
+	file := filepath.Join(c.t.TempDir(), "keys.jsonl")
+	c.RunWhenReady(m, "export", "key", "--output", file)
+	c.MustRunCLI(m, "delete", "--prefix", "key", "--yes")
+	c.MustRunCLI(m, "namespace", "set", "key", "--hash-tags", "--yes")
+	harness.RunProgram(c.t, 0, harness.BinaryPath(c.t), "import", "json", file, "--endpoint", m.Addr)
+}
+
+// startBackupProxy forwards to a node's HTTP port. It asks allow about each request for a part, and rejects the
+// others. The command also sends requests directly to the nodes.
+func startBackupProxy(t *testing.T, m *harness.Member, allow func() bool) *harness.Member {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: m.HTTPAddr})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/backup" && !allow() {
+			http.Error(w, "rejected by the test", http.StatusForbidden)
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	return &harness.Member{Process: &harness.Process{HTTPAddr: strings.TrimPrefix(server.URL, "http://")}}
+}
+
+func TestInterruptedUpdateAfterConversionKeepsAllKeys(t *testing.T) {
+	c, dir := newDisasterCluster(t, 1), t.TempDir()
+	node := c.Members[0]
+	c.RunWhenReady(node, "backup", dir)
+	c.convertToHashTags(node)
+	var requests atomic.Int32
+	c.ExpectCLI(1, "did not finish", startBackupProxy(t, node, func() bool { return requests.Add(1) < 24 }), "backup", dir)
+
+	target := disasterCluster{&harness.Cluster{T: t, Flags: c.Flags}, t}
+	target.GrowTo(1)
+	target.RunWhenReady(target.Members[0], "restore", dir)
+	target.expectAll(target.Members[0], "old")
+}
+
+func TestIncompleteUpdateAfterConversionKeepsLostKeys(t *testing.T) {
+	c, dir := newDisasterCluster(t, 5), t.TempDir()
+	survivor := c.Members[4]
+	c.RunWhenReady(survivor, "backup", dir)
+	c.convertToHashTags(survivor)
+	c.RunWhenReady(survivor, "repair")
+	c.runRecover(survivor, c.loseNodes(0, 1, 2))
+	c.AwaitReady(survivor)
+	c.ExpectCLI(1, "the backup is incomplete", survivor, "backup", dir)
+	c.MustRunCLI(survivor, "restore", dir, "--merge")
+	c.expectAll(survivor, "old")
+}

@@ -1,0 +1,65 @@
+package backup
+
+import (
+	"errors"
+	"slices"
+	"time"
+)
+
+// This file ends a run. One save of the manifest switches all parts and the settings, because a key can move to
+// another part between two runs (Settings.HasSameLayout). A mix of both runs could lack that key, or have it twice.
+
+// ErrKeysMoved means that a run with Gaps was not committed. A Gap keeps the earlier keys of its own hashes, which
+// do not include the keys that have moved there.
+var ErrKeysMoved = errors.New("--hash-tags has changed since the last backup, so an incomplete one cannot replace it")
+
+// finishRun commits the staged files, or discards them if the backup would lose keys that it must keep.
+func (u *Updater) finishRun() error {
+	hasGaps := slices.Contains(u.hasGaps[:], true)
+	if hasGaps && !u.Settings.HasSameLayout(u.Dir.Manifest.Settings) {
+		return errors.Join(ErrKeysMoved, u.clearStaged())
+	}
+	return u.commit(!hasGaps)
+}
+
+func (u *Updater) commit(isComplete bool) error {
+	d, m := u.Dir, &u.Dir.Manifest
+	for part, files := range m.Staged {
+		if len(files) > 0 {
+			u.markObsolete(m.Files[part])
+			m.Files[part] = files
+		}
+	}
+	u.describeRun(m)
+	m.Complete = isComplete
+	m.CommittedRun = m.Run
+	m.Reconstructed = false
+	m.Keys = u.KeyCounts().Total
+	m.EndedAt = time.Now().UnixMilli()
+	if err := u.clearStaged(); err != nil || !isComplete {
+		return err // an unlisted file may hold keys of a gap
+	}
+	names, err := d.listFiles()
+	return errors.Join(err, d.removeUnlessRead(m.unlistedFiles(names)))
+}
+
+// describeRun makes the manifest describe this run as an incomplete one.
+func (u *Updater) describeRun(m *Manifest) {
+	if m.Complete {
+		m.LastCompleteAt = m.StartedAt
+	}
+	m.Complete = false
+	m.StartedAt = u.startedAt
+	m.EndedAt = 0
+	m.Settings = u.Settings
+	m.LacksSettings = u.LacksSettings
+}
+
+// clearStaged saves the manifest without a run in progress, and deletes the files that it no longer lists.
+func (u *Updater) clearStaged() error {
+	m := &u.Dir.Manifest
+	u.markObsolete(slices.Concat(m.Staged...))
+	m.Staged = nil
+	u.dirty = true
+	return u.saveCheckpoint()
+}
