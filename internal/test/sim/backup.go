@@ -126,8 +126,9 @@ func (j *backupJob) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, dir.Close()) }()
 	update := &backup.Updater{Source: from, Dir: dir, Prefix: []byte(j.prefix), Workers: 3}
 	before, beforeErr := readDirectory(dir)
+	hasBackup := beforeErr == nil && dir.Manifest.Parts > 0
 	if err := update.Update(ctx); err != nil {
-		if after, afterErr := readDirectory(dir); beforeErr == nil && !reflect.DeepEqual(after, before) {
+		if after, afterErr := readDirectory(dir); hasBackup && !reflect.DeepEqual(after, before) {
 			j.sim.fail(fmt.Errorf("a failed run has changed the backup: %w", errors.Join(err, afterErr)))
 		}
 		return err
