@@ -34,10 +34,11 @@ func (u *unprefixed) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64
 
 func (gw *Gateway) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
-		Cluster:   (*unprefixed)(gw),
-		Topology:  gw.watcher.View,
-		Flush:     gw.watcher.FlushPrefix,
-		KeyPrefix: gw.cfg.Prefix,
+		Cluster:        (*unprefixed)(gw),
+		Topology:       gw.watcher.View,
+		Flush:          gw.watcher.Flush,
+		HasFlushPrefix: gw.cfg.FlushPrefix != "",
+		KeyPrefix:      gw.cfg.Prefix,
 	})
 }
 
@@ -46,26 +47,17 @@ func (gw *Gateway) servingDeleter() *bulkdelete.Deleter { return gw.deleter }
 var errFlushWithPrefix = errors.New(
 	"flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster; set --flush-prefix")
 
-// flushAll runs a client's flush_all at a time in Unix milliseconds, or immediately if at is 0.
-func (gw *Gateway) flushAll(at int64) error {
-	switch {
-	case gw.cfg.FlushPrefix != "":
-		return translateFlushError(gw.deleter.Flush(gw.cfg.ClientFlushPrefix(gw.cfg.Prefix), at))
-	case gw.cfg.Prefix != "":
-		return frontend.NotAppliedError{Err: errFlushWithPrefix}
-	}
-	return translateFlushError(gw.watcher.Flush(at))
-}
-
-// ClearPrefix removes keys as bulkdelete.Deleter.Clear does. Like flush_all, it obeys the nodes'
-// --disable-flush-all unless the gateway has --flush-prefix.
-func (gw *Gateway) ClearPrefix(ctx context.Context, prefix, except []byte) error {
+// flush runs a client's flush. It obeys the nodes' --disable-flush-all unless the gateway has --flush-prefix.
+func (gw *Gateway) flush(ctx context.Context, req bulkdelete.FlushRequest) error {
 	if gw.cfg.FlushPrefix == "" {
+		if gw.cfg.Prefix != "" && !req.NamesDatabase {
+			return frontend.NotAppliedError{Err: errFlushWithPrefix}
+		}
 		if err := gw.watcher.CheckFlush(ctx); err != nil {
 			return translateFlushError(err)
 		}
 	}
-	return translateFlushError(gw.deleter.Clear(ctx, prefix, except))
+	return translateFlushError(gw.deleter.Flush(ctx, req))
 }
 
 // translateFlushError converts the errors of a removal that had no effect to those that the client

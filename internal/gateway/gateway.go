@@ -418,7 +418,7 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 func (gw *Gateway) openFrontend() {
 	gw.clients = frontend.New(gw.cfg.ConfigureFrontend(gw.cfg.Prefix, frontend.Config{
 		Handler:       gw,
-		FlushAll:      gw.flushAll,
+		Flush:         gw.flush,
 		Audit:         gw.recordAudit,
 		OnFailure:     gw.recordFailure,
 		OnDelay:       gw.recordDelay,

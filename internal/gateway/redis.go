@@ -33,7 +33,6 @@ func (gw *Gateway) serveRedis() error {
 		Peers:           gw.health.Peers,
 		AcceptsPrograms: gw.network.SupportsPrograms,
 		Topology:        gw.watcher.View,
-		ClearPrefix:     gw.ClearPrefix,
 		KeyPrefix:       gw.cfg.Prefix,
 		Timeout:         gw.cfg.RequestTimeout,
 		SlowLog:         &gw.slowLog,

@@ -9,15 +9,6 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// flushForGateway runs a flush_all that a gateway has forwarded, because only a member can commit one. at is the
-// time of the flush in Unix milliseconds, or 0 for an immediate one.
-func (s *clusterServices) flushForGateway(at int64) error {
-	if s.cfg.DisableFlushAll {
-		return watch.ErrFlushDisabled
-	}
-	return s.members.Flusher.Flush(at)
-}
-
 // auditGatewayFlush logs a flush_all from a gateway of release 0.2.0 or earlier. Such a gateway has no
 // audit log, and does not identify its client.
 func (e *env) auditGatewayFlush(gateway unkai.NodeID, at int64, err error, inDoubt bool) {

@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/cluster/controller"
+	"unkai/internal/cluster/watch"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/peer"
@@ -23,9 +24,10 @@ import (
 
 func (k *keyService) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
-		Cluster:  k,
-		Topology: k.cluster.members.View,
-		Flush:    k.commitPrefixFlush,
+		Cluster:        k,
+		Topology:       k.cluster.members.View,
+		Flush:          k.commitFlush,
+		HasFlushPrefix: k.cfg.FlushPrefix != "",
 	})
 }
 
@@ -130,28 +132,31 @@ func (k *keyService) servingDeleter() *bulkdelete.Deleter {
 	return k.components.Load().Deleter
 }
 
-func (k *keyService) commitPrefixFlush(prefix []byte, at int64) error {
+// commitFlush flushes a scope. An immediate flush returns once no node can read an earlier write of a strong key.
+// An unreachable node serves its old always-writable keys until it learns of the flush.
+//
+// A slow node first tries the others, because a flush writes to the disk of the node that commits it.
+func (k *keyService) commitFlush(scope topology.FlushScope, at int64) error {
+	members := k.cluster.members
+	if err := members.CheckServing(); err != nil {
+		return frontend.NotAppliedError{Err: err}
+	}
+	if view := k.cluster.health.Peers(); view.CanSkip(k.id) {
+		others := slices.DeleteFunc(members.Topology().NodeIDs(), view.IsSlow)
+		err := watch.Flusher{Network: members.Network(), Nodes: others}.Flush(scope, at)
+		if !errors.Is(err, watch.ErrNotSent) {
+			return err
+		}
+	}
+	return members.Flusher.Flush(scope, at)
+}
+
+// flushForClient runs a client's flush.
+func (k *keyService) flushForClient(ctx context.Context, req bulkdelete.FlushRequest) error {
 	if err := k.cluster.members.CheckServing(); err != nil {
 		return frontend.NotAppliedError{Err: err}
 	}
-	return k.cluster.commitFlush(func(f flusher) error { return f.FlushPrefix(prefix, at) })
-}
-
-// flushForClient runs a client's flush_all.
-func (k *keyService) flushForClient(at int64) error {
-	if k.cfg.FlushPrefix == "" {
-		return k.Flush(at)
-	}
-	return markNotApplied(k.components.Load().Deleter.Flush([]byte(k.cfg.FlushPrefix), at))
-}
-
-// ClearPrefix removes keys as bulkdelete.Deleter.Clear does.
-func (k *keyService) ClearPrefix(ctx context.Context, prefix, except []byte) error {
-	return markNotApplied(k.components.Load().Deleter.Clear(ctx, prefix, except))
-}
-
-// markNotApplied lets the client know that a removal which never started has had no effect.
-func markNotApplied(err error) error {
+	err := k.components.Load().Deleter.Flush(ctx, req)
 	if errors.Is(err, bulkdelete.ErrNotStarted) {
 		return frontend.NotAppliedError{Err: err}
 	}

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 
 	"unkai"
-	"unkai/internal/server/frontend"
 )
 
 // keyService passes requests to the components once they are open. It is the handler of the client servers
@@ -55,14 +54,4 @@ func (k *keyService) EstimateCount(ctx context.Context, prefixes [][]byte) (unka
 		return unkai.Count{}, err
 	}
 	return k.components.Load().Lister.EstimateCount(ctx, prefixes)
-}
-
-// Flush implements flush_all at a time in Unix milliseconds. If at is 0, the flush is immediate,
-// and Flush returns once no node can read an earlier write of a strong key. An unreachable node serves its old
-// always-writable keys until it learns of the flush.
-func (k *keyService) Flush(at int64) error {
-	if err := k.cluster.members.CheckServing(); err != nil {
-		return frontend.NotAppliedError{Err: err}
-	}
-	return k.cluster.commitFlush(func(f flusher) error { return f.Flush(at) })
 }

@@ -47,9 +47,9 @@ func (n *Node) ListPage(ctx context.Context, q *unkai.List) (page unkai.Page, er
 	return page, err
 }
 
-// Flush implements flush_all at a time in Unix milliseconds, or immediately if at is 0.
+// Flush flushes all keys at a time in Unix milliseconds, or immediately if at is 0.
 func (n *Node) Flush(at int64) (err error) {
-	notOpenErr := n.withOpenInstance(func(in *instance) { err = in.keys.Flush(at) })
+	notOpenErr := n.withOpenInstance(func(in *instance) { err = in.keys.commitFlush(topology.FlushScope{}, at) })
 	if notOpenErr != nil {
 		return frontend.NotAppliedError{Err: notOpenErr}
 	}

@@ -97,7 +97,7 @@ func (n *instance) newFrontend() *frontend.Server {
 	}
 	n.servers.frontend = frontend.New(n.cfg.ConfigureFrontend("" /* keyPrefix */, frontend.Config{
 		Handler:       &n.keys,
-		FlushAll:      n.keys.flushForClient,
+		Flush:         n.keys.flushForClient,
 		Audit:         n.process.events.Record,
 		Stats:         n.status.Stats,
 		Now:           n.process.clock.Now,
@@ -158,7 +158,6 @@ func (n *instance) serveClients() {
 			Peers:            n.health.Peers,
 			Topology:         n.members.View,
 			AcceptsPrograms:  n.acceptsPrograms,
-			ClearPrefix:      n.keys.ClearPrefix,
 			Timeout:          n.cfg.RequestTimeout,
 			SlowLog:          &n.keys.components.Load().SlowLog,
 			ServesStrongKeys: n.listeners.servesStrongKeys,

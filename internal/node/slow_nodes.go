@@ -2,10 +2,7 @@ package node
 
 import (
 	"context"
-	"errors"
-	"slices"
 
-	"unkai/internal/cluster/watch"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
 	"unkai/internal/store"
@@ -29,21 +26,3 @@ func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
 // clientNetwork returns the network for the requests of clients. The health monitor samples their
 // response times.
 func (s *clusterServices) clientNetwork() peer.Network { return s.health.Sample(s.members.Network()) }
-
-// flusher commits flushes.
-type flusher interface {
-	Flush(at int64) error
-	FlushPrefix(prefix []byte, at int64) error
-}
-
-// commitFlush runs a flush on this node. A slow node first tries the others, because a flush writes to
-// the disk of the node that commits it.
-func (s *clusterServices) commitFlush(flush func(flusher) error) error {
-	if view := s.health.Peers(); view.CanSkip(s.id) {
-		others := slices.DeleteFunc(s.members.Topology().NodeIDs(), view.IsSlow)
-		if err := flush(watch.Flusher{Network: s.members.Network(), Nodes: others}); !errors.Is(err, watch.ErrNotSent) {
-			return err
-		}
-	}
-	return flush(s.members.Flusher)
-}

@@ -52,6 +52,8 @@ var (
 	LastWithBackupDigests = All[8:9]
 	// LastWithoutCounterMarks adds up counters with different first values.
 	LastWithoutCounterMarks = All[8:9]
+	// LastLevel9 lacks flushes that spare keys.
+	LastLevel9 = All[9:10]
 	// ForMixedClusters are tested in one cluster with nodes of this version.
 	ForMixedClusters = []string{All[0], All[len(All)-1]}
 )

@@ -214,7 +214,7 @@ func TestNewestTopologyIsChosen(t *testing.T) {
 
 // A due flush of a prefix removes only the keys with that prefix.
 func TestDueFlushOfPrefix(t *testing.T) {
-	top, err := newTopology(t, 1, 2).FlushPrefix([]byte("cart:"), testNow)
+	top, err := newTopology(t, 1, 2).FlushKeys(topology.FlushScope{Prefix: []byte("cart:")}, testNow)
 	check(t, errors.Join(err, top.Seal()))
 	x := &exporter{opts: Options{Now: testNow}, dirs: []*nodeDir{{top: &top}}}
 	check(t, x.chooseTopology())

@@ -238,7 +238,7 @@ func TestOnlyChangedValuesAreRead(t *testing.T) {
 		}
 		set(keys, "a")
 		w.backUp(dir)
-		w.mustSetTopology(w.Topology.Load().FlushPrefix([]byte("cache:"), 0))
+		w.mustSetTopology(w.Topology.Load().FlushKeys(topology.FlushScope{Prefix: []byte("cache:")}, 0))
 		set(changes, "b")
 		var counter byteCounter
 		for _, n := range w.Nodes {

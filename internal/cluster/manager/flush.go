@@ -25,38 +25,17 @@ const (
 	flushRetryDelay = time.Second
 )
 
-// Flush invalidates all stored items at the given time, in milliseconds since 1970. A time in the
-// past flushes immediately. A scheduled flush survives a restart, and a later Flush replaces it.
-func (m *Manager) Flush(at int64) error {
+// Flush invalidates the items in a scope at the given time, in milliseconds since 1970. A time in the past flushes
+// immediately. A scheduled flush survives a restart, and a later Flush of the same prefix replaces it.
+// The new topology also records which late writes the flush must keep.
+func (m *Manager) Flush(scope topology.FlushScope, at int64) error {
 	ctx, cancel := context.WithTimeout(m.ctx, FlushTimeout)
 	defer cancel()
-	err := m.commitFlush(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if at > m.earliestTime() {
-			return t.ScheduleFlush(at), nil
-		}
-		return t.Flush(), nil
-	})
-	return err
-}
-
-// FlushPrefix is Flush for the keys with a prefix.
-func (m *Manager) FlushPrefix(prefix []byte, at int64) error {
-	ctx, cancel := context.WithTimeout(m.ctx, FlushTimeout)
-	defer cancel()
-	err := m.commitFlush(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if at > m.earliestTime() {
-			return t.FlushPrefix(prefix, at)
-		}
-		return t.FlushPrefix(prefix, 0 /* immediately */)
-	})
-	return err
-}
-
-// commitFlush is ChangeTopology for a change that may flush keys.
-// It also records in the new topology which late writes the flush must keep.
-func (m *Manager) commitFlush(ctx context.Context, flush func(*topology.Topology) (topology.Topology, error)) error {
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		next, err := flush(t)
+		if at <= m.earliestTime() {
+			at = 0
+		}
+		next, err := t.FlushKeys(scope, at)
 		if err == nil && m.cfg.PredictLateWrites != nil {
 			t.AddLateWrites(&next, next.Epoch, m.cfg.PredictLateWrites(t))
 		}

@@ -77,7 +77,7 @@ func openManager(t *testing.T, f *memFile, changed func()) *manager.Manager {
 func TestFlushPersistsAndNotifies(t *testing.T) {
 	f, changes := &memFile{}, 0
 	m := openManager(t, f, func() { changes++ })
-	if err := m.Flush(0); err != nil {
+	if err := m.Flush(topology.FlushScope{}, 0); err != nil {
 		t.Fatal(err)
 	}
 	if top := m.Topology(); top.Epoch != 2 || !top.IsFlushed(nil, 1) || changes != 1 {
@@ -92,7 +92,7 @@ func TestScheduledFlushRunsOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openManager(t, &memFile{}, func() {})
 		defer func() { _ = m.Close() }()
-		if err := m.Flush(now() + 10_000); err != nil {
+		if err := m.Flush(topology.FlushScope{}, now()+10_000); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(9 * time.Second)
@@ -110,7 +110,7 @@ func TestScheduledFlushSurvivesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &memFile{}
 		m := openManager(t, f, func() {})
-		if err := m.Flush(now() + 10_000); err != nil {
+		if err := m.Flush(topology.FlushScope{}, now()+10_000); err != nil {
 			t.Fatal(err)
 		}
 		if err := m.Close(); err != nil {
@@ -134,7 +134,7 @@ func TestLaterFlushReplacesScheduledFlush(t *testing.T) {
 		m := openManager(t, &memFile{}, func() {})
 		defer func() { _ = m.Close() }()
 		for _, at := range []int64{10_000, 60_000} {
-			if err := m.Flush(now() + at); err != nil {
+			if err := m.Flush(topology.FlushScope{}, now()+at); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -154,7 +154,7 @@ func TestFailedSaveKeepsTopology(t *testing.T) {
 	m := openManager(t, f, func() {})
 	full := errors.New("no space")
 	f.failWith(full)
-	if err := m.Flush(0); !errors.Is(err, full) {
+	if err := m.Flush(topology.FlushScope{}, 0); !errors.Is(err, full) {
 		t.Errorf("flush: %v", err)
 	}
 	if top := m.Topology(); top.Epoch != 1 {
@@ -167,7 +167,7 @@ func TestScheduledFlushIsRetriedAfterFailedSave(t *testing.T) {
 		f := &memFile{}
 		m := openManager(t, f, func() {})
 		defer func() { _ = m.Close() }()
-		if err := m.Flush(now() + 1000); err != nil {
+		if err := m.Flush(topology.FlushScope{}, now()+1000); err != nil {
 			t.Fatal(err)
 		}
 		f.failWith(errors.New("no space"))
@@ -219,7 +219,7 @@ func legacyJSON(t *testing.T, b []byte) string {
 func TestLegacyFileIsRead(t *testing.T) {
 	f := &memFile{}
 	m := openManager(t, f, func() {})
-	if err := m.Flush(0); err != nil {
+	if err := m.Flush(topology.FlushScope{}, 0); err != nil {
 		t.Fatal(err)
 	}
 	f.b = []byte(legacyJSON(t, f.b))
@@ -227,7 +227,7 @@ func TestLegacyFileIsRead(t *testing.T) {
 	if top := m.Topology(); top.Epoch != 2 || top.FlushEpoch != 2 {
 		t.Errorf("%+v", top)
 	}
-	if err := m.Flush(0); err != nil {
+	if err := m.Flush(topology.FlushScope{}, 0); err != nil {
 		t.Fatal(err)
 	}
 	if f.b[0] == '{' {
@@ -249,7 +249,7 @@ func TestDistantFlushDoesNotSpin(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = m.Close() }()
-		if err := m.Flush(math.MaxInt64); err != nil {
+		if err := m.Flush(topology.FlushScope{}, math.MaxInt64); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Hour)
@@ -264,7 +264,7 @@ func TestUncertainSaveIsAdopted(t *testing.T) {
 	f := &memFile{}
 	m := openManager(t, f, func() {})
 	f.failWith(fmt.Errorf("%w: disk", manager.ErrUncertain))
-	if err := m.Flush(0); err == nil {
+	if err := m.Flush(topology.FlushScope{}, 0); err == nil {
 		t.Error("no error")
 	}
 	if e := m.Topology().Epoch; e != 2 {

@@ -79,7 +79,7 @@ func TestReproposedFlushIsNotMistakenForOwn(t *testing.T) {
 			ok := from == 1 && to == 3 && do != "tell"
 			return ok, ok
 		})
-		if err := net.all[1].Flush(0); err != nil {
+		if err := net.all[1].Flush(topology.FlushScope{}, 0); err != nil {
 			t.Fatal(err)
 		}
 		first := net.all[1].Topology().FlushEpoch
@@ -89,7 +89,7 @@ func TestReproposedFlushIsNotMistakenForOwn(t *testing.T) {
 			ok := from == 2 && to == 3 && (do != "accept" || accepts.Add(1) > 1)
 			return ok, ok
 		})
-		if err := net.all[2].Flush(0); err != nil {
+		if err := net.all[2].Flush(topology.FlushScope{}, 0); err != nil {
 			t.Fatal(err)
 		}
 		if second := net.all[2].Topology().FlushEpoch; second <= first {

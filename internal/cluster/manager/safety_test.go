@@ -147,7 +147,7 @@ func TestMissedFlushIsNotMistakenForOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, _ := newFilteredCluster(t, 3)
 		net.setRule(func(_, to unkai.NodeID, _ string) (bool, bool) { return to != 2, to != 2 })
-		if err := net.all[1].Flush(0); err != nil {
+		if err := net.all[1].Flush(topology.FlushScope{}, 0); err != nil {
 			t.Fatal(err)
 		}
 		first := net.all[1].Topology().FlushEpoch
@@ -155,7 +155,7 @@ func TestMissedFlushIsNotMistakenForOwn(t *testing.T) {
 			t.Fatalf("node 2 already knows epoch %d", epoch)
 		}
 		net.setRule(func(unkai.NodeID, unkai.NodeID, string) (bool, bool) { return true, true })
-		if err := net.all[2].Flush(0); err != nil {
+		if err := net.all[2].Flush(topology.FlushScope{}, 0); err != nil {
 			t.Fatal(err)
 		}
 		if second := net.all[2].Topology().FlushEpoch; second <= first {
@@ -182,7 +182,7 @@ func TestUncertainTopologyIsNotServed(t *testing.T) {
 		}
 	}()
 	file.failWith(manager.ErrUncertain)
-	if err := m.Flush(0); !errors.Is(err, manager.ErrInDoubt) {
+	if err := m.Flush(topology.FlushScope{}, 0); !errors.Is(err, manager.ErrInDoubt) {
 		t.Errorf("got %v, want ErrInDoubt", err)
 	}
 	fetch := func() string { return string(m.Serve(2, []byte(`{"do":"fetch"}`))) }

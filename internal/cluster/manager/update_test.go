@@ -116,7 +116,7 @@ func (c *recordingCluster) close() {
 // commitChange commits a small change and waits for its announcements.
 func (c *recordingCluster) commitChange() {
 	c.t.Helper()
-	if err := c.all[1].Flush(0); err != nil {
+	if err := c.all[1].Flush(topology.FlushScope{}, 0); err != nil {
 		c.t.Fatal(err)
 	}
 	synctest.Wait()

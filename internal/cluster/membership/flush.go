@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"unkai"
@@ -22,31 +23,21 @@ type Flusher struct {
 	heartbeats *Heartbeater
 }
 
-// Flush invalidates all items in the cluster at the given time, in milliseconds since 1970. For an
-// immediate flush, at is 0, and Flush returns once no quorum can use an earlier topology.
-func (f *Flusher) Flush(at int64) error {
-	return f.commitFlush(nil, at, func(mgr *manager.Manager) error { return mgr.Flush(at) })
-}
-
-// FlushPrefix is Flush for the keys with a prefix.
-func (f *Flusher) FlushPrefix(prefix []byte, at int64) error {
-	return f.commitFlush(prefix, at, func(mgr *manager.Manager) error { return mgr.FlushPrefix(prefix, at) })
-}
-
 // stragglerTimeout is how long a flush waits for reachable nodes that no quorum needs. Such a node can serve
 // always-writable keys without other nodes. The timeout is well below the one second for which many clients
 // wait.
 const stragglerTimeout = 400 * time.Millisecond
 
-// commitFlush runs commit, and then waits until every quorum includes a replica that knows the flush.
+// Flush invalidates the items in a scope at the given time, in milliseconds since 1970, or immediately if at is 0.
+// It returns once every quorum includes a replica that knows the flush.
 // For always-writable keys, it also protects the later writes of the other nodes; see late_writes.go.
-func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Manager) error) error {
+func (f *Flusher) Flush(scope topology.FlushScope, at int64) error {
 	mgr := f.source.manager.Load()
 	if mgr == nil { // a gateway may send a flush while this node is starting
 		return errNotMember
 	}
 	start := time.Now()
-	if err := commit(mgr); err != nil {
+	if err := mgr.Flush(scope, at); err != nil {
 		return err
 	}
 	top := mgr.Topology()
@@ -60,11 +51,14 @@ func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Mana
 		}
 		informed = f.awaitEpoch(ctx, &top.View, time.Second, 0 /* skip */)
 	}
+	// All prefixes of one flush have the same late writes, so the first that can have any stands for all.
+	prefixes := scope.CoveredPrefixes()
+	first := slices.IndexFunc(prefixes, top.KeepsLateWrites)
 	// A delayed flush is not in effect yet. The manager that runs it will protect its late writes.
-	if at > f.cfg.Clock.Earliest() || !top.KeepsLateWrites(prefix) {
+	if at > f.cfg.Clock.Earliest() || first < 0 {
 		return nil
 	}
-	if err := f.protectLateWrites(ctx, &top.View, prefix, informed, start); err != nil {
+	if err := f.protectLateWrites(ctx, &top.View, prefixes[first], informed, start); err != nil {
 		return fmt.Errorf("%w: the flush is committed, but may also remove the later writes of unreachable nodes: %w",
 			manager.ErrInDoubt, err)
 	}

@@ -14,7 +14,7 @@ import (
 // A node that has missed a flush still writes always-writable keys in the old epoch, and these late writes must
 // survive. The flush therefore lists the seats of such nodes, and a time after which their writes stay visible.
 //
-// The first list comes from predictLateWrites. After an immediate flush, commitFlush waits for the nodes and calls
+// The first list comes from predictLateWrites. After an immediate flush, Flusher.Flush waits for the nodes and calls
 // protectLateWrites. A second topology change then adds the nodes that have missed the flush unexpectedly.
 //
 // From topology.FlushBoundsLevel, that change also records which nodes have confirmed the flush. Suppose that a

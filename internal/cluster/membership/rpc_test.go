@@ -25,7 +25,7 @@ func TestJoinForAnotherNodeIsRejected(t *testing.T) {
 
 // A gateway can reach a node before the node is a member.
 func TestFlushFailsBeforeJoining(t *testing.T) {
-	if err := connectParts(Config{}).Flusher.Flush(0); !errors.Is(err, errNotMember) {
+	if err := connectParts(Config{}).Flusher.Flush(topology.FlushScope{}, 0); !errors.Is(err, errNotMember) {
 		t.Error(err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/errcode"
+	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
 
@@ -27,14 +28,14 @@ type Flusher struct {
 	Nodes   []unkai.NodeID
 }
 
-// Flush runs flush_all at the given time, in milliseconds since 1970; 0 means now. It returns
+// Flush flushes a scope at the given time, in milliseconds since 1970; 0 means now. It returns
 // ErrNotSent if the flush certainly did not happen, joined with ErrFlushDisabled if a node has
-// rejected it for that reason.
-func (f Flusher) Flush(at int64) error { return f.send(request{FlushAt: &at, Audited: true}) }
-
-// FlushPrefix is Flush for the keys with a prefix. The cluster must have topology.PrefixFlushLevel.
-func (f Flusher) FlushPrefix(prefix []byte, at int64) error {
-	return f.send(request{FlushPrefix: &prefixFlush{Prefix: prefix, At: at}})
+// rejected it for that reason. The scope must pass topology.View.CheckFlush.
+func (f Flusher) Flush(scope topology.FlushScope, at int64) error {
+	if scope.IsEverything() {
+		return f.send(request{FlushAt: &at, Audited: true})
+	}
+	return f.send(request{FlushPrefix: &prefixFlush{FlushScope: scope, At: at}})
 }
 
 func (f Flusher) send(req request) error {

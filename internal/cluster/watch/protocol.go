@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/clock"
+	"unkai/internal/core/topology"
 )
 
 // request is a message from a gateway's Watcher, or from a Flusher, to a node's Server. It is a long poll for
@@ -46,8 +47,8 @@ type request struct {
 }
 
 type prefixFlush struct {
-	Prefix []byte `json:"prefix"`
-	At     int64  `json:"at,omitempty"`
+	topology.FlushScope
+	At int64 `json:"at,omitempty"`
 }
 
 // response is the reply to a long poll or flush. It holds no changes if the poll timed out.

@@ -15,6 +15,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/query/bulkdelete"
 )
@@ -25,12 +26,10 @@ type ServerConfig struct {
 	UpdateSince func(known json.RawMessage) (json.RawMessage, error)
 	// MemberAddrs returns the addresses of the members, keyed by node ID.
 	MemberAddrs func() map[string]string
-	// Flush runs flush_all. After manager.ErrInDoubt, the flush may have happened.
-	Flush func(at int64) error
-	// FlushDisabled means that Flush returns ErrFlushDisabled.
+	// Flush flushes a scope. After manager.ErrInDoubt, the flush may have happened.
+	Flush func(scope topology.FlushScope, at int64) error
+	// FlushDisabled rejects a flush of all keys, and the check that precedes an unrestricted flush of fewer.
 	FlushDisabled bool
-	// FlushPrefix is Flush for the keys with a prefix.
-	FlushPrefix func(prefix []byte, at int64) error
 	// OnUnauditedFlush, if set, receives the result of each flush that the gateway does not log.
 	OnUnauditedFlush func(gateway unkai.NodeID, at int64, err error, inDoubt bool)
 	// OnEvent, if set, receives the audit events of gateways.
@@ -203,9 +202,12 @@ func (s *Server) handleFlush(r *peer.Request, req *request) {
 
 func (s *Server) runFlush(gateway unkai.NodeID, req *request) error {
 	if f := req.FlushPrefix; f != nil {
-		return s.cfg.FlushPrefix(f.Prefix, f.At)
+		return s.cfg.Flush(f.FlushScope, f.At)
 	}
-	err := s.cfg.Flush(*req.FlushAt)
+	err := ErrFlushDisabled
+	if !s.cfg.FlushDisabled {
+		err = s.cfg.Flush(topology.FlushScope{}, *req.FlushAt)
+	}
 	if !req.Audited && s.cfg.OnUnauditedFlush != nil {
 		s.cfg.OnUnauditedFlush(gateway, *req.FlushAt, err, errors.Is(err, manager.ErrInDoubt))
 	}

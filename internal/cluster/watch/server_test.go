@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
 
@@ -52,7 +53,7 @@ func (c *fakeCluster) startServer(t *testing.T) *Server {
 			defer c.mu.Unlock()
 			return c.addrs
 		},
-		Flush:  func(int64) error { return c.flushErr },
+		Flush:  func(topology.FlushScope, int64) error { return c.flushErr },
 		BootID: func() uint64 { return 42 },
 	})
 	ctx, cancel := context.WithCancel(t.Context())

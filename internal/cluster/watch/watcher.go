@@ -362,34 +362,32 @@ func (w *Watcher) applyAddrs(resp *response) {
 	w.addrs, w.addrsDigest = addrs, resp.AddrsDigest
 }
 
-// Flush has a live member run flush_all at a time in Unix milliseconds, or now if at is 0. See Flusher.Flush.
-func (w *Watcher) Flush(at int64) error { return w.newFlusher().Flush(at) }
-
-// FlushPrefix implements Flusher.FlushPrefix with all members.
-func (w *Watcher) FlushPrefix(prefix []byte, at int64) error {
-	return w.newFlusher().FlushPrefix(prefix, at)
-}
-
-func (w *Watcher) newFlusher() Flusher {
+// Flush implements Flusher.Flush with all members.
+func (w *Watcher) Flush(scope topology.FlushScope, at int64) error {
 	nodes := slices.Collect(maps.Keys(w.cloneAddrs()))
-	return Flusher{w.cfg.Network, slices.DeleteFunc(nodes, w.cfg.Peers.Load().CanSkip)}
+	return Flusher{w.cfg.Network, slices.DeleteFunc(nodes, w.cfg.Peers.Load().CanSkip)}.Flush(scope, at)
 }
 
-// CheckFlush returns nil if a node would accept Flush, and otherwise ErrFlushDisabled or ErrNotSent.
+// CheckFlush returns ErrFlushDisabled if any node that responds has --disable-flush-all. It returns ErrNotSent if
+// none responds.
 func (w *Watcher) CheckFlush(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
-	defer cancel()
-	result := ErrNotSent
-	for id := range w.cloneAddrs() {
-		if !w.isUsable(id) {
-			continue
-		}
-		switch resp, err := callNode(ctx, w.cfg.Network, id, request{CheckFlush: true}); {
-		case err != nil, resp.Update != nil: // Releases 0.3.0 and earlier send the topology instead
-		case resp.FlushAllowed:
+	isUnusable := func(id unkai.NodeID) bool { return !w.isUsable(id) }
+	nodes := slices.DeleteFunc(slices.Collect(maps.Keys(w.cloneAddrs())), isUnusable)
+	replies := peer.FanOut(ctx, nodes, flushTimeout, func(ctx context.Context, id unkai.NodeID) *response {
+		resp, err := callNode(ctx, w.cfg.Network, id, request{CheckFlush: true})
+		if err != nil || resp.Update != nil { // Releases 0.3.0 and earlier send the topology instead
 			return nil
+		}
+		return resp
+	})
+	result := ErrNotSent
+	for _, resp := range replies {
+		switch {
+		case resp == nil:
+		case !resp.FlushAllowed:
+			return ErrFlushDisabled
 		default:
-			result = ErrFlushDisabled
+			result = nil
 		}
 	}
 	return result

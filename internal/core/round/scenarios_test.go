@@ -136,10 +136,10 @@ func (s shape) applyChange(top *topology.Topology, c change) *topology.Topology 
 	case flushAll:
 		return must(top.Flush(), nil)
 	case flushOther:
-		if top.CheckPrefixFlush([]byte("other"), 0, 1) != nil { // The feature level is too low
+		if top.CheckFlush(topology.FlushScope{Prefix: []byte("other")}, 0, 1) != nil { // The feature level is too low
 			return must(top.ScheduleFlush(1), nil)
 		}
-		return must(top.FlushPrefix([]byte("other"), 0))
+		return must(top.FlushKeys(topology.FlushScope{Prefix: []byte("other")}, 0))
 	case startJoin:
 		return must(top.Attach(nodeIDs(s.attached, s.size)...))
 	case switchReads:

@@ -15,10 +15,10 @@ import (
 // A flush deletes no record. It starts a new epoch, and hides the records that were accepted in earlier ones until
 // the sweeper removes them.
 type FlushTable struct {
-	// FlushEpoch is the epoch of the last flush_all. Records accepted in earlier epochs count as
-	// deleted. Use FlushEpochOf for a key, because its prefix may have been flushed since.
+	// FlushEpoch is the epoch of the last flush of the empty prefix. Use FlushEpochOf for a key, because that flush
+	// may have spared the key, and its prefix may have been flushed since.
 	FlushEpoch unkai.Epoch `json:"flushed"`
-	// FlushAt is when a delayed flush_all is due, in Unix milliseconds, or 0.
+	// FlushAt is when a delayed flush of all keys is due, in Unix milliseconds, or 0.
 	FlushAt int64 `json:"flush_at,omitempty"`
 	// FlushedPrefixes are sorted by prefix. PrefixFlushEpoch is the epoch of the last such flush.
 	FlushedPrefixes  []FlushedPrefix  `json:"flushed_prefixes,omitempty"`
@@ -37,70 +37,75 @@ type FlushTable struct {
 
 // FlushedPrefix hides the records with a key prefix that were accepted before Epoch. It is
 // independent of namespaces, and remains until a flush of the same or a shorter prefix replaces it.
-// Among the entries that match a key, the longest prefix therefore has the highest epoch.
+// The longest prefix that matches a key decides. A flush that spares a prefix leaves an entry for it, which
+// describes the last flush that did cover it.
 type FlushedPrefix struct {
 	Prefix []byte            `json:"prefix"`
 	Epoch  unkai.Epoch       `json:"epoch"`
 	Late   causal.LateWrites `json:"late,omitzero"`
 }
 
-// ScheduledFlush is a delayed flush of a prefix. At is in Unix milliseconds.
+// ScheduledFlush is a delayed flush of a scope. At is in Unix milliseconds.
 type ScheduledFlush struct {
-	Prefix []byte `json:"prefix"`
-	At     int64  `json:"at"`
+	FlushScope
+	At int64 `json:"at"`
 }
 
 // MaxPrefixFlushes limits FlushedPrefixes and ScheduledFlushes together. Both are stored and sent with the
 // topology.
 const MaxPrefixFlushes = 4096
 
+const maxFlushPrefixLen = unkai.MaxKeyLen
+
 // Reasons why a prefix cannot be flushed.
 var (
 	ErrPrefixFlushUnsupported = errors.New(
-		"the earlier release cannot flush a prefix: upgrade all nodes and gateways, and run 'unkai upgrade finish'")
+		"the earlier release cannot flush only these keys: upgrade all nodes and gateways, and run 'unkai upgrade finish'")
 	ErrTooManyPrefixFlushes = errors.New(
 		"the cluster has too many flushed prefixes: flush a shorter prefix that covers some of them")
 )
 
-// Flush implements flush_all: it starts an epoch in which all earlier records count as deleted.
+// Flush starts an epoch in which all earlier records count as deleted.
 func (t *Topology) Flush() Topology {
 	next := t.cloneNext()
-	next.flushAll(next.Epoch)
+	next.flushScope(next.Epoch, FlushScope{}, 0 /* immediately */)
 	return next
 }
 
-// ScheduleFlush schedules a flush_all for a time in Unix milliseconds.
+// ScheduleFlush schedules Flush for a time in Unix milliseconds.
 func (t *Topology) ScheduleFlush(at int64) Topology {
 	next := t.cloneNext()
 	next.FlushAt = at
 	return next
 }
 
-// FlushPrefix is Flush for the keys with a prefix, or ScheduleFlush if at is not 0. It replaces a
+// FlushKeys is Flush for the keys in a scope, or ScheduleFlush if at is not 0. It replaces a
 // scheduled flush of the same prefix.
-func (t *Topology) FlushPrefix(prefix []byte, at int64) (Topology, error) {
-	if err := t.CheckPrefixFlush(prefix, at, MaxPrefixFlushes); err != nil {
+func (t *Topology) FlushKeys(scope FlushScope, at int64) (Topology, error) {
+	if err := t.CheckFlush(scope, at, MaxPrefixFlushes); err != nil {
 		return Topology{}, err
 	}
 	next := t.cloneNext()
-	next.flushPrefix(next.Epoch, slices.Clone(prefix), at)
+	next.flushScope(next.Epoch, scope.Under(nil) /* a copy */, at)
 	return next, nil
 }
 
-// CheckPrefixFlush returns an error if FlushPrefix would fail, or would raise the number of flushed
+// CheckFlush returns an error if FlushKeys would fail, or would raise the number of flushed
 // and scheduled prefixes above limit.
-func (v *View) CheckPrefixFlush(prefix []byte, at int64, limit int) error {
-	if v.FeatureLevel() < PrefixFlushLevel {
+func (v *View) CheckFlush(scope FlushScope, at int64, limit int) error {
+	switch level := v.FeatureLevel(); {
+	case scope.IsEverything():
+		return nil
+	case level < PrefixFlushLevel, level < FlushPartsLevel && len(scope.Parts) > 0:
 		return ErrPrefixFlushUnsupported
+	case !scope.isValid():
+		return fmt.Errorf("the prefix to flush must have at most %d bytes", maxFlushPrefixLen)
 	}
-	if !isValidFlushPrefix(prefix) {
-		return fmt.Errorf("the prefix to flush must have 1 to %d bytes", unkai.MaxKeyLen)
-	}
-	if err := v.checkFlushOfGroups(prefix); err != nil {
+	if err := v.checkFlushOfGroups(scope); err != nil {
 		return err
 	}
 	trial := v.FlushTable
-	trial.flushPrefix(v.Epoch, prefix, at)
+	trial.flushScope(v.Epoch, scope, at)
 	if trial.countPrefixFlushes() > max(limit, v.countPrefixFlushes()) {
 		return ErrTooManyPrefixFlushes
 	}
@@ -126,37 +131,95 @@ func (t *Topology) RunDueFlushes(now int64) (Topology, bool) {
 	next := t.cloneNext()
 	for _, s := range t.ScheduledFlushes {
 		if s.At <= now {
-			next.flushPrefix(next.Epoch, s.Prefix, 0)
+			t.runDueFlush(&next.FlushTable, next.Epoch, s.FlushScope)
 		}
 	}
 	if t.FlushAt != 0 && t.FlushAt <= now {
-		next.flushAll(next.Epoch)
+		t.runDueFlush(&next.FlushTable, next.Epoch, FlushScope{})
 	}
 	return next, true
 }
 
-func (t *FlushTable) flushAll(epoch unkai.Epoch) {
-	t.FlushEpoch = epoch
-	t.LateWrites = causal.LateWrites{}
-	t.FlushAt = 0
-	t.FlushedPrefixes = nil
+// runDueFlush performs a delayed flush in next. A cache that was declared during the delay restricts the flush, as
+// it would a new one. The flush is dropped if the topology cannot record it then.
+func (v *View) runDueFlush(next *FlushTable, epoch unkai.Epoch, scope FlushScope) {
+	next.unschedule(scope.Prefix)
+	trial := *v
+	trial.FlushTable = *next
+	if trial.CheckFlush(scope, 0 /* immediately */, MaxPrefixFlushes) == nil {
+		next.flushScope(epoch, scope, 0 /* immediately */)
+	}
 }
 
-// flushPrefix flushes prefix in the given epoch, or schedules that if at is not 0. It replaces the lists
+func (t *FlushTable) unschedule(prefix []byte) {
+	hasPrefix := func(s ScheduledFlush) bool { return bytes.Equal(s.Prefix, prefix) }
+	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), hasPrefix)
+	if len(prefix) == 0 {
+		t.FlushAt = 0
+	}
+}
+
+// flushScope flushes a scope in the given epoch, or schedules that if at is not 0. It replaces the lists
 // instead of modifying them, because earlier topologies share them.
-func (t *FlushTable) flushPrefix(epoch unkai.Epoch, prefix []byte, at int64) {
-	isReplaced := func(s ScheduledFlush) bool { return bytes.Equal(s.Prefix, prefix) }
-	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), isReplaced)
-	if at != 0 {
-		t.ScheduledFlushes = append(t.ScheduledFlushes, ScheduledFlush{Prefix: prefix, At: at})
+func (t *FlushTable) flushScope(epoch unkai.Epoch, scope FlushScope, at int64) {
+	t.unschedule(scope.Prefix)
+	switch {
+	case at == 0:
+		before := *t
+		for _, step := range scope.steps() {
+			if step.IsSpared {
+				t.replaceEntries(step.Prefix, before.entriesOf(step.Prefix))
+			} else {
+				t.flushPrefix(epoch, step.Prefix)
+			}
+		}
+	case scope.IsEverything():
+		t.FlushAt = at
+	default:
+		t.ScheduledFlushes = append(t.ScheduledFlushes, ScheduledFlush{FlushScope: scope, At: at})
+	}
+}
+
+func (t *FlushTable) flushPrefix(epoch unkai.Epoch, prefix []byte) {
+	if len(prefix) == 0 {
+		t.FlushEpoch = epoch
+		t.LateWrites = causal.LateWrites{}
+		t.FlushedPrefixes = nil
 		return
 	}
+	t.replaceEntries(prefix, []FlushedPrefix{{Prefix: prefix, Epoch: epoch}})
+	t.PrefixFlushEpoch = epoch
+}
+
+// entriesOf returns the entries that describe the keys with a prefix. The first is that of the prefix itself.
+// The table need not be sealed.
+func (t *FlushTable) entriesOf(prefix []byte) []FlushedPrefix {
+	entries := []FlushedPrefix{{Prefix: prefix, Epoch: t.FlushEpoch, Late: t.LateWrites}}
+	for _, f := range t.FlushedPrefixes {
+		switch {
+		case bytes.HasPrefix(prefix, f.Prefix): // The longest match comes last.
+			entries[0].Epoch = f.Epoch
+			entries[0].Late = f.Late
+		case bytes.HasPrefix(f.Prefix, prefix):
+			entries = append(entries, f)
+		}
+	}
+	return entries
+}
+
+// replaceEntries replaces the entries that start with prefix.
+func (t *FlushTable) replaceEntries(prefix []byte, entries []FlushedPrefix) {
 	isCovered := func(f FlushedPrefix) bool { return bytes.HasPrefix(f.Prefix, prefix) }
 	others := slices.DeleteFunc(slices.Clone(t.FlushedPrefixes), isCovered)
 	byPrefix := func(f FlushedPrefix, prefix []byte) int { return bytes.Compare(f.Prefix, prefix) }
 	pos, _ := slices.BinarySearchFunc(others, prefix, byPrefix)
-	t.FlushedPrefixes = slices.Insert(others, pos, FlushedPrefix{Prefix: prefix, Epoch: epoch})
-	t.PrefixFlushEpoch = epoch
+	t.FlushedPrefixes = slices.Insert(others, pos, entries...)
+}
+
+// IsAllFlushedSince reports whether a flush after epoch e has covered every key.
+func (t *FlushTable) IsAllFlushedSince(e unkai.Epoch) bool {
+	isSpared := func(f FlushedPrefix) bool { return f.Epoch <= e }
+	return t.FlushEpoch > e && !slices.ContainsFunc(t.FlushedPrefixes, isSpared)
 }
 
 // LastFlushEpoch returns the last epoch that changed which records are flushed.
@@ -181,7 +244,7 @@ func (t *FlushTable) FlushEpochOf(key []byte) unkai.Epoch { return t.FlushOf(key
 // IsFlushed reports whether a record of key that was accepted in epoch e has been flushed. For an
 // always-writable key it ignores late writes; see FlushOf.
 func (t *FlushTable) IsFlushed(key []byte, e unkai.Epoch) bool {
-	return e < t.FlushEpoch || (e < t.PrefixFlushEpoch && e < t.FlushEpochOf(key))
+	return e < max(t.FlushEpoch, t.PrefixFlushEpoch) && e < t.FlushEpochOf(key)
 }
 
 func newFlushIndex(list []FlushedPrefix) *prefixIndex {
@@ -195,11 +258,14 @@ func newFlushIndex(list []FlushedPrefix) *prefixIndex {
 	return new(newPrefixIndex(prefixes))
 }
 
+// countPrefixFlushes counts each scheduled flush with the entries that it can add when it is due.
 func (t *FlushTable) countPrefixFlushes() int {
-	return len(t.FlushedPrefixes) + len(t.ScheduledFlushes)
+	n := len(t.FlushedPrefixes)
+	for _, s := range t.ScheduledFlushes {
+		n += 1 + len(s.Parts)
+	}
+	return n
 }
-
-func isValidFlushPrefix(prefix []byte) bool { return len(prefix) > 0 && len(prefix) <= unkai.MaxKeyLen }
 
 func (t *FlushTable) validateFlushes(epoch unkai.Epoch) error {
 	switch {
@@ -210,14 +276,14 @@ func (t *FlushTable) validateFlushes(epoch unkai.Epoch) error {
 	}
 	var prev []byte
 	for _, f := range t.FlushedPrefixes {
-		hasInvalidEpoch := f.Epoch <= t.FlushEpoch || f.Epoch > t.PrefixFlushEpoch
-		if !isValidFlushPrefix(f.Prefix) || bytes.Compare(prev, f.Prefix) >= 0 || hasInvalidEpoch {
+		hasInvalidEpoch := f.Epoch > max(t.FlushEpoch, t.PrefixFlushEpoch)
+		if len(f.Prefix) > maxFlushPrefixLen || bytes.Compare(prev, f.Prefix) >= 0 || hasInvalidEpoch {
 			return fmt.Errorf("flushed prefix %q is invalid or out of order", f.Prefix)
 		}
 		prev = f.Prefix
 	}
 	for _, s := range t.ScheduledFlushes {
-		if !isValidFlushPrefix(s.Prefix) || s.At <= 0 {
+		if s.IsEverything() || !s.isValid() || s.At <= 0 {
 			return fmt.Errorf("the scheduled flush of prefix %q is invalid", s.Prefix)
 		}
 	}

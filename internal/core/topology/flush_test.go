@@ -46,7 +46,7 @@ func TestFlushEpochMatchesModel(t *testing.T) {
 		case choice == 0:
 			top, prefix = reload(t)(top.Flush(), nil), ""
 		case choice < 12:
-			top = reload(t)(top.FlushPrefix([]byte(prefix), 0))
+			top = reload(t)(top.FlushKeys(FlushScope{Prefix: []byte(prefix)}, 0))
 			if top.Route(3).Epoch != top.Epoch {
 				t.Fatal("the flush did not fence the buckets")
 			}
@@ -69,9 +69,9 @@ func TestFlushEpochMatchesModel(t *testing.T) {
 func TestDelayedFlushesAreIndependent(t *testing.T) {
 	a, b := []byte("a"), []byte("b")
 	top := newFlushTopology(t, PrefixFlushLevel)
-	top = reload(t)(top.FlushPrefix(a, 10))
-	top = reload(t)(top.FlushPrefix(b, 30))
-	top = reload(t)(top.FlushPrefix(a, 20)) // Replaces the first
+	top = reload(t)(top.FlushKeys(FlushScope{Prefix: a}, 10))
+	top = reload(t)(top.FlushKeys(FlushScope{Prefix: b}, 30))
+	top = reload(t)(top.FlushKeys(FlushScope{Prefix: a}, 20)) // Replaces the first
 	top = reload(t)(top.Flush(), nil)
 	top = reload(t)(top.ScheduleFlush(40), nil)
 	if _, isDue := top.RunDueFlushes(19); isDue {
@@ -89,7 +89,7 @@ func TestDelayedFlushesAreIndependent(t *testing.T) {
 }
 
 func TestPrefixFlushLimits(t *testing.T) {
-	if _, err := newFlushTopology(t, PrefixFlushLevel-1).FlushPrefix([]byte("a"), 0); !errors.Is(err, ErrPrefixFlushUnsupported) {
+	if _, err := newFlushTopology(t, PrefixFlushLevel-1).FlushKeys(FlushScope{Prefix: []byte("a")}, 0); !errors.Is(err, ErrPrefixFlushUnsupported) {
 		t.Errorf("below the feature level: %v", err)
 	}
 	full := newFlushTopology(t, PrefixFlushLevel).cloneNext()
@@ -98,8 +98,8 @@ func TestPrefixFlushLimits(t *testing.T) {
 		full.FlushedPrefixes = append(full.FlushedPrefixes, FlushedPrefix{Prefix: fmt.Appendf(nil, "%0250d", i), Epoch: full.Epoch})
 	}
 	top := reload(t)(full, nil)
-	for prefix, want := range map[string]bool{"": false, "new": false, "0": true, fmt.Sprintf("%0250d", 7): true} {
-		if _, err := top.FlushPrefix([]byte(prefix), 0); (err == nil) != want {
+	for prefix, want := range map[string]bool{"": true, "new": false, "0": true, fmt.Sprintf("%0250d", 7): true} {
+		if _, err := top.FlushKeys(FlushScope{Prefix: []byte(prefix)}, 0); (err == nil) != want {
 			t.Errorf("flush of %q: %v", prefix, err)
 		}
 	}
@@ -134,7 +134,7 @@ func TestDueFlushesRun(t *testing.T) {
 		top.FlushAt = due[2]
 		for i, at := range due[:2] {
 			if at != 0 {
-				top = must(t)(top.FlushPrefix(keys[i], at))
+				top = must(t)(top.FlushKeys(FlushScope{Prefix: keys[i]}, at))
 			}
 		}
 		for now := range int64(3) {
@@ -166,8 +166,8 @@ func TestDueFlushesRun(t *testing.T) {
 // A flush that adds no entry is allowed above the limit.
 func TestCheckPrefixFlushCountsEntries(t *testing.T) {
 	top := clusterOf(1, "1")
-	top = must(t)(top.FlushPrefix([]byte("aa"), 0))
-	top = must(t)(top.FlushPrefix([]byte("b"), 5))
+	top = must(t)(top.FlushKeys(FlushScope{Prefix: []byte("aa")}, 0))
+	top = must(t)(top.FlushKeys(FlushScope{Prefix: []byte("b")}, 5))
 	for _, test := range []struct {
 		prefix string
 		at     int64
@@ -181,7 +181,7 @@ func TestCheckPrefixFlushCountsEntries(t *testing.T) {
 		{"b", 0, 1, nil},
 		{"b", 7, 1, nil},
 	} {
-		if err := top.CheckPrefixFlush([]byte(test.prefix), test.at, test.limit); !errors.Is(err, test.want) {
+		if err := top.CheckFlush(FlushScope{Prefix: []byte(test.prefix)}, test.at, test.limit); !errors.Is(err, test.want) {
 			t.Errorf("%+v: got %v", test, err)
 		}
 	}

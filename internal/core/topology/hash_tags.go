@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/hashtag"
+	"unkai/internal/core/rediskey"
 )
 
 // This file maps keys to groups (package hashtag) and back, and rejects the settings that cannot work with groups.
@@ -148,12 +149,17 @@ func (t *NamespaceTable) enclosingGroupings(prefix []byte) (out []*Namespace) {
 	return out
 }
 
-// checkFlushOfGroups returns an error if a flush of prefix would cover only a part of a group.
-func (t *NamespaceTable) checkFlushOfGroups(prefix []byte) error {
-	for _, ns := range t.enclosingGroupings(prefix) {
-		if splitsGroups(ns, prefix) {
-			return fmt.Errorf("%w: prefix %q is longer than namespace %q; flush without a delay, or give the prefix its own namespace",
-				ErrFlushSplitsGroups, prefix, ns.Prefix)
+// checkFlushOfGroups returns an error if a flush would cover only a part of a group.
+func (t *NamespaceTable) checkFlushOfGroups(scope FlushScope) error {
+	for _, step := range scope.steps() {
+		if step.IsSpared && string(step.Prefix) == rediskey.ReservedPrefix { // No group spans two databases
+			continue
+		}
+		for _, ns := range t.enclosingGroupings(step.Prefix) {
+			if splitsGroups(ns, step.Prefix) {
+				return fmt.Errorf("%w: prefix %q is longer than namespace %q; flush without a delay, or give the prefix its own namespace",
+					ErrFlushSplitsGroups, step.Prefix, ns.Prefix)
+			}
 		}
 	}
 	return nil
@@ -185,7 +191,7 @@ func (t *Topology) checkGroups() error {
 		}
 	}
 	for _, s := range t.ScheduledFlushes {
-		if err := t.checkFlushOfGroups(s.Prefix); err != nil {
+		if err := t.checkFlushOfGroups(s.FlushScope); err != nil {
 			return err
 		}
 	}

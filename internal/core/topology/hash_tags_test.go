@@ -105,24 +105,24 @@ func TestHashTagsRejectWhatCannotWork(t *testing.T) {
 	c := newTaggedCluster(t, "a:")
 	expect(ErrIndexOverGroups)(c.AddIndex(nil, "f"))
 	expect(ErrIndexOverGroups)(c.AddIndex([]byte("a:b"), "f"))
-	expect(ErrFlushSplitsGroups)(c.FlushPrefix([]byte("a:b"), 0))
-	expect(nil)(c.FlushPrefix([]byte("a:"), 0))
-	expect(nil)(c.FlushPrefix([]byte("a"), 0))
+	expect(ErrFlushSplitsGroups)(c.FlushKeys(FlushScope{Prefix: []byte("a:b")}, 0))
+	expect(nil)(c.FlushKeys(FlushScope{Prefix: []byte("a:")}, 0))
+	expect(nil)(c.FlushKeys(FlushScope{Prefix: []byte("a")}, 0))
 	if _, err := c.SetNamespace([]byte("a:"), 1, 1, 0); err == nil {
 		t.Error("an always-writable namespace has hash tags")
 	}
 
 	c.adopt(c.AddIndex([]byte("i:x"), "f"))
-	c.adopt(c.FlushPrefix([]byte("f:x"), 5))
+	c.adopt(c.FlushKeys(FlushScope{Prefix: []byte("f:x")}, 5))
 	expect(ErrIndexOverGroups)(c.setHashTags("i:", true))
 	expect(ErrFlushSplitsGroups)(c.setHashTags("f:", true))
 	c.adopt(c.setHashTags("a:plain:", false))
-	expect(ErrFlushSplitsGroups)(c.FlushPrefix([]byte("a:plain:"), 0)) // Its keys are still in groups
+	expect(ErrFlushSplitsGroups)(c.FlushKeys(FlushScope{Prefix: []byte("a:plain:")}, 0)) // Its keys are still in groups
 	c.commit()
 	c.adopt(c.AddIndex([]byte("a:plain:"), "f"))
 	expect(ErrIndexOverGroups)(c.RemoveNamespace([]byte("a:plain:"), 0))
 
-	expect(nil)(newTaggedCluster(t, "").FlushPrefix([]byte("@redis:1:"), 0)) // No group spans two databases
+	expect(nil)(newTaggedCluster(t, "").FlushKeys(FlushScope{Prefix: []byte("@redis:1:")}, 0)) // No group spans two databases
 	c = newTaggedCluster(t)
 	c.RaisedLevel = HashTagLevel - 1
 	expect(ErrHashTagsUnsupported)(c.setHashTags("a:", true))

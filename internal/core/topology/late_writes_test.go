@@ -26,7 +26,7 @@ func flushWith(prefix string, late causal.LateWrites) flushStep {
 	return func(t *testing.T, top *Topology) Topology {
 		next := top.Flush()
 		if prefix != "" {
-			next = must(t)(top.FlushPrefix([]byte(prefix), 0))
+			next = must(t)(top.FlushKeys(FlushScope{Prefix: []byte(prefix)}, 0))
 		}
 		top.AddLateWrites(&next, next.Epoch, late)
 		return next

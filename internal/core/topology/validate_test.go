@@ -79,7 +79,7 @@ func listLimits(base *Topology) []limit {
 			t.ReplicaSets[0].Replicas = []unkai.Seat{1, unkai.Seat(n)}
 		}},
 		{"flush epoch", unbounded, epoch, func(t *Topology, n int) { t.FlushEpoch = unkai.Epoch(n) }},
-		{"epoch of a prefix flush", 2, epoch, func(t *Topology, n int) {
+		{"epoch of a prefix flush", unbounded, epoch, func(t *Topology, n int) {
 			t.FlushEpoch, t.PrefixFlushEpoch = 1, t.Epoch
 			t.FlushedPrefixes = []FlushedPrefix{{Prefix: text(1), Epoch: unkai.Epoch(n)}}
 		}},
@@ -147,10 +147,10 @@ func listLimits(base *Topology) []limit {
 			t.FlushedPrefixes = []FlushedPrefix{{Prefix: []byte("a"), Epoch: 1}, {Prefix: []byte{byte(n)}, Epoch: 1}}
 		}},
 		{"scheduled prefix length", 1, unkai.MaxKeyLen, func(t *Topology, n int) {
-			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(n), At: 1}}
+			t.ScheduledFlushes = []ScheduledFlush{{FlushScope: FlushScope{Prefix: text(n)}, At: 1}}
 		}},
 		{"time of a scheduled flush", 1, unbounded, func(t *Topology, n int) {
-			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(1), At: int64(n)}}
+			t.ScheduledFlushes = []ScheduledFlush{{FlushScope: FlushScope{Prefix: text(1)}, At: int64(n)}}
 		}},
 		{"maximum TTL", MinMaxTTL, MaxMaxTTL, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{{R: 1, W: 1, NamespaceSettings: NamespaceSettings{MaxTTL: int64(n)}}}
@@ -160,7 +160,7 @@ func listLimits(base *Topology) []limit {
 		}},
 		{"scheduled prefix length with hash tags", unbounded, 1, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{withPrefix("x", tagged)}
-			t.ScheduledFlushes = []ScheduledFlush{{Prefix: text(n), At: 1}}
+			t.ScheduledFlushes = []ScheduledFlush{{FlushScope: FlushScope{Prefix: text(n)}, At: 1}}
 		}},
 		{"R that follows the cluster", 2, 2, func(t *Topology, n int) {
 			t.Namespaces = []Namespace{{R: n, W: 2, ClusterQuorum: true}}

@@ -134,7 +134,7 @@ func (f *fixture) flush() {
 func (f *fixture) flushPrefix(prefix string) {
 	f.changeTopology(func(next *topology.Topology) {
 		var err error
-		*next, err = f.top.Load().FlushPrefix([]byte(prefix), 0)
+		*next, err = f.top.Load().FlushKeys(topology.FlushScope{Prefix: []byte(prefix)}, 0)
 		f.must(err)
 	})
 }

@@ -109,7 +109,7 @@ func (l *usageLayout) hasSameNamespaces(top *topology.View) bool {
 }
 
 // findInheritedSlots sets l.source for the namespaces that have the same keys as under prev.
-// NamespaceNumber returns the slot of the longest matching prefix. FlushEpoch rises with a flush of all keys.
+// NamespaceNumber returns the slot of the longest matching prefix. FlushEpoch rises with a flush of the empty prefix.
 func (l *usageLayout) findInheritedSlots(prev *usageState) {
 	old := prev.layout
 	if l.slots == 0 || old.slots == 0 || l.stride != old.stride || l.top.FlushEpoch != old.top.FlushEpoch {
@@ -157,6 +157,14 @@ func (l *usageLayout) findFlushedSlots(old *usageLayout) {
 		l.flushed[i+1] = l.top.FlushEpochOf(l.top.Namespaces[i].Prefix) > since
 	}
 	l.onlyFlushed = old.hasSameNamespaces(l.top)
+	for _, f := range l.top.FlushedPrefixes {
+		// The flush of a namespace has spared some of its keys. Its old count says nothing about them.
+		if slot := l.top.NamespaceNumber(f.Prefix); f.Epoch <= since && l.flushed[slot] {
+			l.flushed[slot] = false
+			l.source[slot] = 0
+			l.onlyFlushed = false
+		}
+	}
 	for _, f := range l.top.FlushedPrefixes {
 		if slot := l.top.NamespaceNumber(f.Prefix); f.Epoch > since && !l.flushed[slot] {
 			l.onlyFlushed = false
@@ -371,7 +379,7 @@ func (ts *Trees) updateUsageState() *usageState {
 	hadCounters := prev != nil && prev.layout.slots > 0
 	if next.layout.slots > 0 || hadCounters {
 		// A flush of all keys leaves every bucket empty, unless late writes survive it.
-		flushed := prev != nil && top.FlushEpoch > prev.top.FlushEpoch && top.LateWritesEpoch < top.FlushEpoch
+		flushed := prev != nil && top.IsAllFlushedSince(prev.top.LastFlushEpoch()) && top.LateWritesEpoch < top.FlushEpoch
 		for i := range ts.buckets {
 			b := unkai.Bucket(i)
 			isReplica := slices.Contains(top.Route(b).CurrentReplicas(), ts.replica.self)

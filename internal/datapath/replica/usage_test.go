@@ -199,7 +199,7 @@ func TestUsageNeedsNoScan(t *testing.T) {
 
 func (h *harness) flushPrefix(t *testing.T, prefix string) {
 	t.Helper()
-	next, err := h.top.Load().FlushPrefix([]byte(prefix), 0)
+	next, err := h.top.Load().FlushKeys(topology.FlushScope{Prefix: []byte(prefix)}, 0)
 	h.applyTopology(t, next, err)
 }
 

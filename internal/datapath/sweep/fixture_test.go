@@ -58,13 +58,13 @@ var baseTopology = sync.OnceValue(func() *topology.Topology {
 	top = seal(top.SetNamespace([]byte("cart:"), 1, 1, 1))
 	counts := []topology.KeyCount{{Node: 1, Epoch: top.Epoch}, {Node: 2, Epoch: top.Epoch}, {Node: 3, Epoch: top.Epoch}}
 	top = seal(top.CommitModeChange(counts))
-	top = seal(top.FlushPrefix([]byte("old"), 0))
-	return seal(top.FlushPrefix([]byte("cart:old"), 0))
+	top = seal(top.FlushKeys(topology.FlushScope{Prefix: []byte("old")}, 0))
+	return seal(top.FlushKeys(topology.FlushScope{Prefix: []byte("cart:old")}, 0))
 })
 
 // nextFlush flushes a prefix that no key has. Every bucket then needs a scan.
 var nextFlush = sync.OnceValue(func() *topology.Topology {
-	return seal(baseTopology().FlushPrefix([]byte("unused"), 0))
+	return seal(baseTopology().FlushKeys(topology.FlushScope{Prefix: []byte("unused")}, 0))
 })
 
 // A call is a request of the sweeper that can fail.

@@ -20,7 +20,6 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
-	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 )
 
@@ -58,8 +57,10 @@ type Survey struct {
 type Config struct {
 	Cluster  Cluster
 	Topology func() *topology.View
-	// Flush commits a flush of a prefix at a time in Unix milliseconds, or immediately if at is 0.
-	Flush func(prefix []byte, at int64) error
+	// Flush commits a flush at a time in Unix milliseconds, or immediately if at is 0.
+	Flush func(scope topology.FlushScope, at int64) error
+	// HasFlushPrefix means that --flush-prefix restricts the scope of every FlushRequest.
+	HasFlushPrefix bool
 	// KeyPrefix is a gateway's --prefix. The Deleter's callers do not see it.
 	KeyPrefix string
 }
@@ -96,8 +97,6 @@ const (
 	// retryTimeout is long enough for a failover.
 	retryTimeout  = 5 * time.Second
 	retryInterval = 100 * time.Millisecond
-	// probeTimeout leaves time for a flush within the one second for which frameworks wait.
-	probeTimeout = 200 * time.Millisecond
 	// maxDeleteFlushes keeps deletes, whose prefixes any client can choose, from using up the
 	// topology's entries for --flush-prefix.
 	// Beyond it, a delete that cannot check every replica fails instead of falling back to a flush.
@@ -124,59 +123,15 @@ func (d *Deleter) Close() {
 	d.running.Wait()
 }
 
-// Clear removes the keys with a prefix, except those that start with except. It flushes the
-// prefix if except is nil and the cluster allows it, and deletes the keys otherwise.
-func (d *Deleter) Clear(ctx context.Context, prefix, except []byte) error {
-	prefix = d.addKeyPrefix(prefix)
-	if except == nil && d.cfg.Topology().CheckPrefixFlush(prefix, 0, topology.MaxPrefixFlushes) == nil {
-		if d.isEmptyDatabase(ctx, prefix) {
-			return nil
-		}
-		return d.cfg.Flush(prefix, 0)
-	}
-	return d.runDelete(ctx, prefix, except, func(Progress) {})
-}
-
-// isEmptyDatabase reports whether a prefix lies in a Redis database and certainly has no keys. Replicas
-// can usually tell without a scan, whereas a flush makes every node scan its store.
-func (d *Deleter) isEmptyDatabase(ctx context.Context, prefix []byte) bool {
-	top := d.cfg.Topology()
-	_, hasEventual := top.ModesOfPrefix(prefix) // A listing can miss such keys
-	if hasEventual || len(top.ScheduledFlushes) > 0 || rediskey.DatabaseOf(prefix) == rediskey.DefaultDatabase {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	page, err := d.cfg.Cluster.ListPage(ctx, &unkai.List{
-		Prefixes: [][]byte{prefix},
-		KeysOnly: true,
-		Brief:    true,
-		Limit:    1,
-	})
-	return err == nil && page.Done && len(page.Keys) == 0
-}
-
-// Flush implements flush_all for a prefix, at a time in Unix milliseconds or immediately if at is 0.
-func (d *Deleter) Flush(prefix []byte, at int64) error {
-	if at == 0 {
-		return d.Clear(context.Background(), prefix, nil)
-	}
-	prefix = d.addKeyPrefix(prefix)
-	if err := d.cfg.Topology().CheckPrefixFlush(prefix, at, topology.MaxPrefixFlushes); err != nil {
-		return fmt.Errorf("%w: cannot schedule the flush: %w", ErrNotStarted, err)
-	}
-	return d.cfg.Flush(prefix, at)
-}
-
 // Delete deletes the keys with a prefix, and calls report after each step. After an error some keys
 // may remain, and the call can be repeated.
 func (d *Deleter) Delete(ctx context.Context, prefix []byte, report func(Progress)) error {
-	return d.runDelete(ctx, d.addKeyPrefix(prefix), nil, report)
+	return d.runDelete(ctx, topology.FlushScope{Prefix: d.addKeyPrefix(prefix)}, report)
 }
 
 // PredictUnreachable returns the Progress.Unreachable that a delete would report now.
 func (d *Deleter) PredictUnreachable(ctx context.Context, prefix []byte) ([]unkai.NodeID, error) {
-	if !d.mayEndWithFlush(d.addKeyPrefix(prefix)) {
+	if !d.mayEndWithFlush(topology.FlushScope{Prefix: d.addKeyPrefix(prefix)}) {
 		return nil, nil
 	}
 	s, err := d.cfg.Cluster.SurveyNodes(ctx)
@@ -213,53 +168,60 @@ func (d *Deleter) releaseSlot() {
 	d.running.Done()
 }
 
-// runDelete lists and deletes the keys. prefix includes Config.KeyPrefix, and except does not.
-func (d *Deleter) runDelete(ctx context.Context, prefix, except []byte, report func(Progress)) error {
+// untilClosed returns a context that Close cancels too.
+func (d *Deleter) untilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(d.ctx, func() { cancel(errStopping) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
+// runDelete lists and deletes the keys. scope includes Config.KeyPrefix.
+func (d *Deleter) runDelete(ctx context.Context, scope topology.FlushScope, report func(Progress)) error {
 	if err := d.acquireSlot(); err != nil {
 		return fmt.Errorf("%w: %w", ErrNotStarted, err)
 	}
 	defer d.releaseSlot()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(d.ctx, func() { cancel(errStopping) })()
+	ctx, cancel := d.untilClosed(ctx)
+	defer cancel()
 
 	del := &deletion{
 		Cluster:    d.cfg.Cluster,
+		scope:      scope,
 		isEventual: func(key []byte) bool { return d.cfg.Topology().IsEventual(key) },
 		report:     report,
-		query:      unkai.List{Limit: pageKeys, KeysOnly: true},
+		query:      listPrefix(scope.Prefix),
 	}
-	if except != nil {
-		del.query.Except = d.addKeyPrefix(except)
+	if n := len(scope.Parts); n > 0 && scope.Parts[n-1].IsSpared { // No other part lies within the last
+		del.query.Except = scope.Parts[n-1].Prefix
 	}
-	if len(prefix) > 0 {
-		del.query.Prefixes = [][]byte{prefix}
-	}
-	if _, hasEventual := d.cfg.Topology().ModesOfPrefix(prefix); !hasEventual {
+	if _, hasEventual := d.cfg.Topology().ModesOfPrefix(scope.Prefix); !hasEventual {
 		return del.deletePages(ctx, false /* allReplicas */)
 	}
 	err := del.deleteFromAllReplicas(ctx)
-	if err == nil || ctx.Err() != nil || except != nil || !d.mayEndWithFlush(prefix) {
+	if err == nil || ctx.Err() != nil || !d.mayEndWithFlush(scope) {
 		return err
 	}
 	// Not all replicas could be checked. Continue with the reachable ones, and then flush.
 	if err := del.deletePages(ctx, false /* allReplicas */); err != nil {
 		return err
 	}
-	return d.endWithFlush(ctx, del, prefix)
+	return d.endWithFlush(ctx, del)
 }
 
-// mayEndWithFlush reports whether a delete of prefix may need a flush, and the topology permits one.
-func (d *Deleter) mayEndWithFlush(prefix []byte) bool {
+// mayEndWithFlush reports whether a delete may need a flush, and the topology permits one.
+func (d *Deleter) mayEndWithFlush(scope topology.FlushScope) bool {
 	top := d.cfg.Topology()
-	_, hasEventual := top.ModesOfPrefix(prefix)
-	return hasEventual && top.CheckPrefixFlush(prefix, 0, maxDeleteFlushes) == nil
+	_, hasEventual := top.ModesOfPrefix(scope.Prefix)
+	return hasEventual && !scope.IsEverything() && top.CheckFlush(scope, 0, maxDeleteFlushes) == nil
 }
 
 // endWithFlush hides the writes that the listing may have missed, and reports the nodes that do not
 // know of it. A flush that returns an error may still take effect, so it reports them then too.
-func (d *Deleter) endWithFlush(ctx context.Context, del *deletion, prefix []byte) error {
-	flushErr := d.flushKeepingSchedule(prefix)
+func (d *Deleter) endWithFlush(ctx context.Context, del *deletion) error {
+	flushErr := d.flushKeepingSchedule(del.scope)
 	err := withRetries(ctx, func() error {
 		s, err := del.SurveyNodes(ctx)
 		del.progress.Unreachable = slices.Concat(s.Unreachable, s.MissedFlush)
@@ -272,18 +234,35 @@ func (d *Deleter) endWithFlush(ctx context.Context, del *deletion, prefix []byte
 	return cmp.Or(flushErr, err)
 }
 
-// flushKeepingSchedule flushes a prefix, and restores the delayed flush that this replaces.
-func (d *Deleter) flushKeepingSchedule(prefix []byte) error {
+// flushKeepingSchedule flushes a scope, and restores the delayed flush that this replaces.
+func (d *Deleter) flushKeepingSchedule(scope topology.FlushScope) error {
 	scheduled := d.cfg.Topology().ScheduledFlushes
-	if err := d.cfg.Flush(prefix, 0); err != nil {
+	if err := d.cfg.Flush(scope, 0); err != nil {
 		return err
 	}
 	for _, s := range scheduled {
-		if slices.Equal(s.Prefix, prefix) {
-			return d.cfg.Flush(prefix, s.At)
+		if slices.Equal(s.Prefix, scope.Prefix) {
+			return d.cfg.Flush(s.FlushScope, s.At)
 		}
 	}
 	return nil
+}
+
+// listPrefix returns the listing of the keys with a prefix, which may be empty.
+func listPrefix(prefix []byte) unkai.List {
+	q := unkai.List{Limit: pageKeys, KeysOnly: true}
+	if len(prefix) > 0 {
+		q.Prefixes = [][]byte{prefix}
+	}
+	return q
+}
+
+func listWithRetries(ctx context.Context, c Cluster, q *unkai.List) (page unkai.Page, err error) {
+	err = withRetries(ctx, func() (err error) {
+		page, err = c.ListPage(ctx, q)
+		return err
+	})
+	return page, err
 }
 
 // withRetries calls step until it succeeds, ctx ends or retryTimeout has passed.

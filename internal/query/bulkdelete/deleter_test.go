@@ -75,22 +75,27 @@ func (c *fakeCluster) newDeleter(t *testing.T, level int) *Deleter {
 		Cluster:   c,
 		Topology:  func() *topology.View { return &top.View },
 		KeyPrefix: "app:",
-		Flush: func(prefix []byte, _ int64) error {
-			c.flushed = append(c.flushed, string(prefix))
+		Flush: func(scope topology.FlushScope, _ int64) error {
+			c.flushed = append(c.flushed, string(scope.Prefix))
 			return nil
 		},
 	})
 }
 
+func flushOf(prefix string, at int64) FlushRequest {
+	return FlushRequest{Scope: topology.FlushScope{Prefix: []byte(prefix)}, At: at}
+}
+
 func TestDeleterChoosesMethod(t *testing.T) {
 	flush := func(at int64) func(*Deleter) error {
-		return func(d *Deleter) error { return d.Flush([]byte("a"), at) }
+		return func(d *Deleter) error { return d.Flush(context.Background(), flushOf("a", at)) }
 	}
 	remove := func(prefix string) func(*Deleter) error {
 		return func(d *Deleter) error { return d.Delete(context.Background(), []byte(prefix), func(Progress) {}) }
 	}
 	keepA1 := func(d *Deleter) error {
-		return d.Clear(context.Background(), nil, []byte("a1"))
+		scope := topology.FlushScope{Parts: []topology.FlushPart{{Prefix: []byte("a1"), IsSpared: true}}}
+		return d.Flush(context.Background(), FlushRequest{Scope: scope, NamesDatabase: true})
 	}
 	down := fakeCluster{survey: Survey{Unreachable: []unkai.NodeID{2}}}
 	hints := fakeCluster{survey: Survey{HandoffPending: []unkai.NodeID{2}}}
@@ -150,12 +155,12 @@ func TestDeleteKeepsScheduledFlush(t *testing.T) {
 	d := (&fakeCluster{isMigrating: true}).newDeleter(t, 6)
 	top := newTopology(t, 6)
 	d.cfg.Topology = func() *topology.View { return &top.View }
-	d.cfg.Flush = func(prefix []byte, at int64) error {
-		next, err := top.FlushPrefix(prefix, at)
+	d.cfg.Flush = func(scope topology.FlushScope, at int64) error {
+		next, err := top.FlushKeys(scope, at)
 		top = &next
 		return errors.Join(err, next.Seal())
 	}
-	err := errors.Join(d.Flush([]byte("cart:"), 99), d.Delete(t.Context(), []byte("cart:"), func(Progress) {}))
+	err := errors.Join(d.Flush(t.Context(), flushOf("cart:", 99)), d.Delete(t.Context(), []byte("cart:"), func(Progress) {}))
 	if err != nil || top.NextFlushTime() != 99 || len(top.FlushedPrefixes) != 1 {
 		t.Errorf("scheduled %v, flushed %v, %v", top.ScheduledFlushes, top.FlushedPrefixes, err)
 	}

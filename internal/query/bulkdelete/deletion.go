@@ -1,7 +1,6 @@
 package bulkdelete
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/topology"
 )
 
 // deletion is one running delete. It lists the keys of a prefix page by page, and deletes each page
@@ -18,6 +18,7 @@ import (
 // the key would return after the delete. A [Survey] shows whether that is possible.
 type deletion struct {
 	Cluster
+	scope      topology.FlushScope
 	isEventual func(key []byte) bool
 	report     func(Progress)
 	query      unkai.List // Requests the next page
@@ -73,11 +74,7 @@ func (d *deletion) deletePages(ctx context.Context, allReplicas bool) (err error
 }
 
 func (d *deletion) deletePage(ctx context.Context) error {
-	var page unkai.Page
-	err := withRetries(ctx, func() (err error) {
-		page, err = d.ListPage(ctx, &d.query)
-		return err
-	})
+	page, err := listWithRetries(ctx, d.Cluster, &d.query)
 	if err != nil {
 		return err
 	}
@@ -101,7 +98,7 @@ func (d *deletion) deleteBatch(ctx context.Context, batch []unkai.Listed) error 
 	var ordinary, everywhere [][]byte
 	for i := range batch {
 		switch key := batch[i].Key; {
-		case d.query.Except != nil && bytes.HasPrefix(key, d.query.Except): // 0.4.0 and earlier ignore Except
+		case !d.scope.Covers(key):
 		case d.query.AllReplicas && d.isEventual(key):
 			everywhere = append(everywhere, key)
 		default:

@@ -2,7 +2,6 @@ package frontend
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/core/routes"
 	"unkai/internal/core/topology"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 )
 
@@ -39,17 +39,16 @@ type Lister interface {
 	EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
 }
 
-// Config configures a Server. Handler, FlushAll, Stats and Now are required.
+// Config configures a Server. Handler, Flush, Stats and Now are required.
 type Config struct {
 	Handler Handler
 	// IsDistant, if set, reports whether a batch of reads that starts with key waits for another data
 	// center. Such a batch may have up to 1,024 operations instead of 128.
 	IsDistant func(key []byte) bool
-	// FlushAll invalidates all items at the given time in Unix milliseconds; a past time means now.
-	// It returns when the flush is done or durably scheduled. After any error other than
-	// NotAppliedError, the outcome is in doubt.
-	FlushAll func(at int64) error
-	// FlushPrefix, if not nil, is the prefix to which FlushAll is restricted, as clients see it.
+	// Flush runs a client's flush. It returns when the flush is done or durably scheduled. After any error other
+	// than NotAppliedError and ErrFlushDisabled, the outcome is in doubt.
+	Flush func(context.Context, bulkdelete.FlushRequest) error
+	// FlushPrefix, if not nil, is the prefix to which flushes are restricted, as clients see it.
 	// It omits the key prefix that a gateway adds.
 	FlushPrefix []byte
 	// DisableFlushAll rejects flush_all, as memcached -F does.
@@ -112,10 +111,6 @@ func (e NotAppliedError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the underlying error.
 func (e NotAppliedError) Unwrap() error { return e.Err }
-
-// ErrFlushDisabled is the error with which Config.FlushAll reports that flush_all is disabled
-// on the node to which a gateway sent it. The client gets the same reply as with Config.DisableFlushAll.
-var ErrFlushDisabled = errors.New("flush_all is disabled by --disable-flush-all")
 
 // Config returns the server's configuration, with defaults applied.
 func (s *Server) Config() Config { return s.cfg }

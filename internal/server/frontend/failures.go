@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/monitor/failures"
+	"unkai/internal/query/bulkdelete"
 )
 
 // clientFailures has a meter for each class, so that many reads cannot hide that all writes fail.
@@ -56,16 +57,15 @@ func (l meteredLister) EstimateCount(ctx context.Context, prefixes [][]byte) (un
 	return count, err
 }
 
-// MeterFlush counts the outcome of a flush for the server's health. err is nil after a success.
-func (s *Server) MeterFlush(err error) { s.failures.flushes.record(s.NameNodes(err)) }
-
 // ClientError is an error that only the client can avoid. It does not affect the server's health.
 type ClientError string
 
 func (e ClientError) Error() string { return string(e) }
 
 // clientMistakes holds the errors of other packages that a [ClientError] would describe.
-var clientMistakes = []error{resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, ErrFlushDisabled, unkai.ErrQuestion}
+var clientMistakes = []error{
+	resp.ErrArgTooLarge, rediscmd.ErrTooManySteps, ErrFlushDisabled, bulkdelete.ErrDurableKeys, unkai.ErrQuestion,
+}
 
 // IsClientMistake reports whether a request would have failed on any server.
 func IsClientMistake(err error) bool {
@@ -90,7 +90,7 @@ func exceedsQuota(err error) bool {
 	return errors.As(err, &full) && strings.HasPrefix(err.Error(), `namespace "`)
 }
 
-// meterFailure counts a failed operation. op is nil for flush_all, which MeterFlush counts.
+// meterFailure counts a failed operation. op is nil for flush_all, which FlushKeys counts.
 func (s *Server) meterFailure(op *unkai.Op, err error) {
 	switch {
 	case op == nil || IsClientMistake(err):

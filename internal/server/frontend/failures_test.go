@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"unkai/internal/query/bulkdelete"
+
 	"unkai"
 )
 
@@ -25,7 +27,7 @@ func TestListingsAndFlushesAreMetered(t *testing.T) {
 	calls := map[string]func(*Server, error){
 		"page":  func(s *Server, _ error) { _, _ = s.Lister().ListPage(t.Context(), &unkai.List{}) },
 		"count": func(s *Server, _ error) { _, _ = s.Lister().EstimateCount(t.Context(), nil) },
-		"flush": (*Server).MeterFlush,
+		"flush": func(s *Server, _ error) { _ = s.FlushKeys(bulkdelete.FlushRequest{}) },
 	}
 	for err, want := range map[error]bool{
 		nil:                            false,
@@ -35,7 +37,8 @@ func TestListingsAndFlushesAreMetered(t *testing.T) {
 	} {
 		for name, call := range calls {
 			synctest.Test(t, func(t *testing.T) {
-				s := New(Config{Lister: failingLister{err}})
+				flush := func(context.Context, bulkdelete.FlushRequest) error { return err }
+				s := New(Config{Lister: failingLister{err}, Flush: flush})
 				for range 5 {
 					call(s, err)
 					time.Sleep(time.Second)

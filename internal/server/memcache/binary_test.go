@@ -2,6 +2,7 @@ package memcache
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
 
@@ -143,7 +145,9 @@ func TestBinaryWriteRejectedAtBufferLimit(t *testing.T) {
 // As in the text protocol, the connection closes where client libraries would skip an error or
 // treat it as a miss.
 func TestBinaryFailures(t *testing.T) {
-	h := startFailingServer(t, func(c *frontend.Config) { c.FlushAll = func(int64) error { return errors.New("no quorum") } })
+	h := startFailingServer(t, func(c *frontend.Config) {
+		c.Flush = func(context.Context, bulkdelete.FlushRequest) error { return errors.New("no quorum") }
+	})
 	good := frame{op: opGet, key: "good"}
 	found := frame{op: opGet, extras: "\x00\x00\x00\x00", value: "1", cas: 1}
 	for _, f := range []frame{

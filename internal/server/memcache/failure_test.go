@@ -2,6 +2,7 @@ package memcache
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
 
@@ -51,7 +53,9 @@ func TestFailedReadClosesConnection(t *testing.T) {
 // A noreply client does not expect an error line. It would skip the line or attribute it to another
 // request.
 func TestFailedNoreplyWriteClosesConnection(t *testing.T) {
-	h := startFailingServer(t, func(c *frontend.Config) { c.FlushAll = func(int64) error { return errors.New("no quorum") } })
+	h := startFailingServer(t, func(c *frontend.Config) {
+		c.Flush = func(context.Context, bulkdelete.FlushRequest) error { return errors.New("no quorum") }
+	})
 	for _, request := range []string{
 		"set bad 0 0 1 noreply\r\nx\r\n", "cas bad 0 0 1 5 noreply\r\nx\r\n", "delete bad noreply\r\n", "incr bad 1 noreply\r\n",
 		"touch bad 1 noreply\r\n", "ms bad 1 q\r\nx\r\n", "md bad q\r\n", "ma bad q\r\n", "flush_all noreply\r\n",

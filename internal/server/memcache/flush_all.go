@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
 
@@ -37,8 +38,7 @@ func (c *conn) parseFlushAll(rest []byte) func() {
 	return func() { c.handleFlushAll(&request{quiet: quiet, text: "OK"}, at) }
 }
 
-// handleFlushAll invalidates all items at the given time in Unix milliseconds and replies to req. If
-// Config.FlushPrefix is set, it invalidates only the keys with that prefix.
+// handleFlushAll flushes database 0 at the given time in Unix milliseconds, and replies to req.
 func (c *conn) handleFlushAll(req *request, at int64) {
 	c.Counts[frontend.CmdFlush]++
 	if c.s.cfg.DisableFlushAll {
@@ -55,9 +55,13 @@ func (c *conn) handleFlushAll(req *request, at int64) {
 		c.reportFailure(req, nil, res)
 		return
 	}
+	scope, err := c.s.ScopeOfDatabase(0)
+	if err != nil {
+		err = frontend.NotAppliedError{Err: err}
+	} else {
+		err = c.s.FlushKeys(bulkdelete.FlushRequest{Scope: scope, At: at})
+	}
 	var notApplied frontend.NotAppliedError
-	err := c.s.cfg.FlushAll(at)
-	c.s.MeterFlush(err)
 	switch {
 	case errors.Is(err, frontend.ErrFlushDisabled):
 		c.rejectDisabledFlush(req, at)

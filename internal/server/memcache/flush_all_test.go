@@ -1,9 +1,11 @@
 package memcache
 
 import (
+	"context"
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
 
@@ -12,7 +14,7 @@ func TestDisabledFlushAllRepliesLikeMemcached(t *testing.T) {
 	events := make(chan api.Event, 16)
 	s := startServer(t, func(c *frontend.Config) {
 		c.DisableFlushAll, c.Audit = true, func(e api.Event) { events <- e }
-		c.FlushAll = func(int64) error { t.Error("the flush ran"); return nil }
+		c.Flush = func(context.Context, bulkdelete.FlushRequest) error { t.Error("the flush ran"); return nil }
 	})
 	const notAllowed = "CLIENT_ERROR flush_all not allowed\r\n"
 	text := s.dial(t)

@@ -1,11 +1,13 @@
 package memcache
 
 import (
+	"context"
 	"log/slog"
 	"sync/atomic"
 	"testing"
 
 	"unkai"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
 
@@ -40,8 +42,8 @@ func TestHandlerPanicIsNotRecovered(t *testing.T) {
 	for _, request := range []string{"get k\r\n", "flush_all\r\n", "stats\r\n"} {
 		s := frontend.New(frontend.Config{
 			Handler: &mapHandler{panic: true}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1,
-			FlushAll: func(int64) error { panic("no flush") },
-			Stats:    func(string) ([]frontend.Stat, bool) { panic("no stats") },
+			Flush: func(context.Context, bulkdelete.FlushRequest) error { panic("no flush") },
+			Stats: func(string) ([]frontend.Stat, bool) { panic("no stats") },
 		})
 		c := newConn(s, &scriptedConn{in: [][]byte{[]byte(request)}})
 		func() {

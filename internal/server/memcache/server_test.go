@@ -19,6 +19,7 @@ import (
 	"unkai"
 	"unkai/internal/base/account"
 	"unkai/internal/core/command"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
 
@@ -84,7 +85,7 @@ func startServer(t testing.TB, configure func(*frontend.Config)) *testServer {
 	c := frontend.Config{
 		Handler: h.handler, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
 		Version: "test", MaxConns: 100, MaxValueLen: 1 << 20,
-		FlushAll: func(int64) error {
+		Flush: func(context.Context, bulkdelete.FlushRequest) error {
 			h.handler.mu.Lock()
 			clear(h.handler.items)
 			h.handler.mu.Unlock()

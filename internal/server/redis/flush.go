@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"slices"
@@ -11,14 +10,11 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/core/rediscmd"
-	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
+	"unkai/internal/core/topology"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
-
-// This file implements FLUSHALL and FLUSHDB. A Redis database is a key prefix (package rediskey), so
-// FLUSHDB removes the keys with that prefix. Database 0 has the empty prefix, and holds the keys outside
-// rediskey.ReservedPrefix. With --flush-prefix, both commands remove only keys that have that prefix.
 
 // isFlushMode reports whether the options of a flush are valid. ASYNC waits too.
 func isFlushMode(options [][]byte) bool {
@@ -35,31 +31,23 @@ func (c *conn) RunFlushAll(args [][]byte) resp.Value {
 	if prefix != nil {
 		event.Target = cmp.Or(string(prefix), api.AllKeys)
 	}
-	return c.flushKeys(args, event, prefix, func() error { return c.s.shared.FlushAll(0 /* at: now */) })
+	return c.flushKeys(args, event, prefix, func() error {
+		return c.s.front.FlushKeys(bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: prefix}})
+	})
 }
 
-var errOutsideFlushPrefix = frontend.ClientError("this database has no keys within --flush-prefix")
-
 func (c *conn) RunFlushDB(args [][]byte) resp.Value {
-	prefix, allowed := []byte(rediskey.Prefix(c.db)), c.s.shared.FlushPrefix
-	if bytes.HasPrefix(allowed, prefix) {
-		prefix = allowed
-	}
-	isOutside := !bytes.HasPrefix(prefix, allowed) || (c.db == 0 && rediskey.IsReserved(prefix))
-	var except []byte
-	if c.db == 0 && bytes.HasPrefix([]byte(rediskey.ReservedPrefix), prefix) {
-		except = []byte(rediskey.ReservedPrefix)
-	}
+	scope, err := c.s.front.ScopeOfDatabase(c.db)
 	event := api.Event{
 		Action: "flushdb",
-		Target: cmp.Or(string(prefix), api.AllKeys),
+		Target: cmp.Or(string(scope.Prefix), api.AllKeys),
 		Detail: "db=" + strconv.Itoa(c.db),
 	}
-	return c.flushKeys(args, event, prefix, func() error {
-		if isOutside {
-			return errOutsideFlushPrefix
+	return c.flushKeys(args, event, scope.Prefix, func() error {
+		if err != nil {
+			return err
 		}
-		return c.s.ClearPrefix(c.s.front.Context(), prefix, except)
+		return c.s.front.FlushKeys(bulkdelete.FlushRequest{Scope: scope, NamesDatabase: true})
 	})
 }
 
@@ -78,9 +66,7 @@ func (c *conn) flushKeys(args [][]byte, event api.Event, prefix []byte, flush fu
 	case c.Grant != nil && !c.Grant.AllowsKey(access.Write, prefix):
 		reply = c.deny("write all of these keys")
 	default:
-		err := flush()
-		c.s.front.MeterFlush(err)
-		reply, outcome = describeFlush(err)
+		reply, outcome = describeFlush(flush())
 	}
 	if reply.IsError() {
 		_, event.Error, _ = strings.Cut(string(reply.Bytes), " ")
@@ -95,7 +81,7 @@ func describeFlush(err error) (reply resp.Value, outcome string) {
 		return resp.OK, api.OutcomeOK
 	case errors.Is(err, frontend.ErrFlushDisabled):
 		return resp.Error("ERR FLUSHDB and FLUSHALL are disabled by --disable-flush-all"), api.OutcomeDenied
-	case errors.Is(err, errOutsideFlushPrefix):
+	case errors.Is(err, frontend.ErrOutsideFlushPrefix), errors.Is(err, bulkdelete.ErrDurableKeys):
 		return resp.Error("ERR " + err.Error()), api.OutcomeDenied
 	case errors.As(err, new(frontend.NotAppliedError)):
 		return notApplied(err), api.OutcomeFailed

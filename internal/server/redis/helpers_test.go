@@ -23,6 +23,7 @@ import (
 	"unkai/internal/core/command"
 	"unkai/internal/core/groupcmd"
 	"unkai/internal/core/topology"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis/script"
@@ -61,7 +62,7 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 	shared := frontend.Config{
 		Handler:     s,
 		Lister:      s,
-		FlushAll:    func(int64) error { return s.clearPrefix(t.Context(), nil, nil) },
+		Flush:       s.flush,
 		Audit:       s.recordEvent,
 		Stats:       func(string) ([]frontend.Stat, bool) { return nil, true },
 		Now:         func() int64 { return s.now },
@@ -70,7 +71,7 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 		MaxConns:    100,
 		MaxValueLen: 1 << 20,
 	}
-	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Topology: s.view, ClearPrefix: s.clearPrefix, Timeout: time.Minute}
+	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Topology: s.view, Timeout: time.Minute}
 	cfg.Network = new(peertest.Network)
 	cfg.AcceptsPrograms = func(unkai.NodeID) bool { return false }
 	for _, option := range options {
@@ -241,12 +242,10 @@ func (s *testServer) EstimateCount(ctx context.Context, prefixes [][]byte) (unka
 	return unkai.Count{Keys: int64(len(page.Keys))}, err
 }
 
-func (s *testServer) clearPrefix(_ context.Context, prefix, except []byte) error {
+func (s *testServer) flush(_ context.Context, req bulkdelete.FlushRequest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.items, func(key string, _ unkai.Item) bool {
-		return strings.HasPrefix(key, string(prefix)) && (except == nil || !strings.HasPrefix(key, string(except)))
-	})
+	maps.DeleteFunc(s.items, func(key string, _ unkai.Item) bool { return req.Scope.Covers([]byte(key)) })
 	return nil
 }
 

@@ -43,7 +43,6 @@
 package redis
 
 import (
-	"context"
 	"errors"
 	"net"
 	"sync"
@@ -105,9 +104,6 @@ type Config struct {
 	// AcceptsPrograms reports whether a node runs a release that knows programs. It is used until the
 	// feature level shows that all do.
 	AcceptsPrograms func(unkai.NodeID) bool
-	// ClearPrefix removes the keys with a prefix, but keeps those that start with a non-nil except.
-	// The errors are those of frontend.Config.FlushAll.
-	ClearPrefix func(ctx context.Context, prefix, except []byte) error
 	// ServesStrongKeys, if set, returns false while clients of strong keys should use another node.
 	ServesStrongKeys func() bool
 	// Roles is nil without a Sentinel port.

@@ -380,5 +380,5 @@ func (r *run) migrate() {
 
 // startEpoch starts a new epoch that leaves the key as it is.
 func (r *run) startEpoch() {
-	r.publish(must(r.newest.Load().FlushPrefix([]byte("other"), 0)), atOnce)
+	r.publish(must(r.newest.Load().FlushKeys(topology.FlushScope{Prefix: []byte("other")}, 0)), atOnce)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/query/bulkdelete"
 )
@@ -57,8 +58,10 @@ func runOnCarts(t *testing.T, n *node.Node, kind unkai.Kind, group string, want 
 
 func TestWriteAfterMissedFlushSurvives(t *testing.T) {
 	for name, clearCarts := range map[string]func(*testing.T, *node.Node) error{
-		"all":    func(_ *testing.T, n *node.Node) error { return n.Flush(0) },
-		"prefix": func(_ *testing.T, n *node.Node) error { return n.Deleter().Flush([]byte("cart:"), 0) },
+		"all": func(_ *testing.T, n *node.Node) error { return n.Flush(0) },
+		"prefix": func(_ *testing.T, n *node.Node) error {
+			return n.Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cart:")}})
+		},
 		"delete": func(t *testing.T, n *node.Node) error {
 			return n.Deleter().Delete(t.Context(), []byte("cart:"), func(bulkdelete.Progress) {})
 		},
@@ -177,8 +180,10 @@ func TestFlushOfHealthyClusterIgnoresClocks(t *testing.T) {
 // The write times of the flushed values lie after the time of the delayed flush.
 func TestDelayedFlushRevivesNoValue(t *testing.T) {
 	for name, flush := range map[string]func(*node.Node) error{
-		"all":    func(n *node.Node) error { return n.Flush(0) },
-		"prefix": func(n *node.Node) error { return n.Deleter().Flush([]byte("cart:old"), 0) },
+		"all": func(n *node.Node) error { return n.Flush(0) },
+		"prefix": func(n *node.Node) error {
+			return n.Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cart:old")}})
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) {
@@ -221,7 +226,7 @@ func TestFlushOfOtherPrefixKeepsWriteQuorum(t *testing.T) {
 		var writers sync.WaitGroup
 		for range 3 {
 			writers.Go(func() { runOnCarts(t, all[zoneC], unkai.Set, "new", numCarts) })
-			if err := all[0].Deleter().Flush([]byte("cache:"), 0); err != nil {
+			if err := all[0].Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cache:")}}); err != nil {
 				t.Fatal(err)
 			}
 			writers.Wait()
@@ -258,7 +263,7 @@ func TestTombstonesArePurgedBetweenFlushes(t *testing.T) {
 		runOnCarts(t, all[0], unkai.Set, "old", numCarts)
 		runOnCarts(t, all[0], unkai.Delete, "old", numCarts)
 		pollUntil(t, "the purge", func() bool {
-			if err := all[0].Deleter().Flush([]byte("cache:"), 0); err != nil {
+			if err := all[0].Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("cache:")}}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(2 * time.Second)

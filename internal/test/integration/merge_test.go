@@ -6,7 +6,9 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/topology"
 	"unkai/internal/node"
+	"unkai/internal/query/bulkdelete"
 )
 
 // describeKeys returns what a backup would hold of the keys.
@@ -66,7 +68,7 @@ func TestMergeRespectsRequestsSinceRecovery(t *testing.T) {
 		c.expectState(0, older, api.KeyCurrent)
 		c.expectState(0, newer, api.KeyOutdated)
 
-		if err := c.nodes[0].Deleter().Flush([]byte("key42"), 0); err != nil {
+		if err := c.nodes[0].Deleter().Flush(t.Context(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte("key42")}}); err != nil {
 			t.Fatal(err)
 		}
 		c.expectState(0, missing[:1], api.KeyDeleted)

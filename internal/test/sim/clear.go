@@ -14,6 +14,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/query/bulkdelete"
 )
@@ -164,7 +165,7 @@ func (sim *Simulation) clearPrefix(n *node.Node, stopped chan struct{}, prefix, 
 	done := make(chan error, 1)
 	sim.nodeGoroutines.Go(func() {
 		if method == "flush" {
-			done <- deleter.Flush([]byte(prefix), 0)
+			done <- deleter.Flush(context.Background(), bulkdelete.FlushRequest{Scope: topology.FlushScope{Prefix: []byte(prefix)}})
 		} else {
 			done <- deleter.Delete(context.Background(), []byte(prefix), func(bulkdelete.Progress) {})
 		}

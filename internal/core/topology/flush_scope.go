@@ -1,0 +1,73 @@
+package topology
+
+import (
+	"bytes"
+	"slices"
+)
+
+// FlushScope is the set of keys that one flush removes. The zero value covers all keys.
+type FlushScope struct {
+	Prefix []byte `json:"prefix"`
+	// Parts override Prefix for the keys that they match, and the longest match decides. They are sorted, and each
+	// starts with Prefix. Parts require FlushPartsLevel.
+	Parts []FlushPart `json:"parts,omitempty"`
+}
+
+// FlushPart states whether a flush spares the keys with a prefix.
+type FlushPart struct {
+	Prefix   []byte `json:"prefix"`
+	IsSpared bool   `json:"spared,omitempty"`
+}
+
+// IsEverything reports whether s covers all keys.
+func (s FlushScope) IsEverything() bool { return len(s.Prefix) == 0 && len(s.Parts) == 0 }
+
+// Covers reports whether the flush removes key.
+func (s FlushScope) Covers(key []byte) bool {
+	for _, part := range slices.Backward(s.Parts) { // The longest match comes last.
+		if bytes.HasPrefix(key, part.Prefix) {
+			return !part.IsSpared
+		}
+	}
+	return bytes.HasPrefix(key, s.Prefix)
+}
+
+// Under returns the scope with outer prepended to all its prefixes.
+func (s FlushScope) Under(outer []byte) FlushScope {
+	out := FlushScope{Prefix: slices.Concat(outer, s.Prefix)}
+	for _, part := range s.Parts {
+		part.Prefix = slices.Concat(outer, part.Prefix)
+		out.Parts = append(out.Parts, part)
+	}
+	return out
+}
+
+// CoveredPrefixes returns the prefixes that the flush removes, apart from the spared parts within them.
+func (s FlushScope) CoveredPrefixes() (prefixes [][]byte) {
+	for _, part := range s.steps() {
+		if !part.IsSpared {
+			prefixes = append(prefixes, part.Prefix)
+		}
+	}
+	return prefixes
+}
+
+// steps returns s as parts, of which each overrides the earlier ones. A spared part lies within an earlier part.
+func (s FlushScope) steps() []FlushPart {
+	if s.Covers(s.Prefix) {
+		return slices.Concat([]FlushPart{{Prefix: s.Prefix}}, s.Parts)
+	}
+	return s.Parts[1:]
+}
+
+// isValid reports whether the prefixes of s can be stored in a FlushTable.
+func (s FlushScope) isValid() bool {
+	for i, part := range s.Parts {
+		isSorted := i == 0 || bytes.Compare(s.Parts[i-1].Prefix, part.Prefix) < 0
+		if !isSorted || !bytes.HasPrefix(part.Prefix, s.Prefix) {
+			return false
+		}
+	}
+	isTooLong := func(part FlushPart) bool { return len(part.Prefix) > maxFlushPrefixLen }
+	return !slices.ContainsFunc(s.steps(), isTooLong)
+}

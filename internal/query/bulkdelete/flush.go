@@ -1,0 +1,126 @@
+package bulkdelete
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/topology"
+)
+
+// This file decides what a client's flush removes, for all protocols.
+
+// FlushRequest is a client's flush.
+type FlushRequest struct {
+	// Scope omits Config.KeyPrefix.
+	Scope topology.FlushScope
+	// At is the time of the flush in Unix milliseconds. 0 means now.
+	At int64
+	// NamesDatabase is true for Redis's FLUSHDB, and false for flush_all and FLUSHALL.
+	NamesDatabase bool
+}
+
+// ErrDurableKeys is the refusal of a flush that covers both a cache and durable keys.
+var ErrDurableKeys = errors.New("the flush would remove keys that are not in a cache; " +
+	"start the server with --flush-prefix and the cache's prefix, or run 'unkai delete --prefix'")
+
+// probeTimeout leaves time for a flush within the one second for which frameworks wait.
+const probeTimeout = 200 * time.Millisecond
+
+// Flush runs a client's flush. It deletes the keys one by one if the topology cannot record the flush.
+func (d *Deleter) Flush(ctx context.Context, req FlushRequest) error {
+	scope, coversKeys, err := d.resolveScope(ctx, req)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNotStarted, err)
+	}
+	if !coversKeys {
+		return nil
+	}
+	err = d.cfg.Topology().CheckFlush(scope, req.At, topology.MaxPrefixFlushes)
+	switch {
+	case err != nil && req.At != 0:
+		return fmt.Errorf("%w: cannot schedule the flush: %w", ErrNotStarted, err)
+	case err != nil:
+		return d.runDelete(ctx, scope, func(Progress) {})
+	case req.At == 0 && d.isEmptyDatabase(ctx, scope.Prefix):
+		return nil
+	}
+	return d.cfg.Flush(scope, req.At)
+}
+
+// resolveScope returns the keys that a flush removes. coversKeys is false if there are none.
+func (d *Deleter) resolveScope(
+	ctx context.Context, req FlushRequest,
+) (scope topology.FlushScope, coversKeys bool, err error) {
+	top := d.cfg.Topology()
+	scope = req.Scope.Under([]byte(d.cfg.KeyPrefix))
+	// COMPAT(0.8.0): The topology cannot record the spared databases yet. While they are empty, flush_all takes one
+	// step and can be delayed, as in that release.
+	if top.FeatureLevel() < topology.FlushPartsLevel && !req.NamesDatabase && len(scope.Parts) > 0 {
+		hasKeys, err := d.hasKey(ctx, d.listOtherDatabases(), func([]byte) bool { return true })
+		if err != nil {
+			return scope, false, err
+		}
+		if !hasKeys {
+			scope.Parts = nil
+		}
+	}
+	return scope, true, nil
+}
+
+// listOtherDatabases returns the listing of Redis's databases 1 to 15.
+func (d *Deleter) listOtherDatabases() unkai.List {
+	q := listPrefix(nil)
+	for db := 1; db < rediskey.Databases; db++ {
+		q.Prefixes = append(q.Prefixes, d.addKeyPrefix([]byte(rediskey.Prefix(db))))
+	}
+	return q
+}
+
+// hasKey reports whether a listing has a key that matches.
+func (d *Deleter) hasKey(ctx context.Context, q unkai.List, matches func(key []byte) bool) (bool, error) {
+	if err := d.acquireSlot(); err != nil {
+		return false, err
+	}
+	defer d.releaseSlot()
+	ctx, cancel := d.untilClosed(ctx)
+	defer cancel()
+	q.Brief = true // A page ends early, so an early match is found early
+	for {
+		page, err := listWithRetries(ctx, d.cfg.Cluster, &q)
+		if err != nil {
+			return false, err
+		}
+		for i := range page.Keys {
+			if matches(page.Keys[i].Key) {
+				return true, nil
+			}
+		}
+		if page.Done {
+			return false, nil
+		}
+		q.First = page.Next
+	}
+}
+
+// isEmptyDatabase reports whether a prefix lies in a Redis database and certainly has no keys. Replicas
+// can usually tell without a scan, whereas a flush makes every node scan its store.
+func (d *Deleter) isEmptyDatabase(ctx context.Context, prefix []byte) bool {
+	top := d.cfg.Topology()
+	_, hasEventual := top.ModesOfPrefix(prefix) // A listing can miss such keys
+	if hasEventual || len(top.ScheduledFlushes) > 0 || rediskey.DatabaseOf(prefix) == rediskey.DefaultDatabase {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	page, err := d.cfg.Cluster.ListPage(ctx, &unkai.List{
+		Prefixes: [][]byte{prefix},
+		KeysOnly: true,
+		Brief:    true,
+		Limit:    1,
+	})
+	return err == nil && page.Done && len(page.Keys) == 0
+}
