@@ -43,6 +43,19 @@ func (s flushSite) awaitMiss(t *testing.T, key string) {
 	})
 }
 
+func (s flushSite) expectRefusal(t *testing.T, request string) {
+	t.Helper()
+	var reply string
+	if redistest.IsMemcached(request) {
+		reply = s.memcached.MustRequest(t, request+"\r\n")
+	} else {
+		reply = s.redis.Do(request)
+	}
+	if !strings.Contains(reply, "ERR") || !strings.Contains(reply, "--flush-prefix") {
+		t.Errorf("%s: got %q, want an error that names --flush-prefix", request, reply)
+	}
+}
+
 func TestFlushAllSparesOtherDatabases(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -88,6 +101,38 @@ func TestSparedDatabasesSurviveRestart(t *testing.T) {
 	}
 	c.StartNode(0, "")
 	c.ExpectListing(node, "@redis:2:lock")
+}
+
+func TestFlushSparesDurableKeysBesideCache(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	c, node, direct := startFlushCluster(t)
+	for _, prefix := range []string{"cache:", "pages:"} {
+		c.MustRunCLI(node, "namespace", "set", prefix, "--evict", "--max-bytes", "1GB", "--yes")
+	}
+	c.MustRunCLI(node, "namespace", "set", "cache:locks:", "--evict=false")
+	gateway := startFlushGateway(t, c)
+	restricted := startFlushGateway(t, c, "--flush-prefix", "cache:")
+
+	c.StoreKeys(node, "cache:1 cache:locks:1 pages:1 session:1")
+	for _, site := range []flushSite{direct, gateway} {
+		for _, request := range []string{"flush_all", "flush_all 1", "FLUSHALL", "FLUSHDB"} {
+			site.expectRefusal(t, request)
+		}
+	}
+	c.ExpectListing(node, "cache:1 cache:locks:1 pages:1 session:1")
+	restricted.memcached.ExpectReply(t, "flush_all\r\n", "OK")
+	c.ExpectListing(node, "cache:locks:1 pages:1 session:1")
+
+	// The cluster now holds only caches. The durable key is written while the delayed flush is pending.
+	c.MustRunCLI(node, "delete", "session:1")
+	gateway.redis.Want("SET cache:1 x; FLUSHALL", "+OK")
+	c.ExpectListing(node, "cache:locks:1")
+	direct.redis.Want("SET pages:1 x", "+OK")
+	direct.memcached.ExpectReply(t, "flush_all 1\r\n", "OK")
+	direct.redis.Want("SET session:2 x", "+OK")
+	direct.awaitMiss(t, "pages:1")
+	c.ExpectListing(node, "cache:locks:1 session:2")
 }
 
 func TestOneNodeDisablesFlushesOfGateways(t *testing.T) {

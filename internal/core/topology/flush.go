@@ -144,6 +144,9 @@ func (t *Topology) RunDueFlushes(now int64) (Topology, bool) {
 // it would a new one. The flush is dropped if the topology cannot record it then.
 func (v *View) runDueFlush(next *FlushTable, epoch unkai.Epoch, scope FlushScope) {
 	next.unschedule(scope.Prefix)
+	if caches, hasCache := v.RestrictToCaches(scope); hasCache {
+		scope = caches
+	}
 	trial := *v
 	trial.FlushTable = *next
 	if trial.CheckFlush(scope, 0 /* immediately */, MaxPrefixFlushes) == nil {

@@ -71,3 +71,45 @@ func (s FlushScope) isValid() bool {
 	isTooLong := func(part FlushPart) bool { return len(part.Prefix) > maxFlushPrefixLen }
 	return !slices.ContainsFunc(s.steps(), isTooLong)
 }
+
+// RestrictToCaches returns the part of s that belongs to cache namespaces, or false if there is none. The topology
+// must be sealed.
+func (t *NamespaceTable) RestrictToCaches(s FlushScope) (FlushScope, bool) {
+	// The result can change only where a part or a namespace begins.
+	boundaries := [][]byte{s.Prefix}
+	for _, part := range s.Parts {
+		boundaries = append(boundaries, part.Prefix)
+	}
+	for i := range t.Namespaces {
+		if prefix := t.Namespaces[i].Prefix; bytes.HasPrefix(prefix, s.Prefix) {
+			boundaries = append(boundaries, prefix)
+		}
+	}
+	slices.SortFunc(boundaries, bytes.Compare)
+	caches := FlushScope{Prefix: s.Prefix}
+	for _, prefix := range boundaries {
+		isCovered := s.Covers(prefix) && t.IsEvictable(prefix)
+		if isCovered != caches.Covers(prefix) {
+			caches.Parts = append(caches.Parts, FlushPart{Prefix: prefix, IsSpared: !isCovered})
+		}
+	}
+	steps := caches.steps()
+	if len(steps) == 0 {
+		return FlushScope{}, false
+	}
+	if first, last := steps[0], steps[len(steps)-1]; bytes.HasPrefix(last.Prefix, first.Prefix) {
+		// One cache encloses all parts. On its own, it needs no parts, and so no FlushPartsLevel.
+		return FlushScope{Prefix: first.Prefix, Parts: steps[1:]}, true
+	}
+	return caches, true
+}
+
+// LiesInCache reports whether key has the prefix of a cache namespace. The key may belong to a durable namespace
+// within that cache. The topology must be sealed.
+func (t *NamespaceTable) LiesInCache(key []byte) bool {
+	ns := t.Namespace(key)
+	for ns != nil && !ns.Evict && len(ns.Prefix) > 0 {
+		ns = t.Namespace(ns.Prefix[:len(ns.Prefix)-1])
+	}
+	return ns != nil && ns.Evict
+}

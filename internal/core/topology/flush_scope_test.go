@@ -2,6 +2,7 @@ package topology
 
 import (
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -46,6 +47,54 @@ func TestSparedKeysKeepTheirFlushEpoch(t *testing.T) {
 		}
 		if top.IsAllFlushedSince(before) != isAllCovered {
 			t.Fatalf("%+v: IsAllFlushedSince is %t", scope, !isAllCovered)
+		}
+	}
+}
+
+func TestScopeIsRestrictedToCaches(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	for range 1000 {
+		next := newFlushTopology(t, FlushPartsLevel).cloneNext()
+		var cachePrefixes []string
+		for _, name := range nestedNames {
+			if r.IntN(3) > 0 {
+				continue
+			}
+			ns := Namespace{Prefix: []byte(name), R: 1, W: 1}
+			if ns.Evict = r.IntN(2) == 0; ns.Evict {
+				cachePrefixes = append(cachePrefixes, name)
+			}
+			next.Namespaces = append(next.Namespaces, ns)
+		}
+		top, scope := reload(t)(next, nil), randomScope(r)
+		caches, coversKeys := top.RestrictToCaches(scope)
+		if !caches.isValid() {
+			t.Fatalf("%+v is invalid", caches)
+		}
+		for _, name := range nestedNames {
+			key := []byte(name + "!")
+			if got := coversKeys && caches.Covers(key); got != (scope.Covers(key) && top.IsEvictable(key)) {
+				t.Fatalf("%+v within %+v: %s is covered: %t", scope, top.Namespaces, key, got)
+			}
+			isInCache := slices.ContainsFunc(cachePrefixes, func(p string) bool { return strings.HasPrefix(name, p) })
+			if top.LiesInCache(key) != isInCache {
+				t.Fatalf("%s lies in one of %q: %t", key, cachePrefixes, !isInCache)
+			}
+		}
+	}
+}
+
+func TestDelayedFlushObeysCacheDeclaredSince(t *testing.T) {
+	for _, scope := range []FlushScope{{}, {Parts: []FlushPart{{Prefix: []byte("b"), IsSpared: true}}}} {
+		top := reload(t)(newFlushTopology(t, FlushPartsLevel).FlushKeys(scope, 5))
+		top = reload(t)(top.UpdateNamespace([]byte("cache:"), NamespaceUpdate{Evict: new(true)}, 0))
+		next, _ := top.RunDueFlushes(5)
+		due := reload(t)(next, nil)
+		if !due.IsFlushed([]byte("cache:1"), top.Epoch) || due.IsFlushed([]byte("session"), top.Epoch) {
+			t.Errorf("%+v has left %+v", scope, due.FlushTable)
+		}
+		if at := due.NextFlushTime(); at != 0 {
+			t.Errorf("%+v is still scheduled for %d", scope, at)
 		}
 	}
 }

@@ -52,6 +52,10 @@ func (d *Deleter) Flush(ctx context.Context, req FlushRequest) error {
 }
 
 // resolveScope returns the keys that a flush removes. coversKeys is false if there are none.
+//
+// Once a cache is declared, a flush removes only the keys of caches. It is refused if it covers a durable key
+// outside them, because the client expects that key to be gone. No durable key depends on that search: one that is
+// written during it lies outside the returned scope.
 func (d *Deleter) resolveScope(
 	ctx context.Context, req FlushRequest,
 ) (scope topology.FlushScope, coversKeys bool, err error) {
@@ -68,7 +72,27 @@ func (d *Deleter) resolveScope(
 			scope.Parts = nil
 		}
 	}
-	return scope, true, nil
+	// With --flush-prefix, the operator has chosen the scope, so only a cache within it counts.
+	relevant := topology.FlushScope{Prefix: []byte(d.cfg.KeyPrefix)}
+	if d.cfg.HasFlushPrefix {
+		relevant = scope
+	}
+	if _, hasCache := top.RestrictToCaches(relevant); !hasCache {
+		return scope, true, nil
+	}
+	caches, coversKeys := top.RestrictToCaches(scope)
+	if top.LiesInCache(scope.Prefix) {
+		return caches, coversKeys, nil
+	}
+	q := listPrefix(scope.Prefix)
+	if coversKeys {
+		q.Except = caches.CoveredPrefixes()[0]
+	}
+	hasDurable, err := d.hasKey(ctx, q, func(key []byte) bool { return scope.Covers(key) && !top.LiesInCache(key) })
+	if hasDurable {
+		err = ErrDurableKeys
+	}
+	return caches, coversKeys, err
 }
 
 // listOtherDatabases returns the listing of Redis's databases 1 to 15.
