@@ -115,15 +115,21 @@ func (d *Directory) addMissingKeyCount() error {
 	if m.Keys > 0 {
 		return nil
 	}
-	for part, files := range m.Files {
-		existing := partWriter{dir: d, part: part, existing: files}
-		existing.inspectExisting()
-		m.Keys += existing.counts.Previous
-	}
+	m.Keys = d.countKeys()
 	if m.Keys == 0 {
 		return nil
 	}
 	return d.saveManifest()
+}
+
+// countKeys reads the backup, and returns the number of its readable keys.
+func (d *Directory) countKeys() (keys int64) {
+	for part, files := range d.Manifest.Files {
+		existing := partWriter{dir: d, part: part, existing: files}
+		existing.inspectExisting()
+		keys += existing.counts.Previous
+	}
+	return keys
 }
 
 // Save creates a snapshot of a complete backup unless one exists, and returns its path.
@@ -154,7 +160,7 @@ func (s *Series) Save(d *Directory) (string, error) {
 }
 
 // CountSavedKeys returns the number of keys in the newest snapshot of a backup's cluster and prefix. It returns
-// 0 if that is unknown.
+// 0 if there is none.
 func (s *Series) CountSavedKeys(d *Directory) (int64, error) {
 	saved, err := ListSnapshots(s.path)
 	for _, x := range slices.Backward(saved) {

@@ -22,6 +22,9 @@ type Updater struct {
 	Settings *Settings
 	// LacksSettings means that Settings is incomplete or may be outdated.
 	LacksSettings bool
+	// RefusesDrop makes a run fail with a *DropError instead of committing a large drop in keys. It protects a
+	// directory whose earlier state no snapshot holds.
+	RefusesDrop bool
 	// Workers is the number of parts that are read concurrently. More may be waiting for fsync.
 	Workers int
 
@@ -118,6 +121,9 @@ func (u *Updater) startRun() error {
 	}
 	m.Format = max(m.Format, u.chooseFormat())
 	m.Run = max(m.Run, lastRun(names)) + 1
+	if u.RefusesDrop && m.Keys == 0 {
+		m.Keys = d.countKeys()
+	}
 	u.startedAt = time.Now().UnixMilli()
 	if m.Staged == nil {
 		m.Staged = make([][]manifestEntry, m.Parts)

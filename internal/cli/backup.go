@@ -43,17 +43,18 @@ while the cluster runs. Each key is saved as it was at some time during the
 backup. If DIR is -, the backup goes to standard output as one stream.
 
 If DIR already has a backup, the command compares its files with the cluster,
-and writes only what differs. The result equals a full backup. An interrupted
-update leaves a restorable backup; run the same command to resume. An update
-replaces the previous version.
+and fetches only what differs. The result equals a full backup, and replaces the
+previous version in one step. Run the same command to resume an interrupted run.
+If fewer than half of the keys remain, the command leaves DIR unchanged and
+exits with code 1. Pass --allow-shrink if you have deleted them on purpose.
 
 --keep N keeps earlier versions. The command updates DIR/current, saves it as
 DIR/TIME if it is complete, and then deletes all but the last N of those. They
 share unchanged files. Backups of another cluster are never deleted.
 
-The command prints the total, changed and removed keys. If fewer than half as
-many keys remain, it warns. --keep then holds the last backup before the drop
-until you pass --release. It holds up to three backups in addition to N.
+If fewer than half of the keys remain, --keep saves the new backup and warns. It
+holds the last backup before the drop until you pass --release. It holds up to
+three backups in addition to N.
 
 If buckets are unavailable, the command saves all others and names the rest. DIR
 keeps its earlier data of those buckets, and of buckets that 'unkai recover' has
@@ -89,7 +90,8 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 	cmd.Flags().Var(&b.throttle, "throttle", "maximum bytes to read per second, such as 20MiB")
 	cmd.Flags().BoolVar(&b.list, "list", false, "only list the backups that --keep has saved in DIR")
 	cmd.Flags().StringVar(&b.release, "release", "", "only end the hold of the backup with this `name`")
-	markCommandLineOnly(cmd.Flags(), "list", "release")
+	cmd.Flags().BoolVar(&b.allowShrink, "allow-shrink", false, "replace the backup even if most keys have gone")
+	markCommandLineOnly(cmd.Flags(), "list", "release", "allow-shrink")
 	return cmd
 }
 
@@ -100,6 +102,7 @@ type backupOptions struct {
 	throttle     byteSize
 	keep         int // 0 without --keep
 	list         bool
+	allowShrink  bool
 	release      string
 }
 
@@ -254,7 +257,14 @@ func writeDirectory(
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
+	var savedKeys int64
+	if series != nil {
+		if savedKeys, err = series.CountSavedKeys(to); err != nil {
+			return err
+		}
+	}
 	run := &backup.Updater{
+		RefusesDrop:   savedKeys == 0 && !b.allowShrink, // Otherwise a snapshot is held
 		Source:        from,
 		Dir:           to,
 		Prefix:        []byte(b.prefix),
@@ -266,14 +276,8 @@ func writeDirectory(
 	if err != nil {
 		return err
 	}
-	if series != nil {
-		// A run that saved no snapshot may already have removed keys from the directory.
-		saved, err := series.CountSavedKeys(to)
-		if err != nil {
-			return err
-		}
-		summary.PreviousKeys = cmp.Or(saved, summary.PreviousKeys)
-	}
+	// A run that saved no snapshot may already have removed keys from the directory.
+	summary.PreviousKeys = cmp.Or(savedKeys, summary.PreviousKeys)
 	summary.LostMostKeys = backup.IsLargeDrop(summary.PreviousKeys, summary.TotalKeys)
 	if series != nil && to.Manifest.IsWhole() {
 		err = saveSnapshot(app, series, to, b.keep, summary)
@@ -283,7 +287,7 @@ func writeDirectory(
 	}
 	printErr := app.printResult(b.json, summary, formatBackupSummary(summary)+b.scope+formatClusterSettings(settings))
 	if summary.LostMostKeys {
-		warnAboutLostKeys(app, summary, series != nil)
+		warnAboutLostKeys(app, summary, savedKeys > 0)
 	}
 	return errors.Join(err, printErr)
 }
@@ -303,7 +307,7 @@ func formatBackupSummary(s *backupSummary) string {
 }
 
 func warnAboutLostKeys(app *app, s *backupSummary, keepsEarlier bool) {
-	advice := "This backup has replaced the previous one; --keep keeps earlier backups."
+	advice := "This backup has replaced the previous one."
 	if keepsEarlier {
 		advice = "If that is a mistake, restore the held backup, which --list shows."
 	}
@@ -326,6 +330,10 @@ func updateDirectory(ctx context.Context, app *app, run *backup.Updater) (_ *bac
 	app.showProgress("")
 	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
 		return nil, err
+	}
+	if drop := new(backup.DropError); errors.As(err, &drop) {
+		return nil, fmt.Errorf("%w\nthe backup is unchanged, and 'unkai restore' adds the missing keys from it\n"+
+			"if the drop was intended, repeat the command with --allow-shrink", err)
 	}
 	if errors.Is(err, backup.ErrKeysMoved) {
 		return nil, fmt.Errorf("%w\nthe directory is unchanged; to save the available keys, use a new directory\n%w",

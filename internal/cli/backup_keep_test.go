@@ -213,3 +213,50 @@ func TestBackupPermissionAllowsOnlyBackups(t *testing.T) {
 		checkContains(t, args[0], runExpecting(t, exitFailed, append(args, "--login", login, httpFlag(n))...), "permission")
 	}
 }
+
+func deleteNumberedKeys(t *testing.T, n *node.Node, from, to int) {
+	t.Helper()
+	var text strings.Builder
+	for i := from; i < to; i++ {
+		fmt.Fprintf(&text, "delete k%d noreply\r\n", i)
+	}
+	sendMemcached(t, n.ClientAddr().String(), text.String()+"mn", "MN")
+}
+
+func TestSingleBackupSurvivesLargeDrop(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	storeNumberedKeys(t, n, 100)
+	runBackupJSON(t, dir, httpFlag(n))
+	deleteNumberedKeys(t, n, 0, 100)
+	// An interrupted run has already seen some of the deletes.
+	failing := startRejectingProxy(t, n, func(r *http.Request) bool { return r.URL.Query().Get("part") == "15" })
+	newTestApp().run("backup", dir, failing)
+	for range 2 {
+		checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, httpFlag(n)),
+			"there were 100", "unchanged", "--allow-shrink")
+		checkContains(t, "the backup", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "100 keys")
+	}
+
+	runExpecting(t, exitOK, "restore", dir, httpFlag(n))
+	runBackupJSON(t, dir, httpFlag(n))
+	// A run during a long delete does not hide the drop.
+	deleteNumberedKeys(t, n, 0, 40)
+	runBackupJSON(t, dir, httpFlag(n))
+	deleteNumberedKeys(t, n, 40, 60)
+	runExpecting(t, exitFailed, "backup", dir, httpFlag(n))
+
+	if shrunk, _ := runBackupJSON(t, dir, "--allow-shrink", httpFlag(n)); shrunk.TotalKeys != 40 {
+		t.Errorf("%+v", shrunk)
+	}
+	runBackupJSON(t, dir, httpFlag(n))
+}
+
+// Only "current" has the keys, because no run has saved a snapshot.
+func TestSeriesWithoutSnapshotSurvivesLargeDrop(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	storeNumberedKeys(t, n, 100)
+	runExpecting(t, exitFailed, "backup", dir, "--keep=1", "--http", startStalledProxy(t, n.HTTPAddr().String(), 2))
+	deleteNumberedKeys(t, n, 0, 100)
+	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, "--keep=1", httpFlag(n)), "--allow-shrink")
+	runBackupJSON(t, dir, "--keep=1", "--allow-shrink", httpFlag(n))
+}
