@@ -41,6 +41,8 @@ type changeWriter struct {
 	progress *partProgress
 	counts   KeyCounts
 	hasRange bool // A range was written, so the file is needed
+	// hidesKeys reports that the part's files, including this one, have a key that a newer file replaces.
+	hidesKeys bool
 
 	stored []storedKey // The keys of the window that the response has not passed yet
 	// Changes without an unchanged key between them share a range. The range must precede its keys in the file, so
@@ -58,6 +60,7 @@ func (c *changeWriter) compare(ctx context.Context, from *Source, q Request, sto
 	for {
 		k, err := stored.next()
 		if errors.Is(err, io.EOF) {
+			c.hidesKeys = c.hidesKeys || stored.hasHiddenKeys
 			q.LastHash = hashes.Last
 			return c.compareWindow(ctx, from, q, window)
 		}
@@ -114,6 +117,7 @@ func (c *changeWriter) replace(hashes Range, keys []*unkai.Listed) error {
 		return c.flush()
 	}
 	c.count(old, current)
+	c.hidesKeys = c.hidesKeys || len(old) > 0
 	if c.pendingRange == nil {
 		c.pendingRange = &Range{First: hashes.First}
 	}

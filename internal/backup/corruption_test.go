@@ -102,6 +102,33 @@ func (c *fakeCluster) mutate(rng *rand.Rand, n int) {
 	}
 }
 
+// addChangeFiles updates a backup as release 0.8.0 did. Its change files replace keys of the older files.
+func (c *fakeCluster) addChangeFiles(t *testing.T, path string) {
+	t.Helper()
+	u := &Updater{Source: c.source(), Dir: mustOpen(t, path, true), Settings: c.settings}
+	must(t, u.startRun())
+	for part, existing := range u.Dir.Manifest.Files {
+		stored, err := u.Dir.openScanner(part, existing)
+		must(t, err)
+		name := fileName{part: part, run: u.Dir.Manifest.Run, after: parseName(existing[0].Name).run}
+		changes := changeWriter{progress: &partProgress{updater: u}}
+		f, file, err := u.writeDraft(name, func(out *Writer) error {
+			changes.out = out
+			return changes.compare(t.Context(), u.Source, Request{Part: part}, stored)
+		})
+		stored.close()
+		must(t, err)
+		u.counts[part] = changes.counts
+		if !changes.hasRange {
+			must(t, file.discard())
+			continue
+		}
+		must(t, file.publish())
+		u.stagePart(part, append([]manifestEntry{f}, existing...))
+	}
+	must(t, u.finishRun(), u.Dir.Close())
+}
+
 // newHistory returns a cluster and its backup after several updates. It also returns unrelated
 // backups: earlier versions, a fork, another backup of the cluster, and one of another cluster.
 func newHistory(t *testing.T, rng *rand.Rand) (c *fakeCluster, current files, others []files) {
@@ -109,7 +136,11 @@ func newHistory(t *testing.T, rng *rand.Rand) (c *fakeCluster, current files, ot
 	for i := range 4 {
 		c.mutate(rng, 25)
 		c.settings = &Settings{N: 3, Throttle: int64(i)}
-		c.mustBackUp(t, path)
+		if i < 2 {
+			c.mustBackUp(t, path)
+		} else {
+			c.addChangeFiles(t, path)
+		}
 		others = append(others, snapshot(t, path))
 	}
 	current, others = others[3], others[:3]
@@ -314,7 +345,7 @@ func TestStaleFilesNeedPermission(t *testing.T) {
 	c, path := newCluster(1000), t.TempDir()
 	c.mustBackUp(t, path)
 	delete(c.keys, hashOf(7))
-	c.mustBackUp(t, path)
+	c.addChangeFiles(t, path)
 	if err := os.Remove(filepath.Join(path, fileName{int(hashOf(7) >> 60), 2, 1}.String())); err != nil {
 		t.Fatal(err)
 	}

@@ -201,37 +201,54 @@ func (d *Directory) removeFiles(names []string) (err error) {
 	return err
 }
 
-// createFile writes a file that gets its name only after it is fsynced. If slots is not nil,
-// createFile holds a slot while it writes, but not during the last fsync.
-// The slots limit how many parts are written concurrently.
-func (d *Directory) createFile(name string, slots chan struct{}, write func(io.Writer) error) error {
-	path := d.pathOf(name)
-	f, err := os.OpenFile(path+tempSuffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+// createFile writes a file that gets its name only after it is fsynced.
+func (d *Directory) createFile(name string, write func(io.Writer) error) error {
+	f, err := d.createDraft(name, nil, write)
 	if err != nil {
 		return err
 	}
+	return f.publish()
+}
+
+// draft is a complete file that still has its temporary name. Its owner must publish or discard it.
+type draft struct{ file *os.File }
+
+// createDraft writes a draft. If slots is not nil, it holds a slot while it writes. The slots limit how many parts
+// are written concurrently.
+func (d *Directory) createDraft(name string, slots chan struct{}, write func(io.Writer) error) (draft, error) {
+	f, err := os.OpenFile(d.pathOf(name)+tempSuffix, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return draft{}, err
+	}
 	if slots != nil {
 		slots <- struct{}{}
+		defer func() { <-slots }()
 	}
 	w := bufio.NewWriterSize(NewSyncingWriter(f), bufferSize)
 	err = write(w)
 	if err == nil {
 		err = w.Flush()
 	}
-	if slots != nil {
-		<-slots
+	if err != nil {
+		return draft{}, errors.Join(err, draft{f}.discard())
 	}
+	return draft{f}, nil
+}
+
+// publish fsyncs the file and gives it its name. After an error, the file is gone.
+func (f draft) publish() error {
+	path := f.file.Name()
+	err := errors.Join(fsync(f.file), f.file.Close())
 	if err == nil {
-		err = fsync(f)
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(path+tempSuffix, path)
+		err = os.Rename(path, strings.TrimSuffix(path, tempSuffix))
 	}
 	if err != nil {
-		err = errors.Join(err, os.Remove(path+tempSuffix))
+		err = errors.Join(err, os.Remove(path))
 	}
 	return err
 }
+
+func (f draft) discard() error { return errors.Join(f.file.Close(), os.Remove(f.file.Name())) }
 
 // fsync is a variable so that tests can replace it.
 var fsync = (*os.File).Sync

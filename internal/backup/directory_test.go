@@ -128,7 +128,10 @@ func TestFailedFileLeavesNothing(t *testing.T) {
 	d, slots := &Directory{path: t.TempDir()}, make(chan struct{}, 1)
 	createEntries(t, d.path, "occupied/file")
 	for name, writeErr := range map[string]error{"free": errInjected, "occupied": nil} {
-		err := d.createFile(name, slots, func(io.Writer) error { return writeErr })
+		file, err := d.createDraft(name, slots, func(io.Writer) error { return writeErr })
+		if err == nil {
+			err = file.publish()
+		}
 		if left := listEntries(t, d.path); err == nil || left != "occupied" || len(slots) > 0 {
 			t.Fatalf("%s: got %v, and %q and %d slots are left", name, err, left, len(slots))
 		}

@@ -24,7 +24,7 @@
 //  2. Read each part's files in hash order (partScanner), and send a [Fingerprint] of each key to a node. Store the
 //     hashes that differ as a change file (changeWriter). If the files cannot be read that way, or the part has
 //     Gaps, download the full part instead (rewrite.go).
-//  3. Merge a part's files once its change files are too many or too large.
+//  3. Merge a part's files if a change replaces a stored key, or if the change files are too many or too large.
 //  4. Commit: replace the manifest's files with the staged ones of steps 2 and 3, all at once (commit.go). Unless a
 //     part has Gaps, mark the manifest complete and delete the files that it does not list.
 //
@@ -32,6 +32,8 @@
 //
 //   - A run compares the cluster only with what it has just read from the files. A directory stores nothing about
 //     the cluster that a later run trusts.
+//   - After a run, no listed file has a key that another file replaces. A deleted or replaced value is therefore
+//     gone from the directory, unless a Gap keeps it.
 //   - A file gets its name only after an fsync, and is never modified.
 //   - A file is durable before the manifest lists it. It is deleted only after both copies of the
 //     manifest have stopped listing it. A crash therefore leaves the whole backup in its old or its new state.

@@ -161,7 +161,7 @@ func (d *Directory) saveManifest() error {
 		if err := syncDir(d.path); err != nil {
 			return err
 		}
-		err := d.createFile(name, nil, func(w io.Writer) error {
+		err := d.createFile(name, func(w io.Writer) error {
 			_, err := w.Write(text)
 			return err
 		})

@@ -19,6 +19,8 @@ var errMustRewrite = errors.New("the part's files cannot be read in hash order")
 type partScanner struct {
 	files    []*fileScanner // Newest first
 	returned *fileScanner   // Its current key belongs to the caller until the next call
+	// hasHiddenKeys reports that the scanner has skipped a key that a newer file replaces.
+	hasHiddenKeys bool
 }
 
 // fileScanner steps through the ranges and keys of one file.
@@ -95,10 +97,13 @@ func (s *partScanner) next() (*unkai.Listed, error) {
 		}
 		f := s.files[first]
 		s.returned = f
-		if f.key == nil {
+		switch {
+		case f.key == nil:
 			f.hasRange = true
 			f.replacesUpTo = max(f.replacesUpTo, f.nextRange.Last)
-		} else if !isReplacedBy(s.files[:first], f.position) {
+		case isReplacedBy(s.files[:first], f.position):
+			s.hasHiddenKeys = true
+		default:
 			return f.key, nil
 		}
 	}

@@ -287,7 +287,7 @@ func linkBackup(from *Directory, to string) error {
 			continue
 		}
 		// Some file systems have no hard links.
-		if err := target.createFile(name, nil, func(w io.Writer) error { return copyFile(w, source) }); err != nil {
+		if err := target.createFile(name, func(w io.Writer) error { return copyFile(w, source) }); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ func createLargeFile(t *testing.T, size int, sync func(*os.File) error) error {
 	defer func() { fsync = before }()
 	fsync = sync
 	dir := &Directory{path: t.TempDir()}
-	return dir.createFile("large", nil, func(w io.Writer) error {
+	return dir.createFile("large", func(w io.Writer) error {
 		for piece := range slices.Chunk(make([]byte, size), 1000) {
 			if _, err := w.Write(piece); err != nil {
 				return err

@@ -231,14 +231,14 @@ func (u *Updater) updatePart(ctx context.Context, part int) error {
 	return err
 }
 
-// writeChanges adds a change file to a part, unless nothing differs. It then merges the part's files if they need it.
+// writeChanges fetches the changes of a part into a change file, unless nothing differs.
 func (u *Updater) writeChanges(ctx context.Context, part int, existing []manifestEntry) error {
 	if len(existing) == 0 {
 		return errMustRewrite
 	}
 	name := fileName{part: part, run: u.Dir.Manifest.Run, after: parseName(existing[0].Name).run}
 	changes := changeWriter{progress: &partProgress{updater: u}}
-	f, err := u.writeFile(name, func(out *Writer) error {
+	f, file, err := u.writeDraft(name, func(out *Writer) error {
 		stored, err := u.Dir.openScanner(part, existing)
 		defer stored.close()
 		if err != nil {
@@ -246,7 +246,7 @@ func (u *Updater) writeChanges(ctx context.Context, part int, existing []manifes
 		}
 		changes.out = out
 		err = changes.compare(ctx, u.Source, Request{Part: part, Prefix: u.Prefix}, stored)
-		if err == nil && !changes.hasRange {
+		if err == nil && !changes.hasRange && !changes.hidesKeys {
 			return errUnchanged
 		}
 		return err
@@ -259,21 +259,38 @@ func (u *Updater) writeChanges(ctx context.Context, part int, existing []manifes
 		changes.progress.undo()
 		return err
 	}
-	all := append([]manifestEntry{f}, existing...)
-	u.stagePart(part, all)
-	if merge, err := u.Dir.needsMerge(all); !merge {
+	withDraft := append([]manifestEntry{{Name: f.Name + tempSuffix, ID: f.ID}}, existing...)
+	isTooLong, err := u.Dir.needsMerge(withDraft)
+	switch {
+	case err != nil:
+		return errors.Join(err, file.discard())
+	case isTooLong || changes.hidesKeys:
+		merged, err := u.mergeFiles(part, withDraft)
+		if err == nil {
+			u.stagePart(part, []manifestEntry{merged})
+		}
+		return errors.Join(err, file.discard())
+	}
+	if err := file.publish(); err != nil {
 		return err
 	}
-	if f, err = u.mergeFiles(part, all); err == nil {
-		u.stagePart(part, []manifestEntry{f})
-	}
-	return err
+	u.stagePart(part, append([]manifestEntry{f}, existing...))
+	return nil
 }
 
 // writeFile creates a file with a new ID.
 func (u *Updater) writeFile(name fileName, fill func(*Writer) error) (manifestEntry, error) {
+	f, file, err := u.writeDraft(name, fill)
+	if err != nil {
+		return f, err
+	}
+	return f, file.publish()
+}
+
+// writeDraft is writeFile for a file that may not be needed.
+func (u *Updater) writeDraft(name fileName, fill func(*Writer) error) (manifestEntry, draft, error) {
 	f := manifestEntry{Name: name.String(), ID: newID()}
-	return f, u.Dir.createFile(f.Name, u.slots, func(w io.Writer) error {
+	file, err := u.Dir.createDraft(f.Name, u.slots, func(w io.Writer) error {
 		out, err := NewWriter(w, &Header{
 			Format:       u.chooseFormat(),
 			Cluster:      u.Cluster,
@@ -294,6 +311,7 @@ func (u *Updater) writeFile(name fileName, fill func(*Writer) error) (manifestEn
 		}
 		return out.Close(time.Now().UnixMilli())
 	})
+	return f, file, err
 }
 
 // mergeFiles writes the current keys of a part's files as one full part.
