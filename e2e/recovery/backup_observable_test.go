@@ -1,10 +1,7 @@
 package recovery
 
 import (
-	"bytes"
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"unkai/e2e/internal/harness"
@@ -45,25 +42,5 @@ func TestRestoreKeepsStalenessAndOmitsPlaceholders(t *testing.T) {
 		conn.ExpectServed(t, fmt.Sprintf("mg %sstale v\r\n", prefix), "VA 1 X W\nv")
 		conn.ExpectServed(t, fmt.Sprintf("mg %sempty v\r\n", prefix), "VA 0\n")
 		conn.ExpectServed(t, fmt.Sprintf("mg %splaceholder v\r\n", prefix), "EN")
-	}
-}
-
-func TestDeletedValueLeavesKeptBackups(t *testing.T) {
-	c, dir := newDisasterCluster(t, 1), t.TempDir()
-	node := c.Members[0]
-	c.MustRunCLI(node, "set", "person", "secret")
-	c.MustRunCLI(node, "backup", dir, "--keep=2")
-	c.MustRunCLI(node, "delete", "person")
-	for range 2 {
-		c.MustRunCLI(node, "backup", dir, "--keep=2")
-	}
-	paths, err := filepath.Glob(filepath.Join(dir, "*", "*"))
-	if err != nil || len(paths) == 0 {
-		t.Fatal(paths, err)
-	}
-	for _, path := range paths {
-		if data, err := os.ReadFile(path); err != nil || bytes.Contains(data, []byte("secret")) {
-			t.Errorf("%s has the deleted value, or is unreadable: %v", path, err)
-		}
 	}
 }

@@ -27,6 +27,7 @@ type Directory struct {
 	path           string
 	lock           *os.File  // nil unless the directory is open for writing
 	mirrorChecksum string    // checksum of the manifest's second copy on disk
+	lastSavedRun   int       // the highest run number in its Series
 	problems       []Problem // found by Open
 	ignored        []string  // unlisted files that are harmless
 }

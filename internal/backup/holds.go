@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,17 +17,23 @@ const (
 	heldName     = "held"
 	releasedName = "released" // It overrides the key counts
 
-	// MaxHeld limits the held snapshots that a series keeps in addition to its latest ones. A store whose size
-	// often changes would otherwise fill the disk.
-	MaxHeld = 3
+	// MaxHeld limits the held snapshots of a series. A store whose size often changes would otherwise fill the disk.
+	MaxHeld = 32
 )
+
+// ErrTooManyHolds rejects a run in a series that has MaxHeld held snapshots. Only an operator may give one up.
+var ErrTooManyHolds = fmt.Errorf("%d or more backups are held", MaxHeld)
 
 // findHolds sets IsHeld in snapshots, which are ordered from oldest to newest.
 func findHolds(all []Snapshot) {
 	for i := range all {
-		for _, before := range findSnapshotsBeforeDrop(all[:i], &all[i].Manifest) {
-			before.IsHeld = true
+		var history []*Snapshot
+		for j := range all[:i+1] {
+			if all[j].Manifest.hasSameSource(&all[i].Manifest) {
+				history = append(history, &all[j])
+			}
 		}
+		holdDecline(history)
 	}
 	for i := range all {
 		x := &all[i]
@@ -36,25 +41,27 @@ func findHolds(all []Snapshot) {
 	}
 }
 
-// findSnapshotsBeforeDrop returns the last of the earlier snapshots that has more than twice the keys of after. A
-// run during a long delete saves only some of the keys. The result therefore also has the snapshots before that
-// one, for as long as each has a tenth more keys than the next.
-func findSnapshotsBeforeDrop(earlier []Snapshot, after *Manifest) (found []*Snapshot) {
-	for i := range slices.Backward(earlier) {
-		x := &earlier[i]
-		switch {
-		case !x.Manifest.hasSameSource(after):
-		case len(found) == 0:
-			if x.HasMostKeysLostIn(after) {
-				found = append(found, x)
-			}
-		case 10*x.Manifest.Keys > 11*found[len(found)-1].Manifest.Keys:
-			found = append(found, x)
-		default:
-			return found
-		}
+// holdDecline holds the last snapshot that has more than twice the keys of the newest one. A decline can last for
+// several runs, and any of its steps may be the mistake. It therefore also holds the snapshot before each step of a
+// tenth, from the start of the decline until half of the keys were gone.
+func holdDecline(history []*Snapshot) {
+	newest := len(history) - 1
+	hasLostMost := func(from, to int) bool { return history[from].HasMostKeysLostIn(&history[to].Manifest) }
+	precedesStep := func(i int) bool { return 10*history[i].Manifest.Keys > 11*history[i+1].Manifest.Keys }
+	last := newest - 1
+	for last >= 0 && !hasLostMost(last, newest) {
+		last--
 	}
-	return found
+	if last < 0 {
+		return
+	}
+	history[last].IsHeld = true
+	for i := last - 1; i >= 0 && precedesStep(i); i-- {
+		history[i].IsHeld = true
+	}
+	for i := last + 1; i < newest && !hasLostMost(last, i); i++ {
+		history[i].IsHeld = history[i].IsHeld || precedesStep(i)
+	}
 }
 
 // HasMostKeysLostIn reports whether a later backup of the same source has fewer than half as many keys.
@@ -73,37 +80,18 @@ func addMark(snapshot, name string) error {
 	return syncDir(snapshot)
 }
 
-// findExcessHolds returns the held snapshots beyond MaxHeld.
-func findExcessHolds(held []Snapshot) (excess []Snapshot) {
-	kept := slices.Clone(held)
-	for len(kept) > MaxHeld {
-		i := findLeastUsefulHold(kept)
-		excess = append(excess, kept[i])
-		kept = slices.Delete(kept, i, i+1)
-	}
-	return excess
-}
-
-// findLeastUsefulHold prefers a snapshot that was taken during a drop whose start is held too. Otherwise it spares
-// the first, which has waited longest for the operator, and the last. Of the others it spares the newest large one,
-// so that the small drops of an emptied store cannot displace it.
-func findLeastUsefulHold(held []Snapshot) int {
-	for i := len(held) - 1; i > 0; i-- {
-		before, m := &held[i-1].Manifest, &held[i].Manifest
-		if m.ID == before.ID && m.Run == before.Run+1 && m.Keys < before.Keys {
-			return i
+// checkHolds returns ErrTooManyHolds if the snapshots of a cluster leave no room for another held one.
+func checkHolds(all []Snapshot, cluster string) error {
+	held := 0
+	for i := range all {
+		if all[i].IsHeld && all[i].Manifest.Cluster == cluster {
+			held++
 		}
 	}
-	middle := held[1 : len(held)-1]
-	largest := slices.MaxFunc(middle, func(a, b Snapshot) int { return cmp.Compare(a.Manifest.Keys, b.Manifest.Keys) })
-	spared := len(middle) - 1
-	for largest.HasMostKeysLostIn(&middle[spared].Manifest) {
-		spared--
+	if held >= MaxHeld {
+		return ErrTooManyHolds
 	}
-	if spared == 0 {
-		return 2
-	}
-	return 1
+	return nil
 }
 
 // Release ends the hold of the snapshot with the given name in a series. Later runs delete it in its turn.

@@ -1,7 +1,7 @@
 package backup
 
 import (
-	"fmt"
+	"errors"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// scanSnapshotList returns snapshots that exist only in memory. Each word is a key count, or "RUN:KEYS". A word that
-// ends with "b" is a backup of another cluster.
+// scanSnapshotList returns snapshots that exist only in memory. Each word is a key count. A word that ends with "b" is
+// a backup of another cluster.
 func scanSnapshotList(words string) (all []Snapshot) {
 	for word := range strings.FieldsSeq(words) {
 		m := Manifest{Cluster: "a", ID: 1}
@@ -19,9 +19,7 @@ func scanSnapshotList(words string) (all []Snapshot) {
 		if isForeign {
 			m.Cluster, m.ID = "b", 2
 		}
-		if _, err := fmt.Sscanf(numbers, "%d:%d", &m.Run, &m.Keys); err != nil {
-			m.Run, m.Keys = 0, int64(m.Run)
-		}
+		m.Keys = int64(scanHash(numbers))
 		all = append(all, Snapshot{Path: word, Manifest: m})
 	}
 	return all
@@ -43,6 +41,7 @@ func TestWhichSnapshotsAreHeld(t *testing.T) {
 		"110 100 0":        "100",
 		"111 100 0":        "111 100",
 		"125 101 100 0":    "100",
+		"100 70 69 40":     "100 69",
 		"100 0b":           "",
 		"111 500b 100 0":   "111 100",
 		"100 500b 40b 100": "500b",
@@ -58,22 +57,19 @@ func TestWhichSnapshotsAreHeld(t *testing.T) {
 	}
 }
 
-// The oldest, the newest and the newest large hold remain. Backups from the middle of a drop go first.
-func TestWhichHoldsAreGivenUp(t *testing.T) {
-	for words, want := range map[string]string{
-		"1:90 2:80 3:70":           "",
-		"1:90 3:80 5:70 7:60":      "3:80",
-		"1:90 3:80 5:39 7:60":      "5:39",
-		"1:90 3:80 5:70 6:60":      "6:60",
-		"1:90 2:80 5:30 7:60":      "2:80",
-		"1:90 3:80 5:70 6:70":      "3:80",
-		"1:90 3:80 5:70 6:60b":     "3:80",
-		"1:90 3:80 5:70 7:10 9:60": "3:80 7:10",
-	} {
-		if got := joinPaths(findExcessHolds(scanSnapshotList(words))); got != want {
-			t.Errorf("%s: gave up %q, want %q", words, got, want)
-		}
+// No run gives up a hold. Once there are too many, the runs stop until an operator releases one.
+func TestTooManyHoldsStopTheRuns(t *testing.T) {
+	s := openTestSeries(t)
+	var kept []int64
+	for range MaxHeld {
+		runWithKeys(t, s, 100, 1)
+		kept = runWithKeys(t, s, 0, 1)
 	}
+	if _, err := s.OpenCurrent("a"); !errors.Is(err, ErrTooManyHolds) || len(kept) != MaxHeld+1 {
+		t.Fatalf("got %v, with the backups %v", err, kept)
+	}
+	must(t, Release(s.path, snapshotAt(1)))
+	runWithKeys(t, s, 0, 1)
 }
 
 func TestPruneReportsWhatItDid(t *testing.T) {
@@ -89,13 +85,13 @@ func TestPruneReportsWhatItDid(t *testing.T) {
 	must(t, err)
 	got, err := s.Prune(paths[7], 2)
 	must(t, err, it.Close())
-	wantHeld := []string{snapshotAt(3), snapshotAt(5), snapshotAt(6), snapshotAt(7)}
+	wantHeld := []string{snapshotAt(3), snapshotAt(4), snapshotAt(5), snapshotAt(6), snapshotAt(7)}
 	if held := joinPaths(got.Held); held != strings.Join(wantHeld, " ") {
 		t.Errorf("the held backups are %s", held)
 	}
 	got.Held = nil
-	want := PruneResult{Deleted: []string{paths[1], paths[3]}, DeletedDespiteHold: paths[3:4], BeingRead: paths[:1]}
-	if left := strings.Fields(listEntries(t, s.path)); !reflect.DeepEqual(got, want) || len(left) != 6 {
+	want := PruneResult{Deleted: paths[1:2], BeingRead: paths[:1]}
+	if left := strings.Fields(listEntries(t, s.path)); !reflect.DeepEqual(got, want) || len(left) != 7 {
 		t.Errorf("got %+v, want %+v; the series has %q", got, want, left)
 	}
 }

@@ -75,6 +75,24 @@ func (s *Series) pathOf(name string) string { return filepath.Join(s.path, name)
 // OpenCurrent opens the backup that a run updates, and first saves it if it is complete and has no
 // snapshot. If it belongs to another cluster, OpenCurrent keeps it and starts an empty one.
 func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
+	saved, err := ListSnapshots(s.path)
+	if err == nil {
+		err = checkHolds(saved, cluster)
+	}
+	if err != nil {
+		return nil, err
+	}
+	d, err := s.openBackupOf(cluster)
+	if err != nil {
+		return nil, err
+	}
+	for i := range saved {
+		d.lastSavedRun = max(d.lastSavedRun, saved[i].Manifest.Run)
+	}
+	return d, nil
+}
+
+func (s *Series) openBackupOf(cluster string) (*Directory, error) {
 	d, err := Open(s.pathOf(currentName), true /* write */)
 	if err != nil {
 		return nil, err
@@ -185,12 +203,10 @@ func (s *Series) findFreePath(at int64, suffix string) string {
 
 // PruneResult describes what Prune has done.
 type PruneResult struct {
-	Deleted []string
-	// DeletedDespiteHold has those of Deleted that were held, but exceeded MaxHeld.
-	DeletedDespiteHold []string
-	Held               []Snapshot // All that remain, oldest first
-	BeingRead          []string   // Kept only because a restore is reading them
-	Foreign            int        // The number of snapshots of other clusters or prefixes
+	Deleted   []string
+	Held      []Snapshot // All that remain, oldest first
+	BeingRead []string   // Kept only because a restore is reading them
+	Foreign   int        // The number of snapshots of other clusters or prefixes
 }
 
 // Prune keeps the snapshot at newest, the n-1 latest others of its cluster and prefix, and the held ones.
@@ -208,25 +224,21 @@ func (s *Series) Prune(newest string, n int) (result PruneResult, err error) {
 	isForeign := func(x Snapshot) bool { return !x.Manifest.hasSameSource(&last.Manifest) }
 	own := slices.DeleteFunc(slices.Clone(others), isForeign)
 	result.Foreign = len(others) - len(own)
-	own = append(own, last) // A clock that stepped back can make the newest snapshot look old
+	own = append(own, last) // In case it is ordered by a wrong clock (sortSnapshots)
 	findHolds(own)
-	var expired, held []Snapshot
+	var expired []Snapshot
 	for i, x := range own {
-		isExpired := i < len(own)-n
 		if x.IsHeld {
 			if err := addMark(x.Path, heldName); err != nil {
 				return result, err
 			}
 			result.Held = append(result.Held, x)
 		}
-		switch {
-		case isExpired && x.IsHeld:
-			held = append(held, x)
-		case isExpired:
+		if i < len(own)-n && !x.IsHeld {
 			expired = append(expired, x)
 		}
 	}
-	for _, x := range slices.Concat(expired, findExcessHolds(held)) {
+	for _, x := range expired {
 		if err := result.record(x, s.remove(x.Path)); err != nil {
 			return result, err
 		}
@@ -244,10 +256,6 @@ func (r *PruneResult) record(x Snapshot, removeErr error) error {
 		return removeErr
 	}
 	r.Deleted = append(r.Deleted, x.Path)
-	if x.IsHeld {
-		r.DeletedDespiteHold = append(r.DeletedDespiteHold, x.Path)
-		r.Held = slices.DeleteFunc(r.Held, func(other Snapshot) bool { return other.Path == x.Path })
-	}
 	return nil
 }
 

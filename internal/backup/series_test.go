@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -115,14 +116,15 @@ func TestPruneHoldsBackupsBeforeDrops(t *testing.T) {
 		keep       int
 		runs, want []int64
 	}{
-		"steady":                     {2, []int64{100, 60, 110, 90}, []int64{110, 90}},
-		"flush":                      {3, []int64{1001, 1000, 0, 0, 0, 0, 0}, []int64{1000, 0, 0, 0}},
-		"flush and refill":           {1, []int64{1000, 0, 900, 2000, 2001}, []int64{1000, 2001}},
-		"run during a flush":         {2, []int64{1000, 600, 0, 0, 0}, []int64{1000, 600, 0, 0}},
-		"drop over several runs":     {2, []int64{1000, 600, 400, 401, 402}, []int64{1000, 401, 402}},
-		"flush after harmless drops": {3, []int64{1100, 500, 1100, 500, 1000, 600, 0, 0, 0}, []int64{1100, 1100, 1000, 0, 0, 0}},
-		"tiny drop after a flush":    {3, []int64{1100, 500, 1100, 500, 1000, 0, 3, 1, 1, 1}, []int64{1100, 1000, 3, 1, 1, 1}},
-		"size often changes":         {1, []int64{100, 1, 101, 1, 500, 1, 102, 1, 103, 1, 104, 1}, []int64{100, 500, 104, 1}},
+		"steady":                  {2, []int64{100, 60, 110, 90}, []int64{110, 90}},
+		"flush":                   {3, []int64{1001, 1000, 0, 0, 0, 0, 0}, []int64{1000, 0, 0, 0}},
+		"flush and refill":        {1, []int64{1000, 0, 900, 2000, 2001}, []int64{1000, 2001}},
+		"run during a flush":      {2, []int64{1000, 600, 0, 0, 0}, []int64{1000, 600, 0, 0}},
+		"drop over several runs":  {2, []int64{1000, 600, 400, 401, 402}, []int64{1000, 600, 401, 402}},
+		"dips after a drop":       {2, []int64{1000, 400, 450, 350, 351, 352}, []int64{1000, 351, 352}},
+		"flush after a decline":   {4, []int64{1010, 870, 750, 650, 0, 0, 0, 0}, []int64{1010, 870, 750, 650, 0, 0, 0, 0}},
+		"tiny drop after a flush": {2, []int64{1000, 0, 3, 1, 1, 1}, []int64{1000, 3, 1, 1}},
+		"many drops":              {1, []int64{100, 1, 101, 1, 500, 1, 102, 1, 103, 1}, []int64{100, 101, 500, 102, 103, 1}},
 	} {
 		s := openTestSeries(t)
 		var got []int64
@@ -218,5 +220,41 @@ func TestSeriesCheckVisitsEachOtherSnapshot(t *testing.T) {
 	checked, _, err = new(SeriesCheck).Run(ctx, filepath.Dir(paths[0]), "")
 	if checked != 0 || !errors.Is(err, context.Canceled) {
 		t.Errorf("a canceled check counted %d snapshots: %v", checked, err)
+	}
+}
+
+// Each history runs with a right clock, and with one that jumps. A new backup replaces "current" in the middle.
+func TestClockDoesNotChangeWhichBackupsAreKept(t *testing.T) {
+	run := func(seed uint64, clock func(run int) int64) (kept []int64) {
+		s, rng := openTestSeries(t), rand.New(rand.NewPCG(seed, 1))
+		for run := range 12 {
+			if run == 7 {
+				must(t, os.RemoveAll(s.pathOf(currentName)))
+			}
+			d, err := s.OpenCurrent("a")
+			must(t, err)
+			u := &Updater{Source: newScriptedSource("0..max"), Dir: d, Workers: 1}
+			must(t, u.Update(t.Context()))
+			d.Manifest.StartedAt, d.Manifest.EndedAt = clock(run), clock(run)
+			d.Manifest.Keys = []int64{1000, 1000, 1000, 800, 100}[rng.IntN(5)] + int64(run)
+			must(t, d.saveManifest())
+			path, err := s.Save(d)
+			must(t, err, d.Close())
+			_, err = s.Prune(path, 3)
+			must(t, err)
+		}
+		all, err := ListSnapshots(s.path)
+		must(t, err)
+		for _, x := range all {
+			kept = append(kept, x.Manifest.Keys)
+		}
+		return kept
+	}
+	for seed := range uint64(10) {
+		rng := rand.New(rand.NewPCG(seed, 2))
+		want := run(seed, func(run int) int64 { return int64(run+1) * 1000 })
+		if got := run(seed, func(int) int64 { return 1000 * (1 + rng.Int64N(20)) }); !slices.Equal(got, want) {
+			t.Errorf("seed %d: kept %v, want %v", seed, got, want)
+		}
 	}
 }

@@ -41,11 +41,27 @@ func scanSnapshots(path string) (all []Snapshot, damaged []string, err error) {
 			damaged = append(damaged, dir)
 		}
 	}
-	slices.SortFunc(all, func(a, b Snapshot) int {
-		return cmp.Or(cmp.Compare(a.Manifest.EndedAt, b.Manifest.EndedAt), strings.Compare(a.Path, b.Path))
-	})
+	sortSnapshots(all)
 	findHolds(all)
 	return all, damaged, nil
+}
+
+// sortSnapshots orders snapshots by their run numbers, which no clock affects. Up to release 0.8.0 those numbers
+// restarted with each backup ID, so only the times can order two IDs that no later release has used.
+func sortSnapshots(all []Snapshot) {
+	lastRuns, lastEnds := map[uint64]int{}, map[uint64]int64{}
+	for i := range all {
+		m := &all[i].Manifest
+		lastRuns[m.ID] = max(lastRuns[m.ID], m.CommittedRun)
+		lastEnds[m.ID] = max(lastEnds[m.ID], m.EndedAt)
+	}
+	slices.SortFunc(all, func(x, y Snapshot) int {
+		a, b := &x.Manifest, &y.Manifest
+		return cmp.Or(
+			cmp.Compare(lastRuns[a.ID], lastRuns[b.ID]), cmp.Compare(lastEnds[a.ID], lastEnds[b.ID]),
+			cmp.Compare(a.ID, b.ID), cmp.Compare(a.Run, b.Run),
+			cmp.Compare(a.EndedAt, b.EndedAt), strings.Compare(x.Path, y.Path))
+	})
 }
 
 // ListSnapshotsForRestore is ListSnapshots for a command that uses the newest snapshot.

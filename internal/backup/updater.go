@@ -120,7 +120,7 @@ func (u *Updater) startRun() error {
 		m.ID = newID()
 	}
 	m.Format = max(m.Format, u.chooseFormat())
-	m.Run = max(m.Run, lastRun(names)) + 1
+	m.Run = max(m.Run, lastRun(names), d.lastSavedRun) + 1
 	if u.RefusesDrop && m.Keys == 0 {
 		m.Keys = d.countKeys()
 	}

@@ -53,8 +53,7 @@ DIR/TIME if it is complete, and then deletes all but the last N of those. They
 share unchanged files. Backups of another cluster are never deleted.
 
 If fewer than half of the keys remain, --keep saves the new backup and warns. It
-holds the last backup before the drop until you pass --release. It holds up to
-three backups in addition to N.
+holds the last backup before the drop until you pass --release.
 
 If buckets are unavailable, the command saves all others and names the rest. DIR
 keeps its earlier data of those buckets, and of buckets that 'unkai recover' has
@@ -252,6 +251,10 @@ func writeDirectory(
 		}
 		defer func() { err = errors.Join(err, series.Close()) }()
 		to, err = series.OpenCurrent(from.Cluster)
+	}
+	if errors.Is(err, backup.ErrTooManyHolds) {
+		return fmt.Errorf("no backup was taken, because %w\n"+
+			"run 'unkai backup %s --list', and pass those that you do not need to --release", err, b.path)
 	}
 	if err != nil {
 		return err

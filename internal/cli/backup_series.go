@@ -74,10 +74,6 @@ func saveSnapshot(
 			"to release it, run 'unkai backup %s --release %s'",
 			x.Path, humanize.Plural(x.Manifest.Keys, "key"), filepath.Dir(x.Path), filepath.Base(x.Path))
 	}
-	for _, path := range pruned.DeletedDespiteHold {
-		printWarning(app, fmt.Sprintf("deleted the held backup %s, because --keep holds at most %d extra ones. "+
-			"Release those that you do not need.", path, backup.MaxHeld))
-	}
 	for _, path := range pruned.BeingRead {
 		app.printNote("keeping %s until a later run, because a restore is reading it", path)
 	}
