@@ -189,6 +189,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 		var flag []byte
 		flag, flags = cutToken(flags)
 		if len(flag) < 2 {
+			res.Item.Stale = res.Item.Stale || string(flag) == "X"
 			continue
 		}
 		switch arg := flag[1:]; {
@@ -264,6 +265,7 @@ func decodeValues(block []byte, op *unkai.Op, res *unkai.Result) error {
 		items = append(items, it)
 		block = rest[length+2:]
 	}
+	items[0].Stale = res.Item.Stale
 	res.Item = items[0]
 	if op.Siblings {
 		res.Siblings = items[1:]
