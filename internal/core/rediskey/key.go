@@ -81,6 +81,15 @@ func Shorten(key []byte) []byte {
 	return appendDigest(key[:kept:kept], key)
 }
 
+// MayBeShortened reports whether a stored key has the form of one whose end a digest has replaced.
+func MayBeShortened(stored []byte) bool {
+	if len(stored) != unkai.MaxKeyLen {
+		return false
+	}
+	_, err := base64.RawURLEncoding.Strict().AppendDecode(nil, stored[len(stored)-digestLen:])
+	return err == nil
+}
+
 func appendDigest(dst, text []byte) []byte {
 	digest := sha256.Sum256(text)
 	return base64.RawURLEncoding.AppendEncode(dst, digest[:])
