@@ -48,8 +48,8 @@ func (c *Client) Close() error {
 	return c.backend.Close()
 }
 
-// Get returns the item of a key, or ErrNotFound. If the key has siblings, Get returns one of them, normally the one
-// that was written last.
+// Get returns the item of a key, or ErrNotFound. If the key has siblings, Get normally returns the one that was
+// written last, with the others in Item.Siblings.
 func (c *Client) Get(ctx context.Context, key string) (Item, error) {
 	call := newCall()
 	defer call.release()
@@ -57,7 +57,7 @@ func (c *Client) Get(ctx context.Context, key string) (Item, error) {
 	if err != nil {
 		return Item{}, err
 	}
-	return newItem(key, &res.Item), nil
+	return c.addSiblings(ctx, newItem(key, &res.Item))
 }
 
 // maxBatchKeys limits the keys that GetMulti passes to the backend at once.
@@ -82,7 +82,11 @@ func (c *Client) GetMulti(ctx context.Context, keys []string) (map[string]Item, 
 		for i, key := range chunk {
 			switch res := &call.batch.Results[i]; res.Status {
 			case unkai.OK:
-				items[key] = newItem(key, &res.Item)
+				item, err := c.addSiblings(ctx, newItem(key, &res.Item))
+				if err != nil {
+					return nil, err
+				}
+				items[key] = item
 			case unkai.Miss:
 			default:
 				return nil, resultError(unkai.Get, res)
@@ -107,13 +111,16 @@ func (c *Client) Add(ctx context.Context, item Item) error {
 // CompareAndSwap stores an item if its key still has the version item.CAS, which a read returned.
 // It returns ErrConflict if the key has changed, and ErrNotFound if the key no longer exists.
 //
-// As in memcached, Touch does not change the version, so CompareAndSwap overwrites an expiration
-// time that was set after the read. Update does not.
+// It replaces only the value that was read, and keeps the siblings of that value.
+//
+// A Touch after the read stays in effect, unless the caller has set TTL or changed Expires.
 func (c *Client) CompareAndSwap(ctx context.Context, item Item) error {
 	if item.CAS == 0 {
 		return errors.New("invalid CAS 0: pass an item that Get returned, or create the key with Add")
 	}
-	_, err := c.storeItem(ctx, &item, unkai.Op{Kind: unkai.Set, Compare: true, CAS: item.CAS})
+	op := unkai.Op{Kind: unkai.Set, Compare: true, CAS: item.CAS, ReadExpiry: item.readExpiry}
+	op.DetectTouch = item.TTL == 0 && encodeTime(item.Expires) == item.readExpiry
+	_, err := c.storeItem(ctx, &item, op)
 	return err
 }
 

@@ -8,7 +8,7 @@
 // # Siblings
 //
 // An always-writable key is eventually consistent. Concurrent writes can leave it with several conflicting values,
-// which are its siblings. [Client.Update] merges them.
+// which are its siblings. [Item] shows them, and [Client.Update] merges them.
 //
 // # Errors
 //

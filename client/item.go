@@ -24,11 +24,16 @@ type Item struct {
 	Expires time.Time
 	// CAS identifies the version that was read. Only CompareAndSwap uses it.
 	CAS uint64
+	// Siblings holds the other values of an always-writable key that has conflicting ones. Writes ignore it.
+	// CompareAndSwap keeps those values, and Update merges them.
+	Siblings []Item
+
+	readExpiry int64 // The Op.Expiry of Expires when the item was read
 }
 
 // newItem copies a backend's item, whose value is valid only until its batch is reused.
 func newItem(key string, it *unkai.Item) Item {
-	item := Item{Key: key, Value: bytes.Clone(it.Value), Flags: it.Flags, CAS: it.CAS}
+	item := Item{Key: key, Value: bytes.Clone(it.Value), Flags: it.Flags, CAS: it.CAS, readExpiry: it.Expiry}
 	if it.Expiry != 0 {
 		item.Expires = time.UnixMilli(it.Expiry)
 	}

@@ -26,10 +26,12 @@ func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, erro
 // Find iterates over the items whose keys start with prefix and whose JSON values satisfy all
 // conditions, such as "user=joe" and "age>=18". Each field needs a secondary index. Without
 // conditions, Find returns all items with the prefix. It iterates in the same way as Keys.
+// Of a key with siblings, it returns one that matches.
 func (c *Client) Find(ctx context.Context, prefix string, conditions ...string) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		err := c.visitKeys(ctx, prefix, unkai.List{Where: conditions, Values: true}, func(entry *unkai.Listed) bool {
-			return yield(newItem(string(entry.Key), &entry.Item), nil)
+			item, err := c.addSiblings(ctx, newItem(string(entry.Key), &entry.Item))
+			return yield(item, err) && err == nil
 		})
 		if err != nil {
 			yield(Item{}, err)

@@ -29,8 +29,7 @@ const (
 // after ErrInDoubt.
 //
 // A concurrent Touch stays in effect if modify keeps the expiration time. If modify sets Expires to another
-// time, Update starts again. Both require release 0.4.0 or later on all servers. If modify sets TTL or
-// clears Expires, Update overwrites the Touch.
+// time, Update starts again. If modify sets TTL or clears Expires, Update overwrites the Touch.
 func (c *Client) Update(ctx context.Context, key string, modify func(current []Item) (Item, error)) (Item, error) {
 	backoff := wait.Backoff{Min: minUpdateBackoff, Max: maxUpdateBackoff}
 	for {
@@ -40,12 +39,7 @@ func (c *Client) Update(ctx context.Context, key string, modify func(current []I
 		}
 		op := unkai.Op{Kind: unkai.Add}
 		if len(current) > 0 {
-			op = unkai.Op{
-				Kind:       unkai.Set,
-				Compare:    true,
-				CAS:        current[0].CAS,
-				ReadExpiry: encodeTime(current[0].Expires),
-			}
+			op = unkai.Op{Kind: unkai.Set, Compare: true, CAS: current[0].CAS, ReadExpiry: current[0].readExpiry}
 		}
 		item, err := modify(current)
 		if err != nil {
@@ -67,22 +61,4 @@ func (c *Client) Update(ctx context.Context, key string, modify func(current []I
 			return Item{}, wrapNotApplied(err)
 		}
 	}
-}
-
-// getSiblings returns all current items of a key, or none if it does not exist.
-func (c *Client) getSiblings(ctx context.Context, key string) ([]Item, error) {
-	call := newCall()
-	defer call.release()
-	res, err := c.runOp(ctx, call, key, &unkai.Op{Kind: unkai.Get, Siblings: true})
-	if errors.Is(err, ErrNotFound) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	items := []Item{newItem(key, &res.Item)}
-	for i := range res.Siblings {
-		items = append(items, newItem(key, &res.Siblings[i]))
-	}
-	return items, nil
 }

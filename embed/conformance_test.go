@@ -41,6 +41,7 @@ func TestConformance(t *testing.T) {
 	for _, n := range []*Node{standalone, c.node, standalone} { // Repeating the setup has no effect
 		must(t, n.SetNamespace(t.Context(), eventualPrefix, 1, 1))
 		must(t, n.AddIndex(t.Context(), indexedPrefix, "age"))
+		must(t, n.AddIndex(t.Context(), eventualPrefix, "items"))
 		must(t, n.SetNamespaceLimits(t.Context(), cachePrefix, NamespaceLimits{Evict: true}))
 		must(t, n.SetNamespaceLimits(t.Context(), cappedPrefix, NamespaceLimits{MaxTTL: time.Hour}))
 	}
@@ -62,6 +63,7 @@ func TestConformance(t *testing.T) {
 			"Writes": testWrites, "Counters": testCounters, "TTL": testTTL, "Limits": testLimits, "BinaryKeys": testBinaryKeys,
 			"Listing": testListing, "Find": testFind, "Update": testUpdate, "Siblings": testSiblings, "Canceled": testCanceled,
 			"Cache": testCache, "TouchDuringUpdate": testTouchDuringUpdate, "MaxTTL": testMaxTTL, "ExtremeTimes": testExtremeTimes,
+			"SwapOfSibling": testSwapOfSibling, "TouchBeforeSwap": testTouchBeforeSwap,
 		} {
 			tg.prefix = name + "/" + testName + "/"
 			t.Run(name+"/"+testName, func(t *testing.T) { test(t, tg) })
@@ -332,6 +334,48 @@ func testSiblings(t *testing.T, tg target) {
 			t.Errorf("Update passed %d items, want %d", seen, wantSiblings)
 		}
 		tg.wantValue(t, key, "abc")
+	}
+}
+
+// describeValues returns an item's value, followed by those of its siblings.
+func describeValues(item client.Item) string {
+	text := string(item.Value)
+	for _, sibling := range item.Siblings {
+		text += " " + string(sibling.Value)
+	}
+	return text
+}
+
+func testSwapOfSibling(t *testing.T, tg target) {
+	ctx, key := t.Context(), eventualPrefix+tg.prefix
+	const egg, milk, tea, rice = `{"items":"egg"}`, `{"items":"milk"}`, `{"items":"tea"}`, `{"items":"rice"}`
+	both := unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(egg), Beside: []unkai.Item{{Value: []byte(milk)}}}
+	tg.node.backend.Do(ctx, &unkai.Batch{Ops: []unkai.Op{both}})
+	swap := func(item client.Item, wantRead, value string) {
+		t.Helper()
+		if got := describeValues(item); got != wantRead {
+			t.Fatalf("read %s, want %s", got, wantRead)
+		}
+		item.Value = []byte(value)
+		must(t, tg.CompareAndSwap(ctx, item))
+		wantError(t, tg.CompareAndSwap(ctx, item), client.ErrConflict)
+	}
+	findOne := func(conditions ...string) client.Item {
+		t.Helper()
+		found, err := collect(tg.Find(ctx, key, conditions...))
+		if err != nil || len(found) != 1 {
+			t.Fatalf("Find = %+v, %v", found, err)
+		}
+		return found[0]
+	}
+	swap(findOne("items=milk"), milk+" "+egg, tea)
+	swap(tg.wantValue(t, key, tea), tea+" "+egg, rice)
+	swap(findOne(), rice+" "+egg, milk)
+	items, err := tg.GetMulti(ctx, []string{key})
+	must(t, err)
+	swap(items[key].Siblings[0], egg, tea)
+	if got := describeValues(tg.wantValue(t, key, tea)); got != tea+" "+milk {
+		t.Errorf("the key has %s", got)
 	}
 }
 

@@ -40,6 +40,20 @@ func testTouchDuringUpdate(t *testing.T, tg target) {
 	}
 }
 
+func testTouchBeforeSwap(t *testing.T, tg target) {
+	for _, key := range []string{tg.prefix, eventualPrefix + tg.prefix} {
+		must(t, tg.Set(t.Context(), client.Item{Key: key, TTL: time.Minute}))
+		item := tg.wantValue(t, key, "")
+		must(t, tg.Touch(t.Context(), key, time.Hour))
+		want := tg.wantValue(t, key, "").Expires
+		item.Value = []byte("x")
+		must(t, tg.CompareAndSwap(t.Context(), item))
+		if got := tg.wantValue(t, key, "x").Expires; !got.Equal(want) {
+			t.Errorf("%s expires at %v, want %v", key, got, want)
+		}
+	}
+}
+
 func testMaxTTL(t *testing.T, tg target) {
 	key := cappedPrefix + tg.prefix
 	for _, item := range []client.Item{{}, {}, {TTL: 9 * time.Hour}, {Expires: time.Unix(1<<62, 0)}} {

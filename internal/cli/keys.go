@@ -162,11 +162,15 @@ func printKeys(app *app, p *api.KeyPage, asJSON bool) error {
 	for i := range p.Keys {
 		k := &p.Keys[i]
 		if !asJSON {
-			b.WriteString(humanize.Printable(k.Key + string(k.KeyBase64)))
+			name := humanize.Printable(k.Key + string(k.KeyBase64))
+			b.WriteString(name)
 			if k.Value != nil {
 				b.WriteString(" " + humanize.Printable(string(*k.Value)))
 			}
 			b.WriteString("\n")
+			for _, sibling := range k.Siblings {
+				b.WriteString(name + " " + humanize.Printable(string(sibling.Value)) + "\n")
+			}
 			continue
 		}
 		line, err := json.Marshal(k)

@@ -66,7 +66,7 @@ type Outcome struct {
 }
 
 // Apply applies op to the record's winning sibling, as command.Env.Apply does to an item. An
-// operation that replaces the winner replaces all siblings.
+// operation that replaces the winner replaces all siblings, unless it derives its value from one (swap.go).
 //
 // A touch or an expiration creates a new version of the same value: it has a new Dot and the old ValueDot.
 // Record.Versions is sorted by ValueDot. A version counts as replaced if Seen has its dot and Versions lacks it.
@@ -77,6 +77,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	if len(live) > 0 {
 		winner = live[0]
 	}
+	read := findReadSibling(live, op) // Before expired siblings change the positions
 	versions, expired := r.Versions, false
 	if slices.ContainsFunc(live, env.isExpired) {
 		versions = env.expireValues(r.Versions, live)
@@ -88,6 +89,13 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 			live = nil // command.Env.Apply gets the old winner and finds it expired
 		}
 	}
+	target := winner
+	hasReadOne := read != nil && !env.isExpired(*read)
+	if hasReadOne {
+		target = *read
+		target.item.CAS = op.CAS
+	}
+	keepsSiblings := len(live) > 1 && replacesOneSibling(op, hasReadOne)
 	replacesHandedOff := len(env.HandedOff.Intervals) > 0 && Overwrites(op)
 	// The key may be absent here only because this node has handed off its value.
 	recordsDeletes := env.RecordsDeletes || replacesHandedOff
@@ -98,10 +106,10 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 		RecordsDeletes:   recordsDeletes,
 		ChangedSinceLoss: env.ChangedSinceLoss,
 	}
-	for i := 1; i < len(live); i++ {
+	for i := 1; i < len(live) && !keepsSiblings; i++ {
 		itemEnv.UnseenBytes += len(live[i].item.Value) // Size limits credit a write for the siblings it replaces
 	}
-	out, scratch := itemEnv.Apply(winner.item, op, scratch)
+	out, scratch := itemEnv.Apply(target.item, op, scratch)
 	outcome := Outcome{Record: r, Changed: out.Changed || expired, Replaced: out.Replaced, Result: out.Result}
 	staysAbsent := len(live) == 0 && !out.Item.Exists()
 	mustRecordDelete := recordsDeletes && op.Kind == unkai.Delete
@@ -127,7 +135,12 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 				v.Removal = removal
 			}
 		case op.Kind == unkai.Increment || op.Kind == unkai.Decrement:
-			env.applyArithmetic(&v, &winner, &r.Seen, op, &outcome.Result)
+			env.applyArithmetic(&v, &target, &r.Seen, op, &outcome.Result)
+		}
+		if keepsSiblings {
+			versions = env.replaceSibling(versions, &target, &winner, v)
+			outcome.Result.Item.CAS = (&Record{Versions: versions}).CAS()
+			break
 		}
 		versions = []Version{v}
 		if replacesHandedOff {

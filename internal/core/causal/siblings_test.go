@@ -169,3 +169,44 @@ func TestWriteTimeIsStoredOnlyIfDotIsFarFromClock(t *testing.T) {
 		}
 	}
 }
+
+// A write that is based on one sibling keeps the other. "two" is the winner.
+func TestDerivedWriteKeepsUnreadSiblings(t *testing.T) {
+	const readAll = -1
+	swap := set("new")
+	swap.Compare = true
+	for _, c := range []struct {
+		name string
+		op   unkai.Op
+		read int   // The position of the sibling that the client has read
+		now  int64 // "two" expires at 3000
+		want []string
+	}{
+		{"swap of the winner", swap, 0, 1000, []string{"new@0", "one@5000"}},
+		{"swap of the loser", swap, 1, 1000, []string{"new@0", "two@3000"}},
+		{"swap of all", swap, readAll, 1000, []string{"new@0"}},
+		{"swap of an expired winner", swap, 0, 3000, []string{"one@5000"}},
+		{"swap beside an expired winner", swap, 1, 3000, []string{"new@0"}},
+		{"append", unkai.Op{Kind: unkai.Append, Value: []byte("+")}, 0, 1000, []string{"two+@3000", "one@5000"}},
+		{"prepend", unkai.Op{Kind: unkai.Prepend, Value: []byte("+")}, 0, 1000, []string{"+two@3000", "one@5000"}},
+		{"delete", unkai.Op{Kind: unkai.Delete, Compare: true}, 0, 1000, nil},
+	} {
+		a, b := partitionedPair(set("old"))
+		a.applyOp(withExpiry(set("one"), 5000))
+		b.applyOp(withExpiry(set("two"), 3000))
+		mergeBothWays(t, a, b)
+		c.op.CAS = a.record.CAS()
+		if c.read != readAll {
+			c.op.CAS = causal.SiblingCAS(c.op.CAS, c.read, 2)
+		}
+		a.now = c.now
+		a.apply(c.op)
+		if c.op.Compare && a.apply(c.op).Result.Status == unkai.OK {
+			t.Errorf("%s: the same CAS unique has matched again", c.name)
+		}
+		mergeBothWays(t, a, b)
+		if got := b.describeSiblings(); !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}

@@ -94,6 +94,7 @@ func (o *opState) publishResult() {
 	*o.result = o.outcome.Result
 	v := o.result.Item.Value
 	o.result.Item.Value = nil
+	o.narrowCAS()
 	if o.op.Kind != unkai.Get || o.op.NoValue {
 		return
 	}
@@ -110,6 +111,18 @@ func (o *opState) publishResult() {
 			}
 			it.Value = o.batch.client.Keep(it.Value)
 		}
+	}
+}
+
+// narrowCAS gives a result that omits siblings the CAS unique of the winner alone.
+func (o *opState) narrowCAS() {
+	record := &o.outcome.Record
+	if len(record.Versions) < 2 || o.result.Status != unkai.OK {
+		return
+	}
+	hasSeenAll := len(o.op.Beside) > 0 || (o.op.Kind == unkai.Get && o.wantsSiblings())
+	if siblings := record.Siblings(nil, o.batch.top.FlushOf(o.op.Key)); len(siblings) > 1 && !hasSeenAll {
+		o.result.Item.CAS = causal.SiblingCAS(siblings[0].CAS, 0, len(siblings))
 	}
 }
 

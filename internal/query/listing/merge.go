@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/replication/bucketrpc"
@@ -269,6 +270,9 @@ func (bl *bucketListing) fillItem(listed *unkai.Listed, items []item) (exists, c
 		return true, false
 	}
 	listed.Item, listed.Size = items[0].Item, items[0].size
+	if !bl.query.Siblings {
+		listed.Item.CAS = causal.SiblingCAS(listed.Item.CAS, 0, len(items))
+	}
 	for i := 1; i < len(items) && bl.query.Siblings; i++ {
 		listed.Siblings = append(listed.Siblings, items[i].Item)
 	}

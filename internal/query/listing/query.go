@@ -11,6 +11,7 @@ import (
 	"unicode"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 )
@@ -251,15 +252,28 @@ func (f *queryPager) addIfMatches(listed *unkai.Listed) {
 			return
 		}
 	}
+	if !f.query.Siblings && len(listed.Siblings) > 0 {
+		f.keepMatchingSibling(listed)
+	}
 	_, value := terms.SplitRawValue(listed.Item.Value)
 	listed.Size = len(value)
 	if !f.query.Values {
 		listed.Item.Value = nil
 	}
-	if !f.query.Siblings {
-		listed.Siblings = nil
-	}
 	f.addKey(listed)
+}
+
+// keepMatchingSibling reduces a key to the first of its values that satisfies all conditions. It keeps the winner
+// if the conditions match different values.
+func (f *queryPager) keepMatchingSibling(listed *unkai.Listed) {
+	all := slices.Concat([]unkai.Item{listed.Item}, listed.Siblings)
+	matchesAll := func(it unkai.Item) bool {
+		return !slices.ContainsFunc(f.where, func(c terms.Condition) bool { return !c.Matches(it.Value) })
+	}
+	i := max(slices.IndexFunc(all, matchesAll), 0)
+	listed.Item = all[i]
+	listed.Item.CAS = causal.SiblingCAS(all[i].CAS, i, len(all))
+	listed.Siblings = nil
 }
 
 // fillByFullScan is like fillPage, but lists and filters all keys. It serves queries that are too

@@ -293,14 +293,21 @@ func liveDots(record causal.Record) (dots []causal.Dot) {
 }
 
 // testTokens checks that a write replaces only what its client has seen. Each client adds a token to the union of the
-// siblings.
+// siblings, or to the one value that a plain read has returned.
 func (c *cart) testTokens() {
 	union := func(values []string) []string {
 		return slices.Compact(slices.Sorted(strings.FieldsSeq(strings.Join(values, " "))))
 	}
 	final := union(c.runClients(func(home *node) {
 		token := c.newValue()
-		values, res := c.read(home)
+		var values []string
+		var res unkai.Result
+		if c.run.intN(3) == 0 {
+			res = c.do(home, unkai.Op{})
+			values = []string{string(res.Item.Value)}
+		} else {
+			values, res = c.read(home)
+		}
 		op := unkai.Op{Kind: unkai.Add, Value: []byte(strings.Join(append(union(values), token), " "))}
 		if res.Status == unkai.OK {
 			op.Kind = unkai.Set

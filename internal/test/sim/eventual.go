@@ -151,11 +151,10 @@ func (sim *Simulation) recordLostCopies(h *host, onlyKey string, disks [2]*Disk)
 	return soleCopies
 }
 
-// readSiblings returns all values of an always-writable key at the CAS unique of it, as a client
-// receives them after a conflict. It also returns the values' own CAS uniques. It returns false if
-// the key has changed since.
+// readSiblings returns all values of an always-writable key at the CAS unique of it, which a read with Op.Siblings
+// has returned. It also returns the values' own CAS uniques. It returns false if the key has changed since.
 func (sim *Simulation) readSiblings(key []byte, it unkai.Item) (values []string, uniques []uint64, ok bool) {
-	if it.CAS>>63 == 0 { // The CAS unique of several values has its top bit set
+	if !causal.MayHaveSiblings(it.CAS) {
 		return []string{string(it.Value)}, []uint64{it.CAS}, true
 	}
 	sim.runOnBus(0, "siblings", func() {

@@ -154,7 +154,7 @@ func (c *cartClient) runChange(op unkai.Op, d *cartChange) unkai.Result {
 
 // addToken reads a set, merges its siblings, and writes it back with a new token.
 func (c *cartClient) addToken(key []byte) {
-	switch res := c.runOp(unkai.Op{Key: key}); res.Status {
+	switch res := c.runOp(unkai.Op{Key: key, Siblings: true}); res.Status {
 	case unkai.Miss:
 		c.runChange(unkai.Op{Kind: unkai.Add, Key: key, Value: []byte(c.name)}, &cartChange{value: c.name})
 	case unkai.OK:
@@ -186,7 +186,7 @@ func (c *cartClient) setOrDelete(key []byte, remove bool) {
 		c.runChange(unkai.Op{Kind: unkai.Set, Key: key, Value: []byte(c.name)}, &cartChange{value: c.name})
 		return
 	}
-	res := c.runOp(unkai.Op{Key: key})
+	res := c.runOp(unkai.Op{Key: key, Siblings: true})
 	if res.Status != unkai.OK {
 		return
 	}
