@@ -72,7 +72,8 @@ func (e *ServerError) toResult() unkai.Result {
 	switch {
 	case strings.HasPrefix(e.Reply, "SERVER_ERROR object too large"):
 		return unkai.Result{Status: unkai.TooLarge}
-	case strings.HasPrefix(e.Reply, "CLIENT_ERROR cannot increment"):
+	case strings.HasPrefix(e.Reply, "CLIENT_ERROR cannot increment"),
+		strings.HasPrefix(e.Reply, "CLIENT_ERROR cannot append"):
 		return unkai.Result{Status: unkai.NotNumber}
 	case !strings.HasPrefix(e.Reply, "SERVER_ERROR"), strings.HasPrefix(e.Reply, "SERVER_ERROR not applied:"),
 		strings.HasPrefix(e.Reply, "SERVER_ERROR out of memory"):

@@ -316,6 +316,9 @@ func (env Env) applyConcat(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai
 		*it = unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.VivifyExpiry, CAS: env.newCAS(op)}
 		return unkai.OK, replaced
 	}
+	if !rediskey.IsString(it.Flags) {
+		return reject(unkai.NotNumber)
+	}
 	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {
 		return reject(unkai.Exists)
 	}
@@ -347,7 +350,7 @@ func (env Env) applyArithmetic(
 		res.Number, res.Created = op.Initial, true
 		return unkai.OK, replaced
 	}
-	if len(it.Value) == 0 { // memcached checks this before the CAS unique
+	if len(it.Value) == 0 || !rediskey.IsString(it.Flags) { // memcached checks the length before the CAS unique
 		return reject(unkai.NotNumber)
 	}
 	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {

@@ -54,7 +54,7 @@ func wantsValue(req *request, op *unkai.Op, res *unkai.Result) bool {
 // appendMetaReply appends the reply to a meta command whose operation has not failed.
 func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 	if res.Status == unkai.NotNumber {
-		c.appendLine(notNumber)
+		c.appendLine(describeWrongType(op))
 		return
 	}
 	if isSuppressedByQuiet(req, res) {

@@ -113,18 +113,18 @@ func (c *conn) appendReply(req *request, i int) {
 	case formatValuesCAS, formatPartialValuesCAS:
 		c.appendGetReply(op, res, true)
 	case formatStored:
-		c.appendStatusLine(req, res.Status, "STORED")
+		c.appendStatusLine(req, op, res.Status, "STORED")
 	case formatDeleted:
-		c.appendStatusLine(req, res.Status, "DELETED")
+		c.appendStatusLine(req, op, res.Status, "DELETED")
 	case formatTouched:
-		c.appendStatusLine(req, res.Status, "TOUCHED")
+		c.appendStatusLine(req, op, res.Status, "TOUCHED")
 	case formatNumber:
 		if res.Status == unkai.OK && !req.quiet {
 			c.Out = strconv.AppendUint(c.Out, res.Number, 10)
 			c.Out = append(c.Out, '\r', '\n')
 			return
 		}
-		c.appendStatusLine(req, res.Status, "")
+		c.appendStatusLine(req, op, res.Status, "")
 	case formatItemPacket, formatTouchedPacket, formatChangedPacket, formatNumberPacket:
 		c.appendPacketReply(req, op, res)
 	default:
@@ -161,10 +161,19 @@ func (c *conn) appendItem(key []byte, it *unkai.Item, withCAS bool) {
 
 const (
 	notNumber = "CLIENT_ERROR cannot increment or decrement non-numeric value"
+	notString = "CLIENT_ERROR cannot append or prepend to a Redis hash, list, set or sorted set"
 	tooLarge  = "SERVER_ERROR object too large for cache"
 )
 
-func (c *conn) appendStatusLine(req *request, s unkai.Status, okText string) {
+// describeWrongType returns the reply to an operation whose status is unkai.NotNumber.
+func describeWrongType(op *unkai.Op) string {
+	if op.Kind == unkai.Append || op.Kind == unkai.Prepend {
+		return notString
+	}
+	return notNumber
+}
+
+func (c *conn) appendStatusLine(req *request, op *unkai.Op, s unkai.Status, okText string) {
 	if req.quiet {
 		return
 	}
@@ -178,7 +187,7 @@ func (c *conn) appendStatusLine(req *request, s unkai.Status, okText string) {
 	case unkai.NotStored:
 		c.appendLine("NOT_STORED")
 	case unkai.NotNumber:
-		c.appendLine(notNumber)
+		c.appendLine(describeWrongType(op))
 	default:
 		c.appendLine(tooLarge)
 	}
