@@ -130,10 +130,8 @@ func (c *Client) storeItem(ctx context.Context, item *Item, op unkai.Op) (unkai.
 	if err != nil {
 		return unkai.Item{}, err
 	}
-	if len(item.Value) > unkai.MaxValueLen {
-		return unkai.Item{}, errTooLarge
-	}
-	op.Value = item.Value
+	// Every node rejects a value of this length too, and a cache then removes the old one.
+	op.Value = item.Value[:min(len(item.Value), unkai.MaxValueLen+1)]
 	op.Flags = item.Flags
 	op.Expiry = expiry
 	call := newCall()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/command"
 	"unkai/internal/node"
 )
 
@@ -50,8 +51,8 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 	for i := range batch.Ops {
 		op := &batch.Ops[i]
 		if len(op.Value) > b.maxValue { // A Client sends each write in its own batch
-			if op.Kind == unkai.Set && !op.Compare {
-				b.removeOldValue(ctx, op.Key)
+			if command.IsPlainSet(op) && b.node.IsEvictable(op.Key) {
+				b.Do(ctx, &unkai.Batch{Ops: []unkai.Op{command.RemoveOldValue(op.Key)}})
 			}
 			failBatch(batch, unkai.TooLarge, nil)
 			return
@@ -86,14 +87,6 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 }
 
 func (b *backend) isStandalone() bool { return len(b.node.Topology().Nodes) == 1 }
-
-// removeOldValue deletes key after a set was rejected, if the key belongs to a cache namespace. The caller gets the
-// error of its set even if the delete fails. As in memcached, readers then miss instead of getting an outdated value.
-func (b *backend) removeOldValue(ctx context.Context, key []byte) {
-	if b.node.IsEvictable(key) {
-		b.Do(ctx, &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Delete, Key: key, Evict: true}}})
-	}
-}
 
 // runAndUnlock runs all operations of batch, and releases the caller's read lock on b.calls.
 func (b *backend) runAndUnlock(batch *unkai.Batch) {

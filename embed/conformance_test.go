@@ -197,9 +197,12 @@ func testCache(t *testing.T, tg target) {
 	tooLarge.CAS = tg.wantValue(t, key, "old").CAS
 	wantInvalid(t, tg.CompareAndSwap(ctx, tooLarge))
 	tg.wantValue(t, key, "old")
-	wantInvalid(t, tg.Set(ctx, tooLarge))
-	if _, err := tg.Get(ctx, key); !errors.Is(err, client.ErrNotFound) {
-		t.Errorf("got error %v, want ErrNotFound", err)
+	for _, value := range [][]byte{tooLarge.Value, make([]byte, 2*unkai.MaxValueLen)} {
+		must(t, tg.Set(ctx, newItem(key, "old")))
+		wantInvalid(t, tg.Set(ctx, client.Item{Key: key, Value: value}))
+		if _, err := tg.Get(ctx, key); !errors.Is(err, client.ErrNotFound) {
+			t.Errorf("got error %v, want ErrNotFound", err)
+		}
 	}
 }
 

@@ -37,3 +37,34 @@ func TestMemcachedCannotEditOtherTypes(t *testing.T) {
 	}
 	harness.Connect(t, node.Process).ExpectReply(t, "set plain 0 0 1\r\nx\r\n", "STORED")
 }
+
+func TestOversizedSetRemovesCachedValue(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	// The parser discards the larger value as it arrives, and passes the smaller one on.
+	for _, size := range []int{2 << 10, 3 << 20} {
+		c, node, direct := startFlushCluster(t, "--max-value", "1KiB")
+		c.MustRunCLI(node, "namespace", "set", "cache:", "--evict", "--max-bytes", "1GB", "--yes")
+		gateway := startFlushGateway(t, c, "--prefix", "cache:", "--max-value", "1KiB")
+		for request, isRemoved := range map[string]bool{
+			"SET KEY BIG": true, "SET KEY BIG EX 60": true, "SET KEY BIG XX GET": true, "SETEX KEY 60 BIG": true,
+			"PSETEX KEY 60000 BIG": true, "GETSET KEY BIG": true, "MSET other BIG KEY v": true,
+			"MULTI; SET KEY BIG; EXEC": true,
+			"SET KEY BIG EX 60 NX":     false, "SETNX KEY BIG": false, "APPEND KEY BIG": false,
+		} {
+			for _, test := range []struct {
+				site      flushSite
+				key       string
+				isRemoved bool
+			}{{direct, "cache:k", isRemoved}, {gateway, "k", isRemoved}, {direct, "durable", false}} {
+				pipeline := "SET KEY old; " + request + "; GET KEY"
+				pipeline = strings.NewReplacer("KEY", test.key, "BIG", strings.Repeat("x", size)).Replace(pipeline)
+				replies := test.site.redis.Send(pipeline)
+				last := len(replies) - 1
+				if !strings.HasPrefix(replies[last-1], "-") || (replies[last] == "$nil") != test.isRemoved {
+					t.Errorf("%s with %d bytes and the key %s: got %.100q", request, size, test.key, replies)
+				}
+			}
+		}
+	}
+}

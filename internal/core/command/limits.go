@@ -66,3 +66,8 @@ func storedSize(key []byte, it *unkai.Item) int {
 	}
 	return len(key) + len(it.Value)
 }
+
+// RemoveOldValue returns the operation that follows an unconditional set which was rejected for its size or for lack
+// of space. It deletes key only if the key belongs to a cache. As in memcached, readers then miss instead of getting
+// an outdated value. The client gets the error of its set even if this operation fails.
+func RemoveOldValue(key []byte) unkai.Op { return unkai.Op{Kind: unkai.Delete, Key: key, Evict: true} }

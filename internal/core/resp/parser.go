@@ -1,7 +1,6 @@
 package resp
 
 import (
-	"bytes"
 	"errors"
 )
 
@@ -43,7 +42,7 @@ type Parser struct {
 	bulkLeft int   // Bytes of that argument after offset, without CRLF
 	rejected error // Why the request is being discarded
 
-	discardedName []byte
+	discarded discardedRequest
 }
 
 // Parse appends the arguments of the first request in input to args. They may alias input, and an
@@ -66,15 +65,14 @@ func (p *Parser) Parse(input []byte, args [][]byte) (_ [][]byte, n int, err erro
 			p.rejected = ErrRequestTooLarge
 		}
 	}
-	hasStart := p.rejected == nil
 	all, err := p.parseArgs(input, args, !resumed)
-	if hasStart && p.rejected != nil {
-		p.discardedName = findName(input)
-	}
 	if err != nil && p.rejected == nil {
 		return args, 0, err
 	}
 	n, p.offset = p.offset, 0
+	if p.rejected != nil {
+		p.discarded.consume(input[:n])
+	}
 	switch {
 	case err != nil:
 		return args, n, err
@@ -175,18 +173,3 @@ func (p *Parser) Reject(reason error) bool {
 
 // IsDiscarding reports whether the parser is in the middle of a rejected request.
 func (p *Parser) IsDiscarding() bool { return p.rejected != nil }
-
-// TakeDiscardedName returns the command of the last request that was too large, or nil if it is unknown.
-func (p *Parser) TakeDiscardedName() []byte {
-	name := p.discardedName
-	p.discardedName = nil
-	return name
-}
-
-// findName returns a copy of a request's third line if it is short.
-func findName(request []byte) []byte {
-	if lines := bytes.SplitN(request[:min(len(request), 2*maxHeaderLen)], []byte("\r\n"), 4); len(lines) == 4 {
-		return bytes.Clone(lines[2])
-	}
-	return nil
-}

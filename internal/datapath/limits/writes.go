@@ -199,8 +199,7 @@ func (l *Limiter) waitForPass(deadline *time.Time) bool {
 }
 
 // handleRejections retries the writes that lacked space for as long as passes free some. It then
-// removes the old values of the sets that remain rejected, if they belong to a cache.
-// As in memcached, readers then miss instead of getting an outdated value.
+// removes the old values of the sets that remain rejected (command.RemoveOldValue).
 func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int, deadline *time.Time) {
 	rejected := findRejections(b, first)
 	for len(rejected) > 0 {
@@ -227,12 +226,13 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 	var removals unkai.Batch
 	for _, r := range rejected {
 		if op := &b.Ops[r.index]; command.IsPlainSet(op) && !r.isOverwritten && p.top.IsEvictable(op.Key) {
-			*removals.Add() = unkai.Op{
-				Kind: unkai.Delete, Key: op.Key, Member: op.Member, Evict: true, Limits: op.Limits,
-			}
+			removal := removals.Add()
+			*removal = command.RemoveOldValue(op.Key)
+			removal.Member = op.Member
+			removal.Limits = op.Limits
 		}
 	}
-	runAll(c.next.Do, &removals) // If a removal fails too, the client still gets the error of its set.
+	runAll(c.next.Do, &removals)
 }
 
 // rejection is an operation that failed for lack of space.

@@ -158,7 +158,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 		if err != nil {
 			isPlainSet := conditionsInOp && op.Kind == unkai.Set && !op.Compare
 			if errors.Is(err, frontend.ErrTooLarge) && isPlainSet {
-				session.RemoveOldValue(op.Key) // In a cache namespace, readers then miss, as in memcached
+				session.RemoveOldValue(op.Key)
 			}
 			return readValueError(err, maxValue)
 		}

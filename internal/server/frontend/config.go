@@ -27,8 +27,8 @@ type Handler interface {
 	Do(b *unkai.Batch)
 }
 
-// CacheChecker is a Handler that knows which keys belong to a cache namespace. For those keys, a set whose value is
-// too large removes the old value, as in memcached.
+// CacheChecker is a Handler that knows which keys belong to a cache namespace. Other keys need no
+// command.RemoveOldValue.
 type CacheChecker interface {
 	IsEvictable(key []byte) bool
 }

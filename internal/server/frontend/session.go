@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/core/command"
 	"unkai/internal/datapath/admission"
 )
 
@@ -149,11 +150,9 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 	return *res
 }
 
-// RemoveOldValue deletes key after a set was rejected with ErrTooLarge, if the key belongs to a cache namespace.
-// The client gets the error of its set even if the delete fails. As in memcached, readers then miss instead of
-// getting an outdated value.
+// RemoveOldValue runs command.RemoveOldValue after a set was rejected with ErrTooLarge.
 func (sess *Session) RemoveOldValue(key []byte) {
 	if sess.s.IsEvictable(key) {
-		sess.Do(&unkai.Op{Kind: unkai.Delete, Key: key, Evict: true})
+		sess.Do(new(command.RemoveOldValue(key)))
 	}
 }

@@ -3,7 +3,7 @@ package memcache
 import (
 	"bytes"
 
-	"unkai"
+	"unkai/internal/core/command"
 )
 
 // The data block of a rejected command must never run as commands. If its length is certain, the
@@ -70,11 +70,9 @@ func resemblesStorageCommand(line []byte) bool {
 	return false
 }
 
-// removeOldValue makes the last request, a rejected set with a fixed reply, first delete key if it belongs to a
-// cache namespace. As in memcached, readers then miss instead of getting an outdated value.
+// removeOldValue makes the last request, a rejected set with a fixed reply, first run command.RemoveOldValue.
 func (c *conn) removeOldValue(key []byte) {
 	if c.s.IsEvictable(key) {
-		op := c.addOp(key)
-		op.Kind, op.Evict = unkai.Delete, true
+		*c.addOp(key) = command.RemoveOldValue(key)
 	}
 }

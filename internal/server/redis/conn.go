@@ -133,6 +133,9 @@ func (c *conn) parseRequest() bool {
 		c.rejectValid(noMemory)
 	case len(args) > 0:
 		c.Counts[frontend.RedisCommands]++
+		if c.s.shared.MaxValueLen < minArgLimit { // Otherwise the parser has enforced it
+			c.removeIfOversized(args)
+		}
 		c.dispatch(args)
 	}
 	return true
@@ -142,7 +145,8 @@ func (c *conn) handleParseError(err error) (complete bool) {
 	if errors.Is(err, resp.ErrIncomplete) {
 		return false
 	}
-	c.request = [][]byte{c.parser.TakeDiscardedName()}
+	discarded := c.parser.TakeDiscarded()
+	c.request = discarded[:min(len(discarded), 1)]
 	reply := rediscmd.Unsupported(err.Error())
 	switch _, lostFraming := errors.AsType[resp.ProtocolError](err); {
 	case lostFraming:
@@ -154,6 +158,8 @@ func (c *conn) handleParseError(err error) (complete bool) {
 		reply = c.requestLogin()
 	case errors.Is(err, resp.ErrArgTooLarge):
 		c.Counts[frontend.StoreTooLarge]++
+		keys, _ := listOverwrites(discarded)
+		c.removeOldValues(keys)
 	case errors.Is(err, frontend.ErrNoBufferMemory):
 		reply = noMemory
 	}
