@@ -5,7 +5,9 @@ type Users struct {
 	// AuthRequired reports whether clients must authenticate.
 	AuthRequired bool   `json:"required"`
 	Users        []User `json:"users"` // Sorted by name
-	// OpenPeerPort reports whether the responding node accepts unauthenticated nodes and gateways.
+	// AdmittedHosts may run a node or gateway without a key or certificate.
+	AdmittedHosts []string `json:"admitted_hosts,omitempty"`
+	// OpenPeerPort reports whether the responding node's peer port accepts connections without a key or certificate.
 	OpenPeerPort bool `json:"open_peer_port,omitempty"`
 	// Hashes maps each username to its password hash. Only UserExport encodes it.
 	Hashes map[string]string `json:"-"`
@@ -30,8 +32,8 @@ type User struct {
 
 // UserRequest is the JSON that changes the users.
 type UserRequest struct {
-	// Action is add, allow (change permissions), password, remove, require (require authentication)
-	// or open (allow anonymous clients).
+	// Action is add, allow (change permissions), password, remove, require (require authentication),
+	// open (allow anonymous clients), admit-hosts or revoke-hosts.
 	Action string `json:"do"`
 	Name   string `json:"name,omitempty"`
 	// Permissions and Prefixes are as in User. For allow, an omitted field stays unchanged, and an empty
@@ -43,4 +45,8 @@ type UserRequest struct {
 	Password string `json:"password,omitempty"`
 	// PasswordHash replaces Password when a user is added from a backup.
 	PasswordHash string `json:"password_hash,omitempty"`
+	// Hosts are the IP addresses and CIDR ranges of admit-hosts and revoke-hosts.
+	Hosts []string `json:"hosts,omitempty"`
+	// GatewayHosts makes admit-hosts also admit the hosts of the running gateways.
+	GatewayHosts bool `json:"gateways,omitempty"`
 }

@@ -186,8 +186,8 @@ func warnAboutSettings(log *slog.Logger, cfg *node.Config) {
 	}
 	hasNoPeerCredentials := cfg.PeerKeyFile == "" && cfg.TLS.CA == ""
 	acceptsAnyPeer := hasNoPeerCredentials || cfg.TLS.AllowsPlaintext(certs.PortPeers)
-	if !adminclient.IsLoopback(cfg.Peer) && acceptsAnyPeer {
-		log.Warn("peer authentication is off: anyone who can reach this address can join the cluster", "peer", cfg.Peer,
+	if !adminclient.IsLoopback(cfg.Peer) && acceptsAnyPeer && !cfg.TrustedNetwork {
+		log.Warn("peer authentication is off: another host could imitate a member", "peer", cfg.Peer,
 			"hint", "set --peer-key, or require peer certificates with --tls-ca")
 	}
 }

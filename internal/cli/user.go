@@ -28,6 +28,7 @@ docs/SECURITY.md for how clients log in.`,
 	},
 		newAddUserCommand(app), newAllowCommand(app), newPasswordCommand(app), newListUsersCommand(app),
 		newRemoveUserCommand(app), newRequireCommand(app), newOpenCommand(app),
+		newAdmitHostsCommand(app), newRevokeHostsCommand(app),
 	)
 }
 
@@ -199,7 +200,8 @@ func newRequireCommand(app *app) *cobra.Command {
 		Long: `Reject memcached, Redis and HTTP clients that do not authenticate. Only GET /,
 /healthz and /readyz stay open. Afterwards, unkai commands need --login.
 
-This does not protect the peer port. Start nodes with --peer-key or --tls-ca.
+New nodes and gateways on other hosts then need a peer key or certificate.
+Members stay, and the hosts of the running gateways are admitted without a key.
 
 The exit code is 3 if no user has both a password and the operate permission.`,
 		Example: "  unkai user require",
@@ -255,8 +257,10 @@ func changeUsers(ctx context.Context, app *app, client adminclient.Client, req *
 	if err != nil {
 		return nil, err
 	}
-	if !all.AuthRequired && req.Action != "open" && len(all.Users) > 0 {
-		app.printErr("Clients that do not log in still have all permissions. When all your clients\nlog in, run: unkai user require\n")
+	isAboutUser := req.Name != ""
+	if !all.AuthRequired && isAboutUser && len(all.Users) > 0 {
+		app.printErr("Clients that do not log in still have all permissions on the server's host, and\n" +
+			"with --trusted-network. When all your clients log in, run: unkai user require\n")
 	}
 	if req.Action == "require" {
 		warnOpenPeerPort(app, &all)
@@ -266,8 +270,8 @@ func changeUsers(ctx context.Context, app *app, client adminclient.Client, req *
 
 func warnOpenPeerPort(app *app, all *api.Users) {
 	if all.AuthRequired && all.OpenPeerPort {
-		app.printErr(`Warning: nodes do not authenticate each other. Any process that can reach a
-peer port can join as a node or gateway and read or change all keys. Restart
+		app.printErr(`Warning: nodes do not authenticate each other. A process on a node's host, on an
+admitted host or with a member's ID can read and change all keys. Restart
 all nodes with --peer-key or --tls-ca, and without "peer" in --tls-optional.
 `)
 	}
@@ -300,5 +304,9 @@ func formatUsers(all *api.Users) string {
 	if !all.AuthRequired {
 		t.AddRow("(anonymous)", "all", "all", "-")
 	}
-	return t.String()
+	if len(all.AdmittedHosts) == 0 {
+		return t.String()
+	}
+	hosts := "Hosts that may run a node or gateway without a key: " + strings.Join(all.AdmittedHosts, " ")
+	return t.String() + "\n" + render.Wrap(hosts, "  ") + "\n"
 }

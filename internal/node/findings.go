@@ -24,6 +24,7 @@ func (n *instance) listFindings() []api.Finding {
 		n.keys.inProcess.listFindings(),
 		n.checkIgnoredSettings(),
 		n.cfg.CheckExposure(n.servers.authenticator, n.servers.listen, n.servers.redis, n.servers.http),
+		n.servers.checkPeerPort(),
 		checkHints(p.Eventual.HintBacklog()),
 		stats.CheckLookups(n.port),
 	)

@@ -48,37 +48,40 @@ func (c *Config) validateInitialUsers() error {
 }
 
 // enforceInitialUsers calls closeCluster until ctx ends. A node that has missed the setting can open the cluster again.
-func (s *clusterServices) enforceInitialUsers(ctx context.Context) {
-	if len(s.cfg.InitialUsers) == 0 {
+func (n *instance) enforceInitialUsers(ctx context.Context) {
+	if len(n.cfg.InitialUsers) == 0 {
 		return
 	}
 	for range wait.Ticks(ctx.Done(), time.Second) {
-		s.closeCluster(ctx)
+		n.closeCluster(ctx)
 	}
 }
 
 // closeCluster makes one attempt to apply --initial-users to an open cluster. A failure that persists is a finding.
-func (s *clusterServices) closeCluster(ctx context.Context) {
+func (n *instance) closeCluster(ctx context.Context) {
 	var err error
-	if len(s.cfg.InitialUsers) > 0 && !s.members.Topology().AuthRequired {
-		err = s.commitInitialUsers(ctx)
+	if len(n.cfg.InitialUsers) > 0 && !n.members.Topology().AuthRequired {
+		err = n.commitInitialUsers(ctx)
 	}
-	s.retries.Record(retries.InitialUsers, 0 /* subject */, err)
+	n.retries.Record(retries.InitialUsers, 0 /* subject */, err)
 }
 
-func (s *clusterServices) commitInitialUsers(ctx context.Context) error {
+func (n *instance) commitInitialUsers(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
 	defer cancel()
-	_, err := s.members.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	hosts := n.listHostsToKeep(ctx)
+	_, err := n.members.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if t.AuthRequired { // Another node was first, and an operator may have removed a user since
 			return t.SetAuthRequired(true)
 		}
-		return t.RequireAuthWith(s.cfg.InitialUsers)
+		next, err := t.RequireAuthWith(n.cfg.InitialUsers)
+		next.AdmitHosts(hosts)
+		return next, err
 	})
 	if err != nil {
 		return err
 	}
-	s.process.events.Record(api.Event{
+	n.process.events.Record(api.Event{
 		Action: "user require", Target: "cluster", Detail: "--" + initialUsersFlag, Outcome: api.OutcomeOK,
 	})
 	return nil

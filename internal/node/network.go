@@ -125,6 +125,7 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		StoreFaults:      n.storeFaults,
 		Retries:          &n.retries,
 
+		ListHostsToKeep:   n.listHostsToKeep,
 		ListOpenProcesses: func(ctx context.Context) []api.Finding { return n.status.ListOpenProcesses(ctx) },
 	})
 }
@@ -132,21 +133,23 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 // openJobs creates the operator of jobs.
 func (n *instance) openJobs() {
 	n.jobs = jobs.New(jobs.Config{
-		Self:           n.id,
-		Managers:       n.members,
-		Nodes:          n.members,
-		Upgrades:       n.members,
-		RPC:            n.rpc,
-		FetchLoads:     controller.Client{Members: n.members, RPC: n.rpc}.FetchLoads,
-		Repairer:       n.keys.repairer,
-		KeyCounter:     n.keys.keyCounter,
-		Indexes:        n.keys.indexMaintainer,
-		NewRepairID:    n.randomID,
-		CheckMayOpen:   n.checkMayOpen,
-		DrainTimeout:   n.cfg.DrainTimeout,
-		MinAutoReplace: n.cfg.MinAutoReplace,
-		Now:            n.cfg.Now,
-		Log:            n.cfg.Log,
+		Self:             n.id,
+		Managers:         n.members,
+		Nodes:            n.members,
+		Upgrades:         n.members,
+		RPC:              n.rpc,
+		FetchLoads:       controller.Client{Members: n.members, RPC: n.rpc}.FetchLoads,
+		Repairer:         n.keys.repairer,
+		KeyCounter:       n.keys.keyCounter,
+		Indexes:          n.keys.indexMaintainer,
+		NewRepairID:      n.randomID,
+		ListHostsToKeep:  n.listHostsToKeep,
+		ListGatewayHosts: func(ctx context.Context) []string { return n.status.ListGatewayHosts(ctx) },
+		CheckMayOpen:     n.checkMayOpen,
+		DrainTimeout:     n.cfg.DrainTimeout,
+		MinAutoReplace:   n.cfg.MinAutoReplace,
+		Now:              n.cfg.Now,
+		Log:              n.cfg.Log,
 	})
 	n.jobs.RegisterHandlers()
 }

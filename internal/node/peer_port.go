@@ -31,6 +31,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		Log:         n.cfg.Log,
 		MaxGateways: n.cfg.MaxGateways,
 		Memory:      n.memory,
+		Admit:       n.servers.admitPeer,
 		Lineage:     func(dialer unkai.NodeID) peer.Lineage { return n.recovery.Lineage(dialer) },
 		OnMismatch:  func(m peer.Mismatch) { n.recovery.OnMismatch(m) },
 	}

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup/source"
+	"unkai/internal/base/loglimit"
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/activity"
@@ -41,6 +42,7 @@ type servers struct {
 	ports
 	sentinelDirectory *sentinel.Directory // Tracks the Sentinel master; nil without a Sentinel port
 	authenticator     *auth.Authenticator
+	refusalLog        loglimit.Limiter     // For admitPeer
 	certs             *certs.Store         // Nil if no certificates are configured
 	peerKey           []byte               // The content of the peer key file at startup
 	frontend          *frontend.Server     // Serves all client ports; nil until the store is open
@@ -229,13 +231,6 @@ func (n *instance) openAuthenticator() {
 		TrustedNetwork: n.cfg.TrustedNetwork,
 		RequireLogin:   len(n.cfg.InitialUsers) > 0,
 	})
-}
-
-// isPeerPortUnprotected reports whether any process that reaches the peer port can join as a node
-// or gateway.
-func (s *servers) isPeerPortUnprotected() bool {
-	hasNoCredentials := s.cfg.PeerKeyFile == "" && s.cfg.TLS.CA == ""
-	return s.peer != nil && (hasNoCredentials || s.cfg.TLS.AllowsPlaintext(certs.PortPeers))
 }
 
 // openAdmin starts the HTTP servers that are enabled.

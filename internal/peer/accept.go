@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
 	"syscall"
 	"time"
@@ -310,6 +311,9 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	i := newInbound(t, hc.remoteHello.self, hc.remoteHello.lane)
 	i.recordHandshake(hc)
 	i.remoteHost = remoteHost(hc)
+	i.remoteIP, _ = netip.ParseAddr(i.remoteHost) // See Config.Admit
+	_, usesTLS := hc.Conn.(*tls.Conn)
+	i.isPlaintext = !usesTLS
 	// A quiet connection uses occasional pings instead of continuous heartbeats.
 	i.quiet = i.gateway || i.remoteVersion >= pingVersion
 	t.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -250,6 +251,35 @@ func TestProbeOfNodeAtGatewayLimit(t *testing.T) {
 		}
 		if err := g.ProbeNodes(t.Context(), nodes, 0, time.Minute); err == nil {
 			t.Error("a node that remains passes the probe")
+		}
+	})
+}
+
+// Admit decides each request, so its decision also applies to an open connection.
+func TestAdmitRejectsRequestsWithoutTLS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		var isRefused atomic.Bool
+		nodeAt(t, n.addHost("b"), 2, func(c *peer.Config, p *peer.Transport) {
+			allowGateways(1)(c, p)
+			if p != nil {
+				return
+			}
+			c.Admit = func(from unkai.NodeID, isGateway bool, _ netip.Addr) error {
+				if isRefused.Load() && from == 99 && isGateway {
+					return errors.New("stranger")
+				}
+				return nil
+			}
+		})
+		g := gatewayAt(t, n.addHost("g"), 99)
+		g.SetAddr(2, "b")
+		for _, want := range []bool{false, true, false} {
+			isRefused.Store(want)
+			_, err := callSync(g, 2, peer.MsgOperations, "x", time.Second)
+			if (err != nil) != want || (want && peer.MayHaveExecuted(err)) {
+				t.Errorf("refused %v: got %v", want, err)
+			}
 		}
 	})
 }

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"errors"
+	"net/netip"
 
 	"unkai"
 )
@@ -31,9 +32,11 @@ var errStalled = errors.New("this node is not completing its requests; its disk 
 // the open requests, and then sends a final frame.
 type inbound struct {
 	framedConn
-	transport  *Transport
-	from       unkai.NodeID
-	remoteHost string
+	transport   *Transport
+	from        unkai.NodeID
+	remoteHost  string
+	remoteIP    netip.Addr
+	isPlaintext bool
 
 	// Guarded by framedConn.mu.
 	open      int      // Requests without a response
@@ -106,6 +109,9 @@ func (i *inbound) dispatchRequest(f frame) error {
 		return nil // The final frame tells the caller that the request was not executed
 	} else if err != nil && !errors.Is(err, errStalled) {
 		return err
+	}
+	if admit := i.transport.cfg.Admit; err == nil && admit != nil && i.isPlaintext && f.kind != msgProbe {
+		err = admit(i.from, i.gateway, i.remoteIP)
 	}
 	req.FromGateway = i.gateway
 	req.buf = f.keepBody(req.buf)

@@ -67,6 +67,8 @@ type Config struct {
 	NewRepairID func() (uint64, error)
 	// CheckMayOpen returns an error if the settings of a node require authentication.
 	CheckMayOpen func(ctx context.Context) error
+	// ListGatewayHosts returns the hosts of the running gateways. ListHostsToKeep omits them if they have credentials.
+	ListGatewayHosts, ListHostsToKeep func(ctx context.Context) []string
 	// DrainTimeout limits how long the clients of a drained node delay its removal.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced.

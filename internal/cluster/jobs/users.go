@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -28,9 +29,10 @@ func (o *Operator) Users(context.Context) (api.Users, error) {
 
 func describeUsers(table *topology.UserTable) api.Users {
 	out := api.Users{
-		AuthRequired: table.AuthRequired,
-		Users:        make([]api.User, 0, len(table.Users)),
-		Hashes:       map[string]string{},
+		AuthRequired:  table.AuthRequired,
+		Users:         make([]api.User, 0, len(table.Users)),
+		AdmittedHosts: table.AdmittedHosts,
+		Hashes:        map[string]string{},
 	}
 	for _, u := range table.Users {
 		user := api.User{
@@ -52,14 +54,9 @@ func describeUsers(table *topology.UserTable) api.Users {
 
 // ChangeUsers implements api.Operator. It waits until the reachable members have the change.
 func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Users, error) {
-	change, err := parseUserRequest(req)
+	change, err := o.planUserChange(ctx, req)
 	if err != nil {
-		return api.Users{}, fmt.Errorf("%w: %w", api.ErrBadRequest, err)
-	}
-	if req.Action == "open" {
-		if err := o.cfg.CheckMayOpen(ctx); err != nil {
-			return api.Users{}, err
-		}
+		return api.Users{}, err
 	}
 	top, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, err := change(t)
@@ -72,11 +69,70 @@ func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Us
 	return describeUsers(&top.UserTable), nil
 }
 
-// parseUserRequest validates req and returns the topology change that applies it. It hashes the
+// userChange derives the next topology.
+type userChange func(*topology.Topology) (topology.Topology, error)
+
+// planUserChange returns the topology change for req. The action "require" makes authentication mandatory, and "open"
+// accepts anonymous clients. Both first need the state of other nodes.
+func (o *Operator) planUserChange(ctx context.Context, req api.UserRequest) (change userChange, err error) {
+	switch req.Action {
+	case "require":
+		hosts := o.cfg.ListHostsToKeep(ctx)
+		return func(t *topology.Topology) (topology.Topology, error) {
+			next, err := t.SetAuthRequired(true)
+			next.AdmitHosts(hosts)
+			return next, err
+		}, nil
+	case "open":
+		open := func(t *topology.Topology) (topology.Topology, error) { return t.SetAuthRequired(false) }
+		return open, o.cfg.CheckMayOpen(ctx)
+	case "admit-hosts", "revoke-hosts":
+		change, err = o.parseHostsRequest(ctx, req)
+	default:
+		change, err = parseUserRequest(req)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", api.ErrBadRequest, err)
+	}
+	return change, nil
+}
+
+func (o *Operator) parseHostsRequest(ctx context.Context, req api.UserRequest) (userChange, error) {
+	var hosts []string
+	for _, text := range req.Hosts {
+		host, err := auth.NormalizeHost(text)
+		if err != nil {
+			return nil, err
+		}
+		hosts = append(hosts, host)
+	}
+	if req.Action == "revoke-hosts" {
+		return func(t *topology.Topology) (topology.Topology, error) { return revokeHosts(t, hosts) }, nil
+	}
+	if req.GatewayHosts {
+		hosts = append(hosts, o.cfg.ListGatewayHosts(ctx)...)
+	}
+	return func(t *topology.Topology) (topology.Topology, error) {
+		return t.SetAdmittedHosts(slices.Concat(t.AdmittedHosts, hosts))
+	}, nil
+}
+
+// revokeHosts fails for a host without an entry of its own, because a range may still admit it.
+func revokeHosts(t *topology.Topology, hosts []string) (topology.Topology, error) {
+	for _, host := range hosts {
+		if !slices.Contains(t.AdmittedHosts, host) {
+			const text = "%w: %s is not an entry of the admitted hosts; 'unkai user list' shows them"
+			return topology.Topology{}, fmt.Errorf(text, api.ErrConflict, host)
+		}
+	}
+	isRevoked := func(host string) bool { return slices.Contains(hosts, host) }
+	return t.SetAdmittedHosts(slices.DeleteFunc(slices.Clone(t.AdmittedHosts), isRevoked))
+}
+
+// parseUserRequest validates a request about one user, and returns the topology change that applies it. It hashes the
 // password first, so that a retry of the change does not hash it again.
-// The action "allow" replaces a user's permissions or prefixes. "require" makes authentication mandatory, and
-// "open" accepts anonymous clients.
-func parseUserRequest(req api.UserRequest) (func(*topology.Topology) (topology.Topology, error), error) {
+// The action "allow" replaces a user's permissions or prefixes.
+func parseUserRequest(req api.UserRequest) (userChange, error) {
 	u := topology.User{Name: req.Name}
 	var err error
 	if req.Action == "add" || req.Action == "allow" {
@@ -133,12 +189,9 @@ func parseUserRequest(req api.UserRequest) (func(*topology.Topology) (topology.T
 		}, nil
 	case "remove":
 		return func(t *topology.Topology) (topology.Topology, error) { return t.RemoveUser(u.Name) }, nil
-	case "require", "open":
-		return func(t *topology.Topology) (topology.Topology, error) {
-			return t.SetAuthRequired(req.Action == "require")
-		}, nil
 	}
-	return nil, fmt.Errorf("unknown action %q: must be add, allow, password, remove, require or open", req.Action)
+	const actions = "add, allow, password, remove, require, open, admit-hosts or revoke-hosts"
+	return nil, fmt.Errorf("unknown action %q: must be %s", req.Action, actions)
 }
 
 // classifyUserError returns api.ErrConflict if the cluster's state prevents the change, and api.ErrBadRequest
@@ -148,5 +201,5 @@ func classifyUserError(err error) error {
 		return err
 	}
 	return classifyError(err, topology.ErrUsersUnsupported, topology.ErrBackupPermissionUnsupported,
-		topology.ErrNoOperator, topology.ErrLastOperator)
+		topology.ErrAdmittedHostsUnsupported, topology.ErrNoOperator, topology.ErrLastOperator)
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store/datadir"
@@ -79,7 +81,9 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 				return nil, fmt.Errorf("join: %w", errors.Join(errs...))
 			}
 		}
-		switch {
+		switch i := slices.IndexFunc(errs, isRefusal); {
+		case i >= 0:
+			st.cfg.OnPhase("joining: " + errs[i].Error())
 		case st.cfg.Expect == 0:
 			errs = append(errs, seedErrors(seeds, st.cfg.Self.ID)...)
 			if len(errs) > 0 {
@@ -112,11 +116,17 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 	}
 }
 
+// isRefusal reports whether another node does not admit this one, which has no credentials.
+func isRefusal(err error) bool { return errcode.Of(err) == errcode.PermissionDenied }
+
 // joinAt exchanges addresses with one node, and sends it a join request. It returns the sealed topology.
 func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*topology.Topology, error) {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	h, err := st.heartbeats.exchangeHeartbeats(ctx, id, st.heartbeats.fullHeartbeat())
+	if isRefusal(err) { // Only a node that has a cluster refuses
+		st.bootstrap.voter.recordClusterSeen()
+	}
 	if err != nil && !errors.Is(err, rpc.ErrEmptyResponse) {
 		return nil, err
 	}

@@ -82,6 +82,10 @@ func (m *Membership) FinishUpgrade(ctx context.Context, f api.FinishUpgradeReque
 	case len(missing) > 0:
 		return u, fmt.Errorf("%w: %s", api.ErrConflict, strings.Join(missing, "\n"))
 	}
+	var hosts []string // COMPAT(0.8.0): that release has admitted the gateways of every host
+	if u.FeatureLevel < topology.UntrustedNetworkLevel && m.cfg.ListHostsToKeep != nil {
+		hosts = m.cfg.ListHostsToKeep(ctx)
+	}
 	_, err = m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		for _, id := range t.NodeIDs() {
 			if !slices.ContainsFunc(u.Nodes, func(n api.NodeRelease) bool { return n.Node == id.String() }) {
@@ -91,7 +95,9 @@ func (m *Membership) FinishUpgrade(ctx context.Context, f api.FinishUpgradeReque
 		if t.FeatureLevel() >= f.FeatureLevel {
 			return topology.Topology{}, errNoChange
 		}
-		return t.RaiseFeatureLevel(f.FeatureLevel)
+		next, err := t.RaiseFeatureLevel(f.FeatureLevel)
+		next.AdmitHosts(hosts)
+		return next, err
 	})
 	if err != nil && !errors.Is(err, errNoChange) {
 		return u, err

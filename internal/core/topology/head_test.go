@@ -12,6 +12,7 @@ func TestHeadKeepsAllKeysInOrder(t *testing.T) {
 		`"scheduled_flushes":[{"prefix":"Yg==","at":13}],"late":{"seats":14,"after":15},"late_epoch":16,"write_bounds":[{"seats":2,"epoch":9}],"removed":[17],` +
 		`"job":` + emptyJobText + `,"history":[` + emptyJobText + `],"jobs":18,"throttle":19,"auto_replace":20,"level":21,` +
 		`"namespaces":[{"prefix":"Yw==","r":1,"w":1}],"regimes":22,"cache_epoch":23,"users":[{"name":"u","can":"read"}],"users_only":true,` +
+		`"admitted_hosts":["10.0.0.7"],` +
 		`"indexes":[{"number":24,"prefix":"ZA==","field":"f"}],"index_numbers":25,` +
 		`"recovery":{"id":26,"number":27,"fenced":[28]},"data_loss":{"lost":"AQ=="}}`
 	top, err := decodeHead([]byte(text))

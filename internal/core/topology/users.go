@@ -17,6 +17,9 @@ type UserTable struct {
 	// Users are sorted by name. AuthRequired makes clients authenticate as one of them.
 	Users        []User `json:"users,omitempty"`
 	AuthRequired bool   `json:"users_only,omitempty"`
+	// AdmittedHosts are the sorted IP addresses and CIDR ranges that may run a node or gateway without credentials.
+	// It requires UntrustedNetworkLevel.
+	AdmittedHosts []string `json:"admitted_hosts,omitempty"`
 }
 
 // User is an account that clients can authenticate as.
@@ -33,6 +36,7 @@ const (
 	// MaxUsers is the maximum number of users.
 	MaxUsers = 1000
 
+	maxAdmittedHosts   = 10_000 // More than the gateways that a node accepts
 	maxUsernameLen     = 64
 	maxPasswordHashLen = 128
 	maxPrefixes        = 64   // Per user
@@ -45,6 +49,9 @@ var (
 	ErrUsersUnsupported = errors.New("the earlier release does not support authentication: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrBackupPermissionUnsupported reports that the cluster's feature level is too low for access.Backup.
 	ErrBackupPermissionUnsupported = errors.New("the earlier release does not support the backup permission: upgrade all nodes, run 'unkai upgrade finish' and try again")
+	// ErrAdmittedHostsUnsupported reports that the cluster's feature level is too low for admitted hosts.
+	ErrAdmittedHostsUnsupported = errors.New("the earlier release admits every host: " +
+		"upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNoUser reports that the user does not exist.
 	ErrNoUser = errors.New("no such user")
 	// ErrLastOperator reports that a change would leave no user who can manage users.
@@ -131,6 +138,28 @@ func (t *Topology) RequireAuthWith(users []User) (Topology, error) {
 	return next.SetAuthRequired(true)
 }
 
+// AdmitHosts adds to the AdmittedHosts of a topology that is not committed yet. It does nothing below
+// UntrustedNetworkLevel, where every host is admitted.
+func (t *Topology) AdmitHosts(hosts []string) {
+	if t.FeatureLevel() < UntrustedNetworkLevel {
+		return
+	}
+	all := slices.Concat(t.AdmittedHosts, hosts)
+	slices.Sort(all)
+	t.AdmittedHosts = slices.Compact(all)
+}
+
+// SetAdmittedHosts replaces AdmittedHosts.
+func (t *Topology) SetAdmittedHosts(hosts []string) (Topology, error) {
+	if t.FeatureLevel() < UntrustedNetworkLevel {
+		return Topology{}, fmt.Errorf("topology: %w", ErrAdmittedHostsUnsupported)
+	}
+	next := t.cloneNext()
+	next.AdmittedHosts = nil
+	next.AdmitHosts(hosts)
+	return next, next.validateUsers(next.FeatureLevel())
+}
+
 // checkOperator returns an error if all administrators would be locked out.
 func (t *UserTable) checkOperator() error {
 	canOperate := func(u User) bool { return u.Has(access.Operate) && u.PasswordHash != "" }
@@ -184,6 +213,12 @@ func (t *UserTable) validateUsers(level int) error {
 	}
 	if (len(t.Users) > 0 || t.AuthRequired) && level < UserLevel {
 		return ErrUsersUnsupported
+	}
+	if len(t.AdmittedHosts) > maxAdmittedHosts {
+		return fmt.Errorf("%d admitted hosts exceed the maximum of %d", len(t.AdmittedHosts), maxAdmittedHosts)
+	}
+	if len(t.AdmittedHosts) > 0 && level < UntrustedNetworkLevel {
+		return ErrAdmittedHostsUnsupported
 	}
 	for i := range t.Users {
 		if err := t.Users[i].validate(level); err != nil {

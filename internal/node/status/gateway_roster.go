@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -51,6 +52,8 @@ type knownGateway struct {
 	Host   string `json:"host"`
 	Listen string `json:"listen"`
 	Target string `json:"target,omitempty"` // For Prometheus
+	// IP is the address from which it connects to this node. It is empty in the rosters of 0.8.0.
+	IP string `json:"ip,omitempty"`
 	// CanProbe is false for releases before 0.8.0.
 	CanProbe bool `json:"can_probe,omitempty"`
 	// HasStopped entries remain, so that the roster of a peer that has missed the shutdown cannot bring them back.
@@ -79,7 +82,8 @@ func (r *gatewayRoster) record(id unkai.NodeID, report *api.GatewayReport, findA
 		return
 	}
 	g = &knownGateway{Host: limitText(report.Host), Listen: limitText(report.Listen), HasStopped: report.Stopping}
-	g.Target = resolveTarget(limitText(report.Process.Metrics), findAddress())
+	g.IP = findAddress()
+	g.Target = resolveTarget(limitText(report.Process.Metrics), g.IP)
 	g.CanProbe = report.Findings != nil
 	g.seenAt, g.isDirect = time.Now(), true
 	r.mu.Lock()
@@ -219,6 +223,26 @@ func (r *gatewayRoster) listTargets() []api.TargetGroup {
 
 func (s *Reporter) handleRoster(unkai.NodeID, rpc.Empty) (map[unkai.NodeID]knownGateway, error) {
 	return s.roster.export(), nil
+}
+
+// ListGatewayHosts returns the addresses from which the running gateways connect to any reachable node, except for
+// loopback. Only a gateway that a node admits gets into its roster.
+func (s *Reporter) ListGatewayHosts(ctx context.Context) (hosts []string) {
+	top := s.Members.Topology()
+	if top == nil {
+		return nil
+	}
+	ids := top.NodeIDs()
+	for _, roster := range rosterMethod.CallAll(ctx, s.RPC, ids, s.Members.IsReachable, callTimeout, rpc.Empty{}) {
+		for _, g := range roster {
+			ip, err := netip.ParseAddr(g.IP)
+			isRunning := !g.HasStopped && g.Age < lostAfter
+			if err == nil && isRunning && !ip.IsLoopback() {
+				hosts = append(hosts, ip.WithZone("").String())
+			}
+		}
+	}
+	return hosts
 }
 
 // SyncGateways merges the rosters of peers into this node's until ctx ends. After the start, it sends requests only

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -72,6 +73,8 @@ type Authenticator struct {
 	hashSlots chan struct{} // Semaphore that limits concurrent bcrypt computations
 	// compare is bcrypt.CompareHashAndPassword, except in tests.
 	compare func(hash, password []byte) error
+
+	admitted atomic.Pointer[parsedHosts]
 
 	mu       sync.Mutex
 	verified map[string]credentialDigest // The correct credentials, by username

@@ -100,6 +100,8 @@ func describeUserRequest(req api.UserRequest) api.Event {
 	var p parameters
 	p.add(req.Permissions != nil, "can", strings.Join(req.Permissions, ","))
 	p.add(req.Prefixes != nil, "prefixes", strings.Join(req.Prefixes, ","))
+	p.add(req.Hosts != nil, "hosts", strings.Join(req.Hosts, ","))
+	p.add(req.GatewayHosts, "gateways", true)
 	return p.toEvent("user "+req.Action, cmp.Or(req.Name, wholeCluster))
 }
 
