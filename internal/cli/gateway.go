@@ -49,6 +49,8 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 		"permissions of the Unix socket in octal, such as 0660; by default the umask decides")
 	addRedisFlags(f, &cfg.Redis)
 	shared.addHTTPFlags(f, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
+	f.BoolVar(&cfg.HTTPKeys, "http-keys", false,
+		"serve keys over HTTP even if --listen is a Unix socket, whose permissions do not apply there")
 	shared.addTrustFlag(f)
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")

@@ -47,6 +47,8 @@ type Config struct {
 	KeyFile string
 	// SocketMode is the octal file mode of the Unix socket. If it is empty, the umask decides.
 	SocketMode string
+	// HTTPKeys serves keys over HTTP although Listen is a Unix socket, whose permissions do not apply there.
+	HTTPKeys bool
 	// Prefix is prepended to every key. Clients do not see it.
 	Prefix string
 	// Network, if not nil, replaces the peer transport. The simulator uses it.

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -31,9 +32,23 @@ func (gw *Gateway) openAdmin() {
 			Audit:         gw.recordAudit,
 			Events:        gw.listEvents,
 		})
+		if !gw.cfg.servesKeysOverHTTP() {
+			cfg.KeysRefusal = "this gateway serves keys only on its Unix socket; start it with --http-keys to change that"
+		}
 		l := gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns)
 		gw.admin = admin.Start(l, cfg, gw.process.Fail)
 	}
+}
+
+func (c *Config) servesKeysOverHTTP() bool { return c.HTTPKeys || !isSocketPath(c.Listen) }
+
+// listKeyPorts returns the listeners that serve keys. That of a disabled port is nil.
+func (gw *Gateway) listKeyPorts() []net.Listener {
+	ports := []net.Listener{gw.clientListener, gw.redisListener}
+	if gw.cfg.servesKeysOverHTTP() {
+		ports = append(ports, gw.httpListener)
+	}
+	return ports
 }
 
 // clientServer returns the server that runs key operations, or nil until the cluster is found.
@@ -106,7 +121,7 @@ func (gw *Gateway) listFindings(s *api.Status) []api.Finding {
 	out := slices.Concat(s.ProcessFindings(), gw.clientServer().ListFindings())
 	if s.Ready {
 		out = append(out, stats.CheckLookups(gw.transport)...)
-		out = append(out, gw.cfg.CheckExposure(gw.authenticator, gw.clientListener, gw.redisListener, gw.httpListener)...)
+		out = append(out, gw.cfg.CheckExposure(gw.authenticator, gw.listKeyPorts()...)...)
 	}
 	for _, f := range gw.retries.ListPersistent() {
 		out = append(out, api.TaskFailing.New("%s", f.Describe()))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"unkai/internal/core/access"
@@ -53,6 +54,27 @@ func (s *Server) checkGrant(r *http.Request, grant *access.Grant, required acces
 		return new(s.notReadyError())
 	}
 	return &httpError{errcode.PermissionDenied, "permission denied: you may not " + describeAction(required)}
+}
+
+// keyRoutes are the routes whose responses to a GET can hold keys, values or password hashes.
+var keyRoutes = []string{"/v1/keys", "/v1/explain", "/v1/hot", "/v1/slow", "/v1/events", "/v1/users"}
+
+func mayRevealKeys(r *http.Request) bool {
+	return slices.ContainsFunc(keyRoutes, func(route string) bool { return strings.HasPrefix(r.URL.Path, route) })
+}
+
+// refuseKeys implements Config.KeysRefusal.
+func (s *Server) refuseKeys(next http.Handler) http.Handler {
+	if s.cfg.KeysRefusal == "" {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if mayRevealKeys(r) {
+			s.rejectRequest(w, r, httpError{errcode.PermissionDenied, "permission denied: " + s.cfg.KeysRefusal})
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // describeAction returns a verb for the first of the permissions.

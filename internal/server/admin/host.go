@@ -24,7 +24,8 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 		localAddr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		exempt := r.TLS != nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz"
 		onLoopback := ok && isLoopback(localAddr)
-		checked := len(s.cfg.Hosts) > 0 || onLoopback || s.mayRevealKeys(r)
+		isOpen := s.cfg.TrustedNetwork && s.cfg.Authenticator != nil && s.cfg.Authenticator.ServesAnonymousHosts()
+		checked := len(s.cfg.Hosts) > 0 || onLoopback || (isOpen && mayRevealKeys(r))
 		if checked && !exempt && !isKnownHost(hostName(r.Host), s.hostNames) {
 			s.writeError(w, httpError{
 				errcode.UnknownHost,
@@ -35,15 +36,6 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
-}
-
-// secretRoutes are the GET routes whose responses can hold keys, values or password hashes.
-var secretRoutes = []string{"/v1/keys", "/v1/explain", "/v1/hot", "/v1/slow", "/v1/events", "/v1/users"}
-
-func (s *Server) mayRevealKeys(r *http.Request) bool {
-	isOpen := s.cfg.TrustedNetwork && s.cfg.Authenticator != nil && s.cfg.Authenticator.ServesAnonymousHosts()
-	isRequested := func(route string) bool { return strings.HasPrefix(r.URL.Path, route) }
-	return isOpen && slices.ContainsFunc(secretRoutes, isRequested)
 }
 
 // loadHostNames returns the names of this machine and the configured names, in canonical form.

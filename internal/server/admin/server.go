@@ -62,6 +62,8 @@ type Config struct {
 	// Clients returns the server that runs key operations, or nil while the node is not serving. If
 	// Clients itself is nil, /v1/keys does not exist.
 	Clients func() *frontend.Server
+	// KeysRefusal, if not empty, is the reason with which every request for keys or audit events is denied.
+	KeysRefusal string
 	// Deleter returns nil while the node is not serving. If Deleter itself is nil, prefixes cannot be
 	// deleted. It requires Clients.
 	Deleter func() *bulkdelete.Deleter
@@ -106,7 +108,7 @@ type Server struct {
 func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, maxConns: MaxConns, hostNames: loadHostNames(slices.Concat(cfg.Hosts, cfg.ListenAddrs))}
 	s.http = http.Server{
-		Handler:           s.checkHost(s.routeKeys(s.addClusterHeader(s.newMux()))),
+		Handler:           s.checkHost(s.refuseKeys(s.routeKeys(s.addClusterHeader(s.newMux())))),
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       readTimeout,
 		IdleTimeout:       idleTimeout,
