@@ -56,6 +56,9 @@ func get(t *testing.T, url, hostName string) (status int, body string) {
 		t.Fatal(err)
 	}
 	req.Host = hostName
+	if password, ok := req.URL.User.Password(); ok {
+		req.SetBasicAuth(req.URL.User.Username(), password)
+	}
 	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		t.Fatal(err)

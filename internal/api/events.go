@@ -1,6 +1,9 @@
 package api
 
-import "cmp"
+import (
+	"cmp"
+	"strings"
+)
 
 // EventList is the JSON of /v1/events: recent events, newest first.
 type EventList struct {
@@ -20,6 +23,8 @@ type Event struct {
 	Action string `json:"action"`
 	// Target is the object of the action, such as a username, a key prefix, a node or a job.
 	Target string `json:"target,omitempty"`
+	// DeclaredPrefix is the start of a target that is no secret; see [Event.HideKeyPrefix].
+	DeclaredPrefix string `json:"declared_prefix,omitempty"`
 	// Detail holds the parameters of the action. It never holds a password or its hash.
 	Detail string `json:"detail,omitempty"`
 	// Node is the ID of the node that recorded the event. A gateway's own list omits it.
@@ -46,6 +51,31 @@ const (
 // IsBulkRead reports whether e describes a request that reads many keys.
 func (e *Event) IsBulkRead() bool {
 	return e.Action == ActionExportKeys || e.Action == ActionListKeys || e.Action == ActionListValues
+}
+
+// ActionDeletePrefix is the action of a prefix delete.
+const ActionDeletePrefix = "delete prefix"
+
+// HasKeyPrefix reports whether the target is a key prefix that the client has chosen. It can be a whole key.
+func (e *Event) HasKeyPrefix() bool {
+	return (e.IsBulkRead() || e.Action == ActionDeletePrefix) && e.Target != AllKeys
+}
+
+// HideKeyPrefix prepares an event for a reader who may not read its keys. It cuts a key prefix down to
+// DeclaredPrefix. After a delete, it keeps at least the part up to the first colon, which tells what is gone.
+func (e *Event) HideKeyPrefix() {
+	if !e.HasKeyPrefix() {
+		return
+	}
+	visible := e.DeclaredPrefix
+	firstPart := e.Target[:strings.IndexByte(e.Target, ':')+1]
+	if e.Action == ActionDeletePrefix && e.Outcome == OutcomeOK && len(firstPart) > len(visible) {
+		visible = firstPart
+	}
+	if visible != e.Target {
+		e.Target = visible + "…"
+		e.Error, _, _ = strings.Cut(e.Error, `"`) // An error quotes a prefix
+	}
 }
 
 // AllKeys is the target of an event that applies to the empty prefix.

@@ -152,6 +152,7 @@ func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	cfg.Log = audit.HideKeys(cfg.Log)
 	gw := newGateway(cfg)
 	if err := gw.process.Start(ctx, gw.open); err != nil {
 		return nil, err

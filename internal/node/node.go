@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/security/audit"
 	"unkai/internal/server/frontend"
 )
 
@@ -20,6 +21,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	cfg.Log = audit.HideKeys(cfg.Log)
 	n := new(Node)
 	if err := n.start(ctx, cfg); err != nil {
 		return nil, err

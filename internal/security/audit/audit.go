@@ -90,6 +90,7 @@ func (l *Log) write(e api.Event) {
 	if !ok {
 		return
 	}
+	e.HideKeyPrefix()
 	r := slog.NewRecord(time.Now(), slog.LevelInfo, logqueue.AuditMessage, 0)
 	r.Add("action", e.Action, "target", e.Target, "outcome", e.Outcome, "user", e.User, "client", e.Client)
 	for _, attr := range [][2]string{{"detail", e.Detail}, {"gateway", e.Gateway}, {"err", e.Error}} {
@@ -129,7 +130,9 @@ func (l *Log) Add(e api.Event) { l.store(e) }
 // store truncates e's long fields, sets its time, adds it to the recent events and returns it. If
 // e's class is full, the oldest event of that class is dropped.
 func (l *Log) store(e api.Event) api.Event {
-	fields := []*string{&e.Action, &e.Target, &e.Detail, &e.Outcome, &e.Error, &e.User, &e.Client, &e.Gateway}
+	fields := []*string{
+		&e.Action, &e.Target, &e.DeclaredPrefix, &e.Detail, &e.Outcome, &e.Error, &e.User, &e.Client, &e.Gateway,
+	}
 	for _, field := range fields {
 		if len(*field) > maxFieldLen {
 			*field = strings.ToValidUTF8((*field)[:maxFieldLen], "") + "…"

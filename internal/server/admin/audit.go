@@ -30,6 +30,9 @@ func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
 		}
 		event := s.describeRequest(r)
 		event.Client = r.RemoteAddr
+		if event.HasKeyPrefix() {
+			event.DeclaredPrefix = s.cfg.Authenticator.DeclaredPrefix(event.Target)
+		}
 		response := &auditWriter{ResponseWriter: w, status: http.StatusOK}
 		next(response, r.WithContext(context.WithValue(r.Context(), auditEventKey{}, &event)))
 		code := errcode.Code(w.Header().Get(api.CodeHeader))
@@ -135,6 +138,21 @@ func (s *Server) handleEvents(w http.ResponseWriter, r *http.Request) {
 		if list.AuditHidden {
 			list.Events = slices.DeleteFunc(list.Events, func(e api.Event) bool { return e.Kind == api.EventAudit })
 		}
+		for i := range list.Events {
+			if e := &list.Events[i]; !mayReadTarget(grant, e) {
+				e.HideKeyPrefix()
+			}
+		}
 		return list, err
 	})
+}
+
+// mayReadTarget requires the permission for all keys if a gateway has reported the event, because the target lacks the
+// gateway's prefix.
+func mayReadTarget(grant *access.Grant, e *api.Event) bool {
+	prefix := []byte(e.Target)
+	if e.Gateway != "" {
+		prefix = nil
+	}
+	return grant == nil || grant.AllowsKey(access.Read, prefix)
 }

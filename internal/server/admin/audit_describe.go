@@ -25,7 +25,7 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 		q, _ := parseListQuery(r) // The handler rejects an invalid query.
 		return api.NewListEvent(bytes.Join(q.Prefixes, nil), q.Values)
 	case deletePrefixRoute:
-		return api.Event{Action: "delete prefix", Target: r.URL.Query().Get("prefix")}
+		return api.Event{Action: api.ActionDeletePrefix, Target: r.URL.Query().Get("prefix")}
 	case "POST /v1/backup":
 		q := r.URL.Query()
 		return api.Event{

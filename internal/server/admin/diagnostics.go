@@ -24,7 +24,7 @@ const CPUProfileTime = 2 * time.Second
 // Another node must be able to wait for the profile.
 const _ = uint64(peer.DefaultCallTimeout - CPUProfileTime)
 
-// CollectDiagnostics returns this process's part of a bug report. It takes CPUProfileTime.
+// CollectDiagnostics returns this process's part of a bug report. It takes CPUProfileTime, and changes events.
 func CollectDiagnostics(
 	ctx context.Context, status func() api.Status, settings []api.Setting, events []api.Event,
 ) *api.Diagnostics {
@@ -38,6 +38,9 @@ func CollectDiagnostics(
 	// A bug report gets the keys of impairments from /v1/nodes instead.
 	redacted := status()
 	redacted.FaultTolerance = redactImpairments(redacted.FaultTolerance, func(key *string, _ *bool) { *key = "" })
+	for i := range events {
+		events[i].HideKeyPrefix()
+	}
 	var err error
 	d.Status, err = json.Marshal(redacted)
 	addProblem("status", err)

@@ -17,6 +17,9 @@ func (c *Conn) Audit(e api.Event, outcome string) {
 	e.Outcome = outcome
 	e.User = c.Client.Username()
 	e.Client = addr.String()
+	if e.HasKeyPrefix() {
+		e.DeclaredPrefix = c.s.cfg.Guard.DeclaredPrefix(e.Target)
+	}
 	if addr.Network() == "unix" { // The client end has no name.
 		e.Client = "unix:" + c.nc.LocalAddr().String()
 	}
