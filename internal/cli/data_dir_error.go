@@ -7,7 +7,19 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"unkai/internal/base/mounts"
+	"unkai/internal/base/setting"
 )
+
+// checkDataDirLasts returns an error if stopping the service would delete the data directory.
+func checkDataDirLasts(dataDir string) error {
+	if !mounts.Find(dataDir).IsPrivateTmp() {
+		return nil
+	}
+	return setting.Errorf("data", "systemd deletes %s whenever the service stops (PrivateTmp); "+
+		"choose a directory outside /tmp and /var/tmp, such as /var/lib/unkai", dataDir)
+}
 
 // explainDataDirError says what to change if err shows that a sandbox, such as that of a systemd
 // unit or a container, denies access to the data directory. It returns other errors unchanged.

@@ -102,7 +102,7 @@ func newServeCommand(app *app) *cobra.Command {
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
 	validate := func() (err error) {
 		cfg.InitialUsers, err = readInitialUsers(*usersFile)
-		return errors.Join(err, cfg.Validate())
+		return errors.Join(err, cfg.Validate(), checkDataDirLasts(cfg.DataDir))
 	}
 	load := func() error {
 		return shared.load(app, f, validate, &cfg.Sentinel.Listen)

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/account"
+	"unkai/internal/base/mounts"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
@@ -53,6 +54,7 @@ type localData struct {
 	cluster *clusterServices
 
 	dir          *datadir.Directory
+	mount        mounts.Mount          // Of dir
 	journal      *recovery.Journal     // The persistent state of a recovery
 	restoredFlag recovery.RestoredFlag // Detects a --restored that is left over from an earlier start
 	store        nodeStore
@@ -108,6 +110,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 		return err
 	}
 	n.id = n.data.dir.NodeID()
+	n.data.mount = mounts.Find(n.cfg.DataDir)
 	if err := n.openJournal(); err != nil {
 		return err
 	}

@@ -167,3 +167,16 @@ func (c *ClusterConfig) checkClusterSettings(top *topology.Topology) (out []api.
 }
 
 func (c *ClusterConfig) isGiven(flag string) bool { return slices.Contains(c.GivenFlags, flag) }
+
+var dataVolatile = api.NewFindingKind(api.FindingKind{
+	Code: "data_volatile", Severity: api.SeverityWarning,
+	Remedy: "stop the node, move the directory to a disk, and change --data",
+})
+
+// checkMount reports a disk store whose fsyncs persist nothing.
+func (d *localData) checkMount() []api.Finding {
+	if d.cfg.Store != StoreDisk || !d.mount.IsInMemory() {
+		return nil
+	}
+	return []api.Finding{dataVolatile.New("the data directory is on %s, so a reboot deletes it", d.mount.Type)}
+}
