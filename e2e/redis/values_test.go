@@ -68,3 +68,33 @@ func TestOversizedSetRemovesCachedValue(t *testing.T) {
 		}
 	}
 }
+
+func TestPatternsAndLongKeys(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	c, _, direct := startFlushCluster(t)
+	long := "page:" + strings.Repeat("x", 288) + ":user:7"
+	const found, missed, refused = "found", "missed", "refused"
+	for _, site := range []flushSite{direct, startFlushGateway(t, c, "--prefix", "shop:")} {
+		site.redis.Want("HELLO 2; SELECT 1; SET "+long+" v", "+OK")
+		for pattern, want := range map[string]string{
+			long: found, "*": found, "page:*": found, "*ge:xx*": found, long[:100] + "*": found,
+			long + "8": missed, "other:*": missed, "page:?": missed, "[^p]*:user:7": missed,
+			"*:user:7": refused, "page:*:user:*": refused, long[:240] + "*": refused, long[:299] + "?": refused,
+		} {
+			for _, request := range []string{"KEYS ", "SCAN 0 MATCH "} {
+				reply := site.redis.Send(request + pattern)[0]
+				got := missed
+				if strings.HasPrefix(reply, "-") {
+					got = refused
+				} else if strings.Contains(reply, "page:") {
+					got = found
+				}
+				if got != want || (pattern == long && !strings.Contains(reply, long)) {
+					t.Errorf("%s%.20s (%d bytes): got %.80s, want: %s", request, pattern, len(pattern), reply, want)
+				}
+			}
+		}
+		site.redis.Want("DEL "+long, ":1")
+	}
+}

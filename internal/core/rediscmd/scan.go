@@ -98,6 +98,53 @@ func (p Pattern) Prefix() (prefix []byte) {
 	return prefix
 }
 
+// Literal returns the only text that p matches, or false if p has a wildcard.
+func (p Pattern) Literal() ([]byte, bool) {
+	prefix := p.Prefix()
+	fixed, hasStar, _ := p.countElements()
+	return prefix, !hasStar && fixed == len(prefix)
+}
+
+// EndsWithStar reports whether p matches every continuation of a text that it matches.
+func (p Pattern) EndsWithStar() bool {
+	_, _, endsWithStar := p.countElements()
+	return endsWithStar
+}
+
+// MayMatchLonger returns false if p matches no text that begins with start and has more than n bytes.
+// n must be at least len(start).
+func (p Pattern) MayMatchLonger(start []byte, n int) bool {
+	if fixed, hasStar, _ := p.countElements(); !hasStar && fixed <= n {
+		return false
+	}
+	for _, c := range start {
+		if p[0] == '*' {
+			break
+		}
+		rest, ok := p.matchByte(c)
+		if !ok {
+			return false
+		}
+		p = rest
+	}
+	return true
+}
+
+// countElements returns the number of elements that match one byte each, and describes the stars.
+func (p Pattern) countElements() (fixed int, hasStar, endsWithStar bool) {
+	for len(p) > 0 {
+		endsWithStar = p[0] == '*'
+		if endsWithStar {
+			hasStar = true
+			p = p[1:]
+			continue
+		}
+		fixed++
+		p, _ = p.matchByte(0)
+	}
+	return fixed, hasStar, endsWithStar
+}
+
 // A match can take as many steps as the product of the two lengths. A request may take freeMatchSteps,
 // and matchStepsPerByte for each byte of the texts. A step examines one byte of the pattern.
 // A request that needs more steps fails with ErrTooManySteps.

@@ -21,7 +21,8 @@ const (
 	// ReservedPrefix starts the stored keys of every database except 0.
 	ReservedPrefix = "@redis:"
 
-	digestLen = 43 // A SHA-256 digest in base64 without padding
+	// DigestLen is the length of the end of a shortened key: a SHA-256 digest in base64 without padding.
+	DigestLen = 43
 )
 
 // Reasons why a key cannot be stored.
@@ -64,7 +65,7 @@ func EncodeUnder(outer string, db int, key []byte) ([]byte, error) {
 	if len(outer)+len(key) <= unkai.MaxKeyLen {
 		return key, nil
 	}
-	kept := unkai.MaxKeyLen - digestLen - len(outer)
+	kept := unkai.MaxKeyLen - DigestLen - len(outer)
 	if kept < len(prefixes[db]) {
 		return nil, ErrTooLong
 	}
@@ -77,7 +78,7 @@ func Shorten(key []byte) []byte {
 	if len(key) <= unkai.MaxKeyLen {
 		return key
 	}
-	const kept = unkai.MaxKeyLen - digestLen
+	const kept = unkai.MaxKeyLen - DigestLen
 	return appendDigest(key[:kept:kept], key)
 }
 
@@ -86,7 +87,7 @@ func MayBeShortened(stored []byte) bool {
 	if len(stored) != unkai.MaxKeyLen {
 		return false
 	}
-	_, err := base64.RawURLEncoding.Strict().AppendDecode(nil, stored[len(stored)-digestLen:])
+	_, err := base64.RawURLEncoding.Strict().AppendDecode(nil, stored[len(stored)-DigestLen:])
 	return err == nil
 }
 

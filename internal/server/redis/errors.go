@@ -51,7 +51,8 @@ func notApplied(err error) resp.Value {
 	switch {
 	case errors.Is(err, hashtag.ErrTooLarge):
 		return groupTooLarge
-	case errors.Is(err, errTooMuchWork), errors.Is(err, rediscmd.ErrTooManySteps): // A retry cannot succeed
+	case errors.Is(err, errTooMuchWork), errors.Is(err, rediscmd.ErrTooManySteps), errors.Is(err, errNameNotStored):
+		// A retry cannot succeed.
 		return rediscmd.Unsupported("not applied: " + err.Error())
 	}
 	return resp.Error(codeNotApplied + "ERR not applied: " + err.Error())

@@ -30,7 +30,9 @@ const (
 // authorizeScan returns the readable prefixes of the stored keys that can match a pattern.
 func (c *conn) authorizeScan(pattern rediscmd.Pattern) (prefixes [][]byte, ok bool) {
 	prefix := append([]byte(rediskey.Prefix(c.db)), pattern.Prefix()...)
-	return c.AuthorizeListing(prefix[:min(len(prefix), c.s.shared.MaxKeyLen)], false /* withValues */)
+	// A digest replaces the end of a long key, but never the prefix of its database.
+	kept := max(c.s.shared.MaxKeyLen-rediskey.DigestLen, len(rediskey.Prefix(c.db)))
+	return c.AuthorizeListing(prefix[:min(len(prefix), kept)], false /* withValues */)
 }
 
 func (c *conn) newListing(prefixes [][]byte) unkai.List {
@@ -46,9 +48,14 @@ func (c *conn) newListing(prefixes [][]byte) unkai.List {
 func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *rediscmd.Scan) ([]resp.Value, error) {
 	var matcher rediscmd.Matcher
 	for i := range keys {
-		name, ok := rediskey.Decode(c.db, keys[i].Key)
-		hasOtherType := scan.Type != "" && scan.Type != rediskey.TypeName(keys[i].Item.Flags)
-		if !ok || !matcher.Matches(scan.Pattern, name) || hasOtherType {
+		if scan.Type != "" && scan.Type != rediskey.TypeName(keys[i].Item.Flags) {
+			continue
+		}
+		name, matches, err := c.matchName(&matcher, scan.Pattern, keys[i].Key)
+		if err != nil {
+			return nil, err
+		}
+		if !matches {
 			continue
 		}
 		kept, ok := c.memory.keep(c.Conn, resp.Bulk(name))
