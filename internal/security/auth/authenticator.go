@@ -149,7 +149,8 @@ func (a *Authenticator) checkPassword(source, name, password string) (string, er
 		<-check.done
 		return hash, check.err
 	}
-	if len(a.pending) >= maxPendingChecks || !a.limiter.canAttempt(source, time.Now()) {
+	isLimited := source != unlimitedSource
+	if len(a.pending) >= maxPendingChecks || (isLimited && !a.limiter.canAttempt(source, time.Now())) {
 		a.mu.Unlock()
 		return "", ErrTooManyLogins
 	}
@@ -174,10 +175,22 @@ func (a *Authenticator) checkPassword(source, name, password string) (string, er
 			clear(a.rejected)
 		}
 		a.rejected[digest] = struct{}{}
-		a.limiter.recordFailure(source, time.Now())
+		if isLimited {
+			a.limiter.recordFailure(source, time.Now())
+		}
 	}
 	close(check.done)
 	return hash, check.err
+}
+
+// unlimitedSource is the source of the checks that the limit on failed logins does not cover. No host has this name.
+const unlimitedSource = "\x00"
+
+// MayBePassword returns false if password is certainly not that of a user. A mismatch is not a failed login, so only
+// a client that has all permissions anyway may cause a call.
+func (a *Authenticator) MayBePassword(name, password string) bool {
+	_, err := a.checkPassword(unlimitedSource, name, password)
+	return !errors.Is(err, ErrInvalidCredentials)
 }
 
 // lookupHash returns a user's password hash. For an unknown user it returns another user's, with

@@ -95,18 +95,18 @@ func hasLoginKey(args []byte) bool {
 }
 
 // looksLikeLogin reports whether the first set of a connection is a login, where authentication is
-// optional. A login of an unknown user must fail, not store the password, but it has the syntax of
-// an ordinary set. It is recognized by two of three signs: the cluster has users, the key is one that
-// clients use to log in, and the password has the form that Unkai generates.
+// optional. It is one if it has a user's password. A login with other credentials must fail and not store them,
+// but it has the syntax of an ordinary set. It is recognized by two of three signs: the cluster has users, the key
+// is one that clients use to log in, and the password has the form that Unkai generates.
 func (c *conn) looksLikeLogin(loginKey bool, user, password []byte) bool {
-	if string(user) == auth.LocalUsername || c.s.cfg.Guard.IsUser(string(user)) {
+	hasUsers := c.hasUsers()
+	isGenerated := auth.LooksGenerated(password)
+	if (hasUsers && loginKey) || (isGenerated && (hasUsers || loginKey)) {
 		return true
 	}
-	hasUsers := c.hasUsers()
-	if auth.LooksGenerated(password) {
-		return hasUsers || loginKey
-	}
-	return hasUsers && loginKey
+	guard := c.s.cfg.Guard
+	isUser := string(user) == auth.LocalUsername || guard.IsUser(string(user))
+	return isUser && guard.MayBePassword(string(user), string(password))
 }
 
 // peekLoginValue returns, without consuming it, the value of a set short enough to be a login.

@@ -55,7 +55,9 @@ func TestTextLoginOfUnknownUserIsNotStored(t *testing.T) {
 	}{
 		{true, "login", "gone secret", false},
 		{true, "any", "gone " + generated, false},
-		{true, "any", "@node secret", false},
+		{true, "any", "app " + generated, false},
+		{true, "auth", "app wrong", false},
+		{true, "event", "app logged in", true},
 		{false, "login", "gone " + generated, false},
 		{true, "greeting", "hello world", true},
 		{true, "login", "enabled", true},
@@ -85,4 +87,19 @@ func TestNoreplySetOfLoginKeyIsStored(t *testing.T) {
 	c := h.dial(t)
 	c.send("set login 0 0 8 noreply\r\nJane Doe\r\ndelete login\r\nquit\r\n")
 	c.wantThenEOF("DELETED\r\n")
+}
+
+// Such values must not count as failed logins, which would lock the application's host out.
+func TestValuesThatStartWithUsernameAreStored(t *testing.T) {
+	h, p := startAuthServer(t, nil)
+	p.setAuthRequired(false)
+	for i := range 100 {
+		c := h.dial(t)
+		value := fmt.Sprintf("app viewed page %02d", i)
+		c.send("set event 0 0 18 noreply\r\n" + value + "\r\nget event\r\nquit\r\n")
+		c.wantThenEOF("VALUE event 0 18\r\n" + value + "\r\nEND\r\n")
+	}
+	c := h.dial(t)
+	c.send("set any 0 0 8\r\napp word\r\ndelete any\r\nquit\r\n")
+	c.wantThenEOF("STORED\r\nSERVER_ERROR not applied: user app may not write this key\r\n")
 }
