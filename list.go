@@ -50,6 +50,9 @@ type Page struct {
 	// page.
 	Next uint64
 	Done bool
+	// HasUnindexed means that a query with conditions may have missed keys, because some values with its prefix are
+	// not JSON and have no index terms.
+	HasUnindexed bool
 }
 
 // Listed is one key of a Page, with its item.

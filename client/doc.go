@@ -16,6 +16,7 @@
 //   - ErrNotFound and ErrConflict are definite responses of a working cluster.
 //   - ErrNotApplied means that the call failed and had no effect.
 //   - ErrInDoubt means that a write may have taken effect, or may still do so.
+//   - ErrUnindexed means that a query may have missed keys.
 //
 // Any other error reports an invalid argument or an unsuitable value, such as a counter that is not a number.
 // The call then had no effect. If a context ends a call, the error also matches the context's error.

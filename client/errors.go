@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/clients/netclient"
 	"unkai/internal/core/hashtag"
 )
@@ -21,6 +22,10 @@ var (
 	// apply it twice.
 	ErrInDoubt = errors.New("in doubt")
 )
+
+// ErrUnindexed means that Find may have missed keys, because some values with its prefix are not JSON and have no
+// index terms. The items that it has returned are correct.
+var ErrUnindexed = errors.New(api.UnindexedWarning)
 
 // Causes of ErrNotApplied that a retry does not remove. An error that matches one of them also
 // matches ErrNotApplied, unless Dial returned it.

@@ -27,6 +27,8 @@ func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, erro
 // conditions, such as "user=joe" and "age>=18". Each field needs a secondary index. Without
 // conditions, Find returns all items with the prefix. It iterates in the same way as Keys.
 // Of a key with siblings, it returns one that matches.
+//
+// If the indexes cannot read some values with the prefix, ErrUnindexed follows the last item.
 func (c *Client) Find(ctx context.Context, prefix string, conditions ...string) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		err := c.visitKeys(ctx, prefix, unkai.List{Where: conditions, Values: true}, func(entry *unkai.Listed) bool {
@@ -47,6 +49,7 @@ func (c *Client) visitKeys(ctx context.Context, prefix string, q unkai.List, vis
 	if prefix != "" {
 		q.Prefixes = [][]byte{[]byte(prefix)}
 	}
+	var incomplete error
 	for {
 		if err := c.checkUsable(ctx); err != nil {
 			return err
@@ -63,8 +66,11 @@ func (c *Client) visitKeys(ctx context.Context, prefix string, q unkai.List, vis
 				return nil
 			}
 		}
+		if page.HasUnindexed {
+			incomplete = ErrUnindexed
+		}
 		if page.Done {
-			return nil
+			return incomplete
 		}
 		q.First = page.Next
 	}

@@ -63,7 +63,7 @@ func TestConformance(t *testing.T) {
 			"Writes": testWrites, "Counters": testCounters, "TTL": testTTL, "Limits": testLimits, "BinaryKeys": testBinaryKeys,
 			"Listing": testListing, "Find": testFind, "Update": testUpdate, "Siblings": testSiblings, "Canceled": testCanceled,
 			"Cache": testCache, "TouchDuringUpdate": testTouchDuringUpdate, "MaxTTL": testMaxTTL, "ExtremeTimes": testExtremeTimes,
-			"SwapOfSibling": testSwapOfSibling, "TouchBeforeSwap": testTouchBeforeSwap,
+			"SwapOfSibling": testSwapOfSibling, "TouchBeforeSwap": testTouchBeforeSwap, "Unindexed": testUnindexed,
 		} {
 			tg.prefix = name + "/" + testName + "/"
 			t.Run(name+"/"+testName, func(t *testing.T) { test(t, tg) })
@@ -315,6 +315,26 @@ func appendByte(current []client.Item) (item client.Item, _ error) {
 	}
 	item.Value = append(item.Value, 'x')
 	return item, nil
+}
+
+func testUnindexed(t *testing.T, tg target) {
+	ctx := t.Context()
+	for prefix, condition := range map[string]string{indexedPrefix + tg.prefix: "age=7", eventualPrefix + tg.prefix: "items=7"} {
+		must(t, tg.Set(ctx, newItem(prefix+"a:plain", `{"age":7,"items":7}`)))
+		must(t, tg.Set(ctx, newItem(prefix+"a:other", `{}`)))
+		must(t, tg.Set(ctx, newItem(prefix+"b:compressed", "\x1f\x8b\x08")))
+		find := func(prefix string) error {
+			found, err := collect(tg.Find(ctx, prefix, condition))
+			if len(found) != 1 {
+				t.Errorf("Find(%s) = %+v, %v", prefix, found, err)
+			}
+			return err
+		}
+		wantError(t, find(prefix), client.ErrUnindexed)
+		must(t, find(prefix+"a:"))
+		must(t, tg.Delete(ctx, prefix+"b:compressed"))
+		eventually(t, "no replica has the value", func() error { return find(prefix) })
+	}
 }
 
 func testSiblings(t *testing.T, tg target) {

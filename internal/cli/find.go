@@ -24,6 +24,8 @@ func newFindCommand(app *app) *cobra.Command {
 			"Each field needs a secondary index; see 'unkai index add'. For strong keys, a\n" +
 			"query sees every write acknowledged before it started, and never returns\n" +
 			"deleted or expired keys.\n\n" +
+			"If some values with PREFIX could not be indexed, the command prints the keys\n" +
+			"that it found, and exits with 1.\n\n" +
 			"The output has the same format as 'unkai keys'. --values adds the values.",
 		Example: "  unkai find session: user=joe\n  unkai find cart: 'total>=100' 'total<200' --values\n  unkai find '' city=Kyoto --json",
 		Args:    cobra.MinimumNArgs(2),

@@ -111,6 +111,7 @@ func listKeys(
 	defer release()
 	query.Set("limit", "10000")
 	var cluster *adminclient.Failover // Nil until the first page has arrived
+	var incomplete error              // Returned after the last key
 	n, start := 0, time.Now()
 	for {
 		if len(ranges) > 0 { // A cursor of the form FIRST-LAST ends the listing at the end of the range
@@ -145,9 +146,12 @@ func listKeys(
 			return err
 		}
 		n += len(p.Keys)
+		if p.Warning != "" {
+			incomplete = errors.New(p.Warning)
+		}
 		if p.Cursor == "" {
 			if len(ranges) <= 1 {
-				return nil
+				return incomplete
 			}
 			ranges = ranges[1:]
 			p.Cursor = fmt.Sprintf("%016x", ranges[0].First)

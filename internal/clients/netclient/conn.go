@@ -38,6 +38,7 @@ type request struct {
 	results []unkai.Result // For a prefix of ops
 
 	command     string // Set instead of ops, together with readReply
+	oldCommand  string // COMPAT(0.8.0): If set, it replaces command for a server below unindexedRevision
 	isExtension bool   // Only a server with the extensions may receive command
 	readReply   func(*replyReader) error
 
@@ -229,7 +230,11 @@ func (c *conn) encodeQueued(out []byte, server *serverInfo) []byte {
 			c.finishRequest(req, ErrOldServer)
 			continue
 		}
-		out = append(out, req.command...)
+		command := req.command
+		if req.oldCommand != "" && server.revision < unindexedRevision {
+			command = req.oldCommand
+		}
+		out = append(out, command...)
 		for i := range req.ops {
 			out = server.appendOp(out, &req.ops[i])
 		}

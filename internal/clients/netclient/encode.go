@@ -28,8 +28,9 @@ type serverInfo struct {
 
 // The revisions of the extensions that added a flag.
 const (
-	touchRevision = 2 // X keeps a compare-and-swap from undoing a touch
-	mergeRevision = 3 // U makes an add skip a key that was deleted since a data loss
+	touchRevision     = 2 // X keeps a compare-and-swap from undoing a touch
+	mergeRevision     = 3 // U makes an add skip a key that was deleted since a data loss
+	unindexedRevision = 4 // list reports the values that an index cannot read
 )
 
 // now estimates the cluster time. Without the extensions it can be up to a second behind.

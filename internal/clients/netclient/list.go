@@ -41,6 +41,8 @@ func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	if withValues {
 		params.Set("values", "1")
 	}
+	oldQuery := params.Encode()
+	params.Set("unindexed", "1")
 	query := params.Encode()
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -48,7 +50,9 @@ func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 		var page unkai.Page
 		n := c.view.Load().pickAnyNode(retry.tried)
 		err := n.runCommand(ctx, listLane, &request{
-			command: fmt.Sprintf("list %d\r\n%s\r\n", len(query), query), isExtension: true,
+			command:     fmt.Sprintf("list %d\r\n%s\r\n", len(query), query),
+			oldCommand:  fmt.Sprintf("list %d\r\n%s\r\n", len(oldQuery), oldQuery),
+			isExtension: true,
 			readReply: func(r *replyReader) (err error) {
 				page, err = r.readPage(withValues)
 				return err
@@ -77,6 +81,9 @@ func (r *replyReader) readPage(withValues bool) (page unkai.Page, err error) {
 		case string(line) == "END":
 			page.Done = true
 			return page, nil
+		case string(line) == "UNINDEXED" && !page.HasUnindexed:
+			page.HasUnindexed = true
+			continue
 		case len(f) == 2 && string(f[0]) == "NEXT":
 			page.Next = p.parseUint(f[1], 64)
 			if p.failed {

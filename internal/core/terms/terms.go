@@ -32,6 +32,30 @@ const prefixLen = 16
 // OverflowTerm is the term of a value that has too many scalars or is too long to parse.
 var OverflowTerm Term
 
+// unreadableKind starts the terms of unreadable values. It follows every scalarKind.
+const unreadableKind = 0xff
+
+// UnreadableTerm returns the term of a value that is not indexable. name is the key without the prefix of the index.
+// The term holds its start, so that a query finds only the values with its own prefix.
+func UnreadableTerm(name []byte) Term {
+	t := Term{unreadableKind}
+	copy(t[1:], name)
+	return t
+}
+
+// IsUnreadable reports whether t is a result of UnreadableTerm.
+func (t Term) IsUnreadable() bool { return t[0] == unreadableKind }
+
+// UnreadableRange returns the range of UnreadableTerm for the names with a prefix.
+func UnreadableRange(prefix []byte) Range {
+	first := UnreadableTerm(prefix)
+	last := first
+	for i := 1 + len(prefix); i < len(last); i++ {
+		last[i] = 0xff
+	}
+	return Range{first, last}
+}
+
 // Path is a sequence of object keys that leads to a field of a JSON value. An array on the path
 // stands for all of its elements. The empty path denotes the value itself.
 type Path []string

@@ -84,8 +84,9 @@ const (
 
 // Level 10, release 0.9.0.
 const (
-	FlushPartsLevel = 10 // A flush spares some of the keys with its prefix (FlushScope.Parts)
-	StaleCopyLevel  = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
+	UnreadableTermLevel = 10 // Indexes list the values that they cannot read, and queries report them
+	FlushPartsLevel     = 10 // A flush spares some of the keys with its prefix (FlushScope.Parts)
+	StaleCopyLevel      = 10 // Backups record stale values, and a write can store one (unkai.Op.Stale)
 )
 
 // UntrustedNetworkLevel is of release 0.9.0. From it on, clients, nodes and gateways on other hosts need credentials.

@@ -86,6 +86,18 @@ type Maintainer struct {
 type indexState struct {
 	topology.Index
 	BuiltBuckets int `json:"built"`
+	// HasUnreadable means that the built buckets include the entries of unreadable values. Earlier releases omit
+	// those entries, so the backfill is repeated once no rollback is possible.
+	HasUnreadable bool `json:"has_unreadable,omitempty"`
+	// WasBuilt means that the index serves queries during that backfill.
+	WasBuilt bool `json:"was_built,omitempty"`
+}
+
+func (x *indexState) isBuilt(buckets int) bool { return x.WasBuilt || x.BuiltBuckets == buckets }
+
+func (x *indexState) markUnbuilt() {
+	x.BuiltBuckets = 0
+	x.WasBuilt = false
 }
 
 const (
@@ -125,7 +137,7 @@ func Open(cfg Config) *Maintainer {
 	}
 	if state.Running { // A crash may have lost entries, whatever the sync policy is now
 		for i := range m.states {
-			m.states[i].BuiltBuckets = 0
+			m.states[i].markUnbuilt()
 		}
 	}
 	m.installIndexer(m.states)
@@ -229,6 +241,7 @@ func (m *Maintainer) Step(ctx context.Context) (done bool, err error) {
 	if err := m.reconcileIndexes(); err != nil {
 		return false, err
 	}
+	m.repeatOutdatedBackfills()
 	if m.corrupt.Swap(false) {
 		if err := m.resetIndexes(); err != nil {
 			m.corrupt.Store(true)
@@ -239,6 +252,23 @@ func (m *Maintainer) Step(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	return true, m.maybeCollectGarbage(ctx)
+}
+
+// repeatOutdatedBackfills starts the backfill of each index that may lack the entries of unreadable values.
+func (m *Maintainer) repeatOutdatedBackfills() {
+	top := m.Topology()
+	if top.FeatureLevel() < topology.UnreadableTermLevel {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i := range m.states {
+		if x := &m.states[i]; !x.HasUnreadable {
+			x.WasBuilt = x.isBuilt(top.Buckets)
+			x.BuiltBuckets = 0
+			x.HasUnreadable = true
+		}
+	}
 }
 
 // diffIndexes compares the local indexes with the topology. It returns the indexes to maintain and
@@ -291,7 +321,7 @@ func (m *Maintainer) reconcileIndexes() error {
 func (m *Maintainer) dropIndexes(selected, remaining []indexState) error {
 	for i := range m.states {
 		if slices.ContainsFunc(selected, func(x indexState) bool { return x.Number == m.states[i].Number }) {
-			m.states[i].BuiltBuckets = 0
+			m.states[i].markUnbuilt()
 		}
 	}
 	if err := m.saveStateLocked(true /* running */); err != nil {
@@ -345,7 +375,7 @@ func (m *Maintainer) IsBuilt(number uint32) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	i := slices.IndexFunc(m.states, func(x indexState) bool { return x.Number == number })
-	return i >= 0 && m.states[i].BuiltBuckets == m.Topology().Buckets
+	return i >= 0 && m.states[i].isBuilt(m.Topology().Buckets)
 }
 
 // Candidates iterates over index entries. A corrupt entry triggers a rebuild of all indexes.
@@ -391,6 +421,9 @@ func (m *Maintainer) Report() Report {
 	defer m.mu.Unlock()
 	out := Report{Epoch: top.Epoch, LastError: m.lastError}
 	for _, x := range m.states {
+		if x.WasBuilt {
+			x.BuiltBuckets = top.Buckets
+		}
 		out.Indexes = append(out.Indexes, Progress{
 			Number:       x.Number,
 			FractionDone: float64(x.BuiltBuckets) / float64(top.Buckets),

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"iter"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -386,7 +387,7 @@ func TestGCOfSmallIndexAvoidsFullScan(t *testing.T) {
 	f.buildIndexes()
 	const large = 4 * seekCost
 	for k := range 64 {
-		f.Accept(t, f.Nodes[0], fmt.Sprint("blob", k), strings.Repeat("x", large/16), 1<<20)
+		f.Accept(t, f.Nodes[0], fmt.Sprint("blob", k), strconv.Quote(strings.Repeat("x", large/16)), 1<<20)
 	}
 	f.Accept(t, f.Nodes[0], "k", `{"user":"joe"}`, 1<<20)
 	f.Accept(t, f.Nodes[0], "k", `{"user":"ann"}`, 1<<30)

@@ -46,12 +46,9 @@ func (s indexSet) unreadableCounter(number uint32) *atomic.Int64 {
 // countUnreadable counts a new value that the indexes of its key cannot read. found are its terms.
 // It reports whether the value is unreadable. terms.OverflowTerm marks a value that is too large to index.
 func (s indexSet) countUnreadable(e *store.Entry, found []store.Term) bool {
-	if e.Record.Kind() != store.KindItem {
-		return false
-	}
-	// A term proves that the value, or a sibling, is indexable. So most values are parsed only once.
-	parsed := slices.ContainsFunc(found, func(t store.Term) bool { return t.Value != terms.OverflowTerm })
-	if parsed || terms.IsIndexable(e.Record.Item.Value) {
+	isMarked := slices.ContainsFunc(found, func(t store.Term) bool { return terms.Term(t.Value).IsUnreadable() })
+	isUnparsed := slices.ContainsFunc(found, func(t store.Term) bool { return t.Value == terms.OverflowTerm })
+	if !isMarked && (!isUnparsed || terms.IsIndexable(e.Record.Item.Value)) {
 		return false
 	}
 	for i := range s {
@@ -67,7 +64,7 @@ func (s indexSet) countUnreadable(e *store.Entry, found []store.Term) bool {
 func (s indexSet) appendTerms(dst []store.Term, e store.Entry) []store.Term {
 	for i := range s {
 		if x := &s[i]; bytes.HasPrefix(e.Key, x.prefix) {
-			dst = x.appendRecord(dst, &e.Record)
+			dst = x.appendRecord(dst, e.Key, &e.Record)
 		}
 	}
 	return dst
@@ -89,7 +86,7 @@ func (s indexSet) coversKey(key []byte) bool {
 }
 
 // appendRecord appends the terms of r.
-func (x *index) appendRecord(dst []store.Term, r *store.Record) []store.Term {
+func (x *index) appendRecord(dst []store.Term, key []byte, r *store.Record) []store.Term {
 	switch {
 	case len(r.CausalMeta) > 0:
 		state, err := store.DecodeCausal(r)
@@ -97,18 +94,22 @@ func (x *index) appendRecord(dst []store.Term, r *store.Record) []store.Term {
 			return append(dst, store.Term{Index: x.number, Value: terms.OverflowTerm})
 		}
 		for _, it := range state.Siblings(nil, causal.Flush{}) {
-			dst = x.appendValue(dst, it.Value)
+			dst = x.appendValue(dst, key, it.Value)
 		}
 		return dst
 	case r.Tombstone || r.Ballot == 0:
 		return dst
 	}
-	return x.appendValue(dst, r.Item.Value)
+	return x.appendValue(dst, key, r.Item.Value)
 }
 
-func (x *index) appendValue(dst []store.Term, value []byte) []store.Term {
+func (x *index) appendValue(dst []store.Term, key, value []byte) []store.Term {
 	var buf [4]terms.Term
-	for _, v := range x.path.AppendTerms(buf[:0], value) {
+	found := x.path.AppendTerms(buf[:0], value)
+	if len(found) == 0 && !terms.IsIndexable(value) {
+		found = append(found, terms.UnreadableTerm(key[len(x.prefix):]))
+	}
+	for _, v := range found {
 		dst = append(dst, store.Term{Index: x.number, Value: v})
 	}
 	return dst

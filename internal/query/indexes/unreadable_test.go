@@ -1,6 +1,7 @@
 package indexes_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -37,5 +38,32 @@ func TestUnreadableValuesAreCounted(t *testing.T) {
 		if total, index := f.maintainer.UnreadableValues(), f.maintainer.Report().Indexes[0].Unreadable; total != want || index != want {
 			t.Fatalf("after value %d: %d in total and %d for the index, want %d", i, total, index, want)
 		}
+	}
+}
+
+// An index that an earlier release has built lacks the entries of unreadable values.
+func TestIndexGainsUnreadableEntriesAfterUpgrade(t *testing.T) {
+	f := newFixture(t)
+	f.Accept(t, f.Nodes[0], "k", "not JSON", 1<<20)
+	f.changeTopology(addUserIndex)
+	top := f.Topology.Load()
+	number := top.Indexes[0].Number
+	saved, err := json.Marshal(top.Indexes[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.file = fmt.Appendf(nil, `{"indexes":[%s,"built":%d}]}`, saved[:len(saved)-1], top.Buckets)
+	f.openMaintainer(false /* relaxedSync */)
+	for done := false; !done; {
+		if !f.maintainer.IsBuilt(number) {
+			t.Fatal("the index has stopped serving queries")
+		}
+		done, err = f.maintainer.Step(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n := f.countEntries(number); n != 1 {
+		t.Errorf("the index has %d entries, want 1", n)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
@@ -65,13 +66,17 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 	}
 	top := l.View()
 	h, read, err := l.collectHashes(&q)
+	hasUnreadable := false
+	if err == nil && top.FeatureLevel() >= topology.UnreadableTermLevel {
+		hasUnreadable, err = l.hasUnreadable(&q)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read an index: %w", err)
 	}
 	if !l.hasBuiltIndexes(&q) { // An index was dropped during the scan
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}
-	resp := queryResponse{epoch: top.Epoch, covered: h.covered, tooMany: h.tooMany}
+	resp := queryResponse{epoch: top.Epoch, covered: h.covered, tooMany: h.tooMany, hasUnreadable: hasUnreadable}
 	if !h.tooMany {
 		lookup := keyLookup{queryRequest: &q, queryResponse: &resp}
 		if err := l.lookUpKeys(&lookup, h.hashes); err != nil {

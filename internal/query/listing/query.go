@@ -31,7 +31,8 @@ const (
 // listing uses a queryPager without conditions to find a rare prefix (sparse.go).
 type queryPager struct {
 	pager
-	where []terms.Condition
+	where         []terms.Condition
+	hasUnreadable bool // See unkai.Page.HasUnindexed
 }
 
 func (f *queryPager) buildPage(ctx context.Context) (unkai.Page, error) {
@@ -48,7 +49,7 @@ func (f *queryPager) buildPage(ctx context.Context) (unkai.Page, error) {
 			next = 0
 		}
 	}
-	return unkai.Page{Keys: f.out, Next: next, Done: next == 0}, nil
+	return unkai.Page{Keys: f.out, Next: next, Done: next == 0, HasUnindexed: f.hasUnreadable}, nil
 }
 
 // fillPage adds matching keys until the page is full or pageTimeout elapses. It returns the hash at
@@ -69,6 +70,7 @@ func (f *queryPager) fillPage(ctx context.Context) (next uint64, err error) {
 		if err != nil {
 			return 0, err
 		}
+		f.hasUnreadable = f.hasUnreadable || found.hasUnreadable
 		if found.tooMany {
 			f.broadQueries.markBroad(cacheKey)
 			continue
@@ -249,6 +251,10 @@ func (f *queryPager) addIfMatches(listed *unkai.Listed) {
 		c := &f.where[i]
 		siblingMatches := func(it unkai.Item) bool { return c.Matches(it.Value) }
 		if !c.Matches(listed.Item.Value) && !slices.ContainsFunc(listed.Siblings, siblingMatches) {
+			// A full scan asks no index, and an index does not parse a long value.
+			isUnreadable := func(it unkai.Item) bool { return !terms.IsIndexable(it.Value) }
+			f.hasUnreadable = f.hasUnreadable || isUnreadable(listed.Item) ||
+				slices.ContainsFunc(listed.Siblings, isUnreadable)
 			return
 		}
 	}

@@ -28,6 +28,8 @@ type candidateSet struct {
 	keys    []candidate // Sorted, without duplicates
 	covered uint64      // keys is complete up to this hash
 	tooMany bool        // The query is too broad for the index
+	// hasUnreadable means that the query covers a value that its indexes cannot read.
+	hasUnreadable bool
 }
 
 var errTopologyMismatch = errors.New("the nodes do not agree on the topology yet")
@@ -93,6 +95,7 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 		}
 		v.recordResponse(resp.from, &resp.queryResponse)
 		out.tooMany = out.tooMany || resp.tooMany
+		out.hasUnreadable = out.hasUnreadable || resp.hasUnreadable
 		out.covered = min(out.covered, resp.covered)
 		out.keys = append(out.keys, resp.keys...)
 	}

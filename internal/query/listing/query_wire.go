@@ -24,7 +24,7 @@ import (
 //
 // The response, after the status, which is StatusUnknown while an index is being built:
 //
-//	4 topology epoch   8 last hash covered   1 too many candidates
+//	4 topology epoch   8 last hash covered   1 flags
 //	list of excluded buckets, 2 each
 //	list of keys: 8 hash, varint record size, key
 
@@ -96,17 +96,24 @@ type candidate struct {
 }
 
 type queryResponse struct {
-	epoch    unkai.Epoch
-	covered  uint64         // keys is complete up to this hash
-	tooMany  bool           // The query is too broad for the index, and keys is empty
-	excluded []unkai.Bucket // Buckets with corrupt data, which other replicas must cover; sorted
-	keys     []candidate
+	epoch         unkai.Epoch
+	covered       uint64         // keys is complete up to this hash
+	tooMany       bool           // The query is too broad for the index, and keys is empty
+	hasUnreadable bool           // The node stores a value that the query covers and its indexes cannot read
+	excluded      []unkai.Bucket // Buckets with corrupt data, which other replicas must cover; sorted
+	keys          []candidate
 }
+
+// The flags of a queryResponse.
+const (
+	flagTooMany    = 1 << iota
+	flagUnreadable // From topology.UnreadableTermLevel
+)
 
 func (resp *queryResponse) appendTo(b []byte) []byte {
 	b = wire.AppendU64(wire.AppendU32(b, uint32(resp.epoch)), resp.covered)
-	tooMany := wire.FlagIf(resp.tooMany, 1)
-	b = wire.AppendU32(append(b, tooMany), uint32(len(resp.excluded)))
+	flags := wire.FlagIf(resp.tooMany, flagTooMany) | wire.FlagIf(resp.hasUnreadable, flagUnreadable)
+	b = wire.AppendU32(append(b, flags), uint32(len(resp.excluded)))
 	for _, l := range resp.excluded {
 		b = wire.AppendU16(b, uint16(l))
 	}
@@ -128,7 +135,10 @@ func readQueryResponse(reply []byte) (resp queryResponse, err error) {
 	default:
 		return resp, fmt.Errorf("state %d: %w", state, wire.ErrMalformed)
 	}
-	resp.epoch, resp.covered, resp.tooMany = unkai.Epoch(in.U32()), in.U64(), in.U8() != 0
+	resp.epoch, resp.covered = unkai.Epoch(in.U32()), in.U64()
+	flags := in.U8()
+	resp.tooMany = flags&flagTooMany != 0
+	resp.hasUnreadable = flags&flagUnreadable != 0
 	resp.excluded = make([]unkai.Bucket, in.ListLen(2, 1<<16))
 	for i := range resp.excluded {
 		resp.excluded[i] = unkai.Bucket(in.U16())

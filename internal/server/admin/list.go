@@ -63,7 +63,11 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 		keys, cursor := cutPage(&p, q.start, q.Limit)
-		response = newKeyPage(keys, cursor, q.Values, clients.Now())
+		page := newKeyPage(keys, cursor, q.Values, clients.Now())
+		if p.HasUnindexed {
+			page.Warning = api.UnindexedWarning
+		}
+		response = page
 	}
 	body, err := json.Marshal(response)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 // docs/reference/PROTOCOL.md lists what changes.
 
 // extensionsRevision increases when the extensions gain a feature that clients must detect.
-const extensionsRevision = 3
+const extensionsRevision = 4
 
 // parseExtensions returns a deferred command, so that earlier requests are not affected.
 func (c *conn) parseExtensions(rest []byte) func() {

@@ -16,7 +16,7 @@ func dialExtended(t *testing.T, s *testServer) *client {
 	t.Helper()
 	c := s.dial(t)
 	c.send("extensions on\r\n")
-	c.want("OK @1700000000000 0 3 0\r\n")
+	c.want("OK @1700000000000 0 4 0\r\n")
 	return c
 }
 
@@ -98,8 +98,8 @@ func FuzzListQuery(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if q, prefix, err := parseListQuery(text); err == nil && (q.Limit < 0 || len(prefix) > unkai.MaxKeyLen) {
-			t.Errorf("accepted limit %d and a prefix of %d bytes", q.Limit, len(prefix))
+		if q, err := parseListQuery(text); err == nil && (q.Limit < 0 || len(q.prefix) > unkai.MaxKeyLen) {
+			t.Errorf("accepted limit %d and a prefix of %d bytes", q.Limit, len(q.prefix))
 		}
 	})
 }

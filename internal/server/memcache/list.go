@@ -40,7 +40,7 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 		return nil, false
 	}
 	c.Consume(lineLen + int(length) + 2)
-	q, prefix, err := parseListQuery(string(block))
+	q, err := parseListQuery(string(block))
 	switch {
 	case !terminated:
 		c.rejectAndClose(badChunk)
@@ -49,16 +49,23 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 	case c.s.cfg.Lister == nil:
 		c.addLineReply("ERROR")
 	default:
-		return func() { c.handleList(&q, prefix) }, true
+		return func() { c.handleList(&q) }, true
 	}
 	return nil, true
 }
 
+// listQuery is the request of a list command.
+type listQuery struct {
+	unkai.List
+	prefix           []byte
+	reportsUnindexed bool // The client understands the line UNINDEXED
+}
+
 // parseListQuery parses the data block of the list command, which is a URL query string.
-func parseListQuery(text string) (q unkai.List, prefix []byte, err error) {
+func parseListQuery(text string) (q listQuery, err error) {
 	params, err := url.ParseQuery(text)
 	if err != nil {
-		return q, nil, err
+		return q, err
 	}
 	for name, values := range params {
 		n, ok := parseUint([]byte(values[0]))
@@ -67,8 +74,8 @@ func parseListQuery(text string) (q unkai.List, prefix []byte, err error) {
 			q.Where = values
 			continue
 		case "prefix":
-			prefix = []byte(values[0])
-			ok = len(prefix) <= unkai.MaxKeyLen
+			q.prefix = []byte(values[0])
+			ok = len(q.prefix) <= unkai.MaxKeyLen
 		case "cursor":
 			q.First = n
 		case "limit":
@@ -76,25 +83,28 @@ func parseListQuery(text string) (q unkai.List, prefix []byte, err error) {
 		case "values":
 			q.Values = n == 1
 			ok = ok && n <= 1
+		case "unindexed":
+			q.reportsUnindexed = n == 1
+			ok = ok && n <= 1
 		default:
-			return q, nil, fmt.Errorf("unknown parameter %.40q: use prefix, where, cursor, limit or values", name)
+			return q, fmt.Errorf("unknown parameter %.40q: use prefix, where, cursor, limit, values or unindexed", name)
 		}
 		if !ok || len(values) > 1 {
-			return q, nil, fmt.Errorf("invalid or repeated parameter %s", name)
+			return q, fmt.Errorf("invalid or repeated parameter %s", name)
 		}
 	}
-	return q, prefix, nil
+	return q, nil
 }
 
 // handleList replies with one page of the keys that the client may read.
-func (c *conn) handleList(q *unkai.List, prefix []byte) {
+func (c *conn) handleList(q *listQuery) {
 	var ok bool
-	q.Prefixes, ok = c.AuthorizeListing(prefix, q.Values)
+	q.Prefixes, ok = c.AuthorizeListing(q.prefix, q.Values)
 	if !ok {
 		c.appendLine("CLIENT_ERROR " + c.DeniedResult("read these keys").Err.Error())
 		return
 	}
-	page, err := c.s.cfg.Lister.ListPage(context.Background(), q)
+	page, err := c.s.cfg.Lister.ListPage(context.Background(), &q.List)
 	if errors.Is(err, unkai.ErrQuestion) {
 		c.appendLine("CLIENT_ERROR " + oneLine(err.Error()))
 		return
@@ -127,6 +137,9 @@ func (c *conn) handleList(q *unkai.List, prefix []byte) {
 		if !c.FlushValues() || !c.FlushIfFull() {
 			return
 		}
+	}
+	if page.HasUnindexed && q.reportsUnindexed {
+		c.appendLine("UNINDEXED")
 	}
 	if page.Done {
 		c.appendLine("END")
