@@ -263,6 +263,7 @@ func (n *instance) openAdmin() {
 			Authenticator: s.authenticator,
 			OpenPeerPort:  s.isPeerPortUnprotected(),
 			RecordBackup:  n.status.RecordBackup,
+			SyncTopology:  n.members.SyncTopology,
 			ListenAddrs:   nodeAddrs,
 		})
 		l := s.certs.WrapListener(s.http, certs.PortHTTP, admin.MaxConns)

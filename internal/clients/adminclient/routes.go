@@ -273,3 +273,14 @@ func (c Client) RecordBackup(ctx context.Context) error {
 	_, _, err := post[struct{}](ctx, c, "/v1/backup/completed", struct{}{})
 	return err
 }
+
+// SyncSettings returns once the node has every committed change of the settings. That needs a majority of the
+// managers. isSupported is false for a node of release 0.8.0 or earlier.
+func (c Client) SyncSettings(ctx context.Context) (isSupported bool, err error) {
+	r, err := c.fetch(ctx, http.MethodGet, "/v1/backup/sync", nil)
+	if err != nil || r.Status == http.StatusNotFound {
+		return false, err
+	}
+	_, _, err = decodeResponse[struct{}](c.Address, r)
+	return true, err
+}

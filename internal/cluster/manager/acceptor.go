@@ -44,6 +44,9 @@ type response struct {
 	State           paxos.State `json:"state"`
 	Update          *update     `json:"news,omitempty"`
 	NeedsUpdateFrom *version    `json:"lacks,omitempty"`
+	// HasVoted reports to a fetch that the receiver has accepted a successor of the caller's topology. Releases before
+	// 0.9.0 omit it.
+	HasVoted bool `json:"has_voted,omitempty"`
 	// Forwarded reports that the receiver forwards the update to ForwardTo. Releases before 0.2.0's
 	// commit 2b6d454 do not.
 	Forwarded bool   `json:"passes,omitempty"`
@@ -81,6 +84,7 @@ func (m *Manager) handleRequest(req request) (resp response) {
 		case actionFetch:
 			m.mu.Lock()
 			resp.Update, err = m.updateFor(req.KnownVersion)
+			resp.HasVoted = m.state.ForEpoch(req.KnownVersion.Epoch+1).Accepted != paxos.Ballot{}
 			m.mu.Unlock()
 		default:
 			err = fmt.Errorf("unknown request %q", req.Action)

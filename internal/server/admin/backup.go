@@ -21,6 +21,7 @@ const (
 	backupRouteList = `
 /v1/backup     POST: one part of a backup, in the format of unkai backup
 /v1/backup/completed  POST: record a completed backup for the metrics
+/v1/backup/sync  wait until this node has the current settings
 `
 	// maxBackupRequestBytes limits the request body, which the node holds in memory. An update sends a few hundred
 	// KiB of fingerprints. Releases up to 0.7.0 send digests, which grow with the number of keys.
@@ -28,6 +29,8 @@ const (
 	// backupStallTimeout is how long a backup transfer may make no progress.
 	// It frees the connection of a client that has stopped, without limiting the duration of a backup.
 	backupStallTimeout = time.Minute
+	// backupSyncTimeout is short, because the client then tries another node.
+	backupSyncTimeout = 3 * time.Second
 )
 
 // handleBackup serves POST /v1/backup. 'unkai backup' divides the keys into parts, and sends one such
@@ -61,6 +64,13 @@ func (s *Server) handleBackup(w http.ResponseWriter, r *http.Request) {
 // parts.
 func (s *Server) handleBackupCompleted(w http.ResponseWriter, r *http.Request) {
 	s.handleJSON(w, r, &struct{}{}, func() (any, error) { return struct{}{}, s.cfg.RecordBackup(r.Context()) })
+}
+
+// handleBackupSync lets a backup read current settings from the other routes, which return the node's own copy.
+func (s *Server) handleBackupSync(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), backupSyncTimeout)
+	defer cancel()
+	s.respondJSON(w, func() (any, error) { return struct{}{}, s.cfg.SyncTopology(ctx) })
 }
 
 // streamWriter extends the write deadline and flushes on each write, so a response can take

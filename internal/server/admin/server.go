@@ -72,6 +72,8 @@ type Config struct {
 	Backup func() BackupSource
 	// RecordBackup records that a backup of all keys has completed. It is required if Backup is set.
 	RecordBackup func(context.Context) error
+	// SyncTopology gives the node every committed change of the topology. It is required if Backup is set.
+	SyncTopology func(context.Context) error
 	// Authenticator checks credentials and permissions. If it is nil, every request is allowed.
 	Authenticator *auth.Authenticator
 	// Audit, if set, is called once for each administrative change and bulk read, whatever its outcome.
@@ -231,6 +233,7 @@ func (s *Server) newMux() http.Handler {
 		routeList += backupRouteList
 		handle("POST /v1/backup", access.Backup, defaultTimeout, s.handleBackup)
 		handle("POST /v1/backup/completed", access.Backup, defaultTimeout, s.handleBackupCompleted)
+		handle("GET /v1/backup/sync", access.Backup, changeTimeout, s.handleBackupSync)
 	}
 	handle("GET /{$}", noPermission, defaultTimeout, s.newIndexHandler(routeList))
 	handle("GET /healthz",
