@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -12,6 +13,22 @@ import (
 // ErrKeysMoved means that a run with Gaps was not committed. A Gap keeps the earlier keys of its own hashes, which
 // do not include the keys that have moved there.
 var ErrKeysMoved = errors.New("--hash-tags has changed since the last backup, so an incomplete one cannot replace it")
+
+// refreshSettings makes the settings as fresh as the keys. It fails if keys may have moved between parts meanwhile.
+func (u *Updater) refreshSettings(ctx context.Context) error {
+	if u.ReadSettings == nil {
+		return nil
+	}
+	fresh, err := u.ReadSettings(ctx)
+	if err != nil {
+		return err
+	}
+	if !fresh.HasSameLayout(u.Settings) {
+		return errors.New("--hash-tags of a namespace has changed during the run")
+	}
+	u.Settings = fresh
+	return nil
+}
 
 // finishRun commits the staged files, or discards them if the backup would lose keys that it must keep.
 func (u *Updater) finishRun() error {
@@ -62,7 +79,7 @@ func (u *Updater) describeRun(m *Manifest) {
 	m.StartedAt = u.startedAt
 	m.EndedAt = 0
 	m.Settings = u.Settings
-	m.LacksSettings = u.LacksSettings
+	m.LacksSettings = !u.Settings.IsWhole()
 }
 
 // clearStaged saves the manifest without a run in progress, and deletes the files that it no longer lists.

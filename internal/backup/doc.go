@@ -25,7 +25,8 @@
 //     hashes that differ as a change file (changeWriter). If the files cannot be read that way, or the part has
 //     Gaps, download the full part instead (rewrite.go).
 //  3. Merge a part's files if a change replaces a stored key, or if the change files are too many or too large.
-//  4. Commit: replace the manifest's files with the staged ones of steps 2 and 3, all at once (commit.go). Unless a
+//  4. Read the settings again, so that they are as fresh as the keys.
+//  5. Commit: replace the manifest's files with the staged ones of steps 2 and 3, all at once (commit.go). Unless a
 //     part has Gaps, mark the manifest complete and delete the files that it does not list.
 //
 // # Invariants

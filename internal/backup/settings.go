@@ -21,6 +21,8 @@ type Settings struct {
 	Users        []User      `json:"users,omitempty"`
 	AuthRequired bool        `json:"auth_required"`
 
+	// MayBeOutdated reports that no majority of the managers has confirmed these settings.
+	MayBeOutdated bool `json:"may_be_outdated,omitempty"`
 	// ManifestLost reports that the manifest was unreadable. Only AuthRequired is known then.
 	ManifestLost bool `json:"lost,omitempty"`
 }
@@ -74,6 +76,11 @@ func (s *Settings) UsersWithoutHash() (names []string) {
 		}
 	}
 	return names
+}
+
+// IsWhole reports whether the settings are current, and have all password hashes. It is true for nil.
+func (s *Settings) IsWhole() bool {
+	return s == nil || (!s.MayBeOutdated && len(s.UsersWithoutHash()) == 0)
 }
 
 func (s *Settings) authRequired() bool { return s != nil && s.AuthRequired }

@@ -17,11 +17,12 @@ import (
 // Updater creates or updates a backup directory.
 type Updater struct {
 	*Source
-	Dir      *Directory
-	Prefix   []byte
+	Dir    *Directory
+	Prefix []byte
+	// Settings must have been read before the run.
 	Settings *Settings
-	// LacksSettings means that Settings is incomplete or may be outdated.
-	LacksSettings bool
+	// ReadSettings, if set, replaces Settings after the last key was read.
+	ReadSettings func(context.Context) (*Settings, error)
 	// RefusesDrop makes a run fail with a *DropError instead of committing a large drop in keys. It protects a
 	// directory whose earlier state no snapshot holds.
 	RefusesDrop bool
@@ -93,6 +94,9 @@ func (u *Updater) Update(ctx context.Context) error {
 		return err
 	}
 	if err := errors.Join(u.updateParts(ctx), u.saveCheckpoint()); err != nil {
+		return err
+	}
+	if err := u.refreshSettings(ctx); err != nil {
 		return err
 	}
 	return u.finishRun()

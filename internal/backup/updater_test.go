@@ -62,7 +62,7 @@ func TestManifestRecordsRuns(t *testing.T) {
 		path := f.write(t)
 		for i, response := range []string{"error", "error", "", "error"} {
 			time.Sleep(time.Second)
-			u := &Updater{Source: newScriptedSource(response), LacksSettings: i == 2}
+			u := &Updater{Source: newScriptedSource(response), Settings: &Settings{MayBeOutdated: i == 2}}
 			u.WithCAS = i == 1
 			err := update(t, u, path)
 			isCommitted := response == ""

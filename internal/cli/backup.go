@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"reflect"
 	"regexp"
 	"time"
 
@@ -18,7 +19,6 @@ import (
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
-	"unkai/internal/tools/restore"
 
 	"github.com/spf13/cobra"
 )
@@ -170,25 +170,18 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	}
 	// COMPAT(0.8.0): it must be able to restore the backup after a rollback.
 	from.WithStale = from.FeatureLevel >= topology.StaleCopyLevel
-	settings, isCurrent, err := restore.ReadClusterSettings(ctx, b.client, from.Nodes)
+	settings, err := readSettings(ctx, b.client, from)
 	if err != nil {
-		return fmt.Errorf("read the cluster's settings: %w", err)
-	}
-	var settingsErr error
-	if !isCurrent {
-		settingsErr = errors.New("the backup is incomplete: only a stalled node returned the settings, which may be outdated\n" +
-			"repeat the backup at another node")
+		return err
 	}
 	if b.path == "-" {
 		err = writeStream(ctx, app, b, from, settings)
 	} else {
-		// checkHashes fails if the settings lack the password hash of a user.
-		hasAllSettings := checkHashes(settings) == nil && settingsErr == nil
-		err = writeDirectory(ctx, app, b, from, settings, hasAllSettings)
+		settings, err = writeDirectory(ctx, app, b, from, settings)
 	}
 	switch {
 	case err == nil:
-		err = errors.Join(checkGaps("backup", from), checkHashes(settings), settingsErr)
+		err = errors.Join(checkGaps("backup", from), checkSettings(settings))
 		if err == nil && b.prefix == "" {
 			recordBackup(ctx, app, b.client, from.Nodes)
 		}
@@ -232,14 +225,25 @@ func writeStream(
 		return err
 	}
 	app.printErr("%s in total\n", humanize.Plural(from.StreamedKeys(), "key"))
+	fresh, err := rereadSettings(ctx, b.client, from, settings)
+	if err != nil || settings.MayBeOutdated {
+		return err
+	}
+	if fresh.MayBeOutdated {
+		return checkSettings(fresh)
+	}
+	fresh.Throttle, fresh.AutoReplace = settings.Throttle, settings.AutoReplace // They affect neither keys nor logins
+	if !reflect.DeepEqual(fresh, settings) {
+		return errors.New("the stream starts with settings that have changed since: repeat the backup")
+	}
 	return nil
 }
 
-// writeDirectory updates a backup directory or, with --keep, a [backup.Series], and prints a summary.
+// writeDirectory updates a backup directory or, with --keep, a [backup.Series], and prints a summary. It
+// returns the settings that it has saved.
 func writeDirectory(
 	ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings,
-	hasAllSettings bool,
-) (err error) {
+) (_ *backup.Settings, err error) {
 	var series *backup.Series
 	var to *backup.Directory
 	if b.keep == 0 {
@@ -247,37 +251,39 @@ func writeDirectory(
 	} else {
 		series, err = backup.OpenSeries(b.path)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		defer func() { err = errors.Join(err, series.Close()) }()
 		to, err = series.OpenCurrent(from.Cluster)
 	}
 	if errors.Is(err, backup.ErrTooManyHolds) {
-		return fmt.Errorf("no backup was taken, because %w\n"+
+		return nil, fmt.Errorf("no backup was taken, because %w\n"+
 			"run 'unkai backup %s --list', and pass those that you do not need to --release", err, b.path)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
 	var savedKeys int64
 	if series != nil {
 		if savedKeys, err = series.CountSavedKeys(to); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	run := &backup.Updater{
-		RefusesDrop:   savedKeys == 0 && !b.allowShrink, // Otherwise a snapshot is held
-		Source:        from,
-		Dir:           to,
-		Prefix:        []byte(b.prefix),
-		Workers:       from.Concurrency(),
-		Settings:      settings,
-		LacksSettings: !hasAllSettings,
+		RefusesDrop: savedKeys == 0 && !b.allowShrink, // Otherwise a snapshot is held
+		Source:      from,
+		Dir:         to,
+		Prefix:      []byte(b.prefix),
+		Workers:     from.Concurrency(),
+		Settings:    settings,
+		ReadSettings: func(ctx context.Context) (*backup.Settings, error) {
+			return rereadSettings(ctx, b.client, from, settings)
+		},
 	}
 	summary, err := updateDirectory(ctx, app, run)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	// A run that saved no snapshot may already have removed keys from the directory.
 	summary.PreviousKeys = cmp.Or(savedKeys, summary.PreviousKeys)
@@ -288,11 +294,12 @@ func writeDirectory(
 	if series != nil {
 		err = errors.Join(err, findSharedDamage(ctx, app, b.path, summary))
 	}
-	printErr := app.printResult(b.json, summary, formatBackupSummary(summary)+b.scope+formatClusterSettings(settings))
+	text := formatBackupSummary(summary) + b.scope + formatClusterSettings(run.Settings)
+	printErr := app.printResult(b.json, summary, text)
 	if summary.LostMostKeys {
 		warnAboutLostKeys(app, summary, savedKeys > 0)
 	}
-	return errors.Join(err, printErr)
+	return run.Settings, errors.Join(err, printErr)
 }
 
 func formatBackupSummary(s *backupSummary) string {

@@ -370,6 +370,10 @@ func (b *restoreSource) Close() error {
 	if b.target != nil {
 		errs = append(errs, b.target.Finish())
 	}
+	if b.target != nil && b.Settings.MayBeOutdated {
+		errs = append(errs, errors.New("the backup's settings may have been outdated when it was taken: "+
+			"check 'unkai user list', 'unkai namespace list' and 'unkai index list'"))
+	}
 	if gaps := b.gaps.Groups(); len(gaps) > 0 {
 		errs = append(errs, fmt.Errorf(
 			"%s\n%s: the backup is incomplete, because the cluster could not supply these keys when it was taken",
@@ -445,7 +449,7 @@ func checkBackup(ctx context.Context, app *app, from *restoreSource, asJSON bool
 	var incomplete error
 	if s := from.Settings; s != nil && !s.ManifestLost {
 		summary += formatClusterSettings(s)
-		incomplete = checkHashes(s) // Fails if the backup lacks a user's password hash
+		incomplete = checkSettings(s)
 	}
 	if from.series != "" {
 		line, err := checkOtherBackups(ctx, app, from, &result)

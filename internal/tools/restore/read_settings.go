@@ -12,47 +12,70 @@ import (
 
 // This file reads the settings that a backup saves: namespaces, indexes, users and job settings.
 
-// ReadClusterSettings reads the cluster's settings from the first node that exports all of them. Nodes
-// of release 0.2.0 and earlier omit password hashes. A stalled node cannot store changes of the settings, so it
-// is the last choice, and isCurrent is then false.
+// ReadClusterSettings reads the cluster's settings from the first node that has the current ones, and exports all of
+// them. Nodes of release 0.2.0 and earlier omit password hashes. If no node can confirm its settings, the result has
+// MayBeOutdated set.
 func ReadClusterSettings(
 	ctx context.Context, client adminclient.Client, nodes []string,
-) (best *backup.Settings, isCurrent bool, firstErr error) {
+) (best *backup.Settings, firstErr error) {
+	unconfirmed := 0
 	for _, address := range nodes {
-		s, mayBeOutdated, err := readSettingsAndHealth(ctx, client.At(address))
+		s, err := readCurrentSettings(ctx, client.At(address))
 		switch {
 		case err != nil:
 			firstErr = cmp.Or(firstErr, err)
-		case mayBeOutdated:
+		case s.IsWhole():
+			return s, nil
+		case s.MayBeOutdated:
 			best = cmp.Or(best, s)
-		case len(s.UsersWithoutHash()) == 0:
-			return s, true, nil
+			unconfirmed++
 		default:
 			best = s
-			isCurrent = true
+		}
+		if unconfirmed == maxUnconfirmedNodes {
+			break
 		}
 	}
 	if best == nil {
-		return nil, false, firstErr
+		return nil, firstErr
 	}
-	return best, isCurrent, nil
+	return best, nil
 }
 
-func readSettingsAndHealth(
-	ctx context.Context, client adminclient.Client,
-) (s *backup.Settings, mayBeOutdated bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
+// maxUnconfirmedNodes limits the wait in a large cluster that has no majority of its managers.
+const maxUnconfirmedNodes = 5
+
+func readCurrentSettings(ctx context.Context, client adminclient.Client) (*backup.Settings, error) {
+	syncCtx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
 	defer cancel()
-	status, _, err := client.Status(ctx)
-	if err != nil {
-		return nil, false, err
+	isSupported, err := client.SyncSettings(syncCtx)
+	mayBeOutdated := err != nil
+	if !isSupported {
+		if err == nil {
+			mayBeOutdated, err = isStalled(syncCtx, client)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
-	s, err = ReadNodeSettings(ctx, client)
+	s, err := ReadNodeSettings(ctx, client)
+	if err != nil {
+		return nil, err
+	}
+	s.MayBeOutdated = mayBeOutdated
+	return s, nil
+}
+
+// isStalled reports whether a node cannot store the changes that other nodes commit.
+//
+// COMPAT(0.8.0): its nodes cannot confirm their settings.
+func isStalled(ctx context.Context, client adminclient.Client) (bool, error) {
+	status, _, err := client.Status(ctx)
 	if err != nil || status.FaultTolerance == nil || !status.FaultTolerance.IsStalled(status.Node) {
-		return s, false, err
+		return false, err
 	}
 	list, _, err := client.Nodes(ctx)
-	return s, len(list.Nodes) > 1, err // The only node cannot miss a change
+	return len(list.Nodes) > 1, err
 }
 
 // ReadNodeSettings reads the cluster's settings from one node.

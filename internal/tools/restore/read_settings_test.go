@@ -10,14 +10,18 @@ import (
 	"unkai/internal/clients/adminclient"
 )
 
-// startSettingsServer returns the address of a node that reports the replication factor n.
-func startSettingsServer(t *testing.T, n int, isStalled bool) string {
+// startSettingsServer returns the address of a node that reports the replication factor n. syncStatus is
+// http.StatusNotFound for release 0.8.0.
+func startSettingsServer(t *testing.T, n int, isStalled bool, syncStatus int) string {
 	status := api.Status{Node: "a", FaultTolerance: new(api.FaultTolerance)}
 	status.FaultTolerance.Slow = []api.SlowNode{{Node: "a", Cause: "disk", Stalled: isStalled}}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var err error
 		w.Header().Set("Content-Type", "application/json")
 		switch r.URL.Path {
+		case "/v1/backup/sync":
+			w.WriteHeader(syncStatus)
+			_, err = w.Write([]byte("{}"))
 		case "/v1/status":
 			err = json.NewEncoder(w).Encode(status)
 		case "/v1/nodes":
@@ -35,9 +39,10 @@ func startSettingsServer(t *testing.T, n int, isStalled bool) string {
 	return server.Listener.Addr().String()
 }
 
-func TestStalledNodeSuppliesSettingsLast(t *testing.T) {
-	stalled := startSettingsServer(t, 3, true)
-	healthy := startSettingsServer(t, 5, false)
+func TestOutdatedNodeSuppliesSettingsLast(t *testing.T) {
+	stalled := startSettingsServer(t, 3, true, http.StatusNotFound)
+	isolated := startSettingsServer(t, 1, false, http.StatusServiceUnavailable)
+	healthy := startSettingsServer(t, 5, false, http.StatusOK)
 	for _, c := range []struct {
 		name      string
 		nodes     []string
@@ -46,14 +51,16 @@ func TestStalledNodeSuppliesSettingsLast(t *testing.T) {
 	}{
 		{"stalled first", []string{stalled, healthy}, 5, true},
 		{"healthy first", []string{healthy, stalled}, 5, true},
+		{"isolated first", []string{isolated, healthy}, 5, true},
+		{"only isolated", []string{isolated}, 1, false},
 		{"only stalled", []string{stalled}, 3, false},
 	} {
-		s, isCurrent, err := ReadClusterSettings(t.Context(), adminclient.Client{}, c.nodes)
+		s, err := ReadClusterSettings(t.Context(), adminclient.Client{}, c.nodes)
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
-		if s.N != c.wantN || isCurrent != c.isCurrent {
-			t.Errorf("%s: got N=%d, current %v", c.name, s.N, isCurrent)
+		if s.N != c.wantN || s.MayBeOutdated == c.isCurrent {
+			t.Errorf("%s: got N=%d, may be outdated: %v", c.name, s.N, s.MayBeOutdated)
 		}
 	}
 }
