@@ -95,12 +95,15 @@ func newServeCommand(app *app) *cobra.Command {
 	shared.addLimitFlags(f, "maximum size of a value")
 	f.IntVar(&cfg.N, "n", cfg.N, "replication factor: replicas of each key, at most one per node")
 	f.IntVar(&cfg.R, "r", cfg.R,
-		"read quorum; keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
-	f.IntVar(&cfg.W, "w", cfg.W, "write quorum: replicas that store a write before it is acknowledged")
+		"read quorum, by default a majority of N; "+
+			"keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
+	f.IntVar(&cfg.W, "w", cfg.W,
+		"write quorum, by default a majority of N: replicas that store a write before it is acknowledged")
 	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets,
 		"number of buckets (partitions), a power of two; fixed when the data directory is created")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
 	validate := func() (err error) {
+		applyMajorityQuorums(&cfg, shared.sources)
 		cfg.InitialUsers, err = readInitialUsers(*usersFile)
 		return errors.Join(err, cfg.Validate(), checkDataDirLasts(cfg.DataDir))
 	}
@@ -151,6 +154,17 @@ func newServeCommand(app *app) *cobra.Command {
 		})
 	}
 	return cmd
+}
+
+// applyMajorityQuorums sets the quorums that were not given, so that --n alone never makes keys always writable.
+func applyMajorityQuorums(cfg *node.Config, given settingSources) {
+	majority := cfg.N/2 + 1
+	if given.precedence("r") == fromDefault {
+		cfg.R = majority
+	}
+	if given.precedence("w") == fromDefault {
+		cfg.W = majority
+	}
 }
 
 func readInitialUsers(path string) ([]topology.User, error) {

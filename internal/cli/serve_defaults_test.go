@@ -1,0 +1,27 @@
+package cli
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// runServe runs 'unkai serve' with a fake node, which it stops at once.
+func runServe(env map[string]string, args ...string) (p *fakeServer, code int, stderr string) {
+	s, p := newTestApp(), new(fakeServer)
+	s.env = env
+	s.useServer(p, func() { s.signals <- syscall.SIGTERM })
+	code = s.run(append([]string{"serve"}, args...)...)
+	return p, code, s.err.String()
+}
+
+func TestQuorumsDefaultToMajority(t *testing.T) {
+	for args, want := range map[string][2]int{
+		"": {2, 2}, "--n 1": {1, 1}, "--n 4": {3, 3}, "--n 5": {3, 3}, "--n 5 --r 2 --w 2": {2, 2}, "--n 5 --w 4": {3, 4},
+	} {
+		p, code, stderr := runServe(nil, strings.Fields(args)...)
+		if got := [2]int{p.cfg.R, p.cfg.W}; code != exitOK || got != want {
+			t.Errorf("%q: got R and W %v, want %v: %s", args, got, want, stderr)
+		}
+	}
+}
