@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -24,6 +25,8 @@ func TestDevCluster(t *testing.T) {
 	in, stdin := io.Pipe()
 	cmd := exec.Command(program, "dev", "--nodes", "3", "--redis", "--store", "memory", "--data", filepath.Join(t.TempDir(), "new"))
 	cmd.Stdin = in
+	// These belong to a real cluster, which the disposable nodes must not join.
+	cmd.Env = append(os.Environ(), "UNKAI_JOIN="+harness.FreeAddr(t), "UNKAI_TLS_CA=ca.crt", "UNKAI_CONFIG=node.toml")
 	p := harness.StartCommand(t, "unkai dev", cmd)
 	t.Cleanup(func() {
 		_ = p.Cmd.Process.Signal(syscall.SIGTERM) // The process may have exited

@@ -188,7 +188,6 @@ func (l *localCluster) startNode(n *nodeProcess) error {
 		"--listen", n.listen, "--peer", n.peer, "--http", n.http, "--log-format", "text",
 		"--redis", n.redis, "--redis-non-atomic=" + strconv.FormatBool(l.RedisNonAtomic),
 		"--sentinel", n.sentinel, "--sentinel-name", masterName,
-		"--tls-cert", "", "--tls-key", "", "--tls-ca", "", // Override UNKAI_TLS_* variables meant for client commands
 	}
 	for _, other := range l.nodes[:min(len(l.nodes), maxSeeds)] {
 		if other != n {
@@ -197,10 +196,11 @@ func (l *localCluster) startNode(n *nodeProcess) error {
 	}
 	cmd := exec.Command(program, args...)                 //nolint:gosec // The program is this binary
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must reach only this process
+	cmd.Env = child.DisposableEnvironment()
 	var process *child.Process
 	start := func() { process, err = child.StartLogged(cmd, n.logPath) }
 	if l.Size > maxConcurrentStarts { // Many processes with many threads only compete for CPUs
-		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
+		cmd.Env = append(cmd.Env, "GOMAXPROCS=1")
 		child.WithBatchScheduling(start)
 	} else {
 		start()

@@ -54,7 +54,9 @@ func startServer(ctx context.Context, spec ServerSpec, dir string) (_ *server, e
 		}
 	}
 	args := spec.Command(s.ServerConfig)
-	if s.process, err = child.StartLogged(exec.CommandContext(ctx, args[0], args[1:]...), s.logPath()); err != nil {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Env = child.DisposableEnvironment()
+	if s.process, err = child.StartLogged(cmd, s.logPath()); err != nil {
 		return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 	}
 	if err := s.waitUntilReady(ctx); err != nil {
