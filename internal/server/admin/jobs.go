@@ -62,6 +62,10 @@ func (s *Server) handleJSON(w http.ResponseWriter, r *http.Request, v any, f fun
 		if r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != "" {
 			return nil, fmt.Errorf("%w: requests from browsers are not allowed on this route", api.ErrBadRequest)
 		}
+		if r.URL.RawQuery != "" { // Such as dry_run, which the route would ignore
+			return nil, fmt.Errorf("%w: this route takes no query parameters; "+
+				"/v1/plan and /v1/recover/plan preview a change", api.ErrBadRequest)
+		}
 		mediaType, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 		if err != nil || mediaType != "application/json" {
 			return nil, fmt.Errorf("%w: send JSON, with Content-Type: application/json", api.ErrBadRequest)

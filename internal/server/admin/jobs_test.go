@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
 	"unkai/internal/api"
 )
 
@@ -142,6 +143,24 @@ func TestJobRoutesRejectWebPages(t *testing.T) {
 			if w.Code != 400 || !strings.Contains(w.Body.String(), "from browsers") {
 				t.Errorf("%s with %s: %d %s", path, header, w.Code, w.Body)
 			}
+		}
+	}
+}
+
+// A client that means to limit a change must not get the whole change.
+func TestChangesRejectMisleadingRequests(t *testing.T) {
+	s := newServer(fixedStatus(servingStatus()))
+	for _, test := range []struct{ path, body, want string }{
+		{"/v1/jobs?dry_run=true", `{}`, "no query parameters"},
+		{"/v1/namespaces?dry_run=true", `{}`, "no query parameters"},
+		{"/v1/namespaces", `{"do":"set","evict":true}`, "prefix is required"},
+	} {
+		w := httptest.NewRecorder()
+		r := httptest.NewRequest("POST", test.path, strings.NewReader(test.body))
+		r.Header.Set("Content-Type", "application/json")
+		s.http.Handler.ServeHTTP(w, r)
+		if w.Code != 400 || !strings.Contains(w.Body.String(), test.want) {
+			t.Errorf("%s: %d %s", test.path, w.Code, w.Body)
 		}
 	}
 }

@@ -3,10 +3,12 @@ package admin
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/errcode"
 	"unkai/internal/core/terms"
 )
@@ -51,6 +53,10 @@ func parseOperation(r *http.Request, key string, maxKey int) (op unkai.Op, err e
 	return op, err
 }
 
+// putHeaders lists Unkai's headers that a PUT may have. A client may echo the last three from a response. Any other is
+// a misspelling, which could store a key without its TTL.
+var putHeaders = []string{flagsHeader, maxAgeHeader, termsHeader, versionHeader, api.ClusterHeader, api.CodeHeader}
+
 // parsePutHeaders sets op's flags and TTL. It stores explicit index terms as the prefix of
 // op.Value.
 func parsePutHeaders(r *http.Request, op *unkai.Op) error {
@@ -65,6 +71,11 @@ func parsePutHeaders(r *http.Request, op *unkai.Op) error {
 	case r.ContentLength == 0 && h.Get("Content-Length") == "" && !r.ProtoAtLeast(1, 1):
 		return httpError{errcode.LengthRequired, "Content-Length is required"}
 	}
+	for name := range h {
+		if strings.HasPrefix(name, "Unkai-") && !slices.Contains(putHeaders, name) {
+			return badRequestf("unknown header %q: use %s, %s or %s", name, maxAgeHeader, flagsHeader, termsHeader)
+		}
+	}
 	if text := h.Get(flagsHeader); text != "" {
 		flags, err := strconv.ParseUint(text, 10, 32)
 		if err != nil {
@@ -72,7 +83,8 @@ func parsePutHeaders(r *http.Request, op *unkai.Op) error {
 		}
 		op.Flags = uint32(flags)
 	}
-	if text := h.Get(maxAgeHeader); text != "" {
+	if _, hasTTL := h[maxAgeHeader]; hasTTL {
+		text := h.Get(maxAgeHeader)
 		seconds, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || seconds < 1 || seconds > maxTTLSeconds {
 			return badRequestf("%s: invalid value %q: must be a positive number of seconds; omit the header for no TTL",

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strconv"
 	"strings"
@@ -190,5 +191,16 @@ func TestGetReturnsSiblings(t *testing.T) {
 	want := `{"values":[{"value":"AG9uZQ==","flags":3},{"value":"dHdv","flags":0,"max_age":5}]}`
 	if err != nil || w.StatusCode != http.StatusMultipleChoices || string(body) != want || w.Header.Get("ETag") != `"7"` {
 		t.Errorf("%d %s %s %v", w.StatusCode, w.Header, body, err)
+	}
+}
+
+// Each of these headers would otherwise store a key that never expires.
+func TestPutRejectsMisspelledHeaders(t *testing.T) {
+	for name, value := range map[string]string{"Unkai-TTL": "60", "Unkai-MaxAge": "60", maxAgeHeader: ""} {
+		r := httptest.NewRequest("PUT", keysPath+"k", strings.NewReader("v"))
+		r.Header.Set(name, value)
+		if err := parsePutHeaders(r, new(unkai.Op)); err == nil || !strings.Contains(err.Error(), maxAgeHeader) {
+			t.Errorf("%s: %q: got the error %v", name, value, err)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
 
@@ -25,6 +26,16 @@ func (s *Server) handleNamespaces(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) handleSetNamespace(w http.ResponseWriter, r *http.Request) {
-	var req api.NamespaceRequest
-	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Operator.SetNamespace(r.Context(), req) })
+	var req struct {
+		api.NamespaceRequest
+		Prefix *string `json:"prefix"` // Hides NamespaceRequest's field, to tell "" from an omitted value
+	}
+	s.handleJSON(w, r, &req, func() (any, error) {
+		if req.Prefix == nil {
+			return nil, fmt.Errorf(`%w: a prefix is required; "" selects all keys that have no other namespace`,
+				api.ErrBadRequest)
+		}
+		req.NamespaceRequest.Prefix = *req.Prefix
+		return s.cfg.Operator.SetNamespace(r.Context(), req.NamespaceRequest)
+	})
 }
