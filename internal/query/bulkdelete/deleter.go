@@ -106,6 +106,9 @@ const (
 // ErrNotStarted marks the errors after which nothing has changed.
 var ErrNotStarted = errors.New("no key was deleted")
 
+var errBackupMayHoldKeys = errors.New("the existing keys are deleted, but the merge of a backup would restore those " +
+	"that the cluster has lost; merge the backup, run 'unkai recover --acknowledge', and repeat this command")
+
 var errStopping = errors.New("this server is stopping")
 
 // New returns a Deleter.
@@ -197,25 +200,35 @@ func (d *Deleter) runDelete(ctx context.Context, scope topology.FlushScope, repo
 	if n := len(scope.Parts); n > 0 && scope.Parts[n-1].IsSpared { // No other part lies within the last
 		del.query.Except = scope.Parts[n-1].Prefix
 	}
-	if _, hasEventual := d.cfg.Topology().ModesOfPrefix(scope.Prefix); !hasEventual {
-		return del.deletePages(ctx, false /* allReplicas */)
+	var err error
+	if _, hasEventual := d.cfg.Topology().ModesOfPrefix(scope.Prefix); hasEventual {
+		err = del.deleteFromAllReplicas(ctx)
+	} else if err := del.deletePages(ctx, false /* allReplicas */); err != nil {
+		return err
 	}
-	err := del.deleteFromAllReplicas(ctx)
+	if err == nil && awaitsMerge(d.cfg.Topology()) {
+		err = errBackupMayHoldKeys
+	}
 	if err == nil || ctx.Err() != nil || !d.mayEndWithFlush(scope) {
 		return err
 	}
-	// Not all replicas could be checked. Continue with the reachable ones, and then flush.
+	// Not all copies could be checked. Continue with the reachable replicas, and then flush.
 	if err := del.deletePages(ctx, false /* allReplicas */); err != nil {
 		return err
 	}
 	return d.endWithFlush(ctx, del)
 }
 
+// awaitsMerge reports whether the merge of a backup may restore keys that the cluster has lost. A listing cannot
+// find them, but the merge obeys a flush.
+func awaitsMerge(top *topology.View) bool { return top.DataLoss.Epoch != 0 }
+
 // mayEndWithFlush reports whether a delete may need a flush, and the topology permits one.
 func (d *Deleter) mayEndWithFlush(scope topology.FlushScope) bool {
 	top := d.cfg.Topology()
 	_, hasEventual := top.ModesOfPrefix(scope.Prefix)
-	return hasEventual && !scope.IsEverything() && top.CheckFlush(scope, 0, maxDeleteFlushes) == nil
+	mayNeedFlush := hasEventual || awaitsMerge(top)
+	return mayNeedFlush && !scope.IsEverything() && top.CheckFlush(scope, 0, maxDeleteFlushes) == nil
 }
 
 // endWithFlush hides the writes that the listing may have missed, and reports the nodes that do not

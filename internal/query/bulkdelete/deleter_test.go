@@ -165,3 +165,22 @@ func TestDeleteKeepsScheduledFlush(t *testing.T) {
 		t.Errorf("scheduled %v, flushed %v, %v", top.ScheduledFlushes, top.FlushedPrefixes, err)
 	}
 }
+
+// After a loss, a backup may hold keys with the prefix that the cluster lacks. Only a flush keeps its merge from
+// restoring them.
+func TestDeleteAfterDataLossEndsWithFlush(t *testing.T) {
+	for prefix, want := range map[string]error{"a": nil, "tagged:a": errBackupMayHoldKeys} {
+		c := new(fakeCluster)
+		d := c.newDeleter(t, topology.MaxFeatureLevel)
+		top := newTopology(t, topology.MaxFeatureLevel)
+		top.DataLoss = topology.DataLoss{Lost: topology.NewBucketSet([]unkai.Bucket{0}), Epoch: top.Epoch}
+		tagged := topology.Namespace{Prefix: []byte("app:tagged:"), R: 2, W: 2}
+		tagged.HashTags = true
+		top.Namespaces = append(top.Namespaces, tagged)
+		d.cfg.Topology = func() *topology.View { return &top.View }
+		err := d.Delete(t.Context(), []byte(prefix), func(Progress) {})
+		if !errors.Is(err, want) || (len(c.flushed) == 1) != (want == nil) {
+			t.Errorf("%s: flushed %q, error %v", prefix, c.flushed, err)
+		}
+	}
+}

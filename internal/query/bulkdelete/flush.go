@@ -135,7 +135,8 @@ func (d *Deleter) hasKey(ctx context.Context, q unkai.List, matches func(key []b
 func (d *Deleter) isEmptyDatabase(ctx context.Context, prefix []byte) bool {
 	top := d.cfg.Topology()
 	_, hasEventual := top.ModesOfPrefix(prefix) // A listing can miss such keys
-	if hasEventual || len(top.ScheduledFlushes) > 0 || rediskey.DatabaseOf(prefix) == rediskey.DefaultDatabase {
+	needsFlush := hasEventual || awaitsMerge(top) || len(top.ScheduledFlushes) > 0
+	if needsFlush || rediskey.DatabaseOf(prefix) == rediskey.DefaultDatabase {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
