@@ -130,7 +130,7 @@ var changeSpecs = []changeSpec{
 
 const nodeHelp = "\n\n" +
 	"Specify a node by its host name (db2 or db2:11011), its peer address, its ID or\n" +
-	"a unique prefix of its ID. 'unkai nodes --verbose' lists them."
+	"four or more digits of its ID. 'unkai nodes --verbose' lists them."
 
 // helpText returns the command's description, and how to specify nodes if it takes any.
 func (e *changeSpec) helpText() string {

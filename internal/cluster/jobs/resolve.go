@@ -108,7 +108,7 @@ func (o *Operator) findMembers(top *topology.View, name string) []unkai.NodeID {
 			return []unkai.NodeID{m.ID}
 		case o.hasAddress(m.ID, name):
 			byAddr = append(byAddr, m.ID)
-		case strings.HasPrefix(id, name):
+		case isIDPrefix(m.ID, name):
 			byPrefix = append(byPrefix, m.ID)
 		}
 	}
@@ -117,6 +117,13 @@ func (o *Operator) findMembers(top *topology.View, name string) []unkai.NodeID {
 		return byAddr
 	}
 	return byPrefix
+}
+
+// minIDPrefixLen keeps a short name that denotes no node, such as "3" or "db5", from matching an ID by chance.
+const minIDPrefixLen = 4
+
+func isIDPrefix(id unkai.NodeID, name string) bool {
+	return len(name) >= minIDPrefixLen && strings.HasPrefix(id.String(), name)
 }
 
 // hasAddress reports whether name is a node's peer address or host name. The port, and the domain of
@@ -154,8 +161,7 @@ func (o *Operator) requireOneNode(top *topology.View, name string, found []unkai
 		return 0, fmt.Errorf("%w: %d node IDs start with %q", api.ErrBadRequest, len(found), name)
 	}
 	for _, id := range slices.Backward(top.Removed) {
-		isIDPrefix := name != "" && strings.HasPrefix(id.String(), name)
-		if isIDPrefix || o.hasAddress(id, name) {
+		if isIDPrefix(id, name) || o.hasAddress(id, name) {
 			return id, nil
 		}
 	}

@@ -50,7 +50,7 @@ func TestResolveHostNames(t *testing.T) {
 	o := New(Config{Nodes: fakeNodes{names: map[unkai.NodeID]string{1: "db1.example.com:11011", 2: "db2:11011", 3: "db3:11011", 4: "db3:11011"}}})
 	for name, want := range map[string]unkai.NodeID{
 		"db1.example.com:11011": 1, "db1.example.com": 1, "db1": 1, "DB1:11011": 1, "db2": 2, "db20": hexPrefix,
-		"db3": 0, "db2:1": 0, "db1.example": 0, ":11011": 0,
+		"db3": 0, "d": 0, "db": 0, "db2:1": 0, "db1.example": 0, ":11011": 0,
 	} {
 		if id, err := resolveOne(o, &top, name); id != want || (err == nil) != (want != 0) {
 			t.Errorf("%q resolves to %v, %v; want %v", name, id, err, want)
