@@ -181,23 +181,40 @@ func confirmSetNamespace(app *app, opts *clientOptions, all *api.NamespaceList, 
 			return err
 		}
 	}
-	current, _ := findNamespace(all, "")
-	requestsEviction := req.Evict != nil && *req.Evict
-	alreadyEvicts := current != nil && current.Evict
-	if req.Prefix == "" && requestsEviction && !alreadyEvicts {
-		return confirmEviction(app, opts,
-			"all keys that have no other namespace, including existing keys, can be evicted after this change")
+	if req.Prefix != "" {
+		return nil
 	}
-	return nil
+	// The empty prefix may come from an unset shell variable.
+	var before api.NamespaceSettings
+	if current, _ := findNamespace(all, ""); current != nil {
+		before = current.NamespaceSettings
+	}
+	after := before
+	if req.Evict != nil {
+		after.Evict = *req.Evict
+	}
+	if req.MaxTTLSeconds != nil {
+		after.MaxTTLSeconds = *req.MaxTTLSeconds
+	}
+	return confirmLossOfKeys(app, opts, "all keys that have no other namespace", before, after)
 }
 
-// confirmEviction prints a warning, and asks for confirmation unless --yes was passed.
-func confirmEviction(app *app, opts *clientOptions, warning string) error {
-	app.printNote("%s", warning)
+// confirmLossOfKeys prints a warning if new settings can remove keys that the old ones keep. It then asks for
+// confirmation, unless --yes was passed.
+func confirmLossOfKeys(app *app, opts *clientOptions, keys string, before, after api.NamespaceSettings) error {
+	hasShorterTTL := after.MaxTTLSeconds != 0 && (before.MaxTTLSeconds == 0 || after.MaxTTLSeconds < before.MaxTTLSeconds)
+	switch {
+	case after.Evict && !before.Evict:
+		app.printNote("%s, including existing keys, can be evicted after this change", keys)
+	case hasShorterTTL:
+		app.printNote("%s will expire at most %s after their next write", keys, humanize.ExactSeconds(after.MaxTTLSeconds))
+	default:
+		return nil
+	}
 	if opts.yes {
 		return nil
 	}
-	return app.confirm("Make these keys evictable?")
+	return app.confirm("Apply this change?")
 }
 
 // weakensConsistency reports whether a request sets always-writable quorums for a strong namespace or a new
@@ -220,7 +237,8 @@ func newRemoveNamespaceCommand(app *app) *cobra.Command {
 		Long: "Remove a namespace. Its keys then use the settings of the next shorter matching\n" +
 			"prefix, or of the cluster. The namespace must contain no keys if that changes\n" +
 			"their consistency mode, or if either namespace has --hash-tags. If it would make\n" +
-			"them evictable, the command asks for confirmation, unless you pass --yes.",
+			"them evictable or shorten their TTLs, the command asks for confirmation, unless\n" +
+			"you pass --yes.",
 		Example: "  unkai namespace remove cart:",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
@@ -229,11 +247,10 @@ func newRemoveNamespaceCommand(app *app) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if ns, parent := findNamespace(&all, req.Prefix); ns != nil && !ns.Evict && parent != nil && parent.Evict {
-			req.AllowEviction = true
-			warning := fmt.Sprintf("%s will join the cache namespace %q, so they can be evicted",
-				describeKeys(req.Prefix), parent.Prefix)
-			if err := confirmEviction(app, opts, warning); err != nil {
+		if ns, parent := findNamespace(&all, req.Prefix); ns != nil && parent != nil {
+			req.AllowEviction = !ns.Evict && parent.Evict
+			keys := fmt.Sprintf("in namespace %q, %s", parent.Prefix, describeKeys(req.Prefix))
+			if err := confirmLossOfKeys(app, opts, keys, ns.NamespaceSettings, parent.NamespaceSettings); err != nil {
 				return err
 			}
 		}
