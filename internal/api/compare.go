@@ -3,8 +3,10 @@ package api
 import (
 	"encoding/binary"
 	"hash/fnv"
+	"slices"
 
 	"unkai"
+	"unkai/internal/core/observable"
 )
 
 // After a recovery has lost data, unkai restore --merge compares the keys of a backup with those of the
@@ -20,6 +22,40 @@ type BackupKey struct {
 	Key    []byte `json:"key"`
 	CAS    uint64 `json:"cas,omitempty"` // 0 if the backup has none
 	Digest uint64 `json:"digest"`        // See DigestItems
+	// Observed is the [observable.Digest] of the key's items, and Expiries has their expiration times.
+	//
+	// COMPAT(0.8.0): its commands send neither, and its nodes reject both.
+	Observed uint64  `json:"observed,omitempty"`
+	Expiries []int64 `json:"expiries,omitempty"`
+}
+
+// NewBackupKey describes a key with its item and siblings.
+func NewBackupKey(key []byte, items ...unkai.Item) BackupKey {
+	k := BackupKey{Key: key, CAS: items[0].CAS, Digest: DigestItems(items...), Observed: observable.Digest(items...)}
+	for i := range items {
+		k.Expiries = append(k.Expiries, items[i].Expiry)
+	}
+	return k
+}
+
+// Matches reports whether no client could tell the backup's items from these.
+func (k *BackupKey) Matches(items ...unkai.Item) bool {
+	if k.Expiries == nil {
+		return k.Digest == DigestItems(items...)
+	}
+	return k.Observed == observable.Digest(items...)
+}
+
+// MatchesExpiries reports whether the backup's items expire when these do. It ignores those that have expired.
+func (k *BackupKey) MatchesExpiries(now int64, items ...unkai.Item) bool {
+	var current []int64
+	for i := range items {
+		current = append(current, items[i].Expiry)
+	}
+	pending := func(all []int64) []int64 {
+		return slices.DeleteFunc(slices.Sorted(slices.Values(all)), func(at int64) bool { return at != 0 && at <= now })
+	}
+	return k.Expiries == nil || slices.Equal(pending(k.Expiries), pending(current))
 }
 
 // CompareResponse has one result for each key of a CompareRequest.
@@ -32,7 +68,8 @@ type KeyComparison struct {
 	State KeyState `json:"state"`
 	// CAS is the unique with which a client can replace the value.
 	CAS uint64 `json:"cas,omitempty"`
-	// MayPrecedeLoss qualifies KeyDeleted: the delete or the expired value may be older than the backup.
+	// MayPrecedeLoss qualifies KeyDeleted: the delete or the expired value may be older than the backup. It also
+	// qualifies KeyCurrent: the key expires earlier than in the backup, and that time may be the older one.
 	MayPrecedeLoss bool `json:"may_precede_loss,omitempty"`
 }
 
@@ -44,16 +81,18 @@ const (
 	KeyMissing   KeyState = "missing"   // It has no value, and no sign of a removal after the loss
 	KeyDeleted   KeyState = "deleted"   // It was deleted, flushed or found expired after the loss
 	KeyCurrent   KeyState = "current"   // The cluster has the same value or a newer one
-	KeyOutdated  KeyState = "outdated"  // The backup has a newer value
+	KeyOutdated  KeyState = "outdated"  // The backup has a newer value or expiration time
 	KeyDifferent KeyState = "different" // Either value may be newer
 )
 
-// DigestItems returns a digest of the values and flags of a key's siblings, in any order.
+// DigestItems returns a digest of the values and flags of a key's siblings, in any order. A touch does not
+// change it.
 func DigestItems(items ...unkai.Item) (sum uint64) {
 	for i := range items {
+		v, _ := observable.Of(&items[i])
 		h := fnv.New64a()
-		h.Write(binary.LittleEndian.AppendUint32(nil, items[i].Flags))
-		h.Write(items[i].Value)
+		h.Write(binary.LittleEndian.AppendUint32(nil, v.Flags))
+		h.Write(v.Raw)
 		sum += h.Sum64()
 	}
 	return sum

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/hashtag"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
@@ -28,6 +29,9 @@ import (
 // KeyOutdated means that the backup's value is newer. KeyDifferent means that either value may be newer.
 // The merge adds a key that is KeyMissing, and skips one that is KeyDeleted. It reports the latter to the operator
 // if MayPrecedeLoss is set.
+//
+// A touch changes the expiration time but not the CAS unique, so uniques cannot order two states of one value.
+// touchHistory has what a record shows instead.
 
 // maxConcurrentComparisons limits the keys of one request that are read from the replicas at once.
 // Each has a goroutine and holds the replicas' records in memory.
@@ -179,6 +183,46 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 		out.MayPrecedeLoss = out.State == api.KeyDeleted && !followsLoss(top, key.Key, top.FlushEpochOf(key.Key))
 		return out
 	}
+	history := touchUnknown
+	switch {
+	case r.Item.CAS == uint64(r.Ballot):
+		history = untouched
+	case followsLoss(top, key.Key, r.Epoch):
+		history = rewrittenSinceLoss
+	}
+	return compareItem(top, key, r, history, now)
+}
+
+// touchHistory is what a record shows about the touches of its value.
+type touchHistory uint8
+
+const (
+	touchUnknown touchHistory = iota
+	// untouched means that the value still has the expiration time of its write. Any other one is newer.
+	untouched
+	// rewrittenSinceLoss means that a round has stored the record since the loss. That was a client's touch, or in
+	// rare cases a repair.
+	rewrittenSinceLoss
+)
+
+// compareExpiry returns the state of a key whose item differs from the backup's only in its expiration time.
+func compareExpiry(key api.BackupKey, it *unkai.Item, history touchHistory) (_ api.KeyState, mayPrecedeLoss bool) {
+	switch history {
+	case untouched:
+		return api.KeyOutdated, false
+	case rewrittenSinceLoss:
+		saved := key.Expiries[0]
+		expiresEarlier := it.Expiry != 0 && (saved == 0 || it.Expiry < saved)
+		return api.KeyCurrent, expiresEarlier
+	default:
+		return api.KeyDifferent, false
+	}
+}
+
+// compareItem is compareStrong for a record with a visible item.
+func compareItem(
+	top *topology.View, key api.BackupKey, r *store.Record, history touchHistory, now int64,
+) api.KeyComparison {
 	saved, stored := unkai.Ballot(key.CAS), unkai.Ballot(r.Item.CAS)
 	if r.Epoch >= top.Recovery.CASEpoch { // Any round after the recovery stores the replacement of the unique.
 		stored = unkai.Ballot(top.Recovery.RevertCAS(r.Item.CAS))
@@ -192,12 +236,18 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 	} else {
 		isWrittenSince = isInLostBucket(top, key.Key) // The bucket restarted empty.
 	}
+	// RevertCAS cannot restore the seat of a unique.
+	isSameWrite := saved == stored || (saved.Counter() == stored.Counter() && api.DigestItems(r.Item) == key.Digest)
 	switch {
 	case isWrittenSince:
-	case canOrder && (saved == stored || saved.Counter() < stored.Counter()): // The backup is not newer.
+	case canOrder && isSameWrite:
+		if !key.MatchesExpiries(now, r.Item) {
+			out.State, out.MayPrecedeLoss = compareExpiry(key, &r.Item, history)
+		}
+	case canOrder && saved.Counter() < stored.Counter(): // The backup is older.
 	case canOrder && isRecovered && saved.Counter() > stored.Counter():
 		out.State = api.KeyOutdated
-	case api.DigestItems(r.Item) != key.Digest:
+	case !key.Matches(r.Item):
 		out.State = api.KeyDifferent
 	}
 	return out
@@ -223,14 +273,24 @@ func compareMember(top *topology.View, key api.BackupKey, r *store.Record, now i
 	}
 	switch item := group.Get(member); {
 	case item.Exists(): // Its CAS unique is already the visible one, as in a record of the current epoch.
-		return compareStrong(top, key, &store.Record{Ballot: r.Ballot, Epoch: top.Epoch, Item: item}, now), nil
+		history := touchUnknown // A change of any member rewrites the record
+		if isLastChange(r, member) {
+			history = untouched
+		}
+		return compareItem(top, key, &store.Record{Ballot: r.Ballot, Epoch: top.Epoch, Item: item}, history, now), nil
 	case top.HasDeletesSinceLoss(&group):
 		return api.KeyComparison{State: api.KeyDeleted, MayPrecedeLoss: true}, nil
 	}
 	return api.KeyComparison{State: api.KeyMissing}, nil
 }
 
-// compareEventual never reports KeyOutdated, because a write that the record has not seen may be
+// isLastChange reports whether the round that stored a group also wrote the value of one of its members.
+func isLastChange(r *store.Record, member []byte) bool {
+	group, err := hashtag.Decode(&r.Item) // With the stored uniques
+	return err == nil && group.Get(member).CAS == uint64(r.Ballot)
+}
+
+// compareEventual reports KeyOutdated only for a touch, because a write that the record has not seen may be
 // concurrent with its versions. The CAS unique of a single value identifies its write.
 func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
 	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it unkai.Item) bool {
@@ -245,8 +305,18 @@ func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, no
 	isWrittenSince := followsLoss(top, key.Key, lastWrite) || (isRecovered && lastWrite >= top.Recovery.CASEpoch)
 	restartedEmpty := !isRecovered && isInLostBucket(top, key.Key)
 	hasSeenBackup := key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS))
-	if isWrittenSince || restartedEmpty || hasSeenBackup || api.DigestItems(items...) == key.Digest {
-		return api.KeyComparison{State: api.KeyCurrent}
+	hasSameWrites := key.CAS == r.CAS() && (hasSeenBackup || len(key.Expiries) > 1) // Siblings have a hash as unique
+	isTouched := slices.ContainsFunc(r.Versions, func(v causal.Version) bool { return v.Dot != v.ValueDot })
+	isTouchedSince := isRecovered && r.MaxDot().Counter() > unkai.Ballot(top.Recovery.CAS).Counter()
+	out := api.KeyComparison{State: api.KeyDifferent, CAS: r.CAS()}
+	switch {
+	case isWrittenSince, restartedEmpty, key.Matches(items...), hasSeenBackup && !hasSameWrites:
+		out.State = api.KeyCurrent
+	case !hasSameWrites:
+	case isTouchedSince, key.MatchesExpiries(now, items...):
+		out.State = api.KeyCurrent
+	case !isTouched:
+		out.State = api.KeyOutdated
 	}
-	return api.KeyComparison{State: api.KeyDifferent, CAS: r.CAS()}
+	return out
 }

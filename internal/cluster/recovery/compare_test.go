@@ -120,6 +120,41 @@ func TestCompareStrong(t *testing.T) {
 	}
 }
 
+// The backup has the same write as the cluster, and the expiration time 100.
+func TestCompareExpirationTimes(t *testing.T) {
+	h := recovered
+	h.recovery.CASIsReversible = true
+	view, write := viewAfter(newTopology(t), h), strongValue(2, 1, "saved")
+	saved := write.Item
+	saved.Expiry = 100
+	for name, c := range map[string]struct {
+		round  unkai.Ballot
+		epoch  unkai.Epoch
+		expiry int64
+		want   api.KeyState
+	}{
+		"equal":                    {ballot(3), 1, 100, api.KeyCurrent},
+		"never touched":            {write.Ballot, 1, 200, api.KeyOutdated},
+		"touched before the loss":  {ballot(3), 1, 200, api.KeyDifferent},
+		"extended since the loss":  {ballot(10), 2, 0, api.KeyCurrent},
+		"shortened since the loss": {ballot(10), 2, 50, api.KeyCurrent + ", perhaps before the loss"},
+	} {
+		stored := write
+		stored.Ballot, stored.Epoch, stored.Item.Expiry = c.round, c.epoch, c.expiry
+		if c.epoch == 2 {
+			stored.Item.CAS = view.VisibleCAS(1, stored.Item.CAS)
+		}
+		key := api.NewBackupKey([]byte("key"), saved)
+		if got := describeState(compareStrong(view, key, &stored, comparedAt)); got != c.want {
+			t.Errorf("%s: the key is %s, want %s", name, got, c.want)
+		}
+		key.Observed, key.Expiries = 0, nil // As release 0.8.0 sends it
+		if got := describeState(compareStrong(view, key, &stored, comparedAt)); got != api.KeyCurrent {
+			t.Errorf("%s: without an expiration time, the key is %s", name, got)
+		}
+	}
+}
+
 // groupOf returns the record of a group with one member, whose value is "other".
 func groupOf(member string, lossEpoch unkai.Epoch) store.Record {
 	group, r := hashtag.Group{LossEpoch: lossEpoch}, strongValue(2, 1, "other")

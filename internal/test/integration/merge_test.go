@@ -15,7 +15,7 @@ import (
 func (c *virtualCluster) describeKeys(at int, keys []string) (out []api.BackupKey) {
 	for _, key := range keys {
 		item := runOp(c.nodes[at], unkai.Get, key, "").Item
-		out = append(out, api.BackupKey{Key: []byte(key), CAS: item.CAS, Digest: api.DigestItems(item)})
+		out = append(out, api.NewBackupKey([]byte(key), item))
 	}
 	return out
 }

@@ -15,7 +15,7 @@ import (
 // and have the value "2" at this point (disaster.go).
 func (d *disaster) backUpSentinels() (backup []api.BackupKey) {
 	for i, res := range d.runOnSentinels(d.sim.hosts[0], unkai.Op{}) {
-		backup = append(backup, api.BackupKey{Key: sentinelKey(i), CAS: res.Item.CAS, Digest: api.DigestItems(res.Item)})
+		backup = append(backup, api.NewBackupKey(sentinelKey(i), res.Item))
 	}
 	for i := range sentinelKeys { // No node has these keys, so the merge adds some even if no bucket is lost
 		backup = append(backup, api.BackupKey{Key: sentinelKey(sentinelKeys + i)})

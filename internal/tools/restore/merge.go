@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
+	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -14,8 +17,10 @@ const (
 	// A chunk of keys ends before its request exceeds the admin server's limit, or its values use much memory.
 	maxRequestBytes = 48 << 10
 	maxChunkBytes   = 16 << 20
-	// keyOverhead estimates the JSON bytes of an api.BackupKey without its key.
-	keyOverhead = 80
+	// keyOverhead estimates the JSON bytes of an api.BackupKey without its key, and siblingOverhead those for
+	// each sibling.
+	keyOverhead     = 150
+	siblingOverhead = 21
 	// maxExampleKeys keeps the errors of Finish short. Further keys are only counted.
 	maxExampleKeys = 5
 )
@@ -35,11 +40,13 @@ type Merger struct {
 	Skipped int64
 	Deleted int64
 
-	mu        sync.Mutex        // Guards Deleted and absent while records are being stored
-	undecided keySample         // Either value may be newer
-	absent    keySample         // The backup's value may be newer than the delete
-	selected  []*records.Record // Not yet returned by Read
-	err       error             // Of Next
+	mu            sync.Mutex        // Guards Deleted and absent while records are being stored
+	undecided     keySample         // Either value may be newer
+	absent        keySample         // The backup's value may be newer than the delete
+	expiring      keySample         // The backup's later expiration time may be newer than the cluster's
+	ignoresExpiry bool              // The node runs release 0.8.0 or earlier
+	selected      []*records.Record // Not yet returned by Read
+	err           error             // Of Next
 }
 
 // keySample counts keys and keeps the first few.
@@ -81,7 +88,7 @@ func (m *Merger) readChunk() (chunk []*records.Record) {
 			break
 		}
 		chunk = append(chunk, r)
-		requestBytes += 2*len(r.Key) + keyOverhead
+		requestBytes += 2*len(r.Key) + keyOverhead + len(r.Siblings)*siblingOverhead
 		chunkBytes += r.Size()
 	}
 	return chunk
@@ -92,13 +99,9 @@ func (m *Merger) readChunk() (chunk []*records.Record) {
 func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) error {
 	var req api.CompareRequest
 	for _, r := range chunk {
-		req.Keys = append(req.Keys, api.BackupKey{
-			Key:    r.Key,
-			CAS:    r.CAS,
-			Digest: api.DigestItems(r.Item) + api.DigestItems(r.Siblings...),
-		})
+		req.Keys = append(req.Keys, api.NewBackupKey(r.Key, slices.Concat([]unkai.Item{r.Item}, r.Siblings)...))
 	}
-	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
+	resp, err := m.compareKeys(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -111,6 +114,9 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 		switch result := resp.Results[i]; {
 		case result.State == api.KeyCurrent:
 			m.Skipped++
+			if result.MayPrecedeLoss {
+				m.expiring.addKey(r.Key)
+			}
 		case result.State == api.KeyDeleted:
 			m.Deleted++
 			if result.MayPrecedeLoss {
@@ -125,6 +131,27 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 		}
 	}
 	return nil
+}
+
+// compareKeys sends a request.
+//
+// COMPAT(0.8.0): its nodes reject the fields with which later ones compare expiration times.
+func (m *Merger) compareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, error) {
+	if !m.ignoresExpiry {
+		resp, _, err := m.Target.admin.CompareKeys(ctx, req)
+		if errcode.Of(err) != errcode.BadRequest {
+			return resp, err
+		}
+	}
+	for i := range req.Keys {
+		req.Keys[i].Observed, req.Keys[i].Expiries = 0, nil
+	}
+	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
+	if err == nil && !m.ignoresExpiry {
+		m.ignoresExpiry = true
+		m.Target.Report("this node cannot compare expiration times: upgrade it, and repeat the merge to restore changed TTLs")
+	}
+	return resp, err
 }
 
 // RecordDeleted is loader.Config.OnDeleted. It reports the key, because a repair or migration since the
@@ -142,11 +169,17 @@ func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) (err error) {
 	switch {
 	case m.undecided.count > 0:
 		err = fmt.Errorf(
-			"kept the cluster's value for %d of the keys, although the backup's may be newer; for example: %q\n"+
+			"kept the cluster's value or TTL for %d of the keys, although the backup's may be newer; for example: %q\n"+
 				"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s'",
 			m.undecided.count, m.undecided.examples, api.AcknowledgeCommand)
 	case coversAllKeys:
 		err = m.Target.admin.RecordBackupMerged(ctx)
+	}
+	if m.expiring.count > 0 {
+		err = errors.Join(err, fmt.Errorf(
+			"kept the earlier expiration time for %d of the keys, which a client or a repair has changed since the recovery; for example: %q\n"+
+				"to restore a key, run 'unkai restore BACKUP --key KEY --overwrite'; to keep them, run '%s'",
+			m.expiring.count, m.expiring.examples, api.AcknowledgeCommand))
 	}
 	if m.absent.count == 0 {
 		return err
