@@ -37,6 +37,9 @@ var utf8BOM = []byte("\xef\xbb\xbf")
 // The field "terms" holds the explicit index terms, which a Record stores in front of the value. An example of
 // terms is "user=joe, article=17"; see terms.ParseExplicit.
 type Reader struct {
+	// IsConditional makes each record replace only the version that its line names with "cas".
+	IsConditional bool
+
 	r       *bufio.Reader
 	lines   int
 	bytes   int64
@@ -70,6 +73,12 @@ func (r *Reader) Read() (*Record, error) {
 			continue
 		}
 		rec, err := parseLine(text)
+		if err == nil && r.IsConditional {
+			rec.ReplacesCAS = rec.CAS
+			if rec.CAS == 0 {
+				err = errNoCAS
+			}
+		}
 		if err != nil {
 			return nil, &LineError{r.lines, err}
 		}
@@ -95,6 +104,8 @@ func (e *LineError) Error() string {
 
 // Unwrap returns the cause.
 func (e *LineError) Unwrap() error { return e.Err }
+
+var errNoCAS = errors.New("cas: missing, but --if-unchanged needs it: keep that field of the export")
 
 var errTooLong = fmt.Errorf("the line is too long: each line must hold one record, with a value of at most %d MiB",
 	unkai.MaxValueLen>>20)
@@ -154,25 +165,32 @@ func (r *Reader) readPart() (part []byte, ended bool, err error) {
 }
 
 type jsonItem struct {
-	Value   *jsonText  `json:"value"`
-	Value64 *string    `json:"value_base64"`
-	Flags   jsonFlags  `json:"flags"`
-	Expires jsonExpiry `json:"expires"`
-	Terms   string     `json:"terms"`
+	Type    string          `json:"type"`
+	Value   json.RawMessage `json:"value"`
+	Value64 json.RawMessage `json:"value_base64"`
+	Flags   jsonFlags       `json:"flags"`
+	Expires jsonExpiry      `json:"expires"`
+	Terms   string          `json:"terms"`
+	Stale   bool            `json:"stale"`
 }
 
 type jsonLine struct {
-	Key   *jsonText `json:"key"`
-	Key64 *string   `json:"key_base64"`
+	Key   json.RawMessage `json:"key"`
+	Key64 json.RawMessage `json:"key_base64"`
 	jsonItem
-	Siblings []jsonItem `json:"siblings"`
+	Siblings   []jsonItem `json:"siblings"`
+	CAS        jsonCAS    `json:"cas"`
+	CASExpires jsonExpiry `json:"cas_expires"`
 }
+
+var errArray = errors.New("found a JSON array, expected one object per line: convert the file with jq -c '.[]', " +
+	"or a Consul export, whose values are base64, with jq -c '.[] | {key, value_base64: .value}'")
 
 // parseLine decodes one JSON object into a record, and rejects unknown fields. b must not be empty.
 func parseLine(b []byte) (*Record, error) {
 	switch {
 	case b[0] == '[':
-		return nil, errors.New("found a JSON array, expected one object per line: convert the file with jq -c '.[]'")
+		return nil, errArray
 	case bytes.HasPrefix(b, []byte("\x1f\x8b")), bytes.HasPrefix(b, []byte("\x28\xb5\x2f\xfd")): // gzip, zstd
 		return nil, errors.New("the file is compressed: decompress it first")
 	case bytes.IndexByte(b, 0) >= 0:
@@ -197,7 +215,7 @@ func parseLine(b []byte) (*Record, error) {
 	}
 	rec := &Record{}
 	var err error
-	if rec.Key, err = decodeField("key", l.Key, l.Key64); err != nil {
+	if rec.Key, err = decodeField("key", l.Key, l.Key64, parseText); err != nil {
 		return nil, err
 	}
 	if n := len(rec.Key); n == 0 || n > unkai.MaxKeyLen {
@@ -206,6 +224,8 @@ func parseLine(b []byte) (*Record, error) {
 	if rec.Item, err = l.toItem(); err != nil {
 		return nil, err
 	}
+	rec.CAS, rec.ReadExpiry = uint64(l.CAS), int64(l.CASExpires)
+	rec.HasReadExpiry = rec.CAS != 0 && (rec.ReadExpiry != 0 || rec.Expiry == 0) // Otherwise an edit has added a TTL
 	for i := range l.Siblings {
 		it, err := l.Siblings[i].toItem()
 		if err != nil {
@@ -217,8 +237,18 @@ func parseLine(b []byte) (*Record, error) {
 }
 
 func (i *jsonItem) toItem() (it unkai.Item, err error) {
-	it.Value, err = decodeField("value", i.Value, i.Value64)
-	it.Flags, it.Expiry = uint32(i.Flags), int64(i.Expires)
+	it = unkai.Item{Flags: uint32(i.Flags), Expiry: int64(i.Expires), Stale: i.Stale}
+	parse := parseText
+	switch typeFlags, isCollection := flagsOfType[i.Type]; {
+	case isCollection && it.Flags != 0 && it.Flags != typeFlags:
+		return it, fmt.Errorf("flags: a %s cannot have them", i.Type)
+	case isCollection:
+		it.Flags = typeFlags
+		parse = func(text []byte, isBase64 bool) ([]byte, error) { return parseCollection(typeFlags, text, isBase64) }
+	case i.Type != "" && i.Type != "string":
+		return it, fmt.Errorf("type: %.20q must be string, hash, list, set or zset", i.Type)
+	}
+	it.Value, err = decodeField("value", i.Value, i.Value64, parse)
 	if err == nil && len(it.Value) > unkai.MaxValueLen {
 		err = fmt.Errorf("value: larger than %d MiB", unkai.MaxValueLen>>20)
 	}
@@ -237,25 +267,55 @@ func (i *jsonItem) toItem() (it unkai.Item, err error) {
 	return it, nil
 }
 
-func decodeField(name string, plain *jsonText, encoded *string) ([]byte, error) {
+// decodeField parses whichever of a field's two forms is present.
+func decodeField(
+	name string, plain, encoded json.RawMessage, parse func(text []byte, isBase64 bool) ([]byte, error),
+) (b []byte, err error) {
+	isPresent := func(text []byte) bool { return len(text) > 0 && string(text) != "null" }
 	switch {
-	case plain != nil && encoded != nil:
+	case isPresent(plain) && isPresent(encoded):
 		return nil, fmt.Errorf("%s: given twice, as %[1]s and %[1]s_base64", name)
-	case plain != nil:
-		return []byte(*plain), nil
-	case encoded == nil:
-		return nil, fmt.Errorf("%s: missing or null", name)
+	case isPresent(plain):
+		b, err = parse(plain, false)
+	case isPresent(encoded):
+		name += "_base64"
+		b, err = parse(encoded, true)
+	default:
+		err = errors.New("missing or null")
 	}
-	s := strings.TrimRight(*encoded, "=")
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return b, nil
+}
+
+// parseText returns the bytes of a JSON string, or of a number taken literally.
+func parseText(text []byte, isBase64 bool) ([]byte, error) {
+	var s string
+	switch isNumber := text[0] == '-' || (text[0] >= '0' && text[0] <= '9'); {
+	case isNumber && !isBase64:
+		return bytes.Clone(text), nil
+	case text[0] != '"' && isBase64:
+		return nil, fmt.Errorf("unexpected JSON %s: expected a string", truncateInput(text))
+	case text[0] != '"':
+		return nil, fmt.Errorf("%s is not a string: put it in quotes, as jq -c '.value|=tostring' does",
+			truncateInput(text))
+	}
+	if err := json.Unmarshal(text, &s); err != nil {
+		return nil, err
+	}
+	if hasUnpairedSurrogate(text, s) {
+		return nil, fmt.Errorf("%s has an unpaired surrogate, like \\ud83d: write its bytes in base64",
+			truncateInput(text))
+	}
+	if !isBase64 {
+		return []byte(s), nil
+	}
 	encoding := base64.RawStdEncoding
 	if strings.ContainsAny(s, "-_") {
 		encoding = base64.RawURLEncoding
 	}
-	b, err := encoding.DecodeString(s)
-	if err != nil {
-		return nil, fmt.Errorf("%s_base64: %w", name, err)
-	}
-	return b, nil
+	return encoding.DecodeString(strings.TrimRight(s, "="))
 }
 
 // simplifyJSONError removes the names of Go types from an error.
@@ -265,30 +325,26 @@ func simplifyJSONError(err error) error {
 	}
 	if name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); unknown {
 		return fmt.Errorf(
-			"unknown field %s: the fields are key, key_base64, value, value_base64, flags, expires, terms and siblings",
+			"unknown field %s: the fields are key, key_base64, type, value, value_base64, flags, expires, terms, "+
+				"stale, siblings, cas and cas_expires",
 			name)
 	}
 	return errors.New(strings.TrimPrefix(err.Error(), "json: "))
 }
 
-// jsonText is a JSON string, or a number taken literally.
-type jsonText string
+// jsonCAS is a 64-bit integer, with or without quotes.
+type jsonCAS uint64
 
-func (t *jsonText) UnmarshalJSON(b []byte) error {
-	switch {
-	case b[0] == '"':
-		if err := json.Unmarshal(b, (*string)(t)); err != nil {
-			return err
-		}
-		if hasUnpairedSurrogate(b, string(*t)) {
-			return fmt.Errorf("%s has an unpaired surrogate, like \\ud83d: write its bytes in base64", truncateInput(b))
-		}
-		return nil
-	case b[0] == '-', b[0] >= '0' && b[0] <= '9':
-		*t = jsonText(b)
+func (n *jsonCAS) UnmarshalJSON(b []byte) error {
+	if string(b) == "null" {
 		return nil
 	}
-	return fmt.Errorf("%s is not a string: put it in quotes, as jq -c '.value|=tostring' does", truncateInput(b))
+	v, err := strconv.ParseUint(strings.Trim(string(b), `"`), 10, 64)
+	if err != nil {
+		return fmt.Errorf("cas: %s must be the string of digits that the export has", truncateInput(b))
+	}
+	*n = jsonCAS(v)
+	return nil
 }
 
 // hasUnpairedSurrogate reports whether decoding a JSON string has produced more replacement characters

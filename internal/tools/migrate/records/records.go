@@ -1,4 +1,5 @@
-// Package records reads and writes keys as JSON Lines, the format of unkai export and unkai import json.
+// Package records reads and writes keys as JSON Lines, the format of unkai export and unkai import json. It also
+// writes them as Redis commands.
 package records
 
 import (
@@ -6,7 +7,7 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// Record is a key with its item. CAS values belong to a cluster and are not exported.
+// Record is a key with its item. Item.CAS is the version that an export has read, or 0. It is never stored.
 //
 // Each value is a raw value (package terms).
 type Record struct {
@@ -16,6 +17,12 @@ type Record struct {
 	Siblings []unkai.Item
 	// ReplacesCAS, if not 0, stores the record only in place of the item with this CAS unique.
 	ReplacesCAS uint64
+	// ReadExpiry is the expiration time that was read with the CAS unique, if HasReadExpiry is set. A touch leaves
+	// the CAS unique unchanged, and a write with ReplacesCAS must not undo it; see unkai.Op.DetectTouch.
+	ReadExpiry    int64
+	HasReadExpiry bool
+	// Delete, with ReplacesCAS, removes the key instead of storing Item.
+	Delete bool
 }
 
 // SetPlainValue sets a value that has no index terms, even if it starts like one that has. A reader

@@ -106,7 +106,7 @@ func TestReadReportsAndSkipsInvalidLines(t *testing.T) {
 		`{"key":"k","value":{"a":1}}`:                             "quotes",
 		`{"key":"k","value":true}`:                                "quotes",
 		`{"key":"k","value_base64":"*"}`:                          "value_base64",
-		`{"key":"k","value_base64":7}`:                            "line 2: value_base64: unexpected JSON number",
+		`{"key":"k","value_base64":7}`:                            "line 2: value_base64: unexpected JSON 7",
 		`{"key":"k","value":"v","ttl":60}`:                        `unknown field "ttl"`,
 		`{"key":"k","value":"v","terms":"joe"}`:                   "terms: ",
 		`{"key":"k","value":"v","flags":-1}`:                      "flags",

@@ -1,12 +1,12 @@
 package records
 
 import (
-	"encoding/base64"
 	"strconv"
 	"time"
 	"unicode/utf8"
 
 	"unkai"
+	"unkai/internal/core/observable"
 	"unkai/internal/core/terms"
 )
 
@@ -31,24 +31,40 @@ func AppendJSON(b []byte, r *Record) []byte {
 	if len(r.Siblings) > 0 {
 		b = append(b, ']')
 	}
+	if r.CAS != 0 { // In quotes, because jq and JavaScript would round the number
+		b = append(strconv.AppendUint(append(b, `,"cas":"`...), r.CAS, 10), '"')
+	}
+	if r.CAS != 0 && r.ReadExpiry != 0 {
+		b = appendTime(append(b, `,"cas_expires":`...), r.ReadExpiry)
+	}
 	return append(b, "}\n"...)
 }
 
 func appendItem(b []byte, it *unkai.Item) []byte {
-	explicitTerms, value := terms.SplitRawValue(it.Value)
-	b = appendText(b, "value", value)
+	v, _ := observable.Of(it) // The source of a record omits placeholders
+	explicitTerms, value := terms.SplitRawValue(v.Raw)
+	b, isCollection := appendCollection(b, v.Flags, value)
+	if !isCollection {
+		b = appendText(b, "value", value)
+	}
 	if len(explicitTerms) > 0 {
 		b = appendText(append(b, ','), "terms", explicitTerms)
 	}
-	if it.Flags != 0 {
-		b = strconv.AppendUint(append(b, `,"flags":`...), uint64(it.Flags), 10)
+	if v.Flags != 0 && !isCollection {
+		b = strconv.AppendUint(append(b, `,"flags":`...), uint64(v.Flags), 10)
 	}
-	if it.Expiry != 0 {
-		b = append(b, `,"expires":"`...)
-		expires := time.UnixMilli(min(it.Expiry, maxExpiry)).UTC()
-		b = append(expires.AppendFormat(b, "2006-01-02T15:04:05.999Z07:00"), '"')
+	if v.Expiry != 0 {
+		b = appendTime(append(b, `,"expires":`...), v.Expiry)
+	}
+	if v.Stale {
+		b = append(b, `,"stale":true`...)
 	}
 	return b
+}
+
+func appendTime(b []byte, millis int64) []byte {
+	t := time.UnixMilli(min(millis, maxExpiry)).UTC()
+	return append(t.AppendFormat(append(b, '"'), "2006-01-02T15:04:05.999Z07:00"), '"')
 }
 
 // appendText appends a string field. If text is not UTF-8, it is encoded in base64 and the field
@@ -56,10 +72,14 @@ func appendItem(b []byte, it *unkai.Item) []byte {
 func appendText(b []byte, name string, text []byte) []byte {
 	b = append(append(b, '"'), name...)
 	if !utf8.Valid(text) {
-		b = append(b, `_base64":"`...)
-		return append(base64.StdEncoding.AppendEncode(b, text), '"')
+		return appendBase64(append(b, `_base64":`...), text)
 	}
-	b = append(b, `":"`...)
+	return appendString(append(b, `":`...), text)
+}
+
+// appendString appends UTF-8 text as a JSON string.
+func appendString(b, text []byte) []byte {
+	b = append(b, '"')
 	from := 0 // The start of the text that is not yet appended
 	for i, c := range text {
 		// Escape C1 control characters (U+0080 to U+009F) too, because terminals interpret them.
