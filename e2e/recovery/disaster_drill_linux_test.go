@@ -236,8 +236,9 @@ func (d *drill) checkData() {
 			paths = []string{path}
 		}
 		hasKey := func(path string) bool {
-			out, err := exec.Command(harness.BinaryPath(d.t), "export", unsavedKey, "--data", path).Output()
-			return err == nil && len(out) > 0
+			// One directory of a cluster may be stale, so the exit code is 1.
+			out, _ := exec.Command(harness.BinaryPath(d.t), "export", unsavedKey, "--data", path).Output()
+			return len(out) > 0
 		}
 		if !slices.ContainsFunc(paths, hasKey) {
 			d.t.Errorf("%s has erased its store; it keeps %v", m.Name, paths)

@@ -3,31 +3,38 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"maps"
+	"slices"
+	"sync"
 
 	"github.com/spf13/cobra"
 
 	"unkai"
 	"unkai/internal/backup"
+	"unkai/internal/base/humanize"
 	"unkai/internal/tools/migrate/records"
 )
 
 // newExportCommand reads the keys as a backup does, in parts that each cover one range of hashes.
 // export_file.go adds --output, and export_offline.go adds --data.
-func newExportCommand(app *app) *cobra.Command {
-	return newAdminCommand(app, 0 /* timeout */, &cobra.Command{
+func newExportCommand(app *app, format *exportFormat) *cobra.Command {
+	cmd := newAdminCommand(app, 0 /* timeout */, &cobra.Command{
 		Use:   "export [PREFIX]",
-		Short: "Export keys as JSON Lines",
+		Short: "Export keys as JSON Lines or Redis commands",
 		Long: `Print all keys, or those that start with PREFIX, as JSON Lines. The command
-'unkai import json' reads this format. The export is not a snapshot: each key
-has a value that it held at some time during the export.
+'unkai import json' reads this format. With --format redis, print commands for
+'redis-cli --pipe' instead. Each key has a value that it held at some time
+during the export.
 
 The command requires the backup or operate permission. If buckets are
 unavailable, it prints the keys of all others, names the rest and exits with
 code 1.`,
 		Example: `  unkai export --output keys.jsonl
-  unkai export cart: | jq -r .key`,
-		Args: cobra.MaximumNArgs(1),
+  unkai export cart: | jq -r .key
+  unkai export --format redis --output keys.redis`,
+		Args: cobra.MatchAll(cobra.MaximumNArgs(1), rejectEmptyPrefix),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		ctx, interrupted, release := app.withSignals(ctx)
 		defer release()
@@ -41,22 +48,87 @@ code 1.`,
 		}
 		err = from.WriteParts(ctx, app.out, func(ctx context.Context, part int, w io.Writer) error {
 			return from.FetchPart(ctx, backup.Request{Part: part, Prefix: prefix}, &exportWriter{
-				w:    w,
-				gaps: &from.Gaps,
+				w:      w,
+				format: format,
+				gaps:   &from.Gaps,
 			})
 		})
 		if ctx.Err() != nil {
 			return interrupted("interrupted: the export is incomplete")
 		}
-		return errors.Join(err, checkGaps("export", from))
+		return errors.Join(err, checkGaps("export", from), format.checkLosses())
 	})
+	cmd.Flags().Var(format, "format", "json or redis")
+	markCommandLineOnly(cmd.Flags(), "format")
+	return cmd
 }
 
-// exportWriter receives the parts of a backup, and writes their keys as JSON Lines. It collects each [backup.Gap].
+// rejectEmptyPrefix keeps an unset variable from selecting the keys of all tenants.
+func rejectEmptyPrefix(_ *cobra.Command, args []string) error {
+	if len(args) > 0 && args[0] == "" {
+		return usageError{errors.New("PREFIX is empty: to export all keys, omit it")}
+	}
+	return nil
+}
+
+// exportFormat is the value of --format. It collects what that format cannot hold, from all parts of an export.
+type exportFormat struct {
+	isRedis bool
+
+	mu     sync.Mutex
+	losses map[string]*exportLoss // By what the keys lose
+}
+
+type exportLoss struct {
+	keys    int
+	example string
+}
+
+func (f *exportFormat) Type() string { return "format" }
+
+func (f *exportFormat) String() string {
+	if f.isRedis {
+		return "redis"
+	}
+	return "json"
+}
+
+func (f *exportFormat) Set(name string) error {
+	if name != "json" && name != "redis" {
+		return errors.New("must be json or redis")
+	}
+	f.isRedis = name == "redis"
+	return nil
+}
+
+func (f *exportFormat) addLoss(what string, key []byte) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.losses == nil {
+		f.losses = map[string]*exportLoss{}
+	}
+	if f.losses[what] == nil {
+		f.losses[what] = &exportLoss{example: string(key)}
+	}
+	f.losses[what].keys++
+}
+
+func (f *exportFormat) checkLosses() (err error) {
+	for _, what := range slices.Sorted(maps.Keys(f.losses)) {
+		loss := f.losses[what]
+		err = errors.Join(err, fmt.Errorf("the output has %s without %s, such as %.100q",
+			humanize.Plural(loss.keys, "key"), what, loss.example))
+	}
+	return err
+}
+
+// exportWriter receives the parts of a backup, and writes their keys. It collects each [backup.Gap].
 type exportWriter struct {
-	w    io.Writer
-	line []byte // Reused for each key
-	gaps *backup.GapReport
+	w        io.Writer
+	format   *exportFormat
+	commands records.CommandEncoder
+	line     []byte // Reused for each key
+	gaps     *backup.GapReport
 }
 
 func (e *exportWriter) WriteGap(g *backup.Gap) error {
@@ -65,7 +137,16 @@ func (e *exportWriter) WriteGap(g *backup.Gap) error {
 }
 
 func (e *exportWriter) WriteKey(k *unkai.Listed) error {
-	e.line = records.AppendJSON(e.line[:0], &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings})
+	record := &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings, ReadExpiry: k.Item.Expiry}
+	var loss string
+	if e.format.isRedis {
+		e.line, loss = e.commands.Append(e.line[:0], record)
+	} else {
+		e.line = records.AppendJSON(e.line[:0], record)
+	}
+	if loss != "" {
+		e.format.addLoss(loss, k.Key)
+	}
 	_, err := e.w.Write(e.line)
 	return err
 }

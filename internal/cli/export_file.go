@@ -10,18 +10,26 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/backup"
+	"unkai/internal/tools/migrate/records"
 )
 
 // newExportFileCommand returns the export command with --output, which redirects it to a file.
 func newExportFileCommand(app *app) *cobra.Command {
-	cmd := addDataFlag(app, newExportCommand(app))
+	format := new(exportFormat)
+	cmd := addDataFlag(app, newExportCommand(app, format), format)
+	cmd.Long += `
+
+--output writes a file that only its owner can read. It keeps an existing file
+if the export is incomplete, or has fewer than half of that file's keys.`
+	allowShrink := cmd.Flags().Bool("allow-shrink", false, "replace the --output file although most keys have gone")
+	markCommandLineOnly(cmd.Flags(), "allow-shrink")
 	path := cmd.Flags().String("output", "", "write to this `file`; only a complete export replaces it")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *path == "" || *path == "-" {
 			return run(cmd, args)
 		}
-		return replaceFileOnSuccess(*path, func(w io.Writer) error {
+		return replaceFileOnSuccess(*path, *allowShrink, func(w io.Writer) error {
 			stdout := app.out
 			defer func() { app.out = stdout }()
 			app.out = w
@@ -31,10 +39,12 @@ func newExportFileCommand(app *app) *cobra.Command {
 	return cmd
 }
 
-// replaceFileOnSuccess replaces a file by the output of write. After an error, any output stays in a
-// new file next to it.
-func replaceFileOnSuccess(path string, write func(io.Writer) error) error {
-	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
+// replaceFileOnSuccess replaces a file by the output of write. After an error or a large drop in keys, any
+// output stays in a new file next to it.
+func replaceFileOnSuccess(path string, allowShrink bool, write func(io.Writer) error) error {
+	info, err := os.Lstat(path)
+	exists := err == nil
+	if exists && !info.Mode().IsRegular() {
 		return usageError{fmt.Errorf("output: %s is not a regular file", path)}
 	}
 	dir, err := os.Open(filepath.Dir(path))
@@ -46,11 +56,43 @@ func replaceFileOnSuccess(path string, write func(io.Writer) error) error {
 	if err != nil {
 		return err
 	}
-	if err = errors.Join(write(backup.NewSyncingWriter(f)), f.Sync(), f.Close()); err == nil {
-		return errors.Join(os.Rename(f.Name(), path), dir.Sync())
+	writeErr := write(backup.NewSyncingWriter(f))
+	err = errors.Join(f.Sync(), f.Close())
+	if writeErr == nil && err == nil && exists && !allowShrink {
+		err = checkExportDrop(path, f.Name())
 	}
+	isUsable := writeErr == nil || (!exists && errors.Is(writeErr, errMaybeStale))
+	if isUsable && err == nil {
+		return errors.Join(writeErr, os.Rename(f.Name(), path), dir.Sync())
+	}
+	err = errors.Join(writeErr, err)
 	if info, statErr := os.Stat(f.Name()); statErr == nil && info.Size() == 0 {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	return fmt.Errorf("%w\n%s was not changed; the partial output is in %s", err, path, f.Name())
+	return fmt.Errorf("%w\n%s was not changed; the new output is in %s", err, path, f.Name())
+}
+
+// checkExportDrop keeps a scheduled export from replacing the last good one after a mistaken delete.
+func checkExportDrop(oldPath, newPath string) error {
+	before, err := countExportedKeys(oldPath)
+	if err != nil {
+		return err
+	}
+	after, err := countExportedKeys(newPath)
+	if err != nil {
+		return err
+	}
+	if err := backup.CheckDrop(before, after); err != nil {
+		return fmt.Errorf("%w\nif that is intended, pass --allow-shrink to replace %s", err, oldPath)
+	}
+	return nil
+}
+
+func countExportedKeys(path string) (int64, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = f.Close() }() // only read
+	return records.CountKeys(f)
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -18,15 +17,15 @@ import (
 )
 
 // addDataFlag adds --data, with which export reads directories instead of a running cluster.
-func addDataFlag(app *app, cmd *cobra.Command) *cobra.Command {
+func addDataFlag(app *app, cmd *cobra.Command, format *exportFormat) *cobra.Command {
 	dirs := cmd.Flags().StringArray("data", nil, "read the data `directory` of a stopped node; repeat it for each node")
 	markCommandLineOnly(cmd.Flags(), "data") // UNKAI_DATA configures a node
 	cmd.Long += `
 
 With --data, the command reads the directories of stopped nodes without changing
 them, and prints the newest version of each key. It exits with code 1 if it
-skips unreadable data, or if the directories do not cover all buckets.`
-	cmd.Example += "\n  unkai export --data /mnt/node1 --data /mnt/node2 > keys.jsonl"
+skips unreadable data, or if the directories may lack the latest writes.`
+	cmd.Example += "\n  unkai export --data /mnt/node1 --data /mnt/node2 --output keys.jsonl"
 	runOnline := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !cmd.Flags().Changed("data") {
@@ -39,14 +38,12 @@ skips unreadable data, or if the directories do not cover all buckets.`
 		if len(args) > 0 {
 			opts.Prefix = []byte(args[0])
 		}
-		_, err := os.Lstat(cmd.Flag("output").Value.String())
-		replacesFile := err == nil
-		return exportDirectories(cmd.Context(), app, opts, replacesFile)
+		return exportDirectories(cmd.Context(), app, opts, format)
 	}
 	return cmd
 }
 
-func exportDirectories(ctx context.Context, app *app, opts offline.Options, replacesFile bool) error {
+func exportDirectories(ctx context.Context, app *app, opts offline.Options, format *exportFormat) error {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	start, shown := time.Now(), time.Now()
@@ -59,7 +56,7 @@ func exportDirectories(ctx context.Context, app *app, opts offline.Options, repl
 		}
 	}
 	out := bufio.NewWriterSize(app.out, 64<<10)
-	report, err := offline.Export(ctx, opts, (&exportWriter{w: out}).WriteKey)
+	report, err := offline.Export(ctx, opts, (&exportWriter{w: out, format: format}).WriteKey)
 	err = cmp.Or(err, out.Flush())
 	app.showProgress("")
 	switch {
@@ -71,19 +68,26 @@ func exportDirectories(ctx context.Context, app *app, opts offline.Options, repl
 	for _, line := range describeOfflineExport(report) {
 		app.printErr("%s\n", render.Wrap(line, "  "))
 	}
-	return checkOfflineExport(report, replacesFile)
+	return errors.Join(checkOfflineExport(report), format.checkLosses())
 }
 
-// checkOfflineExport returns an error if the export skipped data, or could replace a newer one.
-// replacesFile means that the --output file exists. After an error, replaceFileOnSuccess leaves that file
-// unchanged.
-func checkOfflineExport(report *offline.Report, replacesFile bool) error {
-	mayReplaceNewerData := replacesFile && len(report.MaybeStale) > 0
-	if !report.IsComplete() || mayReplaceNewerData {
-		return fmt.Errorf("exported %s, but the export may be incomplete\nadd the directories of more nodes with --data, if there are any",
-			humanize.Plural(int(report.Keys), "key"))
+// errMaybeStale means that an export has all that its directories hold, but that other nodes may have later writes.
+// replaceFileOnSuccess then creates the --output file, but does not replace one.
+var errMaybeStale = errors.New("the export may lack the latest writes and deletes")
+
+// checkOfflineExport returns an error if the export has skipped data, or may be outdated.
+func checkOfflineExport(report *offline.Report) error {
+	var cause error
+	switch {
+	case !report.IsComplete():
+		cause = errors.New("the export may be incomplete")
+	case len(report.MaybeStale) > 0:
+		cause = errMaybeStale
+	default:
+		return nil
 	}
-	return nil
+	return fmt.Errorf("exported %s, but %w\nadd the directories of more nodes with --data, if there are any",
+		humanize.Plural(int(report.Keys), "key"), cause)
 }
 
 func describeOfflineExport(r *offline.Report) []string {

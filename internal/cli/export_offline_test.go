@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,7 +35,7 @@ func TestOfflineExportMatchesOnlineExport(t *testing.T) {
 	if got := sortedOutput(t, "export", "--data", dir); len(got) != 2 || !slices.Equal(got, online) {
 		t.Errorf("got %q, want %q", got, online)
 	}
-	if got := runExpecting(t, exitOK, "export", "--data", dir, "cart:"); got != `{"key":"cart:n","value":"7"}` {
+	if got := sortedOutput(t, "export", "--data", dir, "cart:"); !slices.Equal(got, []string{`{"key":"cart:n","value":"7"}`}) {
 		t.Errorf("got %s", got)
 	}
 	if err := os.RemoveAll(filepath.Join(dir, "store")); err != nil {
@@ -42,10 +44,15 @@ func TestOfflineExportMatchesOnlineExport(t *testing.T) {
 	checkContains(t, "output", runExpecting(t, exitFailed, "export", "--data", dir), "16 buckets not covered", "0-15")
 }
 
-func TestStaleOfflineExportDoesNotReplaceFile(t *testing.T) {
-	for _, replacesFile := range []bool{false, true} {
-		if err := checkOfflineExport(&offline.Report{MaybeStale: []int{3}}, replacesFile); (err != nil) != replacesFile {
-			t.Errorf("replacesFile=%t: got %v", replacesFile, err)
+func TestStaleOfflineExportFailsAndReplacesNoFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "keys.jsonl")
+	for _, line := range []string{"first\n", "second\n"} {
+		err := replaceFileOnSuccess(path, false, func(w io.Writer) error {
+			_, err := io.WriteString(w, line)
+			return errors.Join(err, checkOfflineExport(&offline.Report{MaybeStale: []int{3}}))
+		})
+		if text, _ := os.ReadFile(path); !errors.Is(err, errMaybeStale) || string(text) != "first\n" {
+			t.Errorf("the file has %q after the error %v", text, err)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -91,14 +92,17 @@ func runExpecting(t *testing.T, code int, args ...string) string {
 	return strings.Join(strings.Fields(stdout+" "+stderr), " ")
 }
 
-// sortedOutput runs a command and returns its output lines, sorted.
+// sortedOutput runs a command and returns its output lines, sorted. It omits the CAS uniques of an export, which
+// differ between clusters.
 func sortedOutput(t *testing.T, args ...string) []string {
 	t.Helper()
 	out, _ := newTestApp().mustRun(t, exitOK, args...)
-	lines := strings.Split(strings.TrimSpace(out), "\n")
+	lines := strings.Split(casFields.ReplaceAllString(strings.TrimSpace(out), ""), "\n")
 	slices.Sort(lines)
 	return lines
 }
+
+var casFields = regexp.MustCompile(`,"cas(_expires)?":"[^"]*"`)
 
 func fakeEnv(vars map[string]string) func(string) (string, bool) {
 	return func(name string) (string, bool) {

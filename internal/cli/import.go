@@ -18,28 +18,40 @@ import (
 
 const importHelpFooter = `
 
-Existing keys are not changed unless you pass --overwrite. Your application can
-therefore write to Unkai during the import, and the command is safe to repeat.
+The import keeps existing keys unless you pass --overwrite. It names those that
+differ from the source. The exit code is 1 unless Unkai then has every unexpired
+record. With --keep-existing, a key that differs counts as imported.
 
-To tolerate a node failure, pass a gateway or several nodes in --http.
-The exit code is 1 unless every unexpired record was stored or already existed.`
+To tolerate a node failure, pass a gateway or several nodes in --http.`
+
+// liveImportHelp applies to the sources that are servers.
+const liveImportHelp = `
+
+If Unkai already has some of the source's keys, the command asks before it adds
+the others, because clients may have deleted them.`
 
 func newImportCommand(app *app) *cobra.Command {
-	return newGroupCommand(&cobra.Command{
+	cmd := newGroupCommand(&cobra.Command{
 		Use:   "import",
 		Short: "Import keys from memcached, Redis, kumofs or JSON Lines",
 		Long:  `Import keys from a running memcached or Redis, kumofs data files or JSON Lines.` + importHelpFooter,
 		Example: `  unkai import memcached 10.0.0.9:11211
-  unkai import redis 10.0.0.9:6379
+  unkai import redis 10.0.0.9:6379 --follow
   unkai import kumofs --flags server1.tch server2.tch server3.tch
   unkai import json keys.jsonl`,
 	}, newImportMemcachedCommand(app), newImportRedisCommand(app),
 		newImportKumofsCommand(app), newImportJSONCommand(app))
+	for _, sub := range cmd.Commands() {
+		sub.Flags().Bool("keep-existing", false, "accept existing keys that differ from the source")
+		markCommandLineOnly(sub.Flags(), "keep-existing")
+	}
+	return cmd
 }
 
 func newImportKumofsCommand(app *app) *cobra.Command {
 	var from kumofs.Options
-	cmd := newLoadCommand(app, new(clientOptions), &cobra.Command{
+	var cmd *cobra.Command
+	cmd = newLoadCommand(app, new(clientOptions), &cobra.Command{
 		Use:   "kumofs FILE…",
 		Short: "Import keys from kumofs data files",
 		Long: `Import the data files (.tch) of a kumofs cluster. Pass the files of all servers:
@@ -47,7 +59,8 @@ the latest change of each key wins, even if it was a delete. Use backups
 (kumoctl backup) or the files of stopped servers. The files are not modified.
 
 The files do not record the options of kumo-gateway. Pass --flags if it ran with
--F, and --expire if it ran with -E. Check the result with --print first.` + importHelpFooter,
+-F, and --expire if it ran with -E. If the values look as if an option is
+missing, the command stores nothing until you pass both, as in --expire=false.` + importHelpFooter,
 		Example: `  unkai import kumofs --flags --print server1.tch | head
   unkai import kumofs --flags server1.tch server2.tch server3.tch`,
 		Args: cobra.MinimumNArgs(1),
@@ -56,8 +69,14 @@ The files do not record the options of kumo-gateway. Pass --flags if it ran with
 		if err != nil {
 			return nil, err
 		}
-		if r.Warning != "" {
+		areOptionsStated := cmd.Flags().Changed("flags") && cmd.Flags().Changed("expire")
+		switch printOnly, _ := cmd.Flags().GetBool("print"); {
+		case r.Warning == "" || areOptionsStated:
+		case printOnly:
 			app.printErr("%s\n", render.Wrap("Warning: "+r.Warning, "  "))
+		default:
+			return nil, errors.Join(r.Close(), usageError{errors.New(r.Warning +
+				"\nCheck the values with --print. If they are right, state both options, as in --flags --expire=false")})
 		}
 		return &kumofsSource{r}, nil
 	})
@@ -69,7 +88,8 @@ The files do not record the options of kumo-gateway. Pass --flags if it ran with
 }
 
 func newImportJSONCommand(app *app) *cobra.Command {
-	return newLoadCommand(app, new(clientOptions), &cobra.Command{
+	var ifUnchanged bool
+	cmd := newLoadCommand(app, new(clientOptions), &cobra.Command{
 		Use:   "json FILE…",
 		Short: "Import keys from JSON Lines",
 		Long: `Import JSON Lines files; - reads standard input. Each line is one record:
@@ -77,14 +97,20 @@ func newImportJSONCommand(app *app) *cobra.Command {
   {"key":"cart:7","value":"2 apples","flags":0,"expires":"2030-01-31T12:00:00Z"}
 
 Only key and value are required. For binary data use key_base64 or value_base64.
-expires also accepts seconds since 1970. If a key appears more than once, its
-first line wins, or with --overwrite its last. Expired lines are skipped.` + importHelpFooter,
+expires also accepts seconds since 1970. Expired lines are skipped.
+
+--if-unchanged applies an edited export to the cluster that it came from. It
+replaces only the keys that no client has written since, and names the others.` + importHelpFooter,
 		Example: `  unkai import json keys.jsonl
-  zcat keys.jsonl.gz | unkai import json -`,
+  zcat keys.jsonl.gz | unkai import json -
+  unkai import json edited.jsonl --if-unchanged`,
 		Args: cobra.MinimumNArgs(1),
 	}, func(ctx context.Context, _ *loader.Config, args []string) (recordSource, error) {
-		return openJSONLines(ctx, args, app.in)
+		return openJSONLines(ctx, args, app.in, ifUnchanged)
 	})
+	cmd.Flags().BoolVar(&ifUnchanged, "if-unchanged", false, "replace only the keys that still have their line's cas")
+	markCommandLineOnly(cmd.Flags(), "if-unchanged")
+	return cmd
 }
 
 // newLoadCommand adds the flags and the run function that restore and all imports share. open returns
@@ -107,6 +133,9 @@ func newLoadCommand(
 		isSet := func(name string) bool {
 			value, _ := f.GetBool(name) // Only some commands have these flags
 			return value
+		}
+		if err := checkImportFlags(cmd, isSet); err != nil {
+			return err
 		}
 		stores := !printOnly && !isSet("dry-run") && !isSet("check")
 		// With these flags, restore reads the cluster's list of lost and suspect buckets, even in a dry run.
@@ -134,6 +163,11 @@ func newLoadCommand(
 				return err
 			}
 		}
+		cfg.IsImport = cmd.Name() != "restore"
+		if isSet("follow") { // A signal starts the cutover, so open handles the signals and does all the work
+			_, err := open(cmd.Context(), &cfg, args)
+			return err
+		}
 		ctx, interrupted, release := app.withSignals(cmd.Context())
 		defer release()
 		// A dry run takes place inside open, which returns errDryRunPassed on success.
@@ -147,11 +181,35 @@ func newLoadCommand(
 		if printOnly {
 			return errors.Join(printRecords(ctx, app, interrupted, from), from.Close())
 		}
-		limiter := &backup.RateLimiter{Rate: int64(throttle)}
-		err = loadRecords(ctx, app, interrupted, from, cfg, limiter, opts.json)
+		err = loadRecords(ctx, app, interrupted, from, cfg, loadOptions{
+			limiter:      &backup.RateLimiter{Rate: int64(throttle)},
+			asJSON:       opts.json,
+			yes:          opts.yes,
+			keepExisting: isSet("keep-existing"),
+			ifUnchanged:  isSet("if-unchanged"),
+		})
 		return certs.SuggestTLS(errors.Join(err, from.Close()), cfg.Client.TLS)
 	}
 	return opts.bindMemcached(app, cmd, "endpoint")
+}
+
+// checkImportFlags rejects the combinations that have no meaning, before the command connects.
+func checkImportFlags(cmd *cobra.Command, isSet func(name string) bool) error {
+	if isSet("follow") && cmd.Name() == "memcached" {
+		return errCannotFollowMemcached
+	}
+	if isSet("keep-extra") && !isSet("follow") {
+		return usageError{errors.New("--keep-extra requires --follow; without it, an import deletes nothing")}
+	}
+	for _, pair := range [][2]string{
+		{"follow", "print"}, {"follow", "check"}, {"follow", "keep-existing"},
+		{"overwrite", "keep-existing"}, {"overwrite", "if-unchanged"}, {"keep-existing", "if-unchanged"},
+	} {
+		if isSet(pair[0]) && isSet(pair[1]) {
+			return usageError{fmt.Errorf("--%s and --%s exclude each other", pair[0], pair[1])}
+		}
+	}
+	return nil
 }
 
 // isRedirectedByEnv reports whether only UNKAI_HTTP replaced the default endpoint by another one. A

@@ -15,18 +15,25 @@ import (
 	"unkai/internal/clients/netclient"
 	"unkai/internal/node"
 	"unkai/internal/security/certs"
+	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/loader"
 )
 
+var errCannotFollowMemcached = usageError{errors.New(
+	"--follow would lose writes, because memcached's watch does not report incr, decr, touch or flush_all\n" +
+		"stop the writes and import without --follow; docs/MIGRATION.md also has a procedure for sessions")}
+
 func newImportMemcachedCommand(app *app) *cobra.Command {
 	var source sourceOptions
-	cmd := newLoadCommand(app, new(clientOptions), &cobra.Command{
+	var cmd *cobra.Command
+	cmd = newLoadCommand(app, new(clientOptions), &cobra.Command{
 		Use:   "memcached HOST:PORT",
 		Short: "Import keys from a running memcached",
-		Long: `Import all keys of a running memcached (1.4.31 or later) with their flags and
-TTLs. Keys that expire or are deleted there during the import are skipped.
+		Long: `Import all keys of a running memcached (1.5.4 or later) with their flags and
+TTLs. The exit code is 1 if clients write to it during the import. With
+--keep-existing, they may still delete keys that they also delete in Unkai.
 
-The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + importHelpFooter,
+The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + liveImportHelp + importHelpFooter,
 		Example: `  unkai import memcached 10.0.0.9:11211
   unkai import memcached 10.0.0.9:11211 --endpoint 10.0.0.1:11211,10.0.0.2:11211
   unkai import memcached old:11211 --source-login old.login --source-tls`,
@@ -47,8 +54,14 @@ The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + 
 		if err != nil {
 			return nil, explainSourceError(args[0], err)
 		}
-		return &memcachedSource{m}, nil
+		from := &memcachedSource{MemcachedReader: m}
+		if keepExisting, _ := cmd.Flags().GetBool("keep-existing"); keepExisting {
+			from.copies, cfg.OnOutcome = ledger.New(), from.recordCopy
+		}
+		return from, nil
 	})
+	cmd.Flags().Bool("follow", false, "not supported, because memcached does not report all changes")
+	markCommandLineOnly(cmd.Flags(), "follow")
 	source.bind(cmd, "memcached")
 	return cmd
 }

@@ -12,21 +12,35 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/backup"
 	"unkai/internal/security/certs"
+	"unkai/internal/tools/migrate/follow"
 	"unkai/internal/tools/migrate/loader"
 	"unkai/internal/tools/migrate/redis"
 )
 
+// The permissions that the source's ACL user needs.
+const (
+	readPermissions   = "~* +@read +info +select"
+	followPermissions = readPermissions + " +client|id +client|tracking +subscribe +ping &__redis__:invalidate"
+)
+
 func newImportRedisCommand(app *app) *cobra.Command {
 	var options sourceOptions
-	var check bool
+	var check, follows, keepExtra bool
+	var cmd *cobra.Command
 	opts := new(clientOptions)
-	cmd := newLoadCommand(app, opts, &cobra.Command{
+	cmd = newLoadCommand(app, opts, &cobra.Command{
 		Use:   "redis ADDR",
 		Short: "Import keys from a running Redis or Valkey",
 		Long: `Import the strings, hashes, lists, sets and sorted sets of a running Redis or
-Valkey with their TTLs. Keys of other types are counted and skipped. The source
-is not modified.
+Valkey with their TTLs. Keys of other types are counted and skipped. Without
+--follow, the exit code is 1 if clients write to the source during the import.
+
+--follow keeps copying the source's changes. First it names the keys of Unkai
+that it would overwrite or delete, and asks. To cut over, stop the application's
+writes, and send SIGINT or SIGTERM. The command copies what is left, and exits
+with 0 only if both sides are equal.
 
 --check imports nothing and needs no cluster. From the source's statistics and a
 sample of its keys, it lists what Unkai would refuse and the flags that you
@@ -37,35 +51,47 @@ selects TLS. All databases are imported unless the URL names one. For a Redis
 Cluster, import each primary; each of those runs exits with 1.
 
 The --source-* flags apply to Redis. --login and --tls-* apply to Unkai. If
-Redis has only a password, write default:PASSWORD in the --source-login file.` + importHelpFooter,
+Redis has only a password, write default:PASSWORD in the --source-login file.` +
+			liveImportHelp + importHelpFooter,
 		Example: `  unkai import redis 10.0.0.9:6379 --check
-  unkai import redis 10.0.0.9:6379
+  unkai import redis 10.0.0.9:6379 --follow
   unkai import redis redis://10.0.0.9/2 --print | head
   unkai import redis rediss://old:6380 --source-login old.login`,
 		Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, _ *loader.Config, args []string) (recordSource, error) {
-		isDump, err := openInterruptibly(ctx, func() (bool, error) { return isRedisDump(args[0]), nil })
+	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
+		address := hidePassword(args[0])
+		isDump, err := openInterruptibly(ctx, func() (bool, error) { return isRedisDump(address), nil })
 		if err != nil {
 			return nil, err
 		}
 		if isDump {
-			return nil, explainRedisDump(app, args[0])
+			return nil, explainRedisDump(app, address)
 		}
-		source, err := openInterruptibly(ctx, func() (redis.Source, error) { return options.describeRedis(args[0]) })
+		source, err := openInterruptibly(ctx, func() (redis.Source, error) { return options.describeRedis(address) })
 		if err != nil {
 			return nil, usageError{err}
 		}
+		if follows { // newLoadCommand expects no source with --follow
+			limiter := &backup.RateLimiter{Rate: int64(*cmd.Flag("throttle").Value.(*byteSize))}
+			return nil, followRedis(ctx, app, opts, follow.Config{
+				Source: source, Target: *cfg, KeepExtra: keepExtra, Limiter: limiter,
+			})
+		}
 		r, err := redis.Open(ctx, source)
 		if err != nil {
-			return nil, explainRedisError(source.Addr, err)
+			return nil, explainRedisError(source.Addr, err, readPermissions)
 		}
 		if check { // newLoadCommand expects no source with --check
-			return nil, errors.Join(printAssessment(app, r, source.Addr, opts.json), r.Close())
+			defer r.Close()
+			return nil, printAssessment(app, r, source.Addr, opts.json)
 		}
 		return redisSource{r}, nil
 	})
 	options.bind(cmd, "Redis")
 	cmd.Flags().BoolVar(&check, "check", false, "report whether the source's clients can switch, and store nothing")
+	cmd.Flags().BoolVar(&follows, "follow", false, "keep copying changes until SIGINT or SIGTERM starts the cutover")
+	cmd.Flags().BoolVar(&keepExtra, "keep-extra", false, "with --follow, keep the keys that only Unkai has")
+	markCommandLineOnly(cmd.Flags(), "follow", "keep-extra")
 	return cmd
 }
 
@@ -109,7 +135,7 @@ func explainRedisDump(app *app, path string) error {
 }
 
 // explainRedisError adds advice. It does not wrap err, for which the CLI might print advice about Unkai.
-func explainRedisError(address string, err error) error {
+func explainRedisError(address string, err error, permissions string) error {
 	reply, _ := errors.AsType[redis.ServerError](err)
 	advice := ""
 	switch code, _, _ := strings.Cut(string(reply), " "); {
@@ -118,7 +144,7 @@ func explainRedisError(address string, err error) error {
 	case code == "NOAUTH", code == "WRONGPASS":
 		advice = "\nPass --source-login with a file that contains NAME:PASSWORD or default:PASSWORD"
 	case code == "NOPERM":
-		advice = "\nThe Redis user needs the permissions ~* +@read +info +select"
+		advice = "\nThe Redis user needs the permissions " + permissions
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET),
 		errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
 		advice = "\nCheck the address. Pass --source-tls or --source-tls-ca FILE if, and only if, Redis uses TLS"
@@ -131,10 +157,17 @@ type redisSource struct{ *redis.Reader }
 
 func (r redisSource) UseClock(destination loader.ServerClock) { r.ClockOffset = destination.Offset() }
 
-func (r redisSource) CountSkipped(summary *importSummary) {
-	summary.Missing = r.Report.Missing
-	summary.Unselected = r.Report.Unselected
-	summary.Skipped = r.Report.Skipped
-	summary.SkippedExamples = r.Report.Examples
-	summary.Caveats = r.Report.Caveats
+func (r redisSource) CountSkipped(summary *importSummary) { summary.addRedisReport(&r.Report) }
+
+func (r redisSource) Close() error {
+	r.Reader.Close()
+	return nil
+}
+
+func (summary *importSummary) addRedisReport(report *redis.Report) {
+	summary.Missing = report.Missing
+	summary.Unselected = report.Unselected
+	summary.Skipped = report.Skipped
+	summary.SkippedExamples = report.Examples
+	summary.Caveats = report.Caveats
 }

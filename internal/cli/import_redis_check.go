@@ -20,7 +20,7 @@ func printAssessment(app *app, r *redis.Reader, address string, asJSON bool) err
 	defaults := node.DefaultConfig()
 	a, err := r.Assess(defaults.MaxValue, defaults.MaxConns)
 	if err != nil {
-		return explainRedisError(address, err)
+		return explainRedisError(address, err, readPermissions)
 	}
 	if err := app.printResult(asJSON, a, formatAssessment(a)); err != nil || a.Compatible {
 		return err

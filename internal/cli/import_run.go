@@ -55,7 +55,23 @@ type importSummary struct {
 	Unselected      int64            `json:"other_databases,omitempty"` // Redis keys outside the URL's database
 	Skipped         map[string]int64 `json:"skipped,omitempty"`         // Redis keys that cannot be copied, by type
 	SkippedExamples []string         `json:"skipped_examples,omitempty"`
-	Caveats         []string         `json:"caveats,omitempty"` // Other reasons why a copy of Redis is incomplete
+	Caveats         []string         `json:"caveats,omitempty"` // Other reasons why a copy of a server is incomplete
+
+	Conflicts []string `json:"different_keys,omitempty"` // The first of the keys that Different counts
+
+	// With --follow.
+	Extra          int64   `json:"extra,omitempty"` // The keys that only Unkai has
+	CutoverSeconds float64 `json:"cutover_seconds,omitempty"`
+	CanSwitch      bool    `json:"can_switch,omitempty"`
+}
+
+// loadOptions are the flags that loadRecords needs.
+type loadOptions struct {
+	limiter      *backup.RateLimiter
+	asJSON       bool
+	yes          bool
+	keepExisting bool
+	ifUnchanged  bool
 }
 
 var errImportIncomplete = errors.New("some data was not imported")
@@ -72,6 +88,8 @@ func (summary *importSummary) checkComplete() error {
 		{summary.Mismatched - summary.NoPrefix, "%d records are corrupt, too large, or do not match --flags and --expire"},
 		{summary.WithoutSiblings, "%d keys lost their siblings: create their always-writable namespace first"},
 		{summary.WithoutTerms, "%d keys lost their index terms: finish upgrading the cluster first"},
+		{summary.WithoutExpiry, "%d keys never expire, because memcached has no dates after 2038: edit their expires"},
+		{summary.Evicted, "memcached has evicted %d keys: raise its -m, and run the command again"},
 	} {
 		if c.n > 0 {
 			errs = append(errs, fmt.Errorf(c.cause, c.n))
@@ -127,6 +145,7 @@ func printRecords(ctx context.Context, app *app, interrupted func(string, ...any
 		if err != nil {
 			return errors.Join(w.Flush(), err)
 		}
+		rec.CAS = 0 // It would not be stored
 		line = records.AppendJSON(line[:0], rec)
 		if _, err := w.Write(line); err != nil {
 			return fmt.Errorf("write output: %w", err)
@@ -138,57 +157,100 @@ func printRecords(ctx context.Context, app *app, interrupted func(string, ...any
 // it has skipped any data.
 func loadRecords(
 	ctx context.Context, app *app, interrupted func(string, ...any) error, from recordSource, cfg loader.Config,
-	limiter *backup.RateLimiter, asJSON bool,
+	opts loadOptions,
 ) error {
 	cfg.Connections, cfg.RetryTimeout = importConnections, importRetryTimeout
+	live, isLive := from.(liveSource)
+	if isLive && !opts.yes && !cfg.Overwrite {
+		err := confirmRepeatedImport(ctx, app, live, cfg)
+		if ctx.Err() != nil {
+			return interrupted("interrupted: nothing was stored")
+		}
+		if err != nil {
+			return err
+		}
+	}
 	to, err := loader.New(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	if live, ok := from.(liveSource); ok {
+	if isLive {
 		live.UseClock(to.Clock())
 	}
-	start, lastProgress := time.Now(), time.Now()
+	start := time.Now()
 	summary := importSummary{}
-	for err == nil {
-		var rec *records.Record
-		rec, err = from.Read()
-		if summary.skipInvalidLine(app, err) {
-			err = nil
-			continue
-		}
-		if err == nil {
-			limiter.Wait(rec.Size())
-			err = to.Add(rec)
-		}
-		if now := time.Now(); now.Sub(lastProgress) > importProgressInterval {
-			lastProgress = now
-			app.showProgress(formatImportProgress(from, to.Counts(), now.Sub(start)))
-		}
-	}
-	if isEndOfInput(err) {
-		err = nil
+	err = addRecords(app, from, to, &summary, opts.limiter, func(elapsed time.Duration) string {
+		return formatImportProgress(from, to.Counts(), elapsed)
+	})
+	if m, isMemcached := from.(*memcachedSource); isMemcached && err == nil {
+		err = m.removeDeleted(to)
 	}
 	closeErr := to.Close()
 	if err == nil || ctx.Err() != nil {
 		err = closeErr
 	}
-	app.showProgress("")
-	summary.Counts, summary.Seconds = to.Counts(), time.Since(start).Seconds()
+	summary.Counts, summary.Conflicts, summary.Seconds = to.Counts(), to.Conflicts(), time.Since(start).Seconds()
 	from.CountSkipped(&summary)
 	// A restore sets the limits of namespaces only after all keys are stored.
 	b, isRestore := from.(*restoreSource)
 	if isRestore && b.target != nil && b.corruption == nil && err == nil {
 		b.target.ApplyLimits(ctx)
 	}
-	err = errors.Join(err, app.printResult(asJSON, summary, formatImportSummary(&summary, to.Rejections())))
+	listed := maxListedKeys
+	if opts.ifUnchanged { // The operator must edit each of them again
+		listed = len(summary.Conflicts)
+	}
+	text := formatImportSummary(&summary, to.Rejections(), listed)
+	err = errors.Join(err, app.printResult(opts.asJSON, summary, text))
 	switch {
 	case ctx.Err() != nil:
 		return interrupted("interrupted: run the same command again to finish")
 	case err != nil:
 		return fmt.Errorf("%w\n%w: fix the cause and run the command again", err, errImportIncomplete)
 	}
-	return errors.Join(explainFullNamespaces(to.FullNamespaces()), summary.checkComplete())
+	differences := explainDifferences(summary.Different, opts)
+	return errors.Join(explainFullNamespaces(to.FullNamespaces()), differences, summary.checkComplete())
+}
+
+// addRecords passes all records of a source to a loader. limiter may be nil.
+func addRecords(
+	app *app, from recordSource, to *loader.Loader, summary *importSummary, limiter *backup.RateLimiter,
+	formatProgress func(elapsed time.Duration) string,
+) error {
+	defer app.showProgress("")
+	start, lastProgress := time.Now(), time.Now()
+	for {
+		rec, err := from.Read()
+		switch {
+		case summary.skipInvalidLine(app, err):
+			continue
+		case isEndOfInput(err):
+			return nil
+		case err != nil:
+			return err
+		}
+		limiter.Wait(rec.Size())
+		if err := to.Add(rec); err != nil {
+			return err
+		}
+		if now := time.Now(); now.Sub(lastProgress) > importProgressInterval {
+			lastProgress = now
+			app.showProgress(formatProgress(now.Sub(start)))
+		}
+	}
+}
+
+func explainDifferences(count int64, opts loadOptions) error {
+	switch keys := humanize.Plural(count, "key"); {
+	case count == 0 || opts.keepExisting:
+		return nil
+	case opts.ifUnchanged:
+		return fmt.Errorf("skipped %s that clients have written or deleted since the export: "+
+			"export and edit only those again", keys)
+	default:
+		return fmt.Errorf("kept %s with other contents than the source's: "+
+			"pass --overwrite to replace them, or --keep-existing to accept them", keys)
+	}
 }
 
 func explainFullNamespaces(rejected map[string]int) (err error) {
@@ -211,7 +273,8 @@ func formatImportProgress(from recordSource, c loader.Counts, elapsed time.Durat
 		render.ProgressBar(part), line, render.Duration(elapsed.Seconds()*(1-part)/part))
 }
 
-func formatImportSummary(summary *importSummary, rejections []loader.Rejection) string {
+// formatImportSummary names up to listed keys that differ.
+func formatImportSummary(summary *importSummary, rejections []loader.Rejection, listed int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "stored %s, %s, in %s\n",
 		humanize.Plural(int(summary.Stored), "key"), humanize.Bytes(summary.Bytes), render.Duration(summary.Seconds))
@@ -219,7 +282,10 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 		n    int64
 		what string
 	}{
-		{summary.Existing, "already existed and were not changed"},
+		{summary.Existing - summary.Different, "already existed and were not changed"},
+		{summary.Removed, "were deleted, because the source no longer has them"},
+		{summary.Extra, "exist only in Unkai, and were not changed"},
+		{summary.ExpiryShortened, "expire earlier, because their namespace has a --max-ttl"},
 		{summary.DeletedSinceLoss, "are deleted or expired in the cluster, and stay deleted"},
 		{summary.Missing, "expired or were deleted in the source during the import"},
 		{summary.Expired, "had already expired"},
@@ -241,6 +307,10 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 	for _, r := range rejections {
 		row := fmt.Sprintf("    %s: %s\n", humanize.Printable(string(r.Key)), humanize.Printable(r.Reason))
 		b.WriteString(render.Wrap(row, "      "))
+	}
+	if summary.Different > 0 {
+		fmt.Fprintf(&b, "  %d differ in Unkai and were not changed:\n%s", summary.Different,
+			formatKeyList(summary.Conflicts[:min(listed, len(summary.Conflicts))], summary.Different, "    "))
 	}
 	for _, example := range summary.SkippedExamples {
 		b.WriteString(render.Wrap("  skipped "+example+"\n", "    "))

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 
 	"unkai/internal/tools/migrate/kumofs"
+	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/loader"
 	"unkai/internal/tools/migrate/records"
 )
@@ -23,16 +25,58 @@ type recordSource interface {
 	Close() error
 }
 
-// liveSource is a server whose TTLs must be converted to the destination's clock.
+// liveSource is a running server.
 type liveSource interface {
+	recordSource
+	// UseClock converts its TTLs to the destination's clock.
 	UseClock(destination loader.ServerClock)
+	// Rewind starts again with the first record.
+	Rewind() error
 }
 
-type memcachedSource struct{ *loader.MemcachedReader }
+// memcachedSource is the recordSource of a running memcached.
+type memcachedSource struct {
+	*loader.MemcachedReader
+	// copies is set with --keep-existing, which means that the application has switched. Its clients may then still
+	// delete keys on both servers.
+	copies    *ledger.Ledger
+	copiesErr error
+}
 
-func (m memcachedSource) CountSkipped(summary *importSummary) { summary.Missing = m.Missing }
+// recordCopy is a loader.Config.OnOutcome.
+func (m *memcachedSource) recordCopy(o loader.Outcome) {
+	if o.Kind == loader.Stored && m.copiesErr == nil {
+		m.copiesErr = m.copies.Put(o.Key, ledger.Entry{CAS: o.CAS})
+	}
+}
 
-func (m memcachedSource) Close() error {
+// removeDeleted runs after the last record.
+func (m *memcachedSource) removeDeleted(to *loader.Loader) error {
+	if m.copies == nil {
+		return nil
+	}
+	if err := to.Flush(); err != nil || m.copiesErr != nil {
+		return cmp.Or(err, m.copiesErr)
+	}
+	return m.RemoveDeleted(to, m.copies)
+}
+
+func (m *memcachedSource) CountSkipped(summary *importSummary) {
+	summary.Missing = m.Missing
+	if m.MayLackKeys {
+		summary.Caveats = append(summary.Caveats, "a memcached before 1.6.9 cannot list all keys while clients "+
+			"read them: stop its clients, and run the command again with --yes")
+	}
+	if m.HasWrites || (m.HasDeletes && m.copies == nil) {
+		summary.Caveats = append(summary.Caveats, "the source accepted writes during the import, which the copy "+
+			"may lack: stop them, delete the imported keys, and run the command again")
+	}
+}
+
+func (m *memcachedSource) Close() error {
+	if m.copies != nil {
+		m.copies.Close()
+	}
 	m.MemcachedReader.Close()
 	return nil
 }
@@ -57,10 +101,12 @@ type jsonLinesSource struct {
 	r          *records.Reader
 	bytesDone  int64 // Total size of the finished files
 	totalBytes int64 // 0 if unknown
+
+	isConditional bool // See records.Reader
 }
 
-func openJSONLines(ctx context.Context, paths []string, in io.Reader) (*jsonLinesSource, error) {
-	l := &jsonLinesSource{ctx: ctx, paths: paths, in: in}
+func openJSONLines(ctx context.Context, paths []string, in io.Reader, isConditional bool) (*jsonLinesSource, error) {
+	l := &jsonLinesSource{ctx: ctx, paths: paths, in: in, isConditional: isConditional}
 	for _, path := range paths {
 		if path == "-" {
 			l.totalBytes = 0
@@ -89,6 +135,7 @@ func (l *jsonLinesSource) openNext() (err error) {
 		in = l.file
 	}
 	l.r = records.NewReader(&interruptibleReader{ctx: l.ctx, in: in})
+	l.r.IsConditional = l.isConditional
 	return nil
 }
 

@@ -88,8 +88,8 @@ func TestImportMemcached(t *testing.T) {
 	sendMemcached(t, old, b.String()+"ms ZCBl 3 b F7\r\nx\r\n\r\nset k%20 0 0 1\r\ny\r\nmn", "MN")
 	at := startNode(t).ClientAddr().String()
 	sendMemcached(t, at, "set k1 0 0 3\r\nnew", "STORED")
-	a, _ := runImport(t, exitOK, "", "memcached", old, "--endpoint", at)
-	if a.Stored != n+1 || a.Existing != 1 || a.Missing != 0 {
+	a, _ := runImport(t, exitFailed, "", "memcached", old, "--endpoint", at, "--yes")
+	if a.Stored != n+1 || a.Existing != 1 || a.Different != 1 || a.Missing != 0 {
 		t.Errorf("%+v", a)
 	}
 	got := sendMemcached(t, at, "get k1 k998\r\nmg ZCBl b f t v\r\nmg k%20 v\r\nmg k999 v f\r\nmn", "MN")
@@ -143,10 +143,10 @@ func TestImportKumofsNamesTheCause(t *testing.T) {
 		{"kumofs-flags-only.tch --expire", exitFailed, "--expire"},
 		{"kumofs-flags-only.tch --flags --expire", exitFailed, "--expire"},
 		{"kumofs-flags-only.tch --flags --key-prefix wrong:", exitFailed, "--key-prefix"},
-		{"kumofs-flags-only.tch", exitOK, "zero byte"},
+		{"kumofs-flags-only.tch --flags=false --expire=false", exitOK, ""},
 		{"kumofs-flags-only.tch --flags", exitOK, ""},
 	} {
-		for _, mode := range []string{"--print", "--endpoint=" + at} {
+		for _, mode := range []string{"--print", "--overwrite --endpoint=" + at} {
 			s := newTestApp()
 			if code := s.run(strings.Fields("import kumofs " + mode + " ../../internal/tools/migrate/kumofs/testdata/" + test.args)...); code != test.code {
 				t.Errorf("%s %s: exit code %d, want %d: %s", test.args, mode, code, test.code, s.err.String())
@@ -156,13 +156,22 @@ func TestImportKumofsNamesTheCause(t *testing.T) {
 	}
 }
 
+func TestImportKumofsRefusesAMissingOption(t *testing.T) {
+	n := startNode(t)
+	args := []string{"import", "kumofs", "../tools/migrate/kumofs/testdata/kumofs-flags-only.tch"}
+	checkContains(t, "preview", runExpecting(t, exitOK, append(args, "--print")...), "zero byte")
+	checkContains(t, "refusal", runExpecting(t, exitUsage, append(args, endpointFlag(n))...), "zero byte", "--expire=false")
+	if got := runExpecting(t, exitOK, "export", httpFlag(n)); got != "" {
+		t.Errorf("the import has stored %s", got)
+	}
+}
+
 func TestImportKeepsDistantExpiry(t *testing.T) {
 	n := startNode(t)
 	const line = `{"key":"far","value":"x","expires":"2150-01-01T00:00:00Z"}` + "\n"
 	runImport(t, exitOK, line, "json", "-", "--endpoint", n.ClientAddr().String())
-	s := newTestApp()
-	if code := s.run("export", "--http", n.HTTPAddr().String()); code != exitOK || s.out.String() != line {
-		t.Errorf("exit code %d: %s%s", code, s.out.String(), s.err.String())
+	if got := sortedOutput(t, "export", httpFlag(n)); got[0]+"\n" != line {
+		t.Errorf("got %q", got)
 	}
 }
 

@@ -1,6 +1,7 @@
 package loader
 
 import (
+	"math"
 	"slices"
 
 	"unkai"
@@ -25,6 +26,8 @@ type request struct {
 	hasTooManySiblings bool
 	termsDropped       bool // the server cannot store the record's index terms
 	expiryExtended     bool // an expiration time was moved to unwritableEnd
+	expiryDropped      bool // the server cannot store the expiration time
+	isComparing        bool // The next attempt reads the key, to compare it with op
 }
 
 // The text protocol has no way to write the seconds from unwritableStart (the year 2100) up to unwritableEnd
@@ -35,8 +38,11 @@ const (
 	unwritableEnd   = 1 << 32
 )
 
-// addRecord adds a write of as much of a record as the server supports.
-func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSupport) {
+// lastMemcachedExpiry is in January 2038. memcached reads a later time as negative, and drops the key at once.
+const lastMemcachedExpiry = math.MaxInt32 * 1000
+
+// addRecord adds a write of as much of a record as the server supports. The result is valid until the next call.
+func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSupport) *request {
 	req := request{size: len(r.Key) + len(r.Value), expiry: r.Expiry}
 	if len(r.Siblings) > 0 {
 		req.valueCount = 1 + len(r.Siblings)
@@ -57,10 +63,16 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 		req.op.Kind = unkai.Set
 		req.op.Compare, req.op.CAS = r.ReplacesCAS != 0, r.ReplacesCAS
 	}
+	switch {
+	case r.Delete:
+		req.op.Kind, req.op.Compare = unkai.Delete, true
+	case req.op.Compare && r.HasReadExpiry:
+		req.op.DetectTouch, req.op.ReadExpiry = true, r.ReadExpiry
+	}
 	if support <= supportOneValue {
 		req.op.Value = b.copyBytes(value)
 		b.items = append(b.items, req)
-		return
+		return &b.items[len(b.items)-1]
 	}
 	req.op.Kept, req.op.Value = true, b.copyRawValue(r.Value, support)
 	neverExpires := r.Expiry == 0
@@ -79,6 +91,7 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 		req.expiry = 0
 	}
 	b.items = append(b.items, req)
+	return &b.items[len(b.items)-1]
 }
 
 // copyBytes copies data into the batch, because the caller of Add may reuse its record.
@@ -113,14 +126,16 @@ func isUnwritableExpiry(expiry int64) bool {
 	return expiry > unwritableStart*1000 && expiry <= (unwritableEnd-1)*1000
 }
 
-// dropExpired removes the expired records and returns their number. It keeps those that replace a known older value,
+// dropExpired removes the expired records and reports them. It keeps those that replace a known older value,
 // which would otherwise outlive them.
-func (b *batch) dropExpired(clock ServerClock) int {
-	before := len(b.items)
+func (b *batch) dropExpired(l *Loader) {
 	b.items = slices.DeleteFunc(b.items, func(req request) bool {
-		return clock.hasExpired(req.expiry) && !req.op.Compare
+		isDropped := l.clock.hasExpired(req.expiry) && !req.op.Compare
+		if isDropped {
+			l.report(Outcome{Key: req.op.Key, Kind: Expired})
+		}
+		return isDropped
 	})
-	return before - len(b.items)
 }
 
 func (b *batch) reset() {

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"unkai/internal/tools/migrate/records"
+	"unkai"
 )
 
 // MemcachedReader uses the text protocol for most keys. A key with spaces or control characters needs
@@ -23,53 +23,46 @@ const (
 	maxPacket = 1 << 30
 )
 
-// getBinary fetches the next key that the text protocol cannot express.
-// It returns a nil record if the key has expired or was deleted since it was listed.
-func (m *MemcachedReader) getBinary() (*records.Record, error) {
-	k := m.current.binaryKeys[0]
-	m.current.binaryKeys = m.current.binaryKeys[1:]
-	m.keysRead++
+// getBinary fetches a key that the text protocol cannot express.
+func (m *MemcachedReader) getBinary(k listedKey) error {
 	if m.binaryConn == nil {
 		conn, err := m.dial()
 		if err != nil {
-			return nil, err
+			return err
 		}
 		m.binaryConn = conn
 	}
 	if err := m.binaryConn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
-		return nil, err
+		return err
 	}
 	req := make([]byte, packetHeaderLen, packetHeaderLen+len(k.key))
 	req[0] = magicRequest                                   // The opcode that follows is 0, which means get
 	binary.BigEndian.PutUint16(req[2:], uint16(len(k.key))) // Key length
 	binary.BigEndian.PutUint32(req[8:], uint32(len(k.key))) // Body length
 	if _, err := m.binaryConn.Write(append(req, k.key...)); err != nil {
-		return nil, err
+		return err
 	}
 	head := req[:packetHeaderLen]
 	if _, err := io.ReadFull(m.binaryConn, head); err != nil {
-		return nil, fmt.Errorf("get key %q, which requires the binary protocol: %w", k.key, err)
+		return fmt.Errorf("get key %q, which requires the binary protocol: %w", k.key, err)
 	}
 	extras := int(head[4]) // The bytes that precede the value; a hit has 4, with the flags
 	status := binary.BigEndian.Uint16(head[6:])
 	size := int(binary.BigEndian.Uint32(head[8:]))
 	if head[0] != magicResponse || size > maxPacket || size < extras {
-		return nil, fmt.Errorf("unexpected response: %x", head)
+		return fmt.Errorf("unexpected response: %x", head)
 	}
 	body := make([]byte, size)
 	if _, err := io.ReadFull(m.binaryConn, body); err != nil {
-		return nil, err
+		return err
 	}
 	switch {
 	case status == statusKeyNotFound:
-		m.Missing++
-		return nil, nil
+		m.addMissing(k)
+		return nil
 	case status != 0 || extras != 4:
-		return nil, fmt.Errorf("key %q: status %d: %q", k.key, status, body)
+		return fmt.Errorf("key %q: status %d: %q", k.key, status, body)
 	}
-	rec := &records.Record{Key: k.key}
-	rec.Flags = binary.BigEndian.Uint32(body)
-	rec.SetPlainValue(body[extras:])
-	rec.Expiry = k.expiry * 1000
-	return rec, nil
+	m.addItem(k, unkai.Item{Value: body[extras:], Flags: binary.BigEndian.Uint32(body), Expiry: 1000 * k.expiry})
+	return nil
 }

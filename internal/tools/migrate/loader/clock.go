@@ -17,13 +17,6 @@ type ServerClock struct {
 	readAt time.Time // The local time of that reading
 }
 
-// readClock reads the statistic "time". It has whole seconds, so the result is never ahead of the
-// server.
-func readClock(conn net.Conn, r *bufio.Reader) (ServerClock, error) {
-	stats, err := readPlainStats(conn, r)
-	return parseClock(stats), err
-}
-
 func readPlainStats(conn net.Conn, r *bufio.Reader) (map[string]string, error) {
 	if err := conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 		return nil, err
@@ -35,6 +28,7 @@ func readPlainStats(conn net.Conn, r *bufio.Reader) (map[string]string, error) {
 	return stats, nil
 }
 
+// parseClock reads the statistic "time". It has whole seconds, so the result is never ahead of the server.
 func parseClock(stats map[string]string) (c ServerClock) {
 	if seconds, err := strconv.ParseInt(stats["time"], 10, 64); err == nil {
 		c = ServerClock{time.Unix(seconds, 0), time.Now()}
@@ -59,6 +53,11 @@ func (c ServerClock) Offset() time.Duration {
 		return offset
 	}
 	return 0
+}
+
+// MayHaveExpired reports whether the server can consider an expiration time passed.
+func (c ServerClock) MayHaveExpired(expiry int64) bool {
+	return expiry != 0 && expiry <= c.now().Add(expiryTolerance).UnixMilli()
 }
 
 // hasExpired reports whether an expiration time has certainly passed. Uncertain cases are left to

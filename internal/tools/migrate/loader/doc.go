@@ -18,10 +18,12 @@
 // The Loader fails on an error that a retry cannot fix, or if no worker has made progress for
 // RetryTimeout. A record that the server rejects is counted and does not fail the Loader.
 //
-// Loader.mu guards the rejections and is the only lock. The other counters are atomic.
+// In an import, a write whose condition has failed is followed by a read, which tells whether the key already
+// equals the record. Each record ends with one [Outcome].
+//
+// Loader.mu guards the outcomes and is the only lock.
 //
 // # Reading a memcached
 //
-// [OpenMemcached] writes all keys to a temporary file. One goroutine then requests their values in chunks, while
-// [MemcachedReader.Read] consumes the responses. A bounded channel passes each chunk from that goroutine to Read.
+// [OpenMemcached] writes all keys to a temporary file. [MemcachedReader.Read] then requests their values in chunks.
 package loader

@@ -34,6 +34,14 @@ type Config struct {
 	// Overwrite replaces existing keys.
 	Overwrite   bool
 	Connections int
+	// IsImport compares each record with an existing key, and rejects the records that no client could change.
+	// A restore leaves it unset, because it must store whatever the backup has.
+	IsImport bool
+	// DryRun only compares the records with the keys. It needs IsImport.
+	DryRun bool
+	// OnOutcome, if set, receives the outcome of each record. The calls come from several goroutines, one at a time.
+	// It may keep the Outcome, and must not call the Loader.
+	OnOutcome func(Outcome)
 	// OnDeleted, if set, makes the Loader skip the keys that were deleted since a loss of data. It is called
 	// concurrently for them, and Counts omits them. 'unkai restore --merge' sets it.
 	OnDeleted func(key []byte)
@@ -49,10 +57,17 @@ type Counts struct {
 	Rejected int64 `json:"refused"`
 	Bytes    int64 `json:"bytes"` // of the stored keys and values
 
+	// Different is included in Existing. It counts the keys that are not what the record has or expects.
+	Different int64 `json:"different"`
+	Removed   int64 `json:"removed"`           // Deleted, because the source no longer has them
+	Evicted   int64 `json:"evicted,omitempty"` // By a memcached that received the records
+
 	// These are included in Stored.
-	WithoutSiblings int64 `json:"several"`  // stored without their siblings
-	WithoutTerms    int64 `json:"no_terms"` // stored without their index terms
-	ExpiryExtended  int64 `json:"extended"` // expire in February 2106 instead of between 2100 and then
+	WithoutExpiry   int64 `json:"no_expiry,omitempty"` // never expire, because memcached has no dates after 2038
+	ExpiryShortened int64 `json:"shortened,omitempty"` // by the maximum TTL of a namespace
+	WithoutSiblings int64 `json:"several"`             // stored without their siblings
+	WithoutTerms    int64 `json:"no_terms"`            // stored without their index terms
+	ExpiryExtended  int64 `json:"extended"`            // expire in February 2106 instead of between 2100 and then
 }
 
 // Total returns the number of records that have an outcome.
@@ -69,26 +84,31 @@ type Rejection struct {
 //
 // A worker (worker.go) pipelines batches over one memcached connection and retries them.
 type Loader struct {
-	cfg       Config
-	ctx       context.Context // Ends when the Loader fails; its cause is the error
-	fail      context.CancelCauseFunc
-	clock     ServerClock
-	seed      maphash.Seed
-	workers   []*worker // a key's hash selects its worker
-	batchPool sync.Pool
-	running   sync.WaitGroup
+	cfg        Config
+	ctx        context.Context // Ends when the Loader fails; its cause is the error
+	fail       context.CancelCauseFunc
+	clock      ServerClock
+	seed       maphash.Seed
+	workers    []*worker // a key's hash selects its worker
+	batchPool  sync.Pool
+	running    sync.WaitGroup
+	unfinished sync.WaitGroup // The batches that workers have received
 
-	stored, existing, expired, bytes, withoutSiblings, withoutTerms, expiryExtended atomic.Int64
-
-	lastSuccess atomic.Int64 // A duration since started
+	stall       atomic.Pointer[error] // See Stall
+	lastSuccess atomic.Int64          // A duration since started
 	started     time.Time
 	support     serverSupport // Probed for the first record that needs more than one plain value
 
 	lacksCollections bool // The cluster cannot store Redis lists, sets and sorted sets
 	lacksStale       bool // The server cannot store a value as stale
+	namespaces       namespaceTable
+	memcached        string // The endpoint, if the server is a memcached
+	evictions        int64  // Of that memcached, before the first record
 
 	mu             sync.Mutex // Guards the following fields
-	rejected       int64
+	counts         Counts
+	conflicts      []string
+	listClient     *netclient.Client
 	examples       []Rejection
 	fullNamespaces map[string]int
 }
@@ -114,17 +134,7 @@ func New(ctx context.Context, cfg Config) (*Loader, error) {
 func (l *Loader) readClusterStats(ctx context.Context) error {
 	var errs []error
 	for _, endpoint := range l.cfg.Endpoints {
-		conn, err := netclient.Connect(ctx, &l.cfg.Client, endpoint)
-		if err == nil {
-			stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-			var stats map[string]string
-			stats, err = readPlainStats(conn, bufio.NewReader(conn))
-			l.clock = parseClock(stats)
-			l.lacksCollections = lacksCollections(stats)
-			l.lacksStale = lacksStale(stats)
-			stop()
-			_ = conn.Close() // Nothing was written that could be lost
-		}
+		err := l.readEndpointStats(ctx, endpoint)
 		if err == nil {
 			return nil
 		}
@@ -134,6 +144,40 @@ func (l *Loader) readClusterStats(ctx context.Context) error {
 		errs = append(errs, fmt.Errorf("connect to %s: %w", endpoint, err))
 	}
 	return errors.Join(errs...)
+}
+
+func (l *Loader) readEndpointStats(ctx context.Context, endpoint string) error {
+	conn, err := netclient.Connect(ctx, &l.cfg.Client, endpoint)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	r := bufio.NewReader(conn)
+	stats, err := readPlainStats(conn, r)
+	l.clock = parseClock(stats)
+	l.lacksCollections = lacksCollections(stats)
+	l.lacksStale = lacksStale(stats)
+	if stats["libevent"] != "" && stats["unkai_version"] == "" {
+		l.memcached, l.evictions = endpoint, parseStat(stats, "evictions")
+	}
+	if stats["unkai_version"] == "" {
+		return err
+	}
+	stats, err = netclient.ReadStats(conn, r, "stats namespaces")
+	l.namespaces = parseNamespaces(stats)
+	if netclient.IsConnectionError(err) { // COMPAT(0.8.0): its servers reply with an error
+		return err
+	}
+	return nil
+}
+
+// Stall returns why the Loader is retrying, or nil if its latest request has succeeded. It is safe for concurrent use.
+func (l *Loader) Stall() error {
+	if err := l.stall.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // Clock returns the clock of the cluster.
@@ -148,6 +192,10 @@ func (l *Loader) Add(r *records.Record) error {
 		return l.err()
 	case l.lacksCollections && rediskey.IsCollection(r.Flags):
 		l.recordRejection(r.Key, "lists, sets and sorted sets need release 0.5.0 and 'unkai upgrade finish'")
+		return l.err()
+	case l.cfg.IsImport && !rediskey.IsString(r.Flags) && l.Namespace(r.Key).IsAlwaysWritable:
+		l.recordRejection(r.Key, "clients could not change this "+rediskey.TypeName(r.Flags)+
+			", because its namespace is always writable: give it a strong one with 'unkai namespace set'")
 		return l.err()
 	case l.lacksStale && hasStaleValue(r):
 		l.recordRejection(r.Key, "an invalidated value needs release 0.9.0 and 'unkai upgrade finish'")
@@ -170,7 +218,11 @@ func (l *Loader) Add(r *records.Record) error {
 		w.pending = l.batchPool.Get().(*batch)
 	}
 	w.pending.keys[hash] = struct{}{}
-	w.pending.addRecord(r, l.cfg.Overwrite, l.supportFor(r))
+	req := w.pending.addRecord(r, l.cfg.Overwrite, l.supportFor(r))
+	req.isComparing = l.cfg.DryRun
+	if l.memcached != "" && req.op.Expiry > lastMemcachedExpiry {
+		req.op.Expiry, req.expiryDropped, req.expiryExtended = 0, true, false
+	}
 	if len(w.pending.items) < maxBatchItems && len(w.pending.bytes) < maxBatchBytes {
 		return l.err()
 	}
@@ -180,23 +232,48 @@ func (l *Loader) Add(r *records.Record) error {
 func (l *Loader) flushBatch(w *worker) error {
 	if b := w.pending; b != nil {
 		w.pending = nil
+		l.unfinished.Add(1)
 		select {
 		case w.queue <- b:
 		case <-l.ctx.Done():
+			l.unfinished.Done()
 		}
 	}
 	return l.err()
 }
 
-// Close waits until every record has an outcome, or the Loader has failed.
-func (l *Loader) Close() error {
+// Flush waits until every record so far has an outcome, or the Loader has failed.
+func (l *Loader) Flush() error {
 	for _, w := range l.workers {
 		_ = l.flushBatch(w) // l.err returns the error again below
+	}
+	l.unfinished.Wait()
+	return l.err()
+}
+
+// Close is Flush, and then ends the workers.
+func (l *Loader) Close() error {
+	err := l.Flush()
+	for _, w := range l.workers {
 		close(w.queue)
 	}
 	l.running.Wait()
-	err := l.err()
+	if l.listClient != nil {
+		_ = l.listClient.Close() // It only reads
+	}
+	if err == nil && l.memcached != "" && !l.cfg.DryRun {
+		err = l.countEvictions()
+	}
 	l.fail(nil)
+	return err
+}
+
+// countEvictions finds out whether a memcached has made space for the records by dropping keys.
+func (l *Loader) countEvictions() error {
+	stats, _, err := RequestStats(l.ctx, &l.cfg.Client, l.memcached, "stats")
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.counts.Evicted = max(0, parseStat(stats, "evictions")-l.evictions)
 	return err
 }
 
@@ -211,16 +288,7 @@ func (l *Loader) err() error {
 func (l *Loader) Counts() Counts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return Counts{
-		Stored:          l.stored.Load(),
-		Existing:        l.existing.Load(),
-		Expired:         l.expired.Load(),
-		Rejected:        l.rejected,
-		Bytes:           l.bytes.Load(),
-		WithoutSiblings: l.withoutSiblings.Load(),
-		WithoutTerms:    l.withoutTerms.Load(),
-		ExpiryExtended:  l.expiryExtended.Load(),
-	}
+	return l.counts
 }
 
 // Rejections returns the first few rejected records.
@@ -237,19 +305,19 @@ func (l *Loader) FullNamespaces() map[string]int {
 	return maps.Clone(l.fullNamespaces)
 }
 
-func (l *Loader) recordFullNamespace(message string) {
+func (l *Loader) recordFullNamespace(key []byte, message string) {
+	l.report(Outcome{Key: key, Kind: Rejected, Reason: message})
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rejected++
 	if l.fullNamespaces[message] > 0 || len(l.fullNamespaces) < maxFullNamespaces {
 		l.fullNamespaces[message]++
 	}
 }
 
 func (l *Loader) recordRejection(key []byte, reason string) {
+	l.report(Outcome{Key: key, Kind: Rejected, Reason: reason})
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rejected++
 	if len(l.examples) < maxExamples {
 		l.examples = append(l.examples, Rejection{append([]byte(nil), key...), reason})
 	}

@@ -2,15 +2,13 @@ package loader
 
 import (
 	"bufio"
-	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"net/url"
 	"os"
 	"slices"
 	"strconv"
@@ -19,59 +17,57 @@ import (
 
 	"unkai"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/observable"
+	"unkai/internal/tools/migrate/ledger"
 	"unkai/internal/tools/migrate/records"
 )
 
-// MemcachedReader reads all items of a running memcached, 1.4.31 or later. It lists the keys first and then
+// MemcachedReader reads all items of a running memcached, 1.5.4 or later. It lists the keys first and then
 // fetches their values.
 type MemcachedReader struct {
+	ctx          context.Context // Interrupts Read between two chunks
 	endpoint     string
 	conn         net.Conn
 	r            *bufio.Reader
-	stopCancel   func() bool // Keeps the end of the context from closing conn
-	supportsMeta bool        // The server has mg; otherwise the reader uses get
+	supportsMeta bool // The server has mg; otherwise the reader uses get
+	hasBase64    bool // mg accepts keys in base64
 	clock        ServerClock
-	expiryShift  int64 // milliseconds to add to every expiration time
+	expiryShift  int64             // milliseconds to add to every expiration time
+	startStats   map[string]string // From before the listing
 
-	keyFile     *os.File // Unlinked; each entry is a key length (1), an expiration time (8) and a key
-	keyReader   *bufio.Reader
-	keysListed  int64
-	keysRead    int64
-	inFlight    chan keyChunk // The requested chunks, whose responses Read has yet to consume
-	sendErr     error         // Set by sendRequests; valid once inFlight is closed
-	current     keyChunk      // The keys that are left of the chunk being read
-	awaitingEnd bool          // The END line of the current get has not been read
-	quit        chan struct{}
+	keyFile    *os.File // Unlinked; each entry is a key length (1), an expiration time (8), a size (4) and a key
+	keyReader  *bufio.Reader
+	keysListed int64
+	keysRead   int64
+	ready      []*records.Record // Of the latest chunk
+	onMissing  func(listedKey)   // May be nil
 
 	dial       func() (net.Conn, error)
 	binaryConn net.Conn // speaks the binary protocol; opened on first use
 
-	// Missing counts keys that expired or were deleted after they were listed.
+	// Missing counts keys that expired or were deleted after they were listed, and placeholders.
 	Missing int64
+	// The following fields are valid after Read has returned io.EOF.
+	MayLackKeys bool // The listing may have missed keys
+	HasWrites   bool // Clients have changed the server since it was opened, other than by deletes
+	HasDeletes  bool
 }
 
 // listedKey is a key with its expiration time in Unix seconds, or 0 for none.
 type listedKey struct {
 	key    []byte
 	expiry int64
-}
-
-// keyChunk is a list of keys whose values are requested together.
-type keyChunk struct {
-	keys       []listedKey // in response order
-	binaryKeys []listedKey // keys that only the binary protocol can express
-	sentAt     time.Time
+	size   uint32
 }
 
 const (
-	// keysPerRequest is the size of a keyChunk.
-	keysPerRequest = 100
+	// A chunk is a list of keys whose values are requested together. Its requests fit into the socket's buffers,
+	// because the reader sends all of them before it reads a response.
+	maxChunkRequestBytes = 16 << 10
+	maxChunkValueBytes   = 4 << 20
+	maxLineBytes         = 1024
 	// replyTimeout limits the wait for a response, so that a stalled server causes an error instead of a hang.
 	replyTimeout = 30 * time.Second
-	// These control retries while another client is using the LRU crawler.
-	// Together they give the other crawl one minute to finish.
-	busyRetryInterval = 200 * time.Millisecond
-	maxBusyAttempts   = 300
 	// clockPrecision is the precision of memcached's clock, in seconds.
 	clockPrecision = 2
 )
@@ -85,15 +81,8 @@ func OpenMemcached(ctx context.Context, cfg netclient.Config, endpoint string) (
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", endpoint, err)
 	}
-	m = &MemcachedReader{
-		endpoint: endpoint,
-		conn:     conn,
-		r:        bufio.NewReaderSize(conn, 256<<10),
-		inFlight: make(chan keyChunk, 4),
-		quit:     make(chan struct{}),
-	}
-	m.dial = dial
-	m.stopCancel = context.AfterFunc(ctx, func() { _ = conn.Close() })
+	m = &MemcachedReader{ctx: ctx, endpoint: endpoint, conn: conn, r: bufio.NewReaderSize(conn, 256<<10), dial: dial}
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("%s: %w", endpoint, err)
@@ -106,15 +95,17 @@ func OpenMemcached(ctx context.Context, cfg netclient.Config, endpoint string) (
 	if err := os.Remove(m.keyFile.Name()); err != nil {
 		return m, err
 	}
-	m.clock, err = readClock(conn, m.r)
+	m.startStats, err = readPlainStats(conn, m.r)
 	if errors.Is(err, netclient.ErrLoginRequired) && cfg.Username != "" {
 		if err = netclient.LoginByText(conn, cfg.Username, cfg.Password); err == nil {
-			m.clock, err = readClock(conn, m.r)
+			m.startStats, err = readPlainStats(conn, m.r)
 		}
 	}
 	if err != nil {
 		return m, err
 	}
+	m.clock = parseClock(m.startStats)
+	m.hasBase64 = !m.isOlderThan(1, 6, 10)
 	if err := m.listKeys(); err != nil {
 		return m, err
 	}
@@ -123,15 +114,22 @@ func OpenMemcached(ctx context.Context, cfg netclient.Config, endpoint string) (
 		return m, err
 	}
 	m.supportsMeta = line == "MN"
-	if err := conn.SetWriteDeadline(time.Time{}); err != nil { // Writes block until Read consumes responses
-		return m, err
-	}
-	if _, err := m.keyFile.Seek(0, io.SeekStart); err != nil {
-		return m, err
-	}
-	m.keyReader = bufio.NewReader(m.keyFile)
-	go m.sendRequests()
-	return m, nil
+	return m, m.Rewind()
+}
+
+// isOlderThan reports whether the server has stated a version before the given one.
+func (m *MemcachedReader) isOlderThan(version ...int) bool {
+	own := make([]int, 3)
+	_, err := fmt.Sscanf(m.startStats["version"], "%d.%d.%d", &own[0], &own[1], &own[2])
+	return err == nil && slices.Compare(own, version) < 0
+}
+
+// Rewind starts again with the first of the listed keys.
+func (m *MemcachedReader) Rewind() error {
+	m.keyReader, m.ready = bufio.NewReader(m.keyFile), nil
+	m.keysRead, m.Missing = 0, 0
+	_, err := m.keyFile.Seek(0, io.SeekStart)
+	return err
 }
 
 // UseClock converts expiration times to the destination's clock, so that each key keeps its TTL.
@@ -143,14 +141,12 @@ func (m *MemcachedReader) UseClock(destination ServerClock) {
 
 // Close stops reading and closes the connections.
 func (m *MemcachedReader) Close() {
-	m.stopCancel()
-	close(m.quit)
 	_ = m.conn.Close()
 	if m.binaryConn != nil {
 		_ = m.binaryConn.Close()
 	}
-	if m.keyFile != nil && m.keyReader == nil {
-		_ = m.keyFile.Close() // Otherwise sendRequests closes it
+	if m.keyFile != nil {
+		_ = m.keyFile.Close()
 	}
 }
 
@@ -168,262 +164,265 @@ func (m *MemcachedReader) sendCommand(command string) (string, error) {
 }
 
 func (m *MemcachedReader) readLine() (string, error) {
+	if m.r.Buffered() < maxLineBytes { // The line may need a read from the connection
+		if err := m.conn.SetReadDeadline(time.Now().Add(replyTimeout)); err != nil {
+			return "", err
+		}
+	}
 	line, err := m.r.ReadString('\n')
 	return strings.TrimRight(line, "\r\n"), err
 }
 
-// listKeys writes all keys to keyFile. A crawl of the hash table lists each key once. Before 1.6.9
-// memcached can only crawl its LRUs, which misses keys that move during the crawl.
-func (m *MemcachedReader) listKeys() error {
-	w := bufio.NewWriter(m.keyFile)
-	var line string
-	var err error
-	for _, crawlMode := range []string{"hash", "all"} {
-		for range maxBusyAttempts {
-			line, err = m.sendCommand("lru_crawler metadump " + crawlMode)
-			if err != nil || !strings.HasPrefix(line, "BUSY") {
-				break
-			}
-			time.Sleep(busyRetryInterval) // another crawl is running
-		}
-		if err != nil || strings.HasPrefix(line, "key=") || line == "END" {
-			break
-		}
-	}
-	if err == nil && line != "END" && !strings.HasPrefix(line, "key=") {
-		return fmt.Errorf(
-			"cannot list the keys (%q): this requires memcached 1.4.31 or later, and -o lru_crawler before 1.5",
-			line)
-	}
-	for ; err == nil && line != "END"; line, err = m.readLine() {
-		if m.keysListed%1024 == 0 {
-			if err := m.conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
-				return err
-			}
-		}
-		k, ok := parseMetadumpLine(line)
-		if !ok {
-			return fmt.Errorf("unexpected line in the key list: %q", line)
-		}
-		m.keysListed++
-		head := binary.LittleEndian.AppendUint64([]byte{byte(len(k.key))}, uint64(k.expiry))
-		if _, err := w.Write(append(head, k.key...)); err != nil {
-			return err
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("list the keys: %w", err)
-	}
-	return w.Flush()
-}
-
-// parseMetadumpLine parses a line like key=a%20b exp=1797949477 la=1797949377 cas=1 fetch=no cls=1
-// size=67.
-func parseMetadumpLine(line string) (k listedKey, ok bool) {
-	for word := range strings.FieldsSeq(line) {
-		name, value, _ := strings.Cut(word, "=")
-		switch name {
-		case "key":
-			key, err := url.PathUnescape(value)
-			if err != nil {
-				key = value
-			}
-			k.key = []byte(key)
-		case "exp":
-			k.expiry, _ = strconv.ParseInt(value, 10, 64) // -1 also means no expiration
-			k.expiry = max(0, k.expiry)
-		}
-	}
-	return k, len(k.key) > 0 && len(k.key) <= unkai.MaxKeyLen
-}
-
-// sendRequests requests the values of all listed keys, while Read consumes the responses.
-func (m *MemcachedReader) sendRequests() {
-	defer close(m.inFlight)
-	defer func() { _ = m.keyFile.Close() }()
-	var out []byte
-	for {
-		next := keyChunk{keys: make([]listedKey, 0, keysPerRequest)}
-		out = out[:0]
-		for len(next.keys)+len(next.binaryKeys) < keysPerRequest {
-			var head [9]byte
-			if _, err := io.ReadFull(m.keyReader, head[:]); errors.Is(err, io.EOF) {
-				break
-			} else if err != nil {
-				m.sendErr = err
-				return
-			}
-			k := listedKey{make([]byte, head[0]), int64(binary.LittleEndian.Uint64(head[1:]))}
-			if _, err := io.ReadFull(m.keyReader, k.key); err != nil {
-				m.sendErr = err
-				return
-			}
-			encoded := needsBase64(k.key)
-			if encoded && (!m.supportsMeta || base64.StdEncoding.EncodedLen(len(k.key)) > unkai.MaxKeyLen) {
-				next.binaryKeys = append(next.binaryKeys, k)
-				continue
-			}
-			next.keys = append(next.keys, k)
-			switch {
-			case !m.supportsMeta && len(next.keys) == 1:
-				out = append(append(out, "get "...), k.key...)
-			case !m.supportsMeta:
-				out = append(append(out, ' '), k.key...)
-			case encoded:
-				out = append(base64.StdEncoding.AppendEncode(append(out, "mg "...), k.key), " b u t f v\r\n"...)
-			default:
-				out = append(append(append(out, "mg "...), k.key...), " u t f v\r\n"...)
-			}
-		}
-		if len(next.keys)+len(next.binaryKeys) == 0 {
-			return
-		}
-		if !m.supportsMeta && len(next.keys) > 0 {
-			out = append(out, "\r\n"...)
-		}
-		next.sentAt = m.clock.now()
-		if _, err := m.conn.Write(out); err != nil {
-			m.sendErr = err
-			return
-		}
-		select {
-		case m.inFlight <- next:
-		case <-m.quit:
-			return
-		}
-	}
-}
-
 // Read returns the next item, or io.EOF. The caller owns the record.
 func (m *MemcachedReader) Read() (*records.Record, error) {
-	for {
-		read := m.readMetaResponse
+	for len(m.ready) == 0 {
+		keys, err := m.nextChunk()
 		switch {
-		case len(m.current.keys) > 0 || m.awaitingEnd:
-			if !m.supportsMeta {
-				read = m.readGetResponse
-			}
-		case len(m.current.binaryKeys) > 0:
-			read = m.getBinary
+		case err != nil:
+		case len(keys) == 0:
+			err = m.detectWrites()
 		default:
-			next, more := <-m.inFlight
-			if !more && m.sendErr == nil {
-				return nil, io.EOF
-			}
-			if !more {
-				return nil, fmt.Errorf("%s: %w", m.endpoint, m.sendErr)
-			}
-			m.current = next
-			m.awaitingEnd = !m.supportsMeta && len(next.keys) > 0
-			continue
+			err = m.readChunk(keys)
 		}
-		// Reset the deadline for each item, because the caller may have been slow to store the
-		// previous one.
-		if err := m.conn.SetReadDeadline(time.Now().Add(replyTimeout)); err != nil {
-			return nil, fmt.Errorf("%s: %w", m.endpoint, err)
-		}
-		rec, err := read()
 		if errors.Is(err, io.EOF) { // Callers would take it for the end of the keys
 			err = fmt.Errorf("the server closed the connection before all keys were read: %w", io.ErrUnexpectedEOF)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", m.endpoint, err)
 		}
-		if rec != nil {
-			if rec.Expiry != 0 {
-				rec.Expiry += m.expiryShift
-			}
-			return rec, nil
+		if len(keys) == 0 {
+			return nil, io.EOF
 		}
+	}
+	rec := m.ready[0]
+	m.ready[0], m.ready = nil, m.ready[1:]
+	return rec, nil
+}
+
+// detectWrites sets HasWrites and HasDeletes.
+func (m *MemcachedReader) detectWrites() error {
+	stats, err := readPlainStats(m.conn, m.r)
+	m.HasWrites = hasChanged(m.startStats, stats, "total_items", "incr_hits", "decr_hits", "touch_hits", "cmd_flush")
+	m.HasDeletes = hasChanged(m.startStats, stats, "delete_hits")
+	return err
+}
+
+func hasChanged(before, after map[string]string, names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return before[name] != after[name] })
+}
+
+// readChunk adds the items of keys to m.ready.
+func (m *MemcachedReader) readChunk(keys []listedKey) error {
+	m.keysRead += int64(len(keys))
+	var textKeys []listedKey
+	for _, k := range keys {
+		fitsBase64 := m.supportsMeta && m.hasBase64 && base64.StdEncoding.EncodedLen(len(k.key)) <= unkai.MaxKeyLen
+		if !needsBase64(k.key) || fitsBase64 {
+			textKeys = append(textKeys, k)
+		} else if err := m.getBinary(k); err != nil {
+			return err
+		}
+	}
+	switch {
+	case len(textKeys) == 0:
+		return nil
+	case m.supportsMeta:
+		return m.readWithMeta(textKeys)
+	}
+	return m.readWithGet(textKeys)
+}
+
+// addItem adds what a client can observe of an item, whose value is plain.
+func (m *MemcachedReader) addItem(k listedKey, it unkai.Item) {
+	rec := &records.Record{Key: k.key, Item: it}
+	rec.SetPlainValue(it.Value)
+	value, isValue := observable.Of(&rec.Item)
+	if !isValue {
+		m.addMissing(k)
+		return
+	}
+	rec.Item = value.Item()
+	if rec.Expiry != 0 {
+		rec.Expiry += m.expiryShift
+	}
+	m.ready = append(m.ready, rec)
+}
+
+func (m *MemcachedReader) addMissing(keys ...listedKey) {
+	m.Missing += int64(len(keys))
+	for i := 0; i < len(keys) && m.onMissing != nil; i++ {
+		m.onMissing(keys[i])
 	}
 }
 
-// readMetaResponse reads the response to the next mg. It returns nil if the key is missing.
-func (m *MemcachedReader) readMetaResponse() (*records.Record, error) {
-	k := m.current.keys[0]
-	m.current.keys = m.current.keys[1:]
-	m.keysRead++
+func (m *MemcachedReader) send(requests []byte) error {
+	if err := m.conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
+		return err
+	}
+	_, err := m.conn.Write(requests)
+	return err
+}
+
+func appendMetaCommand(out []byte, command string, key []byte, flags string) []byte {
+	out = append(append(out, command...), ' ')
+	if needsBase64(key) {
+		out = append(base64.StdEncoding.AppendEncode(out, key), " b"...)
+	} else {
+		out = append(out, key...)
+	}
+	return append(append(append(out, ' '), flags...), "\r\n"...)
+}
+
+// readWithMeta reads items with mg, the only command that shows whether one is stale.
+//
+// The first mg of a stale item always wins the right to recache it, and no other client would then recache it.
+// The reader gives that right back at once, by invalidating the same version again.
+func (m *MemcachedReader) readWithMeta(keys []listedKey) error {
+	var requests, giveBack []byte
+	for _, k := range keys {
+		requests = appendMetaCommand(requests, "mg", k.key, "u t f c v")
+	}
+	if err := m.send(requests); err != nil {
+		return err
+	}
+	wins := 0
+	for _, k := range keys {
+		cas, hasWon, err := m.readMetaResponse(k)
+		if err != nil {
+			return err
+		}
+		if hasWon {
+			wins++
+			giveBack = appendMetaCommand(giveBack, "md", k.key, "I C"+cas)
+		}
+	}
+	if wins == 0 {
+		return nil
+	}
+	if err := m.send(giveBack); err != nil {
+		return err
+	}
+	for range wins {
+		line, err := m.readLine()
+		if err != nil {
+			return err
+		}
+		if strings.Contains(line, "ERROR") { // EX and NF mean that a client has replaced or deleted the item
+			return fmt.Errorf("cannot give back the right to recache an item: %q", line)
+		}
+	}
+	return nil
+}
+
+// readMetaResponse reads the response to one mg.
+func (m *MemcachedReader) readMetaResponse(k listedKey) (cas string, hasWon bool, err error) {
 	line, err := m.readLine()
 	if err != nil {
-		return nil, err
+		return "", false, err
 	}
 	words := strings.Fields(line)
 	switch {
 	case line == "EN":
-		m.Missing++
-		return nil, nil
+		m.addMissing(k)
+		return "", false, nil
 	case len(words) < 2 || words[0] != "VA":
-		return nil, fmt.Errorf("unexpected response: %q", line)
+		return "", false, fmt.Errorf("unexpected response: %q", line)
 	}
-	rec := &records.Record{Key: k.key}
+	var it unkai.Item
 	for _, w := range words[2:] {
-		n, err := strconv.ParseInt(w[1:], 10, 64)
-		switch {
+		switch n, err := strconv.ParseInt(w[1:], 10, 64); {
 		case w[0] == 't' && err == nil && n >= 0:
-			// The response may have been buffered for a long time, so prefer the listed expiration
-			// time unless the TTL has changed.
-			rec.Expiry = m.clock.now().UnixMilli() + 1000*n
-			listedExpiry := 1000 * k.expiry
-			earliest := m.current.sentAt.UnixMilli() + 1000*(n-clockPrecision)
-			latest := rec.Expiry + 1000*clockPrecision
-			if listedExpiry > earliest && listedExpiry < latest {
-				rec.Expiry = listedExpiry
+			// The listed expiration time is exact, so prefer it unless the TTL has changed.
+			it.Expiry = m.clock.now().UnixMilli() + 1000*n
+			if listed := 1000 * k.expiry; max(listed-it.Expiry, it.Expiry-listed) < 1000*clockPrecision {
+				it.Expiry = listed
 			}
 		case w[0] == 'f' && err == nil:
-			rec.Flags = uint32(n)
+			it.Flags = uint32(n)
+		case w[0] == 'c':
+			cas = w[1:]
+		case w == "X":
+			it.Stale = true
+		case w == "W", w == "Z":
+			it.Won, hasWon = true, w == "W"
 		}
 	}
-	return rec, m.readValue(rec, words[1])
+	if it.Value, err = m.readValue(words[1]); err == nil {
+		m.addItem(k, it)
+	}
+	return cas, hasWon, err
 }
 
-// readGetResponse reads one item of a multi-key get. The server omits missing keys.
-func (m *MemcachedReader) readGetResponse() (*records.Record, error) {
-	line, err := m.readLine()
-	if err != nil {
-		return nil, err
+// readWithGet reads items with one multi-key get. The server omits missing keys.
+func (m *MemcachedReader) readWithGet(keys []listedKey) error {
+	request := []byte("get")
+	for _, k := range keys {
+		request = append(append(request, ' '), k.key...)
 	}
-	words := strings.Split(line, " ") // A key may contain Unicode spaces
-	if line == "END" {
-		m.skipMissingKeys(len(m.current.keys))
-		m.awaitingEnd = false
-		return nil, nil
+	if err := m.send(append(request, "\r\n"...)); err != nil {
+		return err
 	}
-	if len(words) < 4 || words[0] != "VALUE" {
-		return nil, fmt.Errorf("unexpected response: %q", line)
+	for {
+		line, err := m.readLine()
+		if err != nil {
+			return err
+		}
+		if line == "END" {
+			m.addMissing(keys...)
+			return nil
+		}
+		words := strings.Split(line, " ") // A key may contain Unicode spaces
+		if len(words) < 4 || words[0] != "VALUE" {
+			return fmt.Errorf("unexpected response: %q", line)
+		}
+		i := slices.IndexFunc(keys, func(k listedKey) bool { return string(k.key) == words[1] })
+		flags, err := strconv.ParseUint(words[2], 10, 32)
+		if i < 0 || err != nil {
+			return fmt.Errorf("unexpected response: %q", line)
+		}
+		value, err := m.readValue(words[3])
+		if err != nil {
+			return err
+		}
+		m.addMissing(keys[:i]...)
+		m.addItem(keys[i], unkai.Item{Value: value, Flags: uint32(flags), Expiry: 1000 * keys[i].expiry})
+		keys = keys[i+1:]
 	}
-	for len(m.current.keys) > 0 && !bytes.Equal(m.current.keys[0].key, []byte(words[1])) {
-		m.skipMissingKeys(1)
-	}
-	if len(m.current.keys) == 0 {
-		return nil, fmt.Errorf("the response has a key that was not requested: %q", words[1])
-	}
-	rec := &records.Record{Key: m.current.keys[0].key}
-	rec.Expiry = m.current.keys[0].expiry * 1000
-	m.current.keys = m.current.keys[1:]
-	m.keysRead++
-	flags, err := strconv.ParseUint(words[2], 10, 32)
-	if err != nil {
-		return nil, fmt.Errorf("unexpected response: %q", line)
-	}
-	rec.Flags = uint32(flags)
-	return rec, m.readValue(rec, words[3])
 }
 
-// skipMissingKeys counts the next n keys of the current chunk as missing.
-func (m *MemcachedReader) skipMissingKeys(n int) {
-	m.current.keys = m.current.keys[n:]
-	m.keysRead += int64(n)
-	m.Missing += int64(n)
-}
-
-func (m *MemcachedReader) readValue(rec *records.Record, size string) error {
+func (m *MemcachedReader) readValue(size string) ([]byte, error) {
 	n, err := strconv.Atoi(size)
-	if err != nil || n < 0 || n > 1<<30 {
-		return fmt.Errorf("invalid value length %q", size)
+	if err != nil || n < 0 || n > maxPacket {
+		return nil, fmt.Errorf("invalid value length %q", size)
 	}
 	b := make([]byte, n+2)
 	_, err = io.ReadFull(m.r, b)
-	rec.SetPlainValue(b[:n])
+	return b[:n], err
+}
+
+// RemoveDeleted deletes the copies of the keys that the server has lost since Read returned them. A client that
+// deletes a key on both servers can do so just before the copy arrives. copies has the stored versions, so that
+// no newer value is deleted.
+func (m *MemcachedReader) RemoveDeleted(to *Loader, copies *ledger.Ledger) error {
+	missing := m.Missing
+	defer func() { m.Missing, m.onMissing = missing, nil }()
+	err := m.Rewind()
+	m.onMissing = func(k listedKey) {
+		if err != nil || m.clock.MayHaveExpired(1000*k.expiry) { // A client may have extended the copy's TTL
+			return
+		}
+		var entry ledger.Entry
+		if entry, err = copies.Get(k.key); entry.CAS != 0 {
+			err = to.Add(&records.Record{Key: k.key, Delete: true, ReplacesCAS: entry.CAS})
+		}
+	}
+	for err == nil {
+		_, readErr := m.Read()
+		if readErr == io.EOF { //nolint:errorlint // A wrapped EOF is a broken connection.
+			break
+		}
+		err = cmp.Or(err, readErr)
+	}
 	return err
 }
 

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -18,7 +17,7 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// startOldMemcached imitates memcached 1.4, which has no meta commands and no hash table crawl.
+// startOldMemcached imitates memcached 1.5, which has no meta commands and no hash table crawl.
 // If there is an item "login", the server requires that text login, like memcached -Y.
 // A get of the key "disconnect" closes the connection.
 func startOldMemcached(t *testing.T, items map[string]string, listed []string) (endpoint string) {
@@ -50,6 +49,8 @@ func startOldMemcached(t *testing.T, items map[string]string, listed []string) (
 				}
 			case needsLogin:
 				response = "CLIENT_ERROR unauthenticated\r\n"
+			case line == "lru_crawler metadump hash\r\n":
+				response = "BADCLASS invalid class id\r\n"
 			case line == "lru_crawler metadump all\r\n" && busy:
 				response, busy = "BUSY currently processing crawler request\r\n", false
 			case line == "lru_crawler metadump all\r\n":
@@ -159,32 +160,32 @@ func TestMemcachedReaderToleratesSlowConsumer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 1000
 		expiry := time.Now().Unix() + 1e6
-		var keys bytes.Buffer
+		var keys []byte
 		for i := range n {
-			keys.Write(binary.LittleEndian.AppendUint64([]byte{4}, uint64(expiry)))
-			_, _ = fmt.Fprintf(&keys, "k%03d", i)
-		}
-		list, err := os.CreateTemp(t.TempDir(), "")
-		if err != nil {
-			t.Fatal(err)
+			keys = binary.LittleEndian.AppendUint64(append(keys, 4), uint64(expiry))
+			keys = fmt.Appendf(binary.LittleEndian.AppendUint32(keys, 100<<10), "k%03d", i)
 		}
 		clientConn, serverConn := net.Pipe()
 		go func() {
 			for r := bufio.NewReader(serverConn); ; {
-				if _, err := r.ReadString('\n'); err != nil {
+				line, err := r.ReadString('\n')
+				if err != nil {
 					return
 				}
-				if _, err := fmt.Fprintf(serverConn, "VA 1 t%d f0\r\nv\r\n", expiry-time.Now().Unix()); err != nil {
+				response := fmt.Sprintf("VA 1 t%d f0\r\nv\r\n", expiry-time.Now().Unix())
+				if line == "stats\r\n" {
+					response = "END\r\n"
+				}
+				if _, err := io.WriteString(serverConn, response); err != nil {
 					return
 				}
 			}
 		}()
 		m := &MemcachedReader{
-			conn: clientConn, r: bufio.NewReader(clientConn), stopCancel: func() bool { return true }, supportsMeta: true, keyFile: list, keyReader: bufio.NewReader(&keys),
-			inFlight: make(chan keyChunk, 4), quit: make(chan struct{}),
+			ctx: t.Context(), conn: clientConn, r: bufio.NewReader(clientConn), supportsMeta: true,
+			keyReader: bufio.NewReader(bytes.NewReader(keys)),
 		}
 		defer m.Close()
-		go m.sendRequests()
 		for i := range n {
 			if rec, err := m.Read(); err != nil || rec.Expiry != expiry*1000 {
 				t.Fatalf("key %d: %+v, want expiry %d: %v", i, rec, expiry*1000, err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strconv"
 	"time"
 
 	"unkai/internal/clients/netclient"
@@ -16,6 +17,12 @@ var ErrLoginRequired = errors.New("the cluster requires authentication: pass --l
 
 // statsTimeout limits all commands of one RequestStats call together.
 const statsTimeout = 5 * time.Second
+
+// parseStat returns 0 for a missing statistic.
+func parseStat(stats map[string]string, name string) int64 {
+	n, _ := strconv.ParseInt(stats[name], 10, 64)
+	return n
+}
 
 // RequestStats returns the merged replies to stats commands, and the server's IP address and port.
 func RequestStats(

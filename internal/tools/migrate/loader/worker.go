@@ -49,6 +49,7 @@ func (w *worker) run() {
 		}
 		b.reset()
 		w.l.batchPool.Put(b)
+		w.l.unfinished.Done()
 	}
 }
 
@@ -65,7 +66,7 @@ func (w *worker) storeBatch(b *batch) error {
 	start := time.Since(w.l.started) // time spent waiting for input does not count
 	firstEndpoint := w.endpointIndex % len(w.l.cfg.Endpoints)
 	for backoff := minBackoff; ; {
-		w.l.expired.Add(int64(b.dropExpired(w.l.clock)))
+		b.dropExpired(w.l)
 		if len(b.items) == 0 {
 			return nil
 		}
@@ -79,7 +80,8 @@ func (w *worker) storeBatch(b *batch) error {
 			return err
 		case w.l.ctx.Err() != nil:
 			return nil // Loader.err reports the cancellation
-		case len(b.items) < before:
+		case len(b.items) < before || err == nil:
+			w.l.stall.Store(nil)
 			w.l.lastSuccess.Store(int64(time.Since(w.l.started)))
 			backoff = minBackoff
 		case !hasNextEndpoint && w.l.timeWithoutSuccess(start) > w.l.cfg.RetryTimeout:
@@ -87,6 +89,9 @@ func (w *worker) storeBatch(b *batch) error {
 		}
 		if err == nil || hasNextEndpoint {
 			continue
+		}
+		if len(b.items) == before {
+			w.l.stall.Store(&err)
 		}
 		if wait.Sleep(w.l.ctx, backoff) != nil {
 			return nil // Loader.err reports the cancellation
@@ -110,7 +115,7 @@ type fatalError struct{ error }
 var errUnauthenticated = errors.New("authentication is required: pass a valid login file with --login")
 
 // sendBatch sends a batch and removes the records that got a final response. The error explains why
-// the others remain.
+// the others remain. It is nil if they only await a comparison.
 func (w *worker) sendBatch(b *batch) error {
 	if w.client == nil {
 		cfg := w.l.cfg.Client
@@ -121,11 +126,18 @@ func (w *worker) sendBatch(b *batch) error {
 	w.sent.Ops, w.sent.Results = w.sent.Ops[:0], w.sent.Results[:0]
 	for i := range b.items {
 		op := &b.items[i].op
+		if b.items[i].isComparing {
+			w.sent.Ops = append(w.sent.Ops, unkai.Op{Kind: unkai.Get, Key: op.Key, Siblings: true, Kept: true})
+			continue
+		}
 		// The merge of a backup sets OnDeleted. It must not restore keys that were deleted since the loss of data.
 		op.UnlessDeleted = op.Kind == unkai.Add && w.l.cfg.OnDeleted != nil
 		w.sent.Ops = append(w.sent.Ops, *op)
 	}
-	defer clear(w.sent.Ops) // Do not keep large values alive
+	defer func() { // Do not keep large values alive
+		clear(w.sent.Ops)
+		clear(w.sent.Results)
+	}()
 	ctx, cancel := context.WithTimeout(w.l.ctx, batchTimeout+time.Duration(len(b.bytes)>>20)*time.Second)
 	defer cancel()
 	w.client.Do(ctx, &w.sent)
@@ -134,7 +146,16 @@ func (w *worker) sendBatch(b *batch) error {
 	keep := b.items[:0]
 	for i := range b.items {
 		req, res := &b.items[i], &w.sent.Results[i]
-		err := w.countResult(req, res)
+		if w.needsComparison(req, res) {
+			req.isComparing = true
+			keep = append(keep, *req)
+			continue
+		}
+		count := w.countResult
+		if req.isComparing {
+			count = w.countComparison
+		}
+		err := count(req, res)
 		if err == nil {
 			continue
 		}
@@ -152,35 +173,59 @@ func (w *worker) sendBatch(b *batch) error {
 	return retryErr
 }
 
+// needsComparison reports whether only the key's contents can tell the outcome of a write whose condition has failed.
+// An earlier attempt that ended in doubt may have made it fail.
+func (w *worker) needsComparison(req *request, res *unkai.Result) bool {
+	mayHaveReplaced := res.Status == unkai.Exists && req.inDoubt && req.op.Kind == unkai.Set
+	return w.l.cfg.IsImport && (res.Status == unkai.NotStored || mayHaveReplaced)
+}
+
+// countComparison is countResult for the read of a key.
+func (w *worker) countComparison(req *request, res *unkai.Result) error {
+	outcome := Outcome{Key: req.op.Key, Kind: Different}
+	switch {
+	case errors.Is(res.Err, netclient.ErrDenied) && !errors.Is(res.Err, netclient.ErrAuth):
+		w.l.recordRejection(req.op.Key, "the key exists, and comparing it needs the read permission")
+		return nil
+	case res.Err != nil:
+		return w.classifyFailure(req, res.Err)
+	case res.Status == unkai.Miss:
+		outcome.Kind = Absent
+	case !w.l.isSameAs(req, res):
+	case req.inDoubt:
+		w.l.reportStored(req, &res.Item, req.valueCount > 1+len(res.Siblings))
+		return nil
+	default:
+		outcome.Kind = Equal
+	}
+	w.l.report(outcome)
+	return nil
+}
+
 // countResult counts the outcome of a record. After an error that is not a fatalError, the record
 // must be sent again.
 // Siblings are the conflicting values of an always-writable key. req.valueCount is their number, or 0 for a record
 // with a single value.
 func (w *worker) countResult(req *request, res *unkai.Result) error {
-	switch {
+	switch outcome := (Outcome{Key: req.op.Key}); {
+	case req.op.Kind == unkai.Delete && (res.Status == unkai.OK || res.Status == unkai.Miss):
+		outcome.Kind = Removed
+		w.l.report(outcome)
 	case res.Status == unkai.NotStored && req.inDoubt && req.valueCount > 1 && !w.hasAllValues(req):
 		w.l.recordRejection(req.op.Key,
 			"the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
 	case res.Status == unkai.OK && req.hasTooManySiblings:
 		w.l.recordRejection(req.op.Key, "only the newest value is stored, because the siblings exceed the limit of a key: read them with 'unkai export' and merge them")
 	case res.Status == unkai.OK, res.Status == unkai.NotStored && req.inDoubt: // an earlier attempt may have stored it
-		if req.valueCount > 0 && res.Status == unkai.OK && 1+len(res.Siblings) != req.valueCount {
-			w.l.withoutSiblings.Add(1)
-		}
-		if req.termsDropped {
-			w.l.withoutTerms.Add(1)
-		}
-		if req.expiryExtended {
-			w.l.expiryExtended.Add(1)
-		}
-		w.l.stored.Add(1)
-		w.l.bytes.Add(int64(req.size))
+		lostSiblings := req.valueCount > 0 && res.Status == unkai.OK && 1+len(res.Siblings) != req.valueCount
+		w.l.reportStored(req, &res.Item, lostSiblings)
 	case res.Status == unkai.NotStored, req.op.Compare && (res.Status == unkai.Exists || res.Status == unkai.Miss):
-		w.l.existing.Add(1)
+		outcome.Kind = w.classifyFailedCondition(req, res.Status)
+		w.l.report(outcome)
 	case res.Status == unkai.Miss && req.op.UnlessDeleted:
 		w.l.cfg.OnDeleted(req.op.Key)
 	case res.Status == unkai.TooLarge:
-		w.l.recordRejection(req.op.Key, "object too large for cache")
+		w.l.recordRejection(req.op.Key, "the value is too large: raise --max-value on the nodes and gateways, or -I of memcached")
 	case res.Err == nil:
 		return fatalError{fmt.Errorf("unexpected response from %s: %v", w.endpoint, res.Status)}
 	default:
@@ -188,6 +233,18 @@ func (w *worker) countResult(req *request, res *unkai.Result) error {
 		return w.classifyFailure(req, res.Err)
 	}
 	return nil
+}
+
+func (w *worker) classifyFailedCondition(req *request, status unkai.Status) OutcomeKind {
+	switch {
+	case status == unkai.NotStored:
+		return Equal
+	case status == unkai.Exists:
+		return Different
+	case w.l.cfg.IsImport && w.l.clock.hasExpired(req.expiry):
+		return Expired
+	}
+	return Absent
 }
 
 // confirmAttempts is how often a worker tries to read a key whose write has ended in doubt.
@@ -234,7 +291,7 @@ func (w *worker) classifyFailure(req *request, err error) error {
 	case !isReply:
 		return err // It names the endpoint
 	case strings.HasPrefix(reply.Reply, outOfMemory+"namespace "): // Keys of other namespaces still fit
-		w.l.recordFullNamespace(strings.TrimPrefix(reply.Reply, outOfMemory))
+		w.l.recordFullNamespace(req.op.Key, strings.TrimPrefix(reply.Reply, outOfMemory))
 		return nil
 	case errors.Is(err, hashtag.ErrTooLarge):
 		w.l.recordRejection(req.op.Key, hashtag.TooLargeText)

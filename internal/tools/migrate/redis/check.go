@@ -73,11 +73,10 @@ func (r *Reader) Assess(defaultMaxValue, defaultMaxConns int) (*Assessment, erro
 		Flags:        []NeededFlag{},
 		Warnings:     append([]string{}, r.Report.Caveats...),
 	}
-	reply, err := r.conn.do("INFO", "all")
+	info, err := r.conn.readInfo("all")
 	if err != nil {
 		return nil, err
 	}
-	info := serverInfo(parseFields(string(reply.Bytes), "\n", ":"))
 	calls := info.countCalls()
 	mayUseSeveralKeys := a.checkCommands(calls)
 	if err := a.checkSentinel(r.conn); err != nil {
@@ -124,7 +123,7 @@ func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bo
 		}
 		command, subcommand, hasSubcommand := strings.Cut(name, "|")
 		switch cmd := rediscmd.Lookup([]byte(command)); {
-		case rediscmd.IsProbe(name):
+		case rediscmd.IsProbe(name), name == "client|no-touch": // A Client sends the latter
 		case use.Feature == rediscmd.Administration, command == "pubsub": // checkSentinel sends PUBSUB
 			a.ToolCommands = append(a.ToolCommands, use)
 		case cmd == nil, hasSubcommand && !cmd.AcceptsSubcommand([]byte(subcommand)):
@@ -212,21 +211,30 @@ func (a *Assessment) checkServer(info serverInfo) {
 
 // sampleKeys reads the first keys of each database, and records their types and sizes.
 func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int, tags *tagSample) error {
-	var oversized, slow, maxLen int
+	var oversized, slow, maxLen, longNames int
 	var largest []byte
 	r.maxPages = samplePages
 	for {
-		record, err := r.Read()
+		key, err := r.readKey()
 		if err == io.EOF { //nolint:errorlint // A wrapped EOF is a broken connection.
 			break
 		} else if err != nil {
 			return err
 		}
-		kind, size := rediskey.TypeName(record.Flags), len(record.Value)
-		if size > unkai.MaxValueLen {
-			r.skip(sourceKey{name: string(record.Key), kind: kind}, errTooLarge)
+		record := key.Record
+		if record != nil && len(record.Value) > unkai.MaxValueLen {
+			key.Err = errTooLarge
+		}
+		if key.Err != nil {
+			r.Report.AddSkipped(&key)
+		}
+		if key.Err != nil || record == nil {
 			continue
 		}
+		if len(rediskey.Prefix(key.Database))+len(key.Name) > unkai.MaxKeyLen {
+			longNames++
+		}
+		kind, size := key.Kind, len(record.Value)
 		tags.addKey(record.Key, size)
 		a.Types[kind] = TypeUse{Keys: a.Types[kind].Keys + 1, MaxBytes: max(a.Types[kind].MaxBytes, int64(size))}
 		if size > maxLen {
@@ -239,7 +247,7 @@ func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int, tags *tagSample)
 			slow++
 		}
 	}
-	a.Sampled = min(r.scanned, a.Keys)
+	a.Sampled = min(r.done, a.Keys)
 	a.SkippedKeys = r.Report.Skipped
 	a.Examples = append(a.Examples, r.Report.Examples...)
 	if oversized > 0 {
@@ -248,6 +256,11 @@ func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int, tags *tagSample)
 			fmt.Sprintf("the default is too small for %d of the sampled keys; the largest is %.100q",
 				oversized, largest),
 		})
+	}
+	if longNames > 0 {
+		a.Warnings = append(a.Warnings, fmt.Sprintf(
+			"%d of the sampled keys have names over %d bytes, which Unkai stores shortened; clients can use the full "+
+				"names, but listings and exports cannot return them", longNames, unkai.MaxKeyLen))
 	}
 	if slow > 0 {
 		a.Warnings = append(a.Warnings, fmt.Sprintf(

@@ -9,7 +9,9 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"unkai"
@@ -36,14 +38,15 @@ var (
 )
 
 // conn is a pipelined RESP2 connection.
-// It reads and discards a reply that exceeds unkai.MaxValueLen bytes or 2*maxFields elements, and returns
+// It reads and discards a reply that exceeds unkai.MaxValueLen bytes or 2*maxMembers elements, and returns
 // errTooLarge. An oversized key therefore neither exhausts memory nor ends the import.
 type conn struct {
 	socket    net.Conn
 	stopWatch func() bool // Keeps the end of the context from closing socket
-	in        *bufio.Reader
-	out       []byte // Queued commands
-	budget    int64  // The bytes that the current reply may still use; negative if it is being discarded
+	reader    *replyReader
+	in        *bufio.Reader // Buffers reader
+	out       []byte        // Queued commands
+	budget    int64         // The bytes that the current reply may still use; negative if it is being discarded
 }
 
 // dial connects to a server. Cancelling ctx closes the connection.
@@ -57,10 +60,12 @@ func dial(ctx context.Context, source Source) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	reader := &replyReader{socket, idleTimeout}
 	return &conn{
 		socket:    socket,
+		reader:    reader,
 		stopWatch: context.AfterFunc(ctx, func() { socket.Close() }),
-		in:        bufio.NewReaderSize(replyReader{socket}, 64<<10),
+		in:        bufio.NewReaderSize(reader, 64<<10),
 	}, nil
 }
 
@@ -70,10 +75,17 @@ func (c *conn) close() {
 }
 
 // replyReader reads from a server that owes a reply, so silence and the end of the stream are errors.
-type replyReader struct{ socket net.Conn }
+type replyReader struct {
+	socket  net.Conn
+	timeout time.Duration // 0 lets a subscriber wait for messages
+}
 
-func (r replyReader) Read(p []byte) (int, error) {
-	if err := r.socket.SetReadDeadline(time.Now().Add(idleTimeout)); err != nil {
+func (r *replyReader) Read(p []byte) (int, error) {
+	var deadline time.Time
+	if r.timeout > 0 {
+		deadline = time.Now().Add(r.timeout)
+	}
+	if err := r.socket.SetReadDeadline(deadline); err != nil {
 		return 0, err
 	}
 	n, err := r.socket.Read(p)
@@ -100,6 +112,22 @@ func (c *conn) do(command ...string) (resp.Value, error) {
 	return reply, nil
 }
 
+func (c *conn) authenticate(source Source) (err error) {
+	switch {
+	case source.Username != "" && source.Username != "default":
+		_, err = c.do("AUTH", source.Username, source.Password)
+	case source.Password != "":
+		_, err = c.do("AUTH", source.Password) // Redis 5 has no usernames.
+	}
+	return err
+}
+
+// readInfo returns the fields of one section of INFO, or of the default sections.
+func (c *conn) readInfo(section ...string) (serverInfo, error) {
+	reply, err := c.do(append([]string{"INFO"}, section...)...)
+	return parseFields(string(reply.Bytes), "\n", ":"), err
+}
+
 // receive returns the next reply. The connection remains usable after an error unless isFatal holds.
 func (c *conn) receive() (resp.Value, error) {
 	if err := c.flush(); err != nil {
@@ -118,8 +146,19 @@ func (c *conn) receive() (resp.Value, error) {
 	return reply, nil
 }
 
+// isFatal reports whether an error concerns the connection or the whole server, and not only one request.
 func isFatal(err error) bool {
-	return err != nil && !errors.Is(err, errTooLarge) && !errors.As(err, new(ServerError))
+	if err == nil || errors.Is(err, errTooLarge) {
+		return false
+	}
+	return !errors.As(err, new(ServerError)) || hasCode(err, "BUSY", "LOADING", "MASTERDOWN", "NOAUTH")
+}
+
+// hasCode reports whether err is an error reply whose first word is one of codes.
+func hasCode(err error, codes ...string) bool {
+	reply, _ := errors.AsType[ServerError](err)
+	code, _, _ := strings.Cut(string(reply), " ")
+	return slices.Contains(codes, code)
 }
 
 func (c *conn) flush() error {
@@ -180,7 +219,7 @@ func (c *conn) readBulk(size int64) (bulk resp.Value, err error) {
 }
 
 func (c *conn) readArray(length int64, depth int) (resp.Value, error) {
-	if length > 2*maxFields {
+	if length > 2*maxMembers {
 		c.budget = -1
 	}
 	array := resp.Array()

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// serverInfo holds the fields of the reply to INFO. The Reader gets it from the source, the Redis that it
+// serverInfo holds the fields of the reply to INFO. A Client gets it from the source, the Redis that it
 // copies. The fields show which databases have keys, and whether a copy can be complete.
 type serverInfo map[string]string
 
@@ -26,6 +26,12 @@ func parseFields(text, separator, assignment string) map[string]string {
 		fields[name] = value
 	}
 	return fields
+}
+
+// number returns 0 for a missing field.
+func (info serverInfo) number(name string) int64 {
+	n, _ := strconv.ParseInt(info[name], 10, 64)
+	return n
 }
 
 // checkReadable rejects a server that would wrongly appear to have few keys or none.

@@ -51,7 +51,7 @@ func TestPartialSourcesAreNoticed(t *testing.T) {
 
 // transcript has the replies for a hash, a string that disappears, and a string that becomes a list.
 const transcript = "*2\r\n$1\r\n0\r\n*3\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n" +
-	"+hash\r\n+string\r\n+string\r\n:1\r\n:1\r\n:1\r\n" +
+	"+hash\r\n+string\r\n+string\r\n:1\r\n:64\r\n:1\r\n:1\r\n" +
 	"*2\r\n$1\r\nf\r\n$1\r\nv\r\n:5\r\n" +
 	"$1\r\nv\r\n:-2\r\n" +
 	"-WRONGTYPE\r\n:-1\r\n"
@@ -62,9 +62,11 @@ func replay(replies string) (count int, report Report, err error) {
 	defer client.Close()
 	go func() { _, _ = io.Copy(io.Discard, server) }()
 	r := &Reader{
-		Report: Report{Skipped: map[string]int64{}},
-		conn:   &conn{socket: client, in: bufio.NewReader(strings.NewReader(replies))},
-		cursor: firstCursor,
+		Client:    &Client{conn: &conn{socket: client, in: bufio.NewReader(strings.NewReader(replies))}, pacing: unlimited},
+		databases: []int{0},
+		cursor:    FirstCursor,
+		scanned:   map[int]int64{},
+		maxPages:  1000,
 	}
 	for ; ; count++ {
 		if _, err := r.Read(); err == io.EOF { //nolint:errorlint // A wrapped EOF is a broken connection.

@@ -22,6 +22,9 @@ type Source struct {
 	Database int
 }
 
+// Selects reports whether a database is to be read.
+func (s Source) Selects(db int) bool { return s.Database == AllDatabases || s.Database == db }
+
 // errAddress does not quote the address, which may contain a password.
 var errAddress = errors.New("the address must be HOST:PORT or redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], " +
 	"with special characters in the password percent-encoded")

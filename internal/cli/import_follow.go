@@ -1,0 +1,234 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai/internal/base/humanize"
+	"unkai/internal/cli/render"
+	"unkai/internal/tools/migrate/follow"
+)
+
+const (
+	// cutoverQuietPeriod is how long a cutover watches the source for writes.
+	cutoverQuietPeriod = time.Second
+	// cutoverStallTimeout ends a cutover that makes no progress, because the application is waiting.
+	cutoverStallTimeout = 20 * time.Second
+	// followLogInterval is the time between two lines of progress, if standard error is not a terminal.
+	followLogInterval = 10 * time.Second
+)
+
+var errDoNotSwitch = errors.New("do not switch the application to Unkai yet")
+
+// followRun is one run of 'unkai import redis --follow'. While the follower runs, a second goroutine prints its
+// progress and handles the signals.
+type followRun struct {
+	app       *app
+	opts      *clientOptions
+	overwrite bool // The operator has accepted that keys are overwritten
+	keepExtra bool
+	follower  *follow.Follower
+	cancel    context.CancelCauseFunc
+	cutover   chan struct{} // Closed by the first signal
+
+	isPrompting atomic.Bool // A signal then cancels the command
+	output      sync.Mutex  // Keeps the progress from overwriting a prompt
+
+	// The second goroutine owns these fields until it ends.
+	cutoverAt      time.Time
+	last           follow.Status
+	lastLogAt      time.Time
+	lastProgressAt time.Time
+}
+
+func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.Config) error {
+	r := &followRun{
+		app:       app,
+		opts:      opts,
+		overwrite: cfg.Target.Overwrite,
+		keepExtra: cfg.KeepExtra,
+		cutover:   make(chan struct{}),
+	}
+	ctx, r.cancel = context.WithCancelCause(ctx)
+	defer r.cancel(nil)
+	cfg.Target.Connections, cfg.QuietPeriod, cfg.Confirm = importConnections, cutoverQuietPeriod, r.confirm
+	var err error
+	if r.follower, err = follow.New(ctx, cfg); err != nil {
+		return err
+	}
+	defer r.follower.Close()
+	if err := r.follower.Connect(ctx); err != nil {
+		return explainRedisError(cfg.Source.Addr, err, followPermissions)
+	}
+	start, ended := time.Now(), make(chan struct{})
+	var supervisor sync.WaitGroup
+	supervisor.Go(func() { r.supervise(ended) })
+	err = r.follower.Run(ctx, r.cutover)
+	close(ended)
+	supervisor.Wait()
+	app.showProgress("")
+	if err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	if isUsageError(err) || errors.Is(err, errDeclined) {
+		return err
+	}
+	return r.finish(err, time.Since(start))
+}
+
+func (r *followRun) supervise(ended <-chan struct{}) {
+	signals, release := r.app.notifySignals()
+	defer release()
+	tick := time.NewTicker(importProgressInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ended:
+			return
+		case s := <-signals:
+			if !r.cutoverAt.IsZero() || r.isPrompting.Load() {
+				r.cancel(interruptError{signalError{s}, "interrupted"})
+				continue
+			}
+			r.cutoverAt, r.lastProgressAt = time.Now(), time.Now()
+			close(r.cutover)
+			r.printLine("cutover: copying what is left; a second signal cancels it")
+		case <-tick.C:
+			s := r.follower.Status()
+			r.checkCutoverProgress(&s)
+			r.showStatus(&s)
+			r.last = s
+		}
+	}
+}
+
+func (r *followRun) checkCutoverProgress(s *follow.Status) {
+	switch {
+	case s.Steps != r.last.Steps || r.isPrompting.Load():
+		r.lastProgressAt = time.Now()
+	case !r.cutoverAt.IsZero() && time.Since(r.lastProgressAt) > cutoverStallTimeout:
+		reason := "the source or Unkai does not respond"
+		if s.Problem != nil {
+			reason = s.Problem.Error()
+		}
+		r.cancel(fmt.Errorf("the cutover has made no progress for %v: %s", cutoverStallTimeout, reason))
+	}
+}
+
+func (r *followRun) printLine(text string) {
+	if r.output.TryLock() {
+		defer r.output.Unlock()
+		r.app.showProgress("")
+		r.app.printErr("%s\n", render.Wrap(text, "  "))
+	}
+}
+
+// showStatus prints a line for each event that the operator must know of, and the progress.
+func (r *followRun) showStatus(s *follow.Status) {
+	if s.Phase == follow.Following && r.last.Phase != follow.Following && r.cutoverAt.IsZero() {
+		r.printLine("caught up: stop the application's writes, then press Ctrl-C or send SIGTERM")
+	}
+	if s.Uncopied > 0 && r.last.Uncopied == 0 {
+		r.printLine("Warning: some keys cannot be copied, so the cutover will fail. --check lists the reasons.")
+	}
+	if s.Extra.Count > 0 && r.last.Extra.Count == 0 && !r.keepExtra {
+		r.printLine(fmt.Sprintf("Warning: a client has created %q in Unkai. The cutover will fail unless you "+
+			"delete such keys, or start again with --keep-extra.", s.Extra.Examples[0]))
+	}
+	line := formatFollowStatus(s)
+	hasChanged := s.Phase != r.last.Phase || (s.Problem == nil) != (r.last.Problem == nil)
+	switch {
+	case !r.app.terminal && (hasChanged || time.Since(r.lastLogAt) > followLogInterval):
+		r.lastLogAt = time.Now()
+		r.printLine(line)
+	case r.output.TryLock():
+		r.app.showProgress(line)
+		r.output.Unlock()
+	}
+}
+
+func formatFollowStatus(s *follow.Status) string {
+	lag := ""
+	if !s.CurrentAt.IsZero() {
+		lag = fmt.Sprintf(", lag %.1fs", time.Since(s.CurrentAt).Seconds())
+	}
+	scanned := fmt.Sprintf("%d of %d keys", min(s.Scanned, s.SourceKeys), s.SourceKeys)
+	switch {
+	case s.Problem != nil && s.Phase == follow.Reconnecting:
+		return fmt.Sprintf("waiting for the source%s: %s", lag, humanize.Printable(s.Problem.Error()))
+	case s.Problem != nil:
+		return fmt.Sprintf("waiting for Unkai%s: %s", lag, humanize.Printable(s.Problem.Error()))
+	case s.Phase == follow.Comparing:
+		return "comparing: " + scanned
+	case s.Phase == follow.Following:
+		return fmt.Sprintf("following: %s, %d stored, %d deleted%s",
+			humanize.Plural(s.Keys, "key"), s.Counts.Stored, s.Counts.Removed, lag)
+	}
+	return "copying: " + scanned + lag
+}
+
+// confirm names what following would destroy, and asks the operator.
+func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
+	r.isPrompting.Store(true)
+	defer r.isPrompting.Store(false)
+	r.output.Lock()
+	defer r.output.Unlock()
+	r.app.showProgress("")
+	var b strings.Builder
+	if plan.Drop != nil {
+		fmt.Fprintf(&b, "The source has restarted with %d of the %d keys that Unkai has copied.\n"+
+			"Following it would delete the others, of which Unkai may have the last copy.\n",
+			plan.Drop.After, plan.Drop.Before)
+	}
+	if n := plan.Overwritten.Count; n > 0 {
+		fmt.Fprintf(&b, "Following overwrites %s of Unkai:\n%s",
+			humanize.Plural(n, "key"), formatKeyList(plan.Overwritten.Examples, n, "  "))
+	}
+	if n := plan.Deleted.Count; n > 0 {
+		fmt.Fprintf(&b, "Following deletes %s that only Unkai has, unless you pass --keep-extra:\n%s",
+			humanize.Plural(n, "key"), formatKeyList(plan.Deleted.Examples, n, "  "))
+	}
+	r.app.printErr("%s", b.String())
+	onlyOverwrites := plan.Drop == nil && plan.Deleted.Count == 0
+	if r.opts.yes || (r.overwrite && onlyOverwrites) {
+		return nil
+	}
+	return confirmInterruptibly(ctx, r.app, "Continue?")
+}
+
+// finish prints the summary, and returns an error unless the application can switch.
+func (r *followRun) finish(err error, elapsed time.Duration) error {
+	s, report := r.follower.Status(), r.follower.Result()
+	summary := importSummary{Counts: s.Counts, Seconds: elapsed.Seconds(), Extra: s.Extra.Count}
+	// These count single attempts. What counts for a follower is each key's last state, which the report has.
+	summary.Existing, summary.Different, summary.Rejected, summary.Expired = 0, 0, 0, 0
+	summary.addRedisReport(&report)
+	if !r.cutoverAt.IsZero() {
+		summary.CutoverSeconds = time.Since(r.cutoverAt).Seconds()
+	}
+	switch {
+	case errors.Is(err, follow.ErrSourceIsWritten):
+		err = fmt.Errorf("%w: find them with CLIENT LIST, and run the command again with --yes", err)
+	case errors.As(err, new(*follow.ConflictError)):
+		err = fmt.Errorf("%w, so following has stopped and has left that write\n"+
+			"stop that client, and run the command again", err)
+	case err == nil && s.Extra.Count > 0 && !r.keepExtra:
+		err = fmt.Errorf("clients have created %s in Unkai, such as %q: stop them, or pass --keep-extra",
+			humanize.Plural(s.Extra.Count, "key"), s.Extra.Examples[0])
+	}
+	err = errors.Join(err, summary.checkComplete())
+	summary.CanSwitch = err == nil
+	text := formatImportSummary(&summary, nil /* rejections */, 0 /* listed */)
+	if summary.CanSwitch {
+		text += fmt.Sprintf("Unkai equals the source: %s. The cutover took %s.\nThe application can switch to Unkai.\n",
+			humanize.Plural(s.Keys, "key"), render.Duration(summary.CutoverSeconds))
+	} else {
+		err = errors.Join(err, errDoNotSwitch)
+	}
+	return errors.Join(r.app.printResult(r.opts.json, summary, text), err)
+}

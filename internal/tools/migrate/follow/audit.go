@@ -1,0 +1,172 @@
+package follow
+
+import (
+	"math"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"unkai"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/tools/migrate/ledger"
+	"unkai/internal/tools/migrate/redis"
+)
+
+const (
+	// The keys in a page of the listing. A slow audit reads one page in each round.
+	fullAuditPage = 5000
+	slowAuditPage = 500
+	// auditRanges is the number of concurrent listings in a cutover.
+	auditRanges = 8
+	// auditInterval is the pause between two slow audits.
+	auditInterval = time.Second
+)
+
+// audit is the state of a pass over the cluster.
+type audit struct {
+	// number marks the ledger's entries that the pass has listed or written.
+	number    uint16
+	cursor    uint64
+	isRunning bool
+	isSweep   bool // The ledger has keys that the source no longer has
+	resumeAt  time.Time
+	extra     Sample // So far
+}
+
+func (f *Follower) startAudit(isSweep bool) {
+	f.audit = audit{number: f.audit.number + 1, isRunning: true, isSweep: isSweep}
+}
+
+// listPage returns the keys of one page that belong to the followed databases.
+func (f *Follower) listPage(q unkai.List) (unkai.Page, error) {
+	selected := f.cfg.Source.Database
+	if selected > 0 && selected < rediskey.Databases {
+		q.Prefixes = [][]byte{[]byte(rediskey.Prefix(selected))}
+	}
+	page, err := f.to.ListPage(&q)
+	kept := page.Keys[:0]
+	for _, k := range page.Keys {
+		if db, isRedisKey := findDatabase(k.Key); isRedisKey && f.cfg.Source.Selects(db) {
+			kept = append(kept, k)
+		}
+	}
+	page.Keys = kept
+	f.updateStatus(func(s *Status) { s.Steps++ })
+	return page, err
+}
+
+func findDatabase(stored []byte) (db int, isRedisKey bool) {
+	for db := range rediskey.Databases {
+		if _, ok := rediskey.Decode(db, stored); ok {
+			return db, true
+		}
+	}
+	return 0, false
+}
+
+// advanceAudit checks one page. No scan may be running.
+func (f *Follower) advanceAudit(limit int) error {
+	if !f.audit.isRunning {
+		f.startAudit(false /* isSweep */)
+	}
+	page, err := f.listPage(unkai.List{First: f.audit.cursor, Limit: limit})
+	for i := 0; i < len(page.Keys) && err == nil; i++ {
+		err = f.auditKey(&page.Keys[i])
+	}
+	if err := f.settleAfter(err); err != nil {
+		return err
+	}
+	f.audit.cursor = page.Next
+	if page.Done {
+		return f.finishAudit()
+	}
+	return nil
+}
+
+// auditAtOnce runs a whole audit for a cutover, during which the application waits. It lists several ranges of
+// hashes concurrently. The follower must have caught up, so that the audit writes nothing.
+func (f *Follower) auditAtOnce() error {
+	f.startAudit(false /* isSweep */)
+	extra := ledger.New() // The last page of a range reaches into the next one, so a key can be listed twice
+	defer extra.Close()
+	var checking sync.Mutex
+	checkPage := func(keys []unkai.Listed) (err error) {
+		checking.Lock()
+		defer checking.Unlock()
+		for i := 0; i < len(keys) && err == nil; i++ {
+			var seen ledger.Entry
+			if seen, err = extra.Get(keys[i].Key); err != nil || seen.CAS != 0 {
+				continue
+			}
+			before := f.audit.extra.Count
+			if err = f.auditKey(&keys[i]); err == nil && f.audit.extra.Count > before {
+				err = extra.Put(keys[i].Key, ledger.Entry{CAS: 1})
+			}
+		}
+		return err
+	}
+	var ranges errgroup.Group
+	const width = math.MaxUint64/auditRanges + 1
+	for i := range uint64(auditRanges) {
+		ranges.Go(func() error {
+			for cursor := i * width; cursor/width == i; {
+				page, err := f.listPage(unkai.List{First: cursor, Limit: fullAuditPage})
+				if err == nil {
+					err = checkPage(page.Keys)
+				}
+				if err != nil || page.Done {
+					return err
+				}
+				cursor = page.Next
+			}
+			return nil
+		})
+	}
+	if err := ranges.Wait(); err != nil {
+		return err
+	}
+	return f.finishAudit()
+}
+
+func (f *Follower) auditKey(k *unkai.Listed) error {
+	var entry ledger.Entry
+	err := f.ledger.Update(k.Key, func(e *ledger.Entry) {
+		entry = *e
+		e.Audit = f.audit.number
+	})
+	switch {
+	case err != nil:
+		return err
+	case entry.CAS == 0:
+		f.audit.extra.add(k.Key)
+	case entry.CAS != k.Item.CAS || entry.Expiry != k.Item.Expiry:
+		return &ConflictError{k.Key}
+	case entry.Scan != f.scan.number:
+		return f.submit(&write{key: redis.Key{Stored: k.Key}, old: entry})
+	}
+	return nil
+}
+
+// finishAudit handles the entries whose keys the listing lacked. The ledger has no names, so it starts a scan, whose
+// write of such a key fails with the name.
+func (f *Follower) finishAudit() error {
+	hasLostKeys := false
+	err := f.ledger.UpdateAll(func(e *ledger.Entry) {
+		switch {
+		case e.Audit == f.audit.number:
+		case f.mayVanish(e) || e.Scan != f.scan.number:
+			*e = ledger.Entry{}
+		default:
+			hasLostKeys = true
+			e.Content = ^e.Content
+		}
+	})
+	extra, keys := f.audit.extra, f.ledger.Len()
+	f.updateStatus(func(s *Status) { s.Extra, s.Keys = extra, keys })
+	f.audit = audit{number: f.audit.number, resumeAt: time.Now().Add(auditInterval)}
+	if hasLostKeys {
+		f.startScan()
+	}
+	return err
+}

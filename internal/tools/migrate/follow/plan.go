@@ -1,0 +1,128 @@
+package follow
+
+import (
+	"context"
+	"fmt"
+
+	"unkai"
+	"unkai/internal/backup"
+	"unkai/internal/tools/migrate/ledger"
+	"unkai/internal/tools/migrate/records"
+	"unkai/internal/tools/migrate/redis"
+)
+
+const (
+	maxExamples = 20
+	planPage    = 1000
+)
+
+// Sample counts keys, and holds the first few.
+type Sample struct {
+	Count    int64
+	Examples []string
+}
+
+func (s *Sample) add(key []byte) {
+	s.Count++
+	if len(s.Examples) < maxExamples {
+		s.Examples = append(s.Examples, string(key))
+	}
+}
+
+// Plan is what following would destroy in the cluster.
+type Plan struct {
+	Overwritten Sample // Keys that differ from the source's
+	Deleted     Sample // Keys that the source lacks
+	// Drop is set instead, if the source has restarted without most of the keys that were copied.
+	Drop *backup.DropError
+}
+
+// adoptExistingKeys enters the cluster's keys in the ledger, once the operator has accepted the loss of those that
+// the source does not have in the same state. It writes nothing. A later write by a client is a conflict.
+func (f *Follower) adoptExistingKeys(ctx context.Context) error {
+	err := f.visitClusterKeys(true /* withValues */, func(k *unkai.Listed) error {
+		db, _ := findDatabase(k.Key)
+		f.usedDatabases[db] = true
+		record := records.Record{Item: k.Item}
+		record.SetPlainValue(k.Item.Value)
+		return f.ledger.Put(k.Key, f.newEntry(k.Key, k.Item.CAS, k.Item.Expiry, records.DigestContent(record.Item)))
+	})
+	if err != nil || f.ledger.Len() == 0 {
+		return err
+	}
+	var plan Plan
+	if err := f.findOverwrittenKeys(&plan.Overwritten); err != nil {
+		return err
+	}
+	if f.cfg.KeepExtra {
+		err = f.ledger.UpdateAll(func(e *ledger.Entry) {
+			if e.Scan != f.scan.number {
+				*e = ledger.Entry{}
+			}
+		})
+	} else {
+		err = f.findDeletedKeys(&plan.Deleted)
+	}
+	if err != nil || plan.Overwritten.Count+plan.Deleted.Count == 0 {
+		return err
+	}
+	return f.cfg.Confirm(ctx, &plan)
+}
+
+func (f *Follower) visitClusterKeys(withValues bool, visit func(*unkai.Listed) error) error {
+	for q := (unkai.List{Values: withValues, Limit: planPage}); ; {
+		page, err := f.listPage(q)
+		for i := 0; i < len(page.Keys) && err == nil; i++ {
+			err = visit(&page.Keys[i])
+		}
+		if err != nil || page.Done {
+			return err
+		}
+		q.First = page.Next
+	}
+}
+
+// findOverwrittenKeys scans the source, and marks the entries whose keys it has.
+func (f *Follower) findOverwrittenKeys(found *Sample) error {
+	f.startScan()
+	f.updateStatus(func(s *Status) { s.Phase = Comparing })
+	for f.scan.isRunning() {
+		db, names, err := f.nextPage()
+		if err != nil {
+			return err
+		}
+		for key, err := range f.source.ReadKeys(db, names) {
+			if err == nil && key.Record != nil {
+				err = f.compareKey(key, found)
+			}
+			if err != nil {
+				return fmt.Errorf("compare database %d: %w", db, err)
+			}
+		}
+		f.updateStatus(func(s *Status) { s.Steps++ })
+	}
+	return nil
+}
+
+func (f *Follower) compareKey(key *redis.Key, different *Sample) error {
+	return f.ledger.Update(key.Stored, func(e *ledger.Entry) {
+		if e.CAS == 0 || e.Scan == f.scan.number { // SCAN can repeat a key
+			return
+		}
+		e.Scan = f.scan.number
+		hasSameContent := e.Content == records.DigestContent(key.Record.Item)
+		if !hasSameContent || !f.to.HasSameExpiry(key.Stored, e.Expiry, key.Record.Expiry) {
+			different.add(key.Stored)
+		}
+	})
+}
+
+func (f *Follower) findDeletedKeys(found *Sample) error {
+	return f.visitClusterKeys(false /* withValues */, func(k *unkai.Listed) error {
+		e, err := f.ledger.Get(k.Key)
+		if e.CAS != 0 && e.Scan != f.scan.number {
+			found.add(k.Key)
+		}
+		return err
+	})
+}

@@ -1,0 +1,84 @@
+package follow
+
+import (
+	"fmt"
+
+	"unkai/internal/tools/migrate/ledger"
+	"unkai/internal/tools/migrate/redis"
+)
+
+// keysPerStep is the number of keys that a scan reads between two rounds of changes. A step ends by waiting for its
+// writes, so a larger one keeps the cluster busier.
+const keysPerStep = 16 << 10
+
+// scan is the state of a pass over the source.
+type scan struct {
+	number    uint16 // Marks the ledger's entries whose keys the source has had since the pass started
+	databases []int  // The current one, and those after it
+	cursor    string
+	isFresh   bool // No page has been read yet
+}
+
+func (s *scan) isRunning() bool { return len(s.databases) > 0 }
+
+// startScan abandons a running scan or audit.
+func (f *Follower) startScan() {
+	f.scan.databases, f.scan.cursor, f.scan.isFresh = f.source.Databases(), redis.FirstCursor, true
+	clear(f.uncopied)
+	f.updateStatus(func(s *Status) { s.Phase, s.Scanned = Copying, 0 })
+}
+
+// nextPage returns the next names of a running scan.
+func (f *Follower) nextPage() (db int, names []string, err error) {
+	if f.scan.isFresh {
+		if err := f.beginMarking(); err != nil {
+			return 0, nil, err
+		}
+	}
+	db = f.scan.databases[0]
+	names, cursor, err := f.source.Scan(db, f.scan.cursor)
+	if err != nil {
+		return 0, nil, sourceError{fmt.Errorf("scan database %d: %w", db, err)}
+	}
+	f.scan.cursor = cursor
+	if cursor == redis.FirstCursor {
+		f.scan.databases = f.scan.databases[1:]
+	}
+	f.updateStatus(func(s *Status) { s.Scanned += int64(len(names)) })
+	return db, names, nil
+}
+
+// beginMarking gives the scan a number that no entry has.
+func (f *Follower) beginMarking() error {
+	counts, err := f.source.CountKeys()
+	if err != nil {
+		return sourceError{err}
+	}
+	f.updateStatus(func(s *Status) { s.SourceKeys = sum(counts) })
+	f.scan.isFresh = false
+	f.scan.number++
+	if f.scan.number != 0 {
+		return nil
+	}
+	f.scan.number = 1
+	return f.ledger.UpdateAll(func(e *ledger.Entry) { e.Scan = 0 })
+}
+
+// advanceScan copies some pages. After the last one, it starts the audit that deletes what the scan has not seen.
+func (f *Follower) advanceScan() (err error) {
+	for count := 0; count < keysPerStep && f.scan.isRunning() && err == nil; {
+		var db int
+		var names []string
+		if db, names, err = f.nextPage(); err == nil {
+			err = f.copyKeys(db, names, false /* isTracked */)
+		}
+		count += len(names) + 1
+	}
+	if err := f.settleAfter(err); err != nil || f.scan.isRunning() {
+		return err
+	}
+	hasUnseenKeys := false
+	err = f.ledger.UpdateAll(func(e *ledger.Entry) { hasUnseenKeys = hasUnseenKeys || e.Scan != f.scan.number })
+	f.startAudit(hasUnseenKeys)
+	return err
+}

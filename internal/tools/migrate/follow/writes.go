@@ -1,0 +1,186 @@
+package follow
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"unkai/internal/tools/migrate/ledger"
+	"unkai/internal/tools/migrate/loader"
+	"unkai/internal/tools/migrate/records"
+	"unkai/internal/tools/migrate/redis"
+)
+
+const (
+	// maxPendingBytes limits the records that await their outcome.
+	maxPendingBytes = 16 << 20
+	// maxUncopied limits the memory for the keys that the cluster cannot hold.
+	maxUncopied = 200_000
+	// maxNameBytes exceeds what a message shows of a name.
+	maxNameBytes = 400
+)
+
+// ConflictError means that a client has written a followed key in the cluster. The follower has left that write.
+type ConflictError struct{ Key []byte }
+
+func (e *ConflictError) Error() string {
+	return fmt.Sprintf("a client has changed or deleted %q in Unkai", e.Key)
+}
+
+// keyID identifies a key of the source, whose name can be very long.
+type keyID [sha256.Size]byte
+
+func identify(key *redis.Key) keyID {
+	return sha256.Sum256([]byte(strconv.Itoa(key.Database) + " " + key.Name))
+}
+
+// write is a change of one key that awaits its outcome.
+type write struct {
+	key     redis.Key    // A nil Record deletes the key
+	old     ledger.Entry // The version that it replaces, if any
+	content uint64
+}
+
+// copyKey makes the cluster's key equal to a state of the source. The write completes in settle.
+// isTracked means that the tracker has named the key.
+func (f *Follower) copyKey(key *redis.Key, isTracked bool) error {
+	if f.pending[string(key.Stored)] != nil || f.pendingBytes > maxPendingBytes {
+		if err := f.settle(); err != nil {
+			return err
+		}
+	}
+	if err := f.noteUncopied(key); err != nil || key.Stored == nil {
+		return err
+	}
+	w := &write{key: *key}
+	record := key.Record
+	if record != nil {
+		w.content = records.DigestContent(record.Item)
+	}
+	isUnchanged := record == nil
+	err := f.ledger.Update(key.Stored, func(e *ledger.Entry) {
+		w.old = *e
+		if e.CAS != 0 {
+			isUnchanged = record != nil && e.Content == w.content && e.Expiry == record.Expiry
+			e.Scan = f.scan.number
+		}
+	})
+	if err != nil || isUnchanged {
+		return err
+	}
+	isExpiration := record == nil && f.to.Clock().MayHaveExpired(w.old.Expiry)
+	if isTracked && !isExpiration {
+		f.sourceWrites++
+	}
+	return f.submit(w)
+}
+
+// noteUncopied records whether the cluster can hold the current state of a key.
+func (f *Follower) noteUncopied(key *redis.Key) error {
+	switch {
+	case key.Err == nil && len(f.uncopied) > 0:
+		delete(f.uncopied, identify(key))
+	case key.Err != nil && len(f.uncopied) >= maxUncopied:
+		return fmt.Errorf("more than %d keys cannot be copied, such as %v: %w", maxUncopied, key, key.Err)
+	case key.Err != nil:
+		name := strings.Clone(key.Name[:min(len(key.Name), maxNameBytes)])
+		f.uncopied[identify(key)] = redis.Key{Database: key.Database, Name: name, Kind: key.Kind, Err: key.Err}
+	}
+	return nil
+}
+
+func (f *Follower) submit(w *write) error {
+	record := records.Record{Key: w.key.Stored, Delete: true}
+	if w.key.Record != nil {
+		record = *w.key.Record
+	}
+	record.ReplacesCAS, record.ReadExpiry, record.HasReadExpiry = w.old.CAS, w.old.Expiry, true
+	f.pending[string(record.Key)] = w
+	f.pendingBytes += record.Size() + len(w.key.Name)
+	f.cfg.Limiter.Wait(record.Size())
+	return f.to.Add(&record)
+}
+
+// settleAfter is settle for a step that may have failed. The ledger must learn of its writes even then.
+func (f *Follower) settleAfter(stepErr error) error {
+	if stepErr != nil && !errors.As(stepErr, new(sourceError)) {
+		return stepErr
+	}
+	if err := f.settle(); err != nil {
+		return err
+	}
+	return stepErr
+}
+
+// settle waits for all pending writes, and records their outcomes in the ledger.
+func (f *Follower) settle() error {
+	for len(f.pending) > 0 {
+		if err := f.to.Flush(); err != nil {
+			return err
+		}
+		f.mu.Lock()
+		outcomes := f.outcomes
+		f.outcomes = nil
+		f.mu.Unlock()
+		writes := f.pending
+		f.pending, f.pendingBytes = make(map[string]*write, len(writes)), 0
+		for i := range outcomes {
+			if err := f.recordOutcome(writes[string(outcomes[i].Key)], &outcomes[i]); err != nil {
+				return err
+			}
+		}
+	}
+	keys, uncopied := f.ledger.Len(), len(f.uncopied)
+	f.updateStatus(func(s *Status) { s.Keys, s.Uncopied, s.Steps = keys, uncopied, s.Steps+1 })
+	return nil
+}
+
+// recordOutcome may submit another write of the key.
+func (f *Follower) recordOutcome(w *write, o *loader.Outcome) error {
+	switch o.Kind {
+	case loader.Stored:
+		// If the write does not change the expiration time, the cluster keeps one that a client has set.
+		keptTouch := w.old.CAS != 0 && w.key.Record.Expiry == w.old.Expiry && o.Expiry != w.old.Expiry
+		if keptTouch && !f.to.Namespace(o.Key).HasMaxTTL {
+			return &ConflictError{o.Key}
+		}
+		return f.ledger.Put(o.Key, f.newEntry(o.Key, o.CAS, o.Expiry, w.content))
+	case loader.Removed, loader.Expired:
+		return f.ledger.Put(o.Key, ledger.Entry{})
+	case loader.Absent:
+		if w.old.CAS == 0 || !f.mayVanish(&w.old) {
+			return &ConflictError{o.Key}
+		}
+		w.old = ledger.Entry{}
+		return errors.Join(f.ledger.Put(o.Key, w.old), f.submit(w))
+	case loader.Rejected:
+		if w.key.Record == nil {
+			return fmt.Errorf("cannot delete %q in Unkai: %s", o.Key, o.Reason)
+		}
+		w.key.Record, w.key.Err = nil, errors.New(o.Reason)
+		if err := f.noteUncopied(&w.key); err != nil || w.old.CAS == 0 {
+			return err
+		}
+		return f.submit(w) // The older value must not stay
+	default:
+		return &ConflictError{o.Key}
+	}
+}
+
+func (f *Follower) newEntry(key []byte, cas uint64, expiry int64, content uint64) ledger.Entry {
+	return ledger.Entry{
+		CAS:       cas,
+		Expiry:    expiry,
+		Content:   content,
+		Scan:      f.scan.number,
+		Audit:     f.audit.number,
+		Evictable: f.to.Namespace(key).IsCache,
+	}
+}
+
+// mayVanish reports whether the cluster itself can have removed a key.
+func (f *Follower) mayVanish(e *ledger.Entry) bool {
+	return e.Evictable || f.to.Clock().MayHaveExpired(e.Expiry)
+}
