@@ -12,6 +12,7 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/tools/migrate/follow"
+	"unkai/internal/tools/migrate/loader"
 )
 
 const (
@@ -204,9 +205,15 @@ func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 // finish prints the summary, and returns an error unless the application can switch.
 func (r *followRun) finish(err error, elapsed time.Duration) error {
 	s, report := r.follower.Status(), r.follower.Result()
-	summary := importSummary{Counts: s.Counts, Seconds: elapsed.Seconds(), Extra: s.Extra.Count}
-	// These count single attempts. What counts for a follower is each key's last state, which the report has.
-	summary.Existing, summary.Different, summary.Rejected, summary.Expired = 0, 0, 0, 0
+	summary := importSummary{Seconds: elapsed.Seconds(), Extra: s.Extra.Count}
+	// The other counts describe single attempts, whereas the report has each key's last state.
+	summary.Counts = loader.Counts{
+		Stored:          s.Counts.Stored,
+		Removed:         s.Counts.Removed,
+		Bytes:           s.Counts.Bytes,
+		ExpiryExtended:  s.Counts.ExpiryExtended,
+		ExpiryShortened: s.Counts.ExpiryShortened,
+	}
 	summary.addRedisReport(&report)
 	if !r.cutoverAt.IsZero() {
 		summary.CutoverSeconds = time.Since(r.cutoverAt).Seconds()
