@@ -45,6 +45,9 @@ func newSite(t *testing.T) *site {
 	s.servers = make([]*harness.Process, nodeCount+1)
 	nodes := strings.Join([]string{s.ip(0), s.ip(1), s.ip(2)}, ",")
 	harness.RunProgram(t, 0, harness.BinaryPath(t), "init", s.source, "--nodes", nodes, "--gateways", s.ip(gatewayHost))
+	for node := range nodeCount { // The clients do not log in
+		harness.MustRunProgram(t, "sed", "-i", "/^initial-users/d", filepath.Join(s.source, s.ip(node), "node.toml"))
+	}
 	for host := range s.servers {
 		s.etc = append(s.etc, t.TempDir())
 		s.copyFolder(host, host)
@@ -104,7 +107,7 @@ func (s *site) command(host int) []string {
 	args = append(args, "--http", s.ip(host)+":11080", "--max-connections", fmt.Sprint(gatewayConns))
 	if host < nodeCount {
 		args = []string{"serve", "--config", filepath.Join(s.etc[host], "node.toml"), "--data", s.dataDir(host)}
-		args = append(args, "--tls-optional", "listen,http", "--initial-users=", "--buckets", "16", "--cache", "16MiB")
+		args = append(args, "--tls-optional", "listen,http", "--buckets", "16", "--cache", "16MiB")
 	}
 	return slices.Concat(s.network.ExecPrefix(host), []string{harness.BinaryPath(s.t)}, args)
 }
@@ -163,6 +166,8 @@ func (s *site) readStatus() (status api.Status, err error) {
 	if err := json.Unmarshal([]byte(out), &status); err != nil {
 		return status, fmt.Errorf("%w: %s", err, stderr)
 	}
+	// The nodes' disks are tmpfs mounts.
+	status.Findings = slices.DeleteFunc(status.Findings, func(f api.Finding) bool { return f.Code == "data_volatile" })
 	return status, nil
 }
 

@@ -100,6 +100,9 @@ func TestBulkReadsAreAudited(t *testing.T) {
 	n := startNode(t, func(c *node.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	ops, app := addLogin(t, n, "ops", "secret1", "operate"), addLogin(t, n, "app", "secret2", "read")
 	changeUser(t, n, "require", "")
+	for _, prefix := range []string{"cart:", "user:"} { // The log shows only declared prefixes
+		runExpecting(t, exitOK, "namespace", "set", prefix, "--max-ttl", "1h", httpFlag(n), ops)
+	}
 	runExpecting(t, exitOK, "export", "cart:", httpFlag(n), ops)
 	checkContains(t, "denial", runExpecting(t, exitFailed, "export", httpFlag(n), app), "you may not take backups")
 	runExpecting(t, exitOK, "keys", "user:", httpFlag(n), app)
@@ -111,5 +114,5 @@ func TestBulkReadsAreAudited(t *testing.T) {
 		`action="list keys" target=user: outcome=ok user=app`,
 		`action="list keys" target=user: outcome=denied user=ops`,
 		`action="list keys" target="(empty prefix)" outcome=ok user=app`,
-		`action="list keys and values" target=a outcome=ok user=app`)
+		`action="list keys and values" target=… outcome=ok user=app`)
 }
