@@ -205,9 +205,12 @@ func formatSettings(title string, cmd *cobra.Command) string {
 		if f.Hidden {
 			return
 		}
-		key, meaning := f.Name, formatText(f.Usage)
-		if key == configFlag {
+		variable, key, meaning := envName(f.Name), f.Name, formatText(f.Usage)
+		switch {
+		case key == configFlag:
 			key = ""
+		case !slices.Contains(settingNames(cmd.Flags()), key):
+			variable, key = "", ""
 		}
 		switch value := f.Value.(type) {
 		case enumFlag:
@@ -215,7 +218,8 @@ func formatSettings(title string, cmd *cobra.Command) string {
 		case pflag.SliceValue:
 			meaning += ". Takes a list"
 		}
-		table += formatRow(formatCode("--"+f.Name), formatCode(envName(f.Name)), formatCode(key), formatCode(strings.Trim(f.DefValue, "[]")), meaning)
+		table += formatRow(formatCode("--"+f.Name), formatCode(variable), formatCode(key),
+			formatCode(strings.Trim(f.DefValue, "[]")), meaning)
 	})
 	return table
 }

@@ -25,3 +25,9 @@ func TestQuorumsDefaultToMajority(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckVariableStartsNoServer(t *testing.T) {
+	if _, code, stderr := runServe(map[string]string{"UNKAI_CHECK": "true"}); code != exitUsage {
+		t.Errorf("exit code %d: %s", code, stderr)
+	}
+}

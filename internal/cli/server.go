@@ -118,6 +118,9 @@ func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, ow
 	if s.check.json && !s.check.enabled {
 		return usageError{errors.New("json: requires --check; for a log in JSON, use --log-format json")}
 	}
+	if value, _ := app.env(envName("check")); value != "" && !f.Changed("check") {
+		return usageError{errors.New("UNKAI_CHECK is not a setting: pass --check, or unset it to start the server")}
+	}
 	sources, err := loadSettings(f, app.env)
 	if err != nil {
 		return usageError{err}
