@@ -4,9 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/spf13/pflag"
 
 	"unkai/internal/base/mounts"
 	"unkai/internal/base/setting"
@@ -19,6 +23,29 @@ func checkDataDirLasts(dataDir string) error {
 	}
 	return setting.Errorf("data", "systemd deletes %s whenever the service stops (PrivateTmp); "+
 		"choose a directory outside /tmp and /var/tmp, such as /var/lib/unkai", dataDir)
+}
+
+// checkDataVariable returns an error if UNKAI_DATA would create a node elsewhere than the configuration file says. The
+// image sets that variable, and its directory is then usually not the volume that outlives the container.
+func checkDataVariable(app *app, flags *pflag.FlagSet, sources settingSources, dataDir string) error {
+	path := configPath(flags, app.env)
+	info, err := os.Stat(path)
+	canReadAgain := err == nil && info.Mode().IsRegular()
+	if sources.precedence("data") != fromEnv || !canReadAgain || holdsFiles(dataDir) {
+		return nil
+	}
+	file, err := readConfigFile(path, settingNames(flags))
+	configured, isSet := file["data"]
+	if err != nil || !isSet || filepath.Clean(configured.text) == filepath.Clean(dataDir) {
+		return err
+	}
+	const text = "%s is empty, and %s names %s instead; set UNKAI_DATA to \"\" to use that directory, or pass --data"
+	return setting.Errorf("data", text, dataDir, configured.location, configured.text)
+}
+
+func holdsFiles(dir string) bool {
+	entries, _ := os.ReadDir(dir) // The node reports a directory that it cannot read
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
 }
 
 // explainDataDirError says what to change if err shows that a sandbox, such as that of a systemd

@@ -105,7 +105,8 @@ func newServeCommand(app *app) *cobra.Command {
 	validate := func() (err error) {
 		applyMajorityQuorums(&cfg, shared.sources)
 		cfg.InitialUsers, err = readInitialUsers(*usersFile)
-		return errors.Join(err, cfg.Validate(), checkDataDirLasts(cfg.DataDir))
+		err = errors.Join(err, cfg.Validate(), checkDataDirLasts(cfg.DataDir))
+		return errors.Join(err, checkDataVariable(app, f, shared.sources, cfg.DataDir))
 	}
 	load := func() error {
 		return shared.load(app, f, validate, &cfg.Sentinel.Listen)

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -29,5 +31,28 @@ func TestQuorumsDefaultToMajority(t *testing.T) {
 func TestCheckVariableStartsNoServer(t *testing.T) {
 	if _, code, stderr := runServe(map[string]string{"UNKAI_CHECK": "true"}); code != exitUsage {
 		t.Errorf("exit code %d: %s", code, stderr)
+	}
+}
+
+// The image sets UNKAI_DATA. A node there would miss the volume that is mounted at the file's directory.
+func TestVariableCreatesNoNodeBesideConfiguredDirectory(t *testing.T) {
+	empty, used := t.TempDir(), t.TempDir()
+	if err := os.WriteFile(filepath.Join(used, "node.json"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	file := writeTempFile(t, `data = "/var/lib/unkai"`)
+	for _, test := range []struct {
+		variable string
+		args     []string
+		want     int
+	}{
+		{empty, []string{"--config", file}, exitUsage},
+		{empty, []string{"--config", file, "--data", empty}, exitOK},
+		{empty, []string{"--config", writeTempFile(t, "weight = 2")}, exitOK},
+		{used, []string{"--config", file}, exitOK},
+	} {
+		if _, code, stderr := runServe(map[string]string{"UNKAI_DATA": test.variable}, test.args...); code != test.want {
+			t.Errorf("%+v: exit code %d: %s", test, code, stderr)
+		}
 	}
 }
