@@ -110,7 +110,7 @@ func newGatewayKeyCommand(app *app) *cobra.Command {
 		Long: `Print the key that gateways need when the nodes use --peer-key. The gateway key
 is derived from the peer key and does not reveal it. It lets a gateway run
 client operations but not join as a node, so application hosts never need the
-peer key.`,
+peer key. If the output is a file, other users lose their access to it.`,
 		Example: `  unkai gateway key --peer-key peer.key > gateway.key`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -128,7 +128,7 @@ peer key.`,
 			if err != nil {
 				return fmt.Errorf("%s: %w", from, err)
 			}
-			return app.printf("%s\n", key)
+			return app.printSecret(key + "\n")
 		},
 	}
 	cmd.Flags().StringVar(&from, "peer-key", "", "file with the secret that all nodes share")

@@ -97,3 +97,17 @@ func (a *app) printResult(asJSON bool, v any, text string) error {
 	}
 	return a.printf("%s", text)
 }
+
+// printSecret prints text. If standard output is a file that all users may access, it first makes the file private.
+func (a *app) printSecret(text string) error {
+	if f, isFile := a.out.(*os.File); isFile {
+		info, err := f.Stat()
+		if err == nil && info.Mode().IsRegular() && info.Mode()&0o007 != 0 {
+			err = f.Chmod(info.Mode().Perm() & 0o700)
+		}
+		if err != nil {
+			return fmt.Errorf("make the output private: %w", err)
+		}
+	}
+	return a.printf("%s", text)
+}
