@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"unkai/internal/security/certs"
 )
 
 // This file maintains the lists of node and gateway hosts that 'unkai init' keeps between its runs. Each
@@ -12,7 +14,7 @@ import (
 
 // The DNS names that identify the certificates of nodes and gateways.
 const (
-	nodeName    = "unkai-node"
+	nodeName    = certs.NodeName
 	gatewayName = "gateway." + nodeName
 )
 

@@ -384,3 +384,19 @@ func TestSettings(t *testing.T) {
 		t.Error("ExplainError does not preserve the original error")
 	}
 }
+
+// The CA may also issue a node's host name to a client on that host, or to a load balancer.
+func TestOnlySharedNameIdentifiesNode(t *testing.T) {
+	ca := newAuthority(t, "ours")
+	node := ca.issueStore(&x509.Certificate{DNSNames: []string{"db1", "unkai-node"}}, io.Discard)
+	server, err := node.PeerConfig()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, isNode := range map[string]bool{"unkai-node": true, "db1": false} {
+		client := ca.issueStore(&x509.Certificate{DNSNames: []string{name}}, io.Discard).GatewayConfig(nil)("db1")
+		if _, _, err := runHandshake(t, client, server); (err == nil) != isNode {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

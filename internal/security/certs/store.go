@@ -367,10 +367,18 @@ func (b *bundle) isNode(remote *x509.Certificate) bool {
 	return b.sharesName(remote, func(own string) string { return own })
 }
 
+// NodeName is the DNS name that the nodes of 'unkai init' share.
+const NodeName = "unkai-node"
+
 // sharesName reports whether remote has a DNS name that deriveName produces from one of this
-// process's names. It ignores localhost.
+// process's names. It ignores localhost. If the process has NodeName, it ignores all other names,
+// because a client can have the name of a node's host.
 func (b *bundle) sharesName(remote *x509.Certificate, deriveName func(own string) string) bool {
-	return slices.ContainsFunc(b.cert.Leaf.DNSNames, func(own string) bool {
+	names := b.cert.Leaf.DNSNames
+	if slices.Contains(names, NodeName) {
+		names = []string{NodeName}
+	}
+	return slices.ContainsFunc(names, func(own string) bool {
 		return !strings.EqualFold(own, localhost) &&
 			slices.ContainsFunc(remote.DNSNames, func(name string) bool { return strings.EqualFold(name, deriveName(own)) })
 	})
