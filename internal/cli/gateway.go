@@ -86,6 +86,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 		log.Info("starting a gateway", "version", currentBuild().String(), "pid", os.Getpid(), "join", cfg.Join)
 		app.describeMemory(nil).FitGateway(log, &cfg.ClientLimits)
 		cfg.Launch = describeLaunch(app, f)
+		cfg.PlaintextIsLocal = shared.sources.precedence("tls-optional") == fromDefault
 		start := func(ctx context.Context) (server, error) {
 			p, err := gateway.Start(ctx, cfg)
 			if err != nil {

@@ -49,6 +49,8 @@ type Config struct {
 	SocketMode string
 	// HTTPKeys serves keys over HTTP although Listen is a Unix socket, whose permissions do not apply there.
 	HTTPKeys bool
+	// PlaintextIsLocal limits TLS.PlaintextPorts to the clients on trusted hosts.
+	PlaintextIsLocal bool
 	// Prefix is prepended to every key. Clients do not see it.
 	Prefix string
 	// Network, if not nil, replaces the peer transport. The simulator uses it.
@@ -179,6 +181,9 @@ func newGateway(cfg Config) *Gateway {
 // open binds the listeners, waits for the first topology from the cluster, and starts serving
 // clients. It does not clean up after an error.
 func (gw *Gateway) open(ctx context.Context) (err error) {
+	if gw.cfg.PlaintextIsLocal { // No port serves before the authenticator exists
+		gw.cfg.TLS.RequiresTLS = func(client net.Addr) bool { return gw.authenticator.Distrusts(client) }
+	}
 	if gw.certs, err = certs.Open(gw.cfg.TLS, gw.cfg.Log); err != nil {
 		return err
 	}

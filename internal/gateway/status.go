@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/process/serverconfig"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
@@ -49,6 +50,20 @@ func (gw *Gateway) listKeyPorts() []net.Listener {
 		ports = append(ports, gw.httpListener)
 	}
 	return ports
+}
+
+// checkPlaintext returns a finding if finishing the upgrade would reject the plaintext clients on other hosts.
+//
+// COMPAT(0.8.0): that release accepts them by default.
+func (gw *Gateway) checkPlaintext() []api.Finding {
+	hasRule := gw.certs != nil && gw.cfg.PlaintextIsLocal
+	isExempt := gw.authenticator.TrustsNetwork() && !gw.cfg.TrustedNetwork
+	isReachable := slices.ContainsFunc(gw.listKeyPorts(), serverconfig.IsRemotePort)
+	if !hasRule || !isExempt || !isReachable {
+		return nil
+	}
+	f := api.NetworkOpen.New("clients on other hosts need no TLS, until the upgrade is finished")
+	return []api.Finding{f.WithRemedy(`restart it with --tls-optional "", or with --tls-optional listen,http`)}
 }
 
 // clientServer returns the server that runs key operations, or nil until the cluster is found.
@@ -122,6 +137,7 @@ func (gw *Gateway) listFindings(s *api.Status) []api.Finding {
 	if s.Ready {
 		out = append(out, stats.CheckLookups(gw.transport)...)
 		out = append(out, gw.cfg.CheckExposure(gw.authenticator, gw.listKeyPorts()...)...)
+		out = append(out, gw.checkPlaintext()...)
 	}
 	for _, f := range gw.retries.ListPersistent() {
 		out = append(out, api.TaskFailing.New("%s", f.Describe()))

@@ -15,10 +15,13 @@ import (
 // cut those clients off.
 func (s *Shared) CheckExposure(a *auth.Authenticator, ports ...net.Listener) []api.Finding {
 	isOpen := a.ServesAnonymousHosts() && !s.TrustedNetwork && !s.TLS.RequireClientCert
-	i := slices.IndexFunc(ports, func(l net.Listener) bool { return l != nil && auth.IsRemote(l.Addr().String()) })
+	i := slices.IndexFunc(ports, IsRemotePort)
 	if !isOpen || i < 0 {
 		return nil
 	}
 	const fact = "clients on other hosts need no login at %s, until the upgrade is finished"
 	return []api.Finding{api.NetworkOpen.New(fact, ports[i].Addr())}
 }
+
+// IsRemotePort reports whether other hosts can reach a listener, which may be nil.
+func IsRemotePort(l net.Listener) bool { return l != nil && auth.IsRemote(l.Addr().String()) }

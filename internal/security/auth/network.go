@@ -22,7 +22,7 @@ func IsRemote(address string) bool {
 }
 
 func (a *Authenticator) trustsNetwork(top *topology.Topology) bool {
-	return a.cfg.TrustedNetwork || isUpgrading(top)
+	return a.cfg.TrustedNetwork || (top != nil && isUpgrading(top))
 }
 
 // isUpgrading reports whether a cluster still admits every host.
@@ -39,15 +39,19 @@ func (a *Authenticator) ServesAnonymousHosts() bool {
 	return top != nil && !a.requiresAuth(top) && a.trustsNetwork(top)
 }
 
+// Distrusts reports whether a client is on another host, and the network is not trusted.
+func (a *Authenticator) Distrusts(client net.Addr) bool {
+	at, isTCP := client.(*net.TCPAddr)
+	return isTCP && !at.IP.IsLoopback() && !a.TrustsNetwork()
+}
+
+// TrustsNetwork reports whether the process treats other hosts like its own.
+func (a *Authenticator) TrustsNetwork() bool { return a.trustsNetwork(a.cfg.Topology()) }
+
 // RequiresLoginFrom reports whether a client at an address must authenticate.
 func (a *Authenticator) RequiresLoginFrom(client net.Addr) bool {
 	top := a.cfg.Topology()
-	if top == nil {
-		return false
-	}
-	at, isTCP := client.(*net.TCPAddr)
-	isRemote := isTCP && !at.IP.IsLoopback()
-	return a.requiresAuth(top) || (isRemote && !a.trustsNetwork(top))
+	return top != nil && (a.requiresAuth(top) || a.Distrusts(client))
 }
 
 // LoginReason returns ErrUntrustedHost if only its address makes the client need a login, and otherwise nil.

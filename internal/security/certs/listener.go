@@ -29,6 +29,8 @@ type ListenerConfig struct {
 	TLS *tls.Config
 	// Optional also accepts plaintext connections.
 	Optional bool
+	// RequiresTLS, if set, makes an exception to Optional for a client's address.
+	RequiresTLS func(client net.Addr) bool
 	// MaxHandshakes limits concurrent handshakes. At the limit, the oldest one is aborted.
 	MaxHandshakes int
 	// PortName is the name of the port's flag, for log messages.
@@ -145,7 +147,8 @@ func (l *Listener) negotiateTLS(c net.Conn) (net.Conn, error) {
 	if err := c.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, err
 	}
-	if l.cfg.Optional {
+	isException := l.cfg.RequiresTLS != nil && l.cfg.RequiresTLS(c.RemoteAddr())
+	if l.cfg.Optional && !isException {
 		// A plain client may connect long before its first request. A TLS client does not.
 		first, err := peekFirstByte(c)
 		isPlaintext := err == nil && first != recordHandshake

@@ -23,6 +23,8 @@ type Settings struct {
 	RequireClientCert bool
 	// PlaintextPorts names the ports that also accept connections without TLS.
 	PlaintextPorts []string
+	// RequiresTLS, if set, makes an exception to PlaintextPorts for a client's address.
+	RequiresTLS func(client net.Addr) bool
 	// Reload, if not nil, delivers requests to reload the files before the next poll.
 	Reload <-chan struct{}
 }
@@ -57,6 +59,7 @@ func (s *Store) WrapListener(l net.Listener, port string, maxHandshakes int) net
 	return NewListener(l, ListenerConfig{
 		TLS:           s.ServerConfig(s.settings.RequireClientCert),
 		Optional:      s.settings.AllowsPlaintext(port),
+		RequiresTLS:   s.settings.RequiresTLS,
 		MaxHandshakes: maxHandshakes,
 		PortName:      port,
 		Log:           s.log,
