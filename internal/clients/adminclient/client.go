@@ -167,7 +167,10 @@ func (c Client) sendWithHeader(
 	}
 	// A discovered address may lead to another cluster. Check that before it gets a password or a change.
 	isSensitive := c.Login != nil || method != http.MethodGet
-	if c.Cluster != nil && c.isDiscovered && isSensitive {
+	mayBeForeign := c.Cluster != nil && c.isDiscovered && isSensitive
+	// A port that requires TLS would reject the password only after it has crossed the network.
+	mayExposePassword := c.Login != nil && tlsConfig == nil && !IsLoopback(address)
+	if mayBeForeign || mayExposePassword {
 		if _, err := c.probe(ctx, BaseURL(address, tlsConfig), "/healthz"); err != nil {
 			return nil, err
 		}
