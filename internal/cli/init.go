@@ -59,9 +59,6 @@ line that you edited must change, it writes FILE.new and warns.`,
 	markCommandLineOnly(f, settingNames(f)...)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		app.noteIgnoredVariables(f, nil)
-		if err := rejectEmptyFlags(cmd, "nodes", "gateways", "remove"); err != nil {
-			return err
-		}
 		if f.Changed("flush-prefix") {
 			if err := checkFlushPrefix(flushPrefix); err != nil {
 				return usageError{err}

@@ -25,6 +25,7 @@ func newRootCommand(a *app) *cobra.Command {
 			"  unkai status\n" +
 			"  unkai bench",
 		Version:               currentBuild().String(),
+		PersistentPreRunE:     rejectEmptyFlags,
 		SilenceErrors:         true,
 		SilenceUsage:          true,
 		DisableFlagsInUseLine: true,

@@ -29,7 +29,7 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"serve"}, map[string]string{"UNKAI_JOIN": "a"}, []string{"must be HOST:PORT", "(from UNKAI_JOIN)"}},
 		{[]string{"serve", "--r", "0", "--w", "4"}, nil, []string{"quorum 3:0:4: R and W must be from 1 to N", "(from --r, --w)"}},
 		{[]string{"serve", "--peer", "here"}, nil, []string{"peer: ", "(from --peer)"}},
-		{[]string{"serve", "--data", "", "--listen", "x"}, nil, []string{"unkai serve: data: ", "\nunkai serve: listen: "}},
+		{[]string{"serve", "--peer", "x", "--listen", "x"}, nil, []string{"unkai serve: listen: ", "\nunkai serve: peer: "}},
 		{[]string{"status", "--http", "off"}, nil, []string{"http: "}},
 		{[]string{"completion"}, nil, []string{"unkai completion: "}},
 		{[]string{"completion", "tcsh"}, nil, []string{"tcsh"}},

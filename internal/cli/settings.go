@@ -145,11 +145,11 @@ func applySettings(
 	return from, errors.Join(errs...)
 }
 
-// trimLists removes surrounding spaces and empty elements from all list flags.
+// trimLists removes surrounding spaces and empty elements from all comma-separated lists.
 func trimLists(flags *pflag.FlagSet) error {
 	var errs []error
 	flags.VisitAll(func(f *pflag.Flag) {
-		if list, ok := f.Value.(pflag.SliceValue); ok {
+		if list, ok := f.Value.(pflag.SliceValue); ok && isCommaSeparated(f) {
 			parts := list.GetSlice()
 			for i := range parts {
 				parts[i] = strings.TrimSpace(parts[i])

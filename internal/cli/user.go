@@ -34,16 +34,6 @@ docs/SECURITY.md for how clients log in.`,
 
 const permissionsHelp = "permissions: read, write, monitor, operate, backup\n(operate changes the cluster and its users)"
 
-// rejectEmptyFlags rejects a flag such as --prefix "$UNSET", which would otherwise mean its default.
-func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
-	for _, name := range names {
-		if f := cmd.Flags().Lookup(name); f.Changed && (f.Value.String() == "" || f.Value.String() == "[]") {
-			return usageError{fmt.Errorf("%s: the value is empty", name)}
-		}
-	}
-	return nil
-}
-
 func newAddUserCommand(app *app) *cobra.Command {
 	req := api.UserRequest{Action: "add"}
 	var password passwordFlags
@@ -65,9 +55,6 @@ has these permissions and prefixes, and the password in --password-file or
 	}
 	newAdminCommand(app, changeTimeout, cmd, func(ctx context.Context, opts *clientOptions, args []string) (err error) {
 		req.Name = args[0]
-		if err := rejectEmptyFlags(cmd, "can", "prefix", "password-file", "save"); err != nil {
-			return err
-		}
 		switch {
 		case !certificate:
 			err = setPassword(ctx, app, opts, &req, password)
@@ -113,9 +100,6 @@ directory with --login. Only that node accepts it.`,
 		Args:    cobra.ExactArgs(1),
 	}
 	newAdminCommand(app, changeTimeout, cmd, func(ctx context.Context, opts *clientOptions, args []string) error {
-		if err := rejectEmptyFlags(cmd, "password-file", "save"); err != nil {
-			return err
-		}
 		return setPassword(ctx, app, opts, &api.UserRequest{Action: "password", Name: args[0]}, password)
 	})
 	password.addFlags(cmd)
@@ -138,9 +122,6 @@ change also applies to open connections.`,
 		// The environment is ignored: UNKAI_PREFIX may be set for a gateway.
 		given := cmd.Flags().Changed
 		allKeys = allKeys && given("all-keys")
-		if err := rejectEmptyFlags(cmd, "can", "prefix"); err != nil {
-			return err
-		}
 		switch {
 		case allKeys && given("prefix"):
 			return usageError{errors.New("all-keys: cannot be combined with --prefix")}

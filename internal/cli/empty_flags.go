@@ -1,0 +1,52 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// An empty flag usually comes from an unset shell variable, as in --prefix "$TENANT". It would select the flag's
+// default, which may be all keys, another cluster or no protection. Every command therefore rejects it.
+
+// emptyFlags lists the flags whose empty value is a setting in its own right, or only turns an optional feature off.
+// A flag that applies to one command has the command's name before it.
+var emptyFlags = []string{
+	"home", "tls-optional", "init flush-prefix", "key-prefix", "bench prefix", "verify namespace",
+	"serve zone", "serve metrics", "gateway metrics", "redis", "sentinel", "http-hosts", "socket-mode",
+	"advertise-peer", "advertise-redis", "advertise-sentinel",
+}
+
+// rejectEmptyFlags checks the command line before any command runs.
+func rejectEmptyFlags(cmd *cobra.Command, _ []string) error {
+	var errs []error
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		isAllowed := slices.Contains(emptyFlags, f.Name) || slices.Contains(emptyFlags, cmd.Name()+" "+f.Name)
+		if !isAllowed && isEmptyFlag(f) {
+			errs = append(errs, fmt.Errorf("%s: the value is empty; check the shell's variables, or omit --%[1]s", f.Name))
+		}
+	})
+	if len(errs) > 0 {
+		return usageError{errors.Join(errs...)}
+	}
+	return nil
+}
+
+func isEmptyFlag(f *pflag.Flag) bool {
+	list, isList := f.Value.(pflag.SliceValue)
+	switch {
+	case !isList:
+		return f.Value.String() == ""
+	case isCommaSeparated(f):
+		return strings.TrimSpace(strings.Join(list.GetSlice(), "")) == ""
+	}
+	return slices.Contains(list.GetSlice(), "")
+}
+
+// isCommaSeparated reports whether a flag takes a list. The values of a flag that can only be repeated, such as
+// keys and paths, may have any bytes.
+func isCommaSeparated(f *pflag.Flag) bool { return f.Value.Type() == "stringSlice" }

@@ -1,0 +1,54 @@
+package cli
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// The test covers future flags too. The check precedes the command, so nothing connects or starts.
+func TestEmptyFlagsAreRejected(t *testing.T) {
+	var checked []string
+	var visit func(cmd *cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			isAllowed := slices.Contains(emptyFlags, f.Name) || slices.Contains(emptyFlags, cmd.Name()+" "+f.Name)
+			if isAllowed || !strings.HasPrefix(f.Value.Type(), "string") {
+				return
+			}
+			root := newRootCommand(new(app))
+			path := strings.Fields(cmd.CommandPath())[1:]
+			target, _, err := root.Find(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			target.Args = cobra.ArbitraryArgs
+			target.RunE = func(*cobra.Command, []string) error { return nil }
+			root.SetArgs(append(path, "--"+f.Name, ""))
+			if err := root.Execute(); !isUsageError(err) || !strings.Contains(err.Error(), "omit --"+f.Name) {
+				t.Errorf("%s --%s '': got the error %v", cmd.CommandPath(), f.Name, err)
+			}
+			checked = append(checked, cmd.Name()+" "+f.Name)
+		})
+		for _, sub := range cmd.Commands() {
+			visit(sub)
+		}
+	}
+	visit(newRootCommand(new(app)))
+	for _, want := range []string{"restore key", "restore prefix", "backup prefix", "gateway prefix", "serve join"} {
+		if !slices.Contains(checked, want) {
+			t.Errorf("the empty flag %q is accepted", want)
+		}
+	}
+}
+
+func TestRepeatedFlagKeepsSpaces(t *testing.T) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	keys := flags.StringArray("key", []string{" ", "a "}, "")
+	if err := trimLists(flags); err != nil || !slices.Equal(*keys, []string{" ", "a "}) {
+		t.Errorf("got the keys %q and the error %v", *keys, err)
+	}
+}
