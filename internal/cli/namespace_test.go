@@ -58,7 +58,7 @@ func TestTTLLimitOfOtherKeysNeedsConfirmation(t *testing.T) {
 
 func TestRestoreNamespaceSettings(t *testing.T) {
 	source, dir := startNode(t, func(c *node.Config) { c.Zone = "a" }), filepath.Join(t.TempDir(), "backup")
-	runExpecting(t, exitOK, "namespace", "set", "", "--max-ttl=30d", "--home=a", httpFlag(source))
+	runExpecting(t, exitOK, "namespace", "set", "", "--yes", "--max-ttl=30d", "--home=a", httpFlag(source))
 	runExpecting(t, exitOK, "namespace", "set", "cache:", "--max-bytes=1m", "--evict", httpFlag(source))
 	runExpecting(t, exitOK, "namespace", "set", "cache:keep:", "--evict=false", httpFlag(source))
 	sendMemcached(t, source.ClientAddr().String(), "set cache:1 0 0 1\r\nx\r\nmn", "MN")

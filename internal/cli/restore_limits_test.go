@@ -20,7 +20,7 @@ func TestRestoreAppliesLimitsAfterKeys(t *testing.T) {
 	const permanent = "set s:1 0 0 1\r\nx\r\nset cart:1 0 0 1\r\nx\r\n"
 	sendMemcached(t, source.ClientAddr().String(), permanent+"set s:2 0 0 1\r\nx\r\nset other 0 0 1\r\nx\r\nmn", "MN")
 	for _, prefix := range []string{"", "s:", "cart:"} {
-		runExpecting(t, exitOK, "namespace", "set", prefix, "--max-ttl=1h", "--max-bytes=1m", httpFlag(source))
+		runExpecting(t, exitOK, "namespace", "set", prefix, "--yes", "--max-ttl=1h", "--max-bytes=1m", httpFlag(source))
 	}
 	ops, app := addLogin(t, source, "ops", "secret1", "read", "write", "operate"), addLogin(t, source, "app", "secret2", "write")
 	changeUser(t, source, "require", "")
