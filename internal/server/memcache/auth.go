@@ -100,8 +100,11 @@ func hasLoginKey(args []byte) bool {
 // is one that clients use to log in, and the password has the form that Unkai generates.
 func (c *conn) looksLikeLogin(loginKey bool, user, password []byte) bool {
 	hasUsers := c.hasUsers()
-	isGenerated := auth.LooksGenerated(password)
-	if (hasUsers && loginKey) || (isGenerated && (hasUsers || loginKey)) {
+	hasTwoSigns := hasUsers && loginKey
+	if auth.LooksGenerated(password) {
+		hasTwoSigns = hasUsers || loginKey
+	}
+	if hasTwoSigns {
 		return true
 	}
 	guard := c.s.cfg.Guard
