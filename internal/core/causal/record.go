@@ -26,6 +26,7 @@ package causal
 
 import (
 	"cmp"
+	"slices"
 
 	"unkai"
 	"unkai/internal/core/wire"
@@ -110,7 +111,10 @@ const hashBit = 1 << 63
 
 // Digest identifies the record's versions. Records with equal digests are equivalent: their
 // contexts can differ only by changes that no longer matter. The digest is usually the newest dot,
-// and otherwise a hash.
+// and otherwise a hash. Records store it and releases compare it, so it must not change.
+//
+// A single version has the same digest before and after a flush has turned it into a tombstone. No client sees either.
+// The hash relies on RenewalCounter.
 func (r *Record) Digest() uint64 {
 	if len(r.Versions) == 0 {
 		return 0
@@ -130,6 +134,20 @@ func (r *Record) Digest() uint64 {
 	}
 	return h | hashBit
 }
+
+// MayRenew reports whether op may create a new version of an existing value, by a touch or an expiration.
+func (r *Record) MayRenew(op *unkai.Op, now int64) bool {
+	hasExpired := func(v Version) bool { return v.Item.Expiry != 0 && v.Item.Expiry <= now }
+	return op.Kind == unkai.Get || op.Kind == unkai.Touch || slices.ContainsFunc(r.Versions, hasExpired)
+}
+
+// RenewalCounter returns the first counter from n on with which a seat may renew a value (MayRenew). It has the
+// parity of the seat.
+//
+// Digest adds 1 for a tombstone, and then XORs the next dot. The addition flips a run of the lowest bits, so a dot that
+// differs in exactly those bits cancels it. Two renewals of one value have such dots if their counters are equal and
+// their seats differ in the lowest bit. Repair would then miss the difference.
+func RenewalCounter(n uint64, s unkai.Seat) uint64 { return n + (n^uint64(s))&1 }
 
 // mixHash adds n to hash h, using the SplitMix64 finalizer.
 func mixHash(h, n uint64) uint64 {

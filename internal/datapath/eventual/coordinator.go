@@ -219,9 +219,10 @@ func (c *Coordinator) OnRecordsDropped(b unkai.Bucket) {
 // nextDot returns the dot for the next write to target, and the causal.Env.CompleteSince
 // for it. The dot exceeds the counter seen, the promised watermark, and the dots of writes
 // that target may lack. So do the numSiblings counters before it. They become the dots of the siblings
-// that the write also stores (unkai.Op.Beside), for example to restore a backup.
+// that the write also stores (unkai.Op.Beside), for example to restore a backup. mayRenew is the result of
+// causal.Record.MayRenew.
 func (c *Coordinator) nextDot(
-	b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, seen uint64, numSiblings int,
+	b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, seen uint64, numSiblings int, mayRenew bool,
 ) (dot causal.Dot, since uint64) {
 	n := max(register.ClockCounter(now), seen+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
 	state := &c.buckets[b]
@@ -233,6 +234,9 @@ func (c *Coordinator) nextDot(
 	}
 	// ReserveBallot rejects the maximum.
 	n = min(max(n, state.completeSince+1), register.MaxCounter) + uint64(numSiblings)
+	if mayRenew {
+		n = causal.RenewalCounter(n, seat)
+	}
 	state.maxCounter = max(state.maxCounter, n)
 	return unkai.MakeBallot(n, seat), state.completeSince
 }

@@ -196,7 +196,8 @@ func (o *opState) applyOp(env *causal.Env, record *causal.Record) bool {
 		env.HandedOff = c.handedOff.lookUp(o.op.Key)
 	}
 	seen := max(record.MaxDot().Counter(), record.Seen.MaxCounter(), env.HandedOff.MaxCounter())
-	env.Dot, env.CompleteSince = c.nextDot(o.bucket, o.localStore, bt.self.Seat, bt.now, seen, len(o.op.Beside))
+	env.Dot, env.CompleteSince = c.nextDot(
+		o.bucket, o.localStore, bt.self.Seat, bt.now, seen, len(o.op.Beside), record.MayRenew(o.op, bt.now))
 	o.outcome, o.scratch = env.Apply(*record, o.op, o.scratch[:0])
 	if !o.outcome.Changed {
 		return true

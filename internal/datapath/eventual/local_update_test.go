@@ -202,7 +202,7 @@ func TestLaterWritesDoNotClaimDroppedOnes(t *testing.T) {
 			corrupt(down, down, down)(s)
 		}, true},
 		"write to the hint store": {0, func(s *scenario) {
-			s.self.nextDot(s.bucket, s.self.Hints().Local, 1, 0, 0, 0)
+			s.self.nextDot(s.bucket, s.self.Hints().Local, 1, 0, 0, 0, false)
 		}, true},
 		"failed handoff": {3, func(s *scenario) {
 			s.play(3, failed, down, down)
@@ -220,12 +220,26 @@ func TestLaterWritesDoNotClaimDroppedOnes(t *testing.T) {
 			s.play(tc.position, down, down, down)
 			first := unkai.Ballot(s.mustRun(setOp("v")).Item.CAS)
 			tc.event(s)
-			dot, since := s.self.nextDot(s.bucket, s.storeAt(tc.position), first.Seat(), now(), 0, 0)
+			dot, since := s.self.nextDot(s.bucket, s.storeAt(tc.position), first.Seat(), now(), 0, 0, false)
 			if (since >= first.Counter()) != tc.isDropped || dot.Counter() <= since {
 				t.Errorf("%s: after the dot %v, the dot %v claims all since %d", name, first, dot, since)
 			}
 		})
 	}
+}
+
+// Two nodes that touch a key at the same time must not produce equal digests (causal.RenewalCounter).
+func TestTouchUsesRenewalCounter(t *testing.T) {
+	runScenario(t, 3, 1, 1, func(t *testing.T, s *scenario) {
+		s.mustRun(setOp("v"))
+		for i := range int64(4) {
+			s.mustRun(unkai.Op{Kind: unkai.Touch, Expiry: now() + 1e9 + i})
+			record := s.recordIn(s.storeAt(0))
+			if dot := record.MaxDot(); causal.RenewalCounter(dot.Counter(), dot.Seat()) != dot.Counter() {
+				t.Errorf("a touch has the dot %v", dot)
+			}
+		}
+	})
 }
 
 // A counter may collapse only at a node that has every write of the key, and after a long time without an outage.

@@ -85,7 +85,7 @@ func TestConcurrentCalls(t *testing.T) {
 	var epoch atomic.Uint32
 	epoch.Store(uint32(c.top.Epoch))
 	for _, methods := range [][]func(){
-		{func() { n.OnRecordsDropped(0) }, func() { n.nextDot(0, nil, 1, 0, 0, 0) }},
+		{func() { n.OnRecordsDropped(0) }, func() { n.nextDot(0, nil, 1, 0, 0, 0, false) }},
 		{func() { n.handedOff.remember(hint) }, func() { n.handedOff.lookUp(hint.Key) }},
 		{
 			func() { n.handoffs.observeBacklog(false) },
