@@ -29,6 +29,7 @@ var libraryImporters = map[string]string{
 	"github.com/zeebo/xxh3":                   "internal/core/ring",
 	"github.com/klauspost/compress/s2":        "internal/replication/transfer",
 	"golang.org/x/crypto":                     "internal/security/auth",
+	"golang.org/x/text":                       "internal/base/textfile",
 	"github.com/prometheus/client_golang":     "internal/server/admin",
 	"github.com/yuin/gopher-lua":              "internal/server/redis/script",
 	"github.com/cockroachdb/pebble/v2":        "internal/store/disk",

@@ -33,7 +33,7 @@ func TestDecode(t *testing.T) {
 }
 
 func TestReader(t *testing.T) {
-	text := []byte(strings.Repeat("Köln 𝒳 日本\r\n", 2000))
+	text := []byte(strings.Repeat("Köln 𝒳 日本 \ufffd\r\n", 2000))
 	for i, file := range AllEncodings(text) {
 		for name, r := range map[string]io.Reader{"whole": bytes.NewReader(file), "by bytes": iotest.OneByteReader(bytes.NewReader(file))} {
 			got, err := io.ReadAll(NewReader(r))
@@ -49,5 +49,12 @@ func TestReader(t *testing.T) {
 	}
 	if got, err := io.ReadAll(NewReader(strings.NewReader(""))); err != nil || len(got) > 0 {
 		t.Errorf("empty file: got %q, %v", got, err)
+	}
+}
+
+// A peer key can be any bytes.
+func TestAllEncodingsOfInvalidUTF8(t *testing.T) {
+	if got := AllEncodings([]byte("a\xe6\x97"))[2]; string(got) != "\xff\xfea\x00\xfd\xff\xfd\xff" {
+		t.Errorf("got %q", got)
 	}
 }
