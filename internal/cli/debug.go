@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"io"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/base/atomicfile"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/bugreport"
 	"unkai/internal/cli/render"
@@ -76,21 +76,10 @@ func runDebug(ctx context.Context, app *app, opts *clientOptions, path string, w
 }
 
 // writeArchive gives the file its name only when it is complete.
-func writeArchive(ctx context.Context, collector *bugreport.Collector, path string) (*bugreport.Summary, error) {
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-") // Mode 0600
-	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-		err = pathErr.Err
-	}
-	if err != nil {
-		return nil, fmt.Errorf("create %s: %w", path, err)
-	}
-	summary, err := collector.Write(ctx, f)
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return nil, errors.Join(err, os.Remove(f.Name()))
-	}
-	return summary, nil
+func writeArchive(ctx context.Context, c *bugreport.Collector, path string) (summary *bugreport.Summary, err error) {
+	err = atomicfile.Write(path, 0o600, func(w io.Writer) (err error) {
+		summary, err = c.Write(ctx, w)
+		return err
+	})
+	return summary, err
 }

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/base/atomicfile"
 	"unkai/internal/clients/adminclient"
 )
 
@@ -87,24 +87,20 @@ func saveLogin(ctx context.Context, app *app, client adminclient.Client, req *ap
 		}
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(p.save), filepath.Base(p.save)+".new-")
+	f, err := atomicfile.Stage(p.save, 0o600, atomicfile.Text(req.Name+":"+req.Password+"\n"))
 	if err != nil {
 		return fmt.Errorf("save: %w", err)
 	}
-	_, err = fmt.Fprintf(f, "%s:%s\n", req.Name, req.Password)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(fmt.Errorf("save: %w", err), os.Remove(f.Name()))
-	}
 	// This read fails if the node is down or rejects the operator. Then nothing can have changed.
 	if _, _, err := client.Users(ctx); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
+		return errors.Join(err, f.Discard())
 	}
 	_, err = changeUsers(ctx, app, client, req)
 	if isConflict(err) || isUsageError(err) {
-		return errors.Join(err, os.Remove(f.Name()))
+		return errors.Join(err, f.Discard())
 	}
 	if err == nil {
-		err = os.Rename(f.Name(), p.save)
+		err = f.Commit()
 	}
 	if err != nil {
 		return fmt.Errorf("%w\nThe change may have been applied. The new login is in %s", err, f.Name())

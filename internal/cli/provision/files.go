@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"unkai/internal/base/atomicfile"
 )
 
 // A run of 'unkai init' first collects its files in memory. This file writes them, so that a failure or a
@@ -53,7 +55,7 @@ func lockIfExists(dir string) (unlock func() error, err error) {
 // stagedFiles holds files that are written but not yet renamed.
 type stagedFiles struct {
 	created []string // Temporary files and new directories, in order of creation
-	temps   []string // By file
+	files   []atomicfile.Staged
 }
 
 // writeFiles gives the files their names only after all of them are durable. If it fails before that,
@@ -66,20 +68,8 @@ func writeFiles(dir string, isNew bool, files []pendingFile) error {
 		}
 		return err
 	}
-	folders := map[string]bool{dir: true}
-	for i, f := range files {
-		path := filepath.Join(dir, f.name)
-		if err := os.Rename(b.temps[i], path); err != nil {
-			return err
-		}
-		folders[filepath.Dir(path)] = true
-	}
-	for folder := range folders {
-		f, err := os.Open(folder)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+	for _, f := range b.files {
+		if err := f.Commit(); err != nil {
 			return err
 		}
 	}
@@ -99,9 +89,12 @@ func (b *stagedFiles) stage(dir string, isNew bool, files []pendingFile) error {
 				return err
 			}
 		}
-		if err := b.createTemp(path, f); err != nil {
+		staged, err := stageFile(path, f.mode, atomicfile.Text(f.text))
+		if err != nil {
 			return fmt.Errorf("write %s: %w", path, err)
 		}
+		b.created = append(b.created, staged.Name())
+		b.files = append(b.files, staged)
 	}
 	return nil
 }
@@ -120,16 +113,5 @@ func (b *stagedFiles) createDirectory(path string, mode fs.FileMode) error {
 	return nil
 }
 
-func (b *stagedFiles) createTemp(path string, f pendingFile) error {
-	out, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-") // Mode 0600
-	if err != nil {
-		return err
-	}
-	b.created = append(b.created, out.Name())
-	b.temps = append(b.temps, out.Name())
-	_, err = out.WriteString(f.text)
-	return errors.Join(err, out.Chmod(f.mode), fsync(out), out.Close())
-}
-
-// fsync is a variable so that tests can replace it.
-var fsync = (*os.File).Sync
+// stageFile is a variable so that tests can replace it.
+var stageFile = atomicfile.Stage

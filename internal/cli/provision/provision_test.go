@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/base/atomicfile"
 	"unkai/internal/security/auth"
 )
 
@@ -204,14 +206,14 @@ func TestInvalidRequestWritesNothing(t *testing.T) {
 
 func TestWriteErrorLeavesNoFile(t *testing.T) {
 	existing, parent := newCluster(t), t.TempDir()
-	defer func() { fsync = (*os.File).Sync }()
+	defer func() { stageFile = atomicfile.Stage }()
 	for dir, root := range map[string]string{existing: existing, filepath.Join(parent, "a", "cluster"): parent} {
 		before := readTree(t, root)
-		fsync = func(f *os.File) error {
-			if strings.Contains(f.Name(), stateFile) {
-				return errors.New("no space left")
+		stageFile = func(path string, mode os.FileMode, write func(io.Writer) error) (atomicfile.Staged, error) {
+			if strings.Contains(path, stateFile) {
+				write = func(io.Writer) error { return errors.New("no space left") }
 			}
-			return nil
+			return atomicfile.Stage(path, mode, write)
 		}
 		if _, err := Run(newRequest(dir, "db4")); err == nil || !maps.Equal(before, readTree(t, root)) {
 			t.Errorf("%s: the run changed files or returned %v", dir, err)
