@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/peers"
 
@@ -31,11 +32,12 @@ func (bt *batch) awaitNewerTopology(states []*opState) bool {
 		return false
 	}
 	deadline := time.Now().Add(bt.coord.peerTimeout())
-	for delay := minRetryDelay; slices.ContainsFunc(states, (*opState).lacksTopology); delay = min(2*delay, maxRetryDelay) {
+	backoff := wait.Backoff{Min: minRetryDelay, Max: maxRetryDelay}
+	for slices.ContainsFunc(states, (*opState).lacksTopology) {
 		if time.Now().After(deadline) {
 			return false
 		}
-		time.Sleep(delay)
+		time.Sleep(backoff.Next())
 	}
 	bt.adoptTopology()
 	return true
@@ -61,12 +63,13 @@ func (bt *batch) awaitMerges(states []*opState, timeout time.Duration, done func
 		timeout = max(timeout, min(bt.coord.cfg.Timeout/2, time.Second))
 	}
 	deadline := time.Now().Add(timeout)
-	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+	backoff := wait.Backoff{Min: minRetryDelay, Max: maxRetryDelay}
+	for {
 		bt.waitUntil(time.Until(deadline), func() bool { return done() || needsRetry() })
 		if !needsRetry() || time.Until(deadline) <= 0 {
 			return
 		}
-		bt.waitUntil(delay, func() bool { return !needsRetry() })
+		bt.waitUntil(backoff.Next(), func() bool { return !needsRetry() })
 		bt.adoptTopology()
 		for _, o := range states {
 			o.retryMerges()

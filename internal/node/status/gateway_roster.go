@@ -268,7 +268,8 @@ func (s *Reporter) SyncGateways(ctx context.Context) {
 // mergePeerRoster returns once it has merged the roster of the next peer, or ctx ends. Its first retries come quickly,
 // because the next node of a rolling restart may stop soon after this one has started.
 func (s *Reporter) mergePeerRoster(ctx context.Context, peers *prober) {
-	for delay := 10 * time.Millisecond; ; delay = min(2*delay, time.Second) {
+	backoff := wait.Backoff{Min: 10 * time.Millisecond, Max: time.Second}
+	for {
 		if serving := peers.listServingPeers(); len(serving) > 0 {
 			other, err := rosterMethod.CallRemote(ctx, s.RPC, peers.nextPeer(serving), rpc.Empty{})
 			if err == nil || isUnknownMethod(err) {
@@ -276,7 +277,7 @@ func (s *Reporter) mergePeerRoster(ctx context.Context, peers *prober) {
 				return
 			}
 		}
-		if wait.Sleep(ctx, delay) != nil {
+		if wait.Sleep(ctx, backoff.Next()) != nil {
 			return
 		}
 	}
