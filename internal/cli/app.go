@@ -141,6 +141,9 @@ func (a *app) run(args []string) int {
 	if errors.Is(err, errSiblings) {
 		return exitSiblings
 	}
+	if errors.Is(err, errAfterSave) {
+		return exitAfterSave
+	}
 	if errors.Is(err, errUnverified) {
 		return exitUnverified
 	}

@@ -64,7 +64,7 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 		Example: `  unkai backup /backup/unkai --keep 7
   unkai backup /backup/unkai --list
   unkai backup /backup/carts --prefix cart: --throttle 20MiB
-  (set -o pipefail; umask 077; unkai backup - | zstd > unkai.zst)`,
+  (set -o pipefail; umask 077; unkai backup - | zstd > unkai-$(date +%s).zst)`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		b.clientOptions = opts
@@ -299,7 +299,11 @@ func writeDirectory(
 	if summary.LostMostKeys {
 		warnAboutLostKeys(app, summary, savedKeys > 0)
 	}
-	return run.Settings, errors.Join(err, printErr)
+	err = errors.Join(err, printErr)
+	if err != nil && summary.SavedAs != "" {
+		err = errors.Join(err, errAfterSave)
+	}
+	return run.Settings, err
 }
 
 func formatBackupSummary(s *backupSummary) string {

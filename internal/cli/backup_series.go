@@ -16,6 +16,10 @@ import (
 
 // This file has what 'unkai backup' and 'unkai restore' do only for a [backup.Series].
 
+// errAfterSave marks the failure of a run that has saved its snapshot. A scheduled job must not repeat that run,
+// because each repetition would push out an earlier backup.
+var errAfterSave = errors.New("the backup was saved, so do not repeat it; the next run deletes the old backups")
+
 // savedBackup is the JSON of a backup in 'unkai backup --list'.
 type savedBackup struct {
 	Path    string    `json:"path"`

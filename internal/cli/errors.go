@@ -16,13 +16,14 @@ const (
 	exitOK         = 0
 	exitFailed     = 1
 	exitUsage      = 2
-	exitConflict   = 3 // The cluster's current state does not allow the request
-	exitNoQuorum   = 4 // Some keys are unavailable; a write was not applied
-	exitUnverified = 5 // Repair could not verify some buckets
-	exitRemoved    = 6 // The node was removed from the cluster; a restart cannot help
-	exitNotFound   = 7 // The key does not exist
-	exitInDoubt    = 8 // The write may or may not take effect
-	exitSiblings   = 9 // The key has conflicting values
+	exitConflict   = 3  // The cluster's current state does not allow the request
+	exitNoQuorum   = 4  // Some keys are unavailable; a write was not applied
+	exitUnverified = 5  // Repair could not verify some buckets
+	exitRemoved    = 6  // The node was removed from the cluster; a restart cannot help
+	exitNotFound   = 7  // The key does not exist
+	exitInDoubt    = 8  // The write may or may not take effect
+	exitSiblings   = 9  // The key has conflicting values
+	exitAfterSave  = 10 // A backup was saved before the failure
 	exitSignal     = 128
 )
 

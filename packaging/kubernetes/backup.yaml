@@ -19,6 +19,13 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # A new pod takes a new backup. Once one is saved, more would push out the earlier backups.
+      podFailurePolicy:
+        rules:
+          - action: FailJob
+            onExitCodes: {containerName: upload, operator: NotIn, values: [0]}
+          - action: FailJob
+            onExitCodes: {containerName: backup, operator: In, values: [10]}
       # A job that hangs must not block the next one.
       activeDeadlineSeconds: 72000
       template:
@@ -48,7 +55,7 @@ spec:
           containers:
             - name: upload
               image: docker.io/rclone/rclone:1
-              command: [sh, -c, 'rclone copy --checksum /backup/current "$BACKUP_REMOTE/`date -u +%FT%H%M%SZ`"']
+              command: [sh, -c, 'rclone copy --checksum --retries 8 --retries-sleep 15m /backup/current "$BACKUP_REMOTE/`date -u +%FT%H%M%SZ`"']
               env:
                 # The name of a remote in rclone.conf, and a path in it.
                 - {name: BACKUP_REMOTE, value: "s3:my-bucket/unkai"}
