@@ -135,7 +135,7 @@ func (r *followRun) showStatus(s *follow.Status) {
 		r.printLine("caught up: stop the application's writes, then press Ctrl-C or send SIGTERM")
 	}
 	if s.Uncopied > 0 && r.last.Uncopied == 0 {
-		r.printLine("Warning: some keys cannot be copied, so the cutover will fail. --check lists the reasons.")
+		r.printLine("Warning: the cutover will fail while a key cannot be copied, such as " + s.LastUncopied)
 	}
 	if s.Extra.Count > 0 && r.last.Extra.Count == 0 && !r.keepExtra {
 		r.printLine(fmt.Sprintf("Warning: a client has created %q in Unkai. The cutover will fail unless you "+

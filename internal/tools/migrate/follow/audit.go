@@ -19,8 +19,9 @@ const (
 	slowAuditPage = 500
 	// auditRanges is the number of concurrent listings in a cutover.
 	auditRanges = 8
-	// auditInterval is the pause between two slow audits.
-	auditInterval = time.Second
+	// maxAuditInterval limits the pause between two slow audits. The pause grows by a second with each audit, because
+	// each adds a line to the cluster's audit log.
+	maxAuditInterval = 30 * time.Second
 )
 
 // audit is the state of a pass over the cluster.
@@ -164,7 +165,8 @@ func (f *Follower) finishAudit() error {
 	})
 	extra, keys := f.audit.extra, f.ledger.Len()
 	f.updateStatus(func(s *Status) { s.Extra, s.Keys = extra, keys })
-	f.audit = audit{number: f.audit.number, resumeAt: time.Now().Add(auditInterval)}
+	pause := min(time.Duration(f.audit.number)*time.Second, maxAuditInterval)
+	f.audit = audit{number: f.audit.number, resumeAt: time.Now().Add(pause)}
 	if hasLostKeys {
 		f.startScan()
 	}

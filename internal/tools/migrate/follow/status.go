@@ -28,8 +28,9 @@ type Status struct {
 	Problem error
 	// Scanned counts the keys that the current scan has read, of about SourceKeys.
 	Scanned, SourceKeys int64
-	Keys                int64 // The followed keys in the cluster
-	Uncopied            int   // The keys that the cluster cannot hold
+	Keys                int64  // The followed keys in the cluster
+	Uncopied            int    // The keys that the cluster cannot hold
+	LastUncopied        string // One of them, with the reason
 	Extra               Sample
 	Counts              loader.Counts
 	// CurrentAt is the time up to which the cluster has every write of the source. It is zero before the first

@@ -87,6 +87,8 @@ func (f *Follower) noteUncopied(key *redis.Key) error {
 	case key.Err != nil:
 		name := strings.Clone(key.Name[:min(len(key.Name), maxNameBytes)])
 		f.uncopied[identify(key)] = redis.Key{Database: key.Database, Name: name, Kind: key.Kind, Err: key.Err}
+		example := fmt.Sprintf("%v: %v", key, key.Err)
+		f.updateStatus(func(s *Status) { s.LastUncopied = example })
 	}
 	return nil
 }

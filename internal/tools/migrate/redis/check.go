@@ -145,6 +145,9 @@ func (a *Assessment) checkCommands(calls map[string]int64) (mayUseSeveralKeys bo
 			", which Unkai refuses with more than one key, "+
 			"unless the keys share a {tag} and you run 'unkai namespace set PREFIX --hash-tags'")
 	}
+	if calls["client|tracking"] > 0 && calls["subscribe"] > 0 {
+		a.Warnings = append(a.Warnings, "each run of --follow also counts as a call of CLIENT TRACKING and SUBSCRIBE")
+	}
 	if len(calls) == 0 {
 		a.Unseen = append(a.Unseen, "any command, because the source does not report INFO commandstats")
 	}

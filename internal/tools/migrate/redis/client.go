@@ -84,7 +84,7 @@ func (c *Client) Refresh() (err error) {
 	if c.info, err = c.conn.readInfo(); err != nil {
 		return err
 	}
-	c.pacing = c.info.choosePacing()
+	c.pacing = pacing(c.info.freeMemory())
 	for _, db := range c.info.listDatabases() {
 		c.addDatabase(db.number)
 	}

@@ -15,26 +15,26 @@ const (
 	// buffer that every connection has.
 	minChunkBytes = 8 << 10
 	maxChunkBytes = 2 << 20
-	// reservedBytes is what Redis allocates for the connections, and for the latency histogram of each command
-	// that it serves for the first time.
-	reservedBytes = 512 << 10
-	unlimited     = math.MaxInt64
+	// minFreeBytes is what an import needs at its start. Redis allocates most of it for the connections, and for
+	// the latency histogram of each command that it serves for the first time.
+	minFreeBytes = 768 << 10
+	unlimited    = math.MaxInt64
 )
 
-// pacing is the number of bytes that a source can allocate for replies, or unlimited.
+// pacing is the number of bytes that a source has below its maxmemory, or unlimited.
 type pacing int64
 
 func (p pacing) isLimited() bool { return p != unlimited }
 
 // chunkBytes leaves most of the free memory to the application, and to errors of the estimates.
-func (p pacing) chunkBytes() int64 { return min(max(int64(p)/8, minChunkBytes), maxChunkBytes) }
+func (p pacing) chunkBytes() int64 { return min(max(int64(p)/16, minChunkBytes), maxChunkBytes) }
 
 // wholeValueBytes is the size from which a value is read in pieces.
-func (p pacing) wholeValueBytes() int64 { return max(int64(p)/8, minChunkBytes) }
+func (p pacing) wholeValueBytes() int64 { return max(int64(p)/16, minChunkBytes) }
 
 // fitsElement reports whether the source can send one member of a collection, which cannot be read in pieces.
 // Redis rounds the allocation up.
-func (p pacing) fitsElement(size int64) bool { return size <= max(int64(p)/3*2, minChunkBytes) }
+func (p pacing) fitsElement(size int64) bool { return size <= max(int64(p)/2, minChunkBytes) }
 
 func (p pacing) keysPerPage() int {
 	const assumedKeyBytes, maxKeys = 256, 1000
@@ -50,14 +50,6 @@ func (info serverInfo) freeMemory() int64 {
 	return limit - info.number("used_memory") + info.number("mem_not_counted_for_evict")
 }
 
-func (info serverInfo) choosePacing() pacing {
-	free := info.freeMemory()
-	if free == unlimited {
-		return unlimited
-	}
-	return pacing(max(free-reservedBytes, 0))
-}
-
 // isFullCache reports whether the server already evicts keys in its normal work. More memory would not help, because
 // its clients would fill it.
 func (info serverInfo) isFullCache() bool { return info.number("evicted_keys") > 0 }
@@ -65,10 +57,10 @@ func (info serverInfo) isFullCache() bool { return info.number("evicted_keys") >
 // checkFreeMemory rejects a server on which even the smallest chunks would cause the first evictions or errors.
 func (info serverInfo) checkFreeMemory() error {
 	free := info.freeMemory()
-	if free >= reservedBytes || info.isFullCache() {
+	if free >= minFreeBytes || info.isFullCache() {
 		return nil
 	}
 	return fmt.Errorf("the source has only %s left below its maxmemory, so reading it could evict keys or fail "+
 		"writes: first run CONFIG SET maxmemory %d there",
-		humanize.Bytes(max(free, 0)), info.number("maxmemory")-free+8*reservedBytes)
+		humanize.Bytes(max(free, 0)), info.number("maxmemory")-free+4*minFreeBytes)
 }
