@@ -31,7 +31,7 @@ puts "old #{visits}"
 eval(code.gsub('10.0.0.9:11211', old))
 2.times { puts "moving #{request(MovingSessions, target, '/', cookie).first}" }
 request(MovingSessions, target, '/out', logged_out)
-system(unkai, 'import', 'memcached', old, '--endpoint', target, out: File::NULL) || exit(1)
+system(unkai, 'import', 'memcached', old, '--keep-existing', '--yes', '--endpoint', target, out: File::NULL) || exit(1)
 puts "moved #{request(plain, target, '/', cookie).first}"
 puts "idle #{request(plain, target, '/', idle).first}"
 puts "out #{request(plain, target, '/', logged_out).first}"
