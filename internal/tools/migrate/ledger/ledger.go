@@ -17,7 +17,7 @@ const (
 	slotBytes    = idBytes + 32
 	slotsPerPage = 85
 	pageBytes    = 4096
-	// defaultMemoryPages is 64 MiB, which holds about 800,000 keys.
+	// defaultMemoryPages is 64 MiB, which holds about 700,000 keys.
 	defaultMemoryPages = 16 << 10
 
 	_ = uint(pageBytes - slotsPerPage*slotBytes)
@@ -83,10 +83,14 @@ func (l *Ledger) locate(key []byte) (at location, err error) {
 		return at, err
 	}
 	first := binary.LittleEndian.Uint64(at.id[:])
-	for i := range slotsPerPage {
+	start := int(at.id[idBytes-1]) * slotsPerPage / 256 // An entry is near this slot, so a hit reads little of the page
+	for n := range slotsPerPage {
+		i := (start + n) % slotsPerPage
 		switch slot := slotAt(at.page, i); {
 		case isFree(slot):
-			at.slot = i
+			if at.slot < 0 {
+				at.slot = i
+			}
 		case binary.LittleEndian.Uint64(slot) == first && bytes.Equal(slot[:idBytes], at.id[:]):
 			at.slot, at.found = i, true
 			return at, nil
@@ -97,6 +101,9 @@ func (l *Ledger) locate(key []byte) (at location, err error) {
 
 // Get returns the entry of a key, or the zero Entry.
 func (l *Ledger) Get(key []byte) (Entry, error) {
+	if l.entries == 0 {
+		return Entry{}, nil
+	}
 	at, err := l.locate(key)
 	if err != nil || !at.found {
 		return Entry{}, err
