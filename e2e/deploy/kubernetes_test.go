@@ -221,7 +221,7 @@ func (d *deployment) testDamagedStores(t *testing.T) {
 	expectFailure(t, "kubectl wait pod/unkai-0 --for condition=Ready --timeout 80s", "timed out")
 	t.Log(run(t, unkai+"recover --yes"))
 	run(t, "kubectl wait"+nodePods+"--for condition=Ready --timeout 120s")
-	run(t, unkai+"recover --acknowledge")
+	run(t, unkai+"recover --acknowledge --yes")
 	awaitCluster(t, 3)
 	awaitGateways(t)
 	expectOutput(t, "kubectl get"+nodePods+"-o jsonpath={..restartCount}", "0 0 0")

@@ -187,7 +187,7 @@ func (d *drill) followOutput(out string) {
 	switch out = d.runCommand(args...); {
 	case !strings.Contains(out, "if the backup was taken after"):
 	case d.hasOldBackup:
-		d.runCommand("recover", "--acknowledge", "--http", d.Members[2].HTTPAddr)
+		d.runCommand("recover", "--acknowledge", "--yes", "--http", d.Members[2].HTTPAddr)
 	default:
 		d.runCommand(append(args, "--overwrite")...)
 	}
@@ -292,7 +292,7 @@ func (d *drill) makeMistake(rng *rand.Rand) {
 		func() { restore("--merge") },
 		func() { restore("--suspect-buckets") },
 		func() {
-			d.gaveUpBackup = strings.Contains(run("recover", "--acknowledge"), "no backup was merged") || d.gaveUpBackup
+			d.gaveUpBackup = strings.Contains(run("recover", "--acknowledge", "--yes"), "no backup was merged") || d.gaveUpBackup
 		},
 		d.launchReplacement,
 		d.fillDisk,

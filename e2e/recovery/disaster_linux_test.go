@@ -100,6 +100,6 @@ func TestDisasterCorruptBlockOnSmallDisk(t *testing.T) {
 	d.awaitRejection("more free disk space", m, "recover", "--dry-run")
 	d.freeDisk()
 	d.runRecover(m)
-	d.ExpectCLI(0, "acknowledged", m, "recover", "--acknowledge")
+	d.ExpectCLI(0, "acknowledged", m, "recover", "--acknowledge", "--yes")
 	d.ExpectCLI(0, "stays", m, "export")
 }

@@ -131,7 +131,7 @@ func TestDisasterRetainedItemsDoNotBlockExpiry(t *testing.T) {
 	}
 	store(survivor, "new", 200, 1)
 	awaitItems(before)
-	c.MustRunCLI(survivor, "recover", "--acknowledge")
+	c.MustRunCLI(survivor, "recover", "--acknowledge", "--yes")
 	awaitItems(fmt.Sprint(disasterKeys))
 }
 

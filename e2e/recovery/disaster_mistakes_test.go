@@ -238,5 +238,5 @@ func TestDisasterSingleNodeFromRunningCopy(t *testing.T) {
 	c.swapStore(0, older)
 	c.launchRestored()
 	c.expectAll(c.Members[0], "old")
-	c.ExpectCLI(0, "no backup was merged", c.Members[0], "recover", "--acknowledge")
+	c.ExpectCLI(0, "no backup was merged", c.Members[0], "recover", "--acknowledge", "--yes")
 }

@@ -44,7 +44,7 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 		c.awaitWaiting(2)
 		c.runRecover(c.Members[2], lost)
 		c.ExpectCLI(0, "stored 0 keys", c.Members[2], "restore", backup, "--merge")
-		c.RunWhenReady(c.Members[1], "recover", "--acknowledge")
+		c.RunWhenReady(c.Members[1], "recover", "--acknowledge", "--yes")
 		c.stopNodes(2)
 		c.Members[2].Program = old
 		c.launchNodes(2)

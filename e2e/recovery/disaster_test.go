@@ -186,7 +186,7 @@ func TestDisasterMajorityLost(t *testing.T) {
 	if out := c.RunWhenReady(survivor, "keys", "--suspect"); strings.Count(out, "key") < disasterKeys {
 		t.Errorf("the suspect keys are %q", out)
 	}
-	c.RunWhenReady(survivor, "recover", "--acknowledge")
+	c.RunWhenReady(survivor, "recover", "--acknowledge", "--yes")
 	if loss := c.AwaitStatus(survivor).DataLoss; loss != nil {
 		t.Errorf("after the acknowledgment, the status has %+v", loss)
 	}

@@ -86,16 +86,19 @@ func cancelRecovery(ctx context.Context, app *app, opts *clientOptions) error {
 	return opts.printResponse(app, body, "cancelled the recovery; run 'unkai status' for the next step\n")
 }
 
-// acknowledgeLoss clears the reports of lost data. It first warns if no backup was merged.
+// acknowledgeLoss clears the reports of lost data. It asks for confirmation if no backup was merged.
 func acknowledgeLoss(ctx context.Context, app *app, opts *clientOptions) error {
 	s, _, err := opts.client.Status(ctx)
 	if err != nil {
 		return err
 	}
 	if s.DataLoss != nil && !s.DataLoss.BackupMerged {
-		app.printNote("no backup was merged. The next 'unkai backup' drops the keys that the cluster lacks from its directory, " +
-			"so keep a copy of that directory. 'unkai restore' adds those keys")
-		if app.terminal && !opts.yes && !opts.json {
+		app.printNote("no backup was merged, and the next 'unkai backup' will drop the keys that the cluster lacks. " +
+			"To restore them first, run 'unkai restore BACKUP --merge'")
+		if opts.json && !opts.yes {
+			return errJSONNeedsYes
+		}
+		if !opts.yes {
 			if err := app.confirm("Accept the loss?"); err != nil {
 				return err
 			}
