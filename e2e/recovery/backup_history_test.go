@@ -139,3 +139,20 @@ func TestMergeRestoresChangedTTLs(t *testing.T) {
 		}
 	}
 }
+
+// A restored key counts as written since the recovery, so a second merge cannot replace it.
+func TestMergeInWrongOrderIsReported(t *testing.T) {
+	c, older := newDisasterCluster(t, 3), t.TempDir()
+	survivor, newer := c.recoverFromStaleNode(func() {
+		c.setAll(c.Members[0], "monday")
+		c.MustRunCLI(c.Members[0], "backup", older)
+		c.setAll(c.Members[0], "tuesday")
+	})
+	c.ExpectCLI(2, "--merge", survivor, "recover", "--acknowledge")
+	c.ExpectCLI(0, "stored 200 keys", survivor, "restore", older, "--merge")
+	c.ExpectCLI(1, "200 of the keys, which a client or the merge of an older backup", survivor, "restore", newer, "--merge")
+	c.ExpectCLI(0, "stored 0 keys", survivor, "restore", older, "--merge")
+	c.MustRunCLI(survivor, "restore", newer, "--prefix=key", "--overwrite")
+	c.expectAll(survivor, "tuesday")
+	c.ExpectCLI(0, "acknowledged", survivor, "recover", "--acknowledge")
+}

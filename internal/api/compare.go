@@ -71,6 +71,14 @@ type KeyComparison struct {
 	// MayPrecedeLoss qualifies KeyDeleted: the delete or the expired value may be older than the backup. It also
 	// qualifies KeyCurrent: the key expires earlier than in the backup, and that time may be the older one.
 	MayPrecedeLoss bool `json:"may_precede_loss,omitempty"`
+	// IsWrittenSince qualifies KeyCurrent: the key differs from the backup, and was written since the loss.
+	IsWrittenSince bool `json:"written_since,omitempty"`
+}
+
+// MergeProgress is the body of POST /v1/recover/merged. The zero value means that a merge has completed.
+type MergeProgress struct {
+	// StartsBackupAt, if not 0, means that the merge of a backup with this time starts.
+	StartsBackupAt int64 `json:"starts_backup_at,omitempty"`
 }
 
 // KeyState is the KeyComparison.State.

@@ -14,6 +14,8 @@ type DataLoss struct {
 	Lost    []int `json:"lost_buckets"`    // Restarted empty
 	// BackupMerged means that unkai restore --merge has completed since the last loss.
 	BackupMerged bool `json:"backup_merged,omitempty"`
+	// OldestBackupAt is the time of the oldest backup whose merge has started, in Unix milliseconds, or 0.
+	OldestBackupAt int64 `json:"oldest_backup_at,omitempty"`
 	// Hints is set only in the response to an acknowledgment. See Status.HintLoss.
 	Hints []HintLoss `json:"hint_loss,omitempty"`
 }
@@ -36,7 +38,10 @@ func (c ClusterFaults) ListHintLosses() (out []HintLoss) {
 
 // NewDataLoss lists the buckets of l. The lists are never nil.
 func NewDataLoss(l topology.DataLoss) DataLoss {
-	return DataLoss{Suspect: bucketNumbers(l.Suspect), Lost: bucketNumbers(l.Lost), BackupMerged: l.BackupMerged}
+	return DataLoss{
+		Suspect: bucketNumbers(l.Suspect), Lost: bucketNumbers(l.Lost),
+		BackupMerged: l.BackupMerged, OldestBackupAt: l.OldestBackupAt,
+	}
 }
 
 func bucketNumbers(s topology.BucketSet) []int {

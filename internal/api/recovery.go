@@ -12,8 +12,8 @@ type Recoverer interface {
 	CancelRecovery(ctx context.Context) error
 	// CompareKeys compares keys of a backup with those of the cluster.
 	CompareKeys(ctx context.Context, req CompareRequest) (CompareResponse, error)
-	// RecordBackupMerged sets DataLoss.BackupMerged.
-	RecordBackupMerged(ctx context.Context) error
+	// RecordBackupMerged records the start or the end of a merge in DataLoss.
+	RecordBackupMerged(ctx context.Context, req MergeProgress) error
 	// AcknowledgeLoss clears the reports of suspect buckets, lost buckets and lost hints, and returns them.
 	AcknowledgeLoss(ctx context.Context) (DataLoss, error)
 }

@@ -45,6 +45,8 @@ type Iterator struct {
 	StartedAt int64
 	// TakenAt is StartedAt, unless that run was interrupted. It is then the start of the last complete run, or 0.
 	TakenAt int64
+	// KeysReadAt is the start of the last complete run, whose keys a run with Gaps keeps. Without one, it is StartedAt.
+	KeysReadAt int64
 	// Settings is nil for formats 1 and 2, and if no data matches the manifest.
 	Settings *Settings
 	// Interrupted reports that the last update did not finish.
@@ -188,7 +190,10 @@ func (d *Directory) NewIterator() *Iterator {
 		input:       &directoryInput{dir: d, part: -1, remaining: m.Files},
 		parts:       m.Parts,
 	}
-	it.TakenAt = m.StartedAt
+	it.TakenAt, it.KeysReadAt = m.StartedAt, m.StartedAt
+	if !m.Complete {
+		it.KeysReadAt = cmp.Or(m.LastCompleteAt, m.StartedAt)
+	}
 	if m.hasUnfinishedFiles() {
 		it.TakenAt = m.LastCompleteAt
 	}

@@ -92,7 +92,7 @@ func NewStreamIterator(name string, r io.Reader) *Iterator {
 		it.Prefix = in.first.Prefix
 		it.Settings = in.first.Settings
 		it.StartedAt = in.first.StartedAt
-		it.TakenAt = it.StartedAt
+		it.TakenAt, it.KeysReadAt = it.StartedAt, it.StartedAt
 	}
 	return it
 }

@@ -69,7 +69,7 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		b.clientOptions = opts
 		b.path = args[0]
-		b.scope = formatPrefix(cmd, b.prefix)
+		b.scope = formatPrefix(b.prefix)
 		if opts.sources["keep"] != "" && b.keep < 1 {
 			return usageError{opts.sources.addSource(setting.Errorf("keep", "must be at least 1"))}
 		}
@@ -97,7 +97,7 @@ password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
 type backupOptions struct {
 	*clientOptions
 	path, prefix string
-	scope        string // the prefix and its origin, for the summary
+	scope        string // the prefix, for the summary
 	throttle     byteSize
 	keep         int // 0 without --keep
 	list         bool
@@ -105,16 +105,21 @@ type backupOptions struct {
 	release      string
 }
 
-// formatPrefix returns a summary line for --prefix. The line names the environment variable,
-// which may have been set for a gateway on the same host.
-func formatPrefix(cmd *cobra.Command, prefix string) string {
-	switch {
-	case prefix == "":
+// formatPrefix returns a summary line for --prefix.
+func formatPrefix(prefix string) string {
+	if prefix == "" {
 		return ""
-	case cmd.Flags().Changed("prefix"):
-		return fmt.Sprintf("only keys with prefix %q\n", prefix)
 	}
-	return fmt.Sprintf("only keys with prefix %q, because %s is set\n", prefix, envName("prefix"))
+	return fmt.Sprintf("only keys with prefix %q\n", prefix)
+}
+
+// rejectPrefixVariable fails if the prefix comes from the environment, where it may be meant for a gateway. Using it
+// would skip most keys, and ignoring it could overwrite too many.
+func rejectPrefixVariable(opts *clientOptions) error {
+	if opts.sources.precedence("prefix") != fromEnv {
+		return nil
+	}
+	return usageError{errors.New("prefix: pass --prefix to select some keys, or unset UNKAI_PREFIX to select all")}
 }
 
 // remotePath matches URLs and scp targets.
@@ -148,6 +153,9 @@ type backupSummary struct {
 }
 
 func runBackup(ctx context.Context, app *app, b *backupOptions) error {
+	if err := rejectPrefixVariable(b.clientOptions); err != nil {
+		return err
+	}
 	out, isFile := app.out.(*os.File)
 	switch {
 	case b.path == "-" && isFile && isTerminal(out):

@@ -122,6 +122,9 @@ whose value in the backup may be newer.`,
 func startRestore(
 	ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string,
 ) (*restoreSource, error) {
+	if err := rejectPrefixVariable(&r.clientOptions); err != nil {
+		return nil, err
+	}
 	from, err := openBackup(ctx, app, path, r.dryRun)
 	if err != nil {
 		return nil, err
@@ -130,7 +133,7 @@ func startRestore(
 		return nil, errors.Join(errors.New("the backup was not read"), from.Close())
 	}
 	from.keys, from.AllowStale = newKeySelection(r.prefix, r.keys), r.allowStale
-	app.printErr("%s", formatPrefix(cmd, r.prefix))
+	app.printErr("%s", formatPrefix(r.prefix))
 	printBackupNotes(app, from.Iterator)
 	from.OnGap = from.recordGap
 	from.read = func() (*records.Record, error) { return from.readBackup(ctx) }
@@ -149,6 +152,10 @@ func startRestore(
 		}
 		return nil, errDryRunPassed
 	case isPrinting(cmd): // --print stores nothing
+	case from.merger != nil:
+		if err := from.merger.Start(ctx, from.KeysReadAt); err != nil {
+			return nil, errors.Join(err, from.Close())
+		}
 	case from.Settings != nil:
 		from.target = newRestoreTarget(app, r, cfg)
 		if err := from.target.RestoreSettings(ctx, from.Iterator); err != nil {
@@ -208,7 +215,7 @@ func (b *restoreSource) selectDamagedBuckets(
 	b.selected = new(backup.BucketRanges(selected, loss.Buckets))
 	b.placement = loss.Placement
 	if r.merge {
-		b.merger = &restore.Merger{Target: target, Next: b.read, PreferBackup: cfg.Overwrite}
+		b.merger = &restore.Merger{Target: target, Loss: loss.DataLoss, Next: b.read, PreferBackup: cfg.Overwrite}
 		b.read = func() (*records.Record, error) { return b.merger.Read(ctx) }
 		cfg.OnDeleted = b.merger.RecordDeleted
 		cfg.Overwrite = false // Each record names the value that it may replace.

@@ -251,10 +251,16 @@ func TestBackupArguments(t *testing.T) {
 	}
 	s := newTestApp()
 	s.env = map[string]string{"UNKAI_PREFIX": "a:"}
-	if code := s.run("backup", "2030-01-01T10:00", httpFlag(n)); code != exitOK {
+	for _, command := range []string{"backup", "restore"} { // The variable may be meant for a gateway
+		if code := s.run(command, "2030-01-01T10:00", httpFlag(n)); code != exitUsage {
+			t.Errorf("%s: exit code %d", command, code)
+		}
+	}
+	checkContains(t, "error", s.err.String(), "unset UNKAI_PREFIX")
+	if code := s.run("backup", "2030-01-01T10:00", "--prefix=a:", httpFlag(n)); code != exitOK {
 		t.Fatal(s.err.String())
 	}
-	checkContains(t, "summary", s.out.String(), `only keys with prefix "a:", because UNKAI_PREFIX is set`)
+	checkContains(t, "summary", s.out.String(), `only keys with prefix "a:"`)
 	s = newTestApp()
 	s.env = map[string]string{"UNKAI_DRY_RUN": "true"}
 	if code := s.run("restore", "2030-01-01T10:00", endpointFlag(n)); code != exitOK {

@@ -155,9 +155,9 @@ func (c Client) CompareKeys(ctx context.Context, req api.CompareRequest) (api.Co
 	return post[api.CompareResponse](ctx, c, "/v1/recover/compare", req)
 }
 
-// RecordBackupMerged reports that a backup was merged into the suspect and lost buckets.
-func (c Client) RecordBackupMerged(ctx context.Context) error {
-	_, _, err := post[struct{}](ctx, c, "/v1/recover/merged", struct{}{})
+// RecordBackupMerged reports the start or the end of a merge into the suspect and lost buckets.
+func (c Client) RecordBackupMerged(ctx context.Context, req api.MergeProgress) error {
+	_, _, err := post[struct{}](ctx, c, "/v1/recover/merged", req)
 	return err
 }
 

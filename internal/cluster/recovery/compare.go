@@ -240,6 +240,7 @@ func compareItem(
 	isSameWrite := saved == stored || (saved.Counter() == stored.Counter() && api.DigestItems(r.Item) == key.Digest)
 	switch {
 	case isWrittenSince:
+		out.IsWrittenSince = !key.Matches(r.Item)
 	case canOrder && isSameWrite:
 		if !key.MatchesExpiries(now, r.Item) {
 			out.State, out.MayPrecedeLoss = compareExpiry(key, &r.Item, history)
@@ -310,8 +311,10 @@ func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, no
 	isTouchedSince := isRecovered && r.MaxDot().Counter() > unkai.Ballot(top.Recovery.CAS).Counter()
 	out := api.KeyComparison{State: api.KeyDifferent, CAS: r.CAS()}
 	switch {
-	case isWrittenSince, restartedEmpty, key.Matches(items...), hasSeenBackup && !hasSameWrites:
+	case key.Matches(items...), hasSeenBackup && !hasSameWrites:
 		out.State = api.KeyCurrent
+	case isWrittenSince, restartedEmpty:
+		out.State, out.IsWrittenSince = api.KeyCurrent, true
 	case !hasSameWrites:
 	case isTouchedSince, key.MatchesExpiries(now, items...):
 		out.State = api.KeyCurrent

@@ -64,12 +64,18 @@ func (o *Operator) AcknowledgeLoss(ctx context.Context) (loss api.DataLoss, err 
 }
 
 // RecordBackupMerged implements api.Recoverer.
-func (o *Operator) RecordBackupMerged(ctx context.Context) error {
+func (o *Operator) RecordBackupMerged(ctx context.Context, req api.MergeProgress) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	_, err := o.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		loss := t.DataLoss
-		loss.BackupMerged = !loss.IsZero()
+		switch at := req.StartsBackupAt; {
+		case loss.IsZero():
+		case at == 0:
+			loss.BackupMerged = true
+		case loss.OldestBackupAt == 0 || at < loss.OldestBackupAt:
+			loss.OldestBackupAt = at
+		}
 		return t.SetDataLoss(loss), nil
 	})
 	return err

@@ -186,9 +186,9 @@ func TestLossIsReportedUntilAcknowledged(t *testing.T) {
 	n := newNode(t, 1, newTopology(t, func(top *topology.Topology) { top.DataLoss.Lost.Add(3) }), state{})
 	_, err := operatorOf(n, errInjected).AcknowledgeLoss(t.Context())
 	checkError(t, err, errInjected.Error())
-	checkError(t, operatorOf(n, errInjected).RecordBackupMerged(t.Context()), errInjected.Error())
+	checkError(t, operatorOf(n, errInjected).RecordBackupMerged(t.Context(), api.MergeProgress{}), errInjected.Error())
 	for _, want := range []topology.DataLoss{{Lost: n.members.top.DataLoss.Lost, BackupMerged: true}, {}} {
-		must(t, operatorOf(n, nil).RecordBackupMerged(t.Context()))
+		must(t, operatorOf(n, nil).RecordBackupMerged(t.Context(), api.MergeProgress{}))
 		got, err := operatorOf(n, nil).AcknowledgeLoss(t.Context())
 		if err != nil || !reflect.DeepEqual(got, api.NewDataLoss(want)) {
 			t.Errorf("got %+v and %v, want %+v", got, err, want)

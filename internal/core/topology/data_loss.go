@@ -22,6 +22,9 @@ type DataLoss struct {
 	// the loss. Until then the sweeper retains them, because the merge would mistake their tombstones for deletes.
 	// Releases 0.4.0 and earlier may drop it, because the sweeper retains no items while Epoch is 0.
 	BackupMerged bool `json:"backup_merged,omitempty"`
+	// OldestBackupAt is the time of the oldest backup whose merge has started, in Unix milliseconds, or 0. Its keys
+	// count as written since the loss, which the merge of a newer backup reports. Release 0.8.0 may drop it.
+	OldestBackupAt int64 `json:"oldest_backup_at,omitempty"`
 }
 
 // IsZero reports whether no bucket is listed.

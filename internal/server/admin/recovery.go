@@ -35,7 +35,8 @@ func (s *Server) handleCompareKeys(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) handleBackupMerged(w http.ResponseWriter, r *http.Request) {
-	s.handleJSON(w, r, new(struct{}), func() (any, error) {
-		return struct{}{}, s.cfg.Recoverer.RecordBackupMerged(r.Context())
+	var req api.MergeProgress
+	s.handleJSON(w, r, &req, func() (any, error) {
+		return struct{}{}, s.cfg.Recoverer.RecordBackupMerged(r.Context(), req)
 	})
 }

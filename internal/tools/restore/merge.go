@@ -31,7 +31,8 @@ const (
 // therefore asks the cluster about each key of the backup, so that it does not undo a newer write or
 // delete. It reports the keys whose order is unknown, and leaves the decision to the operator.
 type Merger struct {
-	Target *Target // ReadDataLoss must have succeeded
+	Target *Target       // ReadDataLoss must have succeeded
+	Loss   *api.DataLoss // Its result
 	Next   func() (*records.Record, error)
 	// PreferBackup also selects a record if it is unknown which version is newer.
 	PreferBackup bool
@@ -44,6 +45,8 @@ type Merger struct {
 	undecided     keySample         // Either value may be newer
 	absent        keySample         // The backup's value may be newer than the delete
 	expiring      keySample         // The backup's later expiration time may be newer than the cluster's
+	written       keySample         // An older backup may have supplied the cluster's value
+	followsOlder  bool              // The merge of an older backup has started before this one
 	ignoresExpiry bool              // The node runs release 0.8.0 or earlier
 	selected      []*records.Record // Not yet returned by Read
 	err           error             // Of Next
@@ -60,6 +63,21 @@ func (s *keySample) addKey(key []byte) {
 	if s.count <= maxExampleKeys {
 		s.examples = append(s.examples, string(key))
 	}
+}
+
+// Start must be called before a record is stored. It records the time of the backup in the cluster, because the merge
+// of a newer one cannot tell the restored values from clients' writes.
+func (m *Merger) Start(ctx context.Context, backupAt int64) error {
+	oldest := m.Loss.OldestBackupAt
+	m.followsOlder = oldest != 0 && oldest < backupAt
+	if backupAt == 0 || m.followsOlder || oldest == backupAt {
+		return nil
+	}
+	err := m.Target.admin.RecordBackupMerged(ctx, api.MergeProgress{StartsBackupAt: backupAt})
+	if errcode.Of(err) == errcode.BadRequest { // COMPAT(0.8.0): its nodes reject the field
+		return nil
+	}
+	return err
 }
 
 // Read returns the next selected record. After the last one, it returns the error of Next.
@@ -117,6 +135,9 @@ func (m *Merger) selectRecords(ctx context.Context, chunk []*records.Record) err
 			if result.MayPrecedeLoss {
 				m.expiring.addKey(r.Key)
 			}
+			if result.IsWrittenSince && m.followsOlder {
+				m.written.addKey(r.Key)
+			}
 		case result.State == api.KeyDeleted:
 			m.Deleted++
 			if result.MayPrecedeLoss {
@@ -170,16 +191,22 @@ func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) (err error) {
 	case m.undecided.count > 0:
 		err = fmt.Errorf(
 			"kept the cluster's value or TTL for %d of the keys, although the backup's may be newer; for example: %q\n"+
-				"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s'",
+				"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s --yes'",
 			m.undecided.count, m.undecided.examples, api.AcknowledgeCommand)
 	case coversAllKeys:
-		err = m.Target.admin.RecordBackupMerged(ctx)
+		err = m.Target.admin.RecordBackupMerged(ctx, api.MergeProgress{})
 	}
 	if m.expiring.count > 0 {
 		err = errors.Join(err, fmt.Errorf(
 			"kept the earlier expiration time for %d of the keys, which a client or a repair has changed since the recovery; for example: %q\n"+
 				"to restore a key, run 'unkai restore BACKUP --key KEY --overwrite'; to keep them, run '%s'",
 			m.expiring.count, m.expiring.examples, api.AcknowledgeCommand))
+	}
+	if m.written.count > 0 {
+		err = errors.Join(err, fmt.Errorf(
+			"kept the value of %d of the keys, which a client or the merge of an older backup has written since the recovery; for example: %q\n"+
+				"to replace them, run 'unkai restore BACKUP --overwrite' with --key or --prefix; to keep them, run '%s'",
+			m.written.count, m.written.examples, api.AcknowledgeCommand))
 	}
 	if m.absent.count == 0 {
 		return err
