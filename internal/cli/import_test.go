@@ -159,8 +159,8 @@ func TestImportKumofsNamesTheCause(t *testing.T) {
 func TestImportKumofsRefusesAMissingOption(t *testing.T) {
 	n := startNode(t)
 	args := []string{"import", "kumofs", "../tools/migrate/kumofs/testdata/kumofs-flags-only.tch"}
-	checkContains(t, "preview", runExpecting(t, exitOK, append(args, "--print")...), "zero byte")
-	checkContains(t, "refusal", runExpecting(t, exitUsage, append(args, endpointFlag(n))...), "zero byte", "--expire=false")
+	checkContains(t, "preview", runExpecting(t, exitOK, append(args, "--print")...), "binary data")
+	checkContains(t, "refusal", runExpecting(t, exitUsage, append(args, endpointFlag(n))...), "binary data", "--expire=false")
 	if got := runExpecting(t, exitOK, "export", httpFlag(n)); got != "" {
 		t.Errorf("the import has stored %s", got)
 	}

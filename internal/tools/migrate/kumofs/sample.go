@@ -48,7 +48,7 @@ type sample struct {
 	values      int // Of those, the ones with the prefix and a value; the counts below are of these
 	badExpiry   int // The value does not start with a plausible expiration time
 	textAsFlags int // The value has text, or nothing, in place of the flags
-	leadingZero int // What remains starts with a zero byte, as unremoved flags or times often do
+	binaryStart int // What remains starts like flags or an expiration time that were not removed
 }
 
 // checkSample returns an error if a file is not from kumofs, or if the options would cut bytes off
@@ -78,8 +78,8 @@ func checkSample(t *table, opts Options) (warning string, err error) {
 			"the values do not start with expiration times: omit --expire, because kumo-gateway did not run with -E")
 	case isTypical(s.textAsFlags):
 		return "", errors.New("the values have text where --flags expects client flags: check --flags and --expire against -F and -E of kumo-gateway")
-	case isTypical(s.leadingZero) && (!opts.HasFlags || !opts.HasExpiry):
-		return "most values start with a zero byte. If kumo-gateway ran with -F or -E, pass --flags or --expire.", nil
+	case isTypical(s.binaryStart) && (!opts.HasFlags || !opts.HasExpiry):
+		return "most values start with binary data. If kumo-gateway ran with -F or -E, pass --flags or --expire.", nil
 	}
 	return "", nil
 }
@@ -125,8 +125,9 @@ func (s *sample) addRecord(t *table, b block, opts Options) error {
 		}
 		data = data[2:]
 	}
-	if len(data) > 0 && data[0] == 0 {
-		s.leadingZero++
+	startsWithExpiry := len(data) >= 4 && binary.BigEndian.Uint32(data)-writtenAt <= maxTTL
+	if startsWithExpiry || !isText(data[:min(len(data), 2)]) {
+		s.binaryStart++
 	}
 	return nil
 }
