@@ -15,7 +15,7 @@ const maxCutoverAttempts = 3
 // ErrSourceIsWritten means that the source has accepted a write during the cutover.
 var ErrSourceIsWritten = errors.New("clients still write to the source")
 
-// cutOver copies what is left. It then audits the whole cluster, and checks that the source has not changed meanwhile.
+// cutOver copies what is left. It then audits the whole cluster, and checks that the source has not changed during it.
 func (f *Follower) cutOver(ctx context.Context) error {
 	for range maxCutoverAttempts {
 		if err := f.catchUp(); err != nil {

@@ -33,7 +33,7 @@ func (r *Report) AddSkipped(key *Key) {
 }
 
 // Reader reads every key that exists from its start to its end, except those that Report counts. Like SCAN,
-// it may return a key twice. If the source changes meanwhile, Report has a caveat.
+// it may return a key twice. If the source changes during that time, Report has a caveat.
 type Reader struct {
 	*Client
 	Report Report

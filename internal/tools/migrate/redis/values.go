@@ -15,7 +15,7 @@ import (
 )
 
 // For each page of keys, a Client pipelines requests for their types, then for their sizes, and then for their values
-// in chunks. A key that changes meanwhile may be read wrongly, so the caller must learn of writes by other means.
+// in chunks. A key that changes in between may be read wrongly, so the caller must detect writes itself.
 
 const (
 	maxMembers = 1 << 20 // Reading a larger collection would block the source for seconds
