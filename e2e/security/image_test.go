@@ -149,6 +149,17 @@ func TestTrustedNetworkServesNoKeysUnderUnknownHostName(t *testing.T) {
 			t.Errorf("%s with the node's name: got %d, %s", path, status, body)
 		}
 	}
+	keyAs := func(login string) int {
+		status, _ := get(t, "http://"+login+"@"+node.HTTPAddr+"/v1/keys/cart:1", "alias.example")
+		return status
+	}
+	if keyAs("page:guess") == http.StatusOK {
+		t.Error("a cluster without users has accepted a guessed login")
+	}
+	s.run(0, "user", "add", "app", "--password-file", harness.WriteTempConfig(t, "password", "correct-horse"))
+	if guessed, valid := keyAs("app:guess"), keyAs("app:correct-horse"); guessed == valid || valid != http.StatusOK {
+		t.Errorf("got %d for a guessed login, and %d for a valid one", guessed, valid)
+	}
 	if status, body := get(t, "http://"+node.HTTPAddr+"/metrics", "alias.example"); status != http.StatusOK {
 		t.Errorf("/metrics: got %d, %s", status, body)
 	}

@@ -24,8 +24,7 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 		localAddr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		exempt := r.TLS != nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz"
 		onLoopback := ok && isLoopback(localAddr)
-		isOpen := s.cfg.TrustedNetwork && s.cfg.Authenticator != nil && s.cfg.Authenticator.ServesAnonymousHosts()
-		checked := len(s.cfg.Hosts) > 0 || onLoopback || (isOpen && mayRevealKeys(r))
+		checked := len(s.cfg.Hosts) > 0 || onLoopback || s.revealsKeysToAnyHost(r)
 		if checked && !exempt && !isKnownHost(hostName(r.Host), s.hostNames) {
 			s.writeError(w, httpError{
 				errcode.UnknownHost,
@@ -36,6 +35,18 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// revealsKeysToAnyHost reports whether a request reads keys only because the network is trusted. If the cluster has
+// users, the route's handler verifies any credentials.
+func (s *Server) revealsKeysToAnyHost(r *http.Request) bool {
+	guard := s.cfg.Authenticator
+	if !s.cfg.TrustedNetwork || guard == nil || !guard.ServesAnonymousHosts() {
+		return false
+	}
+	_, _, hasCredentials := parseCredentials(r)
+	mustLogIn := hasCredentials && guard.HasUsers()
+	return !mustLogIn && mayRevealKeys(r)
 }
 
 // loadHostNames returns the names of this machine and the configured names, in canonical form.
