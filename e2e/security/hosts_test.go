@@ -109,7 +109,8 @@ func (s *site) await(host int, phrase string, args ...string) {
 func (s *site) hasFinding(host int, code string, flags ...string) bool {
 	s.t.Helper()
 	var status api.Status
-	if err := json.Unmarshal([]byte(s.run(host, append([]string{"status", "--json"}, flags...)...)), &status); err != nil {
+	out := s.run(host, append([]string{"status", "--json"}, flags...)...)
+	if err := json.Unmarshal([]byte(out), &status); err != nil {
 		s.t.Fatal(err)
 	}
 	return slices.ContainsFunc(status.Findings, func(f api.Finding) bool { return f.Code == code })

@@ -142,7 +142,8 @@ func TestTrustedNetworkServesNoKeysUnderUnknownHostName(t *testing.T) {
 	s.run(0, "set", "cart:1", "apples")
 	for _, path := range []string{"/v1/keys/cart:1", "/v1/keys", "/v1/users?password_hashes=1", "/v1/hot"} {
 		url := "http://" + node.HTTPAddr + path
-		if status, body := get(t, url, "page.example"); status == http.StatusOK || !strings.Contains(body, "--http-hosts") {
+		status, body := get(t, url, "page.example")
+		if status == http.StatusOK || !strings.Contains(body, "--http-hosts") {
 			t.Errorf("%s: got %d, %s", path, status, body)
 		}
 		if status, body := get(t, url, "db1.example"); status != http.StatusOK {

@@ -19,7 +19,8 @@ func runServe(env map[string]string, args ...string) (p *fakeServer, code int, s
 
 func TestQuorumsDefaultToMajority(t *testing.T) {
 	for args, want := range map[string][2]int{
-		"": {2, 2}, "--n 1": {1, 1}, "--n 4": {3, 3}, "--n 5": {3, 3}, "--n 5 --r 2 --w 2": {2, 2}, "--n 5 --w 4": {3, 4},
+		"": {2, 2}, "--n 1": {1, 1}, "--n 4": {3, 3}, "--n 5": {3, 3},
+		"--n 5 --r 2 --w 2": {2, 2}, "--n 5 --w 4": {3, 4},
 	} {
 		p, code, stderr := runServe(nil, strings.Fields(args)...)
 		if got := [2]int{p.cfg.R, p.cfg.W}; code != exitOK || got != want {
@@ -51,7 +52,8 @@ func TestVariableCreatesNoNodeBesideConfiguredDirectory(t *testing.T) {
 		{empty, []string{"--config", writeTempFile(t, "weight = 2")}, exitOK},
 		{used, []string{"--config", file}, exitOK},
 	} {
-		if _, code, stderr := runServe(map[string]string{"UNKAI_DATA": test.variable}, test.args...); code != test.want {
+		_, code, stderr := runServe(map[string]string{"UNKAI_DATA": test.variable}, test.args...)
+		if code != test.want {
 			t.Errorf("%+v: exit code %d: %s", test, code, stderr)
 		}
 	}

@@ -33,7 +33,7 @@ func Find(dir string) Mount {
 	if err != nil {
 		return Mount{}
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }() // Only opened
 	// The ID is exact, whereas a path can pass through symbolic links and hidden mounts.
 	fdInfo, infoErr := os.ReadFile(fmt.Sprint("/proc/self/fdinfo/", f.Fd()))
 	table, tableErr := os.ReadFile("/proc/self/mountinfo")
