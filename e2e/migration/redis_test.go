@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -143,6 +144,18 @@ func TestRepeatedImportHidesNoDifference(t *testing.T) {
 	to.Want("GET cart", `$"new"`)
 	to.run(t, 0, command+" --overwrite")
 	expectEqual(t, from.addr, to.addr)
+}
+
+func TestImportThatCannotReadAsksFirst(t *testing.T) {
+	t.Parallel()
+	from, to, login := startRedis(t), startTarget(t), filepath.Join(t.TempDir(), "login")
+	to.run(t, 0, "user add writer --can write --save "+login)
+	from.Want("MSET kept 1 deleted 1", "+OK")
+	to.Want("SET kept 1", "+OK")
+	command := "import redis " + from.addr + " --login " + login
+	to.run(t, 2, command, "read permission", "--yes")
+	to.Want("EXISTS deleted", ":0")
+	to.run(t, 1, command+" --yes", "stored 1 key", "needs the read permission")
 }
 
 func TestMessagesNameTheRemedy(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/base/humanize"
+	"unkai/internal/cli/render"
 	"unkai/internal/tools/migrate/loader"
 )
 
@@ -18,7 +19,7 @@ const maxListedKeys = 10
 // same server. A key that an earlier import missed looks exactly like one that a client has deleted since.
 func confirmRepeatedImport(ctx context.Context, app *app, from liveSource, cfg loader.Config) error {
 	var absent, different []string
-	var absentCount, differentCount, equalCount int64
+	var absentCount, differentCount, equalCount, unreadableCount int64
 	addExample := func(examples *[]string, count *int64, key []byte) {
 		*count++
 		if len(*examples) < maxListedKeys {
@@ -34,6 +35,10 @@ func confirmRepeatedImport(ctx context.Context, app *app, from liveSource, cfg l
 			addExample(&different, &differentCount, o.Key)
 		case loader.Equal:
 			equalCount++
+		case loader.Rejected:
+			if o.Reason == loader.ReasonUnreadable {
+				unreadableCount++
+			}
 		default:
 		}
 	}
@@ -51,7 +56,13 @@ func confirmRepeatedImport(ctx context.Context, app *app, from liveSource, cfg l
 	if err := errors.Join(err, to.Close()); err != nil {
 		return err
 	}
-	if absentCount > 0 && equalCount+differentCount > 0 {
+	mayRevive := absentCount > 0 && equalCount+differentCount > 0
+	if unreadableCount > 0 {
+		app.printErr("%s\n", render.Wrap(fmt.Sprintf("Without the read permission, the import cannot check %s. "+
+			"It adds those that are missing, also if a client has deleted them in Unkai.",
+			humanize.Plural(unreadableCount, "key")), "  "))
+	}
+	if mayRevive {
 		app.printErr("Unkai already has %s of this source.\n", humanize.Plural(equalCount+differentCount, "key"))
 		if differentCount > 0 {
 			app.printErr("The import keeps %d that differ:\n%s",
@@ -59,6 +70,8 @@ func confirmRepeatedImport(ctx context.Context, app *app, from liveSource, cfg l
 		}
 		app.printErr("It adds %d, also if a client has deleted them in Unkai:\n%s",
 			absentCount, formatKeyList(absent, absentCount, "  "))
+	}
+	if mayRevive || unreadableCount > 0 {
 		if err := confirmInterruptibly(ctx, app, "Add them?"); err != nil {
 			return err
 		}

@@ -32,6 +32,9 @@ type Outcome struct {
 	Reason string // Of a rejection
 }
 
+// ReasonUnreadable is the Reason for a record that the user may not compare with its key.
+const ReasonUnreadable = "the key exists, and comparing it needs the read permission"
+
 // maxConflicts limits the memory for the result of Conflicts.
 const maxConflicts = 100_000
 

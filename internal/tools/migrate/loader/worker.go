@@ -185,7 +185,7 @@ func (w *worker) countComparison(req *request, res *unkai.Result) error {
 	outcome := Outcome{Key: req.op.Key, Kind: Different}
 	switch {
 	case errors.Is(res.Err, netclient.ErrDenied) && !errors.Is(res.Err, netclient.ErrAuth):
-		w.l.recordRejection(req.op.Key, "the key exists, and comparing it needs the read permission")
+		w.l.recordRejection(req.op.Key, ReasonUnreadable)
 		return nil
 	case res.Err != nil:
 		return w.classifyFailure(req, res.Err)
