@@ -154,7 +154,7 @@ func TestBackupsOfEveryRelease(t *testing.T) {
 func TestBackupsDuringUpgrade(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
-	release.ForEach(t, release.LastWithBackupDigests, func(t *testing.T, old string) {
+	release.ForEach(t, release.LastLevel9, func(t *testing.T, old string) {
 		current, dir := harness.BinaryPath(t), filepath.Join(t.TempDir(), "backup")
 		c := &harness.Cluster{T: t, Flags: []string{"--buckets", "16"}}
 		for range 3 {
@@ -176,10 +176,10 @@ func TestBackupsDuringUpgrade(t *testing.T) {
 				s.backUp(program, dir, old, current)
 			}
 		}
-		c.MustRunCLI(c.Members[0], "namespace", "set", "g:", "--hash-tags")
-		if out := harness.RunProgram(t, 1, old, "backup", dir, "--http", s.node.HTTPAddr); !strings.Contains(out, "release 0.8.0 or later") {
+		c.MustRunCLI(c.Members[0], "upgrade", "finish", "--yes")
+		s.backUp(current, dir, current)
+		if out := harness.RunProgram(t, 1, old, "backup", dir, "--http", s.node.HTTPAddr); !strings.Contains(out, "newer release") {
 			t.Errorf("the old command has printed %q", out)
 		}
-		s.backUp(current, dir, current)
 	})
 }

@@ -14,7 +14,7 @@ import (
 // do not include the keys that have moved there.
 var ErrKeysMoved = errors.New("--hash-tags has changed since the last backup, so an incomplete one cannot replace it")
 
-// refreshSettings makes the settings as fresh as the keys. It fails if keys may have moved between parts meanwhile.
+// refreshSettings makes the settings as fresh as the keys. It fails if keys may have moved during the run.
 func (u *Updater) refreshSettings(ctx context.Context) error {
 	if u.ReadSettings == nil {
 		return nil

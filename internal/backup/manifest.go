@@ -123,8 +123,8 @@ func readManifest(path string) (*Manifest, error) {
 		}
 		listed = len(m.Files)
 	}
-	hasInvalidStaged := m.Staged != nil && len(m.Staged) != m.Parts
-	if m.Format < 1 || m.Parts < 1 || m.Parts > maxParts || listed != m.Parts || hasInvalidStaged {
+	listsAllParts := listed == m.Parts && (m.Staged == nil || len(m.Staged) == m.Parts)
+	if m.Format < 1 || m.Parts < 1 || m.Parts > maxParts || !listsAllParts {
 		return nil, errors.New("corrupt: not a valid manifest")
 	}
 	return m, nil

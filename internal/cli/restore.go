@@ -68,12 +68,12 @@ code 1. --dry-run runs the same checks without connecting to a cluster. In a
 directory of 'unkai backup --keep', it checks every backup.
 
 After 'unkai recover', --merge adds the keys that the suspect and lost buckets
-lack, and replaces the values that are older than the backup's. It keeps
-settings, and the writes and deletes since the recovery. Keys that were deleted
-between the backup and the recovery return. If it is unknown which value is
-newer, the command keeps the cluster's and exits with code 1, unless you add
---overwrite. It also exits with code 1 if it skips a deleted or expired key
-whose value in the backup may be newer.`,
+lack, and replaces the values and TTLs that are older than the backup's. It
+keeps settings, and the writes and deletes since the recovery. Keys that were
+deleted between the backup and the recovery return. If it is unknown which value
+or TTL is newer, the command keeps the cluster's and exits with code 1, unless
+you add --overwrite. It also names the other skipped keys whose state in the
+backup may be newer, and exits with code 1.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite

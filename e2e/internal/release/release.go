@@ -48,8 +48,6 @@ var (
 	LastLevel7 = All[6:7]
 	// LastLevel8 lacks hash tags.
 	LastLevel8 = All[7:8]
-	// LastWithBackupDigests updates a backup by the digests of Merkle trees.
-	LastWithBackupDigests = All[8:9]
 	// LastWithoutCounterMarks adds up counters with different first values.
 	LastWithoutCounterMarks = All[8:9]
 	// LastLevel9 lacks flushes that spare keys.
