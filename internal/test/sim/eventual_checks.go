@@ -133,6 +133,7 @@ func (sim *Simulation) checkSameWinner(key string, items []unkai.Item) {
 	var winner unkai.Item
 	if len(items) > 0 {
 		winner = items[0]
+		winner.CAS = causal.SiblingCAS(winner.CAS, 0, len(items)) // A plain get omits the other siblings
 	}
 	for _, h := range sim.hosts {
 		n, stopped := h.runningNode()
