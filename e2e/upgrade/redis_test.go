@@ -140,9 +140,7 @@ func TestHashTagsExcludeLastRelease(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "backup")
 		c.MustRunCLI(node, "backup", dir, "--prefix", "g:")
 		_, target := startSingleNode(t, old)
-		if out, err := exec.Command(old, "restore", dir, "--endpoint", target.Addr, "--http", target.HTTPAddr).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
+		c.MustRunCLI(target, "restore", dir, "--keys-only", "--endpoint", target.Addr)
 		harness.Connect(t, target.Process).ExpectReply(t, "mg g:{t}a s\r\n", "HD s6")
 
 		node.StopGracefully(t)
