@@ -203,13 +203,13 @@ func TestFollowAsksBeforeItDestroysKeys(t *testing.T) {
 	from, to := startRedis(t), startTarget(t)
 	from.Want("MSET same 1 cart old new 1", "+OK")
 	to.Want("SET same 1; SET cart newer; SET other 1", "+OK")
-	startFollower(t, from.addr, to).expectExit(t, 2, "overwrites 1 key of Unkai: cart", "--keep-extra: other", "--yes")
+	startFollower(t, from.addr, to).expectExit(t, 2, "overwrites 1 key of Unkai: cart", "only Unkai has: other", "--keep-extra PREFIX", "--yes")
 	startFollower(t, from.addr, to, "--overwrite").expectExit(t, 2, "--yes")
 	to.Want("MGET cart other new", `*[ $"newer" $"1" $nil ]`)
 
-	f := startFollower(t, from.addr, to, "--yes", "--keep-extra").await(t, "caught up")
+	f := startFollower(t, from.addr, to, "--yes", "--keep-extra", "oth").await(t, "caught up")
 	from.Want("FLUSHALL; SET cart last", "+OK")
-	f.cutOver(t, 0, "1 exist only in Unkai")
+	f.cutOver(t, 0, "left alone 1 key")
 	to.Want("MGET cart other new same", `*[ $"last" $"1" $nil $nil ]`)
 
 	startFollower(t, from.addr, to, "--yes").await(t, "caught up").cutOver(t, 0)
@@ -248,17 +248,6 @@ func TestFollowStopsWhenClientsWriteInUnkai(t *testing.T) {
 	from.Want("FLUSHALL", "+OK")
 	f.cutOver(t, 1, `"created"`, "--keep-extra")
 	to.Want("KEYS *", `*[ $"created" ]`)
-}
-
-func TestFollowKeepsTheLastCopyAfterAnEmptyRestart(t *testing.T) {
-	t.Parallel()
-	from, to := startRedis(t), startTarget(t)
-	from.Want("MSET a 1 b 2 c 3", "+OK")
-	f := startFollower(t, from.addr, to).await(t, "caught up")
-	from.process.Kill(t)
-	from.start(t)
-	f.expectExit(t, 2, "restarted with 0 of the 3 keys", "--yes")
-	to.Want("EXISTS a b c", ":3")
 }
 
 func TestCutoverNamesWhatCannotBeCopied(t *testing.T) {

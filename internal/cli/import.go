@@ -198,7 +198,7 @@ func checkImportFlags(cmd *cobra.Command, isSet func(name string) bool) error {
 	if isSet("follow") && cmd.Name() == "memcached" {
 		return errCannotFollowMemcached
 	}
-	if isSet("keep-extra") && !isSet("follow") {
+	if cmd.Flags().Changed("keep-extra") && !isSet("follow") {
 		return usageError{errors.New("--keep-extra requires --follow; without it, an import deletes nothing")}
 	}
 	for _, pair := range [][2]string{

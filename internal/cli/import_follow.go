@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,7 +33,6 @@ type followRun struct {
 	app       *app
 	opts      *clientOptions
 	overwrite bool // The operator has accepted that keys are overwritten
-	keepExtra bool
 	follower  *follow.Follower
 	cancel    context.CancelCauseFunc
 	cutover   chan struct{} // Closed by the first signal
@@ -48,11 +48,13 @@ type followRun struct {
 }
 
 func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.Config) error {
+	if slices.Contains(cfg.KeepPrefixes, "") {
+		return usageError{errors.New("keep-extra: the prefix must not be empty")}
+	}
 	r := &followRun{
 		app:       app,
 		opts:      opts,
 		overwrite: cfg.Target.Overwrite,
-		keepExtra: cfg.KeepExtra,
 		cutover:   make(chan struct{}),
 	}
 	ctx, r.cancel = context.WithCancelCause(ctx)
@@ -137,9 +139,9 @@ func (r *followRun) showStatus(s *follow.Status) {
 	if s.Uncopied > 0 && r.last.Uncopied == 0 {
 		r.printLine("Warning: the cutover will fail while a key cannot be copied, such as " + s.LastUncopied)
 	}
-	if s.Extra.Count > 0 && r.last.Extra.Count == 0 && !r.keepExtra {
+	if s.Extra.Count > 0 && r.last.Extra.Count == 0 {
 		r.printLine(fmt.Sprintf("Warning: a client has created %q in Unkai. The cutover will fail unless you "+
-			"delete such keys, or start again with --keep-extra.", s.Extra.Examples[0]))
+			"delete such keys, or start again with --keep-extra PREFIX.", s.Extra.Examples[0]))
 	}
 	line := formatFollowStatus(s)
 	hasChanged := s.Phase != r.last.Phase || (s.Problem == nil) != (r.last.Problem == nil)
@@ -191,8 +193,9 @@ func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 			humanize.Plural(n, "key"), formatKeyList(plan.Overwritten.Examples, n, "  "))
 	}
 	if n := plan.Deleted.Count; n > 0 {
-		fmt.Fprintf(&b, "Following deletes %s that only Unkai has, unless you pass --keep-extra:\n%s",
+		fmt.Fprintf(&b, "Following deletes %s that only Unkai has:\n%s",
 			humanize.Plural(n, "key"), formatKeyList(plan.Deleted.Examples, n, "  "))
+		b.WriteString("To keep the keys of another application, pass --keep-extra PREFIX.\n")
 	}
 	r.app.printErr("%s", b.String())
 	onlyOverwrites := plan.Drop == nil && plan.Deleted.Count == 0
@@ -205,7 +208,7 @@ func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 // finish prints the summary, and returns an error unless the application can switch.
 func (r *followRun) finish(err error, elapsed time.Duration) error {
 	s, report := r.follower.Status(), r.follower.Result()
-	summary := importSummary{Seconds: elapsed.Seconds(), Extra: s.Extra.Count}
+	summary := importSummary{Seconds: elapsed.Seconds(), Extra: s.Extra.Count, Kept: s.Kept}
 	// The other counts describe single attempts, whereas the report has each key's last state.
 	summary.Counts = loader.Counts{
 		Stored:          s.Counts.Stored,
@@ -224,13 +227,17 @@ func (r *followRun) finish(err error, elapsed time.Duration) error {
 	case errors.As(err, new(*follow.ConflictError)):
 		err = fmt.Errorf("%w, so following has stopped and has left that write\n"+
 			"stop that client, and run the command again", err)
-	case err == nil && s.Extra.Count > 0 && !r.keepExtra:
-		err = fmt.Errorf("clients have created %s in Unkai, such as %q: stop them, or pass --keep-extra",
+	case err == nil && s.Extra.Count > 0:
+		err = fmt.Errorf("clients have created %s in Unkai, such as %q: stop them, or pass --keep-extra PREFIX",
 			humanize.Plural(s.Extra.Count, "key"), s.Extra.Examples[0])
 	}
 	err = errors.Join(err, summary.checkComplete())
 	summary.CanSwitch = err == nil
 	text := formatImportSummary(&summary, nil /* rejections */, 0 /* listed */)
+	if s.Kept > 0 {
+		text += fmt.Sprintf("The command left alone %s with the prefixes of --keep-extra.\n",
+			humanize.Plural(s.Kept, "key"))
+	}
 	if summary.CanSwitch {
 		text += fmt.Sprintf("Unkai equals the source: %s. The cutover took %s.\nThe application can switch to Unkai.\n",
 			humanize.Plural(s.Keys, "key"), render.Duration(summary.CutoverSeconds))

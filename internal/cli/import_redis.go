@@ -27,7 +27,8 @@ const (
 
 func newImportRedisCommand(app *app) *cobra.Command {
 	var options sourceOptions
-	var check, follows, keepExtra bool
+	var check, follows bool
+	var keepPrefixes []string
 	var cmd *cobra.Command
 	opts := new(clientOptions)
 	cmd = newLoadCommand(app, opts, &cobra.Command{
@@ -74,7 +75,7 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
 		if follows { // newLoadCommand expects no source with --follow
 			limiter := &backup.RateLimiter{Rate: int64(*cmd.Flag("throttle").Value.(*byteSize))}
 			return nil, followRedis(ctx, app, opts, follow.Config{
-				Source: source, Target: *cfg, KeepExtra: keepExtra, Limiter: limiter,
+				Source: source, Target: *cfg, KeepPrefixes: keepPrefixes, Limiter: limiter,
 			})
 		}
 		r, err := redis.Open(ctx, source)
@@ -90,7 +91,8 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
 	options.bind(cmd, "Redis")
 	cmd.Flags().BoolVar(&check, "check", false, "report whether the source's clients can switch, and store nothing")
 	cmd.Flags().BoolVar(&follows, "follow", false, "keep copying changes until SIGINT or SIGTERM starts the cutover")
-	cmd.Flags().BoolVar(&keepExtra, "keep-extra", false, "with --follow, keep the keys that only Unkai has")
+	cmd.Flags().StringArrayVar(&keepPrefixes, "keep-extra", nil,
+		"with --follow, leave another application's keys with this `prefix` alone; repeatable")
 	markCommandLineOnly(cmd.Flags(), "follow", "keep-extra")
 	return cmd
 }

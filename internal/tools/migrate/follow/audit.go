@@ -33,6 +33,7 @@ type audit struct {
 	isSweep   bool // The ledger has keys that the source no longer has
 	resumeAt  time.Time
 	extra     Sample // So far
+	kept      int64  // So far
 }
 
 func (f *Follower) startAudit(isSweep bool) {
@@ -100,8 +101,8 @@ func (f *Follower) auditAtOnce() error {
 			if seen, err = extra.Get(keys[i].Key); err != nil || seen.CAS != 0 {
 				continue
 			}
-			before := f.audit.extra.Count
-			if err = f.auditKey(&keys[i]); err == nil && f.audit.extra.Count > before {
+			before := f.audit.extra.Count + f.audit.kept
+			if err = f.auditKey(&keys[i]); err == nil && f.audit.extra.Count+f.audit.kept > before {
 				err = extra.Put(keys[i].Key, ledger.Entry{CAS: 1})
 			}
 		}
@@ -139,6 +140,8 @@ func (f *Follower) auditKey(k *unkai.Listed) error {
 	switch {
 	case err != nil:
 		return err
+	case f.isKept(k.Key):
+		f.audit.kept++
 	case entry.CAS == 0:
 		f.audit.extra.add(k.Key)
 	case entry.CAS != k.Item.CAS || entry.Expiry != k.Item.Expiry:
@@ -163,8 +166,10 @@ func (f *Follower) finishAudit() error {
 			e.Content = ^e.Content
 		}
 	})
-	extra, keys := f.audit.extra, f.ledger.Len()
-	f.updateStatus(func(s *Status) { s.Extra, s.Keys = extra, keys })
+	f.updateStatus(func(s *Status) {
+		s.Keys = f.ledger.Len()
+		s.Extra, s.Kept = f.audit.extra, f.audit.kept
+	})
 	pause := min(time.Duration(f.audit.number)*time.Second, maxAuditInterval)
 	f.audit = audit{number: f.audit.number, resumeAt: time.Now().Add(pause)}
 	if hasLostKeys {

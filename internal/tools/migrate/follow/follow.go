@@ -11,7 +11,8 @@
 //   - A scan reads every key of the source (scan.go). An audit compares a listing of the cluster with the ledger
 //     (audit.go). The audit after a scan deletes the keys that the scan has not seen. Further audits run slowly,
 //     to notice other writers.
-//   - An extra key exists in a followed database of the cluster, but not in the ledger.
+//   - An extra key exists in a followed database of the cluster, but not in the ledger. A kept key has one of
+//     Config.KeepPrefixes. It is neither extra nor in the ledger.
 //
 // # Invariants
 //
@@ -50,9 +51,9 @@ const (
 type Config struct {
 	Source redis.Source
 	Target loader.Config
-	// KeepExtra leaves the keys that only the cluster has, and does not count them as a difference.
-	KeepExtra bool
-	Limiter   *backup.RateLimiter
+	// KeepPrefixes are the prefixes of other applications' keys in the cluster. The follower never writes such a key.
+	KeepPrefixes []string
+	Limiter      *backup.RateLimiter
 	// QuietPeriod is how long the source must accept no write before a cutover succeeds.
 	QuietPeriod time.Duration
 	// Confirm returns an error unless the operator accepts a plan.

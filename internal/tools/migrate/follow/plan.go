@@ -1,8 +1,10 @@
 package follow
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"slices"
 
 	"unkai"
 	"unkai/internal/backup"
@@ -41,6 +43,9 @@ type Plan struct {
 // the source does not have in the same state. It writes nothing. A later write by a client is a conflict.
 func (f *Follower) adoptExistingKeys(ctx context.Context) error {
 	err := f.visitClusterKeys(true /* withValues */, func(k *unkai.Listed) error {
+		if f.isKept(k.Key) {
+			return nil
+		}
 		db, _ := findDatabase(k.Key)
 		f.usedDatabases[db] = true
 		record := records.Record{Item: k.Item}
@@ -54,19 +59,18 @@ func (f *Follower) adoptExistingKeys(ctx context.Context) error {
 	if err := f.findOverwrittenKeys(&plan.Overwritten); err != nil {
 		return err
 	}
-	if f.cfg.KeepExtra {
-		err = f.ledger.UpdateAll(func(e *ledger.Entry) {
-			if e.Scan != f.scan.number {
-				*e = ledger.Entry{}
-			}
-		})
-	} else {
-		err = f.findDeletedKeys(&plan.Deleted)
-	}
+	err = f.findDeletedKeys(&plan.Deleted)
 	if err != nil || plan.Overwritten.Count+plan.Deleted.Count == 0 {
 		return err
 	}
 	return f.cfg.Confirm(ctx, &plan)
+}
+
+// isKept reports whether a key of the cluster belongs to another application.
+func (f *Follower) isKept(key []byte) bool {
+	return slices.ContainsFunc(f.cfg.KeepPrefixes, func(prefix string) bool {
+		return bytes.HasPrefix(key, []byte(prefix))
+	})
 }
 
 func (f *Follower) visitClusterKeys(withValues bool, visit func(*unkai.Listed) error) error {

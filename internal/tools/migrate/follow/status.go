@@ -32,6 +32,7 @@ type Status struct {
 	Uncopied            int    // The keys that the cluster cannot hold
 	LastUncopied        string // One of them, with the reason
 	Extra               Sample
+	Kept                int64 // The keys with one of Config.KeepPrefixes
 	Counts              loader.Counts
 	// CurrentAt is the time up to which the cluster has every write of the source. It is zero before the first
 	// scan has ended.

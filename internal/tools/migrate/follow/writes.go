@@ -22,6 +22,10 @@ const (
 	maxNameBytes = 400
 )
 
+// errKeptPrefix rejects a key of the source. A later run would mistake its copy for another application's key, and
+// keep it after the source has deleted it.
+var errKeptPrefix = errors.New("it has a prefix of --keep-extra, which must match only other applications' keys")
+
 // ConflictError means that a client has written a followed key in the cluster. The follower has left that write.
 type ConflictError struct{ Key []byte }
 
@@ -50,6 +54,9 @@ func (f *Follower) copyKey(key *redis.Key, isTracked bool) error {
 		if err := f.settle(); err != nil {
 			return err
 		}
+	}
+	if key.Record != nil && f.isKept(key.Stored) {
+		key.Record, key.Err = nil, errKeptPrefix
 	}
 	if err := f.noteUncopied(key); err != nil || key.Stored == nil {
 		return err
