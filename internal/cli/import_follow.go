@@ -25,17 +25,23 @@ const (
 	followLogInterval = 10 * time.Second
 )
 
-var errDoNotSwitch = errors.New("do not switch the application to Unkai yet")
+var (
+	errDoNotSwitch     = errors.New("do not switch the application to Unkai yet")
+	errSourceHasShrunk = errors.New("the source lacks most of Unkai's keys, so the command has not deleted them\n" +
+		"to keep them, save them with 'unkai export', and restore the source\n" +
+		"to delete them, run the command again with --yes --allow-shrink")
+)
 
 // followRun is one run of 'unkai import redis --follow'. While the follower runs, a second goroutine prints its
 // progress and handles the signals.
 type followRun struct {
-	app       *app
-	opts      *clientOptions
-	overwrite bool // The operator has accepted that keys are overwritten
-	follower  *follow.Follower
-	cancel    context.CancelCauseFunc
-	cutover   chan struct{} // Closed by the first signal
+	app         *app
+	opts        *clientOptions
+	overwrite   bool // The operator has accepted that keys are overwritten
+	allowShrink bool // The operator has accepted that the source lacks most keys at the start
+	follower    *follow.Follower
+	cancel      context.CancelCauseFunc
+	cutover     chan struct{} // Closed by the first signal
 
 	isPrompting atomic.Bool // A signal then cancels the command
 	output      sync.Mutex  // Keeps the progress from overwriting a prompt
@@ -47,15 +53,16 @@ type followRun struct {
 	lastProgressAt time.Time
 }
 
-func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.Config) error {
+func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.Config, allowShrink bool) error {
 	if slices.Contains(cfg.KeepPrefixes, "") {
 		return usageError{errors.New("keep-extra: the prefix must not be empty")}
 	}
 	r := &followRun{
-		app:       app,
-		opts:      opts,
-		overwrite: cfg.Target.Overwrite,
-		cutover:   make(chan struct{}),
+		app:         app,
+		opts:        opts,
+		overwrite:   cfg.Target.Overwrite,
+		allowShrink: allowShrink,
+		cutover:     make(chan struct{}),
 	}
 	ctx, r.cancel = context.WithCancelCause(ctx)
 	defer r.cancel(nil)
@@ -78,7 +85,7 @@ func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
-	if isUsageError(err) || errors.Is(err, errDeclined) {
+	if isUsageError(err) || errors.Is(err, errDeclined) || errors.Is(err, errSourceHasShrunk) {
 		return err
 	}
 	return r.finish(err, time.Since(start))
@@ -183,10 +190,14 @@ func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 	defer r.output.Unlock()
 	r.app.showProgress("")
 	var b strings.Builder
-	if plan.Drop != nil {
+	switch {
+	case plan.IsRestart:
 		fmt.Fprintf(&b, "The source has restarted with %d of the %d keys that Unkai has copied.\n"+
 			"Following it would delete the others, of which Unkai may have the last copy.\n",
 			plan.Drop.After, plan.Drop.Before)
+	case plan.Drop != nil:
+		fmt.Fprintf(&b, "The source has %s, and Unkai has %d. Unkai may have the last copy.\n",
+			humanize.Plural(plan.Drop.After, "key"), plan.Drop.Before)
 	}
 	if n := plan.Overwritten.Count; n > 0 {
 		fmt.Fprintf(&b, "Following overwrites %s of Unkai:\n%s",
@@ -198,8 +209,15 @@ func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 		b.WriteString("To keep the keys of another application, pass --keep-extra PREFIX.\n")
 	}
 	r.app.printErr("%s", b.String())
-	onlyOverwrites := plan.Drop == nil && plan.Deleted.Count == 0
-	if r.opts.yes || (r.overwrite && onlyOverwrites) {
+	// No flag accepts a restart, because the operator passed the flags before it. --yes does not accept a drop at the
+	// start either, because a service manager may repeat the command after that restart.
+	isDropAccepted := plan.Drop == nil || (r.allowShrink && !plan.IsRestart)
+	onlyOverwrites := plan.Deleted.Count == 0
+	switch {
+	case !isDropAccepted && !r.app.terminal:
+		return errSourceHasShrunk
+	case !isDropAccepted:
+	case r.opts.yes, r.overwrite && onlyOverwrites:
 		return nil
 	}
 	return confirmInterruptibly(ctx, r.app, "Continue?")

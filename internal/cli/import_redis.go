@@ -27,7 +27,7 @@ const (
 
 func newImportRedisCommand(app *app) *cobra.Command {
 	var options sourceOptions
-	var check, follows bool
+	var check, follows, allowShrink bool
 	var keepPrefixes []string
 	var cmd *cobra.Command
 	opts := new(clientOptions)
@@ -76,7 +76,7 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
 			limiter := &backup.RateLimiter{Rate: int64(*cmd.Flag("throttle").Value.(*byteSize))}
 			return nil, followRedis(ctx, app, opts, follow.Config{
 				Source: source, Target: *cfg, KeepPrefixes: keepPrefixes, Limiter: limiter,
-			})
+			}, allowShrink)
 		}
 		r, err := redis.Open(ctx, source)
 		if err != nil {
@@ -93,7 +93,9 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
 	cmd.Flags().BoolVar(&follows, "follow", false, "keep copying changes until SIGINT or SIGTERM starts the cutover")
 	cmd.Flags().StringArrayVar(&keepPrefixes, "keep-extra", nil,
 		"with --follow, leave another application's keys with this `prefix` alone; repeatable")
-	markCommandLineOnly(cmd.Flags(), "follow", "keep-extra")
+	cmd.Flags().BoolVar(&allowShrink, "allow-shrink", false,
+		"with --follow, start although the source lacks most of Unkai's keys")
+	markCommandLineOnly(cmd.Flags(), "follow", "keep-extra", "allow-shrink")
 	return cmd
 }
 

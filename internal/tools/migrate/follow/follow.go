@@ -201,12 +201,12 @@ func (f *Follower) checkRestart(ctx context.Context) error {
 	if f.source.RunID() == f.runID {
 		return nil
 	}
-	counts, err := f.source.CountKeys()
+	drop, err := f.findDrop()
 	if err != nil {
-		return sourceError{err}
+		return err
 	}
-	if drop, isDrop := errors.AsType[*backup.DropError](backup.CheckDrop(f.ledger.Len(), sum(counts))); isDrop {
-		if err := f.cfg.Confirm(ctx, &Plan{Drop: drop}); err != nil {
+	if drop != nil {
+		if err := f.cfg.Confirm(ctx, &Plan{Drop: drop, IsRestart: true}); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package follow
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -35,8 +36,10 @@ func (s *Sample) add(key []byte) {
 type Plan struct {
 	Overwritten Sample // Keys that differ from the source's
 	Deleted     Sample // Keys that the source lacks
-	// Drop is set instead, if the source has restarted without most of the keys that were copied.
+	// Drop is set if the source has fewer than half as many keys as the cluster, which may have their last copy.
 	Drop *backup.DropError
+	// IsRestart means that the source has restarted during the run. Only Drop is set then.
+	IsRestart bool
 }
 
 // adoptExistingKeys enters the cluster's keys in the ledger, once the operator has accepted the loss of those that
@@ -63,7 +66,20 @@ func (f *Follower) adoptExistingKeys(ctx context.Context) error {
 	if err != nil || plan.Overwritten.Count+plan.Deleted.Count == 0 {
 		return err
 	}
+	if plan.Drop, err = f.findDrop(); err != nil {
+		return err
+	}
 	return f.cfg.Confirm(ctx, &plan)
+}
+
+// findDrop returns nil unless the source has fewer than half as many keys as the ledger.
+func (f *Follower) findDrop() (*backup.DropError, error) {
+	counts, err := f.source.CountKeys()
+	if err != nil {
+		return nil, sourceError{err}
+	}
+	drop, _ := errors.AsType[*backup.DropError](backup.CheckDrop(f.ledger.Len(), sum(counts)))
+	return drop, nil
 }
 
 // isKept reports whether a key of the cluster belongs to another application.
