@@ -1,6 +1,13 @@
 package migration
 
-import "testing"
+import (
+	"regexp"
+	"strconv"
+	"testing"
+
+	"unkai/e2e/internal/harness"
+	"unkai/internal/test/redistest"
+)
 
 func TestRepeatedFollowKeepsOnlyOtherApplications(t *testing.T) {
 	t.Parallel()
@@ -48,4 +55,57 @@ func TestFollowKeepsTheLastCopyAfterAnEmptyRestart(t *testing.T) {
 	from.start(t)
 	f.expectExit(t, 1, "restarted with 0 of the 3 keys")
 	to.Want("EXISTS d e f", ":3")
+}
+
+// startTargetWithNamespace returns a cluster of one node in which the prefix t: has the given settings.
+func startTargetWithNamespace(t *testing.T, settings ...string) *target {
+	c := &harness.Cluster{T: t}
+	c.GrowTo(1)
+	c.ChangeCluster(c.Members[0], append([]string{"namespace", "set", "--yes", "t:"}, settings...)...)
+	to := &target{addr: harness.FreeAddr(t)}
+	gateway := c.StartGateway(c.Members[0].Peer, "--redis", to.addr)
+	c.AwaitReady(gateway)
+	to.node, to.Client = gateway.Process, redistest.Dial(t, to.addr)
+	return to
+}
+
+func TestCutoverCopiesKeysWithShortenedTTLsAgain(t *testing.T) {
+	t.Parallel()
+	from, to := startRedis(t), startTargetWithNamespace(t, "--max-ttl", "10s")
+	from.Want("SET t:permanent 1; SET t:long 2 EX 9000; SET other 3", "+OK")
+	f := startFollower(t, from.addr, to).await(t, "caught up")
+	awaitReply(t, to.addr, "EXISTS t:permanent t:long", ":0")
+	f.cutOver(t, 0, "--max-ttl")
+	to.Want("MGET t:permanent t:long other", `*[ $"1" $"2" $"3" ]`)
+}
+
+func TestCutoverFailsIfItOutlastsAShortenedTTL(t *testing.T) {
+	t.Parallel()
+	from, to := startRedis(t), startTargetWithNamespace(t, "--max-ttl", "1s")
+	from.Want("SET t:permanent 1", "+OK")
+	startFollower(t, from.addr, to).await(t, "caught up").cutOver(t, 1, `"t:permanent"`, "--max-ttl")
+}
+
+func TestCutoverCountsEvictedKeys(t *testing.T) {
+	t.Parallel()
+	const keys = 300
+	from, to := startRedis(t), startTargetWithNamespace(t, "--max-bytes", "1MB", "--evict")
+	f := startFollower(t, from.addr, to).await(t, "caught up")
+	for i := range keys { // One key at a time, so that the cache rejects none
+		key := "t:" + strconv.Itoa(i)
+		from.Want("SETRANGE "+key+" 4999 x", ":5000")
+		if i%10 == 9 {
+			awaitReply(t, to.addr, "EXISTS "+key, ":1")
+		}
+	}
+	f.cutOver(t, 1, "All other keys are equal")
+	match := regexp.MustCompile(`evicted (\d+) keys`).FindStringSubmatch(f.Output.String())
+	if match == nil {
+		t.Fatalf("the output lacks the number of evicted keys:\n%s", f.Output)
+	}
+	// The cache can evict further keys after the comparison.
+	missing := keys - len(parseStrings(to.Do("KEYS", "t:*")))
+	if evicted, _ := strconv.Atoi(match[1]); evicted == 0 || evicted > missing {
+		t.Errorf("%d keys are reported as evicted, and %d are missing", evicted, missing)
+	}
 }

@@ -250,16 +250,22 @@ func (r *followRun) finish(err error, elapsed time.Duration) error {
 			humanize.Plural(s.Extra.Count, "key"), s.Extra.Examples[0])
 	}
 	err = errors.Join(err, summary.checkComplete())
-	summary.CanSwitch = err == nil
+	summary.Evicted = s.Evicted // After checkComplete, whose advice is for memcached
+	summary.CanSwitch = err == nil && s.Evicted == 0
 	text := formatImportSummary(&summary, nil /* rejections */, 0 /* listed */)
 	if s.Kept > 0 {
 		text += fmt.Sprintf("The command left alone %s with the prefixes of --keep-extra.\n",
 			humanize.Plural(s.Kept, "key"))
 	}
-	if summary.CanSwitch {
+	switch {
+	case summary.CanSwitch:
 		text += fmt.Sprintf("Unkai equals the source: %s. The cutover took %s.\nThe application can switch to Unkai.\n",
 			humanize.Plural(s.Keys, "key"), render.Duration(summary.CutoverSeconds))
-	} else {
+	case err == nil:
+		err = fmt.Errorf("the caches of Unkai have evicted %s of the source. All other keys are equal\n"+
+			"switch only if the application can recompute the evicted keys\n"+
+			"otherwise raise the caches' --max-bytes, and run the command again", humanize.Plural(s.Evicted, "key"))
+	default:
 		err = errors.Join(err, errDoNotSwitch)
 	}
 	return errors.Join(r.app.printResult(r.opts.json, summary, text), err)

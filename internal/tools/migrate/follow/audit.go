@@ -156,18 +156,21 @@ func (f *Follower) auditKey(k *unkai.Listed) error {
 // write of such a key fails with the name.
 func (f *Follower) finishAudit() error {
 	hasLostKeys := false
+	var evicted int64
 	err := f.ledger.UpdateAll(func(e *ledger.Entry) {
 		switch {
 		case e.Audit == f.audit.number:
-		case f.mayVanish(e) || e.Scan != f.scan.number:
+		case f.to.Clock().MayHaveExpired(e.Expiry) || e.Scan != f.scan.number:
 			*e = ledger.Entry{}
+		case e.Evictable: // The entry stays, so that each audit counts the key while the source has it
+			evicted++
 		default:
 			hasLostKeys = true
 			e.Content = ^e.Content
 		}
 	})
 	f.updateStatus(func(s *Status) {
-		s.Keys = f.ledger.Len()
+		s.Keys, s.Evicted = f.ledger.Len(), evicted
 		s.Extra, s.Kept = f.audit.extra, f.audit.kept
 	})
 	pause := min(time.Duration(f.audit.number)*time.Second, maxAuditInterval)

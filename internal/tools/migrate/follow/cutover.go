@@ -3,6 +3,7 @@ package follow
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"unkai/internal/base/wait"
@@ -17,6 +18,9 @@ var ErrSourceIsWritten = errors.New("clients still write to the source")
 
 // cutOver copies what is left. It then audits the whole cluster, and checks that the source has not changed during it.
 func (f *Follower) cutOver(ctx context.Context) error {
+	if f.shortened.key != nil { // Such keys may have expired. A new copy starts their TTLs at the cutover
+		f.startScan()
+	}
 	for range maxCutoverAttempts {
 		if err := f.catchUp(); err != nil {
 			return err
@@ -45,10 +49,19 @@ func (f *Follower) cutOver(ctx context.Context) error {
 			return ErrSourceIsWritten
 		}
 		if f.isCaughtUp() {
-			return nil
+			return f.checkShortenedTTLs()
 		}
 	}
 	return ErrSourceIsWritten
+}
+
+// checkShortenedTTLs fails if the cluster may already have lost a key that the cutover has copied.
+func (f *Follower) checkShortenedTTLs() error {
+	if !f.to.Clock().MayHaveExpired(f.shortened.expiry) {
+		return nil
+	}
+	return fmt.Errorf("%q expires in Unkai before the application can use it: "+
+		"raise the --max-ttl of its namespace, and run the command again", f.shortened.key)
 }
 
 // catchUp runs at least one round, and finishes the scan and its audit.

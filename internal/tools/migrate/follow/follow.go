@@ -19,7 +19,8 @@
 //   - Every write is an add, or is conditional on the version in the ledger (writes.go). The follower therefore never
 //     overwrites or deletes a client's write.
 //   - A key differs between the two sides only if the tracker holds its name, or a scan or its audit is unfinished,
-//     or a client has written it in the cluster, or it cannot be copied.
+//     or a client has written it in the cluster, or it cannot be copied, or its namespace has evicted it or
+//     shortened its TTL.
 //   - No write is in flight between two steps, so the ledger is exact when a listing is read.
 //
 // One goroutine runs the steps. The loader's workers only append to Follower.outcomes.
@@ -77,6 +78,7 @@ type Follower struct {
 	pendingBytes  int
 	uncopied      map[keyID]redis.Key // The keys of the source that the cluster cannot hold
 	sourceWrites  int64               // The tracked changes that were not expirations
+	shortened     shortenedKey
 
 	mu       sync.Mutex // Guards the following fields
 	outcomes []loader.Outcome
@@ -147,7 +149,7 @@ func (f *Follower) disconnect() {
 }
 
 // Run follows the source until cutover is closed, and then copies what is left. Connect must have succeeded.
-// If Run returns nil, the two sides are equal apart from what Result reports.
+// If Run returns nil, the two sides are equal apart from what Result reports, and Status.Extra and Status.Evicted.
 func (f *Follower) Run(ctx context.Context, cutover <-chan struct{}) error {
 	f.runID = f.source.RunID()
 	if err := f.adoptExistingKeys(ctx); err != nil {

@@ -25,6 +25,7 @@ func (s *scan) isRunning() bool { return len(s.databases) > 0 }
 func (f *Follower) startScan() {
 	f.scan.databases, f.scan.cursor, f.scan.isFresh = f.source.Databases(), redis.FirstCursor, true
 	clear(f.uncopied)
+	f.shortened = shortenedKey{} // The scan writes each such key again, because its expiration time differs
 	f.updateStatus(func(s *Status) { s.Phase, s.Scanned = Copying, 0 })
 }
 

@@ -28,7 +28,8 @@ type Status struct {
 	Problem error
 	// Scanned counts the keys that the current scan has read, of about SourceKeys.
 	Scanned, SourceKeys int64
-	Keys                int64  // The followed keys in the cluster
+	Keys                int64  // The followed keys in the cluster, including Evicted
+	Evicted             int64  // The keys of the source that the latest audit did not find in their caches
 	Uncopied            int    // The keys that the cluster cannot hold
 	LastUncopied        string // One of them, with the reason
 	Extra               Sample

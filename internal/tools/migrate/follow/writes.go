@@ -155,6 +155,7 @@ func (f *Follower) recordOutcome(w *write, o *loader.Outcome) error {
 		if keptTouch && !f.to.Namespace(o.Key).HasMaxTTL {
 			return &ConflictError{o.Key}
 		}
+		f.noteShortened(o, w.key.Record.Expiry)
 		return f.ledger.Put(o.Key, f.newEntry(o.Key, o.CAS, o.Expiry, w.content))
 	case loader.Removed, loader.Expired:
 		return f.ledger.Put(o.Key, ledger.Entry{})
@@ -175,6 +176,24 @@ func (f *Follower) recordOutcome(w *write, o *loader.Outcome) error {
 		return f.submit(w) // The older value must not stay
 	default:
 		return &ConflictError{o.Key}
+	}
+}
+
+// shortenedKey is the first to expire of the keys whose TTL a namespace has shortened since the latest scan started.
+// Its key is nil if there is none.
+type shortenedKey struct {
+	key    []byte
+	expiry int64
+}
+
+// noteShortened records whether a stored key expires before the source's expiration time.
+func (f *Follower) noteShortened(o *loader.Outcome, wanted int64) {
+	expiresEarlier := o.Expiry != 0 && (wanted == 0 || o.Expiry < wanted)
+	// The loader does not know a namespace that was set after its start.
+	isLimited := f.to.Namespace(o.Key).HasMaxTTL || !f.to.HasSameExpiry(o.Key, o.Expiry, wanted)
+	isFirst := f.shortened.key == nil || o.Expiry < f.shortened.expiry
+	if expiresEarlier && isLimited && isFirst {
+		f.shortened = shortenedKey{o.Key, o.Expiry}
 	}
 }
 
