@@ -28,7 +28,7 @@ func TestRepeatedFollowKeepsOnlyOtherApplications(t *testing.T) {
 	f.cutOver(t, 1, `"blog:3"`, "a prefix of --keep-extra")
 	to.Want("MGET blog:1 blog:3", `*[ $"1" $nil ]`)
 
-	to.run(t, 2, "import redis --follow --keep-extra= "+from.addr, "must not be empty")
+	to.run(t, 2, "import redis --follow --keep-extra blog: --keep-extra= "+from.addr, "the value is empty")
 	to.run(t, 2, "import redis --keep-extra blog: "+from.addr, "requires --follow")
 }
 

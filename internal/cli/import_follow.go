@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -54,9 +53,6 @@ type followRun struct {
 }
 
 func followRedis(ctx context.Context, app *app, opts *clientOptions, cfg follow.Config, allowShrink bool) error {
-	if slices.Contains(cfg.KeepPrefixes, "") {
-		return usageError{errors.New("keep-extra: the prefix must not be empty")}
-	}
 	r := &followRun{
 		app:         app,
 		opts:        opts,
