@@ -19,8 +19,8 @@ type List struct {
 	Only [][2]uint64
 	// Prefixes restricts the listing to keys with one of these prefixes, unless it is empty.
 	Prefixes [][]byte
-	// Except, unless it is empty, lets the listing omit the keys with this prefix. Releases before
-	// 0.5.0 return them. A gateway does not add its prefix to it.
+	// Except, unless it is empty, lets the listing omit the keys with this prefix.
+	// A gateway does not add its prefix to it.
 	Except []byte
 	// Brief ends a page after a fraction of a second, for clients with short timeouts.
 	Brief bool
@@ -54,6 +54,10 @@ type Page struct {
 	// not JSON and have no index terms.
 	HasUnindexed bool
 }
+
+// UnindexedWarning explains Page.HasUnindexed to a user.
+const UnindexedWarning = "the query may have missed keys, because some values with its prefix could not be indexed; " +
+	"store them as uncompressed JSON or with index terms, or query a prefix that excludes them"
 
 // Listed is one key of a Page, with its item.
 type Listed struct {

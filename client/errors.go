@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"unkai"
-	"unkai/internal/api"
 	"unkai/internal/clients/netclient"
 	"unkai/internal/core/hashtag"
 )
@@ -25,7 +24,7 @@ var (
 
 // ErrUnindexed means that Find may have missed keys, because some values with its prefix are not JSON and have no
 // index terms. The items that it has returned are correct.
-var ErrUnindexed = errors.New(api.UnindexedWarning)
+var ErrUnindexed = errors.New(unkai.UnindexedWarning)
 
 // Causes of ErrNotApplied that a retry does not remove. An error that matches one of them also
 // matches ErrNotApplied, unless Dial returned it.

@@ -5,16 +5,12 @@ type KeyPage struct {
 	Keys []Key `json:"keys"`
 	// Cursor requests the next page. It is empty on the last page.
 	Cursor string `json:"after,omitempty"`
-	// Warning is UnindexedWarning if the query may have missed keys.
+	// Warning is unkai.UnindexedWarning if the query may have missed keys.
 	Warning string `json:"warning,omitempty"`
 }
 
-// UnindexedWarning explains unkai.Page.HasUnindexed.
-const UnindexedWarning = "the query may have missed keys, because some values with its prefix could not be indexed; " +
-	"store them as uncompressed JSON or with index terms, or query a prefix that excludes them"
-
 // PreferKeysOnly is the value of the Prefer header (RFC 7240) with which a listing may report every
-// size as 0. It is a header because 0.3.0 and earlier take an unknown parameter for a field condition.
+// size as 0. It is a header because a parameter could be a field condition.
 const PreferKeysOnly = "return=minimal"
 
 // Key is a listed key with its metadata.

@@ -65,7 +65,7 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 		keys, cursor := cutPage(&p, q.start, q.Limit)
 		page := newKeyPage(keys, cursor, q.Values, clients.Now())
 		if p.HasUnindexed {
-			page.Warning = api.UnindexedWarning
+			page.Warning = unkai.UnindexedWarning
 		}
 		response = page
 	}
