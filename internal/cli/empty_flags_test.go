@@ -52,3 +52,15 @@ func TestRepeatedFlagKeepsSpaces(t *testing.T) {
 		t.Errorf("got the keys %q and the error %v", *keys, err)
 	}
 }
+
+func TestEmptyPrefixVariableIsRejected(t *testing.T) {
+	for variable, args := range map[string][]string{
+		"UNKAI_PREFIX":       {"restore", t.TempDir(), "--overwrite"},
+		"UNKAI_FLUSH_PREFIX": {"serve", "--check"},
+	} {
+		s := newTestApp()
+		s.env = map[string]string{variable: ""}
+		_, message := s.mustRun(t, exitUsage, args...)
+		checkContains(t, "error", message, variable+" is empty")
+	}
+}

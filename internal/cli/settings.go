@@ -103,8 +103,12 @@ func (from settingSources) addSource(err error) error {
 	return fmt.Errorf("%w (from %s)", err, strings.Join(where, ", "))
 }
 
+// prefixSettings limit a process to some keys. An empty variable for one of them usually comes from an unset one, as in
+// UNKAI_PREFIX=${TENANT}.
+var prefixSettings = []string{"prefix", "flush-prefix"}
+
 // loadSettings sets each flag that is not on the command line from the environment or the
-// configuration file. It ignores empty variables.
+// configuration file. It ignores empty variables, except those of prefixSettings.
 func loadSettings(flags *pflag.FlagSet, env func(string) (string, bool)) (settingSources, error) {
 	var file map[string]fileSetting
 	if path := configPath(flags, env); path != "" {
@@ -133,6 +137,9 @@ func applySettings(
 		case ok && text != "":
 		case inFile:
 			text, where = e.text, e.location
+		case ok && slices.Contains(prefixSettings, name):
+			errs = append(errs, fmt.Errorf("%s: %s is empty, which would select all keys; set a prefix, or unset it", name, where))
+			continue
 		default:
 			continue
 		}
