@@ -2,9 +2,6 @@ module unkai
 
 go 1.26.0
 
-// With cgo, Pebble imports a C library that is slow to compile. See docs/decisions/releases.md.
-replace github.com/DataDog/zstd => ./internal/store/disk/pebblezstd
-
 require (
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0
 	github.com/anishathalye/porcupine v1.3.1

@@ -33,7 +33,6 @@ var libraryImporters = map[string]string{
 	"github.com/prometheus/client_golang":     "internal/server/admin",
 	"github.com/yuin/gopher-lua":              "internal/server/redis/script",
 	"github.com/cockroachdb/pebble/v2":        "internal/store/disk",
-	"github.com/klauspost/compress/zstd":      "internal/store/disk/pebblezstd",
 	"pgregory.net/rapid":                      "internal/store/storetest",
 	"github.com/HdrHistogram/hdrhistogram-go": "internal/tools/bench",
 	"github.com/anishathalye/porcupine":       "internal/tools/check",
